@@ -36,18 +36,17 @@ const USES: &[(&str, &[&str])] = &[
 ];
 
 /// Features of the daemon, each a folder of `node/src/daemon`.
-const FEATURES: [&str; 5] = ["archive", "cache", "cluster", "jobs", "replication"];
+const FEATURES: [&str; 6] = ["archive", "cache", "cleanup", "cluster", "jobs", "replication"];
 
-/// Which feature uses which other one, and why. Two features that use each other are hard to understand alone, so do not
-/// add another such pair.
+/// Which feature uses which other one, and why. There must be no cycle.
 const FEATURE_USES: &[(&str, &str, &str)] = &[
-    ("archive", "cache", "a result from an object store becomes a cached result"),
     ("cache", "archive", "a result that no node has may be in an object store"),
     ("cache", "jobs", "programs of a job may do less than programs of the node's owner"),
     ("cache", "replication", "evicts only results that another node has and no job needs"),
     ("jobs", "archive", "the files of a job are uploaded when it has ended"),
     ("jobs", "replication", "bundles are read and made durable"),
-    ("replication", "cache", "garbage collection keeps cached results up to their own quota"),
+    ("cleanup", "cache", "garbage collection keeps cached results up to their own quota"),
+    ("cleanup", "replication", "files that the log refers to are kept"),
 ];
 
 /// One of our source files.
@@ -197,6 +196,11 @@ fn features_of_the_daemon_use_only_what_is_listed() {
     }
     let listed: BTreeSet<(&str, &str)> = FEATURE_USES.iter().map(|&(user, other, _)| (user, other)).collect();
     assert_eq!(used, listed, "the left side is what the code uses, the right side is FEATURE_USES");
+    for _ in FEATURES {
+        let users: BTreeSet<&str> = used.iter().map(|&(user, _)| user).collect();
+        used.retain(|(_, other)| users.contains(other));
+    }
+    assert!(used.is_empty(), "these features use each other in a cycle: {used:?}");
 }
 
 /// Whether a line names a feature by its path, such as `use crate::daemon::cache::Cache`.

@@ -25,7 +25,10 @@ fn wrong_words_are_one_line_and_exit_code_2() {
     let run = |words: &[&str], line: &str| node.refused(words, 2, line);
     run(&[], "a command is missing; see fnode --help");
     run(&["job"], "a command is missing; see fnode job --help");
-    run(&["sumbit"], "unrecognized subcommand 'sumbit'; some similar subcommands exist: 'limit', 'submit'; see fnode --help");
+    run(
+        &["sumbit"],
+        "unrecognized subcommand 'sumbit'; some similar subcommands exist: 'limit', 'submit'; see fnode --help",
+    );
     run(&["cancel", "0193"], "there is no command \"cancel\"; use: fnode stop JOB; see fnode --help");
     run(&["kill", "0193"], "there is no command \"kill\"; use: fnode stop JOB");
     run(&["ps"], "there is no command \"ps\"; use: fnode jobs");

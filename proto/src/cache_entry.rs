@@ -18,6 +18,9 @@ use crate::id::{NodeId, ParseIdError, hex, unhex};
 use crate::lease::keeper;
 use crate::record::{Record, RecordKey, Records, Stamp};
 
+/// Maximum length of the names of functions, projects and users, in bytes.
+pub const NAME_MAX: usize = 1024;
+
 /// Identifies a function call: the function with all code that it uses, and its arguments. Text form: 64 lowercase
 /// hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

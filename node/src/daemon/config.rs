@@ -10,9 +10,9 @@ use proto::snapshotting::SnapshotRules;
 
 use crate::daemon::archive::Places;
 use crate::daemon::cache::trust::CacheTrust;
+use crate::daemon::cleanup::Retention;
 use crate::daemon::home::Home;
 use crate::daemon::jobs::accounts::JobUsers;
-use crate::daemon::replication::gc::Retention;
 use crate::daemon::replication::rate::COPY_RATE;
 
 /// Default port for connections between nodes.

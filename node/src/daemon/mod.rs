@@ -1,12 +1,15 @@
 //! A running node: startup, the event loop, and the handle that the HTTP API uses.
 //!
 //! Start reading at [`start()`], then `actor.rs` (the event loop) and `jobs/attempts.rs` (a job from its start to its
-//! end). Each feature has a folder: `jobs`, `cache`, `replication`, `archive`, `cluster`. `handle.rs` lists the
-//! operations that the rest of the program can call. Decisions about jobs, members and log entries are in `proto`.
+//! end). Each feature has a folder: `jobs`, `cache`, `replication`, `archive`, `cluster`, `cleanup`. `handle.rs`
+//! lists the operations that the rest of the program can call.
+//!
+//! Decisions about jobs, members and log entries are in `proto`.
 
 mod actor;
 pub(crate) mod archive;
 pub(crate) mod cache;
+pub(crate) mod cleanup;
 pub(crate) mod cluster;
 mod config;
 mod error;
@@ -24,6 +27,7 @@ mod start;
 pub(crate) use actor::CLUSTER_LOG_TARGET;
 pub use archive::Places;
 pub use cache::trust::CacheTrust;
+pub use cleanup::Retention;
 pub use cluster::{Cluster, ClusterError};
 pub use config::{API_PORT, Config, P2P_PORT};
 pub use handle::{Accepted, NodeError, NodeHandle, NodeNews, Resolved, ViewSnapshot, unix_ms};
@@ -33,6 +37,5 @@ pub use jobs::external_process::main as external_process_main;
 pub use jobs::logs::LogChunk;
 pub use jobs::runtime_info::{LeasedGpu, RuntimeInfo};
 pub use jobs::secrets::{SECRET_MAX, SecretError, Secrets};
-pub use replication::gc::Retention;
 pub use replication::rate::{COPY_RATE, COPY_RATE_MIN};
 pub use start::{Running, StartError, start};

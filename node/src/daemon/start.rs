@@ -278,9 +278,9 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let jobs = node.jobs.clone();
     tokio::task::spawn_blocking(move || jobs.warm_runtime_info());
     let ended = tokio::spawn(actor.run());
-    tokio::spawn(crate::daemon::replication::gc::run_garbage_collection(node.clone(), config.retention));
-    tokio::spawn(crate::daemon::replication::gc::release_program_pages());
-    tokio::spawn(crate::daemon::replication::gc::release_free_memory());
+    tokio::spawn(crate::daemon::cleanup::run_garbage_collection(node.clone(), config.retention));
+    tokio::spawn(crate::daemon::cleanup::memory::release_program_pages());
+    tokio::spawn(crate::daemon::cleanup::memory::release_free_memory());
     let listener = socket::open(&config.home.cache_socket(), node.jobs.accounts().are_used());
     match listener.and_then(|listener| link_cache_socket(&config.home).map(|()| listener)) {
         Ok(listener) => drop(tokio::spawn(socket::serve(node.clone(), listener))),

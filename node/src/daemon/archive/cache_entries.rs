@@ -10,6 +10,7 @@
 
 use std::time::Duration;
 
+use proto::cache_entry::NAME_MAX;
 use proto::entry::Identity;
 use proto::{CacheEntry, CacheKey, CacheRecord, ContentId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -17,8 +18,6 @@ use serde::{Deserialize, Serialize};
 use super::restore::download;
 use super::upload_queue::Subject;
 use super::{Archives, Failure, Ran, is_of_place};
-use crate::daemon::cache::trust::Reader;
-use crate::daemon::cache::{self, FetchedEntry, NAME_MAX, Offer};
 use crate::daemon::error::blocking;
 use crate::daemon::handle::{NodeError, NodeHandle, unix_ms};
 use objects::{Place, StorageError, Why};
@@ -171,83 +170,46 @@ pub(crate) async fn purge(node: &NodeHandle, key: CacheKey, place: &Place) -> Ra
     }
 }
 
-/// Looks for the result of `key` in an object store, which is `named` or else that of this node. Returns whether
-/// `reader` can load the result on this machine now. The store is skipped if it has failed recently or does not respond
-/// in time.
-pub(crate) async fn bring(node: &NodeHandle, key: CacheKey, reader: &Reader, named: Option<&Place>) -> bool {
-    let Some(place) = named.or(node.archives.cache.as_ref()) else { return false };
-    if !node.archives.may_ask(place) {
-        return false;
+impl Archives {
+    /// The object store in which to look for cached results: `named`, or else that of this node. `None` if there is
+    /// none, or if it has failed recently.
+    pub(crate) fn cache_place<'a>(&'a self, named: Option<&'a Place>) -> Option<&'a Place> {
+        named.or(self.cache.as_ref()).filter(|place| self.may_ask(place))
     }
-    match try_bring(node, key, reader, place).await {
-        Ok(is_here) => is_here,
-        Err(NodeError::Archive { trouble, .. }) => {
-            let line = trouble.to_string();
-            if is_of_place(&trouble.why) {
-                node.archives.note_place(place.clone(), Some(Err(line)));
-            } else {
-                tracing::warn!(key = %key.short(), "{line}");
-            }
-            false
-        }
-        Err(error) => {
-            tracing::debug!(key = %key.short(), %error, "cannot use a cached result from an object store");
-            false
+
+    /// Logs why a cached result could not be read. A place that fails as a whole is not used for some time.
+    pub(crate) fn on_cache_error(&self, key: CacheKey, place: &Place, error: &StorageError) {
+        if is_of_place(&error.why) {
+            self.note_place(place.clone(), Some(Err(error.to_string())));
+        } else {
+            tracing::warn!(key = %key.short(), "{error}");
         }
     }
 }
 
-async fn try_bring(node: &NodeHandle, key: CacheKey, reader: &Reader, place: &Place) -> Result<bool, NodeError> {
-    let known = node.services.store.value(key)?.unwrap_or_default();
-    let counts = node.cache.trusted_entry(&known, reader);
-    let is_known = counts.is_some();
-    let note = match counts {
-        // The log contains the entry, but no node has its bytes.
-        Some(note) => note,
-        None => match look(&node.archives, key, place, &known).await? {
-            Some(note) if node.cache.is_trusted(&note, reader) => note,
-            _ => return Ok(false),
-        },
-    };
-    let patience = FETCH_MIN.max(Duration::from_millis(note.took_ms));
-    let name = value_name(note.content);
-    let fetched = download(&node.archives, place, &name, (note.content, note.bytes));
-    let file = match tokio::time::timeout(patience, fetched).await {
-        Ok(Err(NodeError::Archive { trouble, .. })) if trouble.is_missing() => return Ok(false),
+/// Downloads the bytes of a cached result. `None` if they are missing, or if the download takes too long.
+pub(crate) async fn download_result(
+    archives: &Archives,
+    place: &Place,
+    entry: &CacheEntry,
+) -> Result<Option<tempfile::TempPath>, NodeError> {
+    let timeout = FETCH_MIN.max(Duration::from_millis(entry.took_ms));
+    let name = value_name(entry.content);
+    match tokio::time::timeout(timeout, download(archives, place, &name, (entry.content, entry.bytes))).await {
+        Ok(Err(NodeError::Archive { trouble, .. })) if trouble.is_missing() => Ok(None),
         Ok(Err(NodeError::Archive { trouble, what })) if matches!(trouble.why, Why::Altered(_)) => {
             // Remove the damaged object, so that the result can be uploaded again after it was computed.
-            let _ = node.archives.objects.remove(place, &name).await;
-            return Err(NodeError::Archive { trouble, what });
+            let _ = archives.objects.remove(place, &name).await;
+            Err(NodeError::Archive { trouble, what })
         }
-        Ok(fetched) => fetched?,
-        Err(_) => return Ok(false),
-    };
-    if is_known {
-        let blobs = node.services.blobs.clone();
-        blocking(move || Ok(blobs.take_file(&file)?)).await?;
-        return cache::bring(node, key, Some(reader)).await;
-    }
-    // Add the result to the cluster's cache like any other one.
-    cache::keep(node, offer(key, note, file.to_path_buf()), reader.clone()).await.map(|_| true)
-}
-
-fn offer(key: CacheKey, note: CacheEntry, file: std::path::PathBuf) -> Offer {
-    Offer {
-        key,
-        function: note.function,
-        project: note.project,
-        user: note.user,
-        took_ms: note.took_ms,
-        made_unix_ms: note.made_unix_ms,
-        expires_unix_ms: note.expires_unix_ms,
-        parts: note.parts,
-        given: FetchedEntry::File(file),
+        Ok(downloaded) => downloaded.map(Some),
+        Err(_) => Ok(None),
     }
 }
 
 /// Reads the cache entry of a key from an object store. `None` if it does not exist, has expired, or was purged in this
 /// cluster.
-async fn look(
+pub(crate) async fn read_entry(
     archives: &Archives,
     key: CacheKey,
     place: &Place,

@@ -17,7 +17,7 @@ use crate::daemon::cache::files::Held;
 use crate::daemon::error::blocking;
 use crate::daemon::handle::{NodeError, NodeHandle};
 use crate::daemon::peer_requests::{PeerRequest, PeerResponse, ask};
-use crate::daemon::replication::gc;
+use crate::daemon::replication::references;
 use blobs::{BlobStore, Freed};
 
 /// Maximum number of blobs in one request to another node.
@@ -136,7 +136,7 @@ pub(crate) fn having(blobs: &BlobStore, contents: &[ContentId]) -> Vec<bool> {
 }
 
 fn remove(node: &NodeHandle, going: &[Held]) -> Result<(), NodeError> {
-    let needed = gc::needed(node, 0)?;
+    let needed = references::needed(node, 0)?;
     for Held { key, content, .. } in going {
         node.cache.files.remove(*key);
         if let Some(content) = content.filter(|content| !needed.contains(content)) {

@@ -9,6 +9,7 @@ pub(crate) mod check;
 pub(crate) mod evict;
 pub(crate) mod files;
 pub(crate) mod hits;
+mod object_store;
 pub(crate) mod queries;
 pub(crate) mod single_flight;
 pub(crate) mod socket;
@@ -20,6 +21,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use proto::cache_entry::NAME_MAX;
 use proto::event::{Event, INLINE_MAX};
 use proto::lease::Leases;
 use proto::record::{Record, RecordKey};
@@ -39,8 +41,6 @@ use store::StoreError;
 
 /// Maximum number of changed keys that a waiting program can fall behind. If it misses some, it checks its key again.
 const CHANGES_MAX: usize = 1024;
-/// Maximum length of the names of functions, projects and users, in bytes.
-pub(crate) const NAME_MAX: usize = 1024;
 /// Number of records that are read from the store at a time.
 const BATCH: usize = 500;
 

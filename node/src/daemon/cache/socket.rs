@@ -19,8 +19,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use crate::daemon::archive::cache_entries;
 use crate::daemon::cache::files::RECORD_INLINE_MAX;
+use crate::daemon::cache::object_store;
 use crate::daemon::cache::single_flight::{self, Found};
 use crate::daemon::cache::trust::Reader;
 use crate::daemon::cache::{self, FetchedEntry, NAME_MAX, Offer};
@@ -325,7 +325,7 @@ impl Program {
         let wanted = single_flight::want(&self.node, self.number, &reader, key, &ask.function, wait);
         let found = match wanted.await? {
             // Only the program with the lease searches the object store. The others wait for it.
-            Found::Compute | Found::Alone if cache_entries::bring(&self.node, key, &reader, place.as_ref()).await => {
+            Found::Compute | Found::Alone if object_store::import(&self.node, key, &reader, place.as_ref()).await => {
                 single_flight::release_lease(&self.node, self.number, self.lease_key(key), true).await;
                 Found::Hit
             }

@@ -1,14 +1,13 @@
 //! Copies of files and of the log on several nodes. This folder fetches missing files, makes second copies and
-//! snapshots, and removes files that nobody needs any more (`gc.rs`). `proto::output_replication` decides which node
+//! snapshots, and knows which files are still needed (`references.rs`). `proto::output_replication` decides which node
 //! keeps a copy.
 
 pub(crate) mod bundle;
 pub(crate) mod catch_up;
 pub(crate) mod copies;
-pub(crate) mod disk_usage;
 pub(crate) mod fetch;
-pub(crate) mod gc;
 pub(crate) mod rate;
+pub(crate) mod references;
 pub(crate) mod snapshots;
 
 use std::sync::Arc;
@@ -18,7 +17,7 @@ use proto::{ByteSize, GroupId};
 use tokio::sync::watch;
 
 use crate::daemon::replication::copies::Copying;
-use crate::daemon::replication::gc::RecentEnds;
+use crate::daemon::replication::references::RecentEnds;
 use crate::daemon::services::Services;
 
 /// The state of replication on this node.

@@ -10,8 +10,8 @@ use proto::{ByteSize, JobId};
 use super::explain::add_reasons;
 use super::{ApiResult, To, done, view};
 use crate::daemon::archive;
-use crate::daemon::replication::disk_usage::disk_usage;
-use crate::daemon::replication::gc::{self, Collection, Retention};
+use crate::daemon::cleanup::disk_usage::disk_usage;
+use crate::daemon::cleanup::{self, Collection, Retention};
 use crate::daemon::{NodeError, NodeHandle};
 use crate::http::api::error::{ErrorBody, ErrorCode};
 use crate::http::api::job::JobLine;
@@ -199,12 +199,12 @@ pub(crate) async fn gc(
         cache_max: None,
     };
     let (collection, disk) = blocking(move || {
-        let collection = gc::collect(&handle, retention, dry_run)?;
+        let collection = cleanup::collect(&handle, retention, dry_run)?;
         Ok::<_, ApiError>((collection, disk_usage(handle.home())))
     })
     .await?;
     let Collection { freed, left_bytes, named, environments, environments_bytes, removed } = collection;
-    let last = if dry_run { gc::last_copies(&api.node, removed).await? } else { Freed::default() };
+    let last = if dry_run { cleanup::last_copies(&api.node, removed).await? } else { Freed::default() };
     Ok(Json(Collected {
         blobs: freed.blobs,
         freed_bytes: freed.bytes,
