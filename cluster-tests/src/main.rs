@@ -24,12 +24,12 @@ struct Args {
     /// Run without any faults
     #[arg(long)]
     without_faults: bool,
-    /// Succeed only if a seed violates this invariant (`I1` … `I7`). Use it with `--plant`
+    /// Succeed only if a seed violates this invariant (`I1` … `I7`). Use it with `--inject`
     #[arg(long, value_name = "INVARIANT")]
     expect_violation: Option<String>,
     /// Activate this known bug first. Needs a build with debug assertions
     #[arg(long, value_name = "NAME")]
-    plant: Option<String>,
+    inject: Option<String>,
     /// Instead, measure only the cores with one array of jobs, as `NODES,CPUS,JOBS,MILLISECONDS`
     #[arg(long, value_name = "N,C,J,MS")]
     load: Option<String>,
@@ -64,8 +64,8 @@ fn parse_seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
 
 fn main() -> ExitCode {
     let args = Args::parse();
-    if let Some(name) = &args.plant
-        && let Err(why) = plant(name)
+    if let Some(name) = &args.inject
+        && let Err(why) = inject(name)
     {
         eprintln!("sim: {why}");
         return ExitCode::from(2);
@@ -170,16 +170,16 @@ fn measure(load: &str) -> ExitCode {
 }
 
 #[cfg(debug_assertions)]
-fn plant(name: &str) -> Result<(), String> {
+fn inject(name: &str) -> Result<(), String> {
     let known = proto::injected_bug::INJECTED_BUGS.iter().find(|(_, known, _)| *known == name);
-    let (plant, ..) = known.ok_or_else(|| format!("there is no injected bug \"{name}\""))?;
-    proto::injected_bug::plant(*plant);
+    let (bug, ..) = known.ok_or_else(|| format!("there is no injected bug \"{name}\""))?;
+    proto::injected_bug::inject(*bug);
     Ok(())
 }
 
 #[cfg(not(debug_assertions))]
-fn plant(name: &str) -> Result<(), String> {
-    Err(format!("--plant {name} needs a build with debug assertions"))
+fn inject(name: &str) -> Result<(), String> {
+    Err(format!("--inject {name} needs a build with debug assertions"))
 }
 
 /// Repeats the same run and records its trace this time.

@@ -1,5 +1,5 @@
 //! The simulator in CI: hundreds of seeds hold every invariant, rare paths are reached, a seed repeats, and each
-//! planted bug is found.
+//! injected bug is found.
 
 use std::ops::Range;
 use std::process::Command;
@@ -14,7 +14,7 @@ use proto::injected_bug::INJECTED_BUGS;
 const SEEDS: Range<u64> = 0..500;
 /// Seeds that failed once, beyond those above: never again.
 const COMMITTED: [u64; 3] = [2_176, 2_271, 5_853];
-/// A planted bug is found within so many seeds.
+/// An injected bug is found within so many seeds.
 const SEEDS_TO_FIND: &str = "0..600";
 
 #[test]
@@ -101,8 +101,8 @@ fn snapshots_are_made_while_every_node_writes_all_the_time() {
 }
 
 #[test]
-#[cfg_attr(not(debug_assertions), ignore = "a release contains no planted bug")]
-fn every_planted_bug_is_found_from_seeds_alone() {
+#[cfg_attr(not(debug_assertions), ignore = "a release contains no injected bug")]
+fn every_injected_bug_is_found_from_seeds_alone() {
     let next = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         for _ in 0..threads() {
@@ -115,14 +115,14 @@ fn every_planted_bug_is_found_from_seeds_alone() {
     });
 }
 
-/// Each bug has a process of its own: it is planted in every core there.
+/// Each bug has a process of its own: it is injected in every core there.
 fn expect_found(name: &str, invariant: &str) {
     let began = Instant::now();
     // What is too large is found in the largest states, which no seed has.
     let runs = if invariant == "limits" { ["--large", "starts"] } else { ["--seeds", SEEDS_TO_FIND] };
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))
         .args(runs)
-        .args(["--plant", name, "--expect-violation", invariant])
+        .args(["--inject", name, "--expect-violation", invariant])
         .output()
         .expect("cargo builds the simulator before its tests");
     let told = String::from_utf8_lossy(&output.stdout);

@@ -181,7 +181,7 @@ fn a_killed_daemon_forgets_no_value() {
 }
 
 #[test]
-fn what_a_disk_has_changed_is_found_and_removed_or_mended() {
+fn what_a_disk_has_changed_is_found_and_removed_or_repaired() {
     let node = Node::started("alpha");
     let mut program = Program::of(&node);
     let (small, large) = ("4d".repeat(32), "5e".repeat(32));
@@ -205,8 +205,8 @@ fn what_a_disk_has_changed_is_found_and_removed_or_mended() {
     let ran = node.run(&["cache", "verify", "--json"]);
     let told = serde_json::from_str::<Value>(&ran.out).unwrap();
     assert_eq!((ran.code, &told["values"]), (Some(1), &json!(2)), "{told}");
-    let damaged = json!([{"key": small, "function": "lab.train", "mended": true},
-        {"key": large, "function": "lab.train", "mended": false}]);
+    let damaged = json!([{"key": small, "function": "lab.train", "repaired": true},
+        {"key": large, "function": "lab.train", "repaired": false}]);
     assert_eq!((&told["damaged"], &told["next"]), (&damaged, &Value::Null));
     assert!(program.is_hit(&small) && !program.is_hit(&large));
     assert_eq!(node.run(&["cache", "verify"]).code, Some(0));

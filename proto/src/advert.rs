@@ -55,7 +55,7 @@ impl OwnAdvert {
     }
 
     /// The last advert that was sent. Newly connected peers get it as well.
-    pub(crate) fn told(&self) -> Option<&Advert> {
+    pub(crate) fn last_sent(&self) -> Option<&Advert> {
         self.last.as_ref()
     }
 
@@ -124,27 +124,27 @@ mod tests {
         view.nodes.get_mut(&THREE).expect("a peer").connected = false;
         let mut worker = Worker::new(capacity(4_000));
         let mut own = OwnAdvert::new(3, "atlas".to_owned(), "0.2.0".to_owned(), Vec::new());
-        assert!(own.is_outdated(&worker) && own.told().is_none(), "no advert was sent yet");
-        let tell = |own: &mut OwnAdvert, ms, worker: &Worker| {
+        assert!(own.is_outdated(&worker) && own.last_sent().is_none(), "no advert was sent yet");
+        let advertise = |own: &mut OwnAdvert, ms, worker: &Worker| {
             let mut last = None;
             let sent = did(|out| last = own.next_advert(at(ms), worker, &view, out)).sends;
             let expected = last.iter().map(|advert| (TWO, Message::Advert(Box::new(advert.clone()))));
             assert_eq!(sent, expected.collect::<Vec<_>>());
-            assert!(last.is_none() || own.told() == last.as_ref());
+            assert!(last.is_none() || own.last_sent() == last.as_ref());
             last.map(|advert| advert.version)
         };
-        assert_eq!(tell(&mut own, 0, &worker), Some((3, 1)));
-        assert_eq!([tell(&mut own, 59_999, &worker), tell(&mut own, 60_000, &worker)], [None, Some((3, 2))]);
+        assert_eq!(advertise(&mut own, 0, &worker), Some((3, 1)));
+        assert_eq!([advertise(&mut own, 59_999, &worker), advertise(&mut own, 60_000, &worker)], [None, Some((3, 2))]);
         own.set_addrs(vec!["/ip4/10.0.0.7".to_owned()]);
-        assert_eq!([tell(&mut own, 60_099, &worker), tell(&mut own, 60_100, &worker)], [None, Some((3, 3))]);
+        assert_eq!([advertise(&mut own, 60_099, &worker), advertise(&mut own, 60_100, &worker)], [None, Some((3, 3))]);
         own.set_bundles(vec![[4; 8]]);
-        assert_eq!([tell(&mut own, 60_199, &worker), tell(&mut own, 60_200, &worker)], [None, Some((3, 4))]);
-        let last = own.told().expect("just now");
+        assert_eq!([advertise(&mut own, 60_199, &worker), advertise(&mut own, 60_200, &worker)], [None, Some((3, 4))]);
+        let last = own.last_sent().expect("just now");
         assert_eq!((last.addrs.len(), last.bundles.len(), &last.capacity), (1, 1, worker.offered()));
         // Until the others get the new advert, their offers would be refused.
         worker.set_accepting(Accepting::Paused);
         assert!(own.is_outdated(&worker));
-        assert_eq!(tell(&mut own, 60_201, &worker), Some((3, 5)));
+        assert_eq!(advertise(&mut own, 60_201, &worker), Some((3, 5)));
         worker.set_capacity(capacity(2_000));
         assert!(own.is_outdated(&worker));
     }

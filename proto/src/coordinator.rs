@@ -284,7 +284,7 @@ impl Coordinator {
                 refused.push(named.0);
             }
         }
-        let unprepared = reply.lacks.iter().find(|lack| lack.is_found_during_preparation());
+        let unprepared = reply.lacks.iter().find(|unmet| unmet.is_found_during_preparation());
         if let Some(why) = unprepared.filter(|_| !refused.is_empty()) {
             state.note_unfit(from, why.clone(), now);
         }
@@ -301,15 +301,15 @@ impl Coordinator {
     }
 
     pub(crate) fn on_looked_up(&mut self, job: JobId, group: Option<&GroupRecord>, record: Option<&JobRecord>) {
-        let standing =
+        let status =
             group.map(|group| DependencyStatus::of(job, group, record.map_or(JobState::Queued, JobRecord::state)));
         for follower in &self.followers {
             let Some(state) = self.groups.get_mut(follower) else { continue };
             for wait in state.waits_for.iter_mut().filter(|wait| wait.dependency.on == job) {
-                wait.standing = standing.unwrap_or(wait.standing);
+                wait.status = status.unwrap_or(wait.status);
             }
             if let Some(parent) = state.parent.as_mut().filter(|parent| parent.job == job) {
-                parent.has_ended |= standing.is_some_and(DependencyStatus::has_ended);
+                parent.has_ended |= status.is_some_and(DependencyStatus::has_ended);
             }
         }
         self.mark_dirty();
@@ -415,13 +415,13 @@ impl Coordinator {
         for wait in &mut state.waits_for {
             let on = wait.dependency.on;
             if let Some(live) = view.groups.get(&on.group) {
-                wait.standing = DependencyStatus::of(on, &live.record, live.state(on.member));
+                wait.status = DependencyStatus::of(on, &live.record, live.state(on.member));
             } else {
                 look_up(&mut self.looked_up, now, on, out);
             }
         }
         let weighed: Vec<(Dependency, DependencyStatus)> =
-            state.waits_for.iter().map(|wait| (wait.dependency, wait.standing)).collect();
+            state.waits_for.iter().map(|wait| (wait.dependency, wait.status)).collect();
         match gate(&weighed) {
             Gate::Waiting => {}
             Gate::Open => {

@@ -187,7 +187,7 @@ fn a_worker_that_asks_gets_waiting_jobs() {
     work(&mut coordinator, at(0), &view);
     let given = did(|out| coordinator.on_claim(at(5), TWO, group(7), 9, &view, out));
     assert_eq!(given, offers(TWO, 1, 1, &spec(1_000)));
-    // There are no more jobs, and the next worker is told so.
+    // There are no more jobs, and the next worker learns that.
     let nothing = Did::sent([(TWO, Message::Demands(Vec::new()))]);
     assert_eq!(did(|out| coordinator.on_claim(at(6), TWO, group(7), 9, &view, out)), nothing);
     assert_eq!(did(|out| coordinator.on_claim(at(6), TWO, group(8), 9, &view, out)), nothing);
@@ -491,7 +491,7 @@ fn each_trigger_starts_waits_or_gives_up() {
     let (starts, waits) = (offers(ME, 1, 1, &spec(1_000)), Did::NOTHING);
     let never = decides(Member::Only, None, Ending::NotStarted(StartFailure::Dependency(job(8))));
     // The numbers of completed, failed and stopped jobs, out of two.
-    for (trigger, standing, expected) in [
+    for (trigger, status, expected) in [
         (AllSucceeded, (2, 0, 0), &starts),
         (AllSucceeded, (1, 0, 0), &waits),
         (AllSucceeded, (1, 1, 0), &never),
@@ -512,7 +512,7 @@ fn each_trigger_starts_waits_or_gives_up() {
     ] {
         let mut view = view(&[]);
         submitted(&mut view, group(8), GroupSpec { array: IndexRanges::from_indices(1..=2), ..spec(1) }, 1, TWO);
-        let (completed, failed, stopped) = standing;
+        let (completed, failed, stopped) = status;
         edit_group(&mut view, group(8), |record| record.tally = tally(completed, failed, stopped));
         let after = vec![Dependency { on: job(8), trigger }];
         let mut coordinator = leading(&mut view, GroupSpec { after: after.clone(), ..spec(1_000) });
@@ -524,7 +524,7 @@ fn each_trigger_starts_waits_or_gives_up() {
         }
         result.sends.append(&mut worked.sends);
         assert_eq!(worked, Did::NOTHING);
-        assert_eq!(&result, expected, "{trigger:?} {standing:?}");
+        assert_eq!(&result, expected, "{trigger:?} {status:?}");
     }
 }
 

@@ -33,7 +33,7 @@ impl Core {
         seen.away_since_unix_ms = None;
         let news = self.membership.announce(now.at, node);
         self.on_membership(now, news, out);
-        if let Some(advert) = self.advert.told() {
+        if let Some(advert) = self.advert.last_sent() {
             out.send(node, Message::Advert(Box::new(advert.clone())));
         }
         self.replication.on_connected(now, node, &self.view, out);

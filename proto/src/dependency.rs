@@ -71,7 +71,7 @@ pub fn gate(dependencies: &[(Dependency, DependencyStatus)]) -> Gate {
         let named: Vec<(JobId, DependencyStatus)> = dependencies
             .iter()
             .filter(|(dependency, _)| dependency.trigger == trigger)
-            .map(|&(dependency, standing)| (dependency.on, standing))
+            .map(|&(dependency, status)| (dependency.on, status))
             .collect();
         match weigh(trigger, &named) {
             Gate::Open => {}
@@ -83,31 +83,31 @@ pub fn gate(dependencies: &[(Dependency, DependencyStatus)]) -> Gate {
 }
 
 fn weigh(trigger: Trigger, named: &[(JobId, DependencyStatus)]) -> Gate {
-    let known = |standing: &DependencyStatus| standing.total > 0;
+    let known = |status: &DependencyStatus| status.total > 0;
     let all = |hit: &dyn Fn(DependencyStatus) -> u64, miss: &dyn Fn(DependencyStatus) -> u64| {
-        if let Some((on, _)) = named.iter().find(|(_, standing)| miss(*standing) > 0) {
+        if let Some((on, _)) = named.iter().find(|(_, status)| miss(*status) > 0) {
             Gate::Never(*on)
-        } else if named.iter().all(|(_, standing)| known(standing) && hit(*standing) == standing.total) {
+        } else if named.iter().all(|(_, status)| known(status) && hit(*status) == status.total) {
             Gate::Open
         } else {
             Gate::Waiting
         }
     };
     let one = |hit: &dyn Fn(DependencyStatus) -> u64| {
-        if named.iter().any(|(_, standing)| hit(*standing) > 0) {
+        if named.iter().any(|(_, status)| hit(*status) > 0) {
             Gate::Open
-        } else if named.iter().all(|(_, standing)| known(standing) && standing.ended() == standing.total) {
+        } else if named.iter().all(|(_, status)| known(status) && status.ended() == status.total) {
             Gate::Never(named[0].0)
         } else {
             Gate::Waiting
         }
     };
     match trigger {
-        Trigger::AllSucceeded => all(&|standing| standing.succeeded, &|standing| standing.failed),
-        Trigger::AllFailed => all(&|standing| standing.failed, &|standing| standing.succeeded),
+        Trigger::AllSucceeded => all(&|status| status.succeeded, &|status| status.failed),
+        Trigger::AllFailed => all(&|status| status.failed, &|status| status.succeeded),
         Trigger::AllDone => all(&DependencyStatus::ended, &|_| 0),
-        Trigger::OneSucceeded => one(&|standing| standing.succeeded),
-        Trigger::OneFailed => one(&|standing| standing.failed),
+        Trigger::OneSucceeded => one(&|status| status.succeeded),
+        Trigger::OneFailed => one(&|status| status.failed),
         Trigger::OneDone => one(&DependencyStatus::ended),
     }
 }
@@ -187,8 +187,8 @@ mod tests {
             (JobState::Failed, stands(1, 0, 1)),
             (JobState::Stopped, stands(1, 0, 1)),
         ] {
-            let standing = DependencyStatus::of(member, &record, state);
-            assert_eq!((standing, standing.has_ended()), (expected, state != JobState::Running));
+            let status = DependencyStatus::of(member, &record, state);
+            assert_eq!((status, status.has_ended()), (expected, state != JobState::Running));
         }
         assert!(
             !DependencyStatus::default().has_ended() && !stands(9, 4, 4).has_ended() && stands(9, 5, 4).has_ended()

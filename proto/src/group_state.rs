@@ -113,7 +113,7 @@ pub(crate) struct Unfit {
 #[derive(Debug)]
 pub(crate) struct WaitsFor {
     pub(crate) dependency: Dependency,
-    pub(crate) standing: DependencyStatus,
+    pub(crate) status: DependencyStatus,
     /// Another node must have stored this node's log up to this position before dependents start. An outcome that is
     /// only on one disk may be lost.
     pub(crate) held_seq: Option<u64>,
@@ -134,7 +134,7 @@ impl GroupState {
         for member in live.ended.iter() {
             queue.remove(member);
         }
-        let waits_for = |&dependency| WaitsFor { dependency, standing: DependencyStatus::default(), held_seq: None };
+        let waits_for = |&dependency| WaitsFor { dependency, status: DependencyStatus::default(), held_seq: None };
         Self {
             claim,
             queue,

@@ -61,14 +61,14 @@ static INJECTED: AtomicU8 = AtomicU8::new(0);
 
 /// Activates a bug in every core of this process.
 #[cfg(debug_assertions)]
-pub fn plant(plant: InjectedBug) {
-    INJECTED.store(plant as u8, Ordering::Relaxed);
+pub fn inject(bug: InjectedBug) {
+    INJECTED.store(bug as u8, Ordering::Relaxed);
 }
 
 /// Whether this bug is active.
 #[cfg(debug_assertions)]
-pub(crate) fn is_injected(plant: InjectedBug) -> bool {
-    INJECTED.load(Ordering::Relaxed) == plant as u8
+pub(crate) fn is_injected(bug: InjectedBug) -> bool {
+    INJECTED.load(Ordering::Relaxed) == bug as u8
 }
 
 /// Whether this bug is active. Always false in release builds.

@@ -222,9 +222,9 @@ fn keeps_room(demand: &Demand, view: &View) -> bool {
     first == Some(view.me)
 }
 
-fn is_busy(lack: &UnmetRequirement) -> bool {
+fn is_busy(unmet: &UnmetRequirement) -> bool {
     matches!(
-        lack,
+        unmet,
         UnmetRequirement::CpuBusy { .. } | UnmetRequirement::MemoryBusy { .. } | UnmetRequirement::GpuBusy { .. }
     )
 }

@@ -296,9 +296,9 @@ mod tests {
     fn a_day_of_400_jobs_with_20_metrics_each_takes_less_than_100_mb_of_the_log() {
         let mut summary = Summary::default();
         for metric in 0..20 {
-            let mut told = MetricSummary::of(number(0.712_345), 0, 1_700_000_000_000);
-            told.push(number(0.123_456_789), 4_000_000, 1_700_086_400_000);
-            summary.metrics.insert(format!("validation/metric_{metric}"), told);
+            let mut values = MetricSummary::of(number(0.712_345), 0, 1_700_000_000_000);
+            values.push(number(0.123_456_789), 4_000_000, 1_700_086_400_000);
+            summary.metrics.insert(format!("validation/metric_{metric}"), values);
         }
         let job = crate::JobId::only(crate::GroupId([7; 16]));
         let attempt = crate::AttemptId { job, epoch: 1, number: 1 };

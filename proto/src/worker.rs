@@ -27,7 +27,7 @@ use crate::view::View;
 use crate::waiting::Waiting;
 
 /// Delay before the start of a job is written to the log. A job that ends earlier needs only one event instead of two.
-pub(crate) const TELL_START_AFTER: Duration = Duration::from_millis(30);
+pub(crate) const REPORT_START_AFTER: Duration = Duration::from_millis(30);
 /// A suspicious attempt starts after this time even if no other node has confirmed that it knows about it.
 const ANNOUNCE_FOR: Duration = Duration::from_millis(2_000);
 /// From this epoch on, all attempts of a group are suspicious, because two coordinators were lost.
@@ -357,7 +357,7 @@ impl Worker {
     pub(crate) fn on_started(&mut self, now: Now, attempt: AttemptId, started_unix_ms: u64) {
         if self.slots.contains_key(&attempt) {
             self.untold.insert(attempt, started_unix_ms);
-            self.due.push_back((now.at + TELL_START_AFTER, attempt));
+            self.due.push_back((now.at + REPORT_START_AFTER, attempt));
         }
     }
 

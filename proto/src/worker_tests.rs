@@ -50,12 +50,12 @@ fn says(to: NodeId, reply: OfferReply) -> Did {
 }
 
 /// The end of an attempt without a log.
-fn tells(finished: AttemptFinished) -> Event {
+fn finished_event(finished: AttemptFinished) -> Event {
     Event::AttemptFinished { finished: Box::new(finished), inline: Vec::new() }
 }
 
 fn stopped(attempt: AttemptId, now: Now) -> Event {
-    tells(ended(attempt, Ending::Stopped, now))
+    finished_event(ended(attempt, Ending::Stopped, now))
 }
 
 /// A worker that runs one job, which [`TWO`] has offered.
@@ -88,7 +88,7 @@ fn a_repeated_offer_gets_a_reply_and_changes_nothing() {
     // This also applies when the attempt has ended and its end is being written to the log.
     let end = finished(attempt(7, 1, 1), Ending::Exited { code: 0 });
     let result = did(|out| worker.on_ended(at(2_000), Box::new(end.clone()), Vec::new(), out));
-    assert_eq!(result, Did::wrote([tells(end)]));
+    assert_eq!(result, Did::wrote([finished_event(end)]));
     let again = did(|out| worker.on_offer(at(2_001), TWO, offer(7, 1, &[1], &spec(1_000)), &view, out));
     assert_eq!(again, says(TWO, reply(7, 1, &[1], &[])));
     assert_eq!(did(|out| worker.run_next(at(2_001), &view, out)), Did::NOTHING);
@@ -196,7 +196,7 @@ fn each_refusal_names_its_reason() {
     let named = asking(&|requirement| requirement.nodes = ["another".to_owned()].into());
     let large = asking(&|requirement| requirement.memory = ByteSize(9 << 30));
     let gpu = asking(&|requirement| requirement.gpus = 1);
-    for (accepting, drained, spec, lack) in [
+    for (accepting, drained, spec, unmet) in [
         (Accepting::Yes, false, nine_cpus, UnmetRequirement::Cpu { total: 4_000 }),
         (Accepting::Yes, false, large, UnmetRequirement::Memory { total: ByteSize(8 << 30) }),
         (Accepting::Yes, false, gpu, UnmetRequirement::Gpu { total: 0 }),
@@ -214,7 +214,7 @@ fn each_refusal_names_its_reason() {
         let stamp = Stamp { hlc: Hlc::default(), position: position(TWO), event: 0 };
         view.nodes.get_mut(&ME).expect("this node").record.drained = Some((stamp, drained));
         let answered = did(|out| worker.on_offer(at(0), TWO, offer(7, 1, &[1], &spec), &view, out));
-        let expected = OfferReply { lacks: vec![lack], ..reply(7, 1, &[], &[1]) };
+        let expected = OfferReply { lacks: vec![unmet], ..reply(7, 1, &[], &[1]) };
         assert_eq!(answered, says(TWO, expected));
         assert_eq!(did(|out| worker.run_next(at(0), &view, out)), Did::NOTHING);
     }
@@ -258,7 +258,7 @@ fn a_running_attempt_is_stopped_once_and_ends_with_its_process() {
     assert_eq!(worker.used().cpu_milli, 1_000, "its process is still running");
     let end = finished(named[0], Ending::Stopped);
     let result = did(|out| worker.on_ended(at(9), Box::new(end.clone()), Vec::new(), out));
-    assert_eq!(result, Did::wrote([tells(end)]));
+    assert_eq!(result, Did::wrote([finished_event(end)]));
     assert_eq!(worker.used(), &Reservation::default());
 }
 
@@ -331,12 +331,12 @@ fn attempts_that_are_unknown_to_the_runner_are_lost() {
     let mut worker = Worker::new(capacity(4_000));
     let result = did(|out| worker.on_adopted(at(5), Vec::new(), &view, out));
     let lost = ended(attempt(7, 1, 1), Ending::Lost(LostReason::NotFound), at(5));
-    assert_eq!(result, Did::wrote([tells(lost.clone())]));
+    assert_eq!(result, Did::wrote([finished_event(lost.clone())]));
     let mut restarted = Worker::new(capacity(4_000));
     restarted.set_last_alive(900);
     let result = did(|out| restarted.on_adopted(at(5), Vec::new(), &view, out));
     let lost_then = AttemptFinished { ended_unix_ms: 900, ..lost };
-    assert_eq!(result, Did::wrote([tells(lost_then)]), "it ended when the node went down");
+    assert_eq!(result, Did::wrote([finished_event(lost_then)]), "it ended when the node went down");
 }
 
 #[test]
@@ -488,7 +488,7 @@ fn is_used_to(worker: &mut Worker, groups: impl IntoIterator<Item = u8>, took_ms
 fn exits(worker: &mut Worker, now: Now, attempt: AttemptId) {
     let end = finished(attempt, Ending::Exited { code: 0 });
     let result = did(|out| worker.on_ended(now, Box::new(end.clone()), Vec::new(), out));
-    assert_eq!(result, Did::wrote([tells(end)]));
+    assert_eq!(result, Did::wrote([finished_event(end)]));
 }
 
 #[test]
@@ -668,7 +668,7 @@ fn a_recount_waits_for_the_runner_and_includes_just_ended_attempts() {
 fn an_attempt_that_no_node_can_run_fails() {
     let mut view = view(&[TWO]);
     let lean = spec(1_000);
-    let ends = |failure| Did::wrote([tells(ended(attempt(7, 1, 1), Ending::NotStarted(failure), at(9)))]);
+    let ends = |failure| Did::wrote([finished_event(ended(attempt(7, 1, 1), Ending::NotStarted(failure), at(9)))]);
     let unprepared = |worker: &mut Worker, failure, view: &View| {
         did(|out| worker.on_unprepared(at(9), attempt(7, 1, 1), failure, view, out))
     };

@@ -394,7 +394,7 @@ pub(crate) async fn stop(mut client: Client, args: &StopArgs, output: Output) ->
     for id in &args.jobs {
         let id = find_job(&mut client, id).await?;
         match client.post::<Done>(&format!("/jobs/{}/stop", segment(&id)), &()).await {
-            Ok(done) => tell(&done, args.jobs.len(), output)?,
+            Ok(done) => print_result(&done, args.jobs.len(), output)?,
             // A failure must not prevent the other jobs from being stopped.
             Err(error @ CliError::Refused(_)) if args.jobs.len() > 1 => {
                 say(&format!("fnode: {error}"));
@@ -407,7 +407,7 @@ pub(crate) async fn stop(mut client: Client, args: &StopArgs, output: Output) ->
 }
 
 /// Prints one JSON value, or one per line if several jobs are changed.
-fn tell(done: &Done, of: usize, output: Output) -> Result<(), CliError> {
+fn print_result(done: &Done, of: usize, output: Output) -> Result<(), CliError> {
     if of == 1 || !output.is_json() { print_done(done, output).map(drop) } else { output.print_json_line(done) }
 }
 
@@ -419,7 +419,7 @@ async fn mark(
 ) -> Result<Exit, CliError> {
     for id in &args.jobs {
         let done = patch(&mut client, id, &request(!args.undo)).await?;
-        tell(&done, args.jobs.len(), output)?;
+        print_result(&done, args.jobs.len(), output)?;
     }
     Ok(Exit::Done)
 }

@@ -79,7 +79,7 @@ async fn check(client: &mut Client, output: Output) -> Result<Exit, CliError> {
     }
     bar.finish_and_clear();
     output.print(&all, checked_text)?;
-    Ok(if all.damaged.iter().all(|damage| damage.mended) { Exit::Done } else { Exit::Failed })
+    Ok(if all.damaged.iter().all(|damage| damage.repaired) { Exit::Done } else { Exit::Failed })
 }
 
 fn checked_text(all: &CacheChecked) -> String {
@@ -88,7 +88,7 @@ fn checked_text(all: &CacheChecked) -> String {
         return format!("{values}: all hashes are correct");
     }
     let rows = all.damaged.iter().map(|damage| {
-        let now = if damage.mended { "fetched again" } else { "removed; the next call computes it again" };
+        let now = if damage.repaired { "fetched again" } else { "removed; the next call computes it again" };
         vec![Cell::new(&damage.key), Cell::new(&damage.function), Cell::new(now)]
     });
     format!("{values}: {} damaged\n", all.damaged.len()) + &table(&["key", "function", "now"], rows)

@@ -39,12 +39,12 @@ pub enum NodeError {
     #[error("no node that can be reached has {0}; try again when more nodes are up (fnode status)")]
     Unreachable(String),
     /// No reachable node has the requested data, and it cannot be read from the archive either.
-    #[error("no node that can be reached has {what}; {trouble}")]
+    #[error("no node that can be reached has {what}; {cause}")]
     Archive {
         /// The requested data.
         what: String,
         /// The problem with the archive, and what to do about it.
-        trouble: Box<StorageError>,
+        cause: Box<StorageError>,
     },
     /// Only one node has the requested data, and it cannot be reached.
     #[error("{what} is on node {node}, which cannot be reached; try again when it is back (fnode status)")]

@@ -231,7 +231,7 @@ mod tests {
         check("node.PeerRequest", &samples);
         let here = PeerResponse::Held(true);
         let lease = PeerResponse::Lease(LeaseResponse::Compute);
-        let owed = PeerResponse::Archived(Archived::Queued {
+        let queued = PeerResponse::Archived(Archived::Queued {
             place: "s3://lab/x".to_owned(),
             why: Some("it is down".to_owned()),
         });
@@ -244,7 +244,7 @@ mod tests {
         let log = proto::entry::LogId { author: fixtures::samples::node(3), incarnation: 2 };
         let written_answer = PeerResponse::Written(VersionVector(BTreeMap::from([(log, 41)])));
         let more = [
-            ("Archived", &owed),
+            ("Archived", &queued),
             ("Having", &having),
             ("CacheHits", &hits),
             ("SeriesNames", &names),

@@ -28,7 +28,7 @@ pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRec
         .map(|(node, lacks)| NodeLacks {
             node: names.of(*node),
             is_passing: lacks.iter().all(UnmetRequirement::is_passing),
-            lacks: lacks.iter().map(|lack| lack_text(lack, &requirement)).collect(),
+            lacks: lacks.iter().map(|unmet| unmet_text(unmet, &requirement)).collect(),
         })
         .collect();
     let (summary, help) = sentences(explanation, &nodes, names);
@@ -161,8 +161,8 @@ fn sentences(explanation: &Explanation, nodes: &[NodeLacks], names: &Names) -> (
 }
 
 /// A sentence for an unmet requirement. `required` are the requirements of the job.
-fn lack_text(lack: &UnmetRequirement, required: &Requirement) -> String {
-    match lack {
+fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> String {
+    match unmet {
         UnmetRequirement::CpuBusy { free } => {
             format!("{} CPUs free, {} required", cpus(*free), cpus(required.cpu_milli))
         }

@@ -306,7 +306,7 @@ pub(crate) fn fold(
     medium: &dyn Medium,
     table: &dyn Table,
     ledger: &mut Ledger,
-    standing: &mut IndexMetadata,
+    metadata: &mut IndexMetadata,
     number: u64,
 ) -> Result<(), StoreError> {
     let mut reading = Reading::default();
@@ -321,7 +321,7 @@ pub(crate) fn fold(
             folding.old_infos = head.filter(|head| head.format[0] == 1).map(|_| BTreeSet::new());
         }
         while let Some((part, offset, len)) = reading.part().map_err(damaged)? {
-            folding.push(part, InlineAt::Base { number, offset, len }, is_new == Some(true), standing)?;
+            folding.push(part, InlineAt::Base { number, offset, len }, is_new == Some(true), metadata)?;
         }
         Ok(())
     })?;
@@ -329,12 +329,12 @@ pub(crate) fn fold(
     let head = head.filter(|_| reading.is_whole()).ok_or_else(|| damaged(SnapshotError::NotAsNamed))?;
     let jumps = ledger.jumps_at(&head.logs);
     ledger.raise(&head.logs);
-    standing.begin_at(number);
+    metadata.begin_at(number);
     let mut batch = Batch::new();
     ledger.write(&mut batch);
-    folding.apply(batch, standing)?;
+    folding.apply(batch, metadata)?;
     ledger.settle();
-    if jumps { index_remaining_blobs(medium, table, ledger, standing) } else { Ok(()) }
+    if jumps { index_remaining_blobs(medium, table, ledger, metadata) } else { Ok(()) }
 }
 
 /// If a log continues after a gap, the entries before the gap are no longer found, nor are the small blobs in them. The
@@ -343,7 +343,7 @@ fn index_remaining_blobs(
     medium: &dyn Medium,
     table: &dyn Table,
     ledger: &Ledger,
-    standing: &mut IndexMetadata,
+    metadata: &mut IndexMetadata,
 ) -> Result<(), StoreError> {
     for state in ledger.logs().values() {
         let mut seq = state.floor + 1;
@@ -355,8 +355,8 @@ fn index_remaining_blobs(
                 let entry = entry.map_err(|error| TableError::Corrupt(format!("an entry does not decode: {error}")))?;
                 inline::note(&mut batch, state.number, &entry);
             }
-            standing.digest = standing.digest.after(table, &batch)?;
-            batch.insert(keys::INDEX_METADATA.to_vec(), Some(cell::encode(standing)));
+            metadata.digest = metadata.digest.after(table, &batch)?;
+            batch.insert(keys::INDEX_METADATA.to_vec(), Some(cell::encode(metadata)));
             table.apply(batch)?;
             if entries.is_empty() {
                 break;
@@ -382,7 +382,7 @@ impl Folding<'_> {
         part: SnapshotPart,
         place: InlineAt,
         is_new: bool,
-        standing: &mut IndexMetadata,
+        metadata: &mut IndexMetadata,
     ) -> Result<(), StoreError> {
         let part = match (&mut self.old_infos, part) {
             (Some(infos), SnapshotPart::Record(key, record)) => {
@@ -399,13 +399,13 @@ impl Folding<'_> {
         };
         self.fold.apply_part(part, place, is_new)?;
         self.parts += 1;
-        if self.parts.is_multiple_of(BATCH_PARTS) { self.apply(Batch::new(), standing) } else { Ok(()) }
+        if self.parts.is_multiple_of(BATCH_PARTS) { self.apply(Batch::new(), metadata) } else { Ok(()) }
     }
 
-    fn apply(&mut self, mut batch: Batch, standing: &mut IndexMetadata) -> Result<(), StoreError> {
+    fn apply(&mut self, mut batch: Batch, metadata: &mut IndexMetadata) -> Result<(), StoreError> {
         std::mem::replace(&mut self.fold, Fold::new(self.table)).finish(&mut batch)?;
-        standing.digest = standing.digest.after(self.table, &batch)?;
-        batch.insert(keys::INDEX_METADATA.to_vec(), Some(cell::encode(standing)));
+        metadata.digest = metadata.digest.after(self.table, &batch)?;
+        batch.insert(keys::INDEX_METADATA.to_vec(), Some(cell::encode(metadata)));
         Ok(self.table.apply(batch)?)
     }
 }

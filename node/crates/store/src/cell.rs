@@ -250,7 +250,7 @@ mod tests {
         assert!(open(&MemoryTable::default(), b"k", &[IN_PIECES, 0, 1]).is_err());
     }
 
-    fn standing() -> IndexMetadata {
+    fn metadata() -> IndexMetadata {
         let end = End { segment: 3, offset: 70_000 };
         let last = Some((Location { segment: 3, offset: 60_000, len: 10_000 }, [7; 8]));
         IndexMetadata { layout: LAYOUT, applied: end, last, base: 2, digest: Digest::EMPTY }
@@ -284,7 +284,7 @@ mod tests {
         store(&mut batch, b"k".to_vec(), &vec![7; 2 * PIECE], 0);
         let long = batch.remove(b"k".as_slice()).flatten().expect("put");
         let samples = [
-            Sample::new("what the table stands for", &standing(), encode(&standing())),
+            Sample::new("what the table stands for", &metadata(), encode(&metadata())),
             Sample::new("head of a log", &log_state(), encode(&log_state())),
             Sample::new("use of a project", &project_use(), encode(&project_use())),
             Sample::new("group record", &record, encode_record(&key, &record)),
@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn hostile_bytes_in_a_cell_are_harmless() {
-        attack("IndexMetadata", &encode(&standing()), |bytes| decode::<IndexMetadata>(bytes).is_ok());
+        attack("IndexMetadata", &encode(&metadata()), |bytes| decode::<IndexMetadata>(bytes).is_ok());
         attack("LogState", &encode(&log_state()), |bytes| decode::<LogState>(bytes).is_ok());
         let place = encode(&InlineAt::Base { number: 2, offset: 70_000, len: 300 });
         attack("InlineAt", &place, |bytes| decode::<InlineAt>(bytes).is_ok());

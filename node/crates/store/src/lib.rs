@@ -160,7 +160,7 @@ impl Store {
             let _ = medium.remove(draft);
         }
         let sound = recover::recover(&medium, source.as_mut())?;
-        let RecoveredStore { table, journal, ledger, standing, bases, live, groups, notices } = sound;
+        let RecoveredStore { table, journal, ledger, metadata, bases, live, groups, notices } = sound;
         let snapshots = bases.iter().map(|(_, signed)| signed.clone()).collect();
         let mut recovered =
             Recovered { live, groups, notices, snapshots, floors: ledger.floors(), ..Recovered::default() };
@@ -193,7 +193,7 @@ impl Store {
         let (commands, inbox) = mpsc::channel(QUEUE_MAX);
         let (tasks, waiting) = mpsc::channel(TASKS_MAX);
         let spawn = || -> std::io::Result<()> {
-            let writer = Writer::new(shared.clone(), source, (journal, ledger, standing), home)?;
+            let writer = Writer::new(shared.clone(), source, (journal, ledger, metadata), home)?;
             std::thread::Builder::new().name("store-write".to_owned()).spawn(move || writer.run(inbox))?;
             let worker = Worker::new(shared.clone(), commands.downgrade());
             std::thread::Builder::new().name("store-snapshot".to_owned()).spawn(move || worker.run(waiting))?;
@@ -499,7 +499,7 @@ impl Store {
         if let Err(StoreError::Index(error @ (TableError::Corrupt(_) | TableError::Io(_)))) = &result {
             self.shared.fail(error);
             // If the queue is full, it contains a commit, and the writer checks the index before each commit.
-            let _ = self.commands.try_send(Command::Mend);
+            let _ = self.commands.try_send(Command::Repair);
         }
         result
     }

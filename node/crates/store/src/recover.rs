@@ -39,7 +39,7 @@ pub(crate) struct RecoveredStore {
     pub(crate) table: Arc<dyn Table>,
     pub(crate) journal: Journal,
     pub(crate) ledger: Ledger,
-    pub(crate) standing: IndexMetadata,
+    pub(crate) metadata: IndexMetadata,
     /// Snapshots whose content is in the index, with their file numbers. The newest is last.
     pub(crate) bases: Vec<(u64, SignedSnapshot)>,
     /// Records that the core keeps in memory.
@@ -72,11 +72,11 @@ fn attempt(
 ) -> Result<RecoveredStore, StoreError> {
     let Opened { table, needs_verification } = source.open()?;
     let mut notices = Vec::new();
-    let standing = match read_standing(medium.as_ref(), table.as_ref())? {
-        Some(standing) if needs_verification && Digest::of(table.as_ref())? != standing.digest => {
+    let metadata = match read_metadata(medium.as_ref(), table.as_ref())? {
+        Some(metadata) if needs_verification && Digest::of(table.as_ref())? != metadata.digest => {
             return Err(TableError::Corrupt("a part of it is missing".to_owned()).into());
         }
-        Some(standing) => standing,
+        Some(metadata) => metadata,
         None => {
             if !made_again && !segments(medium.as_ref())?.is_empty() {
                 notices.push("the index was missing and was rebuilt from the journal".to_owned());
@@ -85,11 +85,11 @@ fn attempt(
         }
     };
     let logs = cell::load_logs(table.as_ref())?;
-    let (journal, ledger, standing) = replay(medium, table.as_ref(), standing, logs, &mut notices)?;
+    let (journal, ledger, metadata) = replay(medium, table.as_ref(), metadata, logs, &mut notices)?;
     let (live, groups) = (query::live(table.as_ref())?, query::unfinished_groups(table.as_ref())?);
     let mut bases = base::all(medium.as_ref())?;
-    bases.retain(|(number, _)| *number <= standing.base);
-    Ok(RecoveredStore { table, journal, ledger, standing, bases, live, groups, notices })
+    bases.retain(|(number, _)| *number <= metadata.base);
+    Ok(RecoveredStore { table, journal, ledger, metadata, bases, live, groups, notices })
 }
 
 impl IndexMetadata {
@@ -99,7 +99,7 @@ impl IndexMetadata {
 }
 
 /// Reads the metadata of the index. Returns `None` if the index is empty, and an error if it cannot be used.
-fn read_standing(medium: &dyn Medium, table: &dyn Table) -> Result<Option<IndexMetadata>, StoreError> {
+fn read_metadata(medium: &dyn Medium, table: &dyn Table) -> Result<Option<IndexMetadata>, StoreError> {
     let unusable = |reason: &str| Err(TableError::Corrupt(reason.to_owned()).into());
     let Some(bytes) = table.get(keys::INDEX_METADATA)? else {
         let mut empty = true;
@@ -109,22 +109,22 @@ fn read_standing(medium: &dyn Medium, table: &dyn Table) -> Result<Option<IndexM
         })?;
         return if empty { Ok(None) } else { unusable("its position in the journal is missing") };
     };
-    let standing: IndexMetadata = cell::decode(&bytes)?;
-    if standing.layout != LAYOUT {
+    let metadata: IndexMetadata = cell::decode(&bytes)?;
+    if metadata.layout != LAYOUT {
         return unusable("it has the layout of another version");
     }
-    if is_ahead(medium, &standing)? {
+    if is_ahead(medium, &metadata)? {
         return unusable("it contains entries that are not in the journal");
     }
-    Ok(Some(standing))
+    Ok(Some(metadata))
 }
 
 /// Whether the last record that was applied to the index is missing in the journal.
-fn is_ahead(medium: &dyn Medium, standing: &IndexMetadata) -> Result<bool, StoreError> {
-    if standing.base > 0 && bases(medium)?.last().is_none_or(|&newest| newest < standing.base) {
+fn is_ahead(medium: &dyn Medium, metadata: &IndexMetadata) -> Result<bool, StoreError> {
+    if metadata.base > 0 && bases(medium)?.last().is_none_or(|&newest| newest < metadata.base) {
         return Ok(true);
     }
-    let Some((location, sum)) = standing.last else { return Ok(false) };
+    let Some((location, sum)) = metadata.last else { return Ok(false) };
     if !segments(medium)?.contains(&location.segment) {
         return Ok(true);
     }
@@ -151,24 +151,24 @@ pub(crate) fn io_error(action: &'static str, medium: &dyn Medium, segment: u64, 
     StoreError::Io { action, path: medium.path(segment), source: Arc::new(error) }
 }
 
-/// Applies all journal entries after `standing.applied` to the index.
+/// Applies all journal entries after `metadata.applied` to the index.
 fn replay(
     medium: &Arc<dyn Medium>,
     table: &dyn Table,
-    standing: IndexMetadata,
+    metadata: IndexMetadata,
     logs: BTreeMap<LogId, LogState>,
     notices: &mut Vec<String>,
 ) -> Result<(Journal, Ledger, IndexMetadata), StoreError> {
-    let applied = standing.applied;
+    let applied = metadata.applied;
     let mut replay =
-        Replay { table, ledger: Ledger::new(logs), standing, pending: Vec::new(), bytes: 0, apart: BTreeMap::new() };
+        Replay { table, ledger: Ledger::new(logs), metadata, pending: Vec::new(), bytes: 0, apart: BTreeMap::new() };
     let mut end = applied;
     let (segments, bases) = (segments(medium.as_ref())?, bases(medium.as_ref())?);
     let numbers: BTreeSet<u64> = segments.iter().chain(&bases).copied().collect();
     for number in numbers {
         // Commits continue while a snapshot is being installed. Therefore its number can be lower than the last applied
         // segment.
-        if bases.contains(&number) && number > replay.standing.base {
+        if bases.contains(&number) && number > replay.metadata.base {
             replay.apply(end)?;
             replay.fold_base(medium.as_ref(), number, notices)?;
             if !segments.contains(&number) && number > end.segment {
@@ -191,7 +191,7 @@ fn replay(
     }
     let journal =
         Journal::open(medium.clone(), end).map_err(|error| io_error("write", medium.as_ref(), end.segment, error))?;
-    Ok((journal, replay.ledger, replay.standing))
+    Ok((journal, replay.ledger, replay.metadata))
 }
 
 fn replay_segment(
@@ -232,7 +232,7 @@ fn replay_segment(
 struct Replay<'a> {
     table: &'a dyn Table,
     ledger: Ledger,
-    standing: IndexMetadata,
+    metadata: IndexMetadata,
     pending: Vec<(VerifiedEntry, Location, u32)>,
     bytes: u64,
     /// Entries with missing predecessors. For each log, the last of them and their number.
@@ -271,14 +271,14 @@ impl Replay<'_> {
             ));
             return Ok(());
         }
-        base::fold(medium, self.table, &mut self.ledger, &mut self.standing, number)?;
+        base::fold(medium, self.table, &mut self.ledger, &mut self.metadata, number)?;
         let ledger = &self.ledger;
         self.apart.retain(|log, (last, _)| ledger.logs().get(log).is_none_or(|state| state.head.seq < *last));
         Ok(())
     }
 
     fn apply(&mut self, end: End) -> Result<(), StoreError> {
-        if self.pending.is_empty() && end == self.standing.applied {
+        if self.pending.is_empty() && end == self.metadata.applied {
             return Ok(());
         }
         let mut batch = Batch::new();
@@ -290,14 +290,14 @@ impl Replay<'_> {
             inline::note(&mut batch, *number, entry);
         }
         if let Some((entry, location, _)) = self.pending.last() {
-            self.standing.last = Some((*location, checksum_of(entry.signed())));
+            self.metadata.last = Some((*location, checksum_of(entry.signed())));
         }
         fold.finish(&mut batch)?;
         places.finish(&mut batch);
         self.ledger.write(&mut batch);
-        self.standing.applied = end;
-        self.standing.digest = self.standing.digest.after(self.table, &batch)?;
-        batch.insert(keys::INDEX_METADATA.to_vec(), Some(cell::encode(&self.standing)));
+        self.metadata.applied = end;
+        self.metadata.digest = self.metadata.digest.after(self.table, &batch)?;
+        batch.insert(keys::INDEX_METADATA.to_vec(), Some(cell::encode(&self.metadata)));
         self.table.apply(batch)?;
         self.ledger.settle();
         self.pending.clear();

@@ -310,7 +310,7 @@ struct Fragile {
 impl Table for Fragile {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TableError> {
         if self.read_fails.swap(false, Ordering::SeqCst) {
-            return Err(TableError::Corrupt("planted".to_owned()));
+            return Err(TableError::Corrupt("injected".to_owned()));
         }
         self.table.get(key)
     }
@@ -364,7 +364,7 @@ async fn an_index_that_fails_once_is_repaired_and_the_commit_succeeds() {
         let mut log = log(1);
         store.commit(vec![write(&mut log, 1)]).await.expect("stored");
         if corrupt { &fragile.read_fails } else { &fragile.apply_fails }.store(true, Ordering::SeqCst);
-        let changed = store.commit(vec![write(&mut log, 2)]).await.expect("mended").changed;
+        let changed = store.commit(vec![write(&mut log, 2)]).await.expect("repaired").changed;
         assert_eq!(changed.len(), 1);
         assert_eq!(fragile.move_away.load(Ordering::SeqCst), if corrupt { 2 } else { 0 });
         assert_eq!(store.cluster().expect("sound").secret_number, 2);
@@ -388,7 +388,7 @@ async fn commits_fail_until_the_index_can_be_opened() {
     assert_eq!(records(&medium, 1).len(), 1, "a failed commit leaves no data");
     assert!(matches!(store.cluster(), Err(StoreError::Index(TableError::Down))));
     fragile.open_fails.store(false, Ordering::SeqCst);
-    store.commit(vec![two]).await.expect("mended");
+    store.commit(vec![two]).await.expect("repaired");
     assert_eq!(store.cluster().expect("sound").secret_number, 2);
 }
 
@@ -402,7 +402,7 @@ async fn a_query_that_finds_a_damaged_index_starts_a_repair() {
     fragile.read_fails.store(true, Ordering::SeqCst);
     assert!(store.cluster().is_err());
     // An empty commit waits until the repair is finished.
-    store.commit(Vec::new()).await.expect("mended");
+    store.commit(Vec::new()).await.expect("repaired");
     assert_eq!(fragile.move_away.load(Ordering::SeqCst), 2);
     assert_eq!(store.cluster().expect("sound").secret_number, 7);
 }

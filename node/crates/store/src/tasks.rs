@@ -175,7 +175,7 @@ impl Worker {
 
     fn compact(&mut self, before_unix_ms: u64) -> Result<VersionVector, StoreError> {
         let medium = self.shared.medium.clone();
-        let (newest, floors) = self.on_writer(|writer| Ok((writer.standing.base, writer.ledger.floors())))?;
+        let (newest, floors) = self.on_writer(|writer| Ok((writer.metadata.base, writer.ledger.floors())))?;
         let Some(signed) = base::name(medium.as_ref(), newest) else { return Ok(floors) };
         let listed = |error| io_error("list", medium.as_ref(), 0, error);
         let mut gone: Vec<u64> = Vec::new();
@@ -241,7 +241,7 @@ impl Writer {
     fn begin_base(&mut self) -> Result<u64, StoreError> {
         match self.journal.end() {
             // The current segment is still empty, so it can be used.
-            end if end.segment > self.standing.base && end.offset == FIRST => Ok(end.segment),
+            end if end.segment > self.metadata.base && end.offset == FIRST => Ok(end.segment),
             end => {
                 let medium = self.shared.medium.clone();
                 self.journal.begin_segment().map_err(|error| io_error("create", medium.as_ref(), end.segment, error))
@@ -255,23 +255,23 @@ impl Writer {
         for &(content, offset, len) in blobs {
             inline::note_base(&mut batch, content, cell::InlineAt::Base { number, offset, len });
         }
-        self.apply(batch, self.standing)
+        self.apply(batch, self.metadata)
     }
 
     /// Records that base `number` is applied.
     fn begin_at(&mut self, number: u64) -> Result<(), StoreError> {
-        let mut standing = self.standing;
-        standing.begin_at(number);
-        self.apply(Batch::new(), standing)
+        let mut metadata = self.metadata;
+        metadata.begin_at(number);
+        self.apply(Batch::new(), metadata)
     }
 
     /// Applies a batch to the index between two commits.
-    fn apply(&mut self, mut batch: Batch, mut standing: cell::IndexMetadata) -> Result<(), StoreError> {
+    fn apply(&mut self, mut batch: Batch, mut metadata: cell::IndexMetadata) -> Result<(), StoreError> {
         let table = self.open_table()?;
-        standing.digest = standing.digest.after(table.as_ref(), &batch)?;
-        batch.insert(keys::INDEX_METADATA.to_vec(), Some(cell::encode(&standing)));
+        metadata.digest = metadata.digest.after(table.as_ref(), &batch)?;
+        batch.insert(keys::INDEX_METADATA.to_vec(), Some(cell::encode(&metadata)));
         table.apply(batch)?;
-        self.standing = standing;
+        self.metadata = metadata;
         Ok(())
     }
 
@@ -283,7 +283,7 @@ impl Writer {
         let before: BTreeSet<GroupId> = unfinished(table.as_ref())?;
         let number = self.begin_base()?;
         base::commit(medium.as_ref(), number, signed)?;
-        let folded = base::fold(medium.as_ref(), table.as_ref(), &mut self.ledger, &mut self.standing, number);
+        let folded = base::fold(medium.as_ref(), table.as_ref(), &mut self.ledger, &mut self.metadata, number);
         drop(table);
         if let Err(StoreError::Index(error)) = &folded {
             // The base is already permanent, so repairing the index applies it.
@@ -307,7 +307,7 @@ impl Writer {
             }
         }
         self.ledger.write(&mut batch);
-        let applied = self.apply(batch, self.standing);
+        let applied = self.apply(batch, self.metadata);
         if applied.is_ok() {
             self.ledger.settle()
         } else {

@@ -59,7 +59,7 @@ pub(crate) enum Command {
     /// A short step of a snapshot task, which runs between two commits.
     Step(Step),
     /// A reader found that the index has failed, so the writer must repair it.
-    Mend,
+    Repair,
     /// Flushes the index, unlocks the directory, confirms, and exits.
     Close(oneshot::Sender<()>),
 }
@@ -70,7 +70,7 @@ pub(crate) struct Writer {
     source: Box<dyn TableSource>,
     journal: Journal,
     ledger: Ledger,
-    standing: IndexMetadata,
+    metadata: IndexMetadata,
     flusher: SyncSender<()>,
     unflushed: u64,
     /// Keeps the directory locked until the thread exits. `None` for a store in memory.
@@ -99,7 +99,7 @@ impl Writer {
     pub(crate) fn new(
         shared: Arc<Shared>,
         source: Box<dyn TableSource>,
-        (journal, ledger, standing): (Journal, Ledger, IndexMetadata),
+        (journal, ledger, metadata): (Journal, Ledger, IndexMetadata),
         home: Option<Arc<Home>>,
     ) -> std::io::Result<Self> {
         let (flusher, flush_requests) = sync_channel(1);
@@ -107,7 +107,7 @@ impl Writer {
         std::thread::Builder::new()
             .name("store-flush".to_owned())
             .spawn(move || flush(&of_flusher, &flush_requests))?;
-        Ok(Self { shared, source, journal, ledger, standing, flusher, unflushed: 0, home })
+        Ok(Self { shared, source, journal, ledger, metadata, flusher, unflushed: 0, home })
     }
 
     /// Executes commands until the store is closed.
@@ -125,7 +125,7 @@ impl Writer {
                         batch.push(request);
                     }
                     // The reader has already recorded the error. This command only wakes up the writer.
-                    Command::Mend => {}
+                    Command::Repair => {}
                     Command::Step(wanted) => step = Some(wanted),
                     Command::Close(done) => closing = Some(done),
                 }
@@ -192,11 +192,11 @@ impl Writer {
             self.source.suspect();
         }
         let sound = recover(&self.shared.medium, self.source.as_mut())?;
-        let RecoveredStore { table, journal, ledger, standing, bases, notices, .. } = sound;
+        let RecoveredStore { table, journal, ledger, metadata, bases, notices, .. } = sound;
         for notice in notices {
             tracing::warn!(target: "store", "{notice}");
         }
-        (self.journal, self.ledger, self.standing) = (journal, ledger, standing);
+        (self.journal, self.ledger, self.metadata) = (journal, ledger, metadata);
         *self.shared.table_mut() = Some(LiveTable::new(table));
         self.shared.set_bases(bases);
         self.shared.corrupt.store(false, Ordering::Release);
@@ -281,7 +281,7 @@ impl Writer {
         let mut places = Places::new(table);
         let mut changes = Batch::new();
         let mut outcomes: Vec<Outcome> = Vec::with_capacity(batch.len());
-        let mut standing = self.standing;
+        let mut metadata = self.metadata;
         for part in &plan.parts {
             let placed = match part {
                 Ok(placed) => placed,
@@ -296,18 +296,18 @@ impl Writer {
                 let location = Location { segment: start.segment, offset: start.offset + place.offset, len: place.len };
                 places.push(place.number, entry.position().seq, location)?;
                 inline::note(&mut changes, place.number, entry);
-                standing.last = Some((location, plan.checksum(place)));
+                metadata.last = Some((location, plan.checksum(place)));
             }
             outcomes.push(Ok(Committed { changed: fold.take_changed() }));
         }
         fold.finish(&mut changes)?;
         places.finish(&mut changes);
         self.ledger.write(&mut changes);
-        standing.applied = self.journal.end();
-        standing.digest = standing.digest.after(table, &changes)?;
-        changes.insert(keys::INDEX_METADATA.to_vec(), Some(cell::encode(&standing)));
+        metadata.applied = self.journal.end();
+        metadata.digest = metadata.digest.after(table, &changes)?;
+        changes.insert(keys::INDEX_METADATA.to_vec(), Some(cell::encode(&metadata)));
         table.apply(changes)?;
-        self.standing = standing;
+        self.metadata = metadata;
         Ok(outcomes)
     }
 

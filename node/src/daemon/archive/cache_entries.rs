@@ -137,7 +137,7 @@ pub(crate) async fn deliver(node: &NodeHandle, key: CacheKey, place: &Place) -> 
         Ok(true) => Ran::Delivered,
         // The result was evicted before it could be uploaded.
         Ok(false) => Ran::Dropped,
-        Err(trouble) => Ran::Failed(Failure::Store(trouble)),
+        Err(cause) => Ran::Failed(Failure::Store(cause)),
     }
 }
 
@@ -166,7 +166,7 @@ async fn put_value(node: &NodeHandle, place: &Place, key: CacheKey, note: &Cache
 pub(crate) async fn purge(node: &NodeHandle, key: CacheKey, place: &Place) -> Ran {
     match node.archives.objects.remove(place, &key_name(key)).await {
         Ok(()) => Ran::Delivered,
-        Err(trouble) => Ran::Failed(Failure::Store(trouble)),
+        Err(cause) => Ran::Failed(Failure::Store(cause)),
     }
 }
 
@@ -196,11 +196,11 @@ pub(crate) async fn download_result(
     let timeout = FETCH_MIN.max(Duration::from_millis(entry.took_ms));
     let name = value_name(entry.content);
     match tokio::time::timeout(timeout, download(archives, place, &name, (entry.content, entry.bytes))).await {
-        Ok(Err(NodeError::Archive { trouble, .. })) if trouble.is_missing() => Ok(None),
-        Ok(Err(NodeError::Archive { trouble, what })) if matches!(trouble.why, Why::Altered(_)) => {
+        Ok(Err(NodeError::Archive { cause, .. })) if cause.is_missing() => Ok(None),
+        Ok(Err(NodeError::Archive { cause, what })) if matches!(cause.why, Why::Altered(_)) => {
             // Remove the damaged object, so that the result can be uploaded again after it was computed.
             let _ = archives.objects.remove(place, &name).await;
-            Err(NodeError::Archive { trouble, what })
+            Err(NodeError::Archive { cause, what })
         }
         Ok(downloaded) => downloaded.map(Some),
         Err(_) => Ok(None),
@@ -219,17 +219,17 @@ pub(crate) async fn read_entry(
     let asked = tokio::time::timeout(LOOK_MAX, archives.objects.get(place, &name, RECORD_MAX)).await;
     let bytes = match asked {
         Ok(Ok(bytes)) => bytes,
-        Ok(Err(trouble)) if trouble.is_missing() => return Ok(None),
-        Ok(Err(trouble)) => return Err(NodeError::Archive { what: name, trouble: Box::new(trouble) }),
+        Ok(Err(cause)) if cause.is_missing() => return Ok(None),
+        Ok(Err(cause)) => return Err(NodeError::Archive { what: name, cause: Box::new(cause) }),
         Err(_) => {
-            let trouble = StorageError::silent(place, LOOK_MAX);
-            return Err(NodeError::Archive { what: name, trouble: Box::new(trouble) });
+            let cause = StorageError::silent(place, LOOK_MAX);
+            return Err(NodeError::Archive { what: name, cause: Box::new(cause) });
         }
     };
     let note = serde_json::from_slice::<KeyFile>(&bytes).ok().and_then(|file| file.note(key));
     let Some(note) = note else {
-        let trouble = StorageError::altered(place, &name);
-        return Err(NodeError::Archive { what: name, trouble: Box::new(trouble) });
+        let cause = StorageError::altered(place, &name);
+        return Err(NodeError::Archive { what: name, cause: Box::new(cause) });
     };
     // The result was purged, but the object store does not reflect this yet.
     let is_purged = known.purged.is_some_and(|stamp| note.made_unix_ms <= stamp.hlc.unix_ms);

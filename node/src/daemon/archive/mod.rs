@@ -47,7 +47,7 @@ pub(crate) struct Archives {
     cache: Option<Place>,
     signer: Identity,
     queue: UploadQueue,
-    troubles: Mutex<BTreeMap<Place, Down>>,
+    outages: Mutex<BTreeMap<Place, Down>>,
     wake: Notify,
     scratch: PathBuf,
 }
@@ -113,11 +113,11 @@ impl Archives {
         std::fs::create_dir_all(&scratch)?;
         let queue = UploadQueue::open(dir.join("owed"))?;
         let Places { archive, cache } = places;
-        Ok(Self { objects, archive, cache, signer, queue, troubles: Mutex::default(), wake: Notify::new(), scratch })
+        Ok(Self { objects, archive, cache, signer, queue, outages: Mutex::default(), wake: Notify::new(), scratch })
     }
 
-    fn troubles(&self) -> MutexGuard<'_, BTreeMap<Place, Down>> {
-        self.troubles.lock().unwrap_or_else(PoisonError::into_inner)
+    fn outages(&self) -> MutexGuard<'_, BTreeMap<Place, Down>> {
+        self.outages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds an upload to the queue. It survives a restart.
@@ -147,22 +147,22 @@ impl Archives {
     /// The place and the last error of a job whose upload is in the queue.
     fn queued_upload(&self, job: JobId) -> Option<Archived> {
         let (place, why) = self.queue.of_job(job)?;
-        let why = why.or_else(|| self.troubles().get(&place).map(|down| down.line.clone()));
+        let why = why.or_else(|| self.outages().get(&place).map(|down| down.line.clone()));
         Some(Archived::Queued { place: place.to_string(), why })
     }
 
     /// Whether a request to `place` makes sense now. False for some time after an error.
     fn may_ask(&self, place: &Place) -> bool {
-        self.troubles().get(place).is_none_or(|down| down.until <= Instant::now())
+        self.outages().get(place).is_none_or(|down| down.until <= Instant::now())
     }
 
     /// Takes the next task that is due.
     fn next(&self) -> Option<Task> {
         let now = Instant::now();
-        let mut troubles = self.troubles();
+        let mut outages = self.outages();
         let task =
-            self.queue.take(now, |place| troubles.get(place).is_none_or(|down| !down.is_tried && down.until <= now))?;
-        if let Some(down) = troubles.get_mut(&task.place) {
+            self.queue.take(now, |place| outages.get(place).is_none_or(|down| !down.is_tried && down.until <= now))?;
+        if let Some(down) = outages.get_mut(&task.place) {
             // One task finds out whether the place works again, and the others wait for it.
             down.is_tried = true;
         }
@@ -173,7 +173,7 @@ impl Archives {
         let (now, place) = (Instant::now(), task.place.clone());
         let result = match &ran {
             Ran::Delivered => Some(Ok(())),
-            Ran::Failed(Failure::Store(trouble)) if is_of_place(&trouble.why) => Some(Err(trouble.to_string())),
+            Ran::Failed(Failure::Store(cause)) if is_of_place(&cause.why) => Some(Err(cause.to_string())),
             _ => None,
         };
         match ran {
@@ -181,7 +181,7 @@ impl Archives {
             Ran::Early => self.queue.put_back(&task, now + LOOK_EVERY, None),
             Ran::Failed(failure) => {
                 let line = match failure {
-                    Failure::Store(trouble) => trouble.to_string(),
+                    Failure::Store(cause) => cause.to_string(),
                     Failure::Here(line) => line,
                 };
                 // The place has its own retry interval.
@@ -194,25 +194,25 @@ impl Archives {
 
     /// Records whether a place works. `None` if the task has shown nothing about the place.
     fn note_place(&self, place: Place, result: Option<Result<(), String>>) {
-        let mut troubles = self.troubles();
+        let mut outages = self.outages();
         match result {
             Some(Ok(())) => {
-                if troubles.remove(&place).is_some() {
+                if outages.remove(&place).is_some() {
                     tracing::info!(target: super::CLUSTER_LOG_TARGET, %place, "the object store works again");
                 }
             }
             Some(Err(line)) => {
-                let known = troubles.get(&place);
+                let known = outages.get(&place);
                 let tries = known.map_or(0, |down| down.tries + 1);
                 // Log each error only once, however many files wait for the place.
                 if known.is_none_or(|down| down.line != line) {
                     tracing::warn!(place = %place, "{line}");
                 }
                 let until = Instant::now() + backoff(tries);
-                troubles.insert(place, Down { line, tries, until, is_tried: false });
+                outages.insert(place, Down { line, tries, until, is_tried: false });
             }
             None => {
-                if let Some(down) = troubles.get_mut(&place) {
+                if let Some(down) = outages.get_mut(&place) {
                     down.is_tried = false;
                 }
             }
@@ -221,8 +221,8 @@ impl Archives {
 
     /// The time at which the next task may be due.
     fn due(&self) -> Option<Instant> {
-        let troubles = self.troubles();
-        self.queue.due(|place| match troubles.get(place) {
+        let outages = self.outages();
+        self.queue.due(|place| match outages.get(place) {
             Some(down) if down.is_tried => None,
             Some(down) => Some(down.until),
             None => Some(Instant::now()),
@@ -295,7 +295,7 @@ pub(crate) async fn probe(node: &NodeHandle) -> Vec<(&'static str, String, Resul
                     PROBE_MAX.as_secs()
                 ))
             };
-            let tried = tried.map_or_else(|_| slow(), |tried| tried.map_err(|trouble| trouble.to_string()));
+            let tried = tried.map_or_else(|_| slow(), |tried| tried.map_err(|cause| cause.to_string()));
             results.push((name, place.to_string(), tried));
         }
     }
@@ -343,7 +343,7 @@ mod tests {
         assert!(archives.next().is_none(), "no requests are sent for some time after an error");
         assert!(!archives.may_ask(&place) && archives.due().is_some());
         // The waiting time is over, so one task tries again.
-        archives.troubles().get_mut(&place).unwrap().until = Instant::now();
+        archives.outages().get_mut(&place).unwrap().until = Instant::now();
         let second = archives.next().expect("one task tries again");
         assert!(archives.next().is_none() && archives.due().is_none(), "the other tasks wait for it");
         archives.on_task_result(second, Ran::Delivered);

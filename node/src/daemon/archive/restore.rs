@@ -103,7 +103,7 @@ pub(crate) async fn archived_here(archives: &Archives, place: Option<Place>, job
     match head {
         Ok(Ok(Some((unix_ms, _)))) => Archived::Done { place, unix_ms },
         Ok(Ok(None)) => Archived::No,
-        Ok(Err(trouble)) => Archived::Unknown { why: trouble.to_string(), place },
+        Ok(Err(cause)) => Archived::Unknown { why: cause.to_string(), place },
         Err(_) => {
             Archived::Unknown { why: format!("{place} did not respond within {} s", STATUS_MAX.as_secs()), place }
         }
@@ -129,7 +129,7 @@ async fn recall(
     let dir = job_dir(job);
     let name = format!("{dir}/{}", area.manifest_name());
     let objects = &node.archives.objects;
-    let bytes = objects.get(place, &name, MANIFEST_MAX).await.map_err(|trouble| refused(job, trouble))?;
+    let bytes = objects.get(place, &name, MANIFEST_MAX).await.map_err(|cause| refused(job, cause))?;
     let altered = |name: &str| refused(job, StorageError { place: place.clone(), why: Why::Altered(name.to_owned()) });
     if ContentId::of(&bytes) != bundle.manifest {
         return Err(altered(&name));
@@ -151,13 +151,13 @@ async fn recall(
     Ok(manifest)
 }
 
-fn refused(job: JobId, trouble: StorageError) -> NodeError {
-    NodeError::Archive { what: format!("the files of job {job}"), trouble: Box::new(trouble) }
+fn refused(job: JobId, cause: StorageError) -> NodeError {
+    NodeError::Archive { what: format!("the files of job {job}"), cause: Box::new(cause) }
 }
 
 fn of_job(job: JobId, error: NodeError) -> NodeError {
     match error {
-        NodeError::Archive { trouble, .. } => refused(job, *trouble),
+        NodeError::Archive { cause, .. } => refused(job, *cause),
         error => error,
     }
 }
@@ -190,9 +190,9 @@ pub(crate) async fn download(
         file.map_err(|source| refused_file(name, StorageError { place: place.clone(), why: Why::Disk(source) }))?;
     let path = file.into_temp_path();
     let got = archives.objects.get_file(place, name, wanted, &path).await;
-    got.map(|()| path).map_err(|trouble| refused_file(name, trouble))
+    got.map(|()| path).map_err(|cause| refused_file(name, cause))
 }
 
-fn refused_file(name: &str, trouble: StorageError) -> NodeError {
-    NodeError::Archive { what: name.to_owned(), trouble: Box::new(trouble) }
+fn refused_file(name: &str, cause: StorageError) -> NodeError {
+    NodeError::Archive { what: name.to_owned(), cause: Box::new(cause) }
 }

@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn golden_owed() {
+    fn golden_upload_queue() {
         let place = || Place::parse("s3://lab/x").unwrap();
         let subjects = [
             ("a job", Subject::Job(samples::attempt())),

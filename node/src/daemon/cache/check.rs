@@ -33,7 +33,7 @@ pub(crate) struct Damage {
     pub(crate) function: String,
     /// Whether an intact copy was fetched from another node. Otherwise the result is gone from this node, and the next
     /// call of the function computes it again.
-    pub(crate) is_mended: bool,
+    pub(crate) is_repaired: bool,
 }
 
 impl NodeHandle {
@@ -45,7 +45,7 @@ impl NodeHandle {
         let cache = self.cache.clone();
         let mut checked = blocking(move || look(&cache, after)).await?;
         for damage in &mut checked.damaged {
-            damage.is_mended = bring(self, damage.key, None).await?;
+            damage.is_repaired = bring(self, damage.key, None).await?;
         }
         Ok(checked)
     }
@@ -82,7 +82,7 @@ fn look(cache: &Cache, after: Option<CacheKey>) -> Result<Checked, NodeError> {
         checked.bytes += note.bytes;
         if !is_sound(cache, key, note.content)? {
             files.remove(key);
-            checked.damaged.push(Damage { key, function: note.function.clone(), is_mended: false });
+            checked.damaged.push(Damage { key, function: note.function.clone(), is_repaired: false });
         }
         checked.next = Some(key);
     }

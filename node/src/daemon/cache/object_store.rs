@@ -15,7 +15,7 @@ pub(super) async fn import(node: &NodeHandle, key: CacheKey, reader: &Reader, na
     let Some(place) = node.archives.cache_place(named) else { return false };
     try_import(node, key, reader, place).await.unwrap_or_else(|error| {
         match error {
-            NodeError::Archive { trouble, .. } => node.archives.on_cache_error(key, place, &trouble),
+            NodeError::Archive { cause, .. } => node.archives.on_cache_error(key, place, &cause),
             error => tracing::debug!(key = %key.short(), %error, "cannot use a cached result from an object store"),
         }
         false

@@ -318,7 +318,7 @@ async fn build(
                 }
                 error => error.to_string(),
             };
-            tell_without(&log, &wanted.file_name, &why);
+            log_missing_packages(&log, &wanted.file_name, &why);
             Ok(None)
         }
         Err(EnvironmentError::Build { tail, .. }) => Err(StartFailure::Environment(tail)),
@@ -327,7 +327,7 @@ async fn build(
 }
 
 /// Writes into the job's log why packages are missing, because users look there first.
-fn tell_without(log: &Path, file: &str, why: &str) {
+fn log_missing_packages(log: &Path, file: &str, why: &str) {
     let line = format!("fnode: {file} could not be installed ({why}); the job goes on with the node's own packages\n");
     // The job can run without this line.
     let _ = job_files::append_to(log, LOG_MODE).and_then(|mut file| file.write_all(line.as_bytes()));

@@ -226,7 +226,7 @@ mod tests {
     use fixtures::golden::{Sample, check};
 
     #[test]
-    fn golden_ran_with() {
+    fn golden_runtime_info() {
         let gpu = LeasedGpu {
             uuid: "GPU-1".to_owned(),
             name: "NVIDIA H200".to_owned(),

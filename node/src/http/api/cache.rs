@@ -201,7 +201,7 @@ pub struct CacheDamage {
     pub function: String,
     /// Whether an intact copy was fetched from another node. Otherwise the result was removed from this node, and the
     /// next call computes it again.
-    pub mended: bool,
+    pub repaired: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

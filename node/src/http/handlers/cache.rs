@@ -189,7 +189,7 @@ pub(crate) async fn check(
     let damage = |damage: Damage| CacheDamage {
         key: damage.key.to_string(),
         function: damage.function,
-        mended: damage.is_mended,
+        repaired: damage.is_repaired,
     };
     Ok(Json(CacheChecked {
         values,

@@ -220,7 +220,7 @@ async fn accept(
 /// Whether no node is known to have the data. Nodes only look for a path after they have heard of a job that needs
 /// it.
 fn lacks_data(explanation: &Explanation) -> bool {
-    explanation.nodes.iter().all(|(_, lacks)| lacks.iter().any(|lack| matches!(lack, UnmetRequirement::Data(_))))
+    explanation.nodes.iter().all(|(_, lacks)| lacks.iter().any(|unmet| matches!(unmet, UnmetRequirement::Data(_))))
 }
 
 /// State of a job that ended before its explanation was requested.
