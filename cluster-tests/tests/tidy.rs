@@ -13,29 +13,18 @@ const FUNCTION_LINES_MAX: usize = 70;
 
 /// Files that may be longer, with the reason.
 const LONG_FILES: &[(&str, &str)] =
-    &[("node/src/daemon/actor.rs", "the one loop: an arm for everything that can happen")];
+    &[("node/crates/daemon/src/actor.rs", "the one loop: an arm for everything that can happen")];
 
 /// Functions that may be longer: file, name, reason.
 const LONG_FUNCTIONS: &[(&str, &str, &str)] = &[
     ("node/crates/net/src/start.rs", "start", "wires the parts of the swarm together, one after the other"),
-    ("node/src/daemon/start.rs", "begin", "starts the shells in the order in which they need each other"),
+    ("node/crates/daemon/src/start.rs", "begin", "starts the shells in the order in which they need each other"),
 ];
 
 /// Crates below `node/crates` that do input and output. They know `proto`, but not each other.
 const LAYERS: [&str; 6] = ["blobs", "exec", "metrics", "net", "objects", "store"];
 
-/// Layers that a folder of `node/src` may use. The command line and the HTTP API reach everything else through `node`.
-const USES: &[(&str, &[&str])] = &[
-    ("daemon", &LAYERS),
-    ("http", &["blobs", "exec", "metrics", "objects", "store"]),
-    ("cli", &["blobs", "exec", "objects"]),
-    ("doctor", &["exec"]),
-    ("sdk", &["exec"]),
-    ("main", &["exec"]),
-    ("lib", &[]),
-];
-
-/// Features of the daemon, each a folder of `node/src/daemon`.
+/// Features of the daemon, each a folder of `node/crates/daemon/src`.
 const FEATURES: [&str; 6] = ["archive", "cache", "cleanup", "cluster", "jobs", "replication"];
 
 /// Which feature uses which other one, and why. There must be no cycle.
@@ -161,7 +150,9 @@ fn layers_depend_on_proto_alone() {
         let manifest = manifest.unwrap_or_else(|error| panic!("{layer}: {error}"));
         let names = manifest.lines().filter_map(|line| words(line).next());
         found.extend(
-            names.filter(|name| LAYERS.contains(name) || *name == "node").map(|name| format!("{layer}: {name}")),
+            names
+                .filter(|name| LAYERS.contains(name) || ["api", "daemon", "server", "node"].contains(name))
+                .map(|name| format!("{layer}: {name}")),
         );
     }
     // The name of the package itself is a value, not the first word of a line.
@@ -169,25 +160,10 @@ fn layers_depend_on_proto_alone() {
 }
 
 #[test]
-fn folders_of_node_use_only_the_layers_that_they_may() {
-    let mut found = Vec::new();
-    for source in &sources() {
-        let Some(inside) = source.path.strip_prefix("node/src/") else { continue };
-        let folder = inside.split('/').next().unwrap_or_default().trim_end_matches(".rs");
-        let allowed = USES.iter().find(|(name, _)| *name == folder).map_or(&[][..], |(_, layers)| *layers);
-        for (at, line) in source.code() {
-            let used = named_layers(line).into_iter().filter(|layer| !allowed.contains(layer));
-            found.extend(used.map(|layer| format!("{}:{at}: {folder} uses {layer}", source.path)));
-        }
-    }
-    assert_none("not listed in USES", &found);
-}
-
-#[test]
 fn features_of_the_daemon_use_only_what_is_listed() {
     let mut used = BTreeSet::new();
     for source in &sources() {
-        let Some(inside) = source.path.strip_prefix("node/src/daemon/") else { continue };
+        let Some(inside) = source.path.strip_prefix("node/crates/daemon/src/") else { continue };
         let Some(feature) = FEATURES.into_iter().find(|name| inside.starts_with(&format!("{name}/"))) else { continue };
         for (_, line) in source.code() {
             let others = FEATURES.into_iter().filter(|&other| other != feature && names_feature(line, other));
@@ -203,28 +179,17 @@ fn features_of_the_daemon_use_only_what_is_listed() {
     assert!(used.is_empty(), "these features use each other in a cycle: {used:?}");
 }
 
-/// Whether a line names a feature by its path, such as `use crate::daemon::cache::Cache`.
+/// Whether a line names a feature by its path, such as `use crate::cache::Cache`.
 fn names_feature(line: &str, feature: &str) -> bool {
-    line.split("daemon::").skip(1).any(|rest| words(rest).next() == Some(feature))
-}
-
-/// Layers that a line names as crates, such as `use store::Journal`.
-fn named_layers(line: &str) -> Vec<&'static str> {
-    let names = |layer: &str| {
-        line.match_indices(&format!("{layer}::")).any(|(at, _)| {
-            let before = line[..at].trim_end_matches("::");
-            let is_whole = !before.ends_with(|c: char| c.is_alphanumeric() || c == '_');
-            is_whole && (before.len() == at || before.ends_with([' ', '(', '<', '&']))
-        })
-    };
-    LAYERS.into_iter().filter(|layer| names(layer)).collect()
+    line.split("crate::").skip(1).any(|rest| words(rest).next() == Some(feature))
 }
 
 /// Other nodes declare this one dead if its heartbeats are late. An ordinary function cannot wait for another task.
 #[test]
 fn the_event_loop_waits_only_for_its_next_event() {
     let sources = sources();
-    let source = sources.iter().find(|source| source.path == "node/src/daemon/actor.rs").expect("the event loop");
+    let source =
+        sources.iter().find(|source| source.path == "node/crates/daemon/src/actor.rs").expect("the event loop");
     let waiting: Vec<&str> =
         source.code().filter_map(|(_, line)| words(line.split_once("async fn ")?.1).next()).collect();
     assert_eq!(waiting, ["run", "close", "sleep_until"], "do slow work in a task that reports back to the loop");
@@ -351,9 +316,7 @@ fn exists(name: &str, known: &BTreeSet<&str>) -> bool {
 fn the_checks_themselves_see_what_they_should() {
     let text = "fn long() {\n    let x = 1;\n}\n\nimpl A {\n    pub(crate) async fn b(&self) {\n    }\n}\n";
     assert_eq!(functions(text), [("long".to_owned(), 1, 3), ("b".to_owned(), 6, 2)]);
-    assert_eq!(named_layers("use store::Journal; let x = ::net::y();"), ["net", "store"]);
-    assert_eq!(named_layers("use super::store::Journal; let x = crate::net::y() + my_blobs::z;"), [] as [&str; 0]);
-    assert!(names_feature("use crate::daemon::cache::Cache;", "cache") && !names_feature("use blobs::cache;", "cache"));
+    assert!(names_feature("use crate::cache::Cache;", "cache") && !names_feature("use blobs::cache;", "cache"));
     assert_eq!(quoted("a `b::c` d\n```\n`no`\n```\n`proto/src`"), ["b::c", "proto/src"]);
     let known = BTreeSet::from(["Core", "step"]);
     assert!(exists("Core::step", &known) && exists("fnode start", &known) && exists("proto/src", &known));

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
-use node::daemon::{Config, Home, Running, start};
+use daemon::{Config, Home, Running, start};
 use proto::job::IndexRanges;
 use proto::{GroupSpec, JobId};
 

@@ -11,7 +11,7 @@ fn main() -> ExitCode {
     match args.next() {
         Some(word) if word == "runner" => exec::runner::main(args),
         Some(word) if word == exec::runner::INSTALL_COMMAND => exec::runner::install_main(args),
-        Some(word) if word == "attend" => node::daemon::external_process_main(args),
+        Some(word) if word == "attend" => daemon::external_process_main(args),
         Some(word) if word == "gpu-probe" => node::cli::gpu_probe(args),
         Some(word) if word == "sdk-request" => node::cli::sdk_request(args),
         _ => command(&name),

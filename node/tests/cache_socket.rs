@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use node::daemon::{CacheTrust, Config, Home, NodeHandle, Running, start};
+use daemon::{CacheTrust, Config, Home, NodeHandle, Running, start};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use node::daemon::{Config, Home, NodeHandle, Running, start};
+use daemon::{Config, Home, NodeHandle, Running, start};
 use proto::event::Event;
 use proto::{GroupSpec, JobId, JobState, ProjectNote};
 

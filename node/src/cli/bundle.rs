@@ -18,10 +18,10 @@ use proto::{ContentId, Manifest, ManifestFile, codec};
 use super::checkout;
 use super::client::Client;
 use super::error::CliError;
-use crate::http::api::blob::{BlobResponse, BundleResponse};
-use crate::http::api::error::{ErrorBody, ErrorCode};
-use crate::http::api::record::{CheckoutInfo, DiffInfo};
-use crate::http::api::submit::{EnvironmentInfo, EnvironmentRuleOption};
+use api::blob::{BlobResponse, BundleResponse};
+use api::error::{ErrorBody, ErrorCode};
+use api::record::{CheckoutInfo, DiffInfo};
+use api::submit::{EnvironmentInfo, EnvironmentRuleOption};
 use blobs::{PackProgress, RESERVE_BYTES, Survey, survey};
 
 /// Number of bytes that are read at a time.

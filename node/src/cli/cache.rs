@@ -12,8 +12,8 @@ use super::exit::Exit;
 use super::output::{Output, fields, table};
 use super::time::{ago, counted, date, length, now_unix_ms};
 use super::verify::verify;
-use crate::http::api::Done;
-use crate::http::api::cache::{
+use api::Done;
+use api::cache::{
     CacheChange, CacheCollectRequest, CacheCollected, CacheKeepRequest, CachePurgeRequest, CachePurged, CacheStats,
     CacheValue, CacheValues, CacheWhy,
 };

@@ -11,7 +11,7 @@ use std::time::Duration;
 use proto::Manifest;
 use proto::job::CHECKOUT_TEXT_MAX;
 
-use crate::http::api::record::CheckoutInfo;
+use api::record::CheckoutInfo;
 use exec::inventory::command::{self, OUTPUT_MAX};
 
 /// Maximum time to wait for git.

@@ -19,9 +19,9 @@ use serde::de::DeserializeOwned;
 use tokio::net::{TcpStream, UnixStream};
 
 use super::error::CliError;
-use crate::http::api::error::{ErrorBody, ErrorCode, ErrorResponse};
-use crate::http::guard::is_proof;
-use crate::http::{API_PREFIX, ApiFile, CHALLENGE_HEADER, PROOF_HEADER, VERSION_HEADER};
+use api::error::{ErrorBody, ErrorCode, ErrorResponse};
+use server::is_proof;
+use server::{API_PREFIX, ApiFile, CHALLENGE_HEADER, PROOF_HEADER, VERSION_HEADER};
 
 /// Maximum time to wait for the headers of a response. It is longer than any time limit of the daemon, so that errors
 /// of the daemon are received.

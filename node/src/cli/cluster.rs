@@ -19,14 +19,10 @@ use super::exit::Exit;
 use super::jobs;
 use super::output::{Output, fields, say, table, write_out};
 use super::time::{ago, counted, date, now_unix_ms};
-use crate::http::api::job::JobPage;
-use crate::http::api::node::{
-    AcceptingState, DrainRequest, LabelRequest, NodeInfo, NodeStatus, Nodes, PresenceState, Status,
-};
-use crate::http::api::project::{
-    ProjectInfo, ProjectNoteInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects,
-};
-use crate::http::api::{Done, Finding, Findings, Invitation, InviteRequest, SecretNames, ShutdownRequest, Verdict};
+use api::job::JobPage;
+use api::node::{AcceptingState, DrainRequest, LabelRequest, NodeInfo, NodeStatus, Nodes, PresenceState, Status};
+use api::project::{ProjectInfo, ProjectNoteInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
+use api::{Done, Finding, Findings, Invitation, InviteRequest, SecretNames, ShutdownRequest, Verdict};
 use proto::ByteSize;
 
 /// Maximum time between two updates of `status --watch`. Events cause additional updates.
@@ -343,7 +339,7 @@ pub(crate) async fn secret(mut client: Client, command: SecretCommand, output: O
 
 /// Reads the value, without the line break that editors and `echo` add.
 fn read_secret(args: &SecretSetArgs) -> Result<Bytes, CliError> {
-    let max = crate::daemon::SECRET_MAX as u64 + 2;
+    let max = daemon::SECRET_MAX as u64 + 2;
     let mut value = Vec::new();
     let (path, read) = match &args.file {
         Some(path) => {
@@ -362,7 +358,7 @@ fn read_secret(args: &SecretSetArgs) -> Result<Bytes, CliError> {
     if value.ends_with(b"\n") {
         value.pop();
     }
-    if value.len() > crate::daemon::SECRET_MAX {
+    if value.len() > daemon::SECRET_MAX {
         return Err(CliError::usage(
             "the value is longer than 64 KiB",
             "store a file on the nodes and use its path with --data",

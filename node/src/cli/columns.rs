@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use crate::http::api::job::JobLine;
-use crate::http::api::record::RecordInfo;
+use api::job::JobLine;
+use api::record::RecordInfo;
 
 /// Columns of every row, in this order. Parameters, metrics and tags follow, sorted by name.
 pub(super) const FIXED: [&str; 31] = [
@@ -146,8 +146,8 @@ pub(super) fn number(value: &Value) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::api::record::CheckoutInfo;
-    use crate::http::api::track::MetricInfo;
+    use api::record::CheckoutInfo;
+    use api::track::MetricInfo;
     use serde_json::json;
 
     #[test]

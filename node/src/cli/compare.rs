@@ -14,9 +14,9 @@ use super::error::CliError;
 use super::exit::Exit;
 use super::find_job::find_job;
 use super::output::{Output, table_as_titled};
-use crate::http::api::blob::Outputs;
-use crate::http::api::job::JobDetails;
-use crate::http::api::record::RecordInfo;
+use api::blob::Outputs;
+use api::job::JobDetails;
+use api::record::RecordInfo;
 
 /// Maximum length of a value in tables. `--json` prints complete values.
 const VALUE_MAX: usize = 40;

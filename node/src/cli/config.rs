@@ -8,8 +8,8 @@ use super::cluster::print_done;
 use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Output, say, table};
-use crate::http::api::Done;
-use crate::http::api::node::{LimitRequest, SettingInfo, SettingsInfo};
+use api::Done;
+use api::node::{LimitRequest, SettingInfo, SettingsInfo};
 
 /// Prints the settings of the running daemon. `next` are those of a daemon that would be started now without options.
 pub(crate) async fn show(mut client: Client, next: Vec<SettingInfo>, output: Output) -> Result<Exit, CliError> {

@@ -9,7 +9,7 @@ use clap::CommandFactory as _;
 use super::exit::Exit;
 use super::guess;
 use super::output::clean;
-use crate::http::api::error::{ErrorBody, ErrorCode};
+use api::error::{ErrorBody, ErrorCode};
 use blobs::PackError;
 
 /// Why a command failed.

@@ -18,10 +18,10 @@ use super::jobs::filter_pairs;
 use super::output::{ForTerminal, Output, say};
 use super::sheet::{Column, Kind, Sheet};
 use super::time::counted;
-use crate::http::api::Done;
-use crate::http::api::error::ErrorCode;
-use crate::http::api::job::{JobLine, JobPage};
-use crate::http::api::track::{MetricSeries, SeriesNames};
+use api::Done;
+use api::error::ErrorCode;
+use api::job::{JobLine, JobPage};
+use api::track::{MetricSeries, SeriesNames};
 
 /// Number of jobs per request. With their records, a response has about one megabyte.
 const PAGE: u32 = 200;

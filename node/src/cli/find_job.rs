@@ -6,7 +6,7 @@ use super::client::{Client, query};
 use super::error::CliError;
 use super::output::say;
 use super::time::{ago, now_unix_ms};
-use crate::http::api::job::{JobLine, JobPage};
+use api::job::{JobLine, JobPage};
 
 /// Replaces the name of a job by the id of the newest job with this name. If there are several, prints which one it is.
 /// Ids and their beginnings do not change, and neither do unknown names, because the daemon explains them better.

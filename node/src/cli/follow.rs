@@ -18,9 +18,9 @@ use super::exit::Exit;
 use super::find_job::find_job;
 use super::jobs::alone;
 use super::output::{Output, say, write_out};
-use crate::http::ATTEMPT_HEADER;
-use crate::http::api::error::ErrorCode;
-use crate::http::api::job::{AttemptInfo, JobDetails, JobStatus};
+use api::error::ErrorCode;
+use api::job::{AttemptInfo, JobDetails, JobStatus};
+use server::ATTEMPT_HEADER;
 
 /// Maximum time to wait for the daemon. If it was killed, its runner starts it again within seconds.
 const RECONNECT_MAX: Duration = Duration::from_secs(30);
@@ -358,7 +358,7 @@ async fn reconnect(client: &mut Client, error: CliError) -> Result<(), CliError>
     let deadline = Instant::now() + RECONNECT_MAX;
     loop {
         tokio::time::sleep(RECONNECT_EVERY).await;
-        match client.get::<crate::http::api::node::NodeInfo>("/node").await {
+        match client.get::<api::node::NodeInfo>("/node").await {
             Ok(_) => return Ok(()),
             Err(_) if Instant::now() >= deadline => return Err(error),
             Err(_) => {}

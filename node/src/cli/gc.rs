@@ -10,7 +10,7 @@ use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Output, table};
 use super::time::counted;
-use crate::http::api::{CollectRequest, Collected};
+use api::{CollectRequest, Collected};
 
 pub(crate) async fn gc(mut client: Client, args: &GcArgs, output: Output) -> Result<Exit, CliError> {
     let request = CollectRequest {

@@ -21,7 +21,7 @@ use super::exit::Exit;
 use super::find_job::find_job;
 use super::output::{Output, harmless_path};
 use super::time::counted;
-use crate::http::api::blob::{BlobCheck, FetchEvent, OutputFile, OutputKind, Outputs};
+use api::blob::{BlobCheck, FetchEvent, OutputFile, OutputKind, Outputs};
 
 /// The output of the command.
 #[derive(Serialize)]

@@ -14,8 +14,8 @@ use super::exit::Exit;
 use super::find_job::find_job;
 use super::output::{Output, table};
 use super::time::length;
-use crate::http::api::error::{ErrorBody, ErrorCode};
-use crate::http::api::job::{JobDetails, JobLine, JobPage, JobStatus};
+use api::error::{ErrorBody, ErrorCode};
+use api::job::{JobDetails, JobLine, JobPage, JobStatus};
 
 /// Name of the artifact.
 const ARTIFACT: &str = "foundations_stages.json";
@@ -251,7 +251,7 @@ fn quoted(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::api::node::NodeRef;
+    use api::node::NodeRef;
 
     const RECORD: &str = r#"{"v": 1, "runs": [{"params": {}, "last": "b", "stages": [
         {"uuid": "a", "name": "load \"x\"", "state": "completed", "needs": [], "node": "n1", "hit": true, "seconds": 0.012,

@@ -15,9 +15,9 @@ use super::find_job::find_job;
 use super::output::{Output, fields, say, table};
 use super::time::{ago, counted, date, length, now_unix_ms};
 use super::{compare, follow, get, graph, record, rerun, track};
-use crate::http::api::Done;
-use crate::http::api::explain::JobExplanation;
-use crate::http::api::job::{
+use api::Done;
+use api::explain::JobExplanation;
+use api::job::{
     ArchiveInfo, AttemptInfo, CheckpointInfo, Counts, JobDetails, JobLine, JobPage, JobStatus, MarkRequest,
 };
 
@@ -215,7 +215,7 @@ fn job_text(job: &JobDetails) -> String {
         texts.collect::<Vec<_>>().join("\n")
     };
     let size = |bytes: u64| if bytes == 0 { String::new() } else { ByteSize(bytes).to_string() };
-    let bundle = |bundle: &crate::http::api::blob::BundleInfo| {
+    let bundle = |bundle: &api::blob::BundleInfo| {
         format!(
             "{}, {}, {}",
             counted(bundle.files, "file"),

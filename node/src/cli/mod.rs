@@ -54,8 +54,8 @@ use exit::Exit;
 use output::{Output, say, write_out};
 use settings::{Origin, SOCKET_VARIABLE, Setting, Settings, Variables, home};
 
-use crate::http::SHARED_SOCKET;
 use exec::inventory::gpu::{ProbeArgs, probe_main};
+use server::SHARED_SOCKET;
 
 /// Runs the command line `args`, which includes the name of the program, and returns the exit status.
 #[must_use]

@@ -12,7 +12,7 @@ use comfy_table::{Cell, Color, ContentArrangement, Table, presets};
 use serde::Serialize;
 
 use super::error::CliError;
-use crate::http::api::job::JobStatus;
+use api::job::JobStatus;
 
 /// The format of results.
 #[derive(Clone, Copy, Debug)]

@@ -10,8 +10,8 @@ use super::error::CliError;
 use super::exit::Exit;
 use super::find_job::find_job;
 use super::output::{Output, write_out};
-use crate::daemon::RuntimeInfo;
-use crate::http::api::record::CheckoutInfo;
+use api::record::CheckoutInfo;
+use api::runtime_info::RuntimeInfo;
 
 /// Number of characters of a commit id that are printed. `--json` prints the whole id.
 const COMMIT_SHOWN: usize = 12;
@@ -71,7 +71,7 @@ pub(super) fn runtime_info(with: &RuntimeInfo) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::api::record::DiffInfo;
+    use api::record::DiffInfo;
 
     #[test]
     fn a_checkout_is_described_in_a_few_lines() {

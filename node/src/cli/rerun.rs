@@ -8,8 +8,8 @@ use super::exit::Exit;
 use super::find_job::find_job;
 use super::output::{Output, fields, say};
 use super::time::date;
-use crate::http::api::job::JobDetails;
-use crate::http::api::submit::{RerunRequest, SubmitResponse};
+use api::job::JobDetails;
+use api::submit::{RerunRequest, SubmitResponse};
 
 pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Output) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;

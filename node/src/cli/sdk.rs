@@ -11,7 +11,7 @@ use super::args::SdkInstallArgs;
 use super::error::{CliError, plain};
 use super::exit::Exit;
 use super::output::{Output, say};
-use crate::sdk;
+use daemon::sdk;
 
 /// Prints the directories for packages and commands of an interpreter: those of its virtual environment, or those of
 /// the user.

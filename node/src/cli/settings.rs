@@ -17,12 +17,10 @@ use serde::Deserialize;
 use super::args::{StartArgs, address};
 use super::error::CliError;
 use super::values;
-use crate::daemon::{
-    API_PORT, COPY_RATE, COPY_RATE_MIN, CacheTrust, Config, Home, JobUsers, P2P_PORT, Places, Retention,
-};
-use crate::http::api::node::SettingInfo;
-use crate::http::{SHARED_SOCKET, Sharing, Users};
+use api::node::SettingInfo;
+use daemon::{API_PORT, COPY_RATE, COPY_RATE_MIN, CacheTrust, Config, Home, JobUsers, P2P_PORT, Places, Retention};
 use objects::Place;
+use server::{SHARED_SOCKET, Sharing, Users};
 
 /// Path of the socket of a node that serves several users of this machine. The daemon opens this socket, and commands
 /// connect to it first.

@@ -20,9 +20,9 @@ use super::exit::Exit;
 use super::join::read_ticket;
 use super::output::{Output, fields, say};
 use super::settings::Settings;
-use crate::daemon::{self, CLUSTER_LOG_TARGET, Config, Home, Running};
-use crate::http::api::node::{NodeInfo, SettingInfo};
-use crate::http::{Api, ApiListener, Facts, Sharing};
+use api::node::{NodeInfo, SettingInfo};
+use daemon::{CLUSTER_LOG_TARGET, Config, Home, Running};
+use server::{Api, ApiListener, Facts, Sharing};
 
 /// Maximum time until a daemon in the background responds. Joining a cluster over a slow network takes time.
 const DETACH_MAX: Duration = Duration::from_secs(40);

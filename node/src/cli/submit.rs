@@ -15,10 +15,10 @@ use super::find_job::find_job;
 use super::follow::{self, Start};
 use super::output::{Output, fields, say};
 use super::time::{counted, now_unix_ms};
-use crate::http::api::error::ErrorCode;
-use crate::http::api::job::{JobDetails, JobStatus};
-use crate::http::api::node::NodeInfo;
-use crate::http::api::submit::{CACHE_MODE, DependencyInfo, SubmitRequest, SubmitResponse, check_project};
+use api::error::ErrorCode;
+use api::job::{JobDetails, JobStatus};
+use api::node::NodeInfo;
+use api::submit::{CACHE_MODE, DependencyInfo, SubmitRequest, SubmitResponse, check_project};
 use objects::VARIABLES;
 
 /// Maximum size of parameters, because they are stored in the log.

@@ -7,8 +7,8 @@ use proto::track::SYSTEM_PREFIX;
 use serde_json::Value;
 
 use super::time::counted;
-use crate::http::api::job::{JobDetails, JobLine};
-use crate::http::api::track::{MetricInfo, ScriptError};
+use api::job::{JobDetails, JobLine};
+use api::track::{MetricInfo, ScriptError};
 
 /// Maximum length of a value in tables. `--json` prints complete values.
 const VALUE_MAX: usize = 24;
@@ -98,7 +98,7 @@ pub(super) fn system(job: &JobDetails) -> String {
 
 /// The artifacts of a job, one per line.
 pub(super) fn artifacts(job: &JobDetails) -> String {
-    let line = |file: &crate::http::api::track::ArtifactInfo| {
+    let line = |file: &api::track::ArtifactInfo| {
         let named = if file.key == file.filename { String::new() } else { format!(" ({})", file.filename) };
         format!("{}{named}, {}", file.key, proto::ByteSize(file.size))
     };

@@ -20,8 +20,8 @@ use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Output, say, table};
 use super::time::counted;
-use crate::http::api::cache::{CacheCheckRequest, CacheChecked};
-use crate::http::api::submit::CACHE_MODE;
+use api::cache::{CacheCheckRequest, CacheChecked};
+use api::submit::CACHE_MODE;
 
 /// Variable with the path of a file. The Python package writes a line to this file for each cached call that it
 /// computed again.

@@ -49,6 +49,18 @@ pub struct Check {
     pub remedy: String,
 }
 
+impl From<Check> for api::Finding {
+    fn from(check: Check) -> Self {
+        let verdict = match check.state {
+            State::Ok => api::Verdict::Good,
+            State::Skipped => api::Verdict::Skipped,
+            State::Warn => api::Verdict::Warning,
+            State::Fail => api::Verdict::Bad,
+        };
+        Self { subject: check.name, verdict, text: check.finding, remedy: check.remedy }
+    }
+}
+
 /// Properties of the node that the checks need.
 #[derive(Clone, Debug)]
 pub struct Context {

@@ -1,4 +1,4 @@
-//! Clients for external storage: `s3://`, `gs://`, `az://` and `file://`. Used by `node/src/daemon/archive`.
+//! Clients for external storage: `s3://`, `gs://`, `az://` and `file://`. Used by `node/crates/daemon/src/archive`.
 //!
 //! Start with [`Place`], which describes a storage location. Then read `store.rs` (upload and download). Deliberately
 //! absent: what is stored and why, which the callers know. Downloaded data is not trusted: its hash is verified before

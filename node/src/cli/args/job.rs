@@ -362,7 +362,7 @@ pub(crate) struct LogsArgs {
 }
 
 fn parse_states(text: &str) -> Result<String, String> {
-    use crate::http::api::job::JobStatus;
+    use api::job::JobStatus;
     JobStatus::parse_set(text).map(|_| text.to_owned()).map_err(|part| {
         format!(
             "{part:?} is not a state; write queued, preparing, running, completed, failed, stopped, unfinished or ended"

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use proto::ByteSize;
 
 use crate::cli::values::{self, Pair};
-use crate::http::Users;
+use server::Users;
 
 pub(crate) const START_EXAMPLES: &str = "\
 Each option can also be set with a variable (FNODE_NAME, FNODE_LISTEN, …) or in config.toml in the data directory.

@@ -7,7 +7,7 @@ use clap::Args;
 use proto::ByteSize;
 
 use crate::cli::values::{self, Pair};
-use crate::http::api::submit::{EnvironmentRuleOption, OnLostOption, TriggerOption};
+use api::submit::{EnvironmentRuleOption, OnLostOption, TriggerOption};
 
 pub(crate) const EXAMPLES: &str = "\
 The job runs in its own copy of DIR, on the node that fits best. Files that match .fnodeignore (gitignore

@@ -5,8 +5,8 @@ use std::path::Path;
 use super::job_values::{JobValues, ram_bytes};
 use super::params::float_text;
 use super::yaml::{ConfigError, Entry, Map, Value, read_map};
-use crate::http::api::submit::GPUS_MAX;
-use crate::http::near::nearest;
+use api::submit::GPUS_MAX;
+use server::near::nearest;
 
 /// Name of the file.
 pub(crate) const FILE: &str = "job.config.yaml";

@@ -11,9 +11,9 @@ use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::follow;
 use crate::cli::output::Output;
-use crate::http::api::Done;
-use crate::http::api::error::ErrorCode;
-use crate::http::api::job::{JobDetails, JobLine, JobPage, JobStatus};
+use api::Done;
+use api::error::ErrorCode;
+use api::job::{JobDetails, JobLine, JobPage, JobStatus};
 
 /// Maximum time to wait until a job has stopped. A job has some seconds before it is killed, and its end must be
 /// written to the log.

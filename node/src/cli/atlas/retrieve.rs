@@ -20,9 +20,9 @@ use crate::cli::follow;
 use crate::cli::get::{copy, file_error, outputs};
 use crate::cli::output::{Output, say};
 use crate::cli::time::counted;
-use crate::http::api::blob::Outputs;
-use crate::http::api::error::ErrorCode;
-use crate::http::api::job::JobStatus;
+use api::blob::Outputs;
+use api::error::ErrorCode;
+use api::job::JobStatus;
 
 /// Maximum time to wait for a job that has not ended. A script that was killed or that runs in the background of a
 /// shell may be about to end.
@@ -178,7 +178,7 @@ fn merge(from: &Path, to: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::api::blob::{OutputFile, OutputKind};
+    use api::blob::{OutputFile, OutputKind};
 
     fn outputs_of(paths: &[&str]) -> Outputs {
         let file = |path: &&str| OutputFile {

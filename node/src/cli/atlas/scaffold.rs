@@ -8,7 +8,7 @@ use super::error::AtlasError;
 use super::queue::print;
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
-use crate::http::api::submit::check_project;
+use api::submit::check_project;
 
 /// Files of a new project. `{project}` is replaced by its name.
 const FILES: [(&str, &str); 3] = [

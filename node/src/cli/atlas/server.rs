@@ -12,8 +12,8 @@ use crate::cli::output::{Output, say};
 use crate::cli::settings::{Origin, Setting, Settings};
 use crate::cli::time::counted;
 use crate::cli::{cluster, small_runtime, start, values};
-use crate::daemon::Home;
-use crate::http::api::node::NodeInfo;
+use api::node::NodeInfo;
+use daemon::Home;
 
 type HomeDir = Setting<std::path::PathBuf>;
 

@@ -20,8 +20,8 @@ use crate::cli::args::{Cli, Command, SubmitArgs};
 use crate::cli::client::Client;
 use crate::cli::error::{CliError, explain_usage, plain};
 use crate::cli::submit::{Submitted, submit_job};
-use crate::http::api::node::NodeInfo;
-use crate::http::api::submit::CACHE_MODE;
+use api::node::NodeInfo;
+use api::submit::CACHE_MODE;
 
 /// Maximum size of parameters in the log. Larger parameters are only in a file of the submitted directory.
 const PARAMS_MAX: usize = 100 << 10;

@@ -15,9 +15,9 @@ use crate::cli::error::{CliError, plain};
 use crate::cli::exit::Exit;
 use crate::cli::follow::{self, Start};
 use crate::cli::output::{Output, say, write_out};
-use crate::daemon::Home;
-use crate::http::api::job::{JobDetails, JobStatus};
-use crate::http::api::node::NodeInfo;
+use api::job::{JobDetails, JobStatus};
+use api::node::NodeInfo;
+use daemon::Home;
 
 pub(crate) async fn submit(
     mut client: Client,
@@ -63,7 +63,7 @@ pub(crate) async fn drive(mut client: Client, driver: &Path, env: &str) -> Resul
     }
     let _: NodeInfo = client.get("/node").await?;
     let failed = |error: std::io::Error| CliError::Start(format!("cannot run {name}: {}", plain(&error)));
-    let sdk = crate::sdk::unpack(&Home::new(client.home()).sdk()).map_err(failed)?;
+    let sdk = daemon::sdk::unpack(&Home::new(client.home()).sdk()).map_err(failed)?;
     // Foundations imported drivers from the root of the project, so their own imports rely on that.
     let current_dir = std::env::current_dir().map_err(failed)?;
     let mut path = vec![current_dir, sdk];

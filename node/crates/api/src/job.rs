@@ -1,0 +1,541 @@
+//! Jobs in the API: a row of a list, all details of one job, and the queries and requests about jobs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proto::JobState;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::blob::BundleInfo;
+use super::ending::EndingInfo;
+use super::node::NodeRef;
+use super::record::{CheckoutInfo, RecordInfo};
+use super::submit::{DependencyInfo, EnvironmentInfo, OnLostOption};
+use super::track::{ArtifactInfo, TrackingInfo};
+use crate::runtime_info::RuntimeInfo;
+
+/// State of a job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum JobStatus {
+    /// The job has not started.
+    #[default]
+    Queued,
+    /// A node fetches the files of the job or builds its environment.
+    Preparing,
+    /// The process of the job runs.
+    Running,
+    /// The job ended with exit code 0.
+    Completed,
+    /// The job ended in another way, and no user stopped it.
+    Failed,
+    /// A user stopped the job.
+    Stopped,
+}
+
+/// Number of jobs of an array by state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Counts {
+    /// All jobs.
+    pub total: u64,
+    /// Jobs that have not started.
+    pub queued: u64,
+    /// Jobs whose files are being fetched or whose environment is being built. Only jobs on reachable nodes are
+    /// counted.
+    pub preparing: u64,
+    /// Jobs that run.
+    pub running: u64,
+    /// Jobs that ended with exit code 0.
+    pub completed: u64,
+    /// Jobs that failed.
+    pub failed: u64,
+    /// Jobs that a user stopped.
+    pub stopped: u64,
+}
+
+/// A row of a job list: one job, or an array as a whole.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct JobLine {
+    /// Id of the job. A member of an array has `GROUP/INDEX`.
+    pub id: String,
+    pub project: String,
+    /// Name that the user chose. May be empty.
+    #[serde(default)]
+    pub name: String,
+    /// User who submitted the job.
+    pub user: String,
+    /// State of the job. An array has the state of its unfinished jobs. After their end, it is `failed` if one of them
+    /// failed.
+    pub state: JobStatus,
+    /// Number of jobs by state. Only present for an array.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub array: Option<Counts>,
+    /// Id of the job that this job is a part of.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
+    /// Program and arguments.
+    pub command: Vec<String>,
+    /// Node of the current or last attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeRef>,
+    /// Time of the submission, in milliseconds since 1970.
+    pub submitted_unix_ms: u64,
+    /// Start of the attempt that decides the result, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_unix_ms: Option<u64>,
+    /// End of the job, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_unix_ms: Option<u64>,
+    /// How the job ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ending: Option<EndingInfo>,
+    /// Why a queued job has not started, or what happens to a running job whose node cannot be reached. A list has it
+    /// only if the query has `reasons=1`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+    /// Whether only the answering node is known to have stored the end of the job. The end cannot change any more once
+    /// a second node has stored it.
+    #[serde(default)]
+    pub provisional: bool,
+    /// Whether the job is hidden from lists by default.
+    #[serde(default)]
+    pub archived: bool,
+    #[serde(default)]
+    pub tags: BTreeMap<String, String>,
+    /// The record of the job's environment and code. Only present if the query has `record=1`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recorded: Option<RecordInfo>,
+    /// Parameters, metrics and artifacts that the job logged.
+    #[serde(flatten)]
+    pub tracking: TrackingInfo,
+}
+
+/// A page of a job list.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct JobPage {
+    /// The newest first, or the members of an array by index.
+    pub jobs: Vec<JobLine>,
+    /// Value of `after` for the next page. Empty on the last page.
+    #[serde(default)]
+    pub next: String,
+    /// With `current=1`: names of connected nodes whose latest jobs and metrics may be missing in this list.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub behind: Vec<String>,
+}
+
+/// Filters of `GET /jobs`. A job must match all of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct JobQuery {
+    /// Only jobs of this project.
+    pub project: String,
+    /// Only jobs in these states, separated by commas. `unfinished` and `ended` each stand for several states.
+    pub state: String,
+    /// Only jobs whose current or last attempt is on this node. Name, id or id prefix.
+    pub node: String,
+    /// Only jobs with this name.
+    pub name: String,
+    /// Only jobs of this user.
+    pub user: String,
+    /// Only jobs that were submitted in the last `within_s` seconds. 0: no limit.
+    pub within_s: u64,
+    /// Whether to include archived jobs.
+    pub all: bool,
+    /// Whether to include jobs that are parts of other jobs, such as the stages of a graph.
+    pub parts: bool,
+    /// Only parts of this job. Id or unique prefix.
+    pub parent: String,
+    /// `1`: include the record of each job's environment and code.
+    pub record: u8,
+    /// `1`: first wait, at most some seconds, until this node has everything that other nodes have written so far.
+    pub current: u8,
+    /// `1`: include why jobs wait.
+    pub reasons: u8,
+    /// Columns to sort by, separated by commas. `-` before a column sorts in descending order. Columns are
+    /// `submitted`, `started`, `ended`, `duration`, `state`, `user`, `project`, `name`, `node`, `tags`, `id`,
+    /// `command`, `metric:NAME` (its last value), `param:NAME` and `tag:NAME`. Missing values and NaN come last.
+    /// Equal jobs are sorted by submission, the newest first.
+    pub sort: String,
+    /// Maximum number of jobs, 1 to 1000. 0: 100.
+    pub limit: u32,
+    /// `next` of the previous page. `sort` must be the same.
+    pub after: String,
+}
+
+/// Filters of `GET /jobs/{id}/members`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct MemberQuery {
+    /// Only jobs in these states, as in `GET /jobs`.
+    pub state: String,
+    /// `1`: include the record of each job's environment and code.
+    pub record: u8,
+    /// `1`: include everything that the jobs have logged so far.
+    pub current: u8,
+    /// `1`: include why jobs wait.
+    pub reasons: u8,
+    /// Columns to sort by, as in `GET /jobs`. Equal jobs are sorted by index.
+    pub sort: String,
+    /// Maximum number of jobs, 1 to 1000. 0: 100.
+    pub limit: u32,
+    /// `next` of the previous page.
+    pub after: String,
+}
+
+/// All details of a job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct JobDetails {
+    /// The fields that lists also have.
+    #[serde(flatten)]
+    pub line: JobLine,
+    /// Required CPUs, in thousandths.
+    pub cpu_milli: u32,
+    /// Required memory, in bytes.
+    pub memory_bytes: u64,
+    /// Number of required GPUs.
+    pub gpus: u32,
+    /// Required free memory on each GPU, in bytes.
+    pub gpu_memory_bytes: u64,
+    /// Required Python version. Empty: any.
+    #[serde(default)]
+    pub python: String,
+    /// Labels that the node must have.
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    /// Nodes that may run the job. Empty: any.
+    #[serde(default)]
+    pub nodes: BTreeSet<String>,
+    /// Paths that must exist on the node.
+    #[serde(default)]
+    pub data: BTreeSet<String>,
+    /// Environment variables of the job.
+    #[serde(default)]
+    pub env: BTreeMap<String, String>,
+    /// Names of the secrets that the job receives.
+    #[serde(default)]
+    pub secrets: BTreeSet<String>,
+    /// Indices of an array, such as `1-1000`. Empty if the job is not an array.
+    #[serde(default)]
+    pub indices: String,
+    /// Maximum duration of an attempt, in seconds. 0: no limit.
+    pub timeout_s: u64,
+    /// Number of times to retry a failed job.
+    pub retries: u32,
+    /// What happens when the node of the job is lost.
+    pub on_lost: OnLostOption,
+    /// Jobs with a higher priority start first.
+    pub priority: i32,
+    /// Jobs that must end before this job starts.
+    #[serde(default)]
+    pub after: Vec<DependencyInfo>,
+    /// Parameters from the submission, as JSON text. Empty: none.
+    #[serde(default)]
+    pub params_json: String,
+    /// The submitted directory. Absent if the job starts in an empty directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bundle: Option<BundleInfo>,
+    /// The git checkout that the job was submitted from.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkout: Option<CheckoutInfo>,
+    /// The Python environment that is built for the job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environment: Option<EnvironmentInfo>,
+    /// Files that the job created or changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outputs: Option<BundleInfo>,
+    /// The checkpoint from which the next attempt continues if the current one is lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<CheckpointInfo>,
+    /// Names of reachable nodes that have the outputs and the log of the job, or its last checkpoint while it runs.
+    /// Absent if the job has no files beyond what every node stores.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_by: Option<Vec<String>>,
+    /// State of the job's archive in an object store. Absent if the job has no archive, or has no files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<ArchiveInfo>,
+    /// The node that places the job and restarts it when necessary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub coordinator: Option<NodeRef>,
+    /// Whether a user has asked to stop the job.
+    pub stop_requested: bool,
+    /// Whether the files of the job are kept when `fnode gc` frees space.
+    pub kept: bool,
+    /// Note that a user wrote.
+    #[serde(default)]
+    pub note: String,
+    /// Named files of the job that are already stored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub artifacts: Vec<ArtifactInfo>,
+    /// Every execution of the job, the oldest first. Empty for an array as a whole.
+    #[serde(default)]
+    pub attempts: Vec<AttemptInfo>,
+}
+
+/// Archive of a job's files in an object store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ArchiveInfo {
+    /// URL of the object store.
+    pub place: String,
+    /// Time at which the files were archived, in milliseconds since 1970. Absent if they are not archived yet, or if
+    /// this cannot be determined.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archived_unix_ms: Option<u64>,
+    /// Whether the files still have to be uploaded.
+    pub pending: bool,
+    /// Why the files are not archived yet, or why the archive cannot be read. Empty if there was no error.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub why: String,
+}
+
+/// One execution of a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AttemptInfo {
+    /// Id of the attempt, `EPOCH.NUMBER`.
+    pub id: String,
+    /// Node of the attempt.
+    pub node: NodeRef,
+    /// Start, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_unix_ms: Option<u64>,
+    /// End, in milliseconds since 1970. Absent if the attempt was lost, because nobody saw its end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_unix_ms: Option<u64>,
+    /// How the attempt ended, or that it was lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ending: Option<EndingInfo>,
+    /// Whether this attempt decided the result of the job.
+    pub counts: bool,
+    /// Used CPU time, in milliseconds.
+    pub cpu_ms: u64,
+    /// Largest resident set size, in bytes.
+    pub memory_max_bytes: u64,
+    /// Length of the complete log. Absent until the attempt has ended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub log_bytes: Option<u64>,
+    /// Machine, GPUs and packages of the attempt. While it runs, this is the current state of its node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runtime_info: Option<RuntimeInfo>,
+}
+
+/// A saved checkpoint directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CheckpointInfo {
+    /// Id of the attempt that wrote it, `EPOCH.NUMBER`.
+    pub attempt: String,
+    /// Node of that attempt.
+    pub node: NodeRef,
+    /// Time at which it was saved, in milliseconds since 1970.
+    pub saved_unix_ms: u64,
+    /// Sum of the file sizes.
+    pub total_bytes: u64,
+    /// Number of files, links and empty directories.
+    pub files: u32,
+}
+
+/// `PATCH /jobs/{id}/marks`. Fields that are absent do not change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct MarkRequest {
+    /// Whether to hide the job from lists by default.
+    pub archived: Option<bool>,
+    /// Whether to keep the files of the job when `fnode gc` frees space.
+    pub kept: Option<bool>,
+    /// Note of at most 4096 bytes.
+    pub note: Option<String>,
+    /// Tags to add or change.
+    pub tags: BTreeMap<String, String>,
+    /// Keys of tags to remove.
+    pub untag: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct OneJobQuery {
+    /// `1`: first wait until this node has everything that other nodes have written so far, and what a running job
+    /// has logged and saved. The response waits until the files of the job are stored. The request fails if the list
+    /// of files cannot be fetched.
+    pub current: u8,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct WaitQuery {
+    /// Maximum time to wait for the end of the job, in seconds, 1 to 60. 0: 30. After the end, the node waits up to 5
+    /// s until a second node has stored the end. If none has, the response is `provisional`.
+    pub timeout_s: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct LogQuery {
+    /// Start at this byte.
+    pub offset: u64,
+    /// Only the last `tail` lines of the current log. 0: all lines.
+    pub tail: u64,
+    /// Only lines that were written at or after this time, in milliseconds since 1970, with a precision of one
+    /// second. 0: all.
+    pub since_unix_ms: u64,
+    /// Id of the attempt, `EPOCH.NUMBER`. Empty: the latest.
+    pub attempt: String,
+    /// Read the first attempt after this one, `EPOCH.NUMBER`. A reader uses it to continue when an attempt has ended.
+    pub after_attempt: String,
+    /// `1`: wait for the attempt to start, and stream its log until it has ended.
+    pub follow: u8,
+}
+
+/// One event of a log that is read as server-sent events. The id of the event is `next_offset`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LogEvent {
+    /// Text of the log. Bytes that are not UTF-8 are replaced.
+    pub text: String,
+    /// Offset of the next event, in bytes.
+    pub next_offset: u64,
+}
+
+impl JobLine {
+    /// Time for which the job ran, or has run until now. `None` if it has not started, or if its last attempt was lost.
+    #[must_use]
+    pub fn duration_ms(&self, now_unix_ms: u64) -> Option<u64> {
+        let is_lost = self.ending.as_ref().is_some_and(|ending| ending.reason.is_lost());
+        let started = self.started_unix_ms.filter(|_| !is_lost)?;
+        Some(self.ended_unix_ms.unwrap_or(now_unix_ms).saturating_sub(started))
+    }
+}
+
+impl From<JobState> for JobStatus {
+    fn from(state: JobState) -> Self {
+        match state {
+            JobState::Queued => Self::Queued,
+            JobState::Preparing => Self::Preparing,
+            JobState::Running => Self::Running,
+            JobState::Completed => Self::Completed,
+            JobState::Failed => Self::Failed,
+            JobState::Stopped => Self::Stopped,
+        }
+    }
+}
+
+impl JobStatus {
+    /// Whether the job has ended.
+    #[must_use]
+    pub fn is_final(self) -> bool {
+        matches!(self, Self::Completed | Self::Failed | Self::Stopped)
+    }
+
+    /// The name of the state in JSON and in the command line.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Queued => "queued",
+            Self::Preparing => "preparing",
+            Self::Running => "running",
+            Self::Completed => "completed",
+            Self::Failed => "failed",
+            Self::Stopped => "stopped",
+        }
+    }
+
+    /// Parses a list of states separated by commas. `unfinished`, `ended` and `any` each stand for several states.
+    ///
+    /// # Errors
+    /// The first part that is not a state.
+    pub fn parse_set(text: &str) -> Result<BTreeSet<Self>, String> {
+        const UNFINISHED: [JobStatus; 3] = [JobStatus::Queued, JobStatus::Preparing, JobStatus::Running];
+        const ENDED: [JobStatus; 3] = [JobStatus::Completed, JobStatus::Failed, JobStatus::Stopped];
+        let mut states = BTreeSet::new();
+        for part in text.split(',') {
+            match part.trim() {
+                "any" => states.extend(UNFINISHED.into_iter().chain(ENDED)),
+                "unfinished" => states.extend(UNFINISHED),
+                "ended" => states.extend(ENDED),
+                one => match UNFINISHED.into_iter().chain(ENDED).find(|state| state.as_str() == one) {
+                    Some(state) => {
+                        states.insert(state);
+                    }
+                    None => return Err(one.to_owned()),
+                },
+            }
+        }
+        Ok(states)
+    }
+}
+
+impl Counts {
+    /// State of an array: unfinished jobs count first, then failed ones, then stopped ones.
+    #[must_use]
+    pub fn state(&self) -> JobStatus {
+        match self {
+            Self { running: 1.., .. } => JobStatus::Running,
+            Self { preparing: 1.., .. } => JobStatus::Preparing,
+            // When one job has ended and the next has not started yet, the array counts as running.
+            Self { queued, total, .. } if *queued > 0 && queued == total => JobStatus::Queued,
+            Self { queued: 1.., .. } => JobStatus::Running,
+            Self { failed: 1.., .. } => JobStatus::Failed,
+            Self { stopped: 1.., .. } => JobStatus::Stopped,
+            _ => JobStatus::Completed,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_json_of_a_job_does_not_change_unnoticed() {
+        let job = JobDetails {
+            line: JobLine {
+                id: "0193".to_owned(),
+                project: "mnist".to_owned(),
+                user: "ada".to_owned(),
+                state: JobStatus::Failed,
+                command: vec!["false".to_owned()],
+                node: Some(NodeRef { id: "ab".to_owned(), name: "alpha".to_owned() }),
+                submitted_unix_ms: 1,
+                started_unix_ms: Some(2),
+                ended_unix_ms: Some(3),
+                ending: Some(EndingInfo::from(&proto::Ending::Exited { code: 1 })),
+                ..JobLine::default()
+            },
+            cpu_milli: 1_000,
+            ..JobDetails::default()
+        };
+        let golden = concat!(
+            r#"{"id":"0193","project":"mnist","name":"","user":"ada","state":"failed","command":["false"],"#,
+            r#""node":{"id":"ab","name":"alpha"},"submitted_unix_ms":1,"started_unix_ms":2,"ended_unix_ms":3,"#,
+            r#""ending":{"reason":"exited","exit_code":1,"text":"exit code 1"},"provisional":false,"archived":false,"tags":{},"#,
+            r#""cpu_milli":1000,"memory_bytes":0,"gpus":0,"gpu_memory_bytes":0,"python":"","labels":{},"nodes":[],"#,
+            r#""data":[],"env":{},"secrets":[],"indices":"","timeout_s":0,"retries":0,"on_lost":"rerun","#,
+            r#""priority":0,"after":[],"params_json":"","stop_requested":false,"kept":false,"note":"","attempts":[]}"#,
+        );
+        assert_eq!(serde_json::to_string(&job).unwrap(), golden);
+        assert_eq!(serde_json::from_str::<JobDetails>(golden).unwrap(), job);
+    }
+
+    #[test]
+    fn a_list_of_states_accepts_names_and_groups() {
+        use JobStatus::{Completed, Failed, Queued, Running, Stopped};
+        assert_eq!(JobStatus::parse_set("queued, failed"), Ok(BTreeSet::from([Queued, Failed])));
+        assert_eq!(JobStatus::parse_set("ended"), Ok(BTreeSet::from([Completed, Failed, Stopped])));
+        assert_eq!(JobStatus::parse_set("any").map(|set| set.len()), Ok(6));
+        assert_eq!(JobStatus::parse_set("running,done"), Err("done".to_owned()));
+        assert!(JobStatus::parse_set("unfinished").unwrap().contains(&Running));
+    }
+
+    #[test]
+    fn the_state_of_an_array_is_that_of_its_unfinished_jobs_then_the_worst_result() {
+        let counts = |queued, running, completed, failed| Counts {
+            total: queued + running + completed + failed,
+            queued,
+            running,
+            completed,
+            failed,
+            ..Counts::default()
+        };
+        assert_eq!(counts(3, 0, 0, 0).state(), JobStatus::Queued);
+        assert_eq!(counts(2, 0, 1, 0).state(), JobStatus::Running);
+        assert_eq!(counts(0, 1, 1, 1).state(), JobStatus::Running);
+        assert_eq!(counts(0, 0, 2, 1).state(), JobStatus::Failed);
+        assert_eq!(counts(0, 0, 3, 0).state(), JobStatus::Completed);
+    }
+}

@@ -1,0 +1,201 @@
+//! JSON types of the HTTP API. The server fills them in. The command line prints them as tables, or unchanged with
+//! `--json`. This crate does no I/O.
+//!
+//! Names of plain numbers end with their unit (`memory_bytes`, `started_unix_ms`). Requests with unknown fields are
+//! rejected, so that typing errors are noticed. New fields may be added to responses.
+
+pub mod atlas;
+pub mod blob;
+pub mod cache;
+pub mod ending;
+pub mod error;
+pub mod explain;
+pub mod job;
+pub mod node;
+pub mod part;
+pub mod project;
+pub mod record;
+pub mod runtime_info;
+pub mod submit;
+pub mod track;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// The result of an operation that changed something and returns no data.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Done {
+    /// Name of the operation: `stop`, `delete`, `mark`, `drain`, `undrain`, `label`, `remove`, `pause`, `resume`,
+    /// `limit`, `shutdown`, `describe`, `note`, `purge`, `set`, `forget`, `export`.
+    pub action: String,
+    /// Id of the job that was changed. Empty if none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub job: String,
+    /// Id of the node that was changed, or on which something was changed. Empty if none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub node: String,
+    /// Name of the project that was changed. Empty if none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub project: String,
+    /// Name of the secret that was changed. Empty if none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub secret: String,
+    /// Key of the cached result that was changed. Empty if none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub value: String,
+    /// Path of the file that was written. Empty if none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub file: String,
+    /// Number of rows that were written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rows: Option<u64>,
+    /// The result in one sentence, for people.
+    pub done: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct InviteRequest {
+    /// Number of seconds for which the ticket is valid.
+    pub ttl_s: u64,
+    /// Whether to change the secret of the cluster first. Tickets that were created earlier then become invalid.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub revoke: bool,
+}
+
+/// A ticket for a new node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Invitation {
+    /// Text of the ticket, `fnode1…`.
+    pub ticket: String,
+    /// Name of the cluster that the node will join.
+    pub cluster_name: String,
+    /// Time at which the ticket expires, in milliseconds since 1970.
+    pub expires_unix_ms: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ShutdownRequest {
+    /// Whether to stop the jobs on this node. By default, they continue.
+    #[serde(default)]
+    pub stop_jobs: bool,
+}
+
+/// Names of secrets. The API never returns their values.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SecretNames {
+    /// Sorted by name.
+    pub names: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct CollectRequest {
+    /// Also remove files of jobs that ended more than this many seconds ago, unless the job is kept, and Python
+    /// environments that no job has used for this time. 0: only remove files of deleted jobs, and environments that no
+    /// job has used for 30 days.
+    pub older_than_s: u64,
+    /// Then remove the least used files of ended jobs, until all files take at most this many bytes. Files of kept
+    /// jobs stay. `null`: no limit.
+    pub max_bytes: Option<u64>,
+    /// Whether to only report what would be removed.
+    pub dry_run: bool,
+}
+
+/// Files and Python environments that were removed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Collected {
+    /// Number of files.
+    pub blobs: u64,
+    /// Sum of their sizes.
+    pub freed_bytes: u64,
+    /// Size of the files that are still on this node.
+    pub left_bytes: u64,
+    /// Number of removed files that belonged to an ended job. They were removed because of `max_bytes`.
+    pub named_blobs: u64,
+    /// Number of removed Python environments. They are built again when a job needs them.
+    #[serde(default)]
+    pub environments: u64,
+    /// Sum of their sizes.
+    #[serde(default)]
+    pub environments_bytes: u64,
+    /// Only in a dry run: number of files of jobs that would be removed although no other reachable node has them.
+    #[serde(default)]
+    pub last_copies: u64,
+    /// Sum of their sizes.
+    #[serde(default)]
+    pub last_copies_bytes: u64,
+    /// What now takes space on the disk, the largest part first.
+    #[serde(default)]
+    pub disk: Vec<DiskPart>,
+    /// Free space on the disk.
+    #[serde(default)]
+    pub disk_free_bytes: u64,
+    /// Whether this was a dry run, which removes nothing.
+    pub dry_run: bool,
+}
+
+/// Files with the same purpose on the disk of a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DiskPart {
+    /// The purpose of the files.
+    pub what: String,
+    pub bytes: u64,
+}
+
+/// Result of one check of `fnode doctor`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Finding {
+    /// Name of the check: `disk`, `clock`, `firewall`, ….
+    pub subject: String,
+    pub verdict: Verdict,
+    /// What the check found.
+    pub text: String,
+    /// What to do. Empty if nothing needs to be done.
+    pub remedy: String,
+}
+
+/// Result of a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// There is no problem.
+    Good,
+    /// The check does not apply to this machine, or could not be made.
+    Skipped,
+    /// Something works worse than it could.
+    Warning,
+    /// Something does not work.
+    Bad,
+}
+
+/// Results of all checks of `fnode doctor`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Findings {
+    /// In the order of the checks.
+    pub findings: Vec<Finding>,
+}
+
+/// An event of `GET /events`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct EventInfo {
+    /// Type of the event: `job`, `node`, `take_over`, `notice`, or `missed` if the client was too slow.
+    pub kind: String,
+    /// Id of the job. Empty if the event is not about a job.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub job: String,
+    /// Id of the node. Empty if the event is not about a node.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub node: String,
+    /// What happened, for people.
+    pub text: String,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EventQuery {
+    /// Only events of this job: an id or the beginning of one. Empty: all events.
+    #[serde(default)]
+    pub job: String,
+}

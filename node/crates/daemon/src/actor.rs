@@ -1,0 +1,899 @@
+//! The event loop of a node. It passes inputs to the core, which makes all decisions, and executes the effects that the
+//! core returns. Work that may take long runs in tasks of its own, which report their results to the loop.
+//!
+//! The loop must never wait, because other nodes declare this one dead if its heartbeats are late. Therefore only `run`
+//! and `close` are asynchronous. All other functions are ordinary ones, so they cannot wait for another task.
+//!
+//! Inputs are commands of [`super::NodeHandle`]s, network events, events of the runner and finished work. The loop ends
+//! with `Command::Shutdown`, or when all handles are dropped.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use proto::core_io::{News, Now, Reply, RequestError, RequestId, StoreTicket};
+use proto::entry::VerifiedEntry;
+use proto::event::{Event, Mark};
+use proto::job::BundleRef;
+use proto::keyring::SecretChange;
+use proto::log::{EntryRange, VersionVector};
+use proto::message::{Accepting, BUNDLES_MAX, MESSAGE_MAX, Message};
+use proto::output_replication::JobArtifacts;
+use proto::record::{NodeRecord, Record, RecordKey};
+use proto::snapshot::SnapshotInput;
+use proto::ticket::Ticket;
+use proto::verdict::visible_state;
+use proto::{Core, Effect, Input, JobState, NodeId, Timestamp, codec};
+use tokio::sync::{broadcast, mpsc, oneshot};
+use tokio::time::Instant;
+
+use crate::archive::Archives;
+use crate::cache::Cache;
+use crate::cluster::admission::Admission;
+use crate::cluster::exclusion::{Exclusion, Membership};
+use crate::cluster::net_orders::NetOrders;
+use crate::cluster::peers::Peers;
+use crate::handle::{Command, NodeNews, ViewSnapshot, unix_ms};
+use crate::jobs::attempts::{Attempts, Done};
+use crate::jobs::directories::take_unneeded_dirs;
+use crate::jobs::tracking::Update;
+use crate::machine::Machine;
+use crate::replication::Replication;
+use crate::services::Services;
+use crate::start::{CommandInbox, dialable};
+use exec::client::{RunnerEvent, RunnerEvents};
+use exec::protocol::ShutdownWhen;
+use metrics::TagChange;
+use net::{NetEvent, NetEvents};
+use store::{CommitQueue, Committed, StoreError};
+
+/// Maximum number of inputs that are taken in one turn before the core processes them.
+const BATCH_MAX: usize = 256;
+/// Maximum size of the entries that are sent for one request. The peer requests the rest afterwards.
+const ENTRIES_MAX_BYTES: usize = 4 << 20;
+/// Time until a failed commit is tried again. A common reason for failures is a full disk.
+const COMMIT_RETRY: Duration = Duration::from_secs(2);
+/// Interval between checks for changes of the capacity that have causes outside of this program.
+const REFRESH_EVERY: Duration = Duration::from_secs(10);
+/// Maximum time to inform the runner that this node shuts down.
+const GOODBYE_MAX: Duration = Duration::from_secs(5);
+/// Maximum number of streams that are served to peers at the same time. Further streams are closed at once.
+pub(crate) const SERVED_MAX: usize = 256;
+
+/// Log target for events of the cluster that `daemon.log` contains at the default log level.
+pub const CLUSTER_LOG_TARGET: &str = "fnode::cluster";
+
+/// The event loop and everything that it owns.
+pub(crate) struct Actor {
+    pub(crate) core: Core,
+    pub(crate) services: Arc<Services>,
+    pub(crate) membership: Arc<Membership>,
+    pub(crate) replication: Arc<Replication>,
+    pub(crate) archives: Arc<Archives>,
+    pub(crate) cache: Arc<Cache>,
+    pub(crate) attempts: Attempts,
+    pub(crate) machine: Machine,
+    pub(crate) admission: Admission,
+    pub(crate) commands: CommandInbox,
+    pub(crate) net: NetEvents,
+    pub(crate) runner: RunnerEvents,
+    pub(crate) done: mpsc::UnboundedReceiver<Done>,
+    pub(crate) reports: (mpsc::UnboundedSender<TaskReport>, mpsc::UnboundedReceiver<TaskReport>),
+    pub(crate) net_orders: NetOrders,
+    pub(crate) peers: Peers,
+    pub(crate) started: Instant,
+    pub(crate) state: State,
+}
+
+/// State that the loop keeps between turns.
+#[derive(Default)]
+pub(crate) struct State {
+    requests: u64,
+    waiting: BTreeMap<RequestId, Waiting>,
+    wake: Option<Timestamp>,
+    inputs: Vec<Input>,
+    adopted: bool,
+    job_states: BTreeMap<proto::JobId, JobState>,
+    /// The request to shut down, if there is one.
+    closing: Option<Closing>,
+    connected_members: BTreeSet<NodeId>,
+    /// Secrets that other members have sent since the last turn.
+    secret_changes: Vec<(NodeId, SecretChange)>,
+    reported_addrs: Vec<(NodeId, Vec<String>)>,
+    snapshots_offered: BTreeSet<proto::ContentId>,
+    /// Prefixes of the manifests of bundles that were used on this node, the latest first.
+    bundles: VecDeque<[u8; 8]>,
+    /// Data paths whose existence was checked last, and whether newer jobs need other paths.
+    data_wanted: BTreeSet<String>,
+    data_paths_changed: bool,
+    commits: CommitQueue,
+}
+
+struct Closing {
+    stop_jobs: bool,
+    answer: oneshot::Sender<()>,
+}
+
+enum Waiting {
+    Submit(oneshot::Sender<Result<Vec<NodeId>, RequestError>>),
+    Write(oneshot::Sender<Result<(), RequestError>>),
+}
+
+/// What a task reports to the loop. The channel is unbounded: most reports belong to one effect of the core, and the
+/// others come at fixed intervals.
+pub(crate) enum TaskReport {
+    /// Something that the core must learn.
+    Input(Input),
+    /// Metrics, parameters and tags that a job reported.
+    Tracked(Box<Update>),
+    Stored {
+        ticket: StoreTicket,
+        result: Result<Committed, StoreError>,
+    },
+    /// The failed commits are to be tried again now.
+    RetryCommits,
+}
+
+impl Actor {
+    /// Runs until the node shuts down.
+    pub(crate) async fn run(mut self) {
+        let mut refresh = tokio::time::interval(REFRESH_EVERY);
+        refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        self.state.inputs.push(Input::Tick);
+        self.probe_gpus();
+        crate::replication::snapshots::offer(&self.services, &mut self.state.snapshots_offered);
+        self.find_peers();
+        loop {
+            self.turn();
+            if std::mem::take(&mut self.state.data_paths_changed) {
+                self.refresh_capacity();
+            }
+            if self.state.closing.is_some() {
+                break;
+            }
+            let wake = self.state.wake.map(|at| self.started + Duration::from_millis(at.0));
+            tokio::select! {
+                command = self.commands.recv() => match command {
+                    Some(command) => self.on_command(command),
+                    None => break,
+                },
+                Some(event) = self.net.recv() => self.on_net(event),
+                Some(event) = self.runner.recv() => self.on_runner(event),
+                Some(done) = self.done.recv() => self.on_done(done),
+                Some(report) = self.reports.1.recv() => self.on_report(report),
+                () = sleep_until(wake) => self.state.inputs.push(Input::Tick),
+                _ = refresh.tick() => {
+                    self.refresh();
+                    let event = self.admission.refresh(self.core.view());
+                    event.into_iter().for_each(|event| self.write(event));
+                    self.stop_jobs_of_expelled();
+                    self.learn_addrs();
+                }
+            }
+            self.drain();
+            self.note_addrs();
+            self.peers.save_changes();
+            self.keep_connected();
+            for (from, change) in std::mem::take(&mut self.state.secret_changes) {
+                self.admission.on_change(self.core.view(), from, change);
+                self.stop_jobs_of_expelled();
+            }
+            self.admission.save_when_safe(&self.core);
+        }
+        self.close().await;
+    }
+
+    /// Takes further events that have already arrived. Many inputs then share one commit, one message and one order to
+    /// the runner.
+    fn drain(&mut self) {
+        for _ in 0..BATCH_MAX {
+            if let Some(Some(event)) = self.runner.recv().now_or_never() {
+                self.on_runner(event);
+            } else if let Ok(report) = self.reports.1.try_recv() {
+                self.on_report(report);
+            } else if let Some(event) = self.net.try_recv() {
+                self.on_net(event);
+            } else if let Ok(done) = self.done.try_recv() {
+                self.on_done(done);
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn now(&self) -> Now {
+        let at = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        Now { at: Timestamp(at), unix_ms: unix_ms() }
+    }
+
+    /// Passes the collected inputs to the core and executes the effects, until no inputs are left.
+    fn turn(&mut self) {
+        while !self.state.inputs.is_empty() {
+            for input in std::mem::take(&mut self.state.inputs) {
+                let effects = self.core.step(self.now(), input);
+                for effect in effects {
+                    self.run_effect(effect);
+                }
+            }
+            self.attempts.flush();
+        }
+        self.replication.set_copies_pending(self.core.copies_pending());
+        self.replication.on_entries_written(&self.core.take_new_durable());
+    }
+
+    fn run_effect(&mut self, effect: Effect) {
+        match effect {
+            Effect::Send { to, message } => {
+                send(&self.services, to, &message);
+            }
+            Effect::Store { ticket, entries } => {
+                self.state.commits.push(ticket, entries);
+                self.commit_waiting();
+            }
+            Effect::SendEntries { to, ranges } => self.send_entries(to, ranges),
+            Effect::Run(run) => {
+                let mut reports = Vec::new();
+                self.note_bundle(run.spec.bundle);
+                self.attempts.run(*run, &mut reports);
+                self.on_reports(reports);
+            }
+            Effect::Halt(attempt) => {
+                let mut reports = Vec::new();
+                self.attempts.halt(attempt, &mut reports);
+                self.on_reports(reports);
+            }
+            Effect::Fetch { position, bundle, from } => self.fetch(position, bundle, from),
+            Effect::Keep { left, providers, skip_if_replicated } => self.keep(left, providers, skip_if_replicated),
+            Effect::Review { oldest_unix_ms } => self.review(oldest_unix_ms),
+            Effect::Snapshot(order) => {
+                crate::replication::snapshots::run(self.services.clone(), self.reports.0.clone(), order)
+            }
+            Effect::LookUp(job) => self.look_up(job),
+            Effect::Reply { request, answer } => self.reply(request, answer),
+            Effect::WakeAt(at) => self.state.wake = Some(at),
+            Effect::News(news) => self.on_news(&news),
+        }
+    }
+
+    /// Hands batches of entries to the store, as many as it accepts now.
+    fn commit_waiting(&mut self) {
+        while let Some((ticket, entries)) = self.state.commits.next_batch() {
+            self.commit(ticket, entries);
+        }
+    }
+
+    fn commit(&mut self, ticket: StoreTicket, entries: Vec<VerifiedEntry>) {
+        let queued = self.services.store.commit_with(entries, self.report_commit(ticket));
+        // This never has to wait, because `CommitQueue` hands out fewer batches than the store's queue can hold.
+        // `unconstrained` prevents that tokio interrupts it to let other tasks run.
+        let error = match tokio::task::unconstrained(queued).now_or_never() {
+            Some(Ok(())) => return,
+            Some(Err(error)) => error,
+            None => StoreError::Closed,
+        };
+        let _ = self.reports.0.send(TaskReport::Stored { ticket, result: Err(error) });
+    }
+
+    /// A function that reports to the loop how a commit ended.
+    fn report_commit(
+        &self,
+        ticket: StoreTicket,
+    ) -> impl FnOnce(Result<Committed, StoreError>) + Send + 'static + use<> {
+        let reports = self.reports.0.clone();
+        move |result| {
+            let _ = reports.send(TaskReport::Stored { ticket, result });
+        }
+    }
+
+    fn on_stored(&mut self, ticket: StoreTicket, result: Result<Committed, StoreError>) {
+        match result {
+            Ok(committed) => {
+                let entries = self.state.commits.on_success(ticket);
+                self.note_changes(&committed.changed);
+                // Changed records are reported as soon as they change. The ticket stays before the first batch that
+                // failed.
+                let ticket = self.state.commits.durable().unwrap_or(StoreTicket(0));
+                self.state.inputs.push(Input::Stored { ticket, changed: committed.changed });
+                let own = self.core.own_log();
+                if self.attempts.remembers() && entries.iter().any(|entry| entry.position().log == own) {
+                    self.attempts.on_stored();
+                }
+            }
+            Err(error) => {
+                if self.state.commits.on_failure(ticket) {
+                    self.notice(format!("cannot write the log: {error}"));
+                    tracing::error!(%error, "cannot write the log; it is tried again in two seconds");
+                }
+            }
+        }
+        if self.state.commits.wants_retry() {
+            let reports = self.reports.0.clone();
+            tokio::spawn(async move {
+                tokio::time::sleep(COMMIT_RETRY).await;
+                let _ = reports.send(TaskReport::RetryCommits);
+            });
+        }
+        self.commit_waiting();
+    }
+
+    fn send_entries(&self, to: NodeId, ranges: Vec<EntryRange>) {
+        let services = self.services.clone();
+        tokio::task::spawn_blocking(move || {
+            for message in entries_for(&services, &ranges) {
+                send(&services, to, &message);
+            }
+        });
+    }
+
+    fn fetch(&self, position: proto::entry::Position, bundle: BundleRef, from: NodeId) {
+        let (services, reports) = (self.services.clone(), self.reports.0.clone());
+        tokio::spawn(async move {
+            let fetched = services.blob_link.fetch_bundle(bundle.manifest, &[from]).await;
+            let complete = match fetched {
+                Ok(files) => {
+                    let (blobs, ids) =
+                        (services.blobs.clone(), crate::replication::bundle::contents(bundle.manifest, &files));
+                    let sync = move || {
+                        if !blobs.is_whole(bundle.manifest) {
+                            blobs.sync(&ids)?;
+                            blobs.mark_bundle_complete(bundle.manifest);
+                        }
+                        Ok::<_, blobs::BlobError>(())
+                    };
+                    matches!(tokio::task::spawn_blocking(sync).await, Ok(Ok(())))
+                }
+                Err(_) => false,
+            };
+            let _ = reports.send(TaskReport::Input(Input::Fetched { position, bundle, complete }));
+        });
+    }
+
+    fn keep(&self, left: Box<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool) {
+        let (replication, reports) = (self.replication.clone(), self.reports.0.clone());
+        tokio::spawn(async move {
+            let kept = crate::replication::copies::keep(&replication, &left, &providers, skip_if_replicated).await;
+            if let Err(error) = &kept {
+                tracing::debug!(job = %left.job, %error, "the second copy could not be made yet");
+            }
+            let _ = reports.send(TaskReport::Input(Input::Kept { left, complete: kept.is_ok() }));
+        });
+    }
+
+    fn review(&self, oldest_unix_ms: u64) {
+        let (store, reports) = (self.services.store.clone(), self.reports.0.clone());
+        tokio::task::spawn_blocking(move || match crate::replication::copies::review(&store, oldest_unix_ms) {
+            Ok(left) => drop(reports.send(TaskReport::Input(Input::Reviewed(left)))),
+            // The store has logged the error. The next review follows soon.
+            Err(error) => tracing::debug!(%error, "cannot read the records of finished jobs"),
+        });
+    }
+
+    fn look_up(&mut self, job: proto::JobId) {
+        let group = match self.services.store.record(&RecordKey::Group(job.group)) {
+            Ok(Some(Record::Group(record))) => Some(Box::new(record)),
+            _ => None,
+        };
+        let record = match self.services.store.record(&RecordKey::Job(job)) {
+            Ok(Some(Record::Job(record))) => Some(Box::new(record)),
+            _ => None,
+        };
+        self.state.inputs.push(Input::LookedUp { job, group, record });
+    }
+
+    fn reply(&mut self, request: RequestId, answer: Reply) {
+        match (self.state.waiting.remove(&request), answer) {
+            (Some(Waiting::Submit(asker)), Reply::Accepted { held_by }) => drop(asker.send(Ok(held_by))),
+            (Some(Waiting::Submit(asker)), Reply::Refused(refusal)) => drop(asker.send(Err(refusal))),
+            (Some(Waiting::Write(asker)), Reply::Written) => drop(asker.send(Ok(()))),
+            (Some(Waiting::Write(asker)), Reply::Refused(refusal)) => drop(asker.send(Err(refusal))),
+            _ => {}
+        }
+    }
+
+    /// Writes the metrics, parameters and tags that a job reported into the log.
+    fn write_update(&mut self, Update { attempt, tracked, tags }: Update) {
+        let mark = |tag: TagChange| match tag.value {
+            Some(value) => Mark::Tagged { key: tag.key, value },
+            None => Mark::Untagged { key: tag.key },
+        };
+        let marks = tags.into_iter().map(|tag| Event::Marked { job: attempt.job, mark: mark(tag) });
+        let tracked = tracked.map(|tracked| Event::AttemptTracked { attempt, tracked: Box::new(tracked) });
+        marks.chain(tracked).for_each(|event| self.write(event));
+    }
+
+    fn stop_jobs_of_expelled(&mut self) {
+        self.admission.stops(self.core.view()).into_iter().for_each(|event| self.write(event));
+    }
+
+    /// Appends an event without waiting for the result.
+    fn write(&mut self, event: Event) {
+        self.state.requests += 1;
+        let request = RequestId(self.state.requests);
+        self.state.inputs.push(Input::Write { request, event });
+    }
+
+    fn on_command(&mut self, command: Command) {
+        match command {
+            Command::Submit { group, spec, inline, answer } => {
+                self.note_bundle(spec.bundle);
+                let request = self.expect(Waiting::Submit(answer));
+                self.state.inputs.push(Input::Submit { request, group, spec, inline });
+            }
+            Command::Write { event, answer } => {
+                let request = self.expect(Waiting::Write(answer));
+                self.state.inputs.push(Input::Write { request, event });
+            }
+            Command::RemoveMember { node, keep_jobs, answer } => {
+                let event = self.admission.remove(self.core.view(), node, keep_jobs);
+                self.peers.forget(node);
+                let request = self.expect(Waiting::Write(answer));
+                self.state.inputs.push(Input::Write { request, event: Event::MemberRemoved { node } });
+                self.write(event);
+                self.stop_jobs_of_expelled();
+            }
+            Command::View(answer) => drop(answer.send(self.snapshot())),
+            Command::Explain { job, answer } => drop(answer.send(self.core.explain(job))),
+            Command::RefreshCapacity(answer) => {
+                self.refresh_capacity();
+                let _ = answer.send(());
+            }
+            Command::Pause(paused, answer) => {
+                let accepting = if paused { Accepting::Paused } else { Accepting::Yes };
+                self.state.inputs.push(Input::Accepting(accepting));
+                let _ = answer.send(());
+            }
+            Command::Invite { ttl, revoke, answer } => {
+                if revoke {
+                    let event = self.admission.change_secret(self.core.view());
+                    self.write(event);
+                }
+                let _ = answer.send(self.ticket(ttl));
+            }
+            Command::Shutdown { jobs, answer } => self.state.closing = Some(Closing { stop_jobs: jobs, answer }),
+        }
+    }
+
+    fn expect(&mut self, waiting: Waiting) -> RequestId {
+        self.state.requests += 1;
+        let request = RequestId(self.state.requests);
+        // The core replies to every request, also if the caller is gone. Then the entry is removed here.
+        self.state.waiting.insert(request, waiting);
+        request
+    }
+
+    fn snapshot(&self) -> ViewSnapshot {
+        let view = self.core.view();
+        ViewSnapshot {
+            me: view.me,
+            nodes: view.nodes.clone(),
+            groups_unfinished: view.groups.len(),
+            own_seq: self.core.durable().0.get(&self.core.own_log()).copied().unwrap_or(0),
+            holding: self.core.holding().collect(),
+            own: VersionVector(self.core.durable().of(view.me).map(|head| (head.log, head.seq)).collect()),
+            held: view.held.clone(),
+            is_alone: view.peers().next().is_none(),
+            outsiders: self.admission.outsiders(view),
+        }
+    }
+
+    fn ticket(&self, ttl: Duration) -> Ticket {
+        let expires = unix_ms().saturating_add(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+        Ticket {
+            cluster: self.services.cluster.0,
+            cluster_name: self.services.cluster.1.clone(),
+            secret: self.admission.secret().clone(),
+            addrs: dialable(&self.services).iter().map(ToString::to_string).collect(),
+            expires_unix_ms: expires,
+        }
+    }
+
+    /// Ends the work of the node after the last turn. Only here may the loop wait.
+    async fn close(&mut self) {
+        if let Some(Closing { stop_jobs, .. }) = self.state.closing {
+            let runner = self.attempts.runner();
+            let last =
+                async { if stop_jobs { runner.shutdown(ShutdownWhen::Now).await } else { runner.goodbye().await } };
+            if !matches!(tokio::time::timeout(GOODBYE_MAX, last).await, Ok(Ok(()))) {
+                tracing::warn!("the runner was not informed that this node shuts down");
+            }
+            self.state.inputs.push(Input::Leave);
+            self.turn();
+        }
+        self.peers.save();
+        self.admission.save();
+        while let Some((ticket, entries)) = self.state.commits.take_waiting() {
+            if self.services.store.commit_with(entries, self.report_commit(ticket)).await.is_err() {
+                tracing::error!("the store was closed before all log entries were written");
+            }
+        }
+        self.services.store.close().await;
+        self.services.net.shutdown().await;
+        // If this fails, the next start replaces the socket.
+        let _ = std::fs::remove_file(self.services.home.cache_socket());
+        if let Some(Closing { answer, .. }) = self.state.closing.take() {
+            let _ = answer.send(());
+        }
+    }
+
+    fn on_net(&mut self, event: NetEvent) {
+        match event {
+            NetEvent::Connected(node, hello) => {
+                tracing::info!(peer = %node.short(), version = %hello.version, "connected");
+                if self.peers.met(node, &hello.listen_addrs) {
+                    self.send_to_all(&Message::Addrs(vec![(node, hello.listen_addrs.clone())]));
+                }
+                let book = Message::Addrs(self.peers.address_book());
+                send(&self.services, node, &book);
+                send(&self.services, node, &self.admission.greeting(self.core.view(), node));
+                self.membership.on_admitted();
+                self.state.inputs.push(Input::Connected(node));
+            }
+            NetEvent::Disconnected(node) => {
+                tracing::info!(peer = %node.short(), "disconnected");
+                self.state.inputs.push(Input::Disconnected(node));
+            }
+            NetEvent::Refused(node) => self.state.inputs.push(Input::Refused(node)),
+            NetEvent::Removed(node) => {
+                // Anybody can claim this, but only members know whether it is true.
+                if self.core.view().nodes.contains_key(&node) {
+                    self.membership.exclude(Exclusion::Removed);
+                }
+            }
+            NetEvent::TicketNeeded(node) => {
+                if self.core.view().nodes.contains_key(&node) {
+                    self.admission.on_ticket_needed(self.core.view());
+                }
+            }
+            NetEvent::Frame { from, bytes } => self.on_frame(from, &bytes),
+            other => tracing::debug!(event = ?other, "network"),
+        }
+    }
+
+    fn on_frame(&mut self, from: NodeId, bytes: &[u8]) {
+        match codec::decode::<Message>(bytes) {
+            // The disk is too slow or full. The missing entries are requested again later.
+            Ok(Message::Entries { .. }) if self.state.commits.is_full() => {
+                tracing::debug!(peer = %from.short(), "entries were dropped because too many wait to be written to the disk");
+            }
+            // Many signatures are verified in another thread, because the loop must send heartbeats in time.
+            Ok(Message::Entries { entries, more }) if entries.len() > 16 => {
+                let reports = self.reports.0.clone();
+                tokio::task::spawn_blocking(move || {
+                    let entries = entries.into_iter().filter_map(|entry| entry.verify().ok()).collect();
+                    let _ = reports.send(TaskReport::Input(Input::Entries { from, entries, fresh: false, more }));
+                });
+            }
+            Ok(Message::SecretChanged(change)) => self.state.secret_changes.push((from, *change)),
+            Ok(Message::Secret(secret)) => {
+                let change = self.admission.change_to(secret);
+                self.state.secret_changes.push((from, change));
+            }
+            Ok(Message::Addrs(book)) => self.state.reported_addrs.extend(book),
+            Ok(message) => self.state.inputs.push(Input::Received { from, message }),
+            Err(error) => tracing::warn!(peer = %from.short(), %error, "received an invalid message"),
+        }
+    }
+
+    fn on_runner(&mut self, event: RunnerEvent) {
+        let mut reports = Vec::new();
+        if let RunnerEvent::Connected { runner, .. } = &event {
+            self.attempts.set_runner_process(runner.runner);
+        }
+        match event {
+            RunnerEvent::Connected { attempts, .. } if !self.state.adopted => {
+                self.state.adopted = true;
+                let adopted = self.attempts.adopt(attempts, &mut reports);
+                let held: Vec<String> = adopted.iter().map(|adopted| adopted.attempt.file_name()).collect();
+                if let Some(unneeded) = take_unneeded_dirs(&self.services.home.jobs(), &held) {
+                    tokio::task::spawn_blocking(move || std::fs::remove_dir_all(unneeded));
+                }
+                self.state.inputs.push(Input::Adopted { attempts: adopted });
+            }
+            RunnerEvent::Connected { attempts, .. } | RunnerEvent::Listed(attempts) => {
+                self.attempts.on_runner_changed(&attempts, &mut reports)
+            }
+            RunnerEvent::Progress(progress) => self.attempts.on_progress(progress, &mut reports),
+            RunnerEvent::Gone => tracing::warn!("lost the connection to the runner; reconnecting"),
+        }
+        self.on_reports(reports);
+    }
+
+    fn on_done(&mut self, done: Done) {
+        let mut reports = Vec::new();
+        self.attempts.on_done(done, &mut reports);
+        self.on_reports(reports);
+    }
+
+    fn on_reports(&mut self, reports: Vec<TaskReport>) {
+        reports.into_iter().for_each(|report| self.on_report(report));
+    }
+
+    fn on_report(&mut self, report: TaskReport) {
+        match report {
+            TaskReport::Input(input) => {
+                self.before_input(&input);
+                self.state.inputs.push(input);
+            }
+            TaskReport::Tracked(update) => self.write_update(*update),
+            TaskReport::Stored { ticket, result } => self.on_stored(ticket, result),
+            TaskReport::RetryCommits => {
+                self.state.commits.retry();
+                self.commit_waiting();
+            }
+        }
+    }
+
+    /// Informs other parts of the node about what the core is about to learn.
+    fn before_input(&mut self, input: &Input) {
+        match input {
+            Input::Fetched { bundle, complete: true, .. } => self.note_bundle(Some(*bundle)),
+            Input::Snapshot(snapshot) => {
+                if let SnapshotInput::Installed(installed) = snapshot {
+                    self.note_changes(&installed.changed);
+                    crate::cache::follow_snapshot(&self.cache);
+                }
+                crate::replication::snapshots::offer(&self.services, &mut self.state.snapshots_offered);
+            }
+            _ => {}
+        }
+    }
+
+    /// Informs the cache, the archive and event streams about changed records.
+    fn note_changes(&mut self, changed: &[(RecordKey, Record)]) {
+        crate::cache::follow(&self.cache, changed);
+        self.archives.follow(changed);
+        for (key, record) in changed {
+            match (key, record) {
+                (RecordKey::Node(node), Record::Node(record)) if record.removed => {
+                    self.admission.shut_out(*node);
+                    self.peers.forget(*node);
+                }
+                (RecordKey::Node(node), Record::Node(NodeRecord { joined: Some((_, name, _)), .. })) => {
+                    self.check_namesakes(*node, name);
+                }
+                (RecordKey::Group(group), Record::Group(record)) => {
+                    if record.is_finished() && self.core.view().groups.contains_key(group) {
+                        self.replication.on_group_ended(*group);
+                    }
+                    let data = record.submitted.iter().flat_map(|submitted| &submitted.spec.requirement.data);
+                    self.state.data_paths_changed |=
+                        data.into_iter().any(|path| !self.state.data_wanted.contains(path));
+                }
+                (RecordKey::Job(job), Record::Job(record)) if self.services.news.receiver_count() > 0 => {
+                    let group = self.core.view().groups.get(&job.group);
+                    let submitted = group.and_then(|group| group.record.submitted.as_ref());
+                    let state = submitted
+                        .map_or_else(|| record.state(), |submitted| visible_state(&submitted.spec, *job, record));
+                    if self.state.job_states.insert(*job, state) != Some(state) {
+                        let _ = self.services.news.send(NodeNews::Job { job: job.to_string(), state });
+                    }
+                    if state.is_final() {
+                        self.state.job_states.remove(job);
+                    }
+                }
+                _ => {}
+            }
+        }
+        if self.services.news.receiver_count() == 0 {
+            self.state.job_states.clear();
+        }
+    }
+
+    fn on_news(&self, news: &News) {
+        let reported = match news {
+            News::NodeUp(node) => {
+                tracing::info!(target: CLUSTER_LOG_TARGET, peer = %node.short(), name = self.name_of(*node), "is up");
+                NodeNews::NodeUp { node: node.to_string() }
+            }
+            News::NodeDown(node) => {
+                tracing::info!(target: CLUSTER_LOG_TARGET, peer = %node.short(), name = self.name_of(*node), "is down");
+                NodeNews::NodeDown { node: node.to_string() }
+            }
+            News::TookOver(group) => {
+                tracing::info!(target: CLUSTER_LOG_TARGET, %group, "this node now coordinates the group");
+                NodeNews::TookOver { group: group.to_string() }
+            }
+            News::Quarantined(node) => NodeNews::Notice {
+                text: format!(
+                    "node {} writes two different logs with one key, perhaps because its disk was cloned; its log entries are ignored; start one of the two nodes with a new data directory",
+                    node.short()
+                ),
+            },
+            News::BadEntry(node) => {
+                NodeNews::Notice { text: format!("node {} sent a log entry with an invalid signature", node.short()) }
+            }
+            News::Snapshot { entries, signers } => {
+                tracing::info!(entries, signers, "this node now uses a new snapshot of the log");
+                return;
+            }
+            News::EventDropped { kind, bytes } => NodeNews::Notice {
+                text: format!(
+                    "an event of {bytes} bytes (kind {kind}) is too large for the cluster's log and was not written; please report this bug"
+                ),
+            },
+            News::Diverged(node) => NodeNews::Notice {
+                text: format!(
+                    "node {} has the same log entries as this node, but a different state; no snapshot is made with it; rebuild the index of both nodes (stop the node, remove store/sled in its data directory, start it again) and report this bug",
+                    node.short()
+                ),
+            },
+            News::Decided(..) => return,
+        };
+        if let NodeNews::Notice { text } = &reported {
+            tracing::warn!("{text}");
+        }
+        let _: Result<usize, broadcast::error::SendError<NodeNews>> = self.services.news.send(reported);
+    }
+
+    fn name_of(&self, node: NodeId) -> &str {
+        let seen = self.core.view().nodes.get(&node);
+        seen.and_then(|seen| seen.record.joined.as_ref()).map_or("", |(_, name, _)| name)
+    }
+
+    /// Warns if another node has the same name, because users can then distinguish the two only by their IDs.
+    fn check_namesakes(&self, node: NodeId, name: &str) {
+        let me = (node != self.services.me && self.services.name == name).then_some(self.services.me);
+        let mut others = self.core.view().nodes.keys().copied();
+        let namesake = me.or_else(|| others.find(|&other| other != node && self.name_of(other) == name));
+        if let Some(other) = namesake {
+            self.notice(format!(
+                "nodes {} and {} have the same name, {name}; start one of them with another --name",
+                node.short(),
+                other.short()
+            ));
+        }
+    }
+
+    fn notice(&self, text: String) {
+        self.services.notice(text);
+    }
+
+    /// Checks for changes that have causes outside of this program.
+    fn refresh(&mut self) {
+        self.refresh_capacity();
+        self.attempts.remove_unused_dirs();
+    }
+
+    fn refresh_capacity(&mut self) {
+        let (machine, reports) = (self.machine.clone(), self.reports.0.clone());
+        let data_wanted = self.core.view().data_wanted();
+        self.state.data_wanted.clone_from(&data_wanted);
+        tokio::task::spawn_blocking(move || {
+            if let Some(capacity) = machine.refresh(data_wanted) {
+                let _ = reports.send(TaskReport::Input(Input::Capacity(Box::new(capacity))));
+            }
+        });
+    }
+
+    /// GPU drivers can take seconds to respond. The node accepts jobs before that.
+    fn probe_gpus(&self) {
+        let (machine, reports) = (self.machine.clone(), self.reports.0.clone());
+        tokio::task::spawn_blocking(move || {
+            machine.probe_gpus(|capacity| {
+                let _ = reports.send(TaskReport::Input(Input::Capacity(Box::new(capacity))));
+            });
+        });
+    }
+
+    /// Passes the known addresses of members to the network and connects to them.
+    fn find_peers(&mut self) {
+        for (&node, addrs) in self.peers.known() {
+            self.net_orders.learn_addrs(node, addrs.iter().cloned().collect());
+        }
+        self.keep_connected();
+    }
+
+    /// Keeps connections to all members. Does nothing if the members have not changed.
+    fn keep_connected(&mut self) {
+        let me = self.services.me;
+        let known = self.core.view().nodes.keys().chain(self.peers.known().keys()).copied();
+        let wanted: BTreeSet<NodeId> = known.filter(|&node| node != me).collect();
+        if self.state.connected_members != wanted {
+            self.state.connected_members.clone_from(&wanted);
+            self.net_orders.keep_connected(wanted);
+        }
+    }
+
+    /// Tells the core that this node has the bundle, or will have it soon. Jobs with this bundle are then preferably
+    /// placed here.
+    fn note_bundle(&mut self, bundle: Option<BundleRef>) {
+        let Some(prefix) = bundle.and_then(|bundle| bundle.manifest.0.first_chunk().copied()) else { return };
+        if self.state.bundles.front() == Some(&prefix) {
+            return;
+        }
+        self.state.bundles.retain(|known| *known != prefix);
+        self.state.bundles.push_front(prefix);
+        self.state.bundles.truncate(BUNDLES_MAX);
+        self.state.inputs.push(Input::Bundles(self.state.bundles.iter().copied().collect()));
+    }
+
+    fn send_to_all(&self, message: &Message) {
+        let Some(bytes) = encode(message) else { return };
+        let connected = self.core.view().nodes.iter().filter(|(_, seen)| seen.connected);
+        for (&node, _) in connected.filter(|&(&node, _)| node != self.services.me) {
+            let _ = self.services.net.send(node, bytes.clone());
+        }
+    }
+
+    /// Stores addresses of members that other nodes reported. Addresses that a member reported itself take precedence.
+    fn note_addrs(&mut self) {
+        for (node, addrs) in std::mem::take(&mut self.state.reported_addrs) {
+            let known = self.peers.known().contains_key(&node);
+            if node == self.services.me || known || self.admission.is_removed(node) {
+                continue;
+            }
+            self.peers.met(node, &addrs);
+            let addrs = addrs.iter().filter_map(|addr| addr.parse().ok()).collect();
+            self.net_orders.learn_addrs(node, addrs);
+        }
+    }
+
+    /// Learns the addresses that members advertise, so that this node can connect to members that it has never met.
+    fn learn_addrs(&mut self) {
+        let news: Vec<(NodeId, Vec<String>)> = self
+            .core
+            .view()
+            .nodes
+            .iter()
+            .filter(|&(&node, seen)| node != self.services.me && !seen.connected)
+            .filter_map(|(&node, seen)| Some((node, seen.advert.as_ref()?.addrs.clone())))
+            .collect();
+        for (node, addrs) in news {
+            let addrs = addrs.iter().filter_map(|addr| addr.parse().ok()).collect();
+            self.net_orders.learn_addrs(node, addrs);
+        }
+    }
+}
+
+/// Encodes a message. `None` if it is too large for peers to accept. That is a bug, but it must not stop this node.
+fn encode(message: &Message) -> Option<bytes::Bytes> {
+    match codec::encode_bounded(message) {
+        Ok(bytes) => Some(bytes.into()),
+        Err(error) => {
+            tracing::error!(%error, "a message is too large and was not sent; please report this bug");
+            None
+        }
+    }
+}
+
+/// Sends a message. It is dropped if the queue is full: messages are repeated, or their loss is repaired later.
+pub(crate) fn send(services: &Services, to: NodeId, message: &Message) {
+    if let Some(bytes) = encode(message) {
+        let _ = services.net.send(to, bytes);
+    }
+}
+
+/// Messages with the stored entries of `ranges`, up to a size limit. The last message says whether there are more
+/// entries.
+fn entries_for(services: &Services, ranges: &[EntryRange]) -> Vec<Message> {
+    let mut messages = Vec::new();
+    let mut left = ENTRIES_MAX_BYTES;
+    let mut more = false;
+    for range in ranges {
+        let mut range = *range;
+        while range.first <= range.last {
+            if left == 0 {
+                more = true;
+                break;
+            }
+            let Ok(entries) = services.store.read(range, MESSAGE_MAX / 2) else { break };
+            let Some(last) = entries.last().cloned().and_then(|entry| entry.trust().ok()) else { break };
+            let size: usize = entries.iter().map(|entry| entry.bytes.len() + 80).sum();
+            left = left.saturating_sub(size);
+            range.first = last.position().seq + 1;
+            messages.push(Message::Entries { entries, more: false });
+        }
+    }
+    if let Some(Message::Entries { more: last, .. }) = messages.last_mut() {
+        *last = more;
+    }
+    messages
+}
+
+async fn sleep_until(wake: Option<Instant>) {
+    match wake {
+        Some(at) => tokio::time::sleep_until(at).await,
+        None => std::future::pending().await,
+    }
+}

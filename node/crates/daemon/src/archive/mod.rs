@@ -1,0 +1,356 @@
+//! Archives in object stores, such as S3. The node that ran a job uploads its files (`jobs.rs`). If no node has them
+//! any more, they are restored from there (`restore.rs`). Cached results are uploaded and downloaded, too
+//! (`cache_entries.rs`).
+//!
+//! Uploads wait in a queue on disk until they succeed (`upload_queue.rs`). An object store that cannot be reached
+//! delays no job and lets no job fail.
+
+pub(crate) mod cache_entries;
+pub(crate) mod jobs;
+pub(crate) mod restore;
+mod upload_queue;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use proto::JobId;
+use proto::entry::Identity;
+use proto::record::{Record, RecordKey};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use self::upload_queue::{Subject, Task, UploadQueue};
+use crate::handle::{NodeHandle, unix_ms};
+use objects::{Objects, Place, StorageError, Why};
+
+/// Maximum number of uploads at the same time.
+const AT_ONCE: usize = 4;
+/// Time until the first retry after an error. It doubles with each further error.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+/// Maximum time between two retries.
+const RETRY_MAX: Duration = Duration::from_secs(300);
+/// Interval between checks whether a job has an outcome. New log entries trigger a check, too.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// Maximum time to wait for the response of an object store in [`probe`].
+const PROBE_MAX: Duration = Duration::from_secs(5);
+
+/// The object stores of this node and the uploads that wait for them.
+pub(crate) struct Archives {
+    pub(crate) objects: Objects,
+    /// Where the files of jobs are archived, unless a job names another place.
+    pub(crate) archive: Option<Place>,
+    /// Where cached results are stored, unless a program names another place.
+    cache: Option<Place>,
+    signer: Identity,
+    queue: UploadQueue,
+    outages: Mutex<BTreeMap<Place, Down>>,
+    wake: Notify,
+    scratch: PathBuf,
+}
+
+/// The places in object stores to which a node writes, from its configuration.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Places {
+    /// For the files of jobs. `None` if they are not archived.
+    pub archive: Option<Place>,
+    /// For cached results. `None` if they stay in the cluster.
+    pub cache: Option<Place>,
+}
+
+/// The state of a place after an error.
+#[derive(Clone, Debug)]
+struct Down {
+    line: String,
+    tries: u32,
+    until: Instant,
+    is_tried: bool,
+}
+
+/// The result of an upload task.
+pub(crate) enum Ran {
+    Delivered,
+    /// The task is obsolete, because another node uploads the files or nobody needs them any more.
+    Dropped,
+    /// The job has no outcome yet.
+    Early,
+    Failed(Failure),
+}
+
+/// Why a task failed and must be tried again.
+pub(crate) enum Failure {
+    /// An error of the object store.
+    Store(StorageError),
+    /// An error on this node, as one line of text.
+    Here(String),
+}
+
+/// Whether the files of a job are in an archive.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub enum Archived {
+    /// The job has no archive or has left no files.
+    No,
+    /// The files are in the archive.
+    Done { place: String, unix_ms: u64 },
+    /// The files have not been uploaded yet. `why` contains the last error, if there was one.
+    Queued { place: String, why: Option<String> },
+    /// The archive cannot be checked now.
+    Unknown { place: String, why: String },
+}
+
+impl Archives {
+    /// Opens the upload queue in `dir`, with the tasks that remain from earlier starts.
+    ///
+    /// # Errors
+    /// The error of the operating system for `dir`.
+    pub(crate) fn open(dir: PathBuf, objects: Objects, places: Places, signer: Identity) -> io::Result<Self> {
+        let scratch = dir.join("incoming");
+        // Incomplete downloads of an earlier start are useless.
+        let _ = std::fs::remove_dir_all(&scratch);
+        std::fs::create_dir_all(&scratch)?;
+        let queue = UploadQueue::open(dir.join("owed"))?;
+        let Places { archive, cache } = places;
+        Ok(Self { objects, archive, cache, signer, queue, outages: Mutex::default(), wake: Notify::new(), scratch })
+    }
+
+    fn outages(&self) -> MutexGuard<'_, BTreeMap<Place, Down>> {
+        self.outages.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds an upload to the queue. It survives a restart.
+    pub(crate) fn enqueue(&self, subject: Subject, place: Place) {
+        if let Err(error) = self.queue.add(Task::new(subject, place, unix_ms())) {
+            tracing::warn!(%error, "cannot write the upload queue; this upload is lost if the node restarts");
+        }
+        self.wake.notify_one();
+    }
+
+    /// Checks the uploads of jobs again that have an outcome now.
+    pub(crate) fn follow(&self, changed: &[(RecordKey, Record)]) {
+        let ended = changed.iter().filter_map(|(key, record)| match (key, record) {
+            (RecordKey::Job(job), Record::Job(record)) if record.outcome.is_some() => Some(*job),
+            _ => None,
+        });
+        if self.queue.hurry(ended) {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Jobs whose files must be kept until they are uploaded.
+    pub(crate) fn queued_jobs(&self) -> Vec<JobId> {
+        self.queue.jobs()
+    }
+
+    /// The place and the last error of a job whose upload is in the queue.
+    fn queued_upload(&self, job: JobId) -> Option<Archived> {
+        let (place, why) = self.queue.of_job(job)?;
+        let why = why.or_else(|| self.outages().get(&place).map(|down| down.line.clone()));
+        Some(Archived::Queued { place: place.to_string(), why })
+    }
+
+    /// Whether a request to `place` makes sense now. False for some time after an error.
+    fn may_ask(&self, place: &Place) -> bool {
+        self.outages().get(place).is_none_or(|down| down.until <= Instant::now())
+    }
+
+    /// Takes the next task that is due.
+    fn next(&self) -> Option<Task> {
+        let now = Instant::now();
+        let mut outages = self.outages();
+        let task =
+            self.queue.take(now, |place| outages.get(place).is_none_or(|down| !down.is_tried && down.until <= now))?;
+        if let Some(down) = outages.get_mut(&task.place) {
+            // One task finds out whether the place works again, and the others wait for it.
+            down.is_tried = true;
+        }
+        Some(task)
+    }
+
+    fn on_task_result(&self, task: Task, ran: Ran) {
+        let (now, place) = (Instant::now(), task.place.clone());
+        let result = match &ran {
+            Ran::Delivered => Some(Ok(())),
+            Ran::Failed(Failure::Store(cause)) if is_of_place(&cause.why) => Some(Err(cause.to_string())),
+            _ => None,
+        };
+        match ran {
+            Ran::Delivered | Ran::Dropped => self.queue.remove(&task),
+            Ran::Early => self.queue.put_back(&task, now + LOOK_EVERY, None),
+            Ran::Failed(failure) => {
+                let line = match failure {
+                    Failure::Store(cause) => cause.to_string(),
+                    Failure::Here(line) => line,
+                };
+                // The place has its own retry interval.
+                let wait = if matches!(result, Some(Err(_))) { Duration::ZERO } else { backoff(task.tries) };
+                self.queue.put_back(&task, now + wait, Some(line));
+            }
+        }
+        self.note_place(place, result);
+    }
+
+    /// Records whether a place works. `None` if the task has shown nothing about the place.
+    fn note_place(&self, place: Place, result: Option<Result<(), String>>) {
+        let mut outages = self.outages();
+        match result {
+            Some(Ok(())) => {
+                if outages.remove(&place).is_some() {
+                    tracing::info!(target: super::CLUSTER_LOG_TARGET, %place, "the object store works again");
+                }
+            }
+            Some(Err(line)) => {
+                let known = outages.get(&place);
+                let tries = known.map_or(0, |down| down.tries + 1);
+                // Log each error only once, however many files wait for the place.
+                if known.is_none_or(|down| down.line != line) {
+                    tracing::warn!(place = %place, "{line}");
+                }
+                let until = Instant::now() + backoff(tries);
+                outages.insert(place, Down { line, tries, until, is_tried: false });
+            }
+            None => {
+                if let Some(down) = outages.get_mut(&place) {
+                    down.is_tried = false;
+                }
+            }
+        }
+    }
+
+    /// The time at which the next task may be due.
+    fn due(&self) -> Option<Instant> {
+        let outages = self.outages();
+        self.queue.due(|place| match outages.get(place) {
+            Some(down) if down.is_tried => None,
+            Some(down) => Some(down.until),
+            None => Some(Instant::now()),
+        })
+    }
+}
+
+fn backoff(tries: u32) -> Duration {
+    RETRY_MIN.saturating_mul(1 << tries.min(16)).min(RETRY_MAX)
+}
+
+/// Whether the error concerns the place as a whole, so that other files would fail as well.
+fn is_of_place(why: &Why) -> bool {
+    !matches!(why, Why::Missing(_) | Why::Altered(_) | Why::Reported(_))
+}
+
+/// Runs the upload tasks until the node shuts down.
+pub(crate) async fn deliver(node: NodeHandle) {
+    let mut running: JoinSet<(Task, Ran)> = JoinSet::new();
+    loop {
+        while running.len() < AT_ONCE
+            && let Some(task) = node.archives.next()
+        {
+            let node = node.clone();
+            running.spawn(async move {
+                let ran = run(&node, &task).await;
+                (task, ran)
+            });
+        }
+        let due = node.archives.due().filter(|_| running.len() < AT_ONCE);
+        tokio::select! {
+            Some(Ok((task, ran))) = running.join_next() => node.archives.on_task_result(task, ran),
+            () = node.archives.wake.notified() => {}
+            () = sleep_until(due) => {}
+        }
+    }
+}
+
+async fn run(node: &NodeHandle, task: &Task) -> Ran {
+    let ran = match &task.subject {
+        Subject::Job(attempt) => jobs::deliver(node, *attempt, task).await,
+        Subject::Value(key) => cache_entries::deliver(node, *key, &task.place).await,
+        Subject::Purge(key) => cache_entries::purge(node, *key, &task.place).await,
+    };
+    if let Ran::Failed(Failure::Here(line)) = &ran {
+        tracing::debug!(place = %task.place, "{line}");
+    }
+    ran
+}
+
+async fn sleep_until(due: Option<Instant>) {
+    match due {
+        Some(at) => tokio::time::sleep_until(at).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Checks whether all configured places can be written and read now. Returns the name, the place and the result of
+/// each.
+pub async fn probe(node: &NodeHandle) -> Vec<(&'static str, String, Result<(), String>)> {
+    let mut results = Vec::new();
+    for (name, place) in [("archive", &node.archives.archive), ("cache store", &node.archives.cache)] {
+        if let Some(place) = place {
+            let name_there = format!("{}-{:016x}", node.services.me.short(), rand::random::<u64>());
+            let tried = node.archives.objects.probe(place, &name_there);
+            let tried = tokio::time::timeout(PROBE_MAX, tried).await;
+            let slow = || {
+                Err(format!(
+                    "{place} did not respond within {} s; check the network and the end point",
+                    PROBE_MAX.as_secs()
+                ))
+            };
+            let tried = tried.map_or_else(|_| slow(), |tried| tried.map_err(|cause| cause.to_string()));
+            results.push((name, place.to_string(), tried));
+        }
+    }
+    results
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peer_messages::write_message;
+    use fixtures::golden::{check, sections};
+
+    #[test]
+    fn golden_archived() {
+        let place = || "s3://lab/x".to_owned();
+        let samples = [
+            Archived::No,
+            Archived::Done { place: place(), unix_ms: 1_700_000_000_000 },
+            Archived::Queued { place: place(), why: Some("it is down".to_owned()) },
+            Archived::Unknown { place: place(), why: "it is down".to_owned() },
+        ];
+        let written = |word: &Archived| {
+            let mut bytes = Vec::new();
+            futures::executor::block_on(write_message(&mut bytes, word)).expect("writing to a Vec never fails");
+            bytes
+        };
+        check("node.Archived", &sections(&samples, written));
+    }
+
+    #[test]
+    fn a_place_that_is_down_is_tried_by_one_task_until_it_works() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let _guard = runtime.enter();
+        let dir = tempfile::tempdir().unwrap();
+        let objects = Objects::new(objects::Credentials::default());
+        let archives =
+            Archives::open(dir.path().to_owned(), objects, Places::default(), Identity::from_seed([1; 32])).unwrap();
+        let place = Place::parse("s3://lab/x").unwrap();
+        for at in 0..3 {
+            archives.enqueue(Subject::Value(proto::CacheKey([at; 32])), place.clone());
+        }
+        let down = || Ran::Failed(Failure::Store(StorageError { place: place.clone(), why: Why::Denied }));
+        let first = archives.next().expect("all are due");
+        archives.on_task_result(first, down());
+        assert!(archives.next().is_none(), "no requests are sent for some time after an error");
+        assert!(!archives.may_ask(&place) && archives.due().is_some());
+        // The waiting time is over, so one task tries again.
+        archives.outages().get_mut(&place).unwrap().until = Instant::now();
+        let second = archives.next().expect("one task tries again");
+        assert!(archives.next().is_none() && archives.due().is_none(), "the other tasks wait for it");
+        archives.on_task_result(second, Ran::Delivered);
+        let (third, fourth) =
+            (archives.next().expect("the place works again"), archives.next().expect("the place works again"));
+        archives.on_task_result(third, Ran::Dropped);
+        archives.on_task_result(fourth, Ran::Delivered);
+        assert!(archives.next().is_none() && archives.due().is_none(), "the queue is empty");
+    }
+}

@@ -1,0 +1,52 @@
+//! Takes a result that no node has from an object store into the cache of the cluster.
+
+use objects::Place;
+use proto::{CacheEntry, CacheKey};
+
+use crate::archive::cache_entries::{download_result, read_entry};
+use crate::cache::trust::Reader;
+use crate::cache::{self, FetchedEntry, Offer};
+use crate::error::blocking;
+use crate::handle::{NodeError, NodeHandle};
+
+/// Looks for the result of `key` in an object store, which is `named` or else that of this node. Returns whether
+/// `reader` can load the result on this machine now.
+pub(super) async fn import(node: &NodeHandle, key: CacheKey, reader: &Reader, named: Option<&Place>) -> bool {
+    let Some(place) = node.archives.cache_place(named) else { return false };
+    try_import(node, key, reader, place).await.unwrap_or_else(|error| {
+        match error {
+            NodeError::Archive { cause, .. } => node.archives.on_cache_error(key, place, &cause),
+            error => tracing::debug!(key = %key.short(), %error, "cannot use a cached result from an object store"),
+        }
+        false
+    })
+}
+
+async fn try_import(node: &NodeHandle, key: CacheKey, reader: &Reader, place: &Place) -> Result<bool, NodeError> {
+    let record = node.services.store.value(key)?.unwrap_or_default();
+    if let Some(entry) = node.cache.trusted_entry(&record, reader) {
+        // The log contains the entry, but no node has its bytes.
+        let Some(file) = download_result(&node.archives, place, &entry).await? else { return Ok(false) };
+        let blobs = node.services.blobs.clone();
+        blocking(move || Ok(blobs.take_file(&file)?)).await?;
+        return cache::bring(node, key, Some(reader)).await;
+    }
+    let entry = read_entry(&node.archives, key, place, &record).await?;
+    let Some(entry) = entry.filter(|entry| node.cache.is_trusted(entry, reader)) else { return Ok(false) };
+    let Some(file) = download_result(&node.archives, place, &entry).await? else { return Ok(false) };
+    cache::keep(node, offer(key, entry, file.to_path_buf()), reader.clone()).await.map(|_| true)
+}
+
+fn offer(key: CacheKey, entry: CacheEntry, file: std::path::PathBuf) -> Offer {
+    Offer {
+        key,
+        function: entry.function,
+        project: entry.project,
+        user: entry.user,
+        took_ms: entry.took_ms,
+        made_unix_ms: entry.made_unix_ms,
+        expires_unix_ms: entry.expires_unix_ms,
+        parts: entry.parts,
+        given: FetchedEntry::File(file),
+    }
+}

@@ -1,0 +1,286 @@
+//! Queries about the cache for users: which results exist, how much time they saved, and why a result was not found.
+//! Most answers come from the log. Only [`NodeHandle::why_cached`] reads the results themselves, because they contain
+//! the parts of their keys.
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+use std::time::Duration;
+
+use proto::{CacheEntry, CacheKey, NodeId};
+use tokio::task::JoinSet;
+
+use crate::cache::files::RecordLine;
+use crate::cache::hits::HitRow;
+use crate::cache::{self, Known, blocking, for_each};
+use crate::handle::{NodeError, NodeHandle, unix_ms};
+use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+
+/// The first bytes of a cached result. The length of its header and the header follow.
+const MAGIC: &[u8; 4] = b"FNV1";
+/// Maximum size of a header. It has a line for each function, argument and package, so a larger one is damaged.
+const HEAD_MAX: u32 = 16 << 20;
+/// Maximum number of earlier results of a function that are compared.
+const EARLIER_MAX: usize = 32;
+/// Maximum time to wait for the statistics of another node. Nodes that do not respond are listed as missing.
+const ASK_MAX: Duration = Duration::from_secs(2);
+
+/// Suffix of the function name in entries that are not results, but lists of inputs. Such a list leads to results of
+/// the function.
+const INPUTS: &str = " (inputs)";
+
+/// A valid cache entry.
+#[derive(Clone, Debug)]
+pub struct Cached {
+    pub key: CacheKey,
+    pub maker: NodeId,
+    pub note: CacheEntry,
+    /// Whether programs on this machine find the result without the daemon.
+    pub is_here: bool,
+    /// Whether a user has protected the result from eviction.
+    pub is_kept: bool,
+}
+
+/// Filter for a list of cache entries. An empty text matches everything.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Wanted {
+    pub function: String,
+    pub project: String,
+    pub user: String,
+}
+
+impl Cached {
+    /// Whether this is a result, and not a list of inputs.
+    pub fn is_result(&self) -> bool {
+        !self.note.function.ends_with(INPUTS)
+    }
+}
+
+/// The parts of a key: kind and name of each part, and the hash of its value.
+pub type Parts = BTreeMap<(String, String), String>;
+
+/// Explains why a result was computed although there was an earlier one.
+pub struct Why {
+    pub value: Cached,
+    /// The most similar earlier result of the same function, with the parts of its key.
+    pub earlier: Option<(Cached, Parts)>,
+    pub parts: Parts,
+}
+
+impl NodeHandle {
+    /// The newest results that match `wanted`, at most `limit`. Lists of inputs are only included if the function name
+    /// in `wanted` has their suffix. Blocks.
+    ///
+    /// # Errors
+    /// [`NodeError::Store`].
+    pub fn cached(&self, wanted: &Wanted, limit: usize) -> Result<Vec<Cached>, NodeError> {
+        self.matching(wanted, limit, wanted.function.ends_with(INPUTS))
+    }
+
+    /// All results that match `wanted`, including the lists of inputs that lead to them. Blocks.
+    ///
+    /// # Errors
+    /// [`NodeError::Store`].
+    pub fn cached_with_inputs(&self, wanted: &Wanted) -> Result<Vec<Cached>, NodeError> {
+        self.matching(wanted, usize::MAX, true)
+    }
+
+    fn matching(&self, wanted: &Wanted, limit: usize, with_inputs: bool) -> Result<Vec<Cached>, NodeError> {
+        let mut found = Vec::new();
+        let is = |wanted: &str, has: &str| wanted.is_empty() || wanted == has;
+        for_each(&self.cache, |known| {
+            let note = &known.note;
+            let function = note.function.strip_suffix(INPUTS);
+            if (function.is_none() || with_inputs)
+                && (is(&wanted.function, &note.function) || function.is_some_and(|name| name == wanted.function))
+                && is(&wanted.project, &note.project)
+                && is(&wanted.user, &note.user)
+            {
+                found.push(known);
+            }
+        })?;
+        found.sort_by_key(|known| (std::cmp::Reverse(known.note.made_unix_ms), known.key));
+        found.truncate(limit);
+        Ok(found.into_iter().map(|known| self.looked_at(known)).collect())
+    }
+
+    fn looked_at(&self, Known { key, maker, note, is_kept }: Known) -> Cached {
+        let is_here = self.cache.files.names(key, note.content);
+        Cached { key, maker, note, is_here, is_kept }
+    }
+
+    /// The results whose key starts with `prefix` in lower-case hexadecimal digits, at most `limit`. Blocks.
+    ///
+    /// # Errors
+    /// [`NodeError::Store`].
+    pub fn cached_with_prefix(&self, prefix: &str, limit: usize) -> Result<Vec<Cached>, NodeError> {
+        if let Ok(key) = prefix.parse::<CacheKey>() {
+            let record = self.services.store.value(key)?.unwrap_or_default();
+            let known = record.canonical(unix_ms()).map(|(maker, note)| {
+                self.looked_at(Known { key, maker, note: note.clone(), is_kept: record.is_kept() })
+            });
+            return Ok(known.into_iter().collect());
+        }
+        let mut found = Vec::new();
+        for_each(&self.cache, |known| {
+            if found.len() < limit && known.key.to_string().starts_with(prefix) {
+                found.push(known);
+            }
+        })?;
+        Ok(found.into_iter().map(|known| self.looked_at(known)).collect())
+    }
+
+    /// How much time the cache saved, by project and user. Also returns the nodes that did not respond within two
+    /// seconds.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn cache_hits(&self) -> Result<(Vec<HitRow>, Vec<NodeId>), NodeError> {
+        let mut asking = JoinSet::new();
+        for other in self.providers().await? {
+            let services = self.services.clone();
+            asking.spawn(async move {
+                let answer = tokio::time::timeout(ASK_MAX, ask(&services, other, &PeerRequest::CacheHits)).await;
+                (other, answer)
+            });
+        }
+        let cache = self.cache.clone();
+        let mut rows = blocking(move || Ok(cache.hits.rows())).await?;
+        let mut silent = Vec::new();
+        for (other, answer) in asking.join_all().await {
+            match answer {
+                Ok(Some(PeerResponse::CacheHits(theirs))) => rows.extend(theirs),
+                _ => silent.push(other),
+            }
+        }
+        Ok((rows, silent))
+    }
+
+    /// Protects a result from eviction on all nodes, or removes this protection.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn keep_cached(&self, key: CacheKey, kept: bool) -> Result<(), NodeError> {
+        cache::pin(self, key, kept).await
+    }
+
+    /// Removes all results of a key on all nodes. Also removes the list of inputs that leads to the result, if the
+    /// result is on this machine. Other results to which the list leads are found again after the next computation.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn purge_cached(&self, key: CacheKey) -> Result<(), NodeError> {
+        let cache = self.cache.clone();
+        let head = move || Ok(cache.files.read(key).and_then(|(line, body)| head(&line, &body)));
+        let found_by = blocking(head).await?.and_then(|head| head.get("found_by")?.as_str()?.parse::<CacheKey>().ok());
+        cache::purge(self, key).await?;
+        match found_by {
+            Some(list) => cache::purge(self, list).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Explains why only programs of the user `maker` load the results of `maker`. `None` if all programs load them.
+    pub fn cache_distrust(&self, maker: &str) -> Option<String> {
+        let trust = &self.cache.trust;
+        let why = format!("only programs of {maker} load it on this node, others compute it (cache_trust is {trust})");
+        (!trust.is_trusted_by_all(maker)).then_some(why)
+    }
+
+    /// The parts of a result's key, and the most similar one of the latest earlier results of the same function. Large
+    /// results of other nodes are fetched only if no other one can be compared.
+    ///
+    /// # Errors
+    /// [`NodeError::Unreachable`] if the result itself cannot be fetched.
+    pub async fn why_cached(&self, value: Cached) -> Result<Why, NodeError> {
+        let parts = self.parts_of(value.key).await?;
+        let parts = parts.ok_or_else(|| NodeError::Unreachable(format!("the value of {}", value.key.short())))?;
+        let (cache, note) = (self.cache.clone(), value.note.clone());
+        let rows =
+            blocking(move || Ok(cache.services.store.values_of(&note.function, note.made_unix_ms, EARLIER_MAX)?));
+        let mut nearest: Option<(usize, (Cached, Parts))> = None;
+        for row in rows.await?.into_iter().filter(|row| row.key != value.key) {
+            let (node, key) = (self.clone(), row.key);
+            let found = blocking(move || node.cached_with_prefix(&key.to_string(), 1)).await?.pop();
+            let wanted = |earlier: &Cached| earlier.is_here || earlier.note.is_inline() || nearest.is_none();
+            let Some(earlier) = found.filter(wanted) else { continue };
+            // Skip results that cannot be fetched. An older one may be available.
+            let Some(then) = self.parts_of(row.key).await? else { continue };
+            let differences = differences(&parts, &then);
+            // If two results are equally similar, the newer one is chosen.
+            if nearest.as_ref().is_none_or(|(least, _)| differences < *least) {
+                nearest = Some((differences, (earlier, then)));
+            }
+        }
+        Ok(Why { value, earlier: nearest.map(|(_, earlier)| earlier), parts })
+    }
+
+    async fn parts_of(&self, key: CacheKey) -> Result<Option<Parts>, NodeError> {
+        if !cache::bring(self, key, None).await? {
+            return Ok(None);
+        }
+        let cache = self.cache.clone();
+        let head = move || cache.files.read(key).and_then(|(line, body)| head(&line, &body));
+        blocking(move || Ok(head().as_ref().and_then(parts_in))).await
+    }
+}
+
+/// Number of parts that differ between two keys.
+fn differences(one: &Parts, other: &Parts) -> usize {
+    let not_in =
+        |one: &Parts, other: &Parts| one.iter().filter(|(part, digest)| other.get(*part) != Some(digest)).count();
+    let changed = one.iter().filter(|(part, digest)| other.get(*part).is_some_and(|then| then != *digest)).count();
+    not_in(one, other) + not_in(other, one) - changed
+}
+
+/// The header of a result. `None` if it has no valid one.
+fn head(line: &RecordLine, body: &[u8]) -> Option<serde_json::Value> {
+    match &line.path {
+        Some(path) if !line.inline => head_in(std::fs::File::open(path).ok()?),
+        _ => head_in(body),
+    }
+}
+
+fn head_in(mut bytes: impl std::io::Read) -> Option<serde_json::Value> {
+    let mut start = [0; 8];
+    bytes.read_exact(&mut start).ok()?;
+    let (magic, len) = start.split_at(4);
+    let len = u32::from_le_bytes(len.try_into().ok()?);
+    if magic != MAGIC || len > HEAD_MAX {
+        return None;
+    }
+    let mut text = Vec::new();
+    bytes.take(u64::from(len)).read_to_end(&mut text).ok()?;
+    serde_json::from_slice(&text).ok()
+}
+
+/// The parts of the key, from the header.
+fn parts_in(head: &serde_json::Value) -> Option<Parts> {
+    let part = |part: &serde_json::Value| {
+        let word = |at: usize| part.get(at)?.as_str().map(str::to_owned);
+        Some(((word(0)?, word(1)?), word(2)?))
+    };
+    head.get("parts")?.as_array()?.iter().map(part).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn container(head: &str) -> Vec<u8> {
+        let len = u32::try_from(head.len()).unwrap().to_le_bytes();
+        [MAGIC.as_slice(), &len, head.as_bytes(), b"pickle"].concat()
+    }
+
+    #[test]
+    fn the_parts_of_a_key_are_read_from_the_header_of_a_result() {
+        let bytes = container(r#"{"kind":"pickle5","parts":[["function","lab.f","aa"],["argument","x","bb"]]}  "#);
+        let parts_of = |bytes: &[u8]| head_in(bytes).as_ref().and_then(parts_in);
+        let parts = parts_of(&bytes).unwrap();
+        assert_eq!(parts[&("argument".to_owned(), "x".to_owned())], "bb");
+        assert_eq!(parts.len(), 2);
+        let wrong = [b"FNV2".to_vec(), Vec::new(), container("{}"), container(r#"{"parts":[[1]]}"#), container("[")];
+        for bytes in wrong.iter().chain([&bytes[..20].to_vec(), &b"FNV1\xff\xff\xff\xff{}".to_vec()]) {
+            assert_eq!(parts_of(bytes), None, "{bytes:?}");
+        }
+    }
+}

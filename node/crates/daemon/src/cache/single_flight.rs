@@ -1,0 +1,319 @@
+//! Makes sure that a missing result is computed only once in the cluster, while other programs wait. The rules are in
+//! `proto::lease`. This file sends requests to the node that manages the lease of a key, and keeps the leases of the
+//! programs on this machine.
+//!
+//! If the managing node does not respond, the program computes the result without waiting.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use proto::lease::{LeaseResponse, Process, RENEW_EVERY, keeper, patience};
+use proto::view::{NodeView, Presence};
+use proto::{CacheKey, NodeId};
+use tokio::time::Instant;
+
+use crate::cache::Cache;
+use crate::cache::trust::Reader;
+use crate::cache::{blocking, bring, changed};
+use crate::handle::{NodeError, NodeHandle};
+use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+
+/// Maximum time that the managing node delays its response while another program computes.
+pub(crate) const HOLD_MAX: Duration = Duration::from_secs(1);
+/// Number of past calls from which the usual duration of a function is estimated.
+const PACE_CALLS: usize = 33;
+
+/// Programs on this machine that use the cache, by a random number.
+#[derive(Debug, Default)]
+pub(crate) struct SingleFlight(Mutex<BTreeMap<u64, Program>>);
+
+#[derive(Debug, Default)]
+struct Program {
+    leases: BTreeSet<CacheKey>,
+    /// Number of requests of the program that wait for other programs.
+    waits: u32,
+}
+
+/// A renewed lease, as it is sent to the node that manages the key: the key, the number of the program, and whether the
+/// program waits for another one.
+pub(crate) type Renewal = (CacheKey, u64, bool);
+
+/// The response to a program that requested a result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Found {
+    /// The result is available on this machine.
+    Hit,
+    /// The program has the lease and must compute the result.
+    Compute,
+    /// The program must compute the result without a lease.
+    Alone,
+    /// Another program still computes the result, and has done so for `since_ms` milliseconds.
+    Busy { node: NodeId, since_ms: u64 },
+}
+
+impl SingleFlight {
+    fn programs(&self) -> MutexGuard<'_, BTreeMap<u64, Program>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds a program that has connected.
+    pub(crate) fn begin(&self, number: u64) {
+        self.programs().insert(number, Program::default());
+    }
+
+    fn add(&self, number: u64, key: CacheKey) -> bool {
+        self.programs().get_mut(&number).is_some_and(|program| program.leases.insert(key))
+    }
+
+    fn remove(&self, number: u64, key: CacheKey) -> bool {
+        self.programs().get_mut(&number).is_some_and(|program| program.leases.remove(&key))
+    }
+
+    /// Adds a waiting request of a program. Returns whether this must be reported immediately, because others may wait
+    /// for this program.
+    fn wait(&self, number: u64) -> bool {
+        let mut programs = self.programs();
+        let Some(program) = programs.get_mut(&number) else { return false };
+        program.waits += 1;
+        program.waits == 1 && !program.leases.is_empty()
+    }
+
+    fn end_wait(&self, number: u64) {
+        if let Some(program) = self.programs().get_mut(&number) {
+            program.waits = program.waits.saturating_sub(1);
+        }
+    }
+
+    fn renewals(&self) -> Vec<Renewal> {
+        let programs = self.programs();
+        let held = programs
+            .iter()
+            .flat_map(|(&number, program)| program.leases.iter().map(move |&key| (key, number, program.waits > 0)));
+        held.collect()
+    }
+}
+
+/// Requests the result of `key` for a program, and waits at most `wait` for another program that computes it.
+/// `function` is the name of the function.
+///
+/// # Errors
+/// [`NodeError`] if something fails on this machine.
+pub(crate) async fn want(
+    node: &NodeHandle,
+    number: u64,
+    reader: &Reader,
+    key: CacheKey,
+    function: &str,
+    wait: Duration,
+) -> Result<Found, NodeError> {
+    let leased = node.cache.trust.lease_key(key, reader);
+    let until = Instant::now() + wait;
+    let mut waiting = Waiting { node, number, is_counted: false };
+    let mut pace = None;
+    // Managing nodes that did not respond. All waiting programs then ask the next node in the same order, so still only
+    // one of them computes.
+    let mut silent = BTreeSet::new();
+    loop {
+        let mut changes = node.cache.changes();
+        if bring(node, key, Some(reader)).await? {
+            return Ok(Found::Hit);
+        }
+        let patience = match pace {
+            Some(patience) => patience,
+            None => *pace.insert(patience_with(node, function).await?),
+        };
+        let left = until.saturating_duration_since(Instant::now());
+        let keeper = keepers(node, &[leased], &silent).await?.pop().unwrap_or(node.me());
+        let Some(answer) = lease(node, keeper, number, leased, patience, left.min(HOLD_MAX)).await else {
+            silent.insert(keeper);
+            continue;
+        };
+        match answer {
+            LeaseResponse::Compute if node.cache.flights.add(number, leased) => return Ok(Found::Compute),
+            LeaseResponse::Compute => {
+                // The program has disconnected in the meantime.
+                release_lease(node, number, leased, false).await;
+                return Ok(Found::Alone);
+            }
+            LeaseResponse::Alone => return Ok(Found::Alone),
+            LeaseResponse::Busy { node, since_ms } if left.is_zero() => return Ok(Found::Busy { node, since_ms }),
+            LeaseResponse::Busy { .. } => waiting.count(),
+            // The result exists, but `reader` does not trust the user who computed it.
+            LeaseResponse::Stored if has_distrusted(node, key, reader)? => return Ok(Found::Alone),
+            // The result exists, but its log entry has not arrived yet.
+            LeaseResponse::Stored => changed(&mut changes, key, HOLD_MAX / 4).await,
+        }
+    }
+}
+
+/// Whether a user whom `reader` does not trust has computed a result of `key`.
+fn has_distrusted(node: &NodeHandle, key: CacheKey, reader: &Reader) -> Result<bool, NodeError> {
+    let (known, trust) = (node.services.store.value(key)?.unwrap_or_default(), &node.cache.trust);
+    Ok(known.values.values().any(|value| !trust.is_trusted(&value.user, Some(reader))))
+}
+
+/// Counts a request of a program as waiting until this value is dropped.
+struct Waiting<'a> {
+    node: &'a NodeHandle,
+    number: u64,
+    is_counted: bool,
+}
+
+impl Waiting<'_> {
+    fn count(&mut self) {
+        if !std::mem::replace(&mut self.is_counted, true) && self.node.cache.flights.wait(self.number) {
+            let node = self.node.clone();
+            tokio::spawn(async move { renew(&node).await });
+        }
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        if self.is_counted {
+            self.node.cache.flights.end_wait(self.number);
+        }
+    }
+}
+
+async fn patience_with(node: &NodeHandle, function: &str) -> Result<Option<Duration>, NodeError> {
+    let (cache, function) = (node.cache.clone(), function.to_owned());
+    let calls = blocking(move || Ok(cache.services.store.values_of(&function, u64::MAX, PACE_CALLS)?)).await?;
+    Ok(patience(calls.into_iter().map(|call| call.took_ms).collect()))
+}
+
+/// Requests the lease of `key` from the node that manages it. `None` if that node does not respond.
+async fn lease(
+    node: &NodeHandle,
+    keeper: NodeId,
+    number: u64,
+    key: CacheKey,
+    patience: Option<Duration>,
+    wait: Duration,
+) -> Option<LeaseResponse> {
+    if keeper == node.me() {
+        return Some(ask_here(&node.cache, Process { node: keeper, number }, key, patience, wait).await);
+    }
+    let millis = |length: Duration| u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
+    let question = PeerRequest::Lease { key, number, patience_ms: patience.map(millis), wait_ms: millis(wait) };
+    match ask(&node.services, keeper, &question).await {
+        Some(PeerResponse::Lease(answer)) => Some(answer),
+        _ => None,
+    }
+}
+
+/// The nodes that manage these keys, chosen from the nodes that are up and not in `silent`.
+async fn keepers(node: &NodeHandle, keys: &[CacheKey], silent: &BTreeSet<NodeId>) -> Result<Vec<NodeId>, NodeError> {
+    let view = node.view().await?;
+    let is_up = |(id, seen): &(&NodeId, &NodeView)| {
+        **id == view.me || (seen.presence() == Presence::Up && !silent.contains(id))
+    };
+    let up: Vec<NodeId> = view.nodes.iter().filter(is_up).map(|(&id, _)| id).collect();
+    Ok(keys.iter().map(|&key| keeper(key, up.iter().copied()).unwrap_or(view.me)).collect())
+}
+
+/// Handles a request for a lease that this node manages. Waits up to `wait` while another program has the lease.
+pub(crate) async fn ask_here(
+    cache: &Cache,
+    who: Process,
+    key: CacheKey,
+    patience: Option<Duration>,
+    wait: Duration,
+) -> LeaseResponse {
+    let until = Instant::now() + wait.min(HOLD_MAX);
+    loop {
+        let mut changes = cache.changes();
+        let answer = cache.leases().ask(cache.now(), key, who, patience);
+        let left = until.saturating_duration_since(Instant::now());
+        if left.is_zero() || !matches!(answer, LeaseResponse::Busy { .. }) {
+            return answer;
+        }
+        changed(&mut changes, key, left).await;
+    }
+}
+
+/// Handles renewals of leases that this node manages.
+pub(crate) fn renew_here(cache: &Cache, node: NodeId, renewals: &[Renewal]) {
+    for &(key, number, waits) in renewals {
+        let is_held = cache.leases().renew(cache.now(), key, Process { node, number }, waits);
+        if is_held && waits {
+            cache.notify_changed(key);
+        }
+    }
+}
+
+/// Handles the release of a lease that this node manages. The program has stored the result or given up.
+pub(crate) fn release_here(cache: &Cache, who: Process, key: CacheKey, stored: bool) {
+    if cache.leases().release(cache.now(), key, who, stored) {
+        cache.notify_changed(key);
+    }
+}
+
+/// Releases a lease, because the program has stored the result or given up. Waiting programs then continue.
+pub(crate) async fn release_lease(node: &NodeHandle, number: u64, key: CacheKey, stored: bool) {
+    node.cache.flights.remove(number, key);
+    let Ok(keepers) = keepers(node, &[key], &BTreeSet::new()).await else { return };
+    for keeper in keepers {
+        if keeper == node.me() {
+            release_here(&node.cache, Process { node: keeper, number }, key, stored);
+        } else {
+            // If this message is lost, the lease expires because nobody renews it.
+            let _ = ask(&node.services, keeper, &PeerRequest::Release { key, number, stored }).await;
+        }
+    }
+}
+
+/// Removes a program that has disconnected, and releases its leases.
+pub(crate) async fn end(node: &NodeHandle, number: u64) {
+    let gone = node.cache.flights.programs().remove(&number);
+    for key in gone.into_iter().flat_map(|program| program.leases) {
+        release_lease(node, number, key, false).await;
+    }
+}
+
+/// Renews the leases of the programs on this machine, until the node shuts down.
+pub(crate) async fn keep_renewing(node: NodeHandle) {
+    let mut beat = tokio::time::interval(RENEW_EVERY);
+    beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        beat.tick().await;
+        let cache = &node.cache;
+        cache.leases().sweep(cache.now());
+        // This check avoids waking a thread every second on an idle node.
+        if cache.hits.has_new() {
+            let cache = node.cache.clone();
+            let saved = blocking(move || {
+                cache.hits.save();
+                Ok(())
+            });
+            // The call below detects that the node shuts down.
+            let _ = saved.await;
+        }
+        if matches!(renew(&node).await, Err(NodeError::Closing)) {
+            return;
+        }
+    }
+}
+
+async fn renew(node: &NodeHandle) -> Result<(), NodeError> {
+    let renewals = node.cache.flights.renewals();
+    if renewals.is_empty() {
+        return Ok(());
+    }
+    let keys: Vec<CacheKey> = renewals.iter().map(|(key, ..)| *key).collect();
+    let mut by_keeper: BTreeMap<NodeId, Vec<Renewal>> = BTreeMap::new();
+    for (keeper, renewal) in keepers(node, &keys, &BTreeSet::new()).await?.into_iter().zip(renewals) {
+        by_keeper.entry(keeper).or_default().push(renewal);
+    }
+    for (keeper, renewals) in by_keeper {
+        if keeper == node.me() {
+            renew_here(&node.cache, keeper, &renewals);
+            continue;
+        }
+        let node = node.clone();
+        // Each message is sent in its own task, so that a node that does not respond does not delay the others.
+        tokio::spawn(async move { ask(&node.services, keeper, &PeerRequest::Renew(renewals)).await });
+    }
+    Ok(())
+}

@@ -1,0 +1,92 @@
+//! The configuration of a daemon. All values are already validated. The command line reads them from flags, variables
+//! and the configuration file.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use proto::ByteSize;
+use proto::snapshotting::SnapshotRules;
+
+use crate::archive::Places;
+use crate::cache::trust::CacheTrust;
+use crate::cleanup::Retention;
+use crate::home::Home;
+use crate::jobs::accounts::JobUsers;
+use crate::replication::rate::COPY_RATE;
+
+/// Default port for connections between nodes.
+pub const P2P_PORT: u16 = 4680;
+/// Default port of the HTTP API on the loopback interface.
+pub const API_PORT: u16 = 4681;
+
+/// The configuration of a daemon.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// The data directory.
+    pub home: Home,
+    /// The name of the node for users. The default is the host name.
+    pub name: String,
+    /// The ticket of a cluster to join.
+    pub join: Option<proto::ticket::Ticket>,
+    /// Addresses at which other nodes can connect. Port 0 stands for any free port.
+    pub listen: Vec<SocketAddr>,
+    /// Address of the HTTP API. It must be a loopback address. Port 0 stands for any free port.
+    pub api: SocketAddr,
+    /// Whether to search for peers in the local network with mDNS.
+    pub mdns: bool,
+    /// Labels that describe the node. Jobs can require them.
+    pub labels: BTreeMap<String, String>,
+    /// Maximum CPU capacity that jobs can use, in thousandths of a CPU. `None` for all CPUs.
+    pub cpu_milli_max: Option<u32>,
+    /// Maximum memory that jobs can use. `None` for all memory.
+    pub memory_max: Option<ByteSize>,
+    /// Maximum number of GPUs that jobs can use. `None` for all GPUs.
+    pub gpus_max: Option<u32>,
+    /// When files of finished jobs are removed automatically.
+    pub retention: Retention,
+    /// Maximum bytes per second at which second copies of files are fetched. Files that a job or a user waits for are
+    /// not limited.
+    pub copy_rate: ByteSize,
+    /// Object stores to which this node writes.
+    pub places: Places,
+    /// When snapshots of the log are made, and how long the log entries that they contain are kept.
+    pub snapshot_rules: SnapshotRules,
+    /// As which users jobs run if the daemon runs as root.
+    pub job_users: JobUsers,
+    /// Which users' cached results the programs on this node may load.
+    pub cache_trust: CacheTrust,
+    /// Path of this program, which is also used to start the runner.
+    pub exe: PathBuf,
+    /// Arguments with which the runner restarts this daemon after a crash.
+    pub respawn_args: Vec<String>,
+}
+
+impl Config {
+    /// A configuration for a separate node in `home`. It listens on any free loopback port, does not use mDNS, and
+    /// offers no GPUs. All other values are the defaults. Programs that embed a node start with this.
+    #[must_use]
+    pub fn on_loopback(home: Home, name: &str, exe: PathBuf) -> Self {
+        let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
+        Self {
+            home,
+            name: name.to_owned(),
+            join: None,
+            listen: vec![any_port],
+            api: any_port,
+            mdns: false,
+            labels: BTreeMap::new(),
+            cpu_milli_max: None,
+            memory_max: None,
+            gpus_max: Some(0),
+            retention: Retention::default(),
+            copy_rate: COPY_RATE,
+            places: Places::default(),
+            snapshot_rules: SnapshotRules::default(),
+            job_users: JobUsers::Node,
+            cache_trust: CacheTrust::default(),
+            exe,
+            respawn_args: Vec::new(),
+        }
+    }
+}

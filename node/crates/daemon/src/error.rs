@@ -1,0 +1,64 @@
+//! Errors that users see when a node cannot execute a request.
+
+use std::path::PathBuf;
+
+use proto::core_io::RequestError;
+
+use crate::handle::ANSWER_MAX;
+use objects::StorageError;
+use store::StoreError;
+
+/// Why a node could not execute a request.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeError {
+    /// Another member has removed this node from the cluster.
+    #[error("{0}")]
+    Removed(String),
+    /// The node is shutting down.
+    #[error("the node is shutting down; start it again with: fnode start")]
+    Closing,
+    /// The event loop did not respond in time.
+    #[error("the node did not respond within {}s; see its log, or run fnode doctor", ANSWER_MAX.as_secs())]
+    Timeout,
+    /// The core refused to write the change into the cluster's log.
+    #[error(transparent)]
+    Refused(#[from] RequestError),
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The blob store failed.
+    #[error(transparent)]
+    Blob(#[from] blobs::BlobError),
+    /// The cache directory cannot be used.
+    #[error("cannot use the cache in {}: {source}; is the disk full, or not writable?", dir.display())]
+    Cache { dir: PathBuf, source: std::io::Error },
+    /// A job, attempt or file that this node does not know. Contains the complete message.
+    #[error("{0}")]
+    Unknown(String),
+    /// No reachable node has the requested data.
+    #[error("no node that can be reached has {0}; try again when more nodes are up (fnode status)")]
+    Unreachable(String),
+    /// No reachable node has the requested data, and it cannot be read from the archive either.
+    #[error("no node that can be reached has {what}; {cause}")]
+    Archive {
+        /// The requested data.
+        what: String,
+        /// The problem with the archive, and what to do about it.
+        cause: Box<StorageError>,
+    },
+    /// Only one node has the requested data, and it cannot be reached.
+    #[error("{what} is on node {node}, which cannot be reached; try again when it is back (fnode status)")]
+    OutOfReach {
+        /// The requested data.
+        what: String,
+        /// Name of the node that has it.
+        node: String,
+    },
+}
+
+/// Runs disk operations on a thread where they may block.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, NodeError> + Send + 'static,
+) -> Result<T, NodeError> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| NodeError::Closing)?
+}

@@ -1,0 +1,475 @@
+//! Runs the attempts of this node: prepares them, hands them to the runner, and collects their files when they end. The
+//! core decides what to run and what an end means; this file only does the work.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use proto::core_io::{Adopted, Run};
+use proto::event::AttemptFinished;
+use proto::job::{BundleRef, Ending, LostReason, StartFailure, Usage};
+use proto::verdict::is_node_specific;
+use proto::{AttemptId, Input};
+use tokio::sync::mpsc;
+use tokio::task::AbortHandle;
+
+use crate::actor::TaskReport;
+use crate::handle::unix_ms;
+use crate::jobs::Jobs;
+use crate::jobs::collect::{self, Collected};
+use crate::jobs::directories::{AttemptDir, SpareDirs};
+use crate::jobs::prepare;
+use crate::jobs::prepare::Prepared;
+use crate::jobs::tracking;
+use crate::jobs::usage::Meter;
+use crate::jobs::watch;
+use exec::client::RunnerHandle;
+use exec::protocol::{AttemptStatus, Ended, Event, JobOrder, ProcessId, Started};
+use metrics::last_exit;
+
+/// Time between SIGTERM and SIGKILL when a job is stopped.
+pub(crate) const STOP_GRACE: Duration = Duration::from_secs(10);
+
+/// All attempts that the core started on this node and whose end it does not know yet.
+pub(crate) struct Attempts {
+    jobs: Arc<Jobs>,
+    runner: RunnerHandle,
+    table: BTreeMap<AttemptId, Live>,
+    orders: Vec<JobOrder>,
+    /// Attempts that have ended, in three generations from oldest to newest. See [`Attempts::on_stored`].
+    ended: [Vec<(AttemptId, Remains)>; 3],
+    spare_dirs: SpareDirs,
+    done: mpsc::UnboundedSender<Done>,
+}
+
+/// An attempt that is being prepared, runs, or whose files are being collected.
+struct Live {
+    run: Arc<Run>,
+    stage: Stage,
+    /// The attempt's directory, if a later job may be able to reuse it.
+    dir: Option<AttemptDir>,
+    /// The task that watches the log and the checkpoints while the process runs.
+    watch: Option<AbortHandle>,
+}
+
+/// The state of the directory of an attempt that has ended.
+enum Remains {
+    /// The directory has already been removed.
+    Nothing,
+    /// The job has not changed anything in the directory.
+    Untouched(AttemptDir),
+    /// The directory contains files and must be removed.
+    Files,
+}
+
+impl Drop for Live {
+    fn drop(&mut self) {
+        self.end_watch();
+    }
+}
+
+impl Live {
+    fn end_watch(&mut self) {
+        if let Some(watch) = self.watch.take() {
+            watch.abort();
+        }
+    }
+}
+
+enum Stage {
+    Preparing(AbortHandle),
+    /// The runner has received the order.
+    Ordered,
+    Collecting,
+}
+
+/// Results of tasks that ran beside the event loop.
+pub(crate) enum Done {
+    /// The preparation has succeeded or failed.
+    Prepared(AttemptId, Result<Box<Prepared>, StartFailure>),
+    /// A checkpoint has been stored, at this time in milliseconds since 1970.
+    Saved(AttemptId, BundleRef, u64),
+    /// The files of an ended attempt have been stored.
+    Collected(Collected),
+}
+
+/// Reports the end of an attempt. Its last metrics come first: whoever sees the end also sees all results.
+fn report_end(collected: Collected, reports: &mut Vec<TaskReport>) {
+    let Collected { finished, inline, update, .. } = collected;
+    reports.extend(update.map(TaskReport::Tracked));
+    reports.push(TaskReport::Input(Input::Ended { finished, inline }));
+}
+
+impl Jobs {
+    /// Starts to read the metrics and parameters of an attempt. Bare attempts cannot write any.
+    fn track(&self, run: &Run) {
+        if !prepare::is_bare(&run.spec) {
+            self.tracks.begin(&self.services.home, run.attempt);
+        }
+    }
+}
+
+impl Attempts {
+    /// Tasks send their results to `done`, and the event loop passes them to [`Self::on_done`]. The number of results
+    /// is bounded by the number of attempts.
+    pub(crate) fn new(jobs: Arc<Jobs>, runner: RunnerHandle, done: mpsc::UnboundedSender<Done>) -> Self {
+        Self {
+            jobs,
+            runner,
+            table: BTreeMap::new(),
+            orders: Vec::new(),
+            ended: Default::default(),
+            spare_dirs: SpareDirs::default(),
+            done,
+        }
+    }
+
+    pub(crate) fn runner(&self) -> &RunnerHandle {
+        &self.runner
+    }
+
+    /// Called when the node has connected to a runner, which runs as `runner`.
+    pub(crate) fn set_runner_process(&self, runner: ProcessId) {
+        self.jobs.processes.set_runner(runner);
+    }
+
+    /// Starts an attempt, as the core has ordered.
+    pub(crate) fn run(&mut self, run: Run, reports: &mut Vec<TaskReport>) {
+        let (attempt, run) = (run.attempt, Arc::new(run));
+        let (stage, dir) = match self.prepare_now(&run) {
+            Some(Ok(prepared)) => {
+                self.orders.push(prepared.order);
+                (Stage::Ordered, prepared.dir)
+            }
+            Some(Err(failure)) => {
+                if is_node_specific(&failure) {
+                    reports.push(TaskReport::Input(Input::Unprepared { attempt, why: Box::new(failure) }));
+                } else {
+                    report_end(never_started(attempt, Ending::NotStarted(failure)).into(), reports);
+                }
+                return;
+            }
+            None => (Stage::Preparing(self.prepare_in_task(run.clone())), None),
+        };
+        self.jobs.track(&run);
+        self.table.insert(attempt, Live { run, stage, dir, watch: None });
+    }
+
+    /// Prepares an attempt without waiting for anything. `None` if the preparation may take long.
+    fn prepare_now(&mut self, run: &Run) -> Option<Result<Prepared, StartFailure>> {
+        if run.checkpoint.is_some() || !self.jobs.accounts.is_known(&run.spec.user) {
+            return None;
+        }
+        let jobs = &self.jobs;
+        if let Some(dir) = self.spare_dirs.take(&jobs.services.home, run) {
+            return Some(Ok(prepare::prepare_in(jobs, run, dir)));
+        }
+        prepare::is_simple(&run.spec).then(|| prepare::prepare_simple(jobs, run))
+    }
+
+    /// Prepares an attempt in a separate task.
+    fn prepare_in_task(&self, run: Arc<Run>) -> AbortHandle {
+        let (jobs, done) = (self.jobs.clone(), self.done.clone());
+        let work = async move {
+            let from_memory =
+                if prepare::needs_only_files(&run) { prepare::from_memory(&jobs, &run).await } else { None };
+            let prepared = match from_memory {
+                Some(prepared) => prepared,
+                None => prepare::prepare(&jobs, &run).await.map(Prepared::from),
+            };
+            let _ = done.send(Done::Prepared(run.attempt, prepared.map(Box::new)));
+        };
+        tokio::spawn(work).abort_handle()
+    }
+
+    /// Stops an attempt, as the core has ordered.
+    pub(crate) fn halt(&mut self, attempt: AttemptId, reports: &mut Vec<TaskReport>) {
+        match self.table.get(&attempt).map(|live| &live.stage) {
+            Some(Stage::Preparing(task)) => {
+                task.abort();
+                self.discard(attempt);
+                report_end(never_started(attempt, Ending::Stopped).into(), reports);
+            }
+            Some(Stage::Ordered) => {
+                // The order to start may be from the same turn. It must reach the runner before the order to stop.
+                self.flush();
+                let _ = self.runner.stop(attempt, STOP_GRACE);
+            }
+            Some(Stage::Collecting) | None => {}
+        }
+    }
+
+    /// Removes an attempt that did not start, with all its files.
+    fn discard(&mut self, attempt: AttemptId) {
+        self.table.remove(&attempt);
+        self.jobs.tracks.end(attempt);
+        let dir = prepare::attempt_dir(&self.jobs.services.home, attempt);
+        tokio::task::spawn_blocking(move || std::fs::remove_dir_all(dir));
+    }
+
+    /// Processes the result of a task.
+    pub(crate) fn on_done(&mut self, done: Done, reports: &mut Vec<TaskReport>) {
+        match done {
+            Done::Prepared(attempt, prepared) => {
+                let Some(live) = self.table.get_mut(&attempt) else { return };
+                match prepared {
+                    Ok(prepared) => {
+                        live.stage = Stage::Ordered;
+                        live.dir = prepared.dir;
+                        self.orders.push(prepared.order);
+                    }
+                    Err(failure) if is_node_specific(&failure) => {
+                        tracing::info!(%attempt, why = ?failure, "the job is queued again: this node cannot prepare it");
+                        self.discard(attempt);
+                        reports.push(TaskReport::Input(Input::Unprepared { attempt, why: Box::new(failure) }));
+                    }
+                    Err(failure) => {
+                        // The log shows how far the preparation came. It is stored like the log of any other attempt.
+                        let ended = Ended {
+                            attempt,
+                            ending: Ending::NotStarted(failure),
+                            usage: Usage::default(),
+                            started_unix_ms: 0,
+                            ended_unix_ms: unix_ms(),
+                        };
+                        self.on_ended(ended, reports);
+                    }
+                }
+            }
+            Done::Saved(attempt, bundle, saved_unix_ms) => {
+                if self.table.contains_key(&attempt) {
+                    reports.push(TaskReport::Input(Input::Checkpoint { attempt, bundle, saved_unix_ms }));
+                }
+            }
+            Done::Collected(collected) => {
+                let attempt = collected.finished.attempt;
+                self.table.remove(&attempt);
+                self.ended[2].push((attempt, Remains::Files));
+                if let Some(bundle) = collected.checkpoint {
+                    let saved_unix_ms = collected.finished.ended_unix_ms;
+                    reports.push(TaskReport::Input(Input::Checkpoint { attempt, bundle, saved_unix_ms }));
+                }
+                report_end(collected, reports);
+            }
+        }
+    }
+
+    /// Processes events of the runner.
+    pub(crate) fn on_progress(&mut self, progress: Vec<Event>, reports: &mut Vec<TaskReport>) {
+        for report in progress {
+            match report {
+                Event::Started(started) => {
+                    self.measure(&started, true);
+                    self.watch(started.attempt);
+                    let Started { attempt, started_unix_ms, .. } = started;
+                    reports.push(TaskReport::Input(Input::Started { attempt, started_unix_ms }));
+                }
+                Event::Ended(ended) => self.on_ended(ended, reports),
+                // The process ended before the order to stop arrived. The runner reports that end separately.
+                Event::Unknown(_) => {}
+            }
+        }
+    }
+
+    /// Starts to measure the resource usage of an attempt whose process runs.
+    fn measure(&self, started: &Started, is_new: bool) {
+        let Some(live) = self.table.get(&started.attempt) else { return };
+        self.jobs.processes.add(started.process, live.run.clone());
+        let attended = live.run.spec.attends.as_ref();
+        let process = attended
+            .map_or(started.process, |attended| ProcessId { pid: attended.pid, start_time: attended.start_time });
+        let is_new = is_new && attended.is_none();
+        let meter = Meter::new(process, live.run.reservation.gpus.clone(), is_new, Instant::now());
+        self.jobs.tracks.measure(started.attempt, meter);
+    }
+
+    /// Starts to watch the log and the checkpoints of an attempt whose process runs.
+    fn watch(&mut self, attempt: AttemptId) {
+        let Some(live) = self.table.get_mut(&attempt) else { return };
+        if live.watch.is_none() && !prepare::is_bare(&live.run.spec) {
+            let task = watch::watch(self.jobs.clone(), live.run.clone(), self.done.clone());
+            live.watch = Some(tokio::spawn(task).abort_handle());
+        }
+    }
+
+    fn on_ended(&mut self, mut ended: Ended, reports: &mut Vec<TaskReport>) {
+        self.jobs.processes.remove(ended.attempt);
+        let Some(live) = self.table.get_mut(&ended.attempt) else {
+            // The runner has reported this end before, and the directory was removed then.
+            self.ended[2].push((ended.attempt, Remains::Nothing));
+            return;
+        };
+        if matches!(live.stage, Stage::Collecting) {
+            return;
+        }
+        if prepare::is_simple(&live.run.spec) && !live.run.spec.capture && !live.run.spec.keep_outputs {
+            self.table.remove(&ended.attempt);
+            self.ended[2].push((ended.attempt, Remains::Nothing));
+            let mut collected = Collected::from(finished(ended));
+            collected.runtime_info(self.jobs.runtime_infos.plain(&self.jobs));
+            report_end(collected, reports);
+            return;
+        }
+        if live.run.spec.attends.is_some() && matches!(ended.ending, Ending::Exited { .. }) {
+            let track = tracking::track_path(&self.jobs.services.home, ended.attempt);
+            // This exit code belongs to the process that waited for the external one. Only the parent of a process
+            // learns its exit code. So it is known only if the process has written it to its track file.
+            if last_exit(&track).ok().flatten().is_none() {
+                ended.ending = Ending::Untold;
+            }
+        }
+        live.end_watch();
+        let dir = live.dir.take().filter(|_| matches!(ended.ending, Ending::Exited { .. }));
+        if let Some(dir) = dir.filter(AttemptDir::is_untouched)
+            && let Some(collected) = collect::collect_log_alone(&self.jobs, &live.run, &ended)
+        {
+            self.table.remove(&ended.attempt);
+            self.ended[2].push((ended.attempt, Remains::Untouched(dir)));
+            report_end(collected, reports);
+            return;
+        }
+        live.stage = Stage::Collecting;
+        let (jobs, run, done) = (self.jobs.clone(), live.run.clone(), self.done.clone());
+        tokio::spawn(async move {
+            let collected = collect::collect(&jobs, &run, ended).await;
+            let _ = done.send(Done::Collected(collected));
+        });
+    }
+
+    /// Continues with the attempts that the runner holds when the daemon starts.
+    pub(crate) fn adopt(&mut self, attempts: Vec<AttemptStatus>, reports: &mut Vec<TaskReport>) -> Vec<Adopted> {
+        let mut adopted = Vec::new();
+        for status in attempts {
+            let mut runs = None;
+            let (attempt, started_unix_ms, ended) = match status {
+                // It starts when another attempt ends. The runner remembers this across restarts of the daemon.
+                AttemptStatus::Waiting(attempt) => (attempt, 0, None),
+                AttemptStatus::Running(started) => {
+                    runs = Some(started);
+                    (started.attempt, started.started_unix_ms, None)
+                }
+                AttemptStatus::Ended(ended) => (ended.attempt, ended.started_unix_ms, Some(ended)),
+            };
+            if prepare::is_recorded(&self.jobs, attempt) {
+                // The log already contains the end of the attempt, but the runner was not informed before the restart.
+                self.ended[2].push((attempt, Remains::Files));
+                continue;
+            }
+            let Some(run) = prepare::recall(&self.jobs, attempt) else {
+                // Without its specification, the attempt is useless. The coordinator starts another one.
+                tracing::warn!(%attempt, "the runner holds an unknown attempt; its files are removed");
+                self.ended[2].push((attempt, Remains::Files));
+                continue;
+            };
+            adopted.push(Adopted {
+                attempt,
+                spec: Box::new(run.spec.clone()),
+                reservation: run.reservation.clone(),
+                started_unix_ms,
+            });
+            self.jobs.track(&run);
+            self.table.insert(attempt, Live { run: Arc::new(run), stage: Stage::Ordered, dir: None, watch: None });
+            if let Some(started) = runs {
+                self.measure(&started, false);
+            }
+            self.watch(attempt);
+            if let Some(ended) = ended {
+                self.on_ended(ended, reports);
+            }
+        }
+        adopted
+    }
+
+    /// Reports attempts as lost if the current runner does not know them. This happens when the runner was replaced.
+    pub(crate) fn on_runner_changed(&mut self, attempts: &[AttemptStatus], reports: &mut Vec<TaskReport>) {
+        let known: Vec<AttemptId> = attempts.iter().map(AttemptStatus::attempt).collect();
+        let gone: Vec<AttemptId> = self
+            .table
+            .iter()
+            .filter(|(attempt, live)| matches!(live.stage, Stage::Ordered) && !known.contains(attempt))
+            .map(|(&attempt, _)| attempt)
+            .collect();
+        for attempt in gone {
+            if self.orders.iter().any(|order| order.start.attempt == attempt) {
+                continue;
+            }
+            let ended = Ended {
+                attempt,
+                ending: Ending::Lost(LostReason::RunnerDown),
+                usage: Usage::default(),
+                started_unix_ms: 0,
+                ended_unix_ms: unix_ms(),
+            };
+            self.on_ended(ended, reports);
+        }
+    }
+
+    /// Sends the orders of this turn to the runner.
+    pub(crate) fn flush(&mut self) {
+        if !self.orders.is_empty() {
+            let _ = self.runner.start(std::mem::take(&mut self.orders));
+        }
+    }
+
+    /// Called when an entry of this node's log is durable. The end of an attempt is written into one of the next two
+    /// entries after the core has learned it. Ends that are three entries old are therefore durable, and the runner can
+    /// forget them.
+    pub(crate) fn on_stored(&mut self) {
+        let recorded = std::mem::take(&mut self.ended[0]);
+        self.ended.rotate_left(1);
+        if recorded.is_empty() {
+            return;
+        }
+        let ids: Vec<AttemptId> = recorded.iter().map(|(attempt, _)| *attempt).collect();
+        let _ = self.runner.forget(&ids);
+        // The files are needed up to this point: after a crash they would have been collected again.
+        let (mut changed, mut unneeded) = (Vec::new(), Vec::new());
+        for (attempt, remains) in recorded {
+            match remains {
+                Remains::Nothing => {}
+                Remains::Untouched(dir) => unneeded.extend(self.spare_dirs.keep(dir)),
+                Remains::Files => changed.push(prepare::attempt_dir(&self.jobs.services.home, attempt)),
+            }
+        }
+        if changed.is_empty() && unneeded.is_empty() {
+            return;
+        }
+        tokio::task::spawn_blocking(move || {
+            for dir in changed {
+                let _ = std::fs::remove_dir_all(dir);
+            }
+            unneeded.iter().for_each(AttemptDir::remove);
+        });
+    }
+
+    /// Removes directories that no job has reused for some time. Called every few seconds.
+    pub(crate) fn remove_unused_dirs(&mut self) {
+        let unused = self.spare_dirs.take_unused();
+        if !unused.is_empty() {
+            tokio::task::spawn_blocking(move || unused.iter().for_each(AttemptDir::remove));
+        }
+    }
+
+    /// Whether there are ended attempts that wait for [`Self::on_stored`].
+    pub(crate) fn remembers(&self) -> bool {
+        self.ended.iter().any(|generation| !generation.is_empty())
+    }
+}
+
+fn never_started(attempt: AttemptId, ending: Ending) -> AttemptFinished {
+    finished(Ended { attempt, ending, usage: Usage::default(), started_unix_ms: 0, ended_unix_ms: unix_ms() })
+}
+
+/// The end of an attempt that has left no files.
+pub(crate) fn finished(ended: Ended) -> AttemptFinished {
+    AttemptFinished {
+        attempt: ended.attempt,
+        ending: ended.ending,
+        usage: ended.usage,
+        started_unix_ms: ended.started_unix_ms,
+        ended_unix_ms: ended.ended_unix_ms,
+        outputs: None,
+        log: None,
+        runtime_info: None,
+    }
+}

@@ -1,0 +1,189 @@
+//! Stores the files of an attempt that has ended: its outputs and its log become blobs. The attempt's directory is kept
+//! until its end is durable in the log (see `attempts.rs`). After a crash before that, the files are collected again.
+
+use std::io::{Read as _, Write as _};
+use std::path::Path;
+use std::sync::Arc;
+
+use proto::codec;
+use proto::core_io::Run;
+use proto::event::{AttemptFinished, INLINE_MAX, LogRef};
+use proto::job::{BundleRef, Usage};
+use proto::{ContentId, JobState, Manifest};
+use rustix::fs::OFlags;
+
+use crate::jobs::Jobs;
+use crate::jobs::attempts::finished;
+use crate::jobs::log_times;
+use crate::jobs::logs;
+use crate::jobs::prepare;
+use crate::jobs::runtime_info;
+use crate::jobs::tracking::{self, Update};
+use crate::jobs::watch;
+use crate::replication::bundle;
+use blobs::BlobStore;
+use exec::protocol::{Ended, LOG_MODE};
+
+/// Maximum size of a job's outputs. Larger files are not stored, and a line in the job's log says so.
+const OUTPUTS_MAX_BYTES: u64 = 8 << 30;
+
+/// The end of an attempt, with the small files that are stored in the same log entry.
+pub(crate) struct Collected {
+    pub(crate) finished: Box<AttemptFinished>,
+    pub(crate) inline: Vec<Vec<u8>>,
+    /// The last metrics, parameters and tags that the attempt reported.
+    pub(crate) update: Option<Box<Update>>,
+    /// The last checkpoint, from which another attempt can continue.
+    pub(crate) checkpoint: Option<BundleRef>,
+}
+
+impl From<AttemptFinished> for Collected {
+    /// For an attempt that has left no files.
+    fn from(finished: AttemptFinished) -> Self {
+        Self { finished: Box::new(finished), inline: Vec::new(), update: None, checkpoint: None }
+    }
+}
+
+impl Collected {
+    /// Adds the runtime information. Its bytes are added only if no log entry contains them yet.
+    pub(crate) fn runtime_info(&mut self, info: Option<runtime_info::StoredInfo>) {
+        if let Some((content, bytes)) = info {
+            self.finished.runtime_info = Some(content);
+            self.inline.extend(bytes);
+        }
+    }
+}
+
+/// Collects an attempt that has left no files except its log, without starting a task. `None` if the log is too large
+/// for that.
+pub(crate) fn collect_log_alone(jobs: &Jobs, run: &Run, ended: &Ended) -> Option<Collected> {
+    let log_len = logs::log_len(&logs::log_path(&jobs.services.home, run.attempt));
+    if log_len > INLINE_MAX as u64 {
+        return None;
+    }
+    let runtime_info = jobs.runtime_infos.plain(jobs)?;
+    jobs.tracks.end(run.attempt);
+    let mut collected = Collected::from(finished(ended.clone()));
+    if let Some((log, inline)) = log(jobs, run) {
+        collected.finished.log = Some(log);
+        collected.inline = inline;
+    }
+    collected.runtime_info(Some(runtime_info));
+    Some(collected)
+}
+
+/// Stores all files of an ended attempt.
+pub(crate) async fn collect(jobs: &Arc<Jobs>, run: &Run, ended: Ended) -> Collected {
+    let (jobs, run) = (jobs.clone(), run.clone());
+    let mut collected = Collected::from(finished(ended));
+    if run.spec.attends.is_some() {
+        // The process that waited for the external one used almost nothing. The usage of the external process itself is
+        // in its metrics.
+        collected.finished.usage = Usage::default();
+    }
+    let goes_on = collected.finished.ending.state() == JobState::Failed && !prepare::is_bare(&run.spec);
+    let has_started = collected.finished.started_unix_ms > 0;
+    let work = move || {
+        let checkpoint = if goes_on { watch::store(&jobs, &run) } else { None };
+        let outputs = outputs(&jobs, &run, has_started);
+        let update = tracking::seal(&jobs, run.attempt);
+        jobs.archives.enqueue_job(&run, jobs.has_account_of(&run));
+        let runtime_info = has_started.then(|| jobs.runtime_infos.of(&jobs, run.attempt));
+        (checkpoint, outputs, log(&jobs, &run), update, runtime_info)
+    };
+    if let Ok((checkpoint, outputs, log, update, runtime_info)) = tokio::task::spawn_blocking(work).await {
+        collected.checkpoint = checkpoint;
+        collected.finished.outputs = outputs;
+        collected.update = update.map(Box::new);
+        if let Some((log, inline)) = log {
+            collected.finished.log = Some(log);
+            collected.inline = inline;
+        }
+        collected.runtime_info(runtime_info);
+    }
+    collected
+}
+
+fn outputs(jobs: &Jobs, run: &Run, has_started: bool) -> Option<BundleRef> {
+    if !run.spec.keep_outputs {
+        return None;
+    }
+    let small = run.spec.bundle.and_then(|bundle| jobs.services.blobs.small_bundle(bundle.manifest));
+    let read = || run.spec.bundle.and_then(|bundle| bundle::read_manifest(&jobs.services.blobs, bundle.manifest).ok());
+    let large = if small.is_none() { read() } else { None };
+    let original = small.as_ref().map(|bundle| &bundle.manifest).or(large.as_ref());
+    let work = prepare::work_dir(&jobs.services.home, run);
+    let mut outputs = match jobs.services.blobs.collect_outputs(&work, original, OUTPUTS_MAX_BYTES) {
+        Ok(outputs) => outputs,
+        Err(error) => {
+            note_in_log(jobs, run, &format!("cannot store the outputs: {error}"));
+            return None;
+        }
+    };
+    // The node has written the parameters file, so it is not an output.
+    outputs.manifest.files.retain(|file| file.path != prepare::PARAMS_FILE);
+    // Missing files count as removed by the job only if its directory was filled from its bundle. This is not so if the
+    // preparation failed, or for external processes.
+    if !has_started || run.spec.attends.is_some() {
+        outputs.manifest.removed.clear();
+    }
+    for skipped in &outputs.skipped {
+        note_in_log(jobs, run, &format!("output not stored: {} ({})", skipped.path, skipped.reason));
+    }
+    if outputs.manifest.files.is_empty() && outputs.manifest.removed.is_empty() {
+        return None;
+    }
+    store_manifest(&jobs.services.blobs, &outputs.manifest)
+}
+
+/// Stores a manifest, and makes it and its files durable. The files must already be in the blob store.
+pub(crate) fn store_manifest(blobs: &BlobStore, manifest: &Manifest) -> Option<BundleRef> {
+    let id = blobs.put_bytes(&codec::encode(manifest)).ok()?;
+    blobs.sync(&bundle::contents(id, manifest)).ok()?;
+    let files = u32::try_from(manifest.files.len()).unwrap_or(u32::MAX);
+    Some(BundleRef { manifest: id, total_bytes: manifest.total_bytes(), files })
+}
+
+/// Stores the log of the attempt. A small log is stored in the log entry with the attempt's end, so that every node has
+/// it. A larger log becomes a blob.
+fn log(jobs: &Jobs, run: &Run) -> Option<(LogRef, Vec<Vec<u8>>)> {
+    let path = logs::log_path(&jobs.services.home, run.attempt);
+    let len = logs::log_len(&path);
+    if len == 0 {
+        return None;
+    }
+    if len <= INLINE_MAX as u64 {
+        let mut bytes = Vec::new();
+        let file = job_files::open(&path, OFlags::RDONLY, 0).ok()?;
+        file.take(INLINE_MAX as u64 + 1).read_to_end(&mut bytes).ok()?;
+        if bytes.len() <= INLINE_MAX {
+            let log = LogRef { content: ContentId::of(&bytes), size: bytes.len() as u64, times: None };
+            return Some(with_times(log, vec![bytes], &path));
+        }
+    }
+    let (content, size) = jobs.services.blobs.put_file_of_job(&path).ok()?;
+    let log = LogRef { content, size, times: None };
+    if log.is_inline() {
+        // The log was larger when its length was read above: a job can truncate its own log.
+        let bytes = jobs.services.blobs.read_small(content, INLINE_MAX as u64).ok()?;
+        return Some(with_times(log, vec![bytes], &path));
+    }
+    jobs.services.blobs.sync(&[content]).ok()?;
+    Some(with_times(log, Vec::new(), &path))
+}
+
+/// Adds the times at which the lines of the log were written.
+fn with_times(log: LogRef, mut inline: Vec<Vec<u8>>, path: &Path) -> (LogRef, Vec<Vec<u8>>) {
+    let Some(times) = log_times::seal(path) else { return (log, inline) };
+    let log = LogRef { times: Some(ContentId::of(&times)), ..log };
+    inline.push(times);
+    (log, inline)
+}
+
+/// Writes a line into the job's log, because users look there first.
+pub(crate) fn note_in_log(jobs: &Jobs, run: &Run, text: &str) {
+    let path = logs::log_path(&jobs.services.home, run.attempt);
+    if let Ok(mut file) = job_files::append_to(&path, LOG_MODE) {
+        let _ = writeln!(file, "fnode: {text}");
+    }
+}

@@ -1,0 +1,176 @@
+//! Jobs for processes that run already: scripts with `import foundations` that a user has started by hand. The runner
+//! starts this program instead of the job's command. It waits for the process, passes requests to stop on to it, and
+//! stores its directory. It ends with the exit code that the process has written to its track file, because only the
+//! parent of a process learns the real one.
+//!
+//! A script that ends normally waits until its job has ended, so that whoever reads next finds all results. This
+//! program must therefore not wait until the script has ended. Instead, the script writes to a pipe when it has nothing
+//! more to do.
+//!
+//! Called as `fnode attend PID START_TIME DIRECTORY`. The working directory is that of the job.
+
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::fs::{CWD, Mode, mkfifoat};
+use rustix::io::Errno;
+use rustix::process::{PidfdFlags, Signal, pidfd_open};
+use tokio::net::unix::pipe;
+use tokio::signal::unix::{SignalKind, signal};
+
+use blobs::archive;
+use exec::process;
+use exec::protocol::ProcessId;
+use metrics::last_exit;
+
+/// Name of the script's pipe. It is beside its track file.
+const END_PIPE: &str = "end";
+/// Maximum size of the files that are stored from the script's directory. Larger ones are usually data sets, not
+/// results.
+const ARCHIVE_MAX_BYTES: u64 = 1 << 30;
+/// Directories of the operating system. They are never stored.
+const OF_THE_MACHINE: [&str; 17] = [
+    "/", "/bin", "/boot", "/dev", "/etc", "/home", "/lib", "/mnt", "/opt", "/proc", "/root", "/run", "/sbin", "/sys",
+    "/tmp", "/usr", "/var",
+];
+/// Exit code if the process has not written one, because it was killed. The node notices this by the missing line in
+/// the track file.
+const UNKNOWN: u8 = 1;
+
+/// The pipe to which a script writes a byte when it has nothing more to do and has written its exit code to `track`.
+/// The pipe exists only while this program waits.
+pub fn end_pipe(track: &Path) -> PathBuf {
+    track.with_file_name(END_PIPE)
+}
+
+/// The main function of `fnode attend`.
+pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
+    let args: Vec<String> = args.filter_map(|arg| arg.into_string().ok()).collect();
+    let [pid, start_time, directory] = args.as_slice() else { return usage() };
+    let (Ok(pid), Ok(start_time)) = (pid.parse(), start_time.parse()) else { return usage() };
+    let process = ProcessId { pid, start_time };
+    match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => {
+            runtime.block_on(wait(process));
+            // A thread may still wait for the script, which can run a little longer.
+            runtime.shutdown_background();
+        }
+        Err(error) => eprintln!("fnode: cannot wait for process {pid}: {error}"),
+    }
+    keep(Path::new(directory));
+    ending()
+}
+
+fn usage() -> ExitCode {
+    eprintln!("fnode: attend is an internal command of the node; see fnode help");
+    ExitCode::from(2)
+}
+
+/// Returns when `process` has ended or has nothing more to do. Passes SIGTERM on to it.
+async fn wait(process: ProcessId) {
+    let Some(handle) = process::raw_pid(process.pid).and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok()) else {
+        return;
+    };
+    // This check comes after the descriptor was opened: the process ID may already belong to a later process.
+    if !process::exists(process) {
+        return;
+    }
+    let Ok(mut stop) = signal(SignalKind::terminate()) else { return };
+    // The descriptor of a process becomes readable when the process has ended.
+    let mut ended = tokio::task::spawn_blocking(move || {
+        while poll(&mut [PollFd::new(&handle, PollFlags::IN)], None) == Err(Errno::INTR) {}
+    });
+    let mut done = std::pin::pin!(script_is_done());
+    loop {
+        tokio::select! {
+            _ = &mut ended => return,
+            () = &mut done => return,
+            _ = stop.recv() => {
+                process::signal(process, Signal::TERM);
+            }
+        }
+    }
+}
+
+/// Returns when the script reports through its pipe that it has nothing more to do. Never returns if the pipe cannot be
+/// created.
+async fn script_is_done() {
+    let Some(track) = std::env::var_os("FNODE_TRACK").map(PathBuf::from) else { return std::future::pending().await };
+    let Ok(pipe) = open_end_pipe(&track) else { return std::future::pending().await };
+    // A very short script may have ended before the pipe existed.
+    while !matches!(last_exit(&track), Ok(Some(_))) {
+        if pipe.readable().await.is_err() {
+            return std::future::pending().await;
+        }
+        // The bytes have no meaning. Only the exit code counts, which the script has written before.
+        let _ = pipe.try_read(&mut [0; 16]);
+    }
+}
+
+fn open_end_pipe(track: &Path) -> io::Result<pipe::Receiver> {
+    let path = end_pipe(track);
+    match mkfifoat(CWD, &path, Mode::RUSR | Mode::WUSR) {
+        Ok(()) | Err(Errno::EXIST) => {}
+        Err(errno) => return Err(errno.into()),
+    }
+    // The pipe is also opened for writing. Otherwise it would end when the script is killed.
+    pipe::OpenOptions::new().read_write(true).open_receiver(path)
+}
+
+/// Copies the files of the directory, so that they become the outputs of the job.
+fn keep(directory: &Path) {
+    let Ok(job_dir) = std::env::current_dir() else { return };
+    if is_no_project(directory) {
+        println!("fnode: the files in {} are not stored, because it is not a project directory", directory.display());
+        return;
+    }
+    match archive(directory, &job_dir, ARCHIVE_MAX_BYTES) {
+        Ok(archived) if archived.left_out > 0 => {
+            println!(
+                "fnode: {} files in {} are not stored, because they are too large or cannot be read",
+                archived.left_out,
+                directory.display()
+            );
+        }
+        Ok(_) => {}
+        Err(error) => println!("fnode: cannot store the files in {}: {error}", directory.display()),
+    }
+}
+
+/// System directories and home directories contain many files that do not belong to the script and may be private.
+fn is_no_project(directory: &Path) -> bool {
+    let home = std::env::var_os("HOME").map(PathBuf::from);
+    OF_THE_MACHINE.iter().any(|&place| directory == Path::new(place))
+        || home.is_some_and(|home| directory == home || home.starts_with(directory))
+}
+
+/// The exit code that the process has written to its track file.
+fn ending() -> ExitCode {
+    let Some(track) = std::env::var_os("FNODE_TRACK").map(PathBuf::from) else { return ExitCode::from(UNKNOWN) };
+    match last_exit(&track).ok().flatten() {
+        Some(code) => ExitCode::from(u8::try_from(code).unwrap_or(UNKNOWN)),
+        None => {
+            println!("fnode: the process ended without reporting an exit code; it was probably killed");
+            ExitCode::from(UNKNOWN)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn system_and_home_directories_are_not_projects() {
+        let home = std::env::var("HOME").unwrap_or_else(|_| "/root".to_owned());
+        for directory in ["/", "/etc", "/tmp", "/home", &home] {
+            assert!(is_no_project(Path::new(directory)), "{directory}");
+        }
+        for directory in ["/tmp/mnist", "/data", "/srv/lab/mnist"] {
+            assert!(!is_no_project(Path::new(directory)), "{directory}");
+        }
+    }
+}

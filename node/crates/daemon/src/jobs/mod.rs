@@ -1,0 +1,121 @@
+//! Jobs on this node, from the order of the core to the record of their end. Start reading at `attempts.rs`.
+//!
+//! `prepare.rs` makes the directory, the environment and the variables of a job. `watch.rs`, `tracking.rs` and
+//! `usage.rs` observe it while it runs. `collect.rs` stores its files when it has ended. `logs.rs` and `reported.rs`
+//! read logs, metrics and artifacts of all jobs, also from other nodes.
+
+pub(crate) mod accounts;
+pub(crate) mod attempts;
+pub(crate) mod checkpoints;
+pub(crate) mod collect;
+pub(crate) mod directories;
+pub mod external_process;
+pub(crate) mod log_times;
+pub(crate) mod logs;
+pub(crate) mod prepare;
+pub mod processes;
+pub mod reported;
+mod requests;
+pub(crate) mod runtime_info;
+pub(crate) mod secrets;
+pub mod tracking;
+pub(crate) mod usage;
+pub(crate) mod watch;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::core_io::Run;
+
+use crate::archive::Archives;
+use crate::jobs::accounts::Accounts;
+use crate::jobs::processes::JobProcesses;
+use crate::jobs::runtime_info::RuntimeInfos;
+use crate::jobs::secrets::Secrets;
+use crate::jobs::tracking::Tracks;
+use crate::machine::Machine;
+use crate::services::Services;
+use exec::environment::{EnvironmentError, Environments, Listed};
+
+/// The state of the jobs on this node that the event loop, the HTTP API and other nodes can ask for. The attempts
+/// themselves belong to the event loop (`attempts.rs`).
+pub(crate) struct Jobs {
+    services: Arc<Services>,
+    archives: Arc<Archives>,
+    machine: Machine,
+    environments: Environments,
+    secrets: Secrets,
+    accounts: Accounts,
+    processes: JobProcesses,
+    tracks: Tracks,
+    runtime_infos: RuntimeInfos,
+    programs: Programs,
+}
+
+/// Programs and packages that jobs can use.
+pub(crate) struct Programs {
+    /// Path of this program. Jobs use it to submit other jobs.
+    pub(crate) exe: PathBuf,
+    /// The Python package `foundations`, which is added to the `PYTHONPATH` of jobs. `None` if it could not be
+    /// unpacked.
+    pub(crate) sdk: Option<crate::sdk::Unpacked>,
+}
+
+impl Jobs {
+    pub(crate) fn new(
+        services: Arc<Services>,
+        archives: Arc<Archives>,
+        machine: Machine,
+        environments: Environments,
+        accounts: Accounts,
+        programs: Programs,
+    ) -> Self {
+        Self {
+            secrets: Secrets::new(services.home.secrets()),
+            services,
+            archives,
+            machine,
+            environments,
+            accounts,
+            processes: JobProcesses::default(),
+            tracks: Tracks::default(),
+            runtime_infos: RuntimeInfos::default(),
+            programs,
+        }
+    }
+
+    /// Secrets that users stored on this node.
+    pub(crate) fn secrets(&self) -> &Secrets {
+        &self.secrets
+    }
+
+    /// The user accounts of this machine under which jobs run.
+    pub(crate) fn accounts(&self) -> &Accounts {
+        &self.accounts
+    }
+
+    /// Whether the job runs as another user of this machine than the node.
+    fn has_account_of(&self, run: &Run) -> bool {
+        self.accounts.of(&run.spec.user).is_some()
+    }
+
+    /// The metrics, parameters and tags of the attempts on this node.
+    pub(crate) fn tracks(&self) -> &Tracks {
+        &self.tracks
+    }
+
+    /// Reads what the runtime information of all jobs has in common, so that the first job does not wait for it. Blocks.
+    pub(crate) fn warm_runtime_info(&self) {
+        self.runtime_infos.warm(self);
+    }
+    /// Removes Python environments that no job has used for this time. With `dry_run`, only lists them. Blocks.
+    pub(crate) fn remove_unused_environments(
+        &self,
+        unused_for: Duration,
+        dry_run: bool,
+    ) -> Result<Vec<Listed>, EnvironmentError> {
+        let in_use = runtime_info::environments_in_use(&self.services.home);
+        self.environments.gc(unused_for, &in_use, dry_run)
+    }
+}

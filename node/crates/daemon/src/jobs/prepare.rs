@@ -1,0 +1,554 @@
+//! Prepares an attempt and makes the order for the runner: data, secrets, bundle, parameters, Python environment and
+//! environment variables. The user documentation describes which files and variables a job finds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use proto::capacity::{Requirement, Reservation};
+use proto::codec::Enveloped;
+use proto::core_io::Run;
+use proto::entry::Position;
+use proto::job::{EnvironmentRule, EnvironmentSpec, ExternalProcess, StartFailure};
+use proto::record::{AttemptKey, Record, RecordKey, Submitted};
+use proto::{AttemptId, GroupId, GroupSpec, Member, NodeId, codec};
+use serde::{Deserialize, Serialize};
+
+use crate::handle::NodeError;
+use crate::home::Home;
+use crate::jobs::Jobs;
+use crate::jobs::accounts::{self, User};
+use crate::jobs::attempts::STOP_GRACE;
+use crate::jobs::checkpoints;
+use crate::jobs::directories::AttemptDir;
+use crate::jobs::runtime_info;
+use crate::jobs::tracking;
+use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use blobs::UnpackError;
+use exec::environment::{Environment, EnvironmentError, Kind, Wanted};
+use exec::protocol::{JobOrder, LOG_MODE, Output, Rights, StartOrder};
+
+/// The parameters file of Foundations, which existing projects read.
+pub(crate) const PARAMS_FILE: &str = "foundations_job_parameters.json";
+/// Environment variables of the daemon that jobs inherit. All others are removed.
+const PASSED_ON: [&str; 18] = [
+    "PATH",
+    "HOME",
+    "USER",
+    "LOGNAME",
+    "SHELL",
+    "LANG",
+    "LC_ALL",
+    "TZ",
+    "http_proxy",
+    "https_proxy",
+    "no_proxy",
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "NO_PROXY",
+    "SSL_CERT_FILE",
+    "SSL_CERT_DIR",
+    "LD_LIBRARY_PATH",
+    "CUDA_HOME",
+];
+/// Name of the file that contains the [`Note`], in the attempt's directory.
+const NOTE_FILE: &str = "note";
+/// `PATH` of jobs if the daemon has none.
+const PATH_DEFAULT: &str = "/usr/local/bin:/usr/bin:/bin";
+
+/// Describes an attempt for the next daemon, which must know what runs. A file without sync is enough: it can be lost
+/// only if the machine crashes, and then the attempt is lost, too.
+#[derive(Debug, Serialize, Deserialize)]
+struct Note {
+    spec: GroupSpec,
+    reservation: Reservation,
+    position: Position,
+}
+
+impl Enveloped for Note {
+    const KIND: u16 = 40;
+}
+
+/// The directory of an attempt.
+pub(crate) fn attempt_dir(home: &Home, attempt: AttemptId) -> PathBuf {
+    home.jobs().join(attempt.file_name())
+}
+
+/// The working directory of the job's command.
+pub(crate) fn work_dir(home: &Home, run: &Run) -> PathBuf {
+    let dir = attempt_dir(home, run.attempt);
+    if is_bare(&run.spec) { dir } else { dir.join("work") }
+}
+
+/// Whether nothing must be fetched, built or looked up for the job.
+pub(crate) fn is_simple(spec: &GroupSpec) -> bool {
+    spec.bundle.is_none() && spec.params_json.is_empty() && is_plain(spec)
+}
+
+/// Whether nothing except the bundle must be fetched, built or looked up for the job.
+fn is_plain(spec: &GroupSpec) -> bool {
+    spec.environment.is_none()
+        && spec.secrets.is_empty()
+        && spec.requirement.data.is_empty()
+        && spec.requirement.python.is_empty()
+        && spec.requirement.gpus == 0
+}
+
+/// Whether the job is simple and leaves neither a log nor outputs. Such a job gets only one empty directory, because
+/// that can be created and removed quickly.
+pub(crate) fn is_bare(spec: &GroupSpec) -> bool {
+    is_simple(spec) && !spec.capture && !spec.keep_outputs
+}
+
+/// A prepared attempt.
+pub(crate) struct Prepared {
+    pub(crate) order: JobOrder,
+    /// The attempt's directory, if a later job may be able to reuse it.
+    pub(crate) dir: Option<AttemptDir>,
+}
+
+impl From<JobOrder> for Prepared {
+    fn from(order: JobOrder) -> Self {
+        Self { order, dir: None }
+    }
+}
+
+/// Prepares an attempt for which [`is_simple`] is true.
+pub(crate) fn prepare_simple(jobs: &Jobs, run: &Run) -> Result<Prepared, StartFailure> {
+    make_dirs(&jobs.services.home, run)?;
+    with_new_dir(jobs, run)
+}
+
+/// Prepares an attempt in the unchanged directory of an earlier job of the same array.
+pub(crate) fn prepare_in(jobs: &Jobs, run: &Run, dir: AttemptDir) -> Prepared {
+    Prepared { order: order(jobs, run, BTreeMap::new()), dir: Some(dir) }
+}
+
+/// Completes the preparation of an attempt whose new directory contains all files.
+fn with_new_dir(jobs: &Jobs, run: &Run) -> Result<Prepared, StartFailure> {
+    give_to_user(jobs, run)?;
+    let is_archived = jobs.archives.is_archived(run, jobs.has_account_of(run));
+    let dir = if is_archived { None } else { AttemptDir::remember(&jobs.services.home, run) };
+    Ok(Prepared { order: order(jobs, run, BTreeMap::new()), dir })
+}
+
+/// Makes the job's user the owner of everything that the job may write. The node reads and writes the other files in
+/// the attempt's directory, so they stay its own: a user could replace them by links to files of the node.
+fn give_to_user(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
+    let Some(User { account, .. }) = jobs.accounts.of(&run.spec.user) else { return Ok(()) };
+    let dir = attempt_dir(&jobs.services.home, run.attempt);
+    let give = || {
+        if is_bare(&run.spec) {
+            return accounts::give(&dir, &account);
+        }
+        std::fs::create_dir_all(tracking::artifacts_dir(&jobs.services.home, run.attempt))?;
+        for name in [dir.join("work"), dir.join("tmp"), tracking::artifacts_dir(&jobs.services.home, run.attempt)] {
+            accounts::give(&name, &account)?;
+        }
+        accounts::give(&checkpoint_dir(&jobs.services.home, run), &account)?;
+        // Other users may list the directory of the attempt, but must not read its arguments and variables.
+        std::fs::set_permissions(dir.join(NOTE_FILE), std::fs::Permissions::from_mode(LOG_MODE))?;
+        let track = tracking::track_path(&jobs.services.home, run.attempt);
+        std::fs::OpenOptions::new().create(true).append(true).mode(LOG_MODE).open(&track)?;
+        std::os::unix::fs::chown(track, Some(account.uid), Some(account.gid))
+    };
+    give().map_err(|error| system(&error))
+}
+
+/// Whether the job needs nothing but its bundle.
+pub(crate) fn needs_only_files(run: &Run) -> bool {
+    run.spec.bundle.is_some() && is_plain(&run.spec) && run.checkpoint.is_none()
+}
+
+/// Prepares an attempt for which [`needs_only_files`] is true, from a small bundle that is cached in memory. `None` if
+/// the bundle is large, or if some of its files are missing on this node.
+pub(crate) async fn from_memory(jobs: &Arc<Jobs>, run: &Run) -> Option<Result<Prepared, StartFailure>> {
+    let (jobs, run) = (jobs.clone(), run.clone());
+    let work = move || {
+        let bundle = jobs.services.blobs.small_bundle(run.spec.bundle?.manifest)?;
+        let prepare = || {
+            make_dirs(&jobs.services.home, &run)?;
+            let work = work_dir(&jobs.services.home, &run);
+            bundle.unpack(&work).map_err(unpack_failure)?;
+            if !run.spec.params_json.is_empty() {
+                std::fs::write(work.join(PARAMS_FILE), &run.spec.params_json).map_err(|error| system(&error))?;
+            }
+            with_new_dir(&jobs, &run)
+        };
+        Some(prepare())
+    };
+    let ended = || Some(Err(StartFailure::System("an internal error occurred while the job was prepared".to_owned())));
+    tokio::task::spawn_blocking(work).await.unwrap_or_else(|_| ended())
+}
+
+/// Prepares an attempt that may need to fetch files or to build an environment.
+pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, StartFailure> {
+    let spec = &run.spec;
+    if let Some(missing) = spec.requirement.data.iter().find(|path| !Path::new(path).exists()) {
+        return Err(StartFailure::DataMissing(missing.clone()));
+    }
+    let mut env = secrets(jobs, run).await?;
+    make_dirs(&jobs.services.home, run)?;
+    if let Some(checkpoint) = &run.checkpoint {
+        checkpoints::restore(jobs, run, checkpoint).await?;
+    }
+    let work = work_dir(&jobs.services.home, run);
+    if let Some(bundle) = spec.bundle {
+        unpack_bundle(jobs, run, bundle.manifest, &work).await?;
+    }
+    if !spec.params_json.is_empty() {
+        std::fs::write(work.join(PARAMS_FILE), &spec.params_json).map_err(|error| system(&error))?;
+    }
+    let environment = match &spec.environment {
+        Some(wanted) => build(jobs, run, wanted, &work).await?,
+        None => None,
+    };
+    match &environment {
+        Some(built) => env.extend(variables_of(built)),
+        None if !spec.requirement.python.is_empty() => env.extend(python_alone(jobs, run).await?),
+        None => {}
+    }
+    let (shared_jobs, noted) = (jobs.clone(), run.clone());
+    let note = move || runtime_info::note(&shared_jobs, &noted, environment.as_deref());
+    // If this fails, only the runtime information is missing in the job's record.
+    let _ = tokio::task::spawn_blocking(note).await;
+    let (shared_jobs, given) = (jobs.clone(), run.clone());
+    let give = tokio::task::spawn_blocking(move || give_to_user(&shared_jobs, &given)).await;
+    give.map_err(|_| StartFailure::System("an internal error occurred while the job was prepared".to_owned()))??;
+    Ok(order(jobs, run, env))
+}
+
+/// The values of the job's secrets. They come from this node, from the node where the job was submitted, or from any
+/// other node that has them.
+async fn secrets(jobs: &Jobs, run: &Run) -> Result<BTreeMap<String, String>, StartFailure> {
+    let wanted = &run.spec.secrets;
+    let mut values = jobs.secrets.known(wanted);
+    let submitter = run.position.log.author;
+    // If a job submits another job, the secrets are usually on the node where the first one was submitted.
+    let above = run.spec.parent.and_then(|parent| submitter_of(jobs, parent.group));
+    let first: BTreeSet<NodeId> = [Some(submitter), above].into_iter().flatten().collect();
+    let others = run.providers.iter().copied().filter(|node| !first.contains(node));
+    for node in first.iter().copied().chain(others).filter(|&node| node != jobs.services.me) {
+        let missing: Vec<String> = wanted.iter().filter(|name| !values.contains_key(*name)).cloned().collect();
+        if missing.is_empty() {
+            break;
+        }
+        if let Some(PeerResponse::Secrets(received)) = ask(&jobs.services, node, &PeerRequest::Secrets(missing)).await {
+            // Ignore secrets that were not requested: they must not become variables of the job.
+            values.extend(received.into_iter().filter(|(name, _)| wanted.contains(name)));
+        }
+    }
+    match wanted.iter().find(|name| !values.contains_key(*name)) {
+        Some(missing) => Err(StartFailure::SecretMissing(missing.clone())),
+        None => Ok(values),
+    }
+}
+
+fn submitter_of(jobs: &Jobs, group: GroupId) -> Option<NodeId> {
+    match jobs.services.store.record(&RecordKey::Group(group)) {
+        Ok(Some(Record::Group(record))) => record.submitted.map(|submitted| submitted.position.log.author),
+        _ => None,
+    }
+}
+
+/// Unpacks a bundle. Its files come from this disk, from a log entry, or from other nodes.
+async fn unpack_bundle(jobs: &Arc<Jobs>, run: &Run, id: proto::ContentId, work: &Path) -> Result<(), StartFailure> {
+    match jobs.services.blob_link.unpack_bundle(id, &run.providers, work).await {
+        Ok(unpacked) => unpacked.map_err(unpack_failure),
+        Err(NodeError::Blob(error)) if error.is_disk_full() => Err(StartFailure::DiskFull),
+        Err(_) => Err(StartFailure::BundleMissing(id)),
+    }
+}
+
+/// Converts an error that occurred while files were unpacked.
+pub(crate) fn unpack_failure(error: UnpackError) -> StartFailure {
+    match error {
+        UnpackError::Store(error) if error.is_disk_full() => StartFailure::DiskFull,
+        error => StartFailure::System(error.to_string()),
+    }
+}
+
+/// The variables for a job that runs in the environment `built`.
+fn variables_of(built: &Environment) -> BTreeMap<String, String> {
+    let mut env = utf8(&built.env);
+    let path = std::env::var_os("PATH").unwrap_or_else(|| PATH_DEFAULT.into());
+    env.insert("PATH".to_owned(), built.path(&path).to_string_lossy().into_owned());
+    env
+}
+
+/// Builds the Python environment of the job. `None` if the job must use the node's own Python.
+async fn build(
+    jobs: &Arc<Jobs>,
+    run: &Run,
+    wanted: &EnvironmentSpec,
+    work: &Path,
+) -> Result<Option<Arc<Environment>>, StartFailure> {
+    let bytes = std::fs::read(work.join(&wanted.path)).map_err(|error| system(&error))?;
+    let file_name = Path::new(&wanted.path).file_name().and_then(|name| name.to_str()).unwrap_or("requirements.txt");
+    let kind = match file_name {
+        "pyproject.toml" => Kind::PyProject,
+        name if name.ends_with(".lock") || name.starts_with("pylock.") => Kind::Lock,
+        _ => Kind::Requirements,
+    };
+    let rule = wanted.rule;
+    let wanted = Wanted {
+        kind,
+        bytes,
+        file_name: wanted.path.clone(),
+        project_files: Some(work.to_owned()),
+        python: wanted.python.clone(),
+        is_layered: rule != EnvironmentRule::Exact,
+        account: jobs.accounts.of(&run.spec.user).map(|user| user.account),
+    };
+    let log = crate::jobs::logs::log_path(&jobs.services.home, run.attempt);
+    let built = match rule {
+        EnvironmentRule::Lenient => jobs.environments.ensure_unless_failed(&wanted, &log).await,
+        _ => jobs.environments.ensure(&wanted, &log).await,
+    };
+    match built {
+        Ok(built) => Ok(built),
+        Err(error) if rule == EnvironmentRule::Lenient => {
+            let why = match &error {
+                EnvironmentError::Build { tail, .. } => {
+                    let says_error = |line: &&str| line.trim_start().to_lowercase().starts_with("error:");
+                    let line = tail.lines().rfind(says_error).or(tail.lines().last());
+                    line.unwrap_or_default().trim().to_owned()
+                }
+                error => error.to_string(),
+            };
+            log_missing_packages(&log, &wanted.file_name, &why);
+            Ok(None)
+        }
+        Err(EnvironmentError::Build { tail, .. }) => Err(StartFailure::Environment(tail)),
+        Err(error) => Err(StartFailure::Environment(error.to_string())),
+    }
+}
+
+/// Writes into the job's log why packages are missing, because users look there first.
+fn log_missing_packages(log: &Path, file: &str, why: &str) {
+    let line = format!("fnode: {file} could not be installed ({why}); the job goes on with the node's own packages\n");
+    // The job can run without this line.
+    let _ = job_files::append_to(log, LOG_MODE).and_then(|mut file| file.write_all(line.as_bytes()));
+}
+
+/// Makes the requested Python version the first one on the job's `PATH`. This uses scripts instead of links, because
+/// the interpreter of a virtual environment finds its packages by the path with which it was called.
+async fn python_alone(jobs: &Arc<Jobs>, run: &Run) -> Result<BTreeMap<String, String>, StartFailure> {
+    let version = &run.spec.requirement.python;
+    let (environments, requested) = (jobs.environments.clone(), version.clone());
+    let is_for_others = jobs.accounts.of(&run.spec.user).is_some();
+    let found = tokio::task::spawn_blocking(move || environments.interpreter(&requested, is_for_others)).await;
+    let found =
+        found.map_err(|_| StartFailure::System("an internal error occurred while Python was searched".to_owned()))?;
+    let found = found.map_err(|error| StartFailure::Environment(error.to_string()))?;
+    let bin = attempt_dir(&jobs.services.home, run.attempt).join("bin");
+    let quoted = found.display().to_string().replace('\'', r"'\''");
+    let script = format!("#!/bin/sh\nexec '{quoted}' \"$@\"\n");
+    let write = || {
+        std::fs::create_dir_all(&bin)?;
+        for name in ["python".to_owned(), "python3".to_owned(), format!("python{version}")] {
+            let mut open = std::fs::OpenOptions::new();
+            let mut file = open.write(true).create(true).truncate(true).mode(0o755).open(bin.join(name))?;
+            file.write_all(script.as_bytes())?;
+        }
+        Ok(())
+    };
+    write().map_err(|error| system(&error))?;
+    let path = std::env::var("PATH").unwrap_or_else(|_| PATH_DEFAULT.to_owned());
+    Ok(BTreeMap::from([("PATH".to_owned(), format!("{}:{path}", bin.display()))]))
+}
+
+/// Paths of environments are valid UTF-8, because the path of the data directory is checked when it is created.
+fn utf8(env: &BTreeMap<String, std::ffi::OsString>) -> BTreeMap<String, String> {
+    env.iter().map(|(name, value)| (name.clone(), value.to_string_lossy().into_owned())).collect()
+}
+
+fn make_dirs(home: &Home, run: &Run) -> Result<(), StartFailure> {
+    let dir = attempt_dir(home, run.attempt);
+    let make = || {
+        std::fs::create_dir_all(&dir)?;
+        if is_bare(&run.spec) {
+            return Ok(());
+        }
+        std::fs::create_dir_all(dir.join("tmp"))?;
+        // A bundle is unpacked elsewhere and then renamed to this path, which must not exist then.
+        if run.spec.bundle.is_none() {
+            std::fs::create_dir_all(dir.join("work"))?;
+        }
+        std::fs::create_dir_all(checkpoint_dir(home, run))?;
+        let note = Note { spec: run.spec.clone(), reservation: run.reservation.clone(), position: run.position };
+        std::fs::write(dir.join(NOTE_FILE), codec::encode(&note))
+    };
+    make().map_err(|error| system(&error))
+}
+
+/// The checkpoint directory of a job. It outlives the attempt, so the next attempt of the job on this node finds it.
+pub(crate) fn checkpoint_dir(home: &Home, run: &Run) -> PathBuf {
+    let job = run.attempt.job;
+    let dir = home.checkpoints().join(job.group.to_string());
+    match job.member {
+        Member::Only => dir,
+        Member::Index(index) => dir.join(index.to_string()),
+    }
+}
+
+fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> JobOrder {
+    let spec = &run.spec;
+    let dir = attempt_dir(&jobs.services.home, run.attempt);
+    let bare = is_bare(spec);
+    let output = if spec.capture { Output::File(dir.join("log")) } else { Output::Null };
+    let user = jobs.accounts.of(&spec.user);
+    let env = variables(jobs, run, user.as_ref(), extra);
+    // The process that waits for an external process must be allowed to pass signals on to it.
+    let rights = Rights { account: user.map(|user| user.account), may_signal: spec.attends.is_some() };
+    let start = StartOrder {
+        attempt: run.attempt,
+        command: command(jobs, spec),
+        cwd: work_dir(&jobs.services.home, run),
+        env,
+        stdout: output.clone(),
+        stderr: output,
+        memory_limit_bytes: spec.requirement.memory.0,
+        cpu_milli: spec.requirement.cpu_milli,
+        timeout_s: spec.timeout_s,
+        grace_ms: u64::try_from(STOP_GRACE.as_millis()).unwrap_or(u64::MAX),
+        cleanup_dir: bare.then_some(dir),
+        after: None,
+    };
+    JobOrder { start, rights }
+}
+
+/// The command that the runner starts. For an external process, which runs already, it is a process that waits for it.
+fn command(jobs: &Jobs, spec: &GroupSpec) -> Vec<String> {
+    match &spec.attends {
+        None => spec.command.clone(),
+        Some(ExternalProcess { pid, start_time, directory }) => {
+            let exe = jobs.programs.exe.display().to_string();
+            vec![exe, "attend".to_owned(), pid.to_string(), start_time.to_string(), directory.clone()]
+        }
+    }
+}
+
+/// All environment variables of the job. Later values replace earlier ones.
+fn variables(jobs: &Jobs, run: &Run, user: Option<&User>, extra: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let spec = &run.spec;
+    let dir = attempt_dir(&jobs.services.home, run.attempt);
+    let mut env: BTreeMap<String, String> =
+        PASSED_ON.iter().filter_map(|&name| Some((name.to_owned(), std::env::var(name).ok()?))).collect();
+    env.entry("PATH".to_owned()).or_insert_with(|| PATH_DEFAULT.to_owned());
+    let mut set = |name: &str, value: String| env.insert(name.to_owned(), value);
+    let tmp = if is_bare(spec) { dir.clone() } else { dir.join("tmp") };
+    if let Some(user) = user {
+        set("HOME", user.home.as_ref().unwrap_or(&tmp).display().to_string());
+        set("USER", user.name.clone());
+        set("LOGNAME", user.name.clone());
+    }
+    set("TMPDIR", tmp.display().to_string());
+    set("PYTHONUNBUFFERED", "1".to_owned());
+    set("FNODE_HOME", jobs.services.home.dir().display().to_string());
+    set("FNODE_JOB_ID", run.attempt.job.to_string());
+    set("FNODE_GROUP_ID", run.attempt.job.group.to_string());
+    set("FNODE_ATTEMPT", run.attempt.number.to_string());
+    set("FNODE_EPOCH", run.attempt.epoch.to_string());
+    set("FNODE_PROJECT", spec.project.clone());
+    set("FNODE_USER", spec.user.clone());
+    set("FNODE_BIN", jobs.programs.exe.display().to_string());
+    set("FOUNDATIONS_JOB_ID", run.attempt.job.to_string());
+    set("FOUNDATIONS_PROJECT_NAME", spec.project.clone());
+    set("FOUNDATIONS_USER", spec.user.clone());
+    set("FNODE_NODE", jobs.services.name.clone());
+    set("FNODE_JOB_CPUS", (spec.requirement.cpu_milli.div_ceil(1_000)).to_string());
+    if let Member::Index(index) = run.attempt.job.member {
+        set("FNODE_ARRAY_INDEX", index.to_string());
+    }
+    if !is_bare(spec) {
+        set("FNODE_CHECKPOINT_DIR", checkpoint_dir(&jobs.services.home, run).display().to_string());
+        set("FNODE_TRACK", tracking::track_path(&jobs.services.home, run.attempt).display().to_string());
+        set("FNODE_ARTIFACTS_DIR", tracking::artifacts_dir(&jobs.services.home, run.attempt).display().to_string());
+    }
+    // This is also set if the job has no GPUs: it must see only the GPUs that are reserved for it.
+    let gpus: Vec<&str> = run.reservation.gpus.iter().map(String::as_str).collect();
+    set("CUDA_VISIBLE_DEVICES", gpus.join(","));
+    set("CUDA_DEVICE_ORDER", "PCI_BUS_ID".to_owned());
+    env.extend(extra);
+    env.extend(spec.env.clone());
+    let given = env.remove("PYTHONPATH").unwrap_or_default();
+    let path =
+        python_path(&given, &work_dir(&jobs.services.home, run), jobs.programs.sdk.as_ref().map(|sdk| sdk.path()));
+    if !path.is_empty() {
+        env.insert("PYTHONPATH".to_owned(), path);
+    }
+    env
+}
+
+/// The job's `PYTHONPATH`. It starts with the entries that the job sets. In these, `.` is replaced by the job's
+/// directory, because programs of the job may run in other directories. The package `foundations` comes last, so that a
+/// job can bring its own copy.
+fn python_path(given: &str, work: &Path, sdk: Option<&Path>) -> String {
+    let own = given.split(':').filter(|part| !part.is_empty());
+    let own = own.map(|part| if part == "." { work.display().to_string() } else { part.to_owned() });
+    own.chain(sdk.map(|sdk| sdk.display().to_string())).collect::<Vec<_>>().join(":")
+}
+
+/// Whether the log already contains the end of this attempt.
+pub(crate) fn is_recorded(jobs: &Jobs, attempt: AttemptId) -> bool {
+    let key = AttemptKey::of(attempt, jobs.services.me);
+    match jobs.services.store.record(&RecordKey::Job(attempt.job)) {
+        Ok(Some(Record::Job(record))) => record.attempts.get(&key).is_some_and(|known| known.finished.is_some()),
+        _ => false,
+    }
+}
+
+/// Finds out what an attempt of an earlier daemon runs. This is in its note. Bare attempts have no note, so the
+/// submission is used. `None` if neither exists.
+pub(crate) fn recall(jobs: &Jobs, attempt: AttemptId) -> Option<Run> {
+    let path = attempt_dir(&jobs.services.home, attempt).join(NOTE_FILE);
+    if let Some(Note { spec, reservation, position }) =
+        job_files::read(&path).ok().and_then(|note| codec::decode(&note).ok())
+    {
+        return Some(Run { attempt, spec, reservation, position, providers: Vec::new(), checkpoint: None });
+    }
+    let Ok(Some(Record::Group(record))) = jobs.services.store.record(&RecordKey::Group(attempt.job.group)) else {
+        return None;
+    };
+    let Submitted { spec, position, .. } = record.submitted?;
+    let Requirement { cpu_milli, memory, .. } = spec.requirement;
+    let reservation = Reservation { cpu_milli, memory, ..Reservation::default() };
+    Some(Run { attempt, spec: (*spec).clone(), reservation, position, providers: Vec::new(), checkpoint: None })
+}
+
+pub(crate) fn system(error: &std::io::Error) -> StartFailure {
+    if error.raw_os_error() == Some(rustix::io::Errno::NOSPC.raw_os_error()) {
+        StartFailure::DiskFull
+    } else {
+        StartFailure::System(error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use fixtures::attack::attack;
+    use fixtures::golden::{Sample, check};
+    use fixtures::samples;
+
+    #[test]
+    fn a_job_s_directory_is_a_dot_on_python_s_path() {
+        let (work, sdk) = (Path::new("/jobs/1/work"), Path::new("/sdk"));
+        assert_eq!(python_path("", work, Some(sdk)), "/sdk");
+        assert_eq!(python_path("lib:.", work, Some(sdk)), "lib:/jobs/1/work:/sdk");
+        assert_eq!(python_path(".:./lib", work, None), "/jobs/1/work:./lib");
+        assert_eq!(python_path("", work, None), "");
+    }
+
+    #[test]
+    fn golden_note() {
+        let (spec, reservation, position) = (samples::spec(), samples::reservation(), samples::position());
+        let note = Note { spec, reservation, position };
+        let bytes = codec::encode(&note);
+        check("node.Note", &[Sample::new("beside an attempt", &note, bytes.clone())]);
+        attack("Note", &bytes, |bytes| codec::decode::<Note>(bytes).is_ok());
+    }
+}

@@ -1,0 +1,220 @@
+//! Reads metrics and artifacts of jobs on any node. If an attempt still runs, the node where it runs is asked. If it
+//! has ended, they are read from its bundle, which may have to be fetched first.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use proto::blob::FileKind;
+use proto::record::JobRecord;
+use proto::track::Tracked;
+use proto::{AttemptId, ContentId, JobId, Manifest, NodeId};
+
+use crate::handle::{NodeError, NodeHandle};
+use crate::home::ARTIFACTS_DIR;
+use crate::jobs::tracking::{self, SERIES_FILE};
+use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_within};
+use metrics::{Names, Page, PointSelection, Series, SeriesError};
+
+/// Maximum number of data points in one response.
+pub const POINTS_MAX: usize = 5_000;
+
+/// Maximum time to wait for the current summary from another node. After that, the summary in the log is shown.
+const LATEST_MAX: Duration = Duration::from_secs(1);
+/// Maximum time to wait until another node has stored the latest artifacts of a running job.
+const CURRENT_MAX: Duration = Duration::from_secs(60);
+
+/// Where the data points of a job are.
+enum Source {
+    /// In the bundle of the job: the hash and the size of the file.
+    Sealed(ContentId, u64),
+    /// On the node where the attempt runs.
+    Live(AttemptId, NodeId),
+}
+
+impl NodeHandle {
+    /// Points of one metric of a job, starting after the point with the number `after`. Returns about `points` of them
+    /// at most: longer series are divided into ranges, of which only the minimum and the maximum are returned. `None`
+    /// if the job has no metric with this name. Works on every node.
+    ///
+    /// # Errors
+    /// [`NodeError::Unreachable`].
+    pub async fn series(&self, job: JobId, metric: &str, cut: PointSelection) -> Result<Option<Page>, NodeError> {
+        let cut = bounded(cut);
+        let (attempt, worker) = match source(self, job).await? {
+            None => return Ok(None),
+            Some(Source::Sealed(content, size)) => {
+                let metric = metric.to_owned();
+                return sealed(self, (content, size), move |series| series.cut(&metric, cut)).await;
+            }
+            Some(Source::Live(attempt, worker)) => (attempt, worker),
+        };
+        if worker == self.me() {
+            let (jobs, metric) = (self.jobs.clone(), metric.to_owned());
+            let read = move || jobs.tracks.page(attempt, &metric, cut);
+            return tokio::task::spawn_blocking(read).await.map_err(|_| NodeError::Closing);
+        }
+        let question = PeerRequest::Series { attempt, metric: metric.to_owned(), cut };
+        match ask(&self.services, worker, &question).await {
+            Some(PeerResponse::Series(page)) => Ok(page),
+            _ => Err(silent(job, worker)),
+        }
+    }
+
+    /// Path, content ID and size of each file in a job's artifacts, as far as they are stored.
+    ///
+    /// # Errors
+    /// [`NodeError::Unreachable`].
+    pub async fn artifacts(&self, record: &JobRecord) -> Result<Vec<(String, ContentId, u64)>, NodeError> {
+        let Some((_, attempt)) = record.counted() else { return Ok(Vec::new()) };
+        let Some(files) = attempt.tracked.as_ref().and_then(|tracked| tracked.files) else { return Ok(Vec::new()) };
+        let manifest = self.fetch_manifest(files.manifest).await?;
+        let artifact = |file: &proto::ManifestFile| match file.kind {
+            FileKind::File { content, size, .. } => {
+                let path = file.path.strip_prefix(ARTIFACTS_DIR)?.strip_prefix('/')?;
+                Some((path.to_owned(), content, size))
+            }
+            _ => None,
+        };
+        Ok(manifest.files.iter().filter_map(artifact).collect())
+    }
+}
+
+/// Names of a job's metrics that come after `after`, as many as fit into one response.
+pub async fn names(node: &NodeHandle, job: JobId, after: &str) -> Result<Names, NodeError> {
+    let after = after.to_owned();
+    let (attempt, worker) = match source(node, job).await? {
+        None => return Ok(Names::default()),
+        Some(Source::Sealed(content, size)) => {
+            return sealed(node, (content, size), move |series| Ok(series.names_after(&after))).await;
+        }
+        Some(Source::Live(attempt, worker)) => (attempt, worker),
+    };
+    if worker == node.me() {
+        let jobs = node.jobs.clone();
+        let read = move || jobs.tracks.names(attempt, &after);
+        return tokio::task::spawn_blocking(read).await.map_err(|_| NodeError::Closing);
+    }
+    match ask(&node.services, worker, &PeerRequest::SeriesNames { attempt, after }).await {
+        Some(PeerResponse::SeriesNames(names)) => Ok(names),
+        _ => Err(silent(job, worker)),
+    }
+}
+
+/// Data points of several metrics of a job. Metrics that the job does not have are missing in the result.
+pub async fn several(
+    node: &NodeHandle,
+    job: JobId,
+    wanted: Vec<(String, PointSelection)>,
+) -> Result<BTreeMap<String, Page>, NodeError> {
+    match source(node, job).await? {
+        None => Ok(BTreeMap::new()),
+        Some(Source::Sealed(content, size)) => {
+            let read = move |file: &Series| {
+                let page = |(metric, cut): (String, PointSelection)| {
+                    Ok(file.cut(&metric, bounded(cut))?.map(|page| (metric, page)))
+                };
+                wanted.into_iter().filter_map(|one| page(one).transpose()).collect()
+            };
+            sealed(node, (content, size), read).await
+        }
+        Some(Source::Live(..)) => {
+            let mut pages = BTreeMap::new();
+            for (metric, cut) in wanted {
+                let page = node.series(job, &metric, cut).await?;
+                pages.extend(page.map(|page| (metric, page)));
+            }
+            Ok(pages)
+        }
+    }
+}
+
+fn silent(job: JobId, worker: NodeId) -> NodeError {
+    NodeError::Unreachable(format!("points of {job}, which runs on node {}", worker.short()))
+}
+
+/// `None` if the job has no metrics.
+async fn source(node: &NodeHandle, job: JobId) -> Result<Option<Source>, NodeError> {
+    let Some(record) = node.job(job)? else { return Ok(None) };
+    let Some((key, attempt)) = record.counted() else { return Ok(None) };
+    if let Some(files) = attempt.tracked.as_ref().and_then(|tracked| tracked.files)
+        && let Some((content, size)) = file(&node.fetch_manifest(files.manifest).await?, SERIES_FILE)
+    {
+        return Ok(Some(Source::Sealed(content, size)));
+    }
+    Ok(attempt.finished.is_none().then(|| Source::Live(key.id(job), key.worker)))
+}
+
+/// Adds the current summary to `record` if the attempt runs on another node and that node responds in time. The log
+/// gets summaries only from time to time.
+pub async fn with_latest(node: &NodeHandle, job: JobId, mut record: JobRecord) -> JobRecord {
+    let remote = record.running().next_back().copied().filter(|key| key.worker != node.me());
+    let Some(key) = remote else { return record };
+    let question = PeerRequest::Tracked(key.id(job));
+    let answer = tokio::time::timeout(LATEST_MAX, ask(&node.services, key.worker, &question)).await;
+    if let Ok(Some(PeerResponse::Tracked(Some(latest)))) = answer
+        && let Some(attempt) = record.attempts.get_mut(&key)
+    {
+        attempt.tracked = Some(latest);
+    }
+    record
+}
+
+/// Adds the summary of the running attempt to `record`, including the latest lines. With `files`, its current artifacts
+/// are stored first.
+///
+/// # Errors
+/// [`NodeError::Unreachable`] if the node where the attempt runs does not respond.
+pub async fn with_current(
+    node: &NodeHandle,
+    job: JobId,
+    mut record: JobRecord,
+    files: bool,
+) -> Result<JobRecord, NodeError> {
+    let Some(key) = record.running().next_back().copied() else { return Ok(record) };
+    let attempt = key.id(job);
+    let current = if key.worker == node.me() {
+        let jobs = node.jobs.clone();
+        let read = move || tracking::current(&jobs, attempt, files);
+        let read = tokio::task::spawn_blocking(read).await.map_err(|_| NodeError::Closing)?;
+        read.map(|latest| Box::new(Tracked::clone(&latest)))
+    } else {
+        match ask_within(&node.services, key.worker, &PeerRequest::TrackedNow { attempt, files }, CURRENT_MAX).await {
+            Some(PeerResponse::Tracked(current)) => current,
+            _ => return Err(silent(job, key.worker)),
+        }
+    };
+    if let Some(attempt) = record.attempts.get_mut(&key)
+        && current.is_some()
+    {
+        attempt.tracked = current;
+    }
+    Ok(record)
+}
+
+/// Limits the number of data points in a request.
+pub(crate) fn bounded(cut: PointSelection) -> PointSelection {
+    PointSelection { points: cut.points.clamp(2, POINTS_MAX as u32), ..cut }
+}
+
+async fn sealed<T: Send + 'static>(
+    node: &NodeHandle,
+    (content, size): (ContentId, u64),
+    read: impl FnOnce(&Series) -> Result<T, SeriesError> + Send + 'static,
+) -> Result<T, NodeError> {
+    if node.blobs().open_blob_async(content).await.is_err() {
+        node.fetch_blob(content, size).await?;
+    }
+    let blobs = node.blobs().clone();
+    let read = move || {
+        let result = Series::open(blobs.open_blob(content)?).and_then(|series| read(&series));
+        result.map_err(|error| NodeError::Unknown(error.to_string()))
+    };
+    tokio::task::spawn_blocking(read).await.map_err(|_| NodeError::Closing)?
+}
+
+fn file(manifest: &Manifest, path: &str) -> Option<(ContentId, u64)> {
+    manifest.files.iter().find_map(|file| match file.kind {
+        FileKind::File { content, size, .. } if file.path == path => Some((content, size)),
+        _ => None,
+    })
+}

@@ -1,0 +1,74 @@
+//! Requests of users about jobs, which the event loop answers: submit a job, explain why it waits, pause the node.
+
+use proto::explain::Explanation;
+use proto::{Capacity, GroupId, GroupSpec, JobId};
+
+use crate::handle::{Accepted, Command, NodeError, NodeHandle, unix_ms};
+use exec::inventory::Caps;
+
+impl NodeHandle {
+    /// Submits a group. The bundle must be in [`Self::blobs`].
+    ///
+    /// Returns when the group is durable on two nodes. If there is no other node, or none confirms within five seconds,
+    /// one copy is enough.
+    ///
+    /// # Errors
+    /// [`NodeError`]. After [`NodeError::Timeout`] the group may have been accepted nevertheless.
+    pub async fn submit(&self, group: Option<GroupId>, spec: GroupSpec) -> Result<Accepted, NodeError> {
+        let group = group.unwrap_or_else(|| GroupId::v7(unix_ms(), rand::random()));
+        let inline = self.make_bundle_durable(&spec).await?;
+        let spec = Box::new(spec);
+        let held_by = self.ask(|answer| Command::Submit { group, spec, inline, answer }).await??;
+        Ok(Accepted { group, held_by })
+    }
+
+    /// Makes the bundle durable before the submission is written. Returns the files of a small bundle, which are stored
+    /// in the log entry itself.
+    async fn make_bundle_durable(&self, spec: &GroupSpec) -> Result<Vec<Vec<u8>>, NodeError> {
+        let Some(bundle) = spec.bundle else { return Ok(Vec::new()) };
+        let blobs = self.services.blobs.clone();
+        let work = move || crate::replication::bundle::make_durable(&blobs, bundle);
+        tokio::task::spawn_blocking(work).await.map_err(|_| NodeError::Closing)?
+    }
+
+    /// Explains why an unfinished job waits. `None` if the job is finished or unknown.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn explain(&self, job: JobId) -> Result<Option<Explanation>, NodeError> {
+        self.ask(|answer| Command::Explain { job, answer }).await
+    }
+
+    /// Stops accepting jobs, for example because the owner of this machine needs it.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn pause(&self) -> Result<(), NodeError> {
+        self.ask(|answer| Command::Pause(true, answer)).await
+    }
+
+    /// Accepts jobs again after [`Self::pause`].
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn resume(&self) -> Result<(), NodeError> {
+        self.ask(|answer| Command::Pause(false, answer)).await
+    }
+    /// Changes how much of this machine is offered to jobs, until the next start. Running jobs continue.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn limit(&self, limits: Caps) -> Result<Capacity, NodeError> {
+        let machine = self.jobs.machine.clone();
+        let set = tokio::task::spawn_blocking(move || machine.set_limits(limits));
+        let capacity = set.await.map_err(|_| NodeError::Closing)?;
+        self.ask(Command::RefreshCapacity).await?;
+        Ok(capacity)
+    }
+
+    /// The limits with which the daemon was started, and the current ones.
+    #[must_use]
+    pub fn limits(&self) -> (Caps, Caps) {
+        self.jobs.machine.known_limits()
+    }
+}

@@ -1,0 +1,357 @@
+//! Reads the track files of the attempts on this node. A job writes its metrics, parameters and tags into its track
+//! file.
+//!
+//! While an attempt runs, summaries are written to the log from time to time. The data points stay on this node, which
+//! other nodes ask for them. When the attempt ends, its data points and artifacts are stored in one bundle.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use proto::blob::FileKind;
+use proto::codec;
+use proto::job::BundleRef;
+use proto::record::{AttemptKey, JobRecord, Record, RecordKey};
+use proto::track::{Tracked, summary_pause};
+use proto::{AttemptId, JobId, Manifest, ManifestFile, NodeId};
+use tokio::sync::mpsc;
+
+use crate::actor::TaskReport;
+use crate::handle::unix_ms;
+use crate::home::{ARTIFACTS_DIR, Home};
+use crate::jobs::Jobs;
+use crate::jobs::prepare::attempt_dir;
+use crate::jobs::usage::{self, Meter};
+use crate::replication::bundle::contents;
+use exec::process::ProcessTable;
+use metrics::{Names, Page, PointSelection, Reader, Sealed, SeriesError, TagChange};
+
+/// Interval between two reads of the track files.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How long the last summary of an ended attempt is kept in memory. By then it is in the log.
+const LATEST_KEPT: Duration = Duration::from_secs(600);
+/// Minimum interval between two times at which the artifacts of a running attempt are stored.
+const STORE_EVERY: Duration = Duration::from_secs(5);
+/// Maximum size of an attempt's artifacts. Files beyond it are not stored.
+const ARTIFACTS_MAX_BYTES: u64 = 64 << 30;
+/// Name of the file with the data points, in the bundle of an attempt.
+pub(crate) const SERIES_FILE: &str = "series";
+
+/// The track files of all running attempts.
+#[derive(Default)]
+pub(crate) struct Tracks {
+    live: Mutex<BTreeMap<AttemptId, Arc<Mutex<Live>>>>,
+    /// The current summaries. They are not in `live`, because its locks are held while files are read.
+    latest: Mutex<BTreeMap<AttemptId, Latest>>,
+}
+
+/// The current summary of one attempt.
+struct Latest {
+    tracked: Arc<Tracked>,
+    ended: Option<Instant>,
+}
+
+/// The track file of one running attempt.
+struct Live {
+    reader: Reader,
+    revision: u32,
+    began: Instant,
+    reported_at: Option<Instant>,
+    stored: Option<Instant>,
+    is_dirty: bool,
+    artifacts_dirty: bool,
+    /// The attempt has ended. [`seal`] writes its last summary.
+    is_over: bool,
+    files: Option<BundleRef>,
+    /// Measures the resource usage while the process runs.
+    meter: Option<Meter>,
+}
+
+impl Live {
+    fn tracked(&self) -> Tracked {
+        Tracked { revision: self.revision, summary: self.reader.summary().bounded(), files: self.files }
+    }
+}
+
+/// What an attempt has reported since the last update.
+pub(crate) struct Update {
+    pub(crate) attempt: AttemptId,
+    pub(crate) tracked: Option<Tracked>,
+    pub(crate) tags: Vec<TagChange>,
+}
+
+/// The path of the track file, into which a job writes its metrics, parameters and tags.
+pub fn track_path(home: &Home, attempt: AttemptId) -> PathBuf {
+    attempt_dir(home, attempt).join("track")
+}
+
+/// The directory into which a job puts its artifacts.
+pub fn artifacts_dir(home: &Home, attempt: AttemptId) -> PathBuf {
+    attempt_dir(home, attempt).join(ARTIFACTS_DIR)
+}
+
+/// Creates a reader that collects the data points in the file `points`. There is one such file for the running attempt
+/// and one for the sealed result, because both readers may be in use at the same time.
+fn reader(home: &Home, attempt: AttemptId, points: &str) -> Reader {
+    Reader::new(&track_path(home, attempt), &attempt_dir(home, attempt).join(points))
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Tracks {
+    /// Reads the track file of `attempt` from now on. The file need not exist yet.
+    pub(crate) fn begin(&self, home: &Home, attempt: AttemptId) {
+        let live = || Live {
+            reader: reader(home, attempt, "points"),
+            revision: 0,
+            began: Instant::now(),
+            reported_at: None,
+            stored: None,
+            is_dirty: false,
+            artifacts_dirty: false,
+            is_over: false,
+            files: None,
+            meter: None,
+        };
+        lock(&self.live).entry(attempt).or_insert_with(|| Arc::new(Mutex::new(live())));
+    }
+
+    /// Starts to measure the resource usage of `attempt`, whose process runs now.
+    pub(crate) fn measure(&self, attempt: AttemptId, meter: Meter) {
+        if let Some(live) = lock(&self.live).get(&attempt).cloned() {
+            lock(&live).meter.get_or_insert(meter);
+        }
+    }
+
+    /// Stops reading the track file of `attempt`. Returns the revision of its last summary, or 0 if there was none.
+    pub(crate) fn end(&self, attempt: AttemptId) -> u32 {
+        let live = lock(&self.live).remove(&attempt);
+        if let Some(latest) = lock(&self.latest).get_mut(&attempt) {
+            latest.ended = Some(Instant::now());
+        }
+        // If the file is being read at this moment, the lock waits for that.
+        live.map_or(0, |live| {
+            let mut live = lock(&live);
+            live.is_over = true;
+            live.revision
+        })
+    }
+
+    /// Data points of one metric of a running attempt. `None` if the attempt does not run here or has no such metric.
+    /// Blocks.
+    pub(crate) fn page(&self, attempt: AttemptId, key: &str, cut: PointSelection) -> Option<Page> {
+        let live = lock(&self.live).get(&attempt).cloned()?;
+        let mut live = lock(&live);
+        // Include the lines that were written since the last read.
+        let _ = live.reader.read();
+        let page: Result<Option<Page>, SeriesError> = live.reader.page(key, cut);
+        page.ok().flatten()
+    }
+
+    /// Names of the metrics of a running attempt that come after `after` in the alphabet. Blocks.
+    pub(crate) fn names(&self, attempt: AttemptId, after: &str) -> Names {
+        let Some(live) = lock(&self.live).get(&attempt).cloned() else { return Names::default() };
+        let mut live = lock(&live);
+        let _ = live.reader.read();
+        live.reader.names_after(after)
+    }
+
+    /// The current summary of an attempt that runs here. `None` if it has reported nothing or does not run here.
+    pub(crate) fn latest(&self, attempt: AttemptId) -> Option<Arc<Tracked>> {
+        lock(&self.latest).get(&attempt).map(|latest| latest.tracked.clone())
+    }
+
+    /// Adds the current summaries of the attempts on this node to the record of their job. The log gets summaries only
+    /// from time to time.
+    pub(crate) fn add_latest_summaries(&self, me: NodeId, job: JobId, record: &mut JobRecord) {
+        let local = record.attempts.iter_mut().filter(|(key, attempt)| key.worker == me && attempt.finished.is_none());
+        for (key, attempt) in local {
+            if let Some(latest) = self.latest(key.id(job)) {
+                attempt.tracked = Some(Box::new(Tracked::clone(&latest)));
+            }
+        }
+    }
+
+    fn note_latest(&self, attempt: AttemptId, tracked: Tracked, ended: Option<Instant>) {
+        lock(&self.latest).insert(attempt, Latest { tracked: Arc::new(tracked), ended });
+    }
+
+    fn forget_ended(&self) {
+        lock(&self.latest).retain(|_, latest| latest.ended.is_none_or(|ended| ended.elapsed() < LATEST_KEPT));
+    }
+
+    fn all(&self) -> Vec<(AttemptId, Arc<Mutex<Live>>)> {
+        lock(&self.live).iter().map(|(&attempt, live)| (attempt, live.clone())).collect()
+    }
+}
+
+/// Reads the track files periodically and sends updates to the event loop, until the node shuts down.
+pub(crate) async fn watch(jobs: Arc<Jobs>, loop_inbox: mpsc::UnboundedSender<TaskReport>) {
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        jobs.tracks.forget_ended();
+        let all = jobs.tracks.all();
+        if all.is_empty() {
+            continue;
+        }
+        let jobs = jobs.clone();
+        let look = move || {
+            measure(&jobs, &all);
+            let updates = all.iter().filter_map(|(attempt, live)| look(&jobs, *attempt, &mut lock(live)));
+            updates.collect::<Vec<_>>()
+        };
+        let Ok(updates) = tokio::task::spawn_blocking(look).await else { continue };
+        for update in updates {
+            if loop_inbox.send(TaskReport::Tracked(Box::new(update))).is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// Measures the resource usage of the attempts for which the next measurement is due.
+fn measure(jobs: &Jobs, all: &[(AttemptId, Arc<Mutex<Live>>)]) {
+    let now = Instant::now();
+    let is_due = |live: &Live| !live.is_over && live.meter.as_ref().is_some_and(|meter| meter.is_due(now));
+    let due: Vec<_> = all.iter().filter(|(_, live)| is_due(&lock(live))).collect();
+    if due.is_empty() {
+        return;
+    }
+    let Ok(table) = ProcessTable::read() else { return };
+    let wants_gpus = due.iter().any(|(_, live)| lock(live).meter.as_ref().is_some_and(Meter::has_gpus));
+    let gpus = if wants_gpus { jobs.machine.gpu_usage() } else { Vec::new() };
+    for (attempt, live) in due {
+        let mut live = lock(live);
+        let values = live.meter.as_mut().map(|meter| meter.read(now, &table, &gpus)).unwrap_or_default();
+        // This check needs the lock: nothing may be added after the attempt has ended.
+        if !live.is_over
+            && !values.is_empty()
+            && let Err(error) = usage::note(&track_path(&jobs.services.home, *attempt), &values, unix_ms())
+        {
+            tracing::debug!(%attempt, %error, "cannot write the resource usage of an attempt");
+        }
+    }
+}
+
+fn look(jobs: &Jobs, attempt: AttemptId, live: &mut Live) -> Option<Update> {
+    if live.is_over {
+        return None;
+    }
+    read_new_lines(jobs, attempt, live, Some(STORE_EVERY));
+    let tags = live.reader.take_tags();
+    let is_due = |reported: Instant| reported.elapsed() >= summary_pause(live.began.elapsed());
+    let tracked = (live.is_dirty && live.reported_at.is_none_or(is_due)).then(|| {
+        live.is_dirty = false;
+        live.reported_at = Some(Instant::now());
+        live.revision = live.revision.max(last_revision(jobs, attempt)) + 1;
+        live.tracked()
+    });
+    (tracked.is_some() || !tags.is_empty()).then_some(Update { attempt, tracked, tags })
+}
+
+/// Reads the lines that the attempt has written. Stores its artifacts if they have changed and if the last time was at
+/// least `store_every` ago. With `None`, the artifacts are not stored.
+fn read_new_lines(jobs: &Jobs, attempt: AttemptId, live: &mut Live, store_every: Option<Duration>) {
+    if let Err(error) = live.reader.read() {
+        tracing::warn!(%attempt, %error, "cannot read a track file");
+    }
+    let has_news = live.reader.take_news();
+    live.is_dirty |= has_news;
+    live.artifacts_dirty |= live.reader.take_artifacts_changed();
+    let is_time = |every| live.stored.is_none_or(|stored| stored.elapsed() >= every);
+    let has_stored = live.artifacts_dirty && store_every.is_some_and(is_time);
+    if has_stored {
+        live.artifacts_dirty = false;
+        live.files = store_files(jobs, attempt, None);
+        live.stored = Some(Instant::now());
+    }
+    if has_news || has_stored {
+        jobs.tracks.note_latest(attempt, live.tracked(), None);
+    }
+}
+
+/// The current summary of an attempt that runs here, including the latest lines. With `files`, the artifacts are stored
+/// first. `None` if the attempt has reported nothing or does not run here. Blocks.
+pub(crate) fn current(jobs: &Jobs, attempt: AttemptId, files: bool) -> Option<Arc<Tracked>> {
+    let live = lock(&jobs.tracks.live).get(&attempt).cloned();
+    if let Some(live) = live {
+        let mut live = lock(&live);
+        if !live.is_over {
+            read_new_lines(jobs, attempt, &mut live, files.then_some(Duration::ZERO));
+        }
+    }
+    jobs.tracks.latest(attempt)
+}
+
+/// The revision of the summary in the log. It may have been written before this daemon started.
+fn last_revision(jobs: &Jobs, attempt: AttemptId) -> u32 {
+    let key = AttemptKey::of(attempt, jobs.services.me);
+    match jobs.services.store.record(&RecordKey::Job(attempt.job)) {
+        Ok(Some(Record::Job(record))) => {
+            let tracked = record.attempts.get(&key).and_then(|known| known.tracked.as_ref());
+            tracked.map_or(0, |tracked| tracked.revision)
+        }
+        _ => 0,
+    }
+}
+
+/// Reads the complete track file of an attempt that has ended, and stores its data points and artifacts. `None` if it
+/// has reported nothing. Blocks.
+pub(crate) fn seal(jobs: &Jobs, attempt: AttemptId) -> Option<Update> {
+    let last = jobs.tracks.end(attempt);
+    if !track_path(&jobs.services.home, attempt).exists() {
+        return None;
+    }
+    // This reads the file again from the start with another reader, because somebody may still use the first one.
+    let Sealed { summary, tags, series, .. } = match reader(&jobs.services.home, attempt, SERIES_FILE).seal() {
+        Ok(sealed) => sealed,
+        Err(error) => {
+            tracing::warn!(%attempt, %error, "cannot read a track file to its end");
+            return None;
+        }
+    };
+    let files = store_files(jobs, attempt, series.as_deref());
+    let revision = last.max(last_revision(jobs, attempt)).saturating_add(1);
+    let tracked = Tracked { revision, summary: summary.bounded(), files };
+    jobs.tracks.note_latest(attempt, tracked.clone(), Some(Instant::now()));
+    Some(Update { attempt, tracked: Some(tracked), tags })
+}
+
+/// Stores the data points and the artifacts as one durable bundle. `None` if there are no files, or if the disk is
+/// full.
+fn store_files(jobs: &Jobs, attempt: AttemptId, series: Option<&Path>) -> Option<BundleRef> {
+    let mut manifest = Manifest::default();
+    let dir = artifacts_dir(&jobs.services.home, attempt);
+    if dir.is_dir() {
+        match jobs.services.blobs.collect_outputs(&dir, None, ARTIFACTS_MAX_BYTES) {
+            Ok(outputs) => {
+                // Files that are still being copied have temporary names.
+                let whole = outputs.manifest.files.into_iter().filter(|file| !is_part(&file.path));
+                manifest.files = whole
+                    .map(|file| ManifestFile { path: format!("{ARTIFACTS_DIR}/{}", file.path), kind: file.kind })
+                    .collect();
+            }
+            Err(error) => tracing::warn!(%attempt, %error, "cannot store the artifacts"),
+        }
+    }
+    if let Some((content, size)) = series.and_then(|path| jobs.services.blobs.put_file_of_job(path).ok()) {
+        let kind = FileKind::File { content, size, executable: false };
+        manifest.files.push(ManifestFile { path: SERIES_FILE.to_owned(), kind });
+    }
+    if manifest.files.is_empty() {
+        return None;
+    }
+    manifest.files.sort_by(|one, other| one.path.cmp(&other.path));
+    let id = jobs.services.blobs.put_bytes(&codec::encode(&manifest)).ok()?;
+    jobs.services.blobs.sync(&contents(id, &manifest)).ok()?;
+    let files = u32::try_from(manifest.files.len()).unwrap_or(u32::MAX);
+    Some(BundleRef { manifest: id, total_bytes: manifest.total_bytes(), files })
+}
+
+fn is_part(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    name.starts_with('.') && name.ends_with(".part")
+}

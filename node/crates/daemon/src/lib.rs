@@ -1,0 +1,53 @@
+//! A running node: startup, the event loop, and the handle that the HTTP API uses.
+//!
+//! Start reading at [`start()`], then `actor.rs` (the event loop) and `jobs/attempts.rs` (a job from its start to its
+//! end). Each feature has a folder: `jobs`, `cache`, `replication`, `archive`, `cluster`, `cleanup`. `handle.rs`
+//! lists the operations that the rest of the program can call.
+//!
+//! Decisions about jobs, members and log entries are in `proto`.
+
+mod actor;
+pub mod archive;
+pub mod cache;
+pub mod cleanup;
+pub(crate) mod cluster;
+mod config;
+mod error;
+mod handle;
+mod home;
+pub mod jobs;
+mod machine;
+mod peer_messages;
+mod peer_requests;
+mod private_files;
+pub(crate) mod replication;
+pub mod sdk;
+mod services;
+mod start;
+
+pub use actor::CLUSTER_LOG_TARGET;
+pub use archive::Places;
+pub use cache::trust::CacheTrust;
+pub use cleanup::Retention;
+pub use cluster::{Cluster, ClusterError};
+pub use config::{API_PORT, Config, P2P_PORT};
+pub use handle::{Accepted, NodeError, NodeHandle, NodeNews, Resolved, ViewSnapshot, unix_ms};
+pub use home::Home;
+pub use jobs::accounts::JobUsers;
+pub use jobs::external_process::main as external_process_main;
+pub use jobs::logs::LogChunk;
+pub use jobs::secrets::{SECRET_MAX, SecretError, Secrets};
+pub use replication::rate::{COPY_RATE, COPY_RATE_MIN};
+pub use start::{Running, StartError, start};
+
+#[cfg(test)]
+mod golden_tests {
+    #[test]
+    fn golden_files_are_complete() {
+        let excused = [
+            ("Listed", "a response of the API, made from `Complete`"),
+            ("NodeNews", "an event of the API, never stored"),
+        ];
+        fixtures::golden::check_coverage(&[], &excused);
+    }
+}

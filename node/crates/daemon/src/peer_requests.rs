@@ -1,0 +1,272 @@
+//! Requests from one node to another that do not use the log. Each has its own stream. Only members of the cluster can
+//! send them, because the `net` crate rejects all others. They change nothing on disk, except that
+//! [`PeerRequest::Removed`] is remembered.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use proto::lease::{LeaseResponse, Process};
+use proto::log::VersionVector;
+use proto::track::Tracked;
+use proto::{AttemptId, CacheKey, ContentId, JobId, NodeId};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::archive::{Archived, restore};
+use crate::cache::evict;
+use crate::cache::hits::HitRow;
+use crate::cache::single_flight::{self, Renewal};
+use crate::cluster::exclusion::Exclusion;
+use crate::handle::NodeHandle;
+use crate::jobs::reported;
+use crate::jobs::tracking;
+use crate::peer_messages::{read_message, write_message};
+use crate::replication::copies::{self, HeldRequest};
+use crate::services::Services;
+use metrics::{Names, Page, PointSelection};
+use net::BulkProtocol;
+
+/// Maximum time to wait for a response.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// A request to another node.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum PeerRequest {
+    /// The values of these secrets, for a job that starts on the requesting node.
+    Secrets(Vec<String>),
+    /// Data points of a metric of an attempt that runs on the receiving node.
+    Series { attempt: AttemptId, metric: String, cut: PointSelection },
+    /// Names of the metrics of an attempt that runs on the receiving node, starting after `after`.
+    SeriesNames { attempt: AttemptId, after: String },
+    /// Whether the receiving node has all these files of a job.
+    Held(HeldRequest),
+    /// Requests the lease of a key, which the receiving node manages, for a process of the requesting node.
+    Lease { key: CacheKey, number: u64, patience_ms: Option<u64>, wait_ms: u64 },
+    /// These processes of the requesting node still hold their leases.
+    Renew(Vec<Renewal>),
+    /// A process of the requesting node has stored the result of the key, or has given up.
+    Release { key: CacheKey, number: u64, stored: bool },
+    /// Which of these blobs the receiving node has.
+    Having(Vec<ContentId>),
+    /// The statistics of the cache on the receiving node.
+    CacheHits,
+    /// Whether the files of a job that ran on the receiving node are in an archive.
+    Archived(JobId),
+    /// The receiving node was removed from the cluster. It is disconnected afterwards.
+    Removed,
+    /// The current summary of an attempt that runs on the receiving node.
+    Tracked(AttemptId),
+    /// Number of second copies that the receiving node still has to make.
+    CopiesPending,
+    /// The entries of its own logs that the receiving node has on disk.
+    Written,
+    /// Like `Tracked`, but includes the latest lines of the attempt. With `files`, its artifacts are stored first.
+    TrackedNow { attempt: AttemptId, files: bool },
+}
+
+/// The response to a [`PeerRequest`]. It does not implement `Debug` outside of tests, because it can contain secrets.
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(Debug))]
+pub(crate) enum PeerResponse {
+    /// The secrets that the node has.
+    Secrets(BTreeMap<String, String>),
+    /// `None` if the attempt does not run there or does not have this metric.
+    Series(Option<Page>),
+    /// Some of the names. The type says whether there are more.
+    SeriesNames(Names),
+    Held(bool),
+    /// What the process must do.
+    Lease(LeaseResponse),
+    /// For each blob, in the order of the request.
+    Having(Vec<bool>),
+    /// By project and user.
+    CacheHits(Vec<HitRow>),
+    /// Confirms a request that has no other response.
+    Noted,
+    Archived(Archived),
+    /// Confirms that the node knows it was removed.
+    Removed,
+    /// `None` if the attempt does not run there or has reported nothing.
+    Tracked(Option<Box<Tracked>>),
+    CopiesPending(u64),
+    /// For the logs of all starts of the node.
+    Written(VersionVector),
+}
+
+/// Sends a request to `node`. `None` if it does not respond in time.
+pub(crate) async fn ask(services: &Services, node: NodeId, question: &PeerRequest) -> Option<PeerResponse> {
+    ask_within(services, node, question, ANSWER_MAX).await
+}
+
+/// Like [`ask`], but with another time limit.
+pub(crate) async fn ask_within(
+    services: &Services,
+    node: NodeId,
+    question: &PeerRequest,
+    limit: Duration,
+) -> Option<PeerResponse> {
+    let asked = async {
+        let mut stream = services.net.open_bulk(node, BulkProtocol::Ask).await.ok()?;
+        write_message(&mut stream, question).await.ok()?;
+        read_message(&mut stream).await.ok()
+    };
+    tokio::time::timeout(limit, asked).await.ok().flatten()
+}
+
+/// Serves the requests of the peer `from` until it closes the stream.
+pub(crate) async fn serve<S>(node: NodeHandle, from: NodeId, mut stream: S)
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    while let Ok(question) = read_message::<PeerRequest>(&mut stream).await {
+        let answer = match question {
+            PeerRequest::Secrets(names) => PeerResponse::Secrets(node.jobs.secrets().known(&names)),
+            PeerRequest::Series { attempt, metric, cut } => {
+                let jobs = node.jobs.clone();
+                let read = move || jobs.tracks().page(attempt, &metric, reported::bounded(cut));
+                PeerResponse::Series(tokio::task::spawn_blocking(read).await.unwrap_or_default())
+            }
+            PeerRequest::SeriesNames { attempt, after } => {
+                let jobs = node.jobs.clone();
+                let read = move || jobs.tracks().names(attempt, &after);
+                PeerResponse::SeriesNames(tokio::task::spawn_blocking(read).await.unwrap_or_default())
+            }
+            PeerRequest::Held(request) => PeerResponse::Held(copies::answer(&node.services, request).await),
+            PeerRequest::Lease { key, number, patience_ms, wait_ms } => {
+                let (patience, wait) = (patience_ms.map(Duration::from_millis), Duration::from_millis(wait_ms));
+                PeerResponse::Lease(
+                    single_flight::ask_here(&node.cache, Process { node: from, number }, key, patience, wait).await,
+                )
+            }
+            PeerRequest::Renew(renewals) => {
+                single_flight::renew_here(&node.cache, from, &renewals);
+                PeerResponse::Noted
+            }
+            PeerRequest::Release { key, number, stored } => {
+                single_flight::release_here(&node.cache, Process { node: from, number }, key, stored);
+                PeerResponse::Noted
+            }
+            PeerRequest::Having(contents) => {
+                let services = node.services.clone();
+                let look = move || evict::having(&services.blobs, &contents);
+                PeerResponse::Having(tokio::task::spawn_blocking(look).await.unwrap_or_default())
+            }
+            PeerRequest::CacheHits => {
+                let cache = node.cache.clone();
+                PeerResponse::CacheHits(tokio::task::spawn_blocking(move || cache.hit_rows()).await.unwrap_or_default())
+            }
+            PeerRequest::Archived(job) => PeerResponse::Archived(restore::answer(&node, job).await),
+            PeerRequest::Removed => {
+                node.membership.exclude(Exclusion::Removed);
+                PeerResponse::Removed
+            }
+            PeerRequest::Tracked(attempt) => PeerResponse::Tracked(
+                node.jobs.tracks().latest(attempt).map(|latest| Box::new(Tracked::clone(&latest))),
+            ),
+            PeerRequest::CopiesPending => PeerResponse::CopiesPending(node.replication.copies_pending()),
+            PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
+            PeerRequest::TrackedNow { attempt, files } => {
+                let jobs = node.jobs.clone();
+                let read = move || tracking::current(&jobs, attempt, files);
+                let tracked = tokio::task::spawn_blocking(read).await.unwrap_or_default();
+                PeerResponse::Tracked(tracked.map(|latest| Box::new(Tracked::clone(&latest))))
+            }
+        };
+        if write_message(&mut stream, &answer).await.is_err() {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use fixtures::attack::attack;
+    use fixtures::golden::{Sample, check};
+
+    fn written(word: &impl Serialize) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        futures::executor::block_on(write_message(&mut bytes, word)).expect("writing to a Vec never fails");
+        bytes
+    }
+
+    #[test]
+    fn golden_ask() {
+        let question = PeerRequest::Secrets(vec!["TOKEN".to_owned()]);
+        let answer = PeerResponse::Secrets(BTreeMap::from([("TOKEN".to_owned(), "s3cret".to_owned())]));
+        let attempt = fixtures::samples::attempt();
+        let points = PeerRequest::Series {
+            attempt,
+            metric: "loss".to_owned(),
+            cut: PointSelection { after: 3, points: 500, every: true },
+        };
+        let text = proto::track::Scalar::Text("warm".to_owned());
+        let point = metrics::Point { step: 3, at_unix_ms: 1_700_000_000_500, value: 0.25 };
+        let page =
+            PeerResponse::Series(Some(Page { points: vec![point], texts: BTreeMap::from([(0, text)]), count: 4 }));
+        let asked = PeerRequest::SeriesNames { attempt, after: "loss".to_owned() };
+        let names = PeerResponse::SeriesNames(Names { series: vec![("phase".to_owned(), 7)], has_more: true });
+        let held = PeerRequest::Held(HeldRequest::sample());
+        let key = CacheKey([0xab; 32]);
+        let lease = PeerRequest::Lease { key, number: 7, patience_ms: Some(70_000), wait_ms: 1_000 };
+        let renew = PeerRequest::Renew(vec![(key, 7, true)]);
+        let release = PeerRequest::Release { key, number: 7, stored: true };
+        let samples =
+            [("Secrets", &question), ("Series", &points), ("Held", &held), ("Removed", &PeerRequest::Removed)];
+        let having = PeerRequest::Having(vec![fixtures::samples::content(0xcc)]);
+        let archived = PeerRequest::Archived(attempt.job);
+        let more = [
+            ("Archived", &archived),
+            ("Having", &having),
+            ("CacheHits", &PeerRequest::CacheHits),
+            ("SeriesNames", &asked),
+            ("Tracked", &PeerRequest::Tracked(attempt)),
+            ("CopiesPending", &PeerRequest::CopiesPending),
+            ("Written", &PeerRequest::Written),
+            ("TrackedNow", &PeerRequest::TrackedNow { attempt, files: true }),
+        ];
+        let samples =
+            [samples.as_slice(), &[("Lease", &lease), ("Renew", &renew), ("Release", &release)], &more].concat();
+        let samples: Vec<Sample> = samples.iter().map(|(name, word)| Sample::new(name, word, written(word))).collect();
+        check("node.PeerRequest", &samples);
+        let here = PeerResponse::Held(true);
+        let lease = PeerResponse::Lease(LeaseResponse::Compute);
+        let queued = PeerResponse::Archived(Archived::Queued {
+            place: "s3://lab/x".to_owned(),
+            why: Some("it is down".to_owned()),
+        });
+        let samples = [("Secrets", &answer), ("Series", &page), ("Held", &here), ("Removed", &PeerResponse::Removed)];
+        let having = PeerResponse::Having(vec![true, false]);
+        let row = HitRow { project: "vision".to_owned(), user: "ada".to_owned(), hits: 2, saved_ms: 180_000 };
+        let hits = PeerResponse::CacheHits(vec![row]);
+        let tracked =
+            PeerResponse::Tracked(Some(Box::new(Tracked { revision: 7, summary: Default::default(), files: None })));
+        let log = proto::entry::LogId { author: fixtures::samples::node(3), incarnation: 2 };
+        let written_answer = PeerResponse::Written(VersionVector(BTreeMap::from([(log, 41)])));
+        let more = [
+            ("Archived", &queued),
+            ("Having", &having),
+            ("CacheHits", &hits),
+            ("SeriesNames", &names),
+            ("Tracked", &tracked),
+            ("CopiesPending", &PeerResponse::CopiesPending(12)),
+            ("Written", &written_answer),
+        ];
+        let samples = [samples.as_slice(), &[("Lease", &lease), ("Noted", &PeerResponse::Noted)], &more].concat();
+        let samples: Vec<Sample> = samples.iter().map(|(name, word)| Sample::new(name, word, written(word))).collect();
+        check("node.PeerResponse", &samples);
+    }
+
+    #[test]
+    fn invalid_requests_and_responses_do_no_harm() {
+        let secrets = PeerRequest::Secrets(vec!["TOKEN".to_owned()]);
+        for question in [secrets, PeerRequest::Held(HeldRequest::sample()), PeerRequest::Removed] {
+            attack("PeerRequest", &written(&question), |mut bytes: &[u8]| {
+                futures::executor::block_on(read_message::<PeerRequest>(&mut bytes)).is_ok() && bytes.is_empty()
+            });
+        }
+        attack("PeerResponse", &written(&PeerResponse::Held(true)), |mut bytes: &[u8]| {
+            futures::executor::block_on(read_message::<PeerResponse>(&mut bytes)).is_ok() && bytes.is_empty()
+        });
+    }
+}

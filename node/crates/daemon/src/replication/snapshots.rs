@@ -1,0 +1,122 @@
+//! Executes the core's orders about snapshots of the log. The core decides which snapshots are made, used and removed.
+//! The results are sent to the event loop.
+//!
+//! Each snapshot that the store starts from is also in the blob store. Peers can then fetch it like any other blob:
+//! verified, in parts, and from several nodes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::snapshot::{Installed, SignedSnapshot, SnapshotInput, SnapshotOrder};
+use proto::{ContentId, Input, NodeId};
+use tokio::sync::mpsc;
+
+use crate::actor::TaskReport;
+use crate::handle::NodeHandle;
+use crate::services::Services;
+use store::StoreError;
+
+/// Maximum time to fetch a snapshot. After that, the core waits until a peer offers one again.
+const FETCH_MAX: Duration = Duration::from_secs(300);
+
+type Results = mpsc::UnboundedSender<TaskReport>;
+
+impl NodeHandle {
+    /// The snapshots of the log that this node starts from, from oldest to newest.
+    #[must_use]
+    pub fn snapshots(&self) -> Vec<SignedSnapshot> {
+        self.services.store.snapshots().into_iter().map(|(signed, _)| signed).collect()
+    }
+}
+
+/// Executes `order` in a task.
+pub(crate) fn run(services: Arc<Services>, answers: Results, order: SnapshotOrder) {
+    match order {
+        SnapshotOrder::Make => drop(tokio::spawn(make(services, answers))),
+        SnapshotOrder::Keep(signed) => drop(tokio::spawn(keep(services, answers, *signed))),
+        SnapshotOrder::Fetch { signed, providers } => drop(tokio::spawn(fetch(services, answers, *signed, providers))),
+        SnapshotOrder::Compact { before_unix_ms } => drop(tokio::spawn(compact(services, answers, before_unix_ms))),
+    }
+}
+
+async fn make(services: Arc<Services>, answers: Results) {
+    let made = services.store.make_snapshot().await;
+    if let Err(error) = &made {
+        tracing::warn!(%error, "cannot make a snapshot of the log; it is tried again later");
+    }
+    let _ = answers.send(TaskReport::Input(Input::Snapshot(SnapshotInput::Made(made.ok()))));
+}
+
+async fn keep(services: Arc<Services>, answers: Results, signed: SignedSnapshot) {
+    let id = signed.name.id;
+    let done = move |kept| on_base(&answers, id, kept);
+    if services.store.keep_snapshot_with(signed, done).await.is_err() {
+        tracing::error!("the store is closed");
+    }
+}
+
+async fn compact(services: Arc<Services>, answers: Results, before_unix_ms: u64) {
+    match services.store.compact(before_unix_ms).await {
+        Ok(floors) => drop(answers.send(TaskReport::Input(Input::Snapshot(SnapshotInput::Compacted(floors))))),
+        Err(error) => tracing::warn!(%error, "cannot remove old segments of the log; it is tried again later"),
+    }
+}
+
+async fn fetch(services: Arc<Services>, answers: Results, signed: SignedSnapshot, providers: Vec<NodeId>) {
+    let (id, size) = (signed.name.id, signed.name.size);
+    let wanted = [(id, size)];
+    let fetched = tokio::time::timeout(FETCH_MAX, services.blob_link.fetch(&wanted, &providers)).await;
+    let file = match fetched {
+        Ok(Ok(())) => services.blobs.open_blob_async(id).await.map_err(|error| error.to_string()),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err(format!("no node sent it within {}s", FETCH_MAX.as_secs())),
+    };
+    match file {
+        Ok(file) => {
+            let done = move |installed| on_base(&answers, id, installed);
+            if services.store.install_snapshot_with(signed, file, done).await.is_err() {
+                tracing::error!("the store is closed");
+            }
+        }
+        Err(why) => {
+            tracing::warn!(%id, why, "cannot fetch a snapshot of the log that a peer offered");
+            let _ = answers.send(TaskReport::Input(Input::Snapshot(SnapshotInput::Failed(id))));
+        }
+    }
+}
+
+/// Reports whether the store uses a new snapshot. Called on the thread that writes the store, in order with commits.
+fn on_base(answers: &Results, id: ContentId, base: Result<Installed, StoreError>) {
+    let input = match base {
+        Ok(installed) => SnapshotInput::Installed(Box::new(installed)),
+        Err(error) => {
+            tracing::warn!(%id, %error, "cannot use a snapshot of the log");
+            SnapshotInput::Failed(id)
+        }
+    };
+    let _ = answers.send(TaskReport::Input(Input::Snapshot(input)));
+}
+
+/// Adds the current snapshots of the store to the blob store, so that peers can fetch them. Removes earlier ones.
+pub(crate) fn offer(services: &Arc<Services>, offered: &mut BTreeSet<ContentId>) {
+    let bases = services.store.snapshots();
+    let now: BTreeSet<ContentId> = bases.iter().map(|(signed, _)| signed.name.id).collect();
+    let gone: Vec<ContentId> = offered.difference(&now).copied().collect();
+    *offered = now;
+    let blobs = services.blobs.clone();
+    tokio::task::spawn_blocking(move || {
+        for (signed, path) in bases {
+            if blobs.has(signed.name.id).is_none()
+                && let Err(error) = blobs.put_file(&path)
+            {
+                tracing::warn!(%error, "cannot offer a snapshot of the log to peers");
+            }
+        }
+        for id in gone {
+            if let Err(error) = blobs.discard(id) {
+                tracing::warn!(%error, "cannot remove an old snapshot of the log");
+            }
+        }
+    });
+}

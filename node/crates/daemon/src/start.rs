@@ -1,0 +1,526 @@
+//! Starts a node from its configuration: data directory, store, identity, cluster, network, runner and core.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::core::Boot;
+use proto::entry::Identity as Signer;
+use proto::keyring::Keyring;
+use proto::record::{Record, RecordKey};
+use proto::ticket::{Ticket, TicketError};
+use proto::{Core, NodeId};
+use tokio::sync::{Semaphore, broadcast, mpsc};
+use tokio::time::Instant;
+
+use crate::actor::{Actor, SERVED_MAX, State};
+use crate::archive;
+use crate::archive::Archives;
+use crate::cache::single_flight;
+use crate::cache::socket;
+use crate::cache::{self, Cache};
+use crate::cluster::admission::Admission;
+use crate::cluster::exclusion::{Exclusion, Membership};
+use crate::cluster::net_orders::NetOrders;
+use crate::cluster::peers::Peers;
+use crate::cluster::{Cluster, ClusterError};
+use crate::config::Config;
+use crate::handle::{Command, NodeHandle, unix_ms};
+use crate::home::Home;
+use crate::jobs::accounts::{self, Accounts};
+use crate::jobs::attempts::Attempts;
+use crate::jobs::tracking;
+use crate::jobs::{Jobs, Programs};
+use crate::machine::Machine;
+use crate::replication::Replication;
+use crate::replication::fetch::BlobLink;
+use crate::services::Services;
+use blobs::{BlobError, BlobStore};
+use exec::client::{RunnerError, RunnerHandle, RunnerLaunch};
+use exec::environment::{EnvironmentError, Environments};
+use exec::inventory::Caps;
+use exec::runner::RunnerFiles;
+use net::{self, DialError, GateRules, IdentityError, Multiaddr, Net, NetConfig, NetError, NetHandle};
+use objects::{Credentials, CredentialsError, Objects};
+use store::{Recovered, Store, StoreError};
+
+/// Maximum number of commands that wait for the event loop. Callers wait while the queue is full.
+const COMMANDS_MAX: usize = 1024;
+/// Maximum number of events that a slow receiver can fall behind before it misses some.
+const NEWS_MAX: usize = 4096;
+/// Maximum time to wait for a response from the addresses in a ticket.
+const JOIN_MAX: Duration = Duration::from_secs(15);
+
+/// Maximum time to wait until the port that the node used last is free.
+const LAST_PORT_MAX: Duration = Duration::from_secs(1);
+
+/// A running node. It runs until `shutdown` is called on its handle.
+pub struct Running {
+    pub handle: NodeHandle,
+    /// Problems that were found and repaired during the start, one line each.
+    pub notices: Vec<String>,
+    /// Addresses at which peers can reach the node.
+    pub addrs: Vec<Multiaddr>,
+    /// Whether this start created a new cluster.
+    pub is_new_cluster: bool,
+    /// Completes when the node has stopped.
+    pub ended: tokio::task::JoinHandle<()>,
+}
+
+/// Why a node could not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The data directory cannot be used.
+    #[error("cannot use the data directory {dir}: {source}; choose another with --home")]
+    Home { dir: PathBuf, source: std::io::Error },
+    /// The store cannot be used. The most common reason is another daemon that uses it.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The blob store cannot be used.
+    #[error(transparent)]
+    Blobs(#[from] BlobError),
+    /// The node's key cannot be used.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The cluster file cannot be used.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// The ticket cannot be used.
+    #[error(transparent)]
+    Ticket(#[from] TicketError),
+    /// The network could not be started.
+    #[error(transparent)]
+    Net(#[from] NetError),
+    /// The runner could not be started.
+    #[error(transparent)]
+    Runner(#[from] RunnerError),
+    /// The directory for Python environments cannot be used.
+    #[error(transparent)]
+    Environments(#[from] EnvironmentError),
+    /// The file with credentials for object stores cannot be used.
+    #[error(transparent)]
+    Credentials(#[from] CredentialsError),
+    /// The node already belongs to another cluster, which has other members.
+    #[error(
+        "cannot join: the ticket is for cluster \"{theirs}\", but this node belongs to \"{ours}\" with {others} other nodes; start with another --home, or ask a member of \"{ours}\" for a ticket (fnode invite)"
+    )]
+    OtherCluster {
+        /// Name of the ticket's cluster.
+        theirs: String,
+        /// Name of this node's cluster.
+        ours: String,
+        /// Number of other members in this node's cluster.
+        others: usize,
+    },
+    /// All connection attempts to the addresses of the ticket failed.
+    #[error("cannot join cluster \"{cluster}\": {reason}")]
+    Join {
+        /// Name of the ticket's cluster.
+        cluster: String,
+        /// The error of the last address that was tried.
+        reason: DialError,
+    },
+    /// No node responded in time at the addresses of the ticket.
+    #[error(
+        "cannot join cluster \"{cluster}\": none of its {addrs} addresses answered within {}s; is a member running, and is its port open?",
+        JOIN_MAX.as_secs()
+    )]
+    JoinTimeout {
+        /// Name of the ticket's cluster.
+        cluster: String,
+        /// Number of addresses that were tried.
+        addrs: usize,
+    },
+}
+
+/// Starts a node. It accepts jobs when this function returns.
+///
+/// # Errors
+/// [`StartError`]. A failed first start leaves no identity and no cluster behind.
+pub async fn start(config: Config) -> Result<Running, StartError> {
+    make_home(&config.home)?;
+    let (store, recovered) = Store::open(&config.home.store())?;
+    // The store is locked now, so no other process can create an identity in this directory.
+    let is_fresh = recovered.heads.is_empty() && !config.home.identity().exists();
+    let home = config.home.clone();
+    let started = begin(config, store.clone(), recovered).await;
+    if is_fresh && started.is_err() {
+        forget(&home);
+    }
+    started
+}
+
+/// Removes what a failed first start has written. The next start, perhaps with a ticket, is then a first start again.
+fn forget(home: &Home) {
+    for file in [home.identity(), home.cluster()] {
+        let _ = std::fs::remove_file(file);
+    }
+    let _ = std::fs::remove_dir_all(home.store());
+    // These calls remove only empty directories.
+    for dir in [home.checkpoints(), home.jobs(), home.sdk()] {
+        let _ = std::fs::remove_dir(dir);
+    }
+}
+
+async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Running, StartError> {
+    let keys = net::load_or_create_identity(&config.home.identity())?;
+    let me = keys.node_id();
+    let (mut cluster, is_new) = choose_cluster(&config, me, &recovered)?;
+    if cluster.keyring.latest().members.is_empty() {
+        // Version 0.2 and earlier did not write the members into the cluster file.
+        cluster.keyring.add_members(members(&recovered));
+    }
+    let seed = keys.secret_key();
+    let Net { handle: net, events, bulk } = net::start(net_config(&config, &cluster, keys, &recovered).await).await?;
+    if let Some(ticket) = &config.join {
+        join(&net, ticket).await?;
+    }
+    cluster.save(&config.home.cluster())?;
+    // A damaged incarnation file must not lead to a number that was already used. The log contains the last one, too.
+    let lived = recovered.heads.keys().filter(|log| log.author == me).map(|log| log.incarnation + 1).max();
+    let incarnation = store.bump_incarnation(unix_ms().max(lived.unwrap_or(0)))?;
+    let labels = config.labels.clone();
+    let caps = Caps { cpu_milli: config.cpu_milli_max, memory: config.memory_max, gpus: config.gpus_max };
+    let machine = Machine::probe(caps, config.home.dir(), labels);
+    let blobs = BlobStore::open(&config.home.blobs())?;
+    let (news, _) = broadcast::channel(NEWS_MAX);
+    let mut notices = recovered.notices.clone();
+    let exclusion = config.home.removed().exists().then_some(Exclusion::Removed);
+    notices.extend(exclusion.map(|why| why.text(&cluster.name)));
+    let accounts = Accounts::new(config.job_users);
+    if accounts.are_used() {
+        accounts::open_to_jobs(&config.home).map_err(|source| home_error(&config.home, source))?;
+    }
+    let services = Arc::new(Services {
+        home: config.home.clone(),
+        me,
+        name: config.name.clone(),
+        cluster: (cluster.id, cluster.name.clone()),
+        blob_link: BlobLink { blobs: blobs.clone(), store: store.clone(), net: net.clone(), limit: None },
+        store,
+        blobs,
+        net,
+        news,
+    });
+    // Jobs that do not import the package can run without it.
+    let sdk = crate::sdk::Unpacked::open(&config.home.sdk());
+    let sdk =
+        sdk.map_err(|error| notices.push(format!("jobs cannot import the Python package foundations: {error}"))).ok();
+    let programs = Programs { exe: config.exe.clone(), sdk };
+    let cache = Cache::open(services.clone(), config.cache_trust.clone());
+    let cache = Arc::new(cache.map_err(|source| StartError::Home { dir: config.home.cache(), source })?);
+    let archives = Arc::new(open_archives(&config, Signer::from_seed(seed))?);
+    let environments = Environments::open(&config.home.environments(), &config.exe)?;
+    let jobs = Jobs::new(services.clone(), archives.clone(), machine.clone(), environments, accounts, programs);
+    let (commands, command_inbox) = mpsc::channel(COMMANDS_MAX);
+    let node = NodeHandle {
+        commands,
+        membership: Arc::new(Membership::new(services.clone(), exclusion)),
+        replication: Arc::new(Replication::new(services.clone(), config.copy_rate)),
+        archives,
+        jobs: Arc::new(jobs),
+        cache,
+        services,
+    };
+    tokio::spawn(serve_bulk(node.clone(), bulk));
+    let (runner, runner_events) = RunnerHandle::connect_or_spawn(runner_launch(&config)?).await?;
+    if node.jobs.accounts().are_used() && !runner.has_rights() {
+        node.jobs.accounts().turn_off();
+        notices.push(
+            "jobs run as root until the runner of the earlier version is stopped; stop it with fnode shutdown --jobs"
+                .to_owned(),
+        );
+    }
+    let (done, done_inbox) = mpsc::unbounded_channel();
+    let removed = removed_members(&recovered);
+    let addrs = dialable(&node.services);
+    note_place(&config.home, &config.name, &addrs);
+    let core = Core::new(Boot {
+        identity: Signer::from_seed(seed),
+        incarnation,
+        name: config.name.clone(),
+        software: env!("CARGO_PKG_VERSION").to_owned(),
+        hlc: recovered.hlc(me),
+        heads: recovered.heads,
+        snapshots: recovered.snapshots,
+        floors: recovered.floors,
+        snapshot_rules: config.snapshot_rules,
+        records: recovered.live,
+        groups: recovered.groups,
+        capacity: machine.capacity(),
+        addrs: addrs.iter().map(ToString::to_string).collect(),
+        seed: rand::random(),
+    });
+    let net_orders = NetOrders::start(node.services.net.clone());
+    let actor = Actor {
+        core,
+        attempts: Attempts::new(node.jobs.clone(), runner, done),
+        machine,
+        admission: Admission::new(node.services.clone(), node.membership.clone(), net_orders.clone(), cluster, removed),
+        net_orders,
+        commands: command_inbox,
+        net: events,
+        runner: runner_events,
+        done: done_inbox,
+        reports: mpsc::unbounded_channel(),
+        peers: Peers::load(config.home.peers()),
+        started: Instant::now(),
+        state: State::default(),
+        services: node.services.clone(),
+        membership: node.membership.clone(),
+        replication: node.replication.clone(),
+        archives: node.archives.clone(),
+        cache: node.cache.clone(),
+    };
+    tokio::spawn(tracking::watch(node.jobs.clone(), actor.reports.0.clone()));
+    let jobs = node.jobs.clone();
+    tokio::task::spawn_blocking(move || jobs.warm_runtime_info());
+    let ended = tokio::spawn(actor.run());
+    tokio::spawn(crate::cleanup::run_garbage_collection(node.clone(), config.retention));
+    tokio::spawn(crate::cleanup::memory::release_program_pages());
+    tokio::spawn(crate::cleanup::memory::release_free_memory());
+    let listener = socket::open(&config.home.cache_socket(), node.jobs.accounts().are_used());
+    match listener.and_then(|listener| link_cache_socket(&config.home).map(|()| listener)) {
+        Ok(listener) => drop(tokio::spawn(socket::serve(node.clone(), listener))),
+        Err(error) => notices
+            .push(format!("cannot open the cache socket: {error}; results that programs cache stay on this machine")),
+    }
+    tokio::spawn(archive::deliver(node.clone()));
+    tokio::spawn(single_flight::keep_renewing(node.clone()));
+    tokio::spawn(cache::adopt(node.clone()));
+    Ok(Running { handle: node, notices, addrs, is_new_cluster: is_new, ended })
+}
+
+/// Opens the upload queue, and the object stores with the credentials of this node.
+fn open_archives(config: &Config, signer: Signer) -> Result<Archives, StartError> {
+    let objects = Objects::new(Credentials::read(&config.home.storage_env())?);
+    let dir = config.home.archive_queue();
+    let archives = Archives::open(dir.clone(), objects, config.places.clone(), signer);
+    archives.map_err(|source| StartError::Home { dir, source })
+}
+
+fn make_home(home: &Home) -> Result<(), StartError> {
+    use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+    let make = |dir: PathBuf| {
+        let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
+        made.map_err(|source| StartError::Home { dir, source })
+    };
+    make(home.dir().to_owned())?;
+    // The directory may have existed before. Names of secrets and files in it must not be visible to other users.
+    let private = std::fs::Permissions::from_mode(0o700);
+    let closed = std::fs::set_permissions(home.dir(), private);
+    closed.map_err(|source| home_error(home, source))?;
+    make(home.run())?;
+    make(home.jobs())?;
+    make(home.sdk())?;
+    move_checkpoints(home);
+    make(home.checkpoints())
+}
+
+/// Up to version 0.2.0, checkpoints were in another directory. Jobs from that time still use the old path.
+fn move_checkpoints(home: &Home) {
+    let before = home.dir().join("checkpoints");
+    if before.is_dir() && !before.is_symlink() && std::fs::rename(&before, home.checkpoints()).is_ok() {
+        let _ = std::os::unix::fs::symlink(home.checkpoints(), before);
+    }
+}
+
+fn home_error(home: &Home, source: std::io::Error) -> StartError {
+    StartError::Home { dir: home.dir().to_owned(), source }
+}
+
+/// Programs look for the cache socket in the data directory itself. Jobs can see only some directories in it, so the
+/// socket is in one of these.
+fn link_cache_socket(home: &Home) -> std::io::Result<()> {
+    let link = home.cache_socket_link();
+    match std::fs::remove_file(&link) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    std::os::unix::fs::symlink("run/cache.sock", link)
+}
+
+/// Chooses the cluster of the ticket. Without a ticket, it is the cluster of the last start, or else a new one.
+fn choose_cluster(config: &Config, me: NodeId, recovered: &Recovered) -> Result<(Cluster, bool), StartError> {
+    let known = Cluster::load(&config.home.cluster())?;
+    let Some(ticket) = &config.join else {
+        let is_new = known.is_none();
+        return Ok((known.unwrap_or_else(|| Cluster::found(&config.name)), is_new));
+    };
+    ticket.check_not_expired(unix_ms())?;
+    let joined = |earlier| {
+        let latest = Keyring::with_secret(ticket.secret.clone()).latest().clone();
+        Cluster { id: ticket.cluster, name: ticket.cluster_name.clone(), keyring: Keyring::new(latest, earlier) }
+    };
+    match known {
+        Some(known) if known.id == ticket.cluster => {
+            // An old ticket of the node's own cluster must not replace a newer secret.
+            if known.keyring.secret().number >= ticket.secret.number {
+                Ok((known, false))
+            } else {
+                Ok((joined(vec![known.keyring.secret().clone()]), false))
+            }
+        }
+        Some(known) => {
+            let others = members(recovered).filter(|&node| node != me).count();
+            if others > 0 {
+                return Err(StartError::OtherCluster { theirs: ticket.cluster_name.clone(), ours: known.name, others });
+            }
+            // A node that was alone in its cluster brings its log along. Its entries are valid in any cluster.
+            Ok((joined(Vec::new()), false))
+        }
+        None => Ok((joined(Vec::new()), false)),
+    }
+}
+
+fn members(recovered: &Recovered) -> impl Iterator<Item = NodeId> + '_ {
+    recovered.live.iter().filter_map(|(key, record)| match (key, record) {
+        (RecordKey::Node(node), Record::Node(record)) if !record.removed => Some(*node),
+        _ => None,
+    })
+}
+
+fn removed_members(recovered: &Recovered) -> BTreeSet<NodeId> {
+    let removed = recovered.live.iter().filter_map(|(key, record)| match (key, record) {
+        (RecordKey::Node(node), Record::Node(record)) if record.removed => Some(*node),
+        _ => None,
+    });
+    removed.collect()
+}
+
+/// The rules for incoming connections. Nodes with the current secret may connect, except removed ones. With an earlier
+/// secret, only known members may connect.
+pub(crate) fn gate(cluster: &Cluster, removed: &BTreeSet<NodeId>) -> GateRules {
+    let latest = cluster.keyring.latest();
+    GateRules {
+        current: latest.secret.clone(),
+        earlier: cluster.keyring.earlier().to_vec(),
+        admitted_by_earlier_secret: latest.members.difference(removed).copied().collect(),
+        shut_out: latest.removed.union(removed).copied().collect(),
+    }
+}
+
+async fn net_config(config: &Config, cluster: &Cluster, identity: net::Identity, recovered: &Recovered) -> NetConfig {
+    let multiaddr = |addr: &std::net::SocketAddr, port: u16| net::multiaddr_of((addr.ip(), port).into());
+    let mut listen = Vec::with_capacity(config.listen.len());
+    for addr in &config.listen {
+        listen.push(multiaddr(addr, port(&config.home, addr).await));
+    }
+    NetConfig {
+        identity,
+        cluster: cluster.id,
+        gate: gate(cluster, &removed_members(recovered)),
+        listen,
+        // Peers learn this port when a connection is opened, so any port will do.
+        bulk_listen: config.listen.iter().map(|addr| multiaddr(addr, 0)).collect(),
+        mdns: config.mdns,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        protocols: Vec::new(),
+    }
+}
+
+/// The port to listen on. If the configured port is 0, this is the port of the last start if it is free, else any port.
+/// Other members look for this node at its last port if all of them were offline. A connection of another program may
+/// block the port for a moment, so this function waits briefly.
+async fn port(home: &Home, addr: &std::net::SocketAddr) -> u16 {
+    if addr.port() != 0 {
+        return addr.port();
+    }
+    let last = || std::fs::read_to_string(home.last_port()).ok()?.trim().parse::<u16>().ok();
+    let Some(last) = last().filter(|&port| port > 0) else { return 0 };
+    let deadline = Instant::now() + LAST_PORT_MAX;
+    while std::net::TcpListener::bind((addr.ip(), last)).is_err() {
+        if Instant::now() >= deadline {
+            return 0;
+        }
+        tokio::time::sleep(LAST_PORT_MAX / 20).await;
+    }
+    last
+}
+
+/// Stores the name and the port for the next start. Errors are ignored: without these files, the node is only harder to
+/// find.
+fn note_place(home: &Home, name: &str, addrs: &[Multiaddr]) {
+    let _ = std::fs::write(home.last_name(), name);
+    if let Some(addr) = addrs.iter().find_map(net::socket_of) {
+        let _ = std::fs::write(home.last_port(), addr.port().to_string());
+    }
+}
+
+/// Dials all addresses of the ticket at the same time. One successful connection is enough.
+async fn join(net: &NetHandle, ticket: &Ticket) -> Result<(), StartError> {
+    let addrs: Vec<Multiaddr> = ticket.addrs.iter().filter_map(|addr| addr.parse().ok()).collect();
+    let cluster = ticket.cluster_name.clone();
+    let count = addrs.len();
+    let mut dials = tokio::task::JoinSet::new();
+    for addr in addrs {
+        let net = net.clone();
+        dials.spawn(async move { net.dial(addr).await });
+    }
+    let first = async {
+        let mut last = None;
+        while let Some(dialled) = dials.join_next().await {
+            match dialled {
+                Ok(Ok(_)) => return Ok(()),
+                Ok(Err(error)) => last = Some(error),
+                Err(_) => {}
+            }
+        }
+        Err(last)
+    };
+    match tokio::time::timeout(JOIN_MAX, first).await {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(Some(reason))) => Err(StartError::Join { cluster, reason }),
+        Ok(Err(None)) | Err(_) => Err(StartError::JoinTimeout { cluster, addrs: count }),
+    }
+}
+
+fn runner_launch(config: &Config) -> Result<RunnerLaunch, StartError> {
+    let exe = config.exe.clone();
+    let daemon: Vec<OsString> = match std::env::var("FNODE_RESPAWN") {
+        Ok(off) if off == "0" => Vec::new(),
+        _ => std::iter::once(exe.clone().into_os_string())
+            .chain(config.respawn_args.iter().map(OsString::from))
+            .collect(),
+    };
+    let files =
+        RunnerFiles::new(&config.home.run()).map_err(|source| StartError::Home { dir: config.home.run(), source })?;
+    Ok(RunnerLaunch { files, exe, daemon_command: daemon })
+}
+
+/// The addresses at which peers can reach this node, including its peer ID.
+pub(crate) fn dialable(services: &Services) -> Vec<Multiaddr> {
+    let peer = net::peer_id_of(services.me);
+    let addrs = services.net.listen_addrs();
+    addrs.into_iter().map(|addr| addr.with_p2p(peer).unwrap_or_else(|addr| addr)).collect()
+}
+
+/// Serves the streams that peers open, each in a task of its own.
+async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBulk>) {
+    let served = Arc::new(Semaphore::new(SERVED_MAX));
+    while let Some(net::InboundBulk { from, protocol, stream }) = inbound.recv().await {
+        let Ok(permit) = served.clone().try_acquire_owned() else {
+            tracing::debug!(peer = %from.short(), max = SERVED_MAX, "rejected a stream because too many are open");
+            continue;
+        };
+        let node = node.clone();
+        tokio::spawn(async move {
+            match protocol {
+                net::BulkProtocol::Blobs => {
+                    if let Err(error) = blobs::serve(stream, node.blobs()).await {
+                        tracing::debug!(peer = %from.short(), %error, "a blob transfer ended early");
+                    }
+                }
+                net::BulkProtocol::Tail => crate::jobs::logs::serve(node.jobs.clone(), stream).await,
+                net::BulkProtocol::Ask => crate::peer_requests::serve(node, from, stream).await,
+                net::BulkProtocol::Tunnel => tracing::debug!("rejected a tunnel, which this version does not support"),
+            }
+            drop(permit);
+        });
+    }
+}
+
+/// Receives the commands of [`NodeHandle`]s for the event loop.
+pub(crate) type CommandInbox = mpsc::Receiver<Command>;

@@ -1,0 +1,176 @@
+//! [`ApiError`], which handlers return, and its conversions from errors of the node. The extractors in this file
+//! return the same JSON errors when a request is invalid.
+
+use axum::body::Bytes;
+use axum::extract::{FromRequest, FromRequestParts, Query, Request};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use serde::de::DeserializeOwned;
+
+use api::error::{ErrorBody, ErrorCode, ErrorResponse};
+use blobs::BlobError;
+use daemon::{NodeError, SecretError};
+use store::StoreError;
+
+/// An error response.
+#[derive(Debug)]
+pub(crate) struct ApiError(pub(crate) ErrorBody);
+
+/// Extracts a JSON body.
+pub(crate) struct ValidJson<T>(pub(crate) T);
+
+/// Extracts a JSON body. Without a body, the value has its default.
+pub(crate) struct OptionalJson<T>(pub(crate) T);
+
+/// Extracts the query parameters.
+pub(crate) struct ValidQuery<T>(pub(crate) T);
+
+/// Extracts the parameters in the path.
+pub(crate) struct Path<T>(pub(crate) T);
+
+/// Extracts the raw body, up to the maximum size of the route.
+pub(crate) struct Raw(pub(crate) Bytes);
+
+impl IntoResponse for ApiError {
+    fn into_response(self) -> Response {
+        let status = StatusCode::from_u16(self.0.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        (status, axum::Json(ErrorResponse { error: self.0 })).into_response()
+    }
+}
+
+impl From<ErrorBody> for ApiError {
+    fn from(body: ErrorBody) -> Self {
+        Self(body)
+    }
+}
+
+impl From<NodeError> for ApiError {
+    fn from(error: NodeError) -> Self {
+        let text = error.to_string();
+        let (message, hint) = text.split_once("; ").unwrap_or((&text, ""));
+        let code = match &error {
+            NodeError::Closing => ErrorCode::ShuttingDown,
+            NodeError::Timeout => ErrorCode::Timeout,
+            NodeError::Removed(_) => ErrorCode::Conflict,
+            NodeError::Unknown(_) => ErrorCode::NotFound,
+            NodeError::Unreachable(_) | NodeError::OutOfReach { .. } | NodeError::Archive { .. } => {
+                ErrorCode::Unreachable
+            }
+            NodeError::Refused(proto::core_io::RequestError::TooLarge { .. }) => ErrorCode::TooLarge,
+            NodeError::Refused(proto::core_io::RequestError::Overloaded { .. })
+            | NodeError::Store(StoreError::DiskFull { .. }) => ErrorCode::DiskFull,
+            NodeError::Blob(BlobError::Missing(_)) => ErrorCode::NotFound,
+            NodeError::Blob(blob) if blob.is_disk_full() => ErrorCode::DiskFull,
+            NodeError::Store(_) | NodeError::Blob(_) | NodeError::Cache { .. } => ErrorCode::Internal,
+        };
+        Self(ErrorBody::new(code, message, hint))
+    }
+}
+
+impl From<BlobError> for ApiError {
+    fn from(error: BlobError) -> Self {
+        NodeError::Blob(error).into()
+    }
+}
+
+impl From<SecretError> for ApiError {
+    fn from(error: SecretError) -> Self {
+        let code = match &error {
+            SecretError::Io { .. } => ErrorCode::Internal,
+            _ => ErrorCode::BadInput,
+        };
+        Self(ErrorBody::new(code, error.to_string(), ""))
+    }
+}
+
+impl<S: Send + Sync> FromRequest<S> for Raw {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+        Bytes::from_request(request, state).await.map(Self).map_err(|rejection| {
+            if rejection.status() == StatusCode::PAYLOAD_TOO_LARGE {
+                ApiError(ErrorBody::new(
+                    ErrorCode::TooLarge,
+                    "the body is larger than this route allows",
+                    "send a smaller body",
+                ))
+            } else {
+                ApiError(ErrorBody::bad_input(
+                    "the connection ended before the body was complete",
+                    "repeat the request",
+                ))
+            }
+        })
+    }
+}
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for ValidJson<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+        let Raw(bytes) = Raw::from_request(request, state).await?;
+        parse_object(&bytes).map(Self)
+    }
+}
+
+impl<S: Send + Sync, T: DeserializeOwned + Default> FromRequest<S> for OptionalJson<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+        let Raw(bytes) = Raw::from_request(request, state).await?;
+        match bytes.trim_ascii() {
+            b"" | b"null" => Ok(Self(T::default())),
+            bytes => parse_object(bytes).map(Self),
+        }
+    }
+}
+
+fn parse_object<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
+    let refuse = |why: &str| {
+        let hint = "see the format in /api/fnode/v1/openapi.json";
+        ApiError(ErrorBody::bad_input(format!("the body does not have the required format: {why}"), hint))
+    };
+    // serde also accepts an array for an object. No type of the API is an array.
+    match bytes.trim_ascii_start().first() {
+        Some(b'{') => serde_json::from_slice(bytes).map_err(|error| refuse(&error.to_string())),
+        _ => Err(refuse("it is not a JSON object")),
+    }
+}
+
+impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        let axum::extract::Path(named) =
+            axum::extract::Path::from_request_parts(parts, state).await.map_err(|rejection| {
+                let message = format!("the path cannot be read: {}", rejection.body_text());
+                ApiError(ErrorBody::bad_input(message, "write names and ids as percent-encoded UTF-8"))
+            })?;
+        Ok(Self(named))
+    }
+}
+
+impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for ValidQuery<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        Query::try_from_uri(&parts.uri).map(|Query(value)| Self(value)).map_err(|rejection| {
+            let hint = "see the list of parameters in /api/fnode/v1/openapi.json";
+            ApiError(ErrorBody::bad_input(rejection.body_text(), hint))
+        })
+    }
+}
+
+/// Runs blocking disk I/O on a separate thread.
+pub(crate) async fn blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, ApiError>
+where
+    T: Send + 'static,
+    E: Into<ApiError> + Send + 'static,
+{
+    match tokio::task::spawn_blocking(work).await {
+        Ok(result) => result.map_err(Into::into),
+        // A panic in the task has already been reported. A cancelled task means that the runtime shuts down.
+        Err(_) => Err(NodeError::Closing.into()),
+    }
+}

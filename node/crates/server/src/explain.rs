@@ -1,0 +1,279 @@
+//! Explains in words why a job waits, what would help, and which nodes cannot be reached. These functions do no I/O.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use proto::capacity::{Requirement, UnmetRequirement};
+use proto::explain::{AwayNode, Explanation};
+use proto::record::GroupRecord;
+use proto::view::Presence;
+use proto::{ByteSize, JobId, NodeId};
+
+use super::describe::Names;
+use api::explain::{AbsentNode, JobExplanation, NodeLacks};
+use api::job::JobStatus;
+use daemon::ViewSnapshot;
+
+/// Whether at least one node could run the job if that node were idle.
+fn fits_somewhere(explanation: &Explanation) -> bool {
+    explanation.nodes.iter().any(|(_, lacks)| lacks.iter().all(UnmetRequirement::is_passing))
+}
+
+/// Explains why a job waits. `group` contains its requirements and dependencies.
+pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRecord, names: &Names) -> JobExplanation {
+    let spec = group.submitted.as_ref().map(|submitted| &*submitted.spec);
+    let requirement = spec.map(|spec| spec.requirement.clone()).unwrap_or_default();
+    let nodes: Vec<NodeLacks> = explanation
+        .nodes
+        .iter()
+        .map(|(node, lacks)| NodeLacks {
+            node: names.of(*node),
+            is_passing: lacks.iter().all(UnmetRequirement::is_passing),
+            lacks: lacks.iter().map(|unmet| unmet_text(unmet, &requirement)).collect(),
+        })
+        .collect();
+    let (summary, help) = sentences(explanation, &nodes, names);
+    let files_on = explanation.unreachable_files.iter().flatten();
+    let files_on =
+        files_on.map(|away| AbsentNode { node: names.of(away.node), away_since_unix_ms: away.since_unix_ms });
+    JobExplanation {
+        job: id.to_string(),
+        state: explanation.state.into(),
+        summary,
+        help,
+        coordinator: explanation.coordinator.map(|node| names.of(node)),
+        coordinator_up: explanation.coordinator_up,
+        worker: explanation.worker.map(|node| names.of(node)),
+        waits_for: explanation.waits_for.iter().map(JobId::to_string).collect(),
+        fits_somewhere: fits_somewhere(explanation),
+        nodes,
+        files_on: files_on.collect(),
+    }
+}
+
+/// Why a queued job waits, in a few words for lists.
+pub(crate) fn short_reason(explanation: &JobExplanation) -> String {
+    let JobExplanation { coordinator, coordinator_up, waits_for, files_on, nodes, .. } = explanation;
+    if !coordinator_up {
+        let name = coordinator.as_ref().map_or("nobody", |node| &node.name);
+        return format!("its coordinator {name} cannot be reached");
+    }
+    match waits_for.as_slice() {
+        [] => {}
+        [job] => return format!("waits for job {job}"),
+        several => return format!("waits for {} jobs", several.len()),
+    }
+    if let Some(away) = files_on.first() {
+        return format!("its files are on {}, which cannot be reached", away.node.name);
+    }
+    let Some(nearest) = nodes.iter().find(|node| node.is_passing).or(nodes.first()) else {
+        return "there is no node".to_owned();
+    };
+    let lacks = nearest.lacks.join(", ");
+    match (nearest.lacks.is_empty(), nearest.is_passing) {
+        (true, _) => "starts soon".to_owned(),
+        (false, true) => format!("waits for {}: {lacks}", nearest.node.name),
+        (false, false) => format!("fits on no node: {} {lacks}", nearest.node.name),
+    }
+}
+
+/// Since when a node cannot be reached. `None` if it can be reached.
+pub(crate) fn away(node: NodeId, name: &str, view: &ViewSnapshot) -> Option<String> {
+    let seen = view.nodes.get(&node).filter(|_| node != view.me);
+    let is_up = node == view.me || seen.is_some_and(|seen| seen.presence() == Presence::Up);
+    if is_up {
+        return None;
+    }
+    Some(match seen.and_then(|seen| seen.away_since_unix_ms) {
+        Some(since) => format!("{name} cannot be reached since {}", clock_time(since)),
+        None => format!("{name} cannot be reached"),
+    })
+}
+
+/// Sentences for a job whose files are not on any reachable node: the reason, and what would help.
+fn missing_files(away: &[AwayNode], names: &Names) -> (String, String) {
+    if away.is_empty() {
+        let help = "the job continues when a node with the files returns; if its disk is lost, submit the job again";
+        return ("no reachable node has the files of the job".to_owned(), help.to_owned());
+    }
+    let node = |away: &AwayNode| match away.since_unix_ms {
+        Some(since) => format!("{} (away since {})", names.name(away.node), clock_time(since)),
+        None => names.name(away.node),
+    };
+    let nodes: Vec<String> = away.iter().take(4).map(node).collect();
+    let summary = format!("the files of the job are only on {}", nodes.join(" and "));
+    (summary, "the job continues when one of these nodes returns; start it, or check its network".to_owned())
+}
+
+/// Time of day in UTC. If the time is not today, the date comes first.
+pub(crate) fn clock_time(unix_ms: u64) -> String {
+    let text = |at| humantime::format_rfc3339_seconds(at).to_string();
+    let then = UNIX_EPOCH.checked_add(Duration::from_millis(unix_ms)).unwrap_or(UNIX_EPOCH);
+    let (then, now) = (text(then), text(SystemTime::now()));
+    let (day, time) = (then.get(..10).unwrap_or_default(), then.get(11..16).unwrap_or_default());
+    if now.starts_with(day) { format!("{time} UTC") } else { format!("{day} {time} UTC") }
+}
+
+fn sentences(explanation: &Explanation, nodes: &[NodeLacks], names: &Names) -> (String, String) {
+    let at = explanation.worker.map(|node| names.name(node)).unwrap_or_else(|| "a node".to_owned());
+    let state: JobStatus = explanation.state.into();
+    match state {
+        JobStatus::Running => return (format!("it runs on {at}"), String::new()),
+        JobStatus::Preparing => {
+            let summary = format!("{at} fetches its files or builds its environment");
+            return (summary, String::new());
+        }
+        _ => {}
+    }
+    if !explanation.coordinator_up {
+        let who = explanation.coordinator.map_or_else(|| "nobody".to_owned(), |node| names.name(node));
+        let help = "if that node does not return, another one takes over; you do not need to do anything";
+        return (format!("its coordinator, {who}, cannot be reached from this node"), help.to_owned());
+    }
+    if !explanation.waits_for.is_empty() {
+        let jobs: Vec<String> = explanation.waits_for.iter().take(3).map(JobId::to_string).collect();
+        let more = if explanation.waits_for.len() > 3 {
+            format!(" and {} more", explanation.waits_for.len() - 3)
+        } else {
+            String::new()
+        };
+        return (format!("it waits for {}{more} to end", jobs.join(", ")), String::new());
+    }
+    if let Some(away) = &explanation.unreachable_files {
+        return missing_files(away, names);
+    }
+    let Some(nearest) = nodes.first() else {
+        return ("no node can run it".to_owned(), "start a node: fnode start".to_owned());
+    };
+    if nearest.lacks.is_empty() {
+        return (format!("it fits on {} and will start soon", nearest.node.name), String::new());
+    }
+    let lacks = nearest.lacks.join(", ");
+    if nodes.iter().any(|node| node.is_passing) {
+        let passing = nodes.iter().find(|node| node.is_passing).unwrap_or(nearest);
+        let lacks = passing.lacks.join(", ");
+        return (
+            format!("it waits for free resources; the closest match is {}: {lacks}", passing.node.name),
+            String::new(),
+        );
+    }
+    let help = "add a node that meets the requirements, or submit the job again with lower ones".to_owned();
+    (format!("no node can run it; the closest match is {}: {lacks}", nearest.node.name), help)
+}
+
+/// A sentence for an unmet requirement. `required` are the requirements of the job.
+fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> String {
+    match unmet {
+        UnmetRequirement::CpuBusy { free } => {
+            format!("{} CPUs free, {} required", cpus(*free), cpus(required.cpu_milli))
+        }
+        UnmetRequirement::MemoryBusy { free } => format!("{free} memory free, {} required", required.memory),
+        UnmetRequirement::GpuBusy { free } => {
+            format!("{free} GPUs free, {}{} required", required.gpus, with_memory(required))
+        }
+        UnmetRequirement::NotAccepting => "takes no jobs now (draining, paused or starting)".to_owned(),
+        UnmetRequirement::NotAlive => "cannot be reached".to_owned(),
+        UnmetRequirement::Cpu { total } => format!("has {} CPUs, {} required", cpus(*total), cpus(required.cpu_milli)),
+        UnmetRequirement::Memory { total } => format!("has {total} memory, {} required", required.memory),
+        UnmetRequirement::Gpu { total } => {
+            format!("has {total} GPUs{}, {} required", with_memory(required), required.gpus)
+        }
+        UnmetRequirement::Python => format!("has no Python {}", required.python),
+        UnmetRequirement::Label(key) => match required.labels.get(key).filter(|value| !value.is_empty()) {
+            Some(value) => format!("lacks label {key}={value}"),
+            None => format!("lacks label {key}"),
+        },
+        UnmetRequirement::Data(path) => format!("has no {path}"),
+        UnmetRequirement::Node => "is not in the list of allowed nodes".to_owned(),
+        UnmetRequirement::Refused => "refused the job before".to_owned(),
+        UnmetRequirement::Files => "cannot reach a node that has the job's files".to_owned(),
+        UnmetRequirement::Disk => "has too little free disk".to_owned(),
+        UnmetRequirement::Secret(name) => format!("has no secret {name:?}; set it with: fnode secret set {name}"),
+    }
+}
+
+fn with_memory(required: &Requirement) -> String {
+    if required.gpu_memory == ByteSize(0) { String::new() } else { format!(" with {}", required.gpu_memory) }
+}
+
+/// A number of CPUs without trailing zeros, such as `0.5` or `4`.
+pub(crate) fn cpus(milli: u32) -> String {
+    let text = format!("{}.{:03}", milli / 1_000, milli % 1_000);
+    text.trim_end_matches('0').trim_end_matches('.').to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::{GroupId, JobState};
+
+    use super::*;
+
+    #[test]
+    fn cpus_are_shown_without_trailing_zeros() {
+        assert_eq!([cpus(500), cpus(4_000), cpus(1), cpus(12_250)], ["0.5", "4", "0.001", "12.25"]);
+    }
+
+    fn waiting(nodes: Vec<(NodeId, Vec<UnmetRequirement>)>) -> Explanation {
+        Explanation {
+            state: JobState::Queued,
+            coordinator: Some(NodeId([1; 32])),
+            coordinator_up: true,
+            worker: None,
+            attempt: None,
+            waits_for: Vec::new(),
+            nodes,
+            unreachable_files: None,
+        }
+    }
+
+    fn explained(given: &Explanation) -> JobExplanation {
+        explanation(JobId::only(GroupId([7; 16])), given, &GroupRecord::default(), &Names::default())
+    }
+
+    fn summary(given: &Explanation) -> String {
+        explained(given).summary
+    }
+
+    #[test]
+    fn lists_name_the_reason_in_a_few_words() {
+        let (a, b) = (NodeId([0xaa; 32]), NodeId([0xbb; 32]));
+        let reason = |nodes: Vec<_>| short_reason(&explained(&waiting(nodes)));
+        let never = (b, vec![UnmetRequirement::Cpu { total: 500 }]);
+        assert_eq!(reason(vec![never.clone()]), "fits on no node: bbbbbbbb has 0.5 CPUs, 1 required");
+        let busy = (a, vec![UnmetRequirement::CpuBusy { free: 500 }]);
+        assert_eq!(reason(vec![never, busy]), "waits for aaaaaaaa: 0.5 CPUs free, 1 required");
+        assert_eq!(reason(vec![(a, Vec::new())]), "starts soon");
+        assert_eq!(reason(Vec::new()), "there is no node");
+        let mut waits = waiting(vec![(a, Vec::new())]);
+        waits.waits_for = vec![JobId::only(GroupId([9; 16])); 2];
+        assert_eq!(short_reason(&explained(&waits)), "waits for 2 jobs");
+        waits.coordinator_up = false;
+        assert_eq!(short_reason(&explained(&waits)), "its coordinator 01010101 cannot be reached");
+    }
+
+    #[test]
+    fn the_explanation_names_the_reason_for_waiting() {
+        let (a, b) = (NodeId([0xaa; 32]), NodeId([0xbb; 32]));
+        let busy = waiting(vec![
+            (a, vec![UnmetRequirement::CpuBusy { free: 500 }]),
+            (b, vec![UnmetRequirement::Cpu { total: 500 }]),
+        ]);
+        assert_eq!(
+            summary(&busy),
+            "it waits for free resources; the closest match is aaaaaaaa: 0.5 CPUs free, 1 required"
+        );
+        let mut files = waiting(vec![(a, vec![UnmetRequirement::Files])]);
+        files.unreachable_files = Some(vec![AwayNode { node: b, since_unix_ms: Some(1_000) }]);
+        let expected = "the files of the job are only on bbbbbbbb (away since 1970-01-01 00:00 UTC)";
+        assert_eq!(summary(&files), expected);
+        let never = waiting(vec![(b, vec![UnmetRequirement::Cpu { total: 500 }])]);
+        assert_eq!(summary(&never), "no node can run it; the closest match is bbbbbbbb: has 0.5 CPUs, 1 required");
+        assert!(!fits_somewhere(&never) && fits_somewhere(&busy));
+        assert_eq!(summary(&waiting(Vec::new())), "no node can run it");
+        let mut waits = waiting(vec![(a, Vec::new())]);
+        assert_eq!(summary(&waits), "it fits on aaaaaaaa and will start soon");
+        waits.waits_for = vec![JobId::only(GroupId([9; 16]))];
+        assert_eq!(summary(&waits), "it waits for 09090909-0909-0909-0909-090909090909 to end");
+        waits.coordinator_up = false;
+        assert_eq!(summary(&waits), "its coordinator, 01010101, cannot be reached from this node");
+    }
+}

@@ -1,0 +1,322 @@
+//! Handlers to upload bundles and files, and to download files and outputs.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io::Write as _;
+use std::path::Path as FilePath;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use axum::response::sse::{Event, KeepAlive};
+use axum::response::{IntoResponse, Response, Sse};
+use futures::{Stream, StreamExt as _};
+use proto::blob::FileKind;
+use proto::job::BundleRef;
+use proto::record::JobRecord;
+use proto::{ContentId, JobId, Manifest, Member};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::io::ReaderStream;
+
+use super::events::KEEP_ALIVE;
+use super::{ApiResult, has_ended, job_id, job_records};
+use crate::error::{ApiError, Path, Raw, ValidQuery, blocking};
+use crate::routes::Shared;
+use api::blob::{BlobCheck, BlobResponse, BundleResponse, FetchEvent, OutputFile, OutputKind, Outputs, OutputsQuery};
+use api::error::{ErrorBody, ErrorCode};
+use blobs::{BlobError, FetchProgress};
+use daemon::{Home, NodeHandle};
+
+/// Maximum size of an uploaded blob that is held in memory. A larger one is written to a file.
+const IN_MEMORY_MAX: usize = 1 << 20;
+/// Number of bytes that are read from the disk at a time.
+const CHUNK: usize = 256 << 10;
+/// Maximum number of unread progress events.
+const EVENTS_MAX: usize = 16;
+
+pub(crate) async fn bundle(State(Shared { api, .. }): State<Shared>, Raw(bytes): Raw) -> ApiResult<BundleResponse> {
+    let blobs = api.node.blobs().clone();
+    let dir = api.node.home().blobs();
+    let response = blocking(move || {
+        let manifest: Manifest = proto::codec::decode(&bytes)
+            .map_err(|error| ErrorBody::bad_input(format!("the body is not a manifest: {error}"), ""))?;
+        manifest.check().map_err(|error| ErrorBody::bad_input(format!("the manifest is invalid: {error}"), ""))?;
+        // This marks existing files as recently used, so that garbage collection does not remove them before the job
+        // exists.
+        let missing: BTreeMap<ContentId, u64> = if blobs.is_whole(ContentId::of(&bytes)) {
+            BTreeMap::new()
+        } else {
+            manifest.contents().filter(|&(content, size)| !blobs.renew(content, size)).collect()
+        };
+        check_room(&dir, missing.values().sum())?;
+        let id = blobs.put_bytes(&bytes)?;
+        Ok::<_, ApiError>(BundleResponse {
+            manifest: id.to_string(),
+            total_bytes: manifest.total_bytes(),
+            files: u32::try_from(manifest.files.len()).unwrap_or(u32::MAX),
+            missing: missing.keys().map(ToString::to_string).collect(),
+        })
+    });
+    Ok(Json(response.await?))
+}
+
+/// Returns an error if the missing files do not fit on the disk, before they are sent.
+fn check_room(dir: &FilePath, need: u64) -> Result<(), ApiError> {
+    let stat = rustix::fs::statvfs(dir).map_err(|errno| BlobError::Io {
+        verb: "look at",
+        path: dir.to_owned(),
+        source: errno.into(),
+    })?;
+    let free = stat.f_bavail.saturating_mul(stat.f_frsize);
+    if free < need.saturating_add(blobs::RESERVE_BYTES) {
+        return Err(BlobError::DiskFull { dir: dir.to_owned(), need, free }.into());
+    }
+    Ok(())
+}
+
+pub(crate) async fn put(
+    State(Shared { api, .. }): State<Shared>,
+    Path(id): Path<String>,
+    body: Body,
+) -> ApiResult<BlobResponse> {
+    let id = content_id(&id)?;
+    let blobs = api.node.blobs().clone();
+    let home = api.node.home().clone();
+    let mut stream = body.into_data_stream();
+    let mut held = Vec::new();
+    let mut spilled: Option<tempfile::NamedTempFile> = None;
+    while let Some(chunk) = stream.next().await {
+        let chunk = chunk
+            .map_err(|_| ErrorBody::bad_input("the connection ended before the file was complete", "send it again"))?;
+        if spilled.is_none() && held.len() + chunk.len() <= IN_MEMORY_MAX {
+            held.extend_from_slice(&chunk);
+            continue;
+        }
+        // This write blocks only briefly: the data goes to the page cache and rarely to the disk.
+        let file = match &mut spilled {
+            Some(file) => file,
+            None => spilled.insert(new_file(&home).and_then(|mut file| {
+                file.write_all(&held).map_err(|source| upload_error(&home, source))?;
+                held = Vec::new();
+                Ok(file)
+            })?),
+        };
+        file.write_all(&chunk).map_err(|source| upload_error(&home, source))?;
+    }
+    let stored = blocking(move || match spilled {
+        None => {
+            check_content(id, ContentId::of(&held))?;
+            Ok::<_, ApiError>((blobs.put_bytes(&held)?, held.len() as u64))
+        }
+        Some(file) => {
+            let (found, size) = blobs.put_file(file.path())?;
+            check_content(id, found)?;
+            Ok((found, size))
+        }
+    });
+    let (content, size_bytes) = stored.await?;
+    Ok(Json(BlobResponse { content: content.to_string(), size_bytes }))
+}
+
+fn new_file(home: &Home) -> Result<tempfile::NamedTempFile, ApiError> {
+    // The file is in the data directory, so that the store can share its disk blocks if the file system supports it.
+    tempfile::Builder::new().prefix("upload-").tempfile_in(home.run()).map_err(|source| upload_error(home, source))
+}
+
+fn upload_error(home: &Home, source: std::io::Error) -> ApiError {
+    BlobError::Io { verb: "write to", path: home.run(), source }.into()
+}
+
+fn check_content(wanted: ContentId, found: ContentId) -> Result<(), ApiError> {
+    if wanted == found {
+        return Ok(());
+    }
+    let message = format!("the received data has the hash {}, not {}", found.short(), wanted.short());
+    Err(ErrorBody::bad_input(message, "the file changed while it was sent; submit again").into())
+}
+
+fn content_id(text: &str) -> Result<ContentId, ApiError> {
+    text.parse().map_err(|_| {
+        ErrorBody::bad_input(format!("{text:?} is not a content id"), "give 64 lowercase hex digits").into()
+    })
+}
+
+pub(crate) async fn get(
+    State(Shared { api, .. }): State<Shared>,
+    Path(id): Path<String>,
+) -> Result<Response, ApiError> {
+    let (id, blobs) = (content_id(&id)?, api.node.blobs().clone());
+    // The client knows the hash, so it can verify the data. If the data is wrong, it calls `check`.
+    let open = move || Ok::<_, BlobError>((blobs.open_unverified(id)?, blobs.has(id).ok_or(BlobError::Missing(id))?));
+    let opened = blocking(open).await?;
+    Ok(stream(opened, "application/octet-stream"))
+}
+
+pub(crate) async fn check(State(Shared { api, .. }): State<Shared>, Path(id): Path<String>) -> ApiResult<BlobCheck> {
+    let (id, blobs) = (content_id(&id)?, api.node.blobs().clone());
+    let is_whole = blocking(move || blobs.check(id)).await?;
+    if !is_whole {
+        tracing::warn!(blob = %id.short(), "a file is damaged or missing; it will be fetched again when it is needed");
+    }
+    Ok(Json(BlobCheck { is_whole }))
+}
+
+/// A response with the content of a blob that is on this node. If the blob is damaged, it is first fetched again.
+pub(crate) async fn respond(node: &NodeHandle, id: ContentId, media_type: &str) -> Result<Response, ApiError> {
+    let blobs = node.blobs().clone();
+    let size = blobs.has(id).ok_or(BlobError::Missing(id))?;
+    let file = match blobs.open_blob_async(id).await {
+        Err(BlobError::Corrupt(_)) => {
+            node.fetch_blob(id, size).await?;
+            blobs.open_blob_async(id).await?
+        }
+        opened => opened?,
+    };
+    Ok(stream((file, size), media_type))
+}
+
+fn stream((file, size): (std::fs::File, u64), media_type: &str) -> Response {
+    let stream = ReaderStream::with_capacity(tokio::fs::File::from_std(file), CHUNK);
+    // `nosniff` stops browsers from guessing another type and executing the file.
+    let headers = [
+        (CONTENT_TYPE, media_type.to_owned()),
+        (CONTENT_LENGTH, size.to_string()),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
+    ];
+    (headers, Body::from_stream(stream)).into_response()
+}
+
+pub(crate) async fn outputs(
+    State(Shared { api, .. }): State<Shared>,
+    Path(id): Path<String>,
+    ValidQuery(query): ValidQuery<OutputsQuery>,
+) -> ApiResult<Outputs> {
+    let Kept { job, bundles } = kept(&api.node, &id, query.whole > 0).await?;
+    let mut manifest = Manifest::default();
+    let mut removed = Vec::new();
+    for bundle in &bundles {
+        let layer = api.node.fetch_job_bundle(job, *bundle, |_| {}).await?;
+        manifest = manifest.overlaid(&layer);
+        removed = layer.removed;
+    }
+    let one = if let [one] = bundles.as_slice() { one.manifest.to_string() } else { String::new() };
+    Ok(Json(Outputs {
+        job: job.to_string(),
+        manifest: one,
+        total_bytes: manifest.total_bytes(),
+        files: manifest.files.iter().map(output_file).collect(),
+        removed,
+    }))
+}
+
+pub(crate) async fn bundle_files(
+    State(Shared { api, .. }): State<Shared>,
+    Path(id): Path<String>,
+) -> ApiResult<Outputs> {
+    let id = job_id(&api.node, &id).await?;
+    let (group, _) = job_records(&api.node, id).await?;
+    let Some(bundle) = group.submitted.as_ref().and_then(|submitted| submitted.spec.bundle) else {
+        return Err(ErrorBody::not_found(format!("job {id} runs in an empty directory"), "it has no bundle").into());
+    };
+    let manifest = api.node.fetch_manifest(bundle.manifest).await?;
+    Ok(Json(Outputs {
+        job: id.to_string(),
+        manifest: bundle.manifest.to_string(),
+        total_bytes: manifest.total_bytes(),
+        files: manifest.files.iter().map(output_file).collect(),
+        removed: Vec::new(),
+    }))
+}
+
+/// Fetches the files of a job to this node and streams the progress. The transfer continues if the client
+/// disconnects.
+pub(crate) async fn fetch_outputs(
+    State(Shared { api, .. }): State<Shared>,
+    Path(id): Path<String>,
+    ValidQuery(query): ValidQuery<OutputsQuery>,
+) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, ApiError> {
+    let Kept { job, bundles } = kept(&api.node, &id, query.whole > 0).await?;
+    let (sender, receiver) = mpsc::channel(EVENTS_MAX);
+    tokio::spawn(async move {
+        let mut last = FetchEvent { done: true, ..FetchEvent::default() };
+        for bundle in bundles {
+            let progress = |progress: FetchProgress| {
+                let FetchProgress { bytes_done, bytes_total, .. } = progress;
+                // If the client is slow, this event is dropped. The next one has newer numbers.
+                let _ = sender.try_send(FetchEvent { bytes_done, bytes_total, ..FetchEvent::default() });
+            };
+            if let Err(error) = api.node.fetch_job_bundle(job, bundle, progress).await {
+                last = FetchEvent { error: Some(ApiError::from(error).0), ..FetchEvent::default() };
+                break;
+            }
+        }
+        let _ = sender.send(last).await;
+    });
+    let event = |event: FetchEvent| Ok(Event::default().json_data(&event).unwrap_or_default());
+    Ok(Sse::new(ReceiverStream::new(receiver).map(event)).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)))
+}
+
+/// The stored files of a job.
+struct Kept {
+    job: JobId,
+    /// Bundles with the files. Files in later bundles replace those in earlier ones. There is at least one bundle.
+    bundles: Vec<BundleRef>,
+}
+
+/// Finds the files that a job created or changed. With `whole`, the submitted files are included.
+async fn kept(node: &NodeHandle, id: &str, whole: bool) -> Result<Kept, ApiError> {
+    let id = job_id(node, id).await?;
+    let (group, job) = job_records(node, id).await?;
+    let spec = group.submitted.as_ref().map(|submitted| &submitted.spec);
+    if spec.is_some_and(|spec| !spec.array.is_empty()) && id.member == Member::Only {
+        let hint = format!("name one of its jobs, as in: fnode job get {id}/1");
+        return Err(ErrorBody::bad_input(
+            format!("job {id} is an array, and each of its jobs has its own files"),
+            hint,
+        )
+        .into());
+    }
+    let left = job.as_ref().and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_ref()?.outputs);
+    let has_ended = has_ended(id, &group, job.as_ref());
+    let given = spec.and_then(|spec| spec.bundle).filter(|_| whole && has_ended);
+    // If a job only removed files, its bundle has no files.
+    let left = left.filter(|left| whole || left.files > 0);
+    let bundles: Vec<BundleRef> = given.into_iter().chain(left).collect();
+    if !bundles.is_empty() {
+        return Ok(Kept { job: id, bundles });
+    }
+    let (code, message, hint) = if has_ended {
+        (
+            ErrorCode::NotFound,
+            format!("job {id} has no stored files"),
+            "it created none, failed to start, or ran with --no-outputs",
+        )
+    } else {
+        (ErrorCode::Conflict, format!("job {id} has not ended"), "wait for it: fnode job wait")
+    };
+    Err(ErrorBody::new(code, message, hint).into())
+}
+
+fn output_file(file: &proto::ManifestFile) -> OutputFile {
+    let empty = OutputFile {
+        path: file.path.clone(),
+        kind: OutputKind::EmptyDirectory,
+        content: String::new(),
+        target: String::new(),
+        size_bytes: 0,
+        executable: false,
+    };
+    match &file.kind {
+        FileKind::File { content, size, executable } => OutputFile {
+            kind: OutputKind::File,
+            content: content.to_string(),
+            size_bytes: *size,
+            executable: *executable,
+            ..empty
+        },
+        FileKind::Link(target) => OutputFile { kind: OutputKind::Link, target: target.clone(), ..empty },
+        FileKind::EmptyDirectory => empty,
+    }
+}

@@ -1,0 +1,221 @@
+//! Handlers for the answering node and the whole cluster.
+
+use std::process::Command;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use proto::{ByteSize, JobId};
+
+use super::explain::add_reasons;
+use super::{ApiResult, To, done, view};
+use crate::describe;
+use crate::error::{ApiError, ValidJson, blocking};
+use crate::routes::Shared;
+use crate::{Api, document};
+use api::error::{ErrorBody, ErrorCode};
+use api::job::JobLine;
+use api::node::{LogInfo, NodeInfo, Status};
+use api::{
+    CollectRequest, Collected, DiskPart, Done, Finding, Findings, Invitation, InviteRequest, ShutdownRequest, Verdict,
+};
+use blobs::Freed;
+use daemon::archive;
+use daemon::cleanup::disk_usage::disk_usage;
+use daemon::cleanup::{self, Collection, Retention};
+use daemon::{NodeError, NodeHandle};
+use exec::inventory::command::run;
+use store::GroupFilter;
+
+/// Maximum lifetime of a ticket. A ticket gives access to the cluster, so it must expire.
+const INVITE_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
+/// Maximum duration of `fnode doctor`. Its checks have their own limits of at most eight seconds.
+const DOCTOR_MAX: Duration = Duration::from_secs(20);
+/// Maximum number of unfinished submissions in the status. `GET /jobs` returns all of them.
+const UNFINISHED_MAX: usize = 100;
+/// Maximum number of unfinished submissions that are counted. If there are more, the numbers are too low.
+const COUNTED_MAX: usize = 100_000;
+
+pub(crate) async fn openapi() -> Json<serde_json::Value> {
+    Json(document())
+}
+
+pub(crate) async fn node(State(shared): State<Shared>) -> Json<NodeInfo> {
+    Json(info(&shared.api))
+}
+
+fn info(api: &Api) -> NodeInfo {
+    let (cluster, cluster_name) = api.node.cluster();
+    NodeInfo {
+        name: api.node.name().to_owned(),
+        id: api.node.me().to_string(),
+        cluster: cluster.to_string(),
+        cluster_name: cluster_name.to_owned(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        pid: std::process::id(),
+        home: api.node.home().dir().display().to_string(),
+        addrs: api.facts.addrs.clone(),
+        api: api.facts.api.clone(),
+        socket: api.facts.socket.clone(),
+        rejected: api.node.check_member().err().map(|rejected| rejected.to_string()),
+    }
+}
+
+pub(crate) async fn status(State(Shared { api, .. }): State<Shared>) -> ApiResult<Status> {
+    let (view, names) = view(&api.node).await?;
+    let handle = api.node.clone();
+    let copies_pending = api.node.copies_pending().await?;
+    let nodes = describe::nodes(&view, &names);
+    let known = (view.clone(), names.clone());
+    let filter = GroupFilter { unfinished: true, hidden: true, ..GroupFilter::default() };
+    let (counts, mut unfinished, log) = blocking(move || {
+        let groups = handle.groups(&filter, COUNTED_MAX)?;
+        let preparing = describe::preparing(&view);
+        let mut sum = (0, 0, 0);
+        let mut lines: Vec<JobLine> = Vec::new();
+        for (group, record) in groups {
+            let Some(submitted) = &record.submitted else { continue };
+            let known = preparing.get(&group).map_or(0, Vec::len) as u64;
+            let counts = describe::counts(submitted.spec.len(), record.tally, known);
+            sum = (sum.0 + counts.queued, sum.1 + counts.preparing, sum.2 + counts.running);
+            if lines.len() < UNFINISHED_MAX {
+                let id = JobId::only(group);
+                let job = if submitted.spec.array.is_empty() { handle.job(id)? } else { None };
+                lines.extend(describe::job_line(id, &record, job.as_ref(), known, &names));
+            }
+        }
+        Ok::<_, NodeError>((sum, lines, log(&handle)?))
+    })
+    .await?;
+    add_reasons(&api.node, &mut unfinished, &known.0, &known.1).await?;
+    let holders = nodes.iter().filter(|node| node.holds_log).count();
+    Ok(Json(Status {
+        node: info(&api),
+        holders: u32::try_from(holders).unwrap_or(u32::MAX),
+        nodes,
+        log,
+        copies_pending,
+        notice: api.node.check_member().err().map(|removed| removed.to_string()),
+        queued: counts.0,
+        preparing: counts.1,
+        running: counts.2,
+        unfinished,
+    }))
+}
+
+fn log(node: &NodeHandle) -> Result<LogInfo, NodeError> {
+    let snapshot = node.snapshots().pop();
+    Ok(LogInfo {
+        bytes: node.log_bytes()?,
+        snapshot_entries: snapshot.as_ref().map_or(0, |signed| signed.name.vector.len()),
+        snapshot_bytes: snapshot.as_ref().map_or(0, |signed| signed.name.size),
+        snapshot_signers: snapshot.map_or(0, |signed| u32::try_from(signed.signatures.len()).unwrap_or(u32::MAX)),
+    })
+}
+
+pub(crate) async fn doctor(State(Shared { api, .. }): State<Shared>) -> ApiResult<Findings> {
+    let home = api.node.home().dir().to_owned();
+    let output = blocking(move || {
+        // The checks run in a separate process, because a GPU driver can hang or crash.
+        let mut doctor = Command::new("/proc/self/exe");
+        doctor.arg("doctor").arg("--json").arg("--home").arg(home);
+        run(&mut doctor, DOCTOR_MAX).map_err(|error| no_doctor(&error.to_string()))
+    });
+    let output = output.await?.stdout;
+    serde_json::from_str(output.trim()).map(Json).map_err(|error| no_doctor(&error.to_string()))
+}
+
+/// Writes, reads and deletes a small file in each object store.
+pub(crate) async fn storage(State(Shared { api, .. }): State<Shared>) -> ApiResult<Findings> {
+    let findings = archive::probe(&api.node).await.into_iter().map(|(subject, place, tried)| {
+        let subject = subject.to_owned();
+        match tried {
+            Ok(()) => {
+                let text = format!("{place} can be written and read");
+                Finding { subject, verdict: Verdict::Good, text, remedy: String::new() }
+            }
+            Err(line) => {
+                let (text, remedy) = line.split_once("; ").unwrap_or((&line, "see the log of the daemon"));
+                Finding { subject, verdict: Verdict::Bad, text: text.to_owned(), remedy: remedy.to_owned() }
+            }
+        }
+    });
+    Ok(Json(Findings { findings: findings.collect() }))
+}
+
+fn no_doctor(why: &str) -> ApiError {
+    ApiError(ErrorBody::new(
+        ErrorCode::Internal,
+        format!("the checks could not run: {why}"),
+        "run fnode doctor on this machine",
+    ))
+}
+
+pub(crate) async fn invite(
+    State(Shared { api, .. }): State<Shared>,
+    ValidJson(request): ValidJson<InviteRequest>,
+) -> ApiResult<Invitation> {
+    let ttl = Duration::from_secs(request.ttl_s);
+    if ttl.is_zero() || ttl > INVITE_MAX {
+        return Err(ErrorBody::bad_input("a ticket can be valid for 1 s to 30 days", "choose another --ttl").into());
+    }
+    let ticket = api.node.invite(ttl, request.revoke).await?;
+    let text = ticket.to_text().map_err(|error| ErrorBody::bad_input(error.to_string(), ""))?;
+    Ok(Json(Invitation { ticket: text, cluster_name: ticket.cluster_name, expires_unix_ms: ticket.expires_unix_ms }))
+}
+
+pub(crate) async fn pause(State(Shared { api, .. }): State<Shared>) -> ApiResult<Done> {
+    api.node.pause().await?;
+    Ok(done(
+        "pause",
+        To::Node(api.node.me()),
+        format!("{} accepts no more jobs; running jobs continue", api.node.name()),
+    ))
+}
+
+pub(crate) async fn resume(State(Shared { api, .. }): State<Shared>) -> ApiResult<Done> {
+    api.node.resume().await?;
+    Ok(done("resume", To::Node(api.node.me()), format!("{} accepts jobs again", api.node.name())))
+}
+
+pub(crate) async fn shutdown(
+    State(Shared { api, .. }): State<Shared>,
+    ValidJson(request): ValidJson<ShutdownRequest>,
+) -> ApiResult<Done> {
+    api.node.shutdown(request.stop_jobs).await?;
+    let jobs = if request.stop_jobs { "its jobs are stopped" } else { "its jobs continue" };
+    Ok(done("shutdown", To::Node(api.node.me()), format!("{} shuts down; {jobs}", api.node.name())))
+}
+
+pub(crate) async fn gc(
+    State(Shared { api, .. }): State<Shared>,
+    ValidJson(request): ValidJson<CollectRequest>,
+) -> ApiResult<Collected> {
+    let handle = api.node.clone();
+    let CollectRequest { older_than_s, max_bytes, dry_run } = request;
+    let retention = Retention {
+        older_than: (older_than_s > 0).then(|| Duration::from_secs(older_than_s)),
+        bytes_max: max_bytes.map(ByteSize),
+        cache_max: None,
+    };
+    let (collection, disk) = blocking(move || {
+        let collection = cleanup::collect(&handle, retention, dry_run)?;
+        Ok::<_, ApiError>((collection, disk_usage(handle.home())))
+    })
+    .await?;
+    let Collection { freed, left_bytes, named, environments, environments_bytes, removed } = collection;
+    let last = if dry_run { cleanup::last_copies(&api.node, removed).await? } else { Freed::default() };
+    Ok(Json(Collected {
+        blobs: freed.blobs,
+        freed_bytes: freed.bytes,
+        left_bytes,
+        named_blobs: named.blobs,
+        environments,
+        environments_bytes,
+        last_copies: last.blobs,
+        last_copies_bytes: last.bytes,
+        disk: disk.into_iter().map(|part| DiskPart { what: part.what.to_owned(), bytes: part.bytes }).collect(),
+        disk_free_bytes: api.node.blobs().free_bytes()?,
+        dry_run,
+    }))
+}

@@ -1,0 +1,198 @@
+//! The handlers of the API, with a file for each kind of object. A handler gets data from the node and converts it to
+//! the types of the API. It makes no decisions.
+
+pub(crate) mod atlas;
+pub(crate) mod blobs;
+pub(crate) mod cache;
+pub(crate) mod cluster;
+mod current;
+pub(crate) mod events;
+pub(crate) mod explain;
+pub(crate) mod jobs;
+pub(crate) mod logs;
+pub(crate) mod members;
+pub(crate) mod nodes;
+pub(crate) mod points;
+pub(crate) mod projects;
+pub(crate) mod record;
+pub(crate) mod runs;
+pub(crate) mod secrets;
+pub(crate) mod settings;
+mod sorted;
+pub(crate) mod submit;
+pub(crate) mod track;
+
+use proto::record::{GroupRecord, JobRecord};
+use proto::{CacheKey, GroupId, JobId, Member, NodeId};
+
+use super::describe::{self, Names};
+use super::error::{ApiError, blocking};
+use super::explain::clock_time;
+use api::Done;
+use api::error::{ErrorBody, ErrorCode};
+use api::submit::NAME_MAX;
+use daemon::{NodeError, NodeHandle, Resolved, ViewSnapshot};
+use store::GroupFilter;
+
+/// Maximum number of submissions that are searched for a name, the newest first. Names have no index. An older job
+/// can still be found by its id.
+const NAMED_MAX: usize = 20_000;
+/// Number of submissions that are read from the store at a time.
+const NAMED_BATCH: usize = 200;
+/// Number of characters of a name or a command in an error.
+const DESCRIBED_MAX: usize = 40;
+
+/// Result of a handler with a JSON response.
+pub(crate) type ApiResult<T> = Result<axum::Json<T>, ApiError>;
+
+/// The object that an operation changed.
+pub(crate) enum To<'a> {
+    Job(JobId),
+    Node(NodeId),
+    Project(&'a str),
+    /// A secret on a node.
+    Secret(&'a str, NodeId),
+    Value(CacheKey),
+}
+
+/// The response of an operation without other data. `text` describes the result in one sentence.
+pub(crate) fn done(action: &str, to: To<'_>, text: impl Into<String>) -> axum::Json<Done> {
+    let done = Done { action: action.to_owned(), done: text.into(), ..Done::default() };
+    axum::Json(match to {
+        To::Job(id) => Done { job: id.to_string(), ..done },
+        To::Node(id) => Done { node: id.to_string(), ..done },
+        To::Project(name) => Done { project: name.to_owned(), ..done },
+        To::Secret(name, on) => Done { secret: name.to_owned(), node: on.to_string(), ..done },
+        To::Value(key) => Done { value: key.to_string(), ..done },
+    })
+}
+
+/// The current state of the cluster, and the names of all nodes.
+pub(crate) async fn view(node: &NodeHandle) -> Result<(ViewSnapshot, Names), ApiError> {
+    let view = node.view().await?;
+    let handle = node.clone();
+    let records = blocking(move || handle.nodes()).await?;
+    let names = Names::new(&records, &view);
+    Ok((view, names))
+}
+
+/// Finds a job by id, unique prefix or name. If several jobs have the name, the newest is meant. `/INDEX` after any of
+/// them selects a job of an array.
+pub(crate) async fn job_id(node: &NodeHandle, text: &str) -> Result<JobId, ApiError> {
+    if text.is_empty() || text.len() > NAME_MAX {
+        return Err(no_job(text));
+    }
+    let (handle, wanted) = (node.clone(), text.to_owned());
+    match blocking(move || handle.resolve(&wanted)).await? {
+        Resolved::Job(id) => return Ok(id),
+        Resolved::Ambiguous(groups) => return Err(ambiguous(node, text, groups).await),
+        Resolved::Unknown => {}
+    }
+    let (handle, wanted) = (node.clone(), text.to_owned());
+    blocking(move || named_with_index(&handle, &wanted)).await?.ok_or_else(|| no_job(text))
+}
+
+/// An error that describes the jobs whose ids begin with `text`, so that the user recognizes the right one.
+async fn ambiguous(node: &NodeHandle, text: &str, groups: Vec<GroupId>) -> ApiError {
+    let handle = node.clone();
+    let describe_all = move || {
+        let describe = |group: GroupId| {
+            let id = JobId::only(group);
+            let (record, job) = (handle.group(group)?.unwrap_or_default(), handle.job(id)?);
+            let line = describe::job_line(id, &record, job.as_ref(), 0, &Names::default()).unwrap_or_default();
+            let name = if line.name.is_empty() { line.command.join(" ") } else { line.name };
+            let name: String = name.chars().take(DESCRIBED_MAX).collect();
+            let submitted = clock_time(group.unix_ms());
+            Ok::<_, NodeError>(format!("{group} ({name}, {}, submitted {submitted})", line.state.as_str()))
+        };
+        groups.into_iter().map(describe).collect::<Result<Vec<_>, _>>()
+    };
+    match blocking(describe_all).await {
+        Ok(described) => {
+            let message = format!("{text:?} is the beginning of several job ids: {}", described.join(", "));
+            ApiError(ErrorBody::new(ErrorCode::Ambiguous, message, "write more characters of the id"))
+        }
+        Err(error) => error,
+    }
+}
+
+/// The newest job with the name `text`. If there is none and `text` ends with `/INDEX`, the job with this index in the
+/// newest array with the name before it.
+fn named_with_index(node: &NodeHandle, text: &str) -> Result<Option<JobId>, NodeError> {
+    if let Some(group) = named(node, text)? {
+        return Ok(Some(JobId::only(group)));
+    }
+    let index = text.rsplit_once('/').and_then(|(name, index)| Some((name, Member::Index(index.parse().ok()?))));
+    let Some((name, member)) = index else { return Ok(None) };
+    let Some(group) = named(node, name)? else { return Ok(None) };
+    let submitted = node.group(group)?.and_then(|record| record.submitted);
+    let has_it = submitted.is_some_and(|submitted| submitted.spec.contains(member));
+    Ok(has_it.then_some(JobId { group, member }))
+}
+
+/// The newest job with this name. The name of a job can come from `FOUNDATIONS_JOB_ID`.
+fn named(node: &NodeHandle, name: &str) -> Result<Option<GroupId>, NodeError> {
+    let mut filter = GroupFilter { hidden: true, ..GroupFilter::default() };
+    for _ in 0..NAMED_MAX / NAMED_BATCH {
+        let groups = node.groups(&filter, NAMED_BATCH)?;
+        let is_it = |record: &GroupRecord| {
+            !record.marks.deleted && record.submitted.as_ref().is_some_and(|submitted| submitted.spec.name == name)
+        };
+        if let Some((group, _)) = groups.iter().find(|(_, record)| is_it(record)) {
+            return Ok(Some(*group));
+        }
+        if groups.len() < NAMED_BATCH {
+            break;
+        }
+        filter.before = groups.last().map(|(group, _)| *group);
+    }
+    Ok(None)
+}
+
+fn no_job(text: &str) -> ApiError {
+    let message = format!("there is no job {text:?}");
+    ApiError(ErrorBody::not_found(message, "see fnode jobs --all; write GROUP/INDEX for a job of an array"))
+}
+
+/// The records of a job. Returns an error if the job does not exist or was deleted.
+pub(crate) async fn job_records(node: &NodeHandle, id: JobId) -> Result<(GroupRecord, Option<JobRecord>), ApiError> {
+    let handle = node.clone();
+    let records = blocking(move || Ok::<_, daemon::NodeError>((handle.group(id.group)?, handle.job(id)?)));
+    let is_deleted = |job: &Option<JobRecord>| job.as_ref().is_some_and(|job| job.marks.deleted);
+    match records.await? {
+        (Some(group), job) if group.submitted.is_some() && !group.marks.deleted && !is_deleted(&job) => {
+            Ok((group, job))
+        }
+        _ => Err(no_job(&id.to_string())),
+    }
+}
+
+/// Whether the job has ended. For an array, whether all its jobs have ended.
+pub(crate) fn has_ended(id: JobId, group: &GroupRecord, job: Option<&JobRecord>) -> bool {
+    match id.member {
+        Member::Only if group.submitted.as_ref().is_some_and(|submitted| !submitted.spec.array.is_empty()) => {
+            group.is_finished()
+        }
+        _ => job.is_some_and(|job| job.outcome.is_some()),
+    }
+}
+
+/// Finds a node by name, id or id prefix.
+pub(crate) fn node_id(view: &ViewSnapshot, names: &Names, text: &str) -> Result<NodeId, ApiError> {
+    // Shorter texts are only compared with names.
+    const PREFIX_MIN: usize = 4;
+    let ids: Vec<NodeId> = view.nodes.keys().copied().collect();
+    let mut found: Vec<NodeId> = ids.iter().copied().filter(|&id| names.name(id) == text).collect();
+    if found.is_empty() && text.len() >= PREFIX_MIN {
+        found = ids.into_iter().filter(|id| id.to_string().starts_with(&text.to_lowercase())).collect();
+    }
+    match found.as_slice() {
+        [one] => Ok(*one),
+        [] => Err(ApiError(ErrorBody::not_found(format!("there is no node {text:?}"), "see fnode node list"))),
+        several => {
+            let ids: Vec<String> = several.iter().map(NodeId::short).collect();
+            let message = format!("{text:?} matches several nodes: {}", ids.join(", "));
+            Err(ApiError(ErrorBody::new(ErrorCode::Ambiguous, message, "use one of these ids")))
+        }
+    }
+}

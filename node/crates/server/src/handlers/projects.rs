@@ -1,0 +1,122 @@
+//! Handlers for projects.
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use proto::event::Event;
+use proto::record::Stamp;
+use proto::{NOTE_MAX, NOTES_MAX, ProjectNote};
+
+use super::{ApiResult, To, done, submit};
+use crate::error::{ApiError, Path, ValidJson, blocking};
+use crate::guard::Caller;
+use crate::routes::Shared;
+use api::Done;
+use api::error::ErrorBody;
+use api::project::{ProjectInfo, ProjectNoteInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
+use api::submit::check_project;
+use daemon::{NodeError, NodeHandle};
+use store::{GroupFilter, ProjectSummary};
+
+/// Maximum length of a description, in bytes.
+const DESCRIPTION_MAX: usize = 4_096;
+/// Maximum number of groups whose jobs are counted by state for a project. This limits the response time.
+const COUNTED_MAX: usize = 10_000;
+
+pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<Projects> {
+    let handle = api.node.clone();
+    let projects = blocking(move || {
+        let summaries = handle.projects()?;
+        summaries.into_iter().map(|summary| count(&handle, summary)).collect::<Result<Vec<_>, NodeError>>()
+    });
+    Ok(Json(Projects { projects: projects.await? }))
+}
+
+pub(crate) async fn show(State(Shared { api, .. }): State<Shared>, Path(name): Path<String>) -> ApiResult<ProjectInfo> {
+    let summary = find(&api.node, &name).await?;
+    let handle = api.node.clone();
+    Ok(Json(blocking(move || count(&handle, summary)).await?))
+}
+
+/// Finds a project by name.
+pub(crate) async fn find(node: &NodeHandle, name: &str) -> Result<ProjectSummary, ApiError> {
+    let handle = node.clone();
+    let projects = blocking(move || handle.projects()).await?;
+    projects.into_iter().find(|project| project.name == name).ok_or_else(|| {
+        ApiError(ErrorBody::not_found(format!("there is no project {name:?}"), "see fnode project list"))
+    })
+}
+
+pub(crate) async fn describe(
+    State(Shared { api, .. }): State<Shared>,
+    Path(name): Path<String>,
+    ValidJson(request): ValidJson<ProjectRequest>,
+) -> ApiResult<Done> {
+    check_project(&name)?;
+    if request.description.len() > DESCRIPTION_MAX {
+        return Err(ErrorBody::bad_input("the description is longer than 4096 bytes", "shorten it").into());
+    }
+    find(&api.node, &name).await?;
+    api.node.write(Event::ProjectDescribed { project: name.clone(), description: request.description }).await?;
+    Ok(done("describe", To::Project(&name), format!("project {name} has a new description")))
+}
+
+pub(crate) async fn notes(
+    State(Shared { api, .. }): State<Shared>,
+    Path(name): Path<String>,
+) -> ApiResult<ProjectNotes> {
+    let summary = find(&api.node, &name).await?;
+    let info = |(stamp, note): (Stamp, ProjectNote)| ProjectNoteInfo {
+        written_unix_ms: stamp.hlc.unix_ms,
+        user: note.user,
+        text: note.text,
+    };
+    Ok(Json(ProjectNotes { notes: summary.record.notes.into_iter().map(info).collect() }))
+}
+
+pub(crate) async fn note(
+    State(Shared { api, .. }): State<Shared>,
+    Path(name): Path<String>,
+    Extension(caller): Extension<Caller>,
+    ValidJson(request): ValidJson<ProjectNoteRequest>,
+) -> ApiResult<Done> {
+    let summary = find(&api.node, &name).await?;
+    if request.text.trim().is_empty() {
+        return Err(ErrorBody::bad_input("the note is empty", "write a text").into());
+    }
+    if request.text.len() > NOTE_MAX {
+        let message = format!("the note has {} bytes, more than {NOTE_MAX}", request.text.len());
+        return Err(ErrorBody::bad_input(message, "shorten it, or write several notes").into());
+    }
+    let user = submit::user(&caller, &request.user).await?;
+    let note = Box::new(ProjectNote { user, text: request.text });
+    api.node.write(Event::ProjectNoted { project: name.clone(), note }).await?;
+    let full = summary.record.notes.len() >= NOTES_MAX;
+    let room = if full {
+        format!("; the oldest note was removed, because a project keeps {NOTES_MAX}")
+    } else {
+        String::new()
+    };
+    Ok(done("note", To::Project(&name), format!("project {name} has a new note{room}")))
+}
+
+fn count(node: &NodeHandle, summary: ProjectSummary) -> Result<ProjectInfo, NodeError> {
+    let mut info = ProjectInfo {
+        description: summary.record.description.map(|(_, text)| text).unwrap_or_default(),
+        submissions: summary.groups,
+        jobs: summary.jobs,
+        last_submitted_unix_ms: summary.last_used.map_or(0, |group| group.unix_ms()),
+        name: summary.name.clone(),
+        ..ProjectInfo::default()
+    };
+    let filter = GroupFilter { project: Some(summary.name), hidden: true, ..GroupFilter::default() };
+    for (_, group) in node.groups(&filter, COUNTED_MAX)? {
+        let Some(submitted) = &group.submitted else { continue };
+        let tally = group.tally;
+        info.running += u64::from(tally.running);
+        info.completed += u64::from(tally.completed);
+        info.failed += u64::from(tally.failed);
+        info.stopped += u64::from(tally.stopped);
+        info.queued += submitted.spec.len().saturating_sub(u64::from(tally.running) + u64::from(tally.ended()));
+    }
+    Ok(info)
+}

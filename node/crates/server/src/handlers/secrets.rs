@@ -1,0 +1,49 @@
+//! Handlers for the secrets of this node. The API never returns their values.
+
+use axum::Json;
+use axum::extract::State;
+
+use super::{ApiResult, To, done};
+use crate::error::{Path, Raw, blocking};
+use crate::routes::Shared;
+use api::error::ErrorBody;
+use api::submit::check_variable;
+use api::{Done, SecretNames};
+use daemon::NodeError;
+
+pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<SecretNames> {
+    let handle = api.node.clone();
+    let names = blocking(move || Ok::<_, NodeError>(handle.secrets().list())).await?;
+    Ok(Json(SecretNames { names }))
+}
+
+pub(crate) async fn set(
+    State(Shared { api, .. }): State<Shared>,
+    Path(name): Path<String>,
+    Raw(value): Raw,
+) -> ApiResult<Done> {
+    check_variable(&name)?;
+    if value.is_empty() {
+        return Err(ErrorBody::bad_input(format!("the value of {name} is empty"), "write it to standard input").into());
+    }
+    if std::str::from_utf8(&value).is_err() {
+        let hint = "encode it as text, for example with base64";
+        return Err(ErrorBody::bad_input(format!("the value of {name} is not UTF-8 text"), hint).into());
+    }
+    let (handle, kept) = (api.node.clone(), name.clone());
+    blocking(move || handle.secrets().set(&kept, &value)).await?;
+    Ok(done(
+        "set",
+        To::Secret(&name, api.node.me()),
+        format!("secret {name} is stored on {}; jobs receive it with --secret {name}", api.node.name()),
+    ))
+}
+
+pub(crate) async fn remove(State(Shared { api, .. }): State<Shared>, Path(name): Path<String>) -> ApiResult<Done> {
+    let (handle, secret) = (api.node.clone(), name.clone());
+    if !blocking(move || handle.secrets().remove(&secret)).await? {
+        let message = format!("{} has no secret {name:?}", api.node.name());
+        return Err(ErrorBody::not_found(message, "see fnode secret list").into());
+    }
+    Ok(done("forget", To::Secret(&name, api.node.me()), format!("secret {name} was deleted from {}", api.node.name())))
+}

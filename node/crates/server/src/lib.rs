@@ -1,0 +1,72 @@
+//! The HTTP API of a node: JSON below [`API_PREFIX`], on a Unix socket in the data directory and on loopback TCP. The
+//! command line uses only this API.
+//!
+//! Start with `routes.rs`: the router and the OpenAPI document are both made from its table. `handlers/` has a
+//! handler for each route. `describe.rs` converts records into the JSON types of `api`. `listener.rs` accepts
+//! connections, `guard.rs` authenticates requests, and `access.rs` decides which user may use which route.
+//!
+//! Handlers make no decisions about jobs, members or log entries. They reach the store, the network and the runner
+//! only through [`NodeHandle`].
+
+mod access;
+mod accounts;
+mod describe;
+mod error;
+mod explain;
+mod guard;
+mod handlers;
+mod listener;
+mod listing;
+pub mod near;
+mod openapi;
+mod order;
+mod routes;
+mod tcp_holder;
+
+use std::sync::Arc;
+
+use daemon::NodeHandle;
+
+pub use accounts::Users;
+pub use guard::is_proof;
+pub use listener::{ApiFile, ApiListener, ListenError, Sharing};
+pub use openapi::document;
+pub use routes::{described_routes, router};
+
+/// Prefix of all paths of the API.
+pub const API_PREFIX: &str = "/api/fnode/v1";
+/// Prefix of the paths that are compatible with the Atlas tracker.
+pub const ATLAS_PREFIX: &str = "/api/v2beta";
+/// Response header with the version of the daemon's software.
+pub const VERSION_HEADER: &str = "fnode-version";
+/// Response header of a log: the attempt that wrote it, as `EPOCH.NUMBER`.
+pub const ATTEMPT_HEADER: &str = "fnode-attempt";
+
+/// Request header with a random challenge. A client on loopback sends it before its token, to check that it talks to
+/// the right node.
+pub const CHALLENGE_HEADER: &str = "fnode-challenge";
+/// Response header with the answer to the challenge. Only a process that knows the token can compute it.
+pub const PROOF_HEADER: &str = "fnode-proof";
+/// Path of the socket that other users of the machine connect to.
+pub const SHARED_SOCKET: &str = "/run/fnode/api.sock";
+
+/// State that every handler can use. Cheap to clone.
+#[derive(Clone)]
+pub struct Api {
+    pub node: NodeHandle,
+    /// Properties of this daemon that [`NodeHandle`] does not know.
+    pub facts: Arc<Facts>,
+}
+
+/// Properties of a daemon that do not change after its start.
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    /// Addresses at which other nodes reach this node, as multiaddresses.
+    pub addrs: Vec<String>,
+    /// Address of the API on loopback, `127.0.0.1:PORT`.
+    pub api: String,
+    /// Path of the API's Unix socket. Empty if there is none.
+    pub socket: String,
+    /// The settings with which the daemon was started.
+    pub settings: Vec<api::node::SettingInfo>,
+}

@@ -1,0 +1,546 @@
+//! The listeners of the API: a Unix socket in the data directory, loopback TCP, and a second Unix socket if other
+//! users of the machine have access. The TCP port is opened before the node starts, so that a port conflict is
+//! reported first.
+//!
+//! The kernel reports the user of each connection. Connections of the owner have their own limit, so that other users
+//! and jobs cannot lock the owner out. Unauthenticated clients have strict limits in size and time.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io::{self, Write as _};
+use std::net::SocketAddr;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::{HeaderValue, Request};
+use axum::response::{IntoResponse as _, Response};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, UnixListener};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio_util::task::TaskTracker;
+
+use super::access::Access;
+use super::accounts::Users;
+use super::error::ApiError;
+use super::guard::{Caller, Guard};
+use super::tcp_holder::holder;
+use super::{Api, CHALLENGE_HEADER, PROOF_HEADER, VERSION_HEADER, router};
+use daemon::jobs::processes::{Origin, Peer};
+use daemon::{Home, NodeHandle};
+
+/// Connections on the socket in the data directory. This is enough for all terminals of a busy user and for the jobs.
+const OWNER_SOCKET_LIMITS: Limits = Limits { owner: 256, others: 256, each: 64 };
+/// Connections on the socket for other users.
+const SHARED_SOCKET_LIMITS: Limits = Limits { owner: 16, others: 160, each: 16 };
+/// Connections on loopback. This is enough for a page in each of several browsers. Only the owner has the token.
+const LOOPBACK_LIMITS: Limits = Limits { owner: 96, others: 32, each: 8 };
+/// Maximum time to send the headers of a request. This is also the maximum time between two requests on a connection.
+const HEAD_MAX: Duration = Duration::from_secs(30);
+/// The same time for unknown callers.
+const STRANGER_HEAD_MAX: Duration = Duration::from_secs(5);
+/// Size of the buffer for unread data of a connection, in bytes. Larger request headers are refused.
+const BUFFER_MAX: usize = 64 << 10;
+/// Time to wait after a failure to accept a connection, for example because too many files are open.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Time for unfinished responses when the node shuts down.
+const CLOSING_MAX: Duration = Duration::from_secs(2);
+
+/// Content of `api.json` in the data directory (mode 0600): the address of the API on loopback and its token.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ApiFile {
+    /// Address on loopback, `127.0.0.1:PORT`.
+    pub addr: String,
+    /// The value that `Authorization: Bearer` must have.
+    pub token: String,
+    /// Version of the daemon's software.
+    pub version: String,
+    /// Process id of the daemon.
+    pub pid: u32,
+    /// Path of the API's Unix socket. Absent if the path would be too long for a socket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub socket: Option<PathBuf>,
+    /// Path of the `fnode` program, for programs that start it.
+    #[serde(default)]
+    pub binary: PathBuf,
+}
+
+/// Access for other users of this machine.
+#[derive(Clone, Debug, Default)]
+pub struct Sharing {
+    /// Users with access. Empty by default. There is no second socket then.
+    pub users: Users,
+    /// Path of the socket that every user of the machine can connect to.
+    pub socket: PathBuf,
+}
+
+/// The open listeners of the API.
+pub struct ApiListener {
+    tcp: TcpListener,
+    unix: Option<UnixListener>,
+    shared: Option<UnixListener>,
+    sharing: Sharing,
+    addr: SocketAddr,
+    home: Home,
+    token: String,
+}
+
+/// Why the API cannot listen.
+#[derive(Debug, thiserror::Error)]
+pub enum ListenError {
+    /// The address can be reached from other machines.
+    #[error(
+        "the API would listen on {0}, which other machines reach; \
+         give a loopback address such as 127.0.0.1:4681 with --api"
+    )]
+    NotLoopback(SocketAddr),
+    /// Another program listens on the port.
+    #[error(
+        "port {} on {} is in use by {}; stop that program, or choose another port with --api PORT (0: any free port)",
+        addr.port(), addr.ip(), holder
+    )]
+    PortInUse {
+        addr: SocketAddr,
+        /// The process with the port, if the kernel reports it.
+        holder: String,
+    },
+    /// The operating system refused to listen.
+    #[error("cannot listen on {addr}: {source}; give another address with --api")]
+    Listen { addr: SocketAddr, source: io::Error },
+    /// Another node uses the socket for other users.
+    #[error("{} is in use by another node of this machine; set another path in FNODE_SOCKET", .0.display())]
+    SocketInUse(PathBuf),
+    /// The socket for other users cannot be opened.
+    #[error(
+        "cannot listen on {} for other users: {source}; run the node as root, or set another path in FNODE_SOCKET",
+        path.display()
+    )]
+    Shared { path: PathBuf, source: io::Error },
+    /// A file of the data directory cannot be written.
+    #[error("cannot {verb} {}: {source}; give this user write access, or start with another --home", path.display())]
+    File {
+        /// The failed operation.
+        verb: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
+}
+
+impl ApiFile {
+    /// Reads the file in the data directory `home`. `None` if it does not exist or cannot be read.
+    #[must_use]
+    pub fn read(home: &Path) -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(Home::new(home).api()).ok()?).ok()
+    }
+
+    /// Replaces the file. Only its owner can read it.
+    fn write(&self, path: &Path) -> Result<(), ListenError> {
+        let aside = path.with_extension("new");
+        let write = || {
+            let mut file =
+                std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
+            serde_json::to_writer(&mut file, self)?;
+            file.write_all(b"\n")?;
+            std::fs::rename(&aside, path)
+        };
+        write().map_err(|source| ListenError::File { verb: "write", path: path.to_owned(), source })
+    }
+}
+
+impl ApiListener {
+    /// Opens the TCP port at `addr`. The port may be 0. This does not change the data directory, because it may still
+    /// belong to another daemon.
+    ///
+    /// # Errors
+    /// [`ListenError`], one line.
+    pub async fn open(home: &Home, addr: SocketAddr, sharing: Sharing) -> Result<Self, ListenError> {
+        if !addr.ip().is_loopback() {
+            return Err(ListenError::NotLoopback(addr));
+        }
+        let tcp = TcpListener::bind(addr).await.map_err(|source| match source.kind() {
+            io::ErrorKind::AddrInUse => port_in_use(addr),
+            _ => ListenError::Listen { addr, source },
+        })?;
+        let addr = tcp.local_addr().map_err(|source| ListenError::Listen { addr, source })?;
+        // The token changes with each start. Clients may have sent the old one to a program that took the port of a
+        // stopped daemon.
+        let token = proto::ContentId(rand::random()).to_string();
+        Ok(Self { tcp, unix: None, shared: None, sharing, addr, home: home.clone(), token })
+    }
+
+    /// Opens the Unix sockets and writes `api.json`. After that, the command line finds the node. Call this only when
+    /// the node has locked its data directory.
+    ///
+    /// # Errors
+    /// [`ListenError`], one line.
+    pub fn publish(&mut self) -> Result<(), ListenError> {
+        self.unix = self.open_socket()?;
+        self.shared = if self.sharing.users.is_empty() { None } else { Some(open_shared(&self.sharing.socket)?) };
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        let file = ApiFile {
+            addr: self.addr.to_string(),
+            token: self.token.clone(),
+            version,
+            pid: std::process::id(),
+            socket: self.socket(),
+            binary: std::env::current_exe().unwrap_or_default(),
+        };
+        file.write(&self.home.api())
+    }
+
+    /// `None` if the path of the data directory is too long for a socket. The command line then uses loopback.
+    fn open_socket(&self) -> Result<Option<UnixListener>, ListenError> {
+        let path = self.home.api_socket();
+        let failed = |source| ListenError::File { verb: "listen on", path: path.clone(), source };
+        match std::fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
+            _ => {}
+        }
+        let listener = match UnixListener::bind(&path) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Ok(None),
+            bound => bound.map_err(failed)?,
+        };
+        // The directory has mode 0700. Other users who still reach the socket are jobs that run as another user, or
+        // they are refused.
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o666)).map_err(failed)?;
+        Ok(Some(listener))
+    }
+
+    /// The address on loopback, with the actual port.
+    #[must_use]
+    pub fn addr(&self) -> SocketAddr {
+        self.addr
+    }
+
+    /// Path of the Unix socket, if it is open.
+    #[must_use]
+    pub fn socket(&self) -> Option<PathBuf> {
+        self.unix.as_ref().map(|_| self.home.api_socket())
+    }
+
+    /// Serves requests until `closing` becomes true. Unfinished responses then have two more seconds.
+    pub async fn serve(self, api: Api, closing: watch::Receiver<bool>) {
+        let server = Server {
+            guard: Arc::new(Guard { token: self.token, addr: self.addr }),
+            access: Access::new(api.node.clone()),
+            node: api.node.clone(),
+            router: router(api, closing.clone()),
+            users: Arc::new(self.sharing.users),
+            connections: TaskTracker::new(),
+            closing,
+        };
+        let unix = async {
+            match &self.unix {
+                Some(listener) => server.accept_unix(listener, OWNER_SOCKET_LIMITS).await,
+                None => server.closed().await,
+            }
+        };
+        let shared = async {
+            match &self.shared {
+                Some(listener) => server.accept_unix(listener, SHARED_SOCKET_LIMITS).await,
+                None => server.closed().await,
+            }
+        };
+        tokio::join!(unix, shared, server.accept_tcp(&self.tcp));
+        server.connections.close();
+        let _ = tokio::time::timeout(CLOSING_MAX, server.connections.wait()).await;
+        // The next start also removes stale sockets.
+        if self.unix.is_some() {
+            let _ = std::fs::remove_file(self.home.api_socket());
+        }
+        if self.shared.is_some() {
+            let _ = std::fs::remove_file(&self.sharing.socket);
+        }
+    }
+}
+
+fn port_in_use(addr: SocketAddr) -> ListenError {
+    let holder = holder(addr, None).map_or_else(|| "another program".to_owned(), |holder| holder.to_string());
+    ListenError::PortInUse { addr, holder }
+}
+
+/// Opens the socket for other users of the machine. The kernel reports the user of each connection.
+fn open_shared(path: &Path) -> Result<UnixListener, ListenError> {
+    let failed = |source| ListenError::Shared { path: path.to_owned(), source };
+    let open_to = |path: &Path, mode| std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode));
+    if std::os::unix::net::UnixStream::connect(path).is_ok() {
+        return Err(ListenError::SocketInUse(path.to_owned()));
+    }
+    if let Some(dir) = path.parent().filter(|dir| !dir.exists()) {
+        std::fs::create_dir_all(dir).and_then(|()| open_to(dir, 0o755)).map_err(failed)?;
+    }
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
+        _ => {}
+    }
+    let listener = UnixListener::bind(path).map_err(failed)?;
+    open_to(path, 0o666).map_err(failed)?;
+    Ok(listener)
+}
+
+/// Maximum numbers of simultaneous connections of a listener.
+#[derive(Clone, Copy)]
+struct Limits {
+    /// Connections of the owner and root. Further ones wait.
+    owner: usize,
+    /// Connections of all others. Further ones are closed.
+    others: usize,
+    /// Connections of each other user.
+    each: usize,
+}
+
+/// The group in which a connection is counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Holders {
+    Owner,
+    /// All jobs that run as this user.
+    Jobs(u32),
+    User(u32),
+    /// The kernel does not report the user.
+    Unknown,
+}
+
+impl Holders {
+    fn user(uid: u32) -> Self {
+        if is_owner(uid) { Self::Owner } else { Self::User(uid) }
+    }
+}
+
+/// The connections of a listener, with their limits.
+#[derive(Clone)]
+struct Places {
+    limits: Limits,
+    owner: Arc<Semaphore>,
+    others: Arc<Mutex<BTreeMap<Holders, usize>>>,
+}
+
+/// Permission for one connection. Dropping it frees the place.
+enum Place {
+    Owner { _permit: OwnedSemaphorePermit },
+    Other { places: Places, holders: Holders },
+}
+
+impl Places {
+    fn new(limits: Limits) -> Self {
+        Self { limits, owner: Arc::new(Semaphore::new(limits.owner)), others: Arc::default() }
+    }
+
+    /// Reserves a place for a connection. `None` if there are too many connections.
+    async fn take(&self, holders: Holders) -> Option<Place> {
+        if holders == Holders::Owner {
+            return self.owner.clone().acquire_owned().await.ok().map(|permit| Place::Owner { _permit: permit });
+        }
+        let mut taken = self.others.lock().unwrap_or_else(PoisonError::into_inner);
+        let all: usize = taken.values().sum();
+        let count = taken.get(&holders).copied().unwrap_or(0);
+        if all >= self.limits.others || count >= self.limits.each {
+            return None;
+        }
+        taken.insert(holders, count + 1);
+        Some(Place::Other { places: self.clone(), holders })
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let Self::Other { places, holders } = self else { return };
+        let mut taken = places.others.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(count) = taken.get_mut(holders) {
+            *count -= 1;
+            if *count == 0 {
+                taken.remove(holders);
+            }
+        }
+    }
+}
+
+struct Server {
+    node: NodeHandle,
+    guard: Arc<Guard>,
+    access: Access,
+    router: Router,
+    users: Arc<Users>,
+    connections: TaskTracker,
+    closing: watch::Receiver<bool>,
+}
+
+impl Server {
+    async fn closed(&self) {
+        let _ = self.closing.clone().wait_for(|&closing| closing).await;
+    }
+
+    async fn accept_unix(&self, listener: &UnixListener, limits: Limits) {
+        let places = Places::new(limits);
+        loop {
+            let accepted = tokio::select! {
+                () = self.closed() => return,
+                accepted = listener.accept() => accepted,
+            };
+            let (stream, peer) = match accepted.and_then(|(stream, _)| Ok((Peer::of(&stream)?, stream))) {
+                Ok((peer, stream)) => (stream, peer),
+                Err(error) => {
+                    not_accepted(&error).await;
+                    continue;
+                }
+            };
+            let holders = if self.node.is_from_job(&peer) { Holders::Jobs(peer.uid) } else { Holders::user(peer.uid) };
+            if let Some(place) = self.place(&places, holders).await {
+                self.spawn(stream, caller(peer, self.users.clone(), self.node.clone()), place);
+            }
+        }
+    }
+
+    async fn accept_tcp(&self, listener: &TcpListener) {
+        let places = Places::new(LOOPBACK_LIMITS);
+        loop {
+            let accepted = tokio::select! {
+                () = self.closed() => return,
+                accepted = listener.accept() => accepted,
+            };
+            match accepted {
+                Ok((stream, from)) => {
+                    let holder = holder(from, Some(self.guard.addr));
+                    let holders = holder.map_or(Holders::Unknown, |holder| Holders::user(holder.uid));
+                    let Some(place) = self.place(&places, holders).await else { continue };
+                    // Small responses must not wait for a full TCP segment.
+                    let _ = stream.set_nodelay(true);
+                    self.spawn(stream, std::future::ready(Caller::Loopback), place);
+                }
+                Err(error) => not_accepted(&error).await,
+            }
+        }
+    }
+
+    /// Reserves a place for a connection. `None` if there are too many connections, or if the node shuts down.
+    async fn place(&self, places: &Places, holders: Holders) -> Option<Place> {
+        tokio::select! {
+            () = self.closed() => None,
+            place = places.take(holders) => place,
+        }
+    }
+
+    /// Serves a connection in its own task, which holds `place` until the end.
+    fn spawn<S>(&self, stream: S, caller: impl Future<Output = Caller> + Send + 'static, place: Place)
+    where
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
+        let responder =
+            Responder { guard: self.guard.clone(), access: self.access.clone(), router: self.router.clone() };
+        let closing = self.closing.clone();
+        self.connections.spawn(async move {
+            serve(stream, caller.await, responder, closing).await;
+            drop(place);
+        });
+    }
+}
+
+fn is_owner(uid: u32) -> bool {
+    uid == 0 || uid == rustix::process::getuid().as_raw()
+}
+
+/// Determines the caller of a connection from what the kernel reports.
+async fn caller(peer: Peer, users: Arc<Users>, node: NodeHandle) -> Caller {
+    match node.origin(&peer).await {
+        Origin::Job(job) => return Caller::Job(job),
+        Origin::UnknownJob => return Caller::UnknownJob,
+        Origin::External if is_owner(peer.uid) => return Caller::Owner { uid: peer.uid },
+        Origin::External => {}
+    }
+    let admitted = tokio::task::spawn_blocking(move || users.admit(peer.uid)).await;
+    admitted.ok().flatten().map_or(Caller::Stranger, |name| Caller::User { name })
+}
+
+async fn serve<S>(stream: S, caller: Caller, responder: Responder, mut closing: watch::Receiver<bool>)
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let is_known = matches!(caller, Caller::Owner { .. } | Caller::User { .. } | Caller::Job(_));
+    let service = service_fn(move |request| handle_request(responder.clone(), caller.clone(), request));
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(if is_known { HEAD_MAX } else { STRANGER_HEAD_MAX });
+    http.max_buf_size(BUFFER_MAX);
+    let mut connection = Box::pin(http.serve_connection(TokioIo::new(stream), service));
+    let result = tokio::select! {
+        result = connection.as_mut() => result,
+        () = async { drop(closing.wait_for(|&closing| closing).await) } => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = result {
+        tracing::trace!(%error, "a connection to the API failed");
+    }
+}
+
+async fn not_accepted(error: &io::Error) {
+    tracing::debug!(%error, "cannot accept a connection to the API");
+    tokio::time::sleep(ACCEPT_PAUSE).await;
+}
+
+/// Everything that is needed to respond to a request.
+#[derive(Clone)]
+struct Responder {
+    guard: Arc<Guard>,
+    access: Access,
+    router: Router,
+}
+
+/// Handles a request: authentication, access rights, the handler, and the headers of every response.
+async fn handle_request(
+    Responder { guard, access, router }: Responder,
+    caller: Caller,
+    mut request: Request<Incoming>,
+) -> Result<Response, Infallible> {
+    let challenge = request.headers().get(CHALLENGE_HEADER);
+    let proof = challenge.and_then(|challenge| guard.answer_challenge(challenge.as_bytes()));
+    let allowed = match guard.check(&caller, request.uri(), request.headers()) {
+        Ok(()) => access.check(&caller, &mut request).await,
+        Err(body) => Err(ApiError(body)),
+    };
+    let mut response = match allowed {
+        Err(refusal) => refusal.into_response(),
+        Ok(()) => {
+            request.extensions_mut().insert(caller);
+            TowerToHyperService::new(router).call(request).await?
+        }
+    };
+    let headers = response.headers_mut();
+    headers.insert(VERSION_HEADER, HeaderValue::from_static(env!("CARGO_PKG_VERSION")));
+    headers.insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+    headers.entry("cache-control").or_insert(HeaderValue::from_static("no-store"));
+    if let Some(proof) = proof.and_then(|proof| HeaderValue::from_str(&proof).ok()) {
+        headers.insert(PROOF_HEADER, proof);
+    }
+    Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use fixtures::attack::attack_lenient;
+    use fixtures::golden::{Sample, check};
+
+    #[test]
+    fn golden_api_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = Home::new(dir.path()).api();
+        let (addr, token) = ("127.0.0.1:4681".to_owned(), "0f".repeat(32));
+        let file =
+            ApiFile { addr, token, version: "0.1.0".to_owned(), pid: 4_711, socket: None, binary: "/bin/fnode".into() };
+        file.write(&path).unwrap();
+        let text = std::fs::read_to_string(&path).unwrap();
+        check("http.ApiFile", &[Sample::text("api.json", &file, &text)]);
+        attack_lenient("api.json", text.as_bytes(), 20, |bytes| {
+            std::fs::write(&path, bytes).unwrap();
+            ApiFile::read(dir.path()).is_some()
+        });
+    }
+}

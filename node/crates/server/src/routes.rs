@@ -1,0 +1,280 @@
+//! The table of all routes. The router and the OpenAPI document are both made from it, so they cannot differ.
+
+use axum::Router;
+use axum::extract::DefaultBodyLimit;
+use axum::http::Method;
+use axum::routing::{MethodFilter, MethodRouter, on};
+use proto::codec::BODY_MAX;
+use tokio::sync::watch;
+use utoipa::ToSchema;
+
+use super::error::ApiError;
+use super::handlers::{
+    atlas, blobs, cache, cluster, events, explain, jobs, logs, members, nodes, points, projects, record, runs, secrets,
+    settings, submit, track,
+};
+use super::openapi::Described;
+use super::{API_PREFIX, ATLAS_PREFIX, Api};
+use api::atlas::{
+    AtlasDescription, AtlasListing, AtlasLog, AtlasNote, AtlasNoteRequest, AtlasOverview, AtlasOverviewQuery,
+    AtlasProject, AtlasQuery, AtlasTagRequest,
+};
+use api::blob::{BlobCheck, BlobResponse, BundleResponse, FetchEvent, Outputs, OutputsQuery};
+use api::cache::{
+    CacheCheckRequest, CacheChecked, CacheCollectRequest, CacheCollected, CacheKeepRequest, CachePurgeRequest,
+    CachePurged, CacheQuery, CacheStats, CacheValue, CacheValues, CacheWhy,
+};
+use api::error::{ErrorBody, ErrorCode};
+use api::explain::JobExplanation;
+use api::job::{JobDetails, JobPage, JobQuery, LogEvent, LogQuery, MarkRequest, MemberQuery, OneJobQuery, WaitQuery};
+use api::node::{
+    DrainRequest, LabelRequest, LimitRequest, NodeInfo, NodeStatus, Nodes, RemoveNodeQuery, SettingsInfo, Status,
+};
+use api::part::PartRequest;
+use api::project::{ProjectInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
+use api::submit::{RerunRequest, SubmitRequest, SubmitResponse};
+use api::track::{
+    Artifacts, FollowQuery, MetricSeries, RunRequest, RunResponse, SeriesNames, SeriesNamesQuery, SeriesQuery,
+};
+use api::{
+    CollectRequest, Collected, Done, EventInfo, EventQuery, Findings, Invitation, InviteRequest, SecretNames,
+    ShutdownRequest,
+};
+use daemon::SECRET_MAX;
+
+/// Maximum size of a JSON request. The largest valid job specification fits, even if every character is escaped.
+const JSON_MAX: usize = 2 << 20;
+
+/// State of the router, which every handler can extract.
+#[derive(Clone)]
+pub(crate) struct Shared {
+    pub(crate) api: Api,
+    /// Becomes true when the node shuts down. Streams end then.
+    pub(crate) closing: watch::Receiver<bool>,
+}
+
+/// A route: its description for the OpenAPI document, and its handler.
+pub struct Route {
+    pub method: Method,
+    /// [`API_PREFIX`] or [`ATLAS_PREFIX`].
+    pub prefix: &'static str,
+    /// Path after the prefix, with parameters in braces, such as `/jobs/{id}`.
+    pub path: &'static str,
+    /// One line for the OpenAPI document.
+    pub summary: &'static str,
+    /// Query parameters.
+    pub query: Option<Described>,
+    /// Request body.
+    pub body: Body,
+    /// Response body.
+    pub answer: ResponseKind,
+    body_max: usize,
+    handler: MethodRouter<Shared>,
+}
+
+/// Request body of a route.
+pub enum Body {
+    None,
+    Json(Described),
+    /// Raw bytes.
+    Bytes,
+}
+
+/// Response body of a route.
+pub enum ResponseKind {
+    Json(Described),
+    /// The OpenAPI document.
+    Page,
+    /// Raw bytes.
+    Bytes,
+    /// Server-sent events.
+    Events(Described),
+    /// A log: raw bytes, or server-sent events if the client asks for them.
+    Log(Described),
+}
+
+impl Route {
+    fn new<H, T>(method: Method, path: &'static str, summary: &'static str, handler: H) -> Self
+    where
+        H: axum::handler::Handler<T, Shared>,
+        T: 'static,
+    {
+        let filter = MethodFilter::try_from(method.clone()).expect("the table contains only standard methods");
+        let handler = on(filter, handler);
+        let (query, body, answer) = (None, Body::None, ResponseKind::Bytes);
+        let prefix = API_PREFIX;
+        Self { method, prefix, path, summary, query, body, answer, body_max: 0, handler }
+    }
+
+    fn asks<Q: ToSchema>(mut self) -> Self {
+        self.query = Some(Described::of::<Q>());
+        self
+    }
+
+    fn takes<B: ToSchema>(mut self) -> Self {
+        self.body = Body::Json(Described::of::<B>());
+        self.body_max = JSON_MAX;
+        self
+    }
+
+    fn takes_bytes(mut self, max: usize) -> Self {
+        self.body = Body::Bytes;
+        self.body_max = max;
+        self
+    }
+
+    fn gives<A: ToSchema>(mut self) -> Self {
+        self.answer = ResponseKind::Json(Described::of::<A>());
+        self
+    }
+
+    fn of_atlas(self) -> Self {
+        Self { prefix: ATLAS_PREFIX, ..self }
+    }
+
+    /// The operation's id in the OpenAPI document, such as `get_jobs_id_log`.
+    #[must_use]
+    pub fn operation_id(&self) -> String {
+        let whole = if self.prefix == API_PREFIX { self.path.to_owned() } else { format!("atlas{}", self.path) };
+        let path: String = whole.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
+        let parts = path.split('_').filter(|part| !part.is_empty());
+        std::iter::once(self.method.as_str().to_lowercase().as_str()).chain(parts).collect::<Vec<_>>().join("_")
+    }
+}
+
+/// Every route, in the order of the OpenAPI document.
+#[must_use]
+pub fn described_routes() -> Vec<Route> {
+    own_routes().into_iter().chain(cache_routes()).chain(atlas_routes()).collect()
+}
+
+/// Routes of this API, without those of the cache.
+#[rustfmt::skip]
+fn own_routes() -> Vec<Route> {
+    use Method as M;
+    let mut events = Route::new(M::GET, "/events", "Stream events of the cluster", events::events).asks::<EventQuery>();
+    events.answer = ResponseKind::Events(Described::of::<EventInfo>());
+    let mut fetch = Route::new(M::GET, "/jobs/{id}/outputs/fetch", "Fetch the outputs of a job to this node and stream the progress", blobs::fetch_outputs).asks::<OutputsQuery>();
+    fetch.answer = ResponseKind::Events(Described::of::<FetchEvent>());
+    let mut log = Route::new(M::GET, "/jobs/{id}/log", "Get or follow the log of a job", logs::log).asks::<LogQuery>();
+    log.answer = ResponseKind::Log(Described::of::<LogEvent>());
+    let mut points = Route::new(M::GET, "/jobs/{id}/series/{key}/events", "Stream new points of a metric", points::follow).asks::<FollowQuery>();
+    points.answer = ResponseKind::Events(Described::of::<MetricSeries>());
+    let mut page = Route::new(M::GET, "/openapi.json", "Get this document", cluster::openapi);
+    page.answer = ResponseKind::Page;
+    vec![
+        page,
+        Route::new(M::GET, "/node", "Get the answering node", cluster::node).gives::<NodeInfo>(),
+        Route::new(M::GET, "/status", "Get an overview: nodes, free resources and unfinished jobs", cluster::status).gives::<Status>(),
+        Route::new(M::GET, "/doctor", "Check this machine for problems", cluster::doctor).gives::<Findings>(),
+        Route::new(M::GET, "/storage", "Check the object stores that this node writes to", cluster::storage).gives::<Findings>(),
+        Route::new(M::POST, "/invite", "Create a ticket with which a new node can join", cluster::invite).takes::<InviteRequest>().gives::<Invitation>(),
+        Route::new(M::GET, "/settings", "Get the settings that this node uses", settings::show).gives::<SettingsInfo>(),
+        Route::new(M::POST, "/limits", "Change how much of this machine is offered to jobs", settings::limit).takes::<LimitRequest>().gives::<Done>(),
+        Route::new(M::POST, "/pause", "Stop accepting jobs on this node", cluster::pause).gives::<Done>(),
+        Route::new(M::POST, "/resume", "Accept jobs on this node again", cluster::resume).gives::<Done>(),
+        Route::new(M::POST, "/shutdown", "Shut down the daemon of this node", cluster::shutdown).takes::<ShutdownRequest>().gives::<Done>(),
+        Route::new(M::POST, "/gc", "Remove files that are no longer needed from this node", cluster::gc).takes::<CollectRequest>().gives::<Collected>(),
+        events,
+        Route::new(M::GET, "/nodes", "List all nodes", nodes::list).gives::<Nodes>(),
+        Route::new(M::GET, "/nodes/{node}", "Get a node by name, id or id prefix", nodes::show).gives::<NodeStatus>(),
+        Route::new(M::DELETE, "/nodes/{node}", "Remove a node from the cluster permanently", nodes::remove).asks::<RemoveNodeQuery>().gives::<Done>(),
+        Route::new(M::PUT, "/nodes/{node}/drained", "Drain a node, or let it accept jobs again", nodes::drain).takes::<DrainRequest>().gives::<Done>(),
+        Route::new(M::PATCH, "/nodes/{node}/labels", "Change the labels of a node", nodes::label).takes::<LabelRequest>().gives::<Done>(),
+        Route::new(M::POST, "/bundles", "Register the manifest of a bundle and get the ids of its missing files", blobs::bundle).takes_bytes(BODY_MAX + 64).gives::<BundleResponse>(),
+        Route::new(M::GET, "/blobs/{id}", "Get the content of a blob that is on this node", blobs::get),
+        Route::new(M::POST, "/blobs/{id}/check", "Verify the hash of a blob and remove a damaged one, so that it is fetched again", blobs::check).gives::<BlobCheck>(),
+        Route::new(M::PUT, "/blobs/{id}", "Store a blob under its content id", blobs::put).takes_bytes(usize::MAX).gives::<BlobResponse>(),
+        Route::new(M::GET, "/jobs", "List jobs, the newest first", jobs::list).asks::<JobQuery>().gives::<JobPage>(),
+        Route::new(M::POST, "/jobs", "Submit a job or an array", submit::submit).takes::<SubmitRequest>().gives::<SubmitResponse>(),
+        Route::new(M::GET, "/jobs/{id}", "Get a job by id, unique prefix or name. The newest job with a name is meant", jobs::show).asks::<OneJobQuery>().gives::<JobDetails>(),
+        Route::new(M::DELETE, "/jobs/{id}", "Delete a job that has ended", jobs::delete).gives::<Done>(),
+        Route::new(M::GET, "/jobs/{id}/members", "List the jobs of an array", members::list).asks::<MemberQuery>().gives::<JobPage>(),
+        Route::new(M::GET, "/jobs/{id}/explanation", "Explain why a job waits", explain::show).gives::<JobExplanation>(),
+        Route::new(M::GET, "/jobs/{id}/wait", "Wait until a job has ended or the timeout has passed", jobs::wait).asks::<WaitQuery>().gives::<JobDetails>(),
+        Route::new(M::POST, "/jobs/{id}/stop", "Stop a job", jobs::stop).gives::<Done>(),
+        Route::new(M::POST, "/jobs/{id}/rerun", "Submit a job again, with the same or with new files", submit::rerun).takes::<RerunRequest>().gives::<SubmitResponse>(),
+        Route::new(M::POST, "/jobs/{id}/parts", "Submit a part of a running job", submit::part).takes::<PartRequest>().gives::<SubmitResponse>(),
+        Route::new(M::PATCH, "/jobs/{id}/marks", "Change the note, the tags and other marks of a job", jobs::mark).takes::<MarkRequest>().gives::<Done>(),
+        Route::new(M::GET, "/jobs/{id}/outputs", "List the files that a job created or changed", blobs::outputs).asks::<OutputsQuery>().gives::<Outputs>(),
+        fetch,
+        Route::new(M::GET, "/jobs/{id}/bundle", "List the files that were submitted with a job", blobs::bundle_files).gives::<Outputs>(),
+        Route::new(M::GET, "/jobs/{id}/diff", "Get the uncommitted changes of the git checkout that a job was submitted from", record::diff),
+        log,
+        Route::new(M::GET, "/jobs/{id}/series", "List the names of a job's metrics", track::names).asks::<SeriesNamesQuery>().gives::<SeriesNames>(),
+        Route::new(M::GET, "/jobs/{id}/series/{key}", "Get the points of a metric, also while the job runs", track::series).asks::<SeriesQuery>().gives::<MetricSeries>(),
+        points,
+        Route::new(M::GET, "/jobs/{id}/artifacts", "List the artifacts of a job", track::artifacts).gives::<Artifacts>(),
+        Route::new(M::GET, "/jobs/{id}/artifacts/{file}", "Get the content of an artifact", track::artifact),
+        Route::new(M::POST, "/runs", "Track a process that already runs on this node as a job", runs::begin).takes::<RunRequest>().gives::<RunResponse>(),
+        Route::new(M::GET, "/projects", "List all projects", projects::list).gives::<Projects>(),
+        Route::new(M::GET, "/projects/{name}", "Get a project", projects::show).gives::<ProjectInfo>(),
+        Route::new(M::PUT, "/projects/{name}", "Set the description of a project", projects::describe).takes::<ProjectRequest>().gives::<Done>(),
+        Route::new(M::GET, "/projects/{name}/notes", "List the notes on a project, the oldest first", projects::notes).gives::<ProjectNotes>(),
+        Route::new(M::POST, "/projects/{name}/notes", "Add a note to a project", projects::note).takes::<ProjectNoteRequest>().gives::<Done>(),
+        Route::new(M::GET, "/secrets", "List the names of this node's secrets", secrets::list).gives::<SecretNames>(),
+        Route::new(M::PUT, "/secrets/{name}", "Store a secret on this node", secrets::set).takes_bytes(SECRET_MAX + 1).gives::<Done>(),
+        Route::new(M::DELETE, "/secrets/{name}", "Delete a secret from this node", secrets::remove).gives::<Done>(),
+    ]
+}
+
+/// Routes about cached results.
+#[rustfmt::skip]
+fn cache_routes() -> Vec<Route> {
+    use Method as M;
+    vec![
+        Route::new(M::GET, "/cache/stats", "Get the size of the cache and the computing time that it saved", cache::stats).gives::<CacheStats>(),
+        Route::new(M::POST, "/cache/check", "Verify the hashes of cached results on this node", cache::check).takes::<CacheCheckRequest>().gives::<CacheChecked>(),
+        Route::new(M::POST, "/cache/gc", "Remove the least used cached results from this node", cache::gc).takes::<CacheCollectRequest>().gives::<CacheCollected>(),
+        Route::new(M::GET, "/cache/values", "List cached results, the newest first", cache::list).asks::<CacheQuery>().gives::<CacheValues>(),
+        Route::new(M::GET, "/cache/values/{key}", "Get a cached result by key or unique prefix", cache::show).gives::<CacheValue>(),
+        Route::new(M::DELETE, "/cache/values/{key}", "Remove a cached result from every node", cache::purge).gives::<Done>(),
+        Route::new(M::POST, "/cache/values/{key}/keep", "Protect a cached result from eviction, or end the protection", cache::keep).takes::<CacheKeepRequest>().gives::<Done>(),
+        Route::new(M::POST, "/cache/purge", "Remove the cached results of a function, project or user from every node", cache::purge_many).takes::<CachePurgeRequest>().gives::<CachePurged>(),
+        Route::new(M::GET, "/cache/values/{key}/why", "Explain why a result was computed again", cache::why).gives::<CacheWhy>(),
+    ]
+}
+
+/// Routes that are compatible with the Atlas tracker.
+#[rustfmt::skip]
+fn atlas_routes() -> Vec<Route> {
+    use Method as M;
+    let routes = vec![
+        Route::new(M::GET, "/projects", "List all projects", atlas::list).gives::<Vec<AtlasProject>>(),
+        Route::new(M::GET, "/projects/{project}/job_listing", "List the jobs of a project", atlas::listing).asks::<AtlasQuery>().gives::<AtlasListing>(),
+        Route::new(M::DELETE, "/projects/{project}/job_listing/{job}", "Delete a job that has ended", atlas::delete).gives::<Done>(),
+        Route::new(M::GET, "/projects/{project}/job_listing/{job}/{order}", "List the jobs of a project, sorted by one column", atlas::sorted).gives::<AtlasListing>(),
+        Route::new(M::GET, "/projects/{project}/job_listing/{job}/logs", "Get the log of a job", atlas::logs).gives::<AtlasLog>(),
+        Route::new(M::POST, "/projects/{project}/job_listing/{job}/tags", "Add a tag to a job", atlas::tag).takes::<AtlasTagRequest>().gives::<Done>(),
+        Route::new(M::DELETE, "/projects/{project}/job_listing/{job}/tags/{key}", "Remove a tag from a job", atlas::untag).gives::<Done>(),
+        Route::new(M::GET, "/projects/{project}/description", "Get the description of a project", atlas::description).gives::<AtlasDescription>(),
+        Route::new(M::PUT, "/projects/{project}/description", "Set the description of a project", atlas::describe).takes::<AtlasDescription>().gives::<AtlasDescription>(),
+        Route::new(M::GET, "/projects/{project}/note_listing", "List the notes on a project, the oldest first", atlas::notes).gives::<Vec<AtlasNote>>(),
+        Route::new(M::POST, "/projects/{project}/note_listing", "Add a note to a project", atlas::note).takes::<AtlasNoteRequest>().gives::<Done>(),
+        Route::new(M::GET, "/projects/{project}/overview_metrics", "Get the metrics of all jobs of a project", atlas::overview).asks::<AtlasOverviewQuery>().gives::<AtlasOverview>(),
+    ];
+    routes.into_iter().map(Route::of_atlas).collect()
+}
+
+/// The router of all routes. Streams end when `closing` becomes true.
+pub fn router(api: Api, closing: watch::Receiver<bool>) -> Router {
+    let mut routes = Router::new();
+    for route in described_routes() {
+        let limit = match route.body_max {
+            // The handler of blobs limits the size itself while it writes them.
+            usize::MAX => DefaultBodyLimit::disable(),
+            max => DefaultBodyLimit::max(max),
+        };
+        routes = routes.route(&format!("{}{}", route.prefix, route.path), route.handler.layer(limit));
+    }
+    routes.fallback(no_route).method_not_allowed_fallback(no_method).with_state(Shared { api, closing })
+}
+
+async fn no_route() -> ApiError {
+    ApiError(ErrorBody::not_found("this path does not exist", "see /api/fnode/v1/openapi.json"))
+}
+
+async fn no_method(method: Method) -> ApiError {
+    let message = format!("this path does not support {method}");
+    ApiError(ErrorBody::new(ErrorCode::MethodNotAllowed, message, "see /api/fnode/v1/openapi.json"))
+}
