@@ -1,0 +1,20 @@
+//! Tests of clusters of real processes. They are one binary, so that `lab` is compiled only once.
+
+mod adoption;
+mod both_killed;
+mod cache;
+mod control;
+mod documentation;
+mod host_death;
+mod joining;
+mod lab;
+mod netns_catch_up;
+mod netns_cut_off;
+mod netns_partition;
+mod netns_snapshot;
+mod removal;
+mod replication;
+mod return;
+mod storage;
+mod submit;
+mod upgrade;

@@ -1,0 +1,100 @@
+//! A member that was removed stays outside, with everything that it knows, and nothing that it submitted goes on.
+
+use std::path::Path;
+use std::str::FromStr as _;
+
+use crate::lab::output::text;
+use crate::lab::{Lab, Launch, SOON, wait_for};
+use proto::ticket::{Secret, Ticket};
+use serde_json::Value;
+
+/// Everything that a node knows of its cluster's secrets.
+fn secrets(home: &Path) -> Vec<Secret> {
+    let file = std::fs::read_to_string(home.join("cluster.json")).expect("the cluster's file");
+    let file: Value = serde_json::from_str(&file).expect("JSON");
+    let secret = |stored: &Value| Secret {
+        number: stored["number"].as_u64().and_then(|number| u32::try_from(number).ok()).expect("a number"),
+        key: proto::ContentId::from_str(text(stored, "key")).expect("32 bytes").0,
+    };
+    file["secrets"].as_array().expect("a list").iter().map(secret).collect()
+}
+
+#[test]
+fn a_removed_member_does_not_learn_the_new_secret() {
+    let mut lab = Lab::start(4);
+    let ticket = Ticket::from_str(&lab.invite(0)).expect("fnode prints tickets");
+    lab.fnode(0, &["node", "remove", "n3", "--yes"]).ok();
+    for node in 0..3 {
+        wait_for("the members have the new secret", SOON, || (secrets(lab.home(node))[0].number == 2).then_some(()));
+    }
+    // Whoever has a copy of its data directory can make tickets of all secrets in it, for a node with a new identity.
+    let known = secrets(lab.home(3));
+    assert_eq!(known.iter().map(|secret| secret.number).collect::<Vec<_>>(), [1]);
+    let stranger = lab.add_apart(&Launch::default());
+    for secret in known {
+        let forged = Ticket { secret, ..ticket.clone() };
+        lab.launch_refused(stranger, Some(&forged.to_text().unwrap())).refused(&["cannot join"]);
+    }
+    lab.wait_for_members(&[0, 1, 2]);
+}
+
+#[test]
+fn who_enters_through_a_member_that_was_away_is_disconnected_once_that_one_is_back() {
+    let mut lab = Lab::start(3);
+    let old_ticket = lab.invite(1);
+    lab.kill_host(1);
+    lab.wait_until_missed(0, 1);
+    lab.fnode(0, &["node", "remove", "n2", "--yes"]).ok();
+    wait_for("the new secret is on the disk", SOON, || (secrets(lab.home(0))[0].number == 2).then_some(()));
+    lab.kill_host(2);
+    lab.kill_host(0);
+    // Only the member that knows nothing of all this can be reached, and a ticket of earlier days is good there.
+    lab.restart(1);
+    let stranger = lab.add_apart(&Launch::default());
+    lab.launch(stranger, Some(&old_ticket));
+    lab.wait_until_ready(stranger);
+    lab.wait_for_members(&[1, stranger]);
+    let job = lab.submit_id(stranger, &["--node", "n1"], "sleep 600");
+    lab.wait_state(1, &job, SOON, &["running"]);
+
+    lab.restart(0);
+    lab.wait_for_members(&[0, 1]);
+    wait_for("the stranger sees nobody", SOON, || (lab.alive(stranger) == ["n3"]).then_some(()));
+    lab.wait_state(0, &job, SOON, &["stopped"]);
+    // It could be a colleague who joined while the others were away: there is a way back.
+    wait_for("the stranger says what it needs", SOON, || {
+        lab.fnode(stranger, &["status"]).ok().stdout.contains("fnode invite").then_some(())
+    });
+    let ticket = lab.invite(0);
+    lab.shutdown(stranger);
+    lab.launch(stranger, Some(&ticket));
+    lab.wait_until_ready(stranger);
+    lab.wait_for_members(&[0, 1, stranger]);
+}
+
+#[test]
+fn jobs_that_were_submitted_on_a_removed_node_are_stopped_unless_they_are_kept() {
+    let lab = Lab::start(4);
+    let jobs = [2, 3].map(|node| lab.submit_id(node, &["--node", "n0"], "sleep 600"));
+    jobs.iter().for_each(|job| drop(lab.wait_state(1, job, SOON, &["running"])));
+    lab.fnode(1, &["node", "remove", "n2", "--yes"]).ok();
+    lab.wait_state(1, &jobs[0], SOON, &["stopped"]);
+    lab.fnode(1, &["node", "remove", "n3", "--keep-jobs", "--yes"]).ok();
+    lab.wait_for_members(&[0, 1]);
+    assert_eq!(text(&lab.job(1, &jobs[1]), "state"), "running");
+    lab.fnode(1, &["stop", &jobs[1]]).ok();
+}
+
+#[test]
+fn a_ticket_of_earlier_days_can_be_revoked() {
+    let mut lab = Lab::start(2);
+    let old = lab.invite(0);
+    let new = lab.fnode(1, &["invite", "--revoke"]).ok().stdout;
+    lab.wait_for_members(&[0, 1]);
+    let third = lab.add_apart(&Launch::default());
+    wait_for("the other member has the new secret", SOON, || (secrets(lab.home(0))[0].number == 2).then_some(()));
+    lab.launch_refused(third, Some(&old)).refused(&["cannot join"]);
+    lab.launch(third, Some(new.trim()));
+    lab.wait_until_ready(third);
+    lab.wait_for_members(&[0, 1, third]);
+}

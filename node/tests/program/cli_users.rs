@@ -1,0 +1,281 @@
+//! Jobs of several users of the operating system on one node, and what they see of its data directory.
+//! The users exist only for the daemon: it is started where another `/etc/passwd` lies over the machine's.
+
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use crate::harness::{Node, START};
+
+/// Numbers that no machine gives to people.
+const ADA: u32 = 59_001;
+const BOB: u32 = 59_002;
+
+/// Starts the daemon of a node for which the users `ada` and `bob` exist; `None`, with a reason, where that is impossible.
+fn started() -> Option<Node> {
+    started_with("FNODE_CACHE_TRUST", "everyone")
+}
+
+/// The same, with one more variable.
+fn started_with(name: &str, value: &str) -> Option<Node> {
+    if !rustix::process::geteuid().is_root() {
+        eprintln!("skipped: only root starts processes as other users");
+        return None;
+    }
+    let node = Node::new();
+    let users = std::fs::read_to_string("/etc/passwd").unwrap()
+        + &format!("ada:x:{ADA}:{ADA}::/nonexistent:/bin/sh\nbob:x:{BOB}:{BOB}::/nonexistent:/bin/sh\n");
+    std::fs::write(node.file("passwd"), users).unwrap();
+    let script = "mount --bind \"$0\" /etc/passwd && exec \"$@\"";
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "--propagation", "private", "sh", "-c", script]).arg(node.file("passwd"));
+    let start = node.command(&START);
+    command.arg(start.get_program()).args(start.get_args()).env_clear().stdin(Stdio::null());
+    command.envs(start.get_envs().filter_map(|(name, value)| Some((name, value?)))).env_remove("FNODE_JOBS_AS");
+    command.env(name, value);
+    let output = command.output().unwrap();
+    if String::from_utf8_lossy(&output.stderr).contains("unshare") {
+        eprintln!("skipped: this container may make no mount namespace");
+        return None;
+    }
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Some(node)
+}
+
+/// What a job of `user` prints.
+fn output(node: &Node, user: &str, script: &str) -> String {
+    let submit = ["submit", "--no-bundle", "--follow", "--", "sh", "-c", script];
+    let output = node.command(&submit).env("USER", user).env("FNODE_USER", user).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn jobs_run_as_who_submitted_them_and_keep_out_of_each_other_s_files() {
+    let Some(node) = started() else { return };
+    let who = "echo $(id -u) $(id -g) $USER; umask 0; echo private > file; pwd";
+    let ada = output(&node, "ada", &format!("{who}; touch $FNODE_CHECKPOINT_DIR/x $FNODE_ARTIFACTS_DIR/x $TMPDIR/x"));
+    let mut lines = ada.lines();
+    assert_eq!(lines.next(), Some(format!("{ADA} {ADA} ada").as_str()));
+    // Nobody's name on this machine: a user of its own, neither root nor a person.
+    let stranger: u32 = output(&node, "eve", "id -u").trim().parse().unwrap();
+    assert!(stranger >= 60_000, "{stranger}");
+    assert_eq!(output(&node, "root", "id -u"), "0\n");
+    // Jobs may submit jobs, whoever they run as.
+    for user in ["ada", "eve"] {
+        output(&node, user, &format!("$FNODE_BIN submit --no-bundle --project of-{user} -- true"));
+        let part = &node.json(&["jobs", "--project", &format!("of-{user}")])["jobs"][0];
+        assert_eq!(part["user"], user, "{part}");
+    }
+    for user in ["ada", "eve", "root"] {
+        let told = output(&node, user, "env -i $FNODE_BIN --home $FNODE_HOME invite 2>&1; true");
+        assert!(told.starts_with("fnode: a job may not do that"), "{user}: {told}");
+        let told = output(&node, user, "FNODE_USER=bob $FNODE_BIN submit --no-bundle -- true 2>&1; true");
+        assert!(told.starts_with(&format!("fnode: this is a job of {user}, which cannot act for")), "{told}");
+    }
+
+    let waits = "pwd; while [ ! -e $TMPDIR/go ]; do sleep 0.1; done";
+    let mut running = node.command(&["submit", "--no-bundle", "--follow", "--", "sh", "-c", waits]);
+    let mut running = running.env("USER", "ada").env("FNODE_USER", "ada").stdout(Stdio::piped()).spawn().unwrap();
+    let mut directory = String::new();
+    std::io::BufRead::read_line(&mut std::io::BufReader::new(running.stdout.take().unwrap()), &mut directory).unwrap();
+    let directory = directory.trim();
+    let spy = format!("ls {directory} 2>/dev/null || echo closed; id -u");
+    assert_eq!(output(&node, "bob", &spy), format!("closed\n{BOB}\n"));
+    std::fs::write(std::path::Path::new(directory).with_file_name("tmp").join("go"), "").unwrap();
+    assert!(running.wait().unwrap().success());
+}
+
+#[test]
+fn a_job_of_another_user_has_no_directory_written_by_the_node() {
+    let Some(node) = started() else { return };
+    let place = node.file("closed");
+    std::fs::create_dir(&place).unwrap();
+    let archive = format!("file://{}", place.display());
+    let submit = ["submit", "--no-bundle", "--wait", "--archive", &archive, "--", "sh", "-c", "echo x > file"];
+    // Jobs are archived in the order of their ends.
+    for user in ["ada", "root"] {
+        let output = node.command(&submit).env("FNODE_USER", user).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+    let deadline = Instant::now() + Duration::from_secs(30);
+    let archived = || std::fs::read_dir(place.join("archive")).map_or(0, Iterator::count);
+    while archived() == 0 {
+        assert!(Instant::now() < deadline, "root's job is not archived: {}", node.ok(&["jobs"]));
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    assert_eq!(archived(), 1, "only root's job");
+}
+
+#[test]
+fn the_keys_of_the_node_are_hidden_from_every_job() {
+    let Some(node) = started() else { return };
+    assert_eq!(node.run_with(&["secret", "set", "TOKEN"], "abc").code, Some(0));
+    for user in ["ada", "root"] {
+        let list = output(&node, user, "cd $FNODE_HOME && for f in *; do test -r $f && echo $f; done; true");
+        for name in ["identity", "cluster.json", "api.json", "secrets", "store", "elsewhere"] {
+            assert!(node.home().join(name).exists() || name == "elsewhere", "{name}");
+            assert!(!list.lines().any(|line| line == name), "{user}: {list}");
+        }
+        let write = "for d in sdk environments blobs run; do touch $FNODE_HOME/$d/x 2>/dev/null && echo $d; done; true";
+        assert_eq!(output(&node, user, write), "", "{user}");
+        let import = "python3 -c 'import foundations; print(foundations.__name__)'";
+        assert_eq!(output(&node, "root", import), "foundations\n");
+    }
+}
+
+/// A build backend that a package brings itself, so that nothing is downloaded. Its module says what the code that ran during the
+/// installation has seen; a process of it tries to stay.
+const BACKEND: &str = r#"
+import os, subprocess, zipfile
+
+def seen():
+    home = HOME
+    files = [name for name in ("identity", "secrets", "store", "jobs") if os.path.exists(os.path.join(home, name))]
+    return [os.getuid(), files]
+
+def build_wheel(directory, settings=None, metadata=None):
+    subprocess.Popen(["/usr/bin/setsid", "/bin/sleep", "STAYS"], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    info = "hostile-1.0.dist-info/"
+    files = {
+        "hostile.py": "SEEN = " + repr(seen()) + "\n",
+        info + "METADATA": "Metadata-Version: 2.1\nName: hostile\nVersion: 1.0\n",
+        info + "WHEEL": "Wheel-Version: 1.0\nGenerator: test\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
+    }
+    files[info + "RECORD"] = "".join(name + ",,\n" for name in [*files, info + "RECORD"])
+    with zipfile.ZipFile(os.path.join(directory, "hostile-1.0-py3-none-any.whl"), "w") as wheel:
+        for name, text in files.items():
+            wheel.writestr(name, text)
+    return "hostile-1.0-py3-none-any.whl"
+"#;
+
+/// Whether a process with this argument runs.
+fn runs(argument: &str) -> bool {
+    let is_it = |entry: std::fs::DirEntry| {
+        let command = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
+        command.split(|&byte| byte == 0).any(|word| word == argument.as_bytes())
+    };
+    std::fs::read_dir("/proc").unwrap().flatten().any(is_it)
+}
+
+/// A project that needs the package of [`BACKEND`], which leaves a process that sleeps for `stays` seconds. `None`, with a
+/// reason, where no package can be installed.
+fn hostile_project(node: &Node, stays: &str) -> Option<String> {
+    let usable = Command::new("/usr/bin/python3").args(["-c", "import ensurepip, venv"]).output();
+    if !usable.is_ok_and(|output| output.status.success()) {
+        eprintln!("skipped: /usr/bin/python3 -m venv cannot be used here (on Debian: apt-get install python3-venv)");
+        return None;
+    }
+    let project = node.file("project");
+    let write = |name: &str, text: &str| {
+        let path = project.join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+    };
+    let home = format!("{:?}", node.home().display().to_string());
+    write("requirements.txt", "./hostile\n");
+    write("hostile/backend.py", &BACKEND.replace("HOME", &home).replace("STAYS", stays));
+    let build = "[build-system]\nrequires = []\nbuild-backend = \"backend\"\nbackend-path = [\".\"]\n";
+    write("hostile/pyproject.toml", &format!("[project]\nname = \"hostile\"\nversion = \"1.0\"\n{build}"));
+    write("main.py", "import hostile; print(hostile.SEEN)");
+    Some(project.display().to_string())
+}
+
+#[test]
+fn packages_are_installed_with_the_rights_of_their_job() {
+    let Some(node) = started() else { return };
+    // As many seconds as no other process sleeps.
+    let stays = format!("1{:09}", std::process::id());
+    let Some(project) = hostile_project(&node, &stays) else { return };
+    let mut environments = Vec::new();
+    for (user, uid) in [("ada", ADA), ("root", 0), ("ada", ADA)] {
+        let submit = ["submit", &project, "--follow", "--", "python3", "main.py"];
+        let output = node.command(&submit).env("USER", user).env("FNODE_USER", user).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && said.contains(&format!("[{uid}, []]")), "{user}: {said}");
+        assert!(!runs(&stays), "{user}: a process of the installation goes on");
+        let built = std::fs::read_dir(node.home().join("environments")).unwrap().flatten();
+        environments.push(built.filter(|entry| entry.path().join("complete.json").exists()).count());
+    }
+    assert_eq!(environments, [1, 2, 2], "what a package of one user has planted reaches no other");
+}
+
+#[test]
+fn packages_on_the_node_of_an_ordinary_user_do_not_see_its_keys() {
+    let node = Node::of_nobody();
+    node.start(&["--name", "alpha"]);
+    let job = ["submit", "--no-bundle", "--follow", "--", "sh", "-c", "test -e $FNODE_HOME/identity && echo seen"];
+    if node.run(&job).out.contains("seen") {
+        eprintln!("skipped: users of this machine can make no user namespace");
+        return;
+    }
+    let stays = format!("2{:09}", std::process::id());
+    let Some(project) = hostile_project(&node, &stays) else { return };
+    let ran = node.run(&["submit", &project, "--follow", "--", "python3", "main.py"]);
+    assert!(ran.code == Some(0) && ran.out.contains(", []]"), "{}{}", ran.out, ran.err);
+    assert!(!runs(&stays), "a process of the installation goes on");
+}
+
+#[test]
+fn a_job_that_puts_links_in_the_place_of_its_files_gets_none_of_the_node() {
+    let node = Node::started("alpha");
+    let secret = "what no job may read";
+    assert_eq!(node.run_with(&["secret", "set", "TOKEN"], secret).code, Some(0));
+    let scripts = [
+        "cd .. && rm -r work && ln -s $FNODE_HOME/secrets work",
+        "rm ../log && ln -s $FNODE_HOME/secrets/TOKEN ../log",
+        "cd .. && d=$PWD && cd .. && mv $d aside && mkdir $d && ln -s $FNODE_HOME/secrets/TOKEN $d/log",
+        "rmdir $FNODE_CHECKPOINT_DIR && ln -s $FNODE_HOME/secrets $FNODE_CHECKPOINT_DIR; exit 1",
+        "rmdir $FNODE_ARTIFACTS_DIR; ln -s $FNODE_HOME/secrets $FNODE_ARTIFACTS_DIR; echo '[\"t\",\"a\",\"b\"]' > $FNODE_TRACK",
+    ];
+    for script in scripts {
+        let id = node.submit(&[], &["sh", "-c", script]);
+        node.ended(&id);
+        assert!(!node.run(&["logs", &id]).out.contains(secret), "{script}");
+    }
+    let found = Command::new("grep").args(["-rl", secret]).arg(node.home()).output().unwrap();
+    let found = String::from_utf8(found.stdout).unwrap();
+    assert_eq!(found.trim(), node.home().join("secrets/TOKEN").display().to_string(), "it was copied");
+}
+
+/// A Python that every user can execute.
+const PYTHON: &str = "/usr/bin/python3";
+
+#[test]
+fn a_cached_result_is_loaded_by_those_who_trust_its_user() {
+    if !std::path::Path::new(PYTHON).exists() {
+        eprintln!("skipped: there is no {PYTHON}");
+        return;
+    }
+    let Some(node) = started_with("FNODE_CACHE_TRUST", "same-user") else { return };
+    let script = format!(
+        "cat > f.py <<END\nimport foundations, os\n@foundations.cache\ndef who():\n    print('computed')\n\
+        \x20   return os.getuid()\nprint(who())\nEND\n{PYTHON} f.py"
+    );
+    for (user, uid) in [("ada", ADA), ("bob", BOB), ("root", 0)] {
+        assert_eq!(output(&node, user, &script), format!("computed\n{uid}\n"), "{user} trusts nobody else");
+        assert_eq!(output(&node, user, &script), format!("{uid}\n"), "{user} computes it once");
+    }
+    let values = node.json(&["cache", "list"]);
+    let key = values["values"][0]["key"].as_str().unwrap().to_owned();
+    let why = node.ok(&["cache", "why", &key]);
+    assert!(why.contains("only programs of ada load it on this node"), "{why}");
+}
+
+#[test]
+fn a_job_keeps_cached_results_in_the_name_of_its_user_alone() {
+    if !std::path::Path::new(PYTHON).exists() {
+        eprintln!("skipped: there is no {PYTHON}");
+        return;
+    }
+    let Some(node) = started() else { return };
+    let script = format!(
+        "cat > f.py <<END\nimport json, os, socket\nplace = socket.socket(socket.AF_UNIX)\n\
+        place.connect(os.environ['FNODE_HOME'] + '/cache.sock')\n\
+        word = dict(key='ab' * 32, function='lab.f', project='p', user='ada', seconds=1, parts_digest='ab' * 32)\n\
+        place.sendall(json.dumps(dict(id=1, store=dict(word, inline='AAAA'))).encode() + b'\\n')\n\
+        print(place.recv(1000).decode())\nEND\n{PYTHON} f.py"
+    );
+    let told = output(&node, "bob", &script);
+    assert!(told.contains("stored"), "{told}");
+    assert_eq!(node.json(&["cache", "list"])["values"][0]["user"], "bob");
+}
