@@ -15,6 +15,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use proto::blob::FileKind;
 use proto::{ContentId, Manifest, ManifestFile, codec};
 
+use super::active_environment::{ActiveEnvironment, REQUIREMENTS_FILE};
 use super::checkout;
 use super::client::Client;
 use super::error::CliError;
@@ -30,7 +31,8 @@ const CHUNK: usize = 256 << 10;
 const IN_MEMORY_MAX: u64 = 1 << 20;
 /// Files that define a Python environment. The first one that exists at the top of the directory is used, so the most
 /// explicit one comes first.
-const ENVIRONMENT_FILES: [&str; 4] = ["requirements.txt", "pylock.toml", "uv.lock", "pyproject.toml"];
+const ENVIRONMENT_FILES: [&str; 5] =
+    [REQUIREMENTS_FILE, "requirements.txt", "pylock.toml", "uv.lock", "pyproject.toml"];
 /// Additional path of requirements in projects of Foundations.
 const CONFIG_REQUIREMENTS: &str = "config/requirements.txt";
 
@@ -48,8 +50,13 @@ pub(crate) struct Sent {
     pub(crate) checkout: Option<CheckoutInfo>,
 }
 
-/// Sends the directory `dir` to the daemon as a bundle.
-pub(crate) async fn send(client: &mut Client, dir: &Path, is_quiet: bool) -> Result<Sent, CliError> {
+/// Sends the directory `dir` to the daemon as a bundle. The packages of `active` replace those that `dir` lists.
+pub(crate) async fn send(
+    client: &mut Client,
+    dir: &Path,
+    active: Option<&ActiveEnvironment>,
+    is_quiet: bool,
+) -> Result<Sent, CliError> {
     let looking = checkout::begin(dir);
     let cache = cache_file(dir);
     let bar = bar("packing", is_quiet);
@@ -60,42 +67,43 @@ pub(crate) async fn send(client: &mut Client, dir: &Path, is_quiet: bool) -> Res
         })?;
     bar.finish_and_clear();
     let looked = looking.join().ok().flatten();
-    let mut diff = None;
+    let mut generated = BTreeMap::new();
     let checkout = looked.map(|looked| {
         let has_new_files = looked.has_new_files(&surveyed.manifest);
         let diff_info = looked.diff_of(&surveyed.manifest).map(|(text, is_cut)| {
-            let info = add_diff(&mut surveyed, &text, is_cut);
-            diff = Some(Bytes::from(text));
-            info
+            let (content, size) = (add_file(&mut surveyed, checkout::DIFF_FILE, &text), text.len() as u64);
+            generated.insert(content.clone(), text);
+            DiffInfo { content, size, is_cut }
         });
         // Only changes to files of the bundle count. Other changes in the checkout do not affect the job.
         let is_dirty = looked.word.is_dirty || has_new_files || diff_info.is_some();
         CheckoutInfo { diff: diff_info, is_dirty, ..looked.word }
     });
+    if let Some(text) = active.map(ActiveEnvironment::requirements) {
+        generated.insert(add_file(&mut surveyed, REQUIREMENTS_FILE, &text), text);
+    }
     let manifest = Bytes::from(surveyed.encoded.clone());
     let manifest_bytes = manifest.len() as u64;
     let response = client.send_bytes(Method::POST, "/bundles", "application/octet-stream", manifest).await?;
     let mut answer: BundleResponse = client.read_json(response).await?;
     let mut sent_bytes = 0;
-    if let (Some(diff), Some(DiffInfo { content, size, .. })) =
-        (diff, checkout.as_ref().and_then(|checkout| checkout.diff.as_ref()))
-        && let Some(at) = answer.missing.iter().position(|missing| missing == content)
-    {
+    for (content, text) in generated {
+        let Some(at) = answer.missing.iter().position(|missing| *missing == content) else { continue };
+        sent_bytes += text.len() as u64;
         let route = format!("/blobs/{content}");
-        let stored = client.send_bytes(Method::PUT, &route, "application/octet-stream", diff).await?;
+        let stored = client.send_bytes(Method::PUT, &route, "application/octet-stream", text.into()).await?;
         let _: BlobResponse = client.read_json(stored).await?;
         answer.missing.remove(at);
-        sent_bytes += size;
     }
     sent_bytes += upload(client, &surveyed, &answer, is_quiet).await?;
     Ok(Sent { answer, sent_bytes, manifest_bytes, environments: environments(&surveyed.manifest), checkout })
 }
 
-/// Adds the uncommitted changes to the bundle as a file.
-fn add_diff(surveyed: &mut Survey, text: &str, is_cut: bool) -> DiffInfo {
+/// Adds a file that is not in the directory to the bundle. Returns its content id.
+fn add_file(surveyed: &mut Survey, path: &str, text: &str) -> String {
     let (content, size) = (ContentId::of(text.as_bytes()), text.len() as u64);
     let kind = FileKind::File { content, size, executable: false };
-    let file = ManifestFile { path: checkout::DIFF_FILE.to_owned(), kind };
+    let file = ManifestFile { path: path.to_owned(), kind };
     let files = &mut surveyed.manifest.files;
     match files.binary_search_by(|other| other.path.cmp(&file.path)) {
         // The directory already has such a file if outputs of an earlier job were copied into it.
@@ -103,7 +111,7 @@ fn add_diff(surveyed: &mut Survey, text: &str, is_cut: bool) -> DiffInfo {
         Err(at) => files.insert(at, file),
     }
     surveyed.encoded = codec::encode(&surveyed.manifest);
-    DiffInfo { content: content.to_string(), size, is_cut }
+    content.to_string()
 }
 
 /// Free disk space of the daemon, which runs on this machine. It is checked before a large directory is read.

@@ -11,6 +11,7 @@ use hyper::body::Incoming;
 use serde::Serialize;
 use tokio::time::Instant;
 
+use super::active_environment::explain_missing_module;
 use super::args::LogsArgs;
 use super::client::{Client, query, segment};
 use super::error::CliError;
@@ -100,7 +101,7 @@ pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Output) ->
         return match interruptible(follow(&mut client, &job.line.id, &start, output, &mut || Ok(()))).await {
             Some(followed) => {
                 let Followed { job, is_line_open } = followed?;
-                say_failure(&job, is_line_open, output);
+                say_failure(&mut client, &job, is_line_open, output).await;
                 Ok(Exit::Done)
             }
             None => Ok(detached(&job.line.id)),
@@ -113,7 +114,7 @@ pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Output) ->
         (_, Some(node), _) => format!("was lost together with its node {node}, and so was its output"),
         _ if is_there => {
             if start.attempt.is_empty() {
-                say_failure(&job, place.is_line_open, output);
+                say_failure(&mut client, &job, place.is_line_open, output).await;
             }
             return Ok(Exit::Done);
         }
@@ -128,12 +129,13 @@ pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Output) ->
 }
 
 /// Prints why a job failed. The log often ends without the reason, for example if the kernel killed the process.
-fn say_failure(job: &JobDetails, is_line_open: bool, output: Output) {
+async fn say_failure(client: &mut Client, job: &JobDetails, is_line_open: bool, output: Output) {
     if job.line.state != JobStatus::Failed || output.is_json() {
         return;
     }
     let line_break = if is_line_open && std::io::stdout().is_terminal() { "\n" } else { "" };
     say(&format!("{line_break}fnode: job {} {}", job.line.id, how(job)));
+    explain_missing_module(client, job).await;
 }
 
 /// The node of the requested attempt if its log was lost with that node. Without `attempt`, this is the attempt that
@@ -161,6 +163,7 @@ pub(crate) async fn follow_to_end(
         output.print_json_line(&job)?;
     } else {
         say(&format!("fnode: job {id} {}", how(&job)));
+        explain_missing_module(&mut client, &job).await;
     }
     Ok(exit_of(&job, propagate))
 }
@@ -213,6 +216,7 @@ pub(crate) async fn wait_to_end(
             if ids.len() == 1 { output.print_json(&job)? } else { output.print_json_line(&job)? }
         } else {
             output.write_text(&format!("job {} {}\n", job.line.id, how(&job)))?;
+            explain_missing_module(&mut client, &job).await;
         }
         if exit == Exit::Done {
             exit = exit_of(&job, propagate);

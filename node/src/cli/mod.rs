@@ -5,6 +5,7 @@
 //!
 //! The command line asks questions only on a terminal, and every result is also available with `--json`.
 
+mod active_environment;
 mod args;
 mod atlas;
 mod bundle;

@@ -1,5 +1,6 @@
 //! `fnode job rerun`: submits a job again, with the files of that time or with new ones.
 
+use super::active_environment::{ActiveEnvironment, REQUIREMENTS_FILE};
 use super::args::RerunArgs;
 use super::bundle;
 use super::client::{Client, segment};
@@ -22,7 +23,9 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Output) 
         ..RerunRequest::default()
     };
     if let Some(dir) = &args.fresh {
-        let sent = bundle::send(&mut client, dir, output.is_json()).await?;
+        let used_active = earlier.environment.as_ref().is_some_and(|environment| environment.path == REQUIREMENTS_FILE);
+        let active = used_active.then(ActiveEnvironment::read).transpose()?;
+        let sent = bundle::send(&mut client, dir, active.as_ref(), output.is_json()).await?;
         let rule = earlier.environment.as_ref().map(|environment| environment.rule).unwrap_or_default();
         request.environment = sent.environment(rule).map(|mut environment| {
             environment.python.clone_from(&earlier.python);

@@ -6,6 +6,7 @@ use std::path::Path;
 use proto::{ByteSize, GroupId};
 use serde::Serialize;
 
+use super::active_environment::ActiveEnvironment;
 use super::args::SubmitArgs;
 use super::bundle::{self, Sent};
 use super::client::{Client, segment};
@@ -72,7 +73,11 @@ pub(crate) async fn submit_job(client: &mut Client, args: &SubmitArgs, is_quiet:
         check_directory(&args.dir)?;
         // Check that the daemon runs before a large directory is read.
         let _: NodeInfo = client.get("/node").await?;
-        let bundle = bundle::send(client, &args.dir, is_quiet).await?;
+        let active = args.active_env.then(ActiveEnvironment::read).transpose()?;
+        if let Some(active) = active.as_ref().filter(|_| args.python.is_none()) {
+            request.python.clone_from(&active.python);
+        }
+        let bundle = bundle::send(client, &args.dir, active.as_ref(), is_quiet).await?;
         request.bundle.clone_from(&bundle.answer.manifest);
         request.checkout.clone_from(&bundle.checkout);
         if !args.no_env {

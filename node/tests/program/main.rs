@@ -3,6 +3,7 @@
 
 mod access;
 mod cache_socket;
+mod cli_active_environment;
 mod cli_arguments;
 mod cli_atlas_server;
 mod cli_cache;

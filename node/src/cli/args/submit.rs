@@ -83,6 +83,9 @@ pub(crate) struct SubmitArgs {
     /// Use the Python of the node, even if DIR has a requirements.txt, uv.lock or pyproject.toml
     #[arg(long, help_heading = "Environment and files")]
     pub(crate) no_env: bool,
+    /// Install the packages of your active Python environment for the job, in the same versions
+    #[arg(long, conflicts_with_all = ["no_env", "no_bundle"], help_heading = "Environment and files")]
+    pub(crate) active_env: bool,
     /// exact: the job only gets its own packages; lenient: it also gets those of the node, and starts even if its own
     /// cannot be installed
     #[arg(

@@ -1,0 +1,36 @@
+"""Prints the version of this Python and its installed packages as JSON. `fnode submit --active-env` runs this file."""
+
+import sys
+
+# Modules and package metadata in the working directory are not part of the environment.
+sys.path[:] = [entry for entry in sys.path if entry]
+
+import json
+import re
+from importlib import metadata
+
+INSTALLERS = {"pip", "wheel", "uv", "conda", "fnode"}
+
+
+def requirement(name, distribution):
+    """Returns the line for a requirements file, or None if other machines cannot install the package."""
+    origin = json.loads(distribution.read_text("direct_url.json") or "{}")
+    # Packages of conda name the directory in which they were built.
+    if not origin or (distribution.read_text("INSTALLER") or "").strip() == "conda":
+        return "{}=={}".format(name, distribution.version)
+    if origin["url"].startswith("file:"):
+        return None
+    url = origin["url"]
+    if "vcs_info" in origin:
+        url = "{vcs}+{url}@{commit_id}".format(url=url, **origin["vcs_info"])
+    if "subdirectory" in origin:
+        url += "#subdirectory=" + origin["subdirectory"]
+    return "{} @ {}".format(name, url)
+
+
+packages = {}
+for distribution in metadata.distributions():
+    name = re.sub(r"[-_.]+", "-", distribution.metadata.get("Name") or "").lower()
+    if name and name not in INSTALLERS:
+        packages.setdefault(name, requirement(name, distribution))
+json.dump({"python": "{}.{}".format(*sys.version_info), "packages": packages}, sys.stdout)

@@ -1,0 +1,37 @@
+//! A job that misses a Python package says what to do, and `--active-env` takes the user's packages along.
+
+use std::process::Command;
+
+use crate::harness::{Node, Ran, write};
+
+#[test]
+fn a_missing_module_is_explained() {
+    let node = Node::started("alpha");
+    let id = node.submit(&[], &["python3", "-c", "import not_installed"]);
+    for ran in [node.ended(&id), node.run(&["logs", &id])] {
+        let hint = "of node alpha, which has no module not_installed; submit it with --active-env";
+        assert!(ran.err.contains("the job used Python 3.") && ran.err.contains(hint), "{}", ran.err);
+    }
+}
+
+#[test]
+fn the_packages_of_the_active_environment_replace_those_of_the_directory() {
+    let node = Node::started("alpha");
+    node.ok(&["pause"]);
+    let venv = Command::new("python3").args(["-m", "venv", "--without-pip"]).arg(node.file("venv")).status();
+    assert!(venv.unwrap().success());
+    write(&node.file("site/Lab_Tools-1.2.dist-info/METADATA"), "Name: Lab_Tools\nVersion: 1.2\n");
+    write(&node.file("site/mine-0.1.dist-info/METADATA"), "Name: mine\nVersion: 0.1\n");
+    write(&node.file("site/mine-0.1.dist-info/direct_url.json"), r#"{"url": "file:///src/mine"}"#);
+    write(&node.file("project/requirements.txt"), "other\n");
+
+    let mut submit = node.command(&["submit", "--active-env", "--name", "train", "project", "--", "true"]);
+    submit.env("PATH", node.file("venv/bin")).env("PYTHONPATH", node.file("site"));
+    let ran = Ran::of(&submit.output().unwrap());
+    assert!(ran.code == Some(0) && ran.err.contains("installed from local files: mine;"), "{}", ran.err);
+
+    let job = node.json(&["job", "show", "train"]);
+    assert!(job["python"].as_str().unwrap().starts_with("3."), "{job}");
+    let list = node.http(&format!("GET /blobs/{}", job["environment"]["content"].as_str().unwrap()), b"");
+    assert_eq!(String::from_utf8(list.body).unwrap().lines().skip(1).collect::<Vec<_>>(), ["lab-tools==1.2"]);
+}
