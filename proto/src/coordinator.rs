@@ -387,7 +387,7 @@ impl Coordinator {
         }
         let mut unstarted = Vec::new();
         for (member, lost) in taken_back {
-            let Assignment { attempt, worker, .. } = state.forget_given(member).expect("the key was read above");
+            let Assignment { attempt, worker, .. } = state.unassign(member).expect("the key was read above");
             state.revoke(worker, attempt, view, out);
             match lost {
                 // The job is checked again when this event returns as a changed record.

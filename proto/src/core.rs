@@ -3,6 +3,22 @@
 //!
 //! The rules see only records that are already on disk. Therefore a crash cannot undo anything that a decision was
 //! based on.
+//!
+//! A node is often the coordinator and the worker of the same job. These two roles use the same messages as different
+//! nodes do. A step therefore has phases that repeat until the node has no more messages for itself:
+//!
+//! ```text
+//! input ─▶ receive ─▶ decide ─▶ write ─▶ route ─▶ effects
+//!                       ▲                  │
+//!                       └──────────────────┘ messages to this node
+//! ```
+//!
+//! | phase | function | what it does |
+//! | --- | --- | --- |
+//! | receive | `on_input`, `on_tick` | updates the state from the input and the time |
+//! | decide | `decide` | lets the coordinator and the worker act on the new state |
+//! | write | `write` | puts new events into a log entry, which returns later as [`Input::Stored`] |
+//! | route | `route` | handles messages to this node, and turns the others into effects |
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -253,6 +269,12 @@ impl Core {
         self.worker.holding()
     }
 
+    /// Whether the end of this attempt is still on its way to the disk. The daemon keeps its files until then.
+    #[must_use]
+    pub fn is_recording(&self, attempt: AttemptId) -> bool {
+        self.worker.is_recording(attempt)
+    }
+
     /// The state of an unfinished job and the reason for it. `None` if its group is not in memory.
     #[must_use]
     pub fn explain(&self, job: JobId) -> Option<Explanation> {
@@ -281,7 +303,7 @@ impl Core {
         let mut rounds = 0;
         let mut effects = Vec::new();
         loop {
-            self.work(now, ticked && rounds == 0, &mut out);
+            self.decide(now, ticked && rounds == 0, &mut out);
             self.write(now, &mut out, &mut effects);
             if out.is_empty() {
                 break;
@@ -294,17 +316,21 @@ impl Core {
                 effects.append(&mut out.effects);
                 break;
             }
-            effects.append(&mut out.effects);
-            for (to, message) in std::mem::take(&mut out.sends) {
-                if to == self.view.me {
-                    self.on_message(now, to, message, &mut out);
-                } else {
-                    effects.push(Effect::Send { to, message });
-                }
-            }
+            self.route(now, &mut out, &mut effects);
         }
         self.request_wake(now, &mut effects);
         effects
+    }
+
+    fn route(&mut self, now: Now, out: &mut Out, effects: &mut Vec<Effect>) {
+        effects.append(&mut out.effects);
+        for (to, message) in std::mem::take(&mut out.sends) {
+            if to == self.view.me {
+                self.on_message(now, to, message, out);
+            } else {
+                effects.push(Effect::Send { to, message });
+            }
+        }
     }
 
     fn on_input(&mut self, now: Now, input: Input, out: &mut Out) {
@@ -509,7 +535,7 @@ impl Core {
     }
 
     /// Does the work that follows from the input: runs jobs, places jobs, and asks other nodes for more jobs.
-    fn work(&mut self, now: Now, ticked: bool, out: &mut Out) {
+    fn decide(&mut self, now: Now, ticked: bool, out: &mut Out) {
         // This node's own advert must be up to date before placement compares it with those of other nodes.
         if self.advert.is_outdated(&self.worker) {
             self.send_advert(now, out);

@@ -84,7 +84,7 @@ impl Core {
     }
 
     /// Reads the current state of each node from the membership protocol, because the protocol has no event for
-    /// suspicion.
+    /// suspicion. Nodes that have been silent since the start count as down after a grace period.
     pub(super) fn refresh_liveness(&mut self, now: Now) {
         let grace_over = self.started_at.is_some_and(|started| started + UNHEARD_GRACE <= now.at);
         let is_over = |spoke_after_death_at: &mut Timestamp| *spoke_after_death_at + UNHEARD_GRACE <= now.at;

@@ -197,7 +197,7 @@ impl GroupState {
     }
 
     /// Removes the assignment of a job. The caller must queue the job or check it again.
-    pub(crate) fn forget_given(&mut self, member: Member) -> Option<Assignment> {
+    pub(crate) fn unassign(&mut self, member: Member) -> Option<Assignment> {
         let assignment = self.assignments.remove(&member)?;
         let number = self.numbers.entry(member).or_default();
         *number = (*number).max(assignment.attempt.number);
@@ -247,7 +247,7 @@ impl GroupState {
             };
             // Another attempt is already running, so the offered one is not needed.
             if let Some(attempt) = current {
-                self.forget_given(job.member);
+                self.unassign(job.member);
                 self.revoke(worker, attempt, view, out);
             }
             self.queue.remove(job.member);

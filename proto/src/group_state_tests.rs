@@ -25,7 +25,7 @@ fn each_attempt_has_its_own_number() {
     assert_eq!(state.next_attempt(job(7), Some(&logged)), attempt(7, 2, 5));
     // An attempt without a record in the log has also used its number.
     state.assignments.insert(Member::Only, Assignment::new(at(0), attempt(7, 2, 6), TWO, &view(&[TWO])));
-    state.forget_given(Member::Only);
+    state.unassign(Member::Only);
     assert_eq!(state.next_attempt(job(7), Some(&logged)), attempt(7, 2, 7));
     let last = record([(1, u32::MAX, TWO, running())]);
     assert_eq!(state.next_attempt(job(7), Some(&last)), attempt(7, 2, u32::MAX), "the highest possible number");

@@ -56,7 +56,7 @@ pub(crate) struct Worker {
     fences: BTreeMap<GroupId, Claim>,
     pull: Pull,
     /// Start times that are not in the log yet. `due` says when to write them, in order.
-    untold: BTreeMap<AttemptId, u64>,
+    unreported: BTreeMap<AttemptId, u64>,
     due: VecDeque<(Timestamp, AttemptId)>,
     /// Attempts whose end is being written to the log. They use no resources any more, but their records do not show
     /// the end yet.
@@ -110,7 +110,7 @@ impl Worker {
             shares: BTreeMap::new(),
             fences: BTreeMap::new(),
             pull: Pull::default(),
-            untold: BTreeMap::new(),
+            unreported: BTreeMap::new(),
             due: VecDeque::new(),
             ending: BTreeSet::new(),
             questions: BTreeMap::new(),
@@ -356,7 +356,7 @@ impl Worker {
 
     pub(crate) fn on_started(&mut self, now: Now, attempt: AttemptId, started_unix_ms: u64) {
         if self.slots.contains_key(&attempt) {
-            self.untold.insert(attempt, started_unix_ms);
+            self.unreported.insert(attempt, started_unix_ms);
             self.due.push_back((now.at + REPORT_START_AFTER, attempt));
         }
     }
@@ -379,6 +379,10 @@ impl Worker {
         out.events.push(Event::AttemptFinished { finished, inline });
     }
 
+    pub(crate) fn is_recording(&self, attempt: AttemptId) -> bool {
+        self.ending.contains(&attempt)
+    }
+
     /// The ends of these attempts are on disk, so their records now show them.
     pub(crate) fn on_reported(&mut self, attempts: &[AttemptId]) {
         for attempt in attempts {
@@ -388,7 +392,7 @@ impl Worker {
 
     /// Releases the resources of an attempt. The caller must update `waiting.order`.
     fn release(&mut self, attempt: AttemptId) -> Option<Slot> {
-        self.untold.remove(&attempt);
+        self.unreported.remove(&attempt);
         let slot = self.slots.remove(&attempt)?;
         self.share(&slot.spec, -i64::from(slot.spec.requirement.cpu_milli));
         match &slot.phase {
@@ -420,7 +424,7 @@ impl Worker {
 
     /// A user requested to stop `group` or some of its jobs.
     pub(crate) fn on_stop_requested(&mut self, now: Now, group: GroupId, view: &View, out: &mut Out) {
-        self.halt_all(now, out, |attempt| view.is_stop_requested(attempt.job), of_group(group));
+        self.halt_where(now, out, |attempt| view.is_stop_requested(attempt.job), of_group(group));
     }
 
     /// Handles a changed record of a job. If the job has an outcome or should stop, its attempts here are stopped. If
@@ -442,7 +446,7 @@ impl Worker {
             }
         }
         if record.outcome.is_some() || record.stop.is_some() {
-            self.halt_all(now, out, |_| true, of_job(job));
+            self.halt_where(now, out, |_| true, of_job(job));
         }
     }
 
@@ -450,12 +454,12 @@ impl Worker {
     pub(crate) fn on_cancel(&mut self, now: Now, from: NodeId, attempts: &[AttemptId], out: &mut Out) {
         for attempt in attempts {
             if self.fences.get(&attempt.job.group).is_none_or(|claim| claim.coordinator == from) {
-                self.halt_all(now, out, |_| true, *attempt..=*attempt);
+                self.halt_where(now, out, |_| true, *attempt..=*attempt);
             }
         }
     }
 
-    fn halt_all(
+    fn halt_where(
         &mut self,
         now: Now,
         out: &mut Out,
@@ -500,7 +504,7 @@ impl Worker {
     /// Writes starts to the log that are due, and removes data about finished groups.
     pub(crate) fn on_tick(&mut self, now: Now, view: &View, out: &mut Out) {
         while let Some((_, attempt)) = self.due.pop_front_if(|(due, _)| *due <= now.at) {
-            if let Some(started_unix_ms) = self.untold.remove(&attempt) {
+            if let Some(started_unix_ms) = self.unreported.remove(&attempt) {
                 out.events.push(Event::AttemptStarted { attempt, started_unix_ms });
             }
         }

@@ -28,7 +28,7 @@ impl Worker {
             let phase = Phase::Running { reservation, since: now.at, halted: false };
             let checkpoints = CheckpointMap::new();
             self.slots.insert(attempt, Slot { spec: Arc::from(spec), position: None, checkpoints, phase });
-            self.untold.insert(attempt, started_unix_ms);
+            self.unreported.insert(attempt, started_unix_ms);
             self.due.push_front((now.at, attempt));
             match view.groups.get(&attempt.job.group) {
                 Some(live) => {
@@ -70,7 +70,7 @@ impl Worker {
     ) {
         let over = group.is_some_and(GroupRecord::is_finished) || record.is_some_and(|record| record.outcome.is_some());
         if over {
-            self.halt_all(now, out, |_| true, of_job(job));
+            self.halt_where(now, out, |_| true, of_job(job));
         }
     }
 

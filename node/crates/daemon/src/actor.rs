@@ -218,6 +218,7 @@ impl Actor {
             }
             self.attempts.flush();
         }
+        self.attempts.forget_recorded(|attempt| !self.core.is_recording(attempt));
         self.replication.set_copies_pending(self.core.copies_pending());
         self.replication.on_entries_written(&self.core.take_new_durable());
     }
@@ -289,16 +290,12 @@ impl Actor {
     fn on_stored(&mut self, ticket: StoreTicket, result: Result<Committed, StoreError>) {
         match result {
             Ok(committed) => {
-                let entries = self.state.commits.on_success(ticket);
+                self.state.commits.on_success(ticket);
                 self.note_changes(&committed.changed);
                 // Changed records are reported as soon as they change. The ticket stays before the first batch that
                 // failed.
                 let ticket = self.state.commits.durable().unwrap_or(StoreTicket(0));
                 self.state.inputs.push(Input::Stored { ticket, changed: committed.changed });
-                let own = self.core.own_log();
-                if self.attempts.remembers() && entries.iter().any(|entry| entry.position().log == own) {
-                    self.attempts.on_stored();
-                }
             }
             Err(error) => {
                 if self.state.commits.on_failure(ticket) {
@@ -326,6 +323,7 @@ impl Actor {
         });
     }
 
+    /// Copies the bundle of a submission to this disk in a task, and reports [`Input::Fetched`].
     fn fetch(&self, position: proto::entry::Position, bundle: BundleRef, from: NodeId) {
         let (services, reports) = (self.services.clone(), self.reports.0.clone());
         tokio::spawn(async move {
@@ -365,7 +363,7 @@ impl Actor {
         tokio::task::spawn_blocking(move || match crate::replication::copies::review(&store, oldest_unix_ms) {
             Ok(left) => drop(reports.send(TaskReport::Input(Input::Reviewed(left)))),
             // The store has logged the error. The next review follows soon.
-            Err(error) => tracing::debug!(%error, "cannot read the records of finished jobs"),
+            Err(error) => tracing::debug!(%error, "cannot check which finished jobs need a second copy"),
         });
     }
 

@@ -44,7 +44,7 @@ impl FrameReader {
                 Ok(frame) => return Poll::Ready(Ok(Some(frame))),
                 Err(wanted) => wanted,
             };
-            self.make_room(wanted);
+            self.resize_for_frame(wanted);
             let read = ready!(Pin::new(&mut *stream).poll_read(cx, &mut self.buffer[self.end..]))?;
             if read == 0 {
                 let is_incomplete = self.end > self.start;
@@ -71,7 +71,8 @@ impl FrameReader {
         Ok(Ok(frame))
     }
 
-    fn make_room(&mut self, wanted: usize) {
+    /// Moves unread bytes to the front, and grows or shrinks the buffer to hold the next frame.
+    fn resize_for_frame(&mut self, wanted: usize) {
         self.buffer.copy_within(self.start..self.end, 0);
         self.end -= self.start;
         self.start = 0;

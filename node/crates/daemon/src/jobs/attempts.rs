@@ -36,8 +36,8 @@ pub(crate) struct Attempts {
     runner: RunnerHandle,
     table: BTreeMap<AttemptId, Live>,
     orders: Vec<JobOrder>,
-    /// Attempts that have ended, in three generations from oldest to newest. See [`Attempts::on_stored`].
-    ended: [Vec<(AttemptId, Remains)>; 3],
+    /// Attempts that have ended, until their end is durable in the log.
+    ended: Vec<(AttemptId, Remains)>,
     spare_dirs: SpareDirs,
     done: mpsc::UnboundedSender<Done>,
 }
@@ -244,7 +244,7 @@ impl Attempts {
             Done::Collected(collected) => {
                 let attempt = collected.finished.attempt;
                 self.table.remove(&attempt);
-                self.ended[2].push((attempt, Remains::Files));
+                self.ended.push((attempt, Remains::Files));
                 if let Some(bundle) = collected.checkpoint {
                     let saved_unix_ms = collected.finished.ended_unix_ms;
                     reports.push(TaskReport::Input(Input::Checkpoint { attempt, bundle, saved_unix_ms }));
@@ -296,7 +296,7 @@ impl Attempts {
         self.jobs.processes.remove(ended.attempt);
         let Some(live) = self.table.get_mut(&ended.attempt) else {
             // The runner has reported this end before, and the directory was removed then.
-            self.ended[2].push((ended.attempt, Remains::Nothing));
+            self.ended.push((ended.attempt, Remains::Nothing));
             return;
         };
         if matches!(live.stage, Stage::Collecting) {
@@ -304,7 +304,7 @@ impl Attempts {
         }
         if prepare::is_simple(&live.run.spec) && !live.run.spec.capture && !live.run.spec.keep_outputs {
             self.table.remove(&ended.attempt);
-            self.ended[2].push((ended.attempt, Remains::Nothing));
+            self.ended.push((ended.attempt, Remains::Nothing));
             let mut collected = Collected::from(finished(ended));
             collected.runtime_info(self.jobs.runtime_infos.plain(&self.jobs));
             report_end(collected, reports);
@@ -324,7 +324,7 @@ impl Attempts {
             && let Some(collected) = collect::collect_log_alone(&self.jobs, &live.run, &ended)
         {
             self.table.remove(&ended.attempt);
-            self.ended[2].push((ended.attempt, Remains::Untouched(dir)));
+            self.ended.push((ended.attempt, Remains::Untouched(dir)));
             report_end(collected, reports);
             return;
         }
@@ -352,13 +352,13 @@ impl Attempts {
             };
             if prepare::is_recorded(&self.jobs, attempt) {
                 // The log already contains the end of the attempt, but the runner was not informed before the restart.
-                self.ended[2].push((attempt, Remains::Files));
+                self.ended.push((attempt, Remains::Files));
                 continue;
             }
             let Some(run) = prepare::recall(&self.jobs, attempt) else {
                 // Without its specification, the attempt is useless. The coordinator starts another one.
                 tracing::warn!(%attempt, "the runner holds an unknown attempt; its files are removed");
-                self.ended[2].push((attempt, Remains::Files));
+                self.ended.push((attempt, Remains::Files));
                 continue;
             };
             adopted.push(Adopted {
@@ -411,12 +411,10 @@ impl Attempts {
         }
     }
 
-    /// Called when an entry of this node's log is durable. The end of an attempt is written into one of the next two
-    /// entries after the core has learned it. Ends that are three entries old are therefore durable, and the runner can
-    /// forget them.
-    pub(crate) fn on_stored(&mut self) {
-        let recorded = std::mem::take(&mut self.ended[0]);
-        self.ended.rotate_left(1);
+    /// Lets the runner forget the ended attempts whose end is durable in the log, and removes their files. Call this
+    /// only when the core has received all reports.
+    pub(crate) fn forget_recorded(&mut self, is_recorded: impl Fn(AttemptId) -> bool) {
+        let recorded: Vec<_> = self.ended.extract_if(.., |(attempt, _)| is_recorded(*attempt)).collect();
         if recorded.is_empty() {
             return;
         }
@@ -448,11 +446,6 @@ impl Attempts {
         if !unused.is_empty() {
             tokio::task::spawn_blocking(move || unused.iter().for_each(AttemptDir::remove));
         }
-    }
-
-    /// Whether there are ended attempts that wait for [`Self::on_stored`].
-    pub(crate) fn remembers(&self) -> bool {
-        self.ended.iter().any(|generation| !generation.is_empty())
     }
 }
 
