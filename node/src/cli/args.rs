@@ -60,7 +60,7 @@ pub(crate) enum Command {
     Start(Box<StartArgs>),
     /// Stop the daemon of this machine. Its jobs continue
     #[command(after_help = "EXAMPLES:\n  fnode shutdown          jobs continue, and the next start finds them\n  \
-                            fnode shutdown --jobs   also stop the jobs on this machine")]
+                            fnode shutdown --jobs   also interrupt the jobs on this machine")]
     Shutdown(ShutdownArgs),
     /// Print a ticket with which another machine can join the cluster
     #[command(after_help = "\
@@ -152,7 +152,7 @@ pub(crate) enum Command {
 
 #[derive(Debug, Args)]
 pub(crate) struct ShutdownArgs {
-    /// Also stop the jobs that run on this node
+    /// Also interrupt the jobs on this node. They start again on another node, or here after the next start
     #[arg(long)]
     pub(crate) jobs: bool,
 }
@@ -171,7 +171,7 @@ pub(crate) struct InviteArgs {
 pub(crate) struct GcArgs {
     /// Also remove files of jobs that ended more than this time ago, unless the jobs are kept, and Python
     /// environments that no job has used for this time
-    #[arg(long, value_name = "DURATION", value_parser = values::duration, allow_hyphen_values = true)]
+    #[arg(long, value_name = "DURATION", value_parser = values::age, allow_hyphen_values = true)]
     pub(crate) older_than: Option<std::time::Duration>,
     /// Also remove the least used files of ended jobs until all files fit into this size, unless the jobs are kept
     #[arg(long, value_name = "SIZE", value_parser = values::size)]

@@ -146,7 +146,7 @@ fn status_text(status: &Status, output: Output) -> String {
     let nodes = status.nodes.len();
     let alive = status.nodes.iter().filter(|node| node.presence == PresenceState::Alive).count();
     let mut text = format!(
-        "cluster {}: {alive} of {nodes} nodes alive; jobs: {} running, {} preparing, {} queued; everything that {} recorded is on {}\n\n",
+        "cluster {}: {alive} of {nodes} nodes alive; jobs: {} running, {} preparing, {} queued; the records of node {} are stored on {}\n\n",
         status.node.cluster_name,
         status.running,
         status.preparing,

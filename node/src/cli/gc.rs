@@ -56,5 +56,5 @@ fn text(collected: &Collected) -> String {
     let free = row("free on the disk", collected.disk_free_bytes);
     text + "\n"
         + &table(&["on the disk", "size"], parts.chain([free]))
-        + "\n\nfiles that were used in the last ten minutes are kept"
+        + "\n\nfiles that were used in the last ten minutes are kept; environments are kept for 30 days, see --older-than"
 }

@@ -3,7 +3,8 @@
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 /// Words that are no commands, and the command for the same purpose.
-const COMMANDS: [(&[&str], &str); 12] = [
+const COMMANDS: [(&[&str], &str); 13] = [
+    (&["env", "venv", "conda", "python", "pip"], "fnode submit --active-env"),
     (&["cancel", "kill", "abort", "scancel", "terminate"], "fnode stop JOB"),
     (&["ps", "list", "ls", "queue", "squeue", "qstat", "history", "runs"], "fnode jobs"),
     (&["top", "htop", "watch", "monitor"], "fnode status --watch"),
@@ -18,7 +19,8 @@ const COMMANDS: [(&[&str], &str); 12] = [
     (&["join", "up"], "fnode start --join"),
 ];
 /// Options that `fnode submit` does not have, and the option for the same purpose.
-const SUBMIT_OPTIONS: [(&[&str], &str); 5] = [
+const SUBMIT_OPTIONS: [(&[&str], &str); 6] = [
+    (&["--venv", "--conda", "--conda-env", "--requirements"], "--active-env"),
     (&["--param", "--parameter", "-p"], r#"--params '{"NAME": VALUE}'"#),
     (&["-n", "-J", "--job-name"], "--name NAME"),
     (&["-c", "--cpus-per-task"], "--cpus N"),

@@ -69,7 +69,8 @@ pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Output) ->
             break;
         }
     }
-    output.print(&all, |all| match (args.params, args.metrics) {
+    let sorts_by = |kind| args.sort.as_ref().is_some_and(|sort| sort.contains(kind));
+    output.print(&all, |all| match (args.params || sorts_by("param:"), args.metrics || sorts_by("metric:")) {
         (false, false) => lines_table(&all.jobs, output),
         (params, metrics) => tracking_table(&all.jobs, params, metrics, output),
     })?;

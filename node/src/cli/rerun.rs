@@ -7,8 +7,9 @@ use super::client::{Client, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::find_job::find_job;
+use super::follow;
 use super::output::{Output, fields, say};
-use super::time::date;
+use super::time::{counted, date};
 use api::job::JobDetails;
 use api::submit::{RerunRequest, SubmitResponse};
 
@@ -20,12 +21,15 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Output) 
         memory_bytes: args.memory.map(|memory| memory.0),
         gpus: args.gpus,
         gpu_memory_bytes: args.gpu_memory.map(|memory| memory.0),
+        timeout_s: args.timeout.map(|timeout| timeout.as_secs().max(1)),
         ..RerunRequest::default()
     };
     if let Some(dir) = &args.fresh {
         let used_active = earlier.environment.as_ref().is_some_and(|environment| environment.path == REQUIREMENTS_FILE);
         let active = used_active.then(ActiveEnvironment::read).transpose()?;
         let sent = bundle::send(&mut client, dir, active.as_ref(), output.is_json()).await?;
+        let shown = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.clone());
+        say(&format!("fnode: the job runs with {} of {}", counted(sent.answer.files, "file"), shown.display()));
         let rule = earlier.environment.as_ref().map(|environment| environment.rule).unwrap_or_default();
         request.environment = sent.environment(rule).map(|mut environment| {
             environment.python.clone_from(&earlier.python);
@@ -39,6 +43,12 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Output) 
     let response: SubmitResponse = client.post(&format!("/jobs/{}/rerun", segment(&id)), &request).await?;
     if !response.warning.is_empty() {
         say(&format!("fnode: warning: {}", response.warning));
+    }
+    if args.follow && earlier.indices.is_empty() {
+        return follow::follow_to_end(client, &response.id, &follow::Start::default(), false, output).await;
+    }
+    if args.follow || args.wait {
+        return follow::wait_to_end(client, &[response.id], None, false, output).await;
     }
     output.print(&response, |response| {
         fields(&[("job", response.id.clone()), ("next", format!("fnode logs -f {0}    fnode stop {0}", response.id))])

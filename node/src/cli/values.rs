@@ -107,6 +107,14 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     Ok(length)
 }
 
+/// Parses the age of files to remove. It needs a unit, because a user who writes `30` may mean days.
+pub(crate) fn age(text: &str) -> Result<Duration, String> {
+    match text.trim().parse::<u64>() {
+        Ok(number) => Err(format!("the unit is missing; write for example {number}d or {number}h")),
+        Err(_) => duration(text),
+    }
+}
+
 /// Parses a duration before now, or a time in UTC. The date, the time or the seconds can be left out. Returns
 /// milliseconds since 1970.
 pub(crate) fn since(text: &str) -> Result<u64, String> {
@@ -132,7 +140,9 @@ pub(crate) fn since(text: &str) -> Result<u64, String> {
 
 /// Parses an environment variable `KEY=VALUE`.
 pub(crate) fn variable(text: &str) -> Result<Pair, String> {
-    let (key, value) = text.split_once('=').ok_or_else(|| "there is no =; write KEY=VALUE".to_owned())?;
+    let (key, value) = text
+        .split_once('=')
+        .ok_or_else(|| "there is no =; write KEY=VALUE (for a Python environment, use --active-env)".to_owned())?;
     check_variable(key).map_err(line)?;
     if value.contains('\0') {
         return Err("the value holds a NUL byte".to_owned());
@@ -226,7 +236,7 @@ pub(crate) fn python(text: &str) -> Result<String, String> {
     let digits = |part: &str| !part.is_empty() && part.len() <= 3 && part.bytes().all(|byte| byte.is_ascii_digit());
     match text.split_once('.') {
         Some((major, minor)) if digits(major) && digits(minor) => Ok(text.to_owned()),
-        _ => Err("not a Python version; write major and minor version, for example 3.11".to_owned()),
+        _ => Err("not a Python version; write major and minor version, for example 3.11, or use --active-env for your own environment".to_owned()),
     }
 }
 

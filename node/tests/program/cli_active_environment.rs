@@ -35,3 +35,12 @@ fn the_packages_of_the_active_environment_replace_those_of_the_directory() {
     let list = node.http(&format!("GET /blobs/{}", job["environment"]["content"].as_str().unwrap()), b"");
     assert_eq!(String::from_utf8(list.body).unwrap().lines().skip(1).collect::<Vec<_>>(), ["lab-tools==1.2"]);
 }
+
+#[test]
+fn python_means_python3_on_a_node_that_has_only_that() {
+    let node = Node::started("alpha");
+    std::fs::create_dir(node.file("bin")).unwrap();
+    std::os::unix::fs::symlink("/bin/sh", node.file("bin/python3")).unwrap();
+    let path = format!("PATH={}", node.file("bin").display());
+    node.completed(&node.submit(&["--env", &path], &["python", "-c", "exit 0"]));
+}

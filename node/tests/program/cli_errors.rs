@@ -120,7 +120,7 @@ fn a_command_that_no_node_has_fails_with_its_name() {
     let words = ["submit", "--no-bundle", "--project", "p", "--propagate", "--", "no-such-program", "-x"];
     let ran = node.run(&words);
     assert_eq!(ran.code, Some(127), "{}{}", ran.out, ran.err);
-    let says = "command not found: \"no-such-program\" is neither in the bundle nor on the node's PATH";
+    let says = "command not found: \"no-such-program\" is not a program on the node's PATH";
     assert!(ran.out.contains(says), "{}{}", ran.out, ran.err);
     let dir = node.file("scripts");
     write(&dir.join("run.sh"), "#!/bin/sh\n");

@@ -11,6 +11,7 @@ mod cli_daemon;
 mod cli_errors;
 mod cli_foundations;
 mod cli_foundations_python;
+mod cli_preparing;
 mod cli_record;
 mod cli_users;
 mod cli_waiting;

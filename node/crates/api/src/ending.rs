@@ -125,7 +125,8 @@ fn text(ending: &Ending, signal: &str) -> String {
         Ending::Stopped => "stopped by a user".to_owned(),
         Ending::NotStarted(failure) => match failure {
             StartFailure::CommandNotFound(command) => {
-                format!("command not found: {command:?} is neither in the bundle nor on the node's PATH")
+                let hint = if command.ends_with(".py") { "; write python3 before the name of a script" } else { "" };
+                format!("command not found: {command:?} is not a program on the node's PATH{hint}")
             }
             StartFailure::NotExecutable(path) => {
                 format!("not executable: {path:?}; run chmod +x on it, or name its interpreter")

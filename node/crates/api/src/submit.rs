@@ -108,6 +108,8 @@ pub struct RerunRequest {
     pub gpus: Option<u32>,
     /// Required free memory on each GPU, in bytes.
     pub gpu_memory_bytes: Option<u64>,
+    /// Maximum duration of an attempt, in seconds. 0: no limit.
+    pub timeout_s: Option<u64>,
     /// Content id of the manifest of a bundle that the node already has. It replaces the files of the earlier job,
     /// together with `environment` and `checkout`.
     pub bundle: Option<String>,

@@ -467,7 +467,7 @@ impl Actor {
             nodes: view.nodes.clone(),
             groups_unfinished: view.groups.len(),
             own_seq: self.core.durable().0.get(&self.core.own_log()).copied().unwrap_or(0),
-            holding: self.core.holding().collect(),
+            preparing: self.attempts.preparing().map(|job| (job, view.me)).collect(),
             own: VersionVector(self.core.durable().of(view.me).map(|head| (head.log, head.seq)).collect()),
             held: view.held.clone(),
             is_alone: view.peers().next().is_none(),

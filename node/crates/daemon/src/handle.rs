@@ -102,8 +102,8 @@ pub struct ViewSnapshot {
     /// Sequence number of the last entry of its own log that is on its disk, or 0 if there is none. Compare it with
     /// `NodeView::acked_seq`.
     pub own_seq: u64,
-    /// Attempts that this node holds, and whether each was handed to the runner.
-    pub holding: Vec<(proto::AttemptId, bool)>,
+    /// Jobs that are being prepared, with their nodes. Only [`NodeHandle::add_preparing`] adds those of other nodes.
+    pub preparing: BTreeMap<JobId, NodeId>,
     /// Entries that this node wrote and that are on its disk. It has one log for each start.
     pub own: VersionVector,
     /// Entries that this node wrote and that are also on the disk of another node.

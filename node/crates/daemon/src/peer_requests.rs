@@ -28,6 +28,8 @@ use net::BulkProtocol;
 
 /// Maximum time to wait for a response.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// Maximum number of jobs in [`PeerResponse::Preparing`].
+const PREPARING_MAX: usize = 1_000;
 
 /// A request to another node.
 #[derive(Debug, Serialize, Deserialize)]
@@ -62,6 +64,8 @@ pub(crate) enum PeerRequest {
     Written,
     /// Like `Tracked`, but includes the latest lines of the attempt. With `files`, its artifacts are stored first.
     TrackedNow { attempt: AttemptId, files: bool },
+    /// The jobs that the receiving node prepares.
+    Preparing,
 }
 
 /// The response to a [`PeerRequest`]. It does not implement `Debug` outside of tests, because it can contain secrets.
@@ -91,6 +95,7 @@ pub(crate) enum PeerResponse {
     CopiesPending(u64),
     /// For the logs of all starts of the node.
     Written(VersionVector),
+    Preparing(Vec<JobId>),
 }
 
 /// Sends a request to `node`. `None` if it does not respond in time.
@@ -164,6 +169,10 @@ where
                 node.jobs.tracks().latest(attempt).map(|latest| Box::new(Tracked::clone(&latest))),
             ),
             PeerRequest::CopiesPending => PeerResponse::CopiesPending(node.replication.copies_pending()),
+            PeerRequest::Preparing => {
+                let Ok(view) = node.view().await else { return };
+                PeerResponse::Preparing(view.preparing.into_keys().take(PREPARING_MAX).collect())
+            }
             PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
             PeerRequest::TrackedNow { attempt, files } => {
                 let jobs = node.jobs.clone();
@@ -224,6 +233,7 @@ mod tests {
             ("CopiesPending", &PeerRequest::CopiesPending),
             ("Written", &PeerRequest::Written),
             ("TrackedNow", &PeerRequest::TrackedNow { attempt, files: true }),
+            ("Preparing", &PeerRequest::Preparing),
         ];
         let samples =
             [samples.as_slice(), &[("Lease", &lease), ("Renew", &renew), ("Release", &release)], &more].concat();
@@ -251,6 +261,7 @@ mod tests {
             ("Tracked", &tracked),
             ("CopiesPending", &PeerResponse::CopiesPending(12)),
             ("Written", &written_answer),
+            ("Preparing", &PeerResponse::Preparing(vec![attempt.job])),
         ];
         let samples = [samples.as_slice(), &[("Lease", &lease), ("Noted", &PeerResponse::Noted)], &more].concat();
         let samples: Vec<Sample> = samples.iter().map(|(name, word)| Sample::new(name, word, written(word))).collect();

@@ -347,10 +347,8 @@ pub(crate) fn attempt_id(key: &AttemptKey) -> String {
 /// The jobs that nodes are known to prepare, by group.
 pub(crate) fn preparing(view: &ViewSnapshot) -> BTreeMap<GroupId, Vec<Member>> {
     let mut by_group: BTreeMap<GroupId, Vec<Member>> = BTreeMap::new();
-    for (attempt, started) in &view.holding {
-        if !started {
-            by_group.entry(attempt.job.group).or_default().push(attempt.job.member);
-        }
+    for job in view.preparing.keys() {
+        by_group.entry(job.group).or_default().push(job.member);
     }
     by_group
 }

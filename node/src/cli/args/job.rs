@@ -82,7 +82,7 @@ pub(crate) enum JobCommand {
     /// Explain why a job waits, which node is the closest match, and what would help
     #[command(after_help = "EXAMPLES:\n  fnode job explain 0193c2\n  fnode job explain 0193c2/7 --json")]
     Explain(ExplainArgs),
-    /// Wait until jobs have ended. The exit code is 1 if one of them failed
+    /// Wait until jobs have ended. The exit code is 1 if one of them failed or was stopped
     #[command(after_help = "\
             EXAMPLES:\n  \
             fnode job wait 0193c2\n  \
@@ -273,6 +273,15 @@ pub(crate) struct RerunArgs {
     /// Free memory on each GPU [default: as before]
     #[arg(long, value_name = "SIZE", value_parser = values::gpu_memory, allow_hyphen_values = true)]
     pub(crate) gpu_memory: Option<ByteSize>,
+    /// Maximum duration of an attempt [default: as before]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration, allow_hyphen_values = true)]
+    pub(crate) timeout: Option<std::time::Duration>,
+    /// Print the output until the job ends. Ctrl-C does not stop the job
+    #[arg(long, short)]
+    pub(crate) follow: bool,
+    /// Wait until the job ends. The exit code is 1 if it failed
+    #[arg(long, short)]
+    pub(crate) wait: bool,
 }
 
 #[derive(Debug, Args)]

@@ -143,7 +143,7 @@ pub(crate) struct DeployArgs {
     #[arg(value_name = "DRIVER_FILE", conflicts_with_all = ["entrypoint", "directory", "project_name", "num_gpus",
           "ram_bytes", "strict"])]
     pub(crate) driver: Option<PathBuf>,
-    /// local, scheduler, or the name of a file in config
+    /// local, scheduler, or NAME of config/NAME.config.yaml. All use this cluster; local waits for the job
     #[arg(long, value_name = "NAME", default_value = "local")]
     pub(crate) env: String,
     /// Script in the directory, also written as package.module
@@ -171,7 +171,7 @@ pub(crate) struct GetArgs {
     /// What to copy or print
     #[arg(value_enum)]
     pub(crate) what: What,
-    /// scheduler, or the name of a configuration
+    /// The word scheduler, or NAME of config/submission/NAME.config.yaml. All names mean this cluster
     #[arg(value_name = "SCHEDULER-CONFIG")]
     pub(crate) config: Option<String>,
     /// Id of the job

@@ -404,6 +404,11 @@ impl Attempts {
         }
     }
 
+    /// The jobs whose files are being fetched or whose environment is being built.
+    pub(crate) fn preparing(&self) -> impl Iterator<Item = proto::JobId> {
+        self.table.iter().filter(|(_, live)| matches!(live.stage, Stage::Preparing(_))).map(|(attempt, _)| attempt.job)
+    }
+
     /// Sends the orders of this turn to the runner.
     pub(crate) fn flush(&mut self) {
         if !self.orders.is_empty() {

@@ -405,7 +405,7 @@ fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> JobOrder {
     let rights = Rights { account: user.map(|user| user.account), may_signal: spec.attends.is_some() };
     let start = StartOrder {
         attempt: run.attempt,
-        command: command(jobs, spec),
+        command: command(jobs, spec, &env),
         cwd: work_dir(&jobs.services.home, run),
         env,
         stdout: output.clone(),
@@ -421,14 +421,22 @@ fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> JobOrder {
 }
 
 /// The command that the runner starts. For an external process, which runs already, it is a process that waits for it.
-fn command(jobs: &Jobs, spec: &GroupSpec) -> Vec<String> {
+fn command(jobs: &Jobs, spec: &GroupSpec, env: &BTreeMap<String, String>) -> Vec<String> {
     match &spec.attends {
+        // Debian and Ubuntu have no program `python`, but many projects and all of Foundations use this name.
+        None if spec.command.first().is_some_and(|program| program == "python" && !is_on_path(program, env)) => {
+            [&["python3".to_owned()], &spec.command[1..]].concat()
+        }
         None => spec.command.clone(),
         Some(ExternalProcess { pid, start_time, directory }) => {
             let exe = jobs.programs.exe.display().to_string();
             vec![exe, "attend".to_owned(), pid.to_string(), start_time.to_string(), directory.clone()]
         }
     }
+}
+
+fn is_on_path(program: &str, env: &BTreeMap<String, String>) -> bool {
+    env.get("PATH").is_some_and(|path| std::env::split_paths(path).any(|dir| dir.join(program).exists()))
 }
 
 /// All environment variables of the job. Later values replace earlier ones.

@@ -1,10 +1,16 @@
 //! Requests of users about jobs, which the event loop answers: submit a job, explain why it waits, pause the node.
 
+use std::time::Duration;
+
 use proto::explain::Explanation;
 use proto::{Capacity, GroupId, GroupSpec, JobId};
 
-use crate::handle::{Accepted, Command, NodeError, NodeHandle, unix_ms};
+use crate::handle::{Accepted, Command, NodeError, NodeHandle, ViewSnapshot, unix_ms};
+use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
 use exec::inventory::Caps;
+
+/// Maximum time to wait until a node says which jobs it prepares. After that, these jobs are shown as queued.
+const PREPARING_TIMEOUT: Duration = Duration::from_millis(300);
 
 impl NodeHandle {
     /// Submits a group. The bundle must be in [`Self::blobs`].
@@ -37,6 +43,20 @@ impl NodeHandle {
     /// [`NodeError`].
     pub async fn explain(&self, job: JobId) -> Result<Option<Explanation>, NodeError> {
         self.ask(|answer| Command::Explain { job, answer }).await
+    }
+
+    /// Adds the jobs that other nodes prepare to `view`. The log does not contain this short state.
+    pub async fn add_preparing(&self, view: &mut ViewSnapshot) {
+        let busy =
+            view.nodes.iter().filter(|(node, seen)| **node != view.me && seen.connected && seen.used().cpu_milli > 0);
+        let busy: Vec<_> = busy.map(|(&node, _)| node).collect();
+        let requests =
+            busy.iter().map(|&node| ask_within(&self.services, node, &PeerRequest::Preparing, PREPARING_TIMEOUT));
+        for (response, node) in futures::future::join_all(requests).await.into_iter().zip(busy) {
+            if let Some(PeerResponse::Preparing(jobs)) = response {
+                view.preparing.extend(jobs.into_iter().map(|job| (job, node)));
+            }
+        }
     }
 
     /// Stops accepting jobs, for example because the owner of this machine needs it.

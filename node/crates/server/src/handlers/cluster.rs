@@ -62,7 +62,8 @@ fn info(api: &Api) -> NodeInfo {
 }
 
 pub(crate) async fn status(State(Shared { api, .. }): State<Shared>) -> ApiResult<Status> {
-    let (view, names) = view(&api.node).await?;
+    let (mut view, names) = view(&api.node).await?;
+    api.node.add_preparing(&mut view).await;
     let handle = api.node.clone();
     let copies_pending = api.node.copies_pending().await?;
     let nodes = describe::nodes(&view, &names);
@@ -183,7 +184,11 @@ pub(crate) async fn shutdown(
     ValidJson(request): ValidJson<ShutdownRequest>,
 ) -> ApiResult<Done> {
     api.node.shutdown(request.stop_jobs).await?;
-    let jobs = if request.stop_jobs { "its jobs are stopped" } else { "its jobs continue" };
+    let jobs = if request.stop_jobs {
+        "its jobs are interrupted and will start again on another node, or here after the next start (fnode stop ends a job for good)"
+    } else {
+        "its jobs continue"
+    };
     Ok(done("shutdown", To::Node(api.node.me()), format!("{} shuts down; {jobs}", api.node.name())))
 }
 

@@ -120,7 +120,12 @@ pub(crate) async fn add_reasons(
 ) -> Result<(), ApiError> {
     for line in jobs {
         let Ok(id) = line.id.parse::<JobId>() else { continue };
+        let preparer = view.preparing.range(id..).next().filter(|(job, _)| job.group == id.group);
         line.reason = match line.state {
+            JobStatus::Preparing if let Some((_, &worker)) = preparer => {
+                line.node = Some(names.of(worker));
+                "fetches files or installs packages".to_owned()
+            }
             JobStatus::Queued => waiting(node, id, names).await?,
             JobStatus::Running | JobStatus::Preparing => away(node, id, line, view)?,
             _ => String::new(),

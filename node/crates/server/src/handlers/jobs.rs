@@ -93,7 +93,8 @@ pub(crate) async fn list(
 ) -> ApiResult<JobPage> {
     let is_current = query.current != 0;
     let behind = if is_current { api.node.catch_up().await? } else { Vec::new() };
-    let (view, names) = view(&api.node).await?;
+    let (mut view, names) = view(&api.node).await?;
+    api.node.add_preparing(&mut view).await;
     let behind = behind.into_iter().map(|node| names.name(node)).collect();
     if !query.project.is_empty() {
         projects::find(&api.node, &query.project).await?;
@@ -342,7 +343,10 @@ async fn details(
     group: &GroupRecord,
     job: Option<&JobRecord>,
 ) -> Result<JobDetails, ApiError> {
-    let (view, names) = view(node).await?;
+    let (mut view, names) = view(node).await?;
+    if !group.is_finished() && job.is_none_or(|job| job.state() == proto::JobState::Queued) {
+        node.add_preparing(&mut view).await;
+    }
     let known = describe::preparing(&view).remove(&id.group).unwrap_or_default();
     let preparing = match id.member {
         Member::Only => known.len(),
@@ -368,7 +372,7 @@ async fn details(
         && details.line.array.is_none()
         && let Some(explanation) = node.explain(id).await?
     {
-        details.line.state = explanation.state.into();
+        details.line.state = if preparing > 0 { JobStatus::Preparing } else { explanation.state.into() };
         details.line.node = details.line.node.or(explanation.worker.map(|node| names.of(node)));
     }
     add_reasons(node, std::slice::from_mut(&mut details.line), &view, &names).await?;

@@ -116,9 +116,11 @@ async fn find_attempt(
     let read_before = parse_attempt(&query.after_attempt)?;
     loop {
         let (group, record) = job_records(node, job).await?;
-        let is_array = group.submitted.as_ref().is_some_and(|submitted| !submitted.spec.array.is_empty());
-        if is_array && job.member == Member::Only {
-            let hint = format!("name one of its jobs, as in: fnode logs {job}/1");
+        let first_index = group.submitted.as_ref().and_then(|submitted| submitted.spec.array.iter().next());
+        if let Some(index) = first_index
+            && job.member == Member::Only
+        {
+            let hint = format!("name one of its jobs, as in: fnode logs {job}/{index}");
             return Err(ErrorBody::bad_input(
                 format!("job {job} is an array, and each of its jobs has its own log"),
                 hint,

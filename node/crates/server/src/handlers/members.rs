@@ -30,7 +30,8 @@ pub(crate) async fn list(
 ) -> ApiResult<JobPage> {
     let id = job_id(&api.node, &id).await?;
     let (group, _) = job_records(&api.node, id).await?;
-    let (view, names) = view(&api.node).await?;
+    let (mut view, names) = view(&api.node).await?;
+    api.node.add_preparing(&mut view).await;
     let order = Order::parse(&query.sort)?;
     let (after, cursor) = match query.after.as_str() {
         "" => (None, None),

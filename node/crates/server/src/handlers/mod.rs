@@ -117,26 +117,24 @@ async fn ambiguous(node: &NodeHandle, text: &str, groups: Vec<GroupId>) -> ApiEr
 }
 
 /// The newest job with the name `text`. If there is none and `text` ends with `/INDEX`, the job with this index in the
-/// newest array with the name before it.
+/// newest array that has the name and the index.
 fn named_with_index(node: &NodeHandle, text: &str) -> Result<Option<JobId>, NodeError> {
-    if let Some(group) = named(node, text)? {
+    if let Some(group) = named(node, text, Member::Only)? {
         return Ok(Some(JobId::only(group)));
     }
     let index = text.rsplit_once('/').and_then(|(name, index)| Some((name, Member::Index(index.parse().ok()?))));
     let Some((name, member)) = index else { return Ok(None) };
-    let Some(group) = named(node, name)? else { return Ok(None) };
-    let submitted = node.group(group)?.and_then(|record| record.submitted);
-    let has_it = submitted.is_some_and(|submitted| submitted.spec.contains(member));
-    Ok(has_it.then_some(JobId { group, member }))
+    Ok(named(node, name, member)?.map(|group| JobId { group, member }))
 }
 
 /// The newest job with this name. The name of a job can come from `FOUNDATIONS_JOB_ID`.
-fn named(node: &NodeHandle, name: &str) -> Result<Option<GroupId>, NodeError> {
+fn named(node: &NodeHandle, name: &str, member: Member) -> Result<Option<GroupId>, NodeError> {
     let mut filter = GroupFilter { hidden: true, ..GroupFilter::default() };
     for _ in 0..NAMED_MAX / NAMED_BATCH {
         let groups = node.groups(&filter, NAMED_BATCH)?;
         let is_it = |record: &GroupRecord| {
-            !record.marks.deleted && record.submitted.as_ref().is_some_and(|submitted| submitted.spec.name == name)
+            let spec = record.submitted.as_ref().filter(|_| !record.marks.deleted).map(|submitted| &submitted.spec);
+            spec.is_some_and(|spec| spec.name == name && (member == Member::Only || spec.contains(member)))
         };
         if let Some((group, _)) = groups.iter().find(|(_, record)| is_it(record)) {
             return Ok(Some(*group));
@@ -151,7 +149,7 @@ fn named(node: &NodeHandle, name: &str) -> Result<Option<GroupId>, NodeError> {
 
 fn no_job(text: &str) -> ApiError {
     let message = format!("there is no job {text:?}");
-    ApiError(ErrorBody::not_found(message, "see fnode jobs --all; write GROUP/INDEX for a job of an array"))
+    ApiError(ErrorBody::not_found(message, "see fnode jobs --all; fnode jobs ARRAY lists the jobs of an array"))
 }
 
 /// The records of a job. Returns an error if the job does not exist or was deleted.

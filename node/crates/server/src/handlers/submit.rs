@@ -127,6 +127,7 @@ async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: RerunRequest) 
         memory_bytes: request.memory_bytes.unwrap_or(required.memory.0),
         gpus: if request.gpus.is_none() { gpus.max(u32::from(gpu_memory_bytes > 0)) } else { gpus },
         gpu_memory_bytes,
+        timeout_s: request.timeout_s.unwrap_or(spec.timeout_s),
         bundle: request.bundle.unwrap_or_default(),
         environment: request.environment,
         checkout: request.checkout,
@@ -141,6 +142,7 @@ async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: RerunRequest) 
     let new = changed.to_spec(Resolved { bundle: bundle.map(|(bundle, _)| bundle), ..Resolved::default() })?;
     (required.cpu_milli, required.memory) = (new.requirement.cpu_milli, new.requirement.memory);
     (required.gpus, required.gpu_memory) = (new.requirement.gpus, new.requirement.gpu_memory);
+    spec.timeout_s = new.timeout_s;
     if new.bundle.is_some() {
         (spec.bundle, spec.environment, spec.checkout) = (new.bundle, new.environment, new.checkout);
     }
