@@ -56,16 +56,16 @@ pub(crate) enum Command {
     Login(LoginArgs),
     /// Serve a model (not available yet)
     #[command(disable_help_flag = true)]
-    Serve(LaterArgs),
+    Serve(UnavailableArgs),
     /// Serve a model package (not available yet)
     #[command(disable_help_flag = true)]
-    Serving(LaterArgs),
+    Serving(UnavailableArgs),
     /// Serve a model by name (not available yet)
     #[command(disable_help_flag = true)]
-    Orbit(LaterArgs),
+    Orbit(UnavailableArgs),
     /// Run a job at fixed times (not available yet)
     #[command(disable_help_flag = true)]
-    Monitor(LaterArgs),
+    Monitor(UnavailableArgs),
 }
 
 #[derive(Debug, Args)]
@@ -103,10 +103,10 @@ pub(crate) struct ProjectSubmitArgs {
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) entrypoint: Option<String>,
     #[command(flatten)]
-    pub(crate) needs: Needs,
+    pub(crate) needs: RequirementArgs,
     /// Whether to print the output of the job until it ends: True or False
-    #[arg(long, alias = "stream_job_logs", value_name = "BOOL", default_value = "True", value_parser = truth)]
-    pub(crate) stream_job_logs: Truth,
+    #[arg(long, alias = "stream_job_logs", value_name = "BOOL", default_value = "True", value_parser = parse_bool)]
+    pub(crate) stream_job_logs: BoolArg,
     /// Name of a scheduler configuration, as an option
     #[arg(long = "scheduler-config", alias = "scheduler_config", value_name = "NAME")]
     pub(crate) config_option: Option<String>,
@@ -129,7 +129,7 @@ pub(crate) struct ProjectSubmitArgs {
 
 /// Requirements of a job, and whether its failure changes the exit code.
 #[derive(Debug, Args)]
-pub(crate) struct Needs {
+pub(crate) struct RequirementArgs {
     #[command(flatten)]
     pub(crate) values: JobValues,
     /// Wait for the end of the job, and exit with 1 if it failed. Without this option, the exit code is then 0
@@ -153,11 +153,11 @@ pub(crate) struct DeployArgs {
     #[arg(long = "job-directory", aliases = ["job_directory", "job-dir", "job_dir"], value_name = "DIR", default_value = ".")]
     pub(crate) directory: PathBuf,
     #[command(flatten)]
-    pub(crate) needs: Needs,
+    pub(crate) needs: RequirementArgs,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum What {
+pub(crate) enum GetTarget {
     /// The whole directory of the job, as it was at the end
     Job,
     /// The standard output and standard error of the job
@@ -170,7 +170,7 @@ pub(crate) enum What {
 pub(crate) struct GetArgs {
     /// What to copy or print
     #[arg(value_enum)]
-    pub(crate) what: What,
+    pub(crate) what: GetTarget,
     /// scheduler, or the name of a configuration
     #[arg(value_name = "SCHEDULER-CONFIG")]
     pub(crate) config: Option<String>,
@@ -195,7 +195,7 @@ pub(crate) struct GetArgs {
 pub(crate) struct StopArgs {
     /// scheduler or the name of a configuration, and the id of the job. The word `job` before them is ignored
     #[arg(value_name = "SCHEDULER-CONFIG JOB_ID", num_args = 2..=3, required = true)]
-    pub(crate) words: Vec<String>,
+    pub(crate) args: Vec<String>,
 }
 
 #[derive(Debug, Args)]
@@ -241,9 +241,9 @@ pub(crate) struct LoginArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct LaterArgs {
+pub(crate) struct UnavailableArgs {
     #[arg(value_name = "WORDS", trailing_var_arg = true, allow_hyphen_values = true, hide = true)]
-    pub(crate) words: Vec<String>,
+    pub(crate) args: Vec<String>,
 }
 
 /// Start and stop the node of this machine. This is the command of Atlas, provided by fnode
@@ -301,12 +301,12 @@ pub(crate) struct ServerStartArgs {
 
 /// A boolean option with an explicit value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Truth(pub(crate) bool);
+pub(crate) struct BoolArg(pub(crate) bool);
 
-fn truth(text: &str) -> Result<Truth, String> {
+fn parse_bool(text: &str) -> Result<BoolArg, String> {
     match text.to_ascii_lowercase().as_str() {
-        "true" | "yes" | "1" => Ok(Truth(true)),
-        "false" | "no" | "0" => Ok(Truth(false)),
+        "true" | "yes" | "1" => Ok(BoolArg(true)),
+        "false" | "no" | "0" => Ok(BoolArg(false)),
         _ => Err("write True or False".to_owned()),
     }
 }
@@ -317,10 +317,10 @@ mod tests {
 
     use super::*;
 
-    fn submit(words: &[&str]) -> ProjectSubmitArgs {
-        let words = ["foundations", "submit"].iter().chain(words);
-        match FoundationsCli::try_parse_from(words).unwrap().command {
-            Some(Command::Submit(words)) => *words,
+    fn submit(args: &[&str]) -> ProjectSubmitArgs {
+        let args = ["foundations", "submit"].iter().chain(args);
+        match FoundationsCli::try_parse_from(args).unwrap().command {
+            Some(Command::Submit(args)) => *args,
             other => panic!("{other:?}"),
         }
     }
@@ -333,27 +333,27 @@ mod tests {
 
     #[test]
     fn all_arguments_after_the_directory_are_the_command() {
-        let words = submit(&["--num-gpus", "1", "scheduler", ".", "main.py", "--epochs", "3", "--ram", "x", "-h"]);
-        assert_eq!((words.config.as_deref(), words.needs.values.num_gpus), (Some("scheduler"), Some(1)));
-        assert_eq!(words.command, ["main.py", "--epochs", "3", "--ram", "x", "-h"]);
-        assert_eq!((words.needs.values.ram_bytes, words.stream_job_logs), (None, Truth(true)));
-        let words = submit(&["scheduler", "--ram", "0.5", ".", "--stream-job-logs", "False", "main.py"]);
-        assert_eq!((words.needs.values.ram_bytes, words.stream_job_logs.0), (Some(500_000_000), false));
-        assert_eq!(words.command, ["main.py"]);
+        let args = submit(&["--num-gpus", "1", "scheduler", ".", "main.py", "--epochs", "3", "--ram", "x", "-h"]);
+        assert_eq!((args.config.as_deref(), args.needs.values.num_gpus), (Some("scheduler"), Some(1)));
+        assert_eq!(args.command, ["main.py", "--epochs", "3", "--ram", "x", "-h"]);
+        assert_eq!((args.needs.values.ram_bytes, args.stream_job_logs), (None, BoolArg(true)));
+        let args = submit(&["scheduler", "--ram", "0.5", ".", "--stream-job-logs", "False", "main.py"]);
+        assert_eq!((args.needs.values.ram_bytes, args.stream_job_logs.0), (Some(500_000_000), false));
+        assert_eq!(args.command, ["main.py"]);
     }
 
     #[test]
     fn the_command_option_takes_all_following_arguments() {
-        let words = submit(&["--scheduler-config", "a", "--job_dir", "d", "--command", "main.py", "--epochs", "3"]);
-        assert_eq!(words.command_option, ["main.py", "--epochs", "3"]);
-        assert_eq!((words.config_option.as_deref(), words.config), (Some("a"), None));
+        let args = submit(&["--scheduler-config", "a", "--job_dir", "d", "--command", "main.py", "--epochs", "3"]);
+        assert_eq!(args.command_option, ["main.py", "--epochs", "3"]);
+        assert_eq!((args.config_option.as_deref(), args.config), (Some("a"), None));
     }
 
     #[test]
     fn invalid_amounts_are_refused() {
-        for words in [["--ram", "0"], ["--ram", "much"], ["--ram", "-1"], ["--num-gpus", "-1"], ["--num-gpus", "1.5"]] {
-            let words = ["foundations", "submit"].iter().chain(&words).chain(&["scheduler", ".", "main.py"]);
-            assert!(FoundationsCli::try_parse_from(words).is_err());
+        for args in [["--ram", "0"], ["--ram", "much"], ["--ram", "-1"], ["--num-gpus", "-1"], ["--num-gpus", "1.5"]] {
+            let args = ["foundations", "submit"].iter().chain(&args).chain(&["scheduler", ".", "main.py"]);
+            assert!(FoundationsCli::try_parse_from(args).is_err());
         }
     }
 }

@@ -22,12 +22,12 @@ const EXECUTION: &str = "config/execution";
 /// Foundations 1 and 2: folder with a file for each environment.
 const ENVIRONMENTS: &str = "config";
 
-/// Key that tells where the jobs of an environment run.
+/// Key that selects where the jobs of an environment run.
 const DEPLOYMENT: &str = "job_deployment_env";
 
 /// The folders in which configuration files are searched.
 #[derive(Clone, Debug)]
-pub(crate) struct Places {
+pub(crate) struct ConfigDirs {
     here: PathBuf,
     home: PathBuf,
 }
@@ -51,7 +51,7 @@ pub(crate) struct ObjectStores {
     pub(crate) cache_store: Option<String>,
 }
 
-impl Places {
+impl ConfigDirs {
     /// The working directory, and `FOUNDATIONS_HOME` or `~/.foundations`.
     pub(crate) fn of_process() -> Self {
         let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
@@ -73,7 +73,7 @@ impl Places {
         let found = self.find(name, &[SUBMISSION]);
         if found.is_none() && !BUILT_IN.contains(&name) {
             let what = format!("Could not find submission configuration with name: `{name}`");
-            return Err(AtlasError::Said(what));
+            return Err(AtlasError::Foundations(what));
         }
         self.check(found.as_deref())?;
         Ok(found)
@@ -83,7 +83,7 @@ impl Places {
     pub(crate) fn environment(&self, name: &str) -> Result<Option<PathBuf>, AtlasError> {
         let found = self.find(name, &[ENVIRONMENTS, SUBMISSION]);
         if found.is_none() && !BUILT_IN.contains(&name) {
-            return Err(AtlasError::Said(format!(
+            return Err(AtlasError::Foundations(format!(
                 "Could not find environment `{name}`; see those that exist with `foundations info --env`"
             )));
         }
@@ -169,8 +169,8 @@ impl ObjectStores {
 
 /// The URL at `key` in a section of a configuration.
 fn url(path: &Path, settings: &Map, section: &str, key: &str) -> Result<Option<String>, ConfigError> {
-    let wrong = |line: usize, name: &str, value: &Value, words: &str| {
-        Err(ConfigError(format!("{}:{line}: {name} is {}; write {words}", path.display(), shown(value))))
+    let wrong = |line: usize, name: &str, value: &Value, expected: &str| {
+        Err(ConfigError(format!("{}:{line}: {name} is {}; write {expected}", path.display(), shown(value))))
     };
     let entries = match settings.get(section).map(|entry| (entry.line, &entry.value)) {
         None | Some((_, Value::Null)) => return Ok(None),
@@ -220,8 +220,8 @@ pub(crate) fn absolute(path: &Path) -> PathBuf {
 mod tests {
     use super::*;
 
-    fn places(dir: &Path) -> Places {
-        Places::in_directories(&dir.join("here"), &dir.join("home"))
+    fn places(dir: &Path) -> ConfigDirs {
+        ConfigDirs::in_directories(&dir.join("here"), &dir.join("home"))
     }
 
     fn write(path: &Path) {

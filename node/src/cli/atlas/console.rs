@@ -8,7 +8,7 @@ use crate::cli::output::{Output, write_out};
 /// The format of messages, and the minimum level of those that are printed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Console {
-    least: Level,
+    min_level: Level,
     is_json: bool,
 }
 
@@ -26,7 +26,7 @@ impl Console {
     /// Prints text. The minimum level comes from `FOUNDATIONS_LOG_LEVEL` and `--debug`.
     pub(crate) fn new(debug: bool) -> Self {
         let level = std::env::var("FOUNDATIONS_LOG_LEVEL").unwrap_or_default();
-        let least = match level.to_ascii_uppercase().as_str() {
+        let min_level = match level.to_ascii_uppercase().as_str() {
             _ if debug => Level::Debug,
             "" | "INFO" => Level::Info,
             "DEBUG" => Level::Debug,
@@ -34,30 +34,30 @@ impl Console {
             "ERROR" => Level::Error,
             _ => Level::Silent,
         };
-        Self { least, is_json: false }
+        Self { min_level, is_json: false }
     }
 
     /// Prints messages as JSON, one per line. The Python package has its own minimum level.
     pub(crate) fn json() -> Self {
-        Self { least: Level::Info, is_json: true }
+        Self { min_level: Level::Info, is_json: true }
     }
 
     pub(crate) fn info(self, text: &str) {
-        self.say(Level::Info, "INFO", text);
+        self.print(Level::Info, "INFO", text);
     }
 
     pub(crate) fn warning(self, text: &str) {
-        self.say(Level::Warning, "WARNING", text);
+        self.print(Level::Warning, "WARNING", text);
     }
 
     pub(crate) fn debug(self, text: &str) {
-        self.say(Level::Debug, "DEBUG", text);
+        self.print(Level::Debug, "DEBUG", text);
     }
 
-    fn say(self, level: Level, name: &str, text: &str) {
+    fn print(self, level: Level, name: &str, text: &str) {
         // A failure to print, for example because the reader has exited, must not stop a submission.
         let _ = match self.is_json {
-            _ if level < self.least => return,
+            _ if level < self.min_level => return,
             true => write_out(format!("{}\n", json!({"level": name, "message": text})).as_bytes()),
             false => Output::new(false).write_text(&format!("Foundations {name}: {text}\n")),
         };

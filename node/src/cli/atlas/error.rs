@@ -13,7 +13,7 @@ pub(crate) const NO_SERVER: &str = "Cannot currently find Atlas server. Start At
 pub(crate) enum AtlasError {
     /// A message that Foundations also had.
     #[error("{0}")]
-    Said(String),
+    Foundations(String),
     /// An invalid configuration file.
     #[error(transparent)]
     Config(#[from] ConfigError),
@@ -36,7 +36,7 @@ pub(crate) enum Reported {
 /// The message and the exit code of an error.
 pub(crate) fn explain(error: &AtlasError) -> (Reported, Exit) {
     match error {
-        AtlasError::Said(line) => (Reported::Result(line.clone()), Exit::Failed),
+        AtlasError::Foundations(line) => (Reported::Result(line.clone()), Exit::Failed),
         AtlasError::Config(error) => (Reported::OnStandardError(error.to_string()), Exit::Failed),
         AtlasError::Cli(CliError::NoDaemon(_)) => (Reported::Result(NO_SERVER.to_owned()), Exit::Failed),
         AtlasError::Cli(error) => match error::explain(error) {

@@ -95,25 +95,25 @@ pub(crate) fn read(directory: &Path, warnings: &mut Vec<String>) -> Result<JobCo
     for entry in &found.entries {
         let Entry { key, line, value } = entry;
         let place = format!("{}:{line}", path.display());
-        let Some((_, kind, words)) = KEYS.iter().find(|(known, ..)| known == key) else {
+        let Some((_, kind, expected)) = KEYS.iter().find(|(known, ..)| known == key) else {
             let known: Vec<&str> = KEYS.iter().map(|(known, ..)| *known).collect();
-            warnings.push(format!("{place}: `{key}` is not known{}; it is ignored", meant(key, &known)));
+            warnings.push(format!("{place}: `{key}` is not known{}; it is ignored", suggestion(key, &known)));
             continue;
         };
         if *value == Value::Null {
             continue;
         }
-        check(value, *kind, words, &place, &format!("`{key}`"))?;
+        check(value, *kind, expected, &place, &format!("`{key}`"))?;
         take(&mut config, entry, &path.display().to_string(), warnings)?;
     }
     Ok(config)
 }
 
-fn check(value: &Value, kind: Kind, words: &str, place: &str, name: &str) -> Result<(), ConfigError> {
+fn check(value: &Value, kind: Kind, expected: &str, place: &str, name: &str) -> Result<(), ConfigError> {
     if fits(kind, value) {
         return Ok(());
     }
-    Err(ConfigError(format!("{place}: {name} is {}; write {words}", shown(value))))
+    Err(ConfigError(format!("{place}: {name} is {}; write {expected}", shown(value))))
 }
 
 fn fits(kind: Kind, value: &Value) -> bool {
@@ -197,8 +197,8 @@ fn environment(worker: &Map, path: &str, warnings: &mut Vec<String>) -> Result<V
     for Entry { key, line, value } in &worker.entries {
         let place = format!("{path}:{line}");
         let known = WORKER_KEYS.iter().find(|(known, ..)| known == key);
-        if let (Some((_, kind, words)), false) = (known, *value == Value::Null) {
-            check(value, *kind, words, &place, &format!("worker's `{key}`"))?;
+        if let (Some((_, kind, expected)), false) = (known, *value == Value::Null) {
+            check(value, *kind, expected, &place, &format!("worker's `{key}`"))?;
         }
         match (key.as_str(), value) {
             ("environment", Value::Null) => {}
@@ -227,7 +227,8 @@ fn environment(worker: &Map, path: &str, warnings: &mut Vec<String>) -> Result<V
             )),
             _ => {
                 let names = WORKER_KEYS.map(|(name, ..)| name);
-                warnings.push(format!("{place}: worker's `{key}` is not known{}; it is ignored", meant(key, &names)));
+                warnings
+                    .push(format!("{place}: worker's `{key}` is not known{}; it is ignored", suggestion(key, &names)));
             }
         }
     }
@@ -256,7 +257,7 @@ fn variable(value: &Value, place: &str, name: &str) -> Result<String, ConfigErro
     }
 }
 
-fn meant(key: &str, known: &[&str]) -> String {
+fn suggestion(key: &str, known: &[&str]) -> String {
     nearest(key, known).map(|near| format!(", did you mean `{near}`?")).unwrap_or_default()
 }
 

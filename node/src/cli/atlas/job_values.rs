@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer};
 use super::params::float_text;
 use crate::cli::values;
 
-/// Larger numbers are bytes, because earlier releases used bytes. No machine has so many gigabytes.
+/// Larger numbers are bytes, because earlier releases used bytes. No machine has that much memory.
 const GIGABYTES_MAX: f64 = (1 << 20) as f64;
 
 /// The project of a job and its requirements.

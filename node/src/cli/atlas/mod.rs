@@ -30,7 +30,7 @@ use clap::{CommandFactory, Parser};
 pub use sdk_request::sdk_request;
 
 use args::{AtlasServerCli, Command, DeleteCommand, FoundationsCli, InfoArgs, ServerCommand};
-use config::Places;
+use config::ConfigDirs;
 use console::Console;
 use error::{AtlasError, Reported, explain};
 
@@ -59,7 +59,7 @@ fn run<P: Parser + CommandFactory>(
 ) -> ExitCode {
     let args: Vec<OsString> = args.into_iter().collect();
     let result = match P::try_parse_from(&args) {
-        Ok(words) => run(words),
+        Ok(args) => run(args),
         Err(error) => {
             let (text, exit) = explain_usage_of(P::command(), &error, &args);
             match exit {
@@ -81,50 +81,50 @@ fn run<P: Parser + CommandFactory>(
     exit.into()
 }
 
-fn run_foundations(words: FoundationsCli) -> Result<Exit, AtlasError> {
-    let console = Console::new(words.debug);
-    match words.command {
-        _ if words.version => queue::print(&format!("Running Foundations version {}", env!("CARGO_PKG_VERSION"))),
+fn run_foundations(args: FoundationsCli) -> Result<Exit, AtlasError> {
+    let console = Console::new(args.debug);
+    match args.command {
+        _ if args.version => queue::print(&format!("Running Foundations version {}", env!("CARGO_PKG_VERSION"))),
         None => {
             write_out(FoundationsCli::command().render_help().to_string().as_bytes())?;
             Ok(Exit::Done)
         }
-        Some(Command::Init(words)) => scaffold::init(&words.project_name),
-        Some(Command::Info(words)) => info(&words),
-        Some(Command::Setup(words)) => server::setup(server::home()?, words.what, console),
-        Some(Command::Serve(_)) => Err(later("serve")),
-        Some(Command::Serving(_)) => Err(later("serving")),
-        Some(Command::Orbit(_)) => Err(later("orbit")),
-        Some(Command::Monitor(_)) => Err(later("monitor")),
+        Some(Command::Init(args)) => scaffold::init(&args.project_name),
+        Some(Command::Info(args)) => info(&args),
+        Some(Command::Setup(args)) => server::setup(server::home()?, args.what, console),
+        Some(Command::Serve(_)) => Err(unavailable("serve")),
+        Some(Command::Serving(_)) => Err(unavailable("serving")),
+        Some(Command::Orbit(_)) => Err(unavailable("orbit")),
+        Some(Command::Monitor(_)) => Err(unavailable("monitor")),
         Some(command) => {
             let client = super::client(&server::home()?, &|name| std::env::var(name).ok());
-            small_runtime()?.block_on(ask(command, client, console))
+            small_runtime()?.block_on(run_with_daemon(command, client, console))
         }
     }
 }
 
 /// Executes the commands that need the daemon.
-async fn ask(command: Command, client: Client, console: Console) -> Result<Exit, AtlasError> {
+async fn run_with_daemon(command: Command, client: Client, console: Console) -> Result<Exit, AtlasError> {
     match command {
-        Command::Submit(words) => submit::submit(client, &words, console).await,
-        Command::Deploy(words) => match &words.driver {
-            Some(driver) => submit::drive(client, driver, &words.env).await,
-            None => submit::deploy(client, &words, console).await,
+        Command::Submit(args) => submit::submit(client, &args, console).await,
+        Command::Deploy(args) => match &args.driver {
+            Some(driver) => submit::drive(client, driver, &args.env).await,
+            None => submit::deploy(client, &args, console).await,
         },
-        Command::Get(words) => retrieve::get(client, &words).await,
-        Command::Stop(words) => {
-            let (config, job) = stopped(&words.words)?;
-            Places::of_process().submission(config)?;
+        Command::Get(args) => retrieve::get(client, &args).await,
+        Command::Stop(args) => {
+            let (config, job) = stop_target(&args.args)?;
+            ConfigDirs::of_process().submission(config)?;
             queue::stop(client, config, job).await
         }
-        Command::ClearQueue(words) => {
-            Places::of_process().submission(&words.config)?;
+        Command::ClearQueue(args) => {
+            ConfigDirs::of_process().submission(&args.config)?;
             queue::clear(client).await
         }
-        Command::Delete(words) => {
-            let DeleteCommand::Job(words) = words.command;
-            Places::of_process().submission(&words.config)?;
-            queue::delete(client, &words.config, &words.job).await
+        Command::Delete(args) => {
+            let DeleteCommand::Job(args) = args.command;
+            ConfigDirs::of_process().submission(&args.config)?;
+            queue::delete(client, &args.config, &args.job).await
         }
         Command::Login(_) => server::login(client, console).await,
         // The other commands do not need the daemon and were executed before.
@@ -132,10 +132,10 @@ async fn ask(command: Command, client: Client, console: Console) -> Result<Exit,
     }
 }
 
-fn run_server(words: AtlasServerCli) -> Result<Exit, AtlasError> {
+fn run_server(args: AtlasServerCli) -> Result<Exit, AtlasError> {
     let home = server::home()?;
-    match words.command {
-        ServerCommand::Start(words) => server::start(home, &words, Console::new(false)),
+    match args.command {
+        ServerCommand::Start(args) => server::start(home, &args, Console::new(false)),
         ServerCommand::Stop => small_runtime()?.block_on(server::stop(Client::new(&home.value))),
         ServerCommand::Version => small_runtime()?.block_on(server::version(Client::new(&home.value))),
     }
@@ -143,20 +143,20 @@ fn run_server(words: AtlasServerCli) -> Result<Exit, AtlasError> {
 
 /// The configuration and the job in `stop CONFIG JOB`. The documentation of Foundations also had
 /// `stop job CONFIG JOB`.
-fn stopped(words: &[String]) -> Result<(&str, &str), CliError> {
-    match words {
+fn stop_target(args: &[String]) -> Result<(&str, &str), CliError> {
+    match args {
         [config, job] => Ok((config, job)),
-        [word, config, job] if word == "job" => Ok((config, job)),
+        [arg, config, job] if arg == "job" => Ok((config, job)),
         _ => Err(CliError::usage("there are too many arguments", "write: foundations stop SCHEDULER-CONFIG JOB_ID")),
     }
 }
 
 /// `foundations info --env`.
-fn info(words: &InfoArgs) -> Result<Exit, AtlasError> {
-    if !words.env {
+fn info(args: &InfoArgs) -> Result<Exit, AtlasError> {
+    if !args.env {
         return queue::print("usage: foundations info [--env ENV]");
     }
-    let listings = Places::of_process().listings();
+    let listings = ConfigDirs::of_process().listings();
     if listings.is_empty() {
         say("foundations: you can submit with the names scheduler and local, which need no file");
         return queue::print("No environments available");
@@ -172,7 +172,7 @@ fn info(words: &InfoArgs) -> Result<Exit, AtlasError> {
 }
 
 /// The error of a command that is not available yet.
-fn later(command: &str) -> AtlasError {
+fn unavailable(command: &str) -> AtlasError {
     let remedy = match command {
         "monitor" => "submit the job from cron",
         _ => "run your prediction script as a job with: foundations submit",

@@ -31,7 +31,7 @@ pub(crate) async fn find(client: &mut Client, job: &str, env: &str) -> Result<Jo
     };
     match found {
         Err(error) if error.is_refusal(ErrorCode::NotFound) => {
-            Err(AtlasError::Said(format!("Error: Job `{job}` does not exist for environment `{env}`")))
+            Err(AtlasError::Foundations(format!("Error: Job `{job}` does not exist for environment `{env}`")))
         }
         found => Ok(found?),
     }
@@ -40,7 +40,7 @@ pub(crate) async fn find(client: &mut Client, job: &str, env: &str) -> Result<Jo
 /// `foundations stop`.
 pub(crate) async fn stop(mut client: Client, config: &str, job: &str) -> Result<Exit, AtlasError> {
     let details = find(&mut client, job, config).await?;
-    let cannot = |state: &str| AtlasError::Said(format!("Error: Job `{job}` is {state} and cannot be stopped"));
+    let cannot = |state: &str| AtlasError::Foundations(format!("Error: Job `{job}` is {state} and cannot be stopped"));
     match details.line.state {
         JobStatus::Queued => return Err(cannot("queued")),
         // Foundations showed failed jobs as completed.
@@ -56,7 +56,7 @@ pub(crate) async fn stop(mut client: Client, config: &str, job: &str) -> Result<
     match follow::wait(&mut client, id, Some(Instant::now() + STOPPED_MAX)).await? {
         Some(ended) if ended.line.state == JobStatus::Completed => Err(cannot("completed")),
         Some(_) => print(&format!("Stopped running job {job}")),
-        None => Err(AtlasError::Said(format!("Error stopping job {job}"))),
+        None => Err(AtlasError::Foundations(format!("Error stopping job {job}"))),
     }
 }
 
@@ -118,7 +118,7 @@ pub(crate) async fn delete(mut client: Client, config: &str, job: &str) -> Resul
         _ => None,
     };
     if let Some(state) = state {
-        return Err(AtlasError::Said(format!("Error: Job `{job}` has status `{state}` and cannot be deleted")));
+        return Err(AtlasError::Foundations(format!("Error: Job `{job}` has status `{state}` and cannot be deleted")));
     }
     let _: Done = client.json(Method::DELETE, &format!("/jobs/{}", segment(&details.line.id)), None::<&()>).await?;
     print(&format!("Job {job} successfully deleted"))

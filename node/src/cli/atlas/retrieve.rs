@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use proto::ByteSize;
 use tokio::time::{Duration, Instant};
 
-use super::args::{GetArgs, What};
-use super::config::Places;
+use super::args::{GetArgs, GetTarget};
+use super::config::ConfigDirs;
 use super::error::AtlasError;
 use super::queue::{find, print};
 use super::yaml::{Value, read_map};
@@ -29,27 +29,27 @@ use api::job::JobStatus;
 const END_MAX: Duration = Duration::from_secs(5);
 
 /// `foundations get` and `foundations retrieve`.
-pub(crate) async fn get(client: Client, words: &GetArgs) -> Result<Exit, AtlasError> {
-    let (env, job) = named(words)?;
-    let places = Places::of_process();
-    if let Some(config) = &words.config {
+pub(crate) async fn get(client: Client, args: &GetArgs) -> Result<Exit, AtlasError> {
+    let (env, job) = named(args)?;
+    let places = ConfigDirs::of_process();
+    if let Some(config) = &args.config {
         places.submission(config)?;
     }
-    let root = match (places.environment(&env)?, words.what) {
-        (Some(file), What::Artifacts) => artifact_path(&file)?.unwrap_or_default(),
+    let root = match (places.environment(&env)?, args.what) {
+        (Some(file), GetTarget::Artifacts) => artifact_path(&file)?.unwrap_or_default(),
         _ => String::new(),
     };
-    match words.what {
-        What::Logs => logs(client, &env, &job).await,
-        What::Job | What::Artifacts => files(client, words, &env, &job, &root).await,
+    match args.what {
+        GetTarget::Logs => logs(client, &env, &job).await,
+        GetTarget::Job | GetTarget::Artifacts => files(client, args, &env, &job, &root).await,
     }
 }
 
 /// The configuration and the job, from positional arguments or from options.
-fn named(words: &GetArgs) -> Result<(String, String), AtlasError> {
-    let job = words.job.clone().or(words.job_option.clone());
-    match (&words.config, &words.env_option, job) {
-        (Some(env), None, Some(job)) if words.job_option.is_none() => Ok((env.clone(), job)),
+fn named(args: &GetArgs) -> Result<(String, String), AtlasError> {
+    let job = args.job.clone().or(args.job_option.clone());
+    match (&args.config, &args.env_option, job) {
+        (Some(env), None, Some(job)) if args.job_option.is_none() => Ok((env.clone(), job)),
         (None, Some(env), Some(job)) => Ok((env.clone(), job)),
         (None, None, Some(job)) => Ok(("scheduler".to_owned(), job)),
         (_, _, None) => Err(CliError::usage("the job is missing", REMEDY).into()),
@@ -75,7 +75,7 @@ fn artifact_path(file: &Path) -> Result<Option<String>, AtlasError> {
 async fn logs(mut client: Client, env: &str, job: &str) -> Result<Exit, AtlasError> {
     let details = find(&mut client, job, env).await?;
     if matches!(details.line.state, JobStatus::Queued | JobStatus::Preparing) {
-        return Err(AtlasError::Said(format!("Error: Job `{job}` is queued and has not produced any logs")));
+        return Err(AtlasError::Foundations(format!("Error: Job `{job}` is queued and has not produced any logs")));
     }
     let args = LogsArgs { job: details.line.id, follow: false, since: None, tail: None, attempt: None };
     Ok(follow::logs(client, &args, Output::new(false)).await?)
@@ -83,7 +83,7 @@ async fn logs(mut client: Client, env: &str, job: &str) -> Result<Exit, AtlasErr
 
 /// Copies the files below `root` and, in it, below the requested directory. The paths of the copies are relative to
 /// `root`.
-async fn files(mut client: Client, words: &GetArgs, env: &str, job: &str, root: &str) -> Result<Exit, AtlasError> {
+async fn files(mut client: Client, args: &GetArgs, env: &str, job: &str, root: &str) -> Result<Exit, AtlasError> {
     let line = find(&mut client, job, env).await?.line;
     let id = line.id;
     if !line.state.is_final() {
@@ -91,9 +91,9 @@ async fn files(mut client: Client, words: &GetArgs, env: &str, job: &str, root: 
     }
     let could_not = |why: &str| {
         say(&format!("foundations: {why}"));
-        AtlasError::Said(format!("Error: Could not download Job {job}"))
+        AtlasError::Foundations(format!("Error: Could not download Job {job}"))
     };
-    let whole = words.what == What::Job;
+    let whole = args.what == GetTarget::Job;
     let mut found = match outputs(&mut client, &id, whole, false).await {
         Err(error @ CliError::Refused(_)) if !error.is_refusal(ErrorCode::ShuttingDown) => {
             return Err(could_not(&error.to_string()));
@@ -102,7 +102,7 @@ async fn files(mut client: Client, words: &GetArgs, env: &str, job: &str, root: 
     };
     keep_below(&mut found, root);
     begin_at(&mut found, root);
-    let source = words.source_dir.as_deref().unwrap_or_default();
+    let source = args.source_dir.as_deref().unwrap_or_default();
     keep_below(&mut found, source);
     if found.files.is_empty() {
         let place = [parts(root), parts(source)].concat().join("/");
@@ -112,7 +112,7 @@ async fn files(mut client: Client, words: &GetArgs, env: &str, job: &str, root: 
     // If the user wrote a prefix of the id, the directory has the full id. If the user wrote a name, the directory
     // has this name.
     let own = if id.starts_with(job) { &id } else { job };
-    let dest = words.save_dir.clone().unwrap_or_else(|| PathBuf::from(own.replace('/', ".")));
+    let dest = args.save_dir.clone().unwrap_or_else(|| PathBuf::from(own.replace('/', ".")));
     let aside = copy(&mut client, &found, whole, &dest, false).await.map_err(with_own_hint)?;
     merge(&aside.files(), &dest).map_err(|source| with_own_hint(file_error(&dest, source)))?;
     print(&format!("Successfully retrieved Job {job} from archive store"))?;

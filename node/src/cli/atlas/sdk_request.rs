@@ -73,7 +73,7 @@ fn submit(submission: Submission, directory: &Path) -> Result<SubmittedJob, Atla
 
 fn error_line(error: &AtlasError) -> serde_json::Value {
     let kind = match error {
-        AtlasError::Said(_) | AtlasError::Config(_) => "configuration",
+        AtlasError::Foundations(_) | AtlasError::Config(_) => "configuration",
         AtlasError::Cli(CliError::Usage { .. } | CliError::Wrong(_)) => "configuration",
         AtlasError::Cli(CliError::NoDaemon(_)) => "no_daemon",
         AtlasError::Cli(_) => "submission",

@@ -18,23 +18,23 @@ use daemon::Home;
 type HomeDir = Setting<std::path::PathBuf>;
 
 /// `atlas-server start`: the same as `fnode start --detach`.
-pub(crate) fn start(home: HomeDir, words: &ServerStartArgs, console: Console) -> Result<Exit, AtlasError> {
+pub(crate) fn start(home: HomeDir, options: &ServerStartArgs, console: Console) -> Result<Exit, AtlasError> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let workers = variable("NUM_WORKERS");
-    let args = start_args(words, workers.as_deref())?;
-    if let Some(line) = ignored(words) {
+    let args = start_args(options, workers.as_deref())?;
+    if let Some(line) = ignored(options) {
         console.info(&line);
     }
     if let Some(workers) = workers {
         let cpus = counted(workers.parse().unwrap_or(0_u32), "CPU");
         console.info(&format!("NUM_WORKERS={workers}: jobs can use {cpus}; a job gets one unless it requires more"));
     }
-    if !words.gpus {
+    if !options.gpus {
         console.info("Jobs cannot use the GPUs of this machine; start with -g to change this");
     }
     let log = Home::new(&home.value).daemon_log();
     let exit = detach(home, &args)?;
-    if words.log {
+    if options.log {
         console.info(&format!("The log of the node is {}", log.display()));
     }
     Ok(exit)
@@ -58,7 +58,7 @@ fn detach(home: HomeDir, args: &StartArgs) -> Result<Exit, AtlasError> {
     Ok(start::start(Settings::read(home, args, &variables)?, args, Output::new(false))?)
 }
 
-fn start_args(words: &ServerStartArgs, workers: Option<&str>) -> Result<StartArgs, CliError> {
+fn start_args(options: &ServerStartArgs, workers: Option<&str>) -> Result<StartArgs, CliError> {
     let refuse = |text: &str| {
         CliError::usage(format!("NUM_WORKERS={text} is not a number of workers"), "write a whole number above 0")
     };
@@ -71,22 +71,22 @@ fn start_args(words: &ServerStartArgs, workers: Option<&str>) -> Result<StartArg
     };
     Ok(StartArgs {
         detach: true,
-        api: words.page_port.map(|port| port.to_string()),
-        gpus: if words.gpus { None } else { Some(0) },
+        api: options.page_port.map(|port| port.to_string()),
+        gpus: if options.gpus { None } else { Some(0) },
         cpus,
         ..StartArgs::default()
     })
 }
 
 /// The options that have no effect, in one line.
-fn ignored(words: &ServerStartArgs) -> Option<String> {
+fn ignored(options: &ServerStartArgs) -> Option<String> {
     let given = [
-        (words.authentication, "-p (authentication)"),
-        (words.archive_port.is_some(), "-a (archive)"),
-        (words.tensorboard_port.is_some(), "-T (TensorBoard)"),
-        (words.no_tensorboard, "-t (no TensorBoard)"),
-        (words.authentication_port.is_some(), "-u (authentication)"),
-        (words.host.is_some(), "-s (scheduler's host)"),
+        (options.authentication, "-p (authentication)"),
+        (options.archive_port.is_some(), "-a (archive)"),
+        (options.tensorboard_port.is_some(), "-T (TensorBoard)"),
+        (options.no_tensorboard, "-t (no TensorBoard)"),
+        (options.authentication_port.is_some(), "-u (authentication)"),
+        (options.host.is_some(), "-s (scheduler's host)"),
     ];
     let names: Vec<&str> = given.iter().filter(|(is_given, _)| *is_given).map(|(_, name)| *name).collect();
     if names.is_empty() { None } else { Some(format!("These options have no effect: {}", names.join(", "))) }
@@ -122,7 +122,7 @@ pub(crate) async fn login(mut client: Client, console: Console) -> Result<Exit, 
         }
         Err(error) => {
             say(&format!("foundations: {error}"));
-            Err(AtlasError::Said("Login Failed!".to_owned()))
+            Err(AtlasError::Foundations("Login Failed!".to_owned()))
         }
     }
 }
@@ -140,14 +140,14 @@ mod tests {
 
     #[test]
     fn workers_are_cpus_and_gpus_need_an_option() {
-        let words = ServerStartArgs { page_port: Some(5555), ..ServerStartArgs::default() };
-        let args = start_args(&words, Some("3")).unwrap();
+        let options = ServerStartArgs { page_port: Some(5555), ..ServerStartArgs::default() };
+        let args = start_args(&options, Some("3")).unwrap();
         assert_eq!((args.cpus, args.gpus, args.api.as_deref()), (Some(3_000), Some(0), Some("5555")));
-        let words = ServerStartArgs { gpus: true, ..ServerStartArgs::default() };
-        let args = start_args(&words, None).unwrap();
+        let options = ServerStartArgs { gpus: true, ..ServerStartArgs::default() };
+        let args = start_args(&options, None).unwrap();
         assert_eq!((args.cpus, args.gpus, args.detach), (None, None, true));
         for text in ["0", "-1", "1.5", "many", "99999999"] {
-            let refused = start_args(&words, Some(text)).unwrap_err().to_string();
+            let refused = start_args(&options, Some(text)).unwrap_err().to_string();
             assert!(refused.starts_with(&format!("NUM_WORKERS={text} is not a number of workers")), "{refused}");
         }
     }
@@ -155,8 +155,9 @@ mod tests {
     #[test]
     fn options_without_effect_are_reported_in_one_line() {
         assert_eq!(ignored(&ServerStartArgs { gpus: true, log: true, ..ServerStartArgs::default() }), None);
-        let words = ServerStartArgs { authentication: true, host: Some("h".to_owned()), ..ServerStartArgs::default() };
-        let line = ignored(&words).unwrap();
+        let options =
+            ServerStartArgs { authentication: true, host: Some("h".to_owned()), ..ServerStartArgs::default() };
+        let line = ignored(&options).unwrap();
         assert_eq!(line, "These options have no effect: -p (authentication), -s (scheduler's host)");
     }
 }

@@ -2,33 +2,33 @@
 
 /// The arguments in `text`. `None` if a quote is not closed, or if the text ends with a backslash.
 pub(crate) fn split(text: &str) -> Option<Vec<String>> {
-    let mut words = Vec::new();
-    let mut word: Option<String> = None;
+    let mut args = Vec::new();
+    let mut arg: Option<String> = None;
     let mut chars = text.chars();
     while let Some(char) = chars.next() {
         match char {
-            '\'' => quoted(&mut chars, word.get_or_insert_default(), |_| false, '\'')?,
-            '"' => quoted(&mut chars, word.get_or_insert_default(), |char| matches!(char, '"' | '\\'), '"')?,
-            '\\' => word.get_or_insert_default().push(chars.next()?),
-            ' ' | '\t' | '\r' | '\n' => words.extend(word.take()),
-            char => word.get_or_insert_default().push(char),
+            '\'' => quoted(&mut chars, arg.get_or_insert_default(), |_| false, '\'')?,
+            '"' => quoted(&mut chars, arg.get_or_insert_default(), |char| matches!(char, '"' | '\\'), '"')?,
+            '\\' => arg.get_or_insert_default().push(chars.next()?),
+            ' ' | '\t' | '\r' | '\n' => args.extend(arg.take()),
+            char => arg.get_or_insert_default().push(char),
         }
     }
-    words.extend(word);
-    Some(words)
+    args.extend(arg);
+    Some(args)
 }
 
-/// Reads up to the closing quote. A backslash escapes the characters for which `hides` is true. Before others, it is
+/// Reads up to the closing quote. A backslash escapes the characters for which `is_escaped` is true. Before others, it is
 /// an ordinary character.
-fn quoted(chars: &mut std::str::Chars<'_>, word: &mut String, hides: fn(char) -> bool, end: char) -> Option<()> {
+fn quoted(chars: &mut std::str::Chars<'_>, arg: &mut String, is_escaped: fn(char) -> bool, end: char) -> Option<()> {
     loop {
         match chars.next()? {
             char if char == end => return Some(()),
             '\\' if end == '"' => match chars.next()? {
-                char if hides(char) => word.push(char),
-                char => word.extend(['\\', char]),
+                char if is_escaped(char) => arg.push(char),
+                char => arg.extend(['\\', char]),
             },
-            char => word.push(char),
+            char => arg.push(char),
         }
     }
 }
@@ -39,7 +39,7 @@ mod tests {
 
     #[test]
     fn arguments_are_split_like_in_python_shlex() {
-        for (text, words) in [
+        for (text, args) in [
             ("main.py --epochs 3", vec!["main.py", "--epochs", "3"]),
             ("  a\tb\n", vec!["a", "b"]),
             ("a 'b c' \"d e\"", vec!["a", "b c", "d e"]),
@@ -47,7 +47,7 @@ mod tests {
             ("a''b '' c#d #e", vec!["ab", "", "c#d", "#e"]),
             ("", vec![]),
         ] {
-            assert_eq!(split(text), Some(words.iter().map(ToString::to_string).collect()), "{text}");
+            assert_eq!(split(text), Some(args.iter().map(ToString::to_string).collect()), "{text}");
         }
         assert_eq!((split("a 'b"), split("\"a"), split("a\\")), (None, None, None));
     }

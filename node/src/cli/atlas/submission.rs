@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::Parser as _;
 use serde::{Deserialize, Serialize};
 
-use super::config::{ObjectStores, Places, absolute, is_local};
+use super::config::{ConfigDirs, ObjectStores, absolute, is_local};
 use super::console::Console;
 use super::error::AtlasError;
 use super::job_config::{self, JobConfig};
@@ -25,7 +25,7 @@ use api::submit::CACHE_MODE;
 
 /// Maximum size of parameters in the log. Larger parameters are only in a file of the submitted directory.
 const PARAMS_MAX: usize = 100 << 10;
-/// Sizes of a bundle, in megabytes, above which a warning is printed, with the words for it.
+/// Sizes of a bundle, in megabytes, above which a warning is printed, with their descriptions.
 const LARGE_MB: [(f64, &str); 3] = [(500.0, "very large"), (100.0, "large"), (50.0, "rather large")];
 /// The project of stages that are run without a project.
 const STAGES_PROJECT: &str = "default";
@@ -58,8 +58,8 @@ pub(crate) enum Task {
         /// Name of the configuration of a scheduler.
         config: String,
         /// Program that runs the command instead of Python.
-        entrypoint: Option<Words>,
-        command: Words,
+        entrypoint: Option<CommandLine>,
+        command: CommandLine,
     },
     /// `deploy`: a script in the directory, also written as `package.module`.
     Script { environment: String, script: String },
@@ -70,7 +70,7 @@ pub(crate) enum Task {
 /// A command, as arguments or as a text that is split like in a shell.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(untagged)]
-pub(crate) enum Words {
+pub(crate) enum CommandLine {
     Text(String),
     List(Vec<String>),
 }
@@ -116,7 +116,7 @@ impl Submission {
         directory: &Path,
         console: Console,
     ) -> Result<SubmittedJob, AtlasError> {
-        let places = Places::of_process();
+        let places = ConfigDirs::of_process();
         let config = self.task.config_file(&places)?;
         let is_local = match &self.task {
             Task::Script { environment, .. } => is_local(environment, config.as_deref())?,
@@ -136,7 +136,12 @@ impl Submission {
     }
 
     /// The object stores for the job. A configuration that was chosen for it replaces those of the process.
-    fn stores(&self, places: &Places, config: Option<&Path>, console: Console) -> Result<ObjectStores, ConfigError> {
+    fn stores(
+        &self,
+        places: &ConfigDirs,
+        config: Option<&Path>,
+        console: Console,
+    ) -> Result<ObjectStores, ConfigError> {
         let of_process = self.process_stores.clone().supported(console);
         let in_file = |path: &Path| ObjectStores::in_file(path, console);
         match (&self.task, config) {
@@ -178,7 +183,7 @@ impl Submission {
 
 impl Task {
     /// Finds and checks the configuration of the task. `None` if it needs no file.
-    fn config_file(&self, places: &Places) -> Result<Option<PathBuf>, AtlasError> {
+    fn config_file(&self, places: &ConfigDirs) -> Result<Option<PathBuf>, AtlasError> {
         match self {
             Self::Command { config, .. } => places.submission(config),
             Self::Script { environment, .. } => places.environment(environment),
@@ -193,12 +198,12 @@ impl Task {
                 let command = command.split()?;
                 let program = match (entrypoint, configured) {
                     (Some(entrypoint), _) => entrypoint.split()?,
-                    (None, Some(configured)) => unless_replaced(shell_words(configured)?, &command),
+                    (None, Some(configured)) => unless_replaced(split_command(configured)?, &command),
                     (None, None) => Vec::new(),
                 };
-                let words = [program, command].concat();
-                let words = if words.is_empty() { vec!["main.py".to_owned()] } else { words };
-                Ok(runnable(words, directory, console))
+                let args = [program, command].concat();
+                let args = if args.is_empty() { vec!["main.py".to_owned()] } else { args };
+                Ok(runnable(args, directory, console))
             }
             Self::Script { script, .. } => {
                 let script = if script.ends_with(".py") { script } else { format!("{}.py", script.replace('.', "/")) };
@@ -209,11 +214,11 @@ impl Task {
     }
 }
 
-impl Words {
+impl CommandLine {
     fn split(self) -> Result<Vec<String>, AtlasError> {
         match self {
-            Self::Text(text) => shell_words(&text),
-            Self::List(words) => Ok(words),
+            Self::Text(text) => split_command(&text),
+            Self::List(args) => Ok(args),
         }
     }
 }
@@ -225,7 +230,7 @@ fn unless_replaced(program: Vec<String>, command: &[String]) -> Vec<String> {
     if is_script(&program) && is_script(command) { Vec::new() } else { program }
 }
 
-fn shell_words(text: &str) -> Result<Vec<String>, AtlasError> {
+fn split_command(text: &str) -> Result<Vec<String>, AtlasError> {
     split(text)
         .ok_or_else(|| CliError::usage(format!("{text:?} has a quote that is not closed"), "close the quote").into())
 }
@@ -254,14 +259,14 @@ fn environment(config: JobConfig, has_cache_mode: bool) -> Vec<(String, String)>
     if has_cache_mode {
         variables.retain(|(name, _)| name != CACHE_MODE);
     }
-    look_in_root(&mut variables);
+    add_root_to_python_path(&mut variables);
     variables.extend(config.log_level.map(|level| ("FOUNDATIONS_LOG_LEVEL".to_owned(), level)));
     variables
 }
 
 /// Adds the root of the job's directory to `PYTHONPATH`, so that scripts in subdirectories can import modules from
 /// the root, as in Foundations.
-fn look_in_root(environment: &mut Vec<(String, String)>) {
+fn add_root_to_python_path(environment: &mut Vec<(String, String)>) {
     match environment.iter_mut().rfind(|(name, _)| name == "PYTHONPATH") {
         Some((_, path)) if path.is_empty() => ".".clone_into(path),
         Some((_, path)) => path.push_str(":."),
@@ -270,13 +275,13 @@ fn look_in_root(environment: &mut Vec<(String, String)>) {
 }
 
 /// The command as the node runs it. A missing script only causes a warning, because the job may create it.
-fn runnable(words: Vec<String>, directory: &Path, console: Console) -> Vec<String> {
-    let Some(script) = words.first().filter(|word| word.ends_with(".py")) else { return words };
+fn runnable(args: Vec<String>, directory: &Path, console: Console) -> Vec<String> {
+    let Some(script) = args.first().filter(|arg| arg.ends_with(".py")) else { return args };
     if !directory.join(script).is_file() {
         let directory = directory.display();
         console.warning(&format!("{script} is not in {directory}; the job will fail unless it creates this file"));
     }
-    [vec!["python".to_owned()], words].concat()
+    [vec!["python".to_owned()], args].concat()
 }
 
 /// Runs a script in a subdirectory as a module if it imports from its own package (`from .model import f`), because
@@ -324,9 +329,9 @@ async fn launch(client: &mut Client, request: &JobRequest, console: Console) -> 
         console.warning(&submitted.answer.warning);
     }
     let megabytes = submitted.bundle.as_ref().map_or(0.0, |bundle| bundle.total_bytes as f64 / 1e6);
-    if let Some((_, words)) = LARGE_MB.iter().find(|(limit, _)| megabytes > *limit) {
+    if let Some((_, size)) = LARGE_MB.iter().find(|(limit, _)| megabytes > *limit) {
         console.warning(&format!(
-            "The job's directory is {words}: {megabytes:.0} MB; list files that the job does not need in .fnodeignore"
+            "The job's directory is {size}: {megabytes:.0} MB; list files that the job does not need in .fnodeignore"
         ));
     }
     Ok(submitted)
@@ -334,19 +339,19 @@ async fn launch(client: &mut Client, request: &JobRequest, console: Console) -> 
 
 /// The arguments for `fnode submit`. Its parser checks them.
 fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
-    let mut words: Vec<String> = ["fnode", "submit", "--project", &request.project].map(str::to_owned).to_vec();
+    let mut argv: Vec<String> = ["fnode", "submit", "--project", &request.project].map(str::to_owned).to_vec();
     if request.gpus > 0 {
-        words.extend(["--gpus".to_owned(), request.gpus.to_string()]);
+        argv.extend(["--gpus".to_owned(), request.gpus.to_string()]);
     }
     if request.memory_bytes > 0 {
-        words.extend(["--memory".to_owned(), format!("{}B", request.memory_bytes)]);
+        argv.extend(["--memory".to_owned(), format!("{}B", request.memory_bytes)]);
     }
     for (name, value) in &request.environment {
-        words.extend(["--env".to_owned(), format!("{name}={value}")]);
+        argv.extend(["--env".to_owned(), format!("{name}={value}")]);
     }
     // With Foundations, jobs used the packages of the machine. Old requirements that can no longer be installed must
     // not stop a job.
-    words.extend(["--environment", "lenient"].map(str::to_owned));
+    argv.extend(["--environment", "lenient"].map(str::to_owned));
     // Parameters that are not valid JSON or too large for the log are only in the file of the directory.
     let record = request.params.as_ref().and_then(|params| params.record.as_ref());
     let record = record.filter(|text| text.len() <= PARAMS_MAX);
@@ -356,16 +361,16 @@ fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
         ("--params", record),
     ];
     for (option, value) in options {
-        words.extend(value.into_iter().flat_map(|value| [option.to_owned(), value.clone()]));
+        argv.extend(value.into_iter().flat_map(|value| [option.to_owned(), value.clone()]));
     }
-    let mut words: Vec<std::ffi::OsString> = words.into_iter().map(Into::into).collect();
-    words.extend([request.directory.clone().into_os_string(), "--".into()]);
-    words.extend(request.command.iter().map(Into::into));
-    match Cli::try_parse_from(&words).map(|cli| cli.command) {
+    let mut argv: Vec<std::ffi::OsString> = argv.into_iter().map(Into::into).collect();
+    argv.extend([request.directory.clone().into_os_string(), "--".into()]);
+    argv.extend(request.command.iter().map(Into::into));
+    match Cli::try_parse_from(&argv).map(|cli| cli.command) {
         Ok(Command::Submit(args)) => Ok(*args),
         Ok(_) => Err(CliError::Wrong("the arguments are not a valid submission".to_owned())),
         Err(error) => {
-            let (text, _) = explain_usage(&error, &words);
+            let (text, _) = explain_usage(&error, &argv);
             let line = text.trim_end().trim_start_matches("fnode: ");
             Err(CliError::Wrong(line.trim_end_matches("; see fnode submit --help").to_owned()))
         }
@@ -388,7 +393,7 @@ fn write_parameters(directory: &Path, params: &Params) -> Result<(), ConfigError
 mod tests {
     use super::*;
 
-    fn words(text: &[&str]) -> Vec<String> {
+    fn strings(text: &[&str]) -> Vec<String> {
         text.iter().map(ToString::to_string).collect()
     }
 
@@ -400,11 +405,11 @@ mod tests {
         std::fs::write(dir.path().join("project_code/driver.py"), "import os\nfrom . import model\n").unwrap();
         std::fs::write(dir.path().join("a/b.py"), "try:\n    from .model import f\nexcept ImportError: pass").unwrap();
         std::fs::write(dir.path().join("a/beside.py"), "from model import *\n").unwrap();
-        let module = |script: &str| as_module(words(&["python", script]), dir.path());
-        assert_eq!(module("project_code/driver.py"), words(&["python", "-m", "project_code.driver"]));
-        assert_eq!(module("./a/./b.py"), words(&["python", "-m", "a.b"]));
+        let module = |script: &str| as_module(strings(&["python", script]), dir.path());
+        assert_eq!(module("project_code/driver.py"), strings(&["python", "-m", "project_code.driver"]));
+        assert_eq!(module("./a/./b.py"), strings(&["python", "-m", "a.b"]));
         for kept in ["main.py", "./main.py", "/a/b.py", "../a/b.py", "a/beside.py", "a/none.py"] {
-            assert_eq!(module(kept), words(&["python", kept]));
+            assert_eq!(module(kept), strings(&["python", kept]));
         }
     }
 
@@ -413,7 +418,7 @@ mod tests {
         let looked = |given: &[(&str, &str)]| {
             let mut given: Vec<_> =
                 given.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-            look_in_root(&mut given);
+            add_root_to_python_path(&mut given);
             given.into_iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>()
         };
         assert_eq!(looked(&[]), ["PYTHONPATH=."]);
@@ -423,10 +428,10 @@ mod tests {
 
     #[test]
     fn a_script_on_the_command_line_replaces_the_entrypoint() {
-        let program = |entrypoint: &[&str], command: &[&str]| unless_replaced(words(entrypoint), &words(command));
-        assert_eq!(program(&["main.py"], &["train.py", "--fast"]), words(&[]));
+        let program = |entrypoint: &[&str], command: &[&str]| unless_replaced(strings(entrypoint), &strings(command));
+        assert_eq!(program(&["main.py"], &["train.py", "--fast"]), strings(&[]));
         for (entrypoint, command) in [("main.py", &["--fast"][..]), ("main.py", &[]), ("bash", &["train.py"])] {
-            assert_eq!(program(&[entrypoint], command), words(&[entrypoint]));
+            assert_eq!(program(&[entrypoint], command), strings(&[entrypoint]));
         }
     }
 
@@ -448,14 +453,14 @@ mod tests {
 
         let plain = request(&dir, &format!("{{{task}}}"));
         assert_eq!(values(&plain), ("mnist".to_owned(), 0, 0));
-        assert_eq!(plain.command, words(&["python", "main.py", "--epochs", "3 4"]));
+        assert_eq!(plain.command, strings(&["python", "main.py", "--epochs", "3 4"]));
         assert_eq!(values(&request(&dir, &format!("{{{task}, {process}}}"))), ("process".to_owned(), 3, 3_000_000_000));
 
         let config = "project_name: file\nnum_gpus: 2\nram: 2\nlog_level: DEBUG\nparams: {a: 1}\nentrypoint: sh\n";
         std::fs::write(dir.join("job.config.yaml"), config).unwrap();
         let from_file = request(&dir, &format!("{{{task}, {process}}}"));
         assert_eq!(values(&from_file), ("file".to_owned(), 2, 2_000_000_000));
-        assert_eq!(from_file.command, words(&["sh", "main.py", "--epochs", "3 4"]));
+        assert_eq!(from_file.command, strings(&["sh", "main.py", "--epochs", "3 4"]));
         assert_eq!(from_file.params.unwrap().record.as_deref(), Some("{\"a\":1}"));
         assert_eq!(from_file.environment.last().unwrap(), &("FOUNDATIONS_LOG_LEVEL".to_owned(), "DEBUG".to_owned()));
 
@@ -472,7 +477,7 @@ mod tests {
         std::fs::write(dir.path().join("job.config.yaml"), "params: {a: 1}\nentrypoint: sh\n").unwrap();
         let found = request(dir.path(), stages);
         assert_eq!((found.project.as_str(), found.params), ("default", None));
-        assert_eq!(found.command, words(&["python", "-m", "x"]));
+        assert_eq!(found.command, strings(&["python", "-m", "x"]));
         std::fs::write(dir.path().join("job.config.yaml"), "project_name: named\n").unwrap();
         assert_eq!(request(dir.path(), stages).project, "named");
     }
@@ -482,7 +487,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         for script in ["code.driver", "code/driver.py"] {
             let deploy = format!(r#"{{"task": {{"script": {{"environment": "local", "script": "{script}"}}}}}}"#);
-            assert_eq!(request(dir.path(), &deploy).command, words(&["python", "code/driver.py"]));
+            assert_eq!(request(dir.path(), &deploy).command, strings(&["python", "code/driver.py"]));
         }
     }
 
@@ -501,7 +506,7 @@ mod tests {
     #[test]
     fn object_stores_come_from_the_chosen_configuration_or_from_the_process() {
         let dir = tempfile::tempdir().unwrap();
-        let places = Places::in_directories(dir.path(), &dir.path().join("home"));
+        let places = ConfigDirs::in_directories(dir.path(), &dir.path().join("home"));
         let store = |url: &str| ObjectStores { archive: Some(url.to_owned()), cache_store: None };
         let stores = |task: &str, config: Option<&Path>| {
             let text = format!(r#"{{"task": {task}, "process_stores": {{"archive": "s3://process"}}}}"#);
@@ -531,13 +536,13 @@ mod tests {
             memory_bytes: 5,
             gpus: 1,
             environment: vec![("A".to_owned(), "b=c".to_owned())],
-            command: words(&["python", "main.py", "--json"]),
+            command: strings(&["python", "main.py", "--json"]),
         };
         let args = arguments(&request("p")).unwrap();
         assert_eq!(args.archive.as_deref(), Some("s3://lab/x"));
         assert_eq!(
             (args.command, args.gpus, args.memory.unwrap().0),
-            (words(&["python", "main.py", "--json"]), Some(1), 5)
+            (strings(&["python", "main.py", "--json"]), Some(1), 5)
         );
         let refused = arguments(&request("a/b")).unwrap_err().to_string();
         assert!(refused.contains("\"a/b\" cannot name a project") && !refused.contains('\n'), "{refused}");

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command as Program, Stdio};
 
 use super::args::{DeployArgs, ProjectSubmitArgs};
-use super::config::Places;
+use super::config::ConfigDirs;
 use super::console::Console;
 use super::error::AtlasError;
-use super::submission::{Submission, Task, Words};
+use super::submission::{CommandLine, Submission, Task};
 use crate::cli::client::Client;
 use crate::cli::error::{CliError, plain};
 use crate::cli::exit::Exit;
@@ -19,16 +19,12 @@ use api::job::{JobDetails, JobStatus};
 use api::node::NodeInfo;
 use daemon::Home;
 
-pub(crate) async fn submit(
-    mut client: Client,
-    words: &ProjectSubmitArgs,
-    console: Console,
-) -> Result<Exit, AtlasError> {
-    let (config, directory, command) = submitted_words(words)?;
-    let task = Task::Command { config, entrypoint: words.entrypoint.clone().map(Words::Text), command };
-    let submission = Submission::new(task, words.needs.values.clone());
+pub(crate) async fn submit(mut client: Client, args: &ProjectSubmitArgs, console: Console) -> Result<Exit, AtlasError> {
+    let (config, directory, command) = submit_arguments(args)?;
+    let task = Task::Command { config, entrypoint: args.entrypoint.clone().map(CommandLine::Text), command };
+    let submission = Submission::new(task, args.needs.values.clone());
     let job = submission.submit(&mut client, &directory, console).await?.id;
-    match (words.stream_job_logs.0, words.needs.strict) {
+    match (args.stream_job_logs.0, args.needs.strict) {
         (true, strict) => stream(&mut client, &job, strict, console).await,
         (false, true) => end(&mut client, &job, true).await,
         (false, false) => Ok(Exit::Done),
@@ -36,30 +32,30 @@ pub(crate) async fn submit(
 }
 
 /// `foundations deploy` with a directory.
-pub(crate) async fn deploy(mut client: Client, words: &DeployArgs, console: Console) -> Result<Exit, AtlasError> {
-    let task = Task::Script { environment: words.env.clone(), script: words.entrypoint.clone() };
-    let submission = Submission::new(task, words.needs.values.clone());
-    let job = submission.submit(&mut client, &words.directory, console).await?;
-    let is_quiet = std::env::var("DISABLE_LOG_STREAMING").is_ok_and(|word| word != "False" && !word.is_empty());
-    match (is_quiet, job.is_local || words.needs.strict) {
-        (false, _) => stream(&mut client, &job.id, words.needs.strict, console).await,
+pub(crate) async fn deploy(mut client: Client, args: &DeployArgs, console: Console) -> Result<Exit, AtlasError> {
+    let task = Task::Script { environment: args.env.clone(), script: args.entrypoint.clone() };
+    let submission = Submission::new(task, args.needs.values.clone());
+    let job = submission.submit(&mut client, &args.directory, console).await?;
+    let is_quiet = std::env::var("DISABLE_LOG_STREAMING").is_ok_and(|arg| arg != "False" && !arg.is_empty());
+    match (is_quiet, job.is_local || args.needs.strict) {
+        (false, _) => stream(&mut client, &job.id, args.needs.strict, console).await,
         // The job of a local environment must have ended when this command returns, as in Foundations.
-        (true, true) => end(&mut client, &job.id, words.needs.strict).await,
+        (true, true) => end(&mut client, &job.id, args.needs.strict).await,
         (true, false) => Ok(Exit::Done),
     }
 }
 
 /// `foundations deploy DRIVER`. The driver runs on this machine, and the stages that it creates run in the cluster.
 pub(crate) async fn drive(mut client: Client, driver: &Path, env: &str) -> Result<Exit, AtlasError> {
-    Places::of_process().environment(env)?;
+    ConfigDirs::of_process().environment(env)?;
     let name = driver.display();
     if driver.extension().is_none_or(|extension| extension != "py") {
-        return Err(AtlasError::Said(format!(
+        return Err(AtlasError::Foundations(format!(
             "Driver file `{name}` needs to be a python file with an extension `.py`"
         )));
     }
     if !driver.is_file() {
-        return Err(AtlasError::Said(format!("Driver file `{name}` does not exist")));
+        return Err(AtlasError::Foundations(format!("Driver file `{name}` does not exist")));
     }
     let _: NodeInfo = client.get("/node").await?;
     let failed = |error: std::io::Error| CliError::Start(format!("cannot run {name}: {}", plain(&error)));
@@ -89,26 +85,28 @@ pub(crate) async fn drive(mut client: Client, driver: &Path, env: &str) -> Resul
 }
 
 /// The configuration, the directory and the command, from positional arguments or from options.
-fn submitted_words(words: &ProjectSubmitArgs) -> Result<(String, PathBuf, Words), AtlasError> {
+fn submit_arguments(args: &ProjectSubmitArgs) -> Result<(String, PathBuf, CommandLine), AtlasError> {
     let usage = |what: &str| {
         let remedy = "write: foundations submit SCHEDULER-CONFIG JOB-DIRECTORY COMMAND...";
         AtlasError::Cli(CliError::usage(what, remedy))
     };
     let has_options =
-        words.config_option.is_some() || words.directory_option.is_some() || !words.command_option.is_empty();
-    match (&words.config, &words.directory) {
+        args.config_option.is_some() || args.directory_option.is_some() || !args.command_option.is_empty();
+    match (&args.config, &args.directory) {
         (Some(_), _) if has_options => {
             Err(usage("configuration, directory and command are given both as arguments and as options"))
         }
-        (Some(config), Some(directory)) => Ok((config.clone(), directory.clone(), Words::List(words.command.clone()))),
+        (Some(config), Some(directory)) => {
+            Ok((config.clone(), directory.clone(), CommandLine::List(args.command.clone())))
+        }
         (Some(_), None) => Err(usage("the job's directory is missing")),
         (None, _) if has_options => {
-            let command = match words.command_option.as_slice() {
-                [text] => Words::Text(text.clone()),
-                several => Words::List(several.to_vec()),
+            let command = match args.command_option.as_slice() {
+                [text] => CommandLine::Text(text.clone()),
+                several => CommandLine::List(several.to_vec()),
             };
-            let config = words.config_option.clone().unwrap_or_else(|| "scheduler".to_owned());
-            Ok((config, words.directory_option.clone().unwrap_or_else(|| PathBuf::from(".")), command))
+            let config = args.config_option.clone().unwrap_or_else(|| "scheduler".to_owned());
+            Ok((config, args.directory_option.clone().unwrap_or_else(|| PathBuf::from(".")), command))
         }
         (None, _) => Err(usage("configuration and directory are missing")),
     }
