@@ -1,5 +1,5 @@
-//! Folds functions of equal code into one when the release binary is linked. Rust's own linker for this target can; another
-//! one may not know the words, so nothing is asked of it. Rust promises no function an address of its own.
+//! Merges identical functions when the release binary is linked. This is safe, because Rust does not guarantee unique
+//! function addresses. It is only enabled for the target whose default linker supports the option.
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");

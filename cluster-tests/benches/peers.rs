@@ -1,4 +1,4 @@
-//! What `scripts/bench` compares with, on this machine and in the same run: nothing of ours is in here.
+//! Baselines that `scripts/bench` measures on the same machine. They use no code of `fnode`.
 //!
 //! `peers spawn JOBS SLOTS` starts and waits for processes as fast as one program can; `peers copy BYTES FILE`
 //! sends bytes over plain TCP on loopback to a reader that hashes and writes in line. Each prints one number:
@@ -17,9 +17,9 @@ const BLOCK: usize = 256 << 10;
 
 fn main() -> ExitCode {
     // `cargo bench` adds a flag of its own.
-    let words: Vec<String> = std::env::args().skip(1).filter(|word| word != "--bench").collect();
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let took = match words.as_slice() {
+    let argv: Vec<String> = std::env::args().skip(1).filter(|arg| arg != "--bench").collect();
+    let argv: Vec<&str> = argv.iter().map(String::as_str).collect();
+    let took = match argv.as_slice() {
         ["spawn", jobs, slots] => number(jobs).and_then(|jobs| spawn(jobs, number(slots)?.max(1))),
         ["copy", bytes, file] => number(bytes).and_then(|bytes| copy(bytes, Path::new(file))),
         _ => Err("usage: peers spawn JOBS SLOTS | peers copy BYTES FILE".into()),
@@ -36,8 +36,8 @@ fn main() -> ExitCode {
     }
 }
 
-fn number(word: &str) -> Result<u64, Box<dyn Error>> {
-    word.parse().map_err(|_| format!("\"{word}\" is not a number").into())
+fn number(arg: &str) -> Result<u64, Box<dyn Error>> {
+    arg.parse().map_err(|_| format!("\"{arg}\" is not a number").into())
 }
 
 /// One thread per slot, each starting `true` and waiting for it.

@@ -1,5 +1,5 @@
-//! The simulator in CI: hundreds of seeds hold every invariant, rare paths are reached, a seed repeats, and each
-//! injected bug is found.
+//! Runs the simulator. All invariants must hold, rare paths must be reached, runs must be deterministic, and each
+//! injected bug must be found.
 
 use std::ops::Range;
 use std::process::Command;
@@ -10,11 +10,11 @@ use cluster_tests::sim::coverage::Coverage;
 use cluster_tests::sim::{Large, Plan, run};
 use proto::injected_bug::INJECTED_BUGS;
 
-/// What CI runs; more by hand with `cargo run -p cluster-tests --bin sim -- --seeds A..B`.
+/// Seeds for CI. Run more with `cargo run -p cluster-tests --bin sim -- --seeds A..B`.
 const SEEDS: Range<u64> = 0..500;
-/// Seeds that failed once, beyond those above: never again.
+/// Regression seeds outside of that range.
 const COMMITTED: [u64; 3] = [2_176, 2_271, 5_853];
-/// An injected bug is found within so many seeds.
+/// Seeds within which each injected bug must be found.
 const SEEDS_TO_FIND: &str = "0..600";
 
 #[test]
@@ -65,11 +65,11 @@ fn a_seed_repeats_byte_for_byte() {
         assert_eq!(once, again, "seed {seed}");
     }
     let digest = |seed| run(&Plan::of(seed), 0).expect("holds").digest;
-    assert_ne!(digest(3), digest(17), "the digest tells runs apart");
+    assert_ne!(digest(3), digest(17), "different runs have different digests");
 }
 
 #[test]
-fn telling_the_story_changes_nothing() {
+fn tracing_does_not_change_a_run() {
     let plan = Plan::of(5);
     let silent = run(&plan, 0).expect("holds");
     assert_eq!(silent, run(&plan, 10).expect("holds"));
@@ -115,19 +115,19 @@ fn every_injected_bug_is_found_from_seeds_alone() {
     });
 }
 
-/// Each bug has a process of its own: it is injected in every core there.
+/// Runs a separate process for each bug, because an injected bug affects all cores of a process.
 fn expect_found(name: &str, invariant: &str) {
     let began = Instant::now();
-    // What is too large is found in the largest states, which no seed has.
+    // Only the largest states can exceed a limit, and no seed generates them.
     let runs = if invariant == "limits" { ["--large", "starts"] } else { ["--seeds", SEEDS_TO_FIND] };
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))
         .args(runs)
         .args(["--inject", name, "--expect-violation", invariant])
         .output()
         .expect("cargo builds the simulator before its tests");
-    let told = String::from_utf8_lossy(&output.stdout);
-    println!("{name}, {:.1} s: {}", began.elapsed().as_secs_f64(), told.lines().last().unwrap_or_default());
-    assert!(output.status.success(), "{name} was not found by {invariant}:\n{told}");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    println!("{name}, {:.1} s: {}", began.elapsed().as_secs_f64(), printed.lines().last().unwrap_or_default());
+    assert!(output.status.success(), "{name} was not found by {invariant}:\n{printed}");
 }
 
 /// Runs of the simulator at the same time.

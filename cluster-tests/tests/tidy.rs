@@ -1,6 +1,5 @@
-//! What can be checked of the shape of the source: arrows between folders, lengths, headers, and that our documents
-//! name only what exists. Prose that names symbols drifts even in the best projects.
-//! (tigerbeetle `src/tidy.zig`, rust-analyzer `xtask/src/tidy.rs`.)
+//! Checks the structure of the source: dependencies, lengths, file headers, and names in `ARCHITECTURE.md`. Inspired by
+//! tigerbeetle `src/tidy.zig` and rust-analyzer `xtask/src/tidy.rs`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,7 +17,7 @@ const LONG_FILES: &[(&str, &str)] =
 /// Functions that may be longer: file, name, reason.
 const LONG_FUNCTIONS: &[(&str, &str, &str)] = &[
     ("node/crates/net/src/start.rs", "start", "wires the parts of the swarm together, one after the other"),
-    ("node/crates/daemon/src/start.rs", "begin", "starts the shells in the order in which they need each other"),
+    ("node/crates/daemon/src/start.rs", "begin", "starts the I/O layers in the order of their dependencies"),
 ];
 
 /// Crates below `node/crates` that do input and output. They know `proto`, but not each other.
@@ -98,7 +97,7 @@ fn words(line: &str) -> impl Iterator<Item = &str> {
 }
 
 #[test]
-fn proto_depends_on_no_shell() {
+fn proto_depends_on_no_io_crate() {
     let manifest = fs::read_to_string(root().join("proto/Cargo.toml")).expect("proto has a manifest");
     let dependencies = manifest.split("[dependencies]").nth(1).unwrap_or_default();
     let banned = ["tokio", "libp2p", "sled", "rustix", "tracing", "axum", "hyper", "async", "futures", "node"];
@@ -112,7 +111,7 @@ fn proto_depends_on_no_shell() {
 }
 
 #[test]
-fn proto_asks_no_clock_and_touches_nothing() {
+fn proto_uses_no_clock_and_no_io() {
     let banned = [
         "Instant",
         "SystemTime",
@@ -136,10 +135,7 @@ fn proto_asks_no_clock_and_touches_nothing() {
             }
         }
     }
-    assert_none(
-        "proto has no clock, no chance of its own, no order that differs per process, no input or output",
-        &found,
-    );
+    assert_none("proto must not use clocks, unseeded randomness, unordered collections or I/O", &found);
 }
 
 #[test]
@@ -229,7 +225,7 @@ fn functions(text: &str) -> Vec<(String, usize, usize)> {
         else {
             continue;
         };
-        // A method that a trait only asks for has no body.
+        // A required method of a trait has no body.
         let end = lines[at..].iter().find(|line| line.ends_with('{') || line.ends_with(';') || line.ends_with('}'));
         if end.is_none_or(|end| end.ends_with(';')) {
             continue;
@@ -266,7 +262,7 @@ fn nothing_unfinished_is_left() {
 }
 
 #[test]
-fn every_file_says_what_it_is() {
+fn every_file_has_a_header() {
     let missing: Vec<String> =
         sources().into_iter().filter(|source| !source.text.starts_with("//!")).map(|source| source.path).collect();
     assert_none("no `//!` header (what it owns, who calls it, what it never does)", &missing);
@@ -285,7 +281,7 @@ fn architecture_names_only_what_exists() {
     assert_none("ARCHITECTURE.md names what is not there", &missing);
 }
 
-/// What stands between backticks, outside of fenced blocks.
+/// Returns the text between backticks, outside of fenced blocks.
 fn quoted(text: &str) -> Vec<String> {
     let mut found = Vec::new();
     let mut fenced = false;
@@ -313,7 +309,7 @@ fn exists(name: &str, known: &BTreeSet<&str>) -> bool {
 }
 
 #[test]
-fn the_checks_themselves_see_what_they_should() {
+fn the_helpers_of_these_checks_work() {
     let text = "fn long() {\n    let x = 1;\n}\n\nimpl A {\n    pub(crate) async fn b(&self) {\n    }\n}\n";
     assert_eq!(functions(text), [("long".to_owned(), 1, 3), ("b".to_owned(), 6, 2)]);
     assert!(names_feature("use crate::cache::Cache;", "cache") && !names_feature("use blobs::cache;", "cache"));

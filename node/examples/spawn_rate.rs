@@ -1,4 +1,4 @@
-//! How much of a bare spawn loop's speed is left when the runner starts the processes:
+//! Compares the rate at which the runner starts processes with a plain spawn loop:
 //! `cargo run --release -p node --example spawn_rate -- [JOBS]`. Prints medians of alternating rounds, and the
 //! runner's memory.
 
@@ -17,7 +17,7 @@ use proto::{AttemptId, GroupId, JobId, job::Ending};
 const JOBS: u32 = 10_000;
 const ROUNDS: usize = 5;
 const SLOTS: usize = 2;
-/// Orders per slot that are tried: only what runs; its successor too; a few more.
+/// Numbers of queued start orders per slot to measure, including the running one.
 const AHEAD: [usize; 3] = [1, 2, 8];
 
 fn main() -> ExitCode {
@@ -96,7 +96,7 @@ fn bare_loop(jobs: u32) -> std::io::Result<Duration> {
 struct Load<'a> {
     group: GroupId,
     jobs: usize,
-    /// Orders per slot: 1: only what runs; 2: also its successor.
+    /// Number of queued start orders per slot, including the running one.
     ahead: usize,
     cwd: &'a Path,
 }

@@ -1,4 +1,4 @@
-//! How much of a bare spawn loop's speed is left through two whole nodes, durable log on, capture off:
+//! Compares the job rate of two nodes (durable log, no capture) with a plain spawn loop:
 //! `cargo run --release -p node --example task_rate -- [JOBS]`. Prints medians of alternating rounds.
 
 use std::error::Error;

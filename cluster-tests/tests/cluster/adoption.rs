@@ -1,12 +1,12 @@
-//! The daemon dies, its jobs do not: they are adopted, with their exact exit code and their whole log.
+//! Jobs survive the death of their daemon. The next daemon adopts them with their exit code and complete log.
 
 use std::time::Duration;
 
 use crate::lab::output::{list, text};
 use crate::lab::{Lab, Launch, READY_MAX, SOON, processes, wait_for};
 
-/// Prints 1, 2, 3, … with the time until the file `stop` is there, tells the latest number in the file `count`, and
-/// exits with 7. A grandchild in a session of its own tells its process id in `grandchild`.
+/// A script that prints 1, 2, 3, … with timestamps until the file `stop` exists, and then exits with 7. It writes the
+/// latest number to `count`. A grandchild in a new session writes its process id to `grandchild`.
 fn counter(lab: &Lab) -> String {
     let dir = lab.path("");
     format!(
@@ -24,10 +24,10 @@ fn count(lab: &Lab) -> u64 {
 
 fn wait_for_count(lab: &Lab, more: u64) {
     let start = count(lab);
-    wait_for("the job counts on", SOON, || (count(lab) >= start + more).then_some(()));
+    wait_for("the counter advances", SOON, || (count(lab) >= start + more).then_some(()));
 }
 
-/// The log is 1, 2, … up to the last number, and the time never stands still for long.
+/// Checks that the log has all numbers and no long pause.
 fn check_log(lab: &Lab, job: &str) {
     let log = lab.logs(0, job);
     let mut before_ns = None;
@@ -43,7 +43,7 @@ fn check_log(lab: &Lab, job: &str) {
 }
 
 fn grandchild(lab: &Lab) -> u32 {
-    wait_for("the grandchild has told its number", SOON, || {
+    wait_for("the grandchild has written its process id", SOON, || {
         std::fs::read_to_string(lab.path("grandchild")).ok()?.trim().parse().ok()
     })
 }
@@ -56,13 +56,13 @@ fn a_running_job_is_adopted_with_its_exit_code_and_a_log_without_a_gap() {
     lab.kill9(0);
     wait_for_count(&lab, 10);
     lab.restart(0);
-    let word = lab.wait_state(0, &job, SOON, &["running"]);
-    assert_eq!(list(&word, "attempts").len(), 1, "{word}");
+    let record = lab.wait_state(0, &job, SOON, &["running"]);
+    assert_eq!(list(&record, "attempts").len(), 1, "{record}");
     wait_for_count(&lab, 5);
     lab.touch("stop");
-    let word = lab.wait_ended(0, &job, SOON);
-    assert_eq!((text(&word, "state"), &word["ending"]["exit_code"]), ("failed", &7.into()), "{word}");
-    assert_eq!(list(&word, "attempts").len(), 1, "{word}");
+    let record = lab.wait_ended(0, &job, SOON);
+    assert_eq!((text(&record, "state"), &record["ending"]["exit_code"]), ("failed", &7.into()), "{record}");
+    assert_eq!(list(&record, "attempts").len(), 1, "{record}");
     check_log(&lab, &job);
 }
 
@@ -76,8 +76,8 @@ fn stopping_an_adopted_job_reaches_its_grandchildren() {
     lab.restart(0);
     assert!(processes::is_alive(grandchild), "the job went on");
     lab.fnode(0, &["stop", &job]).ok();
-    let word = lab.wait_ended(0, &job, SOON);
-    assert_eq!((text(&word, "state"), text(&word["ending"], "reason")), ("stopped", "stopped"), "{word}");
+    let record = lab.wait_ended(0, &job, SOON);
+    assert_eq!((text(&record, "state"), text(&record["ending"], "reason")), ("stopped", "stopped"), "{record}");
     wait_for("the grandchild is gone", SOON, || (!processes::is_alive(grandchild)).then_some(()));
     let left = processes::of(lab.home(0)).into_iter().filter(|&(_, kind)| kind == processes::Kind::Job).count();
     assert_eq!(left, 0, "{:?}", processes::of(lab.home(0)));
@@ -95,24 +95,24 @@ fn a_job_that_ends_while_no_daemon_runs_keeps_its_exit_code_and_log() {
         (jobs == 0).then_some(())
     });
     lab.restart(0);
-    let word = lab.wait_ended(0, &job, SOON);
-    assert_eq!((text(&word, "state"), &word["ending"]["exit_code"]), ("failed", &7.into()), "{word}");
+    let record = lab.wait_ended(0, &job, SOON);
+    assert_eq!((text(&record, "state"), &record["ending"]["exit_code"]), ("failed", &7.into()), "{record}");
     check_log(&lab, &job);
 }
 
 #[test]
-fn a_job_ends_as_it_should_though_runner_and_daemon_left_meanwhile() {
+fn a_job_keeps_its_result_after_daemon_and_runner_exit() {
     let mut lab = Lab::start(2);
     let job = lab.submit_id(0, &["--node", "n1"], &counter(&lab));
     wait_for_count(&lab, 5);
-    // Leaving jobs running is what a shutdown does; the runner ends once the last has.
+    // A shutdown leaves jobs running. The runner exits after its last job.
     lab.shutdown(1);
     lab.touch("stop");
     wait_for("the runner has ended", SOON, || processes::of(lab.home(1)).is_empty().then_some(()));
     lab.restart(1);
-    let word = lab.wait_ended(0, &job, SOON);
-    assert_eq!((text(&word, "state"), &word["ending"]["exit_code"]), ("failed", &7.into()), "{word}");
-    assert_eq!(list(&word, "attempts").len(), 1, "{word}");
+    let record = lab.wait_ended(0, &job, SOON);
+    assert_eq!((text(&record, "state"), &record["ending"]["exit_code"]), ("failed", &7.into()), "{record}");
+    assert_eq!(list(&record, "attempts").len(), 1, "{record}");
     check_log(&lab, &job);
 }
 
@@ -145,14 +145,14 @@ fn a_killed_daemon_is_started_again_by_its_runner() {
         let before = lab.json(0, &["status"])["node"]["pid"].clone();
         lab.kill9(0);
         wait_for(&format!("a new daemon answers in round {round}"), READY_MAX, || {
-            let told = lab.fnode(0, &["status", "--json"]);
-            (told.code == 0 && told.json()["node"]["pid"] != before).then_some(())
+            let output = lab.fnode(0, &["status", "--json"]);
+            (output.code == 0 && output.json()["node"]["pid"] != before).then_some(())
         });
         wait_for_count(&lab, 3);
     }
     lab.touch("stop");
-    let word = lab.wait_ended(0, &job, SOON);
-    assert_eq!(word["ending"]["exit_code"], 7, "{word}");
-    assert_eq!(list(&word, "attempts").len(), 1, "{word}");
+    let record = lab.wait_ended(0, &job, SOON);
+    assert_eq!(record["ending"]["exit_code"], 7, "{record}");
+    assert_eq!(list(&record, "attempts").len(), 1, "{record}");
     check_log(&lab, &job);
 }

@@ -1,6 +1,5 @@
-//! Cached values while nodes die: a value is whole or not there at all, bytes that a disk has changed are nobody's
-//! value, and whoever waits for somebody who is gone computes. Nodes are processes that are killed with SIGKILL; the test is the
-//! programs, and speaks to each node's socket as the Python package does.
+//! Tests of the cache under faults: killed nodes, corrupted files and partitions. The tests use the cache socket of
+//! each node, as the Python package does.
 
 use std::fs::{File, FileTimes};
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -14,7 +13,7 @@ use crate::lab::{LATE, Lab, SOON, wait_for};
 use proto::NodeId;
 use serde_json::{Value, json};
 
-/// A value that takes a while to move, and is no multiple of anything.
+/// Size of a value whose transfer takes some time. It is not a multiple of any block size.
 const LARGE: usize = (16 << 20) + 13;
 
 /// A program that uses the cache of one node.
@@ -31,14 +30,14 @@ impl Program {
         Self { stream: BufReader::new(stream), home }
     }
 
-    fn send(&mut self, word: &Value) {
-        let mut word = word.clone();
-        word["id"] = json!(1);
-        self.stream.get_mut().write_all(format!("{word}\n").as_bytes()).expect("the daemon reads");
+    fn send(&mut self, request: &Value) {
+        let mut request = request.clone();
+        request["id"] = json!(1);
+        self.stream.get_mut().write_all(format!("{request}\n").as_bytes()).expect("the daemon reads");
     }
 
-    /// `None`: the daemon is gone.
-    fn answer(&mut self) -> Option<Value> {
+    /// Reads the next response. Returns `None` if the daemon has exited.
+    fn response(&mut self) -> Option<Value> {
         let mut line = String::new();
         self.stream.read_line(&mut line).ok().filter(|&read| read > 0)?;
         Some(serde_json::from_str(&line).expect("an answer is JSON"))
@@ -50,7 +49,7 @@ impl Program {
 
     fn ask(&mut self, key: &str) -> Value {
         self.send_ask(key);
-        self.answer().expect("the daemon answers")
+        self.response().expect("the daemon answers")
     }
 
     fn send_store(&mut self, key: &str, bytes: &[u8]) {
@@ -61,11 +60,11 @@ impl Program {
 
     fn store(&mut self, key: &str, bytes: &[u8]) {
         self.send_store(key, bytes);
-        let answer = self.answer().expect("the daemon answers");
-        assert_eq!(answer["stored"]["bytes"], bytes.len(), "{answer}");
+        let response = self.response().expect("the daemon answers");
+        assert_eq!(response["stored"]["bytes"], bytes.len(), "{response}");
     }
 
-    /// As a program reads it: a file that is not as its record says was changed, and is no value.
+    /// Reads a value from disk, as the Python package does. Returns `None` if the file does not match its record.
     fn value(&self, key: &str) -> Option<Vec<u8>> {
         let record = std::fs::read(self.home.join("cache/values").join(&key[..2]).join(key)).ok()?;
         let (line, rest) = record.split_at(record.iter().position(|&byte| byte == b'\n')? + 1);
@@ -82,15 +81,15 @@ impl Program {
         }
     }
 
-    /// The value's bytes, from this node's disk or fetched; `None`: it has to be computed.
-    fn got(&mut self, key: &str) -> Option<Vec<u8>> {
-        let answer = self.ask(key);
-        if answer["hit"].is_object() {
+    /// Returns the value from this node or from a peer, or `None` on a cache miss.
+    fn fetch(&mut self, key: &str) -> Option<Vec<u8>> {
+        let response = self.ask(key);
+        if response["hit"].is_object() {
             return Some(self.value(key).expect("a hit is there"));
         }
-        assert!(answer["compute"].is_object() || answer["alone"].is_object(), "{answer}");
+        assert!(response["compute"].is_object() || response["alone"].is_object(), "{response}");
         self.send(&json!({"drop": {"key": key, "lease": null}}));
-        self.answer();
+        self.response();
         None
     }
 }
@@ -109,17 +108,17 @@ fn blob_path(lab: &Lab, node: usize, key: &str) -> PathBuf {
     lab.home(node).join("blobs/blobs").join(&content[..2]).join(content)
 }
 
-/// How far storing has come, in words and as the test sees it.
+/// A step of storing a value: its description, and a check that it was reached.
 type Stage = (&'static str, fn(&Lab) -> bool);
 
 #[test]
-fn a_value_is_whole_or_not_there_when_its_daemon_is_killed_while_it_stores() {
+fn storing_a_value_is_atomic_when_the_daemon_is_killed() {
     let mut lab = Lab::start(2);
     let bytes = large(1);
     let stages: [Stage; 3] = [
-        ("it was told", |_| true),
+        ("the request was sent", |_| true),
         ("the file was taken", |lab| !lab.home(0).join("cache/incoming/value").exists()),
-        ("it was told in the log", |lab| {
+        ("the entry was replicated", |lab| {
             lab.json(1, &["cache", "list"])["values"].as_array().is_some_and(|all| !all.is_empty())
         }),
     ];
@@ -129,17 +128,17 @@ fn a_value_is_whole_or_not_there_when_its_daemon_is_killed_while_it_stores() {
         program.send_store(&key, &bytes);
         wait_for(what, SOON, || reached(&lab).then_some(()));
         lab.kill9(0);
-        let is_stored = program.answer().is_some_and(|answer| answer["stored"].is_object());
+        let is_stored = program.response().is_some_and(|response| response["stored"].is_object());
         lab.restart(0);
         lab.wait_for_members(&[0, 1]);
         for node in [0, 1] {
-            let got = Program::of(&lab, node).got(&key);
-            assert!(got.is_some() || !is_stored, "killed when {what}: n{node} lost what it had said is stored");
-            assert!(got.is_none_or(|got| got == bytes), "killed when {what}: n{node} has something else");
+            let fetched = Program::of(&lab, node).fetch(&key);
+            assert!(fetched.is_some() || !is_stored, "killed when {what}: n{node} lost an acknowledged value");
+            assert!(fetched.is_none_or(|fetched| fetched == bytes), "killed when {what}: n{node} has something else");
         }
         // And it can be stored again.
         Program::of(&lab, 0).store(&key, &bytes);
-        assert!(Program::of(&lab, 1).got(&key).is_some_and(|got| got == bytes));
+        assert!(Program::of(&lab, 1).fetch(&key).is_some_and(|fetched| fetched == bytes));
         lab.fnode(0, &["cache", "purge", &key]).ok();
         wait_for("the purge is everywhere", SOON, || (lab.fnode(1, &["cache", "show", &key]).code == 1).then_some(()));
     }
@@ -153,7 +152,7 @@ fn a_value_whose_only_holder_dies_while_it_is_fetched_is_computed() {
     wait_for("the other node knows of it", SOON, || (lab.fnode(1, &["cache", "show", &key]).code == 0).then_some(()));
     let mut program = Program::of(&lab, 1);
     program.send_ask(&key);
-    // Once it is under way, or, on a fast machine, done.
+    // Wait until the transfer has started. On a fast machine, it may already be complete.
     let partial = lab.home(1).join("blobs/partial");
     let is_begun = || {
         let files = std::fs::read_dir(&partial).into_iter().flatten().count();
@@ -161,45 +160,48 @@ fn a_value_whose_only_holder_dies_while_it_is_fetched_is_computed() {
     };
     wait_for("the fetch begins", SOON, is_begun);
     lab.kill_host(0);
-    let answer = program.answer().expect("the asking node lives");
-    match answer["hit"].is_object() {
+    let response = program.response().expect("the asking node lives");
+    match response["hit"].is_object() {
         true => assert!(program.value(&key).expect("a hit is there") == bytes),
-        false => assert!(answer["compute"].is_object() || answer["alone"].is_object(), "{answer}"),
+        false => assert!(response["compute"].is_object() || response["alone"].is_object(), "{response}"),
     }
     program.store(&key, &bytes);
-    assert!(program.got(&key).is_some_and(|got| got == bytes));
+    assert!(program.fetch(&key).is_some_and(|fetched| fetched == bytes));
 }
 
 #[test]
-fn bytes_that_a_disk_has_changed_are_nobodys_value() {
+fn corrupted_values_are_never_returned() {
     let lab = Lab::start(3);
     let (key, bytes) = (key(1), large(3));
     Program::of(&lab, 0).store(&key, &bytes);
-    let poison = |node: usize| {
+    let corrupt = |node: usize| {
         let path = blob_path(&lab, node, &key);
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).expect("the blob is there");
         let mut wrong = bytes.clone();
         wrong[LARGE / 2] ^= 1;
         std::fs::write(&path, wrong).expect("the blob can be written");
     };
-    wait_for("n1 has it, too", SOON, || Program::of(&lab, 1).got(&key));
-    assert!(Program::of(&lab, 0).value(&key).is_some_and(|got| got == bytes), "a hit asks nobody");
-    poison(0);
-    assert_eq!(Program::of(&lab, 0).value(&key), None, "what was changed in place is no hit");
-    assert!(Program::of(&lab, 2).got(&key).is_some_and(|got| got == bytes), "n1 has it whole");
-    // Now no whole copy is left: it is computed, once, and that is what all find.
+    wait_for("n1 has it, too", SOON, || Program::of(&lab, 1).fetch(&key));
+    assert!(Program::of(&lab, 0).value(&key).is_some_and(|fetched| fetched == bytes), "a local hit needs no request");
+    corrupt(0);
+    assert_eq!(Program::of(&lab, 0).value(&key), None, "a modified file is not a hit");
+    assert!(Program::of(&lab, 2).fetch(&key).is_some_and(|fetched| fetched == bytes), "n1 has an intact copy");
+    // No intact copy is left. The value is computed once, and all nodes then find it.
     std::fs::remove_file(blob_path(&lab, 2, &key)).expect("the blob is there");
-    poison(1);
+    corrupt(1);
     let mut program = Program::of(&lab, 2);
-    assert_eq!(program.got(&key), None);
+    assert_eq!(program.fetch(&key), None);
     program.store(&key, &bytes);
     for node in [0, 1] {
-        assert!(Program::of(&lab, node).got(&key).is_some_and(|got| got == bytes), "n{node} mends its copy");
+        assert!(
+            Program::of(&lab, node).fetch(&key).is_some_and(|fetched| fetched == bytes),
+            "n{node} repairs its copy"
+        );
     }
 }
 
 #[test]
-fn what_another_node_has_goes_first_last_copies_go_last_and_kept_ones_stay() {
+fn eviction_prefers_replicated_values_and_spares_kept_ones() {
     const BYTES: usize = 100_000;
     let lab = Lab::start(2);
     let (mut here, mut there) = (Program::of(&lab, 0), Program::of(&lab, 1));
@@ -208,30 +210,30 @@ fn what_another_node_has_goes_first_last_copies_go_last_and_kept_ones_stay() {
     for number in 1..=12 {
         let key = key(number);
         here.store(&key, &[number; BYTES]);
-        // Every second one gets a second copy; of these, one node each keeps it longest.
+        // Every second value gets a second copy. One of its two nodes is responsible for keeping it.
         let is_shared = number % 2 == 0;
         if is_shared {
-            assert!(there.got(&key).is_some());
+            assert!(there.fetch(&key).is_some());
         }
         let longest = proto::lease::keeper(key.parse().expect("a key"), ids.into_iter());
         let is_spare = is_shared && longest != Some(ids[0]);
         if is_spare { &mut spare } else { &mut last }.push(key);
     }
     let has = |program: &Program, keys: &[String]| keys.iter().filter(|key| program.value(key).is_some()).count();
-    assert!(last.len() >= 6, "those that are here alone");
+    assert!(last.len() >= 6, "six values have only one copy");
 
     let max = (last.len() * BYTES).to_string();
     let freed = lab.json(0, &["cache", "gc", "--max-size", &max]);
     assert_eq!((&freed["values"], has(&here, &spare), has(&here, &last)), (&json!(spare.len()), 0, last.len()));
-    // Those that were used least were last copies, but one of them is kept.
+    // Only last copies remain. Protect the least recently used one.
     lab.fnode(1, &["cache", "keep", &last[0]]).ok();
-    wait_for("the word is heard", SOON, || {
+    wait_for("n0 sees that the value is kept", SOON, || {
         (lab.json(0, &["cache", "show", &last[0]])["is_kept"] == true).then_some(())
     });
     let freed = lab.json(0, &["cache", "gc", "--max-size", "0"]);
     assert_eq!((&freed["values"], has(&here, &last)), (&json!(last.len() - 1), 1));
     assert!(here.value(&last[0]).is_some());
-    // A limit on all files does not take it either, however long ago it was written.
+    // The size limit for all blobs does not remove it either, even if it is old.
     let blob = File::open(blob_path(&lab, 0, &last[0])).expect("it is here");
     let written = blob.metadata().expect("a file has times").modified().expect("a file has times");
     let set_written = |at| {
@@ -245,31 +247,31 @@ fn what_another_node_has_goes_first_last_copies_go_last_and_kept_ones_stay() {
     assert_eq!(would_go(), 1);
     set_written(written);
     assert_eq!(lab.json(0, &["cache", "gc", "--max-size", "0"])["values"], 1);
-    assert_eq!(has(&there, &spare), spare.len(), "what one had to spare, the other still has");
+    assert_eq!(has(&there, &spare), spare.len(), "the other node still has the evicted values");
 }
 
 #[test]
-fn of_three_nodes_that_want_one_value_one_computes_and_a_dead_one_is_replaced() {
+fn only_one_node_computes_a_value_and_another_takes_over_if_it_dies() {
     let mut lab = Lab::start(3);
     let key = key(1);
     let mut waiting: Vec<(usize, Program)> = (0..3).map(|node| (node, Program::of(&lab, node))).collect();
     waiting.iter_mut().for_each(|(_, program)| program.send_ask(&key));
-    // Two die computing; the third one's turn comes each time.
+    // The first node dies while it computes. The second one finishes, and the third one gets a hit.
     for _ in 0..2 {
-        let at = wait_for("one is told to compute", LATE, || {
-            waiting.iter_mut().position(|(_, program)| may_compute(program))
+        let at = wait_for("one program gets the lease", LATE, || {
+            waiting.iter_mut().position(|(_, program)| has_response(program))
         });
-        let answer = waiting[at].1.answer().expect("it is there");
-        assert!(answer["compute"].is_object(), "{answer}");
+        let response = waiting[at].1.response().expect("it is there");
+        assert!(response["compute"].is_object(), "{response}");
         assert!(
-            !waiting.iter_mut().enumerate().any(|(other, (_, program))| other != at && may_compute(program)),
-            "one alone"
+            !waiting.iter_mut().enumerate().any(|(other, (_, program))| other != at && has_response(program)),
+            "only one program gets the lease"
         );
         if waiting.len() == 2 {
-            // This one gets there.
+            // This node finishes the computation.
             waiting[at].1.store(&key, b"a value");
             let (_, mut last) = waiting.remove(1 - at);
-            assert!(last.answer().is_some_and(|answer| answer["hit"].is_object()));
+            assert!(last.response().is_some_and(|response| response["hit"].is_object()));
             assert_eq!(last.value(&key), Some(b"a value".to_vec()));
             return;
         }
@@ -279,12 +281,12 @@ fn of_three_nodes_that_want_one_value_one_computes_and_a_dead_one_is_replaced() 
     }
 }
 
-/// Whether an answer is there to be read.
-fn may_compute(program: &mut Program) -> bool {
+/// Whether a response can be read without blocking.
+fn has_response(program: &mut Program) -> bool {
     let stream = program.stream.get_ref();
-    stream.set_nonblocking(true).expect("a socket can be so");
+    stream.set_nonblocking(true).expect("the blocking mode can be set");
     let is_there = program.stream.fill_buf().is_ok_and(|bytes| !bytes.is_empty());
-    program.stream.get_ref().set_nonblocking(false).expect("a socket can be so");
+    program.stream.get_ref().set_nonblocking(false).expect("the blocking mode can be set");
     is_there
 }
 
@@ -293,24 +295,24 @@ fn both_sides_of_a_partition_compute_and_agree_on_one_value_once_it_heals() {
     let Some(network) = Network::or_skip(2) else { return };
     let lab = Lab::start_on(network, 4);
     let key = key(1);
-    lab.network().part();
-    lab.wait_until_missed(0, 2);
-    lab.wait_until_missed(3, 1);
+    lab.network().partition();
+    lab.wait_until_down(0, 2);
+    lab.wait_until_down(3, 1);
     for (node, bytes) in [(0, b"left"), (3, b"righ")] {
         let mut program = Program::of(&lab, node);
-        assert_eq!(program.got(&key), None, "nobody here has it");
+        assert_eq!(program.fetch(&key), None, "nobody here has it");
         program.store(&key, bytes);
     }
     for (node, bytes) in [(1, b"left"), (2, b"righ")] {
-        assert_eq!(Program::of(&lab, node).got(&key), Some(bytes.to_vec()), "each side finds its own");
+        assert_eq!(Program::of(&lab, node).fetch(&key), Some(bytes.to_vec()), "each side finds its own");
     }
     lab.network().heal();
     lab.wait_for_members(&[0, 1, 2, 3]);
     let contents = || (0..4).map(|node| lab.json(node, &["cache", "show", &key])["content"].clone());
-    wait_for("all four tell the same", SOON, || {
+    wait_for("all four nodes agree", SOON, || {
         let all: Vec<Value> = contents().collect();
         all.iter().all(|content| *content == all[0]).then_some(())
     });
-    let got: Vec<_> = (0..4).map(|node| Program::of(&lab, node).got(&key)).collect();
-    assert!(got.iter().all(|value| value.is_some() && *value == got[0]), "{got:?}");
+    let fetched: Vec<_> = (0..4).map(|node| Program::of(&lab, node).fetch(&key)).collect();
+    assert!(fetched.iter().all(|value| value.is_some() && *value == fetched[0]), "{fetched:?}");
 }

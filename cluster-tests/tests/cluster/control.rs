@@ -1,4 +1,4 @@
-//! What users and owners steer: which nodes take work, which job waits for which, what is stopped, what stays secret.
+//! Tests of draining, pausing, labels, dependencies, stopping and secrets.
 
 use std::path::Path;
 use std::time::Duration;
@@ -89,8 +89,8 @@ fn a_job_waits_for_others_as_its_triggers_say() {
         assert_eq!(text(&lab.wait_ended(node, &last, SOON), "state"), "completed");
         assert_eq!(text(&lab.wait_ended(node, &then, SOON), "state"), "completed");
         assert_eq!(text(&lab.wait_ended(node, &cleans_up, SOON), "state"), "completed");
-        let word = lab.wait_ended(node, &never, SOON);
-        assert_eq!(text(&word["ending"], "reason"), "dependency", "{word}");
+        let record = lab.wait_ended(node, &never, SOON);
+        assert_eq!(text(&record["ending"], "reason"), "dependency", "{record}");
     }
     let unknown = ["submit", "--no-bundle", "--project", "lab", "--after", "0193aaaaaaaa", "--", "true"];
     lab.fnode(0, &unknown).refused(&["0193aaaaaaaa"]);
@@ -109,12 +109,14 @@ fn a_running_and_a_queued_job_are_stopped_from_another_node() {
     lab.wait_state(1, &running, SOON, &["running"]);
     let queued = lab.submit_id(0, &["--node", "n0", "--cpus", "2"], "true");
     lab.fnode(1, &["stop", &queued]).ok();
-    let word = lab.wait_ended(1, &queued, SOON);
-    assert_eq!((text(&word, "state"), list(&word, "attempts").len()), ("stopped", 0), "{word}");
-    let number = wait_for("the job told its number", SOON, || std::fs::read_to_string(&pid).ok()?.trim().parse().ok());
+    let record = lab.wait_ended(1, &queued, SOON);
+    assert_eq!((text(&record, "state"), list(&record, "attempts").len()), ("stopped", 0), "{record}");
+    let number = wait_for("the job has written its process id", SOON, || {
+        std::fs::read_to_string(&pid).ok()?.trim().parse().ok()
+    });
     lab.fnode(1, &["job", "stop", &running]).ok();
-    let word = lab.wait_ended(0, &running, Duration::from_secs(60));
-    assert_eq!((text(&word, "state"), text(&word["ending"], "reason")), ("stopped", "stopped"), "{word}");
+    let record = lab.wait_ended(0, &running, Duration::from_secs(60));
+    assert_eq!((text(&record, "state"), text(&record["ending"], "reason")), ("stopped", "stopped"), "{record}");
     assert!(!crate::lab::processes::is_alive(number), "it ignored SIGTERM and is gone all the same");
     let array = lab.submit_id(1, &["--array", "1-8"], "sleep 600");
     lab.wait_state(0, &array, SOON, &["running"]);
@@ -146,19 +148,19 @@ fn files_with(dir: &Path, needle: &[u8]) -> Vec<std::path::PathBuf> {
 fn a_secret_of_the_submitting_node_reaches_the_job_on_another_and_nothing_else() {
     let lab = Lab::start(3);
     let value = "kR7-quite-secret-0451";
-    lab.fnode_fed(0, &["secret", "set", "LAB_TOKEN"], value.as_bytes()).ok();
+    lab.fnode_with_stdin(0, &["secret", "set", "LAB_TOKEN"], value.as_bytes()).ok();
     assert_eq!(lab.json(0, &["secret", "list"])["names"], serde_json::json!(["LAB_TOKEN"]));
     let script =
         "printf %s \"$LAB_TOKEN\" | wc -c; test \"$LAB_TOKEN\" = \"$(printf %s-%s-%s-%s kR7 quite secret 0451)\"";
     let job = lab.submit_id(0, &["--node", "n1", "--secret", "LAB_TOKEN"], script);
-    let word = lab.wait_ended(2, &job, SOON);
-    assert_eq!(text(&word, "state"), "completed", "{word}");
+    let record = lab.wait_ended(2, &job, SOON);
+    assert_eq!(text(&record, "state"), "completed", "{record}");
     assert_eq!(lab.logs(2, &job).trim(), value.len().to_string());
-    // A node that does not have it takes no job that names it, for itself or for others.
+    // A node without the secret rejects submissions that need it.
     let refused = lab.fnode(1, &["submit", "--no-bundle", "--secret", "LAB_TOKEN", "--", "true"]);
     assert_eq!(refused.code, 1, "{}", refused.stderr);
     let line = "fnode: n1 has no secret \"LAB_TOKEN\"; set it first with: fnode secret set LAB_TOKEN\n";
     assert_eq!(refused.stderr, line);
     let kept = files_with(lab.path("").as_path(), value.as_bytes());
-    assert_eq!(kept, [lab.home(0).join("secrets/LAB_TOKEN")], "no other disk, no log and no answer holds it");
+    assert_eq!(kept, [lab.home(0).join("secrets/LAB_TOKEN")], "the secret is in no other file");
 }

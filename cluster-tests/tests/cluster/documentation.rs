@@ -147,7 +147,7 @@ fn the_examples_about_configuration_work() {
 }
 
 #[test]
-fn what_differs_from_run_to_run_is_left_out_of_a_line() {
+fn ids_and_numbers_are_ignored_when_lines_are_compared() {
     assert_eq!(shape("job      01a1fd08-649f-753d (8 jobs)"), "job ID (8 jobs)");
     assert_eq!(shape("epoch 0  loss 0.844"), "epoch N loss N");
     assert_eq!(shape("trained on alpha"), "trained on alpha");

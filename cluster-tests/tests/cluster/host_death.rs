@@ -1,19 +1,18 @@
-//! Machines die: of the node that accepted jobs, and of the node that runs one. No job is lost, none has two
-//! outcomes, and what happened can be read.
+//! Tests that kill the coordinator or the worker of a job. No job may be lost or have two outcomes.
 
 use crate::lab::output::{list, node_name, text};
 use crate::lab::{LATE, Lab, Launch, SOON};
 use serde_json::Value;
 
-/// The attempts of a job whose ending is the job's.
-fn counting(word: &Value) -> Vec<&Value> {
-    list(word, "attempts").iter().filter(|attempt| attempt["counts"] == true).collect()
+/// The attempts that determine the outcome of a job.
+fn counting(record: &Value) -> Vec<&Value> {
+    list(record, "attempts").iter().filter(|attempt| attempt["counts"] == true).collect()
 }
 
 #[test]
 fn queued_jobs_survive_the_death_of_the_node_that_accepted_them() {
     let mut lab = Lab::start(3);
-    // All six processors are taken until the file is there, so what n0 accepts next stays in its queue.
+    // All six CPUs are busy until the file exists, so the next jobs stay in the queue of n0.
     let go = lab.path("go");
     let blockers = lab.submit_id(1, &["--array", "1-6"], &format!("until [ -e {} ]; do sleep 0.1; done", go.display()));
     lab.wait_state(0, &blockers, SOON, &["running"]);
@@ -22,56 +21,56 @@ fn queued_jobs_survive_the_death_of_the_node_that_accepted_them() {
     std::fs::create_dir(&ran).unwrap();
     let script =
         format!("echo $FNODE_NODE $FNODE_ATTEMPT >> {}/$FNODE_ARRAY_INDEX; exit $FNODE_ARRAY_INDEX", ran.display());
-    let answer = lab.submit(0, &["--array", "1-12"], &script);
+    let response = lab.submit(0, &["--array", "1-12"], &script);
     lab.kill_host(0);
-    assert_eq!(list(&answer, "held_by").len(), 2, "{answer}");
+    assert_eq!(list(&response, "held_by").len(), 2, "{response}");
     lab.touch("go");
 
-    let array = text(&answer, "id");
+    let array = text(&response, "id");
     for reader in [1, 2] {
         lab.wait_ended(reader, array, SOON);
         let members = lab.members(reader, array);
         assert_eq!(members.len(), 12);
         for (at, member) in members.iter().enumerate() {
             assert_eq!(member["ending"]["exit_code"], at + 1, "{member}");
-            let word = lab.job(reader, text(member, "id"));
-            assert_eq!(counting(&word).len(), 1, "{word}");
+            let record = lab.job(reader, text(member, "id"));
+            assert_eq!(counting(&record).len(), 1, "{record}");
         }
     }
     assert_eq!(std::fs::read_dir(&ran).unwrap().count(), 12, "each ran");
-    // Those of the other submission that ran on n0 died with it, and run again.
+    // The blocking jobs that ran on n0 were lost with it and run again.
     lab.wait_ended(1, &blockers, LATE);
     let states: Vec<Value> = lab.members(2, &blockers).into_iter().map(|line| line["state"].clone()).collect();
     assert_eq!(states, vec!["completed"; 6]);
 }
 
-/// One job runs somewhere else than on n0, which accepted it; the first attempt would never end.
+/// Submits a job on n0 that runs on another node. Its first attempt never ends.
 fn start_on_another(lab: &Lab) -> (String, usize) {
     lab.fnode(0, &["pause"]).ok();
     let job = lab.submit_id(0, &[], "test $FNODE_ATTEMPT -gt 1 || sleep 600; echo attempt $FNODE_ATTEMPT; exit 5");
-    let word = lab.wait_state(0, &job, SOON, &["running"]);
-    let runs_on = lab.index(node_name(&word, "node"));
-    assert_ne!(runs_on, 0, "n0 is paused: {word}");
+    let record = lab.wait_state(0, &job, SOON, &["running"]);
+    let runs_on = lab.index(node_name(&record, "node"));
+    assert_ne!(runs_on, 0, "n0 is paused: {record}");
     (job, runs_on)
 }
 
 fn check_second_attempt(lab: &Lab, job: &str, lost_on: usize) {
     let reader = (1..3).find(|&node| node != lost_on).expect("three nodes");
-    let word = lab.wait_ended(reader, job, LATE);
-    assert_eq!(word["ending"]["exit_code"], 5, "{word}");
-    let attempts = list(&word, "attempts");
-    assert_eq!(attempts.len(), 2, "{word}");
-    assert_eq!(node_name(&attempts[0], "node"), lab.name(lost_on), "{word}");
-    assert_eq!(text(&attempts[0]["ending"], "reason"), "node_down", "{word}");
-    assert_ne!(node_name(&attempts[1], "node"), lab.name(lost_on), "{word}");
-    assert_eq!((&attempts[0]["counts"], &attempts[1]["counts"]), (&false.into(), &true.into()), "{word}");
+    let record = lab.wait_ended(reader, job, LATE);
+    assert_eq!(record["ending"]["exit_code"], 5, "{record}");
+    let attempts = list(&record, "attempts");
+    assert_eq!(attempts.len(), 2, "{record}");
+    assert_eq!(node_name(&attempts[0], "node"), lab.name(lost_on), "{record}");
+    assert_eq!(text(&attempts[0]["ending"], "reason"), "node_down", "{record}");
+    assert_ne!(node_name(&attempts[1], "node"), lab.name(lost_on), "{record}");
+    assert_eq!((&attempts[0]["counts"], &attempts[1]["counts"]), (&false.into(), &true.into()), "{record}");
     assert_eq!(lab.logs(reader, job), "attempt 2\n");
     let shown = lab.fnode(reader, &["job", "show", job]).ok().stdout;
-    assert!(shown.contains("its node went down"), "people are told, too: {shown}");
+    assert!(shown.contains("its node went down"), "the text output has the reason too: {shown}");
 }
 
 #[test]
-fn a_job_of_a_machine_that_falls_silent_runs_again_elsewhere() {
+fn a_job_of_a_frozen_machine_runs_again_on_another_node() {
     let lab = Lab::start(3);
     let (job, runs_on) = start_on_another(&lab);
     lab.silence_host(runs_on);
@@ -87,15 +86,15 @@ fn a_job_of_a_machine_that_refuses_connections_runs_again_after_the_grace() {
 }
 
 #[test]
-fn a_machine_that_comes_back_without_its_jobs_says_so_at_once() {
+fn a_rebooted_machine_reports_its_lost_jobs_immediately() {
     let mut lab = Lab::start_with(2, &Launch::default());
     lab.fnode(0, &["pause"]).ok();
     let job = lab.submit_id(0, &[], "test $FNODE_ATTEMPT -gt 1 || sleep 600; exit 3");
     lab.wait_state(0, &job, SOON, &["running"]);
     lab.kill_host(1);
     lab.restart(1);
-    // Well below the grace that an unreachable daemon is given.
-    let word = lab.wait_ended(0, &job, SOON);
-    assert_eq!(word["ending"]["exit_code"], 3, "{word}");
-    assert_eq!(list(&word, "attempts").len(), 2, "{word}");
+    // This limit is shorter than the time needed to give up on an unreachable daemon.
+    let record = lab.wait_ended(0, &job, SOON);
+    assert_eq!(record["ending"]["exit_code"], 3, "{record}");
+    assert_eq!(list(&record, "attempts").len(), 2, "{record}");
 }

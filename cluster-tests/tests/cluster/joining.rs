@@ -1,4 +1,4 @@
-//! Into a cluster with a ticket, and only with a good one. Wrong ones are refused in one line that says what to do.
+//! Tests of joining a cluster. An invalid ticket causes a one-line error with a hint.
 
 use std::str::FromStr as _;
 
@@ -9,7 +9,7 @@ use proto::ticket::Ticket;
 #[test]
 fn a_cluster_of_one_brings_its_finished_jobs_along() {
     let mut lab = Lab::start(2);
-    let lone = lab.add_apart(&Launch::default());
+    let lone = lab.add_unstarted(&Launch::default());
     lab.launch(lone, None);
     lab.wait_until_ready(lone);
     let done = lab.submit_id(lone, &[], "echo done before; exit 4");
@@ -22,8 +22,8 @@ fn a_cluster_of_one_brings_its_finished_jobs_along() {
     lab.wait_until_ready(lone);
     lab.wait_for_members(&[0, 1, lone]);
     for reader in 0..3 {
-        let word = lab.wait_ended(reader, &done, SOON);
-        assert_eq!(word["ending"]["exit_code"], 4, "{word}");
+        let record = lab.wait_ended(reader, &done, SOON);
+        assert_eq!(record["ending"]["exit_code"], 4, "{record}");
         assert_eq!(lab.logs(reader, &done), "done before\n");
     }
     // It stays a member without a ticket.
@@ -48,10 +48,10 @@ fn nodes_on_any_port_find_each_other_again_after_all_were_away() {
 }
 
 #[test]
-fn a_ticket_that_opens_nothing_is_refused_in_one_line() {
+fn an_invalid_ticket_is_refused_in_one_line() {
     let mut lab = Lab::start(1);
     let good = lab.invite(0);
-    let stranger = lab.add_apart(&Launch::default());
+    let stranger = lab.add_unstarted(&Launch::default());
     lab.launch_refused(stranger, Some("hello")).refused(&["fnode invite"]);
     lab.launch_refused(stranger, Some("")).refused(&["fnode invite"]);
     lab.launch_refused(stranger, Some(&good[..good.len() - 1])).refused(&["torn"]);
@@ -67,7 +67,7 @@ fn a_ticket_that_opens_nothing_is_refused_in_one_line() {
     nobody.addrs = vec!["/ip4/127.0.0.1/tcp/1".to_owned()];
     lab.launch_refused(stranger, Some(&nobody.to_text().unwrap())).refused(&["cannot join"]);
 
-    // Nothing of it is left: the same directory joins with the good ticket.
+    // The failed attempts left no state, so the same directory can join with a valid ticket.
     lab.launch(stranger, Some(&good));
     lab.wait_until_ready(stranger);
     lab.wait_for_members(&[0, stranger]);
@@ -76,7 +76,7 @@ fn a_ticket_that_opens_nothing_is_refused_in_one_line() {
 #[test]
 fn a_member_of_a_cluster_with_others_does_not_join_another() {
     let mut lab = Lab::start(2);
-    let other = lab.add_apart(&Launch::default());
+    let other = lab.add_unstarted(&Launch::default());
     lab.launch(other, None);
     lab.wait_until_ready(other);
     let ticket = lab.invite(other);
@@ -93,7 +93,7 @@ fn a_directory_or_a_port_that_is_taken_is_refused_in_one_line() {
     let home = lab.home(0).to_str().unwrap().to_owned();
     lab.launch_refused(0, None).refused(&[home.as_str()]);
     let port = lab.listen(0).to_owned();
-    let second = lab.add_apart(&Launch { args: vec!["--listen".to_owned(), port.clone()], ..Launch::default() });
+    let second = lab.add_unstarted(&Launch { args: vec!["--listen".to_owned(), port.clone()], ..Launch::default() });
     let number = port.rsplit(':').next().unwrap();
     lab.launch_refused(second, None).refused(&[number]);
     let file = lab.path("file");
@@ -112,7 +112,7 @@ fn a_removed_node_is_shut_out_and_the_others_go_on() {
     for node in 0..2 {
         wait_for("the removed node is gone from the list", READY_MAX, || {
             let nodes = lab.json(node, &["node", "list"]);
-            list(&nodes, "nodes").iter().all(|word| text(word, "name") != "n2").then_some(())
+            list(&nodes, "nodes").iter().all(|record| text(record, "name") != "n2").then_some(())
         });
     }
     lab.wait_for_members(&[0, 1]);
@@ -120,15 +120,15 @@ fn a_removed_node_is_shut_out_and_the_others_go_on() {
         let others = lab.alive(2);
         others.iter().all(|name| name == "n2").then_some(())
     });
-    // It was told: what is submitted there would run nowhere else.
-    let told = ["this node was removed from cluster", "--home"];
-    lab.fnode(2, &["submit", "--no-bundle", "--", "true"]).refused(&told);
-    // A secret given out before does not let it back in.
+    // The node knows that it was removed and rejects submissions.
+    let expected = ["this node was removed from cluster", "--home"];
+    lab.fnode(2, &["submit", "--no-bundle", "--", "true"]).refused(&expected);
+    // An old ticket does not let it join again.
     lab.kill_host(2);
     lab.launch_refused(2, Some(&old_ticket)).refused(&[]);
     let job = lab.submit_id(1, &[], "exit 6");
     assert_eq!(lab.wait_ended(0, &job, SOON)["ending"]["exit_code"], 6);
-    // The rotated secret is what restarted members, and new ones, come in with.
+    // Restarted and new members connect with the new secret.
     lab.kill_host(1);
     lab.restart(1);
     lab.wait_for_members(&[0, 1]);
@@ -140,7 +140,7 @@ fn a_removed_node_is_shut_out_and_the_others_go_on() {
 fn a_node_that_was_removed_while_it_was_away_learns_it_when_it_comes_back() {
     let mut lab = Lab::start(3);
     lab.kill_host(2);
-    lab.wait_until_missed(0, 2);
+    lab.wait_until_down(0, 2);
     lab.fnode(0, &["node", "remove", "n2", "--yes"]).ok();
     lab.restart(2);
     let reason = "this node was removed from cluster";

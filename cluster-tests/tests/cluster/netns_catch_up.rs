@@ -7,21 +7,19 @@ use crate::lab::network::Network;
 use crate::lab::output::text;
 use crate::lab::{Lab, READY_MAX, SOON, wait_for};
 
-/// Texts that make the log long: this many jobs with this many random characters each (an argument of a program
-/// has at most 128 KiB).
+/// Number of jobs that fill the log, and random bytes in each. An argument can have at most 128 KiB.
 const LONG_JOBS: usize = 16;
 const LONG_BYTES: usize = 120_000;
 /// Jobs that the node misses.
 const MISSED_JOBS: usize = 10;
-/// Their entries, each with its signature, in every log that tells of them, several times over: a job has a
-/// submission, an attempt that starts and ends, an outcome and what a second node holds of it.
+/// Traffic budget for the signed entries of the missed jobs: submission, start, end, outcome and acknowledgement.
 const MISSED_BYTES_MAX: u64 = MISSED_JOBS as u64 * 8_000;
 /// Connecting to three nodes, becoming a member, comparing version vectors, capacities.
 const RETURN_BYTES_MAX: u64 = 80_000;
 /// Heartbeats, comparisons of vectors and what commands fetch, each second.
-const CHATTER_BYTES_PER_S: u64 = 16_000;
+const BACKGROUND_BYTES_PER_S: u64 = 16_000;
 
-/// Characters that no compression makes fewer (xorshift64*, Vigna 2016).
+/// Returns incompressible text (xorshift64*, Vigna 2016).
 fn noise(seed: u64) -> String {
     let mut state = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1;
     let next = |_| {
@@ -52,7 +50,7 @@ fn a_node_that_was_away_fetches_what_it_missed_and_no_more() {
     assert!(whole > log_bytes, "the counter counts: {whole} bytes for a log of {log_bytes}");
 
     lab.kill_host(3);
-    lab.wait_until_missed(0, 3);
+    lab.wait_until_down(0, 3);
     let missed: Vec<String> = (0..MISSED_JOBS).map(|at| lab.submit_id(at % 3, &[], &format!("exit {at}"))).collect();
     for job in &missed {
         lab.wait_ended(0, job, SOON);
@@ -65,13 +63,13 @@ fn a_node_that_was_away_fetches_what_it_missed_and_no_more() {
     }
     wait_for("the others count it as a holder", READY_MAX, || {
         let nodes = lab.json(0, &["node", "list"]);
-        let word = nodes["nodes"].as_array()?.iter().find(|word| text(word, "name") == "n3")?.clone();
-        (word["holds_log"] == true).then_some(())
+        let record = nodes["nodes"].as_array()?.iter().find(|record| text(record, "name") == "n3")?.clone();
+        (record["holds_log"] == true).then_some(())
     });
     let took = start.elapsed() + Duration::from_secs(1);
     let received = lab.network().received_bytes(3) - before;
     eprintln!("{MISSED_JOBS} missed jobs cost {received} bytes in {took:?}; the whole log has {log_bytes}");
-    let allowed = RETURN_BYTES_MAX + MISSED_BYTES_MAX + CHATTER_BYTES_PER_S * (took.as_secs() + 1);
+    let allowed = RETURN_BYTES_MAX + MISSED_BYTES_MAX + BACKGROUND_BYTES_PER_S * (took.as_secs() + 1);
     assert!(allowed < log_bytes / 2, "otherwise this proves nothing");
     assert!(received <= allowed, "{received} bytes, {allowed} allowed");
 }

@@ -1,7 +1,5 @@
-//! A new node starts from a snapshot that two members made equally, not from every entry since the first; what a
-//! snapshot covers is removed; nothing that was known is lost, nothing that was deleted returns. The bytes that the
-//! new node receives are counted at its network interface where namespaces are allowed, else only what its log
-//! takes on its disk.
+//! A new node starts from a snapshot that two members signed, and old log entries are removed. No record is lost, and
+//! no deleted job returns. If network namespaces are available, the traffic of the new node is measured too.
 
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -9,21 +7,21 @@ use crate::lab::network::Network;
 use crate::lab::output::text;
 use crate::lab::{LATE, Lab, Launch, SOON, wait_for};
 
-/// A snapshot after so few entries, and what it covers is removed at once.
+/// Number of entries between snapshots.
 const EVERY: u64 = 20;
 const CONFIG: &str = "log_snapshot_every = 20\nlog_horizon = \"1s\"\n";
 /// Notes that overwrite each other: the log grows, the state does not.
 const NOTES: usize = 120;
 const NOTE_BYTES: usize = 4_000;
-/// An entry with a note, and its way through gossip.
+/// Traffic budget for an entry with a note, including gossip.
 const ENTRY_BYTES_MAX: u64 = 5_000;
 /// Connecting to two nodes, becoming a member, comparing version vectors, capacities.
 const JOIN_BYTES_MAX: u64 = 80_000;
 /// Heartbeats, comparisons of vectors and what commands fetch, each second.
-const CHATTER_BYTES_PER_S: u64 = 16_000;
+const BACKGROUND_BYTES_PER_S: u64 = 16_000;
 
 fn add(lab: &mut Lab) -> usize {
-    let node = lab.add_apart(&Launch::default());
+    let node = lab.add_unstarted(&Launch::default());
     std::fs::create_dir_all(lab.home(node)).expect("a directory can be made");
     std::fs::write(lab.home(node).join("config.toml"), CONFIG).expect("a file can be written");
     let ticket = (node > 0).then(|| lab.invite(0));
@@ -38,14 +36,14 @@ fn note(at: usize) -> String {
 }
 
 fn log_of(lab: &Lab, node: usize, what: &str) -> u64 {
-    lab.json(node, &["status"])["log"][what].as_u64().expect("status tells of the log")
+    lab.json(node, &["status"])["log"][what].as_u64().expect("the status has log statistics")
 }
 
-/// All that the test put in is there.
+/// Checks that `node` has all data that the test wrote.
 fn check(lab: &Lab, node: usize, (kept, last): (&str, &str), deleted: &str) {
     wait_for(&format!("n{node} has the last note"), SOON, || {
-        let told = lab.fnode(node, &["job", "show", kept, "--json"]);
-        (told.code == 0 && text(&told.json(), "note") == last).then_some(())
+        let output = lab.fnode(node, &["job", "show", kept, "--json"]);
+        (output.code == 0 && text(&output.json(), "note") == last).then_some(())
     });
     assert_eq!(text(&lab.wait_ended(node, kept, SOON), "state"), "completed");
     let listed = lab.json(node, &["jobs"]).to_string();
@@ -53,7 +51,7 @@ fn check(lab: &Lab, node: usize, (kept, last): (&str, &str), deleted: &str) {
 }
 
 #[test]
-fn a_new_node_starts_from_a_snapshot_and_old_entries_go() {
+fn a_new_node_starts_from_a_snapshot_and_old_entries_are_removed() {
     let network = Network::or_skip(3);
     let counts = network.is_some();
     let mut lab = network.map_or_else(Lab::empty, |network| Lab::start_on(network, 0));
@@ -74,8 +72,8 @@ fn a_new_node_starts_from_a_snapshot_and_old_entries_go() {
     let mut notes = NOTES;
     let whole = (NOTES * NOTE_BYTES) as u64;
     for node in 0..2 {
-        wait_for(&format!("n{node} lets old entries go"), LATE, || {
-            // What came while one snapshot was made goes with the next, which is due after more has come.
+        wait_for(&format!("n{node} removes old entries"), LATE, || {
+            // Entries that arrive during a snapshot are only removed by the next one, which needs more entries.
             notes += 1;
             lab.fnode(0, &["job", "note", &kept, &note(notes)]).ok();
             let (entries, bytes) = (log_of(&lab, node, "snapshot_entries"), log_of(&lab, node, "bytes"));
@@ -94,9 +92,9 @@ fn a_new_node_starts_from_a_snapshot_and_old_entries_go() {
         let (received, took) = (lab.network().received_bytes(joiner), start.elapsed());
         let snapshot = log_of(&lab, joiner, "snapshot_bytes");
         eprintln!("joining cost {received} bytes in {took:?}; the log had {whole}, the snapshot {snapshot}");
-        // Notes that were written after the snapshot come as entries; so does what little else happened.
+        // Notes and a few other events after the snapshot are sent as entries.
         let entries = (notes as u64).saturating_sub(log_of(&lab, joiner, "snapshot_entries")) + EVERY / 2;
-        let chatter = CHATTER_BYTES_PER_S * (took.as_secs() + 1);
+        let chatter = BACKGROUND_BYTES_PER_S * (took.as_secs() + 1);
         let allowed = JOIN_BYTES_MAX + entries * ENTRY_BYTES_MAX + snapshot + chatter;
         assert!(allowed < whole * 2 / 3, "otherwise this proves nothing: {allowed}");
         assert!(received <= allowed, "{received} bytes, {allowed} allowed");

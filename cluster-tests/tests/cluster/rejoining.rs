@@ -1,5 +1,4 @@
-//! Nodes leave and come back: by themselves, to the same cluster, with everything that happened meanwhile. What a
-//! node that is gone for good has run can still be read.
+//! Restarted nodes find their cluster and catch up. Results stay readable after their node is lost permanently.
 
 use crate::lab::output::{node_name, text};
 use crate::lab::{LATE, Lab, READY_MAX, SOON, wait_for};
@@ -59,7 +58,7 @@ fn two_nodes_that_restart_together_find_each_other_where_they_were_last() {
             }
             lab.listen_anywhere(node);
         }
-        // By turns, one of them has to move, and the other one knows that place only since their last meeting.
+        // In each round, one node must change its port. It knows the address of the other only from the last round.
         let moves = round % 2;
         let taken = std::net::TcpListener::bind(&ports[moves]).expect("its port is free now");
         for node in 0..2 {
@@ -83,14 +82,14 @@ fn logs_and_outputs_outlive_the_node_that_ran_the_job() {
     let mut lab = Lab::start(3);
     let bundle = lab.bundle(&[("readme", b"here")]);
     let script = "seq 1 40000; seq 1 50000 > made.txt";
-    let answer = lab.json(0, &["submit", "--project", "lab", "--node", "n1", &bundle, "--", "sh", "-c", script]);
-    let job = text(&answer, "id");
+    let response = lab.json(0, &["submit", "--project", "lab", "--node", "n1", &bundle, "--", "sh", "-c", script]);
+    let job = text(&response, "id");
     let short = lab.submit_id(0, &["--node", "n1"], "echo short");
-    let word = lab.wait_ended(2, job, SOON);
-    assert_eq!((text(&word, "state"), node_name(&word, "node")), ("completed", "n1"), "{word}");
+    let record = lab.wait_ended(2, job, SOON);
+    assert_eq!((text(&record, "state"), node_name(&record, "node")), ("completed", "n1"), "{record}");
     lab.wait_ended(2, &short, SOON);
     let lines = |last: u32| (1..=last).map(|line| format!("{line}\n")).collect::<String>();
-    // A small log is in the record; what is larger is looked for by its length.
+    // A small log is stored in the record. Larger files are identified by their length.
     let lengths = [lines(40_000).len(), lines(50_000).len()];
     wait_for("a second node has logs and output", SOON, || {
         let held = [0, 2].map(|node| blob_lengths(&lab, node)).concat();

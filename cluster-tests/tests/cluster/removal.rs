@@ -1,4 +1,4 @@
-//! A member that was removed stays outside, with everything that it knows, and nothing that it submitted goes on.
+//! A removed member cannot join again with the secrets that it knows, and its jobs are stopped.
 
 use std::path::Path;
 use std::str::FromStr as _;
@@ -30,7 +30,7 @@ fn a_removed_member_does_not_learn_the_new_secret() {
     // Whoever has a copy of its data directory can make tickets of all secrets in it, for a node with a new identity.
     let known = secrets(lab.home(3));
     assert_eq!(known.iter().map(|secret| secret.number).collect::<Vec<_>>(), [1]);
-    let stranger = lab.add_apart(&Launch::default());
+    let stranger = lab.add_unstarted(&Launch::default());
     for secret in known {
         let forged = Ticket { secret, ..ticket.clone() };
         lab.launch_refused(stranger, Some(&forged.to_text().unwrap())).refused(&["cannot join"]);
@@ -39,18 +39,18 @@ fn a_removed_member_does_not_learn_the_new_secret() {
 }
 
 #[test]
-fn who_enters_through_a_member_that_was_away_is_disconnected_once_that_one_is_back() {
+fn a_node_that_joins_through_an_outdated_member_is_disconnected_later() {
     let mut lab = Lab::start(3);
     let old_ticket = lab.invite(1);
     lab.kill_host(1);
-    lab.wait_until_missed(0, 1);
+    lab.wait_until_down(0, 1);
     lab.fnode(0, &["node", "remove", "n2", "--yes"]).ok();
     wait_for("the new secret is on the disk", SOON, || (secrets(lab.home(0))[0].number == 2).then_some(()));
     lab.kill_host(2);
     lab.kill_host(0);
-    // Only the member that knows nothing of all this can be reached, and a ticket of earlier days is good there.
+    // The only reachable member does not know about the removal, so it accepts the old ticket.
     lab.restart(1);
-    let stranger = lab.add_apart(&Launch::default());
+    let stranger = lab.add_unstarted(&Launch::default());
     lab.launch(stranger, Some(&old_ticket));
     lab.wait_until_ready(stranger);
     lab.wait_for_members(&[1, stranger]);
@@ -61,7 +61,7 @@ fn who_enters_through_a_member_that_was_away_is_disconnected_once_that_one_is_ba
     lab.wait_for_members(&[0, 1]);
     wait_for("the stranger sees nobody", SOON, || (lab.alive(stranger) == ["n3"]).then_some(()));
     lab.wait_state(0, &job, SOON, &["stopped"]);
-    // It could be a colleague who joined while the others were away: there is a way back.
+    // The node may be legitimate, so it can join again with a new ticket.
     wait_for("the stranger says what it needs", SOON, || {
         lab.fnode(stranger, &["status"]).ok().stdout.contains("fnode invite").then_some(())
     });
@@ -86,12 +86,12 @@ fn jobs_that_were_submitted_on_a_removed_node_are_stopped_unless_they_are_kept()
 }
 
 #[test]
-fn a_ticket_of_earlier_days_can_be_revoked() {
+fn an_old_ticket_can_be_revoked() {
     let mut lab = Lab::start(2);
     let old = lab.invite(0);
     let new = lab.fnode(1, &["invite", "--revoke"]).ok().stdout;
     lab.wait_for_members(&[0, 1]);
-    let third = lab.add_apart(&Launch::default());
+    let third = lab.add_unstarted(&Launch::default());
     wait_for("the other member has the new secret", SOON, || (secrets(lab.home(0))[0].number == 2).then_some(()));
     lab.launch_refused(third, Some(&old)).refused(&["cannot join"]);
     lab.launch(third, Some(new.trim()));

@@ -1,11 +1,11 @@
-//! What a job leaves outlives the node that ran it.
+//! Logs, outputs and checkpoints survive the loss of the node that ran the job.
 
 use crate::lab::output::{list, node_name, text};
 use crate::lab::{LATE, Lab, SOON, wait_for};
 use proto::GroupId;
 use proto::record::rank;
 
-/// The other node than `worker` that keeps copies of what the job left: the one that ranks first.
+/// The node that stores the second copy of a job's files: the highest-ranked one other than `worker`.
 fn keeper(lab: &Lab, job: &str, worker: usize, nodes: usize) -> usize {
     let group: GroupId = job.parse().expect("a job's id");
     let id = |node: usize| lab.json(node, &["status"])["node"]["id"].as_str().expect("an id").parse().expect("an id");
@@ -27,22 +27,22 @@ fn a_small_log_is_on_every_node_that_knows_of_the_end() {
 }
 
 #[test]
-fn a_log_that_cannot_be_reached_is_said_to_be_on_its_node() {
+fn the_error_for_an_unreachable_log_names_its_node() {
     let mut lab = Lab::start(3);
-    // Too large to travel inside the log of the cluster.
+    // This is too large to be stored inline in the replicated log.
     let job = lab.submit_id(0, &["--node", "n1"], "yes 0123456789abcdef | head -n 4000");
     let keeper = keeper(&lab, &job, 1, 3);
     let reader = 2 - keeper;
     lab.wait_ended(reader, &job, SOON);
     lab.kill_host(1);
     lab.kill_host(keeper);
-    lab.wait_until_missed(reader, 1);
-    let told = lab.fnode(reader, &["logs", &job]);
-    told.refused(&["is on node n1, which cannot be reached", "fnode status"]);
+    lab.wait_until_down(reader, 1);
+    let output = lab.fnode(reader, &["logs", &job]);
+    output.refused(&["is on node n1, which cannot be reached", "fnode status"]);
     lab.restart(1);
     wait_for("the log is back", SOON, || {
-        let told = lab.fnode(reader, &["logs", &job]);
-        (told.code == 0).then(|| assert_eq!(told.stdout.len(), 4_000 * 17))
+        let output = lab.fnode(reader, &["logs", &job]);
+        (output.code == 0).then(|| assert_eq!(output.stdout.len(), 4_000 * 17))
     });
 }
 
@@ -52,12 +52,12 @@ fn an_end_is_final_once_two_nodes_have_it() {
     let ended = lab.json(0, &["submit", "--no-bundle", "--project", "lab", "--node", "n0", "--wait", "--", "true"]);
     assert_eq!((text(&ended, "state"), &ended["provisional"]), ("completed", &false.into()), "{ended}");
 
-    // Nobody else is there to have it: it is told at once, as what it is.
+    // Without a second node, the outcome is reported immediately and marked as provisional.
     lab.silence_host(1);
-    lab.wait_until_missed(0, 1);
+    lab.wait_until_down(0, 1);
     let job = lab.submit_id(0, &["--node", "n0"], "true");
-    let told = lab.fnode(0, &["job", "wait", &job]).ok();
-    assert!(told.stdout.contains("completed (only stored on this node)"), "{told:?}");
+    let output = lab.fnode(0, &["job", "wait", &job]).ok();
+    assert!(output.stdout.contains("completed (only stored on this node)"), "{output:?}");
     assert_eq!(lab.job(0, &job)["provisional"], true);
     let listed = lab.fnode(0, &["jobs"]).ok().stdout;
     assert_eq!(listed.matches("(only stored on this node)").count(), 1, "the first one is final: {listed}");
@@ -67,47 +67,47 @@ fn an_end_is_final_once_two_nodes_have_it() {
     lab.restart(1);
     let is_final = |reader: usize| (lab.job(reader, &job)["provisional"] == false).then_some(());
     lab.wait_ended(1, &job, SOON);
-    wait_for("n0 hears that n1 has it", SOON, || is_final(0));
+    wait_for("n0 learns that n1 has the outcome", SOON, || is_final(0));
     is_final(1).expect("n1 has it from n0");
 
-    // It stays final in the next life of the node that wrote it.
+    // The outcome stays final after a restart.
     lab.kill9(0);
     lab.restart(0);
-    wait_for("n0 hears it again", SOON, || (lab.job(0, &job)["provisional"] == false).then_some(()));
+    wait_for("the outcome is final on n0 again", SOON, || (lab.job(0, &job)["provisional"] == false).then_some(()));
 }
 
 #[test]
 fn the_only_node_of_a_cluster_waits_for_nobody() {
     let lab = Lab::start(1);
     let began = std::time::Instant::now();
-    let words = ["submit", "--no-bundle", "--project", "lab", "--follow", "--", "echo", "hello"];
-    let told = lab.fnode(0, &words).ok();
-    assert_eq!(told.stdout, "hello\n");
-    assert!(told.stderr.contains("completed (only stored on this node)"), "{told:?}");
+    let args = ["submit", "--no-bundle", "--project", "lab", "--follow", "--", "echo", "hello"];
+    let output = lab.fnode(0, &args).ok();
+    assert_eq!(output.stdout, "hello\n");
+    assert!(output.stderr.contains("completed (only stored on this node)"), "{output:?}");
     assert!(began.elapsed() < std::time::Duration::from_secs(5), "it waited {:?}", began.elapsed());
 }
 
 /// A job on `node` that leaves outputs and a log too large for the journal.
-fn leave_something(lab: &Lab, from: usize, node: &str) -> String {
+fn submit_with_outputs(lab: &Lab, from: usize, node: &str) -> String {
     let script = "yes 0123456789abcdef | head -n 4000; head -c 300000 /dev/zero > model; echo $FNODE_JOB_ID > who";
     lab.submit_id(from, &["--node", node], script)
 }
 
-/// Names of the nodes that have what a job left, once there are as many.
+/// Waits until exactly the nodes in `wanted` have the files of a job.
 #[track_caller]
 fn wait_for_holders(lab: &Lab, reader: usize, job: &str, wanted: &[&str]) {
-    wait_for(&format!("{wanted:?} have what {job} left"), SOON, || {
-        let word = lab.job(reader, job);
-        let mut names: Vec<&str> = list(&word, "held_by").iter().filter_map(|name| name.as_str()).collect();
+    wait_for(&format!("{wanted:?} have the files of {job}"), SOON, || {
+        let record = lab.job(reader, job);
+        let mut names: Vec<&str> = list(&record, "held_by").iter().filter_map(|name| name.as_str()).collect();
         names.sort_unstable();
         (names == wanted).then_some(())
     });
 }
 
 #[test]
-fn a_keeper_that_dies_is_replaced_and_so_is_the_worker() {
+fn lost_copies_of_outputs_are_replaced() {
     let mut lab = Lab::start(4);
-    let job = leave_something(&lab, 0, "n1");
+    let job = submit_with_outputs(&lab, 0, "n1");
     lab.wait_ended(0, &job, SOON);
     let first = keeper(&lab, &job, 1, 4);
     let mut both = [lab.name(1).to_owned(), lab.name(first).to_owned()];
@@ -115,7 +115,7 @@ fn a_keeper_that_dies_is_replaced_and_so_is_the_worker() {
     let reader = (0..4).find(|&node| node != 1 && node != first).expect("four nodes");
     wait_for_holders(&lab, reader, &job, &both.each_ref().map(String::as_str));
 
-    // Nobody reads from the worker any more: the next keeper has it from the first.
+    // After the worker is lost, the next copy is made from the second one.
     lab.kill_host(1);
     let rest: Vec<usize> = (0..4).filter(|&node| node != 1 && node != first).collect();
     wait_for("the worker is replaced", SOON, || {
@@ -125,8 +125,8 @@ fn a_keeper_that_dies_is_replaced_and_so_is_the_worker() {
     lab.kill_host(first);
     let last = rest[0];
     wait_for("the log can be read without those two", SOON, || {
-        let told = lab.fnode(last, &["logs", &job]);
-        (told.code == 0).then(|| assert_eq!(told.stdout.len(), 4_000 * 17))
+        let output = lab.fnode(last, &["logs", &job]);
+        (output.code == 0).then(|| assert_eq!(output.stdout.len(), 4_000 * 17))
     });
     let to = lab.path("results");
     lab.fnode(last, &["job", "get", &job, "--to", to.to_str().expect("UTF-8")]).ok();
@@ -143,11 +143,11 @@ fn files_of_a_waiting_job_outlive_both_nodes_that_had_them() {
     let input = [7; 300_000];
     let bundle = lab.bundle(&[("input.bin", &input)]);
     let command = ["--", "sh", "-c", "wc -c < input.bin"];
-    let answer = lab.json(3, &[&["submit", "--project", "lab", &bundle], &command[..]].concat());
-    let holders: Vec<usize> = list(&answer, "held_by").iter().map(|node| lab.index(text(node, "name"))).collect();
-    assert_eq!(holders.len(), 2, "{answer}");
+    let response = lab.json(3, &[&["submit", "--project", "lab", &bundle], &command[..]].concat());
+    let holders: Vec<usize> = list(&response, "held_by").iter().map(|node| lab.index(text(node, "name"))).collect();
+    assert_eq!(holders.len(), 2, "{response}");
 
-    // One after the other is lost with its disk. Each time another node gets the files before the next one goes.
+    // The holders lose their disks in turn. A new copy is made before the next loss.
     let blob = proto::ContentId::of(&input).to_string();
     let mut rest: Vec<usize> = (0..4).collect();
     for lost in holders {
@@ -165,29 +165,29 @@ fn files_of_a_waiting_job_outlive_both_nodes_that_had_them() {
     for &node in &rest {
         lab.fnode(node, &["resume"]).ok();
     }
-    let job = text(&answer, "id");
+    let job = text(&response, "id");
     assert_eq!(text(&lab.wait_ended(rest[0], job, LATE), "state"), "completed");
     assert_eq!(lab.logs(rest[1], job).trim(), "300000");
 }
 
 #[test]
-fn a_log_that_was_lost_with_its_node_is_said_to_be() {
+fn a_log_that_was_lost_with_its_node_is_reported() {
     let mut lab = Lab::start(2);
     let job = lab.submit_id(0, &["--node", "n1", "--on-lost", "fail"], "echo begun; while :; do sleep 1; done");
     wait_for("it has begun", SOON, || lab.logs(0, &job).contains("begun").then_some(()));
-    // Before its start is told, the job could as well be with nobody.
+    // Wait until the start is recorded. Before that, the job would only be placed again.
     lab.wait_state(0, &job, SOON, &["running"]);
     lab.kill_host(1);
     lab.wait_ended(0, &job, LATE);
-    let told = lab.fnode(0, &["logs", &job]).ok();
-    assert_eq!(told.stdout, "");
-    assert!(told.stderr.contains("was lost together with its node n1, and so was its output"), "{told:?}");
+    let output = lab.fnode(0, &["logs", &job]).ok();
+    assert_eq!(output.stdout, "");
+    assert!(output.stderr.contains("was lost together with its node n1, and so was its output"), "{output:?}");
 }
 
 #[test]
 fn a_file_that_a_disk_has_damaged_is_fetched_again() {
     let lab = Lab::start(2);
-    let job = leave_something(&lab, 0, "n0");
+    let job = submit_with_outputs(&lab, 0, "n0");
     lab.wait_ended(0, &job, SOON);
     wait_for_holders(&lab, 0, &job, &["n0", "n1"]);
     let model = proto::ContentId::of(&[0; 300_000]).to_string();
@@ -195,8 +195,8 @@ fn a_file_that_a_disk_has_damaged_is_fetched_again() {
     let damage = || {
         let mut bytes = std::fs::read(&blob).expect("the model is here");
         bytes[200_000] = 1;
-        std::fs::remove_file(&blob).expect("ours");
-        std::fs::write(&blob, bytes).expect("ours");
+        std::fs::remove_file(&blob).expect("the file is writable");
+        std::fs::write(&blob, bytes).expect("the file is writable");
     };
     damage();
     let to = lab.path("mended");
@@ -206,10 +206,10 @@ fn a_file_that_a_disk_has_damaged_is_fetched_again() {
 
     damage();
     let there = lab.home(1).join("blobs/blobs").join(&model[..2]).join(&model);
-    std::fs::remove_file(&there).expect("ours");
+    std::fs::remove_file(&there).expect("the file is writable");
     let to = lab.path("lost");
-    let told = lab.fnode(0, &["job", "get", &job, "--to", to.to_str().expect("UTF-8")]);
-    told.refused(&["has a damaged copy of model", "no other node has an intact one"]);
+    let output = lab.fnode(0, &["job", "get", &job, "--to", to.to_str().expect("UTF-8")]);
+    output.refused(&["has a damaged copy of model", "no other node has an intact one"]);
     assert!(!to.exists(), "nothing is left half done");
 }
 
@@ -228,17 +228,17 @@ fn a_job_gets_the_files_of_its_bundle_although_a_program_has_changed_them_on_its
     let name = proto::ContentId::of(&weights).to_string();
     let blob = |node: usize| lab.home(node).join("blobs/blobs").join(&name[..2]).join(&name);
     wait_for("the other node has the bundle too", SOON, || blob(1).exists().then_some(()));
-    // In place, as a job of the same user could.
+    // Modify the file in place, as a job of the same user could.
     let change = |node: usize| {
         use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
-        std::fs::set_permissions(blob(node), std::fs::Permissions::from_mode(0o600)).expect("ours");
-        let file = std::fs::OpenOptions::new().write(true).open(blob(node)).expect("ours");
-        file.write_all_at(b"changed", 2_000_000).expect("ours");
+        std::fs::set_permissions(blob(node), std::fs::Permissions::from_mode(0o600)).expect("the file is writable");
+        let file = std::fs::OpenOptions::new().write(true).open(blob(node)).expect("the file is writable");
+        file.write_all_at(b"changed", 2_000_000).expect("the file is writable");
     };
     change(0);
     let job = submit();
     lab.wait_ended(0, &job, SOON);
-    assert_eq!(lab.logs(0, &job).trim(), "0", "none of its bytes is another one");
+    assert_eq!(lab.logs(0, &job).trim(), "0", "the job got the original bytes");
     assert_eq!(std::fs::read(blob(0)).expect("fetched again"), weights);
 
     // Now nobody has the right bytes: the job waits and says so.
@@ -249,17 +249,17 @@ fn a_job_gets_the_files_of_its_bundle_although_a_program_has_changed_them_on_its
         let why = lab.json(0, &["job", "explain", &job]).to_string();
         why.contains("files").then_some(())
     });
-    // Its node may just try again.
+    // The node may be retrying at this moment.
     let state = lab.job(0, &job);
     assert!(["queued", "preparing"].contains(&text(&state, "state")), "{state}");
 }
 
 #[test]
-fn what_ended_while_a_node_was_away_is_copied_when_it_is_back() {
+fn outputs_are_replicated_when_a_second_node_returns() {
     let mut lab = Lab::start(2);
     lab.kill_host(1);
-    lab.wait_until_missed(0, 1);
-    let job = leave_something(&lab, 0, "n0");
+    lab.wait_until_down(0, 1);
+    let job = submit_with_outputs(&lab, 0, "n0");
     lab.wait_ended(0, &job, SOON);
     assert_eq!(lab.job(0, &job)["held_by"], serde_json::json!(["n0"]));
     let shown = lab.fnode(0, &["job", "show", &job]).ok().stdout;
@@ -281,25 +281,25 @@ fn a_job_whose_machine_is_lost_goes_on_from_its_last_checkpoint() {
         while [ $n -lt 5 ]; do n=$((n+1)); echo $n > $count; done; \
         test $FNODE_ATTEMPT -gt 1 || sleep 600; echo $((n+1)) | tee $count; exit 3";
     let job = lab.submit_id(0, &[], script);
-    let word = lab.wait_state(0, &job, SOON, &["running"]);
-    assert_eq!(node_name(&word, "node"), "n1", "{word}");
+    let record = lab.wait_state(0, &job, SOON, &["running"]);
+    assert_eq!(node_name(&record, "node"), "n1", "{record}");
     wait_for("a second node has the checkpoint", SOON, || {
-        let word = lab.job(0, &job);
-        (list(&word, "held_by").len() == 2).then(|| assert_eq!(word["checkpoint"]["files"], 1, "{word}"))
+        let record = lab.job(0, &job);
+        (list(&record, "held_by").len() == 2).then(|| assert_eq!(record["checkpoint"]["files"], 1, "{record}"))
     });
     lab.kill_host(1);
     for node in [0, 2] {
         lab.fnode(node, &["resume"]).ok();
     }
-    let word = lab.wait_ended(0, &job, LATE);
-    assert_eq!(word["ending"]["exit_code"], 3, "{word}");
+    let record = lab.wait_ended(0, &job, LATE);
+    assert_eq!(record["ending"]["exit_code"], 3, "{record}");
     assert_eq!(lab.logs(0, &job), "attempt 2 goes on from 5\n6\n");
 }
 
 #[test]
-fn a_failed_attempt_hands_its_checkpoint_to_the_next_one_elsewhere() {
+fn a_retry_on_another_node_gets_the_checkpoint() {
     let lab = Lab::start(2);
-    // Each attempt fails at once and leaves its name; the pauses see to it that the second runs on the other node.
+    // Each attempt writes its name and fails. Pausing the nodes forces the second attempt onto the other node.
     let gate = lab.path("gate");
     let script = format!(
         "cat $FNODE_CHECKPOINT_DIR/trail 2>/dev/null; echo attempt $FNODE_ATTEMPT on $FNODE_NODE >> \
@@ -312,13 +312,13 @@ fn a_failed_attempt_hands_its_checkpoint_to_the_next_one_elsewhere() {
     lab.fnode(0, &["pause"]).ok();
     lab.fnode(1, &["resume"]).ok();
     lab.touch("gate");
-    let word = lab.wait_ended(1, &job, SOON);
-    assert_eq!(list(&word, "attempts").len(), 2, "{word}");
+    let record = lab.wait_ended(1, &job, SOON);
+    assert_eq!(list(&record, "attempts").len(), 2, "{record}");
     assert_eq!(lab.logs(1, &job), "attempt 1 on n0\n");
 }
 
 #[test]
-fn lines_are_told_by_their_time_from_any_node() {
+fn log_lines_can_be_filtered_by_time_on_any_node() {
     let mut lab = Lab::start(2);
     let (mark, go) = (lab.path("mark"), lab.path("go"));
     let script = format!(
@@ -330,13 +330,13 @@ fn lines_are_told_by_their_time_from_any_node() {
     let job = lab.submit_id(0, &["--node", "n1"], &script);
     wait_for("it has written twice", SOON, || lab.logs(0, &job).contains("late").then_some(()));
     let since = std::fs::read_to_string(&mark).expect("written before").trim().to_owned();
-    let told = |lab: &Lab, since: &str| lab.fnode(0, &["logs", "--since", since, &job]).ok().stdout;
-    assert_eq!(told(&lab, &since), "late\n", "while it runs");
-    assert_eq!(told(&lab, "1h"), "early\nlate\n");
+    let output = |lab: &Lab, since: &str| lab.fnode(0, &["logs", "--since", since, &job]).ok().stdout;
+    assert_eq!(output(&lab, &since), "late\n", "while it runs");
+    assert_eq!(output(&lab, "1h"), "early\nlate\n");
     lab.touch("go");
     lab.wait_ended(0, &job, SOON);
     lab.kill_host(1);
-    assert_eq!(told(&lab, &since), "late\nlast\n", "from the journal");
-    assert_eq!(told(&lab, "1h"), "early\nlate\nlast\n");
+    assert_eq!(output(&lab, &since), "late\nlast\n", "from the journal");
+    assert_eq!(output(&lab, "1h"), "early\nlate\nlast\n");
     lab.fnode(0, &["logs", "--since", "tomorrow", &job]).refused(&["neither a duration nor a time", "15:04"]);
 }

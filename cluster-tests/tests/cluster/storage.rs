@@ -1,5 +1,5 @@
-//! What jobs leave is archived in an object store, and had from there when no node has it any more: in a directory, and
-//! in a real S3-compatible server.
+//! The files of jobs are archived in an object store and restored when no node has them. The tests use a directory and
+//! an S3-compatible server.
 
 use std::path::{Path, PathBuf};
 
@@ -8,17 +8,17 @@ use crate::lab::output::{list, text};
 use crate::lab::{Lab, Launch, SOON, wait_for};
 use serde_json::Value;
 
-/// Where an archive lies, as a test looks into it.
+/// An archive that the test can read and modify.
 enum Archive {
     Directory(PathBuf),
     Bucket(Bucket),
 }
 
 impl Archive {
-    fn place(&self) -> String {
+    fn url(&self) -> String {
         match self {
             Self::Directory(dir) => format!("file://{}", dir.display()),
-            Self::Bucket(bucket) => bucket.place("of lab"),
+            Self::Bucket(bucket) => bucket.url("of lab"),
         }
     }
 
@@ -44,22 +44,22 @@ impl Archive {
     }
 }
 
-/// Two nodes that archive there.
+/// Starts two nodes that use `archive`.
 fn archiving(archive: &Archive) -> Lab {
-    let args = vec!["--archive".to_owned(), archive.place()];
+    let args = vec!["--archive".to_owned(), archive.url()];
     Lab::start_with(2, &Launch { args, env: archive.variables(), ..Launch::default() })
 }
 
-/// Waits until `reader` is told that a job is archived.
+/// Waits until `reader` shows the job as archived.
 #[track_caller]
 fn wait_archived(lab: &Lab, reader: usize, job: &str) -> Value {
     wait_for(&format!("{job} is archived"), SOON, || {
-        let word = lab.job(reader, job);
-        word["archive"]["archived_unix_ms"].is_u64().then_some(word)
+        let record = lab.job(reader, job);
+        record["archive"]["archived_unix_ms"].is_u64().then_some(record)
     })
 }
 
-/// No node has any blob left; daemons run again.
+/// Deletes the blobs of both nodes and restarts them.
 fn lose_blobs(lab: &mut Lab) {
     for node in 0..2 {
         lab.shutdown(node);
@@ -78,9 +78,9 @@ fn archived_and_back(archive: &Archive) {
     let mut lab = archiving(archive);
     let job = lab.submit_id(0, &["--node", "n1"], SCRIPT);
     assert_eq!(text(&lab.wait_ended(0, &job, SOON), "state"), "completed");
-    // Asked of a node that did not run it.
-    let word = wait_archived(&lab, 0, &job);
-    assert_eq!(text(&word["archive"], "place"), archive.place());
+    // Query the node that did not run the job.
+    let details = wait_archived(&lab, 0, &job);
+    assert_eq!(text(&details["archive"], "place"), archive.url());
     let record: Value =
         serde_json::from_slice(&archive.get(&format!("archive/{job}/job.json")).expect("its record")).expect("JSON");
     assert_eq!(
@@ -91,7 +91,7 @@ fn archived_and_back(archive: &Archive) {
     assert_eq!(archive.get(&format!("archive/{job}/log.txt")).expect("the log").len(), 4_000 * 17);
     let findings = lab.fnode(0, &["doctor", "--json"]).json();
     let finding = list(&findings, "findings").iter().find(|finding| text(finding, "subject") == "archive");
-    assert_eq!(text(finding.expect("the archive is looked at"), "verdict"), "good");
+    assert_eq!(text(finding.expect("doctor checks the archive"), "verdict"), "good");
 
     lose_blobs(&mut lab);
     let back = lab.path("back");
@@ -108,39 +108,39 @@ fn archived_and_back(archive: &Archive) {
     let mut model = vec![b'x'; 20_000_000];
     model[12_345_678] = b'y';
     archive.put(&format!("archive/{job}/artifacts/model"), &model);
-    let told = lab.fnode(0, &["job", "get", &job, "--to", lab.path("no").to_str().expect("UTF-8")]);
-    told.refused(&["artifacts/model", "has other bytes than were put there"]);
+    let output = lab.fnode(0, &["job", "get", &job, "--to", lab.path("no").to_str().expect("UTF-8")]);
+    output.refused(&["artifacts/model", "has other bytes than were put there"]);
     assert!(!lab.path("no").exists());
 }
 
 #[test]
-fn an_archive_in_a_directory_gives_back_what_no_node_has() {
+fn lost_files_are_restored_from_a_directory_archive() {
     let dir = tempfile::tempdir().expect("a directory");
     archived_and_back(&Archive::Directory(dir.path().join("to be made")));
 }
 
 #[test]
-fn an_archive_in_a_bucket_gives_back_what_no_node_has() {
+fn lost_files_are_restored_from_a_bucket() {
     let Some(bucket) = Bucket::start() else { return };
     archived_and_back(&Archive::Bucket(bucket));
 }
 
 #[test]
-fn a_bucket_that_is_down_harms_no_job_and_gets_what_it_missed() {
+fn uploads_to_an_unreachable_bucket_are_retried_without_failing_jobs() {
     let Some(mut bucket) = Bucket::start() else { return };
     bucket.stop();
-    let args = vec!["--archive".to_owned(), bucket.place("x")];
+    let args = vec!["--archive".to_owned(), bucket.url("x")];
     let mut lab = Lab::start_with(1, &Launch { args, env: bucket.variables(), ..Launch::default() });
     let jobs: Vec<String> = (0..3).map(|_| lab.submit_id(0, &[], "echo hello; echo left > file")).collect();
     for job in &jobs {
         assert_eq!(text(&lab.wait_ended(0, job, SOON), "state"), "completed");
     }
-    let told = wait_for("the trouble is told", SOON, || {
-        let word = lab.job(0, &jobs[0]);
-        (word["archive"]["owed"] == true && word["archive"]["why"].is_string()).then_some(word)
+    let output = wait_for("the upload error is reported", SOON, || {
+        let record = lab.job(0, &jobs[0]);
+        (record["archive"]["owed"] == true && record["archive"]["why"].is_string()).then_some(record)
     });
-    assert!(text(&told["archive"], "why").contains("cannot be reached"), "{told}");
-    // What is owed survives the daemon, and is told once, without the secret.
+    assert!(text(&output["archive"], "why").contains("cannot be reached"), "{output}");
+    // The upload queue survives a restart. The credentials appear in no output.
     lab.kill9(0);
     lab.restart(0);
     bucket.serve();
@@ -155,14 +155,14 @@ fn a_bucket_that_is_down_harms_no_job_and_gets_what_it_missed() {
 }
 
 #[test]
-fn an_end_point_that_is_none_is_refused_in_one_line() {
+fn an_invalid_archive_url_is_refused_in_one_line() {
     let mut lab = Lab::empty();
-    for (place, words) in
+    for (url, message) in
         [("sftp://host/x", "sftp:// is not supported"), ("s3://x", "names no bucket"), ("/x", "no object store")]
     {
-        let args = vec!["--archive".to_owned(), place.to_owned()];
-        let node = lab.add_apart(&Launch { args, ..Launch::default() });
-        lab.launch_refused(node, None).refused(&["--archive cannot be used", words]);
+        let args = vec!["--archive".to_owned(), url.to_owned()];
+        let node = lab.add_unstarted(&Launch { args, ..Launch::default() });
+        lab.launch_refused(node, None).refused(&["--archive cannot be used", message]);
     }
 }
 
@@ -180,7 +180,7 @@ print(sum(slow(int(sys.argv[1]))))
 
 /// A cluster of one whose cache is shared through the bucket.
 fn caching(bucket: &Bucket) -> Lab {
-    let args = vec!["--cache-store".to_owned(), bucket.place("x")];
+    let args = vec!["--cache-store".to_owned(), bucket.url("x")];
     Lab::start_with(1, &Launch { args, env: bucket.variables(), ..Launch::default() })
 }
 
@@ -195,8 +195,8 @@ fn call(lab: &Lab, mark: &Path, n: u32) -> u64 {
     let dir = lab.bundle(&[("slow.py", SLOW)]);
     let mark_is = format!("MARK={}", mark.display());
     let n_text = n.to_string();
-    let words = ["submit", &dir, "--project", "lab", "--env", &mark_is, "--wait", "--", "python3", "slow.py", &n_text];
-    let ended = lab.json(0, &words);
+    let args = ["submit", &dir, "--project", "lab", "--env", &mark_is, "--wait", "--", "python3", "slow.py", &n_text];
+    let ended = lab.json(0, &args);
     let job = text(&ended, "id");
     let n = u64::from(n);
     assert_eq!(text(&ended, "state"), "completed", "{}", lab.logs(0, job));
@@ -216,7 +216,7 @@ fn a_cached_value_is_found_by_a_cluster_that_shares_nothing_but_the_bucket() {
     let one = caching(&bucket);
     let mark = one.path("mark");
     let call = |lab: &Lab, n| call(lab, &mark, n);
-    // A large value and one that rides in the log.
+    // One value is large, and the other is stored inline in the log.
     assert_eq!((call(&one, 50_000), call(&one, 10)), (1, 1));
     // The function reads a variable, so each call has two keys: one for the names of its inputs, one for its result.
     wait_for("both results are in the bucket", SOON, || (names(&bucket, "x/keys/").len() == 4).then_some(()));
@@ -227,7 +227,7 @@ fn a_cached_value_is_found_by_a_cluster_that_shares_nothing_but_the_bucket() {
     let results = list(&listed, "values").iter().filter(|value| text(value, "function") == "__main__.slow").count();
     assert_eq!(results, 2, "{listed}");
 
-    // Whoever may write to the bucket changes a value, and what is said of the other one.
+    // Corrupt all values in the bucket.
     let values = names(&bucket, "x/values/");
     for name in &values {
         let mut bytes = bucket.get(name).expect("a value");
@@ -237,7 +237,7 @@ fn a_cached_value_is_found_by_a_cluster_that_shares_nothing_but_the_bucket() {
     let three = caching(&bucket);
     assert_eq!((call(&three, 50_000), call(&three, 10)), (1, 1), "nothing that was changed is used");
 
-    // A purge is heard there, too.
+    // A purge also removes the keys from the bucket.
     let keys: Vec<String> =
         list(&three.json(0, &["cache", "list"]), "values").iter().map(|value| text(value, "key").to_owned()).collect();
     for key in &keys {
@@ -245,7 +245,7 @@ fn a_cached_value_is_found_by_a_cluster_that_shares_nothing_but_the_bucket() {
     }
     wait_for("the keys are gone", SOON, || names(&bucket, "x/keys/").is_empty().then_some(()));
 
-    // A bucket that is down costs nothing but what it would have saved.
+    // If the bucket is unreachable, the values are computed.
     bucket.stop();
     let four = caching(&bucket);
     assert_eq!((call(&four, 50_000), call(&four, 10)), (1, 1));

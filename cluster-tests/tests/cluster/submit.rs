@@ -1,4 +1,4 @@
-//! Three nodes, none of them special: a job submitted on any is seen, read and fetched from each.
+//! A job can be submitted on any node, and its state, log and outputs can be read on every node.
 
 use crate::lab::output::{list, node_name, text};
 use crate::lab::{Lab, SOON};
@@ -15,12 +15,12 @@ fn a_job_of_any_node_has_its_exact_exit_code_and_log_on_each() {
         .collect();
     for (from, job) in jobs.iter().enumerate() {
         for reader in 0..3 {
-            let word = lab.wait_ended(reader, job, SOON);
+            let record = lab.wait_ended(reader, job, SOON);
             let state = if codes[from] == 0 { "completed" } else { "failed" };
-            assert_eq!(text(&word, "state"), state, "{word}");
-            assert_eq!(text(&word["ending"], "reason"), "exited", "{word}");
-            assert_eq!(word["ending"]["exit_code"], codes[from], "{word}");
-            assert_eq!(list(&word, "attempts").len(), 1, "{word}");
+            assert_eq!(text(&record, "state"), state, "{record}");
+            assert_eq!(text(&record["ending"], "reason"), "exited", "{record}");
+            assert_eq!(record["ending"]["exit_code"], codes[from], "{record}");
+            assert_eq!(list(&record, "attempts").len(), 1, "{record}");
             let log = lab.logs(reader, job);
             assert_eq!(log, format!("said by {from}\ncomplained by {from}\n"), "n{reader} reads {job}");
         }
@@ -32,27 +32,35 @@ fn a_job_of_any_node_has_its_exact_exit_code_and_log_on_each() {
 }
 
 #[test]
-fn a_signal_a_missing_command_and_a_timeout_are_told_apart() {
+fn signals_missing_commands_and_timeouts_have_different_endings() {
     let lab = Lab::start(2);
     let killed = lab.submit_id(0, &[], "kill -SEGV $$");
     let slow = lab.submit_id(1, &["--timeout", "1s"], "sleep 600");
     let missing = lab.json(0, &["submit", "--no-bundle", "--project", "lab", "--", "no-such-program"]);
     let missing = text(&missing, "id");
-    let word = lab.wait_ended(1, &killed, SOON);
-    assert_eq!((text(&word["ending"], "signal"), &word["ending"]["exit_code"]), ("SIGSEGV", &139.into()), "{word}");
-    let word = lab.wait_ended(0, &slow, SOON);
-    assert_eq!((text(&word, "state"), text(&word["ending"], "reason")), ("failed", "timed_out"), "{word}");
-    let word = lab.wait_ended(1, missing, SOON);
-    assert_eq!((text(&word, "state"), text(&word["ending"], "reason")), ("failed", "command_not_found"), "{word}");
+    let record = lab.wait_ended(1, &killed, SOON);
+    assert_eq!(
+        (text(&record["ending"], "signal"), &record["ending"]["exit_code"]),
+        ("SIGSEGV", &139.into()),
+        "{record}"
+    );
+    let record = lab.wait_ended(0, &slow, SOON);
+    assert_eq!((text(&record, "state"), text(&record["ending"], "reason")), ("failed", "timed_out"), "{record}");
+    let record = lab.wait_ended(1, missing, SOON);
+    assert_eq!(
+        (text(&record, "state"), text(&record["ending"], "reason")),
+        ("failed", "command_not_found"),
+        "{record}"
+    );
 }
 
 #[test]
 fn an_array_is_one_submission_with_an_outcome_for_each_index() {
     let lab = Lab::start(3);
     let script = "echo index $FNODE_ARRAY_INDEX; test $((FNODE_ARRAY_INDEX % 3)) -ne 0";
-    let answer = lab.submit(1, &["--array", "1-20"], script);
-    assert_eq!(answer["jobs"], 20, "{answer}");
-    let array = text(&answer, "id");
+    let response = lab.submit(1, &["--array", "1-20"], script);
+    assert_eq!(response["jobs"], 20, "{response}");
+    let array = text(&response, "id");
     assert_eq!(lab.fnode(2, &["job", "wait", array]).code, 1, "six of twenty fail");
     for reader in 0..3 {
         lab.wait_ended(reader, array, SOON);
@@ -74,13 +82,13 @@ fn outputs_are_fetched_from_a_node_that_neither_accepted_nor_ran_the_job() {
     let large = vec![b'x'; 300_000];
     let bundle = lab.bundle(&[("data/words.txt", b"one\ntwo\n"), ("large.bin", &large)]);
     let script = "tr a-z A-Z < data/words.txt > loud.txt; mkdir made; cat large.bin large.bin > made/twice.bin";
-    let answer = lab.json(0, &["submit", "--project", "lab", "--node", "n1", &bundle, "--", "sh", "-c", script]);
-    let job = text(&answer, "id");
-    let word = lab.wait_ended(2, job, SOON);
-    assert_eq!((text(&word, "state"), node_name(&word, "node")), ("completed", "n1"), "{word}");
+    let response = lab.json(0, &["submit", "--project", "lab", "--node", "n1", &bundle, "--", "sh", "-c", script]);
+    let job = text(&response, "id");
+    let record = lab.wait_ended(2, job, SOON);
+    assert_eq!((text(&record, "state"), node_name(&record, "node")), ("completed", "n1"), "{record}");
     let to = lab.path("fetched");
     lab.fnode(2, &["job", "get", job, "--to", to.to_str().unwrap()]).ok();
     assert_eq!(std::fs::read_to_string(to.join("loud.txt")).unwrap(), "ONE\nTWO\n");
     assert_eq!(std::fs::read(to.join("made/twice.bin")).unwrap(), [&large[..], &large[..]].concat());
-    assert!(!to.join("data").exists() && !to.join("large.bin").exists(), "what the job did not change is no output");
+    assert!(!to.join("data").exists() && !to.join("large.bin").exists(), "unchanged files are not outputs");
 }

@@ -36,8 +36,8 @@ fn a_job_runs_on_while_the_program_of_its_node_is_replaced() {
     assert_eq!(list(&record, "attempts").len(), 1, "{record}");
     assert_eq!(lab.logs(0, &job), "done\n");
     lab.wait_ended(0, &after, SOON);
-    assert_eq!(lab.logs(0, &after), "after\n", "what waited under the older program runs");
-    assert_eq!(lab.logs(0, &format!("{before}/2")), "before 2\n", "what ended under the older program is there");
+    assert_eq!(lab.logs(0, &after), "after\n", "a job that was queued before the upgrade runs");
+    assert_eq!(lab.logs(0, &format!("{before}/2")), "before 2\n", "logs from before the upgrade are readable");
 }
 
 #[test]
@@ -47,16 +47,16 @@ fn nodes_of_two_versions_run_and_show_each_others_jobs() {
     lab.add(&older);
     lab.add(&Launch::default());
     lab.wait_for_members(&[0, 1]);
-    // More than what travels inside of the log, so that files go from node to node.
+    // The data is too large to be stored inline in the log, so the nodes must transfer files.
     let data = "0123456789abcdef".repeat(4_000);
     let project = lab.bundle(&[("data", data.as_bytes())]);
     let mut jobs = Vec::new();
     for (from, to) in [(0, 0), (0, 1), (1, 0), (1, 1)] {
         let script = format!("echo from n{from} to n{to}; cat data data > twice");
-        let words = ["submit", &project, "--project", "lab", "--node", lab.name(to), "--", "sh", "-c", &script];
-        let answer = lab.json(from, &words);
-        assert_eq!(list(&answer, "held_by").len(), 2, "both versions hold what is accepted: {answer}");
-        jobs.push((text(&answer, "id").to_owned(), from, to));
+        let args = ["submit", &project, "--project", "lab", "--node", lab.name(to), "--", "sh", "-c", &script];
+        let response = lab.json(from, &args);
+        assert_eq!(list(&response, "held_by").len(), 2, "both versions hold what is accepted: {response}");
+        jobs.push((text(&response, "id").to_owned(), from, to));
     }
     for (job, from, to) in &jobs {
         for reader in [0, 1] {
@@ -69,7 +69,7 @@ fn nodes_of_two_versions_run_and_show_each_others_jobs() {
         }
     }
 
-    // The older node follows; its jobs and its place in the cluster stay.
+    // Upgrade the older node. It keeps its jobs and its membership.
     lab.shutdown(0);
     lab.upgrade(0);
     lab.restart(0);

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::harness::{Background, DEADLINE, NOBODY, Node, Ran, START, ask};
+use crate::harness::{Background, DEADLINE, NOBODY, Node, RunResult, START, request};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -26,8 +26,8 @@ fn a_ticket_in_the_arguments_does_not_stay_visible() {
     let alpha = Node::started("alpha");
     let ticket = alpha.ok(&["invite"]).trim().to_owned();
     let beta = Node::new();
-    let words = ["start", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--gpus", "0", "--name", "beta"];
-    let mut daemon = Background::of(beta.command(&[&words[..], &["--join", &ticket]].concat()));
+    let args = ["start", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--gpus", "0", "--name", "beta"];
+    let mut daemon = Background::of(beta.command(&[&args[..], &["--join", &ticket]].concat()));
     daemon.read_until("is node beta");
     assert_eq!(visible(&ticket), Vec::<String>::new());
     let gamma = Node::new();
@@ -35,16 +35,16 @@ fn a_ticket_in_the_arguments_does_not_stay_visible() {
     assert_eq!(visible(&ticket), Vec::<String>::new());
     alpha.until(&["status"], "/nodes/2/presence", &json!("alive"));
     beta.ok(&["shutdown"]);
-    let said = daemon.finish();
-    assert!(said.err.contains("other users of this machine could read the ticket"), "{}", said.err);
+    let printed = daemon.finish();
+    assert!(printed.err.contains("other users of this machine could read the ticket"), "{}", printed.err);
 }
 
 #[test]
-fn who_joined_with_an_earlier_secret_is_not_listed_once_that_is_noticed() {
+fn a_node_that_joined_with_a_revoked_secret_is_removed_from_the_list() {
     let [alpha, beta, gamma] = [(); 3].map(|()| Node::new());
     let join = |node: &Node, name: &str, ticket: &str| {
-        let ran = node.run_with(&[&START[..], &["--name", name, "--join", "-"]].concat(), ticket);
-        assert_eq!(ran.code, Some(0), "{}", ran.err);
+        let result = node.run_with(&[&START[..], &["--name", name, "--join", "-"]].concat(), ticket);
+        assert_eq!(result.code, Some(0), "{}", result.err);
     };
     let names = |node: &Node| {
         let status = node.json(&["status"]);
@@ -62,7 +62,7 @@ fn who_joined_with_an_earlier_secret_is_not_listed_once_that_is_noticed() {
     join(&beta, "beta", &alpha.ok(&["invite"]));
     wait_for_names(&alpha, &["alpha", "beta"]);
     wait_for_names(&beta, &["beta", "alpha"]);
-    // Of the change of the secret only one member knows, and that one is away.
+    // Only one member knows the new secret, and it is offline.
     beta.ok(&["shutdown"]);
     alpha.ok(&["invite", "--revoke"]);
     alpha.ok(&["shutdown"]);
@@ -71,7 +71,7 @@ fn who_joined_with_an_earlier_secret_is_not_listed_once_that_is_noticed() {
     wait_for_names(&beta, &["beta", "alpha", "gamma"]);
     alpha.start(&["--name", "alpha"]);
     wait_for_names(&beta, &["beta", "alpha"]);
-    // The log has reached it by then, and with it the name of the third.
+    // Once alpha sees the label, it has also received the entry about gamma.
     beta.ok(&["node", "label", "beta", "seen=yes"]);
     alpha.until(&["node", "show", "beta"], "/labels/seen", &json!("yes"));
     wait_for_names(&alpha, &["alpha", "beta"]);
@@ -91,12 +91,12 @@ fn a_person_is_asked_for_the_ticket() {
     let mut terminal = Background::of(command);
     terminal.read_until("press Enter:");
     terminal.0.stdin.take().unwrap().write_all(b"hello\n").unwrap();
-    let ran = terminal.finish();
-    assert_eq!(ran.code, Some(1), "{}{}", ran.out, ran.err);
-    assert!(ran.out.contains("fnode: cannot join: this is not a ticket"), "{}{}", ran.out, ran.err);
+    let result = terminal.finish();
+    assert_eq!(result.code, Some(1), "{}{}", result.out, result.err);
+    assert!(result.out.contains("fnode: cannot join: this is not a ticket"), "{}{}", result.out, result.err);
     // Without a terminal it is read from standard input, as with --join -.
-    let ran = node.run_with(&["start", "--join"], "hello\n");
-    assert!(ran.err.starts_with("fnode: cannot join: this is not a ticket"), "{}", ran.err);
+    let result = node.run_with(&["start", "--join"], "hello\n");
+    assert!(result.err.starts_with("fnode: cannot join: this is not a ticket"), "{}", result.err);
 }
 
 #[test]
@@ -109,11 +109,11 @@ fn each_start_has_a_token_of_its_own() {
     assert_ne!(before["token"], api["token"]);
     let addr = api["addr"].as_str().unwrap();
     let old = format!("Host: {addr}\r\nAuthorization: Bearer {}\r\n", before["token"].as_str().unwrap());
-    assert_eq!(ask(TcpStream::connect(addr).unwrap(), "GET /node", &old, b"").status, 401);
+    assert_eq!(request(TcpStream::connect(addr).unwrap(), "GET /node", &old, b"").status, 401);
 }
 
 #[test]
-fn whoever_took_the_port_of_a_dead_daemon_is_not_sent_the_token() {
+fn the_token_is_not_sent_to_another_program_on_the_port() {
     let node = Node::started("alpha");
     let mut api = node.api();
     node.ok(&["shutdown"]);
@@ -123,23 +123,23 @@ fn whoever_took_the_port_of_a_dead_daemon_is_not_sent_the_token() {
     api["pid"] = json!(std::process::id());
     api["addr"] = json!(addr);
     std::fs::write(node.home().join("api.json"), api.to_string()).unwrap();
-    let heard = std::thread::spawn(move || {
+    let received = std::thread::spawn(move || {
         let (mut stream, _) = thief.accept().unwrap();
-        let mut heard = vec![0; 64 << 10];
-        let length = stream.read(&mut heard).unwrap();
-        let answer = "HTTP/1.1 200 OK\r\nfnode-version: 0.2.0\r\nfnode-proof: 00\r\nContent-Length: 2\r\n\r\n{}";
-        stream.write_all(answer.as_bytes()).unwrap();
-        heard.truncate(length);
-        stream.read_to_end(&mut heard).unwrap();
-        String::from_utf8_lossy(&heard).into_owned()
+        let mut received = vec![0; 64 << 10];
+        let length = stream.read(&mut received).unwrap();
+        let response = "HTTP/1.1 200 OK\r\nfnode-version: 0.2.0\r\nfnode-proof: 00\r\nContent-Length: 2\r\n\r\n{}";
+        stream.write_all(response.as_bytes()).unwrap();
+        received.truncate(length);
+        stream.read_to_end(&mut received).unwrap();
+        String::from_utf8_lossy(&received).into_owned()
     });
     node.refused(&["status"], 1, &format!("another program listens on {addr}, where the daemon of "));
-    let heard = heard.join().unwrap();
-    assert!(heard.contains("fnode-challenge") && !heard.contains(api["token"].as_str().unwrap()), "{heard}");
+    let received = received.join().unwrap();
+    assert!(received.contains("fnode-challenge") && !received.contains(api["token"].as_str().unwrap()), "{received}");
 }
 
 #[test]
-fn command_line_and_package_know_the_daemon_on_loopback() {
+fn command_line_and_sdk_authenticate_the_daemon_on_loopback() {
     let node = Node::started("alpha");
     std::fs::remove_file(node.home().join("run/api.sock")).unwrap();
     assert_eq!(node.json(&["status"])["node"]["name"], "alpha");
@@ -147,8 +147,8 @@ fn command_line_and_package_know_the_daemon_on_loopback() {
     let mut python = Command::new("python3");
     python.args(["-c", script]).env("FNODE_HOME", node.home()).env("FOUNDATIONS_COMMAND_LINE", "True");
     python.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/sdk")).env("PYTHONDONTWRITEBYTECODE", "1");
-    let ran = Ran::of(&python.output().unwrap());
-    assert_eq!((ran.out.as_str(), ran.code), ("alpha\n", Some(0)), "{}", ran.err);
+    let result = RunResult::of(&python.output().unwrap());
+    assert_eq!((result.out.as_str(), result.code), ("alpha\n", Some(0)), "{}", result.err);
 }
 
 #[test]
@@ -156,12 +156,12 @@ fn strangers_on_loopback_do_not_keep_the_owner_waiting() {
     let node = Node::started("alpha");
     let addr = node.api()["addr"].as_str().unwrap().to_owned();
     let idle: Vec<TcpStream> = (0..600).map(|_| TcpStream::connect(&addr).unwrap()).collect();
-    // The first one may find a place that was kept for it.
+    // Try several times, because the first connection may get a reserved slot.
     for _ in 0..3 {
         let socket = UnixStream::connect(node.home().join("run/api.sock")).unwrap();
-        // Before idle connections are closed, which would make room.
+        // The timeout must expire before the server closes idle connections.
         socket.set_read_timeout(Some(Duration::from_secs(15))).unwrap();
-        assert_eq!(ask(socket, "GET /node", "Host: localhost\r\n", b"").status, 200);
+        assert_eq!(request(socket, "GET /node", "Host: localhost\r\n", b"").status, 200);
     }
     drop(idle);
 }
@@ -170,11 +170,11 @@ fn strangers_on_loopback_do_not_keep_the_owner_waiting() {
 fn the_head_of_a_request_has_a_limit() {
     let node = Node::started("alpha");
     let addr = node.api()["addr"].as_str().unwrap().to_owned();
-    let ask = |bytes: usize| {
+    let request = |bytes: usize| {
         let headers = format!("Host: {addr}\r\nx-filler: {}\r\n", "x".repeat(bytes));
-        ask(TcpStream::connect(&addr).unwrap(), "GET /node", &headers, b"").status
+        request(TcpStream::connect(&addr).unwrap(), "GET /node", &headers, b"").status
     };
-    assert_eq!((ask(8 << 10), ask(200 << 10)), (401, 431));
+    assert_eq!((request(8 << 10), request(200 << 10)), (401, 431));
 }
 
 /// Accounts that every Linux system has, and their numbers.
@@ -182,7 +182,7 @@ const ADA: (&str, u32) = ("nobody", NOBODY);
 const BOB: (&str, u32) = ("daemon", 1);
 const EVE: (&str, u32) = ("bin", 2);
 
-/// A node of root that lets ADA and BOB in. `None`, with a reason, where the test does not run as root.
+/// A node that runs as root and admits ADA and BOB. It can only be created if the test runs as root.
 struct Machine {
     node: Node,
     /// Open to every user.
@@ -200,8 +200,8 @@ impl Machine {
         let machine = Self { node: Node::new(), public };
         let users = format!("{},@{}", ADA.0, BOB.0);
         let mut start = machine.node.command(&[&START[..], &["--name", "alpha", "--users", &users]].concat());
-        let ran = Ran::of(&start.env("FNODE_SOCKET", machine.socket()).output().unwrap());
-        assert_eq!(ran.code, Some(0), "{}{}", ran.out, ran.err);
+        let result = RunResult::of(&start.env("FNODE_SOCKET", machine.socket()).output().unwrap());
+        assert_eq!(result.code, Some(0), "{}{}", result.out, result.err);
         Some(machine)
     }
 
@@ -209,7 +209,7 @@ impl Machine {
         self.public.path().join("run/api.sock")
     }
 
-    /// A command as another user runs it, who has no node.
+    /// Builds a command that runs as another user, who has no node.
     fn command(&self, (name, uid): (&str, u32), args: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_fnode"));
         command.args(args).env_clear().current_dir(self.public.path()).uid(uid).gid(uid);
@@ -217,26 +217,39 @@ impl Machine {
         command
     }
 
-    fn run(&self, user: (&str, u32), args: &[&str]) -> Ran {
-        Ran::of(&self.command(user, args).output().unwrap())
+    fn run(&self, user: (&str, u32), args: &[&str]) -> RunResult {
+        RunResult::of(&self.command(user, args).output().unwrap())
     }
 
     fn json(&self, user: (&str, u32), args: &[&str]) -> Value {
-        let ran = self.run(user, &[&["--json"], args].concat());
-        assert_eq!(ran.code, Some(0), "{}: fnode {}: {}", user.0, args.join(" "), ran.err);
-        serde_json::from_str(&ran.out).unwrap()
+        let result = self.run(user, &[&["--json"], args].concat());
+        assert_eq!(result.code, Some(0), "{}: fnode {}: {}", user.0, args.join(" "), result.err);
+        serde_json::from_str(&result.out).unwrap()
     }
 
     #[track_caller]
     fn refused(&self, user: (&str, u32), args: &[&str], line: &str) {
-        let ran = self.run(user, args);
-        assert_eq!((ran.code, ran.out.as_str()), (Some(1), ""), "{}: fnode {}: {}", user.0, args.join(" "), ran.err);
-        assert!(ran.err.starts_with(&format!("fnode: {line}")), "{}: fnode {}: {}", user.0, args.join(" "), ran.err);
+        let result = self.run(user, args);
+        assert_eq!(
+            (result.code, result.out.as_str()),
+            (Some(1), ""),
+            "{}: fnode {}: {}",
+            user.0,
+            args.join(" "),
+            result.err
+        );
+        assert!(
+            result.err.starts_with(&format!("fnode: {line}")),
+            "{}: fnode {}: {}",
+            user.0,
+            args.join(" "),
+            result.err
+        );
     }
 
     fn submit(&self, user: (&str, u32), options: &[&str], command: &[&str]) -> String {
-        let words = [&["submit", "--no-bundle", "--project", "p"], options, &["--"], command].concat();
-        self.json(user, &words)["id"].as_str().unwrap().to_owned()
+        let args = [&["submit", "--no-bundle", "--project", "p"], options, &["--"], command].concat();
+        self.json(user, &args)["id"].as_str().unwrap().to_owned()
     }
 }
 
@@ -249,20 +262,20 @@ fn users_who_are_let_in_have_jobs_of_their_own() {
     machine.refused(BOB, &["stop", &job], &belongs);
     machine.refused(BOB, &["stop", "training"], &belongs);
     machine.refused(BOB, &["job", "tag", &job, "x=y"], &belongs);
-    let ran = machine.run(ADA, &["stop", "training"]);
-    assert_eq!(ran.code, Some(0), "{}", ran.err);
+    let result = machine.run(ADA, &["stop", "training"]);
+    assert_eq!(result.code, Some(0), "{}", result.err);
     machine.node.until(&["job", "show", &job], "/state", &json!("stopped"));
     machine.refused(BOB, &["job", "delete", &job], &belongs);
     // Nobody but the owner acts for others.
     let mut submit = machine.command(BOB, &["submit", "--no-bundle", "--project", "p", "--", "true"]);
-    let ran = Ran::of(&submit.env("FOUNDATIONS_USER", ADA.0).output().unwrap());
+    let result = RunResult::of(&submit.env("FOUNDATIONS_USER", ADA.0).output().unwrap());
     let line = format!("fnode: you are {}, and only the owner of this node may act for \"{}\";", BOB.0, ADA.0);
-    assert!(ran.err.starts_with(&line), "{}", ran.err);
+    assert!(result.err.starts_with(&line), "{}", result.err);
     let again = machine.json(BOB, &["job", "rerun", &job])["id"].as_str().unwrap().to_owned();
     assert_eq!(machine.json(BOB, &["job", "show", &again])["user"], BOB.0);
     machine.node.ok(&["stop", &again]);
     let named = machine.node.submit(&[], &["true"]);
-    assert_eq!(machine.node.json(&["job", "show", &named])["user"], "tester", "the owner names whom it likes");
+    assert_eq!(machine.node.json(&["job", "show", &named])["user"], "tester", "the owner can submit as any user");
 }
 
 #[test]
@@ -284,8 +297,8 @@ fn users_who_are_let_in_do_not_administer_the_node() {
     let with_secret = ["submit", "--no-bundle", "--project", "p", "--secret", "HF_TOKEN", "--", "true"];
     machine.refused(ADA, &with_secret, "secret \"HF_TOKEN\" belongs to the owner of this node");
     machine.refused(EVE, &["status"], "this node is not open to your user; ask its owner to add you to users");
-    let ran = machine.run(ADA, &["shutdown"]);
-    assert_eq!(ran.code, Some(1), "{}{}", ran.out, ran.err);
+    let result = machine.run(ADA, &["shutdown"]);
+    assert_eq!(result.code, Some(1), "{}{}", result.out, result.err);
     assert_eq!(machine.node.json(&["status"])["node"]["name"], "alpha", "it still runs");
 }
 
@@ -323,9 +336,9 @@ fn other_users_do_not_keep_the_owner_off_loopback() {
     let headers = format!("Host: {addr}\r\nAuthorization: Bearer {}\r\n", api["token"].as_str().unwrap());
     for _ in 0..5 {
         let stream = TcpStream::connect(&addr).unwrap();
-        // Before connections that say nothing are closed, which would make room.
+        // The timeout must expire before the server closes idle connections.
         stream.set_read_timeout(Some(Duration::from_secs(4))).unwrap();
-        assert_eq!(ask(stream, "GET /node", &headers, b"").status, 200);
+        assert_eq!(request(stream, "GET /node", &headers, b"").status, 200);
     }
     drop(stranger.0.stdin.take());
     stranger.finish();

@@ -1,5 +1,4 @@
-//! The cache's socket against whole nodes in one process, over loopback: what a program asks, stores and loses; one
-//! value on two nodes; one computation between two.
+//! Tests of the cache socket with in-process nodes: lookups, stores, purges, and sharing between two nodes.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -10,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 
-/// Everything here happens within this, or the test fails.
+/// Maximum time for each wait.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 struct Lab {
@@ -100,19 +99,19 @@ impl Program {
         self.write.write_all(b"\n").await.unwrap();
     }
 
-    async fn answer(&mut self) -> Value {
+    async fn response(&mut self) -> Value {
         let line = tokio::time::timeout(DEADLINE, self.lines.next_line()).await.expect("an answer in time");
         serde_json::from_str(&line.unwrap().expect("an answer")).unwrap()
     }
 
-    async fn request(&mut self, word: Value) -> Value {
-        let mut word = word;
-        word["id"] = json!(7);
-        self.send(&word.to_string()).await;
-        let mut answer = self.answer().await;
-        assert_eq!(answer["id"], json!(7));
-        answer.as_object_mut().unwrap().remove("id");
-        answer
+    async fn request(&mut self, message: Value) -> Value {
+        let mut message = message;
+        message["id"] = json!(7);
+        self.send(&message.to_string()).await;
+        let mut response = self.response().await;
+        assert_eq!(response["id"], json!(7));
+        response.as_object_mut().unwrap().remove("id");
+        response
     }
 
     async fn ask(&mut self, key: &str, wait_ms: u64) -> Value {
@@ -120,10 +119,10 @@ impl Program {
     }
 
     async fn store(&mut self, key: &str, given: Value) -> Value {
-        let mut word = json!({"key": key, "lease": null, "function": "lab.f", "project": "p", "user": "ada",
+        let mut request = json!({"key": key, "lease": null, "function": "lab.f", "project": "p", "user": "ada",
             "seconds": 1.5, "expires_unix_ms": null, "inline": null, "file": null, "parts_digest": "ab".repeat(32)});
-        word.as_object_mut().unwrap().extend(given.as_object().unwrap().clone());
-        self.request(json!({"store": word})).await
+        request.as_object_mut().unwrap().extend(given.as_object().unwrap().clone());
+        self.request(json!({"store": request})).await
     }
 }
 
@@ -152,8 +151,8 @@ async fn end(nodes: impl IntoIterator<Item = Running>) {
     }
 }
 
-fn is_compute(answer: &Value) -> bool {
-    answer["compute"]["lease"].is_string()
+fn is_compute(response: &Value) -> bool {
+    response["compute"]["lease"].is_string()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -165,14 +164,14 @@ async fn a_value_is_stored_found_and_purged() {
     assert_eq!(program.store(&key(1), inline(b"value")).await, json!({"stored": {"bytes": 5}}));
     assert_eq!(program.ask(&key(1), 0).await, json!({"hit": {}}));
     assert_eq!(lab.value("one", &key(1)), Some(b"value".to_vec()));
-    // Larger than what rides in the log, than what lies in a record, and handed over as a file.
+    // One value is too large for the log. The other is too large for a record and is passed as a file.
     let (middle, large) = (vec![1; 40_000], vec![2; 3 << 20]);
     assert_eq!(program.store(&key(2), inline(&middle)).await, json!({"stored": {"bytes": 40_000}}));
     let file = lab.incoming("one", &large);
     assert_eq!(program.store(&key(3), json!({"file": file})).await, json!({"stored": {"bytes": 3 << 20}}));
     assert!(!lab.home("one").join("cache").join(file).exists(), "it was moved");
     assert_eq!((lab.value("one", &key(2)), lab.value("one", &key(3))), (Some(middle), Some(large.clone())));
-    // What is gone or damaged on disk is brought back from what is sound.
+    // A missing record is restored.
     std::fs::remove_file(lab.record("one", &key(1))).unwrap();
     assert_eq!(program.ask(&key(1), 0).await, json!({"hit": {}}));
     assert_eq!(lab.value("one", &key(1)), Some(b"value".to_vec()));
@@ -181,7 +180,7 @@ async fn a_value_is_stored_found_and_purged() {
     assert!(is_compute(&program.ask(&key(3), 0).await), "a purged value is computed again");
     let file = lab.incoming("one", &large);
     assert_eq!(program.store(&key(3), json!({"file": file})).await, json!({"stored": {"bytes": 3 << 20}}));
-    assert_eq!(program.ask(&key(3), 0).await, json!({"hit": {}}), "what is made after a purge is not hidden");
+    assert_eq!(program.ask(&key(3), 0).await, json!({"hit": {}}), "a value stored after a purge is found");
     let socket = lab.home("one").join("cache.sock");
     assert!(is_private(&socket));
     end([node]).await;
@@ -221,7 +220,7 @@ async fn users_who_do_not_trust_each_other_compute_for_themselves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_program_computes_and_its_death_lets_the_next() {
+async fn a_waiting_program_takes_over_when_the_computing_one_dies() {
     let lab = Lab::new();
     let node = lab.start("one", None).await;
     let (mut first, mut second) = (lab.program("one").await, lab.program("one").await);
@@ -231,16 +230,16 @@ async fn one_program_computes_and_its_death_lets_the_next() {
     // It waits until the other has stored.
     second.send(&json!({"id": 9, "ask": {"key": key(1), "function": "lab.f", "wait_ms": 30_000}}).to_string()).await;
     first.store(&key(1), inline(b"value")).await;
-    assert_eq!(second.answer().await, json!({"id": 9, "hit": {}}));
-    // It is gone, or says that it failed: the other computes.
+    assert_eq!(second.response().await, json!({"id": 9, "hit": {}}));
+    // If the first program disconnects or gives up, the next one computes.
     assert!(is_compute(&first.ask(&key(2), 0).await));
     second.send(&json!({"id": 9, "ask": {"key": key(2), "function": "none", "wait_ms": 30_000}}).to_string()).await;
     drop(first);
-    assert!(is_compute(&second.answer().await));
+    assert!(is_compute(&second.response().await));
     let mut third = lab.program("one").await;
     third.send(&json!({"id": 9, "ask": {"key": key(2), "function": "none", "wait_ms": 30_000}}).to_string()).await;
     assert_eq!(second.request(json!({"drop": {"key": key(2), "lease": "x"}})).await, json!({"dropped": {}}));
-    assert!(is_compute(&third.answer().await));
+    assert!(is_compute(&third.response().await));
     end([node]).await;
 }
 
@@ -254,28 +253,28 @@ async fn two_programs_that_wait_for_each_other_both_end() {
     let ask = |key: String| json!({"id": 9, "ask": {"key": key, "function": "none", "wait_ms": 60_000}}).to_string();
     first.send(&ask(key(2))).await;
     second.send(&ask(key(1))).await;
-    // Whoever is told first need not wait, and ends what the other waits for.
+    // The program that gets the first response stores the value that the other one waits for.
     let alone = json!({"id": 9, "alone": {}});
-    let (told, is_first) = tokio::select! {
-        told = first.answer() => (told, true),
-        told = second.answer() => (told, false),
+    let (reply, is_first) = tokio::select! {
+        reply = first.response() => (reply, true),
+        reply = second.response() => (reply, false),
     };
     let (mut lucky, held, mut other) = if is_first { (first, key(1), second) } else { (second, key(2), first) };
-    assert_eq!(told, alone);
+    assert_eq!(reply, alone);
     lucky.store(&held, inline(b"value")).await;
-    let told = other.answer().await;
-    assert!(told == json!({"id": 9, "hit": {}}) || told == alone, "{told}");
+    let reply = other.response().await;
+    assert!(reply == json!({"id": 9, "hit": {}}) || reply == alone, "{reply}");
     end([node]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wrong_lines_are_told_and_the_program_may_go_on() {
+async fn invalid_requests_get_an_error_and_keep_the_connection_open() {
     let lab = Lab::new();
     let node = lab.start("one", None).await;
     let mut program = lab.program("one").await;
     program.send("no json").await;
-    let answer = program.answer().await;
-    assert_eq!((&answer["id"], &answer["error"]["code"]), (&Value::Null, &json!("wrong_line")));
+    let response = program.response().await;
+    assert_eq!((&response["id"], &response["error"]["code"]), (&Value::Null, &json!("wrong_line")));
     let store = |more: Value| (key(1), more);
     let wrong = [
         store(json!({"file": "../../identity"})),
@@ -291,20 +290,20 @@ async fn wrong_lines_are_told_and_the_program_may_go_on() {
         ("../../../identity".to_owned(), inline(b"value")),
     ];
     for (key, more) in wrong {
-        let answer = program.store(&key, more.clone()).await;
-        assert_eq!(answer["error"]["code"], json!("wrong_line"), "{more}: {answer}");
-        assert!(answer["error"]["message"].as_str().is_some_and(|text| !text.contains('\n')), "{answer}");
+        let response = program.store(&key, more.clone()).await;
+        assert_eq!(response["error"]["code"], json!("wrong_line"), "{more}: {response}");
+        assert!(response["error"]["message"].as_str().is_some_and(|text| !text.contains('\n')), "{response}");
     }
     assert!(lab.home("one").join("identity").exists());
     assert!(is_compute(&program.ask(&key(1), 0).await), "the connection is good, and nothing was stored");
     program.send(&"x".repeat((1 << 20) + 1)).await;
-    assert_eq!(program.answer().await["error"]["code"], json!("too_long"));
-    assert_eq!(program.lines.next_line().await.unwrap_or(None), None, "who sends this is not heard any more");
+    assert_eq!(program.response().await["error"]["code"], json!("too_long"));
+    assert_eq!(program.lines.next_line().await.unwrap_or(None), None, "the daemon closes the connection");
     end([node]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_programs_kept_without_a_daemon_is_taken_over() {
+async fn values_stored_without_a_daemon_are_imported() {
     let lab = Lab::new();
     end([lab.start("one", None).await]).await;
     let (small, large) = (b"small".to_vec(), vec![3; 100_000]);
@@ -337,7 +336,7 @@ async fn what_programs_kept_without_a_daemon_is_taken_over() {
         })
         .await;
         assert_eq!(lab.value("two", &key), Some(value.clone()));
-        // A record that is under way, or was removed while it was, is written when a program asks.
+        // A lookup writes the record if it is still missing.
         let mut program = lab.program("one").await;
         until(async || program.ask(&key, 0).await == json!({"hit": {}})).await;
         assert_eq!(lab.value("one", &key), Some(value));
@@ -357,7 +356,7 @@ async fn a_value_of_one_node_is_a_hit_on_the_other_and_purged_on_both() {
         assert_eq!(here.store(&key, given).await["stored"]["bytes"], json!(bytes.len()));
         assert_eq!(there.ask(&key, 5_000).await, json!({"hit": {}}), "its entry is waited for");
         assert_eq!(lab.value("two", &key), Some(bytes.clone()));
-        // A disk of the second node damages it: it is brought again.
+        // A corrupted copy on the second node is fetched again.
         if bytes.len() > 65_536 {
             let text = std::fs::read_to_string(lab.record("two", &key)).unwrap();
             let line: Value = serde_json::from_str(&text).unwrap();
@@ -381,7 +380,7 @@ async fn two_nodes_that_want_one_key_at_once_compute_it_once() {
     let lab = Lab::new();
     let (one, two) = lab.pair().await;
     let (mut here, mut there) = (lab.program("one").await, lab.program("two").await);
-    // Keys that the one and the other node keeps.
+    // Use several keys, so that each node manages some of the leases.
     for number in 1..9 {
         let key = key(number);
         let (first, second) = tokio::join!(here.ask(&key, 0), there.ask(&key, 0));
@@ -390,7 +389,7 @@ async fn two_nodes_that_want_one_key_at_once_compute_it_once() {
         let ask = json!({"id": 9, "ask": {"key": key, "function": "none", "wait_ms": 60_000}});
         waits.send(&ask.to_string()).await;
         computes.store(&key, inline(&[number])).await;
-        assert_eq!(waits.answer().await, json!({"id": 9, "hit": {}}));
+        assert_eq!(waits.response().await, json!({"id": 9, "hit": {}}));
     }
     end([two, one]).await;
 }
@@ -405,8 +404,8 @@ async fn a_node_that_goes_away_while_it_computes_is_taken_over() {
     }
     end([two]).await;
     for number in 1..5 {
-        let answer = here.ask(&key(number), 25_000).await;
-        assert!(is_compute(&answer) || answer == json!({"alone": {}}), "{answer}");
+        let response = here.ask(&key(number), 25_000).await;
+        assert!(is_compute(&response) || response == json!({"alone": {}}), "{response}");
     }
     end([one]).await;
 }

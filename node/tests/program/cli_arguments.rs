@@ -1,4 +1,4 @@
-//! The command line without a daemon: what it says, where, and how it exits.
+//! Tests of the command line without a daemon: messages, output streams and exit codes.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixListener;
@@ -18,9 +18,9 @@ fn help_goes_to_standard_output_and_shows_examples() {
 }
 
 #[test]
-fn wrong_words_are_one_line_and_exit_code_2() {
+fn usage_errors_are_one_line_with_exit_code_2() {
     let node = Node::new();
-    let run = |words: &[&str], line: &str| node.refused(words, 2, line);
+    let run = |args: &[&str], line: &str| node.refused(args, 2, line);
     run(&[], "a command is missing; see fnode --help");
     run(&["job"], "a command is missing; see fnode job --help");
     run(
@@ -44,9 +44,9 @@ fn wrong_words_are_one_line_and_exit_code_2() {
 }
 
 #[test]
-fn wrong_amounts_are_told_before_anything_is_sent() {
+fn invalid_values_are_reported_before_anything_is_sent() {
     let node = Node::new();
-    for (flag, value, says) in [
+    for (flag, value, expected) in [
         ("--cpus", "0", "a job needs more than 0 CPUs"),
         ("--cpus", "-1", "not a number of CPUs"),
         ("--cpus", "1e9", "not a number of CPUs"),
@@ -74,15 +74,15 @@ fn wrong_amounts_are_told_before_anything_is_sent() {
         ("--project", "a/b", "\"a/b\" cannot name a project"),
         ("--label", "=x", "\"\" is not a label's key"),
     ] {
-        let ran = node.run(&["submit", flag, value, "--", "true"]);
-        assert_eq!((ran.code, ran.err.lines().count()), (Some(2), 1), "{flag} {value}: {}", ran.err);
-        assert!(ran.err.contains(says), "{flag} {value}: {}", ran.err);
-        assert!(ran.err.contains(flag), "{flag} {value}: {}", ran.err);
+        let result = node.run(&["submit", flag, value, "--", "true"]);
+        assert_eq!((result.code, result.err.lines().count()), (Some(2), 1), "{flag} {value}: {}", result.err);
+        assert!(result.err.contains(expected), "{flag} {value}: {}", result.err);
+        assert!(result.err.contains(flag), "{flag} {value}: {}", result.err);
     }
     node.refused(&["submit", "--data", "here", "--", "true"], 2, "data path \"here\" is not absolute");
     node.refused(&["submit", "--params", "{", "--", "true"], 2, "--params is not a JSON object; correct the text");
-    let words = ["submit", "--secret", "A", "--env", "A=1", "--", "true"];
-    node.refused(&words, 2, "A is given both as a variable and as a secret");
+    let args = ["submit", "--secret", "A", "--env", "A=1", "--", "true"];
+    node.refused(&args, 2, "A is given both as a variable and as a secret");
     node.refused(&["submit", "--no-bundle", "dir", "--", "true"], 2, "the argument '--no-bundle' cannot be used with");
 }
 
@@ -100,7 +100,7 @@ fn a_missing_directory_is_reported_first() {
 fn without_a_daemon_every_command_says_how_to_start_one() {
     let node = Node::new();
     let line = format!("no daemon is running for {}; start one with: fnode start\n", node.home().display());
-    for words in [
+    for args in [
         &["status"][..],
         &["jobs"],
         &["submit", "--", "true"],
@@ -115,9 +115,9 @@ fn without_a_daemon_every_command_says_how_to_start_one() {
         &["gc"],
         &["pause"],
     ] {
-        node.refused(words, 1, &line);
+        node.refused(args, 1, &line);
     }
-    assert!(!node.home().exists(), "asking makes nothing");
+    assert!(!node.home().exists(), "a query creates no data directory");
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn a_daemon_of_another_version_is_reported() {
 }
 
 #[test]
-fn a_program_that_is_no_daemon_is_not_taken_for_one() {
+fn another_program_on_the_socket_is_detected() {
     let node = Node::new();
     std::fs::create_dir_all(node.home().join("run")).unwrap();
     let listener = UnixListener::bind(node.home().join("run/api.sock")).unwrap();
@@ -153,7 +153,7 @@ fn a_program_that_is_no_daemon_is_not_taken_for_one() {
 }
 
 #[test]
-fn the_configuration_tells_where_each_value_comes_from() {
+fn config_show_prints_the_origin_of_each_value() {
     let node = Node::new();
     write(&node.home().join("config.toml"), "name = \"from-file\"\nmdns = false\n");
     let mut command = node.command(&["config", "show", "--json"]);
@@ -171,11 +171,11 @@ fn the_configuration_tells_where_each_value_comes_from() {
 }
 
 #[test]
-fn a_start_that_cannot_be_is_one_line() {
+fn start_errors_are_one_line() {
     let node = Node::new();
     let refused = |more: &[&str], code, line: &str| {
-        let words = [&["start", "--listen", "127.0.0.1:0", "--api", "0"], more].concat();
-        node.refused(&words, code, line);
+        let args = [&["start", "--listen", "127.0.0.1:0", "--api", "0"], more].concat();
+        node.refused(&args, code, line);
     };
     refused(&["--join", "fnode1qqqq"], 1, "cannot join: the ticket is torn");
     refused(&["--join", "/no/such/ticket"], 1, "cannot read /no/such/ticket: no such file or directory; use a file");

@@ -1,22 +1,22 @@
-//! The command `atlas-server`, and `foundations setup`: this machine's node under the words that Atlas's users know.
+//! Tests of `atlas-server` and `foundations setup`, which start and stop the local node.
 
-use crate::harness::{Node, Ran};
+use crate::harness::{Node, RunResult};
 use serde_json::json;
 
 const NO_SERVER: &str = "Cannot currently find Atlas server. Start Atlas server with `atlas-server start`.\n";
 
 /// Runs a command with variables; its node takes free ports and looks for no other.
-fn run(node: &Node, name: &str, args: &[&str], variables: &[(&str, &str)]) -> Ran {
+fn run(node: &Node, name: &str, args: &[&str], variables: &[(&str, &str)]) -> RunResult {
     let mut command = node.named(name, args);
     command.envs([("FNODE_LISTEN", "127.0.0.1:0"), ("FNODE_MDNS", "false"), ("FNODE_API", "0")]);
-    Ran::of(&command.envs(variables.iter().copied()).output().unwrap())
+    RunResult::of(&command.envs(variables.iter().copied()).output().unwrap())
 }
 
 #[track_caller]
 fn ok(node: &Node, args: &[&str], variables: &[(&str, &str)]) -> String {
-    let ran = run(node, "atlas-server", args, variables);
-    assert_eq!(ran.code, Some(0), "{args:?}: {}{}", ran.out, ran.err);
-    ran.out
+    let result = run(node, "atlas-server", args, variables);
+    assert_eq!(result.code, Some(0), "{args:?}: {}{}", result.out, result.err);
+    result.out
 }
 
 #[test]
@@ -24,25 +24,29 @@ fn a_server_is_started_asked_and_stopped() {
     let node = Node::new();
     let version = format!("atlas-server {}\n", env!("CARGO_PKG_VERSION"));
     assert_eq!(ok(&node, &["version"], &[]), version);
-    let ran = run(&node, "atlas-server", &["stop"], &[]);
-    assert_eq!((ran.code, ran.out.as_str(), ran.err.as_str()), (Some(1), NO_SERVER, ""));
+    let result = run(&node, "atlas-server", &["stop"], &[]);
+    assert_eq!((result.code, result.out.as_str(), result.err.as_str()), (Some(1), NO_SERVER, ""));
     let out = ok(&node, &["start"], &[]);
     assert!(out.contains("Jobs cannot use the GPUs of this machine; start with -g to change this\n"), "{out}");
     assert!(out.contains(" is node ") && !out.contains("have no effect"), "{out}");
     assert_eq!(node.json(&["node", "show"])["gpus"], json!([]));
     assert_eq!(ok(&node, &["version"], &[]), version);
-    let ran = run(&node, "atlas-server", &["start"], &[]);
-    assert_eq!(ran.code, Some(1), "a second one is refused");
-    assert!(ran.err.starts_with("atlas-server: ") && ran.err.contains("is in use by a running daemon"), "{}", ran.err);
+    let result = run(&node, "atlas-server", &["start"], &[]);
+    assert_eq!(result.code, Some(1), "a second one is refused");
+    assert!(
+        result.err.starts_with("atlas-server: ") && result.err.contains("is in use by a running daemon"),
+        "{}",
+        result.err
+    );
     assert!(ok(&node, &["stop"], &[]).ends_with(" shuts down; its jobs continue\n"));
     node.refused(&["status"], 1, "no daemon is running for ");
 }
 
 #[test]
-fn flags_without_a_meaning_are_taken_and_told_in_one_line() {
+fn ignored_flags_are_accepted_and_reported_in_one_line() {
     let node = Node::new();
-    let words = ["start", "-g", "-p", "-a", "5557", "-T", "5959", "-t", "-u", "8080", "-s", "host", "-l", "-d", "0"];
-    let out = ok(&node, &words, &[("CUDA_VISIBLE_DEVICES", "")]);
+    let args = ["start", "-g", "-p", "-a", "5557", "-T", "5959", "-t", "-u", "8080", "-s", "host", "-l", "-d", "0"];
+    let out = ok(&node, &args, &[("CUDA_VISIBLE_DEVICES", "")]);
     let line = "Foundations INFO: These options have no effect: -p (authentication), -a (archive), \
                 -T (TensorBoard), -t (no TensorBoard), -u (authentication), -s (scheduler's host)\n";
     assert!(out.starts_with(line), "{out}");
@@ -51,13 +55,13 @@ fn flags_without_a_meaning_are_taken_and_told_in_one_line() {
 }
 
 #[test]
-fn workers_are_processors_that_are_offered() {
+fn num_workers_sets_the_offered_cpus() {
     let node = Node::new();
     for text in ["0", "two", "-1", "1.5"] {
-        let ran = run(&node, "atlas-server", &["start"], &[("NUM_WORKERS", text)]);
+        let result = run(&node, "atlas-server", &["start"], &[("NUM_WORKERS", text)]);
         let line =
             format!("atlas-server: NUM_WORKERS={text} is not a number of workers; write a whole number above 0\n");
-        assert_eq!((ran.code, ran.out.as_str(), ran.err), (Some(2), "", line));
+        assert_eq!((result.code, result.out.as_str(), result.err), (Some(2), "", line));
     }
     assert!(!node.home().exists(), "nothing was started");
     let out = ok(&node, &["start"], &[("NUM_WORKERS", "1")]);
@@ -66,7 +70,7 @@ fn workers_are_processors_that_are_offered() {
 }
 
 #[test]
-fn wrong_words_are_one_line() {
+fn usage_errors_are_one_line() {
     let node = Node::new();
     for (args, line) in [
         (&[][..], "atlas-server: a command is missing; see atlas-server --help\n"),
@@ -74,9 +78,9 @@ fn wrong_words_are_one_line() {
         (&["start", "-d", "many"], "atlas-server: invalid value 'many' for '-d <PORT>'"),
         (&["start", "--fast"], "atlas-server: unexpected argument '--fast' found"),
     ] {
-        let ran = run(&node, "atlas-server", args, &[]);
-        assert_eq!((ran.code, ran.err.lines().count()), (Some(2), 1), "{args:?}: {}", ran.err);
-        assert!(ran.err.starts_with(line), "{args:?}: {}", ran.err);
+        let result = run(&node, "atlas-server", args, &[]);
+        assert_eq!((result.code, result.err.lines().count()), (Some(2), 1), "{args:?}: {}", result.err);
+        assert!(result.err.starts_with(line), "{args:?}: {}", result.err);
     }
     assert!(ok(&node, &["start", "-h"], &[]).contains("NUM_WORKERS"));
 }
@@ -85,9 +89,9 @@ fn wrong_words_are_one_line() {
 fn setup_starts_the_node_unless_it_runs() {
     let node = Node::new();
     let setup = |what: &[&str]| {
-        let ran = run(&node, "foundations", &[&["setup"], what].concat(), &[]);
-        assert_eq!(ran.code, Some(0), "{}{}", ran.out, ran.err);
-        ran.out
+        let result = run(&node, "foundations", &[&["setup"], what].concat(), &[]);
+        assert_eq!(result.code, Some(0), "{}{}", result.out, result.err);
+        result.out
     };
     assert!(setup(&["atlas"]).contains(" is node "));
     let running = format!("Atlas server is running: fnode {} at http://", env!("CARGO_PKG_VERSION"));
@@ -95,6 +99,6 @@ fn setup_starts_the_node_unless_it_runs() {
     let out = setup(&["orbit"]);
     assert!(out.starts_with("Foundations INFO: Monitors and data contracts of Orbit are not available yet"), "{out}");
     assert!(out.contains(&running), "{out}");
-    let ran = run(&node, "foundations", &["setup", "everything"], &[]);
-    assert_eq!(ran.code, Some(2), "{}", ran.err);
+    let result = run(&node, "foundations", &["setup", "everything"], &[]);
+    assert_eq!(result.code, Some(2), "{}", result.err);
 }

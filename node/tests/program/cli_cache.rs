@@ -17,8 +17,8 @@ impl Program {
         Self(BufReader::new(stream))
     }
 
-    fn request(&mut self, word: &Value) -> Value {
-        self.0.get_mut().write_all(format!("{word}\n").as_bytes()).unwrap();
+    fn request(&mut self, message: &Value) -> Value {
+        self.0.get_mut().write_all(format!("{message}\n").as_bytes()).unwrap();
         let mut line = String::new();
         self.0.read_line(&mut line).unwrap();
         serde_json::from_str(&line).unwrap()
@@ -33,21 +33,21 @@ impl Program {
         let head = head.to_string();
         let len = u32::try_from(head.len()).unwrap().to_le_bytes();
         let bytes = [b"FNV1", len.as_slice(), head.as_bytes(), &[7; 1_000]].concat();
-        let word = json!({"id": 1, "store": {"key": key, "lease": null, "function": function, "project": "vision",
+        let request = json!({"id": 1, "store": {"key": key, "lease": null, "function": function, "project": "vision",
             "user": user, "seconds": seconds, "expires_unix_ms": null, "file": null, "parts_digest": key,
             "inline": base64::engine::general_purpose::STANDARD.encode(&bytes)}});
-        assert_eq!(self.request(&word)["stored"]["bytes"], json!(bytes.len()));
+        assert_eq!(self.request(&request)["stored"]["bytes"], json!(bytes.len()));
     }
 
     fn is_hit(&mut self, key: &str) -> bool {
-        let word = json!({"id": 2, "ask": {"key": key, "function": "lab.train", "project": "vision",
+        let request = json!({"id": 2, "ask": {"key": key, "function": "lab.train", "project": "vision",
             "user": "bob", "wait_ms": 0}});
-        self.request(&word)["hit"].is_object()
+        self.request(&request)["hit"].is_object()
     }
 }
 
 #[test]
-fn the_cache_says_what_it_holds_what_it_saves_and_what_differed() {
+fn cache_commands_show_entries_saved_time_and_differences() {
     let node = Node::started("alpha");
     let mut program = Program::of(&node);
     let (first, second) = ("1a".repeat(32), "2b".repeat(32));
@@ -63,7 +63,7 @@ fn the_cache_says_what_it_holds_what_it_saves_and_what_differed() {
     assert_eq!(stats["uses"][0]["user"], "ada");
     assert_eq!(stats["hits"], json!([{"project": "vision", "user": "bob", "hits": 2, "saved_ms": 180_000}]));
     assert_eq!(stats["silent"], json!([]));
-    // What programs read by themselves they tell in a file.
+    // Programs report hits that bypass the daemon in a file.
     std::fs::write(node.home().join("cache/hits.log"), "[\"vision\",\"ada\",40,7200000]\n").unwrap();
     let text = node.ok(&["cache", "stats"]);
     assert!(text.contains("saved          2h03m") && text.contains("ada"), "{text}");
@@ -82,7 +82,7 @@ fn the_cache_says_what_it_holds_what_it_saves_and_what_differed() {
         {"kind": "function", "name": "lab.load", "change": "changed"}]);
     assert_eq!(why["differs"], differs);
     assert!(node.ok(&["cache", "why", "2b2b"]).contains("function lab.load: changed"));
-    // The nearest is not the latest: it differs from the first in one argument alone.
+    // The most similar entry is the first one, not the latest. Only one argument differs.
     let third = "3c".repeat(32);
     let parts = json!([
         ["function", "lab.load", "c1"],
@@ -98,7 +98,7 @@ fn the_cache_says_what_it_holds_what_it_saves_and_what_differed() {
 }
 
 #[test]
-fn values_leave_one_node_or_all() {
+fn gc_evicts_locally_and_purge_removes_everywhere() {
     let node = Node::started("alpha");
     let mut program = Program::of(&node);
     let (first, second) = ("1a".repeat(32), "1b".repeat(32));
@@ -110,14 +110,14 @@ fn values_leave_one_node_or_all() {
     assert!(!program.is_hit(&first));
     program.request(&json!({"id": 3, "drop": {"key": first, "lease": null}}));
     assert_eq!(node.json(&["cache", "list"])["values"].as_array().unwrap().len(), 1);
-    // Eviction: the record goes, the value in the log brings it back.
+    // Eviction removes the record, but it can be restored from the log.
     let would = node.json(&["cache", "gc", "--max-size", "1KiB", "--dry-run"]);
     assert_eq!(would["values"], json!(1));
     assert_eq!(node.json(&["cache", "stats"])["here_values"], json!(1));
     assert_eq!(node.json(&["cache", "gc", "--max-size", "1KiB"])["values"], json!(1));
     assert_eq!(node.json(&["cache", "stats"])["here_values"], json!(0));
     assert!(program.is_hit(&second));
-    // Many at once.
+    // Purge by filter.
     node.refused(&["cache", "purge"], 2, "the following required arguments were not provided");
     node.refused(&["cache", "purge", "1b1b", "--user", "ada"], 2, "the argument '[KEY]' cannot be used with");
     assert_eq!(node.json(&["cache", "purge", "--function", "lab.other"])["values"], json!(0));
@@ -138,8 +138,8 @@ fn a_result_is_one_entry_and_takes_its_list_of_inputs_with_it() {
         program.store_as("lab.train (inputs)", &list, "ada", 2.0, &json!({"kind": "pickle5", "parts": []}));
     };
     store(&mut program);
-    let keys = |words: &[&str]| {
-        let listed = node.json(&[&["cache", "list"], words].concat());
+    let keys = |args: &[&str]| {
+        let listed = node.json(&[&["cache", "list"], args].concat());
         let values = listed["values"].as_array().unwrap().clone();
         values.into_iter().map(|value| value["key"].clone()).collect::<Vec<_>>()
     };
@@ -177,16 +177,16 @@ fn a_killed_daemon_forgets_no_value() {
 }
 
 #[test]
-fn what_a_disk_has_changed_is_found_and_removed_or_repaired() {
+fn verify_repairs_or_removes_corrupted_values() {
     let node = Node::started("alpha");
     let mut program = Program::of(&node);
     let (small, large) = ("4d".repeat(32), "5e".repeat(32));
     program.store(&small, "ada", 1.0, &json!([]));
     std::fs::write(node.home().join("cache/incoming/large"), vec![7; 300_000]).unwrap();
-    let word = json!({"id": 1, "store": {"key": large, "lease": null, "function": "lab.train", "project": "vision",
+    let request = json!({"id": 1, "store": {"key": large, "lease": null, "function": "lab.train", "project": "vision",
         "user": "ada", "seconds": 1.0, "expires_unix_ms": null, "file": "incoming/large", "parts_digest": large,
         "inline": null}});
-    assert!(program.request(&word)["stored"].is_object());
+    assert!(program.request(&request)["stored"].is_object());
     assert!(node.ok(&["cache", "verify"]).contains("all hashes are correct"));
 
     // The small one is in the log: it comes back. The large one is nowhere else.
@@ -198,34 +198,34 @@ fn what_a_disk_has_changed_is_found_and_removed_or_repaired() {
     let blob = node.home().join("blobs/blobs").join(&content[..2]).join(&content);
     std::fs::remove_file(&blob).unwrap();
     std::fs::write(&blob, vec![8; 300_000]).unwrap();
-    let ran = node.run(&["cache", "verify", "--json"]);
-    let told = serde_json::from_str::<Value>(&ran.out).unwrap();
-    assert_eq!((ran.code, &told["values"]), (Some(1), &json!(2)), "{told}");
+    let result = node.run(&["cache", "verify", "--json"]);
+    let reply = serde_json::from_str::<Value>(&result.out).unwrap();
+    assert_eq!((result.code, &reply["values"]), (Some(1), &json!(2)), "{reply}");
     let damaged = json!([{"key": small, "function": "lab.train", "repaired": true},
         {"key": large, "function": "lab.train", "repaired": false}]);
-    assert_eq!((&told["damaged"], &told["next"]), (&damaged, &Value::Null));
+    assert_eq!((&reply["damaged"], &reply["next"]), (&damaged, &Value::Null));
     assert!(program.is_hit(&small) && !program.is_hit(&large));
     assert_eq!(node.run(&["cache", "verify"]).code, Some(0));
 }
 
 #[test]
-fn a_command_that_computes_again_what_it_finds_is_summed() {
+fn verify_summarises_the_recomputed_calls_of_a_command() {
     let node = Node::new();
     let line = r#"{"function":"lab.train","key":"4d","same":false}"#;
     let script = format!("echo $FNODE_CACHE; echo '{line}' >> $FNODE_CACHE_REPORT");
-    let ran = node.run(&["cache", "verify", "--sample", "0.5", "--", "sh", "-c", &script]);
-    assert_eq!(ran.code, Some(1));
+    let result = node.run(&["cache", "verify", "--sample", "0.5", "--", "sh", "-c", &script]);
+    assert_eq!(result.code, Some(1));
     assert!(
-        ran.out.starts_with("verify:0.5\n1 call of 1 function computed again; these have different results:"),
+        result.out.starts_with("verify:0.5\n1 call of 1 function computed again; these have different results:"),
         "{}",
-        ran.out
+        result.out
     );
-    let ran = node.run(&["cache", "verify", "--json", "--", "sh", "-c", "echo out; exit 3"]);
+    let result = node.run(&["cache", "verify", "--json", "--", "sh", "-c", "echo out; exit 3"]);
     assert_eq!(
-        (ran.code, serde_json::from_str::<Value>(&ran.out).unwrap()),
+        (result.code, serde_json::from_str::<Value>(&result.out).unwrap()),
         (Some(1), json!({"calls": 0, "functions": 0, "differ": []}))
     );
-    assert!(ran.err.starts_with("out\n"), "{}", ran.err);
+    assert!(result.err.starts_with("out\n"), "{}", result.err);
     node.refused(&["cache", "verify", "--", "/none/such"], 1, "cannot run /none/such");
     node.refused(&["cache", "verify", "--sample", "2", "--", "true"], 2, "invalid value '2' for '--sample <FRACTION>'");
 }

@@ -15,10 +15,10 @@ fn a_fresh_machine_runs_a_job() {
     for part in ["is node alpha", "cluster alpha", "data", "peers", "api", "fnode invite"] {
         assert!(greeting.contains(part), "{part}: {greeting}");
     }
-    let ran =
+    let result =
         node.run(&["submit", "--no-bundle", "--project", "p", "--follow", "--", "sh", "-c", "echo one; echo two >&2"]);
-    assert_eq!((ran.code, ran.out.as_str()), (Some(0), "one\ntwo\n"), "{}", ran.err);
-    assert!(ran.err.contains("held by  1 node: alpha") && ran.err.contains("completed"), "{}", ran.err);
+    assert_eq!((result.code, result.out.as_str()), (Some(0), "one\ntwo\n"), "{}", result.err);
+    assert!(result.err.contains("held by  1 node: alpha") && result.err.contains("completed"), "{}", result.err);
     let jobs = node.json(&["jobs"]);
     let id = jobs["jobs"][0]["id"].as_str().unwrap();
     assert_eq!(node.ok(&["logs", &id[..13]]), "one\ntwo\n", "a prefix is enough");
@@ -40,7 +40,7 @@ fn a_fresh_machine_runs_a_job() {
 }
 
 #[test]
-fn exit_codes_tell_how_the_job_ended() {
+fn exit_codes_show_how_the_job_ended() {
     let node = Node::started("alpha");
     let submit = |flag: &str, command: &[&str]| {
         node.run(&[&["submit", "--no-bundle", "--project", "p", flag, "--"], command].concat())
@@ -66,7 +66,7 @@ fn exit_codes_tell_how_the_job_ended() {
 }
 
 #[test]
-fn a_directory_travels_once_and_outputs_come_back() {
+fn a_directory_is_uploaded_once_and_outputs_can_be_downloaded() {
     let node = Node::started("alpha");
     let dir = node.file("mnist");
     write(&dir.join("train.sh"), "echo trained > model.bin; cat data/x; echo > $(printf 'a\\033[2Jb')");
@@ -84,7 +84,7 @@ fn a_directory_travels_once_and_outputs_come_back() {
     let got = node.json(&["job", "get", id, "--to", to.to_str().unwrap()]);
     assert_eq!(got["files"], 2);
     assert_eq!(std::fs::read_to_string(to.join("model.bin")).unwrap(), "trained\n");
-    assert!(to.join("a\\u{1b}[2Jb").exists(), "no name obeys a terminal");
+    assert!(to.join("a\\u{1b}[2Jb").exists(), "control characters in names are escaped");
     let line = format!("{} already exists; choose another directory with --to DIR", to.display());
     node.refused(&["job", "get", id, "--to", to.to_str().unwrap()], 2, &line);
     let none = node.submit(&["--no-outputs"], &["sh", "-c", "echo > made"]);
@@ -97,7 +97,7 @@ fn a_directory_travels_once_and_outputs_come_back() {
 }
 
 #[test]
-fn directories_that_cannot_travel_are_refused() {
+fn directories_that_cannot_be_bundled_are_refused() {
     let node = Node::started("alpha");
     let dir = node.file("odd");
     let path = dir.to_str().unwrap().to_owned();
@@ -145,16 +145,16 @@ fn an_array_is_one_line_and_its_jobs_are_known_by_index() {
 fn a_job_that_fits_nowhere_waits_and_says_why() {
     let node = Node::new();
     node.start(&["--name", "alpha", "--cpus", "2", "--label", "rack=b"]);
-    let ran = node.run(&["submit", "--no-bundle", "--project", "p", "--json", "--cpus", "64", "--", "true"]);
-    assert_eq!(ran.code, Some(0));
+    let result = node.run(&["submit", "--no-bundle", "--project", "p", "--json", "--cpus", "64", "--", "true"]);
+    assert_eq!(result.code, Some(0));
     let warning =
         "fnode: warning: this job does not fit on the only node; the closest match is alpha: has 2 CPUs, 64 required";
-    assert!(ran.err.starts_with(warning), "{}", ran.err);
-    let answer: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
-    let id = answer["id"].as_str().unwrap();
-    let told = node.json(&["job", "explain", id]);
-    assert_eq!(told["summary"], "no node can run it; the closest match is alpha: has 2 CPUs, 64 required");
-    assert_eq!((&told["fits_somewhere"], &told["nodes"][0]["is_passing"]), (&json!(false), &json!(false)));
+    assert!(result.err.starts_with(warning), "{}", result.err);
+    let response: serde_json::Value = serde_json::from_str(&result.out).unwrap();
+    let id = response["id"].as_str().unwrap();
+    let report = node.json(&["job", "explain", id]);
+    assert_eq!(report["summary"], "no node can run it; the closest match is alpha: has 2 CPUs, 64 required");
+    assert_eq!((&report["fits_somewhere"], &report["nodes"][0]["is_passing"]), (&json!(false), &json!(false)));
     let other = node.submit(&["--label", "rack=c"], &["true"]);
     assert_eq!(node.json(&["job", "explain", &other])["nodes"][0]["lacks"], json!(["lacks label rack=c"]));
     node.ok(&["node", "label", "alpha", "rack=c"]);
@@ -184,7 +184,7 @@ fn a_job_that_waits_to_be_tried_again_shows_the_log_of_its_last_attempt() {
     assert_eq!(node.ended(&tried).code, Some(1));
 }
 
-/// What a job of the array below finds and prints, before it changes something, each in its own way.
+/// A script that prints the state of its directories, and then makes a change that depends on its index.
 const LOOK_AND_CHANGE: &str = r#"
 find . -printf '%p %y %m\n' | sort; cat data/x
 ls -A "$TMPDIR" "$FNODE_CHECKPOINT_DIR" | grep -v :
@@ -205,8 +205,8 @@ fn no_job_of_an_array_sees_what_another_one_left() {
     let dir = node.file("array");
     write(&dir.join("look.sh"), LOOK_AND_CHANGE);
     write(&dir.join("data/x"), "input\n");
-    let words = ["submit", dir.to_str().unwrap(), "--array", "1-60", "--", "sh", "look.sh"];
-    let id = node.json(&words)["id"].as_str().unwrap().to_owned();
+    let args = ["submit", dir.to_str().unwrap(), "--array", "1-60", "--", "sh", "look.sh"];
+    let id = node.json(&args)["id"].as_str().unwrap().to_owned();
     node.completed(&id);
     let first = node.ok(&["logs", &format!("{id}/10")]);
     assert!(first.contains("./data/x f 644\n") && first.ends_with("input\n\n"), "{first}");
@@ -224,8 +224,8 @@ fn an_array_that_has_ended_is_explained_as_a_whole() {
     let node = Node::started("alpha");
     let id = node.submit(&["--array", "1-3"], &["true"]);
     node.completed(&id);
-    let told = node.json(&["job", "explain", &id]);
-    assert_eq!((&told["state"], &told["summary"]), (&json!("completed"), &json!("it is completed")), "{told}");
+    let report = node.json(&["job", "explain", &id]);
+    assert_eq!((&report["state"], &report["summary"]), (&json!("completed"), &json!("it is completed")), "{report}");
     assert_eq!(node.json(&["job", "explain", &format!("{id}/2")])["summary"], "it has ended: completed");
     node.refused(&["job", "show", ""], 2, "an id or a name is empty");
 }
@@ -235,13 +235,13 @@ fn a_job_waits_for_the_node_that_has_its_data() {
     let node = Node::started("alpha");
     let data = node.file("imagenet");
     let data = data.to_str().unwrap();
-    let ran = node.run(&["submit", "--no-bundle", "--project", "p", "--json", "--data", data, "--", "true"]);
+    let result = node.run(&["submit", "--no-bundle", "--project", "p", "--json", "--data", data, "--", "true"]);
     let warning =
         format!("this job does not fit on the only node; the closest match is alpha: has no {data}; it waits");
-    assert!(ran.code == Some(0) && ran.err.contains(&warning), "{}", ran.err);
-    let answer: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+    assert!(result.code == Some(0) && result.err.contains(&warning), "{}", result.err);
+    let response: serde_json::Value = serde_json::from_str(&result.out).unwrap();
     write(std::path::Path::new(data), "digits");
-    node.completed(answer["id"].as_str().unwrap());
+    node.completed(response["id"].as_str().unwrap());
     let again = node.run(&["submit", "--no-bundle", "--project", "p", "--data", data, "--wait", "--", "true"]);
     assert_eq!((again.code, again.err.contains("does not fit")), (Some(0), false), "{}", again.err);
 }
@@ -256,8 +256,8 @@ fn a_job_gets_the_python_that_it_asks_for() {
     };
     let print = "import sys; print('%d.%d' % sys.version_info[:2])";
     for program in ["python", "python3"] {
-        let words = ["submit", "--no-bundle", "--follow", "--python", version, "--", program, "-c", print];
-        assert_eq!(node.ok(&words), format!("{version}\n"));
+        let args = ["submit", "--no-bundle", "--follow", "--python", version, "--", program, "-c", print];
+        assert_eq!(node.ok(&args), format!("{version}\n"));
     }
 }
 
@@ -268,7 +268,7 @@ fn a_node_keeps_the_name_that_it_was_started_with_once() {
     node.start(&[]);
     assert_eq!(node.json(&["status"])["nodes"][0]["name"], "alpha");
     let log = std::fs::read_to_string(node.home().join("daemon.log")).unwrap();
-    assert!(!log.contains("have the same name"), "it is no namesake of itself: {log}");
+    assert!(!log.contains("have the same name"), "a node must not conflict with its own name: {log}");
 }
 
 #[test]
@@ -279,8 +279,8 @@ fn jobs_wait_for_jobs() {
     let first = node.submit(&[], &["sh", "-c", &script]);
     let then = node.submit(&["--after", &first], &["true"]);
     let never = node.submit(&["--after", &format!("{first}:all_failed")], &["true"]);
-    let told = node.json(&["job", "explain", &then]);
-    assert_eq!((&told["state"], &told["waits_for"]), (&json!("queued"), &json!([first])));
+    let report = node.json(&["job", "explain", &then]);
+    assert_eq!((&report["state"], &report["waits_for"]), (&json!("queued"), &json!([first])));
     write(&gate, "");
     node.completed(&then);
     node.until(&["job", "show", &never], "/state", &json!("failed"));
@@ -304,7 +304,7 @@ fn marks_change_what_lists_show() {
     let job = node.json(&["job", "show", &id]);
     assert_eq!((&job["tags"], &job["note"]), (&json!({"best": "", "paper": "v2"}), &json!("worth a look")));
     node.refused(&["job", "tag", &id, "--remove", "worst"], 1, "the job has no tag \"worst\"");
-    let count = |words: &[&str]| node.json(words)["jobs"].as_array().unwrap().len();
+    let count = |args: &[&str]| node.json(args)["jobs"].as_array().unwrap().len();
     assert_eq!(count(&["jobs"]), 2);
     assert_eq!(count(&["jobs", "--name", "first", "--state", "completed", "--node", "alpha", "--age", "1h"]), 1);
     assert_eq!(count(&["jobs", "--state", "unfinished", "--project", "test", "--user", "tester"]), 1);
@@ -384,14 +384,14 @@ fn a_name_means_the_newest_job_and_a_line_says_which() {
     node.completed(&again);
     let which =
         format!("fnode: several jobs have the name \"train\"; this is the newest: {again} (completed, submitted ");
-    for words in
+    for args in
         [&["logs", "train"][..], &["job", "show", "train"], &["job", "wait", "train"], &["job", "keep", "train"]]
     {
-        let ran = node.run(words);
+        let result = node.run(args);
         assert!(
-            ran.code == Some(0) && ran.err.starts_with(&which) && ran.err.lines().count() == 1,
-            "{words:?}: {}",
-            ran.err
+            result.code == Some(0) && result.err.starts_with(&which) && result.err.lines().count() == 1,
+            "{args:?}: {}",
+            result.err
         );
     }
     assert!(
@@ -411,21 +411,21 @@ fn a_job_runs_again_with_its_old_files_or_with_new_ones() {
     let first = first["id"].as_str().unwrap();
     write(&dir.join("train.sh"), "echo new; exit 3");
     let rerun = |more: &[&str]| {
-        let ran = node.run(&[&["--json", "job", "rerun", first], more].concat());
-        assert_eq!(ran.code, Some(0), "{}", ran.err);
-        let id = serde_json::from_str::<serde_json::Value>(&ran.out).unwrap()["id"].as_str().unwrap().to_owned();
+        let result = node.run(&[&["--json", "job", "rerun", first], more].concat());
+        assert_eq!(result.code, Some(0), "{}", result.err);
+        let id = serde_json::from_str::<serde_json::Value>(&result.out).unwrap()["id"].as_str().unwrap().to_owned();
         node.ended(&id);
-        (id, ran.err)
+        (id, result.err)
     };
-    let (same, said) = rerun(&[]);
+    let (same, printed) = rerun(&[]);
     assert!(
-        said.starts_with("fnode: the job runs with the files of ") && said.ends_with("use --fresh DIR\n"),
-        "{said}"
+        printed.starts_with("fnode: the job runs with the files of ") && printed.ends_with("use --fresh DIR\n"),
+        "{printed}"
     );
     let same = node.run(&["logs", &same]);
     assert_eq!((same.out.as_str(), same.err.as_str()), ("old\n", ""));
-    let (fresh, said) = rerun(&["--fresh", dir.to_str().unwrap(), "--cpus", "0.5", "--memory", "64MiB"]);
-    assert_eq!(said, "");
+    let (fresh, printed) = rerun(&["--fresh", dir.to_str().unwrap(), "--cpus", "0.5", "--memory", "64MiB"]);
+    assert_eq!(printed, "");
     let log = node.run(&["logs", &fresh]);
     assert_eq!(log.out, "new\n");
     assert!(log.err.starts_with(&format!("fnode: job {fresh} failed: exit code 3")), "{}", log.err);
@@ -436,7 +436,7 @@ fn a_job_runs_again_with_its_old_files_or_with_new_ones() {
 }
 
 #[test]
-fn the_running_node_says_what_it_uses_and_its_limits_change_without_a_restart() {
+fn a_running_node_shows_its_settings_and_changes_limits_without_a_restart() {
     let node = Node::new();
     node.start(&["--name", "alpha", "--memory", "1GiB"]);
     let shown = |name: &str| {
@@ -460,21 +460,21 @@ fn the_running_node_says_what_it_uses_and_its_limits_change_without_a_restart() 
 }
 
 #[test]
-fn ids_that_name_nothing_or_too_much_are_refused() {
+fn unknown_and_ambiguous_ids_are_refused() {
     let node = Node::started("alpha");
     let (a, b) = (node.submit(&["--name", "first"], &["true"]), node.submit(&[], &["true"]));
     let shared: String = a.chars().zip(b.chars()).take_while(|(a, b)| a == b).map(|(a, _)| a).collect();
     node.completed(&a);
     node.completed(&b);
-    let ran = node.run(&["job", "show", &shared]);
+    let result = node.run(&["job", "show", &shared]);
     let line = format!("fnode: {shared:?} is the beginning of several job ids: {a} (first, completed, submitted ");
-    assert!(ran.code == Some(1) && ran.err.starts_with(&line), "{}", ran.err);
-    assert!(ran.err.contains(&format!(" UTC), {b} (true, completed, submitted ")), "{}", ran.err);
-    assert!(ran.err.ends_with("; write more characters of the id\n"), "{}", ran.err);
-    for words in
+    assert!(result.code == Some(1) && result.err.starts_with(&line), "{}", result.err);
+    assert!(result.err.contains(&format!(" UTC), {b} (true, completed, submitted ")), "{}", result.err);
+    assert!(result.err.ends_with("; write more characters of the id\n"), "{}", result.err);
+    for args in
         [&["job", "show", "zz"][..], &["stop", "zz"], &["logs", "zz"], &["job", "wait", "zz"], &["job", "get", "zz"]]
     {
-        node.refused(words, 1, "there is no job \"zz\"; see fnode jobs --all");
+        node.refused(args, 1, "there is no job \"zz\"; see fnode jobs --all");
     }
     node.refused(&["node", "show", "zeta"], 1, "there is no node \"zeta\"; see fnode node list");
     node.refused(&["node", "label", "alpha", "--remove", "rack"], 1, "alpha has no label \"rack\"");
@@ -488,8 +488,9 @@ fn secrets_reach_jobs_and_nothing_else() {
     let set = node.run_with(&["secret", "set", "TOKEN"], "abc\n");
     assert_eq!(set.code, Some(0), "{}", set.err);
     assert_eq!(node.ok(&["secret", "list"]), "TOKEN\n");
-    let ran = node.run(&["submit", "--no-bundle", "--secret", "TOKEN", "--follow", "--", "sh", "-c", "echo ${#TOKEN}"]);
-    assert_eq!(ran.out, "3\n", "{}", ran.err);
+    let result =
+        node.run(&["submit", "--no-bundle", "--secret", "TOKEN", "--follow", "--", "sh", "-c", "echo ${#TOKEN}"]);
+    assert_eq!(result.out, "3\n", "{}", result.err);
     let id = node.json(&["jobs"])["jobs"][0]["id"].as_str().unwrap().to_owned();
     let missing = ["submit", "--no-bundle", "--secret", "OTHER", "--", "true"];
     node.refused(&missing, 1, "alpha has no secret \"OTHER\"; set it first with: fnode secret set OTHER");
@@ -506,13 +507,13 @@ fn secrets_reach_jobs_and_nothing_else() {
 fn ctrl_c_leaves_the_job_running() {
     let node = Node::started("alpha");
     let script = "echo begun; while :; do sleep 0.05; done";
-    let words = ["submit", "--no-bundle", "--project", "p", "--follow", "--", "sh", "-c", script];
-    let mut follower = Background::of(node.command(&words));
+    let args = ["submit", "--no-bundle", "--project", "p", "--follow", "--", "sh", "-c", script];
+    let mut follower = Background::of(node.command(&args));
     follower.read_until("begun\n");
     follower.signal("INT");
-    let ran = follower.finish();
-    assert_eq!(ran.code, Some(130));
-    assert!(ran.err.contains("continues; follow it with: fnode logs -f"), "{}", ran.err);
+    let result = follower.finish();
+    assert_eq!(result.code, Some(130));
+    assert!(result.err.contains("continues; follow it with: fnode logs -f"), "{}", result.err);
     node.until(&["status"], "/running", &json!(1));
 }
 
@@ -521,14 +522,14 @@ fn a_follower_outlives_a_killed_daemon_without_a_gap() {
     let node = Node::started("alpha");
     let gate = node.file("gate");
     let script = format!("echo before; while ! test -e {}; do sleep 0.02; done; echo after", gate.display());
-    let words = ["submit", "--no-bundle", "--project", "p", "--follow", "--propagate", "--", "sh", "-c", &script, "x"];
-    let mut follower = Background::of(node.command(&words));
+    let args = ["submit", "--no-bundle", "--project", "p", "--follow", "--propagate", "--", "sh", "-c", &script, "x"];
+    let mut follower = Background::of(node.command(&args));
     follower.read_until("before\n");
     let pid = node.pid();
     signal(pid, "KILL");
     write(&gate, "");
-    let ran = follower.finish();
-    assert_eq!((ran.code, ran.out.as_str()), (Some(0), "after\n"), "{}", ran.err);
+    let result = follower.finish();
+    assert_eq!((result.code, result.out.as_str()), (Some(0), "after\n"), "{}", result.err);
     assert_ne!(node.pid(), pid, "the runner started its daemon again");
 }
 
@@ -591,12 +592,12 @@ fn the_command_line_falls_back_to_loopback() {
 }
 
 #[test]
-fn the_owner_comes_first() {
+fn a_paused_node_starts_no_jobs_until_it_is_resumed() {
     let node = Node::started("alpha");
     assert_eq!(node.ok(&["pause"]), "alpha accepts no more jobs; running jobs continue\n");
     let id = node.submit(&[], &["true"]);
-    let told = node.until(&["job", "explain", &id], "/state", &json!("queued"));
-    assert_eq!(told["nodes"][0]["lacks"], json!(["takes no jobs now (draining, paused or starting)"]));
+    let report = node.until(&["job", "explain", &id], "/state", &json!("queued"));
+    assert_eq!(report["nodes"][0]["lacks"], json!(["takes no jobs now (draining, paused or starting)"]));
     node.ok(&["resume"]);
     node.completed(&id);
 }
@@ -604,8 +605,8 @@ fn the_owner_comes_first() {
 #[test]
 fn the_doctor_has_a_remedy_for_everything_that_is_wrong() {
     let node = Node::new();
-    let ran = node.run(&["doctor", "--json"]);
-    let found: serde_json::Value = serde_json::from_str(&ran.out).unwrap();
+    let result = node.run(&["doctor", "--json"]);
+    let found: serde_json::Value = serde_json::from_str(&result.out).unwrap();
     let findings = found["findings"].as_array().unwrap();
     assert!(findings.len() > 10);
     for finding in findings {

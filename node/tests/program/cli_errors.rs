@@ -1,4 +1,4 @@
-//! Wrong input and unhelpful machines: each costs one line that says what to do, and leaves nothing half done.
+//! Invalid input and system errors cause a one-line message with a hint, and leave no partial state.
 
 use std::ffi::OsString;
 use std::fs::Permissions;
@@ -10,11 +10,11 @@ use std::process::Command;
 use crate::harness::{Node, START, write};
 use serde_json::json;
 
-/// A small file system in memory, gone with its value.
+/// A small tmpfs that is unmounted on drop.
 struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
-    /// `None`, with the reason printed: this user may not mount.
+    /// If this user cannot mount, prints the reason and returns `None`.
     fn mount(mebibytes: u32) -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let size = format!("size={mebibytes}m");
@@ -60,33 +60,33 @@ fn a_file_that_may_not_be_read_is_named() {
     let submit = ["submit", path, "--", "true"];
     node.refused(&submit, 1, &format!("cannot read {path}/sub/secret: Permission denied (os error 13); {remedy}"));
     mode(&dir.join("sub"), 0o000);
-    let ran = node.run(&submit);
+    let result = node.run(&submit);
     mode(&dir.join("sub"), 0o755);
-    assert_eq!((ran.code, ran.err.lines().count()), (Some(1), 1), "{}", ran.err);
-    assert!(ran.err.contains(&format!("cannot read {path}/sub")) && ran.err.ends_with(&format!("{remedy}\n")));
+    assert_eq!((result.code, result.err.lines().count()), (Some(1), 1), "{}", result.err);
+    assert!(result.err.contains(&format!("cannot read {path}/sub")) && result.err.ends_with(&format!("{remedy}\n")));
     nothing_was_submitted(&node);
-    // What the line says helps.
+    // Following the hint solves the problem.
     write(&dir.join(".fnodeignore"), "secret\n");
     node.ok(&["submit", path, "--wait", "--", "true"]);
 }
 
 #[test]
-fn a_directory_that_may_not_be_written_is_no_place_for_a_node() {
+fn an_unwritable_data_directory_is_refused() {
     let node = Node::of_nobody();
     let closed = node.file("closed");
     std::fs::create_dir(&closed).unwrap();
     mode(&closed, 0o555);
     let home = closed.join("home");
     let detached = [&START[..], &["--home", home.to_str().unwrap()]].concat();
-    let here: Vec<&str> = detached.iter().copied().filter(|word| *word != "--detach").collect();
-    for words in [&detached, &here] {
-        let ran = node.run(words);
-        assert_eq!((ran.code, ran.err.lines().count()), (Some(1), 1), "{}", ran.err);
-        let says = [home.to_str().unwrap(), "ermission denied", "another", "--home"];
-        assert!(says.iter().all(|part| ran.err.contains(part)), "{}", ran.err);
+    let here: Vec<&str> = detached.iter().copied().filter(|arg| *arg != "--detach").collect();
+    for args in [&detached, &here] {
+        let result = node.run(args);
+        assert_eq!((result.code, result.err.lines().count()), (Some(1), 1), "{}", result.err);
+        let expected = [home.to_str().unwrap(), "ermission denied", "another", "--home"];
+        assert!(expected.iter().all(|part| result.err.contains(part)), "{}", result.err);
     }
     assert!(!home.exists());
-    // A configuration that may not be read is not taken for none.
+    // An unreadable configuration is not treated as a missing one.
     write(&node.home().join("config.toml"), "name = \"beta\"\n");
     mode(&node.home().join("config.toml"), 0o000);
     let line = format!("cannot read {}/config.toml: permission denied; change its permissions", node.home().display());
@@ -99,15 +99,15 @@ fn a_bundle_larger_than_the_disk_is_refused_before_it_is_written() {
     let Some(disk) = SmallDisk::mount(256 + 48) else { return };
     let node = Node::new_in(disk.0.path());
     node.start(&["--name", "alpha"]);
-    let elsewhere = tempfile::tempdir().unwrap();
-    let dir = elsewhere.path().join("mnist");
+    let other_disk = tempfile::tempdir().unwrap();
+    let dir = other_disk.path().join("mnist");
     write(&dir.join("small"), "x");
     std::fs::File::create(dir.join("large")).unwrap().set_len(96 << 20).unwrap();
     let path = dir.to_str().unwrap();
-    let ran = node.run(&["submit", path, "--", "true"]);
-    assert_eq!((ran.code, ran.out.as_str(), ran.err.lines().count()), (Some(1), "", 1), "{}", ran.err);
-    assert!(ran.err.contains("has 96.0 MiB that the node does not have yet, and its disk has"), "{}", ran.err);
-    assert!(ran.err.contains("leave files out with .fnodeignore, or free some space (fnode gc)"), "{}", ran.err);
+    let result = node.run(&["submit", path, "--", "true"]);
+    assert_eq!((result.code, result.out.as_str(), result.err.lines().count()), (Some(1), "", 1), "{}", result.err);
+    assert!(result.err.contains("has 96.0 MiB that the node does not have yet, and its disk has"), "{}", result.err);
+    assert!(result.err.contains("leave files out with .fnodeignore, or free some space (fnode gc)"), "{}", result.err);
     nothing_was_submitted(&node);
     // The node goes on: without the large file there is room.
     write(&dir.join(".fnodeignore"), "large\n");
@@ -117,24 +117,24 @@ fn a_bundle_larger_than_the_disk_is_refused_before_it_is_written() {
 #[test]
 fn a_command_that_no_node_has_fails_with_its_name() {
     let node = Node::started("alpha");
-    let words = ["submit", "--no-bundle", "--project", "p", "--propagate", "--", "no-such-program", "-x"];
-    let ran = node.run(&words);
-    assert_eq!(ran.code, Some(127), "{}{}", ran.out, ran.err);
-    let says = "command not found: \"no-such-program\" is neither in the bundle nor on the node's PATH";
-    assert!(ran.out.contains(says), "{}{}", ran.out, ran.err);
+    let args = ["submit", "--no-bundle", "--project", "p", "--propagate", "--", "no-such-program", "-x"];
+    let result = node.run(&args);
+    assert_eq!(result.code, Some(127), "{}{}", result.out, result.err);
+    let expected = "command not found: \"no-such-program\" is neither in the bundle nor on the node's PATH";
+    assert!(result.out.contains(expected), "{}{}", result.out, result.err);
     let dir = node.file("scripts");
     write(&dir.join("run.sh"), "#!/bin/sh\n");
-    let ran = node.run(&["submit", dir.to_str().unwrap(), "--propagate", "--", "./run.sh"]);
-    assert_eq!(ran.code, Some(126), "{}{}", ran.out, ran.err);
+    let result = node.run(&["submit", dir.to_str().unwrap(), "--propagate", "--", "./run.sh"]);
+    assert_eq!(result.code, Some(126), "{}{}", result.out, result.err);
     assert!(
-        ran.out.contains("not executable: \"./run.sh\"; run chmod +x on it, or name its interpreter"),
+        result.out.contains("not executable: \"./run.sh\"; run chmod +x on it, or name its interpreter"),
         "{}",
-        ran.out
+        result.out
     );
 }
 
 #[test]
-fn requirements_that_do_not_install_fail_the_job_with_the_words_of_the_tool() {
+fn broken_requirements_fail_the_job_with_the_installer_output() {
     let can = Command::new("python3").args(["-c", "import ensurepip, venv"]).output();
     if !can.is_ok_and(|output| output.status.success()) {
         println!("skipped: python3 -m venv cannot be used here (on Debian: apt-get install python3-venv)");
@@ -145,26 +145,26 @@ fn requirements_that_do_not_install_fail_the_job_with_the_words_of_the_tool() {
     write(&dir.join("train.py"), "");
     write(&dir.join("broken-1.0-py3-none-any.whl"), "not a package");
     write(&dir.join("requirements.txt"), "--no-index\n./broken-1.0-py3-none-any.whl\n");
-    let ran = node.run(&["submit", dir.to_str().unwrap(), "--wait", "--", "python", "train.py"]);
-    assert_eq!(ran.code, Some(1), "{}{}", ran.out, ran.err);
-    assert!(ran.out.contains("failed: ") && ran.out.contains("environment"), "{}{}", ran.out, ran.err);
-    assert!(ran.out.contains("broken"), "{}{}", ran.out, ran.err);
+    let result = node.run(&["submit", dir.to_str().unwrap(), "--wait", "--", "python", "train.py"]);
+    assert_eq!(result.code, Some(1), "{}{}", result.out, result.err);
+    assert!(result.out.contains("failed: ") && result.out.contains("environment"), "{}{}", result.out, result.err);
+    assert!(result.out.contains("broken"), "{}{}", result.out, result.err);
     let job = &node.json(&["jobs"])["jobs"][0];
     let shown = node.json(&["job", "show", job["id"].as_str().unwrap()]);
     assert_eq!(shown["ending"]["reason"], "environment");
 }
 
 #[test]
-fn lengths_of_time_are_told_apart_from_words() {
+fn invalid_durations_are_refused() {
     let node = Node::new();
-    for words in [
+    for args in [
         ["job", "wait", "x", "--timeout"],
         ["jobs", "--all", "--json", "--age"],
         ["gc", "--json", "--home=x", "--older-than"],
         ["invite", "--json", "--home=x", "--ttl"],
     ] {
-        let flag = words[3];
-        for (value, says) in [
+        let flag = args[3];
+        for (value, expected) in [
             ("soon", "not a duration; write for example 90s, 15m, 2h or 3d"),
             ("0s", "the duration must not be zero"),
             ("-5m", "not a duration"),
@@ -173,16 +173,16 @@ fn lengths_of_time_are_told_apart_from_words() {
             ("400d", "longer than 365 days"),
             ("", "not a duration"),
         ] {
-            let ran = node.run(&[&words[..], &[value]].concat());
-            assert_eq!((ran.code, ran.err.lines().count()), (Some(2), 1), "{words:?} {value}: {}", ran.err);
-            assert!(ran.err.contains(says) && ran.err.contains(flag), "{words:?} {value}: {}", ran.err);
+            let result = node.run(&[&args[..], &[value]].concat());
+            assert_eq!((result.code, result.err.lines().count()), (Some(2), 1), "{args:?} {value}: {}", result.err);
+            assert!(result.err.contains(expected) && result.err.contains(flag), "{args:?} {value}: {}", result.err);
         }
     }
     // A length of time or a point in time.
     for value in ["soon", "-5m", "5 parsecs", "2026-13-01", ""] {
-        let ran = node.run(&["logs", "x", "--since", value]);
-        assert_eq!((ran.code, ran.err.lines().count()), (Some(2), 1), "{value}: {}", ran.err);
-        assert!(ran.err.contains("--since"), "{value}: {}", ran.err);
+        let result = node.run(&["logs", "x", "--since", value]);
+        assert_eq!((result.code, result.err.lines().count()), (Some(2), 1), "{value}: {}", result.err);
+        assert!(result.err.contains("--since"), "{value}: {}", result.err);
     }
 }
 
@@ -193,38 +193,42 @@ fn an_invitation_does_not_last_for_ever() {
 }
 
 #[test]
-fn words_that_are_not_text_are_refused() {
+fn arguments_that_are_not_utf8_are_refused() {
     let node = Node::new();
     let odd = || OsString::from_vec(vec![b'a', 0xff]);
-    for words in [
+    for args in [
         vec!["submit".into(), "--no-bundle".into(), "--".into(), odd()],
         vec!["submit".into(), "--name".into(), odd(), "--".into(), "true".into()],
         vec!["logs".into(), odd()],
         vec![odd()],
     ] {
-        let ran = node.run(&words);
-        assert_eq!((ran.code, ran.err.lines().count()), (Some(2), 1), "{words:?}: {}", ran.err);
-        assert!(ran.err.starts_with("fnode: ") && ran.err.contains("see fnode"), "{words:?}: {}", ran.err);
+        let result = node.run(&args);
+        assert_eq!((result.code, result.err.lines().count()), (Some(2), 1), "{args:?}: {}", result.err);
+        assert!(result.err.starts_with("fnode: ") && result.err.contains("see fnode"), "{args:?}: {}", result.err);
     }
     let dir = [OsString::from("submit"), node.file("nowhere").join(odd()).into(), "--".into(), "true".into()];
-    let ran = node.run(&dir);
-    assert_eq!((ran.code, ran.err.lines().count()), (Some(2), 1), "{}", ran.err);
-    assert!(ran.err.contains("no such directory"), "{}", ran.err);
+    let result = node.run(&dir);
+    assert_eq!((result.code, result.err.lines().count()), (Some(2), 1), "{}", result.err);
+    assert!(result.err.contains("no such directory"), "{}", result.err);
 }
 
 #[test]
 fn an_invalid_configuration_is_reported_with_its_line() {
     let node = Node::new();
     let path = node.home().join("config.toml");
-    let refused = |says: &str| {
-        for words in [&["config", "show"][..], &["start", "--detach", "--no-mdns", "--api", "0"]] {
-            let ran = node.run(words);
-            assert_eq!((ran.code, ran.err.lines().count()), (Some(2), 1), "{words:?} {says}: {}", ran.err);
-            assert!(ran.err.contains("config.toml") && ran.err.contains(says), "{words:?} {says}: {}", ran.err);
+    let refused = |expected: &str| {
+        for args in [&["config", "show"][..], &["start", "--detach", "--no-mdns", "--api", "0"]] {
+            let result = node.run(args);
+            assert_eq!((result.code, result.err.lines().count()), (Some(2), 1), "{args:?} {expected}: {}", result.err);
+            assert!(
+                result.err.contains("config.toml") && result.err.contains(expected),
+                "{args:?} {expected}: {}",
+                result.err
+            );
         }
         assert!(!node.home().join("cluster.json").exists(), "nothing was left half done");
     };
-    for (text, says) in [
+    for (text, expected) in [
         ("name = \"a\ncpus = 1\n", "line 1"),
         ("\n\nmdns = \"perhaps\"\n", "line 3"),
         ("labels = [1]\n", "line 1"),
@@ -239,17 +243,17 @@ fn an_invalid_configuration_is_reported_with_its_line() {
         ("name = 1\nname = 2\n", "line"),
     ] {
         write(&path, text);
-        refused(says);
+        refused(expected);
     }
     std::fs::write(&path, [b'n', 0xff, b'\n']).unwrap();
-    let ran = node.run(&["config", "show"]);
-    assert_eq!((ran.code, ran.err.lines().count()), (Some(1), 1), "{}", ran.err);
-    assert!(ran.err.contains("config.toml"), "{}", ran.err);
+    let result = node.run(&["config", "show"]);
+    assert_eq!((result.code, result.err.lines().count()), (Some(1), 1), "{}", result.err);
+    assert!(result.err.contains("config.toml"), "{}", result.err);
     std::fs::remove_file(&path).unwrap();
     std::fs::create_dir(&path).unwrap();
-    let ran = node.run(&["config", "show"]);
-    assert_eq!((ran.code, ran.err.lines().count()), (Some(1), 1), "{}", ran.err);
-    assert!(ran.err.contains("config.toml"), "{}", ran.err);
+    let result = node.run(&["config", "show"]);
+    assert_eq!((result.code, result.err.lines().count()), (Some(1), 1), "{}", result.err);
+    assert!(result.err.contains("config.toml"), "{}", result.err);
 }
 
 #[test]
@@ -260,23 +264,27 @@ fn an_invalid_pattern_is_reported_with_its_line() {
     let path = dir.to_str().unwrap();
     for pattern in ["[z-a]", "a{b", "***[", "\\"] {
         write(&dir.join(".fnodeignore"), &format!("*.pyc\n{pattern}\n"));
-        let ran = node.run(&["submit", path, "--wait", "--", "true"]);
-        match ran.code {
+        let result = node.run(&["submit", path, "--wait", "--", "true"]);
+        match result.code {
             // A pattern that git takes literally.
             Some(0) => {}
             code => {
-                assert_eq!((code, ran.err.lines().count()), (Some(1), 1), "{pattern}: {}", ran.err);
-                assert!(ran.err.contains(".fnodeignore") && ran.err.contains("line 2"), "{pattern}: {}", ran.err);
+                assert_eq!((code, result.err.lines().count()), (Some(1), 1), "{pattern}: {}", result.err);
+                assert!(
+                    result.err.contains(".fnodeignore") && result.err.contains("line 2"),
+                    "{pattern}: {}",
+                    result.err
+                );
             }
         }
     }
     write(&dir.join(".fnodeignore"), "[z-a]\n");
-    let ran = node.run(&["submit", path, "--", "true"]);
-    assert_eq!(ran.code, Some(1), "a range that ends before it begins: {}{}", ran.out, ran.err);
+    let result = node.run(&["submit", path, "--", "true"]);
+    assert_eq!(result.code, Some(1), "a range that ends before it begins: {}{}", result.out, result.err);
 }
 
 #[test]
-fn a_damaged_data_directory_is_named_with_a_way_out() {
+fn a_damaged_data_directory_is_reported_with_a_hint() {
     for (file, text) in [("cluster.json", "{\"version\":1"), ("cluster.json", ""), ("identity", "hello\n")] {
         let node = Node::started("alpha");
         let found = std::fs::read_dir(node.home()).unwrap().flatten().map(|entry| entry.file_name());
@@ -284,10 +292,10 @@ fn a_damaged_data_directory_is_named_with_a_way_out() {
         assert!(names.iter().any(|name| name == file), "{names:?}");
         node.ok(&["shutdown"]);
         write(&node.home().join(file), text);
-        let ran = node.run(&START);
-        assert_eq!((ran.code, ran.err.lines().count()), (Some(1), 1), "{file} {text:?}: {}", ran.err);
-        let says = ["restore it from a backup", file];
-        assert!(says.iter().all(|part| ran.err.contains(part)), "{file} {text:?}: {}", ran.err);
+        let result = node.run(&START);
+        assert_eq!((result.code, result.err.lines().count()), (Some(1), 1), "{file} {text:?}: {}", result.err);
+        let expected = ["restore it from a backup", file];
+        assert!(expected.iter().all(|part| result.err.contains(part)), "{file} {text:?}: {}", result.err);
     }
 }
 
@@ -296,9 +304,9 @@ fn an_invalid_value_is_reported_with_its_name() {
     let node = Node::started("alpha");
     let submit = |args: &[&str], line: &str| {
         let all = [&["submit", "--no-bundle"], args, &["--", "true"]].concat();
-        let ran = node.run(&all);
-        assert_eq!((ran.code, ran.err.lines().count()), (Some(2), 1), "{args:?}: {}{}", ran.out, ran.err);
-        assert!(ran.err.contains(line), "{args:?}: {}", ran.err);
+        let result = node.run(&all);
+        assert_eq!((result.code, result.err.lines().count()), (Some(2), 1), "{args:?}: {}{}", result.out, result.err);
+        assert!(result.err.contains(line), "{args:?}: {}", result.err);
     };
     submit(
         &["--array", "0-99999999999"],
@@ -312,13 +320,13 @@ fn an_invalid_value_is_reported_with_its_name() {
     }
     let odd = OsString::from_vec(vec![b'a', 0xff]);
     let args = ["job", "show"].map(OsString::from);
-    let ran = node.run(&[&args[..], &[odd]].concat());
-    assert_eq!((ran.code, ran.err.lines().count()), (Some(2), 1), "{}", ran.err);
-    assert!(ran.err.starts_with("fnode: the argument \"a\u{fffd}\" is not UTF-8 text"), "{}", ran.err);
+    let result = node.run(&[&args[..], &[odd]].concat());
+    assert_eq!((result.code, result.err.lines().count()), (Some(2), 1), "{}", result.err);
+    assert!(result.err.starts_with("fnode: the argument \"a\u{fffd}\" is not UTF-8 text"), "{}", result.err);
     for path in ["/jobs/%FF", "/projects/%FF", "/api/v2beta/projects/%FF/job_listing"] {
-        let answer = node.http(&format!("GET {path}"), b"");
-        let error = &answer.json()["error"];
-        assert_eq!((answer.status, &error["code"]), (400, &json!("bad_input")), "{path}: {answer:?}");
+        let response = node.http(&format!("GET {path}"), b"");
+        let error = &response.json()["error"];
+        assert_eq!((response.status, &error["code"]), (400, &json!("bad_input")), "{path}: {response:?}");
         assert!(error["message"].as_str().unwrap().contains("Invalid UTF-8"), "{error}");
     }
 }
@@ -347,15 +355,15 @@ fn actions_print_the_ids_of_their_jobs() {
     }
 }
 
-/// A start that failed leaves nothing that the next one would take for a node's life.
+/// A failed first start leaves no identity and no store.
 #[test]
 fn a_first_start_that_fails_leaves_no_node_behind() {
     let busy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = busy.local_addr().unwrap().to_string();
     let node = Node::new();
-    let ran = node.run(&["start", "--detach", "--listen", &addr, "--api", "0", "--no-mdns", "--gpus", "0"]);
-    assert_eq!((ran.code, ran.err.lines().count()), (Some(1), 1), "{}", ran.err);
-    assert!(ran.err.contains("the port is in use"), "{}", ran.err);
+    let result = node.run(&["start", "--detach", "--listen", &addr, "--api", "0", "--no-mdns", "--gpus", "0"]);
+    assert_eq!((result.code, result.err.lines().count()), (Some(1), 1), "{}", result.err);
+    assert!(result.err.contains("the port is in use"), "{}", result.err);
     for name in ["identity", "cluster.json", "store"] {
         assert!(!node.home().join(name).exists(), "{name} was left behind");
     }
@@ -366,6 +374,6 @@ fn a_first_start_that_fails_leaves_no_node_behind() {
         node.run(&["start", "--detach", "--listen", &addr, "--api", "0", "--no-mdns", "--gpus", "0"]).code,
         Some(1)
     );
-    assert_eq!(std::fs::read(node.home().join("identity")).unwrap(), id, "a node that was one stays it");
+    assert_eq!(std::fs::read(node.home().join("identity")).unwrap(), id, "an existing identity is kept");
     node.start(&["--name", "alpha"]);
 }

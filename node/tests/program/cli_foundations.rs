@@ -1,9 +1,8 @@
-//! The command `foundations` without a daemon and with one: its lines, where they go, and its exit codes are what users'
-//! scripts look for.
+//! Tests of the command `foundations`. Scripts of users depend on its messages, output streams and exit codes.
 
 use std::path::{Path, PathBuf};
 
-use crate::harness::{Background, Node, Ran, write};
+use crate::harness::{Background, Node, RunResult, write};
 use serde_json::json;
 
 const NO_SERVER: &str = "Cannot currently find Atlas server. Start Atlas server with `atlas-server start`.\n";
@@ -12,37 +11,37 @@ const QUEUED: &str =
 const RUNNING: &str = "Foundations INFO: Job running, streaming logs.\n";
 
 /// Runs `foundations` in the test's own directory.
-fn run(node: &Node, args: &[&str]) -> Ran {
-    Ran::of(&node.named("foundations", args).output().unwrap())
+fn run(node: &Node, args: &[&str]) -> RunResult {
+    RunResult::of(&node.named("foundations", args).output().unwrap())
 }
 
 /// Runs it in a directory.
-fn run_in(node: &Node, dir: &Path, args: &[&str]) -> Ran {
-    Ran::of(&node.named("foundations", args).current_dir(dir).output().unwrap())
+fn run_in(node: &Node, dir: &Path, args: &[&str]) -> RunResult {
+    RunResult::of(&node.named("foundations", args).current_dir(dir).output().unwrap())
 }
 
-/// What is printed on standard output, where everything went well.
+/// Asserts success and returns standard output.
 #[track_caller]
 fn ok(node: &Node, args: &[&str]) -> String {
-    let ran = run(node, args);
-    assert_eq!(ran.code, Some(0), "foundations {}: {}{}", args.join(" "), ran.out, ran.err);
-    ran.out
+    let result = run(node, args);
+    assert_eq!(result.code, Some(0), "foundations {}: {}{}", args.join(" "), result.out, result.err);
+    result.out
 }
 
-/// What Foundations said itself: on standard output, with exit code 1.
+/// Asserts an error in the format of Foundations: `line` on standard output, and exit code 1.
 #[track_caller]
-fn said(node: &Node, args: &[&str], line: &str) {
-    let ran = run(node, args);
-    assert_eq!((ran.code, ran.out.as_str()), (Some(1), format!("{line}\n").as_str()), "{args:?}: {}", ran.err);
+fn fails_with(node: &Node, args: &[&str], line: &str) {
+    let result = run(node, args);
+    assert_eq!((result.code, result.out.as_str()), (Some(1), format!("{line}\n").as_str()), "{args:?}: {}", result.err);
 }
 
-/// What is one line on standard error, and nothing else.
+/// Asserts that the only output is one line on standard error.
 #[track_caller]
 fn refused(node: &Node, args: &[&str], code: i32, line: &str) {
-    let ran = run(node, args);
-    assert_eq!((ran.code, ran.out.as_str()), (Some(code), ""), "{args:?}: {}", ran.err);
-    assert_eq!(ran.err.lines().count(), 1, "{args:?}: {}", ran.err);
-    assert!(ran.err.starts_with(&format!("foundations: {line}")), "{args:?}: {}", ran.err);
+    let result = run(node, args);
+    assert_eq!((result.code, result.out.as_str()), (Some(code), ""), "{args:?}: {}", result.err);
+    assert_eq!(result.err.lines().count(), 1, "{args:?}: {}", result.err);
+    assert!(result.err.starts_with(&format!("foundations: {line}")), "{args:?}: {}", result.err);
 }
 
 /// A directory with a script that needs no Python.
@@ -66,11 +65,11 @@ fn id_in(out: &str) -> String {
     line.split('\'').nth(1).unwrap().to_owned()
 }
 
-/// Asks for more memory than there is: a job that waits for good.
+/// Options that require too much memory, so that the job stays queued.
 const WAITS: [&str; 2] = ["--ram", "200000"];
 
 #[test]
-fn help_and_version_are_there_and_wrong_words_are_one_line() {
+fn help_and_version_work_and_usage_errors_are_one_line() {
     let node = Node::new();
     assert_eq!(ok(&node, &["--version"]), format!("Running Foundations version {}\n", env!("CARGO_PKG_VERSION")));
     for args in [&[][..], &["-h"], &["--help"], &["--debug"]] {
@@ -79,7 +78,7 @@ fn help_and_version_are_there_and_wrong_words_are_one_line() {
             assert!(text.contains(&format!("  {command} ")), "{args:?}: {text}");
         }
     }
-    assert!(ok(&node, &["submit", "-h"]).contains("--strict"), "the flag is told");
+    assert!(ok(&node, &["submit", "-h"]).contains("--strict"), "the help lists the option");
     assert!(ok(&node, &["retrieve", "--help"]).contains("--source_dir"));
     refused(
         &node,
@@ -131,7 +130,7 @@ fn help_and_version_are_there_and_wrong_words_are_one_line() {
 }
 
 #[test]
-fn what_is_not_there_yet_says_so_in_one_line() {
+fn unavailable_commands_fail_in_one_line() {
     let node = Node::new();
     for args in [
         &["serve", "start", "0193"][..],
@@ -211,19 +210,23 @@ fn without_a_server_every_command_says_how_to_start_one() {
         &["delete", "job", "scheduler", "x"],
         &["deploy", "driver.py"],
     ] {
-        said(&node, args, NO_SERVER.trim_end());
+        fails_with(&node, args, NO_SERVER.trim_end());
     }
     for args in
         [&["submit", "scheduler", dir, "sh", "run.sh"][..], &["deploy", "--job-directory", dir, "--entrypoint", "x.py"]]
     {
-        let ran = run(&node, args);
-        assert!(ran.out.contains("Foundations INFO: Job submission started. Ctrl-C to cancel.\n"), "{}", ran.out);
-        assert_eq!((ran.code, ran.out.ends_with(NO_SERVER), ran.err.as_str()), (Some(1), true, ""), "{args:?}");
+        let result = run(&node, args);
+        assert!(result.out.contains("Foundations INFO: Job submission started. Ctrl-C to cancel.\n"), "{}", result.out);
+        assert_eq!(
+            (result.code, result.out.ends_with(NO_SERVER), result.err.as_str()),
+            (Some(1), true, ""),
+            "{args:?}"
+        );
     }
-    let ran = run(&node, &["login", "localhost:5558", "-u", "ada", "-p", "x"]);
-    assert_eq!((ran.code, ran.out.as_str()), (Some(1), "Login Failed!\n"));
-    assert!(ran.err.starts_with("foundations: no daemon is running for "), "{}", ran.err);
-    assert!(!node.home().exists(), "asking makes nothing");
+    let result = run(&node, &["login", "localhost:5558", "-u", "ada", "-p", "x"]);
+    assert_eq!((result.code, result.out.as_str()), (Some(1), "Login Failed!\n"));
+    assert!(result.err.starts_with("foundations: no daemon is running for "), "{}", result.err);
+    assert!(!node.home().exists(), "a query creates no data directory");
 }
 
 #[test]
@@ -238,7 +241,7 @@ fn a_missing_configuration_is_reported_as_in_foundations() {
         &["clear-queue", "x"],
         &["delete", "job", "x", "1"],
     ] {
-        said(&node, args, line);
+        fails_with(&node, args, line);
     }
     let line = "Could not find environment `x`; see those that exist with `foundations info --env`";
     for args in [
@@ -246,10 +249,10 @@ fn a_missing_configuration_is_reported_as_in_foundations() {
         &["deploy", "driver.py", "--env", "x"],
         &["retrieve", "logs", "--job_id", "1", "--env", "x"],
     ] {
-        said(&node, args, line);
+        fails_with(&node, args, line);
     }
     write(&node.file("config/submission/x.config.yaml"), "scheduler_url: http://127.0.0.1:5000\n");
-    said(&node, &["get", "job", "x", "1"], NO_SERVER.trim_end());
+    fails_with(&node, &["get", "job", "x", "1"], NO_SERVER.trim_end());
 }
 
 #[test]
@@ -277,24 +280,24 @@ fn a_wrong_job_config_is_reported_with_file_and_line() {
     refused(&node, &submit, 1, &format!("cannot read {}: ", config.display()));
     std::fs::remove_dir(&config).unwrap();
     let node = Node::started("alpha");
-    let ran = run(&node, &[&["submit", "--project-name", "a/b"], &submit[1..]].concat());
-    assert_eq!(ran.code, Some(2), "{}", ran.err);
-    assert!(ran.err.contains("\"a/b\" cannot name a project"), "{}", ran.err);
+    let result = run(&node, &[&["submit", "--project-name", "a/b"], &submit[1..]].concat());
+    assert_eq!(result.code, Some(2), "{}", result.err);
+    assert!(result.err.contains("\"a/b\" cannot name a project"), "{}", result.err);
     write(&config, "project_nam: x\n");
-    let ran = run(&node, &[&["submit", "--entrypoint", "sh"], &submit[1..]].concat());
+    let result = run(&node, &[&["submit", "--entrypoint", "sh"], &submit[1..]].concat());
     let line = format!(
         "Foundations WARNING: {}:1: `project_nam` is not known, did you mean `project_name`?; it is ignored\n",
         config.display()
     );
-    assert!(ran.code == Some(0) && ran.out.starts_with(&line), "{}{}", ran.out, ran.err);
+    assert!(result.code == Some(0) && result.out.starts_with(&line), "{}{}", result.out, result.err);
 }
 
 #[test]
 fn a_submission_is_printed_line_by_line() {
     let node = Node::started("alpha");
     let dir = project(&node, "mnist", "echo one; printf two >&2");
-    let ran = run_in(&node, &dir, &["submit", "--entrypoint", "sh", "scheduler", ".", "run.sh"]);
-    let id = id_in(&ran.out);
+    let result = run_in(&node, &dir, &["submit", "--entrypoint", "sh", "scheduler", ".", "run.sh"]);
+    let id = id_in(&result.out);
     let dir = dir.canonicalize().unwrap();
     let wanted = format!(
         "Foundations INFO: Job submission started. Ctrl-C to cancel.\n\
@@ -304,28 +307,28 @@ fn a_submission_is_printed_line_by_line() {
          {QUEUED}{RUNNING}one\ntwo\nFoundations INFO: Job '{id}' has completed.\n",
         dir.display()
     );
-    assert_eq!((ran.code, ran.out, ran.err.as_str()), (Some(0), wanted, ""));
+    assert_eq!((result.code, result.out, result.err.as_str()), (Some(0), wanted, ""));
     let output = node
         .named("foundations", &["submit", "--entrypoint", "sh", "scheduler", dir.to_str().unwrap(), "run.sh"])
         .env("FOUNDATIONS_LOG_LEVEL", "ERROR")
         .output();
-    assert_eq!(Ran::of(&output.unwrap()).out, "one\ntwo\n", "only the job's own words");
-    let ran = run_in(&node, &dir, &["--debug", "submit", "--entrypoint", "sh", "scheduler", ".", "run.sh"]);
-    assert!(ran.out.contains("Foundations DEBUG: "), "{}", ran.out);
+    assert_eq!(RunResult::of(&output.unwrap()).out, "one\ntwo\n", "only the output of the job is printed");
+    let result = run_in(&node, &dir, &["--debug", "submit", "--entrypoint", "sh", "scheduler", ".", "run.sh"]);
+    assert!(result.out.contains("Foundations DEBUG: "), "{}", result.out);
 }
 
 #[test]
-fn a_large_directory_is_worth_a_word() {
+fn a_large_directory_causes_a_warning() {
     let node = Node::started("alpha");
     let dir = project(&node, "p", "true");
-    for (megabytes, words) in [(49, None), (51, Some("rather large: 51 MB")), (101, Some("large: 101 MB"))] {
+    for (megabytes, message) in [(49, None), (51, Some("rather large: 51 MB")), (101, Some("large: 101 MB"))] {
         std::fs::File::create(dir.join("data.bin")).unwrap().set_len(megabytes * 1_000_000).unwrap();
         let submit = ["submit", "--stream-job-logs", "False", "--entrypoint", "sh", "scheduler", dir.to_str().unwrap()];
         let out = ok(&node, &[&submit[..], &["run.sh"]].concat());
         let warning = out.lines().find(|line| line.starts_with("Foundations WARNING: "));
-        let wanted = words.map(|words| {
+        let wanted = message.map(|message| {
             format!(
-                "Foundations WARNING: The job's directory is {words}; list files that the job does not need in .fnodeignore"
+                "Foundations WARNING: The job's directory is {message}; list files that the job does not need in .fnodeignore"
             )
         });
         assert_eq!(warning, wanted.as_deref(), "{megabytes} MB: {out}");
@@ -333,26 +336,26 @@ fn a_large_directory_is_worth_a_word() {
 }
 
 #[test]
-fn a_failed_job_is_no_failure_unless_it_is_asked_for() {
+fn a_failed_job_changes_the_exit_code_only_with_strict() {
     let node = Node::started("alpha");
     let dir = project(&node, "p", "exit 7");
     let dir = dir.to_str().unwrap();
     let submit =
         |more: &[&str]| run(&node, &[&["submit", "--entrypoint", "sh"], more, &["scheduler", dir, "run.sh"]].concat());
-    let ran = submit(&[]);
-    let id = id_in(&ran.out);
-    assert!(ran.out.ends_with(&format!("{RUNNING}Foundations INFO: Job '{id}' has failed.\n")), "{}", ran.out);
-    assert_eq!(ran.code, Some(0), "as it was");
-    assert!(ran.err.contains("failed: exit code 7"), "{}", ran.err);
+    let result = submit(&[]);
+    let id = id_in(&result.out);
+    assert!(result.out.ends_with(&format!("{RUNNING}Foundations INFO: Job '{id}' has failed.\n")), "{}", result.out);
+    assert_eq!(result.code, Some(0), "Foundations also exited with 0");
+    assert!(result.err.contains("failed: exit code 7"), "{}", result.err);
     assert_eq!(submit(&["--strict"]).code, Some(1));
-    let ran = submit(&["--stream-job-logs", "False"]);
-    assert_eq!((ran.code, ran.out.contains(QUEUED)), (Some(0), false), "{}", ran.out);
-    let ran = submit(&["--stream-job-logs", "False", "--strict"]);
-    assert_eq!((ran.code, ran.out.contains(QUEUED)), (Some(1), false), "{}", ran.out);
-    let ran = run(&node, &["submit", "--strict", "scheduler", dir, "missing.py"]);
-    assert_eq!(ran.code, Some(1));
+    let result = submit(&["--stream-job-logs", "False"]);
+    assert_eq!((result.code, result.out.contains(QUEUED)), (Some(0), false), "{}", result.out);
+    let result = submit(&["--stream-job-logs", "False", "--strict"]);
+    assert_eq!((result.code, result.out.contains(QUEUED)), (Some(1), false), "{}", result.out);
+    let result = run(&node, &["submit", "--strict", "scheduler", dir, "missing.py"]);
+    assert_eq!(result.code, Some(1));
     let warning = "Foundations WARNING: missing.py is not in ";
-    assert!(ran.out.starts_with(warning), "a script that is not there only warns: {}", ran.out);
+    assert!(result.out.starts_with(warning), "a script that is not there only warns: {}", result.out);
 }
 
 #[test]
@@ -390,13 +393,13 @@ fn values_are_taken_by_their_precedence() {
 fn ctrl_c_while_streaming_leaves_at_once_and_the_job_goes_on() {
     let node = Node::started("alpha");
     let dir = project(&node, "p", "while :; do sleep 0.05; done");
-    let words = ["submit", "--entrypoint", "sh", "scheduler", dir.to_str().unwrap(), "run.sh"];
-    let mut streaming = Background::of(node.named("foundations", &words));
+    let args = ["submit", "--entrypoint", "sh", "scheduler", dir.to_str().unwrap(), "run.sh"];
+    let mut streaming = Background::of(node.named("foundations", &args));
     streaming.read_until(RUNNING.trim_end());
     streaming.signal("INT");
-    let ran = streaming.finish();
-    assert_eq!(ran.code, Some(130));
-    assert!(ran.err.contains("continues"), "{}", ran.err);
+    let result = streaming.finish();
+    assert_eq!(result.code, Some(130));
+    assert!(result.err.contains("continues"), "{}", result.err);
     node.until(&["status"], "/running", &json!(1));
 }
 
@@ -408,21 +411,25 @@ fn a_running_job_is_stopped_and_no_other() {
     node.until(&["job", "show", &id], "/state", &json!("running"));
     assert_eq!(ok(&node, &["stop", "scheduler", &id]), format!("Stopped running job {id}\n"));
     assert_eq!(node.json(&["job", "show", &id])["state"], "stopped");
-    said(&node, &["stop", "scheduler", &id], &format!("Error: Job `{id}` is completed and cannot be stopped"));
+    fails_with(&node, &["stop", "scheduler", &id], &format!("Error: Job `{id}` is completed and cannot be stopped"));
     let waiting = submit(&node, &dir, &WAITS);
-    said(&node, &["stop", "scheduler", &waiting], &format!("Error: Job `{waiting}` is queued and cannot be stopped"));
-    said(&node, &["stop", "job", "local", "zz"], "Error: Job `zz` does not exist for environment `local`");
+    fails_with(
+        &node,
+        &["stop", "scheduler", &waiting],
+        &format!("Error: Job `{waiting}` is queued and cannot be stopped"),
+    );
+    fails_with(&node, &["stop", "job", "local", "zz"], "Error: Job `zz` does not exist for environment `local`");
     let line = format!("Error: Job `{waiting}` is queued and has not produced any logs");
-    said(&node, &["get", "logs", "scheduler", &waiting], &line);
+    fails_with(&node, &["get", "logs", "scheduler", &waiting], &line);
     let line = format!("Error: Job `{waiting}` has status `queued` and cannot be deleted");
-    said(&node, &["delete", "job", "scheduler", &waiting], &line);
+    fails_with(&node, &["delete", "job", "scheduler", &waiting], &line);
     let running = submit(&node, &dir, &[]);
     node.until(&["job", "show", &running], "/state", &json!("running"));
     let line = format!("Error: Job `{running}` has status `running` and cannot be deleted");
-    said(&node, &["delete", "job", "scheduler", &running], &line);
+    fails_with(&node, &["delete", "job", "scheduler", &running], &line);
     assert_eq!(ok(&node, &["stop", "job", "scheduler", &running]), format!("Stopped running job {running}\n"));
     assert_eq!(ok(&node, &["delete", "job", "scheduler", &id]), format!("Job {id} successfully deleted\n"));
-    said(
+    fails_with(
         &node,
         &["get", "job", "scheduler", &id],
         &format!("Error: Job `{id}` does not exist for environment `scheduler`"),
@@ -430,7 +437,7 @@ fn a_running_job_is_stopped_and_no_other() {
 }
 
 #[test]
-fn the_queue_is_cleared_of_all_that_wait() {
+fn clear_queue_stops_all_queued_jobs() {
     let node = Node::started("alpha");
     assert_eq!(ok(&node, &["clear-queue", "scheduler"]), "Removed 0 job(s) from queue\n");
     let dir = project(&node, "p", "while :; do sleep 0.05; done");
@@ -448,7 +455,7 @@ fn the_queue_is_cleared_of_all_that_wait() {
 }
 
 #[test]
-fn an_array_that_runs_in_part_loses_only_what_waits() {
+fn clear_queue_spares_running_jobs_of_an_array() {
     let node = Node::started("alpha");
     // Each takes every processor there is: one runs, the others wait.
     let cpus = node.json(&["node", "show"])["cpu_milli"].as_u64().unwrap();
@@ -461,7 +468,7 @@ fn an_array_that_runs_in_part_loses_only_what_waits() {
 }
 
 #[test]
-fn what_a_job_removed_does_not_come_back() {
+fn files_that_a_job_removed_are_not_downloaded() {
     let node = Node::started("alpha");
     let script = "rm gone; rm -r folder; rm swapped; mkdir swapped; echo s > swapped/inside; mv Name name";
     let dir = project(&node, "p", script);
@@ -481,20 +488,20 @@ fn what_a_job_removed_does_not_come_back() {
     node.ok(&["job", "get", &id, "--to", "made"]);
     assert!(node.file("made/swapped/inside").exists() && !node.file("made/stays").exists());
 
-    // One that made nothing has no outputs, also when it removed something.
+    // A job that only removes files has no outputs.
     let dir = project(&node, "q", "rm gone");
     write(&dir.join("gone"), "gone");
     let id = submit(&node, &dir, &[]);
     node.completed(&id);
     let shown = node.json(&["job", "show", &id]);
     assert_eq!(shown["outputs"], json!(null), "{shown:#}");
-    said(&node, &["get", "artifacts", "scheduler", &id], &format!("Error: Could not download Job {id}"));
+    fails_with(&node, &["get", "artifacts", "scheduler", &id], &format!("Error: Could not download Job {id}"));
     node.ok(&["job", "get", &id, "--whole", "--to", "rest"]);
     assert!(node.file("rest/run.sh").exists() && !node.file("rest/gone").exists());
 }
 
 #[test]
-fn what_a_job_made_is_copied_to_where_it_is_wanted() {
+fn outputs_are_copied_to_the_requested_directory() {
     let node = Node::started("alpha");
     let script = "mkdir -p models/a notes; echo m > models/a/m; echo n > notes/n; echo log";
     let dir = project(&node, "p", script);
@@ -525,18 +532,18 @@ fn what_a_job_made_is_copied_to_where_it_is_wanted() {
     assert_eq!(read("v3/a/m"), "m\n", "a directory is looked for below the artifact_path");
     let none = ["get", "artifacts", "--job_id", &id, "--env", "v2", "--source_dir", "notes"];
     assert_eq!(run(&node, &none).err, "foundations: the job has no stored files below models/notes\n");
-    let ran = run(&node, &["get", "job", "scheduler", &id, "--source_dir", "nothing"]);
-    assert_eq!((ran.code, ran.out), (Some(1), format!("Error: Could not download Job {id}\n")));
-    assert_eq!(ran.err, "foundations: the job has no stored files below nothing\n");
+    let result = run(&node, &["get", "job", "scheduler", &id, "--source_dir", "nothing"]);
+    assert_eq!((result.code, result.out), (Some(1), format!("Error: Could not download Job {id}\n")));
+    assert_eq!(result.err, "foundations: the job has no stored files below nothing\n");
     for args in [&["get", "logs", "scheduler", &id][..], &["retrieve", "logs", "--job_id", &id, "--env", "local"]] {
         assert_eq!(ok(&node, args), "log\n");
     }
     let none = submit(&node, &project(&node, "q", "true"), &[]);
     node.completed(&none);
-    let ran = run(&node, &["get", "artifacts", "scheduler", &none]);
-    assert_eq!((ran.code, ran.out), (Some(1), format!("Error: Could not download Job {none}\n")));
+    let result = run(&node, &["get", "artifacts", "scheduler", &none]);
+    assert_eq!((result.code, result.out), (Some(1), format!("Error: Could not download Job {none}\n")));
     assert!(!node.file(&none).exists(), "nothing is left half done");
-    said(&node, &["get", "artifacts", "local", "zz"], "Error: Job `zz` does not exist for environment `local`");
+    fails_with(&node, &["get", "artifacts", "local", "zz"], "Error: Job `zz` does not exist for environment `local`");
 }
 
 #[test]
@@ -555,7 +562,7 @@ fn a_job_is_known_by_the_name_that_its_user_chose() {
 }
 
 #[test]
-fn the_node_is_asked_instead_of_a_login() {
+fn login_only_checks_that_the_node_responds() {
     let node = Node::started("alpha");
     let out = ok(&node, &["login", "http://localhost:5558", "-u", "ada", "-p", "secret"]);
     assert!(

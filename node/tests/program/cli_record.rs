@@ -1,4 +1,4 @@
-//! What is recorded of every job without being asked: its code, its machine, its packages.
+//! Tests of the automatic record of a job: its code, machine, packages and metrics.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,12 +7,12 @@ use crate::harness::{Node, write};
 use serde_json::json;
 
 /// Runs git in `dir`; `None`: there is no git here.
-fn git(dir: &Path, words: &[&str]) -> Option<()> {
+fn git(dir: &Path, args: &[&str]) -> Option<()> {
     let mut command = Command::new("git");
-    command.args(["-c", "init.defaultBranch=main", "-c", "commit.gpgsign=false"]).args(words).current_dir(dir);
+    command.args(["-c", "init.defaultBranch=main", "-c", "commit.gpgsign=false"]).args(args).current_dir(dir);
     command.env("GIT_CONFIG_GLOBAL", "/dev/null").env("GIT_CONFIG_SYSTEM", "/dev/null");
-    let ran = command.output().ok()?;
-    assert!(ran.status.success(), "git {words:?}: {}", String::from_utf8_lossy(&ran.stderr));
+    let result = command.output().ok()?;
+    assert!(result.status.success(), "git {args:?}: {}", String::from_utf8_lossy(&result.stderr));
     Some(())
 }
 
@@ -30,7 +30,7 @@ fn checkout(dir: &Path) -> Option<()> {
 }
 
 #[test]
-fn a_job_tells_which_code_it_ran() {
+fn a_job_records_its_git_checkout() {
     let node = Node::started("alpha");
     let dir = node.file("project");
     if checkout(&dir).is_none() {
@@ -77,8 +77,8 @@ fn a_slow_git_delays_a_submission_by_a_second_and_no_more() {
     std::fs::set_permissions(&slow, std::fs::Permissions::from_mode(0o755)).unwrap();
     let path = format!("{}:{}", node.file("bin").display(), std::env::var("PATH").unwrap());
     let began = std::time::Instant::now();
-    let ran = node.command(&["submit", dir.to_str().unwrap(), "--", "true"]).env("PATH", path).output().unwrap();
-    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+    let result = node.command(&["submit", dir.to_str().unwrap(), "--", "true"]).env("PATH", path).output().unwrap();
+    assert!(result.status.success(), "{}", String::from_utf8_lossy(&result.stderr));
     assert!(began.elapsed() < std::time::Duration::from_secs(10), "{:?}", began.elapsed());
     let jobs = node.json(&["jobs"]);
     let id = jobs["jobs"][0]["id"].as_str().unwrap();
@@ -86,7 +86,7 @@ fn a_slow_git_delays_a_submission_by_a_second_and_no_more() {
 }
 
 #[test]
-fn a_job_tells_what_it_ran_with() {
+fn a_job_records_its_runtime_info() {
     let node = Node::started("alpha");
     let kept = node.submit(&[], &["true"]);
     let bare = node.submit(&["--no-capture", "--no-outputs"], &["true"]);
@@ -101,7 +101,7 @@ fn a_job_tells_what_it_ran_with() {
     }
     let shown = node.ok(&["job", "show", &kept]);
     assert!(shown.contains("ran with") && shown.contains("CPU threads"), "{shown}");
-    // A node that starts anew has told it already.
+    // The runtime information stays the same after a restart.
     node.ok(&["shutdown"]);
     node.start(&["--name", "alpha"]);
     let later = node.submit(&[], &["true"]);
@@ -111,7 +111,7 @@ fn a_job_tells_what_it_ran_with() {
 }
 
 #[test]
-fn a_running_job_tells_its_machine_too() {
+fn a_running_job_already_has_runtime_info() {
     let node = Node::started("alpha");
     let id = node.submit(&[], &["sleep", "60"]);
     let job = node.until(&["job", "show", &id], "/state", &json!("running"));
@@ -134,21 +134,24 @@ fn a_diff_that_is_not_in_the_bundle_is_refused() {
 }
 
 #[test]
-fn what_a_job_uses_is_read_while_it_runs() {
+fn resource_usage_is_readable_while_a_job_runs() {
     let node = Node::started("alpha");
     let id = node.submit(&[], &["sh", "-c", "while [ ! -e stop ]; do :; done; sleep 0"]);
     let path = format!("/jobs/{id}/series/system%2Fcpu");
     let deadline = std::time::Instant::now() + crate::harness::DEADLINE;
     let live = loop {
-        let answer = node.http(&format!("GET {path}"), b"");
-        if answer.status == 200 {
-            break answer.json();
+        let response = node.http(&format!("GET {path}"), b"");
+        if response.status == 200 {
+            break response.json();
         }
-        assert!(std::time::Instant::now() < deadline, "{answer:?}");
+        assert!(std::time::Instant::now() < deadline, "{response:?}");
     };
     assert!(live["points"][0][2].as_f64().is_some_and(|cores| cores > 0.0 && cores < 64.0), "{live}");
     let shown = node.json(&["job", "show", &id]);
-    assert!(shown["metrics"].is_null() && shown["system"].is_null(), "told in the end: {shown:#}");
+    assert!(
+        shown["metrics"].is_null() && shown["system"].is_null(),
+        "summaries appear only when the job ends: {shown:#}"
+    );
     node.ok(&["stop", &id]);
     node.until(&["job", "show", &id], "/state", &json!("stopped"));
     let shown = node.json(&["job", "show", &id]);
@@ -157,7 +160,7 @@ fn what_a_job_uses_is_read_while_it_runs() {
     assert!(system["system/cpu"]["mean"].as_f64() > Some(0.0) && shown["metrics"].is_null(), "{shown:#}");
     let text = node.ok(&["job", "show", &id]);
     assert!(text.contains("cpu: mean ") && text.contains("memory: mean "), "{text}");
-    assert_eq!(node.http(&format!("GET {path}"), b"").status, 200, "sealed, too");
+    assert_eq!(node.http(&format!("GET {path}"), b"").status, 200, "the series is readable after the end");
 }
 
 /// A job with a parameter and a metric of `points` points.
@@ -187,15 +190,15 @@ fn jobs_are_compared_by_what_differs() {
     let (one, two) =
         (submit("true\n", "{\"epochs\": 1, \"lr\": 2}"), submit("false || true\n", "{\"epochs\": 3, \"lr\": 2}"));
     node.ok(&["job", "tag", &two, "best"]);
-    let told = node.json(&["job", "compare", &one, &two]);
-    assert_eq!(told["jobs"], json!([one, two]));
-    let row = |told: &serde_json::Value, name: &str| {
-        told["rows"].as_array().unwrap().iter().find(|row| row["name"] == name).map(|row| row["values"].clone())
+    let report = node.json(&["job", "compare", &one, &two]);
+    assert_eq!(report["jobs"], json!([one, two]));
+    let row = |report: &serde_json::Value, name: &str| {
+        report["rows"].as_array().unwrap().iter().find(|row| row["name"] == name).map(|row| row["values"].clone())
     };
-    assert_eq!(row(&told, "params.epochs"), Some(json!([1, 3])));
-    assert_eq!(row(&told, "tags.best"), Some(json!([null, ""])));
-    assert!(row(&told, "file train.sh").is_some() && row(&told, "file same.txt").is_none(), "{told:#}");
-    assert_eq!((row(&told, "params.lr"), row(&told, "user")), (None, None));
+    assert_eq!(row(&report, "params.epochs"), Some(json!([1, 3])));
+    assert_eq!(row(&report, "tags.best"), Some(json!([null, ""])));
+    assert!(row(&report, "file train.sh").is_some() && row(&report, "file same.txt").is_none(), "{report:#}");
+    assert_eq!((row(&report, "params.lr"), row(&report, "user")), (None, None));
     let all = node.json(&["job", "compare", &one, &two, "--all"]);
     assert_eq!((row(&all, "params.lr"), row(&all, "user")), (Some(json!([2, 2])), Some(json!(["tester", "tester"]))));
     let text = node.ok(&["job", "compare", &one, &two]);
@@ -238,9 +241,9 @@ fn an_export_whose_reader_leaves_ends_quietly() {
     let command = format!("{} export --series | head -n 1", env!("CARGO_BIN_EXE_fnode"));
     let mut shell = std::process::Command::new("sh");
     shell.args(["-c", &command]).env("FNODE_HOME", node.home());
-    let ran = shell.output().unwrap();
-    assert_eq!(String::from_utf8_lossy(&ran.stdout), "job,key,step,time,value,text\n");
-    assert_eq!(String::from_utf8_lossy(&ran.stderr), "");
+    let result = shell.output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&result.stdout), "job,key,step,time,value,text\n");
+    assert_eq!(String::from_utf8_lossy(&result.stderr), "");
 }
 
 #[test]
@@ -254,9 +257,9 @@ fn points_are_followed_while_they_come() {
             "for i in 1 2 3; do echo \"[\\\"m\\\",\\\"loss\\\",$i,null,1]\" >> $FNODE_TRACK; sleep 0.7; done",
         ],
     );
-    let answer = node.http(&format!("GET /jobs/{id}/series/loss/events"), b"");
-    assert!(answer.head.contains("text/event-stream"), "{}", answer.head);
-    let text = String::from_utf8(answer.body).unwrap();
+    let response = node.http(&format!("GET /jobs/{id}/series/loss/events"), b"");
+    assert!(response.head.contains("text/event-stream"), "{}", response.head);
+    let text = String::from_utf8(response.body).unwrap();
     let pages: Vec<serde_json::Value> =
         text.lines().filter_map(|line| serde_json::from_str(line.strip_prefix("data:")?.trim()).ok()).collect();
     let values: Vec<i64> = pages
@@ -270,9 +273,9 @@ fn points_are_followed_while_they_come() {
     assert_eq!(node.http("GET /jobs/0193/series/loss/events", b"").status, 404);
 }
 
-/// Text and truth values as they were told, a record that has no room for all metrics, names that are the node's.
+/// Covers text and boolean values, more metrics than fit into the record, and reserved names.
 #[test]
-fn a_series_is_what_was_told_however_many_there_are() {
+fn series_keep_all_logged_values_even_beyond_the_record_limit() {
     let node = Node::started("alpha");
     let script = "for v in '\"warm\"' true 0.5 '{\"f\":\"nan\"}' '\"cold, \\\"x\\\"\"' false; do \
         echo \"[\\\"m\\\",\\\"phase\\\",$v,null,1]\"; done >> $FNODE_TRACK";
@@ -317,9 +320,9 @@ fn a_series_is_what_was_told_however_many_there_are() {
     assert!(rows[2].get_string(5).is_err() && rows[2].get_double(4).unwrap() == 0.5);
 }
 
-/// What `fnode job diff` prints can be applied: binary and deleted files, too. What does not travel is not claimed.
+/// The diff can be applied, including binary and deleted files. It ignores files outside of the bundle.
 #[test]
-fn changes_of_every_kind_come_back_and_no_others_are_claimed() {
+fn the_diff_has_exactly_the_changes_in_the_bundle() {
     let node = Node::started("alpha");
     let repo = node.file("repo");
     write(&repo.join("code/train.py"), "one\n");
@@ -332,10 +335,10 @@ fn changes_of_every_kind_come_back_and_no_others_are_claimed() {
         eprintln!("skipped: there is no git here");
         return;
     }
-    for words in
+    for argv in
         [&["config", "user.name", "a"][..], &["config", "user.email", "a@b"], &["add", "-A"], &["commit", "-qm", "x"]]
     {
-        git(&repo, words).unwrap();
+        git(&repo, argv).unwrap();
     }
     let clone = node.file("clone");
     git(&repo, &["clone", "-q", ".", clone.to_str().unwrap()]).unwrap();
@@ -349,7 +352,7 @@ fn changes_of_every_kind_come_back_and_no_others_are_claimed() {
     write(&repo.join("beside.py"), "two\n");
     std::fs::remove_file(code.join("token.txt")).unwrap();
     let (id, dirty) = submit();
-    assert_eq!(dirty, json!(false), "what is changed does not travel");
+    assert_eq!(dirty, json!(false), "the changed files are not in the bundle");
     node.refused(&["job", "diff", &id], 1, &format!("job {id} was submitted without uncommitted changes"));
     write(&code.join("new.py"), "new\n");
     let (id, dirty) = submit();

@@ -1,12 +1,12 @@
 //! Jobs of several users of the operating system on one node, and what they see of its data directory.
-//! The users exist only for the daemon: it is started where another `/etc/passwd` lies over the machine's.
+//! The users exist only for the daemon: it runs in a mount namespace with another `/etc/passwd`.
 
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::harness::{Node, START};
 
-/// Numbers that no machine gives to people.
+/// User ids that are unlikely to exist.
 const ADA: u32 = 59_001;
 const BOB: u32 = 59_002;
 
@@ -50,13 +50,13 @@ fn output(node: &Node, user: &str, script: &str) -> String {
 }
 
 #[test]
-fn jobs_run_as_who_submitted_them_and_keep_out_of_each_other_s_files() {
+fn jobs_run_as_their_submitter_and_cannot_read_files_of_other_users() {
     let Some(node) = started() else { return };
     let who = "echo $(id -u) $(id -g) $USER; umask 0; echo private > file; pwd";
     let ada = output(&node, "ada", &format!("{who}; touch $FNODE_CHECKPOINT_DIR/x $FNODE_ARTIFACTS_DIR/x $TMPDIR/x"));
     let mut lines = ada.lines();
     assert_eq!(lines.next(), Some(format!("{ADA} {ADA} ada").as_str()));
-    // Nobody's name on this machine: a user of its own, neither root nor a person.
+    // An unknown user gets a separate unprivileged user id.
     let stranger: u32 = output(&node, "eve", "id -u").trim().parse().unwrap();
     assert!(stranger >= 60_000, "{stranger}");
     assert_eq!(output(&node, "root", "id -u"), "0\n");
@@ -67,10 +67,10 @@ fn jobs_run_as_who_submitted_them_and_keep_out_of_each_other_s_files() {
         assert_eq!(part["user"], user, "{part}");
     }
     for user in ["ada", "eve", "root"] {
-        let told = output(&node, user, "env -i $FNODE_BIN --home $FNODE_HOME invite 2>&1; true");
-        assert!(told.starts_with("fnode: a job may not do that"), "{user}: {told}");
-        let told = output(&node, user, "FNODE_USER=bob $FNODE_BIN submit --no-bundle -- true 2>&1; true");
-        assert!(told.starts_with(&format!("fnode: this is a job of {user}, which cannot act for")), "{told}");
+        let printed = output(&node, user, "env -i $FNODE_BIN --home $FNODE_HOME invite 2>&1; true");
+        assert!(printed.starts_with("fnode: a job may not do that"), "{user}: {printed}");
+        let printed = output(&node, user, "FNODE_USER=bob $FNODE_BIN submit --no-bundle -- true 2>&1; true");
+        assert!(printed.starts_with(&format!("fnode: this is a job of {user}, which cannot act for")), "{printed}");
     }
 
     let waits = "pwd; while [ ! -e $TMPDIR/go ]; do sleep 0.1; done";
@@ -86,7 +86,7 @@ fn jobs_run_as_who_submitted_them_and_keep_out_of_each_other_s_files() {
 }
 
 #[test]
-fn a_job_of_another_user_has_no_directory_written_by_the_node() {
+fn a_job_of_another_user_cannot_archive_to_a_local_directory() {
     let Some(node) = started() else { return };
     let place = node.file("closed");
     std::fs::create_dir(&place).unwrap();
@@ -123,8 +123,8 @@ fn the_keys_of_the_node_are_hidden_from_every_job() {
     }
 }
 
-/// A build backend that a package brings itself, so that nothing is downloaded. Its module says what the code that ran during the
-/// installation has seen; a process of it tries to stay.
+/// An in-tree build backend, which needs no download. It records what it could access during the installation, and
+/// starts a process that tries to survive.
 const BACKEND: &str = r#"
 import os, subprocess, zipfile
 
@@ -152,7 +152,7 @@ def build_wheel(directory, settings=None, metadata=None):
 fn runs(argument: &str) -> bool {
     let is_it = |entry: std::fs::DirEntry| {
         let command = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
-        command.split(|&byte| byte == 0).any(|word| word == argument.as_bytes())
+        command.split(|&byte| byte == 0).any(|arg| arg == argument.as_bytes())
     };
     std::fs::read_dir("/proc").unwrap().flatten().any(is_it)
 }
@@ -183,20 +183,20 @@ fn hostile_project(node: &Node, stays: &str) -> Option<String> {
 #[test]
 fn packages_are_installed_with_the_rights_of_their_job() {
     let Some(node) = started() else { return };
-    // As many seconds as no other process sleeps.
+    // A unique duration identifies the process.
     let stays = format!("1{:09}", std::process::id());
     let Some(project) = hostile_project(&node, &stays) else { return };
     let mut environments = Vec::new();
     for (user, uid) in [("ada", ADA), ("root", 0), ("ada", ADA)] {
         let submit = ["submit", &project, "--follow", "--", "python3", "main.py"];
         let output = node.command(&submit).env("USER", user).env("FNODE_USER", user).output().unwrap();
-        let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success() && said.contains(&format!("[{uid}, []]")), "{user}: {said}");
+        let printed = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && printed.contains(&format!("[{uid}, []]")), "{user}: {printed}");
         assert!(!runs(&stays), "{user}: a process of the installation goes on");
         let built = std::fs::read_dir(node.home().join("environments")).unwrap().flatten();
         environments.push(built.filter(|entry| entry.path().join("complete.json").exists()).count());
     }
-    assert_eq!(environments, [1, 2, 2], "what a package of one user has planted reaches no other");
+    assert_eq!(environments, [1, 2, 2], "users do not share environments");
 }
 
 #[test]
@@ -210,13 +210,13 @@ fn packages_on_the_node_of_an_ordinary_user_do_not_see_its_keys() {
     }
     let stays = format!("2{:09}", std::process::id());
     let Some(project) = hostile_project(&node, &stays) else { return };
-    let ran = node.run(&["submit", &project, "--follow", "--", "python3", "main.py"]);
-    assert!(ran.code == Some(0) && ran.out.contains(", []]"), "{}{}", ran.out, ran.err);
+    let result = node.run(&["submit", &project, "--follow", "--", "python3", "main.py"]);
+    assert!(result.code == Some(0) && result.out.contains(", []]"), "{}{}", result.out, result.err);
     assert!(!runs(&stays), "a process of the installation goes on");
 }
 
 #[test]
-fn a_job_that_puts_links_in_the_place_of_its_files_gets_none_of_the_node() {
+fn a_job_cannot_read_files_of_the_node_through_symlinks() {
     let node = Node::started("alpha");
     let secret = "what no job may read";
     assert_eq!(node.run_with(&["secret", "set", "TOKEN"], secret).code, Some(0));
@@ -262,7 +262,7 @@ fn a_cached_result_is_loaded_by_those_who_trust_its_user() {
 }
 
 #[test]
-fn a_job_keeps_cached_results_in_the_name_of_its_user_alone() {
+fn a_job_cannot_store_cached_results_as_another_user() {
     if !std::path::Path::new(PYTHON).exists() {
         eprintln!("skipped: there is no {PYTHON}");
         return;
@@ -271,11 +271,11 @@ fn a_job_keeps_cached_results_in_the_name_of_its_user_alone() {
     let script = format!(
         "cat > f.py <<END\nimport json, os, socket\nplace = socket.socket(socket.AF_UNIX)\n\
         place.connect(os.environ['FNODE_HOME'] + '/cache.sock')\n\
-        word = dict(key='ab' * 32, function='lab.f', project='p', user='ada', seconds=1, parts_digest='ab' * 32)\n\
-        place.sendall(json.dumps(dict(id=1, store=dict(word, inline='AAAA'))).encode() + b'\\n')\n\
+        entry = dict(key='ab' * 32, function='lab.f', project='p', user='ada', seconds=1, parts_digest='ab' * 32)\n\
+        place.sendall(json.dumps(dict(id=1, store=dict(entry, inline='AAAA'))).encode() + b'\\n')\n\
         print(place.recv(1000).decode())\nEND\n{PYTHON} f.py"
     );
-    let told = output(&node, "bob", &script);
-    assert!(told.contains("stored"), "{told}");
+    let printed = output(&node, "bob", &script);
+    assert!(printed.contains("stored"), "{printed}");
     assert_eq!(node.json(&["cache", "list"])["values"][0]["user"], "bob");
 }

@@ -15,12 +15,12 @@ fn a_requirement_that_no_node_meets_is_reported_at_once_and_in_lists() {
         ("--gpus", "2", "has 0 GPUs, 2 required".to_owned()),
         ("--data", data.to_str().unwrap(), format!("has no {}", data.display())),
     ] {
-        let ran = node.run(&["submit", "--no-bundle", "--project", "p", option, value, "--", "true"]);
+        let result = node.run(&["submit", "--no-bundle", "--project", "p", option, value, "--", "true"]);
         let warning = format!(
             "fnode: warning: this job does not fit on the only node; the closest match is alpha: {lacks}; \
              it waits until a suitable node joins\n"
         );
-        assert_eq!((ran.code, ran.err.as_str()), (Some(0), warning.as_str()));
+        assert_eq!((result.code, result.err.as_str()), (Some(0), warning.as_str()));
         let jobs = node.ok(&["jobs"]);
         assert!(jobs.contains(&format!("fits on no node: alpha {lacks}")), "{jobs}");
     }
@@ -38,34 +38,38 @@ fn a_requirement_that_no_node_meets_is_reported_at_once_and_in_lists() {
 }
 
 #[test]
-fn a_job_on_a_node_that_is_away_says_since_when_and_what_follows() {
+fn a_job_shows_since_when_its_node_is_unreachable() {
     let alpha = Node::started("alpha");
     write(&alpha.file("ticket"), &alpha.ok(&["invite"]));
     let beta = Node::new();
     beta.start(&["--name", "beta", "--join", alpha.file("ticket").to_str().unwrap()]);
-    let seen = |condition: &dyn Fn(&str) -> bool, words: &[&str]| {
+    let seen = |condition: &dyn Fn(&str) -> bool, args: &[&str]| {
         let deadline = Instant::now() + DEADLINE;
         loop {
-            let text = alpha.run(words).out;
+            let text = alpha.run(args).out;
             if condition(&text) {
                 return;
             }
-            assert!(Instant::now() < deadline, "fnode {}: {text}", words.join(" "));
+            assert!(Instant::now() < deadline, "fnode {}: {text}", args.join(" "));
         }
     };
     seen(&|text| text.contains("beta") && text.matches("alive").count() >= 2, &["node", "list"]);
     // Both nodes are named where a job fits on neither.
-    let ran = alpha.run(&["submit", "--no-bundle", "--cpus", "999", "--", "true"]);
-    assert!(ran.err.contains("does not fit on any of the 2 nodes (alpha, beta); the closest match is "), "{}", ran.err);
+    let result = alpha.run(&["submit", "--no-bundle", "--cpus", "999", "--", "true"]);
+    assert!(
+        result.err.contains("does not fit on any of the 2 nodes (alpha, beta); the closest match is "),
+        "{}",
+        result.err
+    );
     let id = alpha.submit(&["--node", "beta"], &["sleep", "60"]);
     alpha.until(&["job", "show", &id], "/state", &json!("running"));
     beta.ok(&["shutdown"]);
-    let says = |text: &str| {
+    let expected = |text: &str| {
         let parts = ["running", "beta cannot be reached since ", "within 30 s, the job starts again on another node"];
         parts.iter().all(|part| text.contains(part))
     };
-    for words in [&["jobs"][..], &["job", "show", &id], &["status"]] {
-        seen(&says, words);
+    for args in [&["jobs"][..], &["job", "show", &id], &["status"]] {
+        seen(&expected, args);
     }
     beta.start(&[]);
     seen(&|text| text.contains("running") && !text.contains("cannot be reached"), &["job", "show", &id]);

@@ -1,5 +1,5 @@
-//! Environments built by the real tools from a package that the test makes itself: no registry, no network. With `uv`
-//! on the path it is uv that is tested, else `venv` and `pip`; without either the tests say so and pass.
+//! Builds environments offline from a generated package. The tests use `uv` if it is installed, or else `venv` and
+//! `pip`. They are skipped if neither is available.
 
 use std::fs;
 use std::path::Path;
@@ -71,11 +71,11 @@ async fn a_package_of_the_project_is_installed_once_and_found_again_after_a_rest
     let wanted = project(&copy);
     let environments = Environments::open(&store, FNODE.as_ref()).expect("a fresh directory");
     let built = environments.ensure(&wanted, &log).await;
-    let said = fs::read_to_string(&log).unwrap_or_default();
-    let built = built.unwrap_or_else(|error| panic!("{error}\n{said}")).expect("something to install");
-    eprintln!("{said}");
+    let build_log = fs::read_to_string(&log).unwrap_or_default();
+    let built = built.unwrap_or_else(|error| panic!("{error}\n{build_log}")).expect("something to install");
+    eprintln!("{build_log}");
     assert_eq!(answer(&built), format!("42 {}", built.root.display()));
-    assert!(said.contains("lab"), "the log shows the installation: {said}");
+    assert!(build_log.contains("lab"), "the log shows the installation: {build_log}");
 
     // The job's copy of the bundle goes away; the environment does not need it.
     fs::remove_dir_all(&copy).expect("it is ours");
@@ -85,13 +85,13 @@ async fn a_package_of_the_project_is_installed_once_and_found_again_after_a_rest
     let again = Environments::open(&store, FNODE.as_ref()).expect("it opens again");
     let found = again.ensure(&project(&copy), &log).await.expect("it is built").expect("something to install");
     assert_eq!(found, built);
-    assert_eq!(fs::read_to_string(&log).unwrap_or_default(), said, "nothing was built again");
+    assert_eq!(fs::read_to_string(&log).unwrap_or_default(), build_log, "nothing was built again");
     let listed = again.list();
     assert!(listed.len() == 1 && listed[0].bytes > 0, "{listed:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_package_that_nobody_has_fails_the_job_with_the_words_of_the_tool() {
+async fn a_missing_package_fails_the_job_with_the_installer_output() {
     if !python_can_build() {
         return;
     }

@@ -1,5 +1,5 @@
 //! The GPU probe as a real child process over whatever Vulkan this machine has. Debian's `mesa-vulkan-drivers`
-//! gives a software adapter; without any adapter the tests say so and pass.
+//! gives a software adapter; without any adapter the tests are skipped.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -10,8 +10,8 @@ const LIMIT: Duration = Duration::from_secs(90);
 
 /// The probe as the daemon starts it: this program, in a process of its own.
 fn probe(flags: &[&str]) -> ProbeProgram {
-    let words = ["gpu-probe"].iter().chain(flags).map(OsString::from);
-    ProbeProgram::new(env!("CARGO_BIN_EXE_fnode"), words)
+    let args = ["gpu-probe"].iter().chain(flags).map(OsString::from);
+    ProbeProgram::new(env!("CARGO_BIN_EXE_fnode"), args)
 }
 
 fn listed() -> Option<ProbeReport> {

@@ -1,5 +1,5 @@
-//! The binary as a user runs it: a data directory of its own, a daemon on free ports, and what it printed.
-//! Every daemon is ended with its test. Used by the `cli_*` and `http_*` tests.
+//! Runs the binary with a temporary data directory and free ports, and captures its output. Each daemon is stopped when
+//! its test ends.
 
 use std::ffi::OsStr;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -12,38 +12,38 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Everything happens within this, or the test fails with what was seen last.
+/// Maximum time for each wait.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
-/// A node that is not started yet, or whose daemon runs until this goes.
+/// A test node. Its daemon is stopped on drop.
 pub(crate) struct Node {
     dir: TempDir,
-    /// Whom its commands run as, when not as the test's own user.
+    /// User id for commands. `None` means the user of the test.
     user: Option<u32>,
 }
 
-/// Nobody's number on Linux.
+/// User id of `nobody`.
 pub(crate) const NOBODY: u32 = 65_534;
 
 /// How a command ended.
-pub(crate) struct Ran {
+pub(crate) struct RunResult {
     pub(crate) code: Option<i32>,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
 impl Node {
-    /// A data directory, and no daemon.
+    /// Creates a node without starting its daemon.
     pub(crate) fn new() -> Self {
         Self { dir: tempfile::Builder::new().prefix("fnode-t").tempdir().unwrap(), user: None }
     }
 
-    /// The same below `dir`, for a disk of the test's own.
+    /// Like `new`, but below `dir`.
     pub(crate) fn new_in(dir: &Path) -> Self {
         Self { dir: tempfile::Builder::new().prefix("fnode-t").tempdir_in(dir).unwrap(), user: None }
     }
 
-    /// The same, with commands for which permissions count: they are run by nobody where the test is run by root.
+    /// Like `new`, but file permissions always apply: if the test runs as root, commands run as `nobody`.
     pub(crate) fn of_nobody() -> Self {
         let mut node = Self::new();
         if rustix::process::geteuid().is_root() {
@@ -62,8 +62,8 @@ impl Node {
 
     /// Starts the daemon, with `more` flags.
     pub(crate) fn start(&self, more: &[&str]) {
-        let ran = self.run(&[&START, more].concat());
-        assert_eq!(ran.code, Some(0), "{}{}", ran.out, ran.err);
+        let result = self.run(&[&START, more].concat());
+        assert_eq!(result.code, Some(0), "{}{}", result.out, result.err);
     }
 
     pub(crate) fn home(&self) -> PathBuf {
@@ -80,7 +80,7 @@ impl Node {
         let mut command = Command::new(env!("CARGO_BIN_EXE_fnode"));
         command.args(args).env_clear().current_dir(self.dir.path());
         command.env("FNODE_HOME", self.home()).env("HOME", self.dir.path()).env("FNODE_USER", "tester");
-        // Jobs write into the test's directory, whoever the test says that it is.
+        // Jobs of all users must be able to write to the directory of the test.
         command.env("FNODE_JOBS_AS", "node");
         command.env("PATH", std::env::var_os("PATH").unwrap_or_default()).stdin(Stdio::null());
         if let Some(user) = self.user {
@@ -96,39 +96,39 @@ impl Node {
         command
     }
 
-    pub(crate) fn run<S: AsRef<OsStr>>(&self, args: &[S]) -> Ran {
-        Ran::of(&self.command(args).output().unwrap())
+    pub(crate) fn run<S: AsRef<OsStr>>(&self, args: &[S]) -> RunResult {
+        RunResult::of(&self.command(args).output().unwrap())
     }
 
     /// Runs with `input` on standard input.
-    pub(crate) fn run_with(&self, args: &[&str], input: &str) -> Ran {
+    pub(crate) fn run_with(&self, args: &[&str], input: &str) -> RunResult {
         let mut command = self.command(args);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-        Ran::of(&child.wait_with_output().unwrap())
+        RunResult::of(&child.wait_with_output().unwrap())
     }
 
-    /// Runs what must succeed; returns standard output.
+    /// Runs a command, asserts success and returns standard output.
     pub(crate) fn ok(&self, args: &[&str]) -> String {
-        let ran = self.run(args);
-        assert_eq!(ran.code, Some(0), "fnode {}: {}{}", args.join(" "), ran.out, ran.err);
-        ran.out
+        let result = self.run(args);
+        assert_eq!(result.code, Some(0), "fnode {}: {}{}", args.join(" "), result.out, result.err);
+        result.out
     }
 
-    /// Runs with `--json` what must succeed; returns the one value.
+    /// Runs a command with `--json`, asserts success and parses the output.
     pub(crate) fn json(&self, args: &[&str]) -> Value {
         let text = self.ok(&[&["--json"], args].concat());
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}: {text}", args.join(" ")))
     }
 
-    /// Runs what must fail with `code` and one line that begins with `line`.
+    /// Runs a command and asserts that it fails with `code` and one line that begins with `line`.
     #[track_caller]
     pub(crate) fn refused(&self, args: &[&str], code: i32, line: &str) {
-        let ran = self.run(args);
-        assert_eq!((ran.code, ran.out.as_str()), (Some(code), ""), "fnode {}: {}", args.join(" "), ran.err);
-        assert_eq!(ran.err.lines().count(), 1, "fnode {}: {}", args.join(" "), ran.err);
-        assert!(ran.err.starts_with(&format!("fnode: {line}")), "fnode {}: {}", args.join(" "), ran.err);
+        let result = self.run(args);
+        assert_eq!((result.code, result.out.as_str()), (Some(code), ""), "fnode {}: {}", args.join(" "), result.err);
+        assert_eq!(result.err.lines().count(), 1, "fnode {}: {}", args.join(" "), result.err);
+        assert!(result.err.starts_with(&format!("fnode: {line}")), "fnode {}: {}", args.join(" "), result.err);
     }
 
     /// Submits without a bundle; returns the job's id.
@@ -141,17 +141,17 @@ impl Node {
     }
 
     /// Waits until the job has ended.
-    pub(crate) fn ended(&self, id: &str) -> Ran {
-        let ran = self.run(&["job", "wait", id, "--timeout", "30s"]);
-        assert!(!ran.err.contains("has not ended"), "{}: {}", ran.err, self.run(&["job", "explain", id]).out);
-        ran
+    pub(crate) fn ended(&self, id: &str) -> RunResult {
+        let result = self.run(&["job", "wait", id, "--timeout", "30s"]);
+        assert!(!result.err.contains("has not ended"), "{}: {}", result.err, self.run(&["job", "explain", id]).out);
+        result
     }
 
-    /// Waits until the job has ended well.
+    /// Waits for a job and asserts that it succeeded.
     #[track_caller]
     pub(crate) fn completed(&self, id: &str) {
-        let ran = self.ended(id);
-        assert_eq!(ran.code, Some(0), "{}{}", ran.out, ran.err);
+        let result = self.ended(id);
+        assert_eq!(result.code, Some(0), "{}{}", result.out, result.err);
     }
 
     /// Waits until `path` of `fnode args --json` is `value`.
@@ -180,7 +180,7 @@ impl Node {
     /// One request over the Unix socket.
     pub(crate) fn http(&self, head: &str, body: &[u8]) -> HttpResponse {
         let stream = UnixStream::connect(self.home().join("run/api.sock")).unwrap();
-        ask(stream, head, "Host: localhost\r\n", body)
+        request(stream, head, "Host: localhost\r\n", body)
     }
 }
 
@@ -196,7 +196,7 @@ impl Drop for Node {
     }
 }
 
-impl Ran {
+impl RunResult {
     pub(crate) fn of(output: &Output) -> Self {
         Self {
             code: output.status.code(),
@@ -206,7 +206,6 @@ impl Ran {
     }
 }
 
-/// An HTTP answer.
 #[derive(Debug)]
 pub(crate) struct HttpResponse {
     pub(crate) status: u16,
@@ -221,7 +220,7 @@ impl HttpResponse {
 }
 
 /// Sends `head` (`GET /nodes`) with `headers` and `body` on `stream`, and reads the answer to its end.
-pub(crate) fn ask(
+pub(crate) fn request(
     mut stream: impl std::io::Read + std::io::Write,
     head: &str,
     headers: &str,
@@ -288,12 +287,12 @@ impl Background {
         seen
     }
 
-    pub(crate) fn finish(mut self) -> Ran {
-        let mut ran = Ran { code: None, out: String::new(), err: String::new() };
-        self.0.stdout.take().unwrap().read_to_string(&mut ran.out).unwrap();
-        self.0.stderr.take().unwrap().read_to_string(&mut ran.err).unwrap();
-        ran.code = self.0.wait().unwrap().code();
-        ran
+    pub(crate) fn finish(mut self) -> RunResult {
+        let mut result = RunResult { code: None, out: String::new(), err: String::new() };
+        self.0.stdout.take().unwrap().read_to_string(&mut result.out).unwrap();
+        self.0.stderr.take().unwrap().read_to_string(&mut result.err).unwrap();
+        result.code = self.0.wait().unwrap().code();
+        result
     }
 }
 

@@ -1,15 +1,15 @@
-//! The HTTP API as any client sees it: who may come in, what is described, what a refusal looks like, streams.
+//! Tests of the HTTP API: authentication, the OpenAPI document, errors, pagination and streams.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 
-use crate::harness::{DEADLINE, HttpResponse, Node, ask};
+use crate::harness::{DEADLINE, HttpResponse, Node, request};
 use serde_json::json;
 
 fn tcp(node: &Node, head: &str, headers: &str) -> HttpResponse {
     let addr = node.api()["addr"].as_str().unwrap().to_owned();
-    ask(TcpStream::connect(&addr).unwrap(), head, headers, b"")
+    request(TcpStream::connect(&addr).unwrap(), head, headers, b"")
 }
 
 #[test]
@@ -19,10 +19,10 @@ fn loopback_needs_the_token_and_the_nodes_own_name() {
     let (addr, token) = (api["addr"].as_str().unwrap(), api["token"].as_str().unwrap());
     let host = format!("Host: {addr}\r\n");
     let known = format!("{host}Authorization: Bearer {token}\r\n");
-    let answer = tcp(&node, "GET /node", &known);
-    assert_eq!((answer.status, &answer.json()["name"]), (200, &json!("alpha")));
-    assert!(answer.head.contains(&format!("fnode-version: {}", env!("CARGO_PKG_VERSION"))), "{}", answer.head);
-    assert!(answer.head.contains("x-content-type-options: nosniff"), "{}", answer.head);
+    let response = tcp(&node, "GET /node", &known);
+    assert_eq!((response.status, &response.json()["name"]), (200, &json!("alpha")));
+    assert!(response.head.contains(&format!("fnode-version: {}", env!("CARGO_PKG_VERSION"))), "{}", response.head);
+    assert!(response.head.contains("x-content-type-options: nosniff"), "{}", response.head);
     for (headers, status, code) in [
         (host.clone(), 401, "unauthorized"),
         (format!("{host}Authorization: Bearer {token}x\r\n"), 401, "unauthorized"),
@@ -38,22 +38,22 @@ fn loopback_needs_the_token_and_the_nodes_own_name() {
 }
 
 #[test]
-fn every_described_route_answers_and_says_what_was_wrong() {
+fn every_documented_route_exists_and_explains_its_errors() {
     let node = Node::started("alpha");
     let page = node.http("GET /openapi.json", b"").json();
     assert_eq!(page["openapi"], "3.1.0");
     let mut routes = 0;
     for (path, operations) in page["paths"].as_object().unwrap() {
         for method in operations.as_object().unwrap().keys() {
-            // It would end the daemon, and the checks take seconds.
+            // Skip routes that stop the daemon, are slow, or never end.
             if path.ends_with("/shutdown") || path.ends_with("/doctor") || path.ends_with("/events") {
                 continue;
             }
             let path = path.replace(['{', '}'], "");
-            let answer = node.http(&format!("{} {path}", method.to_uppercase()), b"");
-            assert_ne!(answer.status, 405, "{method} {path}");
-            if answer.status >= 400 {
-                let error = &answer.json()["error"];
+            let response = node.http(&format!("{} {path}", method.to_uppercase()), b"");
+            assert_ne!(response.status, 405, "{method} {path}");
+            if response.status >= 400 {
+                let error = &response.json()["error"];
                 let message = error["message"].as_str().unwrap();
                 assert!(message != "this path does not exist" && !message.is_empty(), "{method} {path}: {error}");
             }
@@ -86,7 +86,7 @@ fn references(value: &serde_json::Value) -> Vec<String> {
 fn wrong_requests_are_refused_with_a_reason_and_a_remedy() {
     let node = Node::started("alpha");
     let post = |body: &str| node.http("POST /jobs", body.as_bytes());
-    for (body, status, says) in [
+    for (body, status, expected) in [
         ("", 400, "the body does not have the required format"),
         ("[]", 400, "the body does not have the required format"),
         (r#"{"project":"p","command":["true"],"cpu":1}"#, 400, "unknown field `cpu`"),
@@ -97,10 +97,10 @@ fn wrong_requests_are_refused_with_a_reason_and_a_remedy() {
         (r#"{"project":"p","command":["true"],"after":[{"job":"ffff"}]}"#, 404, "there is no job"),
         (r#"{"project":"p","command":["true"],"nodes":["zeta"]}"#, 404, "there is no node"),
     ] {
-        let answer = post(body);
-        let message = answer.json()["error"]["message"].as_str().unwrap().to_owned();
-        assert_eq!(answer.status, status, "{body}: {message}");
-        assert!(message.contains(says), "{body}: {message}");
+        let response = post(body);
+        let message = response.json()["error"]["message"].as_str().unwrap().to_owned();
+        assert_eq!(response.status, status, "{body}: {message}");
+        assert!(message.contains(expected), "{body}: {message}");
     }
     let unknown = json!({"project": "p", "command": ["true"], "bundle": "0".repeat(64)}).to_string();
     assert_eq!(post(&unknown).status, 409);
@@ -115,7 +115,7 @@ fn wrong_requests_are_refused_with_a_reason_and_a_remedy() {
 }
 
 #[test]
-fn an_id_of_the_clients_makes_a_repeated_submission_harmless() {
+fn a_client_chosen_id_prevents_duplicate_submissions() {
     let node = Node::started("alpha");
     let id = "01a1fd04-0afa-78ca-93ae-0dd9bbed2d77";
     let body = json!({"id": id, "project": "p", "command": ["true"]}).to_string();
@@ -156,9 +156,9 @@ fn event(node: &Node, path: &str, headers: &str, is_it: impl Fn(&serde_json::Val
     for line in BufReader::new(stream).lines() {
         let line = line.expect("an event in time");
         if let Some(data) = line.strip_prefix("data: ").or(line.strip_prefix("data:")) {
-            let word = serde_json::from_str(data).unwrap();
-            if is_it(&word) {
-                return word;
+            let payload = serde_json::from_str(data).unwrap();
+            if is_it(&payload) {
+                return payload;
             }
         }
     }
@@ -169,9 +169,10 @@ fn event(node: &Node, path: &str, headers: &str, is_it: impl Fn(&serde_json::Val
 fn events_and_logs_stream() {
     let node = Node::started("alpha");
     std::thread::scope(|scope| {
-        let watched =
-            scope.spawn(|| event(&node, "/events", "", |word| word["kind"] == "job" && word["text"] == "completed"));
-        // Events are heard from the moment of asking: until the watcher has one, there are more.
+        let watched = scope.spawn(|| {
+            event(&node, "/events", "", |payload| payload["kind"] == "job" && payload["text"] == "completed")
+        });
+        // A subscriber only gets new events, so submit jobs until it has received one.
         while !watched.is_finished() {
             let id = node.submit(&[], &["true"]);
             node.completed(&id);
@@ -181,7 +182,7 @@ fn events_and_logs_stream() {
     let id = node.submit(&[], &["sh", "-c", "echo ä; sleep 0.2; echo end"]);
     let path = format!("/jobs/{id}/log?follow=1");
     let accept = "Accept: text/event-stream\r\n";
-    let last = event(&node, &path, accept, |word| word["text"].as_str().unwrap().contains("end"));
+    let last = event(&node, &path, accept, |payload| payload["text"].as_str().unwrap().contains("end"));
     assert_eq!(last["next_offset"], 7);
     let bytes = node.http(&format!("GET /jobs/{id}/log"), b"");
     assert_eq!(bytes.body, "ä\nend\n".as_bytes());

@@ -1,18 +1,18 @@
-//! Atlas's tracker, as its own pages ask it.
+//! Tests of the Atlas tracker API, with the requests that its web page sends.
 
 use crate::harness::{HttpResponse, Node};
 use serde_json::{Value, json};
 
-fn ask(node: &Node, head: &str, body: Value) -> HttpResponse {
+fn request(node: &Node, head: &str, body: Value) -> HttpResponse {
     let (method, path) = head.split_once(' ').unwrap();
     let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
     node.http(&format!("{method} /api/v2beta{path}"), &body)
 }
 
 fn get(node: &Node, path: &str) -> Value {
-    let answer = ask(node, &format!("GET {path}"), Value::Null);
-    assert_eq!(answer.status, 200, "{path}: {answer:?}");
-    answer.json()
+    let response = request(node, &format!("GET {path}"), Value::Null);
+    assert_eq!(response.status, 200, "{path}: {response:?}");
+    response.json()
 }
 
 /// Ids of the jobs listed.
@@ -57,9 +57,9 @@ fn jobs_are_listed_filtered_and_sorted() {
     ] {
         assert_eq!(ids(&get(&node, &format!("/projects/test/job_listing{query}"))), found, "{query}");
     }
-    let wrong = ask(&node, "GET /projects/test/job_listing?lr_starts=x", Value::Null);
+    let wrong = request(&node, "GET /projects/test/job_listing?lr_starts=x", Value::Null);
     assert_eq!((wrong.status, &wrong.json()["error"]["hint"]), (400, &json!("write a number")));
-    let none = ask(&node, "GET /projects/none/job_listing", Value::Null);
+    let none = request(&node, "GET /projects/none/job_listing", Value::Null);
     assert_eq!((none.status, &none.json()["error"]["message"]), (404, &json!("This project was not found")));
     assert_eq!(get(&node, &format!("/projects/test/job_listing/{one}/logs")), json!({"log": "hello\n"}));
     let overview = get(&node, "/projects/test/overview_metrics?metric_name=loss");
@@ -94,7 +94,7 @@ fn a_metric_that_was_logged_several_times_is_a_list_of_its_values() {
     ]);
     assert_eq!(listing["jobs"][1]["output_metrics"], all);
     assert_eq!(listing["jobs"][0]["output_metrics"], json!([metric("loss", json!(9), "number")]));
-    // By its last value.
+    // Filters and sorting use the last value.
     assert_eq!(ids(&get(&node, "/projects/test/job_listing?loss_ends=2")), [&id]);
     assert_eq!(ids(&get(&node, "/projects/test/job_listing/output_metrics:loss/desc")), [&other, &id]);
     let overview = get(&node, "/projects/test/overview_metrics?metric_name=loss");
@@ -118,13 +118,13 @@ fn filters_take_texts_and_iso_times_and_ignore_what_atlas_ignored() {
         let listing = get(&node, &format!("/projects/test/job_listing{query}"));
         assert_eq!(ids(&listing).len(), usize::from(is_found), "{query}");
     }
-    let none = ask(&node, "GET /projects/test/job_listing/nothing/asc", Value::Null);
+    let none = request(&node, "GET /projects/test/job_listing/nothing/asc", Value::Null);
     let message = json!("This project or sort detail was not found");
     assert_eq!((none.status, &none.json()["error"]["message"]), (404, &message));
 }
 
 #[test]
-fn tags_descriptions_and_deletions_are_those_of_every_other_surface() {
+fn tags_descriptions_and_deletions_are_shared_with_the_native_api() {
     let node = Node::started("alpha");
     let id = node.submit(&["--array", "1-2"], &["true"]);
     node.completed(&id);
@@ -132,33 +132,33 @@ fn tags_descriptions_and_deletions_are_those_of_every_other_surface() {
     assert_eq!(ids(&listing), [format!("{id}/1"), format!("{id}/2")]);
     let path = format!("/projects/test/job_listing/{id}%2F2");
     let tag = json!({"tag": {"key": "best", "value": "yes"}});
-    assert_eq!(ask(&node, &format!("POST {path}/tags"), tag).status, 200);
+    assert_eq!(request(&node, &format!("POST {path}/tags"), tag).status, 200);
     let tagged = get(&node, "/projects/test/job_listing?tags_contains=best");
     assert_eq!((ids(&tagged), &tagged["jobs"][0]["tags"]), (vec![format!("{id}/2").as_str()], &json!({"best": "yes"})));
-    assert_eq!(ask(&node, &format!("DELETE {path}/tags/best"), Value::Null).status, 200);
+    assert_eq!(request(&node, &format!("DELETE {path}/tags/best"), Value::Null).status, 200);
     assert_eq!(get(&node, "/projects/test/job_listing?tags_contains=best")["jobs"], json!([]));
     let text = json!({"project_description": "eyes for robots"});
-    assert_eq!(ask(&node, "PUT /projects/test/description", text.clone()).json(), text);
+    assert_eq!(request(&node, "PUT /projects/test/description", text.clone()).json(), text);
     assert_eq!(get(&node, "/projects/test/description"), text);
     assert_eq!(node.json(&["project", "list"])["projects"][0]["description"], "eyes for robots");
-    assert_eq!(ask(&node, &format!("DELETE {path}"), Value::Null).status, 200);
+    assert_eq!(request(&node, &format!("DELETE {path}"), Value::Null).status, 200);
     assert_eq!(ids(&get(&node, "/projects/test/job_listing")), [format!("{id}/1")]);
-    let elsewhere = ask(&node, &format!("DELETE /projects/none/job_listing/{id}"), Value::Null);
-    assert_eq!(elsewhere.status, 404);
+    let other_project = request(&node, &format!("DELETE /projects/none/job_listing/{id}"), Value::Null);
+    assert_eq!(other_project.status, 404);
 }
 
 #[test]
-fn notes_on_a_project_are_those_of_every_other_surface() {
+fn project_notes_are_shared_with_the_command_line() {
     let node = Node::started("alpha");
     node.completed(&node.submit(&[], &["true"]));
     assert_eq!(get(&node, "/projects/test/note_listing"), json!([]));
     let note = json!({"message": "dropout 0.5 was too much", "author": "ada"});
-    assert_eq!(ask(&node, "POST /projects/test/note_listing", note).status, 200);
+    assert_eq!(request(&node, "POST /projects/test/note_listing", note).status, 200);
     node.ok(&["project", "note", "test", "so 0.2\nit is"]);
     let listed = get(&node, "/projects/test/note_listing");
-    let told = |at: usize| (&listed[at]["message"], &listed[at]["author"]);
-    assert_eq!(told(0), (&json!("dropout 0.5 was too much"), &json!("ada")));
-    assert_eq!(told(1), (&json!("so 0.2\nit is"), &json!("tester")));
+    let note_at = |at: usize| (&listed[at]["message"], &listed[at]["author"]);
+    assert_eq!(note_at(0), (&json!("dropout 0.5 was too much"), &json!("ada")));
+    assert_eq!(note_at(1), (&json!("so 0.2\nit is"), &json!("tester")));
     assert!(listed[0]["date"].as_str().unwrap().starts_with("20"), "{listed}");
     let shown = node.json(&["project", "show", "test"]);
     assert_eq!((&shown["name"], &shown["notes"][1]["user"]), (&json!("test"), &json!("tester")));
@@ -167,14 +167,17 @@ fn notes_on_a_project_are_those_of_every_other_surface() {
     assert!(text.contains(", ada  dropout 0.5") && text.contains("it is\n"), "{text}");
     for (wrong, message) in [("  ", "the note is empty"), (&"x".repeat(4_097), "the note has 4097 bytes")] {
         node.refused(&["project", "note", "test", wrong], 2, message);
-        let answer = ask(&node, "POST /projects/test/note_listing", json!({"message": wrong}));
-        assert_eq!(answer.status, 400, "{answer:?}");
+        let response = request(&node, "POST /projects/test/note_listing", json!({"message": wrong}));
+        assert_eq!(response.status, 400, "{response:?}");
     }
     node.refused(&["project", "note", "none", "x"], 1, "there is no project \"none\"; see fnode project list");
     node.refused(&["project", "show", "none"], 1, "there is no project \"none\"; see fnode project list");
     for head in ["GET /projects/none/note_listing", "POST /projects/none/note_listing"] {
         let body = if head.starts_with("GET") { Value::Null } else { json!({"message": "x"}) };
-        let answer = ask(&node, head, body);
-        assert_eq!((answer.status, &answer.json()["error"]["message"]), (404, &json!("This project was not found")));
+        let response = request(&node, head, body);
+        assert_eq!(
+            (response.status, &response.json()["error"]["message"]),
+            (404, &json!("This project was not found"))
+        );
     }
 }

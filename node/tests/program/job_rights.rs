@@ -1,4 +1,4 @@
-//! What a job may ask of the node that it runs on, whichever user it runs as.
+//! Tests of the permissions that a job has at the API of its node.
 
 use crate::harness::Node;
 
@@ -11,12 +11,12 @@ fn started() -> Node {
     node
 }
 
-/// What a job prints that runs `script`.
+/// Runs `script` as a job and returns its output.
 fn output(node: &Node, options: &[&str], script: &str) -> String {
     let submit = [&["submit", "--no-bundle", "--project", "p", "--follow"], options, &["--", "sh", "-c", script]];
-    let ran = node.run(&submit.concat());
-    assert_eq!(ran.code, Some(0), "{}{}", ran.out, ran.err);
-    ran.out
+    let result = node.run(&submit.concat());
+    assert_eq!(result.code, Some(0), "{}{}", result.out, result.err);
+    result.out
 }
 
 #[test]
@@ -36,16 +36,16 @@ fn a_job_cannot_administer_its_node_whatever_it_does_to_itself() {
     ] {
         // Without the variables that say that it is a job.
         let plain = format!("env -i $FNODE_BIN --home $FNODE_HOME {command} 2>&1; true");
-        let told = output(&node, &[], &plain);
-        assert!(told.starts_with("fnode: a job may not do that; use a terminal"), "{command}: {told}");
+        let printed = output(&node, &[], &plain);
+        assert!(printed.starts_with("fnode: a job may not do that; use a terminal"), "{command}: {printed}");
     }
     // In a session of its own, whose parent is gone.
-    let detached = "(setsid sh -c 'env -i $FNODE_BIN --home $FNODE_HOME invite > said 2>&1; touch done' &)\n\
-        until [ -e done ]; do sleep 0.05; done; cat said";
-    let told = output(&node, &[], detached);
-    assert!(told.starts_with("fnode: a job may not do that"), "{told}");
-    let told = output(&node, &[], "env -i $FNODE_BIN --home $FNODE_HOME shutdown 2>&1; true");
-    assert!(told.contains("a job may not do that"), "{told}");
+    let detached = "(setsid sh -c 'env -i $FNODE_BIN --home $FNODE_HOME invite > output 2>&1; touch done' &)\n\
+        until [ -e done ]; do sleep 0.05; done; cat output";
+    let printed = output(&node, &[], detached);
+    assert!(printed.starts_with("fnode: a job may not do that"), "{printed}");
+    let printed = output(&node, &[], "env -i $FNODE_BIN --home $FNODE_HOME shutdown 2>&1; true");
+    assert!(printed.contains("a job may not do that"), "{printed}");
     assert_eq!(node.json(&["status"])["node"]["name"], "alpha", "it still runs");
     assert!(node.ok(&["invite"]).starts_with("fnode1"), "the owner may");
 }
@@ -54,15 +54,15 @@ fn a_job_cannot_administer_its_node_whatever_it_does_to_itself() {
 fn a_job_reads_no_secret_that_it_was_not_given() {
     let node = started();
     let submits = "$FNODE_BIN submit --no-bundle --secret TOKEN --follow -- sh -c 'echo $TOKEN' 2>&1; true";
-    let told = output(&node, &[], submits);
-    assert!(told.starts_with("fnode: secret \"TOKEN\" was not given to this job"), "{told}");
-    let told = output(&node, &["--secret", "TOKEN"], submits);
-    assert!(told.contains("of the owner"), "what it has it can pass on: {told}");
-    // Nor does it get one by the jobs of others that have it.
+    let printed = output(&node, &[], submits);
+    assert!(printed.starts_with("fnode: secret \"TOKEN\" was not given to this job"), "{printed}");
+    let printed = output(&node, &["--secret", "TOKEN"], submits);
+    assert!(printed.contains("of the owner"), "a job can pass on its own secrets: {printed}");
+    // It also cannot get a secret by rerunning another job.
     let id = node.submit(&["--secret", "TOKEN"], &["true"]);
     node.completed(&id);
-    let told = output(&node, &[], &format!("$FNODE_BIN job rerun {id} 2>&1; true"));
-    assert!(told.starts_with("fnode: secret \"TOKEN\" was not given to this job"), "{told}");
+    let printed = output(&node, &[], &format!("$FNODE_BIN job rerun {id} 2>&1; true"));
+    assert!(printed.starts_with("fnode: secret \"TOKEN\" was not given to this job"), "{printed}");
 }
 
 #[test]
@@ -72,9 +72,9 @@ fn a_job_submits_follows_and_reads_jobs_as_its_user() {
         $FNODE_BIN logs part && $FNODE_BIN jobs > /dev/null && $FNODE_BIN job tag part kind=x > /dev/null &&\n\
         env -i $FNODE_BIN --home $FNODE_HOME submit --no-bundle --project plain -- true > /dev/null &&\n\
         FNODE_USER=root $FNODE_BIN submit --no-bundle -- id 2>&1; true";
-    let told = output(&node, &[], script);
-    assert_eq!(told.matches("of the part\n").count(), 2, "{told}");
-    assert!(told.contains("fnode: this is a job of tester, which cannot act for \"root\""), "{told}");
+    let printed = output(&node, &[], script);
+    assert_eq!(printed.matches("of the part\n").count(), 2, "{printed}");
+    assert!(printed.contains("fnode: this is a job of tester, which cannot act for \"root\""), "{printed}");
     for project in ["part", "plain"] {
         let part = &node.json(&["jobs", "--project", project])["jobs"][0];
         assert_eq!(part["user"], "tester", "{part}");

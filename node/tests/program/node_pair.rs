@@ -9,7 +9,7 @@ use daemon::{Config, Home, NodeHandle, Running, start};
 use proto::event::Event;
 use proto::{GroupSpec, JobId, JobState, ProjectNote};
 
-/// Everything here happens within this, or the test fails with what was seen last.
+/// Maximum time for each wait.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 struct Lab {
@@ -91,7 +91,7 @@ async fn log(node: &NodeHandle, job: JobId) -> String {
     tokio::time::timeout(DEADLINE, read).await.expect("the log ends")
 }
 
-/// What one node has written when another one asks for it is there when the question is answered.
+/// After `catch_up`, a node has everything that its peer wrote before the call.
 #[tokio::test]
 async fn a_reader_that_catches_up_finds_what_another_node_has_just_written() {
     let lab = Lab { dir: tempfile::tempdir().unwrap() };

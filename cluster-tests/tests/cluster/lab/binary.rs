@@ -1,17 +1,16 @@
-//! Where the `fnode` under test lies: beside this test, built from the sources that are here.
+//! Finds or builds the `fnode` binary under test.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 use std::time::SystemTime;
 
-/// The `fnode` of the same build as this test. Built first when it is missing or older than its sources;
-/// `scripts/test` has built it, then this only looks.
+/// Returns the `fnode` of the same build as this test. Builds it if it is missing or older than its sources.
 pub(crate) fn fnode() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
         let test = std::env::current_exe().expect("a test knows its path");
-        let profile = test.parent().and_then(Path::parent).expect("tests lie in target/PROFILE/deps");
+        let profile = test.parent().and_then(Path::parent).expect("tests are in target/PROFILE/deps");
         let binary = profile.join("fnode");
         if !is_fresh(&binary) {
             build(profile);
@@ -21,7 +20,7 @@ pub(crate) fn fnode() -> &'static Path {
     })
 }
 
-/// A program of an earlier version, which `scripts/build-older` builds. `None`, with the reason printed: there is none.
+/// Returns the older binary from `scripts/build-older`. If it is missing, prints the reason and returns `None`.
 pub(crate) fn older() -> Option<PathBuf> {
     let fallback = || fnode().with_file_name("../older/fnode");
     let program = std::env::var_os("FNODE_TEST_OLDER").map_or_else(fallback, PathBuf::from);
@@ -33,7 +32,7 @@ pub(crate) fn older() -> Option<PathBuf> {
 }
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate lies in the workspace").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is in the workspace").to_owned()
 }
 
 fn is_fresh(binary: &Path) -> bool {

@@ -1,5 +1,4 @@
-//! A real S3-compatible server on loopback: moto's, from a virtual environment that `scripts/test` makes. Without one
-//! the tests that need it say so and skip.
+//! Runs moto, an S3-compatible server that `scripts/test` installs. Tests that need it are skipped if it is missing.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -8,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use super::{READY_MAX, wait_for};
 
-/// Where `scripts/test` puts the virtual environment, unless this variable names the program.
+/// Environment variable that overrides the path of the server.
 const VARIABLE: &str = "FNODE_TEST_MOTO";
 const BUCKET: &str = "lab-bucket";
 
@@ -26,7 +25,7 @@ impl Drop for Bucket {
 }
 
 impl Bucket {
-    /// `None`, with the reason printed: there is no such server here.
+    /// Starts the server. If it is not installed, prints the reason and returns `None`.
     pub(crate) fn start() -> Option<Self> {
         let fallback = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/moto/bin/moto_server");
         let program = std::env::var_os(VARIABLE).map_or_else(|| PathBuf::from(fallback), PathBuf::from);
@@ -39,24 +38,24 @@ impl Bucket {
         Some(bucket)
     }
 
-    /// Starts the server, at the port that it had; what it held is gone.
+    /// Starts the server on its previous port, with an empty bucket.
     pub(crate) fn serve(&mut self) {
         let mut command = Command::new(&self.program);
         command.args(["-H", "127.0.0.1", "-p", &self.port.to_string()]);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut server = command.spawn().expect("moto's server starts");
-        let mut told = BufReader::new(server.stderr.take().expect("piped"));
+        let mut stderr = BufReader::new(server.stderr.take().expect("piped"));
         let mut line = String::new();
         while !line.contains("Running on http://") {
             line.clear();
-            assert!(told.read_line(&mut line).expect("moto tells its port") > 0, "moto's server ended");
+            assert!(stderr.read_line(&mut line).expect("moto prints its port") > 0, "moto's server ended");
         }
         let port = line.trim().rsplit_once(':').and_then(|(_, port)| port.parse().ok());
-        self.port = port.unwrap_or_else(|| panic!("moto tells no port: {line}"));
-        // Its requests would fill the pipe.
-        std::thread::spawn(move || std::io::copy(&mut told, &mut std::io::sink()));
+        self.port = port.unwrap_or_else(|| panic!("moto printed no port: {line}"));
+        // Discard the request log, which would otherwise fill the pipe.
+        std::thread::spawn(move || std::io::copy(&mut stderr, &mut std::io::sink()));
         self.server = Some(server);
-        let made = wait_for("the bucket", READY_MAX, || self.try_ask("PUT", "", &[]));
+        let made = wait_for("the bucket", READY_MAX, || self.try_request("PUT", "", &[]));
         assert_eq!(made.0, 200, "the bucket is made");
     }
 
@@ -67,12 +66,12 @@ impl Bucket {
         }
     }
 
-    /// The end point `path` in the bucket.
-    pub(crate) fn place(&self, path: &str) -> String {
+    /// The URL of `path` in the bucket.
+    pub(crate) fn url(&self, path: &str) -> String {
         format!("s3://{BUCKET}/{path}")
     }
 
-    /// What a daemon must be told to reach it.
+    /// Environment variables that a daemon needs to reach the server.
     pub(crate) fn variables(&self) -> Vec<(String, String)> {
         let address = format!("http://127.0.0.1:{}", self.port);
         let pairs = [
@@ -85,27 +84,27 @@ impl Bucket {
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec()
     }
 
-    /// An object's bytes; the path as it is written in an address.
+    /// Downloads an object. `path` must be URL-encoded.
     pub(crate) fn get(&self, path: &str) -> Option<Vec<u8>> {
-        let (status, body) = self.ask("GET", path, &[]);
+        let (status, body) = self.request("GET", path, &[]);
         (status == 200).then_some(body)
     }
 
     pub(crate) fn put(&self, path: &str, bytes: &[u8]) {
-        assert_eq!(self.ask("PUT", path, bytes).0, 200, "{path} is put");
+        assert_eq!(self.request("PUT", path, bytes).0, 200, "{path} is put");
     }
 
-    /// The bucket's own list of what is below `prefix`, as XML.
+    /// Lists the objects below `prefix`, as XML.
     pub(crate) fn list(&self, prefix: &str) -> String {
-        let (_, body) = self.ask("GET", &format!("?list-type=2&prefix={prefix}"), &[]);
+        let (_, body) = self.request("GET", &format!("?list-type=2&prefix={prefix}"), &[]);
         String::from_utf8_lossy(&body).into_owned()
     }
 
-    fn ask(&self, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
-        self.try_ask(method, path, body).expect("moto answers")
+    fn request(&self, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
+        self.try_request(method, path, body).expect("moto answers")
     }
 
-    fn try_ask(&self, method: &str, path: &str, body: &[u8]) -> Option<(u16, Vec<u8>)> {
+    fn try_request(&self, method: &str, path: &str, body: &[u8]) -> Option<(u16, Vec<u8>)> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).ok()?;
         let path = if path.is_empty() || path.starts_with('?') { path.to_owned() } else { format!("/{path}") };
         let head = format!(
@@ -114,10 +113,10 @@ impl Bucket {
             body.len()
         );
         stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body)).ok()?;
-        let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).ok()?;
-        let end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n")?;
-        let status = String::from_utf8_lossy(&answer[..end]).split(' ').nth(1)?.parse().ok()?;
-        Some((status, answer.split_off(end + 4)))
+        let mut response = Vec::new();
+        stream.read_to_end(&mut response).ok()?;
+        let end = response.windows(4).position(|bytes| bytes == b"\r\n\r\n")?;
+        let status = String::from_utf8_lossy(&response[..end]).split(' ').nth(1)?.parse().ok()?;
+        Some((status, response.split_off(end + 4)))
     }
 }

@@ -1,8 +1,7 @@
-//! A laboratory: a cluster of real `fnode` processes on this machine, in a directory of its own, driven through
-//! the command line as users drive it. Tests start nodes, kill them, start them again and wait for conditions.
-//! Everything that it started is killed when it is dropped; after a failure it first tells what each node saw.
+//! A test cluster of real `fnode` processes in a temporary directory, controlled through the command line. Dropping it
+//! kills all its processes. After a failure, it first prints the status and logs of each node.
 //!
-//! It looks into no file that the command line could tell of, except to find processes.
+//! It gets the state of nodes from the command line, not from their files.
 
 pub(crate) mod binary;
 pub(crate) mod bucket;
@@ -24,16 +23,14 @@ use self::network::Network;
 use self::output::{Output, list, text};
 use self::processes::Kind;
 
-/// A node answers, and nodes see each other, well within this, also while both cores are busy.
+/// Maximum time until nodes respond and see each other, even on a busy machine.
 pub(crate) const READY_MAX: Duration = Duration::from_secs(30);
-/// A job that has a free node has ended within this.
+/// Maximum time until a job ends if a node is free.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
-/// A job whose node was silenced or lost has ended elsewhere within this: a daemon that does not answer while
-/// its machine does is given 30 s to come back, the rest is for slow machines.
+/// Maximum time until a job ends after its node was lost. It includes the grace period of 30 s for a dead daemon.
 pub(crate) const LATE: Duration = Duration::from_secs(90);
-/// Conditions are looked at this often.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// No command takes longer, unless it waits for a job with a longer limit of its own.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Timeout of a command, in seconds.
 const COMMAND_MAX_S: &str = "120";
 /// Lines of each log that a failure shows.
 const TAIL_LINES: usize = 40;
@@ -41,7 +38,7 @@ const TAIL_LINES: usize = 40;
 /// How a node is started.
 #[derive(Clone, Debug)]
 pub(crate) struct Launch {
-    /// Processors that it offers.
+    /// Number of CPUs that the node offers.
     pub(crate) cpus: u32,
     /// Whether its runner starts the daemon again after a crash.
     pub(crate) respawn: bool,
@@ -49,7 +46,7 @@ pub(crate) struct Launch {
     pub(crate) args: Vec<String>,
     /// Variables of the daemon.
     pub(crate) env: Vec<(String, String)>,
-    /// The program of this node and its users, where it is not the one that was built with this test.
+    /// The binary of this node. `None` means the one that was built with this test.
     pub(crate) program: Option<PathBuf>,
 }
 
@@ -59,7 +56,7 @@ pub(crate) struct Node {
     pub(crate) home: PathBuf,
     launch: Launch,
     daemon: Option<Child>,
-    /// Where it listened: a restarted node is found again at the same address.
+    /// The listen address, which is used again after a restart.
     listen: String,
 }
 
@@ -77,7 +74,7 @@ impl Default for Launch {
 }
 
 impl Lab {
-    /// No node yet.
+    /// Creates a cluster without nodes.
     pub(crate) fn empty() -> Self {
         let dir = tempfile::Builder::new().prefix("fnode-lab-").tempdir().expect("a temporary directory");
         Self { nodes: Vec::new(), network: None, dir }
@@ -114,14 +111,14 @@ impl Lab {
     /// Starts one more node; it joins the first one's cluster.
     pub(crate) fn add(&mut self, launch: &Launch) -> usize {
         let join = (!self.nodes.is_empty()).then(|| self.invite(0));
-        let node = self.add_apart(launch);
+        let node = self.add_unstarted(launch);
         self.launch(node, join.as_deref());
         self.wait_until_ready(node);
         node
     }
 
-    /// One more node that is not started yet and belongs to no cluster.
-    pub(crate) fn add_apart(&mut self, launch: &Launch) -> usize {
+    /// Adds a node without starting it.
+    pub(crate) fn add_unstarted(&mut self, launch: &Launch) -> usize {
         let index = self.nodes.len();
         let name = format!("n{index}");
         let address = self.network.as_mut().map_or_else(|| "127.0.0.1".to_owned(), |network| network.plug(index));
@@ -140,7 +137,7 @@ impl Lab {
         text(&self.json(node, &["invite"]), "ticket").to_owned()
     }
 
-    /// Starts the daemon of `node`; does not wait until it answers.
+    /// Starts the daemon of `node`; does not wait until it responds.
     pub(crate) fn launch(&mut self, node: usize, ticket: Option<&str>) {
         let arguments = self.start_arguments(node, ticket);
         let log = self.log_path(node);
@@ -153,11 +150,11 @@ impl Lab {
         self.nodes[node].daemon = Some(command.spawn().expect("fnode can be started"));
     }
 
-    /// Runs `fnode start` of `node` to its end: for starts that are refused.
+    /// Runs a `fnode start` that is expected to fail, and waits until it exits.
     pub(crate) fn launch_refused(&self, node: usize, ticket: Option<&str>) -> Output {
         let arguments = self.start_arguments(node, ticket);
-        let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        self.run(node, &words)
+        let args: Vec<&str> = arguments.iter().map(String::as_str).collect();
+        self.run(node, &args)
     }
 
     fn start_arguments(&self, node: usize, ticket: Option<&str>) -> Vec<String> {
@@ -180,13 +177,13 @@ impl Lab {
     pub(crate) fn wait_until_ready(&mut self, node: usize) {
         let status = wait_for(&format!("n{node} answers"), READY_MAX, || {
             assert!(self.has_daemon(node), "the daemon of n{node} ended by itself");
-            let told = self.fnode(node, &["status", "--json"]);
-            let status = (told.code == 0).then(|| told.json())?;
+            let output = self.fnode(node, &["status", "--json"]);
+            let status = (output.code == 0).then(|| output.json())?;
             let mine = self.nodes[node].daemon.as_ref().map(Child::id);
             (status["node"]["pid"].as_u64() == mine.map(u64::from)).then_some(status)
         });
         let listens = list(&status["node"], "addrs").iter().filter_map(Value::as_str).find_map(socket_address);
-        self.nodes[node].listen = listens.unwrap_or_else(|| panic!("n{node} tells no address: {status}"));
+        self.nodes[node].listen = listens.unwrap_or_else(|| panic!("n{node} reports no address: {status}"));
     }
 
     /// Whether the daemon that was launched last still runs.
@@ -209,42 +206,41 @@ impl Lab {
 
     /// Names of the nodes that `node` sees alive and taking work.
     pub(crate) fn alive(&self, node: usize) -> Vec<String> {
-        let told = self.fnode(node, &["node", "list", "--json"]);
-        let Some(nodes) = (told.code == 0).then(|| told.json()) else { return Vec::new() };
+        let output = self.fnode(node, &["node", "list", "--json"]);
+        let Some(nodes) = (output.code == 0).then(|| output.json()) else { return Vec::new() };
         let takes = |node: &&Value| text(node, "presence") == "alive" && text(node, "accepting") == "yes";
         list(&nodes, "nodes").iter().filter(takes).map(|node| text(node, "name").to_owned()).collect()
     }
 
     /// Waits until `watcher` no longer sees `node` alive.
     #[track_caller]
-    pub(crate) fn wait_until_missed(&self, watcher: usize, node: usize) {
-        wait_for(&format!("n{watcher} misses n{node}"), READY_MAX, || {
+    pub(crate) fn wait_until_down(&self, watcher: usize, node: usize) {
+        wait_for(&format!("n{watcher} sees that n{node} is down"), READY_MAX, || {
             let nodes = self.json(watcher, &["node", "list"]);
-            let word = list(&nodes, "nodes").iter().find(|word| text(word, "name") == self.name(node));
-            word.is_none_or(|word| matches!(text(word, "presence"), "down" | "daemon_down")).then_some(())
+            let record = list(&nodes, "nodes").iter().find(|record| text(record, "name") == self.name(node));
+            record.is_none_or(|record| matches!(text(record, "presence"), "down" | "daemon_down")).then_some(())
         });
     }
 
-    // ---- Deaths and returns ----
+    // ---- Faults and restarts ----
 
-    /// SIGKILL to the daemon alone; runner and jobs go on.
+    /// Kills only the daemon. The runner and the jobs continue.
     pub(crate) fn kill9(&mut self, node: usize) {
         if self.nodes[node].launch.respawn {
-            // Its runner may have started a later one; that is nobody's child here.
+            // The runner may have started a new daemon, which is not a child of this process.
             processes::signal(self.home(node), Signal::KILL, |kind| kind == Kind::Daemon);
         }
         self.reap(node);
     }
 
-    /// The machine loses power: daemon, runner and jobs are gone before any can notice another's death. To
-    /// other nodes its ports refuse connections, as those of a machine that has booted again.
+    /// Simulates a power cut: kills daemon, runner and jobs at once. The ports then refuse connections.
     pub(crate) fn kill_host(&mut self, node: usize) {
         processes::signal(self.home(node), Signal::STOP, |kind| matches!(kind, Kind::Runner | Kind::Daemon));
         processes::kill(self.home(node), |kind| kind != Kind::Other);
         self.reap(node);
     }
 
-    /// The machine hangs: its jobs are dead and its daemon answers nothing, but its ports still accept.
+    /// Simulates a frozen machine: jobs are killed and the daemon does not respond, but its ports stay open.
     pub(crate) fn silence_host(&self, node: usize) {
         processes::signal(self.home(node), Signal::STOP, |kind| matches!(kind, Kind::Runner | Kind::Daemon));
         processes::kill(self.home(node), |kind| kind == Kind::Job);
@@ -253,13 +249,13 @@ impl Lab {
     /// Kills the child and takes its exit status.
     fn reap(&mut self, node: usize) {
         if let Some(mut child) = self.nodes[node].daemon.take() {
-            // Dead already, perhaps.
+            // The process may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
     }
 
-    /// Starts `node` again where it was, and waits until it answers.
+    /// Starts `node` again where it was, and waits until it responds.
     #[track_caller]
     pub(crate) fn restart(&mut self, node: usize) {
         self.reap(node);
@@ -290,30 +286,30 @@ impl Lab {
 
     /// `args` with `--home`, before a `--` that begins a job's command.
     fn with_home<'a>(&'a self, node: usize, args: &[&'a str]) -> Vec<&'a str> {
-        let home = self.home(node).to_str().expect("the laboratory's paths are UTF-8");
-        let split = args.iter().position(|&word| word == "--").unwrap_or(args.len());
+        let home = self.home(node).to_str().expect("the lab's paths are UTF-8");
+        let split = args.iter().position(|&arg| arg == "--").unwrap_or(args.len());
         [&args[..split], &["--home", home], &args[split..]].concat()
     }
 
-    /// Runs `fnode WORDS` as they are.
-    pub(crate) fn run(&self, node: usize, words: &[&str]) -> Output {
+    /// Runs `fnode ARGS` without adding `--home`.
+    pub(crate) fn run(&self, node: usize, args: &[&str]) -> Output {
         let mut command = Command::new("timeout");
-        command.args(["--signal=KILL", COMMAND_MAX_S]).arg(self.binary(node)).args(words);
+        command.args(["--signal=KILL", COMMAND_MAX_S]).arg(self.binary(node)).args(args);
         command.current_dir(self.dir.path()).env_remove("FNODE_HOME").env("NO_COLOR", "1").stdin(Stdio::null());
         let finished = command.output().expect("fnode can be started");
-        Output::new(format!("n{node}: fnode {}", words.join(" ")), &finished)
+        Output::new(format!("n{node}: fnode {}", args.join(" ")), &finished)
     }
 
     /// Runs `fnode ARGS` with `input` as its standard input.
-    pub(crate) fn fnode_fed(&self, node: usize, args: &[&str], input: &[u8]) -> Output {
-        let words = self.with_home(node, args);
+    pub(crate) fn fnode_with_stdin(&self, node: usize, args: &[&str], input: &[u8]) -> Output {
+        let argv = self.with_home(node, args);
         let mut command = Command::new(self.binary(node));
-        command.args(&words).current_dir(self.dir.path()).env_remove("FNODE_HOME");
+        command.args(&argv).current_dir(self.dir.path()).env_remove("FNODE_HOME");
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("fnode can be started");
         child.stdin.take().expect("piped").write_all(input).expect("fnode reads its input");
         let finished = child.wait_with_output().expect("a child");
-        Output::new(format!("n{node}: fnode {}", words.join(" ")), &finished)
+        Output::new(format!("n{node}: fnode {}", argv.join(" ")), &finished)
     }
 
     /// The JSON that `fnode ARGS --json` prints; the command must succeed.
@@ -335,7 +331,7 @@ impl Lab {
         text(&self.submit(node, options, script), "id").to_owned()
     }
 
-    /// What `node` knows of a job.
+    /// Returns the record of a job on `node`.
     #[track_caller]
     pub(crate) fn job(&self, node: usize, job: &str) -> Value {
         self.json(node, &["job", "show", job])
@@ -351,9 +347,9 @@ impl Lab {
     #[track_caller]
     pub(crate) fn wait_state(&self, node: usize, job: &str, limit: Duration, states: &[&str]) -> Value {
         wait_for(&format!("n{node} sees {job} {}", states.join(" or ")), limit, || {
-            let told = self.fnode(node, &["job", "show", job, "--json"]);
-            let word = (told.code == 0).then(|| told.json())?;
-            states.contains(&text(&word, "state")).then_some(word)
+            let output = self.fnode(node, &["job", "show", job, "--json"]);
+            let record = (output.code == 0).then(|| output.json())?;
+            states.contains(&text(&record, "state")).then_some(record)
         })
     }
 
@@ -366,7 +362,7 @@ impl Lab {
         members
     }
 
-    /// What a job wrote, as `node` tells it.
+    /// Reads the log of a job through `node`.
     #[track_caller]
     pub(crate) fn logs(&self, node: usize, job: &str) -> String {
         self.fnode(node, &["logs", job]).ok().stdout
@@ -389,7 +385,7 @@ impl Lab {
         &self.nodes[node].home
     }
 
-    /// The next start of `node` is told to listen on any port.
+    /// Makes `node` listen on any free port from its next start.
     pub(crate) fn listen_anywhere(&mut self, node: usize) {
         let address = self.nodes[node].listen.rsplit_once(':').map_or("127.0.0.1", |(address, _)| address).to_owned();
         self.nodes[node].listen = format!("{address}:0");
@@ -400,7 +396,7 @@ impl Lab {
         &self.nodes[node].listen
     }
 
-    /// A path in the laboratory's directory that jobs of all nodes and the test share.
+    /// A path in the lab's directory that jobs of all nodes and the test share.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
@@ -410,10 +406,11 @@ impl Lab {
         let bundle = self.path("bundle");
         for (name, bytes) in files {
             let path = bundle.join(name);
-            std::fs::create_dir_all(path.parent().expect("it lies in the bundle")).expect("a directory can be made");
+            std::fs::create_dir_all(path.parent().expect("the path is in the bundle"))
+                .expect("a directory can be made");
             std::fs::write(path, bytes).expect("a file can be written");
         }
-        bundle.to_str().expect("the laboratory's paths are UTF-8").to_owned()
+        bundle.to_str().expect("the lab's paths are UTF-8").to_owned()
     }
 
     /// Creates an empty file that jobs wait for.
@@ -422,7 +419,7 @@ impl Lab {
     }
 
     pub(crate) fn network(&self) -> &Network {
-        self.network.as_ref().expect("this laboratory has a network of its own")
+        self.network.as_ref().expect("this lab has a network of its own")
     }
 
     fn log_path(&self, node: usize) -> PathBuf {
@@ -447,17 +444,17 @@ impl Lab {
             Some(network) => network.command_in(node, self.binary(node)),
             None => Command::new(self.binary(node)),
         };
-        // A respawned daemon must find its directory by its own means; this only lets the laboratory find it.
+        // A respawned daemon must find its directory without `FNODE_HOME`. The marker is only for the test.
         command.env(processes::MARK, self.home(node)).env_remove("FNODE_HOME");
         command.env("HOME", self.dir.path()).current_dir(self.dir.path());
         command
     }
 
-    /// What each node saw, for a failed test.
+    /// Prints the status and logs of each node.
     fn dump(&self) {
         for (index, node) in self.nodes.iter().enumerate() {
             eprintln!("==== {} ({}) processes {:?}", node.name, node.listen, processes::of(&node.home));
-            // A silenced daemon would answer nothing.
+            // The timeout is needed because a frozen daemon does not respond.
             let status = Command::new("timeout")
                 .args(["--signal=KILL", "5"])
                 .arg(self.binary(index))
@@ -490,16 +487,16 @@ impl Drop for Lab {
     }
 }
 
-/// Waits until `look` finds something, at most `limit`. Nodes tell their side when the test's laboratory is dropped.
+/// Calls `poll` until it returns a value. Panics after `limit`.
 #[track_caller]
-pub(crate) fn wait_for<T>(what: &str, limit: Duration, mut look: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn wait_for<T>(what: &str, limit: Duration, mut poll: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + limit;
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = poll() {
             return found;
         }
-        assert!(Instant::now() < deadline, "waited {} s in vain until {what}", limit.as_secs());
-        std::thread::sleep(LOOK_EVERY);
+        assert!(Instant::now() < deadline, "timed out after {} s while waiting until {what}", limit.as_secs());
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

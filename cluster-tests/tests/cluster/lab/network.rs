@@ -1,17 +1,16 @@
-//! A network of this machine's own: each node in a network namespace with one interface on one of two
-//! switches, which a cable joins. Cables can be pulled and plugged. Everything lies in namespaces that are
-//! named after this process and removed when this is dropped; the machine's own interfaces are not touched.
+//! A virtual network. Each node has a network namespace and is connected to one of two linked switches. Links can be
+//! turned off and on. The namespaces are removed on drop, and the interfaces of the host are not changed.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 /// The namespaces of a test.
 pub(crate) struct Network {
-    /// Begins every namespace's name.
+    /// Prefix of the names of all namespaces.
     prefix: String,
     /// Namespaces of nodes, by node.
     plugged: Vec<usize>,
-    /// From this node on nodes hang on the second switch.
+    /// Index of the first node on the second switch.
     second_from: usize,
 }
 
@@ -20,7 +19,7 @@ const SWITCHES: [&str; 2] = ["left", "right"];
 const CABLE: [&str; 2] = ["cable-l", "cable-r"];
 
 impl Network {
-    /// A network whose nodes from number `second_from` on hang on the second switch, or why there can be none.
+    /// Creates a network in which nodes from index `second_from` use the second switch.
     pub(crate) fn new(second_from: usize) -> Result<Self, String> {
         if !rustix::process::geteuid().is_root() {
             return Err("network namespaces need root".to_owned());
@@ -81,11 +80,11 @@ impl Network {
     }
 
     /// Pulls the cable between the switches: packets between the two sides vanish.
-    pub(crate) fn part(&self) {
+    pub(crate) fn partition(&self) {
         self.switch_link(CABLE[0], "down");
     }
 
-    /// Plugs it again.
+    /// Restores the link.
     pub(crate) fn heal(&self) {
         self.switch_link(CABLE[0], "up");
     }
@@ -95,7 +94,7 @@ impl Network {
         self.switch_link(&format!("port{node}"), "down");
     }
 
-    /// Plugs it again.
+    /// Restores the link.
     pub(crate) fn reconnect(&self, node: usize) {
         self.switch_link(&format!("port{node}"), "up");
     }

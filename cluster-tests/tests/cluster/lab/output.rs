@@ -27,7 +27,7 @@ impl Output {
         }
     }
 
-    /// Itself, if it succeeded.
+    /// Asserts that the command succeeded.
     #[track_caller]
     pub(crate) fn ok(self) -> Self {
         assert_eq!(self.code, 0, "{} failed: {}{}", self.command, self.stderr, self.stdout);
@@ -43,8 +43,7 @@ impl Output {
         }
     }
 
-    /// Checks that it was refused as users are: exit code 1 or 2, nothing on standard output, and one line on
-    /// standard error that holds each of `parts`.
+    /// Asserts exit code 1 or 2, empty standard output, and one line on standard error that contains all `parts`.
     #[track_caller]
     pub(crate) fn refused(&self, parts: &[&str]) {
         assert!(matches!(self.code, 1 | 2), "{self:?} should have been refused");

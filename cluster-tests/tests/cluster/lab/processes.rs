@@ -1,19 +1,18 @@
-//! The processes that a node has started, found by its data directory: daemon, runner, jobs and their
-//! descendants. The laboratory kills these and nothing else. It never signals by name, nor a number that
-//! meanwhile belongs to another process.
+//! Finds the daemon, runner and jobs of a node by its data directory. Signals are sent through process descriptors, so
+//! they never reach an unrelated process with a reused id.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-/// What was forked while the others were killed is found in the next round; this is enough rounds for all.
+/// Maximum time to kill all processes. Several rounds may be needed, because they can fork in the meantime.
 const KILL_MAX: Duration = Duration::from_secs(10);
 const KILL_PAUSE: Duration = Duration::from_millis(10);
 
-/// The variable by which the laboratory marks the processes of a node with its data directory.
+/// The variable by which the lab marks the processes of a node with its data directory.
 pub(crate) const MARK: &str = "LAB_NODE_HOME";
-/// The one that every job has.
+/// The environment variable with the data directory that every job has.
 const JOB_MARK: &str = "FNODE_HOME";
 
 /// What a process of a node is.
@@ -56,7 +55,7 @@ pub(crate) fn signal(home: &Path, signal: Signal, wanted: impl Fn(Kind) -> bool)
     for (pid, _) in of(home).into_iter().filter(|&(_, kind)| wanted(kind)) {
         let Some(number) = i32::try_from(pid).ok().and_then(Pid::from_raw) else { continue };
         let Ok(handle) = pidfd_open(number, PidfdFlags::empty()) else { continue };
-        // The handle is fixed now; look again that it is not a later process with the same number.
+        // Check again, because the id may have been reused before the descriptor was opened.
         if kind(pid, home).is_some_and(&wanted) && pidfd_send_signal(&handle, signal).is_ok() {
             count += 1;
         }
@@ -77,11 +76,11 @@ fn kind(pid: u32, home: &Path) -> Option<Kind> {
     if !is_alive(pid) {
         return None;
     }
-    let home = home.to_str().expect("the laboratory's paths are UTF-8");
-    let arguments = words(pid, "cmdline");
-    let variables = words(pid, "environ");
+    let home = home.to_str().expect("the lab's paths are UTF-8");
+    let arguments = read_strings(pid, "cmdline");
+    let variables = read_strings(pid, "environ");
     let named = |path: &str| path == home || path.strip_prefix(home).is_some_and(|rest| rest.starts_with('/'));
-    let verb = |word: &str| arguments.iter().skip(1).any(|argument| argument == word);
+    let verb = |arg: &str| arguments.iter().skip(1).any(|argument| argument == arg);
     let is_marked = |variable: &String| {
         variable.split_once('=').is_some_and(|(name, value)| matches!(name, MARK | JOB_MARK) && named(value))
     };
@@ -93,7 +92,7 @@ fn kind(pid: u32, home: &Path) -> Option<Kind> {
         return None;
     }
     // A runner's arguments hold its daemon's command line.
-    Some(if arguments.get(1).is_some_and(|word| word == "runner") {
+    Some(if arguments.get(1).is_some_and(|arg| arg == "runner") {
         Kind::Runner
     } else if verb("start") {
         Kind::Daemon
@@ -102,8 +101,8 @@ fn kind(pid: u32, home: &Path) -> Option<Kind> {
     })
 }
 
-/// A file of `/proc` that holds words, each closed by a zero byte.
-fn words(pid: u32, file: &str) -> Vec<String> {
+/// Reads the NUL-terminated strings in a file of `/proc`.
+fn read_strings(pid: u32, file: &str) -> Vec<String> {
     let bytes = std::fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
-    bytes.split(|&byte| byte == 0).map(|word| String::from_utf8_lossy(word).into_owned()).collect()
+    bytes.split(|&byte| byte == 0).map(|name| String::from_utf8_lossy(name).into_owned()).collect()
 }

@@ -1,5 +1,5 @@
-//! The bulk plane: no stream is lost, a busy node says so, a gigabyte does not take all day.
-#![allow(clippy::unwrap_used, reason = "a failed test says where")]
+//! Tests of bulk streams: concurrent opens, backpressure, errors and large transfers.
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue should fail with a line number")]
 
 mod swarm_peer;
 
@@ -23,7 +23,7 @@ async fn echo(mut bulk: mpsc::Receiver<InboundBulk>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_hundred_streams_opened_at_once_none_is_lost() {
+async fn two_hundred_concurrent_streams_all_arrive() {
     let (one, two) = pair().await;
     let to = two.id();
     tokio::spawn(echo(two.net.bulk));
@@ -41,7 +41,7 @@ async fn of_two_hundred_streams_opened_at_once_none_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stream_says_who_opened_it_and_what_for() {
+async fn an_inbound_stream_has_its_peer_and_protocol() {
     let (one, mut two) = pair().await;
     for protocol in [BulkProtocol::Blobs, BulkProtocol::Tail, BulkProtocol::Tunnel] {
         let handle = one.handle();
@@ -54,9 +54,9 @@ async fn a_stream_says_who_opened_it_and_what_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_no_room_says_busy_and_recovers() {
+async fn a_node_with_a_full_queue_reports_busy_and_recovers() {
     let (one, mut two) = pair().await;
-    // The application takes nothing, until what may wait is full.
+    // The application accepts no stream, so the queue fills up.
     let mut open = Vec::new();
     let refused = loop {
         match one.handle().open_bulk(two.id(), BulkProtocol::Tail).await {
@@ -72,7 +72,7 @@ async fn a_node_with_no_room_says_busy_and_recovers() {
 }
 
 #[tokio::test]
-async fn without_an_address_or_a_listener_the_error_says_which() {
+async fn unknown_and_unreachable_peers_give_different_errors() {
     let (mut one, two) = pair().await;
     let nobody = Identity::generate().node_id();
     assert_eq!(one.handle().open_bulk(nobody, BulkProtocol::Blobs).await.err(), Some(BulkError::Unknown));
@@ -86,7 +86,7 @@ async fn without_an_address_or_a_listener_the_error_says_which() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bulk_bytes_arrive_whole_and_leave_frames_alone() {
+async fn a_bulk_transfer_arrives_intact_and_does_not_block_frames() {
     const TOTAL: usize = 64 << 20;
     let (one, mut two) = pair().await;
     let to = two.id();

@@ -1,5 +1,5 @@
 //! The control plane between real networks on loopback: order, reconnection, refusals, crossed dials.
-#![allow(clippy::unwrap_used, reason = "a failed test says where")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue should fail with a line number")]
 
 mod swarm_peer;
 
@@ -26,7 +26,7 @@ async fn frames_arrive_in_order_both_ways() {
 }
 
 #[tokio::test]
-async fn the_hello_tells_who_is_there() {
+async fn the_hello_has_version_protocols_and_addresses() {
     let (mut one, two) = (peer().await, peer().await);
     one.wants(&two).await;
     let hello = one.connected(two.id()).await;
@@ -62,7 +62,7 @@ async fn the_largest_frame_arrives_and_a_larger_one_is_refused() {
 #[tokio::test]
 async fn a_peer_that_does_not_read_fills_the_outbox_and_loses_nothing_that_was_queued() {
     let (one, mut two) = pair().await;
-    let mut look = tokio::time::interval(Duration::from_millis(1));
+    let mut poll = tokio::time::interval(Duration::from_millis(1));
     let (mut sent, mut full) = (0_u32, 0);
     while full < 100 {
         let frame = [&sent.to_le_bytes()[..], &[0; 1 << 18]].concat();
@@ -72,7 +72,7 @@ async fn a_peer_that_does_not_read_fills_the_outbox_and_loses_nothing_that_was_q
             Err(error) => panic!("{error}"),
         }
         if full > 0 {
-            look.tick().await;
+            poll.tick().await;
         }
         assert!(sent < 400, "100 MiB wait for a peer that reads nothing");
     }
@@ -86,7 +86,7 @@ async fn a_peer_that_does_not_read_fills_the_outbox_and_loses_nothing_that_was_q
 async fn frames_queued_while_a_dial_is_in_progress_are_sent() {
     let (one, mut two) = (peer().await, peer().await);
     one.wants(&two).await;
-    // The command is taken before the next one, and the dial starts at once.
+    // Commands are handled in order, so the dial has started after this call.
     one.handle().learn_addrs(NodeId([9; 32]), Vec::new()).await.unwrap();
     let queued = tokio::time::timeout(swarm_peer::DEADLINE, async {
         while one.handle().send(two.id(), Bytes::from_static(b"early")).is_err() {
@@ -172,7 +172,7 @@ async fn a_dial_answers_with_the_node_or_the_reason() {
 }
 
 #[tokio::test]
-async fn a_dial_to_another_program_or_cluster_says_so() {
+async fn dialling_another_program_or_cluster_gives_a_specific_error() {
     let one = peer().await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -191,9 +191,9 @@ async fn a_dial_to_another_program_or_cluster_says_so() {
     let mut renamed = config(&Identity::generate());
     renamed.cluster = proto::ClusterId([8; 16]);
     let renamed = started(renamed).await;
-    // Both sides find out; whoever closes first decides how much the other can say.
-    let answer = one.handle().dial(renamed.addr()).await;
-    assert!(matches!(answer, Err(DialError::Unusable { .. } | DialError::NotAdmitted(_))), "{answer:?}");
+    // Both sides detect the mismatch. The error depends on which side closes first.
+    let response = one.handle().dial(renamed.addr()).await;
+    assert!(matches!(response, Err(DialError::Unusable { .. } | DialError::NotAdmitted(_))), "{response:?}");
 }
 
 #[tokio::test]

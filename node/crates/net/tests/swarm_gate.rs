@@ -1,5 +1,5 @@
-//! The gate: who does not get past the handshake, and what a rotation of the secret keeps working.
-#![allow(clippy::unwrap_used, reason = "a failed test says where")]
+//! Tests of admission during the handshake, and of rotating the cluster secret.
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue should fail with a line number")]
 
 mod swarm_peer;
 
@@ -12,7 +12,7 @@ use libp2p::{Swarm, SwarmBuilder, noise, tcp, yamux};
 use net::{BulkError, BulkProtocol, DialError, GateRules, Identity, Multiaddr, NetEvent, peer_id_of};
 use swarm_peer::{DEADLINE, Peer, config, pair, peer, secret, started};
 
-/// A libp2p node that is none of ours; with `prologue`, one that guessed how the gate works.
+/// Creates a foreign libp2p node. With `prologue`, it imitates the handshake of `fnode`.
 fn stranger(keys: Keypair, prologue: Option<Vec<u8>>) -> Swarm<dummy::Behaviour> {
     let secure = move |keys: &Keypair| {
         let noise = noise::Config::new(keys)?;
@@ -50,7 +50,7 @@ async fn gets_in(mut swarm: Swarm<dummy::Behaviour>, addr: Multiaddr) -> bool {
     .unwrap()
 }
 
-/// `node` saw nobody: it still works, and nothing came before the one we sent to see that.
+/// Checks that `node` still accepts a member and had no connection before.
 async fn saw_nobody(node: &mut Peer) {
     let friend = peer().await;
     friend.handle().dial(node.addr()).await.unwrap();
@@ -73,7 +73,7 @@ async fn a_strangers_node_does_not_get_past_the_handshake() {
 }
 
 #[tokio::test]
-async fn a_node_does_not_let_itself_be_led_to_a_stranger() {
+async fn dialling_a_foreign_node_fails() {
     let mut swarm = stranger(Keypair::generate_ed25519(), None);
     swarm.listen_on("/ip4/127.0.0.1/tcp/0".parse().unwrap()).unwrap();
     let addr = loop {
@@ -84,7 +84,7 @@ async fn a_node_does_not_let_itself_be_led_to_a_stranger() {
     let node = peer().await;
     let handle = node.handle();
     let dial = tokio::spawn(async move { handle.dial(addr).await });
-    let answered = loop {
+    let result = loop {
         tokio::select! {
             event = swarm.select_next_some() => {
                 assert!(!matches!(event, SwarmEvent::ConnectionEstablished { .. }));
@@ -93,7 +93,7 @@ async fn a_node_does_not_let_itself_be_led_to_a_stranger() {
             () = async { while !dial.is_finished() { tokio::task::yield_now().await } } => break dial.await.unwrap(),
         }
     };
-    assert!(matches!(answered, Err(DialError::NotFnode(_))), "{answered:?}");
+    assert!(matches!(result, Err(DialError::NotFnode(_))), "{result:?}");
 }
 
 #[tokio::test]
@@ -118,7 +118,7 @@ async fn an_earlier_secret_admits_members_only() {
     let out = started(config(&removed)).await;
     assert_eq!(late.handle().dial(rotated.addr()).await, Ok(rotated.id()));
     assert_eq!(out.handle().dial(rotated.addr()).await, Err(DialError::NotAdmitted(rotated.addr())));
-    // Nor does the rotated node go to the removed one by itself.
+    // Dialling in the other direction fails too.
     assert_eq!(rotated.handle().dial(out.addr()).await, Err(DialError::NotAdmitted(out.addr())));
     rotated.connected(late.id()).await;
     assert!(rotated.seen.iter().all(|event| matches!(event, NetEvent::Listening(_))), "{:?}", rotated.seen);
@@ -194,10 +194,10 @@ async fn a_node_that_knows_only_an_earlier_secret_and_is_no_member_learns_that_i
 }
 
 #[tokio::test]
-async fn connections_that_stay_silent_keep_no_member_outside() {
+async fn idle_connections_do_not_block_members() {
     let (mut one, two) = (peer().await, peer().await);
     let address = one.addr().to_string().replace("/ip4/", "").replace("/tcp/", ":");
-    // More than all places for handshakes together, from the address of the member.
+    // Open more connections than there are handshake slots, from the address of the member.
     let silent: Vec<_> = (0..600).map(|_| std::net::TcpStream::connect(&address).unwrap()).collect();
     assert_eq!(two.handle().dial(one.addr()).await, Ok(one.id()));
     one.connected(two.id()).await;

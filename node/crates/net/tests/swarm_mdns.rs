@@ -1,5 +1,5 @@
 //! Nodes of one cluster on one LAN find each other; those of another cluster are seen and left alone.
-#![allow(clippy::unwrap_used, reason = "a failed test says where")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue should fail with a line number")]
 
 mod swarm_peer;
 

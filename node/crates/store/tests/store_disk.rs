@@ -1,5 +1,4 @@
-//! The store on a real directory: what was answered is there again after any kind of end, and sled tells
-//! the same as its twin in memory.
+//! Tests of the store on disk. Acknowledged commits survive crashes, and the sled index matches the in-memory model.
 
 #[path = "store_disk/model.rs"]
 mod model;
@@ -8,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use model::{answers, any_entries, entries};
+use model::{any_entries, entries, responses};
 use proto::entry::VerifiedEntry;
 use proto::event::Event;
 use proto::record::{Record, RecordKey};
@@ -16,13 +15,13 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use store::{Recovered, Store, StoreError};
 
-/// Seeds tried on every run; one that failed once is added for ever.
-const TWIN_SEEDS: std::ops::Range<u64> = 0..12;
+/// Seeds for every run. Add any seed that has failed.
+const MODEL_SEEDS: std::ops::Range<u64> = 0..12;
 const CRASH_SEEDS: std::ops::Range<u64> = 0..24;
 
 #[tokio::test]
-async fn sled_and_its_twin_in_memory_tell_the_same() {
-    for seed in TWIN_SEEDS {
+async fn sled_matches_the_in_memory_model() {
+    for seed in MODEL_SEEDS {
         let mut rng = StdRng::seed_from_u64(seed);
         let dir = tempfile::tempdir().expect("a directory");
         let (on_disk, _) = Store::open(dir.path()).expect("opens");
@@ -33,38 +32,38 @@ async fn sled_and_its_twin_in_memory_tell_the_same() {
             let changed = on_disk.commit(all.clone()).await.expect("committed").changed;
             assert_eq!(in_memory.commit(all.clone()).await.expect("committed").changed, changed, "seed {seed}");
             for (key, record) in changed {
-                assert_eq!(on_disk.record(&key).expect("sound"), Some(record), "seed {seed}");
+                assert_eq!(on_disk.record(&key).expect("the store is readable"), Some(record), "seed {seed}");
             }
             // Entries that are there already change nothing.
             assert_eq!(on_disk.commit(all).await.expect("known").changed, []);
             all = rest;
         }
-        let told = answers(&in_memory);
-        assert!(answers(&on_disk) == told, "seed {seed}");
+        let expected = responses(&in_memory);
+        assert!(responses(&on_disk) == expected, "seed {seed}");
         on_disk.close().await;
         let (again, recovered) = Store::open(dir.path()).expect("opens");
-        assert_eq!(recovered.notices, Vec::<String>::new(), "seed {seed}: a clean stop leaves nothing to tell");
-        assert!(answers(&again) == told, "seed {seed}: after a clean stop");
+        assert_eq!(recovered.notices, Vec::<String>::new(), "seed {seed}: a clean stop causes no notices");
+        assert!(responses(&again) == expected, "seed {seed}: after a clean stop");
         check_live(&again, &recovered);
         again.close().await;
     }
 }
 
-/// What the core gets at start is what the records say.
+/// Checks that the recovered state matches the stored records.
 fn check_live(store: &Store, recovered: &Recovered) {
     for (key, record) in &recovered.live {
-        assert_eq!(store.record(key).expect("sound").as_ref(), Some(record));
+        assert_eq!(store.record(key).expect("the store is readable").as_ref(), Some(record));
     }
     let unfinished = store.groups(&store::GroupFilter { unfinished: true, hidden: true, ..Default::default() }, 100);
-    for (group, _) in unfinished.expect("sound") {
-        let record = store.record(&RecordKey::Group(group)).expect("sound");
+    for (group, _) in unfinished.expect("the store is readable") {
+        let record = store.record(&RecordKey::Group(group)).expect("the store is readable");
         assert_eq!(recovered.groups.get(&group).map(|live| Record::Group(live.record.clone())), record);
     }
 }
 
-/// What is done to a copy of the directory before it is opened.
+/// Damage that is applied to a copy of the directory before it is opened.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Harm {
+enum Damage {
     None,
     TornTail,
     ZeroedBlock,
@@ -75,21 +74,20 @@ enum Harm {
     GarbageInJournal,
 }
 
-const HARMS: [Harm; 8] = [
-    Harm::None,
-    Harm::TornTail,
-    Harm::ZeroedBlock,
-    Harm::NoIndex,
-    Harm::OlderIndex,
-    Harm::OlderJournal,
-    Harm::GarbageInIndex,
-    Harm::GarbageInJournal,
+const DAMAGES: [Damage; 8] = [
+    Damage::None,
+    Damage::TornTail,
+    Damage::ZeroedBlock,
+    Damage::NoIndex,
+    Damage::OlderIndex,
+    Damage::OlderJournal,
+    Damage::GarbageInIndex,
+    Damage::GarbageInJournal,
 ];
 
-/// The directory is copied while commits go on, as a kill would leave it or worse: the copy is not even of
-/// one moment.
+/// Copies the directory during commits. This is worse than a crash, because the copy is not atomic.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_answered_survives_a_kill_at_any_moment() {
+async fn acknowledged_commits_survive_a_crash_at_any_moment() {
     for seed in CRASH_SEEDS {
         let mut rng = StdRng::seed_from_u64(seed);
         let scratch = tempfile::tempdir().expect("a directory");
@@ -99,19 +97,19 @@ async fn what_was_answered_survives_a_kill_at_any_moment() {
         let (first, rest) = all.split_at(all.len() / 2);
         commit_in_parts(&store, first, &mut rng).await;
         copy_dir(&live, &older);
-        let answered = rng.random_range(0..=rest.len());
-        commit_in_parts(&store, &rest[..answered], &mut rng).await;
+        let acknowledged = rng.random_range(0..=rest.len());
+        commit_in_parts(&store, &rest[..acknowledged], &mut rng).await;
         let going_on = tokio::spawn({
-            let (store, rest, mut rng) = (store.clone(), rest[answered..].to_vec(), StdRng::seed_from_u64(seed));
+            let (store, rest, mut rng) = (store.clone(), rest[acknowledged..].to_vec(), StdRng::seed_from_u64(seed));
             async move { commit_in_parts(&store, &rest, &mut rng).await }
         });
         copy_dir(&live, &copy);
         going_on.await.expect("commits");
         store.close().await;
-        let harm = HARMS[usize::try_from(seed).expect("small") % HARMS.len()];
-        eprintln!("seed {seed}: {harm:?}");
-        do_harm(harm, &copy, &older, &mut rng);
-        check_survivor(seed, harm, &copy, &all, first.len() + answered).await;
+        let damage = DAMAGES[usize::try_from(seed).expect("small") % DAMAGES.len()];
+        eprintln!("seed {seed}: {damage:?}");
+        apply_damage(damage, &copy, &older, &mut rng);
+        check_survivor(seed, damage, &copy, &all, first.len() + acknowledged).await;
     }
 }
 
@@ -124,56 +122,57 @@ async fn commit_in_parts(store: &Store, entries: &[VerifiedEntry], rng: &mut Std
     }
 }
 
-async fn check_survivor(seed: u64, harm: Harm, copy: &Path, all: &[VerifiedEntry], answered: usize) {
-    let (store, recovered) = Store::open(copy).unwrap_or_else(|error| panic!("seed {seed} {harm:?}: {error}"));
-    let journal_is_whole = matches!(harm, Harm::None | Harm::NoIndex | Harm::OlderIndex | Harm::GarbageInIndex);
+async fn check_survivor(seed: u64, damage: Damage, copy: &Path, all: &[VerifiedEntry], acknowledged: usize) {
+    let (store, recovered) = Store::open(copy).unwrap_or_else(|error| panic!("seed {seed} {damage:?}: {error}"));
+    let journal_is_whole =
+        matches!(damage, Damage::None | Damage::NoIndex | Damage::OlderIndex | Damage::GarbageInIndex);
     if journal_is_whole {
-        for entry in &all[..answered] {
+        for entry in &all[..acknowledged] {
             let head = recovered.heads.get(&entry.position().log).map_or(0, |head| head.seq);
-            assert!(head >= entry.position().seq, "seed {seed} {harm:?}: an answered entry is gone");
+            assert!(head >= entry.position().seq, "seed {seed} {damage:?}: an acknowledged entry is lost");
         }
-        // Every head's entries are there, chained and signed, and fold to what the index says.
+        // All entries up to each head exist and are signed. Replaying them gives the content of the index.
         let held = entries(&store, &recovered.heads);
         let (model, _) = Store::in_memory();
         model.commit(held).await.expect("contiguous");
-        assert!(answers(&store) == answers(&model), "seed {seed} {harm:?}");
+        assert!(responses(&store) == responses(&model), "seed {seed} {damage:?}");
     }
     check_live(&store, &recovered);
     // Other nodes send everything again; what is missing is taken.
-    store.commit(all.to_vec()).await.unwrap_or_else(|error| panic!("seed {seed} {harm:?}: {error}"));
+    store.commit(all.to_vec()).await.unwrap_or_else(|error| panic!("seed {seed} {damage:?}: {error}"));
     let (model, _) = Store::in_memory();
     model.commit(all.to_vec()).await.expect("contiguous");
-    let want = answers(&model);
-    assert!(answers(&store) == want, "seed {seed} {harm:?}: after repair");
+    let want = responses(&model);
+    assert!(responses(&store) == want, "seed {seed} {damage:?}: after repair");
     store.close().await;
     fs::remove_dir_all(copy.join("sled")).expect("there is one");
     let (again, recovered) = Store::open(copy).expect("opens");
-    if harm == Harm::ZeroedBlock || harm == Harm::GarbageInJournal {
-        // The index knew entries whose bytes are gone; now they are known to be gone, and sent again.
-        again.commit(all.to_vec()).await.unwrap_or_else(|error| panic!("seed {seed} {harm:?}: {error}"));
+    if damage == Damage::ZeroedBlock || damage == Damage::GarbageInJournal {
+        // The old index hid the loss of some entries. After the rebuild, peers send them again.
+        again.commit(all.to_vec()).await.unwrap_or_else(|error| panic!("seed {seed} {damage:?}: {error}"));
     }
-    assert!(answers(&again) == want, "seed {seed} {harm:?}: made again from the journal, {:?}", recovered.notices);
+    assert!(responses(&again) == want, "seed {seed} {damage:?}: made again from the journal, {:?}", recovered.notices);
     again.close().await;
 }
 
-fn do_harm(harm: Harm, copy: &Path, older: &Path, rng: &mut StdRng) {
+fn apply_damage(damage: Damage, copy: &Path, older: &Path, rng: &mut StdRng) {
     let segment = copy.join("journal/0000000000000001.seg");
-    match harm {
-        Harm::None => {}
-        Harm::TornTail => {
-            let file = fs::OpenOptions::new().write(true).open(segment).expect("there");
-            let len = file.metadata().expect("told").len();
+    match damage {
+        Damage::None => {}
+        Damage::TornTail => {
+            let file = fs::OpenOptions::new().write(true).open(segment).expect("the file exists");
+            let len = file.metadata().expect("the metadata is readable").len();
             file.set_len(rng.random_range(0..len)).expect("cut");
         }
-        Harm::ZeroedBlock => overwrite(&segment, &[0; 8192], rng),
-        Harm::GarbageInJournal => {
+        Damage::ZeroedBlock => overwrite(&segment, &[0; 8192], rng),
+        Damage::GarbageInJournal => {
             let garbage: Vec<u8> = (0..rng.random_range(1..9000)).map(|_| rng.random()).collect();
             overwrite(&segment, &garbage, rng);
         }
-        Harm::NoIndex => fs::remove_dir_all(copy.join("sled")).expect("there"),
-        Harm::OlderIndex => replace(&older.join("sled"), &copy.join("sled")),
-        Harm::OlderJournal => replace(&older.join("journal"), &copy.join("journal")),
-        Harm::GarbageInIndex => {
+        Damage::NoIndex => fs::remove_dir_all(copy.join("sled")).expect("the file exists"),
+        Damage::OlderIndex => replace(&older.join("sled"), &copy.join("sled")),
+        Damage::OlderJournal => replace(&older.join("journal"), &copy.join("journal")),
+        Damage::GarbageInIndex => {
             let garbage: Vec<u8> = (0..rng.random_range(1..90_000)).map(|_| rng.random()).collect();
             overwrite(&copy.join("sled/db"), &garbage, rng);
         }
@@ -181,13 +180,13 @@ fn do_harm(harm: Harm, copy: &Path, older: &Path, rng: &mut StdRng) {
 }
 
 fn overwrite(path: &Path, bytes: &[u8], rng: &mut StdRng) {
-    let file = fs::OpenOptions::new().write(true).open(path).expect("there");
-    let len = file.metadata().expect("told").len();
+    let file = fs::OpenOptions::new().write(true).open(path).expect("the file exists");
+    let len = file.metadata().expect("the metadata is readable").len();
     file.write_all_at(bytes, rng.random_range(0..=len)).expect("written");
 }
 
 fn replace(from: &Path, to: &Path) {
-    fs::remove_dir_all(to).expect("there");
+    fs::remove_dir_all(to).expect("the file exists");
     copy_dir(from, to);
 }
 
@@ -198,7 +197,7 @@ fn copy_dir(from: &Path, to: &Path) {
     files.sort_by_key(fs::DirEntry::file_name);
     for file in files {
         let target = to.join(file.file_name());
-        if file.file_type().expect("told").is_dir() {
+        if file.file_type().expect("the metadata is readable").is_dir() {
             copy_dir(&file.path(), &target);
         } else if let Err(error) = fs::copy(file.path(), target) {
             assert_eq!(error.kind(), std::io::ErrorKind::NotFound, "{error}");
@@ -214,7 +213,7 @@ fn signed(name: proto::snapshot::SnapshotName) -> proto::snapshot::SignedSnapsho
 }
 
 #[tokio::test]
-async fn a_store_starts_from_its_base_and_another_one_from_the_same() {
+async fn two_stores_restart_from_the_same_snapshot() {
     let mut rng = StdRng::seed_from_u64(21);
     let (one, other) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
     let (store, _) = Store::open(one.path()).expect("opens");
@@ -224,34 +223,34 @@ async fn a_store_starts_from_its_base_and_another_one_from_the_same() {
     store.commit(covered.to_vec()).await.expect("committed");
     let name = signed(store.make_snapshot().await.expect("made"));
     store.keep_snapshot(name.clone()).await.expect("kept");
-    let before = store.log_bytes().expect("told");
+    let before = store.log_bytes().expect("the metadata is readable");
     store.compact(u64::MAX).await.expect("compacted");
-    assert!(store.log_bytes().expect("told") < before);
+    assert!(store.log_bytes().expect("the metadata is readable") < before);
     assert!(!one.path().join("journal/0000000000000001.seg").exists());
     let (joiner, _) = Store::open(other.path()).expect("opens");
-    let file = fs::File::open(&store.snapshots()[0].1).expect("there");
+    let file = fs::File::open(&store.snapshots()[0].1).expect("the file exists");
     joiner.install_snapshot(name.clone(), file).await.expect("installed");
     let (model, _) = Store::in_memory();
     model.commit(all.clone()).await.expect("contiguous");
-    let want = answers(&model);
+    let want = responses(&model);
     for (dir, store) in [(one, store), (other, joiner)] {
         store.commit(tail.to_vec()).await.expect("the tails follow");
-        assert!(answers(&store) == want);
+        assert!(responses(&store) == want);
         store.close().await;
         for remove_index in [false, true] {
             if remove_index {
-                fs::remove_dir_all(dir.path().join("sled")).expect("there");
+                fs::remove_dir_all(dir.path().join("sled")).expect("the file exists");
             }
             let (again, recovered) = Store::open(dir.path()).expect("opens");
             assert_eq!(recovered.notices.len(), usize::from(remove_index), "{:?}", recovered.notices);
             assert_eq!(recovered.snapshots.as_slice(), std::slice::from_ref(&name));
-            assert!(answers(&again) == want, "without index: {remove_index}");
+            assert!(responses(&again) == want, "without index: {remove_index}");
             again.close().await;
         }
     }
 }
 
-/// The first entry of a third life: its author becomes a member.
+/// The first entry of a third incarnation, in which the author joins the cluster.
 fn join(seed: u8) -> VerifiedEntry {
     let identity = proto::entry::Identity::from_seed([seed; 32]);
     let mut log = proto::log::Log::new(identity, 3, std::collections::BTreeMap::new(), proto::Hlc::default());
@@ -260,12 +259,12 @@ fn join(seed: u8) -> VerifiedEntry {
 }
 
 #[tokio::test]
-async fn a_second_store_on_a_directory_is_refused_and_told_who_has_it() {
+async fn opening_a_locked_store_reports_the_owning_process() {
     let dir = tempfile::tempdir().expect("a directory");
     let (store, _) = Store::open(dir.path()).expect("opens");
     match Store::open(dir.path()) {
-        Err(StoreError::InUse { dir: told, pid }) => {
-            assert_eq!((told, pid), (dir.path().to_owned(), Some(std::process::id())));
+        Err(StoreError::InUse { dir: expected, pid }) => {
+            assert_eq!((expected, pid), (dir.path().to_owned(), Some(std::process::id())));
         }
         other => panic!("{other:?}"),
     }
@@ -285,11 +284,11 @@ fn a_directory_that_cannot_be_written_is_named() {
 }
 
 #[tokio::test]
-async fn what_the_store_holds_is_for_its_owner_alone() {
+async fn only_the_owner_can_read_the_store() {
     let dir = tempfile::tempdir().expect("a directory");
     let home = dir.path().join("home");
     let (store, _) = Store::open(&home).expect("opens");
-    assert_eq!(fs::metadata(&home).expect("there").permissions().mode() & 0o777, 0o700);
+    assert_eq!(fs::metadata(&home).expect("the file exists").permissions().mode() & 0o777, 0o700);
     store.close().await;
 }
 
@@ -313,7 +312,7 @@ async fn an_incarnation_is_never_used_twice() {
 }
 
 #[tokio::test]
-async fn an_entry_that_does_not_follow_is_refused_and_its_commit_with_it() {
+async fn a_commit_with_a_gap_is_refused() {
     let (store, _) = Store::in_memory();
     let mut log = log(1);
     let (one, two, three) = (write(&mut log, 1), write(&mut log, 2), write(&mut log, 3));
@@ -328,21 +327,21 @@ async fn commits_are_answered_in_order_and_queued_ones_before_closing() {
     let dir = tempfile::tempdir().expect("a directory");
     let (store, _) = Store::open(dir.path()).expect("opens");
     let mut log = log(1);
-    let (answered, mut answers) = tokio::sync::mpsc::unbounded_channel();
+    let (acknowledged, mut responses) = tokio::sync::mpsc::unbounded_channel();
     for number in 1..=100_u32 {
-        let answered = answered.clone();
+        let acknowledged = acknowledged.clone();
         let entry = write(&mut log, number);
         let done =
-            move |result: Result<_, StoreError>| answered.send((number, result.is_ok())).expect("somebody listens");
+            move |result: Result<_, StoreError>| acknowledged.send((number, result.is_ok())).expect("somebody listens");
         store.commit_with(vec![entry], done).await.expect("queued");
     }
     store.close().await;
     for number in 1..=100 {
-        assert_eq!(answers.recv().await, Some((number, true)));
+        assert_eq!(responses.recv().await, Some((number, true)));
     }
     let (store, recovered) = Store::open(dir.path()).expect("opens");
     assert_eq!(recovered.heads[&log.own()].seq, 100);
-    assert_eq!(store.cluster().expect("sound").secret_number, 100);
+    assert_eq!(store.cluster().expect("the store is readable").secret_number, 100);
     assert_eq!(recovered.hlc(log.me()), log.heard());
     store.close().await;
 }
@@ -352,18 +351,23 @@ async fn groups_are_found_by_the_beginning_of_their_id() {
     let (store, _) = Store::in_memory();
     let mut rng = StdRng::seed_from_u64(3);
     store.commit(any_entries(&mut rng, 60)).await.expect("committed");
-    let all = store.group_ids_with_prefix("", 100).expect("sound");
+    let all = store.group_ids_with_prefix("", 100).expect("the store is readable");
     assert!(all.len() > 2 && all.is_sorted());
     for group in &all {
         let text = group.to_string();
         for len in 0..=text.len() {
             let want: Vec<_> = all.iter().copied().filter(|id| id.to_string().starts_with(&text[..len])).collect();
-            assert_eq!(store.group_ids_with_prefix(&text[..len], 100).expect("sound"), want, "{}", &text[..len]);
+            assert_eq!(
+                store.group_ids_with_prefix(&text[..len], 100).expect("the store is readable"),
+                want,
+                "{}",
+                &text[..len]
+            );
         }
     }
-    assert_eq!(store.group_ids_with_prefix("xyz", 100).expect("sound"), []);
-    assert_eq!(store.group_ids_with_prefix(&"0".repeat(33), 100).expect("sound"), []);
-    assert_eq!(store.group_ids_with_prefix("", 1).expect("sound").len(), 1);
+    assert_eq!(store.group_ids_with_prefix("xyz", 100).expect("the store is readable"), []);
+    assert_eq!(store.group_ids_with_prefix(&"0".repeat(33), 100).expect("the store is readable"), []);
+    assert_eq!(store.group_ids_with_prefix("", 1).expect("the store is readable").len(), 1);
 }
 
 #[tokio::test]
@@ -374,9 +378,9 @@ async fn only_the_latest_broken_index_is_kept() {
         let (store, recovered) = Store::open(dir.path()).expect("opens");
         assert_eq!(recovered.notices.len(), usize::from(number > 1), "{:?}", recovered.notices);
         store.commit(vec![write(&mut log, number)]).await.expect("committed");
-        assert_eq!(store.cluster().expect("sound").secret_number, number);
+        assert_eq!(store.cluster().expect("the store is readable").secret_number, number);
         store.close().await;
-        // What the store leaves behind when sled fails while it is open.
+        // The store writes this marker when sled fails.
         fs::write(dir.path().join("sled.suspect"), b"").expect("written");
     }
     Store::open(dir.path()).expect("opens").0.close().await;

@@ -1,6 +1,6 @@
-//! A node's network for tests: loopback, free ports, and waits with a deadline that say what they saw.
+//! A test peer on loopback. Its waits have a deadline and print the received events on failure.
 #![allow(dead_code, reason = "each test binary uses a part")]
-#![allow(clippy::unwrap_used, reason = "a failed test says where")]
+#![allow(clippy::unwrap_used, reason = "a test that cannot continue should fail with a line number")]
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use net::{GateRules, Hello, Identity, Multiaddr, Net, NetConfig, NetEvent, NetHa
 use proto::ticket::Secret;
 use proto::{ClusterId, NodeId};
 
-/// Past any timeout of the network itself.
+/// Longer than all timeouts of the network layer.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(20);
 
 pub(crate) struct Peer {

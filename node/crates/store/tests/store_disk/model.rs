@@ -1,4 +1,4 @@
-//! Random logs for the store, and all that can be asked of it, to compare one store with another.
+//! Generates random logs, and runs all queries to compare two stores.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,7 +15,7 @@ use store::{CacheEntryRow, GroupFilter, ProjectSummary, Store};
 
 const GROUPS: u8 = 8;
 
-/// Everything that queries tell.
+/// The results of all queries.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Responses {
     records: BTreeMap<RecordKey, Record>,
@@ -30,15 +30,15 @@ pub(crate) struct Responses {
     of_function: Vec<Vec<CacheEntryRow>>,
 }
 
-/// Asks `store` everything.
-pub(crate) fn answers(store: &Store) -> Responses {
+/// Runs all queries on `store`.
+pub(crate) fn responses(store: &Store) -> Responses {
     let filter = GroupFilter { hidden: true, ..GroupFilter::default() };
     let list = |filter: &GroupFilter| -> Vec<GroupId> {
-        // By pages of two, so that paging is tried as well.
+        // Small pages also test pagination.
         let mut all = Vec::new();
         let mut filter = filter.clone();
         loop {
-            let page = store.groups(&filter, 2).expect("sound");
+            let page = store.groups(&filter, 2).expect("the store is readable");
             filter.before = page.last().map(|(group, _)| *group);
             all.extend(page.iter().map(|(group, _)| *group));
             if page.len() < 2 {
@@ -50,11 +50,11 @@ pub(crate) fn answers(store: &Store) -> Responses {
     let mut jobs = BTreeMap::new();
     for group in (0..GROUPS).map(group) {
         let key = RecordKey::Group(group);
-        records.extend(store.record(&key).expect("sound").map(|record| (key, record)));
-        let found = store.jobs_of(group, None, usize::MAX).expect("sound");
+        records.extend(store.record(&key).expect("the store is readable").map(|record| (key, record)));
+        let found = store.jobs_of(group, None, usize::MAX).expect("the store is readable");
         for (member, job) in &found {
             let key = RecordKey::Job(JobId { group, member: *member });
-            assert_eq!(store.record(&key).expect("sound"), Some(Record::Job(job.clone())));
+            assert_eq!(store.record(&key).expect("the store is readable"), Some(Record::Job(job.clone())));
         }
         jobs.insert(group, found);
     }
@@ -65,22 +65,27 @@ pub(crate) fn answers(store: &Store) -> Responses {
         unfinished: list(&GroupFilter { unfinished: true, ..filter.clone() }),
         by_project: ["project 0", "project 1", "project 2", "none"].map(by_project).to_vec(),
         jobs,
-        nodes: store.nodes().expect("sound"),
-        projects: store.projects().expect("sound"),
-        cluster: store.cluster().expect("sound"),
+        nodes: store.nodes().expect("the store is readable"),
+        projects: store.projects().expect("the store is readable"),
+        cluster: store.cluster().expect("the store is readable"),
         values: values(store),
-        of_function: ["f0", "f1", "none"].map(|name| store.values_of(name, u64::MAX, 9).expect("sound")).to_vec(),
+        of_function: ["f0", "f1", "none"]
+            .map(|name| store.values_of(name, u64::MAX, 9).expect("the store is readable"))
+            .to_vec(),
     }
 }
 
-/// By pages of one, each compared with what is told of it alone and with the rows of its functions.
+/// Lists all cache records one per page, and compares each with the lookups by key and by function.
 fn values(store: &Store) -> Vec<(CacheKey, CacheRecord)> {
     let mut all: Vec<(CacheKey, CacheRecord)> = Vec::new();
-    while let Some((key, record)) = store.values(all.last().map(|(key, _)| *key), 1).expect("sound").pop() {
-        assert_eq!(store.value(key).expect("sound").as_ref(), Some(&record));
+    while let Some((key, record)) =
+        store.values(all.last().map(|(key, _)| *key), 1).expect("the store is readable").pop()
+    {
+        assert_eq!(store.value(key).expect("the store is readable").as_ref(), Some(&record));
         for value in record.values.values() {
             let row = CacheEntryRow { key, made_unix_ms: value.made_unix_ms, took_ms: value.took_ms };
-            let rows = store.values_of(&value.function, value.made_unix_ms + 1, usize::MAX).expect("sound");
+            let rows =
+                store.values_of(&value.function, value.made_unix_ms + 1, usize::MAX).expect("the store is readable");
             assert!(rows.is_sorted_by(|newer, older| newer.made_unix_ms >= older.made_unix_ms), "{rows:?}");
             assert!(rows.iter().any(|found| (found.key, found.made_unix_ms) == (row.key, row.made_unix_ms)));
         }
@@ -106,7 +111,7 @@ pub(crate) fn entries(store: &Store, heads: &BTreeMap<proto::entry::LogId, proto
     all
 }
 
-/// Some logs of some authors, two lives each, mixed in some order that keeps each log's own.
+/// Generates logs of three authors with two incarnations each, and interleaves them randomly.
 pub(crate) fn any_entries(rng: &mut StdRng, per_log: usize) -> Vec<VerifiedEntry> {
     let identities: Vec<Identity> = (1..4).map(|seed| Identity::from_seed([seed; 32])).collect();
     let nodes: Vec<_> = identities.iter().map(Identity::node).collect();
@@ -209,7 +214,7 @@ fn any_value(rng: &mut StdRng) -> Event {
         function: format!("f{}", rng.random_range(0..2)),
         project: "project 0".to_owned(),
         user: "user".to_owned(),
-        // A row is of a key and a time; two values with both equal took equally long here.
+        // Rows are identified by key and time, so values that share both must have the same duration.
         took_ms: 7,
         made_unix_ms: rng.random_range(0..50),
         expires_unix_ms: None,

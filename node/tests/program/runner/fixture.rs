@@ -1,4 +1,4 @@
-//! A runner of its own for each test: its directory, its handle, its orders, and waits with a deadline.
+//! A test fixture with a separate runner, and waits with a deadline.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,8 +15,8 @@ use tokio::time::timeout;
 /// Longer than anything here takes, also on a busy machine.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
-/// One test's world. Dropping it kills its runner and with that test's jobs, nothing else.
-pub(crate) struct Stage {
+/// The directory and runner of one test. Dropping it kills only this runner and its jobs.
+pub(crate) struct Fixture {
     pub(crate) home: tempfile::TempDir,
     pub(crate) group: GroupId,
     pub(crate) runner: Option<Welcome>,
@@ -31,7 +31,7 @@ pub(crate) struct Daemon {
     seen: Vec<Event>,
 }
 
-impl Stage {
+impl Fixture {
     pub(crate) fn new() -> Self {
         let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970");
         let mut random = [0; 10];
@@ -79,7 +79,7 @@ impl Stage {
         let path = std::env::var("PATH").expect("set");
         StartOrder {
             attempt: self.attempt(number),
-            command: command.iter().map(|&word| word.to_owned()).collect(),
+            command: command.iter().map(|&arg| arg.to_owned()).collect(),
             cwd: self.home.path().to_owned(),
             env: BTreeMap::from([("PATH".to_owned(), path)]),
             stdout: Output::Null,
@@ -102,7 +102,7 @@ impl Stage {
     }
 }
 
-impl Drop for Stage {
+impl Drop for Fixture {
     fn drop(&mut self) {
         if let Some(runner) = &self.runner {
             let kill = |process: ProcessId| exec::process::signal(process, rustix::process::Signal::KILL);
@@ -194,7 +194,7 @@ impl Daemon {
     }
 
     pub(crate) async fn shutdown(&self, when: ShutdownWhen) {
-        self.handle.shutdown(when).await.expect("told");
+        self.handle.shutdown(when).await.expect("the request is sent");
     }
 }
 
@@ -202,7 +202,7 @@ impl Daemon {
 pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + DEADLINE;
     while !condition() {
-        assert!(Instant::now() < deadline, "never: {what}");
+        assert!(Instant::now() < deadline, "timed out while waiting until {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
