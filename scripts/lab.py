@@ -15,7 +15,7 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent
 
 
 class Failed(Exception):
-    """Something did not go as promised; whoever asked ends here."""
+    """A command or a check failed."""
 
 
 def build(profile="release", config=()):
@@ -42,11 +42,11 @@ def version():
     return re.search(r'^version = "(.*)"$', (ROOT / "Cargo.toml").read_text(), re.MULTILINE).group(1)
 
 
-def until(what, seconds, look):
-    """Looks until `look` returns something; that is returned."""
+def until(what, seconds, poll):
+    """Calls `poll` until it returns a true value, and returns that value."""
     deadline = time.monotonic() + seconds
     while True:
-        found = look()
+        found = poll()
         if found:
             return found
         if time.monotonic() > deadline:
@@ -61,30 +61,30 @@ class Lab:
         self.program, self.nodes, self.down = program, [], set()
         self.base = pathlib.Path(tempfile.mkdtemp(prefix="fnode-lab-", dir=below))
         environment = {name: value for name, value in os.environ.items() if not name.startswith("FNODE_")}
-        # A node that is killed here shall stay dead, as a machine does; and the user's cache is not ours.
+        # Killed nodes must not restart, and the cache directory of the user must stay untouched.
         own = {"FNODE_RESPAWN": "0", "NO_COLOR": "1", "XDG_CACHE_HOME": str(self.base / "cache")}
-        # Jobs write into the laboratory's directory, whoever submitted them.
+        # Jobs of all users must be able to write to the temporary directory.
         own["FNODE_JOBS_AS"] = "node"
         self.environment = {**environment, **own}
 
     def home(self, node):
         return self.base / node
 
-    def run(self, node, *words, timeout=120, **more):
+    def run(self, node, *argv, timeout=120, **more):
         """Runs one command of `node`'s command line; returns what it printed."""
-        command = [self.program, "--home", self.home(node), *words]
+        command = [self.program, "--home", self.home(node), *argv]
         done = subprocess.run(
             command, env=self.environment, capture_output=True, text=True, timeout=timeout, check=False, **more
         )
         if done.returncode != 0:
-            shown = " ".join(str(word) for word in words)
+            shown = " ".join(str(arg) for arg in argv)
             raise Failed(f"fnode {shown} on {node} exited with {done.returncode}:\n{done.stdout}{done.stderr}")
         return done.stdout
 
-    def json(self, node, *words, **more):
-        return json.loads(self.run(node, "--json", *words, **more))
+    def json(self, node, *argv, **more):
+        return json.loads(self.run(node, "--json", *argv, **more))
 
-    def start(self, node, *words):
+    def start(self, node, *argv):
         """Starts a node; it founds the cluster if it is the first, else it joins."""
         command = ["start", "--detach", "--name", node, "--listen", "127.0.0.1:0", "--api", "127.0.0.1:0", "--no-mdns"]
         ticket = ""
@@ -92,7 +92,7 @@ class Lab:
             ticket = self.run(self.nodes[0], "invite", "--ttl", "10m").strip().splitlines()[-1]
             command += ["--join", "-"]
         self.nodes.append(node)
-        self.run(node, *command, *words, input=ticket)
+        self.run(node, *command, *argv, input=ticket)
 
     def alive(self, node):
         """Names of the nodes that `node` sees alive, itself included."""
@@ -111,15 +111,15 @@ class Lab:
             if not entry.name.isdigit() or int(entry.name) == os.getpid():
                 continue
             try:
-                words = (entry / "cmdline").read_bytes() + b"\0" + (entry / "environ").read_bytes()
+                argv = (entry / "cmdline").read_bytes() + b"\0" + (entry / "environ").read_bytes()
             except OSError:
                 continue
-            if any(mark == part or mark + b"/" in part or part.endswith(b"=" + mark) for part in words.split(b"\0")):
+            if any(mark == part or mark + b"/" in part or part.endswith(b"=" + mark) for part in argv.split(b"\0")):
                 found.append(int(entry.name))
         return found
 
     def kill(self, node):
-        """The whole node at once, as when its plug is pulled."""
+        """Kills all processes of the node, like a power cut."""
         self.down.add(node)
         for process in self.processes(node):
             try:

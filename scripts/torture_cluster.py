@@ -1,4 +1,4 @@
-"""All machines of scripts/torture together, and what can be said of them as a whole."""
+"""The cluster of scripts/torture."""
 
 import json
 import shutil
@@ -14,7 +14,7 @@ UNKNOWN = {"state": "unknown", "attempts": []}
 
 
 class Cluster:
-    """All machines, and what they know together."""
+    """Starts the machines and checks their combined state."""
 
     def __init__(self, lab, seed, users):
         self.lab, self.machines, self.network = lab, [], None
@@ -29,17 +29,17 @@ class Cluster:
         self.machines[0].start()
         for machine in self.machines[1:]:
             self.join(machine)
-        self.wait_until_whole()
+        self.wait_until_healthy()
 
-    def witness(self):
-        """A machine that runs; none: all are off."""
+    def running_machine(self):
+        """Returns a running machine, or None if all are off."""
         return next((machine for machine in self.machines if machine.is_on), None)
 
     def join(self, machine):
-        """Starts a new node. Whom it asks may be too busy to answer in time; then it tries again, as people do."""
+        """Starts a new node. Retries if the inviting node is too busy to respond."""
 
         def start():
-            ticket = json.loads(self.witness().api.insist("/invite", "POST", {"ttl_s": 600}))["ticket"]
+            ticket = json.loads(self.running_machine().api.read_with_retry("/invite", "POST", {"ttl_s": 600}))["ticket"]
             try:
                 machine.start(ticket)
             except Failed as failure:
@@ -49,22 +49,22 @@ class Cluster:
 
         until(f"{machine.node} joins", STUCK_S, start)
 
-    def wait_until_whole(self):
-        """Waits until every node sees every other and all take jobs; returns what was in the way last."""
+    def wait_until_healthy(self):
+        """Waits until all nodes see each other and accept jobs. Returns the last obstacle."""
         obstacles = [""]
 
-        def look():
+        def poll():
             obstacles.append(self.obstacle())
             return not obstacles[-1]
 
         try:
-            until("all nodes see each other and take jobs", STUCK_S, look)
+            until("all nodes see each other and take jobs", STUCK_S, poll)
         except Failed as failure:
             raise Failed(f"{failure}: {obstacles[-1]}") from failure
         return obstacles[-2]
 
     def obstacle(self):
-        """Why not every node sees every other and takes jobs; empty: they do."""
+        """Returns why the cluster is not healthy, or an empty string."""
         names = {machine.node for machine in self.machines}
         for machine in self.machines:
             began = time.monotonic()
@@ -78,31 +78,31 @@ class Cluster:
         return ""
 
     def copies(self, job):
-        """On how many disks the files of a job are."""
+        """Returns the number of disks that have the files of a job."""
         return sum(all(machine.has_blob(content) for content in job.contents) for machine in self.machines)
 
-    def has_lone_files(self):
+    def has_unreplicated_files(self):
         """Whether files of an unfinished job, or outputs of one that has ended, are on less than two disks."""
         unfinished = [job for job in self.users.unfinished() if job.contents]
-        return bool(self.users.lone_outputs()) or any(self.copies(job) < 2 and not self.has_ended(job) for job in unfinished)
+        return bool(self.users.unreplicated_outputs()) or any(self.copies(job) < 2 and not self.has_ended(job) for job in unfinished)
 
     def has_ended(self, job):
         job.has_ended = job.has_ended or self.record(job.id)["state"] in ENDED
         return job.has_ended
 
     def record(self, job):
-        """What a node that runs knows of a job; nothing while none answers."""
-        witness = self.witness()
+        """Returns the record of a job from a running node, or UNKNOWN."""
+        running_machine = self.running_machine()
         try:
-            return witness.api.get(f"/jobs/{job}") if witness else UNKNOWN
+            return running_machine.api.get(f"/jobs/{job}") if running_machine else UNKNOWN
         except (Unreachable, Refused):
             return UNKNOWN
 
 
 def build_library(below):
-    """What makes clocks jump and disks slow; none where it cannot be built."""
+    """Builds the fault injection library. Returns None if that fails."""
     compiler, library = shutil.which("cc"), below / "faults.so"
     source = ROOT / "scripts" / "torture_faults.c"
-    words = [compiler, "-shared", "-fPIC", "-O2", "-o", library, source]
-    is_built = compiler and subprocess.run(words, capture_output=True, check=False).returncode == 0
+    argv = [compiler, "-shared", "-fPIC", "-O2", "-o", library, source]
+    is_built = compiler and subprocess.run(argv, capture_output=True, check=False).returncode == 0
     return library if is_built else None

@@ -1,6 +1,5 @@
-// Faults of one process that need no rights: a clock that jumps, and a disk that is slow to make data durable.
-// scripts/torture compiles this, puts it before the C library of a node (LD_PRELOAD), and writes the two numbers
-// into the file that TORTURE_FAULTS names. Times that the kernel gives to files stay true.
+// Injects clock jumps and slow disk syncs without privileges. scripts/torture loads this library with LD_PRELOAD and
+// writes the two parameters to the file in TORTURE_FAULTS. File timestamps are not affected.
 
 #define _GNU_SOURCE
 #include <fcntl.h>

@@ -1,4 +1,4 @@
-"""What can happen to the machines of scripts/torture."""
+"""The faults that scripts/torture injects."""
 
 import signal
 
@@ -6,28 +6,28 @@ from torture_machines import DAEMON, JOB, RUNNER
 
 
 class Fault:
-    """Something that happens to machines. What `recovery` says is what the table's times are about."""
+    """Base class of faults. `recovery` describes how the recovery time is measured."""
 
     name = recovery = ""
-    # How many machines it strikes at once.
+    # Maximum number of affected machines.
     victims_max = 1
-    # How many it leaves alone at least.
+    # Minimum number of unaffected machines.
     spares = 0
     longest_s = 8
 
     def reason_to_skip(self, cluster):
-        """Why it cannot happen here; empty: it can."""
+        """Returns why this fault is not available here, or an empty string."""
         return ""
 
-    def strike(self, cluster, victims, chance):
+    def inject(self, cluster, victims, rng):
         raise NotImplementedError
 
     def heal(self, cluster, victims):
-        """Takes the cause away."""
+        """Removes the fault."""
 
 
 class Interruption(Fault):
-    """A fault that ends what runs on the machine."""
+    """A fault that kills the jobs on a machine."""
 
     recovery = "from the fault until a job that ran there runs again or has ended"
 
@@ -36,7 +36,7 @@ class PowerCut(Interruption):
     name = "power cut"
     longest_s = 15
 
-    def strike(self, cluster, victims, chance):
+    def inject(self, cluster, victims, rng):
         for victim in victims:
             victim.cut_power()
 
@@ -51,12 +51,12 @@ class PowerCutOfMany(PowerCut):
 
 
 class LostDisk(PowerCut):
-    """The machine burns, and a new one joins. The next one may burn once all files are on two disks again."""
+    """A machine loses its data, and a new node joins. This only happens while all files are on two disks."""
 
     name = "lost disk"
 
-    def strike(self, cluster, victims, chance):
-        super().strike(cluster, victims, chance)
+    def inject(self, cluster, victims, rng):
+        super().inject(cluster, victims, rng)
         for victim in victims:
             cluster.users.lose_disk(victim.node)
             victim.lose_disk()
@@ -70,13 +70,13 @@ class KilledRunner(Interruption):
     name = "killed runner"
     longest_s = 0
 
-    def strike(self, cluster, victims, chance):
+    def inject(self, cluster, victims, rng):
         for victim in victims:
             victim.signal(signal.SIGKILL, RUNNER)
 
 
 class Disturbance(Fault):
-    """A fault under which jobs may run on."""
+    """A fault that jobs can survive."""
 
     recovery = "from its end until all nodes see each other and take jobs"
 
@@ -85,7 +85,7 @@ class KilledDaemon(Disturbance):
     name = "killed daemon"
     longest_s = 0
 
-    def strike(self, cluster, victims, chance):
+    def inject(self, cluster, victims, rng):
         for victim in victims:
             victim.signal(signal.SIGKILL, DAEMON)
 
@@ -94,7 +94,7 @@ class Sleep(Disturbance):
     name = "machine asleep"
     longest_s = 15
 
-    def strike(self, cluster, victims, chance):
+    def inject(self, cluster, victims, rng):
         for victim in victims:
             victim.signal(signal.SIGSTOP, DAEMON, RUNNER, JOB)
 
@@ -112,7 +112,7 @@ class Partition(Disturbance):
     def reason_to_skip(self, cluster):
         return "" if cluster.network else "network namespaces are not allowed here"
 
-    def strike(self, cluster, victims, chance):
+    def inject(self, cluster, victims, rng):
         for victim in victims:
             cluster.network.move(victim.number, True)
 
@@ -127,7 +127,7 @@ class FullDisk(Disturbance):
     def reason_to_skip(self, cluster):
         return "" if cluster.machines[0].resize_disk() else "the size of a mounted disk cannot be changed here"
 
-    def strike(self, cluster, victims, chance):
+    def inject(self, cluster, victims, rng):
         for victim in victims:
             victim.fill_disk()
 
@@ -137,16 +137,16 @@ class FullDisk(Disturbance):
 
 
 class SlowDisk(Disturbance):
-    """Each time data is made durable takes as long as a disk needs that is about to fail."""
+    """Delays every sync, like a failing disk."""
 
     name = "slow disk"
 
     def reason_to_skip(self, cluster):
         return "" if cluster.machines[0].library else "its library cannot be built; that needs cc"
 
-    def strike(self, cluster, victims, chance):
+    def inject(self, cluster, victims, rng):
         for victim in victims:
-            victim.set_faults(sync_delay_ms=chance.randint(50, 1000))
+            victim.set_faults(sync_delay_ms=rng.randint(50, 1000))
 
     def heal(self, cluster, victims):
         for victim in victims:
@@ -154,13 +154,13 @@ class SlowDisk(Disturbance):
 
 
 class ClockJump(SlowDisk):
-    """The clock jumps by up to five minutes, and back. Times of files stay true: larger jumps are the simulator's."""
+    """Shifts the clock by up to five minutes, but not file timestamps. The simulator tests larger jumps."""
 
     name = "clock jump"
 
-    def strike(self, cluster, victims, chance):
+    def inject(self, cluster, victims, rng):
         for victim in victims:
-            victim.set_faults(clock_ahead_s=chance.randint(-300, 300))
+            victim.set_faults(clock_ahead_s=rng.randint(-300, 300))
 
 
 FAULTS = [

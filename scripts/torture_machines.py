@@ -14,10 +14,9 @@ import time
 
 from lab import Failed, until
 
-# A node answers, nodes see each other, and whatever else is waited for has happened, well within this, also while all
-# processors are busy. A cluster in which nothing changes for so long is stuck.
+# Maximum time for each wait, even on a busy machine. After this time without progress, the cluster is stuck.
 STUCK_S = 240
-# How large a machine's disk looks; only what is written takes memory.
+# Size of each tmpfs disk. Only written data uses memory.
 DISK_SIZE = "16g"
 DAEMON, RUNNER, JOB, COMMAND = "daemon", "runner", "job", "command"
 
@@ -27,7 +26,7 @@ class Unreachable(Exception):
 
 
 class Refused(Exception):
-    """The node answered that it does not do what was asked."""
+    """The node responded with an error."""
 
     def __init__(self, status, text):
         super().__init__(f"{status}: {text}")
@@ -69,8 +68,8 @@ class Api:
     def get(self, path):
         return json.loads(self.read(path))
 
-    def insist(self, path, method="GET", body=None):
-        """As `read`, for a node that must answer, but may be busy: a request without an answer is repeated."""
+    def read_with_retry(self, path, method="GET", body=None):
+        """Like `read`, but retries while the node is unreachable or busy."""
         deadline = time.monotonic() + STUCK_S
         while True:
             try:
@@ -87,7 +86,7 @@ class Api:
 class Network:
     """A switch, and a second one for those that a partition separates. Each machine has a network namespace.
 
-    It lies in the network namespace of this process, which scripts/torture has made for itself.
+    The switches are in the network namespace of this process, which scripts/torture has made for itself.
     """
 
     SWITCHES = ("left", "right")
@@ -98,7 +97,7 @@ class Network:
             ip("link", "set", name, "up")
 
     def plug(self, number):
-        """Connects a new machine; returns its address and the words with which a command runs on it."""
+        """Connects a new machine. Returns its address and the prefix for commands that run on it."""
         holder = subprocess.Popen(["unshare", "--net", "sleep", "infinity"], stdin=subprocess.DEVNULL)
         own = os.readlink("/proc/self/ns/net")
         until("a network namespace", STUCK_S, lambda: os.readlink(f"/proc/{holder.pid}/ns/net") != own)
@@ -112,18 +111,18 @@ class Network:
         return address, inside
 
     def move(self, number, is_apart):
-        """Plugs the machine's cable into the second switch, which nothing connects to the first, or back."""
+        """Moves the machine to the isolated switch, or back."""
         ip("link", "set", f"port{number}", "master", self.SWITCHES[is_apart])
 
     def switch(self, number, is_on):
-        """Whether anything comes through the machine's cable."""
+        """Turns the network link of the machine on or off."""
         ip("link", "set", f"port{number}", "up" if is_on else "down")
 
 
-def ip(*words, inside=()):
-    done = subprocess.run([*inside, "ip", *words], capture_output=True, text=True, check=False)
+def ip(*argv, inside=()):
+    done = subprocess.run([*inside, "ip", *argv], capture_output=True, text=True, check=False)
     if done.returncode != 0:
-        raise Failed(f"ip {' '.join(words)}: {done.stderr.strip()}")
+        raise Failed(f"ip {' '.join(argv)}: {done.stderr.strip()}")
 
 
 class Machine:
@@ -164,12 +163,12 @@ class Machine:
         """Switches the machine on: its node starts, and joins with `ticket` if it is new."""
         if self.network:
             self.network.switch(self.number, True)
-        words = ["start", "--detach", "--name", self.node, "--listen", f"{self.address}:{self.port}"]
-        words += ["--api", "127.0.0.1:0", "--no-mdns", "--cpus", "16", "--gpus", "0"] + (["--join", "-"] if ticket else [])
+        argv = ["start", "--detach", "--name", self.node, "--listen", f"{self.address}:{self.port}"]
+        argv += ["--api", "127.0.0.1:0", "--no-mdns", "--cpus", "16", "--gpus", "0"] + (["--join", "-"] if ticket else [])
         variables = {name: value for name, value in self.lab.environment.items() if name != "FNODE_RESPAWN"}
         if self.library:
             variables.update(LD_PRELOAD=str(self.library), TORTURE_FAULTS=str(self.faults))
-        command = [*self.inside, self.lab.program, "--home", self.home, *words]
+        command = [*self.inside, self.lab.program, "--home", self.home, *argv]
         done = subprocess.run(
             command, env=variables, input=ticket or "", capture_output=True, text=True, timeout=STUCK_S, check=False
         )
@@ -177,23 +176,23 @@ class Machine:
             raise Failed(f"{self.node} does not start: {done.stderr.strip()}")
         self.is_on = True
         if not self.port:
-            # After a restart the others look for it where it was.
+            # Keep the port, so that peers find the node after a restart.
             addresses = self.api.get("/status")["node"]["addrs"]
             self.port = next(int(one.split("/")[4]) for one in addresses if one.startswith("/ip4/127.0.0.1/tcp/"))
 
     def processes(self):
-        """What runs on this machine: process id and kind."""
+        """Returns the id and kind of each process of this machine."""
         found = []
         for process in self.lab.processes(self.node):
             with contextlib.suppress(OSError):
-                words = pathlib.Path(f"/proc/{process}/cmdline").read_bytes().split(b"\0")
+                argv = pathlib.Path(f"/proc/{process}/cmdline").read_bytes().split(b"\0")
                 variables = pathlib.Path(f"/proc/{process}/environ").read_bytes()
                 if b"\0FNODE_JOB_ID=" in b"\0" + variables:
                     kind = JOB
-                elif b"runner" in words[1:2]:
+                elif b"runner" in argv[1:2]:
                     kind = RUNNER
                 else:
-                    kind = DAEMON if b"start" in words else COMMAND
+                    kind = DAEMON if b"start" in argv else COMMAND
                 found.append((process, kind))
         return found
 
@@ -208,7 +207,7 @@ class Machine:
         return count
 
     def cut_power(self):
-        """Everything is gone before any of it can notice that something else is. To others the machine is silent."""
+        """Disconnects the machine and kills all its processes before any of them can react."""
         self.is_on = False
         if self.network:
             self.network.switch(self.number, False)
@@ -224,11 +223,11 @@ class Machine:
             file.write(struct.pack("qq", clock_ahead_s, sync_delay_ms))
 
     def resize_disk(self, size=DISK_SIZE):
-        """Whether the disk has this size now. It cannot be smaller than what is written."""
+        """Resizes the disk and returns whether that succeeded. It cannot shrink below its used size."""
         return self.has_own_disk and mount("-o", f"remount,size={size}", self.home, must=False)
 
     def fill_disk(self):
-        """Leaves no room: the disk shrinks to what is written."""
+        """Shrinks the disk to its used size."""
 
         def shrink():
             disk = os.statvfs(self.home)
@@ -242,8 +241,8 @@ class Machine:
         return (self.home / "blobs" / "blobs" / content[:2] / content).exists()
 
 
-def mount(*words, must=True):
-    done = subprocess.run(["mount", *map(str, words)], capture_output=True, text=True, check=False)
+def mount(*argv, must=True):
+    done = subprocess.run(["mount", *map(str, argv)], capture_output=True, text=True, check=False)
     if must and done.returncode != 0:
-        raise Failed(f"mount {' '.join(map(str, words))}: {done.stderr.strip()}")
+        raise Failed(f"mount {' '.join(map(str, argv))}: {done.stderr.strip()}")
     return done.returncode == 0

@@ -28,7 +28,7 @@ def load(path):
 
 
 def standardize(train, test):
-    """Both with the means and deviations of the training flowers alone: the test must stay unseen."""
+    """Scales both sets with the statistics of the training set, so that no test data leaks."""
     columns = list(zip(*train))
     means = [sum(column) / len(column) for column in columns]
     deviations = [math.sqrt(sum((v - m) ** 2 for v in column) / len(column)) for column, m in zip(columns, means)]
