@@ -2,15 +2,15 @@
 
 use std::process::Command;
 
-use crate::harness::{Node, Ran, write};
+use crate::harness::{Node, RunResult, write};
 
 #[test]
 fn a_missing_module_is_explained() {
     let node = Node::started("alpha");
     let id = node.submit(&[], &["python3", "-c", "import not_installed"]);
-    for ran in [node.ended(&id), node.run(&["logs", &id])] {
+    for result in [node.ended(&id), node.run(&["logs", &id])] {
         let hint = "of node alpha, which has no module not_installed; submit it with --active-env";
-        assert!(ran.err.contains("the job used Python 3.") && ran.err.contains(hint), "{}", ran.err);
+        assert!(result.err.contains("the job used Python 3.") && result.err.contains(hint), "{}", result.err);
     }
 }
 
@@ -27,8 +27,8 @@ fn the_packages_of_the_active_environment_replace_those_of_the_directory() {
 
     let mut submit = node.command(&["submit", "--active-env", "--name", "train", "project", "--", "true"]);
     submit.env("PATH", node.file("venv/bin")).env("PYTHONPATH", node.file("site"));
-    let ran = Ran::of(&submit.output().unwrap());
-    assert!(ran.code == Some(0) && ran.err.contains("installed from local files: mine;"), "{}", ran.err);
+    let result = RunResult::of(&submit.output().unwrap());
+    assert!(result.code == Some(0) && result.err.contains("installed from local files: mine;"), "{}", result.err);
 
     let job = node.json(&["job", "show", "train"]);
     assert!(job["python"].as_str().unwrap().starts_with("3."), "{job}");
