@@ -98,3 +98,14 @@ fn an_old_ticket_can_be_revoked() {
     lab.wait_until_ready(third);
     lab.wait_for_members(&[0, 1, third]);
 }
+
+#[test]
+fn jobs_that_a_job_of_a_removed_node_has_submitted_are_stopped_too() {
+    let lab = Lab::start(3);
+    let submit = "$FNODE_BIN submit --no-bundle --project p --name child --cpus 0.1 --node n0 -- sleep 600";
+    let parent = lab.submit_id(2, &["--node", "n0"], submit);
+    lab.wait_state(1, &parent, SOON, &["completed"]);
+    lab.wait_state(1, "child", SOON, &["running"]);
+    lab.fnode(1, &["node", "remove", "n2", "--yes"]).ok();
+    lab.wait_state(1, "child", SOON, &["stopped"]);
+}

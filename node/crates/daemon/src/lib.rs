@@ -29,6 +29,7 @@ pub use actor::CLUSTER_LOG_TARGET;
 pub use archive::Places;
 pub use cache::trust::CacheTrust;
 pub use cleanup::Retention;
+pub use cluster::lineage::LINEAGE_VARIABLE;
 pub use cluster::{Cluster, ClusterError};
 pub use config::{API_PORT, Config, P2P_PORT};
 pub use handle::{Accepted, NodeError, NodeHandle, NodeNews, Resolved, ViewSnapshot, unix_ms};

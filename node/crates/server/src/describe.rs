@@ -236,7 +236,7 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
         labels: requirement.labels.clone(),
         nodes: requirement.nodes.clone(),
         data: requirement.data.clone(),
-        env: spec.env.clone(),
+        env: spec.env.clone().into_iter().filter(|(name, _)| name != daemon::LINEAGE_VARIABLE).collect(),
         secrets: spec.secrets.clone(),
         indices: spec.array.to_string(),
         timeout_s: spec.timeout_s,

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::cluster::exclusion::{Exclusion, Membership};
+use crate::cluster::lineage::lineage;
 use crate::cluster::net_orders::NetOrders;
 use crate::private_files::LatestFile;
 use crate::services::Services;
@@ -184,8 +185,7 @@ impl Admission {
             return Vec::new();
         }
         let groups = view.groups.iter().filter(|(_, seen)| seen.record.stop.is_none());
-        let groups =
-            groups.filter(|&(group, _)| accepted_by(view, *group).is_some_and(|by| self.expelled.contains(&by)));
+        let groups = groups.filter(|&(group, _)| comes_from(view, *group, &self.expelled));
         groups
             .take(STOPS_MAX)
             .map(|(&group, _)| Event::StopRequested { job: JobId { group, member: Member::Only } })
@@ -195,7 +195,7 @@ impl Admission {
     /// Writes `cluster.json` in another thread if it is out of date. Waits while jobs of removed nodes run here.
     pub(crate) fn save_when_safe(&mut self, core: &Core) {
         let Some(since) = self.unsaved_since else { return };
-        let is_of_removed = |group| accepted_by(core.view(), group).is_some_and(|node| self.removed.contains(&node));
+        let is_of_removed = |group| comes_from(core.view(), group, &self.removed);
         if since.elapsed() < SAVE_DELAY_MAX && core.holding().any(|(attempt, _)| is_of_removed(attempt.job.group)) {
             return;
         }
@@ -259,7 +259,8 @@ fn connected(view: &View) -> impl Iterator<Item = NodeId> + '_ {
     view.nodes.iter().filter(|(_, seen)| seen.connected).map(|(&node, _)| node)
 }
 
-/// The node on which a group was submitted.
-fn accepted_by(view: &View, group: GroupId) -> Option<NodeId> {
-    Some(view.groups.get(&group)?.record.submitted.as_ref()?.position.log.author)
+/// Whether a group or one of its ancestors was submitted on one of `nodes`.
+fn comes_from(view: &View, group: GroupId, nodes: &BTreeSet<NodeId>) -> bool {
+    let submitted = view.groups.get(&group).and_then(|group| group.record.submitted.as_ref());
+    submitted.into_iter().flat_map(lineage).any(|node| nodes.contains(&node))
 }

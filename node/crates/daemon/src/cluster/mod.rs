@@ -3,6 +3,7 @@
 
 pub(crate) mod admission;
 pub(crate) mod exclusion;
+pub(crate) mod lineage;
 mod members;
 pub(crate) mod net_orders;
 pub(crate) mod peers;

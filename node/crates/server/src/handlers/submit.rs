@@ -65,7 +65,8 @@ pub(crate) async fn submit(
     check_diff(&request, bundle.as_ref())?;
     check_secrets(&request.secrets, node, &caller)?;
     let user = user(&caller, &request.user).await?;
-    let spec = request.to_spec(Resolved { bundle: bundle.map(|(bundle, _)| bundle), after, user })?;
+    let mut spec = request.to_spec(Resolved { bundle: bundle.map(|(bundle, _)| bundle), after, user })?;
+    set_lineage(node, &mut spec, &caller)?;
     accept(node, group, spec, &view, &names).await
 }
 
@@ -97,6 +98,7 @@ pub(crate) async fn rerun(
     check_secrets(&spec.secrets, &api.node, &caller)?;
     // The dependencies have ended, or may never succeed.
     let waited = !std::mem::take(&mut spec.after).is_empty();
+    set_lineage(&api.node, &mut spec, &caller)?;
     spec.user = match caller {
         Caller::User { name } => name,
         Caller::Job(job) => job.user.clone(),
@@ -176,12 +178,34 @@ pub(crate) async fn part(
     // A part receives the secrets of its job.
     may_use_secrets(&submitted.spec.secrets, &caller)?;
     let near = node.near(request.reads()?).await?;
-    let spec = request.to_spec(id, &submitted.spec, near)?;
+    let mut spec = request.to_spec(id, &submitted.spec, near)?;
+    set_lineage(node, &mut spec, &caller)?;
     if let Some(bundle) = spec.bundle {
         bundle_of(node, &bundle.manifest.to_string()).await?;
     }
     let (view, names) = view(node).await?;
     accept(node, None, spec, &view, &names).await
+}
+
+/// Notes where the submitting job comes from, so that the removal of that node also stops the new job.
+fn set_lineage(node: &NodeHandle, spec: &mut GroupSpec, caller: &Caller) -> Result<(), ApiError> {
+    spec.env.remove(daemon::LINEAGE_VARIABLE);
+    match caller {
+        Caller::Job(job) if !node.inherit_lineage(spec, job.id)? => {
+            let message = "this job comes from a node that was removed, so it cannot submit jobs";
+            Err(ErrorBody::new(ErrorCode::Forbidden, message, "submit it again on a member").into())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Names the full disk if that is why a submission was not stored in time.
+fn submit_error(node: &NodeHandle, error: NodeError) -> ApiError {
+    if matches!(error, NodeError::Timeout) && node.blobs().free_bytes().is_ok_and(|free| free < blobs::RESERVE_BYTES) {
+        let message = format!("the disk of {} is full, so the job is not stored yet", node.name());
+        return ErrorBody::new(ErrorCode::DiskFull, message, "free some space (fnode gc), then see fnode jobs").into();
+    }
+    error.into()
 }
 
 async fn accept(
@@ -194,7 +218,7 @@ async fn accept(
     let jobs = spec.len();
     let first = spec.members().next().unwrap_or(Member::Only);
     let asks_for_data = !spec.requirement.data.is_empty();
-    let accepted = node.submit(group, spec).await?;
+    let accepted = node.submit(group, spec).await.map_err(|error| submit_error(node, error))?;
     let id = JobId { group: accepted.group, member: first };
     let mut reported = node.explain(id).await?;
     let looked_for_until = Instant::now() + DATA_LOOKED_FOR;

@@ -1,0 +1,36 @@
+//! Remembers on which nodes the ancestors of a job were submitted. A job can submit further jobs on the node where it
+//! runs. When a member is removed, these jobs must end together with those that were submitted on the member itself.
+
+use proto::record::Submitted;
+use proto::{GroupSpec, JobId, NodeId};
+
+use crate::handle::{NodeError, NodeHandle};
+
+/// The environment variable of a job that lists the nodes, separated by commas. Users cannot set it.
+pub const LINEAGE_VARIABLE: &str = "FNODE_SUBMITTED_ON";
+/// Maximum number of nodes in the list.
+const LINEAGE_MAX: usize = 128;
+
+/// The node that accepted a submission, and those that accepted its ancestors.
+pub(crate) fn lineage(submitted: &Submitted) -> impl Iterator<Item = NodeId> {
+    let author = submitted.position.log.author;
+    let listed = submitted.spec.env.get(LINEAGE_VARIABLE).into_iter().flat_map(|list| list.split(','));
+    let ancestors = listed.filter_map(|node| node.parse().ok()).filter(move |&node| node != author);
+    std::iter::once(author).chain(ancestors).take(LINEAGE_MAX)
+}
+
+impl NodeHandle {
+    /// Notes in `spec` that the job `submitter` submits it. Returns false if that job comes from a removed member.
+    ///
+    /// # Errors
+    /// [`NodeError::Store`].
+    pub fn inherit_lineage(&self, spec: &mut GroupSpec, submitter: JobId) -> Result<bool, NodeError> {
+        let submitted = self.group(submitter.group)?.and_then(|group| group.submitted);
+        let nodes: Vec<NodeId> = submitted.iter().flat_map(lineage).filter(|&node| node != self.me()).collect();
+        if !nodes.is_empty() {
+            let list: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
+            spec.env.insert(LINEAGE_VARIABLE.to_owned(), list.join(","));
+        }
+        Ok(!self.nodes()?.iter().any(|(node, record)| record.removed && nodes.contains(node)))
+    }
+}
