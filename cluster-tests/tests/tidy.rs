@@ -34,6 +34,7 @@ const FEATURE_USES: &[(&str, &str, &str)] = &[
     ("jobs", "archive", "the files of a job are uploaded when it has ended"),
     ("jobs", "replication", "bundles are read and made durable"),
     ("cleanup", "cache", "garbage collection keeps cached results up to their own quota"),
+    ("cleanup", "jobs", "jobs that fill the disk are stopped"),
     ("cleanup", "replication", "files that the log refers to are kept"),
 ];
 

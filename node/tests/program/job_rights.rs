@@ -80,3 +80,40 @@ fn a_job_submits_follows_and_reads_jobs_as_its_user() {
         assert_eq!(part["user"], "tester", "{part}");
     }
 }
+
+#[test]
+fn directories_of_the_node_that_a_job_has_changed_are_repaired() {
+    let node = started();
+    output(&node, &[], "cd $FNODE_HOME/jobs; mv checkpoints other; ln -s ../secrets checkpoints; chmod 500 .");
+    output(&node, &[], "touch $FNODE_CHECKPOINT_DIR/weights");
+    assert_eq!(std::fs::read_dir(node.home().join("secrets")).unwrap().count(), 1);
+}
+
+#[test]
+fn a_job_does_not_inherit_files_that_were_open_when_the_node_started() {
+    let node = Node::new();
+    let file = std::fs::File::create(node.file("private")).unwrap();
+    let _inherited = rustix::io::dup(&file).unwrap();
+    node.start(&[]);
+    let open = output(&node, &[], "ls -l /proc/$$/fd");
+    assert!(open.contains(" 1 -> ") && !open.contains("private"), "{open}");
+}
+
+#[test]
+fn a_job_that_writes_too_much_is_stopped() {
+    let node = Node::new();
+    crate::harness::write(&node.home().join("config.toml"), "job_disk_max = \"1MiB\"\n");
+    node.start(&[]);
+    let id = node.submit(&[], &["sh", "-c", "head -c 3000000 /dev/urandom > $TMPDIR/large; sleep 600"]);
+    node.until(&["job", "show", &id], "/state", &"stopped".into());
+    assert!(node.ok(&["logs", &id]).contains("(job_disk_max)"));
+}
+
+#[test]
+fn a_program_that_installs_packages_cannot_use_the_api() {
+    let node = Node::started("alpha");
+    // The installation belongs to another data directory, so it can see the socket of the node.
+    let order = serde_json::json!({ "home": node.file("other"), "key": "k", "directory": "/", "account": null });
+    let result = node.run(&["install-packages", &order.to_string(), env!("CARGO_BIN_EXE_fnode"), "invite"]);
+    assert!(result.code == Some(1) && result.err.contains("started by a job"), "{}{}", result.out, result.err);
+}

@@ -584,7 +584,7 @@ impl Actor {
                 let adopted = self.attempts.adopt(attempts, &mut reports);
                 let held: Vec<String> = adopted.iter().map(|adopted| adopted.attempt.file_name()).collect();
                 if let Some(unneeded) = take_unneeded_dirs(&self.services.home.jobs(), &held) {
-                    tokio::task::spawn_blocking(move || std::fs::remove_dir_all(unneeded));
+                    tokio::task::spawn_blocking(move || job_files::remove_tree(unneeded));
                 }
                 self.state.inputs.push(Input::Adopted { attempts: adopted });
             }

@@ -48,6 +48,8 @@ pub struct Config {
     /// Maximum bytes per second at which second copies of files are fetched. Files that a job or a user waits for are
     /// not limited.
     pub copy_rate: ByteSize,
+    /// Maximum size of the files of one running job. `None` for no limit.
+    pub job_disk_max: Option<ByteSize>,
     /// Object stores to which this node writes.
     pub places: Places,
     /// When snapshots of the log are made, and how long the log entries that they contain are kept.
@@ -81,6 +83,7 @@ impl Config {
             gpus_max: Some(0),
             retention: Retention::default(),
             copy_rate: COPY_RATE,
+            job_disk_max: None,
             places: Places::default(),
             snapshot_rules: SnapshotRules::default(),
             job_users: JobUsers::Node,

@@ -97,7 +97,7 @@ pub fn unpack(dir: &Path) -> io::Result<PathBuf> {
         let parent = path.parent().unwrap_or(&place);
         fs::create_dir_all(parent)?;
         if path.is_dir() {
-            fs::remove_dir_all(&path)?;
+            job_files::remove_tree(&path)?;
         }
         let mut whole = tempfile::NamedTempFile::new_in(parent)?;
         whole.write_all(&file.data)?;
@@ -173,7 +173,7 @@ mod tests {
             fs::write(&init, "changed = True").unwrap();
             fs::create_dir_all(compiled.parent().unwrap()).unwrap();
             fs::write(&compiled, "changed too").unwrap();
-            fs::remove_dir_all(package.path().join("foundations_orbit")).unwrap();
+            job_files::remove_tree(package.path().join("foundations_orbit")).unwrap();
             if is_restarted {
                 package = Unpacked::open(dir.path()).unwrap();
             } else {

@@ -287,6 +287,9 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         Err(error) => notices
             .push(format!("cannot open the cache socket: {error}; results that programs cache stay on this machine")),
     }
+    if let Some(max) = config.job_disk_max {
+        tokio::spawn(crate::cleanup::job_disk::enforce(node.clone(), max));
+    }
     tokio::spawn(archive::deliver(node.clone()));
     tokio::spawn(single_flight::keep_renewing(node.clone()));
     tokio::spawn(cache::adopt(node.clone()));
@@ -295,7 +298,8 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
 
 /// Opens the upload queue, and the object stores with the credentials of this node.
 fn open_archives(config: &Config, signer: Signer) -> Result<Archives, StartError> {
-    let objects = Objects::new(Credentials::read(&config.home.storage_env())?);
+    let objects =
+        Objects::excluding(Credentials::read(&config.home.storage_env())?, config.home.dir().canonicalize().ok());
     let dir = config.home.archive_queue();
     let archives = Archives::open(dir.clone(), objects, config.places.clone(), signer);
     archives.map_err(|source| StartError::Home { dir, source })

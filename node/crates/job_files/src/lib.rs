@@ -3,15 +3,19 @@
 //! links. Each part of a path is opened relative to the part before it, and the type of the opened file is checked.
 //! Used for logs, metrics, outputs, artifacts and checkpoints.
 
+mod remove;
+
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, lchown};
 use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{CWD, Dir, Mode, OFlags, fchown, openat, readlinkat};
 use rustix::io::Errno;
+
+pub use remove::remove_tree;
 
 /// Number of path components at the end of a path that a job can replace. The directory above them belongs to the node.
 const NAMES: usize = 2;
@@ -61,6 +65,21 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     io::Read::read_to_end(&mut open(path, OFlags::RDONLY, 0)?, &mut bytes)?;
     Ok(bytes)
+}
+
+/// Makes sure that `dir` is a directory that this node can use. A job of the node's user may have removed it, closed
+/// it, or replaced it with a link.
+///
+/// # Errors
+/// Any I/O error.
+pub fn repair_directory(dir: &Path) -> io::Result<()> {
+    match fs::symlink_metadata(dir) {
+        Ok(found) if found.is_dir() && found.mode() & OWN == OWN => return Ok(()),
+        Ok(found) if found.is_dir() => return fs::set_permissions(dir, Permissions::from_mode(found.mode() | OWN)),
+        Ok(_) => fs::remove_file(dir)?,
+        Err(_) => {}
+    }
+    fs::DirBuilder::new().recursive(true).mode(OWN).create(dir)
 }
 
 /// Changes the owner of the directory `dir` and of everything in it. Until this call, no other user may have been able

@@ -44,6 +44,8 @@ pub struct Objects(Arc<Inner>);
 
 struct Inner {
     credentials: Credentials,
+    /// A directory that is never used as a store. See [`Objects::excluding`].
+    excluded: Option<std::path::PathBuf>,
     open: Mutex<BTreeMap<Place, Opened>>,
     /// Limits the number of files that are sent at the same time.
     sending: Semaphore,
@@ -64,7 +66,13 @@ fn part(text: &str) -> PathPart<'_> {
 
 impl Objects {
     pub fn new(credentials: Credentials) -> Self {
-        Self(Arc::new(Inner { credentials, open: Mutex::default(), sending: Semaphore::new(SENT_MAX) }))
+        Self::excluding(credentials, None)
+    }
+
+    /// Like [`Self::new`], but refuses files below `excluded`, a path without links. Jobs can name a directory as their
+    /// store, and must not reach the node's data directory in this way.
+    pub fn excluding(credentials: Credentials, excluded: Option<std::path::PathBuf>) -> Self {
+        Self(Arc::new(Inner { credentials, excluded, open: Mutex::default(), sending: Semaphore::new(SENT_MAX) }))
     }
 
     /// Uses `store` for `place`, for tests.
@@ -98,7 +106,22 @@ impl Objects {
     /// Returns the client for a place, and the name of `path` in its store.
     fn at(&self, place: &Place, path: &str) -> Result<(Opened, Key), StorageError> {
         let prefix = if place.kind == Kind::File { "" } else { place.prefix.as_str() };
+        if let (Some(dir), Some(excluded)) = (place.directory(), &self.0.excluded) {
+            let real = dir.join(key(path).as_ref()).ancestors().find_map(|path| path.canonicalize().ok());
+            if real.is_some_and(|real| real.starts_with(excluded)) {
+                let error = io::Error::other("it leads into the data directory of the node");
+                return Err(StorageError::new(place, Why::Disk(error)));
+            }
+        }
         Ok((self.open(place)?, key(prefix).parts().chain(key(path).parts()).collect()))
+    }
+
+    /// Like [`Self::at`], but does not create a missing directory. Every user can make the node read a store.
+    fn existing(&self, place: &Place, path: &str) -> Result<(Opened, Key), StorageError> {
+        if place.directory().is_some_and(|dir| !dir.exists()) {
+            return Err(StorageError::new(place, Why::Missing(path.to_owned())));
+        }
+        self.at(place, path)
     }
 
     /// Uploads a small object. Replaces an existing one.
@@ -203,7 +226,7 @@ impl Objects {
         path: &str,
         mut take: impl FnMut(&[u8]) -> Result<(), Why>,
     ) -> Result<(), StorageError> {
-        let (store, key) = self.at(place, path)?;
+        let (store, key) = self.existing(place, path)?;
         let reported = |error: Error| StorageError::of(place, path, &error);
         let mut parts = store.get(&key).await.map_err(reported)?.into_stream();
         loop {
@@ -222,7 +245,10 @@ impl Objects {
     /// # Errors
     /// [`StorageError`].
     pub async fn head(&self, place: &Place, path: &str) -> Result<Option<(u64, u64)>, StorageError> {
-        let (store, key) = self.at(place, path)?;
+        let (store, key) = match self.existing(place, path) {
+            Err(error) if error.is_missing() => return Ok(None),
+            result => result?,
+        };
         match store.head(&key).await.map_err(|error| StorageError::of(place, path, &error)) {
             Ok(meta) => Ok(Some((u64::try_from(meta.last_modified.timestamp_millis()).unwrap_or(0), meta.size))),
             Err(error) if error.is_missing() => Ok(None),
@@ -413,5 +439,21 @@ mod tests {
         std::fs::write(dir.path().join("file"), "").unwrap();
         let under_a_file = format!("file://{}/file/x", dir.path().display());
         assert!(matches!(refuse(&under_a_file, &[]).why, Why::Disk(_)));
+    }
+
+    #[tokio::test]
+    async fn reading_creates_no_directory_and_nothing_is_written_to_the_excluded_one() {
+        let base = tempfile::tempdir().unwrap();
+        let home = base.path().canonicalize().unwrap().join("home");
+        std::fs::create_dir(&home).unwrap();
+        let objects = Objects::excluding(Credentials::default(), Some(home.clone()));
+        let place = |name| Place::parse(&format!("file://{}/{name}", base.path().display())).unwrap();
+        assert!(objects.head(&place("store"), "a").await.unwrap().is_none());
+        assert!(!base.path().join("store").exists());
+        objects.put(&place("store"), "a", vec![1]).await.unwrap();
+        std::os::unix::fs::symlink(&home, base.path().join("store/link")).unwrap();
+        assert!(objects.put(&place("store"), "link/a", vec![1]).await.is_err());
+        assert!(objects.put(&place("home/secrets"), "a", vec![1]).await.is_err());
+        assert_eq!(std::fs::read_dir(home).unwrap().count(), 0);
     }
 }

@@ -158,6 +158,11 @@ impl Archives {
         self.target(run, is_foreign).is_some()
     }
 
+    /// Whether the job names a directory as its archive, which this node does not use for it.
+    pub(crate) fn ignores_named_place(&self, run: &Run, is_foreign: bool) -> bool {
+        self.target(run, is_foreign) != named(&run.spec, self.archive.as_ref())
+    }
+
     /// Adds the files of an attempt to the upload queue. Must be called before the end of the attempt is reported, so
     /// that a crash cannot lose the upload.
     pub(crate) fn enqueue_job(&self, run: &Run, is_foreign: bool) {

@@ -130,7 +130,7 @@ impl CacheFiles {
     /// The error of the operating system.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         for sub in ["values", "incoming"] {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(dir.join(sub))?;
+            job_files::repair_directory(&dir.join(sub))?;
         }
         let is_shared = fs::metadata(dir)?.mode() & 0o001 != 0;
         if is_shared {
@@ -229,6 +229,7 @@ impl CacheFiles {
     pub(crate) fn incoming(&self, name: &str) -> Option<PathBuf> {
         let file = name.strip_prefix("incoming/")?;
         let is_plain = !file.is_empty() && file.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+        job_files::repair_directory(&self.dir.join("incoming")).ok()?;
         let mut path = self.dir.join("incoming").join(file);
         if is_plain && self.is_shared {
             // Move the file, so that its user cannot replace it by a link after the check below.
@@ -273,7 +274,7 @@ impl CacheFiles {
     /// Removes old files that were never announced, and incomplete record files.
     pub(crate) fn tidy(&self) {
         let prefixes = fs::read_dir(self.dir.join("values")).into_iter().flatten().flatten().map(|dir| dir.path());
-        for dir in prefixes.chain([self.dir.join("incoming")]) {
+        for dir in prefixes.chain([self.dir.join("incoming")]).filter(|dir| !dir.is_symlink()) {
             for file in fs::read_dir(&dir).into_iter().flatten().flatten() {
                 let is_left = file.file_name().to_str().is_some_and(|name| name.starts_with(".new-"));
                 let is_old =

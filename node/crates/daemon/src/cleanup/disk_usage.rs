@@ -47,7 +47,7 @@ pub fn disk_usage(home: &Home) -> Vec<DiskUse> {
 
 /// The space that `root` and everything below it take on the disk. Skips files in `seen`, and adds those that have
 /// several links.
-fn bytes_below(root: &Path, skipped: Option<&Path>, seen: &mut BTreeSet<(u64, u64)>) -> u64 {
+pub(super) fn bytes_below(root: &Path, skipped: Option<&Path>, seen: &mut BTreeSet<(u64, u64)>) -> u64 {
     let mut is_new = |meta: &Metadata| meta.nlink() < 2 || seen.insert((meta.dev(), meta.ino()));
     let mut bytes = 0;
     let mut pending: Vec<PathBuf> = vec![root.to_owned()];

@@ -10,6 +10,7 @@
 //! Environments are removed if no job has used them for a month. The next job that needs one builds it again.
 
 pub mod disk_usage;
+pub(crate) mod job_disk;
 pub(crate) mod memory;
 
 use std::time::Duration;
@@ -143,7 +144,7 @@ fn forget_checkpoints(node: &NodeHandle) -> Result<(), NodeError> {
     for dir in dirs.flatten() {
         let Some(group) = dir.file_name().to_str().and_then(|name| name.parse::<GroupId>().ok()) else { continue };
         if node.group(group)?.is_some_and(|record| record.is_finished()) {
-            let _ = std::fs::remove_dir_all(dir.path());
+            let _ = job_files::remove_tree(dir.path());
         }
     }
     Ok(())

@@ -204,7 +204,7 @@ impl Attempts {
         self.table.remove(&attempt);
         self.jobs.tracks.end(attempt);
         let dir = prepare::attempt_dir(&self.jobs.services.home, attempt);
-        tokio::task::spawn_blocking(move || std::fs::remove_dir_all(dir));
+        tokio::task::spawn_blocking(move || job_files::remove_tree(dir));
     }
 
     /// Processes the result of a task.
@@ -439,7 +439,7 @@ impl Attempts {
         }
         tokio::task::spawn_blocking(move || {
             for dir in changed {
-                let _ = std::fs::remove_dir_all(dir);
+                let _ = job_files::remove_tree(dir);
             }
             unneeded.iter().for_each(AttemptDir::remove);
         });

@@ -51,7 +51,7 @@ fn replace(fresh: &Path, dir: &Path) -> Result<(), StartFailure> {
 }
 
 fn remove(dir: &Path) -> Result<(), StartFailure> {
-    match std::fs::remove_dir_all(dir) {
+    match job_files::remove_tree(dir) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(system(&error)),
         _ => Ok(()),
     }

@@ -87,6 +87,13 @@ pub(crate) async fn collect(jobs: &Arc<Jobs>, run: &Run, ended: Ended) -> Collec
         let checkpoint = if goes_on { watch::store(&jobs, &run) } else { None };
         let outputs = outputs(&jobs, &run, has_started);
         let update = tracking::seal(&jobs, run.attempt);
+        if jobs.archives.ignores_named_place(&run, jobs.has_account_of(&run)) {
+            note_in_log(
+                &jobs,
+                &run,
+                "--archive was ignored: only the node's own user can name a directory; use a bucket",
+            );
+        }
         jobs.archives.enqueue_job(&run, jobs.has_account_of(&run));
         let runtime_info = has_started.then(|| jobs.runtime_infos.of(&jobs, run.attempt));
         (checkpoint, outputs, log(&jobs, &run), update, runtime_info)

@@ -164,7 +164,7 @@ impl AttemptDir {
 
     /// Removes the directory.
     pub(crate) fn remove(&self) {
-        let _ = fs::remove_dir_all(&self.dir);
+        let _ = job_files::remove_tree(&self.dir);
         // This removes the directory only if it is empty.
         let _ = fs::remove_dir(&self.checkpoints);
     }
@@ -275,7 +275,7 @@ mod tests {
         let held = ["held".to_owned()];
         let taken = take_unneeded_dirs(base.path(), &held).unwrap();
         assert!(taken.join("old/work").is_dir());
-        fs::remove_dir_all(&taken).unwrap();
+        job_files::remove_tree(&taken).unwrap();
         assert_eq!(names(), BTreeSet::from([CHECKPOINTS_DIR.to_owned(), "held".to_owned()]));
         assert_eq!(take_unneeded_dirs(base.path(), &held), None);
     }

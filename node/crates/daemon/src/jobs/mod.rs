@@ -85,6 +85,11 @@ impl Jobs {
         }
     }
 
+    /// The attempts whose processes run now.
+    pub(crate) fn running(&self) -> Vec<Arc<Run>> {
+        self.processes.all()
+    }
+
     /// Secrets that users stored on this node.
     pub(crate) fn secrets(&self) -> &Secrets {
         &self.secrets

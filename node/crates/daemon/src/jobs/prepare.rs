@@ -368,7 +368,11 @@ fn utf8(env: &BTreeMap<String, std::ffi::OsString>) -> BTreeMap<String, String> 
 fn make_dirs(home: &Home, run: &Run) -> Result<(), StartFailure> {
     let dir = attempt_dir(home, run.attempt);
     let make = || {
-        std::fs::create_dir_all(&dir)?;
+        std::fs::create_dir_all(&dir).or_else(|_| {
+            // The owner may have made `jobs` a link to another disk.
+            job_files::repair_directory(&home.jobs().canonicalize()?)?;
+            std::fs::create_dir_all(&dir)
+        })?;
         if is_bare(&run.spec) {
             return Ok(());
         }
@@ -377,6 +381,7 @@ fn make_dirs(home: &Home, run: &Run) -> Result<(), StartFailure> {
         if run.spec.bundle.is_none() {
             std::fs::create_dir_all(dir.join("work"))?;
         }
+        job_files::repair_directory(&home.checkpoints())?;
         std::fs::create_dir_all(checkpoint_dir(home, run))?;
         let note = Note { spec: run.spec.clone(), reservation: run.reservation.clone(), position: run.position };
         std::fs::write(dir.join(NOTE_FILE), codec::encode(&note))

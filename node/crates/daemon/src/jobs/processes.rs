@@ -126,6 +126,10 @@ impl JobProcesses {
         self.known().main.retain(|_, run| run.attempt != attempt);
     }
 
+    pub(super) fn all(&self) -> Vec<Arc<Run>> {
+        self.known().main.values().cloned().collect()
+    }
+
     fn known(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }

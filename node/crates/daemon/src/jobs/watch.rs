@@ -134,11 +134,19 @@ pub(crate) fn store(jobs: &Jobs, run: &Run) -> Option<BundleRef> {
 fn print_of(dir: &Path) -> Option<Print> {
     let mut hasher = blake3::Hasher::new();
     let mut entries = 0;
-    add(dir, &mut hasher, &mut entries).ok()?;
+    let mut pending = vec![dir.to_owned()];
+    while let Some(dir) = pending.pop() {
+        add(&dir, &mut hasher, &mut entries, &mut pending).ok()?;
+    }
     (1..=ENTRIES_MAX).contains(&entries).then(|| hasher.finalize())
 }
 
-fn add(dir: &Path, hasher: &mut blake3::Hasher, entries: &mut usize) -> std::io::Result<()> {
+fn add(
+    dir: &Path,
+    hasher: &mut blake3::Hasher,
+    entries: &mut usize,
+    pending: &mut Vec<std::path::PathBuf>,
+) -> std::io::Result<()> {
     let mut children = std::fs::read_dir(dir)?.collect::<Result<Vec<_>, _>>()?;
     children.sort_by_key(std::fs::DirEntry::file_name);
     for child in children {
@@ -152,7 +160,7 @@ fn add(dir: &Path, hasher: &mut blake3::Hasher, entries: &mut usize) -> std::io:
             hasher.update(&number.to_le_bytes());
         }
         if meta.is_dir() {
-            add(&child.path(), hasher, entries)?;
+            pending.push(child.path());
         }
     }
     Ok(())

@@ -300,7 +300,7 @@ impl Environments {
             };
             if let Some(aside) = aside {
                 // Files that cannot be removed now are removed at the next start.
-                let _ = store::remove_tree(&aside);
+                let _ = job_files::remove_tree(&aside);
                 let _ = fs::remove_file(Build::log_file(&inner.store, &one.id));
             }
             removed.push(one);
@@ -467,7 +467,7 @@ impl Inner {
         blocking(move || {
             let _held = place;
             let failed = |error: std::io::Error| EnvironmentError::io(&build.store.place(&build.key), &error);
-            let _ = store::remove_tree(&build.store.place(&build.key).join("tmp"));
+            let _ = job_files::remove_tree(&build.store.place(&build.key).join("tmp"));
             build.store.finish(&build.key, &build.python, build.tool()).map_err(failed)?;
             inner.ready(&build.key).ok_or(EnvironmentError::Interrupted)
         })
@@ -483,7 +483,7 @@ impl Inner {
             drop(table);
             if let Some(aside) = aside {
                 // Files that cannot be removed now are removed at the next start.
-                let _ = store::remove_tree(&aside);
+                let _ = job_files::remove_tree(&aside);
             }
         }
     }
@@ -498,7 +498,7 @@ impl Inner {
         // There is one cache per user. The node's user has a separate one for each tool.
         for cache in fs::read_dir(self.store.dir.join("cache")).into_iter().flatten().flatten() {
             if store::size_of(&cache.path()) > keep_bytes {
-                let _ = store::remove_tree(&cache.path());
+                let _ = job_files::remove_tree(&cache.path());
             }
         }
     }

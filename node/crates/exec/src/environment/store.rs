@@ -251,7 +251,7 @@ impl EnvironmentStore {
         }
         if let Some(aside) = self.discard(key)? {
             // Files that cannot be removed now are removed at the next start.
-            let _ = remove_tree(&aside);
+            let _ = job_files::remove_tree(&aside);
         }
         Ok(())
     }
@@ -264,7 +264,7 @@ impl EnvironmentStore {
         }
         for entry in fs::read_dir(&self.dir)?.flatten() {
             if entry.file_name().to_string_lossy().starts_with(TRASH_PREFIX) {
-                let _ = remove_tree(&entry.path());
+                let _ = job_files::remove_tree(&entry.path());
             }
         }
         Ok(())
@@ -301,14 +301,6 @@ fn started(pid: i32) -> Option<u64> {
 
 fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned()
-}
-
-/// Removes a directory tree whose directories are read-only.
-pub(super) fn remove_tree(root: &Path) -> io::Result<()> {
-    if fs::symlink_metadata(root)?.is_dir() {
-        job_files::take_over(root, job_files::OWN)?;
-    }
-    fs::remove_dir_all(root)
 }
 
 pub(super) fn unix_s(time: SystemTime) -> u64 {
@@ -410,7 +402,7 @@ mod tests {
         assert_eq!(mode & 0o222, 0);
         let aside = store.discard(KEY).unwrap().expect("it was there");
         assert_eq!((store.get(KEY), store.discard(KEY).unwrap()), (None, None));
-        remove_tree(&aside).unwrap();
+        job_files::remove_tree(&aside).unwrap();
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 

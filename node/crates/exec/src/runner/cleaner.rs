@@ -60,7 +60,7 @@ fn work(queue: &Mutex<Queue>) {
                 }
             }
         };
-        match fs::remove_dir_all(&directory) {
+        match job_files::remove_tree(&directory) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 note(format_args!("cannot remove {}: {error}", directory.display()));
             }
@@ -71,6 +71,8 @@ fn work(queue: &Mutex<Queue>) {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

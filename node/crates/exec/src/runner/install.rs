@@ -98,7 +98,7 @@ fn install(order: &InstallOrder, command: &[OsString]) -> io::Result<ExitStatus>
             directory: &CString::new(order.directory.as_os_str().as_bytes())?,
             stdout: io::stdout().as_fd(),
             stderr: io::stderr().as_fd(),
-            tag: None,
+            tag: super::tags::of_installation(),
             cgroup: None,
             confinement: &confinement,
             may_signal: false,

@@ -172,6 +172,8 @@ fn become_program(plan: &mut Plan<'_>) -> (Step, c_int) {
             check(Step::Group, libc::setpgid(0, 0))?;
             check(Step::Outputs, libc::dup2(plan.stdout, libc::STDOUT_FILENO))?;
             check(Step::Outputs, libc::dup2(plan.stderr, libc::STDERR_FILENO))?;
+            // The program that started the node may have left files open. Kernels before 5.11 ignore this call.
+            libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, libc::CLOSE_RANGE_CLOEXEC);
             if let Some(group) = plan.cgroup {
                 // The return value is recorded but not checked, because a job outside its cgroup can be found by its
                 // tag.

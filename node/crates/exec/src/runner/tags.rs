@@ -19,6 +19,12 @@ const HOME_BITS: u32 = 32;
 const ROUNDS: u32 = 50;
 const ROUND_PAUSE: Duration = Duration::from_millis(20);
 
+/// The tag of programs that install packages. It belongs to no job, so the API of the node refuses their requests.
+/// `None` inside a job of another node.
+pub(super) fn of_installation() -> Option<u64> {
+    getrlimit(Resource::Locks).maximum.is_none().then_some(1 << JOB_BITS)
+}
+
 /// Creates the tags of one runner.
 #[derive(Clone, Debug)]
 pub(super) struct Tags {

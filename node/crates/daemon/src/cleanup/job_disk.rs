@@ -1,0 +1,48 @@
+//! Stops jobs whose files take more space than the setting `job_disk_max` allows.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use proto::event::Event;
+use proto::{ByteSize, JobId};
+
+use super::disk_usage::bytes_below;
+use crate::handle::NodeHandle;
+use crate::jobs::collect::note_in_log;
+use crate::jobs::prepare::{attempt_dir, checkpoint_dir};
+
+/// Minimum time between two measurements.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Measuring many files is slow. The pause is at least this many times as long as the last measurement.
+const PAUSE_FACTOR: u32 = 50;
+
+/// Measures the directories of running jobs until the node shuts down.
+pub(crate) async fn enforce(node: NodeHandle, max: ByteSize) {
+    let mut stopped = BTreeSet::new();
+    loop {
+        let (started, handle, known) = (Instant::now(), node.clone(), stopped.clone());
+        let Ok(too_large) = tokio::task::spawn_blocking(move || too_large(&handle, max, &known)).await else { return };
+        let pause = INTERVAL.max(started.elapsed() * PAUSE_FACTOR);
+        stopped.retain(|job| too_large.contains(job));
+        for job in too_large {
+            if !stopped.contains(&job) && node.write(Event::StopRequested { job }).await.is_ok() {
+                stopped.insert(job);
+            }
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// The jobs above the limit. Writes the reason into the logs of those that were not `stopped` before.
+fn too_large(node: &NodeHandle, max: ByteSize, stopped: &BTreeSet<JobId>) -> BTreeSet<JobId> {
+    let mut jobs = BTreeSet::new();
+    for run in node.jobs.running() {
+        let dirs = [attempt_dir(node.home(), run.attempt), checkpoint_dir(node.home(), &run)];
+        let used = ByteSize(dirs.iter().map(|dir| bytes_below(dir, None, &mut BTreeSet::new())).sum());
+        if used > max && jobs.insert(run.attempt.job) && !stopped.contains(&run.attempt.job) {
+            let text = format!("stopping the job: its files take {used}, but this node allows {max} (job_disk_max)");
+            note_in_log(&node.jobs, &run, &text);
+        }
+    }
+    jobs
+}
