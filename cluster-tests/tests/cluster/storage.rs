@@ -137,7 +137,7 @@ fn uploads_to_an_unreachable_bucket_are_retried_without_failing_jobs() {
     }
     let output = wait_for("the upload error is reported", SOON, || {
         let record = lab.job(0, &jobs[0]);
-        (record["archive"]["owed"] == true && record["archive"]["why"].is_string()).then_some(record)
+        (record["archive"]["pending"] == true && record["archive"]["why"].is_string()).then_some(record)
     });
     assert!(text(&output["archive"], "why").contains("cannot be reached"), "{output}");
     // The upload queue survives a restart. The credentials appear in no output.

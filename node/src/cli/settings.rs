@@ -150,15 +150,10 @@ impl Settings {
         let path = Home::new(&home.value).config();
         let file = read_file(&path)?;
         let source = Source { path, variables };
-        let any = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
         let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        let addresses =
-            |texts: Vec<String>, any| texts.iter().map(|text| address(text, any)).collect::<Result<Vec<_>, _>>();
-        let flag = |texts: &Vec<String>| if texts.is_empty() { None } else { Some(texts.clone()) };
         let (retention, blobs_max) = source.limits(args, file.retention, file.blobs_max)?;
         let [archive, cache_store] = source.places(args, [file.archive, file.cache_store])?;
         let (users, socket) = source.sharing(args, file.users, file.socket)?;
-        let split = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
         Ok(Self {
             name: source.pick(
                 "name",
@@ -168,14 +163,7 @@ impl Settings {
                 file.name.map(|name| check_name(&name)),
                 || last_name(&home.value).unwrap_or_else(host_name),
             )?,
-            listen: source.pick(
-                "listen",
-                flag(&args.listen).map(|texts| addresses(texts, any)),
-                ("--listen", "FNODE_LISTEN"),
-                |text| addresses(split(text), any),
-                file.listen.map(|listen| addresses(listen.texts(), any)),
-                || vec![SocketAddr::new(any, P2P_PORT)],
-            )?,
+            listen: source.listen(args, file.listen)?,
             api: source.pick(
                 "api",
                 args.api.as_ref().map(|text| address(text, loopback)),
@@ -407,6 +395,22 @@ impl Source<'_> {
         let retention = self.cap("retention", args.retention, names, values::duration, retention)?;
         let names = ("--blobs-max", "FNODE_BLOBS_MAX");
         Ok((retention, self.cap("blobs_max", args.blobs_max, names, values::size, blobs_max)?))
+    }
+
+    fn listen(&self, args: &StartArgs, in_file: Option<OneOrMore>) -> Result<Setting<Vec<SocketAddr>>, CliError> {
+        let any = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+        let addresses =
+            |texts: Vec<String>, any| texts.iter().map(|text| address(text, any)).collect::<Result<Vec<_>, _>>();
+        let flag = |texts: &Vec<String>| if texts.is_empty() { None } else { Some(texts.clone()) };
+        let split = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
+        self.pick(
+            "listen",
+            flag(&args.listen).map(|texts| addresses(texts, any)),
+            ("--listen", "FNODE_LISTEN"),
+            |text| addresses(split(text), any),
+            in_file.map(|listen| addresses(listen.texts(), any)),
+            || vec![SocketAddr::new(any, P2P_PORT)],
+        )
     }
 
     fn cache_max(
