@@ -1,7 +1,7 @@
 """Runs small projects twice, to find out whether a change makes a cached function compute again.
 
 There are two server processes with different hash seeds, which have imported the package. Each run is a fork of one of
-them. This is ten times faster than starting Python. `cache_cases.py` contains projects, and `test_cache_cases.py` runs
+them. This is ten times faster than starting Python. `cache_cases/` contains projects, and `test_cache_cases.py` runs
 them.
 """
 

@@ -1,4 +1,4 @@
-"""Tests that the cache handles all changes of the projects in `cache_cases.py` and similar files correctly.
+"""Tests that the cache handles all changes of the projects in `cache_cases/` correctly.
 
 ``python3 test_cache_cases.py --table`` prints for each project how many results were right, outdated (stale), or
 computed although nothing had changed (needless).
@@ -8,16 +8,17 @@ import collections
 import importlib
 import importlib.util
 import os
+import pkgutil
 import sys
 import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from queue import Queue
 
+import cache_cases
 import cache_runner
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-FILES = sorted(name[:-3] for name in os.listdir(HERE) if name.startswith("cache_cases") and name.endswith(".py"))
+FILES = [module.name for module in pkgutil.iter_modules(cache_cases.__path__, "cache_cases.")]
 PROJECTS = [project for name in FILES for project in importlib.import_module(name).PROJECTS]
 
 

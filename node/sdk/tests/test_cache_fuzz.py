@@ -17,9 +17,9 @@ import types
 import unittest
 import warnings
 
-import cache_cases_lab
 import cache_fuzz
 import cache_runner
+from cache_cases import identity_and_hidden_code, indirect_inputs, lab_scripts, traced_inputs
 import support  # noqa: F401, which makes the package importable
 
 from foundations._cache.hashing.object_graph import UnhashableError
@@ -231,7 +231,7 @@ class Fuzz(unittest.TestCase):
         with tempfile.TemporaryDirectory() as folder:
             projects = Projects(folder, [])
             self.addCleanup(projects.close)
-            for project in [one for one in cache_cases_lab.CODE if usable(one)]:
+            for project in [one for one in lab_scripts.CODE if usable(one)]:
                 for what, is_stale, wanted, found in projects.fuzz(project, 8, chance):
                     seen += 1
                     self.assertFalse(is_stale, "{}: {} instead of {}".format(what, found, wanted))
@@ -245,11 +245,7 @@ def run_longer(seconds, seed, only):
     end = time.monotonic() + seconds
     modules = [(name, importlib.util.find_spec(name).origin) for name in MODULES]
     modules += [pair for package in PACKAGES for pair in modules_of(package)]
-    import cache_cases
-    import cache_cases_fresh
-    import cache_cases_more
-
-    files = (cache_cases_lab, cache_cases_fresh, cache_cases, cache_cases_more)
+    files = (lab_scripts, identity_and_hidden_code, traced_inputs, indirect_inputs)
     projects = [one for file in files for one in file.PROJECTS if usable(one)]
     counts = {"changes of functions": 0, "unseen": 0, "changes of projects": 0, "stale": 0}
     with tempfile.TemporaryDirectory() as folder:

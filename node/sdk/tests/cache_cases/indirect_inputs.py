@@ -1,4 +1,4 @@
-"""More cases of the same kinds as in `cache_cases.py`."""
+"""Cases with files, code, globals and packages that a call reaches indirectly."""
 
 import os
 import subprocess
