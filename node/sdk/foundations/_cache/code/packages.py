@@ -76,8 +76,8 @@ def of_file(path: str, top_level: str) -> Optional[str]:
         if site in parts:
             below = parts[len(parts) - 1 - parts[::-1].index(site) + 1 :]
             return below[0].split(".")[0] if below else top_level
-    real = os.path.realpath(path)
-    return PYTHON if any(path.startswith(root) or real.startswith(root) for root in _python_directories()) else None
+    roots = _python_directories()
+    return PYTHON if path.startswith(roots) or os.path.realpath(path).startswith(roots) else None
 
 
 @lru_cache(maxsize=None)
@@ -137,11 +137,11 @@ def _versions_of(top_level: str) -> Dict[str, str]:
     site = _site_directory(top_level)
     if site is None:
         return {top_level: _version_without_installer(top_level)}
-    distributions, owners = _distributions(site), _owners(site)
+    distributions = _distributions(site)
     if _normalized(top_level) in distributions:
         pending = [_normalized(top_level)]
     else:
-        pending = sorted(owners.get(top_level, ()))
+        pending = sorted(_owners(site).get(top_level, ()))
     if not pending:
         return {top_level: _version_without_installer(top_level)}
     found: Dict[str, str] = {}
