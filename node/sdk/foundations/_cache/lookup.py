@@ -132,14 +132,14 @@ class Lookup:
 
     def _read(self, key: CallKey) -> Union[Outcome, List[Any], None]:
         """Reads the entry for a key: an outcome, or a list of inputs."""
-        data = writer.find_pending(key.hex)
-        seconds, expires_unix_ms = 0.0, None
-        if data is None:
+        found = writer.find_pending(key.hex)
+        if found is None:
             entry = entry_files.read(key.hex)
             if entry is None:
                 return None
-            data, seconds = entry.data, entry.record.get("seconds") or 0.0
-            expires_unix_ms = self._expiry(entry.record)
+            found = entry.data, entry.record
+        data, record = found
+        seconds, expires_unix_ms = record.get("seconds") or 0.0, self._expiry(record)
         try:
             value, header = container.unpack(data, lambda reference: key.objects().resolve(reference))
         except (container.DamagedContainerError, MissingObjectError):

@@ -19,7 +19,7 @@ from .container import Container
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Deque, Dict, Optional
+    from typing import Any, Deque, Dict, Optional, Tuple
 
 # Maximum time in seconds that the end of a process waits for the daemon.
 _EXIT_TIMEOUT_S = 60.0
@@ -81,20 +81,20 @@ def write(
     _enqueue(entry)
 
 
-def find_pending(key: str) -> Optional[memoryview]:
-    """Returns the container of an entry that the daemon does not have yet, or None."""
+def find_pending(key: str) -> Optional[Tuple[memoryview, Dict[str, Any]]]:
+    """Returns the container and the record of an entry that the daemon does not have yet, or None."""
     if not _pending:
         return None
     entry = _pending.get(key)
     if entry is None:
         return None
     if entry.data is not None:
-        return memoryview(bytearray(entry.data))
+        return memoryview(bytearray(entry.data)), entry.record
     from mmap import ACCESS_COPY, mmap
 
     try:
         with open(os.path.join(entry_files.directory(), str(entry.file)), "rb") as file:
-            return memoryview(mmap(file.fileno(), 0, access=ACCESS_COPY))
+            return memoryview(mmap(file.fileno(), 0, access=ACCESS_COPY)), entry.record
     except (OSError, ValueError):
         # The daemon has just moved the file.
         return None
