@@ -17,14 +17,22 @@ SDK = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 TIMEOUT_S = 120
 
 SERVER = """\
-import importlib, json, os, signal, sys, types
+import gc, importlib, inspect, json, os, pkgutil, signal, sys, types
 
 sys.path.insert(0, os.environ["CACHE_RUNNER_SDK"])
 import foundations
 from foundations._cache import cached
 
+# The cache imports many of its modules at the first call. Each run would compile them again.
+for module in pkgutil.walk_packages(foundations._cache.__path__, "foundations._cache."):
+    importlib.import_module(module.name)
 for name in json.loads(os.environ["CACHE_RUNNER_MODULES"]):
     importlib.import_module(name)
+# The cache remembers the package of each file. Large packages have thousands of them.
+for name in list(sys.modules):
+    foundations._cache.code.packages.of_module(name)
+# Otherwise, the garbage collector of each fork visits and copies all these objects.
+gc.freeze()
 
 
 def run(request):
@@ -73,6 +81,7 @@ class Server:
         environment = dict(
             {key: value for key, value in os.environ.items() if not key.startswith(("FNODE_", "FOUNDATIONS_"))},
             PYTHONHASHSEED=str(hash_seed),
+            OPENBLAS_NUM_THREADS="1",
             PYTHONDONTWRITEBYTECODE="1",
             FOUNDATIONS_COMMAND_LINE="True",
             CACHE_RUNNER_SDK=SDK,
@@ -210,7 +219,9 @@ def is_right(server, project, place, home, change, lines):
 
 
 def check(project, root, first, second):
-    """Runs a project, and then with each change. Yields the change, whether it had the expected effect, and the output.
+    """Runs a project, and then with each change. Yields the change, a verdict, and the output.
+
+    The verdict is ``right``, ``needless`` (computed again, with the correct output), or ``wrong``.
 
     After a ``miss``, the program also runs without the cache, because one of several functions may return an old
     result.
@@ -232,9 +243,12 @@ def check(project, root, first, second):
             lines = second.run(place, own_home, change.variables, change.arguments)
             if change.must == "miss":
                 good = "RAN" in lines and is_right(second, project, place, own_home, change, said(lines))
+                verdict = "right" if good else "wrong"
+            elif "RAN" in lines:
+                verdict = "needless" if is_right(second, project, place, own_home, change, said(lines)) else "wrong"
             else:
-                good = "RAN" not in lines and [line for line in before if line != "RAN"] == lines
+                verdict = "right" if [line for line in before if line != "RAN"] == lines else "wrong"
         except AssertionError as error:
-            yield change, False, str(error)
+            yield change, "wrong", str(error)
             continue
-        yield change, good, "\n".join(lines)
+        yield change, verdict, "\n".join(lines)

@@ -9,12 +9,14 @@ import sys
 import threading
 import time
 import unittest
+from unittest import mock
 
 import support
 
 import foundations
 from foundations._cache import single_flight, verify
-from foundations._cache.storage import container, entry_files
+from foundations._cache.hashing.object_graph import Node
+from foundations._cache.storage import container, entry_files, writer
 
 try:
     import numpy
@@ -60,6 +62,9 @@ class Notes:
 
     def __reduce__(self):
         return (Notes, ((),))
+
+    def _foundations_describe(self, traversal):
+        return Node(b"notes", [Notes])
 
 
 def first_of_two(x):
@@ -226,6 +231,15 @@ class Values(Cached):
                 file.write(json.dumps(dict(record, **change)).encode() + b"\n" + rest)
             work(1)
         self.assertEqual(self.ran, [1, 1, 1])
+
+    def test_a_result_that_waits_for_the_daemon_has_its_time_of_expiry(self):
+        def enqueue(record, lease, parts_digest, packed, has_daemon):
+            writer._pending[record["key"]] = writer.PendingEntry(record, lease, parts_digest, packed)
+
+        work = self.counted(ttl=3600)
+        with mock.patch.dict(writer._pending), mock.patch.object(writer, "write", enqueue):
+            computed, found = work.run((1,), {}), work.run((1,), {})
+        self.assertEqual((found.hit, found.expires_unix_ms), (True, computed.expires_unix_ms))
 
     def test_an_invalid_option_is_an_error_at_the_definition(self):
         seconds, size = "a finite number of seconds above 0", "a whole number of bytes above 0"

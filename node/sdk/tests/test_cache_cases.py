@@ -1,7 +1,7 @@
 """Tests that the cache handles all changes of the projects in `cache_cases/` correctly.
 
-``python3 test_cache_cases.py --table`` prints for each project how many results were right, outdated (stale), or
-computed although nothing had changed (needless).
+``python3 test_cache_cases.py --table`` prints for each project how many results were right, wrong, or computed
+although nothing had changed (needless). Further arguments select projects by a part of their name.
 """
 
 import collections
@@ -9,6 +9,7 @@ import importlib
 import importlib.util
 import os
 import pkgutil
+import re
 import sys
 import tempfile
 import unittest
@@ -22,51 +23,49 @@ FILES = [module.name for module in pkgutil.iter_modules(cache_cases.__path__, "c
 PROJECTS = [project for name in FILES for project in importlib.import_module(name).PROJECTS]
 
 
-# Known errors of the cache. If one of them is fixed, the test fails until it is removed from this list.
-OPEN = frozenset(
-    """\
-after a hit: an abstract class that the call registers with: the same call
-after a hit: handlers of a logger: the same call
-after a hit: what a cached_property has kept: the same call
-after a hit: what lru_cache has kept: the same call
-arrays: a view as the result: the same call
-arrays: errors of floating point: others are raised
-arrays: missing values: a nan of its own
-arrays: transformers and scorers of the project: a default that is overridden
-changes without effect: an unused method of an argument
-code that is found at run time: another class of a registry
-guards: a script that only logs: print that flushes
-guards: settings that the call sets for itself: another precision outside
-guards: settings that the call sets for itself: other decimals outside
-guards: settings that the call sets for itself: other errors outside
-lab: an experiment of dataclasses: a default that is given
-lab: code in files that are run: a value that is not used
-lab: numpy: an equal array in another layout
-patches: a formatter of log lines: another format
-patches: functools.partial and operator: the default, bound
-patches: parameters of an estimator: a parameter that is overridden
-patches: registries of other libraries: a level that is not asked for
-patches: the locale and the encoding: another sign
-python: annotations of functions as a schema: only the code
-python: cached_property that read a file before: it was not read before
-python: filters of warnings: other warnings are errors
-python: level of a logger: another logger
-python: the docstring as usage text: a docstring that nobody reads
-system: settings with a prefix: an empty one
-system: text that the code runs: a global that it does not name
-system: variables that the standard library reads: all of them
-system: variables that the standard library reads: width of the terminal
-trainers: a configuration with dots: a value that is not used
-trainers: a factory by text: a function that nothing calls
-trainers: a pickle that leaves things out: what it leaves out
-trainers: earlier calls that fill a store: a word that is not looked up
-trainers: one name for many tables: a value of another column
-trainers: plug-ins in a folder: a text among them
-trainers: types of files that the program adds: another type
-trainers: types of files that the program adds: none
-trainers: what print and repr are set to: another limit
-""".strip().split("\n")
-)
+# Cases that compute again without need. Their output must still be correct. If one of them is fixed, the test fails
+# until it is removed from this list.
+OPEN = {
+    # The result is not stored, with a warning, because the call registers a lambda.
+    "after a hit: an abstract class that the call registers with: the same call",
+    # The cache cannot see which settings of a library have an effect on the result.
+    "arrays: errors of floating point: others are raised",
+    "environment: what the standard library reads of it: the width of the terminal, for a progress bar",
+    "guards: settings that the call sets for itself: another precision outside",
+    "guards: settings that the call sets for itself: other decimals outside",
+    "guards: settings that the call sets for itself: other errors outside",
+    "patches: registries of other libraries: a level that is not asked for",
+    "python: filters of warnings: other warnings are errors",
+    "python: level of a logger: another logger",
+    # A default or a parameter counts even if each call replaces it.
+    "arrays: transformers and scorers of the project: a default that is overridden",
+    "lab: an experiment of dataclasses: a default that is given",
+    "patches: functools.partial and operator: the default, bound",
+    "patches: parameters of an estimator: a parameter that is overridden",
+    # The key or attribute is selected at run time, so the whole object counts.
+    "code that is found at run time: another class of a registry",
+    "trainers: a configuration with dots: a value that is not used",
+    "trainers: earlier calls that fill a store: a word that is not looked up",
+    "trainers: one name for many tables: a value of another column",
+    "trainers: what print and repr are set to: another limit",
+    # Code that is found by a computed name, or run by `eval`, may read its whole module.
+    "lab: code in files that are run: a value that is not used",
+    "system: text that the code runs: a global that it does not name",
+    "trainers: a factory by text: a function that nothing calls",
+    # A function counts with its code, and the class of an argument with all methods, even if they do not run.
+    "changes without effect: an unused method of an argument",
+    "python: annotations of functions as a schema: only the code",
+    # The call reads something that has changed. Only running it shows that the result is the same.
+    "system: settings with a prefix: an empty one",
+    "trainers: plug-ins in a folder: a text among them",
+    # Sums of floats depend on the order in memory.
+    "lab: numpy: an equal array in another layout",
+    # The file was read before the first call, so it is unknown what the property would be now.
+    "python: cached_property that read a file before: it was not read before",
+}
+if sys.version_info >= (3, 12):
+    # Code that is found at run time counts with the globals that it has after the call.
+    OPEN.add("after a hit: a registry that the call fills: the same call")
 
 
 def installed(project):
@@ -79,9 +78,23 @@ def installed(project):
 def run_all(projects, root):
     """Runs all projects with all changes.
 
-    Returns a list of the project, the change, whether it had the expected effect, and the output.
+    Returns a list of the project, the change, the verdict, and the output.
     """
-    modules = sorted({name for project in projects for name in project.needs})
+    # A process with large packages is slower to fork and to search. So the other projects get their own servers.
+    groups = collections.defaultdict(list)
+    for project in projects:
+        groups["packages" if project.needs else "plain"].append(project)
+    return [found for name, group in groups.items() for found in run_group(group, os.path.join(root, name))]
+
+
+def imported_packages(project):
+    """Returns the packages that a project needs, and those of their modules that it imports at its start."""
+    modules = re.findall(r"^(?:from|import) ([\w.]+)", project.files["main.py"], re.MULTILINE)
+    return [*project.needs, *(name for name in modules if name.partition(".")[0] in project.needs)]
+
+
+def run_group(projects, root):
+    modules = sorted({name for project in projects for name in imported_packages(project)})
     pairs = Queue()
     servers = []
     for _ in range(max(1, min(4, os.cpu_count() or 1))):
@@ -112,27 +125,27 @@ class Cases(unittest.TestCase):
         with tempfile.TemporaryDirectory() as root:
             found = run_all(projects, root)
         wrong = {}
-        for project, change, good, said in found:
+        for project, change, verdict, said in found:
             name = "{}: {}".format(project.kind, change.name)
-            if good == (name in OPEN):
-                wrong[name] = "is right now: remove it from OPEN" if good else said
+            if verdict != ("needless" if name in OPEN else "right"):
+                wrong[name] = "is right now: remove it from OPEN" if verdict == "right" else verdict + ": " + said
         self.assertEqual(wrong, {}, "\n".join(map(str, wrong.items())))
 
 
 def print_table():
-    projects = [project for project in PROJECTS if installed(project)]
+    parts = [word for word in sys.argv[1:] if not word.startswith("-")] or [""]
+    projects = [project for project in PROJECTS if installed(project) and any(part in project.kind for part in parts)]
     with tempfile.TemporaryDirectory() as root:
         found = run_all(projects, root)
     table = collections.defaultdict(collections.Counter)
-    for project, change, good, said in found:
-        word = "right" if good else "stale" if change.must == "miss" else "needless"
+    for project, change, verdict, said in found:
         for kind in (project.kind, "all"):
-            table[kind][word] += 1
-        if not good:
-            print("{:8} {}: {}{}".format(word, project.kind, change.name, "\n" + said if "-v" in sys.argv else ""))
-    print("\n{:42} {:>6} {:>6} {:>9}".format("class", "right", "stale", "needless"))
+            table[kind][verdict] += 1
+        if verdict != "right":
+            print("{:8} {}: {}{}".format(verdict, project.kind, change.name, "\n" + said if "-v" in sys.argv else ""))
+    print("\n{:42} {:>6} {:>6} {:>9}".format("class", "right", "wrong", "needless"))
     for kind, counts in table.items():
-        print("{:42} {:6} {:6} {:9}".format(kind, counts["right"], counts["stale"], counts["needless"]))
+        print("{:42} {:6} {:6} {:9}".format(kind, counts["right"], counts["wrong"], counts["needless"]))
 
 
 if __name__ == "__main__":

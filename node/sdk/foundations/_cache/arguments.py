@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import types
 
+from .code import packages, syntax_trees
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Dict, List, Optional, Tuple
@@ -25,6 +27,8 @@ class ArgumentBinder:
         self._signature: Any = None
         # For a function that only passes on its arguments: the binder of the function that `functools.wraps` names.
         self._wrapped: Optional[ArgumentBinder] = None
+        # Whether such a function also looks at the arguments, as ``kwargs.setdefault("rate", 1)`` does.
+        self._reads_arguments = False
         # The names of the parameters, and whether the function accepts any keyword argument.
         self.names: Tuple[str, ...] = ()
         self.takes_any_name = True
@@ -33,9 +37,15 @@ class ArgumentBinder:
             self.names = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
             self.takes_any_name = bool(code.co_flags & _VARKEYWORDS)
             wrapped = getattr(function, "__wrapped__", None)
+            if code.co_filename.startswith("<@beartype"):
+                # The named parameters of this generated wrapper are only for its own use.
+                self.names = ()
             if not self.names and self.takes_any_name and code.co_flags & _VARARGS and callable(wrapped):
                 self._wrapped = ArgumentBinder(wrapped)
                 self.names = self._wrapped.names
+                if packages.of_code(code.co_filename, function.__module__) is None:
+                    tree = syntax_trees.tree_of(code)
+                    self._reads_arguments = tree is not None and not tree.only_unpacks(code.co_varnames[:2])
             return
         from inspect import signature
 
@@ -57,10 +67,13 @@ class ArgumentBinder:
             return self._bind_with_signature(args, kwargs)
         if self._wrapped is not None:
             try:
-                return self._wrapped.bind(args, kwargs)
+                bound = self._wrapped.bind(args, kwargs)
             except ArgumentsError:
                 # The wrapper adds or removes arguments.
                 return _unnamed(args, kwargs)
+            if self._reads_arguments:
+                bound.append(("form of the call", " ".join([str(len(args)), *kwargs])))
+            return bound
         function = self._function
         code = function.__code__
         count = code.co_argcount

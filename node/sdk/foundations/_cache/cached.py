@@ -211,8 +211,11 @@ class Cached:
     def _foundations_describe(self, traversal: Traversal) -> Node:
         """Describes this function when another cached function uses it."""
         dependencies = [dependency for dependency in self._options.depends_on if not isinstance(dependency, str)]
-        children = [self.__wrapped__, self._options.version, dependencies]
-        return Node(b"cached", children, child_names=["", ".version", ""])
+        # These options decide which inputs and which time of expiry the other function inherits.
+        variables = [dependency for dependency in self._options.depends_on if isinstance(dependency, str)]
+        options = repr((self._ttl, variables, sorted(self._options.files), sorted(self._options.ignore)))
+        children = [self.__wrapped__, self._options.version, dependencies, options]
+        return Node(b"cached", children, child_names=["", ".version", "", ""])
 
 
 class BoundCached:

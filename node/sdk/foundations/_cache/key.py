@@ -10,11 +10,12 @@ from __future__ import annotations
 import os
 import sys
 import types
+from functools import partial
 from hashlib import sha256
 from json import dumps
 
 from .arguments import ArgumentBinder, ArgumentsError
-from .code import library_settings, packages
+from .code import library_settings, package_settings, packages, project_sources
 from .code.code_digest import compute_code_digest, source_file
 from .code.functions import describe_function
 from .effects.object_references import CallObjects
@@ -29,7 +30,7 @@ from .tracing.trace import record_cache_variable
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Dict, FrozenSet, Iterable, List, Optional, Sequence, Set, Tuple
+    from typing import Any, Callable, Dict, FrozenSet, Iterable, List, Optional, Sequence, Set, Tuple
 
     from .code.code_digest import CodeDigest
     from .tracing.inputs import Input
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     Part = Tuple[str, str, str]
 
 # Part of each key. Change it if equal calls get other keys than before, or if different calls got equal keys.
-_KEY_FORMAT = b"fnode-key-3"
+_KEY_FORMAT = b"fnode-key-4"
 # With -O, Python ignores `assert`, and with -OO it also removes docstrings.
 _PYTHON = "{} {}.{}{}".format(sys.implementation.name, *sys.version_info[:2], " -O" * sys.flags.optimize)
 _CODE_TYPES = (type, types.ModuleType, types.FunctionType, types.BuiltinFunctionType)
@@ -143,10 +144,10 @@ class KeyBuilder:
         self._code_digest: Optional[CodeDigest] = None
         self._project: Optional[ProjectPaths] = None
         self._hash_start = sha256(_KEY_FORMAT + b"\0" + _PYTHON.encode())
-        # Caches: the encoded versions of packages, the names of settings that count for certain arguments, and the last
+        # Caches: the encoded versions of packages, the settings that count for certain arguments, and the last
         # value of each setting with its digest.
         self._versions: Dict[FrozenSet[str], Tuple[bytes, List[Any]]] = {}
-        self._setting_names: Dict[Any, List[str]] = {}
+        self._setting_readers: Dict[Any, List[Tuple[str, Callable[[], Any]]]] = {}
         self._settings: Dict[str, Tuple[Any, bytes]] = {}
         unknown = (self._ignored | self._file_arguments) - set(self._binder.names)
         if unknown and not self._binder.takes_any_name:
@@ -183,7 +184,7 @@ class KeyBuilder:
         for name, value in self._binder.bind(args, kwargs):
             if name in self._ignored:
                 continue
-            if name in self._file_arguments:
+            if self._file_arguments and name.lstrip("*") in self._file_arguments:
                 value = _to_files(value)
             encoded = scalars.encode(value)
             if encoded is None:
@@ -281,17 +282,19 @@ class KeyBuilder:
 
         The digest of the code already contains the settings that the code uses.
         """
-        cache_key = (code_digest.digest, package_names, identifiers)
-        names = self._setting_names.get(cache_key)
-        if names is None:
-            if len(self._setting_names) > _CACHED_SETTING_NAMES_MAX:
-                self._setting_names.clear()
+        cache_key = (code_digest.digest, package_names, identifiers, project_sources.revision())
+        readers = self._setting_readers.get(cache_key)
+        if readers is None:
+            if len(self._setting_readers) > _CACHED_SETTING_NAMES_MAX:
+                self._setting_readers.clear()
             used_by_code = library_settings.used_by(code_digest.packages, code_digest.identifiers)
             used = library_settings.used_by(package_names, code_digest.identifiers | identifiers)
-            names = self._setting_names[cache_key] = sorted(used - used_by_code)
+            by_name = package_settings.find(set(package_names) - package_settings.IGNORED_MODULES)
+            by_name.update({name: partial(library_settings.read, name) for name in used - used_by_code})
+            readers = self._setting_readers[cache_key] = sorted(by_name.items())
         settings = []
-        for name in names:
-            value = library_settings.read(name)
+        for name, read in readers:
+            value = read()
             cached = self._settings.get(name)
             if cached is None or cached[0] != value:
                 cached = self._settings[name] = (value, Traversal().digest(value, name))
@@ -335,10 +338,12 @@ class KeyBuilder:
 
 
 def _to_files(value: Any) -> Any:
-    """Converts file names to `File`, also inside lists and tuples."""
+    """Converts file names to `File`, also inside lists, tuples, sets and dicts."""
     if isinstance(value, (str, os.PathLike)):
         return File(value)
-    if isinstance(value, (list, tuple)):
+    if type(value) is dict:
+        return {name: _to_files(element) for name, element in value.items()}
+    if isinstance(value, (list, tuple, set, frozenset)):
         return type(value)(_to_files(element) for element in value)
     return value
 

@@ -10,6 +10,7 @@ from .. import _console, _context
 from .effects import file_effects, object_effects, replay
 from .effects.namespaces import Namespaces
 from .effects.process_state import ProcessState
+from .effects.registrations import Registrations
 from .hashing.object_graph import UnhashableError
 from .storage import container, daemon, entry_files, hit_counter, writer
 from .tracing import executed_code, native_reads, random_generators, untraced
@@ -19,7 +20,7 @@ from .tracing.collected_inputs import (
     collect_inputs_in_result,
     written_paths,
 )
-from .tracing.inputs import digest_input
+from .tracing.inputs import bool_digest, digest_input
 from .tracing.memoized_values import MemoizedValues
 from .tracing.trace import is_only_call
 
@@ -65,6 +66,7 @@ class CallRecorder:
         self._has_daemon = has_daemon
         key.objects()
         self._namespaces = Namespaces()
+        self._registrations = Registrations(self._namespaces.owners())
         self._process_state = ProcessState()
         self._memoized_values = MemoizedValues(key, self._key_builder.project)
 
@@ -89,17 +91,16 @@ class CallRecorder:
 
     def _store(self, value: Any, seconds: float, trace: Trace, is_exception: bool, track: Sequence[Any]) -> None:
         inputs = self._inputs(trace)
-        generator_states = self._generator_states(trace)
-        for generator in generator_states:
-            if not trace.seeded_generators.get(generator) and ("random", generator) not in self.key.inputs:
-                inputs["random", generator] = random_generators.digest_of(trace.random_states[generator])
+        generator_states = self._add_generators(inputs, trace)
         now = entry_files.unix_ms()
         self.expires_unix_ms = self._expiry(trace, now)
         effects = self._effects(trace, generator_states)
         container.check_reusable(value)
-        pickled = container.to_pickle(
-            (value, effects) if effects else value, self.key.objects().reference_to, self._result_bytes_max
-        )
+        objects = self.key.objects()
+        # A hit loads the result before it changes the arguments. So a part of a changed array must be a copy.
+        changes_objects = any(effect[0] == object_effects.OBJECT for effect in effects)
+        reference_to = objects.reference_to if changes_objects else objects.references_with_views()
+        pickled = container.to_pickle((value, effects) if effects else value, reference_to, self._result_bytes_max)
         inputs_in_result = collect_inputs_in_result(pickled, trace, self._key_builder.project, self.key.code_digest)
         inputs.update(self._without_known(inputs_in_result))
         first_key = self.key
@@ -140,13 +141,24 @@ class CallRecorder:
             # The lease ends with the connection.
             return
 
-    def _generator_states(self, trace: Trace) -> Dict[str, Any]:
-        """Returns the new states of the random generators that the call has used, if the program has seeded them."""
+    def _add_generators(self, inputs: Dict[Input, bytes], trace: Trace) -> Dict[str, Any]:
+        """Adds the random generators that the call has used to its inputs. Returns the new states of seeded ones."""
         states = random_generators.read_states()
-        used = {name: states[name] for name in random_generators.used_generators(trace.random_states, states)}
-        if not all(map(trace.seeded_generators.get, used)) and not random_generators.has_seed_call():
-            return {name: state for name, state in used.items() if trace.seeded_generators.get(name)}
-        return used
+        # A generator that the call has imported had no seed before it.
+        unseeded = states.keys() - trace.random_states.keys()
+        used = random_generators.used_generators(trace.random_states, states)
+        found: Dict[Input, bytes] = {}
+        for name in used:
+            if trace.seeded_generators.get(name):
+                continue
+            if random_generators.is_seeded(name):
+                found["random", name] = random_generators.digest_of(trace.random_states[name])
+            else:
+                unseeded.add(name)
+        # A program with a seed must not get the result of a program without one.
+        found.update({("seeded", name): bool_digest(False) for name in unseeded})
+        inputs.update(self._without_known(found))
+        return {name: states[name] for name in used - unseeded}
 
     def _effects(self, trace: Trace, generator_states: Dict[str, Any]) -> List[Any]:
         """Returns what the call has changed. See `effects`."""
@@ -160,6 +172,8 @@ class CallRecorder:
         effects += object_effects.argument_effects(self.key, self._key_builder)
         if is_only_call():
             effects += object_effects.global_effects(self.key, self._key_builder, self._namespaces)
+            effects += self._memoized_values.effects()
+            effects += self._registrations.effects(self.key, project)
             effects += self._process_state.effects(project)
         return effects
 
@@ -187,10 +201,12 @@ class CallRecorder:
         native_reads.add_checked_files(trace, strings, self.key, project)
         self._warn_of_file_names(trace)
         if has_native_reads:
-            for path in native_reads.find_named_files(strings, self.key, project):
+            named = native_reads.find_named_files(strings, self.key, project)
+            for path in named + native_reads.find_files_in_arguments(self.key):
                 trace.record_read(path, False)
         memoized = self._memoized_values.inputs(trace)
         trace.dynamic_code |= executed_code.not_in_key(trace.executed_code, self.key.code_objects)
+        trace.dynamic_code |= executed_code.omitted_methods(trace, self.key)
         for name, digest in collect_inputs(trace, project, counted_paths, self.key.packages).items():
             if name not in self.key.inputs:
                 inputs[name] = self._digest(name) if digest is None else digest

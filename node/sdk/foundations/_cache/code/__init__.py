@@ -7,4 +7,5 @@
   count.
 - `packages.py` distinguishes packages from the project. Only their versions count.
 - `libraries.py` and `library_settings.py` contain special cases for single libraries.
+- `package_settings.py` searches the texts from `project_sources.py` for settings of all other packages.
 """

@@ -31,6 +31,7 @@ _COUNTED_FLAGS = ~(0x40 | 0x4000000)
 # Instructions that can stand between loading a name and loading an attribute of it.
 _BETWEEN_LOADS = frozenset(("NOP", "CACHE", "EXTENDED_ARG", "PRECALL", "PUSH_NULL", "NOT_TAKEN"))
 _ATTRIBUTE_LOADS = frozenset(("LOAD_ATTR", "LOAD_METHOD"))
+_VALUE_LOADS = frozenset(("LOAD_CONST", "LOAD_FAST", "LOAD_GLOBAL", "LOAD_DEREF"))
 _CACHE_MAX = 20_000
 
 # Caches by the id of a code object. The code object is stored too, so that its id is not reused.
@@ -183,7 +184,9 @@ def _collect_reads(code: CodeType, imported: Dict[str, Set[Import]], found: Read
     instructions = [
         instruction for instruction in dis.get_instructions(code) if instruction.opname not in _BETWEEN_LOADS
     ]
-    found.identifiers.update(code.co_names)
+    # The global `__doc__` is an ordinary value. Only the attribute makes the docstrings of functions and classes count.
+    reads_docstrings = any(one.argval == "__doc__" and one.opname != "LOAD_GLOBAL" for one in instructions)
+    found.identifiers.update(name for name in code.co_names if name != "__doc__" or reads_docstrings)
     all_imported = dict(imported)
     for variable, imports in _collect_imports(instructions, found).items():
         all_imported[variable] = all_imported.get(variable, set()) | imports
@@ -237,7 +240,7 @@ def _chain(instructions: List[Any], position: int) -> Tuple[str, ...]:
         key = instruction.argval if is_string else None
         if instruction.opname in _ATTRIBUTE_LOADS:
             chain.append(instruction.argval)
-        elif key is not None and chain and chain[-1] == "get":
+        elif key is not None and chain and chain[-1] == "get" and _is_whole_argument(instructions, at):
             # `settings.get("rate", 1)`. What is read from the result does not matter.
             return (*chain, "[" + key)
         elif key is not None and at + 1 < len(instructions) and _is_subscript(instructions[at + 1]):
@@ -249,6 +252,21 @@ def _chain(instructions: List[Any], position: int) -> Tuple[str, ...]:
             break
         at += 1
     return tuple(chain)
+
+
+def _is_whole_argument(instructions: List[Any], position: int) -> bool:
+    """Returns whether a constant is certainly the first argument of a call, and not a part as in ``"rate_" + name``."""
+    count = 1
+    for instruction in instructions[position + 1 :]:
+        name = instruction.opname
+        if name in ("CALL", "CALL_METHOD"):
+            return instruction.arg == count
+        is_empty_container = name in ("BUILD_LIST", "BUILD_MAP") and instruction.arg == 0
+        if count == 1 and (name in _VALUE_LOADS or is_empty_container):
+            count = 2
+        elif count == 1 or name != "LOAD_ATTR":
+            break
+    return False
 
 
 def _is_subscript(instruction: Any) -> bool:

@@ -31,7 +31,7 @@ GENERATED_ATTRIBUTES = frozenset(
     "__annotations__ __annotate__ __annotate_func__ __annotations_cache__ __parameters__ __orig_bases__ __slotnames__ "
     "__pydantic_core_schema__ __pydantic_serializer__ __pydantic_validator__ __signature__ "
     "__pydantic_parent_namespace__ __pydantic_setattr_handlers__ __pydantic_complete__ __pydantic_fields_complete__ "
-    "__pydantic_decorators__ __class_vars__ __private_attributes__".split()
+    "__pydantic_decorators__ __class_vars__".split()
 )
 # Modules whose classes do not call methods of their subclasses, except for special methods.
 _PASSIVE_MODULES = frozenset(("builtins", "abc", "typing", "enum"))
@@ -78,6 +78,8 @@ def _describe_project_class(cls: Any, name: str, traversal: Traversal) -> Node:
     has_optional_methods = all(
         base.__module__ in _PASSIVE_MODULES or packages.of_module(base.__module__) is None for base in cls.__mro__
     ) and not getattr(cls, "_is_protocol", False)
+    # If other code calls an omitted method, the method is found again by the name of its class.
+    has_optional_methods = has_optional_methods and not _is_generated(cls)
     for attribute, value in sorted(vars(cls).items()):
         if attribute in GENERATED_ATTRIBUTES:
             continue
@@ -87,11 +89,15 @@ def _describe_project_class(cls: Any, name: str, traversal: Traversal) -> Node:
         if has_optional_methods and not is_special and _is_method_or_property(function):
             traversal.optional_methods.add(attribute)
             if traversal.called_methods is not None and attribute not in traversal.called_methods:
+                traversal.omitted_methods.add((cls.__module__, cls.__qualname__ + "." + attribute))
                 continue
         if isinstance(function, types.FunctionType):
             reads_docstring = reads_docstring or "__doc__" in bytecode.reads(function.__code__).attributes
         child_names.append("." + attribute)
         children.append(_attribute_node(attribute, value))
+    if "__pydantic_decorators__" in vars(cls):
+        children.append(libraries.pydantic_decorators(cls))
+        child_names.append("'s validators")
     if reads_docstring:
         children.append(cls.__doc__)
         child_names.append(".__doc__")

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import sys
 import types
+from functools import partial
 from hashlib import sha256
 from threading import get_ident
 
@@ -14,7 +15,7 @@ from ..effects.object_references import ObjectIndex
 from ..files import File
 from ..hashing.object_graph import Node
 from ..hashing.traversal import Traversal
-from . import code_metadata, libraries, library_settings
+from . import code_metadata, libraries, library_settings, package_settings, project_sources
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -44,6 +45,7 @@ class CodeDigest:
         "identifiers",
         "objects",
         "code_objects",
+        "omitted_methods",
         "lru_caches",
         "called_packages",
         "global_objects",
@@ -69,6 +71,7 @@ class CodeDigest:
         # The objects in globals, which a call can change.
         self.objects = ObjectIndex(traversal)
         self.code_objects = traversal.code_objects
+        self.omitted_methods = traversal.omitted_methods
         self.lru_caches = traversal.lru_caches
         self.called_packages = traversal.called_packages
         self.global_objects = traversal.global_objects
@@ -163,16 +166,37 @@ def _add_dependencies(digest: bytes, traversal: Traversal) -> bytes:
         hasher.update(name.encode() + code_digest.digest)
     for cls in traversal.package_classes:
         libraries.watch_methods(cls, traversal.identifiers, traversal.watcher)
-    for name in sorted(library_settings.used_by(traversal.packages, traversal.identifiers)):
-        value = library_settings.read(name)
-        traversal.watcher.watch_condition(_setting_condition(name, value))
+    used = library_settings.used_by(traversal.packages, traversal.identifiers)
+    readers = {name: partial(library_settings.read, name) for name in used}
+    modules = (traversal.packages | traversal.called_packages) - package_settings.IGNORED_MODULES
+    settings = package_settings.find(modules)
+    if modules:
+        traversal.watcher.watch_condition(_no_new_settings_condition(modules, set(settings)))
+    for name, read in sorted({**readers, **settings}.items()):
+        value = read()
+        traversal.watcher.watch_condition(_setting_condition(read, value))
         setting_digest = traversal.parts["setting", name] = Traversal().digest(value, name)
         hasher.update(name.encode() + setting_digest)
     return hasher.digest()
 
 
-def _setting_condition(name: str, value: Any) -> Callable[[], bool]:
-    return lambda: library_settings.read(name) == value
+def _setting_condition(read: Callable[[], Any], value: Any) -> Callable[[], bool]:
+    return lambda: read() == value
+
+
+def _no_new_settings_condition(modules: Set[str], names: Set[str]) -> Callable[[], bool]:
+    """A module that is imported later, or another cell of a notebook, may set more."""
+    checked = project_sources.revision()
+
+    def is_unchanged() -> bool:
+        nonlocal checked
+        current = project_sources.revision()
+        if current != checked and package_settings.find(modules).keys() != names:
+            return False
+        checked = current
+        return True
+
+    return is_unchanged
 
 
 # Code whose digest is being computed: thread, id of the code, and kinds of metadata.

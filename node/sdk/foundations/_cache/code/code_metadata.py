@@ -80,10 +80,19 @@ def called_methods(traversal: Traversal) -> Optional[FrozenSet[str]]:
 
     Returns None if this is unknown because a package calls methods, or if there are no other methods.
     """
-    if not traversal.packages <= _CALLS_NO_METHODS or not traversal.identifiers.isdisjoint(_DYNAMIC_CALLS):
+    if _may_call_anything(traversal):
         return None
     called = traversal.identifiers | _CALLED_BY_PYTHON
     return None if traversal.optional_methods <= called else frozenset(called)
+
+
+def may_call(code_digest: Any, method: str) -> bool:
+    """Returns whether the code of a digest may call a method with this name."""
+    return _may_call_anything(code_digest) or method in code_digest.identifiers
+
+
+def _may_call_anything(code: Any) -> bool:
+    return not code.packages <= _CALLS_NO_METHODS or not code.identifiers.isdisjoint(_DYNAMIC_CALLS)
 
 
 def source_text(code: Any) -> str:

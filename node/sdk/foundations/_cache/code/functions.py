@@ -43,7 +43,7 @@ def describe_function(function: Any, traversal: Traversal, with_defaults: bool =
     wrapped = libraries.beartype_wrapped(function)
     if wrapped is not None:
         traversal.packages.add("beartype")
-        return Node(b"generated", [wrapped], child_names=[""])
+        return Node(b"generated", [wrapped, libraries.beartype_options(function)], child_names=["", ""])
     code = function.__code__
     traversal.code_objects[0].add(code)
     traversal.identifiers |= bytecode.reads(code).identifiers

@@ -12,7 +12,7 @@ import types
 from itertools import chain
 
 from ..files import File
-from ..hashing.object_graph import Node
+from ..hashing.object_graph import Node, UnhashableError
 from ..hashing.type_traits import OUTPUT_TYPES
 from . import packages
 
@@ -52,19 +52,43 @@ def _describe_numba_function(dispatcher: Any, traversal: Traversal) -> Node:
     """Describes a function that numba compiles at the first call, by its Python code and the compiler options."""
     traversal.packages.add("numba")
     options = {name: repr(value) for name, value in dict(getattr(dispatcher, "targetoptions", {})).items()}
+    options["locals"] = repr(getattr(dispatcher, "locals", None))
+    if not getattr(dispatcher, "_can_compile", True):
+        # The program has declared the signatures. Otherwise, they only say which calls there were so far.
+        options["signatures"] = repr(dispatcher.nopython_signatures)
     return Node(b"numba", [dispatcher.py_func, options], child_names=["", ""])
 
 
 def _describe_numba_ufunc(function: Any, traversal: Traversal) -> Node:
     traversal.packages.add("numba")
     dispatcher = getattr(function, "_dispatcher", None) or function.gufunc_builder
-    return Node(b"numba universal", [dispatcher.py_func], child_names=[""])
+    declared_types = function.types if getattr(function, "_frozen", False) else None
+    options = repr((declared_types, getattr(dispatcher, "signature", None), getattr(dispatcher, "targetoptions", None)))
+    return Node(b"numba universal", [dispatcher.py_func, options], child_names=["", ""])
+
+
+def _describe_numba_class(class_type: Any, traversal: Traversal) -> Node:
+    """Describes the fields of a `jitclass`. Its methods are in its base class."""
+    return Node(b"numba class", [repr(class_type.struct)])
+
+
+def pydantic_decorators(cls: Any) -> List[Any]:
+    """Returns the arguments of the decorators of a model's methods, for example the fields that a validator checks."""
+    decorators = cls.__pydantic_decorators__
+    groups = [getattr(decorators, kind) for kind in decorators.__dataclass_fields__]
+    return [(name, decorator.info) for group in groups for name, decorator in group.items()]
+
+
+def _describe_type_adapter(adapter: Any, traversal: Traversal) -> Node:
+    traversal.packages.add("pydantic")
+    return Node(b"type adapter", [adapter._type, adapter._config], child_names=["", ""])
 
 
 def _describe_validated_function(wrapper: Any, traversal: Traversal) -> Node:
     traversal.packages.add("pydantic")
-    children = [wrapper.function, bool(getattr(wrapper, "validate_return", False))]
-    return Node(b"validated", children, child_names=["", ""])
+    config = getattr(getattr(wrapper, "config_wrapper", None), "config_dict", None)
+    children = [wrapper.function, bool(getattr(wrapper, "validate_return", False)), config]
+    return Node(b"validated", children, child_names=["", "", ""])
 
 
 def _describe_lazy_frame(frame: Any, traversal: Traversal) -> Node:
@@ -73,6 +97,8 @@ def _describe_lazy_frame(frame: Any, traversal: Traversal) -> Node:
 
     traversal.packages.add("polars")
     plan = frame.explain(optimized=False)
+    if re.search(r"\d+ other (source|file)", plan):
+        raise UnhashableError("is a lazy frame that does not name all of its files. Scan them inside the function.")
     files = [File(name) for names in re.findall(r"SCAN \[(.*?)\]", plan) for name in names.split(", ")]
     return Node(b"lazy frame", [frame.__getstate__(), files], child_names=["", ""])
 
@@ -87,6 +113,8 @@ BY_NAME: Dict[Any, Any] = {
     ("numba", "Dispatcher"): _describe_numba_function,
     ("numba", "DUFunc"): _describe_numba_ufunc,
     ("numba", "GUFunc"): _describe_numba_ufunc,
+    ("numba", "ClassType"): _describe_numba_class,
+    ("pydantic", "TypeAdapter"): _describe_type_adapter,
     ("pydantic", "ValidateCallWrapper"): _describe_validated_function,
     ("joblib", "MemorizedFunc"): _describe_joblib_function,
     ("polars", "LazyFrame"): _describe_lazy_frame,
@@ -101,6 +129,11 @@ def beartype_wrapped(function: Any) -> Any:
     if function.__code__.co_filename.startswith("<@beartype"):
         return getattr(function, "__wrapped__", None)
     return None
+
+
+def beartype_options(wrapper: Any) -> str:
+    """Returns the configuration of a wrapper that `beartype` has generated."""
+    return repr((wrapper.__kwdefaults__ or {}).get("__beartype_conf"))
 
 
 def is_of_project(code: Any) -> bool:

@@ -8,6 +8,7 @@ The names of the settings are stored in cache entries.
 
 from __future__ import annotations
 
+import io
 import sys
 
 from ..tracing import untraced
@@ -157,6 +158,31 @@ def _write_csv_dialects(csv: Any, settings: Any) -> None:
         csv.register_dialect(name, **dialect)
 
 
+def _read_captured_log(logging: Any) -> Any:
+    """Reads which lines the loggers write to strings in memory, and in which format."""
+    handlers = []
+    for name, logger in [("", logging.root), *logging.root.manager.loggerDict.items()]:
+        for handler in getattr(logger, "handlers", ()):
+            if isinstance(getattr(handler, "stream", None), io.StringIO):
+                formatter = handler.formatter or logging.Formatter()
+                filters = logger.filters + handler.filters
+                handlers.append((name, handler.level, filters, type(formatter), formatter._fmt, formatter.datefmt))
+    return (handlers, _read_log_levels(logging)) if handlers else None
+
+
+def _read_file_types(mimetypes: Any) -> Any:
+    if not mimetypes.inited:
+        mimetypes.init()
+    tables = (mimetypes.types_map, mimetypes.common_types, mimetypes.suffix_map, mimetypes.encodings_map)
+    return [dict(table) for table in tables]
+
+
+def _read_terminal_size(os: Any) -> Any:
+    from shutil import get_terminal_size
+
+    return tuple(get_terminal_size((0, 0)))
+
+
 # Settings that can be read and written: the module, a function that reads them as a dict, and one that writes some of
 # them.
 _SETTINGS: Dict[str, Tuple[str, Reader, Writer]] = {
@@ -202,6 +228,9 @@ _READ_ONLY_SETTINGS: Dict[str, Tuple[str, Reader]] = {
     ),
     "all warnings": ("warnings", lambda warnings: list(_read_warning_filters(warnings).values())),
     "width of the terminal": ("os", lambda os: untraced.variable("COLUMNS")),
+    "size of the terminal": ("os", _read_terminal_size),
+    "captured log": ("logging", _read_captured_log),
+    "file types": ("mimetypes", _read_file_types),
     "PATH": ("os", lambda os: untraced.variable("PATH")),
 }
 # Functions that may convert a table or an array to text. For code with these names, the display settings count.
@@ -217,6 +246,9 @@ _BY_IDENTIFIER = {
     **dict.fromkeys("isEnabledFor getEffectiveLevel getLevelName".split(), "logging"),
     "warn": "warnings",
     "catch_warnings": "all warnings",
+    "get_terminal_size": "size of the terminal",
+    "getvalue": "captured log",
+    **dict.fromkeys("guess_type guess_file_type guess_extension guess_all_extensions types_map".split(), "file types"),
     "which": "PATH",
     **dict.fromkeys("format_help format_usage print_help".split(), "width of the terminal"),
     **dict.fromkeys("getrecursionlimit RecursionError".split(), "recursion limit"),
@@ -227,7 +259,12 @@ _BY_IDENTIFIER = {
 
 def _pandas_sections(pandas: Any, is_display: bool) -> Any:
     sections = pandas._config.config._global_config
-    return {name: value for name, value in sections.items() if (name in _PANDAS_OUTPUT_SECTIONS) == is_display}
+    return _copy_options({name: sections[name] for name in sections if (name in _PANDAS_OUTPUT_SECTIONS) == is_display})
+
+
+def _copy_options(options: Dict[str, Any]) -> Dict[str, Any]:
+    # pandas changes these dicts in place. Without a copy, a later comparison would find no difference.
+    return {name: _copy_options(value) if type(value) is dict else value for name, value in options.items()}
 
 
 def used_by(packages: Iterable[str], identifiers: Set[str]) -> Set[str]:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import ast
 import warnings
+from functools import lru_cache
 from hashlib import sha256
 
 from ..hashing import scalars
@@ -47,6 +48,13 @@ class Tree:
             self._digest = sha256(b"".join(pieces)).digest()
         return self._digest
 
+    def only_unpacks(self, variables: Tuple[str, ...]) -> bool:
+        """Returns whether the function uses these variables only after ``*`` or ``**``."""
+        nodes: List[Any] = list(ast.walk(self._node))
+        unpacked = {node.value for node in nodes if isinstance(node, ast.Starred)}
+        unpacked |= {node.value for node in nodes if isinstance(node, ast.keyword) and node.arg is None}
+        return all(node in unpacked for node in nodes if isinstance(node, ast.Name) and node.id in variables)
+
 
 # By the path of a file.
 _trees: Dict[str, Dict[CodeType, Tree]] = {}
@@ -77,23 +85,18 @@ def file_digest(path: str) -> Optional[bytes]:
     return sha256(b"".join(pieces)).digest()
 
 
-_calls: Dict[Tuple[str, FrozenSet[str]], bool] = {}
-
-
-def has_call(path: str, names: FrozenSet[str]) -> bool:
-    """Returns whether a Python file calls a function with one of these names, with arguments."""
-    cached = _calls.get((path, names))
-    if cached is None:
-        try:
-            with open(path, "rb") as file:
-                text = file.read()
-            nodes = ast.walk(ast.parse(text)) if any(name.encode() in text for name in names) else ()
-            functions = (node.func for node in nodes if isinstance(node, ast.Call) and (node.args or node.keywords))
-            cached = any(getattr(function, "attr", getattr(function, "id", None)) in names for function in functions)
-        except (OSError, SyntaxError, ValueError, RecursionError):
-            cached = False
-        _calls[path, names] = cached
-    return cached
+@lru_cache(maxsize=4096)
+def has_call(text: str, names: FrozenSet[str]) -> bool:
+    """Returns whether Python code may call a function with one of these names, with arguments."""
+    if not any(name in text for name in names):
+        return False
+    try:
+        nodes = list(ast.walk(ast.parse(text)))
+    except (SyntaxError, ValueError, RecursionError):
+        return True
+    names |= {node.asname for node in nodes if isinstance(node, ast.alias) and node.asname and node.name in names}
+    functions = (node.func for node in nodes if isinstance(node, ast.Call) and (node.args or node.keywords))
+    return any(getattr(function, "attr", getattr(function, "id", None)) in names for function in functions)
 
 
 def _read_trees(path: str) -> Dict[CodeType, Tree]:

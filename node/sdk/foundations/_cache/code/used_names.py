@@ -260,7 +260,11 @@ def read_global(function: Any, name: str, traversal: Traversal) -> Any:
     builtins = function.__globals__.get("__builtins__")
     if isinstance(builtins, types.ModuleType):
         builtins = vars(builtins)
-    return _read(builtins, name, traversal) if isinstance(builtins, dict) else MISSING
+    value = _read(builtins, name, traversal) if isinstance(builtins, dict) else MISSING
+    # Scripts for clusters often replace `print` by one that flushes. It prints the same.
+    if name == "print" and type(value) is functools.partial and not value.args and value.keywords == {"flush": True}:
+        return value.func if type(value.func) is types.BuiltinFunctionType else value
+    return value
 
 
 def read_import(function: Any, module: str, level: int, traversal: Traversal) -> Any:

@@ -5,5 +5,6 @@ An effect is a tuple of its kind and the details. The effects of a call are stor
 - `object_effects.py`: arguments, globals, and the objects in them
 - `file_effects.py`: files, directories and links
 - `process_state.py`: environment variables, the working directory, `sys.path` and settings of libraries
+- `registrations.py`: handlers of loggers, and classes that are registered with other classes or functions
 - `replay.py`: repeats all of them, and restores the random generators
 """

@@ -5,18 +5,17 @@ A call can set a global or an attribute without reading it first. Only this comp
 
 from __future__ import annotations
 
-import sys
 import threading
 import types
 
-from ..code import packages
+from ..code import project_sources
 from ..code.classes import GENERATED_ATTRIBUTES
 from ..hashing import scalars
 from ..hashing.watcher import MISSING
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Dict, Iterator, List, Tuple
+    from typing import Any, Iterator, List, Tuple
 
 # Names that Python and libraries set.
 _IGNORED_NAMES = GENERATED_ATTRIBUTES | frozenset(
@@ -32,6 +31,10 @@ class Namespaces:
     def __init__(self) -> None:
         # Pairs of a module, class or function, and its names and values.
         self._before = [(owner, dict(vars(owner))) for owner in _owners()]
+
+    def owners(self) -> List[Any]:
+        """Returns the modules, classes and functions that existed before the call."""
+        return [owner for owner, _ in self._before]
 
     def changes(self) -> List[Tuple[Any, str, Any]]:
         """Returns the names that refer to something else now: owner, name and new value.
@@ -67,25 +70,11 @@ def _is_different(before: Any, current: Any) -> bool:
     return encoded is None or encoded != scalars.encode(before)
 
 
-# By name: the module, and whether it belongs to the project.
-_modules: Dict[str, Tuple[Any, bool]] = {}
-
-
-def _project_modules() -> Iterator[Any]:
-    for name, module in list(sys.modules.items()):
-        cached = _modules.get(name)
-        if cached is None or cached[0] is not module:
-            is_project = isinstance(module, types.ModuleType) and packages.of_module(name) is None
-            cached = _modules[name] = (module, is_project)
-        if cached[1]:
-            yield module
-
-
 def _owners() -> Iterator[Any]:
     """Yields all modules of the project, and the classes and functions that they define."""
     from ..cached import Cached
 
-    for module in _project_modules():
+    for module in project_sources.modules():
         yield module
         pending = [(value, 0) for value in list(vars(module).values())]
         while pending:

@@ -16,11 +16,11 @@ from array import array
 from ..hashing import scalars
 from ..hashing.type_traits import is_value
 from ..hashing.values import has_default_pickling
-from . import object_state
+from . import array_views, object_state
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Dict, Iterator, List, Optional, Set, Tuple
+    from typing import Any, Callable, Dict, Iterator, List, Optional, Set, Tuple
 
     from ..code.code_digest import CodeDigest
     from ..hashing.object_graph import GraphNode
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 _DIGEST_BYTES = 32
 _CODE_TYPES = (type, types.FunctionType, types.BuiltinFunctionType)
 # Kinds of references. They are stored in cache entries.
-_BY_PATH, _ATTRIBUTE, _CALLED_FUNCTION, _NAN, _MODULE = "way", "field", "function", "nan", "module"
+_BY_PATH, _ATTRIBUTE, _CALLED_FUNCTION, _NAN, _MODULE, _VIEW = "way", "field", "function", "nan", "module", "view"
 
 
 class MissingObjectError(Exception):
@@ -127,6 +127,7 @@ class CallObjects:
 
     - ``("way", number of the object index, *path)``
     - ``("field", reference to another object, attribute)``
+    - ``("view", reference to an array, *position)``
     - ``("module", name)``
     - ``("nan", module)`` for the constant `nan` of a module
     - ``("function",)`` for the cached function itself
@@ -186,6 +187,25 @@ class CallObjects:
             return None if owner_reference is None else (_ATTRIBUTE, owner_reference, name)
         return None
 
+    def references_with_views(self) -> Callable[[Any], Optional[Reference]]:
+        """Returns a function like `reference_to` that also knows parts of the arrays among the arguments."""
+        arrays: Dict[int, Any] = {}
+        for index in self.arguments:
+            for value in filter(array_views.is_array, index):
+                arrays.setdefault(array_views.memory_id(value), []).append(value)
+
+        def reference_to(value: Any) -> Optional[Reference]:
+            reference = self.reference_to(value)
+            if reference is not None or not array_views.is_array(value):
+                return reference
+            # If arguments share memory, it is unknown from which of them the call has taken the part.
+            wholes = arrays.get(array_views.memory_id(value), ())
+            position = array_views.position_in(wholes[0], value) if len(wholes) == 1 else None
+            whole = position and self.reference_to(wholes[0])
+            return (_VIEW, whole, *position) if position and whole else None
+
+        return reference_to if arrays else self.reference_to
+
     def resolve(self, reference: Any) -> Any:
         """Returns the object of this call that a reference stands for.
 
@@ -198,6 +218,8 @@ class CallObjects:
             attributes = vars(self.resolve(reference[1]))
             if reference[2] in attributes:
                 return attributes[reference[2]]
+        if kind == _VIEW:
+            return array_views.create(self.resolve(reference[1]), *reference[2:])
         if kind == _CALLED_FUNCTION:
             return self._function
         if kind == _NAN:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from ... import _console
 from ..code import library_settings
-from ..tracing import random_generators
-from . import file_effects, object_effects, object_state, process_state
+from ..tracing import memoized_values, random_generators
+from . import file_effects, object_effects, object_state, process_state, registrations
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -60,6 +60,9 @@ _ACTIONS: Dict[str, Any] = {
     object_effects.CLOSURE_VARIABLE: object_effects.set_closure_variable,
     process_state.VARIABLE: process_state.set_variable,
     process_state.SETTINGS: library_settings.write,
+    registrations.REGISTRATION: registrations.register,
+    memoized_values.LRU_CACHE: memoized_values.restore_lru_cache,
+    memoized_values.CACHED_PROPERTY: memoized_values.restore_cached_property,
 }
 # These actions need the key of the call, which contains its paths.
 _ACTIONS_WITH_KEY: Dict[str, Any] = {
@@ -72,4 +75,5 @@ _ACTIONS_WITH_KEY: Dict[str, Any] = {
     file_effects.LINK: file_effects.create_link,
     process_state.DIRECTORY: _change_directory,
     process_state.PATH: _add_to_path,
+    registrations.HANDLERS: registrations.set_handlers,
 }

@@ -184,12 +184,18 @@ def _column_element(value: Any) -> Any:
 
 def _describe_polars_frame(frame: Any, traversal: Traversal) -> Node:
     traversal.packages.add("polars")
+    if traversal.is_watching:
+        _watch_digest(frame, traversal)
     columns = frame.get_columns()
-    return Node(b"polars frame", columns, child_names=["[{!r}]".format(column.name) for column in columns])
+    node = Node(b"polars frame", columns, child_names=["[{!r}]".format(column.name) for column in columns])
+    node.watches_children = False
+    return node
 
 
 def _describe_polars_series(series: Any, traversal: Traversal) -> Node:
     traversal.packages.add("polars")
+    if traversal.is_watching:
+        _watch_digest(series, traversal)
     numpy = sys.modules.get("numpy")
     dtype = series.dtype
     if numpy is not None and dtype.is_numeric() and not dtype.is_decimal() and series.null_count() == 0:

@@ -1,11 +1,12 @@
 """Encodes values without parts, such as numbers and strings, as bytes.
 
 Two encodings are equal exactly when type and value are equal, in every process. So ``1``, ``1.0`` and ``True`` differ,
-and so do ``0.0`` and ``-0.0``. All NaN of Python floats are equal.
+and so do ``0.0`` and ``-0.0``. All NaN of Python floats are equal, except for `math.nan` and `numpy.nan`.
 """
 
 from __future__ import annotations
 
+import sys
 from hashlib import sha256
 from struct import pack
 
@@ -30,7 +31,15 @@ def _encode_int(value: int) -> bytes:
 
 
 def _encode_float(value: float) -> bytes:
-    return b"f" + (pack(">d", value) if value == value else b"nan-----")
+    return b"f" + (pack(">d", value) if value == value else _encode_nan(value))
+
+
+def _encode_nan(value: float) -> bytes:
+    # `value is numpy.nan` and `numpy.nan in values` are true only for this one object.
+    for module, encoded in (("math", b"nan-math"), ("numpy", b"nannumpy")):
+        if getattr(sys.modules.get(module), "nan", None) is value:
+            return encoded
+    return b"nan-----"
 
 
 def _encode_complex(value: complex) -> bytes:

@@ -61,6 +61,10 @@ class Traversal:
         self.paths = paths
         # Methods that count only if something calls them.
         self.optional_methods: Set[str] = set()
+        # Those of them that this code does not call, as (module, qualified name).
+        self.omitted_methods: Set[Tuple[str, str]] = set()
+        # Objects that are known to have content, by id.
+        self.hashable_objects: Dict[int, object] = {}
         # All names that the code uses, and all strings in it. The strings may be names of files.
         self.identifiers: Set[str] = set()
         self.strings: Set[str] = set()

@@ -170,9 +170,9 @@ def describe_object(value: Any, traversal: Traversal) -> Node:
         elements,
     ]
     child_names = ["", "", "", "", ""]
-    unpickled = _unpickled_attributes(value, state)
+    unpickled = _unpickled_attributes(value, state, traversal)
     if unpickled:
-        children.append(unpickled)
+        children.append(attributes_node(unpickled))
         child_names.append("")
     if items is not None:
         children.append(_items_node(b"items", items))
@@ -221,42 +221,54 @@ def _without_cached_properties(cls: type, state: Any) -> Any:
     return ({name: value for name, value in state.items() if name not in cached} or None) if cached else state
 
 
-# Threads that run `_unpickled_attributes`. This prevents endless recursion.
+# Threads that run `_has_content`. This prevents endless recursion.
 _busy_threads: Set[int] = set()
 
 
-def _unpickled_attributes(value: Any, state: Any) -> Optional[List[Tuple[str, bytes]]]:
-    """Returns the names and digests of public attributes that a class of the project leaves out of its pickle.
+def _unpickled_attributes(value: Any, state: Any, traversal: Traversal) -> Optional[Dict[str, Any]]:
+    """Returns the attributes that a class of the project leaves out of its pickle. A function can still read them.
 
-    Such a class often reads these attributes from a file again. Three kinds of attributes are ignored:
-
-    - names that begin with an underscore, because they are usually computed from the others
-    - other objects of the project, because they are usually links back, such as the parent of a node
-    - objects without content, such as open files
+    Objects without content, such as connections, are ignored. So is None, which often stands for them until they are
+    opened. If a base class of a package creates the pickle, its private attributes are ignored, too.
     """
     cls = type(value)
+    if has_default_pickling(cls) or packages.of_module(cls.__module__) is not None:
+        return None
     attributes = getattr(value, "__dict__", None)
-    if type(attributes) is not dict or has_default_pickling(cls) or packages.of_module(cls.__module__) is not None:
-        return None
-    thread = get_ident()
-    if thread in _busy_threads:
-        return None
     pickled = state[0] if type(state) is tuple and state else state
-    unpickled = []
-    _busy_threads.add(thread)
+    pickled = pickled if type(pickled) is dict else {}
+    if get_ident() in _busy_threads or pickled.get("__dict__", MISSING) is attributes:
+        return None
+    slots = {name: getattr(value, name, None) for name in copyreg._slotnames(cls)}  # type: ignore[attr-defined]
+    attributes = {**attributes, **slots} if type(attributes) is dict else slots
+    counts_private = any(
+        vars(base).keys() & {"__getstate__", "__reduce__"} and packages.of_module(base.__module__) is None
+        for base in cls.__mro__
+    )
+    return {
+        name: content
+        for name, content in (_without_cached_properties(cls, attributes) or {}).items()
+        if content is not None and content is not pickled.get(name)
+        if (counts_private or str(name)[:1] != "_") and _has_content(content, traversal)
+    }
+
+
+def _has_content(value: Any, traversal: Traversal) -> bool:
+    if id(value) in traversal.hashable_objects:
+        return True
+    # As code, because a traversal of a value would keep digests of classes that lack such attributes.
+    trial = Traversal(of_code=True, paths={})
+    trial.is_watching = False
+    _busy_threads.add(get_ident())
     try:
-        for name, content in sorted(attributes.items(), key=lambda item: str(item[0])):
-            is_computed = str(name)[:1] == "_" or isinstance(getattr(cls, str(name), None), functools.cached_property)
-            is_link = packages.of_module(type(content).__module__) is None
-            if is_computed or is_link or type(pickled) is dict and name in pickled:
-                continue
-            try:
-                unpickled.append((name, Traversal().digest(content)))
-            except UnhashableError:
-                continue
+        trial.digest(value)
+    except UnhashableError:
+        return False
     finally:
-        _busy_threads.discard(thread)
-    return unpickled
+        _busy_threads.discard(get_ident())
+    # Otherwise, each node of a tree would visit the whole tree through its parent.
+    traversal.hashable_objects.update(zip(trial.indices, trial.objects))
+    return True
 
 
 def _state_node(state: Any) -> Any:

@@ -97,7 +97,7 @@ def collect_inputs(
         inputs["module", module] = None
     for module, name in sorted(trace.dynamic_code):
         inputs["module", module, name] = None
-    inputs.update(dict.fromkeys(trace.lru_cache_inputs))
+    inputs.update(dict.fromkeys(trace.inherited_inputs))
     inputs.update({("origin", name): None for name in trace.searched_modules})
     return inputs
 

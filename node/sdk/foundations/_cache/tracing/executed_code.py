@@ -9,13 +9,16 @@ from __future__ import annotations
 import sys
 import threading
 
-from ..code import packages
+from ..code import code_metadata, packages
 from .trace import recording_traces
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from types import CodeType
     from typing import Any, Dict, Iterable, Set, Tuple
+
+    from ..key import CallKey
+    from .trace import Trace
 
 # Tool ids of `sys.monitoring` that are not reserved for debuggers, coverage tools or profilers.
 _TOOL_IDS = (4, 3)
@@ -47,7 +50,11 @@ def _install(monitoring: Any) -> None:
             return
         event = monitoring.events.PY_START
         monitoring.use_tool_id(tool_id, "foundations")
-        monitoring.register_callback(tool_id, event, lambda code, offset: _on_start(code, monitoring.DISABLE))
+        # While Python exits, functions still run, but the globals of this module may be gone.
+        is_finalizing, disable = sys.is_finalizing, monitoring.DISABLE
+        monitoring.register_callback(
+            tool_id, event, lambda code, offset: disable if is_finalizing() else _on_start(code, disable)
+        )
         monitoring.set_events(tool_id, event)
 
 
@@ -87,3 +94,17 @@ def not_in_key(executed: Set[CodeType], in_key: Iterable[Set[CodeType]]) -> Set[
         if module_name is not None and not name.startswith("<"):
             functions.add((module_name, name))
     return functions
+
+
+def omitted_methods(trace: Trace, key: CallKey) -> Set[Tuple[str, str]]:
+    """Returns the methods that the key omits, but that a callback or code that was found at run time may have called.
+
+    This is necessary only before Python 3.12.
+    """
+    omitted = set() if hasattr(sys, "monitoring") else key.code_digest.omitted_methods
+    if trace.dynamic_code or trace.imported_modules or trace.imported_files:
+        return omitted
+    methods = {name.rpartition(".")[2] for _, name in omitted}
+    # One of these methods may call the others.
+    is_called = any(code_metadata.may_call(code, method) for code in key.code_digests[1:] for method in methods)
+    return omitted if is_called else set()

@@ -25,6 +25,7 @@ In this list, a file is a pair of ``base, name``. See `ProjectPaths.relative`.
 - ``env, variable`` or ``env, variable, default``: an environment variable
 - ``variables, prefix``: all environment variables with a prefix
 - ``random, module``: the state of a random generator
+- ``seeded, module``: whether the program seeds a random generator
 - ``user``, ``place``, ``directory``: the user, the working directory with the project's directory, and the name of the
   working directory
 - `LRU_CACHE` and `CACHED_PROPERTY`: see `memoized_values.py`
@@ -78,6 +79,8 @@ def digest_input(name: Input, project: ProjectPaths, key: Any) -> bytes:
         return untraced.variables_digest(name[1])
     if kind == "random":
         return random_generators.digest_of(random_generators.read_state(name[1]))
+    if kind == "seeded":
+        return bool_digest(random_generators.is_seeded(name[1]))
     if kind == "package":
         return sha256(repr(packages.versions(name[1:])).encode()).digest()
     if kind == LRU_CACHE:
@@ -207,7 +210,7 @@ def _code_digest(module_name: str, name: str) -> bytes:
 def to_part(name: Input) -> Tuple[str, str]:
     """Returns the kind and the name under which `fnode cache why` shows an input."""
     kind = _DISPLAYED_KINDS.get(name[0], name[0])
-    if name[0] in ("path", "env", "variables", "package", "random", "origin"):
+    if name[0] in ("path", "env", "variables", "package", "random", "seeded", "origin"):
         return kind, name[1]
     if len(name) == 1:
         return kind, ""
@@ -240,8 +243,8 @@ def _add_to_trace(name: Input, project: ProjectPaths, paths: Dict[str, List[str]
         trace.imported_modules.add(name[1])
     elif kind == "path":
         trace.record_read(paths[name[1]][int(name[2])], False)
-    elif kind == LRU_CACHE:
-        trace.lru_cache_inputs.add(name)
+    elif kind in (LRU_CACHE, "seeded"):
+        trace.inherited_inputs.add(name)
     elif kind == "package":
         trace.packages.add(name[1])
     elif kind == "origin":

@@ -18,10 +18,11 @@ from json import dumps, loads
 
 from ..code.code_digest import digest_code
 from ..effects.object_references import MissingObjectError
+from ..hashing import scalars
 from ..hashing.object_graph import UnhashableError
 from ..hashing.traversal import Traversal
 from ..hashing.watcher import MISSING
-from ..storage.container import NotStorableError
+from ..storage.container import NotStorableError, to_pickle
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
     from .project_paths import ProjectPaths
     from .trace import Trace
 
-# Kinds of inputs. They are stored in cache entries.
+# Kinds of inputs and of effects. They are stored in cache entries.
 LRU_CACHE, CACHED_PROPERTY = "remembered", "derived"
 # The input for an lru_cache contains a text for each result: one of these prefixes, and short digests of arguments and
 # result. An optional result may be missing later, because the call would compute it again. A required one must be
@@ -42,6 +43,8 @@ _OPTIONAL, _REQUIRED = "?", "!"
 _ALL_RESULTS = "*"
 _RESULTS_MAX = 64
 _SHORT_DIGEST_LENGTH = 16
+# Larger values are not stored with each result. They are computed again when they are needed.
+_STORED_BYTES_MAX = 1 << 20
 _COMPUTED_MAX = 10_000
 # Modules that read no files, and functions that do although their module is in this list or is built in.
 _PURE_MODULES = frozenset(
@@ -110,6 +113,11 @@ class MemoizedValues:
             for arguments, _ in results_before
             if not self._add_inputs_of_call(function, id(arguments), trace, inputs)
         }
+        if from_program and not is_pure and not _is_found_by_name(function):
+            raise NotStorableError(
+                "it uses a stored result of `{}`, which the cache cannot find by this name. Use lru_cache as a "
+                "decorator of a global function or a method.".format(function.__qualname__)
+            )
         entries = []
         for arguments, result in _results(function):
             is_optional = is_pure or id(arguments) not in from_program
@@ -155,6 +163,28 @@ class MemoizedValues:
         input_digests.add_to_traces(call_inputs.inputs, self._project, call_inputs.paths, (trace,))
         return True
 
+    def effects(self) -> List[Tuple[Any, ...]]:
+        """Returns the memoized results that the call has computed, if a cache hit can add them again."""
+        effects: List[Tuple[Any, ...]] = []
+        for function, _, results_before in self._functions:
+            # Python has no way to add a result to a cache with a maximum size.
+            if function.cache_info().maxsize is None and _is_found_by_name(function):
+                ids_before = {id(arguments) for arguments, _ in results_before}
+                added = [pair for pair in _results(function) if id(pair[0]) not in ids_before and _are_scalars(pair[0])]
+                if added:
+                    effects.append((LRU_CACHE, function.__module__, function.__qualname__, added))
+        for owner, properties in self._owners:
+            for name, value_before in properties:
+                if value_before is MISSING and name in vars(owner):
+                    effects.append((CACHED_PROPERTY, owner, name, vars(owner)[name]))
+        return list(filter(self._is_storable, effects))
+
+    def _is_storable(self, effect: Any) -> bool:
+        try:
+            return to_pickle(effect, self._key.objects().reference_to, _STORED_BYTES_MAX).is_plain
+        except NotStorableError:
+            return False
+
     def remember_computed(self, key: CallKey) -> None:
         """Remembers which memoized results this call has computed. `key` contains all its inputs."""
         if len(_computed_by_calls) > _COMPUTED_MAX:
@@ -172,13 +202,54 @@ class MemoizedValues:
                     _computed_by_calls[id(owner), name] = (weakref.ref(owner), call_inputs)
 
 
+def restore_lru_cache(module: str, name: str, results: List[Tuple[Any, Any]]) -> None:
+    """Adds results to a `functools.lru_cache` without a maximum size."""
+    function = _find_lru_cache(module, name)
+    if function is not None and function.cache_info().maxsize is None:
+        table = _table(function)
+        for arguments, result in results:
+            table.setdefault(arguments, result)
+
+
+def restore_cached_property(owner: Any, name: str, value: Any) -> None:
+    """Gives a `functools.cached_property` its value, unless it has one."""
+    vars(owner).setdefault(name, value)
+
+
+def _are_scalars(arguments: Any) -> bool:
+    return all(type(one) in scalars.ENCODERS for one in (arguments if type(arguments) is tuple else [arguments]))
+
+
+def _find_lru_cache(module: str, name: str) -> Any:
+    """Returns the memoizing function with this name, also below a property or a decorator, or None."""
+    from inspect import unwrap
+
+    def is_lru_cache(value: Any) -> bool:
+        return isinstance(value, functools._lru_cache_wrapper)
+
+    function: Any = sys.modules.get(module)
+    for attribute in name.split("."):
+        function = getattr(function, attribute, None)
+    function = unwrap(getattr(function, "fget", getattr(function, "__func__", function)), stop=is_lru_cache)
+    return function if is_lru_cache(function) else None
+
+
+def _is_found_by_name(function: Any) -> bool:
+    return _find_lru_cache(function.__module__, getattr(function, "__qualname__", "")) is function
+
+
+def _table(function: Any) -> Dict[Any, Any]:
+    referents = gc.get_referents(function)
+    return next((value for value in referents if type(value) is dict and value is not function.__dict__), {})
+
+
 def _results(function: Any) -> List[Tuple[Any, Any]]:
     """Returns the results in a `functools.lru_cache`, as pairs of arguments and result.
 
     Only the garbage collector can read them.
     """
     referents = gc.get_referents(function)
-    cache = next((value for value in referents if type(value) is dict and value is not function.__dict__), {})
+    cache = _table(function)
     if function.cache_info().maxsize is None:
         return list(cache.items())
     # With a maximum size, the results are in a linked list. There, each result follows its arguments.
@@ -223,10 +294,8 @@ def _short_digest(value: Any) -> str:
 
 def digest_lru_cache(module: str, name: str, entries: Sequence[str]) -> bytes:
     """Returns the current digest of the input `LRU_CACHE`: the results of a function that the entries select."""
-    function: Any = sys.modules.get(module)
-    for attribute in name.split("."):
-        function = getattr(function, attribute, None)
-    results = _results(function) if isinstance(function, functools._lru_cache_wrapper) else []
+    function = _find_lru_cache(module, name)
+    results = [] if function is None else _results(function)
     digests = {_short_digest(arguments): _short_digest(result) for arguments, result in results}
     if entries[0] == _ALL_RESULTS:
         return sha256(repr(sorted(digests.items())).encode()).digest()

@@ -12,7 +12,7 @@ import sys
 
 from ..code import packages
 from . import untraced
-from .filters import VARIABLE_NAME, is_location_variable, is_system_path, variable_names_in_file
+from .filters import VARIABLE_NAME, input_path, is_location_variable, is_system_path, variable_names_in_file
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -28,6 +28,7 @@ _NATIVE_READERS = frozenset(
 )
 # Longer strings are no file names.
 _NAME_LENGTH_MAX = 500
+_SUFFIX_LENGTH_MAX = len(".safetensors")
 # Maximum number of directories that are searched, and of strings that are tried in each of them.
 _DIRECTORIES_MAX = 50
 _STRINGS_MAX = 5000
@@ -41,6 +42,33 @@ _NOT_IN_NAMES = frozenset("\0\n\t{}%<>|*?\"'")
 def packages_with_native_reads(package_names: Iterable[str]) -> FrozenSet[str]:
     """Returns those packages that read files with their own system calls."""
     return _NATIVE_READERS.intersection(package_names)
+
+
+def add_library_path(trace: Trace, text: str, functions: List[str]) -> None:
+    """Adds a file, a directory or a glob pattern that a library is about to open.
+
+    :param functions: the running functions of the library. Their names say whether it reads or writes.
+    """
+    location = input_path(text)
+    if location is None:
+        return
+    path, is_relative = location
+    if any(name.startswith(("write_", "sink_")) for name in functions):
+        trace.record_write(path)
+        trace.created_files[path] = is_relative
+    elif any(name.startswith(("read_", "scan_", "dataset")) for name in functions):
+        directory = path
+        while set(directory) & set("*?[") and untraced.kind_of(directory) == "nothing":
+            directory = os.path.dirname(directory)
+        if untraced.kind_of(directory) != "directory":
+            trace.record_read(directory, is_relative)
+            return
+        pattern = os.path.join("**", "*") if directory == path else os.path.relpath(path, directory)
+        names = untraced.glob(directory, pattern)
+        trace.glob_results.setdefault((directory, pattern), (is_relative, names))
+        for name in names:
+            if untraced.kind_of(os.path.join(directory, name)) == "file":
+                trace.record_read(os.path.join(directory, name), is_relative)
 
 
 def add_imported_modules(trace: Trace, key: CallKey) -> None:
@@ -87,6 +115,19 @@ def add_checked_files(trace: Trace, strings: Iterable[str], key: CallKey, projec
             if untraced.kind_of(path) == "file":
                 trace.record_read(path, is_relative)
                 trace.timed_files.setdefault(path, (is_relative, False))
+
+
+def find_files_in_arguments(key: CallKey) -> List[str]:
+    """Returns the existing files that strings name in the lists, dicts and objects among the arguments."""
+    names = set()
+    for index in key.objects().arguments:
+        for value in index:
+            content = value if isinstance(value, (dict, list, tuple, set)) else getattr(value, "__dict__", None)
+            if isinstance(content, (dict, list, tuple, set)):
+                items = dict.values(content) if isinstance(content, dict) else content
+                names.update(item for item in items if type(item) is str and "." in item[-_SUFFIX_LENGTH_MAX:-1])
+    paths = [os.path.abspath(name) for name in names if untraced.kind_of(name) == "file"]
+    return [path for path in paths if not is_system_path(path)]
 
 
 def find_named_files(strings: Iterable[str], key: CallKey, project: ProjectPaths) -> List[str]:

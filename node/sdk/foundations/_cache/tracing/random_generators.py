@@ -10,9 +10,10 @@ from __future__ import annotations
 import os
 import sys
 import threading
+from functools import lru_cache
 from hashlib import sha256
 
-from ..code import packages, syntax_trees
+from ..code import project_sources, syntax_trees
 from .pause import pause_tracing
 from .trace import recording_traces
 
@@ -88,6 +89,7 @@ def used_generators(before: Dict[str, Any], after: Dict[str, Any]) -> Set[str]:
 
 def restore(name: str, state: Any) -> None:
     """Gives a generator a state that `read_state` has returned in another process."""
+    _load_numpy_generator()
     module = sys.modules.get(name)
     if module is None:
         return
@@ -98,13 +100,28 @@ def restore(name: str, state: Any) -> None:
         _GENERATORS[name][1](module, state)
 
 
-def has_seed_call() -> bool:
-    """Returns whether a loaded module of the project contains a call that seeds a generator."""
-    for name, module in list(sys.modules.items()):
-        path = getattr(module, "__file__", None)
-        if path and packages.of_module(name) is None and syntax_trees.has_call(path, _SEED_FUNCTIONS):
+def is_seeded(name: str) -> bool:
+    """Returns whether the program may have seeded a generator."""
+    if name.partition(".")[0] not in sys.modules:
+        return False
+    if name == "numpy.random":
+        # NumPy drops its initial entropy when it gets a seed. This also shows seeds that come from a package.
+        generator = getattr(sys.modules.get("numpy.random.mtrand"), "_rand", None)
+        if getattr(getattr(generator, "_bit_generator", None), "_seed_seq", True) is None:
             return True
-    return False
+    return _has_seed_call(project_sources.revision())
+
+
+@lru_cache(maxsize=1)
+def _has_seed_call(revision: Any) -> bool:
+    return any(syntax_trees.has_call(text, _SEED_FUNCTIONS) for _, text in project_sources.texts())
+
+
+def _load_numpy_generator() -> None:
+    # NumPy 2 imports this module at its first use, which may be in the middle of a call.
+    if "numpy.random" not in sys.modules:
+        with pause_tracing():
+            getattr(sys.modules.get("numpy"), "random", None)
 
 
 class StateFunction:
@@ -154,6 +171,7 @@ _replaced: Dict[Tuple[str, str], StateFunction] = {}
 def start_call() -> Dict[str, Any]:
     """Prepares for a call, and returns the states of all generators. `end_call` must follow."""
     global _running_calls
+    _load_numpy_generator()
     with _lock:
         _running_calls += 1
         for (module, name), (generator, is_independent) in _STATE_FUNCTIONS.items():

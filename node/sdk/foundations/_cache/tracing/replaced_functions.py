@@ -1,7 +1,7 @@
 """Records operations that have no audit event, by replacing functions of the standard library.
 
-The replaced functions do the same as before. They are `os.stat`, `os.access`, `os.readlink`, `os.getcwd`, the functions
-that read `os.environ`, and the functions that import modules by name.
+The replaced functions do the same as before. They are `os.stat`, `os.access`, `os.readlink`, `os.getcwd`,
+`os.path.expanduser`, the functions that read `os.environ`, and the functions that import modules by name.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import threading
 from collections.abc import Mapping
 
 from ..code import packages
-from . import untraced
+from . import native_reads, untraced
 from .filters import IGNORED_VARIABLE_PREFIXES, input_path, is_location_variable
 from .pause import pause_tracing, paused_threads
 from .trace import SET_BY_CALL, recording_traces, traces_by_thread
@@ -37,6 +37,7 @@ def install() -> None:
     """Replaces all functions. Call this once per process."""
     _replace_os_in_path_modules()
     _replace_os_functions()
+    _replace_expanduser()
     _replace_environment(os.environ)
     _replace_import_functions()
 
@@ -148,6 +149,30 @@ def _replace_os_function(name: str, record: Callable[..., None]) -> None:
         if original in supported:
             supported.add(traced)
     setattr(os, name, traced)
+
+
+def _replace_expanduser() -> None:
+    """polars and pyarrow open files without an audit event, but they pass each path to this function first."""
+    import functools
+    from itertools import takewhile
+
+    original = os.path.expanduser
+
+    def is_in_library(frame: Any) -> bool:
+        return frame.f_globals.get("__name__", "").startswith(("polars.", "pyarrow."))
+
+    @functools.wraps(original)
+    def expanduser(path: Any) -> Any:
+        expanded = original(path)
+        for trace in recording_traces():
+            frames = list(takewhile(is_in_library, _frames()))
+            functions = [frame.f_code.co_name for frame in frames]
+            if functions:
+                with pause_tracing():
+                    native_reads.add_library_path(trace, expanded, functions)
+        return expanded
+
+    os.path.expanduser = expanduser
 
 
 def _input_path_untraced(path: Any) -> Optional[Tuple[str, bool]]:

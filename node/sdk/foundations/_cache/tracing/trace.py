@@ -85,8 +85,8 @@ class Trace:
         self.packages: Set[str] = set()
         # Functions of the project that ran. Empty before Python 3.12.
         self.executed_code: Set[CodeType] = set()
-        # Inputs of a nested cached call that are results in a `functools.lru_cache`.
-        self.lru_cache_inputs: Set[Tuple[str, ...]] = set()
+        # Inputs of a nested cached call that need no conversion, such as results in a `functools.lru_cache`.
+        self.inherited_inputs: Set[Tuple[str, ...]] = set()
 
         # The states of the random generators before the call.
         self.random_states: Dict[str, Any] = {}
