@@ -7,7 +7,6 @@ use proto::job::{BundleRef, Ending, StartFailure, Usage};
 use proto::message::{BUNDLES_MAX, Message};
 use proto::output_replication::JobArtifacts;
 use proto::record::{Record, RecordKey};
-use proto::snapshot::SnapshotMessage;
 use proto::{AttemptId, ContentId, JobId, JobState, NodeId, codec};
 use rand::RngExt as _;
 
@@ -546,7 +545,7 @@ impl World {
             Message::Cancel(_) => "cancel",
             Message::TakeOverReply { holding, .. } if !holding.is_empty() => "take-over answered with attempts",
             Message::Want(_) => "entries wanted",
-            Message::Snapshot(SnapshotMessage::Signed(_)) => "snapshot instead of entries",
+            Message::Snapshot(proto::snapshot::SnapshotMessage::Signed(_)) => "snapshot instead of entries",
             _ => return,
         };
         self.coverage.count(path);

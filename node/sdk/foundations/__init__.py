@@ -66,7 +66,7 @@ if TYPE_CHECKING:
     from ._stages.results import Job, JobPersister, ResultReader
     from ._stages.stage import Hyperparameter, create_stage
     from ._tracking.artifacts import save_artifact
-    from ._tracking.metrics import log_metric, log_metrics, set_tag
+    from ._tracking.metrics import log_metric, log_metrics, progress, set_tag
     from ._tracking.parameters import flatten_parameter_dictionary, load_parameters, log_param, log_params
     from ._tracking.syncable_directory import SyncableDirectory, create_syncable_directory, set_tensorboard_logdir
     from ._unavailable import (
@@ -111,7 +111,7 @@ _NAMES = {
     "_stages.results": ("Job", "JobPersister", "ResultReader"),
     "_stages.stage": ("Hyperparameter", "create_stage"),
     "_tracking.artifacts": ("save_artifact",),
-    "_tracking.metrics": ("log_metric", "log_metrics", "set_tag"),
+    "_tracking.metrics": ("log_metric", "log_metrics", "progress", "set_tag"),
     "_tracking.parameters": ("flatten_parameter_dictionary", "load_parameters", "log_param", "log_params"),
     "_tracking.syncable_directory": ("SyncableDirectory", "create_syncable_directory", "set_tensorboard_logdir"),
     "_unavailable": (

@@ -230,7 +230,10 @@ class Client:
 
     def artifact(self, job_id: str, filename: str) -> Iterator[bytes]:
         """The content of an artifact in pieces."""
-        path = "/jobs/{}/artifacts/{}".format(segment(job_id), segment(filename))
+        return self.download("/jobs/{}/artifacts/{}".format(segment(job_id), segment(filename)))
+
+    def download(self, path: str) -> Iterator[bytes]:
+        """The body of a response in pieces."""
         return self._send("GET", path, None, self._timeout_s, stream=True).chunks
 
     def track_process(self, process: Dict[str, Any]) -> Dict[str, Any]:

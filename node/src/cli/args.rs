@@ -5,6 +5,7 @@
 mod cache;
 mod job;
 mod node;
+mod page;
 mod submit;
 
 use std::path::PathBuf;
@@ -17,6 +18,7 @@ pub(crate) use job::{
     LogsArgs, MarkArgs, NoteArgs, RerunArgs, StopArgs, TagArgs,
 };
 pub(crate) use node::{LabelArgs, NodeArgs, NodeCommand, RemoveNodeArgs, StartArgs, address};
+pub(crate) use page::{PageArgs, WebhookCommand};
 pub(crate) use submit::SubmitArgs;
 
 use super::values;
@@ -117,6 +119,12 @@ pub(crate) enum Command {
     /// Print the standard output and standard error of a job
     #[command(after_help = job::LOGS_EXAMPLES)]
     Logs(LogsArgs),
+    /// Open the web page of the cluster in a browser
+    #[command(after_help = page::EXAMPLES)]
+    Page(PageArgs),
+    /// Send a message to Slack, Teams or any URL when jobs start or end
+    #[command(subcommand)]
+    Webhook(WebhookCommand),
     /// Free disk space on this node, and show what takes the rest
     #[command(after_help = "\
             Files that no job needs and Python environments that no job has used for 30 days are removed.\n\n\

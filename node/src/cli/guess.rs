@@ -3,7 +3,8 @@
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 /// Words that are no commands, and the command for the same purpose.
-const COMMANDS: [(&[&str], &str); 13] = [
+const COMMANDS: [(&[&str], &str); 14] = [
+    (&["ui", "gui", "web", "dashboard"], "fnode page"),
     (&["env", "venv", "conda", "python", "pip"], "fnode submit --active-env"),
     (&["cancel", "kill", "abort", "scancel", "terminate"], "fnode stop JOB"),
     (&["ps", "list", "ls", "queue", "squeue", "qstat", "history", "runs"], "fnode jobs"),

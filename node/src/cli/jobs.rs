@@ -69,8 +69,8 @@ pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Output) ->
             break;
         }
     }
-    let sorts_by = |kind| args.sort.as_ref().is_some_and(|sort| sort.contains(kind));
-    output.print(&all, |all| match (args.params || sorts_by("param:"), args.metrics || sorts_by("metric:")) {
+    let mentions = |kind| args.sort.iter().chain(&args.condition).any(|text| text.contains(kind));
+    output.print(&all, |all| match (args.params || mentions("param:"), args.metrics || mentions("metric:")) {
         (false, false) => lines_table(&all.jobs, output),
         (params, metrics) => tracking_table(&all.jobs, params, metrics, output),
     })?;
@@ -91,10 +91,19 @@ fn page_path(args: &ListArgs, above: &str, limit: u32, after: &str) -> String {
         }
         None => {
             let parts = if args.parts { "true".to_owned() } else { String::new() };
-            let parts = vec![("parts", parts), ("parent", above.to_owned())];
+            let parts = vec![
+                ("parts", parts),
+                ("parent", above.to_owned()),
+                ("filter", args.condition.clone().unwrap_or_default()),
+            ];
             format!("/jobs{}", query(&[filter_pairs(&args.filter), parts, more.to_vec()].concat()))
         }
     }
+}
+
+fn progress_text(progress: api::overview::Progress) -> String {
+    let left = progress.left_ms.map(|ms| format!(", about {} left", length(ms))).unwrap_or_default();
+    format!("{} %{left}", progress.per_mille / 10)
 }
 
 /// The query parameters for the filter.
@@ -235,6 +244,7 @@ fn job_text(job: &JobDetails) -> String {
         ("user", line.user.clone()),
         ("part of", line.parent.clone().unwrap_or_default()),
         ("state", state_text(line)),
+        ("progress", job.progress.map(progress_text).unwrap_or_default()),
         ("node", line.node.as_ref().map(|node| node.name.clone()).unwrap_or_default()),
         ("command", line.command.join(" ")),
         ("indices", job.indices.clone()),

@@ -28,6 +28,7 @@ mod guess;
 mod jobs;
 mod join;
 mod output;
+mod page;
 mod record;
 mod rerun;
 mod sdk;
@@ -39,6 +40,7 @@ mod time;
 mod track;
 mod values;
 mod verify;
+mod webhook;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -175,6 +177,8 @@ async fn ask(command: Command, client: Client, output: Output) -> Result<Exit, C
         Command::Pause => cluster::pause(client, "/pause", output).await,
         Command::Resume => cluster::pause(client, "/resume", output).await,
         Command::Limit(args) => config::limit(client, &args, output).await,
+        Command::Page(args) => page::page(client, &args, output).await,
+        Command::Webhook(command) => webhook::webhook(client, command, output).await,
         Command::Gc(args) => gc::gc(client, &args, output).await,
         Command::Version => cluster::version(client, output).await,
         // The other commands do not need the daemon and were executed before.

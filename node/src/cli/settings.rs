@@ -20,7 +20,7 @@ use super::values;
 use api::node::SettingInfo;
 use daemon::{API_PORT, COPY_RATE, COPY_RATE_MIN, CacheTrust, Config, Home, JobUsers, P2P_PORT, Places, Retention};
 use objects::Place;
-use server::{SHARED_SOCKET, Sharing, Users};
+use server::{LabConfig, SHARED_SOCKET, Sharing, Users};
 
 /// Path of the socket of a node that serves several users of this machine. The daemon opens this socket, and commands
 /// connect to it first.
@@ -62,6 +62,7 @@ pub(crate) struct Settings {
     retention: Setting<Option<Duration>>,
     blobs_max: Setting<Option<ByteSize>>,
     cache_max: Setting<Option<ByteSize>>,
+    page: Setting<Option<LabConfig>>,
     job_disk_max: Setting<Option<ByteSize>>,
     copy_rate: Setting<ByteSize>,
     archive: Setting<Option<Place>>,
@@ -89,6 +90,9 @@ struct ConfigFile {
     retention: Option<toml::Value>,
     blobs_max: Option<toml::Value>,
     cache_max: Option<toml::Value>,
+    page: Option<toml::Value>,
+    page_cert: Option<PathBuf>,
+    page_key: Option<PathBuf>,
     job_disk_max: Option<toml::Value>,
     copy_rate: Option<toml::Value>,
     archive: Option<String>,
@@ -187,6 +191,7 @@ impl Settings {
             retention,
             blobs_max,
             cache_max: source.cache_max(args, file.cache_max)?,
+            page: source.page(file.page, file.page_cert, file.page_key)?,
             job_disk_max: source.cap(
                 "job_disk_max",
                 None,
@@ -238,7 +243,7 @@ impl Settings {
 
     /// Access for other users of this machine.
     pub(crate) fn sharing(&self) -> Sharing {
-        Sharing { users: self.users.value.clone(), socket: self.socket.value.clone() }
+        Sharing { users: self.users.value.clone(), socket: self.socket.value.clone(), lab: self.page.value.clone() }
     }
 
     /// The first port for connections from other nodes.
@@ -277,6 +282,11 @@ impl Settings {
                 "job_disk_max",
                 self.job_disk_max.value.map_or_else(never, |max| max.to_string()),
                 &self.job_disk_max.origin,
+            ),
+            shown(
+                "page",
+                self.page.value.as_ref().map_or("off".to_owned(), |page| page.addr.to_string()),
+                &self.page.origin,
             ),
             shown("copy_rate", self.copy_rate.value.to_string(), &self.copy_rate.origin),
             shown("archive", place(&self.archive.value), &self.archive.origin),
@@ -411,6 +421,25 @@ impl Source<'_> {
             in_file.map(|listen| addresses(listen.texts(), any)),
             || vec![SocketAddr::new(any, P2P_PORT)],
         )
+    }
+
+    /// The address and the certificate of the page for the lab.
+    fn page(
+        &self,
+        addr: Option<toml::Value>,
+        cert: Option<PathBuf>,
+        key: Option<PathBuf>,
+    ) -> Result<Setting<Option<LabConfig>>, CliError> {
+        let parse = |text: &str| {
+            if cert.is_some() != key.is_some() {
+                return Err("set both page_cert and page_key, or neither".to_owned());
+            }
+            Ok(LabConfig {
+                addr: address(text, Ipv4Addr::UNSPECIFIED.into())?,
+                certificate: cert.clone().zip(key.clone()),
+            })
+        };
+        self.cap("page", None, ("", "FNODE_PAGE"), parse, addr)
     }
 
     fn cache_max(

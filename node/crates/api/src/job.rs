@@ -133,6 +133,8 @@ pub struct JobQuery {
     pub state: String,
     /// Only jobs whose current or last attempt is on this node. Name, id or id prefix.
     pub node: String,
+    /// Only jobs that match this condition, as in `POST /search`. Each job of an array then has its own row.
+    pub filter: String,
     /// Only jobs with this name.
     pub name: String,
     /// Only jobs of this user.
@@ -256,6 +258,9 @@ pub struct JobDetails {
     /// The node that places the job and restarts it when necessary.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coordinator: Option<NodeRef>,
+    /// Only present while the job runs, and if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<crate::overview::Progress>,
     /// Whether a user has asked to stop the job.
     pub stop_requested: bool,
     /// Whether the files of the job are kept when `fnode gc` frees space.

@@ -12,10 +12,13 @@ pub mod error;
 pub mod explain;
 pub mod job;
 pub mod node;
+pub mod overview;
+pub mod page;
 pub mod part;
 pub mod project;
 pub mod record;
 pub mod runtime_info;
+pub mod search;
 pub mod submit;
 pub mod track;
 

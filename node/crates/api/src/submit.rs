@@ -100,6 +100,11 @@ pub struct SubmitRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RerunRequest {
+    pub name: Option<String>,
+    /// Program and arguments.
+    pub command: Option<Vec<String>>,
+    /// Parameters as the JSON text of an object.
+    pub params: Option<String>,
     /// Required CPUs, in thousandths.
     pub cpu_milli: Option<u32>,
     /// Required memory, in bytes.

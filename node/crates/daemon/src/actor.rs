@@ -38,6 +38,7 @@ use crate::handle::{Command, NodeNews, ViewSnapshot, unix_ms};
 use crate::jobs::attempts::{Attempts, Done};
 use crate::jobs::directories::take_unneeded_dirs;
 use crate::jobs::tracking::Update;
+use crate::jobs::unfinished::Unfinished;
 use crate::machine::Machine;
 use crate::replication::Replication;
 use crate::services::Services;
@@ -432,6 +433,7 @@ impl Actor {
             }
             Command::View(answer) => drop(answer.send(self.snapshot())),
             Command::Explain { job, answer } => drop(answer.send(self.core.explain(job))),
+            Command::Unfinished(answer) => drop(answer.send(Unfinished::of(self.core.view()))),
             Command::RefreshCapacity(answer) => {
                 self.refresh_capacity();
                 let _ = answer.send(());
@@ -630,6 +632,7 @@ impl Actor {
                 if let SnapshotInput::Installed(installed) = snapshot {
                     self.note_changes(&installed.changed);
                     crate::cache::follow_snapshot(&self.cache);
+                    self.services.changes.note_all();
                 }
                 crate::replication::snapshots::offer(&self.services, &mut self.state.snapshots_offered);
             }
@@ -641,6 +644,7 @@ impl Actor {
     fn note_changes(&mut self, changed: &[(RecordKey, Record)]) {
         crate::cache::follow(&self.cache, changed);
         self.archives.follow(changed);
+        self.services.changes.note(changed, self.core.view());
         for (key, record) in changed {
             match (key, record) {
                 (RecordKey::Node(node), Record::Node(record)) if record.removed => {

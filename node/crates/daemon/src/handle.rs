@@ -63,6 +63,7 @@ pub(crate) enum Command {
         job: JobId,
         answer: oneshot::Sender<Option<Explanation>>,
     },
+    Unfinished(oneshot::Sender<crate::jobs::unfinished::Unfinished>),
     Pause(bool, oneshot::Sender<()>),
     /// Reads the capacity of this machine again now.
     RefreshCapacity(oneshot::Sender<()>),

@@ -9,6 +9,7 @@
 mod actor;
 pub mod archive;
 pub mod cache;
+mod changes;
 pub mod cleanup;
 pub(crate) mod cluster;
 mod config;
@@ -28,6 +29,7 @@ mod start;
 pub use actor::CLUSTER_LOG_TARGET;
 pub use archive::Places;
 pub use cache::trust::CacheTrust;
+pub use changes::Transition;
 pub use cleanup::Retention;
 pub use cluster::lineage::LINEAGE_VARIABLE;
 pub use cluster::{Cluster, ClusterError};
@@ -38,6 +40,7 @@ pub use jobs::accounts::JobUsers;
 pub use jobs::external_process::main as external_process_main;
 pub use jobs::logs::LogChunk;
 pub use jobs::secrets::{SECRET_MAX, SecretError, Secrets};
+pub use private_files::write_private;
 pub use replication::rate::{COPY_RATE, COPY_RATE_MIN};
 pub use start::{Running, StartError, start};
 

@@ -23,7 +23,7 @@ use crate::jobs::tracking;
 use crate::peer_messages::{read_message, write_message};
 use crate::replication::copies::{self, HeldRequest};
 use crate::services::Services;
-use metrics::{Names, Page, PointSelection};
+use metrics::{Names, Page, PointRange, PointSelection};
 use net::BulkProtocol;
 
 /// Maximum time to wait for a response.
@@ -66,6 +66,8 @@ pub(crate) enum PeerRequest {
     TrackedNow { attempt: AttemptId, files: bool },
     /// The jobs that the receiving node prepares.
     Preparing,
+    /// Like `Series`, for a range of steps or times.
+    SeriesRange { attempt: AttemptId, metric: String, range: PointRange },
 }
 
 /// The response to a [`PeerRequest`]. It does not implement `Debug` outside of tests, because it can contain secrets.
@@ -135,6 +137,9 @@ where
                 let jobs = node.jobs.clone();
                 let read = move || jobs.tracks().names(attempt, &after);
                 PeerResponse::SeriesNames(tokio::task::spawn_blocking(read).await.unwrap_or_default())
+            }
+            PeerRequest::SeriesRange { attempt, metric, range } => {
+                PeerResponse::Series(reported::live_range(&node, attempt, metric, range).await)
             }
             PeerRequest::Held(request) => PeerResponse::Held(copies::answer(&node.services, request).await),
             PeerRequest::Lease { key, number, patience_ms, wait_ms } => {
@@ -223,6 +228,7 @@ mod tests {
         let samples =
             [("Secrets", &question), ("Series", &points), ("Held", &held), ("Removed", &PeerRequest::Removed)];
         let having = PeerRequest::Having(vec![fixtures::samples::content(0xcc)]);
+        let range = PointRange { by_time: true, from: -1, to: 9, points: 500 };
         let archived = PeerRequest::Archived(attempt.job);
         let more = [
             ("Archived", &archived),
@@ -234,6 +240,7 @@ mod tests {
             ("Written", &PeerRequest::Written),
             ("TrackedNow", &PeerRequest::TrackedNow { attempt, files: true }),
             ("Preparing", &PeerRequest::Preparing),
+            ("SeriesRange", &PeerRequest::SeriesRange { attempt, metric: "loss".to_owned(), range }),
         ];
         let samples =
             [samples.as_slice(), &[("Lease", &lease), ("Renew", &renew), ("Release", &release)], &more].concat();

@@ -22,6 +22,7 @@ pub(crate) struct Services {
     /// Fetches missing blobs from other nodes.
     pub(crate) blob_link: BlobLink,
     pub(crate) net: NetHandle,
+    pub(crate) changes: crate::changes::Changes,
     pub(crate) news: broadcast::Sender<NodeNews>,
 }
 

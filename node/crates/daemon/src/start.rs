@@ -203,6 +203,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         blobs,
         net,
         news,
+        changes: Default::default(),
     });
     // Jobs that do not import the package can run without it.
     let sdk = crate::sdk::Unpacked::open(&config.home.sdk());
@@ -519,7 +520,11 @@ async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBu
                 }
                 net::BulkProtocol::Tail => crate::jobs::logs::serve(node.jobs.clone(), stream).await,
                 net::BulkProtocol::Ask => crate::peer_requests::serve(node, from, stream).await,
-                net::BulkProtocol::Tunnel => tracing::debug!("rejected a tunnel, which this version does not support"),
+                net::BulkProtocol::Tunnel => {
+                    if let Err(error) = crate::jobs::tunnel::serve(node.jobs.clone(), stream).await {
+                        tracing::debug!(peer = %from.short(), %error, "a tunnel ended early");
+                    }
+                }
             }
             drop(permit);
         });

@@ -210,6 +210,16 @@ impl JobDirectory {
         open_below(&self.directory, path, OFlags::PATH, 0)?.metadata()
     }
 
+    /// Returns a descriptor that names the socket at `path`.
+    ///
+    /// # Errors
+    /// The same as for [`Self::read`]. Also if `path` is not a socket.
+    pub fn socket(&self, path: &Path) -> io::Result<File> {
+        use std::os::unix::fs::FileTypeExt as _;
+        let socket = open_below(&self.directory, path, OFlags::PATH, 0)?;
+        if socket.metadata()?.file_type().is_socket() { Ok(socket) } else { Err(io::ErrorKind::InvalidInput.into()) }
+    }
+
     /// Returns the target of the link at `path`.
     ///
     /// # Errors

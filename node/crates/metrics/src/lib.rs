@@ -13,15 +13,18 @@ mod line;
 mod reader;
 mod series;
 
-pub use line::{Line, parse};
+pub use line::{Line, PROGRESS_METRIC, parse};
 pub use reader::{Reader, Sealed, TagChange, last_exit};
-pub use series::{Names, Page, Point, PointSelection, Series, SeriesError};
+pub use series::{Names, Page, Point, PointRange, PointSelection, Series, SeriesError};
 
 #[cfg(test)]
 mod golden_tests {
     #[test]
     fn golden_files_are_complete() {
-        let reason = "in the golden files of `node`, as part of PeerRequest and PeerResponse";
-        fixtures::golden::check_coverage(&[], &["Point", "PointSelection", "Page", "Names"].map(|name| (name, reason)));
+        let reason = "in the golden files of `daemon`, as part of PeerRequest and PeerResponse";
+        fixtures::golden::check_coverage(
+            &[],
+            &["Point", "PointRange", "PointSelection", "Page", "Names"].map(|name| (name, reason)),
+        );
     }
 }

@@ -8,6 +8,8 @@ use serde::Deserialize;
 use serde::de::{self, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
+/// The share of its work that a job has done, from 0 to 1. The job writes it as a [`Line::Reading`].
+pub const PROGRESS_METRIC: &str = "system/progress";
 /// Maximum length of a line in bytes, including its end. Longer lines are skipped.
 pub(super) const LINE_MAX: usize = 64 << 10;
 

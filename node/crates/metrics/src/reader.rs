@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use proto::track::{ArtifactNote, MetricSummary, SYSTEM_PREFIX, Scalar, Summary};
 use rustix::fs::OFlags;
 
-use super::line::{LINE_MAX, Line, parse};
-use super::series::{Names, Page, PointSelection, Series, SeriesError};
+use super::line::{LINE_MAX, Line, PROGRESS_METRIC, parse};
+use super::series::{Names, Page, PointRange, PointSelection, Series, SeriesError};
 
 /// Number of bytes per read.
 const BLOCK: usize = 256 << 10;
@@ -151,7 +151,7 @@ impl Reader {
         let parsed = parse(line);
         // The node's own measurements do not count as news. They are visible as data points, and the final summary
         // contains them.
-        self.has_news |= !matches!(&parsed, Some(Line::Reading { .. }));
+        self.has_news |= !matches!(&parsed, Some(Line::Reading { key, .. }) if key != PROGRESS_METRIC);
         let summary = &mut self.summary;
         match parsed {
             // Only the node may write these metrics. Otherwise a job could forge its measurements.
@@ -233,6 +233,14 @@ impl Reader {
     /// [`SeriesError`].
     pub fn page(&self, name: &str, cut: PointSelection) -> Result<Option<Page>, SeriesError> {
         self.series.as_ref().map_or(Ok(None), |series| series.cut(name, cut))
+    }
+
+    /// Returns the data points of one series within a range. See [`Series::range`].
+    ///
+    /// # Errors
+    /// [`SeriesError`].
+    pub fn range(&self, name: &str, range: PointRange) -> Result<Option<Page>, SeriesError> {
+        self.series.as_ref().map_or(Ok(None), |series| series.range(name, range))
     }
 
     /// Returns names of series after `after`. See [`Series::names_after`].

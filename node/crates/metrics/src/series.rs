@@ -70,6 +70,17 @@ pub struct PointSelection {
     pub every: bool,
 }
 
+/// Selects the points of a series between two steps or times, including both.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PointRange {
+    /// Whether `from` and `to` are milliseconds since 1970. Otherwise they are steps.
+    pub by_time: bool,
+    pub from: i64,
+    pub to: i64,
+    /// Approximate maximum number of points.
+    pub points: u32,
+}
+
 /// A part of a series.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Page {
@@ -288,6 +299,61 @@ impl Series {
         Ok(Some(self.decode_page(stretch, &cells)?.0))
     }
 
+    /// Returns the numbers in a range, reduced as by [`Self::page`], with one more point on each side. If the steps of
+    /// a series go back, other points between the selected ones are included. `None` if there is no such series.
+    ///
+    /// # Errors
+    /// [`SeriesError`].
+    pub fn range(&self, name: &str, range: PointRange) -> Result<Option<Page>, SeriesError> {
+        let Some(stretch) = self.index.get(name) else { return Ok(None) };
+        let (start, end) = self.bounds(stretch, range)?;
+        let start = start.saturating_sub(1);
+        let count = (end + 1).min(stretch.count).saturating_sub(start);
+        let mut inner = Picker::new(count.saturating_sub(2), range.points as usize);
+        let (mut seen, mut first, mut last) = (0, None, None);
+        self.visit(stretch, start, |cell| {
+            seen += 1;
+            match seen {
+                1 => first = Some(cell),
+                _ if seen == count => last = Some(cell),
+                _ => inner.push(cell),
+            }
+            seen < count
+        })?;
+        let point = |Cell { step, at_unix_ms, bits }| Point { step, at_unix_ms, value: cell::rank(bits) };
+        let points = first.into_iter().chain(inner.finish()).chain(last).map(point).collect();
+        Ok(Some(Page { points, count: stretch.count, ..Page::default() }))
+    }
+
+    /// The number of the first point that is not before the range, and of the point after the last one that is not
+    /// after it. Reads only the column of steps or times.
+    fn bounds(&self, stretch: &Stretch, range: PointRange) -> io::Result<(u64, u64)> {
+        match (range.from, range.to) {
+            (i64::MIN, i64::MAX) => return Ok((0, stretch.count)),
+            (i64::MAX, _) => return Ok((stretch.count, stretch.count)),
+            _ => {}
+        }
+        let (mut start, mut end, mut number) = (stretch.count, 0, 0);
+        let mut check = |position: i64| {
+            if position >= range.from {
+                start = start.min(number);
+            }
+            number += 1;
+            if position <= range.to {
+                end = number;
+            }
+        };
+        let mut column = Vec::new();
+        for chunk in &stretch.chunks {
+            column.resize(chunk.points as usize * 8, 0);
+            self.file
+                .read_exact_at(&mut column, chunk.offset + u64::from(range.by_time) * u64::from(chunk.points) * 8)?;
+            column.as_chunks().0.iter().for_each(|&bytes| check(i64::from_le_bytes(bytes)));
+        }
+        stretch.tail.iter().for_each(|cell| check(if range.by_time { cell.at_unix_ms as i64 } else { cell.step }));
+        Ok((start, end))
+    }
+
     /// Calls `each` for the points from number `after`, until it returns `false`.
     fn visit(&self, stretch: &Stretch, after: u64, mut each: impl FnMut(Cell) -> bool) -> Result<(), SeriesError> {
         let mut seen = 0;
@@ -467,10 +533,9 @@ impl Picker {
             self.picked.push(cell);
             return;
         }
-        let stretch = self.at * self.stretches / self.total.max(1);
-        if stretch != self.current {
+        if self.at * self.stretches >= (self.current + 1) * self.total {
             self.close();
-            self.current = stretch;
+            self.current += 1;
         }
         let value = cell::rank(cell.bits);
         // A section that contains only NaN is represented by one of them, because users want to see that their training
@@ -685,5 +750,25 @@ mod tests {
             let read = Series::open(File::open(&path).unwrap()).unwrap().page("loss", 0, 10);
             assert!(matches!(read, Err(SeriesError::Damaged)), "{read:?}");
         }
+    }
+
+    #[test]
+    fn a_range_has_its_peaks_and_one_neighbour_on_each_side() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut series = Series::create(&dir.path().join("points")).unwrap();
+        for at in 0..10_000 {
+            let value = Scalar::Number(f64::from(u8::from(at == 5_000)).into());
+            series.push("loss", at * 10, 7 + at as u64, &value).unwrap();
+        }
+        let steps = |by_time, from, to| -> Vec<i64> {
+            let page = series.range("loss", PointRange { by_time, from, to, points: 10 }).unwrap().unwrap();
+            page.points.iter().map(|point| point.step).collect()
+        };
+        assert_eq!(steps(false, 40_950, 40_965), [40_940, 40_950, 40_960, 40_970]);
+        assert_eq!(steps(false, 91, 92), [90, 100]);
+        assert_eq!((steps(true, 8, 8), steps(true, 10_006, 20_000)), (vec![0, 10, 20], vec![99_980, 99_990]));
+        assert_eq!(steps(false, i64::MAX, i64::MAX), [99_990]);
+        let all = steps(false, i64::MIN, i64::MAX);
+        assert!(all.len() <= 12 && [0, 50_000, 99_990].iter().all(|step| all.contains(step)), "{all:?}");
     }
 }

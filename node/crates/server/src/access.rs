@@ -2,7 +2,7 @@
 //! them jobs and other users of the machine may use. A job has the rights of the user who submitted it. A route that
 //! is missing in the table is for the owner only, and a test fails until it is listed.
 //!
-//! `listener.rs` checks the rights before each request. The route of a request is found with the same kind of router
+//! `responder.rs` checks the rights before each request. The route of a request is found with the same kind of router
 //! that calls the handlers, so both always agree.
 
 use axum::Router;
@@ -25,6 +25,8 @@ use daemon::NodeHandle;
 /// The callers that may use a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Right {
+    /// Everybody with access to the node, also people who may only read.
+    Reader,
     /// All users with access to the node, and all jobs.
     AnyUser,
     /// The user who submitted the job `{id}` in the path, and the jobs of that user.
@@ -36,14 +38,14 @@ enum Right {
 /// Method, path and required right of every route.
 #[rustfmt::skip]
 const RIGHTS: &[(&str, &str, Right)] = {
-    use Right::{AnyUser, JobUser, Owner};
+    use Right::{AnyUser, JobUser, Owner, Reader};
     &[
-        ("GET", "/api/fnode/v1/openapi.json", AnyUser),
-        ("GET", "/api/fnode/v1/node", AnyUser),
-        ("GET", "/api/fnode/v1/status", AnyUser),
-        ("GET", "/api/fnode/v1/events", AnyUser),
-        ("GET", "/api/fnode/v1/nodes", AnyUser),
-        ("GET", "/api/fnode/v1/nodes/{node}", AnyUser),
+        ("GET", "/api/fnode/v1/openapi.json", Reader),
+        ("GET", "/api/fnode/v1/node", Reader),
+        ("GET", "/api/fnode/v1/status", Reader),
+        ("GET", "/api/fnode/v1/events", Reader),
+        ("GET", "/api/fnode/v1/nodes", Reader),
+        ("GET", "/api/fnode/v1/nodes/{node}", Reader),
         // The node and the cluster.
         ("GET", "/api/fnode/v1/doctor", Owner),
         ("GET", "/api/fnode/v1/storage", Owner),
@@ -62,55 +64,77 @@ const RIGHTS: &[(&str, &str, Right)] = {
         ("DELETE", "/api/fnode/v1/secrets/{name}", Owner),
         // Jobs and their files.
         ("POST", "/api/fnode/v1/bundles", AnyUser),
-        ("GET", "/api/fnode/v1/blobs/{id}", AnyUser),
+        ("GET", "/api/fnode/v1/blobs/{id}", Reader),
         ("PUT", "/api/fnode/v1/blobs/{id}", AnyUser),
         ("POST", "/api/fnode/v1/blobs/{id}/check", AnyUser),
-        ("GET", "/api/fnode/v1/jobs", AnyUser),
+        ("GET", "/api/fnode/v1/jobs", Reader),
         ("POST", "/api/fnode/v1/jobs", AnyUser),
-        ("GET", "/api/fnode/v1/jobs/{id}", AnyUser),
-        ("GET", "/api/fnode/v1/jobs/{id}/members", AnyUser),
-        ("GET", "/api/fnode/v1/jobs/{id}/explanation", AnyUser),
-        ("GET", "/api/fnode/v1/jobs/{id}/wait", AnyUser),
+        ("GET", "/api/fnode/v1/jobs/{id}", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/members", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/explanation", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/wait", Reader),
         ("POST", "/api/fnode/v1/jobs/{id}/rerun", AnyUser),
-        ("GET", "/api/fnode/v1/jobs/{id}/outputs", AnyUser),
-        ("GET", "/api/fnode/v1/jobs/{id}/outputs/fetch", AnyUser),
-        ("GET", "/api/fnode/v1/jobs/{id}/bundle", AnyUser),
-        ("GET", "/api/fnode/v1/jobs/{id}/diff", AnyUser),
-        ("GET", "/api/fnode/v1/jobs/{id}/log", AnyUser),
-        ("GET", "/api/fnode/v1/jobs/{id}/series", AnyUser),
-        ("GET", "/api/fnode/v1/jobs/{id}/series/{key}", AnyUser),
-        ("GET", "/api/fnode/v1/jobs/{id}/series/{key}/events", AnyUser),
-        ("GET", "/api/fnode/v1/jobs/{id}/artifacts", AnyUser),
-        ("GET", "/api/fnode/v1/jobs/{id}/artifacts/{file}", AnyUser),
+        ("GET", "/api/fnode/v1/jobs/{id}/outputs", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/outputs/fetch", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/bundle", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/diff", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/log", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/series", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/series/{key}", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/series/{key}/events", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/artifacts", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/artifacts/{file}", Reader),
         ("DELETE", "/api/fnode/v1/jobs/{id}", JobUser),
         ("POST", "/api/fnode/v1/jobs/{id}/stop", JobUser),
         ("POST", "/api/fnode/v1/jobs/{id}/parts", JobUser),
         ("PATCH", "/api/fnode/v1/jobs/{id}/marks", JobUser),
         // This route follows a process by its id and writes into the data directory.
         ("POST", "/api/fnode/v1/runs", Owner),
-        ("GET", "/api/fnode/v1/projects", AnyUser),
-        ("GET", "/api/fnode/v1/projects/{name}", AnyUser),
+        ("GET", "/api/fnode/v1/projects", Reader),
+        ("GET", "/api/fnode/v1/projects/{name}", Reader),
         ("PUT", "/api/fnode/v1/projects/{name}", Owner),
-        ("GET", "/api/fnode/v1/projects/{name}/notes", AnyUser),
+        ("GET", "/api/fnode/v1/projects/{name}/notes", Reader),
         ("POST", "/api/fnode/v1/projects/{name}/notes", AnyUser),
+        // The web page.
+        ("GET", "/api/fnode/v1/overview", Reader),
+        ("POST", "/api/fnode/v1/search", Reader),
+        ("POST", "/api/fnode/v1/curves", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/log/search", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/files", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/files/{file}", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/bundle/{file}", Reader),
+        ("POST", "/api/fnode/v1/jobs/{id}/tool", JobUser),
+        ("POST", "/api/fnode/v1/tensorboards", AnyUser),
+        ("GET", "/api/fnode/v1/views", Reader),
+        ("PUT", "/api/fnode/v1/views/{name}", AnyUser),
+        ("DELETE", "/api/fnode/v1/views/{name}", AnyUser),
+        ("GET", "/api/fnode/v1/webhooks", Owner),
+        ("PUT", "/api/fnode/v1/webhooks/{name}", Owner),
+        ("DELETE", "/api/fnode/v1/webhooks/{name}", Owner),
+        ("POST", "/api/fnode/v1/webhooks/{name}/test", Owner),
+        ("POST", "/api/fnode/v1/page/links", AnyUser),
+        ("POST", "/api/fnode/v1/page/login", Reader),
+        ("GET", "/api/fnode/v1/page/session", Reader),
+        ("DELETE", "/api/fnode/v1/page/session", Reader),
+        ("DELETE", "/api/fnode/v1/page/sessions", Owner),
         // Cached results are shared. A user must not remove those of others.
-        ("GET", "/api/fnode/v1/cache/stats", AnyUser),
-        ("GET", "/api/fnode/v1/cache/values", AnyUser),
-        ("GET", "/api/fnode/v1/cache/values/{key}", AnyUser),
-        ("GET", "/api/fnode/v1/cache/values/{key}/why", AnyUser),
+        ("GET", "/api/fnode/v1/cache/stats", Reader),
+        ("GET", "/api/fnode/v1/cache/values", Reader),
+        ("GET", "/api/fnode/v1/cache/values/{key}", Reader),
+        ("GET", "/api/fnode/v1/cache/values/{key}/why", Reader),
         ("POST", "/api/fnode/v1/cache/check", Owner),
         ("POST", "/api/fnode/v1/cache/gc", Owner),
         ("DELETE", "/api/fnode/v1/cache/values/{key}", Owner),
         ("POST", "/api/fnode/v1/cache/values/{key}/keep", Owner),
         ("POST", "/api/fnode/v1/cache/purge", Owner),
         // The Atlas tracker.
-        ("GET", "/api/v2beta/projects", AnyUser),
-        ("GET", "/api/v2beta/projects/{project}/job_listing", AnyUser),
-        ("GET", "/api/v2beta/projects/{project}/job_listing/{job}/{order}", AnyUser),
-        ("GET", "/api/v2beta/projects/{project}/job_listing/{job}/logs", AnyUser),
-        ("GET", "/api/v2beta/projects/{project}/description", AnyUser),
-        ("GET", "/api/v2beta/projects/{project}/note_listing", AnyUser),
-        ("GET", "/api/v2beta/projects/{project}/overview_metrics", AnyUser),
+        ("GET", "/api/v2beta/projects", Reader),
+        ("GET", "/api/v2beta/projects/{project}/job_listing", Reader),
+        ("GET", "/api/v2beta/projects/{project}/job_listing/{job}/{order}", Reader),
+        ("GET", "/api/v2beta/projects/{project}/job_listing/{job}/logs", Reader),
+        ("GET", "/api/v2beta/projects/{project}/description", Reader),
+        ("GET", "/api/v2beta/projects/{project}/note_listing", Reader),
+        ("GET", "/api/v2beta/projects/{project}/overview_metrics", Reader),
         ("POST", "/api/v2beta/projects/{project}/note_listing", AnyUser),
         ("PUT", "/api/v2beta/projects/{project}/description", Owner),
         ("DELETE", "/api/v2beta/projects/{project}/job_listing/{job}", Owner),
@@ -147,6 +171,8 @@ impl Access {
         let (name, owner_only): (_, fn() -> ApiError) = match caller {
             Caller::User { name } => (name, owner_only),
             Caller::Job(job) => (&job.user, not_for_jobs),
+            Caller::Reader { name } => (name, read_only),
+            // The guard lets the others through only where no right is needed.
             _ => return Ok(()),
         };
         let found = match find(&self.routes, request).await {
@@ -156,6 +182,8 @@ impl Access {
             Err(_) => return Err(owner_only()),
         };
         match found.right {
+            Right::Reader => Ok(()),
+            _ if matches!(caller, Caller::Reader { .. }) => Err(read_only()),
             Right::AnyUser => Ok(()),
             Right::Owner => Err(owner_only()),
             Right::JobUser => {
@@ -177,6 +205,11 @@ impl Access {
 
 fn owner_only() -> ApiError {
     ApiError(ErrorBody::new(ErrorCode::Forbidden, "only the owner of this node may do that", "ask the owner, or root"))
+}
+
+fn read_only() -> ApiError {
+    let hint = "open the page again with fnode page, or ask the owner for an invitation with --may submit";
+    ApiError(ErrorBody::new(ErrorCode::Forbidden, "you may only read", hint))
 }
 
 fn not_for_jobs() -> ApiError {

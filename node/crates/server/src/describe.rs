@@ -141,8 +141,18 @@ pub(crate) fn job_line(
 
 /// The parameters, metrics and artifacts that the job logged.
 pub(crate) fn tracking(job: Option<&JobRecord>) -> TrackingInfo {
-    let tracked = job.and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.tracked.as_ref());
-    tracked.map(|tracked| TrackingInfo::from(&tracked.summary)).unwrap_or_default()
+    job.and_then(summary).map(TrackingInfo::from).unwrap_or_default()
+}
+
+/// What the attempt that users see has logged.
+pub(crate) fn summary(job: &JobRecord) -> Option<&proto::track::Summary> {
+    Some(&job.counted()?.1.tracked.as_ref()?.summary)
+}
+
+/// `None` unless the job runs and its progress is known.
+pub(crate) fn progress(spec: &GroupSpec, job: &JobRecord) -> Option<api::overview::Progress> {
+    let (_, attempt) = job.counted().filter(|(_, attempt)| attempt.is_running())?;
+    crate::estimate::progress(summary(job)?, &spec.params_json, attempt.started_unix_ms?, daemon::unix_ms())
 }
 
 /// Like [`job_line`], but without the logged data. Its conversion takes most of the time.
@@ -257,6 +267,7 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
         // Outputs without files only contain the names of removed files.
         outputs: outputs.filter(|outputs| outputs.files > 0).map(bundle),
         checkpoint: job.and_then(|job| checkpoint(job, names)),
+        progress: job.and_then(|job| progress(spec, job)),
         held_by: None,
         archive: None,
         coordinator: group.claim.map(|claim| names.of(claim.coordinator)),

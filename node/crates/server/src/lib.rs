@@ -11,7 +11,9 @@
 mod access;
 mod accounts;
 mod describe;
+mod documents;
 mod error;
+mod estimate;
 mod explain;
 mod guard;
 mod handlers;
@@ -20,8 +22,12 @@ mod listing;
 pub mod near;
 mod openapi;
 mod order;
+mod page;
+mod responder;
 mod routes;
+mod search;
 mod tcp_holder;
+mod webhooks;
 
 use std::sync::Arc;
 
@@ -31,7 +37,8 @@ pub use accounts::Users;
 pub use guard::is_proof;
 pub use listener::{ApiFile, ApiListener, ListenError, Sharing};
 pub use openapi::document;
-pub use routes::{described_routes, router};
+pub use page::tls::LabConfig;
+pub use routes::described_routes;
 
 /// Prefix of all paths of the API.
 pub const API_PREFIX: &str = "/api/fnode/v1";
@@ -41,6 +48,8 @@ pub const ATLAS_PREFIX: &str = "/api/v2beta";
 pub const VERSION_HEADER: &str = "fnode-version";
 /// Response header of a log: the attempt that wrote it, as `EPOCH.NUMBER`.
 pub const ATTEMPT_HEADER: &str = "fnode-attempt";
+/// Response header of a log: the position of the first byte of the response in the log.
+pub const OFFSET_HEADER: &str = "fnode-offset";
 
 /// Request header with a random challenge. A client on loopback sends it before its token, to check that it talks to
 /// the right node.

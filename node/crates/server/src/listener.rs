@@ -6,34 +6,29 @@
 //! and jobs cannot lock the owner out. Unauthenticated clients have strict limits in size and time.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io::{self, Write as _};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use axum::Router;
-use axum::http::{HeaderValue, Request};
-use axum::response::{IntoResponse as _, Response};
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::{Service as _, service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::task::TaskTracker;
 
-use super::access::Access;
+use super::Api;
 use super::accounts::Users;
-use super::error::ApiError;
 use super::guard::{Caller, Guard};
+use super::page::Page;
+use super::page::sessions::Sessions;
+use super::page::tls::{LabConfig, LabListener};
+use super::responder::{Responder, STRANGER_HEAD_MAX};
+use super::routes::Shared;
+use super::search::JobIndex;
 use super::tcp_holder::holder;
-use super::{Api, CHALLENGE_HEADER, PROOF_HEADER, VERSION_HEADER, router};
 use daemon::jobs::processes::{Origin, Peer};
 use daemon::{Home, NodeHandle};
 
@@ -43,12 +38,8 @@ const OWNER_SOCKET_LIMITS: Limits = Limits { owner: 256, others: 256, each: 64 }
 const SHARED_SOCKET_LIMITS: Limits = Limits { owner: 16, others: 160, each: 16 };
 /// Connections on loopback. This is enough for a page in each of several browsers. Only the owner has the token.
 const LOOPBACK_LIMITS: Limits = Limits { owner: 96, others: 32, each: 8 };
-/// Maximum time to send the headers of a request. This is also the maximum time between two requests on a connection.
-const HEAD_MAX: Duration = Duration::from_secs(30);
-/// The same time for unknown callers.
-const STRANGER_HEAD_MAX: Duration = Duration::from_secs(5);
-/// Size of the buffer for unread data of a connection, in bytes. Larger request headers are refused.
-const BUFFER_MAX: usize = 64 << 10;
+/// Connections of other machines to the page for the lab.
+const LAB_LIMITS: Limits = Limits { owner: 0, others: 256, each: 32 };
 /// Time to wait after a failure to accept a connection, for example because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Time for unfinished responses when the node shuts down.
@@ -73,13 +64,15 @@ pub struct ApiFile {
     pub binary: PathBuf,
 }
 
-/// Access for other users of this machine.
+/// Access for other people than the owner.
 #[derive(Clone, Debug, Default)]
 pub struct Sharing {
     /// Users with access. Empty by default. There is no second socket then.
     pub users: Users,
     /// Path of the socket that every user of the machine can connect to.
     pub socket: PathBuf,
+    /// The page for invited people on other machines. `None` by default.
+    pub lab: Option<LabConfig>,
 }
 
 /// The open listeners of the API.
@@ -87,6 +80,7 @@ pub struct ApiListener {
     tcp: TcpListener,
     unix: Option<UnixListener>,
     shared: Option<UnixListener>,
+    lab: Option<LabListener>,
     sharing: Sharing,
     addr: SocketAddr,
     home: Home,
@@ -115,6 +109,9 @@ pub enum ListenError {
     /// The operating system refused to listen.
     #[error("cannot listen on {addr}: {source}; give another address with --api")]
     Listen { addr: SocketAddr, source: io::Error },
+    /// The page for the lab cannot be opened.
+    #[error("cannot serve the page on {addr}: {source}; check the settings page, page_cert and page_key")]
+    Lab { addr: SocketAddr, source: io::Error },
     /// Another node uses the socket for other users.
     #[error("{} is in use by another node of this machine; set another path in FNODE_SOCKET", .0.display())]
     SocketInUse(PathBuf),
@@ -173,15 +170,19 @@ impl ApiListener {
         // The token changes with each start. Clients may have sent the old one to a program that took the port of a
         // stopped daemon.
         let token = proto::ContentId(rand::random()).to_string();
-        Ok(Self { tcp, unix: None, shared: None, sharing, addr, home: home.clone(), token })
+        Ok(Self { tcp, unix: None, shared: None, lab: None, sharing, addr, home: home.clone(), token })
     }
 
     /// Opens the Unix sockets and writes `api.json`. After that, the command line finds the node. Call this only when
-    /// the node has locked its data directory.
+    /// the node has locked its data directory. `ips` are the addresses at which other machines reach this one.
     ///
     /// # Errors
     /// [`ListenError`], one line.
-    pub fn publish(&mut self) -> Result<(), ListenError> {
+    pub fn publish(&mut self, ips: &[IpAddr]) -> Result<(), ListenError> {
+        if let Some(config) = &self.sharing.lab {
+            let lab = LabListener::open(config, self.home.dir(), ips);
+            self.lab = Some(lab.map_err(|source| ListenError::Lab { addr: config.addr, source })?);
+        }
         self.unix = self.open_socket()?;
         self.shared = if self.sharing.users.is_empty() { None } else { Some(open_shared(&self.sharing.socket)?) };
         let version = env!("CARGO_PKG_VERSION").to_owned();
@@ -228,11 +229,22 @@ impl ApiListener {
 
     /// Serves requests until `closing` becomes true. Unfinished responses then have two more seconds.
     pub async fn serve(self, api: Api, closing: watch::Receiver<bool>) {
+        let node = api.node.clone();
+        let sessions = Arc::new(Sessions::open(self.home.dir().join("sessions.json"), &node.me().short()));
+        let guard = Guard { sessions: sessions.clone(), token: self.token, addr: self.addr };
+        let page = Arc::new(Page {
+            sessions,
+            tools: Default::default(),
+            lab: self.lab.as_ref().map(|lab| lab.address.clone()),
+        });
+        let index = JobIndex::new(node.clone());
+        // These tasks end when the set is dropped.
+        let mut tasks = tokio::task::JoinSet::new();
+        tasks.spawn(index.clone().drop_when_idle());
+        tasks.spawn(crate::webhooks::run(node.clone()));
         let server = Server {
-            guard: Arc::new(Guard { token: self.token, addr: self.addr }),
-            access: Access::new(api.node.clone()),
-            node: api.node.clone(),
-            router: router(api, closing.clone()),
+            responder: Arc::new(Responder::new(guard, Shared { api, page, index, closing: closing.clone() })),
+            node,
             users: Arc::new(self.sharing.users),
             connections: TaskTracker::new(),
             closing,
@@ -249,7 +261,7 @@ impl ApiListener {
                 None => server.closed().await,
             }
         };
-        tokio::join!(unix, shared, server.accept_tcp(&self.tcp));
+        tokio::join!(unix, shared, server.accept_tcp(&self.tcp), server.accept_lab(self.lab.as_ref()));
         server.connections.close();
         let _ = tokio::time::timeout(CLOSING_MAX, server.connections.wait()).await;
         // The next start also removes stale sockets.
@@ -304,6 +316,8 @@ enum Holders {
     /// All jobs that run as this user.
     Jobs(u32),
     User(u32),
+    /// Another machine.
+    Address(IpAddr),
     /// The kernel does not report the user.
     Unknown,
 }
@@ -364,9 +378,7 @@ impl Drop for Place {
 
 struct Server {
     node: NodeHandle,
-    guard: Arc<Guard>,
-    access: Access,
-    router: Router,
+    responder: Arc<Responder>,
     users: Arc<Users>,
     connections: TaskTracker,
     closing: watch::Receiver<bool>,
@@ -407,12 +419,37 @@ impl Server {
             };
             match accepted {
                 Ok((stream, from)) => {
-                    let holder = holder(from, Some(self.guard.addr));
+                    let holder = holder(from, stream.local_addr().ok());
                     let holders = holder.map_or(Holders::Unknown, |holder| Holders::user(holder.uid));
                     let Some(place) = self.place(&places, holders).await else { continue };
                     // Small responses must not wait for a full TCP segment.
                     let _ = stream.set_nodelay(true);
-                    self.spawn(stream, std::future::ready(Caller::Loopback), place);
+                    self.spawn(stream, std::future::ready(Caller::Anonymous { is_tls: false }), place);
+                }
+                Err(error) => not_accepted(&error).await,
+            }
+        }
+    }
+
+    async fn accept_lab(&self, listener: Option<&LabListener>) {
+        let Some(LabListener { tcp, tls, .. }) = listener else { return };
+        let places = Places::new(LAB_LIMITS);
+        loop {
+            let accepted = tokio::select! {
+                () = self.closed() => return,
+                accepted = tcp.accept() => accepted,
+            };
+            match accepted {
+                Ok((stream, from)) => {
+                    let Some(place) = self.place(&places, Holders::Address(from.ip())).await else { continue };
+                    let _ = stream.set_nodelay(true);
+                    let (handshake, responder) = (tls.accept(stream), self.responder.clone());
+                    self.connections.spawn(async move {
+                        if let Ok(Ok(stream)) = tokio::time::timeout(STRANGER_HEAD_MAX, handshake).await {
+                            responder.serve(stream, Caller::Anonymous { is_tls: true }).await;
+                        }
+                        drop(place);
+                    });
                 }
                 Err(error) => not_accepted(&error).await,
             }
@@ -432,11 +469,9 @@ impl Server {
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
-        let responder =
-            Responder { guard: self.guard.clone(), access: self.access.clone(), router: self.router.clone() };
-        let closing = self.closing.clone();
+        let responder = self.responder.clone();
         self.connections.spawn(async move {
-            serve(stream, caller.await, responder, closing).await;
+            responder.serve(stream, caller.await).await;
             drop(place);
         });
     }
@@ -458,68 +493,9 @@ async fn caller(peer: Peer, users: Arc<Users>, node: NodeHandle) -> Caller {
     admitted.ok().flatten().map_or(Caller::Stranger, |name| Caller::User { name })
 }
 
-async fn serve<S>(stream: S, caller: Caller, responder: Responder, mut closing: watch::Receiver<bool>)
-where
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let is_known = matches!(caller, Caller::Owner { .. } | Caller::User { .. } | Caller::Job(_));
-    let service = service_fn(move |request| handle_request(responder.clone(), caller.clone(), request));
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(if is_known { HEAD_MAX } else { STRANGER_HEAD_MAX });
-    http.max_buf_size(BUFFER_MAX);
-    let mut connection = Box::pin(http.serve_connection(TokioIo::new(stream), service));
-    let result = tokio::select! {
-        result = connection.as_mut() => result,
-        () = async { drop(closing.wait_for(|&closing| closing).await) } => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
-        }
-    };
-    if let Err(error) = result {
-        tracing::trace!(%error, "a connection to the API failed");
-    }
-}
-
 async fn not_accepted(error: &io::Error) {
     tracing::debug!(%error, "cannot accept a connection to the API");
     tokio::time::sleep(ACCEPT_PAUSE).await;
-}
-
-/// Everything that is needed to respond to a request.
-#[derive(Clone)]
-struct Responder {
-    guard: Arc<Guard>,
-    access: Access,
-    router: Router,
-}
-
-/// Handles a request: authentication, access rights, the handler, and the headers of every response.
-async fn handle_request(
-    Responder { guard, access, router }: Responder,
-    caller: Caller,
-    mut request: Request<Incoming>,
-) -> Result<Response, Infallible> {
-    let challenge = request.headers().get(CHALLENGE_HEADER);
-    let proof = challenge.and_then(|challenge| guard.answer_challenge(challenge.as_bytes()));
-    let allowed = match guard.check(&caller, request.uri(), request.headers()) {
-        Ok(()) => access.check(&caller, &mut request).await,
-        Err(body) => Err(ApiError(body)),
-    };
-    let mut response = match allowed {
-        Err(refusal) => refusal.into_response(),
-        Ok(()) => {
-            request.extensions_mut().insert(caller);
-            TowerToHyperService::new(router).call(request).await?
-        }
-    };
-    let headers = response.headers_mut();
-    headers.insert(VERSION_HEADER, HeaderValue::from_static(env!("CARGO_PKG_VERSION")));
-    headers.insert("x-content-type-options", HeaderValue::from_static("nosniff"));
-    headers.entry("cache-control").or_insert(HeaderValue::from_static("no-store"));
-    if let Some(proof) = proof.and_then(|proof| HeaderValue::from_str(&proof).ok()) {
-        headers.insert(PROOF_HEADER, proof);
-    }
-    Ok(response)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::http::Method;
-use axum::routing::{MethodFilter, MethodRouter, on};
+use axum::routing::{MethodFilter, MethodRouter, get, on};
 use proto::codec::BODY_MAX;
 use tokio::sync::watch;
 use utoipa::ToSchema;
@@ -13,7 +13,11 @@ use super::handlers::{
     atlas, blobs, cache, cluster, events, explain, jobs, logs, members, nodes, points, projects, record, runs, secrets,
     settings, submit, track,
 };
+use super::handlers::{curves, log_search, overview};
 use super::openapi::Described;
+use super::page::{Page, assets, login, tools, views};
+use super::search::{self, JobIndex};
+use super::webhooks;
 use super::{API_PREFIX, ATLAS_PREFIX, Api};
 use api::atlas::{
     AtlasDescription, AtlasListing, AtlasLog, AtlasNote, AtlasNoteRequest, AtlasOverview, AtlasOverviewQuery,
@@ -30,8 +34,14 @@ use api::job::{JobDetails, JobPage, JobQuery, LogEvent, LogQuery, MarkRequest, M
 use api::node::{
     DrainRequest, LabelRequest, LimitRequest, NodeInfo, NodeStatus, Nodes, RemoveNodeQuery, SettingsInfo, Status,
 };
+use api::overview::Overview;
+use api::page::{
+    EndSessionsQuery, LinkRequest, LoginRequest, LoginResponse, PageLink, SavedView, SavedViews, SessionInfo,
+    TensorBoardRequest, ToolLink, Webhook, Webhooks,
+};
 use api::part::PartRequest;
 use api::project::{ProjectInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
+use api::search::{Curves, CurvesRequest, LogMatches, LogSearchQuery, SearchRequest, SearchResponse};
 use api::submit::{RerunRequest, SubmitRequest, SubmitResponse};
 use api::track::{
     Artifacts, FollowQuery, MetricSeries, RunRequest, RunResponse, SeriesNames, SeriesNamesQuery, SeriesQuery,
@@ -49,6 +59,8 @@ const JSON_MAX: usize = 2 << 20;
 #[derive(Clone)]
 pub(crate) struct Shared {
     pub(crate) api: Api,
+    pub(crate) page: std::sync::Arc<Page>,
+    pub(crate) index: JobIndex,
     /// Becomes true when the node shuts down. Streams end then.
     pub(crate) closing: watch::Receiver<bool>,
 }
@@ -117,6 +129,10 @@ impl Route {
         self
     }
 
+    fn at_most(self, body_max: usize) -> Self {
+        Self { body_max, ..self }
+    }
+
     fn takes_bytes(mut self, max: usize) -> Self {
         self.body = Body::Bytes;
         self.body_max = max;
@@ -145,7 +161,7 @@ impl Route {
 /// Every route, in the order of the OpenAPI document.
 #[must_use]
 pub fn described_routes() -> Vec<Route> {
-    own_routes().into_iter().chain(cache_routes()).chain(atlas_routes()).collect()
+    own_routes().into_iter().chain(page_routes()).chain(cache_routes()).chain(atlas_routes()).collect()
 }
 
 /// Routes of this API, without those of the cache.
@@ -218,6 +234,35 @@ fn own_routes() -> Vec<Route> {
     ]
 }
 
+/// Routes that the web page needs. Other clients may use them, too.
+#[rustfmt::skip]
+fn page_routes() -> Vec<Route> {
+    use Method as M;
+    vec![
+        Route::new(M::GET, "/overview", "Get running and waiting jobs with their resources and expected times", overview::show).gives::<Overview>(),
+        Route::new(M::POST, "/search", "Filter, sort, group and count all jobs", search::search).takes::<SearchRequest>().gives::<SearchResponse>(),
+        Route::new(M::POST, "/curves", "Get a range of several metrics of several jobs", curves::read).takes::<CurvesRequest>().gives::<Curves>(),
+        Route::new(M::GET, "/jobs/{id}/log/search", "Find lines in the log of a job", log_search::search).asks::<LogSearchQuery>().gives::<LogMatches>(),
+        Route::new(M::GET, "/jobs/{id}/files", "List the outputs of a job without fetching them", blobs::output_files).gives::<Outputs>(),
+        Route::new(M::GET, "/jobs/{id}/files/{file}", "Get the content of an output", blobs::output_content),
+        Route::new(M::GET, "/jobs/{id}/bundle/{file}", "Get the content of a submitted file", blobs::bundle_content),
+        Route::new(M::POST, "/jobs/{id}/tool", "Get the host name of the web server that a job runs", tools::link).gives::<ToolLink>(),
+        Route::new(M::POST, "/tensorboards", "Submit a job that shows other jobs in TensorBoard", tools::start_tensorboard).takes::<TensorBoardRequest>().gives::<SubmitResponse>(),
+        Route::new(M::GET, "/views", "List the saved views", views::list).gives::<SavedViews>(),
+        Route::new(M::PUT, "/views/{name}", "Save a view", views::put).takes::<SavedView>().gives::<Done>(),
+        Route::new(M::DELETE, "/views/{name}", "Remove a saved view", views::remove).gives::<Done>(),
+        Route::new(M::GET, "/webhooks", "List the webhooks", webhooks::list).gives::<Webhooks>(),
+        Route::new(M::PUT, "/webhooks/{name}", "Add or replace a webhook", webhooks::put).takes::<Webhook>().gives::<Done>(),
+        Route::new(M::DELETE, "/webhooks/{name}", "Remove a webhook", webhooks::remove).gives::<Done>(),
+        Route::new(M::POST, "/webhooks/{name}/test", "Send a test message to a webhook", webhooks::test).gives::<Done>(),
+        Route::new(M::POST, "/page/links", "Create a link to the page, or a token", login::link).takes::<LinkRequest>().gives::<PageLink>(),
+        Route::new(M::POST, "/page/login", "Exchange the code of a link for a session", login::log_in).takes::<LoginRequest>().at_most(1 << 10).gives::<LoginResponse>(),
+        Route::new(M::GET, "/page/session", "Get the person of this session", login::show).gives::<SessionInfo>(),
+        Route::new(M::DELETE, "/page/session", "End this session", login::log_out).gives::<Done>(),
+        Route::new(M::DELETE, "/page/sessions", "End the sessions, links and tokens of a person, or all", login::end_all).asks::<EndSessionsQuery>().gives::<Done>(),
+    ]
+}
+
 /// Routes about cached results.
 #[rustfmt::skip]
 fn cache_routes() -> Vec<Route> {
@@ -256,9 +301,9 @@ fn atlas_routes() -> Vec<Route> {
     routes.into_iter().map(Route::of_atlas).collect()
 }
 
-/// The router of all routes. Streams end when `closing` becomes true.
-pub fn router(api: Api, closing: watch::Receiver<bool>) -> Router {
-    let mut routes = Router::new();
+/// The router of all routes.
+pub(crate) fn router(shared: Shared) -> Router {
+    let mut routes = Router::new().route("/", get(assets::index)).route("/ui/{version}/{*name}", get(assets::file));
     for route in described_routes() {
         let limit = match route.body_max {
             // The handler of blobs limits the size itself while it writes them.
@@ -267,7 +312,7 @@ pub fn router(api: Api, closing: watch::Receiver<bool>) -> Router {
         };
         routes = routes.route(&format!("{}{}", route.prefix, route.path), route.handler.layer(limit));
     }
-    routes.fallback(no_route).method_not_allowed_fallback(no_method).with_state(Shared { api, closing })
+    routes.fallback(no_route).method_not_allowed_fallback(no_method).with_state(shared)
 }
 
 async fn no_route() -> ApiError {

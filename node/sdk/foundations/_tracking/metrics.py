@@ -88,6 +88,28 @@ def log_metrics(
         log_metric(key, metric, step)
 
 
+def progress(step: float, total: float) -> None:
+    """Reports how much of its work the job has done. The web page and ``fnode job show`` derive the time left from it.
+
+    :param step: the number of steps that are done, for example epochs.
+    :param total: the number of all steps.
+    :raises ValueError: `total` is not positive, or `step` is negative or not a number.
+    :raises TrackError: the report could not be stored.
+
+    Example::
+
+        >>> import foundations
+        >>> foundations.progress(3, 10)
+    """
+    if not (total > 0 and step >= 0):
+        raise ValueError("progress needs a step of at least 0 and a total above 0, not {} and {}".format(step, total))
+    file = track_file.open_file or track_file.current()
+    if file is None:
+        _console.warn_not_a_job()
+    else:
+        file.write(b'["u","progress",%r,%r]\n' % (min(1.0, float(step / total)), time()))
+
+
 def set_tag(key: str, value: object = "") -> None:
     """Adds a tag to the job. If the job already has a tag with this key, replaces its value and prints a warning.
 

@@ -221,6 +221,9 @@ pub(crate) struct FilterArgs {
 pub(crate) struct ListArgs {
     #[command(flatten)]
     pub(crate) filter: FilterArgs,
+    /// Only jobs that match a condition, such as 'metric:accuracy > 0.9 and (param:lr < 0.01 or tag:baseline)'
+    #[arg(long = "where", value_name = "FILTER", conflicts_with_all = ["array", "parts", "parent"])]
+    pub(crate) condition: Option<String>,
     /// Show the parameters of the jobs, one per column
     #[arg(long)]
     pub(crate) params: bool,

@@ -19,6 +19,8 @@ mod requests;
 pub(crate) mod runtime_info;
 pub(crate) mod secrets;
 pub mod tracking;
+pub mod tunnel;
+pub mod unfinished;
 pub(crate) mod usage;
 pub(crate) mod watch;
 

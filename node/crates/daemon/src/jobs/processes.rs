@@ -135,7 +135,7 @@ impl JobProcesses {
     }
 
     /// Whether a job on this machine has started `peer`. Takes a few microseconds.
-    fn is_from_job(&self, peer: &Peer) -> bool {
+    pub(super) fn is_from_job(&self, peer: &Peer) -> bool {
         // If the node does not run as root, its jobs run as the same user.
         let own = rustix::process::getuid();
         let Some(pid) = peer.pid.filter(|_| own.is_root() || peer.uid == own.as_raw()) else { return false };

@@ -13,7 +13,7 @@ use crate::handle::{NodeError, NodeHandle};
 use crate::home::ARTIFACTS_DIR;
 use crate::jobs::tracking::{self, SERIES_FILE};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_within};
-use metrics::{Names, Page, PointSelection, Series, SeriesError};
+use metrics::{Names, Page, PointRange, PointSelection, Series, SeriesError};
 
 /// Maximum number of data points in one response.
 pub const POINTS_MAX: usize = 5_000;
@@ -57,6 +57,29 @@ impl NodeHandle {
         match ask(&self.services, worker, &question).await {
             Some(PeerResponse::Series(page)) => Ok(page),
             _ => Err(silent(job, worker)),
+        }
+    }
+
+    /// Like [`Self::series`], for a range of steps or times.
+    ///
+    /// # Errors
+    /// [`NodeError::Unreachable`].
+    pub async fn series_range(&self, job: JobId, metric: &str, range: PointRange) -> Result<Option<Page>, NodeError> {
+        let metric = metric.to_owned();
+        match source(self, job).await? {
+            None => Ok(None),
+            Some(Source::Sealed(content, size)) => {
+                sealed(self, (content, size), move |series| series.range(&metric, range)).await
+            }
+            Some(Source::Live(attempt, worker)) if worker == self.me() => {
+                Ok(live_range(self, attempt, metric, range).await)
+            }
+            Some(Source::Live(attempt, worker)) => {
+                match ask(&self.services, worker, &PeerRequest::SeriesRange { attempt, metric, range }).await {
+                    Some(PeerResponse::Series(page)) => Ok(page),
+                    _ => Err(silent(job, worker)),
+                }
+            }
         }
     }
 
@@ -126,6 +149,17 @@ pub async fn several(
             Ok(pages)
         }
     }
+}
+
+/// A range of a metric of an attempt that runs on this node.
+pub(crate) async fn live_range(
+    node: &NodeHandle,
+    attempt: AttemptId,
+    metric: String,
+    range: PointRange,
+) -> Option<Page> {
+    let (jobs, range) = (node.jobs.clone(), PointRange { points: range.points.min(POINTS_MAX as u32), ..range });
+    tokio::task::spawn_blocking(move || jobs.tracks.range(attempt, &metric, range)).await.unwrap_or_default()
 }
 
 fn silent(job: JobId, worker: NodeId) -> NodeError {

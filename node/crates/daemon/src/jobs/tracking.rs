@@ -25,7 +25,7 @@ use crate::jobs::prepare::attempt_dir;
 use crate::jobs::usage::{self, Meter};
 use crate::replication::bundle::contents;
 use exec::process::ProcessTable;
-use metrics::{Names, Page, PointSelection, Reader, Sealed, SeriesError, TagChange};
+use metrics::{Names, Page, PointRange, PointSelection, Reader, Sealed, SeriesError, TagChange};
 
 /// Interval between two reads of the track files.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -149,6 +149,14 @@ impl Tracks {
         let _ = live.reader.read();
         let page: Result<Option<Page>, SeriesError> = live.reader.page(key, cut);
         page.ok().flatten()
+    }
+
+    /// Like [`Self::page`], for a range of steps or times.
+    pub(crate) fn range(&self, attempt: AttemptId, key: &str, range: PointRange) -> Option<Page> {
+        let live = lock(&self.live).get(&attempt).cloned()?;
+        let mut live = lock(&live);
+        let _ = live.reader.read();
+        live.reader.range(key, range).ok().flatten()
     }
 
     /// Names of the metrics of a running attempt that come after `after` in the alphabet. Blocks.

@@ -230,6 +230,63 @@ pub(crate) async fn bundle_files(
     }))
 }
 
+/// Lists the outputs of a job. Unlike [`outputs`], this does not fetch their contents.
+pub(crate) async fn output_files(
+    State(Shared { api, .. }): State<Shared>,
+    Path(id): Path<String>,
+) -> ApiResult<Outputs> {
+    let (job, bundle, manifest) = manifest_of(&api.node, &id, true).await?;
+    Ok(Json(Outputs {
+        job: job.to_string(),
+        manifest: bundle.map(|bundle| bundle.manifest.to_string()).unwrap_or_default(),
+        total_bytes: manifest.total_bytes(),
+        files: manifest.files.iter().map(output_file).collect(),
+        removed: manifest.removed,
+    }))
+}
+
+pub(crate) async fn output_content(
+    State(shared): State<Shared>,
+    Path((id, path)): Path<(String, String)>,
+) -> Result<Response, ApiError> {
+    file_content(&shared.api.node, &id, &path, true).await
+}
+
+pub(crate) async fn bundle_content(
+    State(shared): State<Shared>,
+    Path((id, path)): Path<(String, String)>,
+) -> Result<Response, ApiError> {
+    file_content(&shared.api.node, &id, &path, false).await
+}
+
+async fn file_content(node: &NodeHandle, id: &str, path: &str, is_output: bool) -> Result<Response, ApiError> {
+    let (job, _, manifest) = manifest_of(node, id, is_output).await?;
+    let kind = manifest.files.into_iter().find(|file| file.path == path).map(|file| file.kind);
+    let Some(proto::blob::FileKind::File { content, size, .. }) = kind else {
+        return Err(ErrorBody::not_found(format!("job {job} has no file {path:?}"), "see the list of its files").into());
+    };
+    if node.blobs().has(content).is_none() {
+        node.fetch_blob(content, size).await?;
+    }
+    respond(node, content, super::track::media_type(path)).await
+}
+
+/// The outputs of a job, or the files that were submitted. The manifest is empty if there are none.
+async fn manifest_of(
+    node: &NodeHandle,
+    id: &str,
+    is_output: bool,
+) -> Result<(JobId, Option<BundleRef>, Manifest), ApiError> {
+    let id = job_id(node, id).await?;
+    let (group, job) = job_records(node, id).await?;
+    let bundle = match is_output {
+        true => job.as_ref().and_then(|job| job.counted()?.1.finished.as_ref()?.outputs),
+        false => group.submitted.and_then(|submitted| submitted.spec.bundle),
+    };
+    let Some(bundle) = bundle else { return Ok((id, None, Manifest::default())) };
+    Ok((id, Some(bundle), node.fetch_manifest(bundle.manifest).await?))
+}
+
 /// Fetches the files of a job to this node and streams the progress. The transfer continues if the client
 /// disconnects.
 pub(crate) async fn fetch_outputs(

@@ -68,6 +68,8 @@ pub(super) struct Wanted {
     pub(super) order: Order,
     /// End of the previous page, if the list is sorted by columns.
     pub(super) cursor: Option<Cursor>,
+    /// The jobs that match the filter of the query, if it has one.
+    pub(super) matching: Option<BTreeSet<JobId>>,
 }
 
 /// The state of the cluster that is needed to list jobs.
@@ -88,8 +90,8 @@ pub(super) struct Seen {
 }
 
 pub(crate) async fn list(
-    State(Shared { api, .. }): State<Shared>,
-    ValidQuery(query): ValidQuery<JobQuery>,
+    State(Shared { api, index, .. }): State<Shared>,
+    ValidQuery(mut query): ValidQuery<JobQuery>,
 ) -> ApiResult<JobPage> {
     let is_current = query.current != 0;
     let behind = if is_current { api.node.catch_up().await? } else { Vec::new() };
@@ -109,7 +111,14 @@ pub(crate) async fn list(
         text => Parts::Of(job_id(&api.node, text).await?),
     };
     let (has_reasons, known) = (query.reasons != 0, (view.clone(), names.clone()));
-    let wanted = wanted(query, node, parts)?;
+    let mut matching = None;
+    if !query.filter.is_empty() {
+        matching = Some(crate::search::matching(&index, query.filter.clone()).await?);
+        if query.sort.is_empty() {
+            query.sort = "-submitted".to_owned();
+        }
+    }
+    let wanted = Wanted { matching, ..wanted(query, node, parts)? };
     let handle = api.node.clone();
     let seeing = ListContext { preparing: describe::preparing(&view), view, names };
     let listed = move || match wanted.order.is_default() {
@@ -156,6 +165,7 @@ fn wanted(query: JobQuery, node: Option<NodeId>, parts: Parts) -> Result<Wanted,
         recorded: query.record != 0,
         order,
         cursor,
+        matching: None,
     })
 }
 
@@ -173,7 +183,7 @@ pub(super) fn bad_cursor(text: &str) -> ApiError {
     ApiError(ErrorBody::bad_input(format!("{text:?} is not a valid value of after"), "use next of the previous page"))
 }
 
-pub(super) fn limit(limit: u32) -> Result<usize, ApiError> {
+pub(crate) fn limit(limit: u32) -> Result<usize, ApiError> {
     match limit {
         0 => Ok(LIMIT as usize),
         1..=LIMIT_MAX => Ok(limit as usize),
@@ -380,7 +390,7 @@ async fn details(
 }
 
 pub(crate) async fn wait(
-    State(Shared { api, mut closing }): State<Shared>,
+    State(Shared { api, mut closing, .. }): State<Shared>,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<WaitQuery>,
 ) -> ApiResult<JobDetails> {

@@ -20,16 +20,16 @@ use tokio::time::Instant;
 
 use super::events::KEEP_ALIVE;
 use super::{has_ended, job_id, job_records};
-use crate::ATTEMPT_HEADER;
 use crate::describe;
 use crate::error::{ApiError, Path, ValidQuery};
 use crate::routes::Shared;
+use crate::{ATTEMPT_HEADER, OFFSET_HEADER};
 use api::error::{ErrorBody, ErrorCode};
 use api::job::{LogEvent, LogQuery};
 use daemon::{LogChunk, NodeError, NodeHandle};
 
 /// Number of bytes that are read at a time.
-const CHUNK: usize = 256 << 10;
+pub(super) const CHUNK: usize = 256 << 10;
 /// Maximum time that a request to the node waits for new output. It is then repeated.
 const WAIT: Duration = Duration::from_secs(10);
 /// Interval for checking whether the job has started.
@@ -78,6 +78,7 @@ pub(crate) async fn log(
     } else {
         reading.check_reach().await?;
     }
+    let start = reading.offset.saturating_sub(first.len() as u64);
     let name = describe::attempt_id(&attempt);
     let wants_events = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or("");
     let mut response = if wants_events.contains("text/event-stream") {
@@ -90,6 +91,7 @@ pub(crate) async fn log(
     };
     if let Ok(name) = HeaderValue::from_str(&name) {
         response.headers_mut().insert(ATTEMPT_HEADER, name);
+        response.headers_mut().insert(OFFSET_HEADER, start.into());
     }
     Ok(response)
 }
@@ -105,7 +107,7 @@ fn nothing() -> Response {
 }
 
 /// Finds the requested attempt. With `follow`, waits until it exists. `None` if there is no such attempt yet.
-async fn find_attempt(
+pub(super) async fn find_attempt(
     node: &NodeHandle,
     job: JobId,
     query: &LogQuery,

@@ -41,7 +41,11 @@ pub(super) fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> 
                 }
                 Ok::<_, ApiError>(())
             };
-            if wanted.order.has_logged_columns() && is_array(&record) {
+            if let Some(matching) = &wanted.matching {
+                for &id in matching.range(JobId::only(group)..).take_while(|id| id.group == group) {
+                    push(id, look_at_member(id, &record, node.job(id)?, seeing))?;
+                }
+            } else if wanted.order.has_logged_columns() && is_array(&record) {
                 each_member(node, group, &record, None, |member, job| {
                     let id = JobId { group, member };
                     let job = Some(job).filter(|job| job.as_ref().is_none_or(|job| !job.marks.deleted));
@@ -143,8 +147,7 @@ fn counted(scanned: usize) -> Result<usize, ApiError> {
 }
 
 fn row<'a>(line: &'a JobLine, group: &'a GroupRecord, job: Option<&'a JobRecord>, tie: u128) -> Row<'a> {
-    let summary: Option<&Summary> =
-        job.and_then(JobRecord::counted).and_then(|(_, attempt)| Some(&attempt.tracked.as_ref()?.summary));
+    let summary: Option<&Summary> = job.and_then(describe::summary);
     let params_json = group.submitted.as_ref().map_or("", |submitted| &submitted.spec.params_json);
     Row { line, summary, params_json, tie }
 }

@@ -124,7 +124,9 @@ async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: RerunRequest) 
     let gpu_memory_bytes = request.gpu_memory_bytes.unwrap_or(if gpus == 0 { 0 } else { required.gpu_memory.0 });
     let changed = SubmitRequest {
         project: spec.project.clone(),
-        command: spec.command.clone(),
+        name: request.name.unwrap_or_else(|| spec.name.clone()),
+        command: request.command.unwrap_or_else(|| spec.command.clone()),
+        params: request.params.unwrap_or_else(|| spec.params_json.clone()),
         cpu_milli: request.cpu_milli.unwrap_or(required.cpu_milli),
         memory_bytes: request.memory_bytes.unwrap_or(required.memory.0),
         gpus: if request.gpus.is_none() { gpus.max(u32::from(gpu_memory_bytes > 0)) } else { gpus },
@@ -144,6 +146,7 @@ async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: RerunRequest) 
     let new = changed.to_spec(Resolved { bundle: bundle.map(|(bundle, _)| bundle), ..Resolved::default() })?;
     (required.cpu_milli, required.memory) = (new.requirement.cpu_milli, new.requirement.memory);
     (required.gpus, required.gpu_memory) = (new.requirement.gpus, new.requirement.gpu_memory);
+    (spec.name, spec.command, spec.params_json) = (new.name, new.command, new.params_json);
     spec.timeout_s = new.timeout_s;
     if new.bundle.is_some() {
         (spec.bundle, spec.environment, spec.checkout) = (new.bundle, new.environment, new.checkout);
@@ -437,7 +440,7 @@ pub(crate) async fn user(caller: &Caller, named: &str) -> Result<String, ApiErro
         }
         _ if !named.is_empty() => return Ok(named.chars().filter(|c| !c.is_control()).take(USER_MAX).collect()),
         Caller::Owner { uid } => *uid,
-        Caller::Loopback | Caller::Stranger | Caller::UnknownJob => rustix::process::getuid().as_raw(),
+        _ => rustix::process::getuid().as_raw(),
     };
     blocking(move || Ok::<_, ApiError>(name_of(uid))).await
 }

@@ -1,0 +1,78 @@
+//! What the cluster does now: running and waiting jobs with their resources, progress and expected times.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::job::JobStatus;
+use crate::node::NodeStatus;
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct Overview {
+    /// The time of the answering node, in milliseconds since 1970.
+    pub now_unix_ms: u64,
+    pub nodes: Vec<NodeStatus>,
+    /// Number of all jobs that run or are being prepared.
+    pub running_count: u64,
+    /// Number of all other unfinished jobs.
+    pub waiting_count: u64,
+    /// Up to 500 jobs that run or are being prepared.
+    pub running: Vec<ActiveJob>,
+    /// The oldest 30 submissions with waiting jobs.
+    pub waiting: Vec<WaitingJob>,
+}
+
+/// A job and what it requires.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct JobBrief {
+    pub id: String,
+    /// The name of the job, or else the beginning of its command.
+    pub name: String,
+    pub project: String,
+    pub user: String,
+    pub submitted_unix_ms: u64,
+    /// CPUs in thousandths.
+    pub cpu_milli: u32,
+    pub memory_bytes: u64,
+    pub gpus: u32,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ActiveJob {
+    #[serde(flatten)]
+    pub job: JobBrief,
+    pub state: JobStatus,
+    /// Id of the node.
+    pub node: String,
+    pub started_unix_ms: Option<u64>,
+    pub progress: Option<Progress>,
+    /// How busy the job's GPUs were at the last measurement, 0 to 100.
+    pub gpu_percent: Option<f64>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct WaitingJob {
+    #[serde(flatten)]
+    pub job: JobBrief,
+    /// Number of waiting jobs. More than 1 for an array.
+    pub count: u64,
+    /// Why the job waits.
+    pub reason: String,
+    /// What would help. May be empty.
+    pub help: String,
+    /// Whether a node could run the job if that node were idle.
+    pub fits_somewhere: bool,
+    /// Expected time until the start. Only present if it follows from the progress of the jobs before this one.
+    pub starts_in_ms: Option<u64>,
+}
+
+/// How much of its work a running job has done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Progress {
+    /// 0 to 1000.
+    pub per_mille: u32,
+    /// Expected time until the end. `null` if there are too few reports, or if the job is overdue.
+    pub left_ms: Option<u64>,
+    /// Whether the job reports its progress. Otherwise it comes from the steps of a metric and a parameter such as
+    /// `epochs`.
+    pub is_reported: bool,
+}

@@ -1,0 +1,146 @@
+//! The search over all jobs: filters, order, groups and counts.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::ToSchema;
+
+use crate::job::Counts;
+
+/// `POST /search`. Each job of an array has its own row as soon as it has started. Those that wait share one row.
+///
+/// The columns are `id`, `name`, `project`, `user`, `node`, `state`, `command`, `note`, `submitted`, `started` and
+/// `ended` (milliseconds since 1970), `duration` (milliseconds), `param:NAME`, `tag:NAME`, and `metric:NAME`, `min:NAME`
+/// and `max:NAME` for the last, smallest and largest value of a metric.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct SearchRequest {
+    /// Only jobs of this project. Empty: all.
+    pub project: String,
+    /// For example `metric:accuracy > 0.9 and (user = ada or not tag:old)`. The operators are `=`, `!=`, `<`, `<=`,
+    /// `>`, `>=` and `~` (contains). A metric, parameter or tag without an operator must exist. Any other word is
+    /// searched in names, commands, notes, tags and ids. Names and values may stand in quotes, with `\` before a quote
+    /// inside. Times may be dates such as `2026-12-24`, and durations may have a unit such as `2h`.
+    pub filter: String,
+    /// Whether to include archived jobs.
+    pub archived: bool,
+    /// Columns to sort by. `-` before a column sorts in descending order. Missing values come last. Equal jobs are
+    /// sorted by submission, the newest first.
+    pub sort: Vec<String>,
+    /// A column by which jobs are grouped. They are sorted by it first. Empty: no groups.
+    pub group: String,
+    /// Metrics, parameters and tags that each row contains. `null`: all parameters, tags and last values of metrics.
+    pub columns: Option<Vec<String>>,
+    /// Whether to describe the columns of all matching jobs.
+    pub describe: bool,
+    /// Number of rows to skip.
+    pub offset: u32,
+    /// Maximum number of rows, 1 to 1000. 0: 100.
+    pub limit: u32,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct SearchResponse {
+    /// Number of matching rows, in total and by state.
+    pub counts: Counts,
+    /// The values of each job by column. Missing values are left out. The row of the waiting jobs of an array also has
+    /// `waiting`, their number. An archived job has `archived`.
+    pub rows: Vec<BTreeMap<String, Value>>,
+    /// The first 1000 groups, in the order of the rows.
+    pub groups: Vec<SearchGroup>,
+    /// With `describe`: up to 2000 metrics, parameters and tags, the most common first.
+    pub columns: Vec<ColumnInfo>,
+    /// Whether the oldest jobs were not searched because there are too many.
+    pub is_partial: bool,
+}
+
+/// Consecutive rows with the same value in the column `group`.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct SearchGroup {
+    /// `null` for jobs without a value.
+    pub value: Value,
+    pub rows: u64,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ColumnInfo {
+    /// For example `metric:loss`.
+    pub name: String,
+    /// Number of jobs that have a value.
+    pub jobs: u64,
+    /// Whether these jobs have different values.
+    pub varies: bool,
+    /// The smallest number. `null` if no value is a finite number.
+    pub min: Option<f64>,
+    /// The largest number.
+    pub max: Option<f64>,
+}
+
+/// `GET /jobs/{id}/log/search`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct LogSearchQuery {
+    /// The text to find. Upper and lower case of ASCII letters are the same.
+    pub text: String,
+    /// Start at this byte.
+    pub offset: u64,
+    /// Id of the attempt, `EPOCH.NUMBER`. Empty: the latest.
+    pub attempt: String,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct LogMatches {
+    /// At most 200 lines.
+    pub matches: Vec<LogMatch>,
+    /// Where to continue the search. `null` if it has reached the end of the log.
+    pub next_offset: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LogMatch {
+    /// Position of `text` in the log, in bytes.
+    pub offset: u64,
+    /// The line, or the part of a long line around the match.
+    pub text: String,
+}
+
+/// `POST /curves`: points of several metrics of several jobs. There may be up to 1000 curves with 500,000 points in total.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct CurvesRequest {
+    /// Full ids of the jobs.
+    pub jobs: Vec<String>,
+    /// Names of the metrics.
+    pub keys: Vec<String>,
+    /// Approximate maximum number of points of each curve, up to 5000. 0: 500. All peaks are kept.
+    pub points: u32,
+    /// Whether `from` and `to` are seconds since the start of each job. Otherwise they are steps.
+    pub by_time: bool,
+    /// Start of the range. The points next to the range are included, so that lines reach the edge of a chart.
+    pub from: Option<f64>,
+    /// End of the range.
+    pub to: Option<f64>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct Curves {
+    /// Metrics that a job does not have are left out.
+    pub curves: Vec<Curve>,
+    /// Why the points of a job cannot be read now, by its id.
+    pub errors: BTreeMap<String, String>,
+}
+
+/// Points in the order in which they were logged, as three lists of equal length.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct Curve {
+    pub job: String,
+    pub key: String,
+    /// Number of all points of the metric.
+    pub count: u64,
+    pub steps: Vec<i64>,
+    /// Seconds since the start of the job.
+    pub seconds: Vec<f64>,
+    /// `null` for values that are not finite numbers.
+    pub values: Vec<Option<f64>>,
+}

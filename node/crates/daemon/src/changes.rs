@@ -1,0 +1,105 @@
+//! Lets the HTTP server follow the records of jobs: which have changed, for its search index, and which groups have
+//! started or ended, for webhooks. The event loop reports here and never waits for the server.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use proto::record::{GroupRecord, Record, RecordKey, Tally};
+use proto::view::View;
+use proto::{GroupId, JobId};
+use tokio::sync::broadcast;
+
+use crate::handle::NodeHandle;
+
+/// Maximum number of changed jobs that are remembered. With more, the reader must read all records again.
+const CHANGED_MAX: usize = 100_000;
+/// Number of transitions by which a reader may fall behind.
+const TRANSITIONS_MAX: usize = 1_024;
+/// Number of transitions that are remembered. Several commits can show the same one before the core learns of it.
+const RECENT_MAX: usize = 64;
+
+/// A step in the life of a group. Only the coordinator of the group reports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Transition {
+    Started(GroupId),
+    Ended(GroupId),
+}
+
+pub(crate) struct Changes {
+    /// `None` if nobody reads the changes, or if some were missed.
+    jobs: Mutex<Option<BTreeSet<JobId>>>,
+    transitions: broadcast::Sender<Transition>,
+    recent: Mutex<VecDeque<Transition>>,
+}
+
+impl Default for Changes {
+    fn default() -> Self {
+        Self { jobs: Mutex::default(), transitions: broadcast::Sender::new(TRANSITIONS_MAX), recent: Mutex::default() }
+    }
+}
+
+impl Changes {
+    /// Notes changed records. `view` is the state from before the change.
+    pub(crate) fn note(&self, changed: &[(RecordKey, Record)], view: &View) {
+        for (key, record) in changed {
+            match (key, record) {
+                (RecordKey::Job(job), _) => self.note_job(*job),
+                (RecordKey::Group(group), Record::Group(record)) => {
+                    self.note_job(JobId::only(*group));
+                    self.note_transition(*group, record, view);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    pub(crate) fn note_job(&self, job: JobId) {
+        self.jobs().take_if(|jobs| jobs.insert(job) && jobs.len() > CHANGED_MAX);
+    }
+
+    /// Notes that any record may have changed, as after the installation of a snapshot.
+    pub(crate) fn note_all(&self) {
+        *self.jobs() = None;
+    }
+
+    fn note_transition(&self, group: GroupId, record: &GroupRecord, view: &View) {
+        let is_coordinator = record.claim.is_some_and(|claim| claim.coordinator == view.me);
+        let Some(before) = view.groups.get(&group).filter(|before| is_coordinator && !before.record.is_finished())
+        else {
+            return;
+        };
+        let transition = if record.is_finished() {
+            Transition::Ended(group)
+        } else if before.record.tally == Tally::default() && record.tally.running > 0 {
+            Transition::Started(group)
+        } else {
+            return;
+        };
+        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        if !recent.contains(&transition) {
+            recent.push_front(transition);
+            recent.truncate(RECENT_MAX);
+            // Sending fails if nobody listens.
+            let _ = self.transitions.send(transition);
+        }
+    }
+
+    fn jobs(&self) -> MutexGuard<'_, Option<BTreeSet<JobId>>> {
+        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl NodeHandle {
+    /// The jobs and groups whose records have changed since the last call. `None` if all may have changed. There can be
+    /// only one reader.
+    #[must_use]
+    pub fn take_changed_jobs(&self) -> Option<BTreeSet<JobId>> {
+        self.services.changes.jobs().replace(BTreeSet::new())
+    }
+
+    /// The transitions from now on.
+    #[must_use]
+    pub fn transitions(&self) -> broadcast::Receiver<Transition> {
+        self.services.changes.transitions.subscribe()
+    }
+}

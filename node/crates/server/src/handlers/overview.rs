@@ -1,0 +1,149 @@
+//! Handler for the overview of the cluster: what runs where, and what waits and why.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::job::JobStatus;
+use api::node::{AcceptingState, PresenceState};
+use api::overview::{ActiveJob, JobBrief, Overview, WaitingJob};
+use axum::Json;
+use axum::extract::State;
+use daemon::jobs::reported;
+use daemon::{NodeHandle, unix_ms};
+use futures::StreamExt as _;
+use metrics::PointRange;
+use proto::{GroupSpec, JobId, Member};
+use tokio::time::{Instant, timeout_at};
+
+use super::explain::explanation_of;
+use super::{ApiResult, view};
+use crate::describe::{self, Names};
+use crate::error::ApiError;
+use crate::estimate::{Forecast, Resources};
+use crate::explain;
+use crate::routes::Shared;
+
+/// Maximum time to wait for the latest values of all running jobs. After that, the values in the log are shown.
+const LATEST_TIMEOUT: Duration = Duration::from_millis(200);
+const LATEST_REQUESTS: usize = 32;
+/// Maximum number of characters of a command that stands for a name.
+const COMMAND_MAX: usize = 80;
+
+pub(crate) async fn show(State(Shared { api, .. }): State<Shared>) -> ApiResult<Overview> {
+    let (node, (mut view, names)) = (&api.node, view(&api.node).await?);
+    let unfinished = node.unfinished().await?;
+    if unfinished.waiting_count > 0 {
+        node.add_preparing(&mut view).await;
+    }
+    let deadline = Instant::now() + LATEST_TIMEOUT;
+    let running = futures::stream::iter(unfinished.running).map(|(id, spec)| running_job(node, id, spec, deadline));
+    let preparing = view.preparing.len() as u64;
+    let mut overview = Overview {
+        now_unix_ms: unix_ms(),
+        nodes: describe::nodes(&view, &names),
+        running_count: unfinished.running_count + preparing,
+        waiting_count: unfinished.waiting_count.saturating_sub(preparing),
+        running: running.buffered(LATEST_REQUESTS).filter_map(std::future::ready).collect().await,
+        waiting: Vec::new(),
+    };
+    for (&id, worker) in &view.preparing {
+        let Some(submitted) = node.group(id.group)?.and_then(|group| group.submitted) else { continue };
+        let (job, node) = (brief(id, &submitted.spec), worker.to_string());
+        overview.running.push(ActiveJob { job, state: JobStatus::Preparing, node, ..ActiveJob::default() });
+    }
+    let mut forecast = forecast(&overview);
+    for (group, spec, count) in unfinished.waiting {
+        let count = count.saturating_sub(view.preparing.keys().filter(|job| job.group == group).count() as u64);
+        if count > 0 {
+            overview.waiting.extend(waiting_job(node, JobId::only(group), &spec, count, &names, &mut forecast).await?);
+        }
+    }
+    Ok(Json(overview))
+}
+
+async fn running_job(node: &NodeHandle, id: JobId, spec: Arc<GroupSpec>, deadline: Instant) -> Option<ActiveJob> {
+    let logged = node.job(id).ok()??;
+    let record = timeout_at(deadline, reported::with_latest(node, id, logged.clone())).await.unwrap_or(logged);
+    let (key, attempt) = record.counted()?;
+    let gpu_percent = async {
+        // A range after all points gives the last one.
+        let range = (spec.requirement.gpus > 0).then_some(PointRange {
+            by_time: false,
+            from: i64::MAX,
+            to: i64::MAX,
+            points: 2,
+        })?;
+        let page = timeout_at(deadline, node.series_range(id, "system/gpu_percent", range)).await.ok()?.ok()??;
+        page.points.last().map(|point| point.value)
+    };
+    Some(ActiveJob {
+        job: brief(id, &spec),
+        state: JobStatus::Running,
+        node: key.worker.to_string(),
+        started_unix_ms: attempt.started_unix_ms,
+        progress: describe::progress(&spec, &record),
+        gpu_percent: gpu_percent.await,
+    })
+}
+
+async fn waiting_job(
+    node: &NodeHandle,
+    id: JobId,
+    spec: &GroupSpec,
+    count: u64,
+    names: &Names,
+    forecast: &mut Forecast,
+) -> Result<Option<WaitingJob>, ApiError> {
+    let group = node.group(id.group)?.unwrap_or_default();
+    let member = JobId { group: id.group, member: spec.members().next().unwrap_or(Member::Only) };
+    let Some(mut explanation) = explanation_of(node, member, &group).await? else { return Ok(None) };
+    // All jobs of an array have the same requirements, so the first one stands for those that still wait.
+    explanation.state = proto::JobState::Queued;
+    let explanation = explain::explanation(id, &explanation, &group, names);
+    let job = brief(id, spec);
+    let needs_only_room =
+        explanation.coordinator_up && explanation.waits_for.is_empty() && explanation.files_on.is_empty();
+    let nodes = explanation.nodes.iter().filter(|node| needs_only_room && node.is_passing);
+    let nodes: Vec<&str> = nodes.map(|node| node.node.id.as_str()).collect();
+    Ok(Some(WaitingJob {
+        starts_in_ms: forecast.start(&nodes, resources(&job), count),
+        job,
+        count,
+        reason: explanation.summary,
+        help: explanation.help,
+        fits_somewhere: explanation.fits_somewhere,
+    }))
+}
+
+fn forecast(overview: &Overview) -> Forecast {
+    let mut forecast = Forecast::default();
+    let nodes = overview.nodes.iter();
+    for node in nodes.filter(|node| node.presence == PresenceState::Alive && node.accepting == AcceptingState::Yes) {
+        let gpus = node.gpus.iter().filter(|gpu| !gpu.is_leased).count() as u64;
+        forecast.release(&node.id, 0, [node.cpu_free_milli.into(), node.memory_free_bytes, gpus]);
+        for job in overview.running.iter().filter(|job| job.node == node.id) {
+            if let Some(left_ms) = job.progress.and_then(|progress| progress.left_ms) {
+                forecast.release(&node.id, left_ms, resources(&job.job));
+            }
+        }
+    }
+    forecast
+}
+
+fn resources(job: &JobBrief) -> Resources {
+    [job.cpu_milli.into(), job.memory_bytes, job.gpus.into()]
+}
+
+pub(crate) fn brief(id: JobId, spec: &GroupSpec) -> JobBrief {
+    let command = || spec.command.join(" ").chars().take(COMMAND_MAX).collect();
+    JobBrief {
+        id: id.to_string(),
+        name: if spec.name.is_empty() { command() } else { spec.name.clone() },
+        project: spec.project.clone(),
+        user: spec.user.clone(),
+        submitted_unix_ms: id.group.unix_ms(),
+        cpu_milli: spec.requirement.cpu_milli,
+        memory_bytes: spec.requirement.memory.0,
+        gpus: spec.requirement.gpus,
+    }
+}

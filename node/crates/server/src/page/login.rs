@@ -1,0 +1,97 @@
+//! Handlers that create links to the page, and that begin and end the sessions of browsers.
+
+use std::time::Duration;
+
+use api::Done;
+use api::error::{ErrorBody, ErrorCode};
+use api::page::{EndSessionsQuery, LinkRequest, LoginRequest, LoginResponse, PageLink, Role, SessionInfo};
+use axum::extract::State;
+use axum::http::HeaderMap;
+use axum::http::header::SET_COOKIE;
+use axum::response::IntoResponse;
+use axum::{Extension, Json};
+
+use super::sessions::{Person, Purpose, SESSION_LIFETIME};
+use crate::error::{ApiError, OptionalJson, ValidJson, ValidQuery, blocking};
+use crate::guard::Caller;
+use crate::handlers::{ApiResult, To, done, submit};
+use crate::routes::Shared;
+
+const CODE_LIFETIME: Duration = Duration::from_secs(600);
+const INVITATION_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);
+const TOKEN_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3_600);
+
+pub(crate) async fn link(
+    State(Shared { api, page, index, .. }): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    session: Option<Extension<Person>>,
+    OptionalJson(request): OptionalJson<LinkRequest>,
+) -> ApiResult<PageLink> {
+    let forbidden = |message| Err(ErrorBody::new(ErrorCode::Forbidden, message, "see fnode page --help").into());
+    let role = match (&caller, request.invite) {
+        // Otherwise a session could extend itself for ever.
+        _ if session.is_some() => return forbidden("links can only be created in a terminal"),
+        (_, Some(Role::Owner)) => return forbidden("an invited person cannot be the owner"),
+        (Caller::Owner { .. } | Caller::Loopback, role) => role.unwrap_or(Role::Owner),
+        (Caller::User { .. }, None) => Role::Submit,
+        _ => return forbidden("only the owner of this node may invite people, and jobs cannot open the page"),
+    };
+    let (url, fingerprint, lifetime) = match (&page.lab, request.invite) {
+        (_, None) => (format!("http://{}", api.facts.api), None, CODE_LIFETIME),
+        (Some(lab), _) => (lab.url.clone(), Some(lab.fingerprint.clone()), INVITATION_LIFETIME),
+        (None, _) => {
+            let hint = "write page = \"0.0.0.0:4682\" into config.toml and restart the node";
+            return Err(
+                ErrorBody::new(ErrorCode::Conflict, "the page of this node is not open to the lab", hint).into()
+            );
+        }
+    };
+    let person = Person { user: submit::user(&caller, &request.user).await?, role };
+    let (purpose, lifetime) = if request.token { (Purpose::Token, TOKEN_LIFETIME) } else { (Purpose::Code, lifetime) };
+    let secret = blocking(move || page.sessions.grant(person, purpose, lifetime)).await?;
+    index.warm_up();
+    Ok(Json(PageLink {
+        url: if request.token { url } else { format!("{url}/#code={secret}") },
+        token: request.token.then_some(secret),
+        expires_unix_ms: daemon::unix_ms() + lifetime.as_secs() * 1_000,
+        fingerprint,
+    }))
+}
+
+pub(crate) async fn log_in(
+    State(Shared { page, .. }): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    ValidJson(request): ValidJson<LoginRequest>,
+) -> Result<impl IntoResponse, ApiError> {
+    let name = page.sessions.cookie_name.clone();
+    let (cookie, key) = blocking(move || page.sessions.log_in(&request.code)).await?;
+    let secure = if caller == (Caller::Anonymous { is_tls: true }) { "; Secure" } else { "" };
+    let seconds = SESSION_LIFETIME.as_secs();
+    let cookie = format!("{name}={cookie}; Path=/api/fnode; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
+    Ok(([(SET_COOKIE, cookie)], Json(LoginResponse { key })))
+}
+
+pub(crate) async fn show(
+    State(Shared { api, index, .. }): State<Shared>,
+    session: Option<Extension<Person>>,
+) -> ApiResult<SessionInfo> {
+    let Some(Extension(Person { user, role })) = session else {
+        return Err(ErrorBody::not_found("this request belongs to no session", "start one with: fnode page").into());
+    };
+    index.warm_up();
+    Ok(Json(SessionInfo { user, role, node: api.node.name().to_owned(), cluster: api.node.cluster().1.to_owned() }))
+}
+
+pub(crate) async fn log_out(State(Shared { api, page, .. }): State<Shared>, headers: HeaderMap) -> ApiResult<Done> {
+    blocking(move || page.sessions.log_out(&headers)).await?;
+    Ok(done("remove", To::Node(api.node.me()), "you are logged out"))
+}
+
+pub(crate) async fn end_all(
+    State(Shared { api, page, .. }): State<Shared>,
+    ValidQuery(query): ValidQuery<EndSessionsQuery>,
+) -> ApiResult<Done> {
+    page.tools.clear();
+    let count = blocking(move || page.sessions.end(&query.user)).await?;
+    Ok(done("remove", To::Node(api.node.me()), format!("sessions, links and tokens that no longer work: {count}")))
+}

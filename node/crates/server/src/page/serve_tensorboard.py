@@ -1,0 +1,113 @@
+"""Shows jobs in TensorBoard: their metrics, and the event files among their artifacts and outputs.
+
+The web page submits this script as a job. The arguments are the ids of the jobs to show.
+"""
+
+import os
+import pathlib
+import sys
+import time
+
+from foundations import _client
+from foundations._client import segment
+from foundations._errors import RefusedError
+from tensorboard import program
+from tensorboard.compat.proto.event_pb2 import Event
+from tensorboard.summary.writer.event_file_writer import EventFileWriter
+from werkzeug import serving
+
+# The job ends after this time without a request.
+IDLE_MAX_S = 30 * 60
+UPDATE_EVERY_S = 15
+# Maximum number of metrics of each job.
+METRICS_MAX = 500
+
+
+class Run:
+    """Copies the data of one job into a directory that TensorBoard reads."""
+
+    def __init__(self, job_id):
+        self.client = _client.default()
+        self.path = "/jobs/" + segment(job_id)
+        name = "{} {}".format(self.get("")["name"], job_id[:18] + job_id[36:])
+        self.directory = pathlib.Path("runs", name.strip().replace("/", "-")).absolute()
+        self.writer = EventFileWriter(str(self.directory))
+        self.points_read = {}
+        self.contents = {}
+        self.has_ended = False
+
+    def get(self, path):
+        return self.client.request("GET", self.path + path)
+
+    def update(self):
+        job = self.get("?current=1")
+        for series in self.get("/series")["series"][:METRICS_MAX]:
+            self.copy_metric(series["key"])
+        self.writer.flush()
+        for file in job.get("artifacts", []):
+            self.copy_events("artifacts", file["filename"], file["content"])
+        for file in self.get("/files")["files"] if "outputs" in job else []:
+            self.copy_events("files", file["path"], file.get("content"))
+        self.has_ended = job["state"] in ("completed", "failed", "stopped")
+
+    def copy_metric(self, key):
+        series = self.get("/series/{}?after={}".format(segment(key), self.points_read.get(key, 0)))
+        self.points_read[key] = series["count"]
+        for step, seconds, value in series["points"]:
+            if isinstance(value, (int, float)):
+                summary = {"value": [{"tag": key, "simple_value": float(value)}]}
+                self.writer.add_event(Event(step=step, wall_time=seconds, summary=summary))
+
+    def copy_events(self, kind, name, content):
+        target = self.directory / kind / name
+        if "tfevents" not in target.name or not content or self.contents.get(target) == content:
+            return
+        target.parent.mkdir(parents=True, exist_ok=True)
+        with target.open("wb") as file:
+            file.writelines(self.client.download("{}/{}/{}".format(self.path, kind, segment(name))))
+        self.contents[target] = content
+
+
+class Server(program.TensorBoardServer):
+    """Listens on the socket to which the node forwards requests."""
+
+    last_request = time.monotonic()
+
+    def __init__(self, app, flags):
+        def handle(environ, start_response):
+            Server.last_request = time.monotonic()
+            return app(environ, start_response)
+
+        # The real path may be too long for a socket.
+        self.server = serving.make_server("unix:///proc/self/cwd/http.sock", 0, handle, threaded=True)
+
+    def serve_forever(self):
+        self.server.serve_forever()
+
+    def get_url(self):
+        return "http.sock"
+
+
+def update(runs):
+    for run in runs:
+        try:
+            if not run.has_ended:
+                run.update()
+        except RefusedError as error:
+            print("cannot read {}: {}".format(run.directory.name, error))
+
+
+def main():
+    os.chdir(os.environ["TMPDIR"])
+    runs = [Run(job_id) for job_id in sys.argv[1:]]
+    update(runs)
+    board = program.TensorBoard(server_class=Server)
+    board.configure(logdir=os.path.abspath("runs"), load_fast="false")
+    board.launch()
+    print("TensorBoard is ready. It ends after {} minutes without a request.".format(IDLE_MAX_S // 60))
+    while time.monotonic() - Server.last_request < IDLE_MAX_S:
+        time.sleep(UPDATE_EVERY_S)
+        update(runs)
+
+
+main()

@@ -1,0 +1,76 @@
+//! The optional listener for the lab. Other machines can reach it, so it speaks only TLS. Without a configured
+//! certificate, the node signs one itself and keeps it, so that browsers warn only once.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+/// Settings of the page for the lab.
+#[derive(Clone, Debug)]
+pub struct LabConfig {
+    pub addr: SocketAddr,
+    /// The PEM files of the certificate chain and of its key. `None` for a self-signed certificate.
+    pub certificate: Option<(PathBuf, PathBuf)>,
+}
+
+/// What an invited person must know about the listener.
+#[derive(Clone)]
+pub(crate) struct LabAddress {
+    pub(crate) url: String,
+    /// SHA-256 of the certificate, as browsers show it.
+    pub(crate) fingerprint: String,
+}
+
+pub(crate) struct LabListener {
+    pub(crate) tcp: TcpListener,
+    pub(crate) tls: TlsAcceptor,
+    pub(crate) address: LabAddress,
+}
+
+impl LabListener {
+    /// `ips` are the addresses at which other nodes reach this machine.
+    pub(crate) fn open(config: &LabConfig, home: &Path, ips: &[IpAddr]) -> io::Result<Self> {
+        let tcp = std::net::TcpListener::bind(config.addr)?;
+        tcp.set_nonblocking(true)?;
+        let mut addr = tcp.local_addr()?;
+        if addr.ip().is_unspecified() {
+            let ip = ips.iter().find(|ip| !ip.is_loopback() && ip.is_ipv4() == addr.is_ipv4());
+            addr.set_ip(ip.copied().unwrap_or(IpAddr::from([127, 0, 0, 1])));
+        }
+        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let (url, (chain, key)) = match &config.certificate {
+            Some(files) => (format!("https://{host}:{}", addr.port()), files.clone()),
+            None => {
+                let names = ips.iter().map(ToString::to_string).chain([addr.ip().to_string(), host]);
+                (format!("https://{addr}"), self_signed(home, names.filter(|name| name.is_ascii()).collect())?)
+            }
+        };
+        let unreadable = |path: &Path, error| io::Error::other(format!("cannot read {}: {error}", path.display()));
+        let certificates = CertificateDer::pem_file_iter(&chain).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let certificates = certificates.map_err(|error| unreadable(&chain, error))?;
+        let key = PrivateKeyDer::from_pem_file(&key).map_err(|error| unreadable(&key, error))?;
+        let digest = ring::digest::digest(&ring::digest::SHA256, certificates.first().map_or(&[], |first| first));
+        let fingerprint = digest.as_ref().iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().join(":");
+        let tls = ServerConfig::builder().with_no_client_auth().with_single_cert(certificates, key);
+        let tls = Arc::new(tls.map_err(io::Error::other)?).into();
+        Ok(Self { tcp: TcpListener::from_std(tcp)?, tls, address: LabAddress { url, fingerprint } })
+    }
+}
+
+/// The files of the node's own certificate and key. Creates them if they do not exist.
+fn self_signed(home: &Path, names: Vec<String>) -> io::Result<(PathBuf, PathBuf)> {
+    let (certificate, key) = (home.join("page.crt"), home.join("page.key"));
+    if !certificate.exists() || !key.exists() {
+        let new = rcgen::generate_simple_self_signed(names).map_err(io::Error::other)?;
+        daemon::write_private(&key, new.key_pair.serialize_pem().as_bytes())?;
+        daemon::write_private(&certificate, new.cert.pem().as_bytes())?;
+    }
+    Ok((certificate, key))
+}

@@ -1,0 +1,149 @@
+//! Tools with a web interface that run as jobs, such as TensorBoard. This node forwards requests to them.
+//!
+//! A job decides which scripts its interface runs, so it must not share the origin of the page. Each tool therefore has
+//! its own host name below `localhost`, which browsers resolve themselves. The name is a secret and replaces the login.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use api::error::{ErrorBody, ErrorCode};
+use api::page::{TensorBoardRequest, ToolLink};
+use api::submit::{EnvironmentInfo, EnvironmentRuleOption, OnLostOption, SubmitRequest, SubmitResponse};
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::header::{AUTHORIZATION, COOKIE, HOST, REFERRER_POLICY};
+use axum::http::{HeaderMap, HeaderValue, Request, StatusCode};
+use axum::response::Response;
+use axum::{Extension, Json};
+use daemon::NodeHandle;
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use proto::blob::FileKind;
+use proto::{ContentId, JobId, Manifest, ManifestFile};
+
+use super::new_secret;
+use crate::error::{ApiError, Path, ValidJson, blocking};
+use crate::guard::Caller;
+use crate::handlers::{ApiResult, job_id, submit};
+use crate::routes::Shared;
+
+/// Maximum number of host names. The oldest one is dropped for a new one.
+const HOSTS_MAX: usize = 256;
+const TENSORBOARD_JOBS_MAX: usize = 100;
+const REQUIREMENTS: (&str, &str) = ("requirements.txt", "tensorboard\n");
+const SCRIPT: (&str, &str) = ("serve_tensorboard.py", include_str!("serve_tensorboard.py"));
+
+/// The secret host name of each tool.
+#[derive(Default)]
+pub(crate) struct Tools(Mutex<VecDeque<(String, JobId)>>);
+
+impl Tools {
+    /// The job whose host name a request has.
+    pub(crate) fn find(&self, headers: &HeaderMap) -> Option<JobId> {
+        let host = headers.get(HOST)?.to_str().ok()?.split(':').next().filter(|host| host.ends_with(".localhost"))?;
+        // Comparing hashes takes constant time.
+        let hash = blake3::hash(host.as_bytes());
+        self.hosts().iter().find(|(known, _)| blake3::hash(known.as_bytes()) == hash).map(|(_, job)| *job)
+    }
+
+    pub(super) fn clear(&self) {
+        self.hosts().clear();
+    }
+
+    fn host_of(&self, job: JobId) -> String {
+        let mut hosts = self.hosts();
+        if let Some((host, _)) = hosts.iter().find(|(_, known)| *known == job) {
+            return host.clone();
+        }
+        let host = format!("{}.localhost", new_secret());
+        hosts.push_front((host.clone(), job));
+        hosts.truncate(HOSTS_MAX);
+        host
+    }
+
+    fn hosts(&self) -> MutexGuard<'_, VecDeque<(String, JobId)>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(crate) async fn link(
+    State(Shared { api, page, .. }): State<Shared>,
+    Path(id): Path<String>,
+) -> ApiResult<ToolLink> {
+    let job = job_id(&api.node, &id).await?;
+    Ok(Json(ToolLink { host: api.node.open_tunnel(job).await?.map(|_| page.tools.host_of(job)) }))
+}
+
+/// Forwards a request to the server of a job. Streams and WebSockets are passed through.
+pub(crate) async fn forward(
+    node: &NodeHandle,
+    job: JobId,
+    mut request: Request<Incoming>,
+) -> Result<Response, ApiError> {
+    let gone = || ErrorBody::new(ErrorCode::Unreachable, format!("job {job} does not respond"), "start the tool again");
+    let tunnel = node.open_tunnel(job).await?.ok_or_else(gone)?;
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(tunnel)).await.map_err(|_| gone())?;
+    tokio::spawn(connection.with_upgrades());
+    for secret in [AUTHORIZATION, COOKIE] {
+        request.headers_mut().remove(secret);
+    }
+    let browser = hyper::upgrade::on(&mut request);
+    let mut response = sender.send_request(request).await.map_err(|_| gone())?;
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        let tool = hyper::upgrade::on(&mut response);
+        tokio::spawn(async move {
+            let (browser, tool) = tokio::try_join!(browser, tool).map_err(std::io::Error::other)?;
+            tokio::io::copy_bidirectional(&mut TokioIo::new(browser), &mut TokioIo::new(tool)).await
+        });
+    }
+    // Links to other sites must not reveal the host name.
+    response.headers_mut().insert(REFERRER_POLICY, HeaderValue::from_static("same-origin"));
+    Ok(response.map(Body::new))
+}
+
+/// Submits a job that shows the metrics and event files of other jobs in TensorBoard.
+pub(crate) async fn start_tensorboard(
+    State(shared): State<Shared>,
+    caller: Extension<Caller>,
+    ValidJson(request): ValidJson<TensorBoardRequest>,
+) -> ApiResult<SubmitResponse> {
+    if !(1..=TENSORBOARD_JOBS_MAX).contains(&request.jobs.len()) {
+        let message = format!("TensorBoard can show 1 to {TENSORBOARD_JOBS_MAX} jobs");
+        return Err(ErrorBody::bad_input(message, "change the selection").into());
+    }
+    let mut command = vec!["python3".to_owned(), SCRIPT.0.to_owned()];
+    for job in &request.jobs {
+        command.push(job_id(&shared.api.node, job).await?.to_string());
+    }
+    let blobs = shared.api.node.blobs().clone();
+    let store_bundle = move || {
+        let mut manifest = Manifest::default();
+        for (path, text) in [REQUIREMENTS, SCRIPT] {
+            let kind = FileKind::File {
+                content: blobs.put_bytes(text.as_bytes())?,
+                size: text.len() as u64,
+                executable: false,
+            };
+            manifest.files.push(ManifestFile { path: path.to_owned(), kind });
+        }
+        blobs.put_bytes(&proto::codec::encode(&manifest))
+    };
+    let request = SubmitRequest {
+        project: "tensorboard".to_owned(),
+        name: "TensorBoard".to_owned(),
+        command,
+        bundle: blocking(store_bundle).await?.to_string(),
+        environment: Some(EnvironmentInfo {
+            path: REQUIREMENTS.0.to_owned(),
+            content: ContentId::of(REQUIREMENTS.1.as_bytes()).to_string(),
+            python: String::new(),
+            rule: EnvironmentRuleOption::Lenient,
+        }),
+        cpu_milli: 100,
+        keep_outputs: false,
+        on_lost: OnLostOption::Fail,
+        ..SubmitRequest::default()
+    };
+    submit::submit(State(shared), caller, ValidJson(request)).await
+}

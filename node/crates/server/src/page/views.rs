@@ -1,0 +1,35 @@
+//! Handlers for saved views of the job table. Everybody in the cluster sees the same ones.
+
+use api::Done;
+use api::error::ErrorBody;
+use api::page::{SavedView, SavedViews};
+use axum::Json;
+use axum::extract::State;
+
+use crate::documents::Collection;
+use crate::error::{Path, ValidJson};
+use crate::handlers::ApiResult;
+use crate::routes::Shared;
+
+static VIEWS: Collection<SavedView> = Collection::new("view", 500);
+
+pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<SavedViews> {
+    Ok(Json(SavedViews { views: VIEWS.list(&api.node)? }))
+}
+
+pub(crate) async fn put(
+    State(Shared { api, .. }): State<Shared>,
+    Path(name): Path<String>,
+    ValidJson(view): ValidJson<SavedView>,
+) -> ApiResult<Done> {
+    if !view.route.starts_with('/') {
+        return Err(
+            ErrorBody::bad_input("the route does not start with /", "use the address of the page after #").into()
+        );
+    }
+    VIEWS.put(&api.node, &name, &view).await
+}
+
+pub(crate) async fn remove(State(Shared { api, .. }): State<Shared>, Path(name): Path<String>) -> ApiResult<Done> {
+    VIEWS.remove(&api.node, &name).await
+}

@@ -1,0 +1,221 @@
+//! The filter language of the search. `api::search::SearchRequest` describes it for users.
+//!
+//! ```text
+//! any  = all { "or" all }
+//! all  = term { ["and"] term }
+//! term = "not" term | "(" any ")" | word [operator word]
+//! ```
+
+use std::iter::Peekable;
+use std::time::UNIX_EPOCH;
+
+use api::error::ErrorBody;
+use api::job::JobStatus;
+use proto::JobId;
+
+use super::row::{Cell, Column, Keys, Row};
+
+/// Maximum number of words and symbols. It allows a list of 1,000 ids.
+const TOKENS_MAX: usize = 4_100;
+const DEPTH_MAX: usize = 32;
+/// Longer symbols come first.
+const SYMBOLS: [&str; 10] = ["<=", ">=", "!=", "==", "=", "<", ">", "~", "(", ")"];
+/// Shorter words are not compared with ids.
+const ID_PREFIX_MIN: usize = 6;
+
+pub(super) enum Filter {
+    Any(Vec<Filter>),
+    All(Vec<Filter>),
+    Not(Box<Filter>),
+    Exists(Column),
+    Compare {
+        column: Column,
+        operator: &'static str,
+        text: String,
+        number: Option<f64>,
+    },
+    /// One of these jobs, which are sorted.
+    Ids(Vec<JobId>),
+    Word(String),
+}
+
+#[derive(Debug, PartialEq)]
+enum Token {
+    /// An operator, a parenthesis or a keyword.
+    Symbol(&'static str),
+    Word(String),
+}
+
+struct Parser<'a> {
+    tokens: Peekable<std::vec::IntoIter<Token>>,
+    keys: &'a Keys,
+}
+
+impl Filter {
+    pub(super) fn parse(text: &str, keys: &Keys) -> Result<Self, ErrorBody> {
+        if text.trim().is_empty() {
+            return Ok(Self::All(Vec::new()));
+        }
+        let mut parser = Parser { tokens: tokens(text)?.into_iter().peekable(), keys };
+        let filter = parser.any(0)?;
+        parser.tokens.next().map_or(Ok(filter), |_| Err(invalid("a ) has no matching (")))
+    }
+
+    pub(super) fn matches(&self, row: &Row, keys: &Keys) -> bool {
+        match self {
+            Self::Any(filters) => filters.iter().any(|filter| filter.matches(row, keys)),
+            Self::All(filters) => filters.iter().all(|filter| filter.matches(row, keys)),
+            Self::Not(filter) => !filter.matches(row, keys),
+            Self::Exists(column) => row.get(*column).is_some(),
+            Self::Compare { column, operator, text, number } => {
+                row.get(*column).is_some_and(|cell| compare(&cell, operator, text, *number))
+            }
+            Self::Ids(ids) => ids.binary_search(&row.id).is_ok(),
+            Self::Word(word) => {
+                let may_be_id =
+                    word.get(..ID_PREFIX_MIN).is_some_and(|start| start.bytes().all(|c| c.is_ascii_hexdigit()));
+                row.texts(keys).any(|text| contains(text, word)) || (may_be_id && row.id.to_string().starts_with(word))
+            }
+        }
+    }
+}
+
+fn compare(cell: &Cell<'_>, operator: &str, text: &str, number: Option<f64>) -> bool {
+    let order = match (cell, number) {
+        (Cell::Text(value), _) if operator == "~" => return contains(value, text),
+        (Cell::Number(value), _) if operator == "~" => return value.to_string().contains(text),
+        (Cell::Number(value), Some(number)) if value.is_nan() && number.is_nan() => Some(std::cmp::Ordering::Equal),
+        (Cell::Number(value), _) => number.and_then(|number| value.partial_cmp(&number)),
+        (Cell::Text(value), Some(number)) if value != text => {
+            value.parse().ok().and_then(|value: f64| value.partial_cmp(&number))
+        }
+        (Cell::Text(value), _) => Some(value.as_ref().cmp(text)),
+    };
+    order.map_or(operator == "!=", |order| match operator {
+        "<" => order.is_lt(),
+        "<=" => order.is_le(),
+        ">" => order.is_gt(),
+        ">=" => order.is_ge(),
+        "!=" => order.is_ne(),
+        _ => order.is_eq(),
+    })
+}
+
+/// Ignores the case of ASCII letters.
+fn contains(text: &str, part: &str) -> bool {
+    part.is_empty() || text.as_bytes().windows(part.len()).any(|window| window.eq_ignore_ascii_case(part.as_bytes()))
+}
+
+impl Parser<'_> {
+    fn accept(&mut self, symbol: &'static str) -> bool {
+        self.tokens.next_if_eq(&Token::Symbol(symbol)).is_some()
+    }
+
+    fn any(&mut self, depth: usize) -> Result<Filter, ErrorBody> {
+        let (mut filters, mut ids) = (Vec::new(), Vec::new());
+        loop {
+            match self.all(depth)? {
+                Filter::Ids(more) => ids.extend(more),
+                filter => filters.push(filter),
+            }
+            if !self.accept("or") {
+                ids.sort_unstable();
+                filters.push(Filter::Ids(ids));
+                return Ok(Filter::Any(filters));
+            }
+        }
+    }
+
+    fn all(&mut self, depth: usize) -> Result<Filter, ErrorBody> {
+        let mut filters = vec![self.term(depth)?];
+        while !matches!(self.tokens.peek(), None | Some(Token::Symbol("or" | ")"))) {
+            self.accept("and");
+            filters.push(self.term(depth)?);
+        }
+        Ok(if filters.len() == 1 { filters.remove(0) } else { Filter::All(filters) })
+    }
+
+    fn term(&mut self, depth: usize) -> Result<Filter, ErrorBody> {
+        match self.tokens.next() {
+            _ if depth > DEPTH_MAX => Err(invalid("it is nested too deeply")),
+            Some(Token::Symbol("not")) => Ok(Filter::Not(Box::new(self.term(depth + 1)?))),
+            Some(Token::Symbol("(")) => {
+                let filter = self.any(depth + 1)?;
+                if self.accept(")") { Ok(filter) } else { Err(invalid("a ( is not closed")) }
+            }
+            Some(Token::Symbol(symbol)) => Err(invalid(&format!("a condition is missing before \"{symbol}\""))),
+            Some(Token::Word(word)) => self.condition(word),
+            None => Err(invalid("a condition is missing at its end")),
+        }
+    }
+
+    fn condition(&mut self, word: String) -> Result<Filter, ErrorBody> {
+        let column = self.keys.column(&word);
+        let Some(&operator) = SYMBOLS.iter().find(|symbol| !"()".contains(**symbol) && self.accept(symbol)) else {
+            return Ok(column.ok().filter(|_| word.contains(':')).map_or(Filter::Word(word), Filter::Exists));
+        };
+        let Some(Token::Word(text)) = self.tokens.next() else {
+            return Err(invalid(&format!("a value is missing after \"{word} {operator}\"")));
+        };
+        let (column, number) = (column?, text.parse().ok());
+        let wrong = |what| invalid(&format!("{text:?} is not {what}"));
+        let number = match column {
+            Column::Id if let (Ok(id), "=") = (text.parse(), operator) => return Ok(Filter::Ids(vec![id])),
+            Column::State if !JobStatus::parse_set(&text).is_ok_and(|states| states.len() == 1) => {
+                return Err(wrong("one of queued, running, completed, failed and stopped"));
+            }
+            Column::Submitted | Column::Started | Column::Ended => {
+                Some(number.or_else(|| unix_ms(&text)).ok_or_else(|| wrong("a date such as 2026-12-24"))?)
+            }
+            Column::Duration => {
+                let with_unit = humantime::parse_duration(&text).ok().map(|duration| duration.as_millis() as f64);
+                Some(number.or(with_unit).ok_or_else(|| wrong("a duration such as 90s or 2h"))?)
+            }
+            _ => number,
+        };
+        Ok(Filter::Compare { column, operator, text, number })
+    }
+}
+
+/// Parses a date in UTC, with or without a time.
+fn unix_ms(text: &str) -> Option<f64> {
+    let parse = |end| humantime::parse_rfc3339_weak(&format!("{text}{end}")).ok();
+    let time = ["", ":00", " 00:00:00"].into_iter().find_map(parse)?;
+    Some(time.duration_since(UNIX_EPOCH).ok()?.as_millis() as f64)
+}
+
+fn tokens(text: &str) -> Result<Vec<Token>, ErrorBody> {
+    let symbol_at = |text: &str| SYMBOLS.into_iter().find(|symbol| text.starts_with(symbol));
+    let (mut tokens, mut rest) = (Vec::new(), text.trim_start());
+    while !rest.is_empty() {
+        if tokens.len() == TOKENS_MAX {
+            return Err(invalid("it is too long"));
+        }
+        if let Some(symbol) = symbol_at(rest) {
+            tokens.push(Token::Symbol(symbol));
+            rest = rest[symbol.len()..].trim_start();
+            continue;
+        }
+        let (mut word, mut quote, mut chars) = (String::new(), None, rest.chars());
+        while quote.is_some() || symbol_at(chars.as_str()).is_none() {
+            match (chars.next(), quote) {
+                (None, Some(_)) => return Err(invalid("a quote is not closed")),
+                (Some('\\'), Some(_)) => word.extend(chars.next()),
+                (Some(c), Some(open)) if c == open => quote = None,
+                (Some(c @ ('"' | '\'' | '`')), None) => quote = Some(c),
+                (Some(c), _) if quote.is_some() || !c.is_whitespace() => word.push(c),
+                _ => break,
+            }
+        }
+        let written = rest[..rest.len() - chars.as_str().len()].trim_end();
+        let keyword = ["and", "or", "not"].into_iter().find(|keyword| written.eq_ignore_ascii_case(keyword));
+        tokens.push(keyword.map_or(Token::Word(word), Token::Symbol));
+        rest = chars.as_str().trim_start();
+    }
+    Ok(tokens)
+}
+
+fn invalid(why: &str) -> ErrorBody {
+    let hint = "write for example: metric:accuracy > 0.9 and (user = ada or tag:baseline)";
+    ErrorBody::bad_input(format!("the filter is not valid: {why}"), hint)
+}

@@ -1,0 +1,205 @@
+//! Keeps the rows of all jobs in memory. They are read at the first search, updated before each further one, and
+//! dropped when nobody has searched for a while. A node whose page is not used therefore pays nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::job::JobStatus;
+use daemon::jobs::reported;
+use daemon::{NodeError, NodeHandle};
+use futures::StreamExt as _;
+use proto::record::{GroupRecord, JobRecord, Marks};
+use proto::track::Summary;
+use proto::{GroupId, JobId, Member};
+use store::GroupFilter;
+use tokio::sync::Mutex;
+
+use super::row::{Keys, Row};
+use crate::describe::{self, Names};
+use crate::error::{ApiError, blocking};
+use crate::handlers::view;
+
+/// Maximum memory of all rows in bytes. This is enough for 250,000 jobs with 15 values each. The oldest jobs are left out.
+const BYTES_MAX: usize = 256 << 20;
+/// Approximate memory of the name of a metric, parameter or tag.
+const KEY_BYTES: usize = 160;
+/// Number of records that are read from the store at a time.
+const BATCH: usize = 500;
+/// The rows are dropped after this time without a search.
+const IDLE_MAX: Duration = Duration::from_secs(3_600);
+/// Minimum time between two requests for the latest metrics of running jobs. The log gets them only rarely.
+const LATEST_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum time that a search waits for these metrics, and the number of requests at the same time.
+const LATEST_TIMEOUT: Duration = Duration::from_millis(100);
+const LATEST_REQUESTS: usize = 32;
+
+#[derive(Clone)]
+pub(crate) struct JobIndex {
+    node: NodeHandle,
+    table: Arc<Mutex<Option<Table>>>,
+}
+
+#[derive(Default)]
+pub(super) struct Table {
+    pub(super) rows: BTreeMap<JobId, Box<Row>>,
+    pub(super) keys: Keys,
+    /// Whether old jobs are missing.
+    pub(super) is_partial: bool,
+    bytes: usize,
+    running: BTreeSet<JobId>,
+    /// The marks of each array. They apply to all its jobs, whose rows must be read again when they change.
+    arrays: BTreeMap<GroupId, Marks>,
+    latest_read_at: Option<Instant>,
+}
+
+impl JobIndex {
+    pub(crate) fn new(node: NodeHandle) -> Self {
+        Self { node, table: Arc::default() }
+    }
+
+    /// Brings the rows up to date, and calls `query` on a thread for blocking work.
+    pub(super) async fn read<T: Send + 'static>(
+        &self,
+        query: impl FnOnce(&Table) -> Result<T, ApiError> + Send + 'static,
+    ) -> Result<T, ApiError> {
+        let (node, (_, names)) = (self.node.clone(), view(&self.node).await?);
+        let mut slot = self.table.clone().lock_owned().await;
+        let latest = match slot.as_mut() {
+            Some(table) => table.latest_records(&node).await,
+            None => Vec::new(),
+        };
+        blocking(move || {
+            // After an error, the slot is empty. The next search then reads everything again.
+            let table = match slot.take().zip(node.take_changed_jobs()) {
+                Some((mut table, changed)) => {
+                    for (id, job) in latest {
+                        table.put(id, &node.group(id.group)?.unwrap_or_default(), Some(&job), &names);
+                    }
+                    changed.into_iter().try_for_each(|id| table.update(&node, id, &names))?;
+                    table
+                }
+                None => Table::load(&node, &names)?,
+            };
+            query(slot.insert(table))
+        })
+        .await
+    }
+
+    /// Reads the rows in the background, so that the first search is fast.
+    pub(crate) fn warm_up(&self) {
+        if self.table.try_lock().is_ok_and(|table| table.is_none()) {
+            let index = self.clone();
+            tokio::spawn(async move { index.read(|_| Ok(())).await });
+        }
+    }
+
+    /// Frees the memory whenever nobody searches. Runs until the node shuts down.
+    pub(crate) async fn drop_when_idle(self) {
+        loop {
+            tokio::time::sleep(IDLE_MAX / 4).await;
+            self.table.lock().await.take_if(|table| table.latest_read_at.is_none_or(|at| at.elapsed() > IDLE_MAX));
+        }
+    }
+}
+
+impl Table {
+    fn load(node: &NodeHandle, names: &Names) -> Result<Self, NodeError> {
+        let mut table = Self::default();
+        let mut filter = GroupFilter { hidden: true, ..GroupFilter::default() };
+        loop {
+            let groups = node.groups(&filter, BATCH)?;
+            for (id, group) in &groups {
+                table.put_group(node, *id, group, names)?;
+                filter.before = Some(*id);
+                if table.is_partial {
+                    return Ok(table);
+                }
+            }
+            if groups.len() < BATCH {
+                return Ok(table);
+            }
+        }
+    }
+
+    fn update(&mut self, node: &NodeHandle, id: JobId, names: &Names) -> Result<(), NodeError> {
+        let group = node.group(id.group)?.unwrap_or_default();
+        match id.member {
+            Member::Only => self.put_group(node, id.group, &group, names)?,
+            Member::Index(_) => self.put(id, &group, node.job(id)?.as_ref(), names),
+        }
+        Ok(())
+    }
+
+    fn put_group(
+        &mut self,
+        node: &NodeHandle,
+        id: GroupId,
+        group: &GroupRecord,
+        names: &Names,
+    ) -> Result<(), NodeError> {
+        self.put(JobId::only(id), group, node.job(JobId::only(id))?.as_ref(), names);
+        let is_array = group.submitted.as_ref().is_some_and(|submitted| !submitted.spec.array.is_empty());
+        if !is_array || self.arrays.insert(id, group.marks.clone()).as_ref() == Some(&group.marks) {
+            return Ok(());
+        }
+        let mut after = None;
+        loop {
+            let jobs = node.jobs_of(id, after, BATCH)?;
+            for (member, job) in &jobs {
+                self.put(JobId { group: id, member: *member }, group, Some(job), names);
+                after = Some(*member);
+            }
+            if jobs.len() < BATCH {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Adds, replaces or removes the row of a job.
+    fn put(&mut self, id: JobId, group: &GroupRecord, job: Option<&JobRecord>, names: &Names) {
+        self.remove(id);
+        let (Some(submitted), Some(line)) = (&group.submitted, describe::bare_line(id, group, job, 0, names)) else {
+            return;
+        };
+        let mut marks = job.map(|job| &job.marks).into_iter().chain([&group.marks]);
+        let is_deleted = marks.clone().any(|marks| marks.deleted);
+        if is_deleted || submitted.spec.parent.is_some() || line.array.is_some_and(|counts| counts.queued == 0) {
+            return;
+        }
+        let note = marks.find_map(|marks| marks.note.as_ref()).map_or("", |(_, note)| note);
+        let nothing = Summary::default();
+        let summary = job.and_then(describe::summary).unwrap_or(&nothing);
+        let row = Row::new(id, &line, note, &submitted.spec.params_json, summary, &mut self.keys);
+        if row.state == JobStatus::Running {
+            self.running.insert(id);
+        }
+        self.bytes += row.size();
+        self.rows.insert(id, Box::new(row));
+        while self.bytes + self.keys.names.len() * KEY_BYTES > BYTES_MAX
+            && let Some(&oldest) = self.rows.keys().next()
+        {
+            self.is_partial = true;
+            self.remove(oldest);
+        }
+    }
+
+    fn remove(&mut self, id: JobId) {
+        self.running.remove(&id);
+        self.bytes -= self.rows.remove(&id).map_or(0, |row| row.size());
+    }
+
+    /// The records of running jobs with their latest metrics, as far as their nodes respond in time.
+    async fn latest_records(&mut self, node: &NodeHandle) -> Vec<(JobId, JobRecord)> {
+        if self.latest_read_at.is_some_and(|at| at.elapsed() < LATEST_INTERVAL) {
+            return Vec::new();
+        }
+        self.latest_read_at = Some(Instant::now());
+        let mut ids: Vec<JobId> = self.running.iter().copied().collect();
+        // If the time is not enough for all jobs, each gets its turn.
+        rand::seq::SliceRandom::shuffle(ids.as_mut_slice(), &mut rand::rng());
+        let latest = |id| async move { Some((id, reported::with_latest(node, id, node.job(id).ok()??).await)) };
+        let records = futures::stream::iter(ids).map(latest).buffer_unordered(LATEST_REQUESTS);
+        records.take_until(tokio::time::sleep(LATEST_TIMEOUT)).filter_map(std::future::ready).collect().await
+    }
+}

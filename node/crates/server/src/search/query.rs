@@ -1,0 +1,222 @@
+//! Answers a search from the rows in memory: selects, sorts, groups and counts. Does no I/O.
+
+use std::cmp::{Ordering, Reverse};
+use std::collections::BTreeMap;
+
+use api::error::ErrorBody;
+use api::job::{Counts, JobStatus};
+use api::search::{ColumnInfo, SearchGroup, SearchRequest, SearchResponse};
+use serde_json::Value;
+
+use super::filter::Filter;
+use super::index::Table;
+use super::row::{Cell, Column, FIELDS, Keys, Row};
+use crate::error::ApiError;
+use crate::handlers::jobs::limit;
+
+const SORT_COLUMNS_MAX: usize = 8;
+const GROUPS_MAX: usize = 1_000;
+const COLUMNS_MAX: usize = 2_000;
+
+/// A column, and whether it is sorted in descending order.
+type SortKey = (Column, bool);
+
+pub(super) fn run(table: &Table, request: &SearchRequest) -> Result<SearchResponse, ApiError> {
+    let keys = &table.keys;
+    if request.sort.len() > SORT_COLUMNS_MAX || request.columns.as_ref().is_some_and(|all| all.len() > COLUMNS_MAX) {
+        let hint = format!("sort by at most {SORT_COLUMNS_MAX}, and request at most {COLUMNS_MAX}");
+        return Err(ErrorBody::bad_input("the search has too many columns", hint).into());
+    }
+    let mut order = Vec::new();
+    for name in Some(&request.group).filter(|group| !group.is_empty()).into_iter().chain(&request.sort) {
+        order.push((keys.column(name.strip_prefix('-').unwrap_or(name))?, name.starts_with('-')));
+    }
+    let mut columns = FIELDS.to_vec();
+    for name in request.columns.iter().flatten() {
+        columns.push((name, keys.column(name)?));
+    }
+    let rows = select(table, request)?;
+    let mut response = SearchResponse { counts: count(&rows), is_partial: table.is_partial, ..Default::default() };
+    if request.describe {
+        response.columns = describe(&rows, keys);
+    }
+    let rows = sorted(&rows, &order);
+    if !request.group.is_empty() {
+        response.groups = groups(&rows, order[0].0);
+    }
+    let page = rows.iter().skip(request.offset as usize).take(limit(request.limit)?);
+    response.rows = page.map(|row| to_json(row, &columns, request.columns.is_none().then_some(keys))).collect();
+    Ok(response)
+}
+
+/// The matching rows, the newest first.
+pub(super) fn select<'a>(table: &'a Table, request: &SearchRequest) -> Result<Vec<&'a Row>, ErrorBody> {
+    let filter = Filter::parse(&request.filter, &table.keys)?;
+    let is_wanted = |row: &&Row| {
+        (request.archived || !row.is_archived)
+            && (request.project.is_empty() || *row.project == request.project)
+            && filter.matches(row, &table.keys)
+    };
+    Ok(table.rows.values().rev().map(Box::as_ref).filter(is_wanted).collect())
+}
+
+fn sort_value(row: &Row, column: Column) -> Option<Cell<'_>> {
+    row.get(column).filter(|cell| !cell.is_nan())
+}
+
+fn sorted<'a>(rows: &[&'a Row], order: &[SortKey]) -> Vec<&'a Row> {
+    let mut rows = rows.to_vec();
+    // The sort is stable, so sorting by the last column first gives the order by all of them.
+    for &(column, is_descending) in order.iter().rev() {
+        let mut cells: Vec<_> = rows.iter().map(|&row| (sort_value(row, column), row)).collect();
+        cells.sort_by(|(one, _), (other, _)| match (one, other) {
+            (Some(one), Some(other)) if is_descending => other.compare(one),
+            (Some(one), Some(other)) => one.compare(other),
+            _ => one.is_none().cmp(&other.is_none()),
+        });
+        rows = cells.into_iter().map(|(_, row)| row).collect();
+    }
+    rows
+}
+
+fn groups(sorted: &[&Row], column: Column) -> Vec<SearchGroup> {
+    let groups = sorted.chunk_by(|one, other| sort_value(one, column) == sort_value(other, column));
+    let value = |row| sort_value(row, column).map_or(Value::Null, |cell| cell.to_json());
+    groups.take(GROUPS_MAX).map(|rows| SearchGroup { value: value(rows[0]), rows: rows.len() as u64 }).collect()
+}
+
+fn count(rows: &[&Row]) -> Counts {
+    let mut counts = Counts { total: rows.len() as u64, ..Counts::default() };
+    for row in rows {
+        *match row.state {
+            JobStatus::Queued => &mut counts.queued,
+            JobStatus::Preparing => &mut counts.preparing,
+            JobStatus::Running => &mut counts.running,
+            JobStatus::Completed => &mut counts.completed,
+            JobStatus::Failed => &mut counts.failed,
+            JobStatus::Stopped => &mut counts.stopped,
+        } += 1;
+    }
+    counts
+}
+
+fn describe(rows: &[&Row], keys: &Keys) -> Vec<ColumnInfo> {
+    let mut columns = vec![(ColumnInfo::default(), None); keys.names.len()];
+    for (key, value) in rows.iter().flat_map(|row| &row.logged) {
+        let ((info, first), cell) = (&mut columns[*key as usize], value.cell());
+        info.jobs += 1;
+        info.varies = info.varies || first.get_or_insert_with(|| cell.clone()).compare(&cell) != Ordering::Equal;
+        if let Cell::Number(number) = cell
+            && number.is_finite()
+        {
+            info.min = Some(info.min.map_or(number, |min| min.min(number)));
+            info.max = Some(info.max.map_or(number, |max| max.max(number)));
+        }
+    }
+    let mut used: Vec<_> = columns.into_iter().zip(&keys.names).filter(|((info, _), _)| info.jobs > 0).collect();
+    used.sort_by_key(|((info, _), name)| (Reverse(info.jobs), *name));
+    used.into_iter().take(COLUMNS_MAX).map(|((info, _), name)| ColumnInfo { name: name.clone(), ..info }).collect()
+}
+
+/// With `all`, the row also contains everything that the job has logged.
+fn to_json(row: &Row, columns: &[(&str, Column)], all: Option<&Keys>) -> BTreeMap<String, Value> {
+    let cells = columns.iter().filter_map(|&(name, column)| Some((name.to_owned(), row.get(column)?.to_json())));
+    let mut json: BTreeMap<_, _> = cells.collect();
+    if let Some(keys) = all {
+        json.extend(row.logged.iter().map(|(key, value)| (keys.names[*key as usize].clone(), value.cell().to_json())));
+    }
+    json.extend(row.waiting.map(|count| ("waiting".to_owned(), count.into())));
+    json.extend(row.is_archived.then(|| ("archived".to_owned(), true.into())));
+    json
+}
+
+#[cfg(test)]
+mod tests {
+    use api::job::JobLine;
+    use proto::track::{MetricSummary, Scalar, Summary};
+    use proto::{GroupId, JobId};
+    use serde_json::json;
+
+    use super::*;
+
+    fn search(request: Value) -> Result<SearchResponse, String> {
+        let mut table = Table::default();
+        let jobs = [
+            ("a", "ada", 0.5, r#"{"rate": 0.1, "net": {"kind": "ResNet 50"}}"#),
+            ("b", "bob", 0.2, r#"{"rate": "1e-3"}"#),
+            ("c", "ada", f64::NAN, r#"{"rate": "auto"}"#),
+            ("d", "ada", 0.3, ""),
+        ];
+        for (day, (name, user, loss, params)) in (0..).zip(jobs) {
+            let id = JobId::only(GroupId::v7(day * 86_400_000, [0; 10]));
+            let tags = (name == "b").then(|| ("baseline".to_owned(), String::new())).into_iter().collect();
+            let line = JobLine { name: name.to_owned(), user: user.to_owned(), tags, ..JobLine::default() };
+            let mut metric = MetricSummary::of(Scalar::Number(0.4.into()), 0, 0);
+            metric.push(Scalar::Number(loss.into()), 1, 0);
+            let summary = Summary { metrics: [("loss".to_owned(), metric)].into(), ..Summary::default() };
+            table.rows.insert(id, Box::new(Row::new(id, &line, "", params, &summary, &mut table.keys)));
+        }
+        run(&table, &serde_json::from_value(request).unwrap()).map_err(|error| error.0.message)
+    }
+
+    fn names(request: Value) -> String {
+        search(request).unwrap().rows.iter().map(|row| row["name"].as_str().unwrap()).collect()
+    }
+
+    #[test]
+    fn filters_select_the_right_jobs() {
+        for (filter, expected) in [
+            ("", "dcba"),
+            ("metric:loss<0.4", "db"),
+            ("metric:loss = nan", "c"),
+            ("min:loss >= 0.4 max:loss > 0.4", "a"),
+            ("param:rate > 0", "ba"),
+            ("param:rate != 0.001", "ca"),
+            ("name = a OR name = b and user = bob", "ba"),
+            ("(name = a or name = b) and user = bob", "b"),
+            ("not param:rate or tag:baseline", "db"),
+            ("\"param:net.kind\" ~ 'resnet 5'", "a"),
+            ("BASEL", "b"),
+            ("\"or\" or metric:unknown > 1", ""),
+            ("submitted >= 1970-01-03", "dc"),
+            ("id = 00000000-0000-7000-8000-000000000000 or name = d", "da"),
+        ] {
+            assert_eq!(names(json!({ "filter": filter })), expected, "{filter}");
+        }
+    }
+
+    #[test]
+    fn wrong_filters_are_explained() {
+        for (filter, expected) in [
+            ("loss < 1", "\"loss\" is not a column"),
+            ("name =", "a value is missing"),
+            ("(a or b", "not closed"),
+            ("a) b", "no matching"),
+            ("a or", "missing at its end"),
+            ("name = 'a", "quote"),
+            ("state = done", "is not one of"),
+            ("duration > long", "not a duration"),
+            (&"(".repeat(1_000), "too deeply"),
+            (&"a ".repeat(10_000), "too long"),
+        ] {
+            let error = search(json!({ "filter": filter })).unwrap_err();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
+
+    #[test]
+    fn missing_values_and_nan_come_last_in_both_directions() {
+        assert_eq!(names(json!({ "sort": ["metric:loss"] })), "bdac");
+        assert_eq!(names(json!({ "sort": ["-metric:loss"] })), "adbc");
+        assert_eq!(names(json!({ "sort": ["param:rate"], "offset": 1, "limit": 2 })), "ac");
+    }
+
+    #[test]
+    fn groups_and_columns_cover_all_matching_jobs() {
+        assert_eq!(names(json!({ "group": "user", "sort": ["metric:loss"] })), "dacb");
+        let response = search(json!({ "group": "user", "describe": true, "limit": 1 })).unwrap();
+        assert_eq!(json!(response.groups), json!([{ "value": "ada", "rows": 3 }, { "value": "bob", "rows": 1 }]));
+        let loss = json!({ "name": "metric:loss", "jobs": 4, "varies": true, "min": 0.2, "max": 0.5 });
+        assert_eq!((response.counts.total, json!(response.columns[0])), (4, loss));
+    }
+}

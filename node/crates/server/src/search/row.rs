@@ -1,0 +1,268 @@
+//! The row of a job in the search index, and the columns by which its values are read.
+
+use std::borrow::Cow;
+use std::cmp::Ordering;
+use std::collections::HashMap;
+
+use api::error::ErrorBody;
+use api::job::{JobLine, JobStatus};
+use proto::JobId;
+use proto::track::{SYSTEM_PREFIX, Scalar, Summary};
+use serde_json::Value;
+
+/// Maximum number of characters of a text in the index. The job itself has the whole text.
+const TEXT_MAX: usize = 300;
+
+/// The columns that every job has.
+pub(super) const FIELDS: [(&str, Column); 12] = [
+    ("id", Column::Id),
+    ("name", Column::Name),
+    ("project", Column::Project),
+    ("user", Column::User),
+    ("node", Column::Node),
+    ("state", Column::State),
+    ("command", Column::Command),
+    ("note", Column::Note),
+    ("submitted", Column::Submitted),
+    ("started", Column::Started),
+    ("ended", Column::Ended),
+    ("duration", Column::Duration),
+];
+
+/// The number of a name such as `metric:loss` in [`Keys`].
+pub(super) type Key = u32;
+
+/// The names of all metrics, parameters and tags.
+#[derive(Default)]
+pub(super) struct Keys {
+    numbers: HashMap<String, Key>,
+    pub(super) names: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Column {
+    Id,
+    Name,
+    Project,
+    User,
+    Node,
+    State,
+    Command,
+    Note,
+    Submitted,
+    Started,
+    Ended,
+    Duration,
+    /// A parameter, a tag, or the last value of a metric.
+    Logged(Key),
+    Min(Key),
+    Max(Key),
+    /// A metric, parameter or tag that no job has.
+    Absent,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Cell<'a> {
+    Number(f64),
+    Text(Cow<'a, str>),
+}
+
+pub(super) enum Logged {
+    Number { last: f64, min: f64, max: f64 },
+    Text(Box<str>),
+}
+
+pub(super) struct Row {
+    pub(super) id: JobId,
+    pub(super) state: JobStatus,
+    pub(super) is_archived: bool,
+    /// For the row of an array, the number of its waiting jobs.
+    pub(super) waiting: Option<u64>,
+    pub(super) project: Box<str>,
+    name: Box<str>,
+    user: Box<str>,
+    node: Box<str>,
+    command: Box<str>,
+    note: Box<str>,
+    started_unix_ms: Option<u64>,
+    ended_unix_ms: Option<u64>,
+    duration_ms: Option<u64>,
+    /// Sorted by key.
+    pub(super) logged: Box<[(Key, Logged)]>,
+}
+
+impl Keys {
+    fn add(&mut self, name: String) -> Key {
+        *self.numbers.entry(name).or_insert_with_key(|name| {
+            self.names.push(name.clone());
+            (self.names.len() - 1) as Key
+        })
+    }
+
+    pub(super) fn column(&self, name: &str) -> Result<Column, ErrorBody> {
+        let find =
+            |name: &str, column: fn(Key) -> Column| self.numbers.get(name).copied().map_or(Column::Absent, column);
+        match name.split_once(':') {
+            Some(("metric" | "param" | "tag", _)) => Ok(find(name, Column::Logged)),
+            Some(("min", metric)) => Ok(find(&format!("metric:{metric}"), Column::Min)),
+            Some(("max", metric)) => Ok(find(&format!("metric:{metric}"), Column::Max)),
+            _ => FIELDS.iter().find(|(field, _)| *field == name).map(|(_, column)| *column).ok_or_else(|| {
+                let fields = FIELDS.map(|(field, _)| field).join(", ");
+                let hint = format!("write metric:NAME, min:NAME, max:NAME, param:NAME, tag:NAME, or one of {fields}");
+                ErrorBody::bad_input(format!("{name:?} is not a column"), hint)
+            }),
+        }
+    }
+}
+
+impl Cell<'_> {
+    /// Numbers come before texts.
+    pub(super) fn compare(&self, other: &Self) -> Ordering {
+        match (self, other) {
+            (Self::Number(one), Self::Number(other)) => one.partial_cmp(other).unwrap_or(one.total_cmp(other)),
+            (Self::Text(one), Self::Text(other)) => one.cmp(other),
+            (Self::Number(_), Self::Text(_)) => Ordering::Less,
+            (Self::Text(_), Self::Number(_)) => Ordering::Greater,
+        }
+    }
+
+    pub(super) fn is_nan(&self) -> bool {
+        matches!(self, Self::Number(number) if number.is_nan())
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        match self {
+            Self::Number(number) => api::track::number(*number),
+            Self::Text(text) => text.as_ref().into(),
+        }
+    }
+}
+
+impl Logged {
+    pub(super) fn cell(&self) -> Cell<'_> {
+        match self {
+            Self::Number { last, .. } => Cell::Number(*last),
+            Self::Text(text) => Cell::Text(Cow::Borrowed(text)),
+        }
+    }
+
+    /// Many programs log numbers as texts. They are compared as numbers.
+    fn of_param(value: &Value) -> Self {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        // Long numbers are usually ids, and would lose digits.
+        match text.parse::<f64>().ok().filter(|number| number.abs() < 1e15) {
+            Some(number) => Self::Number { last: number, min: number, max: number },
+            None => Self::Text(shortened(&text)),
+        }
+    }
+}
+
+impl Row {
+    /// `params_json` contains the parameters of the submission.
+    pub(super) fn new(
+        id: JobId,
+        line: &JobLine,
+        note: &str,
+        params_json: &str,
+        summary: &Summary,
+        keys: &mut Keys,
+    ) -> Self {
+        let mut logged = Vec::new();
+        let parse = |text: &str| serde_json::from_str(text).unwrap_or(Value::Null);
+        // If several sources have a parameter, the first one counts.
+        let files = [&summary.input_params, params_json].into_iter().filter(|text| !text.is_empty());
+        let from_files = files.flat_map(|text| serde_json::from_str::<serde_json::Map<_, _>>(text).unwrap_or_default());
+        for (name, value) in summary.params.iter().map(|(name, text)| (name.clone(), parse(text))).chain(from_files) {
+            add_param(format!("param:{name}"), &value, keys, &mut logged);
+        }
+        for (name, metric) in summary.metrics.iter().filter(|(name, _)| !name.starts_with(SYSTEM_PREFIX)) {
+            let (min, max) = metric.range.map_or((f64::NAN, f64::NAN), |(min, max)| (min.get(), max.get()));
+            let value = match &metric.last {
+                Scalar::Number(last) => Logged::Number { last: last.get(), min, max },
+                Scalar::Bool(flag) => Logged::Text(flag.to_string().into()),
+                Scalar::Text(text) => Logged::Text(shortened(text)),
+            };
+            logged.push((keys.add(format!("metric:{name}")), value));
+        }
+        for (name, value) in &line.tags {
+            logged.push((keys.add(format!("tag:{name}")), Logged::Text(shortened(value))));
+        }
+        logged.sort_by_key(|(key, _)| *key);
+        logged.dedup_by_key(|(key, _)| *key);
+        Self {
+            id,
+            state: if line.array.is_some() { JobStatus::Queued } else { line.state },
+            is_archived: line.archived,
+            waiting: line.array.map(|counts| counts.queued),
+            project: line.project.as_str().into(),
+            name: line.name.as_str().into(),
+            user: line.user.as_str().into(),
+            node: line.node.as_ref().map_or("", |node| &node.name).into(),
+            command: shortened(&line.command.join(" ")),
+            note: shortened(note),
+            started_unix_ms: line.started_unix_ms,
+            ended_unix_ms: line.ended_unix_ms,
+            duration_ms: line.duration_ms(daemon::unix_ms()),
+            logged: logged.into(),
+        }
+    }
+
+    pub(super) fn get(&self, column: Column) -> Option<Cell<'_>> {
+        fn text(text: &str) -> Option<Cell<'_>> {
+            (!text.is_empty()).then_some(Cell::Text(Cow::Borrowed(text)))
+        }
+        let time = |ms: Option<u64>| ms.map(|ms| Cell::Number(ms as f64));
+        let logged = |key| self.logged.binary_search_by_key(&key, |(key, _)| *key).ok().map(|at| &self.logged[at].1);
+        match column {
+            Column::Id => Some(Cell::Text(self.id.to_string().into())),
+            Column::Name => text(&self.name),
+            Column::Project => text(&self.project),
+            Column::User => text(&self.user),
+            Column::Node => text(&self.node),
+            Column::State => text(self.state.as_str()),
+            Column::Command => text(&self.command),
+            Column::Note => text(&self.note),
+            Column::Submitted => time(Some(self.id.group.unix_ms())),
+            Column::Started => time(self.started_unix_ms),
+            Column::Ended => time(self.ended_unix_ms),
+            Column::Duration => time(self.duration_ms),
+            Column::Logged(key) => logged(key).map(Logged::cell),
+            Column::Min(key) if let Some(Logged::Number { min, .. }) = logged(key) => Some(Cell::Number(*min)),
+            Column::Max(key) if let Some(Logged::Number { max, .. }) = logged(key) => Some(Cell::Number(*max)),
+            Column::Min(_) | Column::Max(_) | Column::Absent => None,
+        }
+    }
+
+    /// The texts in which single words of a filter are searched.
+    pub(super) fn texts<'a>(&'a self, keys: &'a Keys) -> impl Iterator<Item = &'a str> {
+        let tags = self.logged.iter().filter_map(|(key, value)| match value {
+            Logged::Text(text) => Some([keys.names[*key as usize].strip_prefix("tag:")?, text]),
+            Logged::Number { .. } => None,
+        });
+        [&*self.name, &self.command, &self.note, &self.user, &self.project].into_iter().chain(tags.flatten())
+    }
+
+    /// Approximate memory of the row in bytes.
+    pub(super) fn size(&self) -> usize {
+        let text = |value: &Logged| if let Logged::Text(text) = value { text.len() + 16 } else { 0 };
+        let texts: usize = self.logged.iter().map(|(_, value)| text(value)).sum();
+        2 * size_of::<Self>() + size_of_val(&*self.logged) + texts + self.command.len() + self.note.len()
+    }
+}
+
+/// Each field of a nested object is a parameter of its own, such as `param:optimizer.rate`.
+fn add_param(name: String, value: &Value, keys: &mut Keys, logged: &mut Vec<(Key, Logged)>) {
+    match value {
+        Value::Object(fields) if name.len() < TEXT_MAX => {
+            fields.iter().for_each(|(field, value)| add_param(format!("{name}.{field}"), value, keys, logged));
+        }
+        value => logged.push((keys.add(name), Logged::of_param(value))),
+    }
+}
+
+fn shortened(text: &str) -> Box<str> {
+    match text.char_indices().nth(TEXT_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]).into(),
+        None => text.into(),
+    }
+}

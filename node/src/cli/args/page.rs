@@ -1,0 +1,80 @@
+//! Arguments and help texts of `fnode page` and `fnode webhook`.
+
+use api::page::{Role, WebhookEvent, WebhookFormat};
+use clap::{Args, Subcommand};
+
+pub(crate) const EXAMPLES: &str = "\
+Every node shows the whole cluster. A link works once, and the browser then stays logged in for 30 days.
+
+EXAMPLES:
+  fnode page
+  ssh -t -L 4681:127.0.0.1:4681 lab-a fnode page --stay    from a laptop without a node
+  fnode page --invite ada                                  a link for a colleague, who may only read
+  fnode page --invite ada --may submit --token             a token for her MLflow client
+  fnode page --end ada";
+
+#[derive(Debug, Args)]
+pub(crate) struct PageArgs {
+    /// Print the link and open no browser
+    #[arg(long)]
+    pub(crate) print: bool,
+    /// Print the link and wait until Ctrl-C, which keeps an SSH tunnel open
+    #[arg(long)]
+    pub(crate) stay: bool,
+    /// Create a link for another person. The setting `page` must open the page to the lab
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) invite: Option<String>,
+    /// What the invited person may do
+    #[arg(long, value_name = "RIGHT", value_enum, default_value = "read", requires = "invite")]
+    pub(crate) may: Role,
+    /// Print a token for programs instead of a link. It is valid for a year
+    #[arg(long)]
+    pub(crate) token: bool,
+    /// End all sessions, links and tokens of a person on this node [default: of everybody]
+    #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "",
+          conflicts_with_all = ["print", "stay", "invite", "token"])]
+    pub(crate) end: Option<String>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum WebhookCommand {
+    /// Add or replace a webhook for the whole cluster
+    #[command(after_help = "EXAMPLES:\n  fnode webhook add chat https://hooks.example.org/T0/B0 --format slack\n  \
+                            fnode webhook add alarm http://lab-a:8000/alarm --on failed --project vision")]
+    Add(WebhookAddArgs),
+    /// List the webhooks
+    #[command(after_help = "EXAMPLES:\n  fnode webhook list\n  fnode webhook list --json")]
+    List,
+    /// Send a test message
+    #[command(after_help = "EXAMPLES:\n  fnode webhook test chat\n  fnode webhook test chat --json")]
+    Test {
+        /// Name of the webhook
+        name: String,
+    },
+    /// Remove a webhook
+    #[command(after_help = "EXAMPLES:\n  fnode webhook remove chat\n  fnode webhook remove chat --json")]
+    Remove {
+        /// Name of the webhook
+        name: String,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct WebhookAddArgs {
+    /// Name of the webhook
+    pub(crate) name: String,
+    /// URL that receives a POST request for each event. Every member of the cluster can read it
+    pub(crate) url: String,
+    /// Format of the request
+    #[arg(long, value_enum, default_value = "json")]
+    pub(crate) format: WebhookFormat,
+    /// Events of jobs, separated by commas
+    #[arg(long, value_name = "EVENTS", value_enum, value_delimiter = ',', default_value = "completed,failed")]
+    pub(crate) on: Vec<WebhookEvent>,
+    /// Only jobs of this project
+    #[arg(long, value_name = "NAME")]
+    pub(crate) project: Option<String>,
+    /// Only jobs of this user
+    #[arg(long, value_name = "NAME")]
+    pub(crate) user: Option<String>,
+}

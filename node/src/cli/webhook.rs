@@ -1,0 +1,43 @@
+//! `fnode webhook`: manages the URLs that are called when jobs start or end.
+
+use api::Done;
+use api::page::{Webhook, Webhooks};
+use comfy_table::Cell;
+use hyper::Method;
+
+use super::args::WebhookCommand;
+use super::client::{Client, segment};
+use super::error::CliError;
+use super::exit::Exit;
+use super::output::{Output, table};
+
+pub(crate) async fn webhook(mut client: Client, command: WebhookCommand, output: Output) -> Result<Exit, CliError> {
+    let path = |name: &str| format!("/webhooks/{}", segment(name));
+    let done: Done = match command {
+        WebhookCommand::List => {
+            output.print(&client.get("/webhooks").await?, list)?;
+            return Ok(Exit::Done);
+        }
+        WebhookCommand::Add(args) => {
+            let (project, user) = (args.project.unwrap_or_default(), args.user.unwrap_or_default());
+            let webhook = Webhook { url: args.url, format: args.format, events: args.on, project, user };
+            client.json(Method::PUT, &path(&args.name), Some(&webhook)).await?
+        }
+        WebhookCommand::Test { name } => client.json(Method::POST, &(path(&name) + "/test"), None::<&()>).await?,
+        WebhookCommand::Remove { name } => client.json(Method::DELETE, &path(&name), None::<&()>).await?,
+    };
+    output.print(&done, |done| done.done.clone())?;
+    Ok(Exit::Done)
+}
+
+fn list(all: &Webhooks) -> String {
+    if all.webhooks.is_empty() {
+        return "there are no webhooks; add one with: fnode webhook add NAME URL".to_owned();
+    }
+    let row = |(name, webhook): (&String, &Webhook)| {
+        let events: Vec<String> = webhook.events.iter().map(|event| format!("{event:?}").to_lowercase()).collect();
+        let format = format!("{:?}", webhook.format).to_lowercase();
+        [name, &format, &events.join(", "), &webhook.project, &webhook.user, &webhook.url].map(Cell::new).into()
+    };
+    table(&["name", "format", "events", "project", "user", "url"], all.webhooks.iter().map(row))
+}
