@@ -20,6 +20,7 @@ mod gpu_probe;
 mod harness;
 mod http_api;
 mod http_atlas;
+mod http_page;
 mod job_rights;
 mod node_pair;
 mod runner;
