@@ -293,7 +293,7 @@ fn every_kind_of_event_and_every_field_of_a_record_takes_part() {
             });
         }
     }
-    assert_eq!(kinds, (1..=20).chain([999]).collect());
+    assert_eq!(kinds, (1..=21).chain([999]).collect());
     let fields: BTreeSet<&str> = seen.iter().map(|(field, _)| *field).collect();
     let always: Vec<&str> = fields.iter().copied().filter(|field| !seen.contains(&(*field, true))).collect();
     assert_eq!(always, Vec::<&str>::new(), "fields that were never set");
