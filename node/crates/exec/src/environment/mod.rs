@@ -467,7 +467,7 @@ impl Inner {
         blocking(move || {
             let _held = place;
             let failed = |error: std::io::Error| EnvironmentError::io(&build.store.place(&build.key), &error);
-            let _ = job_files::remove_tree(&build.store.place(&build.key).join("tmp"));
+            let _ = job_files::remove_tree(build.store.place(&build.key).join("tmp"));
             build.store.finish(&build.key, &build.python, build.tool()).map_err(failed)?;
             inner.ready(&build.key).ok_or(EnvironmentError::Interrupted)
         })
@@ -498,7 +498,7 @@ impl Inner {
         // There is one cache per user. The node's user has a separate one for each tool.
         for cache in fs::read_dir(self.store.dir.join("cache")).into_iter().flatten().flatten() {
             if store::size_of(&cache.path()) > keep_bytes {
-                let _ = job_files::remove_tree(&cache.path());
+                let _ = job_files::remove_tree(cache.path());
             }
         }
     }

@@ -264,7 +264,7 @@ impl EnvironmentStore {
         }
         for entry in fs::read_dir(&self.dir)?.flatten() {
             if entry.file_name().to_string_lossy().starts_with(TRASH_PREFIX) {
-                let _ = job_files::remove_tree(&entry.path());
+                let _ = job_files::remove_tree(entry.path());
             }
         }
         Ok(())
