@@ -33,8 +33,6 @@ const INVITE_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 const DOCTOR_MAX: Duration = Duration::from_secs(20);
 /// Maximum number of unfinished submissions in the status. `GET /jobs` returns all of them.
 const UNFINISHED_MAX: usize = 100;
-/// Maximum number of unfinished submissions that are counted. If there are more, the numbers are too low.
-const COUNTED_MAX: usize = 100_000;
 
 pub(crate) async fn openapi() -> Json<serde_json::Value> {
     Json(document())
@@ -69,23 +67,18 @@ pub(crate) async fn status(State(Shared { api, .. }): State<Shared>) -> ApiResul
     let nodes = describe::nodes(&view, &names);
     let known = (view.clone(), names.clone());
     let filter = GroupFilter { unfinished: true, hidden: true, ..GroupFilter::default() };
-    let (counts, mut unfinished, log) = blocking(move || {
-        let groups = handle.groups(&filter, COUNTED_MAX)?;
+    let counts = api.node.unfinished().await?;
+    let preparing_count = counts.waiting_count.min(view.preparing.len() as u64);
+    let (mut unfinished, log) = blocking(move || {
         let preparing = describe::preparing(&view);
-        let mut sum = (0, 0, 0);
         let mut lines: Vec<JobLine> = Vec::new();
-        for (group, record) in groups {
+        for (group, record) in handle.groups(&filter, UNFINISHED_MAX)? {
             let Some(submitted) = &record.submitted else { continue };
-            let known = preparing.get(&group).map_or(0, Vec::len) as u64;
-            let counts = describe::counts(submitted.spec.len(), record.tally, known);
-            sum = (sum.0 + counts.queued, sum.1 + counts.preparing, sum.2 + counts.running);
-            if lines.len() < UNFINISHED_MAX {
-                let id = JobId::only(group);
-                let job = if submitted.spec.array.is_empty() { handle.job(id)? } else { None };
-                lines.extend(describe::job_line(id, &record, job.as_ref(), known, &names));
-            }
+            let (id, preparing) = (JobId::only(group), preparing.get(&group).map_or(0, Vec::len) as u64);
+            let job = if submitted.spec.array.is_empty() { handle.job(id)? } else { None };
+            lines.extend(describe::job_line(id, &record, job.as_ref(), preparing, &names));
         }
-        Ok::<_, NodeError>((sum, lines, log(&handle)?))
+        Ok::<_, NodeError>((lines, log(&handle)?))
     })
     .await?;
     add_reasons(&api.node, &mut unfinished, &known.0, &known.1).await?;
@@ -97,9 +90,9 @@ pub(crate) async fn status(State(Shared { api, .. }): State<Shared>) -> ApiResul
         log,
         copies_pending,
         notice: api.node.check_member().err().map(|removed| removed.to_string()),
-        queued: counts.0,
-        preparing: counts.1,
-        running: counts.2,
+        queued: counts.waiting_count - preparing_count,
+        preparing: preparing_count,
+        running: counts.running_count,
         unfinished,
     }))
 }
