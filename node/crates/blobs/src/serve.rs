@@ -17,7 +17,8 @@ use super::error::BlobError;
 use super::pipe::{ChunkWriter, copy_to_stream, outbound};
 use super::store::BlobStore;
 use super::tree::{self, WHOLE_MAX};
-use super::wire::{REQUEST_MAX, Request, Response, UNSIZED_MAX, WHOLE_IDS_MAX, frame, read_frame};
+use super::wire::{REQUEST_MAX, Request, Response, UNSIZED_MAX, WHOLE_IDS_MAX, frame};
+use frames::read_message;
 
 /// A stream without a request for this time is closed. The client opens another one when necessary.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -51,7 +52,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send,
 {
     loop {
-        let request = match timeout(IDLE_MAX, read_frame::<Request>(&mut stream, REQUEST_MAX)).await {
+        let request = match timeout(IDLE_MAX, read_message::<Request>(&mut stream, REQUEST_MAX)).await {
             Ok(request) => request?,
             Err(_) => return Ok(()),
         };

@@ -26,7 +26,8 @@ use super::plan::{Next, Plan, Work};
 use super::space::Reservation;
 use super::store::BlobStore;
 use super::tree;
-use super::wire::{ANSWER_MAX, Request, Response, UNSIZED_MAX, frame, read_frame};
+use super::wire::{RESPONSE_MAX, Request, Response, UNSIZED_MAX, frame};
+use frames::read_message;
 
 /// Maximum number of times that a failed stream is opened again before its provider is given up.
 const REOPEN_MAX: u32 = 3;
@@ -232,7 +233,7 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
     }
 
     async fn answer(&self, stream: &mut Stream<O>) -> Result<Response, ProviderFailure> {
-        match timeout(self.patience.answer, read_frame(stream, ANSWER_MAX)).await {
+        match timeout(self.patience.answer, read_message(stream, RESPONSE_MAX)).await {
             Ok(Ok(Some(answer))) => Ok(answer),
             Ok(Ok(None)) => Err(ProviderFailure::Stream(io::ErrorKind::UnexpectedEof.into())),
             Ok(Err(error)) => Err(ProviderFailure::Stream(error)),

@@ -18,11 +18,12 @@ use rand::{RngExt, SeedableRng};
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, duplex};
 
-use super::wire::{REQUEST_MAX, Request, Response, frame, read_frame};
+use super::wire::{REQUEST_MAX, Request, Response, frame};
 use super::{
     BlobStore, FetchError, FetchProgress, Fetched, OpenStream, Patience, ProviderFailure, RESERVE_BYTES, Wanted,
     fetch_with, serve,
 };
+use frames::read_message;
 
 const A: NodeId = NodeId([1; 32]);
 const B: NodeId = NodeId([2; 32]);
@@ -134,7 +135,7 @@ impl OpenStream for Net {
                 drop(tokio::spawn(async move { serve(far, &store).await }));
             }
             Provider::Script(script) => drop(tokio::spawn(async move {
-                if let Ok(Some(request)) = read_frame(&mut far, REQUEST_MAX).await {
+                if let Ok(Some(request)) = read_message(&mut far, REQUEST_MAX).await {
                     script(far, request).await;
                 }
             })),
@@ -510,7 +511,7 @@ async fn a_malicious_client_gets_no_response() {
     near.write_all(&range(u64::MAX, 0, 16 << 10)).await.unwrap();
     near.shutdown().await.unwrap();
     serve(far, &store).await.unwrap();
-    assert_eq!(read_frame(&mut near, 32).await.unwrap(), Some(Response::OtherSize { size: 2 << 20 }));
+    assert_eq!(read_message(&mut near, 32).await.unwrap(), Some(Response::OtherSize { size: 2 << 20 }));
 }
 
 /// Creates a directory tree with random depth, names, sizes, modes and links.

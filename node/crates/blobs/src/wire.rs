@@ -1,7 +1,7 @@
 //! The messages of the protocol [`PROTOCOL`]. Only `fetch.rs` and `serve.rs` use them.
 //!
 //! The client sends a [`Request`] on a stream, and the provider responds. This repeats until the client closes the
-//! stream. A frame is `len u32` (little-endian) and a body in bincode.
+//! stream. Each message is a frame with a body in bincode.
 //!
 //! The response to [`Request::Whole`] is one [`Response`] per id, in the same order. Each `Data` is followed by the
 //! content of the blob. The response to [`Request::Range`] is a single one, and `Data` is followed by the bao encoding
@@ -9,12 +9,8 @@
 //!
 //! If a message changes, the number in the protocol name must change too.
 
-use std::io;
-
 use proto::ContentId;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// The protocol name on the network.
 pub const PROTOCOL: &str = "/fnode/blobs/1";
@@ -23,7 +19,7 @@ pub(super) const WHOLE_IDS_MAX: usize = 2_048;
 /// Maximum size of a request's body in bytes: the ids, and a few more bytes.
 pub(super) const REQUEST_MAX: usize = WHOLE_IDS_MAX * 32 + 64;
 /// Maximum size of a response's body in bytes: a tag and a length, with a margin.
-pub(super) const ANSWER_MAX: usize = 32;
+pub(super) const RESPONSE_MAX: usize = 32;
 /// Maximum size in bytes of a blob whose size the client does not know. This is the size of the largest manifest.
 pub(super) const UNSIZED_MAX: u64 = proto::codec::BODY_MAX as u64 + proto::codec::HEADER_LEN as u64;
 
@@ -49,53 +45,16 @@ pub(super) enum Response {
     OtherSize { size: u64 },
 }
 
-/// Encodes a message with its length.
+/// Encodes a message as a frame.
 pub(super) fn frame<T: Serialize>(message: &T) -> Vec<u8> {
-    let body = bincode::serde::encode_to_vec(message, bincode::config::standard())
-        .expect("bincode can encode ids and numbers");
-    let mut bytes = Vec::with_capacity(4 + body.len());
-    bytes.extend_from_slice(
-        &u32::try_from(body.len()).expect("the number of ids limits the size of a request").to_le_bytes(),
-    );
-    bytes.extend_from_slice(&body);
-    bytes
-}
-
-/// Reads one frame with a body of at most `max` bytes. Returns `None` if the stream ended before the frame.
-pub(super) async fn read_frame<T: DeserializeOwned>(
-    stream: &mut (impl AsyncRead + Unpin),
-    max: usize,
-) -> io::Result<Option<T>> {
-    let mut len = [0; 4];
-    if stream.read(&mut len[..1]).await? == 0 {
-        return Ok(None);
-    }
-    stream.read_exact(&mut len[1..]).await?;
-    let len = u32::from_le_bytes(len) as usize;
-    if len > max {
-        return Err(malformed("the frame is too long"));
-    }
-    let mut body = vec![0; len];
-    stream.read_exact(&mut body).await?;
-    decode(&body).map(Some)
-}
-
-fn decode<T: DeserializeOwned>(body: &[u8]) -> io::Result<T> {
-    // This limits the memory that a wrong length inside the body can request.
-    let config = bincode::config::standard().with_limit::<{ 2 * REQUEST_MAX }>();
-    match bincode::serde::decode_from_slice(body, config) {
-        Ok((message, used)) if used == body.len() => Ok(message),
-        Ok(_) => Err(malformed("there are additional bytes after the message")),
-        Err(_) => Err(malformed("the message cannot be decoded")),
-    }
-}
-
-fn malformed(what: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, what)
+    frames::encode_message(message, REQUEST_MAX).expect("the number of ids limits the size of a message")
 }
 
 #[cfg(test)]
 mod tests {
+    use frames::read_message;
+    use serde::de::DeserializeOwned;
+
     use super::*;
     use fixtures::attack::attack;
     use fixtures::golden::{check, sections};
@@ -104,25 +63,25 @@ mod tests {
     fn the_largest_messages_are_within_the_limits() {
         let ids = vec![ContentId([0xff; 32]); WHOLE_IDS_MAX];
         assert!(frame(&Request::Whole(ids)).len() <= REQUEST_MAX + 4);
-        assert!(frame(&Response::Data { size: u64::MAX }).len() <= ANSWER_MAX + 4);
+        assert!(frame(&Response::Data { size: u64::MAX }).len() <= RESPONSE_MAX + 4);
     }
 
     #[tokio::test]
     async fn invalid_frames_are_rejected() {
         let good = frame(&Request::Whole(vec![ContentId([1; 32]); 3]));
         for cut in 1..good.len() {
-            assert!(read_frame::<Request>(&mut &good[..cut], REQUEST_MAX).await.is_err(), "cut at {cut}");
+            assert!(read_message::<Request>(&mut &good[..cut], REQUEST_MAX).await.is_err(), "cut at {cut}");
         }
-        assert!(read_frame::<Request>(&mut &[][..], REQUEST_MAX).await.unwrap().is_none());
+        assert!(read_message::<Request>(&mut &[][..], REQUEST_MAX).await.unwrap().is_none());
         let long = u32::MAX.to_le_bytes();
-        assert!(read_frame::<Request>(&mut &long[..], REQUEST_MAX).await.is_err());
+        assert!(read_message::<Request>(&mut &long[..], REQUEST_MAX).await.is_err());
         // A vector that claims to have 2^62 entries in a body of 12 bytes.
         let claim = [vec![10, 0, 0, 0, 0, 253], (1u64 << 62).to_le_bytes().to_vec()].concat();
-        assert!(read_frame::<Request>(&mut &claim[..], REQUEST_MAX).await.is_err());
+        assert!(read_message::<Request>(&mut &claim[..], REQUEST_MAX).await.is_err());
         let mut trailing = good.clone();
         trailing[0] += 1;
         trailing.push(0);
-        assert!(read_frame::<Request>(&mut &trailing[..], REQUEST_MAX).await.is_err());
+        assert!(read_message::<Request>(&mut &trailing[..], REQUEST_MAX).await.is_err());
     }
 
     #[test]
@@ -137,7 +96,7 @@ mod tests {
 
     /// Whether `bytes` are exactly one message.
     fn is_message<T: DeserializeOwned>(mut bytes: &[u8], max: usize) -> bool {
-        let message = futures::executor::block_on(read_frame::<T>(&mut bytes, max));
+        let message = futures::executor::block_on(read_message::<T>(&mut bytes, max));
         message.is_ok_and(|message| message.is_some()) && bytes.is_empty()
     }
 
@@ -148,7 +107,7 @@ mod tests {
             attack("Request", &frame(&request), |bytes| is_message::<Request>(bytes, REQUEST_MAX));
         }
         for answer in [Response::Data { size: 70_000 }, Response::NotHere, Response::OtherSize { size: u64::MAX }] {
-            attack("Response", &frame(&answer), |bytes| is_message::<Response>(bytes, ANSWER_MAX));
+            attack("Response", &frame(&answer), |bytes| is_message::<Response>(bytes, RESPONSE_MAX));
         }
     }
 }

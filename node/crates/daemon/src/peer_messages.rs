@@ -2,20 +2,17 @@
 //! (`peer_requests.rs`) use it.
 
 use serde::Serialize;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 /// Maximum size of a message in bytes. The largest ones contain a part of a log.
 const MESSAGE_MAX: usize = crate::jobs::logs::CHUNK_MAX + 64;
 
-/// Writes the length of the encoded message as four bytes in little-endian order, and then the message.
+/// Writes one message and flushes the stream.
 pub(crate) async fn write_message(
     stream: &mut (impl AsyncWrite + Unpin),
     message: &impl Serialize,
 ) -> std::io::Result<()> {
-    let body = bincode::serde::encode_to_vec(message, bincode::config::standard()).map_err(std::io::Error::other)?;
-    let len = u32::try_from(body.len()).map_err(std::io::Error::other)?;
-    stream.write_all(&len.to_le_bytes()).await?;
-    stream.write_all(&body).await?;
+    stream.write_all(&frames::encode_message(message, MESSAGE_MAX)?).await?;
     stream.flush().await
 }
 
@@ -23,13 +20,5 @@ pub(crate) async fn write_message(
 pub(crate) async fn read_message<T: serde::de::DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
 ) -> std::io::Result<T> {
-    let len = stream.read_u32_le().await? as usize;
-    if len > MESSAGE_MAX {
-        return Err(std::io::Error::other("the message is too large"));
-    }
-    let mut body = vec![0; len];
-    stream.read_exact(&mut body).await?;
-    let config = bincode::config::standard().with_limit::<MESSAGE_MAX>();
-    let (message, used) = bincode::serde::decode_from_slice(&body, config).map_err(std::io::Error::other)?;
-    if used == len { Ok(message) } else { Err(std::io::Error::other("the message has extra bytes at its end")) }
+    frames::read_message(stream, MESSAGE_MAX).await?.ok_or_else(|| std::io::ErrorKind::UnexpectedEof.into())
 }

@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use frames::{HEADER_BYTES, Parsed, TooLongError};
 use proto::AttemptId;
 use proto::job::{Ending, Usage};
 use serde::de::DeserializeOwned;
@@ -48,7 +49,6 @@ pub const JOBS_DIR: &str = "jobs";
 /// Permissions of the file with a job's output. It may contain secrets, so only the node's user may read it.
 pub const LOG_MODE: u32 = 0o600;
 
-const LEN_BYTES: usize = 4;
 const VERSION_BYTES: usize = 2;
 
 /// The first message of the daemon. Its layout must never change.
@@ -367,29 +367,25 @@ impl AttemptStatus {
     }
 }
 
+impl From<TooLongError> for ProtocolError {
+    fn from(TooLongError { len, max }: TooLongError) -> Self {
+        Self::TooLong { len, max }
+    }
+}
+
 /// Appends a frame with `message` to `out`. Leaves `out` unchanged after an error.
 ///
 /// # Errors
 /// [`ProtocolError::Encode`] and [`ProtocolError::TooLong`].
 pub fn put_frame<T: Serialize>(out: &mut Vec<u8>, version: u16, message: &T) -> Result<(), ProtocolError> {
     let start = out.len();
-    out.extend_from_slice(&[0; LEN_BYTES]);
+    out.extend_from_slice(&[0; HEADER_BYTES]);
     out.extend_from_slice(&version.to_le_bytes());
     let encoded = bincode::serde::encode_into_std_write(message, &mut *out, bincode::config::standard());
-    let len = out.len() - start - LEN_BYTES;
-    let result = match encoded {
-        Err(_) => Err(ProtocolError::Encode),
-        Ok(_) if len > FRAME_MAX => Err(ProtocolError::TooLong { len, max: FRAME_MAX }),
-        Ok(_) => Ok(()),
-    };
-    match result {
-        Ok(()) => {
-            let len = u32::try_from(len).expect("FRAME_MAX fits in 32 bits");
-            out[start..start + LEN_BYTES].copy_from_slice(&len.to_le_bytes());
-        }
-        Err(_) => out.truncate(start),
-    }
-    result
+    let len = encoded.map(|len| VERSION_BYTES + len).map_err(|_| ProtocolError::Encode);
+    let header = len.and_then(|len| Ok(frames::header(len, FRAME_MAX)?)).inspect_err(|_| out.truncate(start))?;
+    out[start..start + HEADER_BYTES].copy_from_slice(&header);
+    Ok(())
 }
 
 /// Returns the first frame of `buffer`, or `None` if it is not complete yet.
@@ -398,17 +394,9 @@ pub fn put_frame<T: Serialize>(out: &mut Vec<u8>, version: u16, message: &T) -> 
 /// [`ProtocolError::TooLong`] if the frame is larger than `max`, or [`ProtocolError::TooShort`]. The caller should
 /// close the stream.
 pub fn take_frame(buffer: &[u8], max: usize) -> Result<Option<Frame<'_>>, ProtocolError> {
-    let Some((header, rest)) = buffer.split_first_chunk::<LEN_BYTES>() else { return Ok(None) };
-    let len = u32::from_le_bytes(*header) as usize;
-    if len > max {
-        return Err(ProtocolError::TooLong { len, max });
-    }
-    if len < VERSION_BYTES {
-        return Err(ProtocolError::TooShort(len));
-    }
-    let Some(frame) = rest.get(..len) else { return Ok(None) };
-    let (version, body) = frame.split_at(VERSION_BYTES);
-    Ok(Some(Frame { version: u16::from_le_bytes([version[0], version[1]]), body, used: LEN_BYTES + len }))
+    let Parsed::Body(frame) = frames::parse(buffer, max)? else { return Ok(None) };
+    let (&version, body) = frame.split_first_chunk().ok_or(ProtocolError::TooShort(frame.len()))?;
+    Ok(Some(Frame { version: u16::from_le_bytes(version), body, used: HEADER_BYTES + frame.len() }))
 }
 
 /// Decodes a handshake message of type `T`.

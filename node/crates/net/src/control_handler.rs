@@ -21,7 +21,7 @@ use libp2p::swarm::{
 };
 use tokio::time::Sleep;
 
-use super::frames::{FrameReader, FrameWriter};
+use super::frame_buffers::{FrameReader, FrameWriter};
 use super::outbox::Outbox;
 
 /// The protocol name of the control plane. A change of the framing or of the hello exchange needs a new number.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{Notify, mpsc};
 
-use super::frames::FRAME_MAX;
+use super::frame_buffers::FRAME_MAX;
 use super::handle::NetEvent;
 
 /// Maximum number of events that wait for the application. A burst of small frames fits.

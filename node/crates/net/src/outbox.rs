@@ -13,7 +13,7 @@ use bytes::Bytes;
 use libp2p::swarm::ConnectionId;
 use proto::NodeId;
 
-use super::frames::{FRAME_MAX, FrameWriter};
+use super::frame_buffers::{FRAME_MAX, FrameWriter};
 
 /// Maximum number of frames that wait for one peer. Together with [`OUTBOX_BYTES_MAX`], this allows a burst of
 /// thousands of small frames. If a peer does not accept them within a TCP timeout, anti-entropy is more efficient.

@@ -1,4 +1,4 @@
-//! Frames on a stream: `len u32 little-endian | bytes`. They are read and written without a separate task.
+//! Buffers that read and write the frames of a stream without a separate task.
 //!
 //! The application never sends frames of length zero. The control plane uses them to mark the selected connection
 //! (`links.rs`).
@@ -8,12 +8,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use frames::{HEADER_BYTES, Parsed};
 use libp2p::futures::{AsyncRead, AsyncWrite};
 
 /// Maximum size of a frame in bytes. Larger data must be sent as blobs on the bulk plane.
 pub const FRAME_MAX: usize = 1 << 20;
 
-const LEN_BYTES: usize = 4;
 /// Size of the read and write buffers. They shrink to it after a large frame, because there is one of each per peer.
 const BUFFER_KEPT: usize = 16 << 10;
 
@@ -40,9 +40,12 @@ impl FrameReader {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<Option<Bytes>>> {
         loop {
-            let wanted = match self.take()? {
-                Ok(frame) => return Poll::Ready(Ok(Some(frame))),
-                Err(wanted) => wanted,
+            let wanted = match frames::parse(&self.buffer[self.start..self.end], FRAME_MAX)? {
+                Parsed::Body(body) => {
+                    self.start += HEADER_BYTES + body.len();
+                    return Poll::Ready(Ok(Some(Bytes::copy_from_slice(body))));
+                }
+                Parsed::Needs(bytes) => bytes,
             };
             self.resize_for_frame(wanted);
             let read = ready!(Pin::new(&mut *stream).poll_read(cx, &mut self.buffer[self.end..]))?;
@@ -52,23 +55,6 @@ impl FrameReader {
             }
             self.end += read;
         }
-    }
-
-    /// Takes a complete frame from the buffer. Otherwise returns the total number of bytes that the next frame needs.
-    fn take(&mut self) -> io::Result<Result<Bytes, usize>> {
-        let Some((head, rest)) = self.buffer[self.start..self.end].split_first_chunk::<LEN_BYTES>() else {
-            return Ok(Err(LEN_BYTES));
-        };
-        let len = u32::from_le_bytes(*head) as usize;
-        if len > FRAME_MAX {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("a frame of {len} bytes")));
-        }
-        let Some(frame) = rest.get(..len) else {
-            return Ok(Err(LEN_BYTES + len));
-        };
-        let frame = Bytes::copy_from_slice(frame);
-        self.start += LEN_BYTES + len;
-        Ok(Ok(frame))
     }
 
     /// Moves unread bytes to the front, and grows or shrinks the buffer to hold the next frame.
@@ -94,8 +80,7 @@ impl FrameWriter {
 
     /// Adds a frame. It must not be longer than [`FRAME_MAX`].
     pub(super) fn push(&mut self, frame: &[u8]) {
-        assert!(frame.len() <= FRAME_MAX, "the caller checks the length of a frame");
-        self.buffer.put_u32_le(u32::try_from(frame.len()).expect("FRAME_MAX fits in 32 bits"));
+        self.buffer.put_slice(&frames::header(frame.len(), FRAME_MAX).expect("the caller checks the length"));
         self.buffer.put_slice(frame);
     }
 
