@@ -65,7 +65,7 @@ pub fn document() -> Value {
     };
     add(&Described::of::<ErrorResponse>());
     for route in described_routes() {
-        if let Body::Json(described) = &route.body {
+        if let Body::Json(described) | Body::OptionalJson(described) = &route.body {
             add(described);
         }
         if let ResponseKind::Json(described) | ResponseKind::Events(described) | ResponseKind::Log(described) =
@@ -129,9 +129,12 @@ fn operation(route: &Route) -> Value {
     let body = match &route.body {
         Body::None => return operation,
         Body::Json(described) => json!({ "application/json": { "schema": described.reference() } }),
+        Body::OptionalJson(described) => {
+            json!({ "application/json": { "schema": { "oneOf": [described.reference(), { "type": "null" }] } } })
+        }
         Body::Bytes => bytes(),
     };
-    operation["requestBody"] = json!({ "required": true, "content": body });
+    operation["requestBody"] = json!({ "required": !matches!(route.body, Body::OptionalJson(_)), "content": body });
     operation
 }
 

@@ -88,6 +88,8 @@ pub struct Route {
 pub enum Body {
     None,
     Json(Described),
+    /// JSON that may be missing or `null`.
+    OptionalJson(Described),
     /// Raw bytes.
     Bytes,
 }
@@ -131,6 +133,12 @@ impl Route {
 
     fn at_most(self, body_max: usize) -> Self {
         Self { body_max, ..self }
+    }
+
+    fn may_take<B: ToSchema>(mut self) -> Self {
+        self.body = Body::OptionalJson(Described::of::<B>());
+        self.body_max = JSON_MAX;
+        self
     }
 
     fn takes_bytes(mut self, max: usize) -> Self {
@@ -209,7 +217,7 @@ fn own_routes() -> Vec<Route> {
         Route::new(M::GET, "/jobs/{id}/explanation", "Explain why a job waits", explain::show).gives::<JobExplanation>(),
         Route::new(M::GET, "/jobs/{id}/wait", "Wait until a job has ended or the timeout has passed", jobs::wait).asks::<WaitQuery>().gives::<JobDetails>(),
         Route::new(M::POST, "/jobs/{id}/stop", "Stop a job", jobs::stop).gives::<Done>(),
-        Route::new(M::POST, "/jobs/{id}/rerun", "Submit a job again, with the same or with new files", submit::rerun).takes::<RerunRequest>().gives::<SubmitResponse>(),
+        Route::new(M::POST, "/jobs/{id}/rerun", "Submit a job again, with the same or with new files", submit::rerun).may_take::<RerunRequest>().gives::<SubmitResponse>(),
         Route::new(M::POST, "/jobs/{id}/parts", "Submit a part of a running job", submit::part).takes::<PartRequest>().gives::<SubmitResponse>(),
         Route::new(M::PATCH, "/jobs/{id}/marks", "Change the note, the tags and other marks of a job", jobs::mark).takes::<MarkRequest>().gives::<Done>(),
         Route::new(M::GET, "/jobs/{id}/outputs", "List the files that a job created or changed", blobs::outputs).asks::<OutputsQuery>().gives::<Outputs>(),
@@ -255,7 +263,7 @@ fn page_routes() -> Vec<Route> {
         Route::new(M::PUT, "/webhooks/{name}", "Add or replace a webhook", webhooks::put).takes::<Webhook>().gives::<Done>(),
         Route::new(M::DELETE, "/webhooks/{name}", "Remove a webhook", webhooks::remove).gives::<Done>(),
         Route::new(M::POST, "/webhooks/{name}/test", "Send a test message to a webhook", webhooks::test).gives::<Done>(),
-        Route::new(M::POST, "/page/links", "Create a link to the page, or a token", login::link).takes::<LinkRequest>().gives::<PageLink>(),
+        Route::new(M::POST, "/page/links", "Create a link to the page, or a token", login::link).may_take::<LinkRequest>().gives::<PageLink>(),
         Route::new(M::POST, "/page/login", "Exchange the code of a link for a session", login::log_in).takes::<LoginRequest>().at_most(1 << 10).gives::<LoginResponse>(),
         Route::new(M::GET, "/page/session", "Get the person of this session", login::show).gives::<SessionInfo>(),
         Route::new(M::DELETE, "/page/session", "End this session", login::log_out).gives::<Done>(),
