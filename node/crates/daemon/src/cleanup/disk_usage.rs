@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::home::Home;
 
-/// Unit of [`MetadataExt::blocks`] in bytes.
+/// Unit of `MetadataExt::blocks` in bytes.
 const BLOCK: u64 = 512;
 
 /// Files with the same purpose.
