@@ -183,7 +183,7 @@ pub struct Findings {
 /// An event of `GET /events`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EventInfo {
-    /// Type of the event: `job`, `node`, `take_over`, `notice`, or `missed` if the client was too slow.
+    /// Type of the event: `job`, `changed`, `node`, `take_over`, `notice`, or `missed` if the client was too slow.
     pub kind: String,
     /// Id of the job. Empty if the event is not about a job.
     #[serde(default, skip_serializing_if = "String::is_empty")]

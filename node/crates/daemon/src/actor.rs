@@ -30,6 +30,7 @@ use tokio::time::Instant;
 
 use crate::archive::Archives;
 use crate::cache::Cache;
+use crate::changes::is_new_or_marked;
 use crate::cluster::admission::Admission;
 use crate::cluster::exclusion::{Exclusion, Membership};
 use crate::cluster::net_orders::NetOrders;
@@ -679,6 +680,8 @@ impl Actor {
         }
         if self.services.news.receiver_count() == 0 {
             self.state.job_states.clear();
+        } else if changed.iter().any(|(key, record)| is_new_or_marked(self.core.view(), key, record)) {
+            let _ = self.services.news.send(NodeNews::GroupsChanged);
         }
     }
 

@@ -89,6 +89,12 @@ impl Changes {
     }
 }
 
+/// Whether `record` belongs to a group that is new or whose marks may have changed. `view` is the state from before.
+pub(crate) fn is_new_or_marked(view: &View, key: &RecordKey, record: &Record) -> bool {
+    let (RecordKey::Group(group), Record::Group(record)) = (key, record) else { return false };
+    view.groups.get(group).is_none_or(|before| before.record.marks != record.marks)
+}
+
 impl NodeHandle {
     /// The jobs and groups whose records have changed since the last call. `None` if all may have changed. There can be
     /// only one reader.

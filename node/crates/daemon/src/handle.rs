@@ -134,6 +134,8 @@ impl ViewSnapshot {
 pub enum NodeNews {
     /// A job's state changed.
     Job { job: String, state: proto::JobState },
+    /// The record of a group has changed, for example by its submission or by a tag. One event can stand for many groups.
+    GroupsChanged,
     /// A node is up.
     NodeUp { node: String },
     /// A node was declared dead.

@@ -56,6 +56,9 @@ fn event_info(news: NodeNews) -> EventInfo {
             let text = JobStatus::from(state).as_str().to_owned();
             EventInfo { kind: "job".to_owned(), job, text, ..empty }
         }
+        NodeNews::GroupsChanged => {
+            EventInfo { kind: "changed".to_owned(), text: "jobs were submitted or marked".to_owned(), ..empty }
+        }
         NodeNews::NodeUp { node } => EventInfo { kind: "node".to_owned(), node, text: "up".to_owned(), ..empty },
         NodeNews::NodeDown { node } => EventInfo { kind: "node".to_owned(), node, text: "down".to_owned(), ..empty },
         NodeNews::TookOver { group } => {
