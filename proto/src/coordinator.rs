@@ -15,15 +15,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
+use crate::assignment::{Assignment, Check};
 use crate::backlog::Backlog;
 use crate::capacity::{Reservation, UnmetRequirement};
 use crate::core_io::{Effect, News, Now};
 use crate::dependency::{DependencyStatus, Gate, gate};
 use crate::event::Event;
-use crate::group_state::{Assignment, Check, Closed, GroupState, RecountId};
+use crate::group_state::{Closed, GroupState, RecountId};
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::injected_bug::{self, InjectedBug};
 use crate::job::{Dependency, Ending, JobState, StartFailure};
+use crate::job_table::JobPhase;
 use crate::message::{Message, OfferReply};
 use crate::outbox::Out;
 use crate::record::{Claim, GroupRecord, JobRecord};
@@ -103,7 +105,7 @@ impl Coordinator {
 
     /// The current attempt of an unfinished job and its worker. `None` while the job is queued.
     pub(crate) fn assignment(&self, job: JobId) -> Option<(AttemptId, NodeId)> {
-        let assignment = self.groups.get(&job.group)?.assignments.get(&job.member)?;
+        let assignment = self.groups.get(&job.group)?.jobs.assignments().get(&job.member)?;
         Some((assignment.attempt, assignment.worker))
     }
 
@@ -135,7 +137,7 @@ impl Coordinator {
             return;
         }
         if self.groups.get(&group).is_none_or(|state| state.claim != claim) {
-            self.lead(now, group, claim, fresh, view, out);
+            self.start_coordinating(now, group, claim, fresh, view, out);
         }
         if live.record.stop.is_some() {
             let state = self.groups.get_mut(&group).expect("this node coordinates the group");
@@ -145,15 +147,14 @@ impl Coordinator {
         }
     }
 
-    fn lead(&mut self, now: Now, group: GroupId, claim: Claim, fresh: bool, view: &View, out: &mut Out) {
+    fn start_coordinating(&mut self, now: Now, group: GroupId, claim: Claim, fresh: bool, view: &View, out: &mut Out) {
         let spec = view.spec(group).expect("a group is coordinated only after its submission is known");
         let mut state = GroupState::new(claim, spec, &view.groups[&group]);
         if let Some(earlier) = self.groups.remove(&group) {
             // This node renewed its own claim. Outcomes that it decided before may not be in the log yet.
-            for member in earlier.decided.iter() {
-                state.queue.remove(member);
+            for member in earlier.jobs.decided().iter() {
+                state.jobs.decide(member);
             }
-            state.decided = earlier.decided;
             state.revoked = earlier.revoked;
         }
         if !fresh {
@@ -184,8 +185,9 @@ impl Coordinator {
         if state.is_none() {
             self.parked.remove(&group);
         }
-        let waiting =
-            state.filter(|state| state.is_open() && !self.parked.contains_key(&group)).map(|state| state.queue.len());
+        let waiting = state
+            .filter(|state| state.is_open() && !self.parked.contains_key(&group))
+            .map(|state| state.jobs.queued().len());
         match view.spec(group).zip(waiting) {
             Some((spec, waiting)) => self.backlog.set(group, spec, waiting),
             None => self.backlog.remove(group),
@@ -212,18 +214,18 @@ impl Coordinator {
             state.settle(job, record, out);
             return;
         }
-        if state.decided.contains(job.member) && !injected_bug::is_injected(InjectedBug::DecideTwice) {
+        if state.jobs.phase(job.member) == JobPhase::Decided && !injected_bug::is_injected(InjectedBug::DecideTwice) {
             return;
         }
         state.follow(now, job, record, view, out);
-        let held = state.assignments.contains_key(&job.member);
+        let is_assigned = state.jobs.phase(job.member) == JobPhase::Assigned;
         match judge(&submitted.spec, job, record, live.is_stop_requested(job.member)) {
             // The job is still at a worker. The worker will report how it ended.
-            Verdict::Done { ending: Ending::Stopped, .. } if held => {}
+            Verdict::Done { ending: Ending::Stopped, .. } if is_assigned => {}
             Verdict::Done { attempt, ending } => state.decide(job, attempt, ending, out),
             Verdict::Running => {}
             Verdict::Needed => {
-                if !held && submitted.spec.contains(job.member) && state.queue.insert(job.member) {
+                if submitted.spec.contains(job.member) && state.jobs.enqueue(job.member) {
                     self.needs_placement = true;
                 }
             }
@@ -234,7 +236,7 @@ impl Coordinator {
     fn judge_known(&mut self, now: Now, group: GroupId, view: &View, out: &mut Out) {
         let Some(state) = self.groups.get(&group) else { return };
         let Some(live) = view.groups.get(&group) else { return };
-        let members: BTreeSet<Member> = live.jobs.keys().chain(state.assignments.keys()).copied().collect();
+        let members: BTreeSet<Member> = live.jobs.keys().chain(state.jobs.assignments().keys()).copied().collect();
         for member in members {
             self.judge_job(now, JobId { group, member }, view, out);
         }
@@ -244,8 +246,8 @@ impl Coordinator {
     /// Ends the queued jobs of a group that cannot run any more. A limited number of jobs is ended in each tick.
     fn end_queued(&mut self, now: Now, group: GroupId, view: &View, out: &mut Out) {
         let Some(state) = self.groups.get_mut(&group) else { return };
-        let Some(closed) = state.closed.filter(|_| state.decided.len() < DECIDED_MAX) else { return };
-        let members: Vec<Member> = state.queue.iter().take(CLOSED_PER_TICK).collect();
+        let Some(closed) = state.closed.filter(|_| state.jobs.decided().len() < DECIDED_MAX) else { return };
+        let members: Vec<Member> = state.jobs.queued().iter().take(CLOSED_PER_TICK).collect();
         for member in members {
             let job = JobId { group, member };
             match closed {
@@ -264,7 +266,7 @@ impl Coordinator {
         let Some(state) = self.groups.get_mut(&group).filter(|state| state.claim.epoch == reply.epoch) else { return };
         let attempt = |(member, number)| AttemptId { job: JobId { group, member }, epoch: reply.epoch, number };
         for &named in &reply.accepted {
-            match state.assignments.get_mut(&named.0) {
+            match state.jobs.assignment_mut(named.0) {
                 Some(assignment) if assignment.worker == from && assignment.attempt == attempt(named) => {
                     assignment.confirmed = true;
                     assignment.missing_until = None;
@@ -278,9 +280,9 @@ impl Coordinator {
             let current = |assignment: &Assignment| {
                 assignment.worker == from && assignment.attempt == attempt(named) && !assignment.started
             };
-            if state.assignments.get(&named.0).is_some_and(current) {
+            if state.jobs.assignments().get(&named.0).is_some_and(current) {
                 // The number of this attempt can be used again, because the worker refused it and does not have it.
-                state.assignments.remove(&named.0);
+                state.jobs.release(named.0);
                 refused.push(named.0);
             }
         }
@@ -320,12 +322,12 @@ impl Coordinator {
         self.end_recounts(now, view);
         self.unpark(now, view);
         for group in self.active.iter().copied().collect::<Vec<_>>() {
-            self.check_given(now, group, view, out);
+            self.check_assignments(now, group, view, out);
             self.end_queued(now, group, view, out);
         }
         self.looked_up.retain(|_, at| now.at < *at + LOOK_UP_EVERY);
         for group in self.next_followers() {
-            self.weigh_dependencies(now, group, own_seq, view, out);
+            self.check_dependencies(now, group, own_seq, view, out);
             self.follow_parent(now, group, view, out);
             self.index(group, view);
         }
@@ -364,12 +366,12 @@ impl Coordinator {
     }
 
     /// Takes jobs back from lost workers, and repeats offers that were not answered.
-    fn check_given(&mut self, now: Now, group: GroupId, view: &View, out: &mut Out) {
+    fn check_assignments(&mut self, now: Now, group: GroupId, view: &View, out: &mut Out) {
         let Some(state) = self.groups.get_mut(&group) else { return };
         let mut presences: BTreeMap<NodeId, Presence> = BTreeMap::new();
         let mut again: BTreeMap<NodeId, Vec<Member>> = BTreeMap::new();
         let mut taken_back = Vec::new();
-        for (&member, assignment) in &state.assignments {
+        for (&member, assignment) in state.jobs.assignments() {
             let presence = *presences.entry(assignment.worker).or_insert_with(|| view.presence(assignment.worker));
             match assignment.check(now, presence) {
                 Check::Fine => {}
@@ -387,7 +389,7 @@ impl Coordinator {
         }
         let mut unstarted = Vec::new();
         for (member, lost) in taken_back {
-            let Assignment { attempt, worker, .. } = state.unassign(member).expect("the key was read above");
+            let Assignment { attempt, worker, .. } = state.jobs.take_back(member).expect("the key was read above");
             state.revoke(worker, attempt, view, out);
             match lost {
                 // The job is checked again when this event returns as a changed record.
@@ -407,7 +409,7 @@ impl Coordinator {
         self.index(group, view);
     }
 
-    fn weigh_dependencies(&mut self, now: Now, group: GroupId, own_seq: u64, view: &View, out: &mut Out) {
+    fn check_dependencies(&mut self, now: Now, group: GroupId, own_seq: u64, view: &View, out: &mut Out) {
         let Some(state) = self.groups.get_mut(&group) else { return };
         if state.waits_for.is_empty() || state.closed.is_some() {
             return;
@@ -420,9 +422,9 @@ impl Coordinator {
                 look_up(&mut self.looked_up, now, on, out);
             }
         }
-        let weighed: Vec<(Dependency, DependencyStatus)> =
+        let statuses: Vec<(Dependency, DependencyStatus)> =
             state.waits_for.iter().map(|wait| (wait.dependency, wait.status)).collect();
-        match gate(&weighed) {
+        match gate(&statuses) {
             Gate::Waiting => {}
             Gate::Open => {
                 // Dependents start only after a second node has stored the outcome, because one disk may be lost. If
@@ -460,11 +462,10 @@ impl Coordinator {
         }
     }
 
-    /// Checks that each unfinished job is in exactly one place, and each group in the right indexes.
+    /// Checks that each group is in the right indexes.
     pub(crate) fn check_invariants(&self) {
         self.backlog.check_invariants();
         for (&group, state) in &self.groups {
-            state.check_invariants(group);
             assert_eq!(
                 self.active.contains(&group),
                 state.is_active(),
@@ -475,7 +476,7 @@ impl Coordinator {
                 state.follows_others(),
                 "{group}: `followers` must contain exactly the groups that follow others"
             );
-            let waits = state.is_open() && !state.queue.is_empty() && !self.parked.contains_key(&group);
+            let waits = state.is_open() && !state.jobs.queued().is_empty() && !self.parked.contains_key(&group);
             assert_eq!(
                 self.backlog.class_of(group).is_some(),
                 waits,

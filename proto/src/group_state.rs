@@ -7,41 +7,33 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::assignment::Assignment;
 use crate::capacity::UnmetRequirement;
 use crate::core_io::Now;
 use crate::dependency::DependencyStatus;
 use crate::event::JobOutcome;
-use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
+use crate::id::{AttemptId, JobId, NodeId};
 use crate::injected_bug::{self, InjectedBug};
-use crate::job::{Dependency, Ending, GroupSpec, LostReason, StartFailure};
+use crate::job::{Dependency, Ending, GroupSpec, StartFailure};
+use crate::job_table::JobTable;
 use crate::members::MemberSet;
 use crate::message::Message;
 use crate::outbox::Out;
 use crate::record::{Claim, JobRecord};
 use crate::time::Timestamp;
-use crate::view::{ADOPTION_GRACE, LiveGroup, Presence, View};
+use crate::view::{LiveGroup, View};
 
-/// Time after which an offer without a reply is repeated. This is safe, because a worker recognizes a repeated offer.
-const OFFER_RETRY: Duration = Duration::from_millis(1_000);
-/// Number of offers without a reply after which the jobs are offered to another node.
-const OFFER_TRIES: u32 = 4;
 /// Time after which a node that could not prepare a job is offered jobs of the same group again. The time doubles with
 /// each failure. Disks may have free space again, and nodes with missing files may return.
 const UNFIT_MIN: Duration = Duration::from_millis(3_000);
 /// Maximum of this time.
 const UNFIT_MAX: Duration = Duration::from_secs(60);
 
-/// Maximum number of jobs that the invariant check inspects. The simulator runs it after each step.
-const CHECKED_MAX: usize = 1_000;
-
 /// The state of a group that this node coordinates.
 #[derive(Debug)]
 pub(crate) struct GroupState {
     pub(crate) claim: Claim,
-    pub(crate) queue: MemberSet,
-    pub(crate) assignments: BTreeMap<Member, Assignment>,
-    /// Jobs whose outcome is being written to the log.
-    pub(crate) decided: MemberSet,
+    pub(crate) jobs: JobTable,
     /// Why the queued jobs cannot run any more, if so. The coordinator ends them step by step, because an array can
     /// have a million jobs.
     pub(crate) closed: Option<Closed>,
@@ -49,9 +41,6 @@ pub(crate) struct GroupState {
     pub(crate) losing: BTreeSet<(NodeId, AttemptId)>,
     /// Attempts that were taken back from unreachable workers. They are cancelled when the worker reconnects.
     pub(crate) revoked: BTreeSet<(NodeId, AttemptId)>,
-    /// For jobs whose last attempt has no record, the number of this attempt. The next attempt must have another
-    /// number.
-    pub(crate) numbers: BTreeMap<Member, u32>,
     /// Nodes that could not prepare a job of this group.
     pub(crate) unfit: BTreeMap<NodeId, Unfit>,
     /// When each worker was last asked which jobs it has.
@@ -69,21 +58,6 @@ pub(crate) struct Parent {
     pub(crate) has_ended: bool,
     /// Whether the request to stop this group has been created.
     pub(crate) is_followed: bool,
-}
-
-/// A job that was offered to a worker.
-#[derive(Debug, Clone)]
-pub(crate) struct Assignment {
-    pub(crate) attempt: AttemptId,
-    pub(crate) worker: NodeId,
-    pub(crate) since: Timestamp,
-    pub(crate) tries: u32,
-    pub(crate) confirmed: bool,
-    pub(crate) started: bool,
-    /// Version of the worker's last advert before the offer. It does not include this job.
-    pub(crate) version: (u64, u64),
-    /// When to give the attempt up if its end has not arrived.
-    pub(crate) missing_until: Option<Timestamp>,
 }
 
 /// Identifies a recount; see `coordinator/recount.rs`.
@@ -119,14 +93,6 @@ pub(crate) struct WaitsFor {
     pub(crate) held_seq: Option<u64>,
 }
 
-/// What to do with a job that is assigned to a worker.
-pub(crate) enum Check {
-    Fine,
-    OfferAgain,
-    TakeBack,
-    Lost(LostReason),
-}
-
 impl GroupState {
     /// Creates the initial state. All unfinished jobs are queued until their records are checked.
     pub(crate) fn new(claim: Claim, spec: &GroupSpec, live: &LiveGroup) -> Self {
@@ -137,13 +103,10 @@ impl GroupState {
         let waits_for = |&dependency| WaitsFor { dependency, status: DependencyStatus::default(), held_seq: None };
         Self {
             claim,
-            queue,
-            assignments: BTreeMap::new(),
-            decided: MemberSet::default(),
+            jobs: JobTable::new(queue),
             closed: None,
             losing: BTreeSet::new(),
             revoked: BTreeSet::new(),
-            numbers: BTreeMap::new(),
             unfit: BTreeMap::new(),
             asked: BTreeMap::new(),
             recount: None,
@@ -180,8 +143,8 @@ impl GroupState {
 
     /// Whether the group must be checked in every tick.
     pub(crate) fn is_active(&self) -> bool {
-        let is_ending = self.closed.is_some() && !self.queue.is_empty();
-        !self.assignments.is_empty() || !self.revoked.is_empty() || self.recount.is_some() || is_ending
+        let is_ending = self.closed.is_some() && !self.jobs.queued().is_empty();
+        !self.jobs.assignments().is_empty() || !self.revoked.is_empty() || self.recount.is_some() || is_ending
     }
 
     /// Whether the group waits for other jobs or has a parent job.
@@ -192,16 +155,8 @@ impl GroupState {
     /// The id of the next attempt of a job.
     pub(crate) fn next_attempt(&self, job: JobId, record: Option<&JobRecord>) -> AttemptId {
         let logged = record.map_or(0, JobRecord::last_number);
-        let unlogged = self.numbers.get(&job.member).copied().unwrap_or(0);
+        let unlogged = self.jobs.used_number(job.member);
         AttemptId { job, epoch: self.claim.epoch, number: logged.max(unlogged).saturating_add(1) }
-    }
-
-    /// Removes the assignment of a job. The caller must queue the job or check it again.
-    pub(crate) fn unassign(&mut self, member: Member) -> Option<Assignment> {
-        let assignment = self.assignments.remove(&member)?;
-        let number = self.numbers.entry(member).or_default();
-        *number = (*number).max(assignment.attempt.number);
-        Some(assignment)
     }
 
     /// Cancels an attempt at a worker, now or when the worker reconnects.
@@ -219,11 +174,12 @@ impl GroupState {
             let id = key.id(job);
             self.losing.remove(&(key.worker, id));
             if self
-                .assignments
+                .jobs
+                .assignments()
                 .get(&job.member)
                 .is_some_and(|assignment| assignment.attempt == id && assignment.worker == key.worker)
             {
-                self.assignments.remove(&job.member);
+                self.jobs.release(job.member);
                 let ending = attempt.finished.as_ref().map(|finished| &finished.ending);
                 if let Some(why) = ending.and_then(unmet_requirement) {
                     self.note_unfit(key.worker, why, now);
@@ -235,7 +191,7 @@ impl GroupState {
             if self.losing.contains(&(key.worker, id)) {
                 continue;
             }
-            let (worker, current) = match self.assignments.get_mut(&job.member) {
+            let (worker, current) = match self.jobs.assignment_mut(job.member) {
                 Some(assignment) if assignment.attempt == id && assignment.worker == key.worker => {
                     assignment.started = true;
                     assignment.confirmed = true;
@@ -247,18 +203,16 @@ impl GroupState {
             };
             // Another attempt is already running, so the offered one is not needed.
             if let Some(attempt) = current {
-                self.unassign(job.member);
+                self.jobs.take_back(job.member);
                 self.revoke(worker, attempt, view, out);
             }
-            self.queue.remove(job.member);
-            self.assignments.insert(job.member, Assignment::running(now, id, key.worker));
+            self.jobs.assign(job.member, Assignment::running(now, id, key.worker));
             return;
         }
     }
 
     pub(crate) fn decide(&mut self, job: JobId, attempt: Option<(AttemptId, NodeId)>, ending: Ending, out: &mut Out) {
-        self.queue.remove(job.member);
-        if !self.decided.insert(job.member) && !injected_bug::is_injected(InjectedBug::DecideTwice) {
+        if !self.jobs.decide(job.member) && !injected_bug::is_injected(InjectedBug::DecideTwice) {
             return;
         }
         let outcome = JobOutcome { member: job.member, attempt, ending };
@@ -267,25 +221,11 @@ impl GroupState {
 
     /// Handles a job whose outcome is in the log. All its remaining attempts are cancelled.
     pub(crate) fn settle(&mut self, job: JobId, record: &JobRecord, out: &mut Out) {
-        let member = job.member;
-        self.queue.remove(member);
-        self.decided.remove(member);
-        self.numbers.remove(&member);
-        let assignment = self.assignments.remove(&member).map(|assignment| (assignment.attempt, assignment.worker));
+        let assignment = self.jobs.settle(job.member).map(|assignment| (assignment.attempt, assignment.worker));
         let running = record.running().map(|key| (key.id(job), key.worker));
         for (attempt, worker) in running.chain(assignment).collect::<BTreeSet<_>>() {
             self.losing.remove(&(worker, attempt));
             out.send(worker, Message::Cancel(vec![attempt]));
-        }
-    }
-
-    /// Checks that no job is in two places.
-    pub(crate) fn check_invariants(&self, group: GroupId) {
-        for member in self.assignments.keys() {
-            assert!(!self.queue.contains(*member), "{group}/{member:?} is both queued and assigned");
-        }
-        for member in self.decided.iter().take(CHECKED_MAX) {
-            assert!(!self.queue.contains(member), "{group}/{member:?} is both queued and has an outcome");
         }
     }
 }
@@ -304,55 +244,6 @@ pub(crate) fn unmet_requirement(ending: &Ending) -> Option<UnmetRequirement> {
         | StartFailure::Environment(_)
         | StartFailure::Dependency(_)
         | StartFailure::System(_) => None,
-    }
-}
-
-impl Assignment {
-    pub(crate) fn new(now: Now, attempt: AttemptId, worker: NodeId, view: &View) -> Self {
-        let version = view.nodes.get(&worker).map_or((0, 0), crate::view::NodeView::version);
-        Self {
-            attempt,
-            worker,
-            since: now.at,
-            tries: 1,
-            confirmed: false,
-            started: false,
-            version,
-            missing_until: None,
-        }
-    }
-
-    /// An attempt that is running according to the log.
-    fn running(now: Now, attempt: AttemptId, worker: NodeId) -> Self {
-        Self {
-            attempt,
-            worker,
-            since: now.at,
-            tries: 0,
-            confirmed: true,
-            started: true,
-            version: (0, 0),
-            missing_until: None,
-        }
-    }
-
-    pub(crate) fn check(&self, now: Now, presence: Presence) -> Check {
-        match presence {
-            Presence::Up => {}
-            _ if !self.started => return Check::TakeBack,
-            Presence::DaemonDown(since) if now.at < since + ADOPTION_GRACE => return Check::Fine,
-            Presence::DaemonDown(_) | Presence::Down => return Check::Lost(LostReason::NodeDown),
-        }
-        if self.missing_until.is_some_and(|until| until <= now.at) {
-            return if self.started { Check::Lost(LostReason::NotFound) } else { Check::TakeBack };
-        }
-        if self.confirmed || now.at < self.since + OFFER_RETRY {
-            Check::Fine
-        } else if self.tries < OFFER_TRIES {
-            Check::OfferAgain
-        } else {
-            Check::TakeBack
-        }
     }
 }
 

@@ -1,8 +1,12 @@
 //! Tests of the state of one group at its coordinator.
 
 use super::*;
+use crate::assignment::Check;
+use crate::id::Member;
 use crate::job::StartFailure;
+use crate::job_table::JobPhase;
 use crate::test_support::{Did, ME, THREE, TWO, at, attempt, did, ended, group, job, record, running, spec, view};
+use crate::view::Presence;
 
 fn new_state() -> GroupState {
     GroupState::new(Claim { epoch: 2, coordinator: ME }, &spec(1), &LiveGroup::default())
@@ -24,8 +28,8 @@ fn each_attempt_has_its_own_number() {
     let logged = record([(1, 1, TWO, running()), (1, 4, THREE, running())]);
     assert_eq!(state.next_attempt(job(7), Some(&logged)), attempt(7, 2, 5));
     // An attempt without a record in the log has also used its number.
-    state.assignments.insert(Member::Only, Assignment::new(at(0), attempt(7, 2, 6), TWO, &view(&[TWO])));
-    state.unassign(Member::Only);
+    state.jobs.assign(Member::Only, Assignment::new(at(0), attempt(7, 2, 6), TWO, &view(&[TWO])));
+    state.jobs.take_back(Member::Only);
     assert_eq!(state.next_attempt(job(7), Some(&logged)), attempt(7, 2, 7));
     let last = record([(1, u32::MAX, TWO, running())]);
     assert_eq!(state.next_attempt(job(7), Some(&last)), attempt(7, 2, u32::MAX), "the highest possible number");
@@ -61,25 +65,23 @@ fn assignments_depend_on_the_presence_and_the_replies_of_the_worker() {
 fn an_attempt_that_runs_according_to_the_log_replaces_an_offer() {
     let view = view(&[TWO, THREE]);
     let mut state = new_state();
-    state.queue.remove(Member::Only);
-    state.assignments.insert(Member::Only, Assignment::new(at(0), attempt(7, 2, 2), TWO, &view));
+    state.jobs.assign(Member::Only, Assignment::new(at(0), attempt(7, 2, 2), TWO, &view));
     let result = did(|out| state.follow(at(5), job(7), &record([(1, 1, THREE, running())]), &view, out));
     assert_eq!(result, Did::sent([(TWO, Message::Cancel(vec![attempt(7, 2, 2)]))]));
-    let assignment = &state.assignments[&Member::Only];
+    let assignment = &state.jobs.assignments()[&Member::Only];
     assert_eq!((assignment.attempt, assignment.worker, assignment.started), (attempt(7, 1, 1), THREE, true));
-    state.check_invariants(group(7));
+    assert!(state.jobs.queued().is_empty());
 }
 
 #[test]
 fn a_node_that_cannot_prepare_a_job_is_avoided_longer_each_time() {
     let view = view(&[TWO]);
     let mut state = new_state();
-    state.queue.remove(Member::Only);
-    state.assignments.insert(Member::Only, Assignment::new(at(0), attempt(7, 2, 1), TWO, &view));
+    state.jobs.assign(Member::Only, Assignment::new(at(0), attempt(7, 2, 1), TWO, &view));
     let full = ended(attempt(7, 2, 1), Ending::NotStarted(StartFailure::DiskFull));
     let result = did(|out| state.follow(at(5), job(7), &record([(2, 1, TWO, full)]), &view, out));
     assert_eq!(result, Did::NOTHING);
-    assert!(state.assignments.is_empty());
+    assert!(state.jobs.assignments().is_empty());
     let is_unfit = |state: &GroupState, node, ms, came_ms| state.is_unfit(node, at(ms), at(came_ms).at);
     assert!(is_unfit(&state, TWO, 3_004, 0) && !is_unfit(&state, TWO, 3_005, 0) && !is_unfit(&state, THREE, 5, 0));
     assert_eq!(state.next_try(at(5)), Some(at(3_005).at));
@@ -100,14 +102,11 @@ fn an_outcome_is_written_once_and_cancels_all_attempts() {
     let outcome = JobOutcome { member: Member::Only, attempt: None, ending: Ending::Stopped };
     assert_eq!(result, Did { outcomes: BTreeMap::from([((group(7), 2), vec![outcome])]), ..Did::NOTHING });
     assert_eq!(did(|out| state.decide(job(7), None, Ending::Stopped, out)), Did::NOTHING);
-    state.assignments.insert(Member::Only, Assignment::new(at(0), attempt(7, 2, 2), TWO, &view));
-    state.numbers.insert(Member::Only, 9);
+    state.jobs.assign(Member::Only, Assignment::new(at(0), attempt(7, 2, 2), TWO, &view));
     let result = did(|out| state.settle(job(7), &record([(1, 1, THREE, running())]), out));
     let cancel = |to, attempt| (to, Message::Cancel(vec![attempt]));
     assert_eq!(result, Did::sent([cancel(THREE, attempt(7, 1, 1)), cancel(TWO, attempt(7, 2, 2))]));
-    assert!(
-        state.queue.is_empty() && state.assignments.is_empty() && state.decided.is_empty() && state.numbers.is_empty()
-    );
+    assert!(state.jobs.phase(Member::Only) == JobPhase::Idle);
 }
 
 #[test]
@@ -115,10 +114,24 @@ fn an_end_affects_only_its_attempt_and_worker() {
     let view = view(&[TWO, THREE]);
     for (number, worker, ends) in [(1, TWO, false), (2, THREE, false), (2, TWO, true)] {
         let mut state = new_state();
-        state.queue.remove(Member::Only);
-        state.assignments.insert(Member::Only, Assignment::new(at(0), attempt(7, 2, 2), TWO, &view));
+        state.jobs.assign(Member::Only, Assignment::new(at(0), attempt(7, 2, 2), TWO, &view));
         let over = ended(attempt(7, 2, number), Ending::Exited { code: 3 });
         let result = did(|out| state.follow(at(5), job(7), &record([(2, number, worker, over)]), &view, out));
-        assert_eq!((result, state.assignments.is_empty()), (Did::NOTHING, ends), "attempt {number} of {worker}");
+        assert_eq!((result, state.jobs.assignments().is_empty()), (Did::NOTHING, ends), "attempt {number} of {worker}");
     }
+}
+
+#[test]
+fn only_an_idle_job_can_be_queued() {
+    let (mut jobs, job) = (JobTable::default(), Member::Only);
+    assert!(jobs.enqueue(job));
+    assert_eq!((jobs.enqueue(job), jobs.phase(job)), (false, JobPhase::Queued));
+    jobs.assign(job, Assignment::running(at(0), attempt(7, 2, 6), TWO));
+    assert_eq!((jobs.enqueue(job), jobs.phase(job), jobs.queued().len()), (false, JobPhase::Assigned, 0));
+    jobs.take_back(job);
+    assert_eq!((jobs.enqueue(job), jobs.used_number(job)), (true, 6));
+    assert!(jobs.decide(job) && !jobs.decide(job));
+    assert_eq!((jobs.enqueue(job), jobs.phase(job), jobs.queued().len()), (false, JobPhase::Decided, 0));
+    jobs.settle(job);
+    assert_eq!((jobs.phase(job), jobs.used_number(job)), (JobPhase::Idle, 0));
 }

@@ -8,6 +8,7 @@
 //! run the same code.
 
 mod advert;
+mod assignment;
 mod backlog;
 pub mod blob;
 pub mod cache_entry;
@@ -28,6 +29,7 @@ pub mod id;
 mod indices;
 pub mod injected_bug;
 pub mod job;
+mod job_table;
 pub mod keyring;
 pub mod lease;
 pub mod log;

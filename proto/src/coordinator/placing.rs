@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Coordinator, UNSURE_FOR};
+use crate::assignment::Assignment;
 use crate::backlog::{Class, ClassQueue};
 use crate::capacity::Reservation;
 use crate::codec::encode_body;
 use crate::core_io::Now;
-use crate::group_state::Assignment;
 use crate::id::{GroupId, JobId, Member, NodeId};
 use crate::message::{Demand, Message, Offer};
 use crate::outbox::Out;
@@ -49,7 +49,7 @@ impl Coordinator {
         let mut rooms = Rooms::new(view, planned());
         for group in &self.active {
             let Some(spec) = view.spec(*group) else { continue };
-            for assignment in self.groups[group].assignments.values() {
+            for assignment in self.groups[group].jobs.assignments().values() {
                 rooms.promise(assignment.worker, assignment.version, &spec.requirement);
             }
         }
@@ -71,7 +71,7 @@ impl Coordinator {
                 continue;
             }
             let mut chosen: BTreeMap<NodeId, Vec<Member>> = BTreeMap::new();
-            for member in state.queue.iter() {
+            for member in state.jobs.queued().iter() {
                 let Some(node) = rooms.choose(&mut candidates) else { break };
                 chosen.entry(node).or_default().push(member);
             }
@@ -80,7 +80,7 @@ impl Coordinator {
             }
             for (node, members) in chosen {
                 for batch in members.chunks(OFFER_MAX) {
-                    self.give(now, group, node, batch, view, out);
+                    self.assign(now, group, node, batch, view, out);
                 }
             }
             turns.extend(next.map(|next| (priority, next, class)));
@@ -114,37 +114,36 @@ impl Coordinator {
         let looked_at: Vec<GroupId> =
             queue.into_iter().flat_map(|queue| queue.groups.keys().take(CLAIM_LOOKS_MAX)).copied().collect();
         let mut left = (count as usize).min(OFFER_MAX);
-        let mut given_from = Vec::new();
+        let mut offered_groups = Vec::new();
         for &waiting in &looked_at {
-            if left == 0 || given_from.len() == CLAIMED_GROUPS_MAX {
+            if left == 0 || offered_groups.len() == CLAIMED_GROUPS_MAX {
                 break;
             }
             let state = &self.groups[&waiting];
             if state.is_unfit(from, now, self.node_came_at) {
                 continue;
             }
-            let members: Vec<Member> = state.queue.iter().take(left).collect();
+            let members: Vec<Member> = state.jobs.queued().iter().take(left).collect();
             left -= members.len();
-            given_from.push(waiting);
-            self.give(now, waiting, from, &members, view, out);
+            offered_groups.push(waiting);
+            self.assign(now, waiting, from, &members, view, out);
         }
-        if given_from == [group] {
+        if offered_groups == [group] {
             return; // The offer itself is the reply.
         }
-        if given_from.is_empty() {
+        if offered_groups.is_empty() {
             self.backlog.note_useless(group, from, now.at + USELESS_FOR);
         }
         // This message ends the reply, and it updates what the worker knows about waiting jobs.
         out.send(from, Message::Demands(self.demands(now, from, view)));
     }
 
-    fn give(&mut self, now: Now, group: GroupId, worker: NodeId, members: &[Member], view: &View, out: &mut Out) {
+    fn assign(&mut self, now: Now, group: GroupId, worker: NodeId, members: &[Member], view: &View, out: &mut Out) {
         let state = self.groups.get_mut(&group).expect("only jobs of coordinated groups are assigned");
         for &member in members {
-            state.queue.remove(member);
             let record = view.groups.get(&group).and_then(|live| live.jobs.get(&member));
             let attempt = state.next_attempt(JobId { group, member }, record);
-            state.assignments.insert(member, Assignment::new(now, attempt, worker, view));
+            state.jobs.assign(member, Assignment::new(now, attempt, worker, view));
         }
         self.replies_due_until = now.at + UNSURE_FOR;
         self.send_offer(group, worker, members, view, out);
@@ -162,7 +161,7 @@ impl Coordinator {
     ) {
         let state = self.groups.get_mut(&group).expect("the caller checked that it exists");
         for member in members {
-            let assignment = state.assignments.get_mut(member).expect("the caller checked that it exists");
+            let assignment = state.jobs.assignment_mut(*member).expect("the caller checked that it exists");
             assignment.since = now.at;
             assignment.tries += 1;
         }
@@ -180,7 +179,7 @@ impl Coordinator {
             (!checkpoints.is_empty()).then(|| (*member, checkpoints.clone()))
         });
         let checkpoints = checkpoints.collect();
-        let members = members.iter().map(|member| (*member, state.assignments[member].attempt.number)).collect();
+        let members = members.iter().map(|member| (*member, state.jobs.assignments()[member].attempt.number)).collect();
         let spec = (*submitted.spec).clone();
         let offer = Offer { group, epoch: state.claim.epoch, members, checkpoints, spec, position: submitted.position };
         out.send(worker, Message::Offer(Box::new(offer)));

@@ -8,9 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{Coordinator, UNSURE_FOR};
+use crate::assignment::Assignment;
 use crate::core_io::Now;
-use crate::group_state::{Assignment, GroupState, RecountId};
+use crate::group_state::{GroupState, RecountId};
 use crate::id::{AttemptId, GroupId, Member, NodeId};
+use crate::job_table::JobPhase;
 use crate::message::{CANCELLED_MAX, Message};
 use crate::outbox::Out;
 use crate::record::AttemptKey;
@@ -93,8 +95,9 @@ impl Coordinator {
         for &attempt in holding {
             held.entry(attempt.job.group).or_default().push(attempt);
         }
-        let gave =
-            |group: &GroupId| self.groups[group].assignments.values().any(|assignment| assignment.worker == from);
+        let gave = |group: &GroupId| {
+            self.groups[group].jobs.assignments().values().any(|assignment| assignment.worker == from)
+        };
         for group in self.active.iter().copied().filter(gave).collect::<Vec<_>>() {
             held.entry(group).or_default();
         }
@@ -138,10 +141,13 @@ impl Coordinator {
             let key = AttemptKey::of(attempt, from);
             let logged = record.and_then(|record| record.attempts.get(&key));
             let over = logged.is_some_and(|logged| logged.finished.is_some());
-            if over || state.decided.contains(member) || live.is_some_and(|live| live.has_outcome(member)) {
+            if over
+                || state.jobs.phase(member) == JobPhase::Decided
+                || live.is_some_and(|live| live.has_outcome(member))
+            {
                 continue;
             }
-            match state.assignments.get_mut(&member) {
+            match state.jobs.assignment_mut(member) {
                 Some(assignment) if assignment.worker == from && assignment.attempt == attempt => {
                     assignment.confirmed = true;
                     assignment.missing_until = None;
@@ -151,9 +157,8 @@ impl Coordinator {
                 Some(_) if logged.is_none() => state.revoke(from, attempt, view, out),
                 Some(_) => {}
                 None => {
-                    state.queue.remove(member);
                     let assignment = Assignment { confirmed: true, ..Assignment::new(now, attempt, from, view) };
-                    state.assignments.insert(member, assignment);
+                    state.jobs.assign(member, assignment);
                 }
             }
         }
@@ -171,7 +176,7 @@ impl Coordinator {
         for &group in &self.active {
             let state = self.groups.get_mut(&group).expect("an active group has a state");
             revoked.extend(state.revoked.extract_if(.., |(worker, _)| *worker == node).map(|(_, attempt)| attempt));
-            if state.assignments.values().any(|assignment| assignment.worker == node) {
+            if state.jobs.assignments().values().any(|assignment| assignment.worker == node) {
                 state.asked.insert(node, now.at);
                 out.send(node, Message::TakeOver { group, epoch: state.claim.epoch });
             }
@@ -208,7 +213,7 @@ impl GroupState {
         let epoch = self.claim.epoch;
         let holding: BTreeSet<AttemptId> = holding.iter().copied().collect();
         let mut again = Vec::new();
-        for (&member, assignment) in &mut self.assignments {
+        for (&member, assignment) in self.jobs.assignments_mut() {
             // Jobs that were offered after the question cannot be in the reply.
             if assignment.worker != from
                 || holding.contains(&assignment.attempt)

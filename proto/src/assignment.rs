@@ -1,0 +1,86 @@
+//! The assignment of a job to a worker, and when the coordinator repeats the offer or gives it up.
+
+use std::time::Duration;
+
+use crate::core_io::Now;
+use crate::id::{AttemptId, NodeId};
+use crate::job::LostReason;
+use crate::time::Timestamp;
+use crate::view::{ADOPTION_GRACE, Presence, View};
+
+/// Time after which an offer without a reply is repeated. This is safe, because a worker recognizes a repeated offer.
+const OFFER_RETRY: Duration = Duration::from_millis(1_000);
+/// Number of offers without a reply after which the jobs are offered to another node.
+const OFFER_TRIES: u32 = 4;
+
+/// A job that was offered to a worker.
+#[derive(Debug, Clone)]
+pub(crate) struct Assignment {
+    pub(crate) attempt: AttemptId,
+    pub(crate) worker: NodeId,
+    pub(crate) since: Timestamp,
+    pub(crate) tries: u32,
+    pub(crate) confirmed: bool,
+    pub(crate) started: bool,
+    /// Version of the worker's last advert before the offer. It does not include this job.
+    pub(crate) version: (u64, u64),
+    /// When to give the attempt up if its end has not arrived.
+    pub(crate) missing_until: Option<Timestamp>,
+}
+
+/// What to do with a job that is assigned to a worker.
+pub(crate) enum Check {
+    Fine,
+    OfferAgain,
+    TakeBack,
+    Lost(LostReason),
+}
+
+impl Assignment {
+    pub(crate) fn new(now: Now, attempt: AttemptId, worker: NodeId, view: &View) -> Self {
+        let version = view.nodes.get(&worker).map_or((0, 0), crate::view::NodeView::version);
+        Self {
+            attempt,
+            worker,
+            since: now.at,
+            tries: 1,
+            confirmed: false,
+            started: false,
+            version,
+            missing_until: None,
+        }
+    }
+
+    /// An attempt that is running according to the log.
+    pub(crate) fn running(now: Now, attempt: AttemptId, worker: NodeId) -> Self {
+        Self {
+            attempt,
+            worker,
+            since: now.at,
+            tries: 0,
+            confirmed: true,
+            started: true,
+            version: (0, 0),
+            missing_until: None,
+        }
+    }
+
+    pub(crate) fn check(&self, now: Now, presence: Presence) -> Check {
+        match presence {
+            Presence::Up => {}
+            _ if !self.started => return Check::TakeBack,
+            Presence::DaemonDown(since) if now.at < since + ADOPTION_GRACE => return Check::Fine,
+            Presence::DaemonDown(_) | Presence::Down => return Check::Lost(LostReason::NodeDown),
+        }
+        if self.missing_until.is_some_and(|until| until <= now.at) {
+            return if self.started { Check::Lost(LostReason::NotFound) } else { Check::TakeBack };
+        }
+        if self.confirmed || now.at < self.since + OFFER_RETRY {
+            Check::Fine
+        } else if self.tries < OFFER_TRIES {
+            Check::OfferAgain
+        } else {
+            Check::TakeBack
+        }
+    }
+}

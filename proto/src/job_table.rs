@@ -1,0 +1,118 @@
+//! The phase of each job of a group at its coordinator, and the transitions between phases.
+//!
+//! ```text
+//!          enqueue          assign             decide            settle
+//! Idle ────────────▶ Queued ──────▶ Assigned ────────▶ Decided ────────▶ Idle
+//!   ▲                                   │
+//!   └───────────────────────────────────┘ release, take_back
+//! ```
+//!
+//! A job can skip phases. For example, a job that is stopped in the queue is never assigned.
+
+use std::collections::BTreeMap;
+
+use crate::assignment::Assignment;
+use crate::id::Member;
+use crate::members::MemberSet;
+
+/// What the coordinator is doing with a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum JobPhase {
+    /// The job has ended, or its record must show what happens next.
+    Idle,
+    /// It waits for a worker.
+    Queued,
+    /// It was offered to a worker, or it runs there.
+    Assigned,
+    /// Its outcome is being written to the log. A remaining assignment is cancelled after that.
+    Decided,
+}
+
+/// The jobs of one group. An array can have a million, so queued and decided jobs are stored as ranges of indices.
+#[derive(Debug, Default)]
+pub(crate) struct JobTable {
+    queued: MemberSet,
+    assignments: BTreeMap<Member, Assignment>,
+    decided: MemberSet,
+    /// The highest number of an attempt that was taken back. The log may not contain such an attempt.
+    used_numbers: BTreeMap<Member, u32>,
+}
+
+impl JobTable {
+    pub(crate) fn new(queued: MemberSet) -> Self {
+        Self { queued, ..Self::default() }
+    }
+
+    pub(crate) fn phase(&self, member: Member) -> JobPhase {
+        if self.decided.contains(member) {
+            JobPhase::Decided
+        } else if self.assignments.contains_key(&member) {
+            JobPhase::Assigned
+        } else if self.queued.contains(member) {
+            JobPhase::Queued
+        } else {
+            JobPhase::Idle
+        }
+    }
+
+    pub(crate) fn queued(&self) -> &MemberSet {
+        &self.queued
+    }
+
+    pub(crate) fn decided(&self) -> &MemberSet {
+        &self.decided
+    }
+
+    pub(crate) fn assignments(&self) -> &BTreeMap<Member, Assignment> {
+        &self.assignments
+    }
+
+    pub(crate) fn assignments_mut(&mut self) -> impl Iterator<Item = (&Member, &mut Assignment)> {
+        self.assignments.iter_mut()
+    }
+
+    pub(crate) fn assignment_mut(&mut self, member: Member) -> Option<&mut Assignment> {
+        self.assignments.get_mut(&member)
+    }
+
+    /// The next attempt of the job must have a higher number than this.
+    pub(crate) fn used_number(&self, member: Member) -> u32 {
+        self.used_numbers.get(&member).copied().unwrap_or(0)
+    }
+
+    /// Queues an idle job. Returns false, and changes nothing, if the job is in another phase.
+    pub(crate) fn enqueue(&mut self, member: Member) -> bool {
+        self.phase(member) == JobPhase::Idle && self.queued.insert(member)
+    }
+
+    pub(crate) fn assign(&mut self, member: Member, assignment: Assignment) {
+        self.queued.remove(member);
+        self.assignments.insert(member, assignment);
+    }
+
+    /// Removes an assignment that the worker has refused, or whose end is in the log.
+    pub(crate) fn release(&mut self, member: Member) {
+        self.assignments.remove(&member);
+    }
+
+    /// Removes an assignment that the worker may still have. The number of its attempt is not used again.
+    pub(crate) fn take_back(&mut self, member: Member) -> Option<Assignment> {
+        let assignment = self.assignments.remove(&member)?;
+        self.used_numbers.insert(member, self.used_number(member).max(assignment.attempt.number));
+        Some(assignment)
+    }
+
+    /// Notes that the job has an outcome. Returns false if it had one before.
+    pub(crate) fn decide(&mut self, member: Member) -> bool {
+        self.queued.remove(member);
+        self.decided.insert(member)
+    }
+
+    /// Forgets a job whose outcome is in the log. Returns an assignment that must be cancelled.
+    pub(crate) fn settle(&mut self, member: Member) -> Option<Assignment> {
+        self.queued.remove(member);
+        self.decided.remove(member);
+        self.used_numbers.remove(&member);
+        self.assignments.remove(&member)
+    }
+}
