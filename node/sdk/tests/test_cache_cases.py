@@ -44,6 +44,7 @@ OPEN = {
     "patches: parameters of an estimator: a parameter that is overridden",
     # The key or attribute is selected at run time, so the whole object counts.
     "code that is found at run time: another class of a registry",
+    "research: timers and context variables: another step is timed",
     "trainers: a configuration with dots: a value that is not used",
     "trainers: earlier calls that fill a store: a word that is not looked up",
     "trainers: one name for many tables: a value of another column",
@@ -58,6 +59,8 @@ OPEN = {
     # The call reads something that has changed. Only running it shows that the result is the same.
     "system: settings with a prefix: an empty one",
     "trainers: plug-ins in a folder: a text among them",
+    # Libraries such as pandas can read the local variables of their caller by name.
+    "research: tidying a script: a local name",
     # Sums of floats depend on the order in memory.
     "lab: numpy: an equal array in another layout",
     # The file was read before the first call, so it is unknown what the property would be now.

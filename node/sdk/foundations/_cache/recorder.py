@@ -7,20 +7,22 @@ from hashlib import sha256
 from json import dumps
 
 from .. import _console, _context
+from .code import library_settings
 from .effects import file_effects, object_effects, replay
 from .effects.namespaces import Namespaces
 from .effects.process_state import ProcessState
 from .effects.registrations import Registrations
 from .hashing.object_graph import UnhashableError
 from .storage import container, daemon, entry_files, hit_counter, writer
-from .tracing import executed_code, native_reads, random_generators, untraced
+from .tracing import executed_code, native_reads, package_imports, random_generators, untraced
 from .tracing.collected_inputs import (
     ChangedDuringCallError,
     collect_inputs,
     collect_inputs_in_result,
+    source_path,
     written_paths,
 )
-from .tracing.inputs import bool_digest, digest_input
+from .tracing.inputs import bool_digest, digest_input, find_code_digest, settings_digest
 from .tracing.memoized_values import MemoizedValues
 from .tracing.trace import is_only_call
 
@@ -68,6 +70,7 @@ class CallRecorder:
         self._namespaces = Namespaces()
         self._registrations = Registrations(self._namespaces.owners())
         self._process_state = ProcessState()
+        self._settings = {name: settings_digest(name) for name in library_settings.SETTERS.keys() - key.packages}
         self._memoized_values = MemoizedValues(key, self._key_builder.project)
 
     def store(
@@ -146,7 +149,7 @@ class CallRecorder:
         states = random_generators.read_states()
         # A generator that the call has imported had no seed before it.
         unseeded = states.keys() - trace.random_states.keys()
-        used = random_generators.used_generators(trace.random_states, states)
+        used = random_generators.used_generators(trace, states)
         found: Dict[Input, bytes] = {}
         for name in used:
             if trace.seeded_generators.get(name):
@@ -207,11 +210,25 @@ class CallRecorder:
         memoized = self._memoized_values.inputs(trace)
         trace.dynamic_code |= executed_code.not_in_key(trace.executed_code, self.key.code_objects)
         trace.dynamic_code |= executed_code.omitted_methods(trace, self.key)
+        self._add_packages(trace)
+        settings = {("setting", name): self._settings[name] for name in trace.packages.intersection(self._settings)}
+        inputs.update(self._without_known(settings))
         for name, digest in collect_inputs(trace, project, counted_paths, self.key.packages).items():
             if name not in self.key.inputs:
                 inputs[name] = self._digest(name) if digest is None else digest
         inputs.update(self._without_known(memoized))
         return inputs
+
+    def _add_packages(self, trace: Trace) -> None:
+        """Adds the packages of code that was found at run time, and what packages import without declaring it."""
+        files = [source_path(path) for path, _ in trace.imported_files]
+        modules = None
+        while modules != trace.imported_modules:
+            modules = set(trace.imported_modules)
+            for name in [*trace.dynamic_code, *((module, "") for module in modules)]:
+                code_digest = find_code_digest(*name)
+                trace.packages.update(code_digest.packages if code_digest else ())
+            package_imports.add_imports(trace, self.key.packages, files)
 
     def _argument_files(self, trace: Trace, has_native_reads: bool) -> Dict[Input, bytes]:
         """Returns the paths among the arguments whose whole content counts."""

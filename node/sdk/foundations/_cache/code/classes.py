@@ -119,6 +119,9 @@ def _add_metadata(cls: Any, child_names: List[str], children: List[Any], travers
         namespace = vars(sys.modules.get(cls.__module__, types))
         child_names.append("")
         children.append(annotations_node(vars(cls).get("__annotations__"), namespace, traversal))
+    if "order" in traversal.metadata:
+        child_names.append("")
+        children.append(" ".join(name for name in vars(cls) if not name.startswith("__")))
     if "source" in traversal.metadata:
         child_names.append("'s text")
         children.append(source_text(cls))

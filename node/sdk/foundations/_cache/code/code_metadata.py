@@ -4,8 +4,8 @@ Type hints, docstrings, the source text and the list of subclasses usually have 
 if the program reads them. A traversal of code starts without metadata. If it finds code that reads some, it is
 repeated.
 
-There are these kinds: ``hints``, ``docs``, ``source``, ``subclasses``, ``layout`` (how an array lies in memory) and
-``types`` (the class of an enum member, and through it all other members).
+There are these kinds: ``hints``, ``docs``, ``source``, ``subclasses``, ``layout`` (how an array lies in memory),
+``order`` (of attributes) and ``types`` (the class of an enum member, and through it all other members).
 """
 
 from __future__ import annotations
@@ -28,6 +28,8 @@ _BY_IDENTIFIER = {
     "__doc__": "docs",
     "getdoc": "docs",
     **dict.fromkeys("getsource getsourcelines getcomments getline getlines".split(), "source"),
+    "vars": "order",
+    "__dict__": "order",
     "__subclasses__": "subclasses",
     **dict.fromkeys("flags strides writeable".split(), "layout"),
 }

@@ -9,6 +9,7 @@ import codecs
 import copyreg
 import sys
 import types
+from functools import lru_cache
 from itertools import chain
 
 from ..files import File
@@ -56,7 +57,24 @@ def _describe_numba_function(dispatcher: Any, traversal: Traversal) -> Node:
     if not getattr(dispatcher, "_can_compile", True):
         # The program has declared the signatures. Otherwise, they only say which calls there were so far.
         options["signatures"] = repr(dispatcher.nopython_signatures)
-    return Node(b"numba", [dispatcher.py_func, options], child_names=["", ""])
+    return Node(b"numba", [dispatcher.py_func, options, _numba_overloads(traversal)], child_names=["", "", ""])
+
+
+def _numba_overloads(traversal: Traversal) -> Node:
+    """Describes what the project has registered with `numba.extending.overload`. Compiled code may call any of it."""
+    registry = getattr(sys.modules.get("numba.core.typing.templates"), "builtin_registry", None)
+    if registry is None:
+        return Node(b"overloads")
+    overloads = _project_overloads(registry, len(registry.functions))
+    if traversal.is_watching:
+        traversal.watcher.watch_condition(lambda: _project_overloads(registry, len(registry.functions)) == overloads)
+    return Node(b"overloads", overloads)
+
+
+@lru_cache(maxsize=1)
+def _project_overloads(registry: Any, length: int) -> List[Any]:
+    functions = [getattr(template, "_overload_func", None) for template in registry.functions]
+    return [function for function in filter(_is_function, functions) if function.__module__ and is_of_project(function)]
 
 
 def _describe_numba_ufunc(function: Any, traversal: Traversal) -> Node:
@@ -64,12 +82,13 @@ def _describe_numba_ufunc(function: Any, traversal: Traversal) -> Node:
     dispatcher = getattr(function, "_dispatcher", None) or function.gufunc_builder
     declared_types = function.types if getattr(function, "_frozen", False) else None
     options = repr((declared_types, getattr(dispatcher, "signature", None), getattr(dispatcher, "targetoptions", None)))
-    return Node(b"numba universal", [dispatcher.py_func, options], child_names=["", ""])
+    children = [dispatcher.py_func, options, _numba_overloads(traversal)]
+    return Node(b"numba universal", children, child_names=["", "", ""])
 
 
 def _describe_numba_class(class_type: Any, traversal: Traversal) -> Node:
     """Describes the fields of a `jitclass`. Its methods are in its base class."""
-    return Node(b"numba class", [repr(class_type.struct)])
+    return Node(b"numba class", [repr(class_type.struct), _numba_overloads(traversal)])
 
 
 def pydantic_decorators(cls: Any) -> List[Any]:
@@ -103,6 +122,18 @@ def _describe_lazy_frame(frame: Any, traversal: Traversal) -> Node:
     return Node(b"lazy frame", [frame.__getstate__(), files], child_names=["", ""])
 
 
+def _describe_numpy_archive(archive: Any, traversal: Traversal) -> Node:
+    """Describes an open ``.npz`` file. Its checksums count too, because the path may lead to a newer file by now."""
+    traversal.packages.add("numpy")
+    opened = archive.zip
+    if opened is None or not isinstance(opened.filename, str):
+        raise UnhashableError("is an archive that is closed or has no file. Pass its arrays instead.")
+    if traversal.is_watching:
+        traversal.watcher.watch_condition(lambda: archive.zip is opened)
+    members = repr([(member.filename, member.CRC, member.file_size) for member in opened.infolist()])
+    return Node(b"archive", [File(opened.filename), members, archive.allow_pickle], child_names=["", "", ""])
+
+
 def _describe_joblib_function(memorized: Any, traversal: Traversal) -> Node:
     return Node(b"memorized", [memorized.func], child_names=[""])
 
@@ -114,6 +145,7 @@ BY_NAME: Dict[Any, Any] = {
     ("numba", "DUFunc"): _describe_numba_ufunc,
     ("numba", "GUFunc"): _describe_numba_ufunc,
     ("numba", "ClassType"): _describe_numba_class,
+    ("numpy", "NpzFile"): _describe_numpy_archive,
     ("pydantic", "TypeAdapter"): _describe_type_adapter,
     ("pydantic", "ValidateCallWrapper"): _describe_validated_function,
     ("joblib", "MemorizedFunc"): _describe_joblib_function,

@@ -9,7 +9,9 @@ The names of the settings are stored in cache entries.
 from __future__ import annotations
 
 import io
+import os
 import sys
+from functools import lru_cache
 
 from ..tracing import untraced
 
@@ -28,6 +30,13 @@ _TORCH_FUNCTIONS = (
     ("are_deterministic_algorithms_enabled", "use_deterministic_algorithms"),
     ("get_default_device", "set_default_device"),
 )
+# By library: what the source of a project contains if it changes the settings.
+SETTERS = {
+    "numpy": frozenset(("seterr", "errstate")),
+    "pandas": frozenset(("set_option", "option_context", ".options.")),
+    "sklearn": frozenset(("set_config", "config_context")),
+    "torch": frozenset(("no_grad", "inference_mode", *(setter for _, setter in _TORCH_FUNCTIONS))),
+}
 _DECIMAL_ATTRIBUTES = ("prec", "rounding", "Emin", "Emax", "capitals", "clamp")
 _CSV_DIALECT_ATTRIBUTES = (
     "delimiter",
@@ -82,6 +91,18 @@ def _write_pandas(pandas: Any, settings: Any) -> None:
     for name, value in settings.items():
         if name in current and current[name] != value:
             pandas.set_option(name, value)
+
+
+def _read_polars_display(config: Any) -> Any:
+    # polars stores most settings in environment variables. `Config.state` takes longer than a whole cache hit.
+    variables = os.environ._data  # type: ignore[attr-defined]
+    values = [variables.get(name) for name in _polars_display_variables(config)]
+    return values + [get() for get in config._POLARS_CFG_DIRECT_VARS.values()]
+
+
+@lru_cache(maxsize=1)
+def _polars_display_variables(config: Any) -> List[bytes]:
+    return sorted(name.encode() for name in config._POLARS_CFG_ENV_VARS if "_FMT_" in name or "_TABLE_" in name)
 
 
 def _read_decimal(decimal: Any) -> Any:
@@ -220,6 +241,7 @@ _SETTINGS: Dict[str, Tuple[str, Reader, Writer]] = {
 _READ_ONLY_SETTINGS: Dict[str, Tuple[str, Reader]] = {
     "pandas": ("pandas", lambda pandas: _pandas_sections(pandas, False)),
     "pandas display": ("pandas", lambda pandas: _pandas_sections(pandas, True)),
+    "polars display": ("polars.config", _read_polars_display),
     "program arguments": ("sys", lambda sys: sys.argv[1:]),
     "time zone": ("time", lambda time: (untraced.variable("TZ"), time.timezone, time.tzname)),
     "warnings": (
@@ -273,7 +295,7 @@ def used_by(packages: Iterable[str], identifiers: Set[str]) -> Set[str]:
     names = package_names & _SETTINGS.keys()
     names |= {_BY_IDENTIFIER[identifier] for identifier in identifiers.intersection(_BY_IDENTIFIER)}
     if not identifiers.isdisjoint(_TEXT_FUNCTIONS):
-        names.update(name + " display" for name in package_names.intersection(("numpy", "pandas")))
+        names.update(name + " display" for name in package_names.intersection(("numpy", "pandas", "polars")))
     if any(identifier.endswith("Warning") for identifier in identifiers):
         names.add("warnings")
     if "level" in identifiers and not identifiers.isdisjoint(("getLogger", "Logger")):

@@ -53,6 +53,11 @@ def _cells() -> Sequence[str]:
 
 @functools.lru_cache(maxsize=4096)
 def _read(path: str, stamp: Any) -> str:
+    return read(path)
+
+
+def read(path: str) -> str:
+    """Returns the text of a source file, or nothing if it cannot be read."""
     try:
         with pause_tracing(), open(path, encoding="utf-8-sig", errors="replace") as file:
             return file.read()

@@ -184,8 +184,12 @@ def _is_slot(value: Any, name: str) -> bool:
 
 def names_in_queries(function: Any) -> Set[Chain]:
     """Returns the globals that pandas reads because a string contains them: ``frame.query("price > @LIMIT")``."""
-    names = {name for text in bytecode.strings(function.__code__) for name in _QUERY_VARIABLE.findall(text)}
-    return {(name,) for name in names if name in function.__globals__}
+    return {(name,) for name in query_variables(function.__code__) if name in function.__globals__}
+
+
+def query_variables(code: types.CodeType) -> Set[str]:
+    """Returns the names that follow an ``@`` in the strings of a code object."""
+    return {name for text in bytecode.strings(code) for name in _QUERY_VARIABLE.findall(text)}
 
 
 def add_dynamic_names(child_names: List[str], children: List[Any], function: Any, reads: bytecode.Reads) -> None:
@@ -321,7 +325,7 @@ def _extension_node(path: str) -> Node:
 _module_digests: Dict[int, CodeDigest] = {}
 
 
-def digest_module(module: Any) -> bytes:
+def digest_module(module: Any) -> CodeDigest:
     """Returns the digest of everything in a module, without its submodules.
 
     :raises UnhashableError: an object in the module has no content.
@@ -331,4 +335,4 @@ def digest_module(module: Any) -> bytes:
         cached = _module_digests[id(module)] = compute_code_digest(
             module, lambda traversal: describe_module(module, traversal, has_submodules=False), module.__name__
         )
-    return cached.digest
+    return cached

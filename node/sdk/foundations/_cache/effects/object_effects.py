@@ -149,8 +149,8 @@ def _changes_in_globals(before: CodeDigest, after: Optional[CodeDigest], namespa
         try:
             effects.append((OBJECT, value, *object_state.read(value)))
         except Exception:
-            # The object cannot be changed in place. `itertools.count` is an example. The names get a copy of it
-            # instead.
+            # The object cannot be changed in place. An `itertools.count` of floats is an example. The names get a copy
+            # of it instead.
             effects += [
                 (NAME, owner, name, copied) for copied in _copy(value) for owner, name in namespaces.names_of(value)
             ]

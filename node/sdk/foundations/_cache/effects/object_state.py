@@ -9,6 +9,7 @@ from __future__ import annotations
 import copyreg
 import functools
 from collections import OrderedDict, deque
+from itertools import islice
 
 from ..code import packages
 
@@ -29,9 +30,10 @@ _WHOLE_TYPES: Dict[Any, Accessors] = {
     ("_io", "_IOBase"): (lambda file: _read_position(file), lambda file, content: _write_position(file, content)),
     ("numpy", "ndarray"): (lambda array: array.view(), lambda array, content: _write_array(array, content)),
     ("numpy", "Generator"): (
-        lambda generator: generator.bit_generator.state,
-        lambda generator, content: setattr(generator.bit_generator, "state", content),
+        lambda generator: (generator.bit_generator.state, _spawned_children(generator)),
+        lambda generator, content: _write_generator(generator, *content),
     ),
+    ("itertools", "count"): (lambda count: _read_count(count), lambda count, content: _write_count(count, *content)),
     **dict.fromkeys(
         (("builtins", "ContextVar"), ("_contextvars", "ContextVar")),
         (lambda variable: variable.get(), lambda variable, content: variable.set(content)),
@@ -63,6 +65,31 @@ def _read_position(file: Any) -> Any:
 
 def _write_position(file: Any, position: Any) -> None:
     file.close() if position is None else file.seek(position)
+
+
+def _spawned_children(generator: Any) -> int:
+    return getattr(getattr(generator.bit_generator, "seed_seq", None), "n_children_spawned", 0)
+
+
+def _write_generator(generator: Any, state: Any, children: int) -> None:
+    generator.bit_generator.state = state
+    missing = children - _spawned_children(generator)
+    if missing > 0:
+        # The number of children is read-only.
+        generator.bit_generator.seed_seq.spawn(missing)
+
+
+def _read_count(count: Any) -> Tuple[int, int]:
+    """Returns the next number and the step of a counter of integers. Only its text shows them in all Pythons."""
+    number, _, step = repr(count).partition("(")[2][:-1].partition(",")
+    try:
+        return int(number), int(step or 1)
+    except ValueError:
+        raise UnreadableStateError("count") from None
+
+
+def _write_count(count: Any, number: int, step: int) -> None:
+    deque(islice(count, (number - _read_count(count)[0]) // (step or 1)), maxlen=0)
 
 
 def _write_array(array: Any, content: Any) -> None:

@@ -162,14 +162,14 @@ def describe_object(value: Any, traversal: Traversal) -> Node:
     is_watched_as_whole = False
     if traversal.is_watching and not is_constant(cls):
         is_watched_as_whole = _watch_object(value, traversal)
-    children: List[Any] = [
-        cls,
-        constructor,
-        tuple(arguments),
-        _state_node(_without_cached_properties(cls, state)),
-        elements,
-    ]
+    counted_state = _without_cached_properties(cls, state)
+    children: List[Any] = [cls, constructor, tuple(arguments), _state_node(counted_state), elements]
     child_names = ["", "", "", "", ""]
+    content = b"object"
+    # The text of a namespace shows the order of its attributes.
+    has_order = "order" in traversal.metadata or cls.__name__ in ("Namespace", "SimpleNamespace")
+    if has_order and type(counted_state) is dict:
+        content += " ".join(map(str, counted_state)).encode("utf-8", "surrogatepass")
     unpickled = _unpickled_attributes(value, state, traversal)
     if unpickled:
         children.append(attributes_node(unpickled))
@@ -177,7 +177,7 @@ def describe_object(value: Any, traversal: Traversal) -> Node:
     if items is not None:
         children.append(_items_node(b"items", items))
         child_names.append("")
-    node = Node(b"object", children, child_names=child_names)
+    node = Node(content, children, child_names=child_names)
     node.watches_children = not is_watched_as_whole
     return node
 

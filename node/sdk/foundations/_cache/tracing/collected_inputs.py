@@ -66,7 +66,7 @@ def collect_inputs(
         if not _is_within(path, counted_paths):
             _add_file(inputs, path, project.relative(path, is_relative), stamp, trace)
     for path, is_relative in sorted(trace.imported_files):
-        source = _source_path(path)
+        source = source_path(path)
         if os.path.exists(source):
             inputs[("source", *project.relative(source, is_relative))] = None
     for path, (is_relative, kind) in sorted(trace.checked_paths.items()):
@@ -97,7 +97,7 @@ def collect_inputs(
         inputs["module", module] = None
     for module, name in sorted(trace.dynamic_code):
         inputs["module", module, name] = None
-    inputs.update(dict.fromkeys(trace.inherited_inputs))
+    inputs.update(dict.fromkeys(trace.direct_inputs))
     inputs.update({("origin", name): None for name in trace.searched_modules})
     return inputs
 
@@ -161,7 +161,7 @@ def _add_variables(inputs: Any, trace: Trace) -> None:
             inputs[("env", *details)] = variable_digest(value, default)
 
 
-def _source_path(path: str) -> str:
+def source_path(path: str) -> str:
     """Returns the path of the source for a compiled Python file."""
     if path.endswith(".py"):
         return path

@@ -22,6 +22,9 @@ In this list, a file is a pair of ``base, name``. See `ProjectPaths.relative`.
 - ``module, module`` or ``module, module, name``: code that was found at run time
 - ``origin, module``: the package that a module comes from
 - ``package, *names``: the versions of packages
+- ``distribution, name``: the version that `importlib.metadata` reports. An empty name means all distributions.
+- ``entry points, group``: the entry points that `importlib.metadata` reports. An empty name means all groups.
+- ``setting, package``: the settings of a library that was found at run time
 - ``env, variable`` or ``env, variable, default``: an environment variable
 - ``variables, prefix``: all environment variables with a prefix
 - ``random, module``: the state of a random generator
@@ -35,10 +38,11 @@ from __future__ import annotations
 
 import os
 import sys
+from functools import lru_cache
 from hashlib import sha256
 from json import dumps
 
-from ..code import packages, syntax_trees
+from ..code import library_settings, packages, project_sources, syntax_trees
 from ..hashing.file_contents import content_digest
 from . import random_generators, untraced
 from .memoized_values import CACHED_PROPERTY, LRU_CACHE, digest_cached_property, digest_lru_cache
@@ -47,6 +51,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Dict, Iterable, List, Optional, Tuple
 
+    from ..code.code_digest import CodeDigest
     from .project_paths import ProjectPaths
     from .trace import Trace
 
@@ -81,8 +86,10 @@ def digest_input(name: Input, project: ProjectPaths, key: Any) -> bytes:
         return random_generators.digest_of(random_generators.read_state(name[1]))
     if kind == "seeded":
         return bool_digest(random_generators.is_seeded(name[1]))
-    if kind == "package":
-        return sha256(repr(packages.versions(name[1:])).encode()).digest()
+    if kind in ("package", "distribution", "entry points"):
+        return _installation_digest(*name)
+    if kind == "setting":
+        return settings_digest(name[1])
     if kind == LRU_CACHE:
         return digest_lru_cache(name[1], name[2], name[3:])
     if kind == CACHED_PROPERTY:
@@ -96,7 +103,8 @@ def digest_input(name: Input, project: ProjectPaths, key: Any) -> bytes:
     if kind == "directory":
         return directory_name_digest()
     if kind == "module":
-        return _code_digest(name[1], name[2] if len(name) > 2 else "")
+        code_digest = find_code_digest(*name[1:])
+        return b"nothing" if code_digest is None else code_digest.digest
     if kind == "times":
         return time_order_digest([project.absolute(*file) for file in zip(name[1::2], name[2::2])])
     path = project.absolute(name[1], name[2])
@@ -191,8 +199,39 @@ def names_digest(names: List[str], ignored: Tuple[str, ...]) -> bytes:
     return sha256(dumps(counted).encode("utf-8", "surrogatepass")).digest()
 
 
-def _code_digest(module_name: str, name: str) -> bytes:
-    """Returns the digest of a function or class in a module, or of the whole module."""
+@lru_cache(maxsize=None)
+def _installation_digest(kind: str, *names: str) -> bytes:
+    """Returns the digest of something that is installed. It is read once per process, like the versions in keys."""
+    found: Any
+    if kind == "package":
+        found = packages.versions(names)
+    else:
+        from importlib.metadata import distributions
+
+        if kind == "distribution":
+            found = sorted({repr((one.metadata["Name"], one.version)) for one in distributions(name=names[0] or None)})
+        else:
+            points = (point for one in distributions() for point in one.entry_points)
+            found = sorted({(one.group, one.name, one.value) for one in points if names[0] in ("", one.group)})
+    return sha256(repr(found).encode()).digest()
+
+
+def settings_digest(package: str) -> bytes:
+    """Returns the digest of the settings of a library in `library_settings.SETTERS`, if the project changes them.
+
+    Otherwise, the digest would depend on whether an earlier call has computed and has imported the library.
+    """
+    is_set = package in sys.modules and _names_setter(package, project_sources.revision())
+    return sha256(repr(library_settings.read(package) if is_set else None).encode()).digest()
+
+
+@lru_cache(maxsize=16)
+def _names_setter(package: str, revision: Any) -> bool:
+    return any(name in text for _, text in project_sources.texts() for name in library_settings.SETTERS[package])
+
+
+def find_code_digest(module_name: str, name: str = "") -> Optional[CodeDigest]:
+    """Returns the digest of a global in a module, or of the whole module. Returns None if it does not exist."""
     from importlib import import_module
 
     from ..code.code_digest import digest_code
@@ -203,14 +242,14 @@ def _code_digest(module_name: str, name: str) -> bytes:
         for attribute in name.split(".") if name else ():
             code = getattr(code, attribute)
     except Exception:
-        return b"nothing"
-    return digest_module(code) if not name else digest_code(code).digest
+        return None
+    return digest_module(code) if not name else digest_code(code)
 
 
 def to_part(name: Input) -> Tuple[str, str]:
     """Returns the kind and the name under which `fnode cache why` shows an input."""
     kind = _DISPLAYED_KINDS.get(name[0], name[0])
-    if name[0] in ("path", "env", "variables", "package", "random", "seeded", "origin"):
+    if len(name) == 2 or name[0] in ("path", "env", "package"):
         return kind, name[1]
     if len(name) == 1:
         return kind, ""
@@ -243,8 +282,10 @@ def _add_to_trace(name: Input, project: ProjectPaths, paths: Dict[str, List[str]
         trace.imported_modules.add(name[1])
     elif kind == "path":
         trace.record_read(paths[name[1]][int(name[2])], False)
-    elif kind in (LRU_CACHE, "seeded"):
-        trace.inherited_inputs.add(name)
+    elif kind in (LRU_CACHE, "seeded", "distribution", "entry points"):
+        trace.direct_inputs.add(name)
+    elif kind == "random":
+        random_generators.record_use(name[1], trace)
     elif kind == "package":
         trace.packages.add(name[1])
     elif kind == "origin":

@@ -8,6 +8,7 @@ unnecessary computation, but never an outdated result.
 from __future__ import annotations
 
 import os
+import re
 import sys
 
 from ..code import packages
@@ -37,6 +38,13 @@ _VARIABLES_MAX = 1000
 _SEARCHED_FILES_MAX = 100
 # Characters that are rare in file names. Strings with one of them are usually texts or patterns.
 _NOT_IN_NAMES = frozenset("\0\n\t{}%<>|*?\"'")
+# A file as a table in SQL: `read_csv('a.csv')` or `FROM 'a.csv'`.
+_SQL_PATH = re.compile(r"(?:\bread_\w+\s*\(|\bfrom\s|\bjoin\s)\s*'([^'\n]+)'", re.IGNORECASE)
+
+
+def paths_in_sql(query: str) -> List[str]:
+    """Returns the files that a query of polars or DuckDB reads as tables."""
+    return _SQL_PATH.findall(query)
 
 
 def packages_with_native_reads(package_names: Iterable[str]) -> FrozenSet[str]:
@@ -135,6 +143,7 @@ def find_named_files(strings: Iterable[str], key: CallKey, project: ProjectPaths
 
     A path can consist of several strings: ``ROOT / "data" / "a.csv"``.
     """
+    strings = [name for text in strings for name in (text, *paths_in_sql(text))]
     names = {text for text in strings if 0 < len(text) < _NAME_LENGTH_MAX and "\0" not in text and "\n" not in text}
     sorted_names = sorted(names)[:_STRINGS_MAX]
     argument_paths = [path for paths in key.paths.values() for path in paths]

@@ -19,10 +19,11 @@ from .trace import recording_traces
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Callable, Dict, Set, Tuple
+    from typing import Any, Callable, Dict, Optional, Set, Tuple
 
     from ..hashing.object_graph import Node
     from ..hashing.traversal import Traversal
+    from .trace import Trace
 
 # Functions that seed a generator. A program that calls one of them wants to get the same numbers again.
 _SEED_FUNCTIONS = frozenset(
@@ -39,8 +40,12 @@ _GENERATORS: Dict[str, Tuple[Callable[[Any], Any], Callable[[Any, Any], Any]]] =
     ),
 }
 # Functions that change the state of a generator: the generator, and whether the new state does not depend on the old
-# one.
+# one. None means that the function only reads the state.
 _STATE_FUNCTIONS = {
+    ("random", "getstate"): ("random", None),
+    ("numpy.random", "get_state"): ("numpy.random", None),
+    ("torch", "get_rng_state"): ("torch.random", None),
+    ("torch.random", "get_rng_state"): ("torch.random", None),
     ("random", "seed"): ("random", True),
     ("random", "setstate"): ("random", False),
     ("numpy.random", "seed"): ("numpy.random", True),
@@ -64,7 +69,8 @@ def _to_torch_state(state: bytes) -> Any:
 
 def read_states() -> Dict[str, Any]:
     """Returns the states of all generators whose modules are loaded."""
-    return {name: read(sys.modules[name]) for name, (read, _) in _GENERATORS.items() if name in sys.modules}
+    with pause_tracing():
+        return {name: read(sys.modules[name]) for name, (read, _) in _GENERATORS.items() if name in sys.modules}
 
 
 def read_state(name: str) -> Any:
@@ -72,7 +78,8 @@ def read_state(name: str) -> Any:
     from importlib import import_module
 
     try:
-        return _GENERATORS[name][0](import_module(name))
+        with pause_tracing():
+            return _GENERATORS[name][0](import_module(name))
     except ImportError:
         return None
 
@@ -82,9 +89,11 @@ def digest_of(state: Any) -> bytes:
     return sha256(repr(state).encode()).digest()
 
 
-def used_generators(before: Dict[str, Any], after: Dict[str, Any]) -> Set[str]:
-    """Returns the generators that have another state after the call."""
-    return {name for name, state in after.items() if name in before and before[name] != state}
+def used_generators(trace: Trace, after: Dict[str, Any]) -> Set[str]:
+    """Returns the generators that the call has used or read. `after` contains their states after the call."""
+    read = trace.used_generators.union(name for name, count in trace.saved_states.items() if count)
+    before = trace.random_states
+    return {name for name, state in after.items() if name in before and (name in read or before[name] != state)}
 
 
 def restore(name: str, state: Any) -> None:
@@ -127,14 +136,17 @@ def _load_numpy_generator() -> None:
 class StateFunction:
     """Replaces one of `_STATE_FUNCTIONS` while a cached function runs, and records when it is called."""
 
-    def __init__(self, function: Any, generator: str, is_independent: bool) -> None:
+    def __init__(self, function: Any, generator: str, is_independent: Optional[bool]) -> None:
         self._function = function
         self._generator = generator
         self._is_independent = is_independent
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        # Without arguments, the function selects a random state.
-        if args or kwargs:
+        if self._is_independent is None:
+            for trace in recording_traces():
+                trace.saved_states[self._generator] = trace.saved_states.get(self._generator, 0) + 1
+        elif args or kwargs:
+            # Without arguments, the function selects a random state.
             record_seeding(self._generator, self._is_independent)
         return self._function(*args, **kwargs)
 
@@ -149,6 +161,12 @@ class StateFunction:
         return describe(self._function, traversal)
 
 
+def record_use(generator: str, trace: Trace) -> None:
+    """Records that a call has drawn numbers. Those that follow from a seed of the call itself do not count."""
+    if not trace.seeded_generators.get(generator):
+        trace.used_generators.add(generator)
+
+
 def record_seeding(generator: str, is_independent: bool) -> None:
     """Records that a generator gets a new state.
 
@@ -157,6 +175,9 @@ def record_seeding(generator: str, is_independent: bool) -> None:
     """
     for trace in recording_traces():
         if not is_independent:
+            if trace.random_states.get(generator) != read_state(generator):
+                record_use(generator, trace)
+            trace.saved_states[generator] = max(0, trace.saved_states.get(generator, 0) - 1)
             trace.seeded_generators[generator] = False
         elif generator not in trace.seeded_generators:
             is_unused = trace.random_states.get(generator) == read_state(generator)

@@ -85,14 +85,18 @@ class Trace:
         self.packages: Set[str] = set()
         # Functions of the project that ran. Empty before Python 3.12.
         self.executed_code: Set[CodeType] = set()
-        # Inputs of a nested cached call that need no conversion, such as results in a `functools.lru_cache`.
-        self.inherited_inputs: Set[Tuple[str, ...]] = set()
+        # Inputs that need no conversion, such as results in a `functools.lru_cache` that a nested call has used.
+        self.direct_inputs: Set[Tuple[str, ...]] = set()
 
         # The states of the random generators before the call.
         self.random_states: Dict[str, Any] = {}
         # Random generators that the call has seeded. True means that it did so before it used them, so that their state
         # before the call does not count.
         self.seeded_generators: Dict[str, bool] = {}
+        # Generators that the call has used, even if it has restored their state afterwards.
+        self.used_generators: Set[str] = set()
+        # By generator: how many states the call has read and not restored. They may be part of the result.
+        self.saved_states: Dict[str, int] = {}
 
         # The earliest time at which a cached result that the call has used expires.
         self.expires_unix_ms: Optional[int] = None
@@ -103,9 +107,10 @@ class Trace:
         self._is_forked = False
 
     def __enter__(self) -> Trace:
-        from . import audit_hook, executed_code, random_generators
+        from . import audit_hook, executed_code, library_hooks, random_generators
 
         audit_hook.install()
+        library_hooks.install()
         executed_code.restart()
         thread = threading.get_ident()
         self._was_paused = thread in paused_threads
