@@ -151,6 +151,11 @@ class Scripts(WithDaemon):
             ("", 0),
             ("import sys; sys.exit()", 0),
             ("import sys; sys.exit(3)", 3),
+            ("raise SystemExit(3)", 3),
+            ("raise SystemExit", 0),
+            ("def main(): raise SystemExit('why')\nmain()", 1),
+            ("try: raise SystemExit(3)\nexcept BaseException: pass", 0),
+            ("try: exec('raise SystemExit(3)', {})\nexcept SystemExit: pass", 0),
             ("exit(4)", 4),
             ("quit()", 0),
             ("import sys; sys.exit('why')", 1),
@@ -166,6 +171,14 @@ class Scripts(WithDaemon):
                 os.remove(self.track)
             done = self.script("import foundations\n" + text)
             self.assertEqual((done.returncode, self.values("x")), (code, [code]), text + done.stderr)
+
+    def test_raising_system_exit_gives_the_same_cache_key_as_in_a_submitted_job(self):
+        text = (
+            "from foundations._cache.code.code_digest import digest_code\n"
+            "def stop(): raise SystemExit(len(globals()))\nprint(digest_code(stop).digest.hex())\n"
+        )
+        by_hand, submitted = self.script(text), self.script(text, FNODE_JOB_ID="j", FNODE_TRACK=None)
+        self.assertEqual((by_hand.returncode, by_hand.stdout), (0, submitted.stdout))
 
     def test_an_uncaught_exception_is_stored_and_printed(self):
         done = self.script("import foundations\ndef fail():\n    raise ValueError('what ü')\nfail()\n")

@@ -1,6 +1,7 @@
 """Finds out how a Python program ends. Python does not pass the exception or the exit code to `atexit` functions.
 
 An exit code is known if the program ends normally, by an uncaught exception, or by `sys.exit`, `exit` or `quit`.
+It is also known after ``raise SystemExit`` in a script that does not use this class in another way.
 """
 
 from __future__ import annotations
@@ -46,6 +47,21 @@ def watch_exit_code() -> None:
     for name in ("exit", "quit"):
         if hasattr(builtins, name):
             setattr(builtins, name, _exit)
+    script = getattr(sys.modules.get("__main__"), "__dict__", {})
+    if _only_raises_system_exit(script.get("__file__") or ""):
+        script.setdefault("SystemExit", _Exit)
+
+
+def _only_raises_system_exit(path: str) -> bool:
+    """Whether a script can get a subclass in the place of `SystemExit`. With `except`, it would catch too little."""
+    if not os.path.isfile(path):
+        return False
+    try:
+        with open(path, "rb") as file:
+            source = file.read()
+    except OSError:
+        return False
+    return 0 < source.count(b"raise SystemExit") == source.count(b"SystemExit")
 
 
 def exit_code() -> int:

@@ -254,12 +254,17 @@ def _package_node(module: str, package: str, traversal: Traversal, function_name
     )
 
 
+def _is_added_to_script(name: str, value: Any) -> bool:
+    """Returns whether `_process/exit_status.py` has added a global. A submitted job lacks it, but has the same keys."""
+    return name == "SystemExit" and packages.of_module(getattr(value, "__module__", None)) == packages.OWN
+
+
 def read_global(function: Any, name: str, traversal: Traversal) -> Any:
     """Returns the value of a global or built-in name in a function, or `MISSING`."""
     if name in _LOCATION_ATTRIBUTES:
         return Node(b"place")
     value = _read(function.__globals__, name, traversal)
-    if value is not MISSING:
+    if value is not MISSING and not _is_added_to_script(name, value):
         return value
     builtins = function.__globals__.get("__builtins__")
     if isinstance(builtins, types.ModuleType):
@@ -308,6 +313,7 @@ def describe_module(module: Any, traversal: Traversal, has_submodules: bool = Tr
     if traversal.is_watching:
         traversal.watcher.watch_mapping(vars(module))
     names = sorted(name for name in vars(module) if not (name.startswith("__") and name.endswith("__")))
+    names = [name for name in names if not _is_added_to_script(name, vars(module)[name])]
     if not has_submodules:
         # A submodule appears here only after something has imported it.
         names = [name for name in names if getattr(vars(module)[name], "__name__", "") != module.__name__ + "." + name]
