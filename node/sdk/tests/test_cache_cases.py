@@ -61,11 +61,16 @@ OPEN = {
     "trainers: plug-ins in a folder: a text among them",
     # Libraries such as pandas can read the local variables of their caller by name.
     "research: tidying a script: a local name",
+    # The function calls `str`, and the text of a namespace would show the order.
+    "objects: a namespace in another order",
     # Sums of floats depend on the order in memory.
     "lab: numpy: an equal array in another layout",
     # The file was read before the first call, so it is unknown what the property would be now.
     "python: cached_property that read a file before: it was not read before",
 }
+if sys.version_info < (3, 9):
+    # `Path.glob` has no audit event, so all names in the directories count.
+    OPEN.add("research: a folder of images: a note among the images")
 if sys.version_info >= (3, 12):
     # Code that is found at run time counts with the globals that it has after the call.
     OPEN.add("after a hit: a registry that the call fills: the same call")

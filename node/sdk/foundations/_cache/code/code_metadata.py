@@ -5,7 +5,8 @@ if the program reads them. A traversal of code starts without metadata. If it fi
 repeated.
 
 There are these kinds: ``hints``, ``docs``, ``source``, ``subclasses``, ``layout`` (how an array lies in memory),
-``order`` (of attributes) and ``types`` (the class of an enum member, and through it all other members).
+``order`` (of attributes), ``namespace order`` (the same, only for namespaces, whose text shows it) and ``types`` (the
+class of an enum member, and through it all other members).
 """
 
 from __future__ import annotations
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
 NO_METADATA: FrozenSet[str] = frozenset()
 # A traversal adds this to the identifiers if the code uses a member of an enum.
 ENUM_MEMBER = "<member>"
+# The same for a `types.SimpleNamespace` or an `argparse.Namespace` that the code uses as a whole.
+NAMESPACE = "<namespace>"
 # The kind of metadata that code reads if it uses this name.
 _BY_IDENTIFIER = {
     "get_type_hints": "hints",
@@ -39,6 +42,7 @@ _BY_IDENTIFIER_PAIR = {
     frozenset(("signature", "annotation")): "hints",
     frozenset((ENUM_MEMBER, "type")): "types",
     frozenset((ENUM_MEMBER, "__class__")): "types",
+    **{frozenset((NAMESPACE, name)): "namespace order" for name in ("str", "repr", "format", "pformat")},
 }
 # Packages that convert or check values by the type hints of the project.
 _HINT_PACKAGES = frozenset(
@@ -69,7 +73,7 @@ def read_by_code(identifiers: Set[str]) -> Set[str]:
 
 def read_of_arguments(identifiers: Set[str], metadata: FrozenSet[str]) -> FrozenSet[str]:
     """Returns the kinds of metadata that code with these names reads of its arguments. `metadata` is already known."""
-    return metadata | read_by_code(identifiers | {ENUM_MEMBER})
+    return metadata | read_by_code(identifiers | {ENUM_MEMBER, NAMESPACE})
 
 
 def read_by_packages(names: Set[str]) -> Set[str]:

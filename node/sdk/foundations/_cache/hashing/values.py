@@ -11,7 +11,7 @@ import gc
 import types
 from threading import get_ident
 
-from ..code import packages
+from ..code import code_metadata, packages
 from . import scalars, tree_hash
 from .object_graph import Node, UnhashableError
 from .traversal import Traversal
@@ -166,9 +166,7 @@ def describe_object(value: Any, traversal: Traversal) -> Node:
     children: List[Any] = [cls, constructor, tuple(arguments), _state_node(counted_state), elements]
     child_names = ["", "", "", "", ""]
     content = b"object"
-    # The text of a namespace shows the order of its attributes.
-    has_order = "order" in traversal.metadata or cls.__name__ in ("Namespace", "SimpleNamespace")
-    if has_order and type(counted_state) is dict:
+    if type(counted_state) is dict and _reads_order(cls, traversal):
         content += " ".join(map(str, counted_state)).encode("utf-8", "surrogatepass")
     unpickled = _unpickled_attributes(value, state, traversal)
     if unpickled:
@@ -180,6 +178,14 @@ def describe_object(value: Any, traversal: Traversal) -> Node:
     node = Node(content, children, child_names=child_names)
     node.watches_children = not is_watched_as_whole
     return node
+
+
+def _reads_order(cls: type, traversal: Traversal) -> bool:
+    """Returns whether the program may see the order of the attributes of an object."""
+    is_namespace = cls.__name__ in ("Namespace", "SimpleNamespace")
+    if is_namespace and traversal.of_code:
+        traversal.identifiers.add(code_metadata.NAMESPACE)
+    return "order" in traversal.metadata or (is_namespace and "namespace order" in traversal.metadata)
 
 
 def _reduce(value: Any) -> Any:
