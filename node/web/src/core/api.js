@@ -1,0 +1,92 @@
+// Requests to the node, the session, and the rights of its user.
+
+import { signal } from '../vendor/preact.js';
+import { sentence } from './format.js';
+
+export const API = '/api/fnode/v1';
+const KEY_HEADER = 'fnode-session-key';
+const TIMEOUT_MS = 60_000;
+
+/** The user, role, node and cluster. `null` without a session. */
+export const session = signal(null);
+/** Why there is no session: `missing`, `bad-link`, `ended` or `unreachable`. */
+export const loginProblem = signal(null);
+/** Time of the first request that did not reach the node. `null` while the node responds. */
+export const offlineSince = signal(null);
+
+export const isOwner = () => session.value?.role === 'owner';
+export const maySubmit = () => isOwner() || session.value?.role === 'submit';
+export const mayChange = (job) => isOwner() || (maySubmit() && job.user === session.value.user);
+
+class ApiError extends Error {
+  constructor({ code, message, hint }) {
+    super([message, hint].filter(Boolean).map(sentence).join(' '));
+    this.code = code;
+  }
+}
+
+/** A template tag that encodes each value as one part of a URL. */
+export const path = (texts, ...values) => String.raw({ raw: texts }, ...values.map(encodeURIComponent));
+
+/** Sends a request and returns its successful `Response`. Errors have a `code` and a message for people. */
+export async function request(method, url, { body, signal, prefix = API } = {}) {
+  const headers = { [KEY_HEADER]: localStorage.getItem(KEY_HEADER) ?? '' };
+  if (body) headers['content-type'] = 'application/json';
+  const abort = AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), signal].filter(Boolean));
+  const options = { method, headers, body: JSON.stringify(body), signal: abort };
+  const response = await fetch(prefix + url, options).catch((error) => {
+    if (signal?.aborted) throw error;
+    offlineSince.value ??= Date.now();
+    throw new ApiError({ code: 'offline', message: 'the node does not respond' });
+  });
+  offlineSince.value = null;
+  if (response.ok) return response;
+  if (response.status === 401 && prefix === API && url !== '/page/login' && session.value) endSession('ended');
+  const { error } = await response.json().catch(() => ({}));
+  throw new ApiError(error ?? { code: 'unknown', message: `the node answered with status ${response.status}` });
+}
+
+export const send = async (method, url, body, signal) => (await request(method, url, { body, signal })).json();
+export const get = (url, signal) => send('GET', url, undefined, signal);
+export const search = (body, signal) => send('POST', '/search', body, signal);
+
+/** Reads the first `limit` bytes of a response, which may be of any size. */
+export async function readBytes(url, limit, signal) {
+  const response = await request('GET', url, { signal });
+  const reader = response.body.getReader();
+  const chunks = [];
+  let size = 0;
+  while (size <= limit) {
+    const { done, value } = await reader.read();
+    if (done) break;
+    chunks.push(value);
+    size += value.length;
+  }
+  await reader.cancel();
+  const bytes = new Uint8Array(await new Blob(chunks).slice(0, limit).arrayBuffer());
+  return { bytes, isCut: size > limit, headers: response.headers };
+}
+
+/** Logs in with the code of a link. Without a valid code, an earlier session continues. */
+export async function startSession(code) {
+  const login = code && (await send('POST', '/page/login', { code }).catch(() => null));
+  if (login) localStorage.setItem(KEY_HEADER, login.key);
+  try {
+    session.value = await get('/page/session');
+    loginProblem.value = null;
+  } catch (error) {
+    if (error.code === 'unauthorized') endSession(code ? 'bad-link' : 'missing');
+    else endSession('unreachable');
+  }
+}
+
+export async function logOut() {
+  await send('DELETE', '/page/session');
+  localStorage.removeItem(KEY_HEADER);
+  endSession('ended');
+}
+
+function endSession(problem) {
+  loginProblem.value = problem;
+  session.value = null;
+}

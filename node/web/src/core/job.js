@@ -1,0 +1,61 @@
+// What several screens need to know about jobs, their columns and the filter language. Pure functions.
+
+export const COMPARE_MAX = 500;
+
+export const hasEnded = (job) => ['completed', 'failed', 'stopped'].includes(job.state);
+
+/** The name of a job, or else its command. A job of an array also has its index. */
+export function jobName(job) {
+  const index = job.id.split('/')[1];
+  return (job.name || [job.command].flat().join(' ') || job.id.slice(0, 18)) + (index ? ` #${index}` : '');
+}
+
+/** Splits `metric:loss` into kind and name. Columns that every job has are of the kind `field`. */
+export function splitColumn(column) {
+  const at = column.indexOf(':');
+  return at < 0 ? ['field', column] : [column.slice(0, at), column.slice(at + 1)];
+}
+
+export const kindOf = (column) => splitColumn(column)[0];
+export const nameOf = (column) => splitColumn(column)[1];
+
+/** Guesses from the name of a metric which values are better: -1 for low ones, 1 for high ones, 0 if unknown. */
+export function direction(name) {
+  if (/loss|error|perplexity|latency|(^|[^a-z])(r?mse|mae|mape|[wc]er|fid|nll|ppl)($|[^a-z])/i.test(name)) return -1;
+  return /accuracy|score|reward|precision|recall|(^|[^a-z])(acc|auc|f1|map|m?iou|dice|r2|bleu)($|[^a-z])/i.test(name)
+    ? 1
+    : 0;
+}
+
+/** Sorts metrics so that results come first, and among them those of the validation. */
+export function byImportance(one, other) {
+  const rank = (name) => (direction(name) ? 2 + /val|test/i.test(name) + direction(name) / 4 : 0);
+  return rank(other) - rank(one);
+}
+
+/** Writes a name or value as one word of a filter. */
+export function quote(word) {
+  return /^[\w:./+-]+$/.test(word) && !/^(and|or|not)$/i.test(word) ? word : `"${word.replace(/["\\]/g, '\\$&')}"`;
+}
+
+export const idFilter = (ids) => ids.map((id) => `id = ${quote(id)}`).join(' or ');
+export const allOf = (filters) =>
+  filters
+    .filter((filter) => filter?.trim())
+    .map((filter) => `(${filter})`)
+    .join(' and ');
+
+/** The job of an MLflow run id. Other texts stay as they are. */
+export function jobOfRun(run) {
+  const [, ...parts] = run.match(/^(\w{8})(\w{4})(\w{4})(\w{4})(\w{12})(?:-(\d+))?$/) ?? [];
+  return parts.length ? parts.slice(0, 5).join('-') + (parts[5] ? `/${parts[5]}` : '') : run;
+}
+
+/** The attempt that decided the result, or else the latest one. */
+export const mainAttempt = (job) => job.attempts.find((attempt) => attempt.counts) ?? job.attempts.at(-1);
+
+/** The Python packages of a job, as pairs of name and version. */
+export function packagesOf(job) {
+  const lines = mainAttempt(job)?.runtime_info?.packages ?? job.record?.packages;
+  return Array.isArray(lines) ? lines.map((line) => String(line).split('==')) : [];
+}

@@ -1,0 +1,51 @@
+// The address after `#`. It names the screen and holds its state, so that links and the back button work.
+
+import { signal, useLayoutEffect } from '../vendor/preact.js';
+
+function decode(part) {
+  try {
+    return decodeURIComponent(part);
+  } catch {
+    return part;
+  }
+}
+
+function read() {
+  const [, path = '/', query] = location.hash.match(/^#(\/[^?]*)\??(.*)/) ?? [];
+  return { path, parts: path.split('/').filter(Boolean).map(decode), params: new URLSearchParams(query) };
+}
+
+export const route = signal(read());
+addEventListener('hashchange', () => (route.value = read()));
+
+export const param = (name) => route.value.params.get(name) ?? '';
+export const params = (name) => route.value.params.getAll(name);
+
+/** Makes an address. A list repeats its parameter, and an empty value removes it from those in `start`. */
+export function href(path, values = {}, start = '') {
+  const query = new URLSearchParams(start);
+  for (const [name, value] of Object.entries(values)) {
+    query.delete(name);
+    for (const item of [value].flat()) if (item || item === 0) query.append(name, item);
+  }
+  return `#${path}${query.size ? '?' : ''}${String(query).replace(/%3A|%2C|%2F/g, decodeURIComponent)}`;
+}
+
+export const jobHref = (id, values) => href(`/job/${id}`, values);
+export const projectHref = (name, values) => href(`/projects/${encodeURIComponent(name)}`, values);
+export const compareHref = (ids) => href('/compare', { jobs: ids.join() });
+/** The current address with some changed parameters. */
+export const hrefWith = (values) => href(route.value.path, values, route.value.params);
+
+export function go(address, { replace = false } = {}) {
+  if (address !== location.hash) history[replace ? 'replaceState' : 'pushState'](null, '', address);
+  route.value = read();
+}
+
+export const setParams = (values, options) => go(hrefWith(values), options);
+
+export function useTitle(title) {
+  useLayoutEffect(() => {
+    document.title = `${title} · fnode`;
+  }, [title]);
+}

@@ -1,0 +1,102 @@
+// The frame of the page. It loads the screen that the address names, or explains why there is no session.
+
+import { html, useErrorBoundary, useLayoutEffect, useState } from '../vendor/preact.js';
+import { loginProblem, offlineSince, session } from '../core/api.js';
+import { clock } from '../core/format.js';
+import { route } from '../core/route.js';
+import { Button, Empty, Notice, Pending } from '../ui/basics.js';
+import { closeDialog, Command, Overlays } from '../ui/overlays.js';
+import { TopBar } from './top-bar.js';
+
+/** The module and the style sheets of each screen, by the first part of the address. */
+const SCREENS = new Map([
+  ['', ['now/now', 'now']],
+  ['jobs', ['jobs/jobs', 'jobs']],
+  ['job', ['job/job', 'job', 'charts']],
+  ['compare', ['compare/compare', 'compare', 'charts']],
+  ['projects', ['projects/projects', 'jobs', 'markdown']],
+  ['nodes', ['nodes/nodes', 'now']],
+  ['cache', ['cache/cache']],
+  ['webhooks', ['webhooks/webhooks']],
+  ['tool', ['links/tool']],
+  ['experiments', ['links/mlflow']],
+]);
+
+const LOGIN_TITLES = {
+  missing: 'Log in with a link',
+  'bad-link': 'This link was already used or has expired',
+  ended: 'Your session has ended',
+  unreachable: 'This node does not respond',
+};
+
+const styles = new Map();
+
+function loadStyle(name) {
+  const add = (onload, onerror) => {
+    const href = new URL(`../styles/${name}.css`, import.meta.url);
+    document.head.append(Object.assign(document.createElement('link'), { rel: 'stylesheet', href, onload, onerror }));
+  };
+  if (!styles.has(name)) styles.set(name, new Promise(add));
+  return styles.get(name);
+}
+
+async function loadScreen(name) {
+  if (!SCREENS.has(name)) return NotFound;
+  const [file, ...sheets] = SCREENS.get(name);
+  const loading = Promise.all([import(`../screens/${file}.js`), ...sheets.map(loadStyle)]);
+  return loading.then(
+    ([module]) => module.default,
+    () => Broken,
+  );
+}
+
+export function App() {
+  const { path, parts } = route.value;
+  const [name = '', ...rest] = parts;
+  const [screens, setScreens] = useState(new Map());
+  useLayoutEffect(() => {
+    loadScreen(name).then((screen) => setScreens((old) => new Map(old).set(name, screen)));
+    closeDialog();
+    scrollTo(0, 0);
+  }, [path]);
+  if (!session.value) return loginProblem.value && html`<${Login} />`;
+  return html`<${TopBar} />
+    ${offlineSince.value && html`<${Offline} />`}
+    <main><${Guarded} key=${path} screen=${screens.get(name) ?? Pending} parts=${rest} /></main>
+    <${Overlays} />`;
+}
+
+function Guarded({ screen, parts }) {
+  const [error] = useErrorBoundary((error) => console.error(error));
+  return html`<${error ? Broken : screen} parts=${parts} error=${error} />`;
+}
+
+function Offline() {
+  return html`<${Notice} kind="warning">
+    <b>No connection to ${session.value.node} since ${clock(offlineSince.value)}.</b> You see the last known state, and
+    the page keeps trying. Every other node shows the same cluster: run <code>fnode page</code> there.
+  <//>`;
+}
+
+function Login() {
+  return html`<main class="narrow stack">
+      <h1>${LOGIN_TITLES[loginProblem.value]}</h1>
+      <p class="lead">Run this on any node of the cluster. It opens the page with a link that works once.</p>
+      <${Command} text="fnode page" />
+      <p class="lead">On a laptop without a node, open a tunnel and use the link that it prints.</p>
+      <${Command} text="ssh -t -L 4681:127.0.0.1:4681 NODE fnode page --stay" />
+      <p class="faint">If you have no account on a node, ask its owner for an invitation.</p>
+    </main>
+    <${Overlays} />`;
+}
+
+function NotFound() {
+  return html`<${Empty} title="This address does not exist"><${Button} href="#/">See what runs now<//><//>`;
+}
+
+function Broken({ error }) {
+  return html`<${Empty} title="This screen cannot be shown">
+    <p>${error ? `The page has a bug: ${error.message}` : 'Its files could not be loaded from the node.'}</p>
+    <${Button} onClick=${() => location.reload()}>Reload the page<//>
+  <//>`;
+}

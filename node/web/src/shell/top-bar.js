@@ -1,0 +1,64 @@
+// The bar at the top of every screen, and the keys that work everywhere.
+
+import { html } from '../vendor/preact.js';
+import { isOwner, logOut, maySubmit, offlineSince, session } from '../core/api.js';
+import { useKeys } from '../core/keys.js';
+import { go, route } from '../core/route.js';
+import { theme } from '../core/theme.js';
+import { Button, Facts, Segments, Tabs } from '../ui/basics.js';
+import { Finder } from '../ui/finder.js';
+import { Icon } from '../ui/icons.js';
+import { act, Menu, openDialog } from '../ui/overlays.js';
+
+/** Address, title, and the key after `g`. */
+const PLACES = [
+  ['', 'Now', 'n'],
+  ['jobs', 'Jobs', 'j'],
+  ['projects', 'Projects', 'p'],
+  ['nodes', 'Nodes', 'm'],
+  ['cache', 'Cache', 'c'],
+];
+const THEMES = Object.entries({ system: 'System', light: 'Light', dark: 'Dark' });
+const KEYS = [
+  ['Find a job, project or node', '/'],
+  ...PLACES.map(([, title, key]) => [`Go to ${title}`, `g ${key}`]),
+  ['Next and previous row', 'j k'],
+  ['Select the row', 'x'],
+  ['Open the job', 'Enter'],
+  ['Compare', 'c'],
+  ['Run again', 'r'],
+  ['Stop', 's'],
+  ['Close, or clear the selection', 'Esc'],
+];
+
+const find = () => openDialog('Find', html`<${Finder} />`);
+
+function showKeys() {
+  const facts = KEYS.map(([text, keys]) => [text, keys.split(' ').map((key) => html`<kbd>${key}</kbd>`)]);
+  openDialog('Keyboard shortcuts', html`<${Facts} facts=${facts} />`);
+}
+
+export function TopBar() {
+  const { user, node, cluster } = session.value;
+  const place = (route.value.parts[0] ?? '').replace(/^(job|compare)$/, 'jobs');
+  const jumps = PLACES.map(([name, , key]) => [`g ${key}`, () => go(`#/${name}`)]);
+  useKeys({ '/': find, '?': showKeys, ...Object.fromEntries(jumps) });
+  return html`<header class="top-bar">
+    <a class="brand row" href="#/">
+      <span class="logo"><i /><i /><i /><i /></span><span class="cut">${cluster}</span>
+    </a>
+    <${Tabs} label="Main" tabs=${PLACES} current=${place} hrefOf=${(name) => `#/${name}`} />
+    <button class="find row push" aria-label="Find" onClick=${find}>
+      <${Icon} name="search" /><span class="wide">Find a job, project or node</span><kbd class="wide">/</kbd>
+    </button>
+    ${!maySubmit() && html`<span class="tag">Read only</span>`}
+    <span class=${offlineSince.value ? 'live off' : 'live'}>${offlineSince.value ? 'Offline' : 'Live'}</span>
+    <${Menu} text=${[...user][0]} label="Account" kind="avatar">
+      <p><b>${user}</b> <span class="faint">on ${node}</span></p>
+      <${Segments} label="Theme" options=${THEMES} value=${theme.value} onChange=${(name) => (theme.value = name)} />
+      ${isOwner() && html`<${Button} href="#/webhooks">Webhooks<//>`}
+      <${Button} onClick=${showKeys}>Keyboard shortcuts<kbd class="push">?</kbd><//>
+      <${Button} onClick=${() => act(logOut)}>Log out<//>
+    <//>
+  </header>`;
+}
