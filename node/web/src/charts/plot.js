@@ -1,0 +1,126 @@
+// The canvas of a line chart. uPlot provides the axes, the cursor and the selection. The lines are drawn here, because
+// uPlot needs common x values, and the union of those of 500 curves is too large.
+
+import { uPlot } from '../vendor/uplot.js';
+import { duration, value } from '../core/format.js';
+import { colorOf } from '../core/theme.js';
+import { ticks } from './scales.js';
+import { indicesIn, xExtent, yExtent, zoomed } from './series.js';
+
+const STEP_INCREMENTS = Array.from({ length: 16 }, (_, power) => [1, 2, 5].map((digit) => digit * 10 ** power)).flat();
+const TIME_INCREMENTS = [0.001, 0.01, 0.1, 0.5, 1, 2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600, 7200, 21_600].concat(
+  STEP_INCREMENTS.map((days) => days * 86_400),
+);
+/** A line with more visible points is one pixel wide, which browsers draw much faster. */
+const THICK_POINTS_MAX = 200;
+const SCALE_LOG = 3;
+
+export function formatX(x, byTime, increment = 0) {
+  if (!byTime) return value(x);
+  return increment < 60 || x < 1 ? `${value(x, 10)} s` : duration(x * 1000).replace(/ 0+ \w+$/, '');
+}
+
+function axes({ byTime, isLog, format = (y) => value(y, 8) }) {
+  const font = `12px ${getComputedStyle(document.body).fontFamily}`;
+  const common = { font, stroke: () => colorOf('--text-3'), ticks: { show: false } };
+  const x = {
+    size: 24,
+    space: 72,
+    incrs: byTime ? TIME_INCREMENTS : STEP_INCREMENTS,
+    grid: { show: false },
+    border: { show: true, width: 1, stroke: () => colorOf('--line-strong') },
+    values: (_, marks) => marks.map((mark) => formatX(mark, byTime, marks[1] - marks[0] || 0)),
+  };
+  const y = {
+    size: (_, labels) => 10 + 7 * Math.max(4, ...(labels ?? []).map((label) => label.length)),
+    grid: { width: 1, stroke: () => colorOf('--line') },
+    splits: (_plot, _axis, low, high) => ticks(low, high, isLog, 6),
+    filter: (_, marks) => marks,
+    values: (_, marks) => marks.map((mark) => format(mark)),
+  };
+  return [
+    { ...common, ...x },
+    { ...common, ...y },
+  ];
+}
+
+/** Creates a chart in `element`. `onZoom` gets a range or `null`, and `onCursor` gets the position of the pointer. */
+export function createPlot(element, options) {
+  const { isLog, onZoom, onCursor } = options;
+  let view = { lines: [], x: [0, 1], y: [0.1, 1] };
+  function select({ select: { left, width } }) {
+    if (width > 4) onZoom([plot.posToVal(left, 'x'), plot.posToVal(left + width, 'x')]);
+    plot.setSelect({ width: 0, height: 0 }, false);
+  }
+  function point({ cursor: { left, top }, over }) {
+    if (left < 0 || !over.matches(':hover')) return onCursor(null);
+    onCursor({ x: plot.posToVal(left, 'x'), y: plot.posToVal(top, 'y'), left: left + over.offsetLeft });
+  }
+  function wheel(event) {
+    if (!event.ctrlKey && !event.metaKey) return;
+    event.preventDefault();
+    onZoom(zoomed(view.x, plot.posToVal(event.offsetX, 'x'), Math.exp(event.deltaY / 400), xExtent(view.lines)));
+  }
+  const sync = { key: 'page', filters: { pub: (type) => type === 'mousemove' } };
+  const settings = {
+    width: element.clientWidth,
+    height: element.clientHeight,
+    padding: [8, 24, 0, 0],
+    legend: { show: false },
+    cursor: { y: false, points: { show: false }, drag: { setScale: false }, sync },
+    scales: { x: { time: false, range: () => view.x }, y: { distr: isLog ? SCALE_LOG : 1, range: () => view.y } },
+    series: [{}, { paths: () => null, points: { show: false } }],
+    axes: axes(options),
+    hooks: { draw: [(plot) => drawLines(plot, view, isLog)], setSelect: [select], setCursor: [point] },
+  };
+  const plot = new uPlot(settings, [view.x, view.y], element);
+  plot.over.addEventListener('dblclick', () => onZoom(null));
+  plot.over.addEventListener('wheel', wheel, { passive: false });
+  return {
+    show(lines, range, size) {
+      const x = range ?? xExtent(lines);
+      view = { lines, x, y: yExtent(lines, x, isLog) };
+      if (size.width && (size.width !== plot.width || size.height !== plot.height)) plot.setSize(size);
+      plot.setData([view.x, view.y]);
+    },
+    destroy: () => plot.destroy(),
+  };
+}
+
+function drawLines(plot, { lines, x }, isLog) {
+  const { ctx, bbox } = plot;
+  ctx.save();
+  ctx.beginPath();
+  ctx.rect(bbox.left - 3, bbox.top, bbox.width + 6, bbox.height);
+  ctx.clip();
+  ctx.lineJoin = 'round';
+  for (const line of lines.filter((line) => line.isMuted)) drawLine(plot, line, x, isLog);
+  for (const line of lines.filter((line) => !line.isMuted)) {
+    if (line.raw) drawLine(plot, { ...line, ys: line.raw, isMuted: true, opacity: 0.3 }, x, isLog);
+    drawLine(plot, line, x, isLog);
+  }
+  ctx.restore();
+}
+
+function drawLine(plot, { xs, ys, color, dash = [], isMuted, opacity = 1 }, range, isLog) {
+  const [{ ctx }, ratio, [first, last]] = [plot, uPlot.pxRatio, indicesIn(xs, range)];
+  const isThick = !isMuted && last - first <= THICK_POINTS_MAX;
+  ctx.strokeStyle = ctx.fillStyle = colorOf(color);
+  ctx.globalAlpha = opacity;
+  ctx.lineWidth = isThick ? 1.75 * ratio : isMuted ? 1 : ratio;
+  ctx.setLineDash(isThick ? dash.map((length) => length * ratio) : []);
+  ctx.beginPath();
+  let end = null;
+  for (let at = first; at <= last; at++) {
+    const isGap = ys[at] === null || (isLog && ys[at] <= 0);
+    const point = isGap ? null : [plot.valToPos(xs[at], 'x', true), plot.valToPos(ys[at], 'y', true)];
+    if (point && end) ctx.lineTo(point[0], point[1]);
+    else if (point) ctx.moveTo(point[0], point[1]);
+    end = point;
+  }
+  ctx.stroke();
+  if (!end || last < xs.length - 1 || (isMuted && last > 0)) return;
+  ctx.beginPath();
+  ctx.arc(...end, 3 * ratio, 0, 2 * Math.PI);
+  ctx.fill();
+}

@@ -1,0 +1,53 @@
+// Axes and line styles of charts. Pure functions.
+
+import { value } from '../core/format.js';
+
+export const COLORS = 8;
+const DASHES = [
+  [8, 4],
+  [2, 4],
+  [8, 4, 2, 4],
+  [14, 5],
+];
+
+/** The colour token and the dashes of the line with this index. */
+export const lineStyle = (index) => ({ color: `--c${(index % COLORS) + 1}`, dash: DASHES[(index % COLORS) - 4] });
+
+/** Up to about `most` round numbers between `low` and `high`. */
+export function ticks(low, high, isLog, most = 5) {
+  if (!(high > low)) return [low];
+  if (isLog && high / low > 10) {
+    if (high / low > 1e3) return ticks(Math.log10(low), Math.log10(high)).map((power) => Number(`1e${power}`));
+    const first = Math.floor(Math.log10(low));
+    const all = [0, 1, 2, 3].flatMap((power) => [1, 3].map((digit) => Number(`${digit}e${first + power}`)));
+    return all.filter((tick) => tick >= low && tick <= high);
+  }
+  const least = (high - low) / most;
+  const step = [1, 2, 5, 10].map((digit) => digit * 10 ** Math.floor(Math.log10(least))).find((step) => step >= least);
+  const first = Math.ceil(low / step);
+  const all = Array.from({ length: most + 1 }, (_, at) => Number(((first + at) * step).toPrecision(14)));
+  return all.filter((tick) => tick <= high);
+}
+
+/**
+ * An axis for the values of a parameter or metric. `at` maps a value to 0…1, or to NaN if it has no place. Texts are
+ * categories. Positive numbers that differ by a large factor, such as learning rates, get a logarithmic axis.
+ */
+export function axisFor(values) {
+  const known = [...new Set(values)].filter((item) => ['number', 'string'].includes(typeof item));
+  if (known.length < 2 || known.some((item) => typeof item === 'string')) {
+    const places = new Map(known.sort().map((item, at) => [item, known.length > 1 ? at / (known.length - 1) : 0.5]));
+    const marks = known.filter((_, at) => at % Math.ceil(known.length / 6) === 0);
+    return { at: (item) => places.get(item) ?? NaN, marks };
+  }
+  const [low, high] = [Math.min(...known), Math.max(...known)];
+  const isLog = low > 0 && high / low >= 30;
+  const scale = isLog ? Math.log : Number;
+  const at = (item) => (scale(item) - scale(low)) / (scale(high) - scale(low));
+  return { at, marks: [low, ...ticks(low, high, isLog).filter((tick) => at(tick) > 0.12 && at(tick) < 0.88), high] };
+}
+
+export function shortLabel(item, length = 12) {
+  const text = value(item);
+  return text.length > length ? `${text.slice(0, length - 1)}…` : text;
+}

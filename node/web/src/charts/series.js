@@ -1,0 +1,79 @@
+// Arithmetic on curves. A curve is `{ xs, ys }`, sorted by x. A y of `null` is a gap. Pure functions.
+
+/** Converts a curve of the API. Steps can go back, for example after a restart from a checkpoint. */
+export function toPoints({ steps, seconds, values }, byTime) {
+  const xs = byTime ? seconds : steps;
+  const order = [...xs.keys()].sort((one, other) => xs[one] - xs[other]);
+  return { xs: order.map((at) => xs[at]), ys: order.map((at) => values[at]) };
+}
+
+/** The index of the first value that is not less than `x`. */
+function lowerBound(xs, x) {
+  let [low, high] = [0, xs.length];
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    if (xs[middle] < x) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+export function nearest(xs, x) {
+  const at = Math.min(lowerBound(xs, x), xs.length - 1);
+  return at > 0 && x - xs[at - 1] < xs[at] - x ? at - 1 : at;
+}
+
+/** The first and last index of the points in a range, with one neighbour on each side. */
+export function indicesIn(xs, [from, to]) {
+  if (xs[0] > to || xs.at(-1) < from) return [0, -1];
+  return [Math.max(0, lowerBound(xs, from) - 1), xs.at(-1) <= to ? xs.length - 1 : lowerBound(xs, to)];
+}
+
+/** Replaces a part of a coarse curve by finer points. The rest stays, so that zooming out shows something at once. */
+export function withDetail(whole, detail) {
+  if (!detail?.xs.length) return whole;
+  const [start, end] = [lowerBound(whole.xs, detail.xs[0]), whole.xs.findLastIndex((x) => x <= detail.xs.at(-1)) + 1];
+  const join = (axis) => whole[axis].slice(0, start).concat(detail[axis], whole[axis].slice(end));
+  return { xs: join('xs'), ys: join('ys') };
+}
+
+/** An exponential moving average, corrected so that it does not start at zero. */
+export function smooth(ys, weight) {
+  let [total, weights] = [0, 0];
+  return ys.map((y) => {
+    if (y === null) return null;
+    [total, weights] = [total * weight + y, weights * weight + 1];
+    return total / weights;
+  });
+}
+
+export function xExtent(curves) {
+  const ends = curves.flatMap(({ xs }) => (xs.length ? [xs[0], xs.at(-1)] : []));
+  const [low, high] = ends.length ? [Math.min(...ends), Math.max(...ends)] : [0, 1];
+  return [low, high > low ? high : low + 1];
+}
+
+/** The values that are visible in a range, with a margin. */
+export function yExtent(curves, range, isLog) {
+  let [low, high] = [Infinity, -Infinity];
+  for (const { xs, ys } of curves) {
+    for (let [at, last] = indicesIn(xs, range); at <= last; at++) {
+      if (ys[at] === null || (isLog && ys[at] <= 0)) continue;
+      low = Math.min(low, ys[at]);
+      high = Math.max(high, ys[at]);
+    }
+  }
+  if (low > high) return [0.1, 1];
+  if (isLog) return [low / 1.05, high * 1.05];
+  const margin = (high - low || Math.abs(high) || 1) * 0.06;
+  return [low - margin, high + margin];
+}
+
+/** Scales a range around `center`. Returns `null` if it then covers `whole`. */
+export function zoomed([from, to], center, factor, whole) {
+  const range = [
+    Math.max(whole[0], center - (center - from) * factor),
+    Math.min(whole[1], center + (to - center) * factor),
+  ];
+  return range[0] === whole[0] && range[1] === whole[1] ? null : range;
+}

@@ -1,0 +1,24 @@
+// Tiny curves for the cells of tables. They do not need the chart library.
+
+import { html } from '../vendor/preact.js';
+import { send } from '../core/api.js';
+import { useQuery } from '../core/live.js';
+
+const [WIDTH, HEIGHT, POINTS] = [80, 16, 40];
+
+/** Loads coarse curves, and returns a function from job and metric to values. */
+export function useSparklines(jobs, keys, isLive) {
+  const load = (signal) => send('POST', '/curves', { jobs, keys, points: POINTS }, signal);
+  const { data } = useQuery(jobs.length && keys.length && [jobs, keys], load, { every: isLive && 15_000, delay: 150 });
+  return (job, key) => data?.curves.find((curve) => curve.job === job && curve.key === key)?.values;
+}
+
+export function Sparkline({ values = [], fromZero }) {
+  const numbers = values.filter(Number.isFinite);
+  const [low, high] = [fromZero ? 0 : Math.min(...numbers), Math.max(...numbers)];
+  const y = (value) => HEIGHT * (1 - (value - low) / (high - low || 1));
+  const points = numbers.map((value, at) => `${(WIDTH * at) / (numbers.length - 1)} ${y(value)}`);
+  return html`<svg class="sparkline" width=${WIDTH} height=${HEIGHT} aria-hidden="true">
+    ${points.length > 1 && html`<path d="M${points.join('L')}" /><path d="M${points.at(-1)}h0" stroke-width="4" />`}
+  </svg>`;
+}
