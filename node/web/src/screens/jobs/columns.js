@@ -1,0 +1,108 @@
+// The columns of the job table: which exist, which are shown at first, and how wide they are. Pure functions.
+// The names are those of the search API. `curve:NAME` is added here, for a small picture of a metric.
+
+import { capitalized, sum } from '../../core/format.js';
+import { byImportance, direction, kindOf, nameOf, splitColumn } from '../../core/job.js';
+
+export const [CHECK_WIDTH, NAME_WIDTH] = [32, 240];
+export const TIMES = ['submitted', 'started', 'ended'];
+export const KIND_TITLES = {
+  metric: 'Metrics',
+  min: 'Metrics',
+  max: 'Metrics',
+  curve: 'Metrics',
+  param: 'Parameters',
+  tag: 'Tags',
+  field: '',
+};
+const FIELD_WIDTHS = {
+  project: 112,
+  state: 96,
+  user: 72,
+  node: 84,
+  duration: 100,
+  submitted: 108,
+  started: 108,
+  ended: 108,
+  note: 140,
+  command: 300,
+  id: 330,
+};
+const DELTA_WIDTH = 60;
+
+export const isMetric = (column) => ['metric', 'min', 'max'].includes(kindOf(column));
+
+export function titleOf(column) {
+  const [kind, name] = splitColumn(column);
+  return { field: capitalized(name), min: `min ${name}`, max: `max ${name}`, curve: `${name} curve` }[kind] ?? name;
+}
+
+function widthOf(column, info) {
+  const least = { param: info?.min == null ? 104 : 68, curve: 104 }[kindOf(column)] ?? 84;
+  return FIELD_WIDTHS[column] ?? Math.min(220, Math.max(least, titleOf(column).length * 7 + 30));
+}
+
+/** All columns that can be chosen. `infos` is the description of the columns from a search. */
+export function allColumns(infos) {
+  const metrics = infos.filter((info) => isMetric(info.name) && info.min != null).map((info) => nameOf(info.name));
+  const derived = metrics.flatMap((name) => [`min:${name}`, `max:${name}`, `curve:${name}`]);
+  return [...Object.keys(FIELD_WIDTHS), ...infos.map((info) => info.name), ...derived];
+}
+
+/** The most useful columns that fit into `width` pixels. */
+export function defaultColumns(infos, width, hasProject) {
+  const ofKind = (kind) => infos.filter((info) => kindOf(info.name) === kind && !info.name.startsWith('tag:mlflow.'));
+  const names = (list) => list.map((info) => info.name);
+  const metrics = names(ofKind('metric')).slice(0, 20).sort(byImportance);
+  const params = names(ofKind('param').filter((info) => info.varies || info.jobs === 1));
+  const tags = names(ofKind('tag'));
+  const [curve, project] = [metrics[0] && `curve:${nameOf(metrics[0])}`, !hasProject && 'project'];
+  const first = [metrics[0], 'submitted', 'duration', project, 'user', 'note', params[0], metrics[1], params[1], curve];
+  const then = [params[2], tags[0], params[3], 'node', ...metrics.slice(2, 6), ...params.slice(4, 10), tags[1]];
+  const chosen = new Set();
+  let left = width - CHECK_WIDTH - NAME_WIDTH;
+  for (const column of [...first, ...then].filter(Boolean)) {
+    const needed = widthOf(
+      column,
+      infos.find((info) => info.name === column),
+    );
+    if (needed > left) continue;
+    left -= needed;
+    chosen.add(column);
+  }
+  const order = [project, ...metrics, curve, ...params, ...tags, 'user', 'node', 'duration', 'submitted', 'note'];
+  return order.filter((column) => chosen.has(column));
+}
+
+/** Describes each shown column, the name first. Pinned ones come next and have their distance `left` from the edge. */
+export function layOut({ shown, pinned, infos, width, hasBaseline }) {
+  const columns = shown
+    .toSorted((one, other) => pinned.includes(other) - pinned.includes(one))
+    .map((name) => {
+      const info = infos.find((info) => info.name === name);
+      const isNumber = isMetric(name) || info?.min != null || name === 'duration' || TIMES.includes(name);
+      return { name, isNumber, width: widthOf(name, info) + (hasBaseline && isMetric(name) ? DELTA_WIDTH : 0) };
+    });
+  const rest = width - CHECK_WIDTH - sum(columns, (column) => column.width);
+  columns.unshift({ name: 'name', width: Math.max(rest, Math.min(NAME_WIDTH, width / 2)) });
+  let left = CHECK_WIDTH;
+  for (const column of columns.filter(({ name }) => name === 'name' || pinned.includes(name))) {
+    column.left = left;
+    left += column.width;
+  }
+  return columns;
+}
+
+/** The best value of each metric whose name says what is better. */
+export function bestValues(infos) {
+  const metrics = infos.filter(({ name, varies }) => varies && isMetric(name) && direction(name));
+  return new Map(metrics.map(({ name, min, max }) => [name, direction(name) < 0 ? min : max]));
+}
+
+/** The order after a click on a column: the best or newest first, then the reverse, then none. */
+export function nextSort(sort, column, keepsOthers) {
+  const descends = (isMetric(column) && direction(column) >= 0) || column === 'duration' || TIMES.includes(column);
+  const steps = descends ? [`-${column}`, column] : [column, `-${column}`];
+  const next = steps[steps.findIndex((step) => sort.includes(step)) + 1];
+  return [...sort.filter((key) => keepsOthers && !steps.includes(key)), next].filter(Boolean);
+}

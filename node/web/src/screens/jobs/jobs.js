@@ -1,0 +1,142 @@
+// The job table for one project or for all. The address holds its filters, order, groups and columns.
+
+import { html, useLayoutEffect, useState } from '../../vendor/preact.js';
+import { search } from '../../core/api.js';
+import { count, plural } from '../../core/format.js';
+import { allOf, idFilter, kindOf } from '../../core/job.js';
+import { useKeys } from '../../core/keys.js';
+import { useQuery } from '../../core/live.js';
+import { go, jobHref, param, params, setParams, useTitle } from '../../core/route.js';
+import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, useSize } from '../../ui/basics.js';
+import { act, Command } from '../../ui/overlays.js';
+import { defaultColumns, layOut } from './columns.js';
+import { clearFilters, Filters } from './filters.js';
+import { exportJobs, useRows } from './rows.js';
+import { SelectionBar, useSelection } from './selection.js';
+import { JobTable } from './table.js';
+import { ColumnChooser, GroupChooser, SavedViews } from './view-options.js';
+
+/** Number of lines that are rendered above and below the view. */
+const OVERSCAN = 4;
+
+export default function AllJobs() {
+  useTitle('Jobs');
+  return html`<${PageHead} title="Jobs"><${SavedViews} /><//><${Jobs} project="" />`;
+}
+
+export function Jobs({ project }) {
+  const scope = { project, archived: Boolean(param('archived')) };
+  const order = { filter: allOf([param('q'), ...params('filter')]), sort: params('sort'), group: param('group') };
+  const describe = (signal) => search({ ...scope, describe: true, columns: [], limit: 1 }, signal);
+  const { data: all, error } = useQuery(scope, describe, { every: ({ counts }) => (counts.running ? 8000 : 60_000) });
+  const viewport = useViewport(JSON.stringify(order));
+  const selection = useSelection(project);
+  const [closed, setClosed] = useState(new Set());
+
+  const infos = all?.columns ?? [];
+  const chosen = param('column') ? params('column') : defaultColumns(infos, viewport.width, project);
+  const shown = chosen.filter((column) => column !== 'name');
+  const request = {
+    ...scope,
+    ...order,
+    columns: shown.filter((column) => !['field', 'curve'].includes(kindOf(column))),
+  };
+  const isHeld = viewport.isScrolled || selection.jobs.size > 0;
+  const result = useRows(all && request, { ...viewport, closed, isHeld, newest: all?.rows[0]?.submitted ?? 0 });
+  const baseline = useBaseline(request.columns);
+  const columns = layOut({ shown, pinned: params('pin'), infos, width: viewport.width, hasBaseline: baseline });
+  const cursor = useCursor(result, viewport, selection);
+
+  return html`<div class="toolbar row wrap">
+      <${Filters} infos=${infos} />
+      <div class="row wrap push">
+        ${result.isLoaded && html`<${Count} result=${result} total=${order.filter && all.counts.total} />`}
+        <${GroupChooser} infos=${infos} />
+        <${ColumnChooser} infos=${infos} shown=${shown} />
+        <${Button} icon="download" label="Export as CSV" disabled=${!result.total}
+          onClick=${() => act(async () => exportJobs(await result.loadAll(null)))} />
+      </div>
+    </div>
+    <${ErrorNotice} error=${error ?? result.error} />
+    ${all?.is_partial && html`<${Notice}>There are too many jobs for one table. The oldest are left out.<//>`}
+    <div class="job-scroller" ref=${viewport.ref} onScroll=${viewport.onScroll} aria-busy=${result.isStale}>
+      ${result.total > 0 && html`<${JobTable} ...${{ result, columns, baseline, selection, cursor, closed, setClosed }} />`}
+      ${result.isLoaded && !result.total && html`<${NoJobs} request=${request} total=${all.counts.total} />`}
+      ${!result.isLoaded && !error && !result.error && html`<${Pending} />`}
+    </div>
+    ${selection.jobs.size > 0 && html`<${SelectionBar} selection=${selection} result=${result} />`}`;
+}
+
+/** Follows the size and the scroll position of the table. It returns to the top when `order` changes. */
+function useViewport(order) {
+  const [ref, { width, height }] = useSize();
+  const [first, setFirst] = useState(0);
+  const rowHeight = parseFloat(getComputedStyle(document.documentElement).getPropertyValue('--row'));
+  const onScroll = () => setFirst(Math.floor(ref.current.scrollTop / rowHeight));
+  useLayoutEffect(() => {
+    ref.current.scrollTop = 0;
+    setFirst(0);
+  }, [order]);
+  function reveal(line) {
+    const [element, top] = [ref.current, line * rowHeight];
+    // The head of the table and the selection bar cover about five lines.
+    element.scrollTop = Math.min(top, Math.max(element.scrollTop, top - height + 6 * rowHeight));
+    onScroll();
+  }
+  const [from, to] = [Math.max(0, first - OVERSCAN), first + Math.ceil(height / rowHeight) + OVERSCAN];
+  return { ref, width, first, from, to, isScrolled: first > 0, onScroll, reveal };
+}
+
+/** The line that the keyboard has reached. */
+function useCursor({ lines, length }, viewport, selection) {
+  const [cursor, setCursor] = useState(-1);
+  const line = lines.find(({ at }) => at === cursor);
+  function move(step) {
+    const next = line ? Math.max(0, Math.min(length - 1, cursor + step)) : viewport.first;
+    document.activeElement.blur();
+    setCursor(next);
+    viewport.reveal(next);
+  }
+  useKeys({
+    j: () => move(1),
+    k: () => move(-1),
+    x: line?.job && (() => selection.set([line.job], !selection.jobs.has(line.job.id))),
+    Enter: line?.job && (() => go(jobHref(line.job.id))),
+  });
+  return cursor;
+}
+
+function useBaseline(columns) {
+  const id = param('baseline');
+  const load = (signal) => search({ filter: idFilter([id]), archived: true, columns }, signal);
+  return useQuery(id && [id, columns], load, { every: 30_000 }).data?.rows[0];
+}
+
+function Count({ result, total }) {
+  const text = total ? `${count(result.total)} of ${plural(total, 'job')}` : plural(result.total, 'job');
+  return html`${
+    result.newCount > 0 &&
+    html`
+      <button class="link" onClick=${result.showNew}>Show ${plural(result.newCount, 'new job')}</button>`
+  }
+    <span class="muted" role="status">${text}</span>`;
+}
+
+function NoJobs({ request, total }) {
+  const [others, last] = [params('filter').slice(0, -1), params('filter').at(-1)];
+  const wider = { ...request, filter: allOf([param('q'), ...others]), limit: 1 };
+  const found = useQuery(last && wider, (signal) => search(wider, signal)).data?.counts.total;
+  if (!request.filter) {
+    return html`<${Empty} title="There are no jobs yet">
+      <p>Each job appears here with its parameters and metrics.</p>
+      <${Command} text="fnode submit -- python3 train.py" />
+    <//>`;
+  }
+  return html`<${Empty} title="No job matches">
+    <p>Without ${found ? `“${last}”` : 'filters'}, the table has ${plural(found || total, 'job')}.</p>
+    <div class="row">
+      ${found > 0 && html`<${Button} onClick=${() => setParams({ filter: others })}>Remove this filter<//>`}
+      <${Button} onClick=${clearFilters}>Show all jobs<//>
+    </div>
+  <//>`;
+}

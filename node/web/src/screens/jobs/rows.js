@@ -1,0 +1,83 @@
+// Loads rows of the job table from the node: the pages that are in view, or all of them for a selection or an export.
+
+import { useMemo, useRef, useState } from '../../vendor/preact.js';
+import { search } from '../../core/api.js';
+import { allOf } from '../../core/job.js';
+import { useQuery } from '../../core/live.js';
+import { TIMES } from './columns.js';
+import { linesOf } from './lines.js';
+
+const [PAGE, LARGE_PAGE] = [100, 1000];
+/** Number of lines outside of the view that are loaded in advance. */
+const AHEAD = 25;
+const NOTHING = { total: 0, groups: [], infos: [], rows: new Map() };
+
+async function loadPages(request, pages, signal) {
+  const load = (page, at) => search({ ...request, offset: page * PAGE, limit: PAGE, describe: at === 0 }, signal);
+  const responses = await Promise.all(pages.map(load));
+  const rows = responses.flatMap(({ rows }, at) => rows.map((row, index) => [pages[at] * PAGE + index, row]));
+  const [{ counts, groups, columns }] = responses;
+  return { total: counts.total, isLive: counts.running > 0, groups, infos: columns, rows: new Map(rows) };
+}
+
+/**
+ * Returns the lines `from` to `to` of a search, each with its `job` as soon as it is loaded. While `isHeld`, jobs that
+ * were submitted after `newest` are only counted in `newCount`, so that rows do not move while the user works.
+ */
+export function useRows(request, { from, to, closed, isHeld, newest }) {
+  const last = useRef(NOTHING);
+  const [releasedAt, release] = useState(0);
+  const horizon = useMemo(
+    () =>
+      isHeld && request && Math.max(newest, releasedAt, ...[...last.current.rows.values()].map((row) => row.submitted)),
+    [isHeld, releasedAt, request?.filter],
+  );
+  const limited = (operator) => ({ ...request, filter: allOf([request.filter, `submitted ${operator} ${horizon}`]) });
+  const near = linesOf({ ...last.current, closed }, from - AHEAD, to + AHEAD).lines.filter((line) => !line.group);
+  const pages = near.length ? [...new Set(near.map((line) => Math.floor(line.row / PAGE)))] : [0];
+  const {
+    data = NOTHING,
+    error,
+    isStale,
+  } = useQuery(
+    request && [request, pages, horizon],
+    (signal) => loadPages(horizon ? limited('<=') : request, pages, signal).then((loaded) => (last.current = loaded)),
+    { every: ({ isLive }) => (isLive ? 4000 : 15_000), delay: pages[0] > 0 && 40 },
+  );
+  const loadNewer = (signal) => search({ ...limited('>'), sort: [], group: '', limit: 1 }, signal);
+  const newer = useQuery(horizon && [request.filter, horizon], loadNewer, { every: 15_000 });
+  const { length, lines } = linesOf({ ...data, closed }, from, to);
+  return {
+    ...data,
+    error,
+    isStale,
+    isLoaded: data !== NOTHING,
+    length,
+    lines: lines.map((line) => ({ ...line, job: data.rows.get(line.row) })),
+    newCount: (!newer.isStale && newer.data?.counts.total) || 0,
+    showNew: () => release(newer.data.rows[0].submitted),
+    loadAll: (columns) => loadAll({ ...(horizon ? limited('<=') : request), columns }),
+  };
+}
+
+async function loadAll(request) {
+  const jobs = new Map();
+  for (let offset = 0; ; offset += LARGE_PAGE) {
+    const { rows } = await search({ ...request, offset, limit: LARGE_PAGE });
+    for (const row of rows) jobs.set(row.id, row);
+    if (rows.length < LARGE_PAGE) return [...jobs.values()];
+  }
+}
+
+/** Lets the browser save jobs as a CSV file. */
+export async function exportJobs(jobs) {
+  const { writeCsv } = await import('../../core/csv.js');
+  const columns = [...new Set(['id', 'name', 'project', 'state'].concat(jobs.flatMap(Object.keys)))];
+  const cell = (job, column) =>
+    job[column] && TIMES.includes(column) ? new Date(job[column]).toISOString() : job[column];
+  const titles = columns.map((column) => (column === 'duration' ? 'duration_ms' : column));
+  const text = writeCsv([titles, ...jobs.map((job) => columns.map((column) => cell(job, column)))]);
+  const href = URL.createObjectURL(new Blob([text], { type: 'text/csv' }));
+  Object.assign(document.createElement('a'), { href, download: 'jobs.csv' }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+}

@@ -1,0 +1,101 @@
+// The selected jobs, and the bar of actions for them. Each action says how many jobs it affects.
+
+import { html, signal, useRef } from '../../vendor/preact.js';
+import { mayChange, maySubmit, search } from '../../core/api.js';
+import { count } from '../../core/format.js';
+import { COMPARE_MAX, hasEnded, idFilter } from '../../core/job.js';
+import { useKeys } from '../../core/keys.js';
+import { compareHref, go, setParams } from '../../core/route.js';
+import { Button } from '../../ui/basics.js';
+import { archiveJobs, openTensorBoard, rerunJobs, stopJobs, tagJobs, TENSORBOARD_MAX } from '../../ui/job-actions.js';
+import { act } from '../../ui/overlays.js';
+import { exportJobs } from './rows.js';
+
+/** Each selected job costs one request per action. */
+const SELECTION_MAX = 10_000;
+const IDS_PER_SEARCH = 1000;
+
+/** It outlives the table, so that the selection is still there after a look at a job or a comparison. */
+const current = signal({ project: null, jobs: new Map() });
+
+export function useSelection(project) {
+  const jobs = current.value.project === project ? current.value.jobs : new Map();
+  const lastClicked = useRef();
+  function set(changed, isSelected) {
+    const next = new Map(jobs);
+    for (const job of changed) next[isSelected ? 'set' : 'delete'](job.id, job);
+    current.value = { project, jobs: next };
+  }
+  function click(rows, row, isRange) {
+    const start = isRange ? (lastClicked.current ?? row) : row;
+    const between = [...rows].filter(([at]) => at >= Math.min(start, row) && at <= Math.max(start, row));
+    set(
+      between.map(([, job]) => job),
+      !jobs.has(rows.get(row).id),
+    );
+    lastClicked.current = row;
+  }
+  async function addAll({ total, loadAll }) {
+    if (total > SELECTION_MAX)
+      throw new Error(`You can select up to ${count(SELECTION_MAX)} jobs. Add a filter first.`);
+    set(await loadAll([]), true);
+  }
+  return { jobs, set, click, addAll: (result) => act(() => addAll(result)), clear: () => set(jobs.values(), false) };
+}
+
+async function exportSelected(jobs) {
+  const rows = [];
+  for (let at = 0; at < jobs.length; at += IDS_PER_SEARCH) {
+    const filter = idFilter(jobs.slice(at, at + IDS_PER_SEARCH).map((job) => job.id));
+    rows.push(...(await search({ filter, archived: true, limit: IDS_PER_SEARCH })).rows);
+  }
+  await exportJobs(rows);
+}
+
+/** The possible actions as `[text, icon, jobs, function, key]`. `#` stands for the number of jobs. */
+function actionsFor(jobs, clear) {
+  const [own, usable] = [jobs.filter(mayChange), maySubmit() ? jobs : []];
+  const archive = (archived) => (jobs) => archiveJobs(jobs, archived).then(clear);
+  const actions = [
+    ['Compare #', 'compare', jobs.slice(0, COMPARE_MAX), (jobs) => go(compareHref(jobs.map((job) => job.id))), 'c'],
+    ['Pin as baseline', 'pin', jobs.length === 1 ? jobs : [], ([job]) => setParams({ baseline: job.id })],
+    [
+      'TensorBoard',
+      'chart',
+      jobs.length <= TENSORBOARD_MAX && location.protocol === 'http:' ? usable : [],
+      openTensorBoard,
+    ],
+    ['Tag #', 'tag', own, tagJobs],
+    ['Export #', 'download', jobs, (jobs) => act(() => exportSelected(jobs))],
+    ['Run # again', 'again', usable, rerunJobs, 'r'],
+    ['Archive #', 'archive', own.filter((job) => hasEnded(job) && !job.archived), archive(true)],
+    ['Restore #', 'archive', own.filter((job) => job.archived), archive(false)],
+    ['Stop #', 'stopped', own.filter((job) => !hasEnded(job)), stopJobs, 's'],
+  ];
+  return actions.filter(([, , jobs]) => jobs.length);
+}
+
+export function SelectionBar({ selection, result }) {
+  const loaded = new Map([...result.rows.values()].map((job) => [job.id, job]));
+  const selected = [...selection.jobs.values()].map((job) => loaded.get(job.id) ?? job);
+  const actions = actionsFor(selected, selection.clear);
+  const keys = actions.flatMap(([, , jobs, run, key]) => (key ? [[key, () => run(jobs)]] : []));
+  useKeys({ Escape: selection.clear, ...Object.fromEntries(keys) });
+  return html`<div class="selection-bar" role="toolbar" aria-label="Selected jobs">
+    <b>${count(selected.length)} selected</b>
+    ${
+      selected.length < result.total &&
+      result.total <= SELECTION_MAX &&
+      html`
+      <${Button} kind="quiet" onClick=${() => selection.addAll(result)}>Select all ${count(result.total)}<//>`
+    }
+    <hr class="wide" />
+    ${actions.map(
+      ([text, icon, jobs, run]) => html`
+      <${Button} key=${text} kind="quiet" icon=${icon} onClick=${() => run(jobs)}>
+        ${text.replace('#', count(jobs.length))}
+      <//>`,
+    )}
+    <${Button} kind="quiet" icon="close" label="Clear the selection" onClick=${selection.clear} />
+  </div>`;
+}

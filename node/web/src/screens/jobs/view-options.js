@@ -1,0 +1,98 @@
+// The controls that shape the job table: its columns, its groups, and views that are saved in the cluster.
+
+import { html, useRef, useState } from '../../vendor/preact.js';
+import { get, maySubmit, path, send } from '../../core/api.js';
+import { kindOf } from '../../core/job.js';
+import { useQuery } from '../../core/live.js';
+import { hrefWith, param, params, setParams } from '../../core/route.js';
+import { Button, Checkbox, ErrorNotice, SearchInput, Select } from '../../ui/basics.js';
+import { act, ask, Field, Menu, Popover } from '../../ui/overlays.js';
+import { allColumns, KIND_TITLES, titleOf } from './columns.js';
+
+const LISTED_MAX = 100;
+
+const toggled = (list, item) => (list.includes(item) ? list.filter((other) => other !== item) : [...list, item]);
+/** An empty list would mean the default columns. */
+const setColumns = (columns) => setParams({ column: columns.length ? columns : 'name' });
+
+export function GroupChooser({ infos }) {
+  const logged = infos.map((info) => info.name).filter((name) => kindOf(name) !== 'metric');
+  const options = ['state', 'project', 'user', 'node', 'name', ...logged].map((name) => [name, `By ${name}`]);
+  return html`<${Select} label="Group" options=${[['', 'No groups'], ...options]} value=${param('group')}
+    onChange=${(group) => setParams({ group })} />`;
+}
+
+export function ColumnChooser(props) {
+  return html`<${Popover} icon="columns" text="Columns">${() => html`<${ColumnList} ...${props} />`}<//>`;
+}
+
+function ColumnList({ infos, shown }) {
+  const [text, setText] = useState('');
+  const dragged = useRef();
+  const matches = (name) => `${name} ${titleOf(name)}`.toLowerCase().includes(text.toLowerCase());
+  const found = [...new Set([...shown, ...allColumns(infos)])].filter(matches);
+  const move = (column, to) => setColumns(shown.filter((other) => other !== column).toSpliced(to, 0, column));
+  function entry(column) {
+    const [at, title] = [shown.indexOf(column), titleOf(column)];
+    return html`<div key=${column} class="column-entry" draggable=${at >= 0}
+      onDragStart=${() => (dragged.current = column)} onDrop=${() => dragged.current && move(dragged.current, at)}
+      onDragOver=${(event) => at >= 0 && event.preventDefault()}>
+      <${Checkbox} checked=${at >= 0} onChange=${() => setColumns(toggled(shown, column))}>
+        <span class="cut">${title}</span><small>${KIND_TITLES[kindOf(column)]}</small>
+      <//>
+      ${
+        at >= 0 &&
+        html`
+        <${Button} kind="quiet small" icon="up" label="Move ${title} left" disabled=${at === 0}
+          onClick=${() => move(column, at - 1)} />
+        <${Button} kind="quiet small" icon="down" label="Move ${title} right" disabled=${at === shown.length - 1}
+          onClick=${() => move(column, at + 1)} />
+        <${Button} kind="quiet small" icon="pin" label="Pin ${title}" aria-pressed=${params('pin').includes(column)}
+          onClick=${() => setParams({ column: shown, pin: toggled(params('pin'), column) })} />`
+      }
+    </div>`;
+  }
+  return html`<div class="stack">
+    <div class="row">
+      <${SearchInput} label="Find a column" value=${text} onChange=${setText} />
+      <${Button} kind="quiet push" onClick=${() => setParams({ column: [], pin: [] })}>Reset<//>
+    </div>
+    <div>${found.slice(0, LISTED_MAX).map(entry)}</div>
+    ${found.length > LISTED_MAX && html`<small>Type to find ${found.length - LISTED_MAX} more.</small>`}
+  </div>`;
+}
+
+export function SavedViews() {
+  const { data, error } = useQuery('views', (signal) => get('/views', signal), { every: 30_000 });
+  const [views, here] = [Object.entries(data?.views ?? {}), hrefWith({}).slice(1)];
+  const put = (name, route) => send('PUT', path`/views/${name}`, { route });
+  const remove = (name, route) =>
+    act(
+      () => send('DELETE', path`/views/${name}`),
+      `Removed ${name}`,
+      () => put(name, route),
+    );
+  const save = () =>
+    ask({
+      title: 'Save this view',
+      text: 'Everybody in the cluster can open it, with these filters, columns and order.',
+      fields: html`<${Field} label="Name" name="name" required hint="It replaces a view with the same name." />`,
+      confirm: 'Save',
+      run: ({ name }) => put(name.trim(), here),
+    });
+  return html`<${Menu} icon="view" label="Views" text=${views.find(([, view]) => view.route === here)?.[0] ?? 'Views'}>
+    <${ErrorNotice} error=${error} />
+    ${views.map(
+      ([name, { route }]) => html`<div class="row" key=${name}>
+      <${Button} href="#${route}">${name}<//>
+      ${
+        maySubmit() &&
+        html`
+        <${Button} kind="quiet small" icon="trash" label="Remove ${name}" onClick=${() => remove(name, route)} />`
+      }
+    </div>`,
+    )}
+    ${!views.length && html`<p class="faint">No view is saved yet.</p>`}
+    ${maySubmit() && html`<${Button} icon="plus" onClick=${save}>Save this view<//>`}
+  <//>`;
+}
