@@ -1,0 +1,84 @@
+// The buttons of the job screen, and the dialog that runs a job again with changes.
+
+import { html } from '../../vendor/preact.js';
+import { mayChange, maySubmit, path, send } from '../../core/api.js';
+import { hasEnded, jobName } from '../../core/job.js';
+import { useKeys } from '../../core/keys.js';
+import { compareHref, go, projectHref } from '../../core/route.js';
+import { Button } from '../../ui/basics.js';
+import { Finder } from '../../ui/finder.js';
+import { archiveJobs, mark, openTensorBoard, rerun, rerunJobs, stopJobs } from '../../ui/job-actions.js';
+import { act, ask, copy, Field, Menu, openDialog } from '../../ui/overlays.js';
+import { exactSize, joinWords, parseSize, splitWords, submitCommand } from './command.js';
+
+export function Actions({ job }) {
+  const onJob = (other) => go(compareHref([job.id, other.id]));
+  const compare = !job.array && (() => openDialog('Compare with', html`<${Finder} onJob=${onJob} />`));
+  const stop = mayChange(job) && !hasEnded(job) && (() => stopJobs([job]));
+  const keep = () =>
+    act(() => mark(job, { kept: !job.kept }), job.kept ? 'Clean-up may remove the files' : 'The files are kept');
+  useKeys({ c: compare, s: stop, r: maySubmit() && (() => rerunJobs([job])) });
+  return html`
+    <${Menu} icon="more" label="More actions" kind="quiet">
+      <${Button} icon="copy" onClick=${() => copy(submitCommand(job))}>Copy the command<//>
+      <${Button} icon="copy" onClick=${() => copy(job.id)}>Copy the id<//>
+      ${
+        maySubmit() &&
+        !job.array &&
+        location.protocol === 'http:' &&
+        html`
+        <${Button} icon="chart" onClick=${() => openTensorBoard([job])}>TensorBoard<//>`
+      }
+      ${
+        mayChange(job) &&
+        hasEnded(job) &&
+        html`
+        <${Button} icon="pin" onClick=${keep}>${job.kept ? 'Stop keeping' : 'Keep'} the files<//>
+        <${Button} icon="archive" onClick=${() => archiveJobs([job], !job.archived)}>
+          ${job.archived ? 'Restore' : 'Archive'}
+        <//>
+        <${Button} icon="trash" kind="danger" onClick=${() => remove(job)}>Delete<//>`
+      }
+    <//>
+    ${compare && html`<${Button} icon="compare" onClick=${compare}>Compare<//>`}
+    ${
+      maySubmit() &&
+      html`
+      <${Button} icon="edit" onClick=${() => editAndRun(job)}>Edit and run<//>
+      <${Button} icon="again" onClick=${() => act(() => rerun(job), 'Submitted again')}>Run again<//>`
+    }
+    ${stop && html`<${Button} icon="stopped" kind="danger" disabled=${job.stop_requested} onClick=${stop}>Stop<//>`}`;
+}
+
+function remove(job) {
+  ask({
+    title: `Delete ${jobName(job)}?`,
+    text: 'Its log, metrics and files are deleted for everybody. This cannot be undone.',
+    confirm: 'Delete the job',
+    isDangerous: true,
+    run: () => send('DELETE', path`/jobs/${job.id}`).then(() => go(projectHref(job.project))),
+  });
+}
+
+function editAndRun(job) {
+  const fields = html`
+    <${Field} label="Name" name="name" value=${job.name} />
+    <${Field} label="Command" name="command" class="mono" rows="2" required value=${joinWords(job.command)} />
+    <${Field} label="Parameters" name="params" class="mono" rows="4" value=${job.params_json}
+      hint="A JSON object. The job reads it with foundations.load_parameters()." />
+    <div class="row">
+      <${Field} label="CPUs" name="cpus" type="number" min="0" step="any" value=${job.cpu_milli / 1000} />
+      <${Field} label="Memory" name="memory" placeholder="any" value=${exactSize(job.memory_bytes)} />
+      <${Field} label="GPUs" name="gpus" type="number" min="0" value=${job.gpus} />
+    </div>`;
+  const run = ({ name, command, params, cpus, memory, gpus }) =>
+    rerun(job, {
+      name,
+      command: splitWords(command),
+      params: params === job.params_json ? undefined : params.trim() || '{}',
+      cpu_milli: Math.round(cpus * 1000),
+      memory_bytes: parseSize(memory),
+      gpus: Number(gpus),
+    });
+  ask({ title: 'Edit and run', text: 'The new job gets the same files.', fields, confirm: 'Run', run });
+}

@@ -1,0 +1,67 @@
+// Translates between a job and the command line: quoting for a POSIX shell, sizes, and `fnode submit`. Pure functions.
+
+const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
+const PART = /'([^']*)'|"((?:[^"\\]|\\.)*)"|\\(.)|([^\s'"\\]+)|(\s+)|./gs;
+
+const shellQuote = (word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);
+export const joinWords = (words) => words.map(shellQuote).join(' ');
+
+/** Splits a command into words. It understands quotes and backslashes, and expands nothing. */
+export function splitWords(text) {
+  const words = [];
+  let isInWord = false;
+  for (const [, single, double, escaped, plain, space] of text.matchAll(PART)) {
+    if (escaped === '\n') continue;
+    const part = single ?? double?.replace(/\\(["\\$`])/g, '$1') ?? escaped ?? plain;
+    if (!space && part === undefined) throw new Error('The command has a quote that is not closed.');
+    if (!space) words.push((isInWord ? words.pop() : '') + part);
+    isInWord = !space;
+  }
+  return words;
+}
+
+/** A size without rounding, such as `1536MiB`. Empty for zero. */
+export function exactSize(bytes) {
+  const power = UNITS.findLastIndex((_, power) => bytes % 1024 ** power === 0);
+  return bytes ? `${bytes / 1024 ** power}${UNITS[power]}` : '';
+}
+
+export function parseSize(text) {
+  if (!text.trim()) return 0;
+  const [, number, prefix = ' ', binary] =
+    text
+      .trim()
+      .toUpperCase()
+      .match(/^(\d+(?:\.\d+)?) ?(?:([KMGT])(I)?)?B$/) ?? [];
+  if (!number) throw new Error(`“${text}” is not a size. Write for example 16GiB.`);
+  return Math.round(number * (binary ? 1024 : 1000) ** ' KMGT'.indexOf(prefix));
+}
+
+/** The command that submits the same job from the directory of its project. */
+export function submitCommand(job) {
+  const options = {
+    project: job.project,
+    name: job.name,
+    cpus: job.cpu_milli !== 1000 && job.cpu_milli / 1000,
+    memory: exactSize(job.memory_bytes),
+    gpus: job.gpus,
+    'gpu-memory': exactSize(job.gpu_memory_bytes),
+    python: job.python || job.environment?.python,
+    label: Object.entries(job.labels).map(([key, value]) => (value ? `${key}=${value}` : key)),
+    node: job.nodes,
+    data: job.data,
+    env: Object.entries(job.env).map((pair) => pair.join('=')),
+    secret: job.secrets,
+    params: job.params_json,
+    environment: job.environment?.rule === 'lenient' && 'lenient',
+    array: job.id.split('/')[1] ?? job.indices,
+    timeout: job.timeout_s && `${job.timeout_s}s`,
+    retries: job.retries,
+    'on-lost': job.on_lost === 'fail' && 'fail',
+    priority: job.priority,
+    after: job.after.map(({ job, trigger }) => `${job}:${trigger}`),
+  };
+  const flag = ([name, values]) => [values].flat().flatMap((value) => (value ? [`--${name}`, String(value)] : []));
+  const files = job.bundle ? [] : ['--no-bundle'];
+  return joinWords(['fnode', 'submit', ...Object.entries(options).flatMap(flag), ...files, '--', ...job.command]);
+}

@@ -1,0 +1,80 @@
+// The tabs with files: the artifacts and outputs of a job, and the code that was submitted with it.
+
+import { html, useState } from '../../vendor/preact.js';
+import { API, get, path } from '../../core/api.js';
+import { bytes, count } from '../../core/format.js';
+import { useQuery } from '../../core/live.js';
+import { hrefWith, param } from '../../core/route.js';
+import { Button, Empty, ErrorNotice, Notice, Pending, SearchInput, Section } from '../../ui/basics.js';
+import { Command } from '../../ui/overlays.js';
+import { Preview } from './preview.js';
+
+const LISTED_MAX = 300;
+const TITLES = { artifacts: 'Artifacts', files: 'Created or changed', bundle: 'Submitted files', diff: 'Git' };
+
+function describe(job, source, name, size, content) {
+  return { id: `${source}/${name}`, source, name, size, content, url: path`/jobs/${job.id}/${source}/${name}` };
+}
+
+function useListing(job, source, bundle) {
+  const query = useQuery(bundle?.manifest, (signal) => get(path`/jobs/${job.id}/${source}`, signal));
+  const files = (query.data?.files ?? []).filter((file) => file.kind === 'file');
+  return { ...query, files: files.map((file) => describe(job, source, file.path, file.size_bytes, file.content)) };
+}
+
+export function Files({ job }) {
+  const outputs = useListing(job, 'files', job.outputs);
+  const artifacts = (job.artifacts ?? []).map((file) =>
+    describe(job, 'artifacts', file.filename, file.size, file.content),
+  );
+  return html`<${Browser} ...${outputs} files=${[...artifacts, ...outputs.files]}>
+    <${Empty} title="This job has no files">
+      <p>Files that it writes appear here after its end. Artifacts appear while it runs.</p>
+      <${Command} text='foundations.save_artifact("plot.png")' />
+    <//>
+  <//>`;
+}
+
+export function Code({ job }) {
+  const bundle = useListing(job, 'bundle', job.bundle);
+  const diff = job.checkout?.diff;
+  const changes = diff
+    ? [{ ...describe(job, 'diff', 'uncommitted.diff', diff.size), url: path`/jobs/${job.id}/diff` }]
+    : [];
+  const files = [...changes, ...bundle.files.filter((file) => file.content !== diff?.content)];
+  const first = changes[0] ?? files.find((file) => job.command.includes(file.name));
+  return html`${diff?.is_cut && html`<${Notice}>Only the beginning of the uncommitted changes was stored.<//>`}
+    <${Browser} ...${bundle} files=${files} first=${first}>
+      <${Empty} title="No code was submitted with this job" />
+    <//>`;
+}
+
+/** A list of files with a preview of one. Without files, it shows its children. */
+function Browser({ files, first = files[0], error, isStale, children }) {
+  const [text, setText] = useState('');
+  if (!files.length) return isStale || error ? html`<${Pending} error=${error} />` : children;
+  const current = files.find((file) => file.id === param('file')) ?? first;
+  const found = files.filter((file) => file.name.toLowerCase().includes(text.toLowerCase()));
+  const entry = (file) => html`
+    <${Button} key=${file.id} icon="file" href=${hrefWith({ file: file.id })} aria-current=${file === current}>
+      <span class="cut" title=${file.name}>${file.name}</span><small class="push">${bytes(file.size)}</small>
+    <//>`;
+  const download = html`
+    <${Button} icon="download" href=${API + current.url} download=${current.name.split('/').at(-1)}>Download<//>`;
+  return html`<${ErrorNotice} error=${error} />
+    <div class="columns file-browser">
+      <div class="stack">
+        <${SearchInput} label="Find a file" value=${text} onChange=${setText} />
+        <nav class="menu" aria-label="Files">
+          ${[...Map.groupBy(found.slice(0, LISTED_MAX), (file) => file.source)].map(
+            ([source, group]) => html`
+            <p class="faint">${TITLES[source]}</p>${group.map(entry)}`,
+          )}
+        </nav>
+        ${found.length > LISTED_MAX && html`<small>Type to find ${count(found.length - LISTED_MAX)} more.</small>`}
+      </div>
+      <${Section} title=${current.name} note=${bytes(current.size)} actions=${download}>
+        <div class="preview"><${Preview} key=${current.id + current.content} ...${current} /></div>
+      <//>
+    </div>`;
+}

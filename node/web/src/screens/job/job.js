@@ -1,0 +1,101 @@
+// The screen of one job, or of an array as a whole: its head, what needs attention, and its tabs.
+
+import { html } from '../../vendor/preact.js';
+import { get, path } from '../../core/api.js';
+import { duration, plural, roughly, sentence } from '../../core/format.js';
+import { hasEnded, jobName } from '../../core/job.js';
+import { useQuery } from '../../core/live.js';
+import { jobHref, param, projectHref, useTitle } from '../../core/route.js';
+import { Bar, Button, Empty, ErrorNotice, Facts, Notice, PageHead, Pending, Tabs, Time } from '../../ui/basics.js';
+import { StateBadge } from '../../ui/icons.js';
+import { Actions } from './actions.js';
+import { Details } from './details.js';
+import { Code, Files } from './files.js';
+import { Log } from './log.js';
+import { Resources } from './metrics.js';
+import { Overview } from './overview.js';
+
+/** Name in the address, title, component, and whether an array has the tab. */
+const TABS = [
+  ['', 'Overview', Overview, true],
+  ['log', 'Log', ({ job }) => html`<${Log} job=${job} isTall />`],
+  ['files', 'Files', Files],
+  ['code', 'Code', Code, true],
+  ['resources', 'Resources', Resources],
+  ['details', 'Details', Details, true],
+];
+
+export default function Job({ parts }) {
+  const url = path`/jobs/${parts.join('/')}`;
+  const { data: job, error } = useQuery(url, (signal) => get(url, signal), {
+    every: (job) => (hasEnded(job) ? 15_000 : 2000),
+  });
+  useTitle(job ? jobName(job) : 'Job');
+  if (error?.code === 'not_found') {
+    return html`<${Empty} title="This job does not exist">
+      <p>It was deleted, or it belongs to another cluster.</p><${Button} href="#/jobs">Show all jobs<//>
+    <//>`;
+  }
+  if (!job) return html`<${Pending} error=${error} />`;
+  const tabs = TABS.filter(([, , , isForArrays]) => isForArrays || !job.array);
+  const [current, , Tab] = tabs.find(([name]) => name === param('tab')) ?? tabs[0];
+  return html`
+    <${PageHead} path=${[
+      ['Projects', '#/projects'],
+      [job.project, projectHref(job.project)],
+    ]} title=${jobName(job)}
+      badge=${html`<${StateBadge} state=${job.state} />`} lead=${html`<${Summary} job=${job} />`}>
+      <${Actions} job=${job} />
+    <//>
+    <${ErrorNotice} error=${error} />
+    ${job.progress && html`<${Progress} ...${job.progress} />`}
+    ${['queued', 'preparing'].includes(job.state) && html`<${WhyWaiting} url="${url}/explanation" />`}
+    ${job.state === 'running' && job.reason && html`<${Notice} kind="warning">${sentence(job.reason)}<//>`}
+    ${job.state === 'failed' && job.ending && html`<${Failure} ...${job} />`}
+    <${Tabs} label="Job" tabs=${tabs} current=${current} hrefOf=${(tab) => jobHref(job.id, { tab })} />
+    <${Tab} job=${job} />`;
+}
+
+function Summary({ job }) {
+  const { node, checkout, attempts, started_unix_ms: started } = job;
+  const until = hasEnded(job) ? job.ended_unix_ms : Date.now();
+  const link = (id, tab, text) => html`<a class="link" href=${jobHref(id, { tab })}>${text}</a>`;
+  return html`<span class="job-summary row wrap">
+    <span>by ${job.user}</span>
+    ${node && html`<a href="#/nodes/${node.id}">on ${node.name}${job.gpus > 0 && `, ${plural(job.gpus, 'GPU')}`}</a>`}
+    <${Time} at=${started ?? job.submitted_unix_ms} />
+    ${started && until && html`<span>${hasEnded(job) ? 'took' : 'running for'} ${duration(until - started)}</span>`}
+    ${checkout && html`<code>${checkout.branch}@${checkout.commit.slice(0, 7)}</code>`}
+    ${checkout?.is_dirty && link(job.id, 'code', 'uncommitted changes')}
+    ${attempts.length > 1 && link(job.id, 'details', `${attempts.length} attempts`)}
+    ${job.id.includes('/') && link(job.id.split('/')[0], '', 'part of an array')}
+    ${job.parent && link(job.parent, '', 'part of a job')}
+    ${job.archived && html`<span class="tag">archived</span>`}
+  </span>`;
+}
+
+function Progress({ per_mille: perMille, left_ms: leftMs }) {
+  return html`<div class="row">
+    <span class="number">${Math.floor(perMille / 10)} %</span>
+    <${Bar} kind="running" share=${perMille / 1000} />
+    ${leftMs !== null && html`<span class="muted">${roughly(leftMs)} left</span>`}
+  </div>`;
+}
+
+function WhyWaiting({ url }) {
+  const { data } = useQuery(url, (signal) => get(url, signal), { every: 3000 });
+  if (!data) return null;
+  const lacks = data.nodes.map(({ node, lacks }) => [node.name, lacks.join('; ') || 'fits']);
+  return html`<${Notice} kind=${data.state === 'queued' ? 'warning' : 'info'}>
+    <b>${sentence(data.summary)}</b> ${sentence(data.help)}
+    ${lacks.length > 1 && html`<details><summary>All nodes</summary><${Facts} facts=${lacks} /></details>`}
+  <//>`;
+}
+
+function Failure({ ending, error }) {
+  const details = error ? error.traceback.map((line) => line.trimEnd()).join('\n') : ending.detail;
+  return html`<${Notice} kind="failed">
+    <b>${error ? `${error.type}: ${error.exception}` : sentence(ending.text)}</b>
+    ${details && html`<details><summary>${error ? 'Traceback' : 'Details'}</summary><pre>${details}</pre></details>`}
+  <//>`;
+}

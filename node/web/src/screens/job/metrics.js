@@ -1,0 +1,129 @@
+// The charts of one job: the metrics that it logged, and the use of resources that its node measured.
+
+import { html, useState } from '../../vendor/preact.js';
+import { ChartControls, LineChart, LineKey, useChartView, useCurves } from '../../charts/curves.js';
+import { lineStyle } from '../../charts/scales.js';
+import { Sparkline, useSparklines } from '../../charts/sparkline.js';
+import { get, path } from '../../core/api.js';
+import { bytes, count, cpus, duration, metric, plural, value } from '../../core/format.js';
+import { byImportance, hasEnded, mainAttempt } from '../../core/job.js';
+import { useQuery } from '../../core/live.js';
+import { param, setParams } from '../../core/route.js';
+import { ErrorNotice, Facts, SearchInput, Section } from '../../ui/basics.js';
+
+const [CHARTS_AT_FIRST, CHARTS_MAX] = [4, 48];
+/** Metrics that differ only by such a prefix share a chart. */
+const SPLIT = /^(train(ing)?|val(id(ation)?)?|eval|test)[_/.]/;
+const RESOURCES = {
+  'system/gpu_percent': ['GPU', (percent) => `${value(percent, 3)} %`],
+  'system/gpu_memory_bytes': ['GPU memory', bytes],
+  'system/cpu': ['CPUs', (used) => String(Number(used.toFixed(3)))],
+  'system/memory_bytes': ['Memory', bytes],
+};
+
+async function loadNames(id, signal, after = '') {
+  const { series, next } = await get(path`/jobs/${id}/series?after=${after}`, signal);
+  return series.map(({ key }) => key).concat(next ? await loadNames(id, signal, next) : []);
+}
+
+export function Metrics({ job }) {
+  const { id, metrics = {}, more_metrics: more } = job;
+  const [limit, setLimit] = useState(CHARTS_AT_FIRST);
+  const listed = useQuery(more && [id, more], (signal) => loadNames(id, signal)).data;
+  const all = listed?.filter((key) => !key.startsWith('system/')) ?? Object.keys(metrics);
+  const keys = all.filter((key) => key.toLowerCase().includes(param('metric').toLowerCase()));
+  const isCurve = (key) => !metrics[key] || (metrics[key].count > 1 && metrics[key].min !== undefined);
+  const groups = [...Map.groupBy(keys.filter(isCurve), (key) => key.replace(SPLIT, ''))];
+  const shown = groups.sort(([one], [other]) => byImportance(one, other)).slice(0, limit);
+  const view = useChartView();
+  const { curves, error } = useCurves(
+    [id],
+    shown.flatMap(([, keys]) => keys),
+    view,
+    !hasEnded(job),
+  );
+  const actions = html`
+    ${
+      (all.length > CHARTS_AT_FIRST || param('metric')) &&
+      html`<${SearchInput} label="Find a metric" delay=${200}
+      value=${param('metric')} onChange=${(metric) => setParams({ metric }, { replace: true })} />`
+    }
+    ${all.some(isCurve) && html`<${ChartControls} view=${view} />`}`;
+  const singles = keys.filter((key) => !isCurve(key)).map((key) => [key, value(metrics[key].last, 6)]);
+  return html`<${Section} title="Metrics" note=${all.length > 0 && count(all.length)} actions=${actions}>
+    <${ErrorNotice} error=${error} />
+    <div class="charts">
+      ${shown.map(([title, keys]) => html`<${Figure} key=${title} ...${{ title, keys, curves, metrics, view }} />`)}
+    </div>
+    ${
+      groups.length > limit &&
+      limit < CHARTS_MAX &&
+      html`<button class="link hint" onClick=${() => setLimit(CHARTS_MAX)}>
+      Show ${plural(Math.min(groups.length, CHARTS_MAX) - limit, 'more chart')}
+    </button>`
+    }
+    ${groups.length > CHARTS_MAX && html`<p class="hint">The search finds all ${count(groups.length)} charts.</p>`}
+    <${Facts} facts=${singles} limit=${10} />
+    ${!all.length && html`<p class="hint">Log one with <code>foundations.log_metric("loss", 0.3, step=1)</code></p>`}
+  <//>`;
+}
+
+function Figure({ title, keys, curves, metrics, view }) {
+  const lines = keys.map((key, at) => ({ ...curves.find((curve) => curve.key === key), label: key, ...lineStyle(at) }));
+  const name = keys.length > 1 ? title : keys[0];
+  return html`<figure>
+    <figcaption class="row wrap">
+      <h3 class="cut">${name}</h3>
+      ${lines.map(
+        (line) => html`<span class="row muted number">
+        ${keys.length > 1 && html`<${LineKey} ...${line} />${line.label.match(SPLIT)?.[1]} `}
+        ${metric(metrics[line.label]?.last)}
+      </span>`,
+      )}
+    </figcaption>
+    <${LineChart} label=${name} lines=${lines.filter((line) => line.xs)} view=${view} />
+  </figure>`;
+}
+
+export function ResourceSummary({ job }) {
+  const valuesOf = useSparklines([job.id], Object.keys(RESOURCES), !hasEnded(job));
+  const measured = Object.entries(RESOURCES).map(([key, [title, format]]) => {
+    const values = valuesOf(job.id, key);
+    return [
+      title,
+      values?.length &&
+        html`<span class="row resource running">
+      <${Sparkline} values=${values} fromZero /><span class="number">${format(values.at(-1) ?? 0)}</span>
+    </span>`,
+    ];
+  });
+  const { cpu_ms: cpuMs, memory_max_bytes: peak } = mainAttempt(job);
+  const totals = [
+    ['CPU time', cpuMs && duration(cpuMs)],
+    ['Peak memory', peak && bytes(peak)],
+    ['Reserved', requirements(job)],
+  ];
+  return html`<${Section} title="Resources"><${Facts} facts=${[...measured, ...totals]} /><//>`;
+}
+
+export function requirements({ gpus, cpu_milli: milli, memory_bytes: memory }) {
+  return [gpus && plural(gpus, 'GPU'), cpus(milli), memory && bytes(memory)].filter(Boolean).join(', ');
+}
+
+export function Resources({ job }) {
+  const view = useChartView({ onlyTime: true });
+  const { curves, error } = useCurves([job.id], Object.keys(RESOURCES), view, !hasEnded(job));
+  function figure(curve) {
+    const [label, format] = RESOURCES[curve.key];
+    return html`<figure key=${label}>
+      <figcaption><h3>${label}</h3></figcaption>
+      <${LineChart} lines=${[{ ...curve, label, ...lineStyle(0) }]} ...${{ label, format, view }} />
+    </figure>`;
+  }
+  const actions = html`<${ChartControls} view=${view} />`;
+  return html`<${Section} title="Use of resources" note="${requirements(job)} reserved" actions=${actions}>
+    <${ErrorNotice} error=${error} />
+    <div class="charts">${curves.map(figure)}</div>
+    <p class="hint">The node measures every few seconds. Very short jobs have no curves.</p>
+  <//>`;
+}

@@ -1,0 +1,110 @@
+// The first tab of a job: stages, metrics and log, with parameters, notes and files beside them.
+
+import { html } from '../../vendor/preact.js';
+import { get, mayChange, path } from '../../core/api.js';
+import { bytes, count, value } from '../../core/format.js';
+import { useQuery } from '../../core/live.js';
+import { jobHref, projectHref } from '../../core/route.js';
+import { Button, Facts, JobLink, Pending, Section, Table } from '../../ui/basics.js';
+import { mark, tagJobs } from '../../ui/job-actions.js';
+import { act, ask, copy, Field } from '../../ui/overlays.js';
+import { Log } from './log.js';
+import { Metrics, ResourceSummary } from './metrics.js';
+import { Stages, STAGES_FILE } from './stages.js';
+
+const MEMBERS_MAX = 50;
+
+const isObject = (item) => typeof item === 'object' && item !== null && !Array.isArray(item);
+
+export function Overview({ job }) {
+  const files = (job.artifacts ?? []).filter((file) => file.key !== STAGES_FILE);
+  const link = (name) => html`<a href=${jobHref(job.id, { tab: 'files', file: `artifacts/${name}` })}>${name}</a>`;
+  return html`<div class="sections">
+    <${Stages} job=${job} />
+    <div class="columns">
+      <div class="sections">
+        ${job.array ? html`<${Members} job=${job} />` : html`<${Metrics} job=${job} /><${Log} job=${job} />`}
+      </div>
+      <aside class="sections">
+        <${Parameters} job=${job} />
+        <${Notes} job=${job} />
+        ${job.attempts.length > 0 && html`<${ResourceSummary} job=${job} />`}
+        ${
+          files.length > 0 &&
+          html`<${Section} title="Artifacts" note=${count(files.length)}>
+          <${Facts} limit=${8} facts=${files.map((file) => [link(file.filename), bytes(file.size)])} />
+        <//>`
+        }
+      </aside>
+    </div>
+  </div>`;
+}
+
+function flatten(object, prefix = '') {
+  return Object.entries(object).flatMap(([name, item]) =>
+    isObject(item) ? flatten(item, `${prefix}${name}.`) : [[prefix + name, value(item, 15) || '""']],
+  );
+}
+
+function Parameters({ job }) {
+  const all = Object.assign(
+    {},
+    ...[JSON.parse(job.params_json || '{}'), job.input_params, job.params].filter(isObject),
+  );
+  const facts = flatten(all);
+  const actions =
+    facts.length > 0 &&
+    html`
+    <button class="link" onClick=${() => copy(JSON.stringify(all, null, 2))}>Copy as JSON</button>`;
+  return html`<${Section} title="Parameters" note=${facts.length || ''} actions=${actions}>
+    <${Facts} facts=${facts} limit=${10} />
+    ${!facts.length && html`<p class="hint">Log one with <code>foundations.log_param("lr", 0.1)</code></p>`}
+  <//>`;
+}
+
+function Notes({ job }) {
+  const fields = html`<${Field} label="Note" name="note" rows="6" value=${job.note} />`;
+  const edit = () => ask({ title: 'Edit the note', fields, confirm: 'Save', run: (values) => mark(job, values) });
+  const untag = (key, text) =>
+    act(
+      () => mark(job, { untag: [key] }),
+      `Removed the tag ${key}`,
+      () => mark(job, { tags: { [key]: text } }),
+    );
+  const actions =
+    mayChange(job) &&
+    html`
+    <${Button} kind="quiet" icon="edit" label="Edit the note" onClick=${edit} />
+    <${Button} kind="quiet" icon="tag" label="Add a tag" onClick=${() => tagJobs([job])} />`;
+  return html`<${Section} title="Note and tags" actions=${actions}>
+    <p class=${job.note ? 'job-note' : 'hint'}>${job.note || 'There is no note.'}</p>
+    <div class="row wrap">
+      ${Object.entries(job.tags).map(
+        ([key, text]) => html`<span class="chip" key=${key}>
+        <span class="cut" title=${text}>${key}${text && `: ${text}`}</span>
+        ${
+          mayChange(job) &&
+          html`
+          <${Button} kind="quiet small" icon="close" label="Remove ${key}" onClick=${() => untag(key, text)} />`
+        }
+      </span>`,
+      )}
+    </div>
+  <//>`;
+}
+
+function Members({ job }) {
+  const url = path`/jobs/${job.id}/members?limit=${MEMBERS_MAX}`;
+  const { data, error } = useQuery(url, (signal) => get(url, signal), { every: 10_000 });
+  const counts = Object.entries(job.array).filter(([state, number]) => number && state !== 'total');
+  const note = counts.map(([state, number]) => `${count(number)} ${state}`).join(', ');
+  const actions = html`<a class="link" href=${projectHref(job.project, { filter: `id ~ ${job.id}` })}>Show all</a>`;
+  const columns = [
+    ['Job', (member) => html`<${JobLink} job=${member} />`, 'grow'],
+    ['Node', (member) => member.node?.name],
+    ['Result', (member) => member.ending?.text ?? member.state, 'grow muted wide'],
+  ];
+  return html`<${Section} title="Jobs" note=${note} actions=${actions}>
+    ${data ? html`<${Table} columns=${columns} rows=${data.jobs} />` : html`<${Pending} error=${error} />`}
+  <//>`;
+}

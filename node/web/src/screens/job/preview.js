@@ -1,0 +1,50 @@
+// Shows the content of a file of a job. The content is not trusted, so HTML runs in a sandbox without an origin.
+
+import { html, useMemo } from '../../vendor/preact.js';
+import { API, readBytes } from '../../core/api.js';
+import { readCsv } from '../../core/csv.js';
+import { useQuery } from '../../core/live.js';
+import { Empty, Pending, Table } from '../../ui/basics.js';
+
+const [TEXT_BYTES_MAX, LINES_MAX, ROWS_MAX, COLUMNS_MAX] = [256 << 10, 5000, 500, 100];
+/** The node fetches the whole file from its peer first, so a click must not start that for a large checkpoint. */
+const FILE_BYTES_MAX = 64 << 20;
+const DIFF_STYLES = [
+  [/^(diff |index |--- |\+\+\+ |@@)/, 'faint'],
+  [/^\+/, 'added'],
+  [/^-/, 'removed'],
+];
+
+const none = (why) => html`<${Empty} title="There is no preview"><p>${why} You can download it.</p><//>`;
+
+export function Preview({ name, url, size, content }) {
+  // A running job can replace a file. The content id makes the browser load it again.
+  const src = `${API}${url}?v=${content}`;
+  if (size > FILE_BYTES_MAX) return none('The file is too large.');
+  if (/\.(png|jpe?g|gif|webp|bmp|svg)$/i.test(name)) return html`<img src=${src} alt=${name} />`;
+  if (/\.(wav|mp3|ogg|flac)$/i.test(name)) return html`<audio src=${src} controls />`;
+  if (/\.mp4$/i.test(name)) return html`<video src=${src} controls />`;
+  if (/\.html?$/i.test(name)) return html`<iframe sandbox="allow-scripts" src=${src} title=${name} />`;
+  return html`<${TextPreview} name=${name} url=${url} />`;
+}
+
+function TextPreview({ name, url }) {
+  const { data, error } = useQuery(url, (signal) => readBytes(url, TEXT_BYTES_MAX, signal));
+  return useMemo(() => data && renderText(name, data), [data]) ?? html`<${Pending} error=${error} />`;
+}
+
+function renderText(name, { bytes, isCut }) {
+  if (bytes.includes(0)) return none('The file is not text.');
+  const text = new TextDecoder().decode(bytes);
+  const hint = (isLong) => (isCut || isLong) && html`<p class="hint">This is only the beginning of the file.</p>`;
+  if (/\.[ct]sv$/i.test(name)) {
+    const [titles, ...rows] = readCsv(text, /csv$/i.test(name) ? ',' : '\t');
+    const columns = titles.slice(0, COLUMNS_MAX).map((title, at) => [title, (row) => row[at]]);
+    return html`${hint(rows.length > ROWS_MAX || titles.length > COLUMNS_MAX)}
+      <${Table} columns=${columns} rows=${rows.slice(0, ROWS_MAX)} />`;
+  }
+  const [lines, isDiff] = [text.replace(/\n$/, '').split('\n'), /\.(diff|patch)$/i.test(name)];
+  const styleOf = (line) => (isDiff ? DIFF_STYLES.find(([pattern]) => pattern.test(line))?.[1] : 'numbered');
+  return html`${hint(lines.length > LINES_MAX)}
+    <pre class="source">${lines.slice(0, LINES_MAX).map((line) => html`<div class=${styleOf(line)}>${line}</div>`)}</pre>`;
+}
