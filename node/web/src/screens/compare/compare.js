@@ -1,0 +1,131 @@
+// Compares up to 500 jobs. The table shows the baseline and a few jobs at a time, the best first. The charts show all
+// jobs, and colour those of the table.
+
+import { html, useState } from '../../vendor/preact.js';
+import { ChartControls, LineChart, useChartView, useCurves } from '../../charts/curves.js';
+import { axisFor, COLORS, lineStyle } from '../../charts/scales.js';
+import { search } from '../../core/api.js';
+import { delta, metric, plural } from '../../core/format.js';
+import { byImportance, COMPARE_MAX, direction, hasEnded, idFilter, jobName, kindOf, nameOf } from '../../core/job.js';
+import { useQuery } from '../../core/live.js';
+import { param, setParams, useTitle } from '../../core/route.js';
+import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, Section, Select } from '../../ui/basics.js';
+import { Finder } from '../../ui/finder.js';
+import { copy, openDialog } from '../../ui/overlays.js';
+import { Differences } from './differences.js';
+import { brushed, ranked } from './model.js';
+import { Parallel, Scatter } from './parameters.js';
+
+/** Number of jobs beside the baseline in the table. */
+const PAGE = 3;
+const AXES_MAX = 6;
+const MUTED = { color: '--line-strong', isMuted: true };
+
+const setJobs = (ids) => setParams({ jobs: ids.join() });
+
+export default function Compare() {
+  useTitle('Compare');
+  const ids = [...new Set(param('jobs').split(',').filter(Boolean))].slice(0, COMPARE_MAX);
+  const load = (signal) =>
+    search({ filter: idFilter(ids), archived: true, describe: true, limit: COMPARE_MAX }, signal);
+  const { data, error, isStale } = useQuery(ids.length && ids, load, {
+    every: ({ counts }) => (counts.running ? 5000 : 60_000),
+  });
+  const rows = new Map(data?.rows.map((row) => [row.id, row]));
+  const jobs = ids.map((id) => rows.get(id)).filter(Boolean);
+  if (!jobs.length && (isStale || error)) return html`<${Pending} error=${error} />`;
+  if (!jobs.length) {
+    return html`<${Empty} title="There is nothing to compare">
+      <p>Select jobs in the table, and press <kbd>c</kbd>.</p><${Button} href="#/jobs">Select jobs<//>
+    <//>`;
+  }
+  const missing = isStale ? 0 : ids.length - jobs.length;
+  return html`<${ErrorNotice} error=${error} />
+    ${missing > 0 && html`<${Notice}>${plural(missing, 'job')} of this link cannot be found.<//>`}
+    <${Comparison} ids=${ids} jobs=${jobs} infos=${data.columns} />`;
+}
+
+function Comparison({ ids, jobs, infos }) {
+  const [brushes, setBrushes] = useState({});
+  const names = (kind, test) =>
+    infos.filter((info) => kindOf(info.name) === kind && test(info)).map((info) => info.name);
+  const [metrics, params] = [
+    names('metric', (info) => info.min !== null).sort(byImportance),
+    names('param', (info) => info.varies),
+  ];
+  const goal = metrics.find((name) => nameOf(name) === param('metric')) ?? metrics[0] ?? 'duration';
+  const sign = { highest: 1, lowest: -1 }[param('best')] ?? (direction(goal) || (metrics.length ? 1 : -1));
+  const axes = [...params.slice(0, AXES_MAX), goal].map((column) => ({
+    column,
+    ...axisFor(jobs.map((job) => job[column])),
+  }));
+
+  const baseline = jobs.find((job) => job.id === param('baseline')) ?? jobs[0];
+  const kept = ranked(brushed(jobs, axes, brushes), goal, sign);
+  const others = kept.filter((job) => job !== baseline);
+  const start = Number(param('from')) < others.length ? Number(param('from')) : 0;
+  const shown = [baseline, ...others.slice(start, start + PAGE)];
+  const colored = jobs.length <= COLORS ? jobs : shown;
+  const styleOf = (job) => (colored.includes(job) ? lineStyle(colored.indexOf(job)) : MUTED);
+  const drawn = [baseline, ...others].sort((one, other) => colored.includes(one) - colored.includes(other));
+
+  const add = () => openDialog('Add a job', html`<${Finder} onJob=${(job) => setJobs([...ids, job.id])} />`);
+  const onRemove = (job) => setJobs(ids.filter((id) => id !== job.id));
+  return html`
+    <${PageHead} path=${[['Jobs', '#/jobs']]} title="Compare ${plural(jobs.length, 'job')}"
+      lead=${metrics.length > 0 && verdict(kept[0], baseline, goal)}>
+      ${metrics.length > 0 && html`<${Goal} ...${{ metrics, goal, sign }} />`}
+      <${Button} icon="copy" onClick=${() => copy(location.href)}>Copy link<//>
+      <${Button} icon="plus" disabled=${ids.length >= COMPARE_MAX} onClick=${add}>Add job<//>
+    <//>
+    <div class="columns even comparison">
+      <${Differences} ...${{ shown, jobs, goal, sign, styleOf, onRemove }}>
+        ${others.length > PAGE && html`<${Pager} start=${start} total=${others.length} />`}
+      <//>
+      <div class="sections">
+        ${metrics.length > 0 && html`<${Curves} name=${nameOf(goal)} ...${{ jobs, drawn, styleOf }} />`}
+        ${params.length > 0 && html`<${Parallel} jobs=${drawn} ...${{ axes, styleOf, brushes, setBrushes }} />`}
+        <${Scatter} jobs=${drawn} columns=${[...params, 'duration', ...metrics]} ...${{ goal, styleOf }} />
+      </div>
+    </div>`;
+}
+
+function verdict(best, baseline, goal) {
+  if (!Number.isFinite(best?.[goal])) return `None of these jobs has ${nameOf(goal)}.`;
+  const gain = best[goal] - baseline[goal];
+  return `${jobName(best)} has the best ${nameOf(goal)}: ${metric(best[goal])}${gain ? `, ${delta(gain)} against the baseline` : ''}.`;
+}
+
+function Goal({ metrics, goal, sign }) {
+  return html`<span class="muted">Best is</span>
+    <${Select} label="Best value" options=${['highest', 'lowest'].map((word) => [word, word])}
+      value=${sign > 0 ? 'highest' : 'lowest'} onChange=${(best) => setParams({ best, from: '' })} />
+    <${Select} label="Metric" options=${metrics.map(nameOf).map((name) => [name, name])}
+      value=${nameOf(goal)} onChange=${(metric) => setParams({ metric, best: '', from: '', zoom: '' })} />`;
+}
+
+function Pager({ start, total }) {
+  const step = (icon, label, from) => html`<${Button} kind="quiet" icon=${icon} label=${label}
+    disabled=${from < 0 || from >= total} onClick=${() => setParams({ from }, { replace: true })} />`;
+  return html`${step('left', 'Better jobs', start - PAGE)}
+    <span class="muted number">${start + 1}–${Math.min(total, start + PAGE)} of ${total}</span>
+    ${step('right', 'Worse jobs', start + PAGE)}`;
+}
+
+function Curves({ name, jobs, drawn, styleOf }) {
+  const view = useChartView();
+  const { curves, error } = useCurves(
+    jobs.map((job) => job.id),
+    [name],
+    view,
+    !jobs.every(hasEnded),
+  );
+  const byJob = new Map(curves.map((curve) => [curve.job, curve]));
+  const lines = drawn
+    .filter((job) => byJob.has(job.id))
+    .map((job) => ({ ...byJob.get(job.id), label: jobName(job), ...styleOf(job) }));
+  return html`<${Section} title=${name} note="drag to zoom" actions=${html`<${ChartControls} view=${view} />`}>
+    <${ErrorNotice} error=${error} />
+    <${LineChart} label=${name} lines=${lines} view=${view} />
+  <//>`;
+}

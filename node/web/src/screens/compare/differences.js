@@ -1,0 +1,99 @@
+// The table of a comparison: one column for each shown job, and one row for each value. The baseline is first.
+
+import { html } from '../../vendor/preact.js';
+import { LineKey } from '../../charts/curves.js';
+import { get, path } from '../../core/api.js';
+import { delta, duration, metric, value } from '../../core/format.js';
+import { direction, jobName, kindOf, mainAttempt, nameOf, packagesOf } from '../../core/job.js';
+import { useQuery } from '../../core/live.js';
+import { jobHref, param, setParams } from '../../core/route.js';
+import { Button, classes, Section, Segments } from '../../ui/basics.js';
+import { differs, isSame, ranked } from './model.js';
+
+const GROUPS = { metric: 'Metrics', param: 'Parameters', tag: 'Tags', code: 'Code and packages', field: 'Run' };
+const FIELDS = ['state', 'duration', 'user', 'node', 'project', 'command', 'note'];
+
+/** Values that the rows of the search do not have. */
+async function loadCode(id, signal) {
+  const job = await get(path`/jobs/${id}`, signal);
+  const facts = {
+    commit: job.checkout && job.checkout.commit.slice(0, 7) + (job.checkout.is_dirty ? ', changed' : ''),
+    bundle: job.bundle?.manifest.slice(0, 7),
+    python: mainAttempt(job)?.runtime_info?.python,
+  };
+  const known = [...Object.entries(facts), ...packagesOf(job)].filter(([, text]) => text);
+  return [id, Object.fromEntries(known.map(([name, text]) => [`code:${name}`, text]))];
+}
+
+export function Differences({ shown, jobs, goal, sign, styleOf, onRemove, children }) {
+  const ids = shown.map((job) => job.id);
+  const code = useQuery(ids, async (signal) => new Map(await Promise.all(ids.map((id) => loadCode(id, signal)))));
+  const rows = shown.map((job) => ({ ...job, ...(!code.isStale && code.data?.get(job.id)) }));
+  const all = [...new Set([goal, ...rows.flatMap(Object.keys)])].filter(
+    (name) => name.includes(':') || FIELDS.includes(name),
+  );
+  const different = all.filter((column) => differs(rows, column));
+  const groups = Map.groupBy(param('values') || rows.length === 1 ? all : different, kindOf);
+  const actions = html`${children}
+    <${Segments} label="Values" options=${[
+      ['', 'Only differences'],
+      ['all', 'Everything'],
+    ]}
+      value=${param('values')} onChange=${(values) => setParams({ values })} />`;
+  const line = (column) => html`
+    <${Line} key=${column} sign=${column === goal ? sign : direction(column)} ...${{ column, rows, jobs }} />`;
+  return html`<${Section} title="Values" note="${different.length} of ${all.length} differ" actions=${actions}>
+    <div class="differences"><table style=${{ '--jobs': shown.length }}>
+      <thead><tr>
+        <th />
+        ${shown.map((job, at) => html`<${Head} key=${job.id} isBaseline=${!at} ...${{ job, styleOf, onRemove }} />`)}
+      </tr></thead>
+      ${Object.entries(GROUPS).map(
+        ([kind, title]) =>
+          groups.has(kind) &&
+          html`<tbody>
+        <tr><td colspan=${rows.length + 1}><b>${title}</b></td></tr>
+        ${groups.get(kind).map(line)}
+      </tbody>`,
+      )}
+    </table></div>
+  <//>`;
+}
+
+function Head({ job, isBaseline, styleOf, onRemove }) {
+  const name = jobName(job);
+  return html`<th scope="col">
+    <div class="job-tools">
+      <${LineKey} ...${styleOf(job)} />
+      ${
+        isBaseline
+          ? html`<small>Baseline</small>`
+          : html`
+        <${Button} kind="quiet" icon="pin" label="Make ${name} the baseline"
+          onClick=${() => setParams({ baseline: job.id })} />
+        <${Button} kind="quiet" icon="close" label="Remove ${name}" onClick=${() => onRemove(job)} />`
+      }
+    </div>
+    <a href=${jobHref(job.id)} title=${name}>${name}</a>
+  </th>`;
+}
+
+function Line({ column, rows, jobs, sign }) {
+  const [base, isMetric] = [rows[0][column], kindOf(column) === 'metric'];
+  const best = isMetric && sign ? ranked(jobs, column, sign)[0][column] : null;
+  function cell({ [column]: item }, at) {
+    if (item === undefined) return html`<td class="faint">–</td>`;
+    const text = isMetric ? metric(item) : column === 'duration' ? duration(item) : value(item, 8) || 'set';
+    const gain = isMetric && item - base;
+    return html`<td class=${classes(at > 0 && isSame(item, base) && 'faint')} title=${value(item, 15)}>
+      ${item === best ? html`<b>${text}</b>` : text}
+      ${
+        Boolean(gain) &&
+        html` <small class=${classes(gain * sign > 0 && 'better', gain * sign < 0 && 'worse')}>
+        ${delta(gain)}
+      </small>`
+      }
+    </td>`;
+  }
+  return html`<tr><th scope="row" title=${column}>${nameOf(column)}</th>${rows.map(cell)}</tr>`;
+}
