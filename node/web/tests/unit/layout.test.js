@@ -1,0 +1,89 @@
+// The pure modules that arrange data: curves, axes, columns, table lines, rankings and stage graphs.
+
+import { deepEqual, equal, ok } from 'node:assert/strict';
+import { test } from 'node:test';
+import { axisFor, ticks } from '../../src/charts/scales.js';
+import { indicesIn, smooth, toPoints, withDetail, yExtent, zoomed } from '../../src/charts/series.js';
+import { sum } from '../../src/core/format.js';
+import { ranked } from '../../src/screens/compare/model.js';
+import { placeStages, stageState } from '../../src/screens/job/stage-layout.js';
+import { CHECK_WIDTH, defaultColumns, layOut, nextSort } from '../../src/screens/jobs/columns.js';
+import { linesOf } from '../../src/screens/jobs/lines.js';
+import { room } from '../../src/screens/now/capacity.js';
+
+test('finer points replace their part of a curve', () => {
+  const whole = toPoints({ steps: [0, 20, 10, 30], values: [1, 3, 2, 4] });
+  deepEqual(withDetail(whole, { xs: [9, 15, 20], ys: [7, 8, 9] }), { xs: [0, 9, 15, 20, 30], ys: [1, 7, 8, 9, 4] });
+  deepEqual(indicesIn(whole.xs, [12, 13]), [1, 2]);
+});
+
+test('smoothing keeps gaps and does not start at zero', () => {
+  deepEqual(smooth([3, null, 6], 0.5), [3, null, 5]);
+});
+
+test('a logarithmic range ignores values that it cannot show', () => {
+  ok(yExtent([{ xs: [0, 1, 2], ys: [-1, null, 5] }], [0, 2], true)[0] > 4);
+});
+
+test('a zoom stays inside the curve', () => {
+  deepEqual(zoomed([0, 100], 20, 0.5, [0, 100]), [10, 60]);
+  equal(zoomed([10, 60], 20, 9, [0, 100]), null);
+});
+
+test('axes have round ticks, and adapt to their values', () => {
+  deepEqual(ticks(0.05, 0.45), [0.1, 0.2, 0.3, 0.4]);
+  deepEqual(ticks(1e-4, 1, true), [1e-4, 1e-3, 0.01, 0.1, 1]);
+  deepEqual([10, undefined].map(axisFor([1, 100]).at), [0.5, NaN]);
+  deepEqual(['adam', 'sgd'].map(axisFor(['sgd', 'adam']).at), [0, 1]);
+});
+
+test('the default columns fit, however many there are', () => {
+  const infos = Array.from({ length: 90 }, (_, at) => ({
+    name: `${['metric', 'param', 'tag'][at % 3]}:${'x'.repeat(at)}`,
+    varies: true,
+  }));
+  for (const width of [368, 976, 1392]) {
+    const columns = layOut({ shown: defaultColumns(infos, width), pinned: [], infos, width });
+    equal(CHECK_WIDTH + sum(columns, (column) => column.width), width);
+  }
+});
+
+test('a click sorts the best first, then the worst, then not at all', () => {
+  deepEqual(nextSort(['user'], 'metric:acc', true), ['user', '-metric:acc']);
+  deepEqual(nextSort(['-metric:acc'], 'metric:acc'), ['metric:acc']);
+  deepEqual(nextSort(['metric:acc'], 'metric:acc'), []);
+});
+
+test('a closed group has only its heading', () => {
+  const groups = [
+    { value: 'a', rows: 500 },
+    { value: 'b', rows: 1 },
+  ];
+  const { length, lines } = linesOf({ total: 503, groups, closed: new Set(['a']) }, 0, 5);
+  deepEqual([length, ...lines.map((line) => line.row ?? line.group.value)], [6, 'a', 'b', 500, 'all others', 501]);
+});
+
+test('jobs without a number rank last in both directions', () => {
+  const jobs = [{}, { x: 1 }, { x: { f: 'nan' } }, { x: 2 }];
+  deepEqual(
+    [1, -1].map((sign) => ranked(jobs, 'x', sign)[0].x),
+    [2, 1],
+  );
+});
+
+test('a stage stands to the right of all that it needs', () => {
+  const stages = Object.entries({ a: [], b: ['a'], c: ['a'], d: ['a', 'c'] }).map(([uuid, needs]) => ({ uuid, needs }));
+  equal(
+    placeStages(stages)
+      .stages.map(({ column, row }) => `${column}/${row}`)
+      .join(' '),
+    '0/0.5 1/0 1/1 2/0.5',
+  );
+  equal(stageState({ state: 'running' }, true), 'stopped');
+});
+
+test('free room is counted for each node, and only for those that accept jobs', () => {
+  const node = { presence: 'alive', accepting: 'yes', cpu_free_milli: 2000, gpus: [{}] };
+  const paused = { ...node, accepting: 'paused', gpus: [{}, {}] };
+  equal(room([node, node, paused]), 'There is room for a job with 1 GPU, or for one with 2 CPUs.');
+});
