@@ -42,17 +42,28 @@ export function ChartControls({ view }) {
   const smoothing = Object.entries({ '': 'Not smoothed', low: 'Smooth a little', high: 'Smooth a lot' });
   return html`
     ${view.settled && html`<button class="link" onClick=${() => setParams({ zoom: '' })}>Reset zoom</button>`}
-    <${Select} label="Smoothing" options=${smoothing} value=${param('smooth')}
-      onChange=${(smooth) => setParams({ smooth })} />
+    <${Select}
+      label="Smoothing"
+      options=${smoothing}
+      value=${param('smooth')}
+      onChange=${(smooth) => setParams({ smooth })}
+    />
     <${Button} aria-pressed=${view.isLog} onClick=${() => setParams({ scale: !view.isLog && 'log' })}>Log scale<//>
     ${
       !view.onlyTime &&
-      html`<${Segments} label="Horizontal axis" options=${[
-        ['', 'Step'],
-        ['time', 'Time'],
-      ]}
-      value=${param('axis')} onChange=${(axis) => setParams({ axis, zoom: '' })} />`
-    }`;
+      html`
+        <${Segments}
+          label="Horizontal axis"
+          options=${[
+            ['', 'Step'],
+            ['time', 'Time'],
+          ]}
+          value=${param('axis')}
+          onChange=${(axis) => setParams({ axis, zoom: '' })}
+        />
+      `
+    }
+  `;
 }
 
 /** Loads the metrics `keys` of `jobs`. Each curve has `job`, `key`, `xs`, `ys`, and `raw` if it is smoothed. */
@@ -78,24 +89,38 @@ export function useCurves(jobs, keys, { byTime, settled, weight }, isLive) {
 }
 
 export function LineKey({ color, dash }) {
-  return html`<svg class="line-key" aria-hidden="true" style=${{ stroke: `var(${color})` }}>
-    <path d="M0 2h18" stroke-dasharray=${dash?.map((length) => length / 2).join()} />
-  </svg>`;
+  return html`
+    <svg class="line-key" aria-hidden="true" style=${{ stroke: `var(${color})` }}>
+      <path d="M0 2h18" stroke-dasharray=${dash?.map((length) => length / 2).join()} />
+    </svg>
+  `;
 }
 
-/** Each line is a curve with `label`, `color`, and optionally `dash` and `isMuted`. */
-export function LineChart({ label, lines, view, format }) {
+/**
+ * Each line is a curve with `label`, `color`, and optionally `dash` and `isMuted`. A chart of amounts has a `unit`. Its
+ * axis starts at zero, and its ticks are round in that unit.
+ */
+export function LineChart({ label, lines, view, format, unit }) {
   const { byTime, isLog, onZoom, range } = view;
   const [[ref, size], plot, cursor] = [useSize(), useRef(), useSignal(null)];
   useLayoutEffect(() => {
-    plot.current = createPlot(ref.current, { byTime, isLog, format, onZoom, onCursor: (at) => (cursor.value = at) });
+    plot.current = createPlot(ref.current, {
+      byTime,
+      isLog,
+      format,
+      unit,
+      onZoom,
+      onCursor: (at) => (cursor.value = at),
+    });
     return plot.current.destroy;
-  }, [byTime, isLog, palette.value]);
+  }, [byTime, isLog, unit, palette.value]);
   useLayoutEffect(() => effect(() => plot.current.show(lines, range.value, size)));
-  return html`<div class="chart">
-    <div class="plot" ref=${ref} role="img" aria-label="${label}, ${plural(lines.length, 'curve')}" />
-    <${Tooltip} ...${{ cursor, lines, byTime, format, width: size.width }} />
-  </div>`;
+  return html`
+    <div class="chart">
+      <div class="plot" ref=${ref} role="img" aria-label="${label}, ${plural(lines.length, 'curve')}" />
+      <${Tooltip} ...${{ cursor, lines, byTime, format, width: size.width }} />
+    </div>
+  `;
 }
 
 function Tooltip({ cursor, lines, byTime, format = metric, width }) {
@@ -114,12 +139,18 @@ function Tooltip({ cursor, lines, byTime, format = metric, width }) {
     .slice(0, TOOLTIP_LINES)
     .sort((one, other) => other.y - one.y);
   const style = left < width / 2 ? { left: `${left + 12}px` } : { right: `${width - left + 12}px` };
-  return html`<div class="tooltip" role="tooltip" style=${style}>
-    <b>${byTime ? 'After' : 'Step'} ${formatX(position, byTime)}</b>
-    ${shown.map(
-      ({ line, y }) => html`<div class="row">
-      <${LineKey} ...${line} /><span class="cut">${line.label}</span><span class="number push">${format(y)}</span>
-    </div>`,
-    )}
-  </div>`;
+  return html`
+    <div class="tooltip" role="tooltip" style=${style}>
+      <b>${byTime ? 'After' : 'Step'} ${formatX(position, byTime)}</b>
+      ${shown.map(
+        ({ line, y }) => html`
+          <div class="row">
+            <${LineKey} ...${line} />
+            <span class="cut">${line.label}</span>
+            <span class="number push">${format(y)}</span>
+          </div>
+        `,
+      )}
+    </div>
+  `;
 }

@@ -20,7 +20,7 @@ export function formatX(x, byTime, increment = 0) {
   return increment < 60 || x < 1 ? `${value(x, 10)} s` : duration(x * 1000).replace(/ 0+ \w+$/, '');
 }
 
-function axes({ byTime, isLog, format = (y) => value(y, 8) }) {
+function axes({ byTime, isLog, unit = 1, format = (y) => value(y, 8) }) {
   const font = `12px ${getComputedStyle(document.body).fontFamily}`;
   const common = { font, stroke: () => colorOf('--text-3'), ticks: { show: false } };
   const x = {
@@ -34,7 +34,7 @@ function axes({ byTime, isLog, format = (y) => value(y, 8) }) {
   const y = {
     size: (_, labels) => 10 + 7 * Math.max(4, ...(labels ?? []).map((label) => label.length)),
     grid: { width: 1, stroke: () => colorOf('--line') },
-    splits: (_plot, _axis, low, high) => ticks(low, high, isLog, 6),
+    splits: (_plot, _axis, low, high) => ticks(low / unit, high / unit, isLog, 7).map((tick) => tick * unit),
     filter: (_, marks) => marks,
     values: (_, marks) => marks.map((mark) => format(mark)),
   };
@@ -80,6 +80,7 @@ export function createPlot(element, options) {
     show(lines, range, size) {
       const x = range ?? xExtent(lines);
       view = { lines, x, y: yExtent(lines, x, isLog) };
+      if (options.unit && !isLog) view.y[0] = 0;
       if (size.width && (size.width !== plot.width || size.height !== plot.height)) plot.setSize(size);
       plot.setData([view.x, view.y]);
     },

@@ -18,7 +18,16 @@ export function Sparkline({ values = [], fromZero }) {
   const [low, high] = [fromZero ? 0 : Math.min(...numbers), Math.max(...numbers)];
   const y = (value) => HEIGHT * (1 - (value - low) / (high - low || 1));
   const points = numbers.map((value, at) => `${(WIDTH * at) / (numbers.length - 1)} ${y(value)}`);
-  return html`<svg class="sparkline" width=${WIDTH} height=${HEIGHT} aria-hidden="true">
-    ${points.length > 1 && html`<path d="M${points.join('L')}" /><path d="M${points.at(-1)}h0" stroke-width="4" />`}
-  </svg>`;
+  return html`
+    <svg class="sparkline" width=${WIDTH} height=${HEIGHT} aria-hidden="true">
+      ${fromZero && points.length > 1 && html`<path class="area" d="M${points.join('L')}V${HEIGHT}H0z" />`}
+      ${
+        points.length > 1 &&
+        html`
+          <path d="M${points.join('L')}" />
+          <path d="M${points.at(-1)}h0" stroke-width="4" />
+        `
+      }
+    </svg>
+  `;
 }

@@ -54,7 +54,7 @@ export function value(logged, digits = 4) {
   if (typeof logged === 'string') return logged;
   if (typeof logged !== 'number') return NOT_FINITE[logged?.f] ?? JSON.stringify(logged);
   const [size, rounded] = [Math.abs(logged), Number(logged.toPrecision(digits))];
-  if (size >= 1e15 || (size > 0 && size < 1e-3)) return rounded.toExponential();
+  if (size >= 1e15 || (size > 0 && size < 0.01)) return rounded.toExponential();
   if (Number.isInteger(logged)) return size < 1e4 ? String(logged) : count(logged);
   return size >= 10 ** digits ? count(Math.round(logged)) : String(rounded);
 }
@@ -66,4 +66,7 @@ export function metric(logged) {
   return isFraction ? logged.toFixed(size < 10 ? 4 : 2) : value(logged);
 }
 
-export const delta = (difference) => (difference < 0 ? '−' : '+') + metric(Math.abs(difference));
+export function delta(difference) {
+  const size = Math.abs(difference);
+  return (difference < 0 ? '−' : '+') + (size < 1e-3 ? value(size, 2) : metric(size));
+}

@@ -7,13 +7,16 @@ import { API, get, offlineSince, session } from './api.js';
 const EVENT_KINDS = ['open', 'error', 'job', 'node', 'take_over', 'changed', 'missed'];
 /** Minimum time between two reloads because of events. */
 const EVENT_PAUSE_MS = 1000;
+/** After an event, a query rests this many times as long as it took. So a busy cluster does not keep its node busy. */
+const REST_FACTOR = 10;
 const RETRY_MS = 3000;
 
 const queries = new Set();
 const isVisible = signal(!document.hidden);
 
 /** Runs all queries again that have an interval. */
-export const refresh = () => queries.forEach((run) => run());
+export const refresh = () => queries.forEach((query) => query.run());
+const notify = () => queries.forEach((query) => query.runSoon());
 
 /**
  * Returns `{ data, error, isStale }` of `load(signal)`, and loads again when the JSON of `key` changes. The old data
@@ -35,12 +38,23 @@ export function useQuery(key, load, { every, delay } = {}) {
 /** Runs one query, with at most one request at a time. Returns a function that ends it. */
 function poll(latest, delay, report) {
   const abort = new AbortController();
-  let [timer, isBusy, isDue] = [0, false, false];
+  const query = { run, runSoon };
+  // `pending` is what was asked for during a request.
+  let timer, isBusy, pending, restsUntil;
+  function schedule(wait) {
+    clearTimeout(timer);
+    timer = setTimeout(run, wait);
+  }
+  function runSoon() {
+    if (isBusy) pending ??= runSoon;
+    else if (restsUntil) schedule(restsUntil - performance.now());
+  }
   async function run() {
     clearTimeout(timer);
-    isDue = isBusy;
+    pending = isBusy ? run : null;
     if (isBusy || document.hidden) return;
     isBusy = true;
+    const start = performance.now();
     const result = await latest.current.load(abort.signal).then(
       (data) => ({ data }),
       (error) => ({ error }),
@@ -49,16 +63,18 @@ function poll(latest, delay, report) {
     if (abort.signal.aborted) return;
     report(result);
     const wait = intervalAfter(result, latest.current.every);
-    if (wait) timer = setTimeout(run, isDue ? 0 : wait);
-    else queries.delete(run);
+    if (!wait) return queries.delete(query);
+    restsUntil = performance.now() + Math.min(wait, REST_FACTOR * (performance.now() - start));
+    schedule(wait);
+    pending?.();
   }
-  queries.add(run);
-  if (delay) timer = setTimeout(run, delay);
+  queries.add(query);
+  if (delay) schedule(delay);
   else run();
   return () => {
     abort.abort();
     clearTimeout(timer);
-    queries.delete(run);
+    queries.delete(query);
   };
 }
 
@@ -70,10 +86,10 @@ function intervalAfter({ data, error }, every) {
 /** A browser opens only six connections to a host. So one tab reads the events, and passes them to the others. */
 export function startLiveUpdates() {
   const channel = new BroadcastChannel('fnode-events');
-  channel.onmessage = refresh;
+  channel.onmessage = notify;
   const announce = throttled(() => {
     channel.postMessage(null);
-    refresh();
+    notify();
   });
   document.addEventListener('visibilitychange', () => {
     isVisible.value = !document.hidden;

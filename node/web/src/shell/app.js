@@ -60,10 +60,12 @@ export function App() {
     scrollTo(0, 0);
   }, [path]);
   if (!session.value) return loginProblem.value && html`<${Login} />`;
-  return html`<${TopBar} />
+  return html`
+    <${TopBar} />
     ${offlineSince.value && html`<${Offline} />`}
     <main><${Guarded} key=${path} screen=${screens.get(name) ?? Pending} parts=${rest} /></main>
-    <${Overlays} />`;
+    <${Overlays} />
+  `;
 }
 
 function Guarded({ screen, parts }) {
@@ -72,14 +74,17 @@ function Guarded({ screen, parts }) {
 }
 
 function Offline() {
-  return html`<${Notice} kind="warning">
-    <b>No connection to ${session.value.node} since ${clock(offlineSince.value)}.</b> You see the last known state, and
-    the page keeps trying. Every other node shows the same cluster: run <code>fnode page</code> there.
-  <//>`;
+  return html`
+    <${Notice} kind="warning">
+      <b>No connection to ${session.value.node} since ${clock(offlineSince.value)}.</b>
+      <p>This is the last known state. The page keeps trying. You can run <code>fnode page</code> on another node.</p>
+    <//>
+  `;
 }
 
 function Login() {
-  return html`<main class="narrow stack">
+  return html`
+    <main class="narrow stack">
       <h1>${LOGIN_TITLES[loginProblem.value]}</h1>
       <p class="lead">Run this on any node of the cluster. It opens the page with a link that works once.</p>
       <${Command} text="fnode page" />
@@ -87,7 +92,8 @@ function Login() {
       <${Command} text="ssh -t -L 4681:127.0.0.1:4681 NODE fnode page --stay" />
       <p class="faint">If you have no account on a node, ask its owner for an invitation.</p>
     </main>
-    <${Overlays} />`;
+    <${Overlays} />
+  `;
 }
 
 function NotFound() {
@@ -95,8 +101,10 @@ function NotFound() {
 }
 
 function Broken({ error }) {
-  return html`<${Empty} title="This screen cannot be shown">
-    <p>${error ? `The page has a bug: ${error.message}` : 'Its files could not be loaded from the node.'}</p>
-    <${Button} onClick=${() => location.reload()}>Reload the page<//>
-  <//>`;
+  return html`
+    <${Empty} title="This screen cannot be shown">
+      <p>${error ? `The page has a bug: ${error.message}` : 'Its files could not be loaded from the node.'}</p>
+      <${Button} onClick=${() => location.reload()}>Reload the page<//>
+    <//>
+  `;
 }

@@ -43,22 +43,35 @@ export function TopBar() {
   const place = (route.value.parts[0] ?? '').replace(/^(job|compare)$/, 'jobs');
   const jumps = PLACES.map(([name, , key]) => [`g ${key}`, () => go(`#/${name}`)]);
   useKeys({ '/': find, '?': showKeys, ...Object.fromEntries(jumps) });
-  return html`<header class="top-bar">
-    <a class="brand row" href="#/">
-      <span class="logo"><i /><i /><i /><i /></span><span class="cut">${cluster}</span>
-    </a>
-    <${Tabs} label="Main" tabs=${PLACES} current=${place} hrefOf=${(name) => `#/${name}`} />
-    <button class="find row push" aria-label="Find" onClick=${find}>
-      <${Icon} name="search" /><span class="wide">Find a job, project or node</span><kbd class="wide">/</kbd>
-    </button>
-    ${!maySubmit() && html`<span class="tag">Read only</span>`}
-    <span class=${offlineSince.value ? 'live off' : 'live'}>${offlineSince.value ? 'Offline' : 'Live'}</span>
-    <${Menu} text=${[...user][0]} label="Account" kind="avatar">
-      <p><b>${user}</b> <span class="faint">on ${node}</span></p>
-      <${Segments} label="Theme" options=${THEMES} value=${theme.value} onChange=${(name) => (theme.value = name)} />
-      ${isOwner() && html`<${Button} href="#/webhooks">Webhooks<//>`}
-      <${Button} onClick=${showKeys}>Keyboard shortcuts<kbd class="push">?</kbd><//>
-      <${Button} onClick=${() => act(logOut)}>Log out<//>
-    <//>
-  </header>`;
+  return html`
+    <header class="top-bar">
+      <a class="brand row" href="#/">
+        <span class="logo">
+          <i />
+          <i />
+          <i />
+          <i />
+        </span>
+        <span class="cut">${cluster}</span>
+      </a>
+      <${Tabs} label="Main" tabs=${PLACES} current=${place} hrefOf=${(name) => `#/${name}`} />
+      <button class="find row push" aria-label="Find" onClick=${find}>
+        <${Icon} name="search" />
+        <span class="wide">Find a job, project or node</span>
+        <kbd class="wide">/</kbd>
+      </button>
+      ${!maySubmit() && html`<span class="tag">Read only</span>`}
+      <span class=${offlineSince.value ? 'live off' : 'live'}>${offlineSince.value ? 'Offline' : 'Live'}</span>
+      <${Menu} text=${[...user][0]} label="Account" kind="avatar">
+        <p><b>${user}</b> <span class="faint">on ${node}</span></p>
+        <${Segments} label="Theme" options=${THEMES} value=${theme.value} onChange=${(name) => (theme.value = name)} />
+        ${isOwner() && html`<${Button} href="#/webhooks">Webhooks<//>`}
+        <${Button} onClick=${showKeys}>
+          Keyboard shortcuts
+          <kbd class="push">?</kbd>
+        <//>
+        <${Button} onClick=${() => act(logOut)}>Log out<//>
+      <//>
+    </header>
+  `;
 }

@@ -17,32 +17,49 @@ export function Button({ icon, label, kind, onClick, disabled, children, ...rest
     setBusy(true);
     result.finally(() => setBusy(false));
   }
-  return html`<${rest.href ? 'a' : 'button'}
-    type=${rest.href ? undefined : 'button'} class=${classes('button', kind, !children && 'square')}
-    title=${label} aria-label=${label} disabled=${disabled || isBusy} onClick=${click} ...${rest}
-  >${icon && html`<${Icon} name=${icon} />`}${children}<//>`;
+  return html`
+    <${rest.href ? 'a' : 'button'}
+      type=${rest.href ? undefined : 'button'}
+      class=${classes('button', kind, !children && 'square')}
+      title=${label}
+      aria-label=${label}
+      disabled=${disabled || isBusy}
+      onClick=${click}
+      ...${rest}
+    >
+      ${icon && html`<${Icon} name=${icon} />`}${children}
+    <//>
+  `;
 }
 
 /** A choice among a few `options`, which are pairs of value and text. */
 export function Segments({ label, options, value, onChange }) {
-  return html`<div class="segments" role="group" aria-label=${label}>
-    ${options.map(
-      ([option, text]) => html`
-      <button type="button" aria-pressed=${option === value} onClick=${() => onChange(option)}>${text}</button>`,
-    )}
-  </div>`;
+  return html`
+    <div class="segments" role="group" aria-label=${label}>
+      ${options.map(
+        ([option, text]) => html`
+          <button type="button" aria-pressed=${option === value} onClick=${() => onChange(option)}>${text}</button>
+        `,
+      )}
+    </div>
+  `;
 }
 
 export function Select({ label, options, value, onChange }) {
-  return html`<select aria-label=${label} value=${value} onChange=${(event) => onChange(event.target.value)}>
-    ${options.map(([option, text]) => html`<option key=${option} value=${option}>${text}</option>`)}
-  </select>`;
+  return html`
+    <select aria-label=${label} value=${value} onChange=${(event) => onChange(event.target.value)}>
+      ${options.map(([option, text]) => html`<option key=${option} value=${option}>${text}</option>`)}
+    </select>
+  `;
 }
 
 export function Checkbox({ checked, onChange, children }) {
-  return html`<label class="row">
-    <input type="checkbox" checked=${checked} onChange=${(event) => onChange(event.target.checked)} />${children}
-  </label>`;
+  return html`
+    <label class="row">
+      <input type="checkbox" checked=${checked} onChange=${(event) => onChange(event.target.checked)} />
+      ${children}
+    </label>
+  `;
 }
 
 /** Reports its text after a pause of `delay` milliseconds, or at once after Enter. */
@@ -56,56 +73,86 @@ export function SearchInput({ label, placeholder = label, value, onChange, delay
     if (wait) timer.current = setTimeout(() => update(text), wait);
     else if (text !== value) onChange(text);
   }
-  return html`<span class="search">
-    <${Icon} name="search" />
-    <input aria-label=${label} placeholder=${placeholder} value=${draft ?? value} spellcheck=${false}
-      onInput=${(event) => update(event.target.value, delay)}
-      onKeyDown=${(event) => event.key === 'Enter' && update(event.target.value)} />
-  </span>`;
+  return html`
+    <span class="search">
+      <${Icon} name="search" />
+      <input
+        aria-label=${label}
+        placeholder=${placeholder}
+        value=${draft ?? value}
+        spellcheck=${false}
+        onInput=${(event) => update(event.target.value, delay)}
+        onKeyDown=${(event) => event.key === 'Enter' && update(event.target.value)}
+      />
+    </span>
+  `;
 }
 
 export function PageHead({ path, title, badge, lead, children }) {
-  return html`<header class="page-head">
-    <div>
-      ${
-        path &&
-        html`<nav class="path" aria-label="Path">
-        ${path.map(([text, address]) => html`<a href=${address}>${text}</a>`)}
-      </nav>`
-      }
-      <div class="row wrap"><h1>${title}</h1>${badge}</div>
-      ${lead && html`<p class="lead">${lead}</p>`}
-    </div>
-    ${children && html`<div class="row wrap">${children}</div>`}
-  </header>`;
+  return html`
+    <header class="page-head">
+      <div>
+        ${
+          path &&
+          html`
+            <nav class="path" aria-label="Path">
+              ${path.map(([text, address]) => html`<a href=${address}>${text}</a>`)}
+            </nav>
+          `
+        }
+        <div class="row wrap">
+          <h1>${title}</h1>
+          ${badge}
+        </div>
+        ${lead && html`<p class="lead">${lead}</p>`}
+      </div>
+      ${children && html`<div class="row wrap">${children}</div>`}
+    </header>
+  `;
 }
 
 /** `tabs` are pairs of value and text, and `hrefOf` returns the address of a value. */
 export function Tabs({ label, tabs, current, hrefOf }) {
-  return html`<nav class="tabs" aria-label=${label}>
-    ${tabs.map(([tab, text]) => html`<a href=${hrefOf(tab)} aria-current=${tab === current && 'page'}>${text}</a>`)}
-  </nav>`;
+  return html`
+    <nav class="tabs" aria-label=${label}>
+      ${tabs.map(([tab, text]) => html`<a href=${hrefOf(tab)} aria-current=${tab === current && 'page'}>${text}</a>`)}
+    </nav>
+  `;
 }
 
 export function Section({ title, note, actions, children }) {
-  return html`<section class="section" aria-label=${title}>
-    <header><h2>${title}</h2><span class="faint">${note}</span><div class="row wrap push">${actions}</div></header>
-    ${children}
-  </section>`;
+  return html`
+    <section class="section" aria-label=${title}>
+      <header>
+        <h2>${title}</h2>
+        <span class="faint">${note}</span>
+        <div class="row wrap push">${actions}</div>
+      </header>
+      ${children}
+    </section>
+  `;
 }
 
 /** A short table. Each column is `[title, row => content, CSS class]`. */
 export function Table({ columns, rows, keyOf }) {
-  return html`<table>
-    <thead><tr>${columns.map(([title, , style]) => html`<th class=${style}>${title}</th>`)}</tr></thead>
-    <tbody>
-      ${rows.map(
-        (row) => html`<tr key=${keyOf?.(row)}>
-        ${columns.map(([, content, style]) => html`<td class=${style}>${content(row)}</td>`)}
-      </tr>`,
-      )}
-    </tbody>
-  </table>`;
+  return html`
+    <table>
+      <thead>
+        <tr>
+          ${columns.map(([title, , style]) => html`<th class=${style}>${title}</th>`)}
+        </tr>
+      </thead>
+      <tbody>
+        ${rows.map(
+          (row) => html`
+            <tr key=${keyOf?.(row)}>
+              ${columns.map(([, content, style]) => html`<td class=${style}>${content(row)}</td>`)}
+            </tr>
+          `,
+        )}
+      </tbody>
+    </table>
+  `;
 }
 
 /** Pairs of name and value. Pairs without a value are left out. */
@@ -113,12 +160,22 @@ export function Facts({ facts, limit = Infinity }) {
   const [showsAll, setShowsAll] = useState(false);
   const known = facts.filter(([, value]) => value);
   const shown = showsAll ? known : known.slice(0, limit);
-  return html`<dl class="facts">${shown.map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>
+  return html`
+    <dl class="facts">
+      ${shown.map(
+        ([name, value]) => html`
+          <div>
+            <dt>${name}</dt>
+            <dd>${value}</dd>
+          </div>
+        `,
+      )}
+    </dl>
     ${
       shown.length < known.length &&
-      html`
-      <button class="link hint" onClick=${() => setShowsAll(true)}>Show ${known.length - limit} more</button>`
-    }`;
+      html`<button class="link hint" onClick=${() => setShowsAll(true)}>Show ${known.length - limit} more</button>`
+    }
+  `;
 }
 
 export function Bar({ share, kind }) {
@@ -128,9 +185,12 @@ export function Bar({ share, kind }) {
 
 /** `kind` is `info`, `warning` or `failed`. */
 export function Notice({ kind = 'info', children }) {
-  return html`<div class="notice ${kind}" role=${kind === 'info' ? 'note' : 'alert'}>
-    <${Icon} name=${kind} /><div>${children}</div>
-  </div>`;
+  return html`
+    <div class="notice ${kind}" role=${kind === 'info' ? 'note' : 'alert'}>
+      <${Icon} name=${kind} />
+      <div>${children}</div>
+    </div>
+  `;
 }
 
 /** The frame of the page reports a lost connection, so this does not repeat it. */
@@ -141,18 +201,31 @@ export function ErrorNotice({ error }) {
 /** Stands in for data that has not arrived: its error, or grey bars. */
 export function Pending({ error }) {
   if (error) return html`<${Notice} kind="failed">${error.message}<//>`;
-  return html`<div class="skeleton" aria-busy="true"><i /><i /><i /></div>`;
+  return html`
+    <div class="skeleton" aria-busy="true">
+      <i />
+      <i />
+      <i />
+    </div>
+  `;
 }
 
-export const Empty = ({ title, children }) => html`<div class="empty"><h2>${title}</h2>${children}</div>`;
+export const Empty = ({ title, children }) => html`
+  <div class="empty">
+    <h2>${title}</h2>
+    ${children}
+  </div>
+`;
 export const Time = ({ at }) => (at ? html`<time title=${exactTime(at)}>${time(at)}</time>` : null);
 
 export function JobLink({ job, note }) {
-  return html`<span class="job-link">
-    <${StateIcon} state=${job.state} />
-    <a class="cut" href=${jobHref(job.id)} title=${jobName(job)}>${jobName(job)}</a>
-    ${note && html`<span class="faint cut">${note}</span>`}
-  </span>`;
+  return html`
+    <span class="job-link">
+      <${StateIcon} state=${job.state} />
+      <a class="cut" href=${jobHref(job.id)} title=${jobName(job)}>${jobName(job)}</a>
+      ${note && html`<span class="faint cut">${note}</span>`}
+    </span>
+  `;
 }
 
 /** Returns a ref for an element, and the current size of that element. */
@@ -161,7 +234,10 @@ export function useSize() {
   const [size, setSize] = useState({ width: 0, height: 0 });
   useLayoutEffect(() => {
     const element = ref.current;
-    const measure = () => setSize({ width: element.clientWidth, height: element.clientHeight });
+    function measure() {
+      const { clientWidth: width, clientHeight: height } = element;
+      setSize((old) => (old.width === width && old.height === height ? old : { width, height }));
+    }
     const observer = new ResizeObserver(() => requestAnimationFrame(measure));
     measure();
     observer.observe(element);

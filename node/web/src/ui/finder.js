@@ -50,17 +50,26 @@ export function Finder({ onJob }) {
     event.preventDefault();
     setState({ text, index: (index + step) % results.length || 0, isChosen: event.key === 'Enter' });
   }
-  return html`<div class="stack" onKeyDown=${onKeyDown}>
-    <${SearchInput} label="Name, id, tag or command" value=${text} onChange=${(text) => setState({ text, index: 0 })} />
-    <${ErrorNotice} error=${error} />
-    <div class="menu">
-      ${results.map(
-        (result, at) => html`<${Button} aria-current=${at === index} onClick=${() => choose(result)}>
-        ${result.state && html`<${StateIcon} state=${result.state} />`}
-        <span class="cut">${result.name}</span><span class="faint push">${result.note}</span>
-      <//>`,
-      )}
-      ${!results.length && !isStale && html`<p class="faint">Nothing matches.</p>`}
+  return html`
+    <div class="stack" onKeyDown=${onKeyDown}>
+      <${SearchInput}
+        label="Name, id, tag or command"
+        value=${text}
+        onChange=${(text) => setState({ text, index: 0 })}
+      />
+      <${ErrorNotice} error=${error} />
+      <div class="menu">
+        ${results.map(
+          (result, at) => html`
+            <${Button} aria-current=${at === index} onClick=${() => choose(result)}>
+              ${result.state && html`<${StateIcon} state=${result.state} />`}
+              <span class="cut">${result.name}</span>
+              <span class="faint push">${result.note}</span>
+            <//>
+          `,
+        )}
+        ${!results.length && !isStale && html`<p class="faint">Nothing matches.</p>`}
+      </div>
     </div>
-  </div>`;
+  `;
 }

@@ -43,9 +43,11 @@ const ICONS = {
 
 export function Icon({ name }) {
   const paths = typeof ICONS[name] === 'string' ? { line: ICONS[name] } : (ICONS[name] ?? ICONS.queued);
-  return html`<svg class="icon" viewBox="0 0 16 16" aria-hidden="true">
-    ${Object.entries(paths).map(([style, d]) => html`<path class=${style} d=${d} />`)}
-  </svg>`;
+  return html`
+    <svg class="icon" viewBox="0 0 16 16" aria-hidden="true">
+      ${Object.entries(paths).map(([style, d]) => html`<path class=${style} d=${d} />`)}
+    </svg>
+  `;
 }
 
 export function StateIcon({ state }) {
@@ -53,5 +55,10 @@ export function StateIcon({ state }) {
 }
 
 export function StateBadge({ state }) {
-  return html`<span class="state badge ${state}" role="status"><${Icon} name=${state} />${capitalized(state)}</span>`;
+  return html`
+    <span class="state badge ${state}" role="status">
+      <${Icon} name=${state} />
+      ${capitalized(state)}
+    </span>
+  `;
 }

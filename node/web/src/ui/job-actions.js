@@ -54,7 +54,10 @@ export function archiveJobs(jobs, archived) {
 export function tagJobs(jobs) {
   ask({
     title: `Tag ${describe(jobs)}`,
-    fields: html`<${Field} label="Key" name="key" required /><${Field} label="Value" name="value" hint="Optional." />`,
+    fields: html`
+      <${Field} label="Key" name="key" required />
+      <${Field} label="Value" name="value" hint="Optional." />
+    `,
     confirm: 'Add the tag',
     run: batch(jobs, (job, { key, value }) => mark(job, { tags: { [key.trim()]: value } })),
     done: `Tagged ${describe(jobs)}`,

@@ -33,9 +33,12 @@ export async function act(run, done, undo) {
 export const copy = (text) => act(() => navigator.clipboard.writeText(text), 'Copied');
 
 export function Command({ text }) {
-  return html`<div class="command">
-    <code>${text}</code><${Button} icon="copy" label="Copy" kind="quiet small" onClick=${() => copy(text)} />
-  </div>`;
+  return html`
+    <div class="command">
+      <code>${text}</code>
+      <${Button} icon="copy" label="Copy" kind="quiet small" onClick=${() => copy(text)} />
+    </div>
+  `;
 }
 
 export const openDialog = (title, content) => (dialog.value = { title, content });
@@ -60,24 +63,27 @@ function Form({ text, fields, confirm, isDangerous, run, done }) {
     }
     refresh();
   }
-  return html`<form class="stack" onSubmit=${submit}>
-    ${text && html`<p class="muted">${text}</p>`}
-    ${fields}
-    ${error && html`<${Notice} kind="failed">${error.message}<//>`}
-    <footer class="row push">
-      <${Button} onClick=${closeDialog}>Cancel<//>
-      <${Button} type="submit" kind=${isDangerous ? 'primary danger' : 'primary'} disabled=${isBusy}>${confirm}<//>
-    </footer>
-  </form>`;
+  return html`
+    <form class="stack" onSubmit=${submit}>
+      ${text && html`<p class="muted">${text}</p>`} ${fields}
+      ${error && html`<${Notice} kind="failed">${error.message}<//>`}
+      <footer class="row push">
+        <${Button} onClick=${closeDialog}>Cancel<//>
+        <${Button} type="submit" kind=${isDangerous ? 'primary danger' : 'primary'} disabled=${isBusy}>${confirm}<//>
+      </footer>
+    </form>
+  `;
 }
 
 /** A field of a form. With `rows`, it has several lines. */
 export function Field({ label, hint, value = '', ...rest }) {
-  return html`<label class="field">
-    ${label}
-    <${rest.rows ? 'textarea' : 'input'} aria-label=${label} defaultValue=${value} autocomplete="off" ...${rest} />
-    ${hint && html`<small>${hint}</small>`}
-  </label>`;
+  return html`
+    <label class="field">
+      ${label}
+      <${rest.rows ? 'textarea' : 'input'} aria-label=${label} defaultValue=${value} autocomplete="off" ...${rest} />
+      ${hint && html`<small>${hint}</small>`}
+    </label>
+  `;
 }
 
 function Dialog({ title, content }) {
@@ -87,11 +93,13 @@ function Dialog({ title, content }) {
     element.showModal();
     return () => element.close();
   }, []);
-  return html`<dialog ref=${ref} aria-label=${title} onCancel=${closeDialog}>
-    <h2>${title}</h2>
-    ${content}
-    <${Button} icon="close" label="Close" kind="quiet small" onClick=${closeDialog} />
-  </dialog>`;
+  return html`
+    <dialog ref=${ref} aria-label=${title} onCancel=${closeDialog}>
+      <h2>${title}</h2>
+      ${content}
+      <${Button} icon="close" label="Close" kind="quiet small" onClick=${closeDialog} />
+    </dialog>
+  `;
 }
 
 function Toast({ entry }) {
@@ -99,20 +107,25 @@ function Toast({ entry }) {
     dismiss(entry);
     act(entry.undo);
   }
-  return html`<div class="toast row">
-    <${StateIcon} state=${entry.isError ? 'failed' : 'completed'} /><span>${entry.text}</span>
-    ${entry.undo && html`<button class="link" onClick=${undo}>Undo</button>`}
-    <${Button} icon="close" label="Dismiss" kind="quiet small push" onClick=${() => dismiss(entry)} />
-  </div>`;
+  return html`
+    <div class="toast row">
+      <${StateIcon} state=${entry.isError ? 'failed' : 'completed'} />
+      <span>${entry.text}</span>
+      ${entry.undo && html`<button class="link" onClick=${undo}>Undo</button>`}
+      <${Button} icon="close" label="Dismiss" kind="quiet small push" onClick=${() => dismiss(entry)} />
+    </div>
+  `;
 }
 
 export function Overlays() {
-  return html`${dialog.value && html`<${Dialog} key=${dialog.value.title} ...${dialog.value} />`}
-    <div class="toasts" aria-live="polite">${toasts.value.map((entry) => html`<${Toast} entry=${entry} />`)}</div>`;
+  return html`
+    ${dialog.value && html`<${Dialog} key=${dialog.value.title} ...${dialog.value} />`}
+    <div class="toasts" aria-live="polite">${toasts.value.map((entry) => html`<${Toast} entry=${entry} />`)}</div>
+  `;
 }
 
-/** A button that opens a panel. The child is a function that gets `close` and returns the content. */
-export function Popover({ text, children, ...button }) {
+/** A button that opens a panel. `content` renders the panel, and gets a function that closes it. */
+export function Popover({ text, content, ...button }) {
   const [isOpen, setOpen] = useState(false);
   const ref = useRef();
   function close() {
@@ -131,13 +144,17 @@ export function Popover({ text, children, ...button }) {
     addEventListener('keydown', (event) => event.key === 'Escape' && close(), options);
     return () => abort.abort();
   }, [isOpen]);
-  return html`<div class="anchor" ref=${ref}>
-    <${Button} ...${button} aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>${text}<//>
-    ${isOpen && html`<div class="popover">${children(close)}</div>`}
-  </div>`;
+  return html`
+    <div class="anchor" ref=${ref}>
+      <${Button} ...${button} aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>${text}<//>
+      ${isOpen && html`<div class="popover">${content(close)}</div>`}
+    </div>
+  `;
 }
 
 /** A popover with a list of buttons. It closes when one is used. */
 export function Menu({ children, ...button }) {
-  return html`<${Popover} ...${button}>${(close) => html`<div class="menu" onClick=${close}>${children}</div>`}<//>`;
+  return html`
+    <${Popover} ...${button} content=${(close) => html`<div class="menu" onClick=${close}>${children}</div>`} />
+  `;
 }

@@ -18,11 +18,13 @@ export default function Cache() {
   const { data, error } = useGet('/cache/stats');
   if (!data) return html`<${Pending} error=${error} />`;
   if (!data.values && !data.hits.length) {
-    return html`<${PageHead} title="Cache" />
+    return html`
+      <${PageHead} title="Cache" />
       <${Empty} title="No result is cached yet">
         <p>Write this above a slow function. Its results are then reused on every node.</p>
         <${Command} text="@foundations.cache" />
-      <//>`;
+      <//>
+    `;
   }
   const saved = sum(data.hits, (hits) => hits.saved_ms);
   const columns = [
@@ -32,12 +34,13 @@ export default function Cache() {
     ['Saved', (row) => duration(row.saved_ms), 'number'],
   ];
   return html`
-    <${PageHead} title=${saved ? `The cache has saved ${duration(saved)}` : 'Cache'}
-      lead="It holds ${plural(data.values, 'result')} with ${bytes(data.bytes)}." />
+    <${PageHead}
+      title=${saved ? `The cache has saved ${duration(saved)}` : 'Cache'}
+      lead="It holds ${plural(data.values, 'result')} with ${bytes(data.bytes)}."
+    />
     ${
       data.silent.length > 0 &&
-      html`
-      <${Notice}>Hits on unreachable nodes are missing: ${data.silent.map((node) => node.name).join(', ')}.<//>`
+      html`<${Notice}>Hits on unreachable nodes are missing: ${data.silent.map((node) => node.name).join(', ')}.<//>`
     }
     <div class="columns">
       <${Entries} projects=${[...new Set(data.uses.map((use) => use.project))].filter(Boolean)} />
@@ -45,7 +48,8 @@ export default function Cache() {
         ${param('entry') && html`<${Entry} key=${param('entry')} url=${path`/cache/values/${param('entry')}`} />`}
         <${Section} title="Saved for whom"><${Table} columns=${columns} rows=${data.hits} /><//>
       </aside>
-    </div>`;
+    </div>
+  `;
 }
 
 function Entries({ projects }) {
@@ -53,8 +57,10 @@ function Entries({ projects }) {
   const columns = [
     [
       'Function',
-      (entry) => html`<a class="link" href=${hrefWith({ entry: entry.key })}>${entry.function}</a>
-      ${entry.is_kept && html` <span class="tag">kept</span>`}`,
+      (entry) => html`
+        <a class="link" href=${hrefWith({ entry: entry.key })}>${entry.function}</a>
+        ${entry.is_kept && html` <span class="tag">kept</span>`}
+      `,
       'grow',
     ],
     ['Project', (entry) => entry.project, 'wide'],
@@ -63,12 +69,19 @@ function Entries({ projects }) {
     ['Size', (entry) => bytes(entry.bytes), 'number'],
     ['Computed', (entry) => html`<${Time} at=${entry.made_unix_ms} />`, 'number muted wide'],
   ];
-  const actions = html`<${Select} label="Project" value=${param('project')}
-    options=${[['', 'All projects'], ...projects.map((name) => [name, name])]}
-    onChange=${(project) => setParams({ project })} />`;
-  return html`<${Section} title="Newest results" note="open one to see why it was computed" actions=${actions}>
-    ${data ? html`<${Table} columns=${columns} rows=${data.values} />` : html`<${Pending} error=${error} />`}
-  <//>`;
+  const actions = html`
+    <${Select}
+      label="Project"
+      value=${param('project')}
+      options=${[['', 'All projects'], ...projects.map((name) => [name, name])]}
+      onChange=${(project) => setParams({ project })}
+    />
+  `;
+  return html`
+    <${Section} title="Newest results" note="open one to see why it was computed" actions=${actions}>
+      ${data ? html`<${Table} columns=${columns} rows=${data.values} />` : html`<${Pending} error=${error} />`}
+    <//>
+  `;
 }
 
 function Entry({ url }) {
@@ -89,16 +102,28 @@ function Entry({ url }) {
     });
   const actions =
     isOwner() &&
-    html`<${Button} icon="pin" aria-pressed=${entry.is_kept} onClick=${keep}>Keep<//>
-    <${Button} kind="danger" onClick=${purge}>Remove<//>`;
-  const facts = { Function: entry.function, Key: html`<code>${entry.key.slice(0, 16)}</code>`, Node: entry.node.name };
-  return html`<${Section} title="Why it was computed" actions=${actions}>
-    <${Notice}>
-      ${earlier ? html`Compared with <a class="link" href=${hrefWith({ entry: earlier.key })}>the closest earlier call</a>:` : 'No earlier call of this function is known.'}
-      ${differs.map(({ kind, name, change }) => html`<p>The ${kind} <b>${name}</b> ${CHANGES[change]}.</p>`)}
-      ${earlier && !differs.length && html`<p>No recorded input differs.</p>`}
-      <p>${sentence(trust)}</p>
+    html`
+      <${Button} icon="pin" aria-pressed=${entry.is_kept} onClick=${keep}>Keep<//>
+      <${Button} kind="danger" onClick=${purge}>Remove<//>
+    `;
+  const facts = {
+    Function: entry.function,
+    Key: html`<code>${entry.key.slice(0, 16)}</code>`,
+    Node: entry.node.name,
+  };
+  return html`
+    <${Section} title="Why it was computed" actions=${actions}>
+      <${Notice}>
+        ${
+          earlier
+            ? html`Compared with <a class="link" href=${hrefWith({ entry: earlier.key })}>an earlier call</a>:`
+            : 'No earlier call of this function is known.'
+        }
+        ${differs.map(({ kind, name, change }) => html`<p>The ${kind} <b>${name}</b> ${CHANGES[change]}.</p>`)}
+        ${earlier && !differs.length && html`<p>No recorded input differs.</p>`}
+        <p>${sentence(trust)}</p>
+      <//>
+      <${Facts} facts=${Object.entries(facts)} />
     <//>
-    <${Facts} facts=${Object.entries(facts)} />
-  <//>`;
+  `;
 }

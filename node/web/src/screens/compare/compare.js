@@ -2,13 +2,13 @@
 // jobs, and colour those of the table.
 
 import { html, useState } from '../../vendor/preact.js';
-import { ChartControls, LineChart, useChartView, useCurves } from '../../charts/curves.js';
+import { ChartControls, LineChart, LineKey, useChartView, useCurves } from '../../charts/curves.js';
 import { axisFor, COLORS, lineStyle } from '../../charts/scales.js';
 import { search } from '../../core/api.js';
 import { delta, metric, plural } from '../../core/format.js';
 import { byImportance, COMPARE_MAX, direction, hasEnded, idFilter, jobName, kindOf, nameOf } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
-import { param, setParams, useTitle } from '../../core/route.js';
+import { param, params, setParams, useTitle } from '../../core/route.js';
 import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, Section, Select } from '../../ui/basics.js';
 import { Finder } from '../../ui/finder.js';
 import { copy, openDialog } from '../../ui/overlays.js';
@@ -35,27 +35,34 @@ export default function Compare() {
   const jobs = ids.map((id) => rows.get(id)).filter(Boolean);
   if (!jobs.length && (isStale || error)) return html`<${Pending} error=${error} />`;
   if (!jobs.length) {
-    return html`<${Empty} title="There is nothing to compare">
-      <p>Select jobs in the table, and press <kbd>c</kbd>.</p><${Button} href="#/jobs">Select jobs<//>
-    <//>`;
+    return html`
+      <${Empty} title="There is nothing to compare">
+        <p>Select jobs in the table, and press <kbd>c</kbd>.</p>
+        <${Button} href="#/jobs">Select jobs<//>
+      <//>
+    `;
   }
   const missing = isStale ? 0 : ids.length - jobs.length;
-  return html`<${ErrorNotice} error=${error} />
+  return html`
+    <${ErrorNotice} error=${error} />
     ${missing > 0 && html`<${Notice}>${plural(missing, 'job')} of this link cannot be found.<//>`}
-    <${Comparison} ids=${ids} jobs=${jobs} infos=${data.columns} />`;
+    <${Comparison} ids=${ids} jobs=${jobs} infos=${data.columns} />
+  `;
 }
 
 function Comparison({ ids, jobs, infos }) {
   const [brushes, setBrushes] = useState({});
   const names = (kind, test) =>
     infos.filter((info) => kindOf(info.name) === kind && test(info)).map((info) => info.name);
-  const [metrics, params] = [
-    names('metric', (info) => info.min !== null).sort(byImportance),
-    names('param', (info) => info.varies),
-  ];
+  const metrics = names('metric', (info) => info.min !== null).sort(byImportance);
+  const varied = [true, false].flatMap((isText) =>
+    names('param', (info) => info.varies && isText === (info.min === null)),
+  );
+  const columns = [...varied, 'duration', ...metrics];
   const goal = metrics.find((name) => nameOf(name) === param('metric')) ?? metrics[0] ?? 'duration';
   const sign = { highest: 1, lowest: -1 }[param('best')] ?? (direction(goal) || (metrics.length ? 1 : -1));
-  const axes = [...params.slice(0, AXES_MAX), goal].map((column) => ({
+  const chosen = params('parallel').filter((column) => column !== goal);
+  const axes = [...(chosen.length ? chosen : varied.slice(0, AXES_MAX)), goal].map((column) => ({
     column,
     ...axisFor(jobs.map((job) => job[column])),
   }));
@@ -72,8 +79,11 @@ function Comparison({ ids, jobs, infos }) {
   const add = () => openDialog('Add a job', html`<${Finder} onJob=${(job) => setJobs([...ids, job.id])} />`);
   const onRemove = (job) => setJobs(ids.filter((id) => id !== job.id));
   return html`
-    <${PageHead} path=${[['Jobs', '#/jobs']]} title="Compare ${plural(jobs.length, 'job')}"
-      lead=${metrics.length > 0 && verdict(kept[0], baseline, goal)}>
+    <${PageHead}
+      path=${[['Jobs', '#/jobs']]}
+      title="Compare ${plural(jobs.length, 'job')}"
+      lead=${metrics.length > 0 && verdict(kept[0], baseline, goal)}
+    >
       ${metrics.length > 0 && html`<${Goal} ...${{ metrics, goal, sign }} />`}
       <${Button} icon="copy" onClick=${() => copy(location.href)}>Copy link<//>
       <${Button} icon="plus" disabled=${ids.length >= COMPARE_MAX} onClick=${add}>Add job<//>
@@ -84,32 +94,62 @@ function Comparison({ ids, jobs, infos }) {
       <//>
       <div class="sections">
         ${metrics.length > 0 && html`<${Curves} name=${nameOf(goal)} ...${{ jobs, drawn, styleOf }} />`}
-        ${params.length > 0 && html`<${Parallel} jobs=${drawn} ...${{ axes, styleOf, brushes, setBrushes }} />`}
-        <${Scatter} jobs=${drawn} columns=${[...params, 'duration', ...metrics]} ...${{ goal, styleOf }} />
+        ${
+          axes.length > 1 &&
+          html`
+            <${Parallel}
+              jobs=${drawn}
+              columns=${columns.filter((column) => column !== goal)}
+              ...${{ axes, styleOf, brushes, setBrushes }}
+            />
+          `
+        }
+        <${Scatter} jobs=${drawn} columns=${columns} ...${{ goal, styleOf }} />
       </div>
-    </div>`;
+    </div>
+  `;
 }
 
 function verdict(best, baseline, goal) {
   if (!Number.isFinite(best?.[goal])) return `None of these jobs has ${nameOf(goal)}.`;
   const gain = best[goal] - baseline[goal];
-  return `${jobName(best)} has the best ${nameOf(goal)}: ${metric(best[goal])}${gain ? `, ${delta(gain)} against the baseline` : ''}.`;
+  const lead = gain ? `, ${delta(gain)} against the baseline` : '';
+  return `${jobName(best)} has the best ${nameOf(goal)}: ${metric(best[goal])}${lead}.`;
 }
 
 function Goal({ metrics, goal, sign }) {
-  return html`<span class="muted">Best is</span>
-    <${Select} label="Best value" options=${['highest', 'lowest'].map((word) => [word, word])}
-      value=${sign > 0 ? 'highest' : 'lowest'} onChange=${(best) => setParams({ best, from: '' })} />
-    <${Select} label="Metric" options=${metrics.map(nameOf).map((name) => [name, name])}
-      value=${nameOf(goal)} onChange=${(metric) => setParams({ metric, best: '', from: '', zoom: '' })} />`;
+  return html`
+    <span class="muted">Best is</span>
+    <${Select}
+      label="Best value"
+      options=${['highest', 'lowest'].map((word) => [word, word])}
+      value=${sign > 0 ? 'highest' : 'lowest'}
+      onChange=${(best) => setParams({ best, from: '' })}
+    />
+    <${Select}
+      label="Metric"
+      options=${metrics.map(nameOf).map((name) => [name, name])}
+      value=${nameOf(goal)}
+      onChange=${(metric) => setParams({ metric, best: '', from: '', zoom: '' })}
+    />
+  `;
 }
 
 function Pager({ start, total }) {
-  const step = (icon, label, from) => html`<${Button} kind="quiet" icon=${icon} label=${label}
-    disabled=${from < 0 || from >= total} onClick=${() => setParams({ from }, { replace: true })} />`;
-  return html`${step('left', 'Better jobs', start - PAGE)}
+  const step = (icon, label, from) => html`
+    <${Button}
+      kind="quiet"
+      icon=${icon}
+      label=${label}
+      disabled=${from < 0 || from >= total}
+      onClick=${() => setParams({ from }, { replace: true })}
+    />
+  `;
+  return html`
+    ${step('left', 'Better jobs', start - PAGE)}
     <span class="muted number">${start + 1}–${Math.min(total, start + PAGE)} of ${total}</span>
-    ${step('right', 'Worse jobs', start + PAGE)}`;
+    ${step('right', 'Worse jobs', start + PAGE)}
+  `;
 }
 
 function Curves({ name, jobs, drawn, styleOf }) {
@@ -124,8 +164,22 @@ function Curves({ name, jobs, drawn, styleOf }) {
   const lines = drawn
     .filter((job) => byJob.has(job.id))
     .map((job) => ({ ...byJob.get(job.id), label: jobName(job), ...styleOf(job) }));
-  return html`<${Section} title=${name} note="drag to zoom" actions=${html`<${ChartControls} view=${view} />`}>
-    <${ErrorNotice} error=${error} />
-    <${LineChart} label=${name} lines=${lines} view=${view} />
-  <//>`;
+  return html`
+    <${Section} title=${name} note="drag to zoom" actions=${html`<${ChartControls} view=${view} />`}>
+      <${ErrorNotice} error=${error} />
+      <${LineChart} label=${name} lines=${lines} view=${view} />
+      <div class="legend row wrap muted">
+        ${lines.map(
+          (line) =>
+            !line.isMuted &&
+            html`
+              <span class="row">
+                <${LineKey} ...${line} />
+                <span class="cut">${line.label}</span>
+              </span>
+            `,
+        )}
+      </div>
+    <//>
+  `;
 }

@@ -34,48 +34,74 @@ export function Differences({ shown, jobs, goal, sign, styleOf, onRemove, childr
   );
   const different = all.filter((column) => differs(rows, column));
   const groups = Map.groupBy(param('values') || rows.length === 1 ? all : different, kindOf);
-  const actions = html`${children}
-    <${Segments} label="Values" options=${[
-      ['', 'Only differences'],
-      ['all', 'Everything'],
-    ]}
-      value=${param('values')} onChange=${(values) => setParams({ values })} />`;
+  const actions = html`
+    ${children}
+    <${Segments}
+      label="Values"
+      options=${[
+        ['', 'Only differences'],
+        ['all', 'Everything'],
+      ]}
+      value=${param('values')}
+      onChange=${(values) => setParams({ values })}
+    />
+  `;
   const line = (column) => html`
-    <${Line} key=${column} sign=${column === goal ? sign : direction(column)} ...${{ column, rows, jobs }} />`;
-  return html`<${Section} title="Values" note="${different.length} of ${all.length} differ" actions=${actions}>
-    <div class="differences"><table style=${{ '--jobs': shown.length }}>
-      <thead><tr>
-        <th />
-        ${shown.map((job, at) => html`<${Head} key=${job.id} isBaseline=${!at} ...${{ job, styleOf, onRemove }} />`)}
-      </tr></thead>
-      ${Object.entries(GROUPS).map(
-        ([kind, title]) =>
-          groups.has(kind) &&
-          html`<tbody>
-        <tr><td colspan=${rows.length + 1}><b>${title}</b></td></tr>
-        ${groups.get(kind).map(line)}
-      </tbody>`,
-      )}
-    </table></div>
-  <//>`;
+    <${Line} key=${column} sign=${column === goal ? sign : direction(column)} ...${{ column, rows, jobs }} />
+  `;
+  return html`
+    <${Section} title="Values" note="${different.length} of ${all.length} differ" actions=${actions}>
+      <div class="differences">
+        <table style=${{ '--jobs': shown.length }}>
+          <thead>
+            <tr>
+              <th />
+              ${shown.map(
+                (job, at) => html`<${Head} key=${job.id} isBaseline=${!at} ...${{ job, styleOf, onRemove }} />`,
+              )}
+            </tr>
+          </thead>
+          ${Object.entries(GROUPS).map(
+            ([kind, title]) =>
+              groups.has(kind) &&
+              html`
+                <tbody>
+                  <tr>
+                    <td colspan=${rows.length + 1}><b>${title}</b></td>
+                  </tr>
+                  ${groups.get(kind).map(line)}
+                </tbody>
+              `,
+          )}
+        </table>
+      </div>
+    <//>
+  `;
 }
 
 function Head({ job, isBaseline, styleOf, onRemove }) {
   const name = jobName(job);
-  return html`<th scope="col">
-    <div class="job-tools">
-      <${LineKey} ...${styleOf(job)} />
-      ${
-        isBaseline
-          ? html`<small>Baseline</small>`
-          : html`
-        <${Button} kind="quiet" icon="pin" label="Make ${name} the baseline"
-          onClick=${() => setParams({ baseline: job.id })} />
-        <${Button} kind="quiet" icon="close" label="Remove ${name}" onClick=${() => onRemove(job)} />`
-      }
-    </div>
-    <a href=${jobHref(job.id)} title=${name}>${name}</a>
-  </th>`;
+  return html`
+    <th scope="col">
+      <div class="job-tools">
+        <${LineKey} ...${styleOf(job)} />
+        ${
+          isBaseline
+            ? html`<small>Baseline</small>`
+            : html`
+                <${Button}
+                  kind="quiet"
+                  icon="pin"
+                  label="Make ${name} the baseline"
+                  onClick=${() => setParams({ baseline: job.id })}
+                />
+                <${Button} kind="quiet" icon="close" label="Remove ${name}" onClick=${() => onRemove(job)} />
+              `
+        }
+      </div>
+      <a href=${jobHref(job.id)} title=${name}>${name}</a>
+    </th>
+  `;
 }
 
 function Line({ column, rows, jobs, sign }) {
@@ -85,15 +111,22 @@ function Line({ column, rows, jobs, sign }) {
     if (item === undefined) return html`<td class="faint">–</td>`;
     const text = isMetric ? metric(item) : column === 'duration' ? duration(item) : value(item, 8) || 'set';
     const gain = isMetric && item - base;
-    return html`<td class=${classes(at > 0 && isSame(item, base) && 'faint')} title=${value(item, 15)}>
-      ${item === best ? html`<b>${text}</b>` : text}
-      ${
-        Boolean(gain) &&
-        html` <small class=${classes(gain * sign > 0 && 'better', gain * sign < 0 && 'worse')}>
-        ${delta(gain)}
-      </small>`
-      }
-    </td>`;
+    return html`
+      <td class=${classes(at > 0 && isSame(item, base) && 'faint')} title=${value(item, 15)}>
+        ${item === best ? html`<b>${text}</b>` : text}
+        ${
+          Boolean(gain) &&
+          html`
+            <small class=${classes(gain * sign > 0 && 'better', gain * sign < 0 && 'worse')}>${delta(gain)}</small>
+          `
+        }
+      </td>
+    `;
   }
-  return html`<tr><th scope="row" title=${column}>${nameOf(column)}</th>${rows.map(cell)}</tr>`;
+  return html`
+    <tr>
+      <th scope="row" title=${column}>${nameOf(column)}</th>
+      ${rows.map(cell)}
+    </tr>
+  `;
 }

@@ -9,7 +9,7 @@ import { Button } from '../../ui/basics.js';
 import { Finder } from '../../ui/finder.js';
 import { archiveJobs, mark, openTensorBoard, rerun, rerunJobs, stopJobs } from '../../ui/job-actions.js';
 import { act, ask, copy, Field, Menu, openDialog } from '../../ui/overlays.js';
-import { exactSize, joinWords, parseSize, splitWords, submitCommand } from './command.js';
+import { exactSize, indentJson, joinWords, parseSize, splitWords, submitCommand } from './command.js';
 
 export function Actions({ job }) {
   const onJob = (other) => go(compareHref([job.id, other.id]));
@@ -26,28 +26,30 @@ export function Actions({ job }) {
         maySubmit() &&
         !job.array &&
         location.protocol === 'http:' &&
-        html`
-        <${Button} icon="chart" onClick=${() => openTensorBoard([job])}>TensorBoard<//>`
+        html`<${Button} icon="chart" onClick=${() => openTensorBoard([job])}>TensorBoard<//>`
       }
       ${
         mayChange(job) &&
         hasEnded(job) &&
         html`
-        <${Button} icon="pin" onClick=${keep}>${job.kept ? 'Stop keeping' : 'Keep'} the files<//>
-        <${Button} icon="archive" onClick=${() => archiveJobs([job], !job.archived)}>
-          ${job.archived ? 'Restore' : 'Archive'}
-        <//>
-        <${Button} icon="trash" kind="danger" onClick=${() => remove(job)}>Delete<//>`
+          <${Button} icon="pin" onClick=${keep}>${job.kept ? 'Stop keeping' : 'Keep'} the files<//>
+          <${Button} icon="archive" onClick=${() => archiveJobs([job], !job.archived)}>
+            ${job.archived ? 'Restore' : 'Archive'}
+          <//>
+          <${Button} icon="trash" kind="danger" onClick=${() => remove(job)}>Delete<//>
+        `
       }
     <//>
     ${compare && html`<${Button} icon="compare" onClick=${compare}>Compare<//>`}
     ${
       maySubmit() &&
       html`
-      <${Button} icon="edit" onClick=${() => editAndRun(job)}>Edit and run<//>
-      <${Button} icon="again" onClick=${() => act(() => rerun(job), 'Submitted again')}>Run again<//>`
+        <${Button} icon="edit" onClick=${() => editAndRun(job)}>Edit and run<//>
+        <${Button} icon="again" onClick=${() => act(() => rerun(job), 'Submitted again')}>Run again<//>
+      `
     }
-    ${stop && html`<${Button} icon="stopped" kind="danger" disabled=${job.stop_requested} onClick=${stop}>Stop<//>`}`;
+    ${stop && html`<${Button} icon="stopped" kind="danger" disabled=${job.stop_requested} onClick=${stop}>Stop<//>`}
+  `;
 }
 
 function remove(job) {
@@ -64,18 +66,25 @@ function editAndRun(job) {
   const fields = html`
     <${Field} label="Name" name="name" value=${job.name} />
     <${Field} label="Command" name="command" class="mono" rows="2" required value=${joinWords(job.command)} />
-    <${Field} label="Parameters" name="params" class="mono" rows="4" value=${job.params_json}
-      hint="A JSON object. The job reads it with foundations.load_parameters()." />
+    <${Field}
+      label="Parameters"
+      name="params"
+      class="mono"
+      rows="8"
+      value=${indentJson(job.params_json)}
+      hint="A JSON object. The job reads it with foundations.load_parameters()."
+    />
     <div class="row">
       <${Field} label="CPUs" name="cpus" type="number" min="0" step="any" value=${job.cpu_milli / 1000} />
       <${Field} label="Memory" name="memory" placeholder="any" value=${exactSize(job.memory_bytes)} />
       <${Field} label="GPUs" name="gpus" type="number" min="0" value=${job.gpus} />
-    </div>`;
+    </div>
+  `;
   const run = ({ name, command, params, cpus, memory, gpus }) =>
     rerun(job, {
       name,
       command: splitWords(command),
-      params: params === job.params_json ? undefined : params.trim() || '{}',
+      params: params === indentJson(job.params_json) ? undefined : params.trim() || '{}',
       cpu_milli: Math.round(cpus * 1000),
       memory_bytes: parseSize(memory),
       gpus: Number(gpus),

@@ -20,6 +20,16 @@ export function splitWords(text) {
   return words;
 }
 
+/** Puts each field of a JSON object on its own line. Parsing it would turn `1.0` into `1` and round large numbers. */
+export function indentJson(text) {
+  let depth = 0;
+  return text.replace(/"(?:[^"\\]|\\.)*"|\s+|[[\]{},:]/g, (token) => {
+    if ('[{'.includes(token)) return ++depth === 1 ? `${token}\n  ` : token;
+    if (']}'.includes(token)) return --depth === 0 ? `\n${token}` : token;
+    return { ',': depth === 1 ? ',\n  ' : ', ', ':': ': ' }[token] ?? token.trim();
+  });
+}
+
 /** A size without rounding, such as `1536MiB`. Empty for zero. */
 export function exactSize(bytes) {
   const power = UNITS.findLastIndex((_, power) => bytes % 1024 ** power === 0);

@@ -11,21 +11,23 @@ import { requirements } from './metrics.js';
 
 export function Details({ job }) {
   const [machine, packages] = [mainAttempt(job)?.runtime_info, packagesOf(job)];
-  return html`<div class="columns">
-    <div class="sections">
-      ${job.attempts.length > 0 && html`<${Attempts} job=${job} />`}
-      <${Section} title="Command" note="submits the same job from your directory">
-        <${Command} text=${submitCommand(job)} />
-      <//>
-      <${Section} title="Record"><${Facts} facts=${recordFacts(job)} /><//>
+  return html`
+    <div class="columns">
+      <div class="sections">
+        ${job.attempts.length > 0 && html`<${Attempts} job=${job} />`}
+        <${Section} title="Command" note="submits the same job from your directory">
+          <${Command} text=${submitCommand(job)} />
+        <//>
+        <${Section} title="Record"><${Facts} facts=${recordFacts(job)} /><//>
+      </div>
+      <aside class="sections">
+        ${machine && html`<${Section} title="Machine"><${Facts} facts=${machineFacts(machine)} /><//>`}
+        <${Section} title="Packages" note=${packages.length || 'none recorded'}>
+          <${Facts} facts=${packages.map(([name, version = '?']) => [name, version])} limit=${10} />
+        <//>
+      </aside>
     </div>
-    <aside class="sections">
-      ${machine && html`<${Section} title="Machine"><${Facts} facts=${machineFacts(machine)} /><//>`}
-      <${Section} title="Packages" note=${packages.length || 'none recorded'}>
-        <${Facts} facts=${packages.map(([name, version = '?']) => [name, version])} limit=${10} />
-      <//>
-    </aside>
-  </div>`;
+  `;
 }
 
 function Attempts({ job }) {

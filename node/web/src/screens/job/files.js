@@ -27,12 +27,14 @@ export function Files({ job }) {
   const artifacts = (job.artifacts ?? []).map((file) =>
     describe(job, 'artifacts', file.filename, file.size, file.content),
   );
-  return html`<${Browser} ...${outputs} files=${[...artifacts, ...outputs.files]}>
-    <${Empty} title="This job has no files">
-      <p>Files that it writes appear here after its end. Artifacts appear while it runs.</p>
-      <${Command} text='foundations.save_artifact("plot.png")' />
+  return html`
+    <${Browser} ...${outputs} files=${[...artifacts, ...outputs.files]}>
+      <${Empty} title="This job has no files">
+        <p>Files that it writes appear here after its end. Artifacts appear while it runs.</p>
+        <${Command} text='foundations.save_artifact("plot.png")' />
+      <//>
     <//>
-  <//>`;
+  `;
 }
 
 export function Code({ job }) {
@@ -43,10 +45,12 @@ export function Code({ job }) {
     : [];
   const files = [...changes, ...bundle.files.filter((file) => file.content !== diff?.content)];
   const first = changes[0] ?? files.find((file) => job.command.includes(file.name));
-  return html`${diff?.is_cut && html`<${Notice}>Only the beginning of the uncommitted changes was stored.<//>`}
+  return html`
+    ${diff?.is_cut && html`<${Notice}>Only the beginning of the uncommitted changes was stored.<//>`}
     <${Browser} ...${bundle} files=${files} first=${first}>
       <${Empty} title="No code was submitted with this job" />
-    <//>`;
+    <//>
+  `;
 }
 
 /** A list of files with a preview of one. Without files, it shows its children. */
@@ -57,18 +61,24 @@ function Browser({ files, first = files[0], error, isStale, children }) {
   const found = files.filter((file) => file.name.toLowerCase().includes(text.toLowerCase()));
   const entry = (file) => html`
     <${Button} key=${file.id} icon="file" href=${hrefWith({ file: file.id })} aria-current=${file === current}>
-      <span class="cut" title=${file.name}>${file.name}</span><small class="push">${bytes(file.size)}</small>
-    <//>`;
+      <span class="cut" title=${file.name}>${file.name}</span>
+      <small class="push">${bytes(file.size)}</small>
+    <//>
+  `;
   const download = html`
-    <${Button} icon="download" href=${API + current.url} download=${current.name.split('/').at(-1)}>Download<//>`;
-  return html`<${ErrorNotice} error=${error} />
+    <${Button} icon="download" href=${API + current.url} download=${current.name.split('/').at(-1)}>Download<//>
+  `;
+  return html`
+    <${ErrorNotice} error=${error} />
     <div class="columns file-browser">
       <div class="stack">
         <${SearchInput} label="Find a file" value=${text} onChange=${setText} />
         <nav class="menu" aria-label="Files">
           ${[...Map.groupBy(found.slice(0, LISTED_MAX), (file) => file.source)].map(
             ([source, group]) => html`
-            <p class="faint">${TITLES[source]}</p>${group.map(entry)}`,
+              <p class="faint">${TITLES[source]}</p>
+              ${group.map(entry)}
+            `,
           )}
         </nav>
         ${found.length > LISTED_MAX && html`<small>Type to find ${count(found.length - LISTED_MAX)} more.</small>`}
@@ -76,5 +86,6 @@ function Browser({ files, first = files[0], error, isStale, children }) {
       <${Section} title=${current.name} note=${bytes(current.size)} actions=${download}>
         <div class="preview"><${Preview} key=${current.id + current.content} ...${current} /></div>
       <//>
-    </div>`;
+    </div>
+  `;
 }

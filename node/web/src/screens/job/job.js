@@ -32,19 +32,26 @@ export default function Job({ parts }) {
   });
   useTitle(job ? jobName(job) : 'Job');
   if (error?.code === 'not_found') {
-    return html`<${Empty} title="This job does not exist">
-      <p>It was deleted, or it belongs to another cluster.</p><${Button} href="#/jobs">Show all jobs<//>
-    <//>`;
+    return html`
+      <${Empty} title="This job does not exist">
+        <p>It was deleted, or it belongs to another cluster.</p>
+        <${Button} href="#/jobs">Show all jobs<//>
+      <//>
+    `;
   }
   if (!job) return html`<${Pending} error=${error} />`;
   const tabs = TABS.filter(([, , , isForArrays]) => isForArrays || !job.array);
   const [current, , Tab] = tabs.find(([name]) => name === param('tab')) ?? tabs[0];
   return html`
-    <${PageHead} path=${[
-      ['Projects', '#/projects'],
-      [job.project, projectHref(job.project)],
-    ]} title=${jobName(job)}
-      badge=${html`<${StateBadge} state=${job.state} />`} lead=${html`<${Summary} job=${job} />`}>
+    <${PageHead}
+      path=${[
+        ['Projects', '#/projects'],
+        [job.project, projectHref(job.project)],
+      ]}
+      title=${jobName(job)}
+      badge=${html`<${StateBadge} state=${job.state} />`}
+      lead=${html`<${Summary} job=${job} />`}
+    >
       <${Actions} job=${job} />
     <//>
     <${ErrorNotice} error=${error} />
@@ -53,49 +60,74 @@ export default function Job({ parts }) {
     ${job.state === 'running' && job.reason && html`<${Notice} kind="warning">${sentence(job.reason)}<//>`}
     ${job.state === 'failed' && job.ending && html`<${Failure} ...${job} />`}
     <${Tabs} label="Job" tabs=${tabs} current=${current} hrefOf=${(tab) => jobHref(job.id, { tab })} />
-    <${Tab} job=${job} />`;
+    <${Tab} job=${job} />
+  `;
 }
 
 function Summary({ job }) {
   const { node, checkout, attempts, started_unix_ms: started } = job;
   const until = hasEnded(job) ? job.ended_unix_ms : Date.now();
   const link = (id, tab, text) => html`<a class="link" href=${jobHref(id, { tab })}>${text}</a>`;
-  return html`<span class="job-summary row wrap">
-    <span>by ${job.user}</span>
-    ${node && html`<a href="#/nodes/${node.id}">on ${node.name}${job.gpus > 0 && `, ${plural(job.gpus, 'GPU')}`}</a>`}
-    <${Time} at=${started ?? job.submitted_unix_ms} />
-    ${started && until && html`<span>${hasEnded(job) ? 'took' : 'running for'} ${duration(until - started)}</span>`}
-    ${checkout && html`<code>${checkout.branch}@${checkout.commit.slice(0, 7)}</code>`}
-    ${checkout?.is_dirty && link(job.id, 'code', 'uncommitted changes')}
-    ${attempts.length > 1 && link(job.id, 'details', `${attempts.length} attempts`)}
-    ${job.id.includes('/') && link(job.id.split('/')[0], '', 'part of an array')}
-    ${job.parent && link(job.parent, '', 'part of a job')}
-    ${job.archived && html`<span class="tag">archived</span>`}
-  </span>`;
+  return html`
+    <span class="job-summary row wrap">
+      <span>by ${job.user}</span>
+      ${node && html`<a href="#/nodes/${node.id}">on ${node.name}${job.gpus > 0 && `, ${plural(job.gpus, 'GPU')}`}</a>`}
+      <${Time} at=${started ?? job.submitted_unix_ms} />
+      ${started && until && html`<span>${hasEnded(job) ? 'took' : 'running for'} ${duration(until - started)}</span>`}
+      ${checkout && html`<code>${checkout.branch}@${checkout.commit.slice(0, 7)}</code>`}
+      ${checkout?.is_dirty && link(job.id, 'code', 'uncommitted changes')}
+      ${attempts.length > 1 && link(job.id, 'details', `${attempts.length} attempts`)}
+      ${job.id.includes('/') && link(job.id.split('/')[0], '', 'part of an array')}
+      ${job.parent && link(job.parent, '', 'part of a job')} ${job.archived && html`<span class="tag">archived</span>`}
+    </span>
+  `;
 }
 
 function Progress({ per_mille: perMille, left_ms: leftMs }) {
-  return html`<div class="row">
-    <span class="number">${Math.floor(perMille / 10)} %</span>
-    <${Bar} kind="running" share=${perMille / 1000} />
-    ${leftMs !== null && html`<span class="muted">${roughly(leftMs)} left</span>`}
-  </div>`;
+  return html`
+    <div class="row">
+      <span class="number">${Math.floor(perMille / 10)} %</span>
+      <${Bar} kind="running" share=${perMille / 1000} />
+      ${leftMs !== null && html`<span class="muted">${roughly(leftMs)} left</span>`}
+    </div>
+  `;
 }
 
 function WhyWaiting({ url }) {
   const { data } = useQuery(url, (signal) => get(url, signal), { every: 3000 });
   if (!data) return null;
   const lacks = data.nodes.map(({ node, lacks }) => [node.name, lacks.join('; ') || 'fits']);
-  return html`<${Notice} kind=${data.state === 'queued' ? 'warning' : 'info'}>
-    <b>${sentence(data.summary)}</b> ${sentence(data.help)}
-    ${lacks.length > 1 && html`<details><summary>All nodes</summary><${Facts} facts=${lacks} /></details>`}
-  <//>`;
+  return html`
+    <${Notice} kind=${data.state === 'queued' ? 'warning' : 'info'}>
+      <b>${sentence(data.summary)}</b>
+      <p>${sentence(data.help)}</p>
+      ${
+        lacks.length > 1 &&
+        html`
+          <details>
+            <summary>All nodes</summary>
+            <${Facts} facts=${lacks} />
+          </details>
+        `
+      }
+    <//>
+  `;
 }
 
 function Failure({ ending, error }) {
   const details = error ? error.traceback.map((line) => line.trimEnd()).join('\n') : ending.detail;
-  return html`<${Notice} kind="failed">
-    <b>${error ? `${error.type}: ${error.exception}` : sentence(ending.text)}</b>
-    ${details && html`<details><summary>${error ? 'Traceback' : 'Details'}</summary><pre>${details}</pre></details>`}
-  <//>`;
+  return html`
+    <${Notice} kind="failed">
+      <b>${error ? error.exception || error.type : sentence(ending.text)}</b>
+      ${
+        details &&
+        html`
+          <details>
+            <summary>${error ? 'Traceback' : 'Details'}</summary>
+            <pre>${details}</pre>
+          </details>
+        `
+      }
+    <//>
+  `;
 }

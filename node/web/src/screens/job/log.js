@@ -53,15 +53,26 @@ export function Log({ job, isTall }) {
   const [wraps, setWraps] = useState(false);
   const size = mainAttempt(job)?.log_bytes;
   const actions = html`
-    <${SearchInput} label="Search the whole log" delay=${300} value=${text}
-      onChange=${(find) => setParams({ find }, { replace: true })} />
+    <${SearchInput}
+      label="Search the whole log"
+      delay=${300}
+      value=${text}
+      onChange=${(find) => setParams({ find }, { replace: true })}
+    />
     <${Button} kind="quiet" icon="wrap" label="Wrap lines" aria-pressed=${wraps} onClick=${() => setWraps(!wraps)} />
-    <${Button} kind="quiet" icon="download" label="Download the log" href=${API + url} download="job.log" />`;
-  return html`<${Section} title="Log" note=${attempt ? `attempt ${attempt}` : size > 0 && bytes(size)} ...${{ actions }}>
-    <${ErrorNotice} error=${error} />
-    ${text && html`<${Matches} key=${text} ...${{ job, attempt, text }} />`}
-    <${Lines} log=${data} text=${text} look=${classes(wraps && 'wraps', isTall && 'tall', !hasEnded(job) && 'growing')} />
-  <//>`;
+    <${Button} kind="quiet" icon="download" label="Download the log" href=${API + url} download="job.log" />
+  `;
+  return html`
+    <${Section} title="Log" note=${attempt ? `attempt ${attempt}` : size > 0 && bytes(size)} ...${{ actions }}>
+      <${ErrorNotice} error=${error} />
+      ${text && html`<${Matches} key=${text} ...${{ job, attempt, text }} />`}
+      <${Lines}
+        log=${data}
+        text=${text}
+        look=${classes(wraps && 'wraps', isTall && 'tall', !hasEnded(job) && 'growing')}
+      />
+    <//>
+  `;
 }
 
 function Lines({ log, text, look }) {
@@ -87,29 +98,38 @@ function Lines({ log, text, look }) {
     () =>
       lines.map(
         (line) => html`
-      <div key=${line.offset} class=${classes(line === target && 'target')}>${renderSpans(line.spans, text)}</div>`,
+          <div key=${line.offset} class=${classes(line === target && 'target')}>${renderSpans(line.spans, text)}</div>
+        `,
       ),
     [start, end, target, text],
   );
   const unseen = paused && !at ? log.lines.filter((line) => line.offset >= end).length : 0;
-  return html`<div class="log-frame">
-    <div class="log mono ${look}" ref=${ref} onScroll=${onScroll} role="log" aria-live="off" tabindex="0">
+  return html`
+    <div class="log-frame">
+      <div class="log mono ${look}" ref=${ref} onScroll=${onScroll} role="log" aria-live="off" tabindex="0">
+        ${
+          start > 0 &&
+          html`
+            <p>
+              <a class="link" href=${hrefWith({ at: start })}>Show earlier lines</a>
+              ${' · '}
+              <a class="link" href=${hrefWith({ at: 0 })}>Go to the start</a>
+            </p>
+          `
+        }
+        ${rows} ${log && !lines.length && html`<p class="faint">The log is empty.</p>`}
+        ${hasMore && html`<p><a class="link" href=${hrefWith({ at: end })}>Show later lines</a></p>`}
+      </div>
       ${
-        start > 0 &&
-        html`<p><a class="link" href=${hrefWith({ at: start })}>Show earlier lines</a>${' · '}
-        <a class="link" href=${hrefWith({ at: 0 })}>Go to the start</a></p>`
+        (paused || at) &&
+        html`
+          <${Button} kind="primary small" icon="down" onClick=${jump}>
+            Jump to the end${unseen > 0 && `, ${plural(unseen, 'new line')}`}
+          <//>
+        `
       }
-      ${rows}
-      ${log && !lines.length && html`<p class="faint">The job has printed nothing.</p>`}
-      ${hasMore && html`<p><a class="link" href=${hrefWith({ at: end })}>Show later lines</a></p>`}
     </div>
-    ${
-      (paused || at) &&
-      html`<${Button} kind="primary small" icon="down" onClick=${jump}>
-      Jump to the end${unseen > 0 && `, ${plural(unseen, 'new line')}`}
-    <//>`
-    }
-  </div>`;
+  `;
 }
 
 function renderSpans(spans, wanted) {
@@ -125,18 +145,20 @@ function Matches({ job, attempt, text }) {
   const url = path`/jobs/${job.id}/log/search?attempt=${attempt}&text=${text}&offset=${offset}`;
   const { data, error } = useQuery(url, (signal) => get(url, signal));
   if (!data || error) return html`<${ErrorNotice} error=${error} />`;
-  return html`<p class="hint row">
+  return html`
+    <p class="hint row">
       ${plural(data.matches.length, 'matching line')}
       ${
         data.next_offset !== null &&
-        html`
-        <button class="link" onClick=${() => setOffset(data.next_offset)}>Search further</button>`
+        html`<button class="link" onClick=${() => setOffset(data.next_offset)}>Search further</button>`
       }
     </p>
     <div class="matches mono">
       ${data.matches.map(
         (match) => html`
-        <a class="cut" href=${hrefWith({ at: match.offset })}>${renderSpans(parseLine(match.text).spans, text)}</a>`,
+          <a class="cut" href=${hrefWith({ at: match.offset })}>${renderSpans(parseLine(match.text).spans, text)}</a>
+        `,
       )}
-    </div>`;
+    </div>
+  `;
 }

@@ -45,44 +45,65 @@ export function Metrics({ job }) {
   const actions = html`
     ${
       (all.length > CHARTS_AT_FIRST || param('metric')) &&
-      html`<${SearchInput} label="Find a metric" delay=${200}
-      value=${param('metric')} onChange=${(metric) => setParams({ metric }, { replace: true })} />`
+      html`
+        <${SearchInput}
+          label="Find a metric"
+          delay=${200}
+          value=${param('metric')}
+          onChange=${(metric) => setParams({ metric }, { replace: true })}
+        />
+      `
     }
-    ${all.some(isCurve) && html`<${ChartControls} view=${view} />`}`;
+    ${all.some(isCurve) && html`<${ChartControls} view=${view} />`}
+  `;
   const singles = keys.filter((key) => !isCurve(key)).map((key) => [key, value(metrics[key].last, 6)]);
-  return html`<${Section} title="Metrics" note=${all.length > 0 && count(all.length)} actions=${actions}>
-    <${ErrorNotice} error=${error} />
-    <div class="charts">
-      ${shown.map(([title, keys]) => html`<${Figure} key=${title} ...${{ title, keys, curves, metrics, view }} />`)}
-    </div>
-    ${
-      groups.length > limit &&
-      limit < CHARTS_MAX &&
-      html`<button class="link hint" onClick=${() => setLimit(CHARTS_MAX)}>
-      Show ${plural(Math.min(groups.length, CHARTS_MAX) - limit, 'more chart')}
-    </button>`
-    }
-    ${groups.length > CHARTS_MAX && html`<p class="hint">The search finds all ${count(groups.length)} charts.</p>`}
-    <${Facts} facts=${singles} limit=${10} />
-    ${!all.length && html`<p class="hint">Log one with <code>foundations.log_metric("loss", 0.3, step=1)</code></p>`}
-  <//>`;
+  return html`
+    <${Section} title="Metrics" note=${all.length > 0 && count(all.length)} actions=${actions}>
+      <${ErrorNotice} error=${error} />
+      <div class="charts">
+        ${shown.map(([title, keys]) => html`<${Figure} key=${title} ...${{ title, keys, curves, metrics, view }} />`)}
+      </div>
+      ${
+        groups.length > limit &&
+        limit < CHARTS_MAX &&
+        html`
+          <button class="link hint" onClick=${() => setLimit(CHARTS_MAX)}>
+            Show ${plural(Math.min(groups.length, CHARTS_MAX) - limit, 'more chart')}
+          </button>
+        `
+      }
+      ${groups.length > CHARTS_MAX && html`<p class="hint">The search finds all ${count(groups.length)} charts.</p>`}
+      <${Facts} facts=${singles} limit=${10} />
+      ${!all.length && html`<p class="hint">Log one with <code>foundations.log_metric("loss", 0.3, step=1)</code></p>`}
+    <//>
+  `;
 }
 
 function Figure({ title, keys, curves, metrics, view }) {
   const lines = keys.map((key, at) => ({ ...curves.find((curve) => curve.key === key), label: key, ...lineStyle(at) }));
   const name = keys.length > 1 ? title : keys[0];
-  return html`<figure>
-    <figcaption class="row wrap">
-      <h3 class="cut">${name}</h3>
-      ${lines.map(
-        (line) => html`<span class="row muted number">
-        ${keys.length > 1 && html`<${LineKey} ...${line} />${line.label.match(SPLIT)?.[1]} `}
-        ${metric(metrics[line.label]?.last)}
-      </span>`,
-      )}
-    </figcaption>
-    <${LineChart} label=${name} lines=${lines.filter((line) => line.xs)} view=${view} />
-  </figure>`;
+  return html`
+    <figure>
+      <figcaption class="row wrap">
+        <h3 class="cut">${name}</h3>
+        ${lines.map(
+          (line) => html`
+            <span class="row muted number">
+              ${
+                keys.length > 1 &&
+                html`
+                  <${LineKey} ...${line} />
+                  <span>${line.label.match(SPLIT)?.[1]}</span>
+                `
+              }
+              ${metric(metrics[line.label]?.last)}
+            </span>
+          `,
+        )}
+      </figcaption>
+      <${LineChart} label=${name} lines=${lines.filter((line) => line.xs)} view=${view} />
+    </figure>
+  `;
 }
 
 export function ResourceSummary({ job }) {
@@ -92,9 +113,12 @@ export function ResourceSummary({ job }) {
     return [
       title,
       values?.length &&
-        html`<span class="row resource running">
-      <${Sparkline} values=${values} fromZero /><span class="number">${format(values.at(-1) ?? 0)}</span>
-    </span>`,
+        html`
+          <span class="row resource running">
+            <${Sparkline} values=${values} fromZero />
+            <span class="number">${format(values.at(-1) ?? 0)}</span>
+          </span>
+        `,
     ];
   });
   const { cpu_ms: cpuMs, memory_max_bytes: peak } = mainAttempt(job);
@@ -115,15 +139,20 @@ export function Resources({ job }) {
   const { curves, error } = useCurves([job.id], Object.keys(RESOURCES), view, !hasEnded(job));
   function figure(curve) {
     const [label, format] = RESOURCES[curve.key];
-    return html`<figure key=${label}>
-      <figcaption><h3>${label}</h3></figcaption>
-      <${LineChart} lines=${[{ ...curve, label, ...lineStyle(0) }]} ...${{ label, format, view }} />
-    </figure>`;
+    const unit = format === bytes ? 1024 ** Math.floor(Math.log2(Math.max(1, ...curve.ys)) / 10) : 1;
+    return html`
+      <figure key=${label}>
+        <figcaption><h3>${label}</h3></figcaption>
+        <${LineChart} lines=${[{ ...curve, label, ...lineStyle(0) }]} ...${{ label, format, unit, view }} />
+      </figure>
+    `;
   }
   const actions = html`<${ChartControls} view=${view} />`;
-  return html`<${Section} title="Use of resources" note="${requirements(job)} reserved" actions=${actions}>
-    <${ErrorNotice} error=${error} />
-    <div class="charts">${curves.map(figure)}</div>
-    <p class="hint">The node measures every few seconds. Very short jobs have no curves.</p>
-  <//>`;
+  return html`
+    <${Section} title="Use of resources" note="${requirements(job)} reserved" actions=${actions}>
+      <${ErrorNotice} error=${error} />
+      <div class="charts">${curves.map(figure)}</div>
+      <p class="hint">The node measures every few seconds. Very short jobs have no curves.</p>
+    <//>
+  `;
 }

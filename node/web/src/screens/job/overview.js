@@ -19,25 +19,29 @@ const isObject = (item) => typeof item === 'object' && item !== null && !Array.i
 export function Overview({ job }) {
   const files = (job.artifacts ?? []).filter((file) => file.key !== STAGES_FILE);
   const link = (name) => html`<a href=${jobHref(job.id, { tab: 'files', file: `artifacts/${name}` })}>${name}</a>`;
-  return html`<div class="sections">
-    <${Stages} job=${job} />
-    <div class="columns">
-      <div class="sections">
-        ${job.array ? html`<${Members} job=${job} />` : html`<${Metrics} job=${job} /><${Log} job=${job} />`}
+  return html`
+    <div class="sections">
+      <${Stages} job=${job} />
+      <div class="columns">
+        <div class="sections">
+          ${job.array ? html`<${Members} job=${job} />` : html`<${Metrics} job=${job} /><${Log} job=${job} />`}
+        </div>
+        <aside class="sections">
+          <${Parameters} job=${job} />
+          <${Notes} job=${job} />
+          ${job.attempts.length > 0 && html`<${ResourceSummary} job=${job} />`}
+          ${
+            files.length > 0 &&
+            html`
+              <${Section} title="Artifacts" note=${count(files.length)}>
+                <${Facts} limit=${8} facts=${files.map((file) => [link(file.filename), bytes(file.size)])} />
+              <//>
+            `
+          }
+        </aside>
       </div>
-      <aside class="sections">
-        <${Parameters} job=${job} />
-        <${Notes} job=${job} />
-        ${job.attempts.length > 0 && html`<${ResourceSummary} job=${job} />`}
-        ${
-          files.length > 0 &&
-          html`<${Section} title="Artifacts" note=${count(files.length)}>
-          <${Facts} limit=${8} facts=${files.map((file) => [link(file.filename), bytes(file.size)])} />
-        <//>`
-        }
-      </aside>
     </div>
-  </div>`;
+  `;
 }
 
 function flatten(object, prefix = '') {
@@ -54,12 +58,13 @@ function Parameters({ job }) {
   const facts = flatten(all);
   const actions =
     facts.length > 0 &&
-    html`
-    <button class="link" onClick=${() => copy(JSON.stringify(all, null, 2))}>Copy as JSON</button>`;
-  return html`<${Section} title="Parameters" note=${facts.length || ''} actions=${actions}>
-    <${Facts} facts=${facts} limit=${10} />
-    ${!facts.length && html`<p class="hint">Log one with <code>foundations.log_param("lr", 0.1)</code></p>`}
-  <//>`;
+    html`<button class="link" onClick=${() => copy(JSON.stringify(all, null, 2))}>Copy as JSON</button>`;
+  return html`
+    <${Section} title="Parameters" note=${facts.length || ''} actions=${actions}>
+      <${Facts} facts=${facts} limit=${10} />
+      ${!facts.length && html`<p class="hint">Log one with <code>foundations.log_param("lr", 0.1)</code></p>`}
+    <//>
+  `;
 }
 
 function Notes({ job }) {
@@ -74,23 +79,29 @@ function Notes({ job }) {
   const actions =
     mayChange(job) &&
     html`
-    <${Button} kind="quiet" icon="edit" label="Edit the note" onClick=${edit} />
-    <${Button} kind="quiet" icon="tag" label="Add a tag" onClick=${() => tagJobs([job])} />`;
-  return html`<${Section} title="Note and tags" actions=${actions}>
-    <p class=${job.note ? 'job-note' : 'hint'}>${job.note || 'There is no note.'}</p>
-    <div class="row wrap">
-      ${Object.entries(job.tags).map(
-        ([key, text]) => html`<span class="chip" key=${key}>
-        <span class="cut" title=${text}>${key}${text && `: ${text}`}</span>
-        ${
-          mayChange(job) &&
-          html`
-          <${Button} kind="quiet small" icon="close" label="Remove ${key}" onClick=${() => untag(key, text)} />`
-        }
-      </span>`,
-      )}
-    </div>
-  <//>`;
+      <${Button} kind="quiet" icon="edit" label="Edit the note" onClick=${edit} />
+      <${Button} kind="quiet" icon="tag" label="Add a tag" onClick=${() => tagJobs([job])} />
+    `;
+  return html`
+    <${Section} title="Note and tags" actions=${actions}>
+      <p class=${job.note ? 'job-note' : 'hint'}>${job.note || 'There is no note.'}</p>
+      <div class="row wrap">
+        ${Object.entries(job.tags).map(
+          ([key, text]) => html`
+            <span class="chip" key=${key}>
+              <span class="cut" title=${text}>${key}${text && `: ${text}`}</span>
+              ${
+                mayChange(job) &&
+                html`
+                  <${Button} kind="quiet small" icon="close" label="Remove ${key}" onClick=${() => untag(key, text)} />
+                `
+              }
+            </span>
+          `,
+        )}
+      </div>
+    <//>
+  `;
 }
 
 function Members({ job }) {
@@ -104,7 +115,9 @@ function Members({ job }) {
     ['Node', (member) => member.node?.name],
     ['Result', (member) => member.ending?.text ?? member.state, 'grow muted wide'],
   ];
-  return html`<${Section} title="Jobs" note=${note} actions=${actions}>
-    ${data ? html`<${Table} columns=${columns} rows=${data.jobs} />` : html`<${Pending} error=${error} />`}
-  <//>`;
+  return html`
+    <${Section} title="Jobs" note=${note} actions=${actions}>
+      ${data ? html`<${Table} columns=${columns} rows=${data.jobs} />` : html`<${Pending} error=${error} />`}
+    <//>
+  `;
 }

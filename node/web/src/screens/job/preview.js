@@ -40,11 +40,16 @@ function renderText(name, { bytes, isCut }) {
   if (/\.[ct]sv$/i.test(name)) {
     const [titles, ...rows] = readCsv(text, /csv$/i.test(name) ? ',' : '\t');
     const columns = titles.slice(0, COLUMNS_MAX).map((title, at) => [title, (row) => row[at]]);
-    return html`${hint(rows.length > ROWS_MAX || titles.length > COLUMNS_MAX)}
-      <${Table} columns=${columns} rows=${rows.slice(0, ROWS_MAX)} />`;
+    return html`
+      ${hint(rows.length > ROWS_MAX || titles.length > COLUMNS_MAX)}
+      <${Table} columns=${columns} rows=${rows.slice(0, ROWS_MAX)} />
+    `;
   }
   const [lines, isDiff] = [text.replace(/\n$/, '').split('\n'), /\.(diff|patch)$/i.test(name)];
   const styleOf = (line) => (isDiff ? DIFF_STYLES.find(([pattern]) => pattern.test(line))?.[1] : 'numbered');
-  return html`${hint(lines.length > LINES_MAX)}
-    <pre class="source">${lines.slice(0, LINES_MAX).map((line) => html`<div class=${styleOf(line)}>${line}</div>`)}</pre>`;
+  return html`
+    ${hint(lines.length > LINES_MAX)}
+    <pre class="source">
+${lines.slice(0, LINES_MAX).map((line) => html`<div class=${styleOf(line)}>${line}</div>`)}</pre>
+  `;
 }

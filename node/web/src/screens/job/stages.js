@@ -11,7 +11,7 @@ import { StateIcon } from '../../ui/icons.js';
 import { placeStages, stageState } from './stage-layout.js';
 
 export const STAGES_FILE = 'foundations_stages.json';
-const [WIDTH, HEIGHT, ROW_HEIGHT, GAP_MIN, GAP_MAX] = [212, 48, 60, 40, 140];
+const [WIDTH, HEIGHT, ROW_HEIGHT, GAP_MIN, GAP_MAX] = [212, 48, 60, 40, 200];
 
 export function Stages({ job }) {
   const file = job.artifacts?.find((artifact) => artifact.key === STAGES_FILE);
@@ -30,12 +30,20 @@ export function Stages({ job }) {
   const actions =
     graphs.length > 1 &&
     html`
-    <${Select} label="Run" options=${graphs.map((_, at) => [at, `Run ${at + 1}`])} value=${index} onChange=${setChosen} />`;
-  return html`<${Section} title="Stages" note=${note} actions=${actions}><${Graph} ...${graphs[index]} job=${job} /><//>`;
+      <${Select}
+        label="Run"
+        options=${graphs.map((_, at) => [at, `Run ${at + 1}`])}
+        value=${index}
+        onChange=${setChosen}
+      />
+    `;
+  return html`
+    <${Section} title="Stages" note=${note} actions=${actions}><${Graph} ...${graphs[index]} job=${job} /><//>
+  `;
 }
 
 function caption({ hit, seconds, saved_seconds: saved, node, state }, job) {
-  if (hit) return `cache hit, saved ${duration(saved * 1000)}`;
+  if (hit) return saved ? `cache hit, saved ${duration(saved * 1000)}` : 'cache hit';
   if (!node) return hasEnded(job) ? 'not run' : state;
   return `${hit === false ? 'miss, ' : ''}${seconds == null ? 'started' : duration(seconds * 1000)} on ${node}`;
 }
@@ -56,14 +64,20 @@ function Graph({ stages, columns, rows, job }) {
   function box(stage) {
     const state = stageState(stage, hasEnded(job));
     const style = { left: `${left(stage)}px`, top: `${top(stage)}px`, width: `${WIDTH}px`, height: `${HEIGHT}px` };
-    return html`<a class="stage ${state}" style=${style} href=${linkOf(stage)} title=${stage.function}>
-      <${StateIcon} state=${state} /><b class="cut">${stage.name}</b><small class="cut">${caption(stage, job)}</small>
-    </a>`;
+    return html`
+      <a class="stage ${state}" style=${style} href=${linkOf(stage)} title=${stage.function}>
+        <${StateIcon} state=${state} />
+        <b class="cut">${stage.name}</b>
+        <small class="cut">${caption(stage, job)}</small>
+      </a>
+    `;
   }
-  return html`<div class="stages" ref=${ref}>
-    <svg width=${columns * (WIDTH + gap) - gap} height=${(rows - 1) * ROW_HEIGHT + HEIGHT} aria-hidden="true">
-      <path d=${stages.flatMap((stage) => stage.inputs.map((input) => edge(input, stage))).join('')} />
-    </svg>
-    ${stages.map(box)}
-  </div>`;
+  return html`
+    <div class="stages" ref=${ref}>
+      <svg width=${columns * (WIDTH + gap) - gap} height=${(rows - 1) * ROW_HEIGHT + HEIGHT} aria-hidden="true">
+        <path d=${stages.flatMap((stage) => stage.inputs.map((input) => edge(input, stage))).join('')} />
+      </svg>
+      ${stages.map(box)}
+    </div>
+  `;
 }

@@ -37,7 +37,8 @@ export function titleOf(column) {
   return { field: capitalized(name), min: `min ${name}`, max: `max ${name}`, curve: `${name} curve` }[kind] ?? name;
 }
 
-function widthOf(column, info) {
+function widthOf(column, info, hasBaseline) {
+  if (hasBaseline && isMetric(column)) return widthOf(column, info) + DELTA_WIDTH;
   const least = { param: info?.min == null ? 104 : 68, curve: 104 }[kindOf(column)] ?? 84;
   return FIELD_WIDTHS[column] ?? Math.min(220, Math.max(least, titleOf(column).length * 7 + 30));
 }
@@ -50,7 +51,7 @@ export function allColumns(infos) {
 }
 
 /** The most useful columns that fit into `width` pixels. */
-export function defaultColumns(infos, width, hasProject) {
+export function defaultColumns(infos, width, { hasProject, hasBaseline } = {}) {
   const ofKind = (kind) => infos.filter((info) => kindOf(info.name) === kind && !info.name.startsWith('tag:mlflow.'));
   const names = (list) => list.map((info) => info.name);
   const metrics = names(ofKind('metric')).slice(0, 20).sort(byImportance);
@@ -62,10 +63,8 @@ export function defaultColumns(infos, width, hasProject) {
   const chosen = new Set();
   let left = width - CHECK_WIDTH - NAME_WIDTH;
   for (const column of [...first, ...then].filter(Boolean)) {
-    const needed = widthOf(
-      column,
-      infos.find((info) => info.name === column),
-    );
+    const info = infos.find((info) => info.name === column);
+    const needed = widthOf(column, info, hasBaseline);
     if (needed > left) continue;
     left -= needed;
     chosen.add(column);
@@ -81,7 +80,7 @@ export function layOut({ shown, pinned, infos, width, hasBaseline }) {
     .map((name) => {
       const info = infos.find((info) => info.name === name);
       const isNumber = isMetric(name) || info?.min != null || name === 'duration' || TIMES.includes(name);
-      return { name, isNumber, width: widthOf(name, info) + (hasBaseline && isMetric(name) ? DELTA_WIDTH : 0) };
+      return { name, isNumber, width: widthOf(name, info, hasBaseline) };
     });
   const rest = width - CHECK_WIDTH - sum(columns, (column) => column.width);
   columns.unshift({ name: 'name', width: Math.max(rest, Math.min(NAME_WIDTH, width / 2)) });

@@ -24,24 +24,39 @@ export const clearFilters = () => setParams({ q: '', filter: [] });
 export function Filters({ infos }) {
   const filters = params('filter');
   return html`
-    <${SearchInput} label="Filter jobs" placeholder="A name, or metric:loss < 0.1" delay=${250}
-      value=${param('q')} onChange=${(q) => setParams({ q }, { replace: Boolean(param('q')) })} />
-    ${filters.map((text, at) => html`<${Chip} text=${text} onChange=${(next) => setParams({ filter: filters.with(at, next) })} />`)}
-    <${Popover} icon="plus" text="Filter" kind="dashed">${(close) => html`<${Builder} ...${{ infos, close }} />`}<//>
+    <${SearchInput}
+      label="Filter jobs"
+      placeholder="A name, or metric:loss < 0.1"
+      delay=${250}
+      value=${param('q')}
+      onChange=${(q) => setParams({ q }, { replace: Boolean(param('q')) })}
+    />
+    ${filters.map(
+      (text, at) => html`<${Chip} text=${text} onChange=${(next) => setParams({ filter: filters.with(at, next) })} />`,
+    )}
+    <${Popover}
+      icon="plus"
+      text="Filter"
+      kind="dashed"
+      content=${(close) => html`<${Builder} ...${{ infos, close }} />`}
+    />
     ${(filters.length > 0 || param('q')) && html`<${Button} kind="quiet" onClick=${clearFilters}>Clear all<//>`}
     <${Checkbox} checked=${Boolean(param('archived'))} onChange=${(archived) => setParams({ archived })}>
       <span class="muted">With archived</span>
-    <//>`;
+    <//>
+  `;
 }
 
 function Chip({ text, onChange }) {
   const hint = 'Combine conditions with and, or, not and parentheses.';
   const fields = html`<${Field} label="Condition" name="text" class="mono" value=${text} hint=${hint} />`;
   const edit = () => ask({ title: 'Change the filter', fields, confirm: 'Apply', run: ({ text }) => onChange(text) });
-  return html`<span class="chip">
-    <button class="cut" onClick=${edit}>${text.replace(/\b(metric|param):/g, '')}</button>
-    <${Button} icon="close" label="Remove ${text}" kind="quiet small" onClick=${() => onChange('')} />
-  </span>`;
+  return html`
+    <span class="chip">
+      <button class="cut" onClick=${edit}>${text.replace(/\b(metric|param):/g, '')}</button>
+      <${Button} icon="close" label="Remove ${text}" kind="quiet small" onClick=${() => onChange('')} />
+    </span>
+  `;
 }
 
 function Builder({ infos, close }) {
@@ -53,18 +68,25 @@ function Builder({ infos, close }) {
     close();
   }
   const add = () => setConditions([...conditions, { ...conditions.at(-1), text: '' }]);
-  return html`<form class="stack" onSubmit=${apply}>
-    ${conditions.map(
-      (condition, at) => html`
-      ${at > 0 && html`<small>or</small>`}
-      <${Condition} ...${condition} infos=${infos}
-        onChange=${(change) => setConditions(conditions.with(at, { ...condition, ...change }))} />`,
-    )}
-    <datalist id="states">${STATES.map((state) => html`<option value=${state} />`)}</datalist>
-    <div class="row">
-      <${Button} icon="plus" kind="quiet" onClick=${add}>Or<//><${Button} type="submit" kind="primary push">Apply<//>
-    </div>
-  </form>`;
+  return html`
+    <form class="stack" onSubmit=${apply}>
+      ${conditions.map(
+        (condition, at) => html`
+          ${at > 0 && html`<small>or</small>`}
+          <${Condition}
+            ...${condition}
+            infos=${infos}
+            onChange=${(change) => setConditions(conditions.with(at, { ...condition, ...change }))}
+          />
+        `,
+      )}
+      <datalist id="states">${STATES.map((state) => html`<option value=${state} />`)}</datalist>
+      <div class="row">
+        <${Button} icon="plus" kind="quiet" onClick=${add}>Or<//>
+        <${Button} type="submit" kind="primary push">Apply<//>
+      </div>
+    </form>
+  `;
 }
 
 /** Without a value, a metric, parameter or tag only has to exist. */
@@ -72,12 +94,24 @@ function Condition({ column, operator, text, infos, onChange }) {
   const columns = ['name', ...allColumns(infos)].filter((name) => kindOf(name) !== 'curve').map((name) => [name, name]);
   const { min, max } = infos.find((info) => info.name === column) ?? {};
   const example = min == null ? { duration: '2h', state: 'failed' }[column] : `${value(min)} to ${value(max)}`;
-  return html`<div class="condition">
-    <${Select} label="Column" options=${columns} value=${column} onChange=${(column) => onChange({ column })} />
-    <${Select} label="Operator" options=${OPERATORS} value=${operator}
-      onChange=${(operator) => onChange({ operator })} />
-    <input aria-label="Value" type=${TIMES.includes(column) ? 'date' : 'text'} value=${text} placeholder=${example}
-      list=${column === 'state' ? 'states' : undefined} required=${kindOf(column) === 'field'}
-      onInput=${(event) => onChange({ text: event.target.value })} />
-  </div>`;
+  return html`
+    <div class="condition">
+      <${Select} label="Column" options=${columns} value=${column} onChange=${(column) => onChange({ column })} />
+      <${Select}
+        label="Operator"
+        options=${OPERATORS}
+        value=${operator}
+        onChange=${(operator) => onChange({ operator })}
+      />
+      <input
+        aria-label="Value"
+        type=${TIMES.includes(column) ? 'date' : 'text'}
+        value=${text}
+        placeholder=${example}
+        list=${column === 'state' ? 'states' : undefined}
+        required=${kindOf(column) === 'field'}
+        onInput=${(event) => onChange({ text: event.target.value })}
+      />
+    </div>
+  `;
 }

@@ -21,7 +21,10 @@ const OVERSCAN = 4;
 
 export default function AllJobs() {
   useTitle('Jobs');
-  return html`<${PageHead} title="Jobs"><${SavedViews} /><//><${Jobs} project="" />`;
+  return html`
+    <${PageHead} title="Jobs"><${SavedViews} /><//>
+    <${Jobs} project="" />
+  `;
 }
 
 export function Jobs({ project }) {
@@ -34,7 +37,9 @@ export function Jobs({ project }) {
   const [closed, setClosed] = useState(new Set());
 
   const infos = all?.columns ?? [];
-  const chosen = param('column') ? params('column') : defaultColumns(infos, viewport.width, project);
+  const chosen = param('column')
+    ? params('column')
+    : defaultColumns(infos, viewport.width, { hasProject: project, hasBaseline: param('baseline') });
   const shown = chosen.filter((column) => column !== 'name');
   const request = {
     ...scope,
@@ -47,24 +52,33 @@ export function Jobs({ project }) {
   const columns = layOut({ shown, pinned: params('pin'), infos, width: viewport.width, hasBaseline: baseline });
   const cursor = useCursor(result, viewport, selection);
 
-  return html`<div class="toolbar row wrap">
+  return html`
+    <div class="toolbar row wrap">
       <${Filters} infos=${infos} />
       <div class="row wrap push">
         ${result.isLoaded && html`<${Count} result=${result} total=${order.filter && all.counts.total} />`}
         <${GroupChooser} infos=${infos} />
         <${ColumnChooser} infos=${infos} shown=${shown} />
-        <${Button} icon="download" label="Export as CSV" disabled=${!result.total}
-          onClick=${() => act(async () => exportJobs(await result.loadAll(null)))} />
+        <${Button}
+          icon="download"
+          label="Export as CSV"
+          disabled=${!result.total}
+          onClick=${() => act(async () => exportJobs(await result.loadAll(null)))}
+        />
       </div>
     </div>
     <${ErrorNotice} error=${error ?? result.error} />
     ${all?.is_partial && html`<${Notice}>There are too many jobs for one table. The oldest are left out.<//>`}
     <div class="job-scroller" ref=${viewport.ref} onScroll=${viewport.onScroll} aria-busy=${result.isStale}>
-      ${result.total > 0 && html`<${JobTable} ...${{ result, columns, baseline, selection, cursor, closed, setClosed }} />`}
+      ${
+        result.total > 0 &&
+        html`<${JobTable} ...${{ result, columns, baseline, selection, cursor, closed, setClosed }} />`
+      }
       ${result.isLoaded && !result.total && html`<${NoJobs} request=${request} total=${all.counts.total} />`}
       ${!result.isLoaded && !error && !result.error && html`<${Pending} />`}
     </div>
-    ${selection.jobs.size > 0 && html`<${SelectionBar} selection=${selection} result=${result} />`}`;
+    ${selection.jobs.size > 0 && html`<${SelectionBar} selection=${selection} result=${result} />`}
+  `;
 }
 
 /** Follows the size and the scroll position of the table. It returns to the top when `order` changes. */
@@ -114,12 +128,13 @@ function useBaseline(columns) {
 
 function Count({ result, total }) {
   const text = total ? `${count(result.total)} of ${plural(total, 'job')}` : plural(result.total, 'job');
-  return html`${
-    result.newCount > 0 &&
-    html`
-      <button class="link" onClick=${result.showNew}>Show ${plural(result.newCount, 'new job')}</button>`
-  }
-    <span class="muted" role="status">${text}</span>`;
+  return html`
+    ${
+      result.newCount > 0 &&
+      html`<button class="link" onClick=${result.showNew}>Show ${plural(result.newCount, 'new job')}</button>`
+    }
+    <span class="muted" role="status">${text}</span>
+  `;
 }
 
 function NoJobs({ request, total }) {
@@ -127,16 +142,20 @@ function NoJobs({ request, total }) {
   const wider = { ...request, filter: allOf([param('q'), ...others]), limit: 1 };
   const found = useQuery(last && wider, (signal) => search(wider, signal)).data?.counts.total;
   if (!request.filter) {
-    return html`<${Empty} title="There are no jobs yet">
-      <p>Each job appears here with its parameters and metrics.</p>
-      <${Command} text="fnode submit -- python3 train.py" />
-    <//>`;
+    return html`
+      <${Empty} title="There are no jobs yet">
+        <p>Each job appears here with its parameters and metrics.</p>
+        <${Command} text="fnode submit -- python3 train.py" />
+      <//>
+    `;
   }
-  return html`<${Empty} title="No job matches">
-    <p>Without ${found ? `“${last}”` : 'filters'}, the table has ${plural(found || total, 'job')}.</p>
-    <div class="row">
-      ${found > 0 && html`<${Button} onClick=${() => setParams({ filter: others })}>Remove this filter<//>`}
-      <${Button} onClick=${clearFilters}>Show all jobs<//>
-    </div>
-  <//>`;
+  return html`
+    <${Empty} title="No job matches">
+      <p>Without ${found ? `“${last}”` : 'filters'}, the table has ${plural(found || total, 'job')}.</p>
+      <div class="row">
+        ${found > 0 && html`<${Button} onClick=${() => setParams({ filter: others })}>Remove this filter<//>`}
+        <${Button} onClick=${clearFilters}>Show all jobs<//>
+      </div>
+    <//>
+  `;
 }

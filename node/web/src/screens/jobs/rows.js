@@ -42,7 +42,7 @@ export function useRows(request, { from, to, closed, isHeld, newest }) {
   } = useQuery(
     request && [request, pages, horizon],
     (signal) => loadPages(horizon ? limited('<=') : request, pages, signal).then((loaded) => (last.current = loaded)),
-    { every: ({ isLive }) => (isLive ? 4000 : 15_000), delay: pages[0] > 0 && 40 },
+    { every: ({ isLive }) => (isLive ? 4000 : 60_000), delay: pages[0] > 0 && 40 },
   );
   const loadNewer = (signal) => search({ ...limited('>'), sort: [], group: '', limit: 1 }, signal);
   const newer = useQuery(horizon && [request.filter, horizon], loadNewer, { every: 15_000 });

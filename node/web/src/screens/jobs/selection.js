@@ -81,21 +81,23 @@ export function SelectionBar({ selection, result }) {
   const actions = actionsFor(selected, selection.clear);
   const keys = actions.flatMap(([, , jobs, run, key]) => (key ? [[key, () => run(jobs)]] : []));
   useKeys({ Escape: selection.clear, ...Object.fromEntries(keys) });
-  return html`<div class="selection-bar" role="toolbar" aria-label="Selected jobs">
-    <b>${count(selected.length)} selected</b>
-    ${
-      selected.length < result.total &&
-      result.total <= SELECTION_MAX &&
-      html`
-      <${Button} kind="quiet" onClick=${() => selection.addAll(result)}>Select all ${count(result.total)}<//>`
-    }
-    <hr class="wide" />
-    ${actions.map(
-      ([text, icon, jobs, run]) => html`
-      <${Button} key=${text} kind="quiet" icon=${icon} onClick=${() => run(jobs)}>
-        ${text.replace('#', count(jobs.length))}
-      <//>`,
-    )}
-    <${Button} kind="quiet" icon="close" label="Clear the selection" onClick=${selection.clear} />
-  </div>`;
+  return html`
+    <div class="selection-bar" role="toolbar" aria-label="Selected jobs">
+      <b>${count(selected.length)} selected</b>
+      ${
+        selected.length < result.total &&
+        result.total <= SELECTION_MAX &&
+        html`<${Button} kind="quiet" onClick=${() => selection.addAll(result)}>Select all ${count(result.total)}<//>`
+      }
+      <hr class="wide" />
+      ${actions.map(
+        ([text, icon, jobs, run]) => html`
+          <${Button} key=${text} kind="quiet" icon=${icon} onClick=${() => run(jobs)}>
+            ${text.replace('#', count(jobs.length))}
+          <//>
+        `,
+      )}
+      <${Button} kind="quiet" icon="close" label="Clear the selection" onClick=${selection.clear} />
+    </div>
+  `;
 }

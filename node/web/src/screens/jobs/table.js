@@ -31,82 +31,123 @@ export function JobTable({ result, columns, baseline, selection, cursor, closed,
   const context = { baseline, valuesOf, best: bestValues(result.infos) };
   const cells = (job) =>
     columns.map(
-      (column) => html`
-    <td key=${column.name} ...${cellProps(column)}>${content(job, column.name, context)}</td>`,
+      (column) => html`<td key=${column.name} ...${cellProps(column)}>${content(job, column.name, context)}</td>`,
     );
 
   function renderLine({ at, row, group, job }) {
     if (group) return html`<${Group} key=${at} span=${columns.length + 1} ...${{ group, closed, setClosed }} />`;
     if (!job)
-      return html`<tr key=${at}><td /><td colspan=${columns.length}><div class="skeleton"><i /></div></td></tr>`;
+      return html`
+        <tr key=${at}>
+          <td />
+          <td colspan=${columns.length}>
+            <div class="skeleton"><i /></div>
+          </td>
+        </tr>
+      `;
     const isSelected = selection.jobs.has(job.id);
     const style = classes('job', isSelected && 'selected', at === cursor && 'cursor');
-    return html`<tr key=${job.id} class=${style} aria-rowindex=${at + 2}>
-      <td class="pinned">
-        <input type="checkbox" aria-label="Select ${jobName(job)}" checked=${isSelected}
-          onClick=${(event) => selection.click(result.rows, row, event.shiftKey)} />
-      </td>
-      ${cells(job)}
-    </tr>`;
+    return html`
+      <tr key=${job.id} class=${style} aria-rowindex=${at + 2}>
+        <td class="pinned">
+          <input
+            type="checkbox"
+            aria-label="Select ${jobName(job)}"
+            checked=${isSelected}
+            onClick=${(event) => selection.click(result.rows, row, event.shiftKey)}
+          />
+        </td>
+        ${cells(job)}
+      </tr>
+    `;
   }
 
   const [above, width] = [lines[0]?.at ?? 0, CHECK_WIDTH + sum(columns, (column) => column.width)];
-  return html`<table class="job-table" style=${{ width: `${width}px` }} aria-rowcount=${length + 1}>
-    <colgroup>
-      ${[{ width: CHECK_WIDTH }, ...columns].map(({ width }) => html`<col style=${{ width: `${width}px` }} />`)}
-    </colgroup>
-    <thead>
-      <${Titles} ...${{ columns, result, selection }} />
-      ${
-        baseline &&
-        html`<tr class="baseline">
-        <td class="pinned">
-          <${Button} icon="pin" label="Unpin baseline" kind="quiet small" onClick=${() => setParams({ baseline: '' })} />
-        </td>
-        ${cells(baseline)}
-      </tr>`
-      }
-    </thead>
-    <tbody>${spacer(above)}${lines.map(renderLine)}${spacer(length - above - lines.length)}</tbody>
-  </table>`;
+  return html`
+    <table class="job-table" style=${{ width: `${width}px` }} aria-rowcount=${length + 1}>
+      <colgroup>
+        ${[{ width: CHECK_WIDTH }, ...columns].map(({ width }) => html`<col style=${{ width: `${width}px` }} />`)}
+      </colgroup>
+      <thead>
+        <${Titles} ...${{ columns, result, selection }} />
+        ${
+          baseline &&
+          html`
+            <tr class="baseline">
+              <td class="pinned">
+                <${Button}
+                  icon="pin"
+                  label="Unpin baseline"
+                  kind="quiet small"
+                  onClick=${() => setParams({ baseline: '' })}
+                />
+              </td>
+              ${cells(baseline)}
+            </tr>
+          `
+        }
+      </thead>
+      <tbody>
+        ${spacer(above)}${lines.map(renderLine)}${spacer(length - above - lines.length)}
+      </tbody>
+    </table>
+  `;
 }
 
 function Titles({ columns, result, selection }) {
   const { size } = selection.jobs;
   const kinds = columns.map(({ name }) => KIND_TITLES[kindOf(name)]);
-  return html`<tr>
-    <th class="pinned">
-      <input type="checkbox" aria-label="Select all" checked=${size > 0} indeterminate=${size && size < result.total}
-        onClick=${() => (size ? selection.clear() : selection.addAll(result))} />
-    </th>
-    ${columns.map((column, at) => html`<${Title} column=${column} kind=${kinds[at]} isFirst=${kinds[at] !== kinds[at - 1]} />`)}
-  </tr>`;
+  return html`
+    <tr>
+      <th class="pinned">
+        <input
+          type="checkbox"
+          aria-label="Select all"
+          checked=${size > 0}
+          indeterminate=${size && size < result.total}
+          onClick=${() => (size ? selection.clear() : selection.addAll(result))}
+        />
+      </th>
+      ${columns.map(
+        (column, at) => html`<${Title} column=${column} kind=${kinds[at]} isFirst=${kinds[at] !== kinds[at - 1]} />`,
+      )}
+    </tr>
+  `;
 }
 
 function Title({ column, kind, isFirst }) {
   const [{ name }, sort] = [column, params('sort')];
   const order = sort.includes(name) ? 'ascending' : sort.includes(`-${name}`) ? 'descending' : undefined;
-  return html`<th ...${cellProps(column)} aria-sort=${order}>
-    ${kind && html`<small class=${classes('kind', isFirst && 'first')}>${isFirst && kind}</small>`}
-    <button title=${name} disabled=${kindOf(name) === 'curve'}
-      onClick=${(event) => setParams({ sort: nextSort(sort, name, event.shiftKey) })}>
-      ${order && html`<${Icon} name=${order === 'ascending' ? 'up' : 'down'} />`}
-      <span class="cut">${titleOf(name)}</span>
-    </button>
-  </th>`;
+  return html`
+    <th ...${cellProps(column)} aria-sort=${order}>
+      ${kind && html`<small class=${classes('kind', isFirst && 'first')}>${isFirst && kind}</small>`}
+      <button
+        title=${name}
+        disabled=${kindOf(name) === 'curve'}
+        onClick=${(event) => setParams({ sort: nextSort(sort, name, event.shiftKey) })}
+      >
+        ${order && html`<${Icon} name=${order === 'ascending' ? 'up' : 'down'} />`}
+        <span class="cut">${titleOf(name)}</span>
+      </button>
+    </th>
+  `;
 }
 
 function Group({ group, span, closed, setClosed }) {
   const isOpen = !closed.has(group.value);
   const toggle = () => setClosed(closed.symmetricDifference(new Set([group.value])));
-  return html`<tr class="group"><td colspan=${span}>
-    <button class="row" aria-expanded=${isOpen} onClick=${toggle}>
-      <${Icon} name=${isOpen ? 'open' : 'right'} />
-      <span class="muted">${titleOf(param('group'))}</span>
-      <b>${value(group.value ?? 'not set')}</b>
-      <span class="faint">${plural(group.rows, 'job')}</span>
-    </button>
-  </td></tr>`;
+  return html`
+    <tr class="group">
+      <td colspan=${span}>
+        <button class="row" aria-expanded=${isOpen} onClick=${toggle}>
+          <${Icon} name=${isOpen ? 'open' : 'right'} />
+          <span class="muted">${titleOf(param('group'))}</span>
+          <b>${value(group.value ?? 'not set')}</b>
+          <span class="faint">${plural(group.rows, 'job')}</span>
+        </button>
+      </td>
+    </tr>
+  `;
 }
 
 function content(job, column, { baseline, best, valuesOf }) {
@@ -128,8 +169,10 @@ function content(job, column, { baseline, best, valuesOf }) {
   if (kind === 'tag') return html`<span class="tag" title=${cell}>${cell || nameOf(column)}</span>`;
   if (!isMetric(column)) return html`<span title=${value(cell, 15)}>${value(cell)}</span>`;
   const difference = cell - baseline?.[column];
-  return html`<${cell === best.get(column) ? 'b' : 'span'} title=${value(cell, 15)}>${metric(cell)}<//>
-    ${baseline && html`<small class="delta">${difference ? delta(difference) : ''}</small>`}`;
+  return html`
+    <${cell === best.get(column) ? 'b' : 'span'} title=${value(cell, 15)}>${metric(cell)}<//>
+    ${baseline && html`<small class="delta">${difference ? delta(difference) : ''}</small>`}
+  `;
 }
 
 function Note({ job }) {
@@ -142,9 +185,11 @@ function Note({ job }) {
     if (note !== original) act(() => mark(job, { note }));
   }
   if (original !== null) return html`<${NoteInput} text=${original} onFinish=${finish} />`;
-  return html`<button class=${classes('note cut', !job.note && 'unset')} title=${job.note} onClick=${edit}>
-    ${job.note ?? 'Add a note'}
-  </button>`;
+  return html`
+    <button class=${classes('note cut', !job.note && 'unset')} title=${job.note} onClick=${edit}>
+      ${job.note ?? 'Add a note'}
+    </button>
+  `;
 }
 
 function NoteInput({ text, onFinish }) {
@@ -159,6 +204,15 @@ function NoteInput({ text, onFinish }) {
     event.preventDefault();
     event.target.blur();
   }
-  return html`<textarea ref=${ref} class="note" aria-label="Note" rows="1" wrap="off"
-    onKeyDown=${onKeyDown} onBlur=${(event) => onFinish(event.target.value)} />`;
+  return html`
+    <textarea
+      ref=${ref}
+      class="note"
+      aria-label="Note"
+      rows="1"
+      wrap="off"
+      onKeyDown=${onKeyDown}
+      onBlur=${(event) => onFinish(event.target.value)}
+    />
+  `;
 }

@@ -18,12 +18,18 @@ const setColumns = (columns) => setParams({ column: columns.length ? columns : '
 export function GroupChooser({ infos }) {
   const logged = infos.map((info) => info.name).filter((name) => kindOf(name) !== 'metric');
   const options = ['state', 'project', 'user', 'node', 'name', ...logged].map((name) => [name, `By ${name}`]);
-  return html`<${Select} label="Group" options=${[['', 'No groups'], ...options]} value=${param('group')}
-    onChange=${(group) => setParams({ group })} />`;
+  return html`
+    <${Select}
+      label="Group"
+      options=${[['', 'No groups'], ...options]}
+      value=${param('group')}
+      onChange=${(group) => setParams({ group })}
+    />
+  `;
 }
 
 export function ColumnChooser(props) {
-  return html`<${Popover} icon="columns" text="Columns">${() => html`<${ColumnList} ...${props} />`}<//>`;
+  return html`<${Popover} icon="columns" text="Columns" content=${() => html`<${ColumnList} ...${props} />`} />`;
 }
 
 function ColumnList({ infos, shown }) {
@@ -34,32 +40,58 @@ function ColumnList({ infos, shown }) {
   const move = (column, to) => setColumns(shown.filter((other) => other !== column).toSpliced(to, 0, column));
   function entry(column) {
     const [at, title] = [shown.indexOf(column), titleOf(column)];
-    return html`<div key=${column} class="column-entry" draggable=${at >= 0}
-      onDragStart=${() => (dragged.current = column)} onDrop=${() => dragged.current && move(dragged.current, at)}
-      onDragOver=${(event) => at >= 0 && event.preventDefault()}>
-      <${Checkbox} checked=${at >= 0} onChange=${() => setColumns(toggled(shown, column))}>
-        <span class="cut">${title}</span><small>${KIND_TITLES[kindOf(column)]}</small>
-      <//>
-      ${
-        at >= 0 &&
-        html`
-        <${Button} kind="quiet small" icon="up" label="Move ${title} left" disabled=${at === 0}
-          onClick=${() => move(column, at - 1)} />
-        <${Button} kind="quiet small" icon="down" label="Move ${title} right" disabled=${at === shown.length - 1}
-          onClick=${() => move(column, at + 1)} />
-        <${Button} kind="quiet small" icon="pin" label="Pin ${title}" aria-pressed=${params('pin').includes(column)}
-          onClick=${() => setParams({ column: shown, pin: toggled(params('pin'), column) })} />`
-      }
-    </div>`;
+    return html`
+      <div
+        key=${column}
+        class="column-entry"
+        draggable=${at >= 0}
+        onDragStart=${() => (dragged.current = column)}
+        onDrop=${() => dragged.current && move(dragged.current, at)}
+        onDragOver=${(event) => at >= 0 && event.preventDefault()}
+      >
+        <${Checkbox} checked=${at >= 0} onChange=${() => setColumns(toggled(shown, column))}>
+          <span class="cut">${title}</span>
+          <small>${KIND_TITLES[kindOf(column)]}</small>
+        <//>
+        ${
+          at >= 0 &&
+          html`
+            <${Button}
+              kind="quiet small"
+              icon="up"
+              label="Move ${title} left"
+              disabled=${at === 0}
+              onClick=${() => move(column, at - 1)}
+            />
+            <${Button}
+              kind="quiet small"
+              icon="down"
+              label="Move ${title} right"
+              disabled=${at === shown.length - 1}
+              onClick=${() => move(column, at + 1)}
+            />
+            <${Button}
+              kind="quiet small"
+              icon="pin"
+              label="Pin ${title}"
+              aria-pressed=${params('pin').includes(column)}
+              onClick=${() => setParams({ column: shown, pin: toggled(params('pin'), column) })}
+            />
+          `
+        }
+      </div>
+    `;
   }
-  return html`<div class="stack">
-    <div class="row">
-      <${SearchInput} label="Find a column" value=${text} onChange=${setText} />
-      <${Button} kind="quiet push" onClick=${() => setParams({ column: [], pin: [] })}>Reset<//>
+  return html`
+    <div class="stack">
+      <div class="row">
+        <${SearchInput} label="Find a column" value=${text} onChange=${setText} />
+        <${Button} kind="quiet push" onClick=${() => setParams({ column: [], pin: [] })}>Reset<//>
+      </div>
+      <div>${found.slice(0, LISTED_MAX).map(entry)}</div>
+      ${found.length > LISTED_MAX && html`<small>Type to find ${found.length - LISTED_MAX} more.</small>`}
     </div>
-    <div>${found.slice(0, LISTED_MAX).map(entry)}</div>
-    ${found.length > LISTED_MAX && html`<small>Type to find ${found.length - LISTED_MAX} more.</small>`}
-  </div>`;
+  `;
 }
 
 export function SavedViews() {
@@ -80,19 +112,29 @@ export function SavedViews() {
       confirm: 'Save',
       run: ({ name }) => put(name.trim(), here),
     });
-  return html`<${Menu} icon="view" label="Views" text=${views.find(([, view]) => view.route === here)?.[0] ?? 'Views'}>
-    <${ErrorNotice} error=${error} />
-    ${views.map(
-      ([name, { route }]) => html`<div class="row" key=${name}>
-      <${Button} href="#${route}">${name}<//>
-      ${
-        maySubmit() &&
-        html`
-        <${Button} kind="quiet small" icon="trash" label="Remove ${name}" onClick=${() => remove(name, route)} />`
-      }
-    </div>`,
-    )}
-    ${!views.length && html`<p class="faint">No view is saved yet.</p>`}
-    ${maySubmit() && html`<${Button} icon="plus" onClick=${save}>Save this view<//>`}
-  <//>`;
+  return html`
+    <${Menu} icon="view" label="Views" text=${views.find(([, view]) => view.route === here)?.[0] ?? 'Views'}>
+      <${ErrorNotice} error=${error} />
+      ${views.map(
+        ([name, { route }]) => html`
+          <div class="row" key=${name}>
+            <${Button} href="#${route}">${name}<//>
+            ${
+              maySubmit() &&
+              html`
+                <${Button}
+                  kind="quiet small"
+                  icon="trash"
+                  label="Remove ${name}"
+                  onClick=${() => remove(name, route)}
+                />
+              `
+            }
+          </div>
+        `,
+      )}
+      ${!views.length && html`<p class="faint">No view is saved yet.</p>`}
+      ${maySubmit() && html`<${Button} icon="plus" onClick=${save}>Save this view<//>`}
+    <//>
+  `;
 }

@@ -24,10 +24,12 @@ export default function Tool({ parts }) {
   }, [host]);
   if (!job) return html`<${Pending} error=${error} />`;
   const text = job.ending?.text ?? job.reason ?? 'It opens here by itself. The first start on a node installs it.';
-  return html`<${Empty} title="${jobName(job)} ${hasEnded(job) ? 'has ended' : 'is starting'}">
-    <${StateBadge} state=${job.state} />
-    <p>${sentence(text)}</p>
-    <${ErrorNotice} error=${error} />
-    <${Button} href=${jobHref(job.id)}>Show its job<//>
-  <//>`;
+  return html`
+    <${Empty} title="${jobName(job)} ${hasEnded(job) ? 'has ended' : 'is starting'}">
+      <${StateBadge} state=${job.state} />
+      <p>${sentence(text)}</p>
+      <${ErrorNotice} error=${error} />
+      <${Button} href=${jobHref(job.id)}>Show its job<//>
+    <//>
+  `;
 }

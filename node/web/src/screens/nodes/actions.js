@@ -17,12 +17,14 @@ export function NodeMenu({ node, ...button }) {
       `${node.name} takes ${isOn ? 'jobs again' : 'no new jobs'}`,
       () => set(isOn),
     );
-  return html`<${Menu} label="Manage ${node.name}" ...${button}>
-    <${Button} onClick=${() => editLabels(node)}>Edit labels<//>
-    <${Button} onClick=${() => toggle(drain, isDraining)}>${isDraining ? 'Undrain' : 'Drain'}<//>
-    ${node.is_me && html`<${Button} onClick=${() => toggle(pause, isPaused)}>${isPaused ? 'Resume' : 'Pause'}<//>`}
-    ${!node.is_me && html`<${Button} kind="danger" onClick=${() => remove(node)}>Remove<//>`}
-  <//>`;
+  return html`
+    <${Menu} label="Manage ${node.name}" ...${button}>
+      <${Button} onClick=${() => editLabels(node)}>Edit labels<//>
+      <${Button} onClick=${() => toggle(drain, isDraining)}>${isDraining ? 'Undrain' : 'Drain'}<//>
+      ${node.is_me && html`<${Button} onClick=${() => toggle(pause, isPaused)}>${isPaused ? 'Resume' : 'Pause'}<//>`}
+      ${!node.is_me && html`<${Button} kind="danger" onClick=${() => remove(node)}>Remove<//>`}
+    <//>
+  `;
 }
 
 function editLabels(node) {
@@ -37,8 +39,16 @@ function editLabels(node) {
     if (changed.length || remove.length)
       await send('PATCH', `/nodes/${node.id}/labels`, { set: Object.fromEntries(changed), remove });
   }
-  const fields = html`<${Field} label="Labels" name="text" class="mono" rows="5" value=${labelsOf(node).join('\n')}
-    hint="One KEY=VALUE on each line. Jobs ask for labels with --label." />`;
+  const fields = html`
+    <${Field}
+      label="Labels"
+      name="text"
+      class="mono"
+      rows="5"
+      value=${labelsOf(node).join('\n')}
+      hint="One KEY=VALUE on each line. Jobs ask for labels with --label."
+    />
+  `;
   ask({ title: `Edit the labels of ${node.name}`, fields, confirm: 'Save', run });
 }
 
@@ -46,7 +56,12 @@ function remove(node) {
   ask({
     title: `Remove ${node.name} from the cluster?`,
     text: 'This cannot be undone. To take the node out for a while, drain it instead.',
-    fields: html`<label class="row"><input type="checkbox" name="keep" />Do not stop jobs that it submitted</label>`,
+    fields: html`
+      <label class="row">
+        <input type="checkbox" name="keep" />
+        Do not stop jobs that it submitted
+      </label>
+    `,
     confirm: `Remove ${node.name}`,
     isDangerous: true,
     run: ({ keep }) => send('DELETE', `/nodes/${node.id}?keep_jobs=${Boolean(keep)}`),
@@ -57,9 +72,11 @@ function remove(node) {
 export function explainJoining() {
   openDialog(
     'Add a node',
-    html`<div class="stack">
-    <p class="muted">Copy the fnode program to the other machine. Then run this on any node.</p>
-    <${Command} text="fnode invite | ssh other-machine fnode start --detach --join -" />
-  </div>`,
+    html`
+      <div class="stack">
+        <p class="muted">Copy the fnode program to the other machine. Then run this on any node.</p>
+        <${Command} text="fnode invite | ssh other-machine fnode start --detach --join -" />
+      </div>
+    `,
   );
 }

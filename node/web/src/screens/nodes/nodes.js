@@ -11,7 +11,13 @@ import { acceptsJobs, freeGpus, hardware, isReachable, nodeState, reservation } 
 import { Topology } from '../now/topology.js';
 import { explainJoining, labelsOf, NodeMenu } from './actions.js';
 
-const tags = (node) => labelsOf(node).map((label) => html`<span class="tag">${label}</span>${' '}`);
+const tags = (node) =>
+  labelsOf(node).map(
+    (label) => html`
+      <span class="tag">${label}</span>
+      ${' '}
+    `,
+  );
 const state = (node) => html`<span class=${acceptsJobs(node) ? 'muted' : 'attention'}>${nodeState(node)}</span>`;
 
 export default function Nodes({ parts: [id] }) {
@@ -29,8 +35,10 @@ function List({ nodes, running }) {
   const columns = [
     [
       'Node',
-      (node) => html`<a href="#/nodes/${node.id}"><b>${node.name}</b></a>
-      ${node.is_me && html`<span class="faint wide"> serves this page</span>`}`,
+      (node) => html`
+        <a href="#/nodes/${node.id}"><b>${node.name}</b></a>
+        ${node.is_me && html`<span class="faint wide"> serves this page</span>`}
+      `,
     ],
     ['State', state],
     ['Hardware and labels', (node) => html`${hardware(node)} ${tags(node)}`, 'grow wide'],
@@ -42,10 +50,12 @@ function List({ nodes, running }) {
     ['', (node) => isOwner() && html`<${NodeMenu} node=${node} icon="more" kind="quiet small" />`, 'number'],
   ];
   const lead = `${nodes.filter(acceptsJobs).length} of ${plural(nodes.length, 'node')} can take new jobs.`;
-  return html`<${PageHead} title="Nodes" lead=${lead}>
+  return html`
+    <${PageHead} title="Nodes" lead=${lead}>
       ${isOwner() && html`<${Button} icon="plus" kind="primary" onClick=${explainJoining}>Add a node<//>`}
     <//>
-    <${Table} columns=${columns} rows=${nodes} keyOf=${(node) => node.id} />`;
+    <${Table} columns=${columns} rows=${nodes} keyOf=${(node) => node.id} />
+  `;
 }
 
 function Node({ node, jobs }) {
@@ -65,7 +75,8 @@ function Node({ node, jobs }) {
     ['Addresses', node.addrs.map((address) => html`<div class="mono">${address}</div>`)],
   ];
   const all = html`<a class="link" href=${href('/jobs', { filter: `node = ${quote(node.name)}` })}>All its jobs</a>`;
-  return html`<${PageHead} path=${[['Nodes', '#/nodes']]} title=${node.name} badge=${tags(node)}>
+  return html`
+    <${PageHead} path=${[['Nodes', '#/nodes']]} title=${node.name} badge=${tags(node)}>
       ${isOwner() && html`<${NodeMenu} node=${node} icon="open" text="Manage" />`}
     <//>
     <div class="columns">
@@ -76,5 +87,6 @@ function Node({ node, jobs }) {
         <//>
       </div>
       <${Section} title="Machine"><${Facts} facts=${facts} /><//>
-    </div>`;
+    </div>
+  `;
 }

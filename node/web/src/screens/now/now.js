@@ -39,9 +39,13 @@ export default function Now() {
   if (!data || ended.isStale) return html`<${Pending} error=${error} />`;
   if (ended.data?.jobs.length === 0 && !data.running_count && !data.waiting_count)
     return html`<${Welcome} ...${data} />`;
-  const legend = html`<span class="muted swatch mine">Your jobs</span><span class="muted swatch">Other jobs</span>
-    ${data.running.some((job) => job.gpus) && html`<span class="faint wide">· A bar shows how busy the GPUs are</span>`}`;
-  return html`<${PageHead} title=${headline(data)} lead=${room(data.nodes)}><${Capacity} nodes=${data.nodes} /><//>
+  const legend = html`
+    <span class="muted swatch mine">Your jobs</span>
+    <span class="muted swatch">Other jobs</span>
+    ${data.running.some((job) => job.gpus) && html`<span class="faint wide">· A bar shows how busy the GPUs are</span>`}
+  `;
+  return html`
+    <${PageHead} title=${headline(data)} lead=${room(data.nodes)}><${Capacity} nodes=${data.nodes} /><//>
     <${ErrorNotice} error=${error ?? ended.error} />
     <div class="sections">
       <${Section} title="Nodes" actions=${legend}><${Topology} ...${data} /><//>
@@ -55,7 +59,8 @@ export default function Now() {
           ${!data.waiting.length && html`<p class="hint">No job is waiting.</p>`}
         <//>
       </div>
-    </div>`;
+    </div>
+  `;
 }
 
 function Capacity({ nodes }) {
@@ -63,28 +68,32 @@ function Capacity({ nodes }) {
     const [total, free] = [sum(nodes.filter(isReachable), totalOf), sum(nodes.filter(acceptsJobs), freeOf)];
     return (
       total > 0 &&
-      html`<div>
-      <p class="faint">${title}</p>
-      <b>${format(free)} free</b> <span class="muted wide">of ${format(total)}</span>
-      <${Bar} share=${1 - free / total} />
-    </div>`
+      html`
+        <div>
+          <p class="faint">${title}</p>
+          <b>${format(free)} free</b> <span class="muted wide">of ${format(total)}</span>
+          <${Bar} share=${1 - free / total} />
+        </div>
+      `
     );
   };
-  return html`<div class="capacity">
-    ${figure('GPUs', (node) => node.gpus.length, freeGpus, count)}
-    ${figure(
-      'CPUs',
-      (node) => node.cpu_milli,
-      (node) => node.cpu_free_milli,
-      (milli) => count(milli / 1000),
-    )}
-    ${figure(
-      'Memory',
-      (node) => node.memory_bytes,
-      (node) => node.memory_free_bytes,
-      bytes,
-    )}
-  </div>`;
+  return html`
+    <div class="capacity">
+      ${figure('GPUs', (node) => node.gpus.length, freeGpus, count)}
+      ${figure(
+        'CPUs',
+        (node) => node.cpu_milli,
+        (node) => node.cpu_free_milli,
+        (milli) => count(milli / 1000),
+      )}
+      ${figure(
+        'Memory',
+        (node) => node.memory_bytes,
+        (node) => node.memory_free_bytes,
+        bytes,
+      )}
+    </div>
+  `;
 }
 
 function Running({ running, running_count: total, nodes, now_unix_ms: now }) {
@@ -104,37 +113,49 @@ function Running({ running, running_count: total, nodes, now_unix_ms: now }) {
     ['Running for', (job) => job.started_unix_ms && duration(now - job.started_unix_ms), 'number muted wide'],
     ['Time left', (job) => job.progress?.left_ms != null && roughly(job.progress.left_ms), 'number wide'],
   ];
-  return html`<${Section} title="Running" note=${count(total)} actions=${allJobs('state = running')}>
-    ${jobs.length ? html`<${Table} columns=${columns} rows=${jobs} keyOf=${(job) => job.id} />` : html`<${Command} text="fnode submit -- python3 train.py" />`}
-  <//>`;
+  return html`
+    <${Section} title="Running" note=${count(total)} actions=${allJobs('state = running')}>
+      ${
+        jobs.length
+          ? html`<${Table} columns=${columns} rows=${jobs} keyOf=${(job) => job.id} />`
+          : html`<${Command} text="fnode submit -- python3 train.py" />`
+      }
+    <//>
+  `;
 }
 
 function Place({ job, nodes }) {
   const used = nodes.filter((node) => job.members.some((member) => member.node === node.id));
-  return html`${used.length > 1 ? `${used.length} nodes` : used[0]?.name} <span class="faint">${reservation(job)}</span>
-    ${job.gpu_percent != null && job.gpu_percent < IDLE_GPU_PERCENT && html`<span class="attention"> idle</span>`}`;
+  return html`
+    ${used.length > 1 ? `${used.length} nodes` : used[0]?.name} <span class="faint">${reservation(job)}</span>
+    ${job.gpu_percent != null && job.gpu_percent < IDLE_GPU_PERCENT && html`<span class="attention"> idle</span>`}
+  `;
 }
 
 function Progress({ progress, state, members }) {
   if (members.length > 1) return html`<span class="muted">${members.length} jobs run</span>`;
   if (!progress) return html`<span class="faint">${state === 'preparing' ? state : 'not reported'}</span>`;
-  return html`<span class="row progress-cell">
-    <${Bar} kind="running" share=${progress.per_mille / 1000} />
-    <span class="number">${Math.floor(progress.per_mille / 10)} %</span>
-  </span>`;
+  return html`
+    <span class="row progress-cell">
+      <${Bar} kind="running" share=${progress.per_mille / 1000} />
+      <span class="number">${Math.floor(progress.per_mille / 10)} %</span>
+    </span>
+  `;
 }
 
 function WaitingJob({ job }) {
   const [tone, icon] = job.fits_somewhere ? ['queued', 'queued'] : ['failed', 'warning'];
-  return html`<div class="waiting-job">
-    <div class="job-link">
-      <span class="state ${tone}"><${Icon} name=${icon} /></span>
-      <a class="cut" href=${jobHref(job.id)}>${jobName(job)}</a>
-      <span class="faint cut">${job.user}${job.count > 1 && ` · ${plural(job.count, 'job')}`}</span>
+  return html`
+    <div class="waiting-job">
+      <div class="job-link">
+        <span class="state ${tone}"><${Icon} name=${icon} /></span>
+        <a class="cut" href=${jobHref(job.id)}>${jobName(job)}</a>
+        <span class="faint cut">${job.user}${job.count > 1 && ` · ${plural(job.count, 'job')}`}</span>
+      </div>
+      <p class="muted">${sentence(job.reason)} ${sentence(job.help)}</p>
+      ${job.starts_in_ms != null && html`<p>Starts in ${roughly(job.starts_in_ms)}.</p>`}
     </div>
-    <p class="muted">${sentence(job.reason)} ${sentence(job.help)}</p>
-    ${job.starts_in_ms != null && html`<p>Starts in ${roughly(job.starts_in_ms)}.</p>`}
-  </div>`;
+  `;
 }
 
 function Ended({ jobs }) {
@@ -153,15 +174,21 @@ function Ended({ jobs }) {
 
 function Welcome({ nodes }) {
   const lead = `It is a cluster of ${plural(nodes.length, 'node')}. Run a job now, and add more nodes when you like.`;
-  return html`<div class="columns welcome">
-    <div class="sections">
-      <${PageHead} title="${session.value.cluster} is ready" lead=${lead} />
-      ${FIRST_STEPS.map(
-        ([title, text, command]) => html`<div class="stack step">
-        <h2>${title}</h2><p class="muted">${text}</p><${Command} text=${command} />
-      </div>`,
-      )}
+  return html`
+    <div class="columns welcome">
+      <div class="sections">
+        <${PageHead} title="${session.value.cluster} is ready" lead=${lead} />
+        ${FIRST_STEPS.map(
+          ([title, text, command]) => html`
+            <div class="stack step">
+              <h2>${title}</h2>
+              <p class="muted">${text}</p>
+              <${Command} text=${command} />
+            </div>
+          `,
+        )}
+      </div>
+      <${Section} title="Nodes"><${Topology} nodes=${nodes} running=${[]} /><//>
     </div>
-    <${Section} title="Nodes"><${Topology} nodes=${nodes} running=${[]} /><//>
-  </div>`;
+  `;
 }

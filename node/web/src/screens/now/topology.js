@@ -13,22 +13,30 @@ export function Topology({ nodes, running }) {
     (one, other) => other.gpus.length - one.gpus.length || (one.name < other.name ? -1 : 1),
   );
   const jobs = Map.groupBy(running, (job) => job.node);
-  return html`<div class="topology">
-    ${sorted.map((node) => html`<${Node} key=${node.id} node=${node} jobs=${jobs.get(node.id) ?? []} />`)}
-  </div>`;
+  return html`
+    <div class="topology">
+      ${sorted.map((node) => html`<${Node} key=${node.id} node=${node} jobs=${jobs.get(node.id) ?? []} />`)}
+    </div>
+  `;
 }
 
 function Node({ node, jobs }) {
   const style = { '--size': Math.min(8, node.gpus.length || Math.ceil(node.cpu_milli / 16_000) || 1) };
   const affected = jobs.length ? `It had ${plural(jobs.length, 'job')}.` : 'No job runs there.';
-  return html`<article class=${classes('node', !isReachable(node) && 'absent')} style=${style} aria-label=${node.name}>
-    <header class="row">
-      <a href="#/nodes/${node.id}"><b>${node.name}</b></a>
-      <span class="faint cut">${hardware(node)}</span>
-      ${!acceptsJobs(node) && html`<span class="attention push">${nodeState(node)}</span>`}
-    </header>
-    ${isReachable(node) ? html`<${Load} node=${node} jobs=${jobs} />` : html`<p class="muted">It cannot be reached. ${affected}</p>`}
-  </article>`;
+  return html`
+    <article class=${classes('node', !isReachable(node) && 'absent')} style=${style} aria-label=${node.name}>
+      <header class="row">
+        <a href="#/nodes/${node.id}"><b>${node.name}</b></a>
+        <span class="faint cut">${hardware(node)}</span>
+        ${!acceptsJobs(node) && html`<span class="attention push">${nodeState(node)}</span>`}
+      </header>
+      ${
+        isReachable(node)
+          ? html`<${Load} node=${node} jobs=${jobs} />`
+          : html`<p class="muted">It cannot be reached. ${affected}</p>`
+      }
+    </article>
+  `;
 }
 
 function Load({ node, jobs }) {
@@ -36,23 +44,37 @@ function Load({ node, jobs }) {
   const shown = jobs.filter((job) => !hasGpus || job.gpus);
   const free = hasGpus ? freeGpus(node) : node.cpu_free_milli / 1000;
   const others = jobs.length > shown.length && `, ${plural(jobs.length - shown.length, 'job')} without a GPU`;
-  return html`<div class="blocks">
+  return html`
+    <div class="blocks">
       ${combineArrays(shown).map((job) => html`<${Block} key=${job.id} job=${job} />`)}
       ${free > 0 && html`<div class="block free" style=${{ flexGrow: free * 1000 }}>${free} free</div>`}
     </div>
     <footer>
-      <div>${cpus(node.cpu_free_milli)} free${others}<${Bar} share=${1 - node.cpu_free_milli / node.cpu_milli} /></div>
-      <div>${bytes(node.memory_free_bytes)} free<${Bar} share=${1 - node.memory_free_bytes / node.memory_bytes} /></div>
-    </footer>`;
+      <div>
+        ${cpus(node.cpu_free_milli)} free${others}
+        <${Bar} share=${1 - node.cpu_free_milli / node.cpu_milli} />
+      </div>
+      <div>
+        ${bytes(node.memory_free_bytes)} free
+        <${Bar} share=${1 - node.memory_free_bytes / node.memory_bytes} />
+      </div>
+    </footer>
+  `;
 }
 
 function Block({ job }) {
-  return html`<a class=${classes('block', job.user === session.value.user && 'mine')} href=${jobHref(job.id)}
-    style=${{ flexGrow: job.gpus * 1000 || job.cpu_milli }} title="${jobName(job)}, ${reservation(job)}">
-    <div>
-      <b class="cut">${jobName(job)}</b>
-      <span class="muted cut">${job.user}${job.members.length > 1 && ` · ${job.members.length} jobs`}</span>
-      ${job.gpu_percent != null && html`<${Bar} share=${job.gpu_percent / 100} />`}
-    </div>
-  </a>`;
+  return html`
+    <a
+      class=${classes('block', job.user === session.value.user && 'mine')}
+      href=${jobHref(job.id)}
+      style=${{ flexGrow: job.gpus * 1000 || job.cpu_milli }}
+      title="${jobName(job)}, ${reservation(job)}"
+    >
+      <div>
+        <b class="cut">${jobName(job)}</b>
+        <span class="muted cut">${job.user}${job.members.length > 1 && ` · ${job.members.length} jobs`}</span>
+        ${job.gpu_percent != null && html`<${Bar} share=${job.gpu_percent / 100} />`}
+      </div>
+    </a>
+  `;
 }

@@ -17,7 +17,11 @@ const TAGS = {
 const SAFE_LINK = /^(https?:\/\/|mailto:|#\/)/i;
 
 const contentOf = (token) => token.tokens?.map(render) ?? token.text;
-const row = (cells, tag) => html`<tr>${cells.map((cell) => html`<${tag}>${contentOf(cell)}<//>`)}</tr>`;
+const row = (cells, tag) => html`
+  <tr>
+    ${cells.map((cell) => html`<${tag}>${contentOf(cell)}<//>`)}
+  </tr>
+`;
 
 function render(token) {
   switch (token.type) {
@@ -28,9 +32,18 @@ function render(token) {
     case 'list':
       return html`<${token.ordered ? 'ol' : 'ul'} start=${token.start || undefined}>${token.items.map(render)}<//>`;
     case 'checkbox':
-      return html`<input type="checkbox" checked=${token.checked} disabled />${' '}`;
+      return html`
+        <input type="checkbox" checked=${token.checked} disabled />
+        ${' '}
+      `;
     case 'table':
-      return html`<table><tbody>${row(token.header, 'th')}${token.rows.map((cells) => row(cells, 'td'))}</tbody></table>`;
+      return html`
+        <table>
+          <tbody>
+            ${row(token.header, 'th')}${token.rows.map((cells) => row(cells, 'td'))}
+          </tbody>
+        </table>
+      `;
     case 'link':
     case 'image':
       if (!SAFE_LINK.test(token.href)) return contentOf(token);

@@ -20,18 +20,26 @@ export function Notes({ project }) {
   const [{ description }, { notes }] = data;
   const edit = () => write('Describe the project', description, (description) => send('PUT', url, { description }));
   const add = () => write('Add a note', '', (text) => send('POST', `${url}/notes`, { text, user: session.value.user }));
-  return html`<div class="columns even">
-    <${Section} title="Description" actions=${isOwner() && html`<${Button} icon="edit" onClick=${edit}>Edit<//>`}>
-      ${description ? html`<${Markdown} text=${description} />` : html`<p class="hint">There is no description yet.</p>`}
-    <//>
-    <${Section} title="Notes" actions=${maySubmit() && html`<${Button} icon="plus" onClick=${add}>Add a note<//>`}>
-      ${notes.toReversed().map(
-        (note) => html`<article class="project-note">
-        <b>${note.user}</b> <span class="faint"><${Time} at=${note.written_unix_ms} /></span>
-        <${Markdown} text=${note.text} />
-      </article>`,
-      )}
-      ${!notes.length && html`<p class="hint">Notes record what was tried, and what came of it.</p>`}
-    <//>
-  </div>`;
+  return html`
+    <div class="columns even">
+      <${Section} title="Description" actions=${isOwner() && html`<${Button} icon="edit" onClick=${edit}>Edit<//>`}>
+        ${
+          description
+            ? html`<${Markdown} text=${description} />`
+            : html`<p class="hint">There is no description yet.</p>`
+        }
+      <//>
+      <${Section} title="Notes" actions=${maySubmit() && html`<${Button} icon="plus" onClick=${add}>Add a note<//>`}>
+        ${notes.toReversed().map(
+          (note) => html`
+            <article class="project-note">
+              <b>${note.user}</b> <span class="faint"><${Time} at=${note.written_unix_ms} /></span>
+              <${Markdown} text=${note.text} />
+            </article>
+          `,
+        )}
+        ${!notes.length && html`<p class="hint">Notes record what was tried, and what came of it.</p>`}
+      <//>
+    </div>
+  `;
 }

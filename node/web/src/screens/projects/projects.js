@@ -14,7 +14,12 @@ const TABS = Object.entries({ '': 'Jobs', notes: 'Description and notes' });
 
 export default function Projects({ parts: [name] }) {
   useTitle(name ?? 'Projects');
-  return name ? html`<${Project} name=${name} />` : html`<${PageHead} title="Projects" /><${List} />`;
+  return name
+    ? html`<${Project} name=${name} />`
+    : html`
+        <${PageHead} title="Projects" />
+        <${List} />
+      `;
 }
 
 function Project({ name }) {
@@ -22,9 +27,11 @@ function Project({ name }) {
   // The Markdown library is only loaded for this tab.
   const notes = useQuery(tab, () => import('./notes.js'));
   const Tab = tab ? (notes.data?.Notes ?? Pending) : Jobs;
-  return html`<${PageHead} path=${[['Projects', '#/projects']]} title=${name}>${!tab && html`<${SavedViews} />`}<//>
+  return html`
+    <${PageHead} path=${[['Projects', '#/projects']]} title=${name}>${!tab && html`<${SavedViews} />`}<//>
     <${Tabs} label="Project" tabs=${TABS} current=${tab} hrefOf=${(tab) => projectHref(name, { tab })} />
-    <${Tab} project=${name} error=${notes.error} />`;
+    <${Tab} project=${name} error=${notes.error} />
+  `;
 }
 
 /** The first line of a description, without the signs of Markdown. */
@@ -38,14 +45,18 @@ function List() {
   const { data, error } = useQuery('projects', (signal) => get('/projects', signal), { every: 15_000 });
   if (!data) return html`<${Pending} error=${error} />`;
   if (!data.projects.length) {
-    return html`<${Empty} title="There are no projects yet">
-      <p>The first job creates its project.</p><${Command} text="fnode submit --project mnist -- python3 train.py" />
-    <//>`;
+    return html`
+      <${Empty} title="There are no projects yet">
+        <p>The first job creates its project.</p>
+        <${Command} text="fnode submit --project mnist -- python3 train.py" />
+      <//>
+    `;
   }
   const inState = (state, style) => (project) =>
     project[state] > 0 &&
     html`
-    <a class=${style} href=${projectHref(project.name, { filter: `state = ${state}` })}>${count(project[state])}</a>`;
+      <a class=${style} href=${projectHref(project.name, { filter: `state = ${state}` })}>${count(project[state])}</a>
+    `;
   const columns = [
     ['Project', ({ name }) => html`<a href=${projectHref(name)}><b>${name}</b></a>`],
     ['Description', summary, 'grow muted wide'],

@@ -34,26 +34,37 @@ export default function Webhooks() {
   if (!isOwner()) return html`<${Empty} title="Only the owner of this node can see the webhooks" />`;
   if (!data) return html`<${Pending} error=${error} />`;
   const hooks = Object.entries(data.webhooks).map(([name, hook]) => ({ name, ...hook }));
-  return html`<${PageHead} title="Webhooks" lead="A webhook gets a message when a job starts or ends.">
+  return html`
+    <${PageHead} title="Webhooks" lead="A webhook gets a message when a job starts or ends.">
       <${Button} kind="primary" icon="plus" onClick=${() => edit({})}>Add a webhook<//>
     <//>
     ${hooks.length > 0 && html`<${Table} columns=${COLUMNS} rows=${hooks} keyOf=${(hook) => hook.name} />`}
     ${
       !hooks.length &&
-      html`<${Empty} title="There are no webhooks yet">
-      <${Command} text="fnode webhook add chat https://hooks.example.org/T0/B0 --format slack" />
-    <//>`
-    }`;
+      html`
+        <${Empty} title="There are no webhooks yet">
+          <${Command} text="fnode webhook add chat https://hooks.example.org/T0/B0 --format slack" />
+        <//>
+      `
+    }
+  `;
 }
 
 function Actions({ hook }) {
-  return html`<${Button} kind="quiet small" onClick=${() => test(hook)}>Test<//>
+  return html`
+    <${Button} kind="quiet small" onClick=${() => test(hook)}>Test<//>
     <${Button} kind="quiet small" onClick=${() => edit(hook)}>Edit<//>
-    <${Button} kind="quiet small danger" onClick=${() => remove(hook)}>Remove<//>`;
+    <${Button} kind="quiet small danger" onClick=${() => remove(hook)}>Remove<//>
+  `;
 }
 
 function edit({ name, url, project, user, format = 'slack', events = ['completed', 'failed'] }) {
-  const choice = (text, input) => html`<label class="row"><input ...${input} />${text}</label>`;
+  const choice = (text, input) => html`
+    <label class="row">
+      <input ...${input} />
+      ${text}
+    </label>
+  `;
   const formats = Object.entries(FORMATS).map(([value, text]) =>
     choice(text, { type: 'radio', name: 'format', value, defaultChecked: value === format }),
   );
@@ -61,12 +72,19 @@ function edit({ name, url, project, user, format = 'slack', events = ['completed
   const fields = html`
     <${Field} label="Name" name="name" required value=${name} readOnly=${Boolean(name)} />
     <${Field} label="URL" name="url" type="url" required value=${url} hint="Every node must be able to reach it." />
-    <div class="field">Format<div class="row wrap">${formats}</div></div>
-    <div class="field">Events<div class="row wrap">${kinds}</div></div>
+    <div class="field">
+      Format
+      <div class="row wrap">${formats}</div>
+    </div>
+    <div class="field">
+      Events
+      <div class="row wrap">${kinds}</div>
+    </div>
     <div class="row">
       <${Field} label="Project" name="project" placeholder="all" value=${project} />
       <${Field} label="User" name="user" placeholder="all" value=${user} />
-    </div>`;
+    </div>
+  `;
   const run = ({ name, url, format, project, user, ...checked }) =>
     put({ name, url, format, project, user, events: Object.keys(checked) });
   ask({ title: name ? `Edit ${name}` : 'Add a webhook', fields, confirm: 'Save', run });
