@@ -173,6 +173,9 @@ scenario('a comparison shows differences to its baseline, the best job, and char
   await axis.dragTo(axis, { sourcePosition: { x: 10, y: 2 }, targetPosition: { x: 10, y: 50 } });
   await columns('cat', 'ant');
   await press('Show all jobs');
+  await press('Axes');
+  await role('checkbox', 'model').uncheck();
+  await texts('.figure .title', ['rate', 'loss']);
   await press('Remove ant');
   await columns('cat', 'bee');
   await field('Horizontal value').selectOption('rate');
@@ -183,8 +186,7 @@ scenario('a comparison shows differences to its baseline, the best job, and char
 });
 
 scenario('500 jobs are compared', async () => {
-  const script =
-    'i=$FNODE_ARRAY_INDEX; printf \'["p","size",%s]\\n["m","loss",600,0,1]\\n["m","loss",%s,1,2]\\n\' $i $i >> "$FNODE_TRACK"';
+  const script = `printf '["p","size",%s]\\n' $FNODE_ARRAY_INDEX >> "$FNODE_TRACK"; ${logCurve('loss', 3, 'i - s')}`;
   await node.ended(node.submit('trial', script, { project: 'sweep', array: '1-500', cpu_milli: 50 }), 600_000);
   await open('/projects/sweep');
   await field('Select all').click();

@@ -27,7 +27,7 @@ export function controls(page) {
     },
     /** Fills the fields of the open dialog, and waits until it has accepted them. */
     async confirm(values = {}) {
-      for (const [label, text] of Object.entries(values)) await field(label).fill(text);
+      for (const [label, text] of Object.entries(values)) await role('textbox', label).fill(text);
       await page.locator('dialog [type=submit]').click();
       await page.locator('dialog').waitFor({ state: 'detached' });
     },

@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { readCsv, writeCsv } from '../../src/core/csv.js';
 import { bytes, duration, time, value } from '../../src/core/format.js';
 import { allOf, direction, jobOfRun, quote } from '../../src/core/job.js';
-import { exactSize, joinWords, parseSize, splitWords } from '../../src/screens/job/command.js';
+import { exactSize, indentJson, joinWords, parseSize, splitWords } from '../../src/screens/job/command.js';
 import { LINES_MAX, LogBuffer, parseLine } from '../../src/screens/job/log-buffer.js';
 
 function linesOf(text, chunk = Infinity) {
@@ -85,4 +85,8 @@ test('colours become names, and other control sequences disappear', () => {
     ['b', '', true],
     ['c', '', false],
   ]);
+});
+
+test('indenting parameters does not change their numbers and texts', () => {
+  equal(indentJson('{"a":1.0, "b":["x,{",2]}'), '{\n  "a": 1.0,\n  "b": ["x,{", 2]\n}');
 });

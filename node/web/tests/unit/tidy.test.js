@@ -1,0 +1,28 @@
+// Rules for the source files of the page.
+
+import { deepEqual, doesNotMatch } from 'node:assert/strict';
+import { readdirSync, readFileSync } from 'node:fs';
+import { test } from 'node:test';
+
+const [LINES_MAX, COLUMNS_MAX] = [400, 120];
+
+const files = ['src', 'tests', 'tools']
+  .flatMap((folder) => readdirSync(folder, { recursive: true }).map((name) => `${folder}/${name}`))
+  .filter((path) => /\.(js|css)$/.test(path) && !path.includes('vendor/'));
+
+test('each file has a header, and is neither long nor wide', () => {
+  const problems = files.flatMap((path) => {
+    const lines = readFileSync(path, 'utf8').split('\n');
+    const wide = lines.map((line, at) => line.length > COLUMNS_MAX && `${path}:${at + 1} is too wide`);
+    return [
+      !/^\/[/*] /.test(lines[0]) && `${path} has no header`,
+      lines.length > LINES_MAX && `${path} is too long`,
+      ...wide,
+    ];
+  });
+  deepEqual(problems.filter(Boolean), []);
+});
+
+test('the lock file names no registry', () => {
+  doesNotMatch(readFileSync('package-lock.json', 'utf8'), /"resolved"/);
+});
