@@ -11,7 +11,7 @@ const STEP_INCREMENTS = Array.from({ length: 16 }, (_, power) => [1, 2, 5].map((
 const TIME_INCREMENTS = [0.001, 0.01, 0.1, 0.5, 1, 2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600, 7200, 21_600].concat(
   STEP_INCREMENTS.map((days) => days * 86_400),
 );
-/** A line with more visible points is one pixel wide, which browsers draw much faster. */
+/** An unsmoothed line with more visible points is one pixel wide, which browsers draw much faster. */
 const THICK_POINTS_MAX = 200;
 const SCALE_LOG = 3;
 
@@ -97,15 +97,15 @@ function drawLines(plot, { lines, x }, isLog) {
   ctx.lineJoin = 'round';
   for (const line of lines.filter((line) => line.isMuted)) drawLine(plot, line, x, isLog);
   for (const line of lines.filter((line) => !line.isMuted)) {
-    if (line.raw) drawLine(plot, { ...line, ys: line.raw, isMuted: true, opacity: 0.3 }, x, isLog);
+    if (line.raw) drawLine(plot, { ...line, ys: line.raw, isMuted: true, opacity: 0.22 }, x, isLog);
     drawLine(plot, line, x, isLog);
   }
   ctx.restore();
 }
 
-function drawLine(plot, { xs, ys, color, dash = [], isMuted, opacity = 1 }, range, isLog) {
+function drawLine(plot, { xs, ys, raw, color, dash = [], isMuted, opacity = 1 }, range, isLog) {
   const [{ ctx }, ratio, [first, last]] = [plot, uPlot.pxRatio, indicesIn(xs, range)];
-  const isThick = !isMuted && last - first <= THICK_POINTS_MAX;
+  const isThick = !isMuted && (raw || last - first <= THICK_POINTS_MAX);
   ctx.strokeStyle = ctx.fillStyle = colorOf(color);
   ctx.globalAlpha = opacity;
   ctx.lineWidth = isThick ? 1.75 * ratio : isMuted ? 1 : ratio;

@@ -61,7 +61,7 @@ export function defaultColumns(infos, width, { hasProject, hasBaseline } = {}) {
   const first = [metrics[0], 'submitted', 'duration', project, 'user', 'note', params[0], metrics[1], params[1], curve];
   const then = [params[2], tags[0], params[3], 'node', ...metrics.slice(2, 6), ...params.slice(4, 10), tags[1]];
   const chosen = new Set();
-  let left = width - CHECK_WIDTH - NAME_WIDTH;
+  let left = width - CHECK_WIDTH - Math.min(NAME_WIDTH, width / 2);
   for (const column of [...first, ...then].filter(Boolean)) {
     const info = infos.find((info) => info.name === column);
     const needed = widthOf(column, info, hasBaseline);
