@@ -95,13 +95,19 @@ async function zoom(array) {
   report(`${what}: first chart`, performance.now() - start, 'ms');
   const turnWheel = async (plot) => {
     const [box, start] = [plot.getBoundingClientRect(), await new Promise(requestAnimationFrame)];
+    const canvas = document.querySelector('canvas').getContext('2d');
+    let redraws = 0;
+    canvas.clearRect = (...area) => {
+      redraws++;
+      CanvasRenderingContext2D.prototype.clearRect.apply(canvas, area);
+    };
     for (let frame = 0; frame < 60; frame++) {
       plot.dispatchEvent(
         new WheelEvent('wheel', { ctrlKey: true, deltaY: frame < 30 ? -15 : 15, clientX: box.x + 200 }),
       );
       await new Promise(requestAnimationFrame);
     }
-    return 60_000 / (performance.now() - start);
+    return (1000 * Math.min(60, redraws)) / (performance.now() - start);
   };
   report(`${what}: zoom`, median(await repeat(() => page.locator('.u-over').evaluate(turnWheel))), 'fps', {
     least: 30,

@@ -53,6 +53,11 @@ scenario('the search finds a line that is not loaded', async () => {
   await texts('.target, .target + div', ['a (needle)', '50001']);
   await follow('Go to the start');
   await texts('.target', ['1']);
+  await follow('Show later lines');
+  await see('Show earlier lines');
+  await field('Search the whole log').fill('777');
+  await press('Search further');
+  await texts('.matches a:last-child', ['99777']);
   await press('Wrap lines');
   await press('Jump to the end');
   await see('99999');
@@ -64,6 +69,12 @@ scenario('a chart zooms down to single points, and its settings change the pictu
   await role('img', 'loss, 1 curve').waitFor();
   const plot = page.locator('.u-over');
   await plot.dragTo(plot, { sourcePosition: { x: 100, y: 50 }, targetPosition: { x: 200, y: 50 } });
+  await see('Reset zoom');
+  await plot.dblclick();
+  await role('button', 'Reset zoom').waitFor({ state: 'detached' });
+  await page.keyboard.down('Control');
+  await page.mouse.wheel(0, -100);
+  await page.keyboard.up('Control');
   await see('Reset zoom');
   await page.goto(page.url().replace(/zoom=.*/, 'zoom=7001,7005'));
   await plot.hover();
@@ -191,6 +202,8 @@ scenario(
     await has('tags', {});
     await more('Keep the files');
     await has('kept', true);
+    await more('Copy the id');
+    await becomes(suite.clipboard, id);
     await more('Delete');
     await confirm();
     await texts('h1', ['demo']);

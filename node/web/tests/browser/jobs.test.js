@@ -62,6 +62,8 @@ scenario('columns are chosen, ordered and pinned, rows are grouped, and the view
   await field('Find a column').fill('');
   await press('Pin rate');
   await texts('th button', ['Name', 'rate', 'User', 'max loss']);
+  await page.locator('.column-entry').nth(1).dragTo(page.locator('.column-entry').first());
+  await texts('th button', ['Name', 'rate', 'max loss', 'User']);
   await keys('Escape');
   await field('Group').selectOption('param:model');
   await texts('.group b', ['large', 'small net']);
@@ -78,6 +80,9 @@ scenario('columns are chosen, ordered and pinned, rows are grouped, and the view
   await press('Views');
   await press('Remove By model');
   await becomes(() => node.call('GET', '/views'), { views: {} });
+  await press('Columns');
+  await press('Reset');
+  await role('button', 'Duration').waitFor();
 });
 
 scenario('selected jobs are tagged, exported, archived and restored', async () => {
