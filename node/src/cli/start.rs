@@ -74,7 +74,7 @@ async fn run(config: Config, sharing: Sharing, settings: Vec<SettingInfo>, outpu
     let failed = |error: &dyn std::fmt::Display| CliError::Start(error.to_string().replace('\n', " "));
     let mut listener = ApiListener::open(&home, config.api, sharing).await.map_err(|error| failed(&error))?;
     let Running { handle, notices, addrs, is_new_cluster, ended } =
-        daemon::start(config).await.map_err(|error| failed(&error))?;
+        daemon::start(Config { api: listener.addr(), ..config }).await.map_err(|error| failed(&error))?;
     // A multiaddress has the form /ip4/ADDRESS/tcp/PORT.
     let ips: Vec<_> = addrs.iter().filter_map(|addr| addr.to_string().split('/').nth(2)?.parse().ok()).collect();
     if let Err(error) = listener.publish(&ips) {

@@ -424,6 +424,10 @@ impl Actor {
                 let request = self.expect(Waiting::Write(answer));
                 self.state.inputs.push(Input::Write { request, event });
             }
+            Command::WriteAll { first, last, answer } => {
+                first.into_iter().for_each(|event| self.write(event));
+                self.on_command(Command::Write { event: last, answer });
+            }
             Command::RemoveMember { node, keep_jobs, answer } => {
                 let event = self.admission.remove(self.core.view(), node, keep_jobs);
                 self.peers.forget(node);
@@ -645,6 +649,7 @@ impl Actor {
     fn note_changes(&mut self, changed: &[(RecordKey, Record)]) {
         crate::cache::follow(&self.cache, changed);
         self.archives.follow(changed);
+        self.state.inputs.extend(crate::jobs::drafts::published_files(changed).map(Input::Reviewed));
         self.services.changes.note(changed, self.core.view());
         for (key, record) in changed {
             match (key, record) {
@@ -666,8 +671,10 @@ impl Actor {
                 (RecordKey::Job(job), Record::Job(record)) if self.services.news.receiver_count() > 0 => {
                     let group = self.core.view().groups.get(&job.group);
                     let submitted = group.and_then(|group| group.record.submitted.as_ref());
-                    let state = submitted
-                        .map_or_else(|| record.state(), |submitted| visible_state(&submitted.spec, *job, record));
+                    let state = submitted.map_or_else(
+                        || crate::jobs::client_runs::state(record),
+                        |submitted| visible_state(&submitted.spec, *job, record),
+                    );
                     if self.state.job_states.insert(*job, state) != Some(state) {
                         let _ = self.services.news.send(NodeNews::Job { job: job.to_string(), state });
                     }

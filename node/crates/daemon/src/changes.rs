@@ -10,6 +10,7 @@ use proto::{GroupId, JobId};
 use tokio::sync::broadcast;
 
 use crate::handle::NodeHandle;
+use crate::jobs::client_runs::{OpenRuns, RUN_DOCUMENTS};
 
 /// Maximum number of changed jobs that are remembered. With more, the reader must read all records again.
 const CHANGED_MAX: usize = 100_000;
@@ -30,11 +31,17 @@ pub(crate) struct Changes {
     jobs: Mutex<Option<BTreeSet<JobId>>>,
     transitions: broadcast::Sender<Transition>,
     recent: Mutex<VecDeque<Transition>>,
+    pub(crate) open_runs: OpenRuns,
 }
 
 impl Default for Changes {
     fn default() -> Self {
-        Self { jobs: Mutex::default(), transitions: broadcast::Sender::new(TRANSITIONS_MAX), recent: Mutex::default() }
+        Self {
+            jobs: Mutex::default(),
+            transitions: broadcast::Sender::new(TRANSITIONS_MAX),
+            recent: Mutex::default(),
+            open_runs: OpenRuns::default(),
+        }
     }
 }
 
@@ -43,7 +50,13 @@ impl Changes {
     pub(crate) fn note(&self, changed: &[(RecordKey, Record)], view: &View) {
         for (key, record) in changed {
             match (key, record) {
-                (RecordKey::Job(job), _) => self.note_job(*job),
+                (RecordKey::Job(job), Record::Job(record)) => {
+                    self.note_job(*job);
+                    self.open_runs.note(job.group, record);
+                }
+                (RecordKey::Document(key), _) if key.collection == RUN_DOCUMENTS => {
+                    key.name.parse().into_iter().for_each(|job| self.note_job(job));
+                }
                 (RecordKey::Group(group), Record::Group(record)) => {
                     self.note_job(JobId::only(*group));
                     self.note_transition(*group, record, view);

@@ -35,6 +35,9 @@ pub enum NodeError {
     /// A job, attempt or file that this node does not know. Contains the complete message.
     #[error("{0}")]
     Unknown(String),
+    /// The request contradicts the state of a job, or exceeds a limit. Contains the complete message.
+    #[error("{0}")]
+    Invalid(String),
     /// No reachable node has the requested data.
     #[error("no node that can be reached has {0}; try again when more nodes are up (fnode status)")]
     Unreachable(String),

@@ -24,7 +24,7 @@ use crate::cache::Cache;
 use crate::cluster::exclusion::Membership;
 pub use crate::error::NodeError;
 use crate::home::Home;
-use crate::jobs::Jobs;
+use crate::jobs::{Jobs, client_runs};
 use crate::replication::Replication;
 use crate::services::Services;
 use blobs::BlobStore;
@@ -56,6 +56,12 @@ pub(crate) enum Command {
     },
     Write {
         event: Event,
+        answer: oneshot::Sender<Result<(), RequestError>>,
+    },
+    /// Appends `first` and then `last`. The answer is that for `last`.
+    WriteAll {
+        first: Vec<Event>,
+        last: Event,
         answer: oneshot::Sender<Result<(), RequestError>>,
     },
     View(oneshot::Sender<ViewSnapshot>),
@@ -212,6 +218,15 @@ impl NodeHandle {
         Ok(self.ask(|answer| Command::Write { event, answer }).await??)
     }
 
+    /// Appends several events in their order. All but the first usually share one log entry.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn write_all(&self, mut events: Vec<Event>) -> Result<(), NodeError> {
+        let Some(last) = events.pop() else { return Ok(()) };
+        Ok(self.ask(|answer| Command::WriteAll { first: events, last, answer }).await??)
+    }
+
     /// The state of the cluster, as this node sees it now.
     ///
     /// # Errors
@@ -232,7 +247,10 @@ impl NodeHandle {
     /// [`NodeError::Store`]. The same holds for the methods below.
     pub fn group(&self, group: GroupId) -> Result<Option<GroupRecord>, NodeError> {
         Ok(match self.services.store.record(&RecordKey::Group(group))? {
-            Some(Record::Group(record)) => Some(record),
+            Some(Record::Group(mut record)) => {
+                client_runs::present_group(self, group, &mut record)?;
+                Some(record)
+            }
             _ => None,
         })
     }
@@ -244,6 +262,7 @@ impl NodeHandle {
     pub fn job(&self, job: JobId) -> Result<Option<JobRecord>, NodeError> {
         let Some(Record::Job(mut record)) = self.services.store.record(&RecordKey::Job(job))? else { return Ok(None) };
         self.jobs.tracks().add_latest_summaries(self.services.me, job, &mut record);
+        client_runs::present(&mut record);
         Ok(Some(record))
     }
 
@@ -260,6 +279,7 @@ impl NodeHandle {
         let mut jobs = self.services.store.jobs_of(group, after, limit)?;
         for (member, record) in &mut jobs {
             self.jobs.tracks().add_latest_summaries(self.services.me, JobId { group, member: *member }, record);
+            client_runs::present(record);
         }
         Ok(jobs)
     }
@@ -269,7 +289,12 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError::Store`].
     pub fn groups(&self, filter: &GroupFilter, limit: usize) -> Result<Vec<(GroupId, GroupRecord)>, NodeError> {
-        Ok(self.services.store.groups(filter, limit)?)
+        let mut groups = self.services.store.groups(filter, limit)?;
+        groups.iter_mut().try_for_each(|(id, group)| client_runs::present_group(self, *id, group))?;
+        if filter.unfinished {
+            client_runs::add_open(self, filter, limit, &mut groups)?;
+        }
+        Ok(groups)
     }
 
     /// All projects.

@@ -159,6 +159,12 @@ impl Home {
         self.0.join("secrets")
     }
 
+    /// Data from MLflow clients that is not in the log yet.
+    #[must_use]
+    pub fn drafts(&self) -> PathBuf {
+        self.dir().join("drafts")
+    }
+
     /// The log of the daemon if it runs in the background.
     #[must_use]
     pub fn daemon_log(&self) -> PathBuf {

@@ -13,6 +13,7 @@ mod changes;
 pub mod cleanup;
 pub(crate) mod cluster;
 mod config;
+mod counters;
 mod error;
 mod handle;
 mod home;

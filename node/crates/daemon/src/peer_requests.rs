@@ -1,6 +1,6 @@
 //! Requests from one node to another that do not use the log. Each has its own stream. Only members of the cluster can
 //! send them, because the `net` crate rejects all others. They change nothing on disk, except that
-//! [`PeerRequest::Removed`] is remembered.
+//! [`PeerRequest::Removed`] is remembered, and that [`PeerRequest::Receive`] adds to a job.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use crate::cache::hits::HitRow;
 use crate::cache::single_flight::{self, Renewal};
 use crate::cluster::exclusion::Exclusion;
 use crate::handle::NodeHandle;
+use crate::jobs::receive::{self, Addition, Receipt};
 use crate::jobs::reported;
 use crate::jobs::tracking;
 use crate::peer_messages::{read_message, write_message};
@@ -68,6 +69,10 @@ pub(crate) enum PeerRequest {
     Preparing,
     /// Like `Series`, for a range of steps or times.
     SeriesRange { attempt: AttemptId, metric: String, range: PointRange },
+    /// Data from an MLflow client, for an attempt of the receiving node.
+    Receive { attempt: AttemptId, addition: Addition },
+    /// The next value of a counter that the receiving node manages.
+    NextNumber { counter: [u8; 16], at_least: u64 },
 }
 
 /// The response to a [`PeerRequest`]. It does not implement `Debug` outside of tests, because it can contain secrets.
@@ -98,6 +103,8 @@ pub(crate) enum PeerResponse {
     /// For the logs of all starts of the node.
     Written(VersionVector),
     Preparing(Vec<JobId>),
+    Received(Receipt),
+    Number(u64),
 }
 
 /// Sends a request to `node`. `None` if it does not respond in time.
@@ -126,70 +133,81 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     while let Ok(question) = read_message::<PeerRequest>(&mut stream).await {
-        let answer = match question {
-            PeerRequest::Secrets(names) => PeerResponse::Secrets(node.jobs.secrets().known(&names)),
-            PeerRequest::Series { attempt, metric, cut } => {
-                let jobs = node.jobs.clone();
-                let read = move || jobs.tracks().page(attempt, &metric, reported::bounded(cut));
-                PeerResponse::Series(tokio::task::spawn_blocking(read).await.unwrap_or_default())
-            }
-            PeerRequest::SeriesNames { attempt, after } => {
-                let jobs = node.jobs.clone();
-                let read = move || jobs.tracks().names(attempt, &after);
-                PeerResponse::SeriesNames(tokio::task::spawn_blocking(read).await.unwrap_or_default())
-            }
-            PeerRequest::SeriesRange { attempt, metric, range } => {
-                PeerResponse::Series(reported::live_range(&node, attempt, metric, range).await)
-            }
-            PeerRequest::Held(request) => PeerResponse::Held(copies::answer(&node.services, request).await),
-            PeerRequest::Lease { key, number, patience_ms, wait_ms } => {
-                let (patience, wait) = (patience_ms.map(Duration::from_millis), Duration::from_millis(wait_ms));
-                PeerResponse::Lease(
-                    single_flight::ask_here(&node.cache, Process { node: from, number }, key, patience, wait).await,
-                )
-            }
-            PeerRequest::Renew(renewals) => {
-                single_flight::renew_here(&node.cache, from, &renewals);
-                PeerResponse::Noted
-            }
-            PeerRequest::Release { key, number, stored } => {
-                single_flight::release_here(&node.cache, Process { node: from, number }, key, stored);
-                PeerResponse::Noted
-            }
-            PeerRequest::Having(contents) => {
-                let services = node.services.clone();
-                let look = move || evict::having(&services.blobs, &contents);
-                PeerResponse::Having(tokio::task::spawn_blocking(look).await.unwrap_or_default())
-            }
-            PeerRequest::CacheHits => {
-                let cache = node.cache.clone();
-                PeerResponse::CacheHits(tokio::task::spawn_blocking(move || cache.hit_rows()).await.unwrap_or_default())
-            }
-            PeerRequest::Archived(job) => PeerResponse::Archived(restore::answer(&node, job).await),
-            PeerRequest::Removed => {
-                node.membership.exclude(Exclusion::Removed);
-                PeerResponse::Removed
-            }
-            PeerRequest::Tracked(attempt) => PeerResponse::Tracked(
-                node.jobs.tracks().latest(attempt).map(|latest| Box::new(Tracked::clone(&latest))),
-            ),
-            PeerRequest::CopiesPending => PeerResponse::CopiesPending(node.replication.copies_pending()),
-            PeerRequest::Preparing => {
-                let Ok(view) = node.view().await else { return };
-                PeerResponse::Preparing(view.preparing.into_keys().take(PREPARING_MAX).collect())
-            }
-            PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
-            PeerRequest::TrackedNow { attempt, files } => {
-                let jobs = node.jobs.clone();
-                let read = move || tracking::current(&jobs, attempt, files);
-                let tracked = tokio::task::spawn_blocking(read).await.unwrap_or_default();
-                PeerResponse::Tracked(tracked.map(|latest| Box::new(Tracked::clone(&latest))))
-            }
-        };
+        let Some(answer) = respond(&node, from, question).await else { return };
         if write_message(&mut stream, &answer).await.is_err() {
             return;
         }
     }
+}
+
+/// `None` if the node shuts down.
+async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Option<PeerResponse> {
+    Some(match question {
+        PeerRequest::Secrets(names) => PeerResponse::Secrets(node.jobs.secrets().known(&names)),
+        PeerRequest::Series { attempt, metric, cut } => {
+            let jobs = node.jobs.clone();
+            let read = move || jobs.tracks().page(attempt, &metric, reported::bounded(cut));
+            PeerResponse::Series(tokio::task::spawn_blocking(read).await.unwrap_or_default())
+        }
+        PeerRequest::SeriesNames { attempt, after } => {
+            let jobs = node.jobs.clone();
+            let read = move || jobs.tracks().names(attempt, &after);
+            PeerResponse::SeriesNames(tokio::task::spawn_blocking(read).await.unwrap_or_default())
+        }
+        PeerRequest::SeriesRange { attempt, metric, range } => {
+            PeerResponse::Series(reported::live_range(node, attempt, metric, range).await)
+        }
+        PeerRequest::Held(request) => PeerResponse::Held(copies::answer(&node.services, request).await),
+        PeerRequest::Lease { key, number, patience_ms, wait_ms } => {
+            let (patience, wait) = (patience_ms.map(Duration::from_millis), Duration::from_millis(wait_ms));
+            PeerResponse::Lease(
+                single_flight::ask_here(&node.cache, Process { node: from, number }, key, patience, wait).await,
+            )
+        }
+        PeerRequest::Renew(renewals) => {
+            single_flight::renew_here(&node.cache, from, &renewals);
+            PeerResponse::Noted
+        }
+        PeerRequest::Release { key, number, stored } => {
+            single_flight::release_here(&node.cache, Process { node: from, number }, key, stored);
+            PeerResponse::Noted
+        }
+        PeerRequest::Having(contents) => {
+            let services = node.services.clone();
+            let look = move || evict::having(&services.blobs, &contents);
+            PeerResponse::Having(tokio::task::spawn_blocking(look).await.unwrap_or_default())
+        }
+        PeerRequest::CacheHits => {
+            let cache = node.cache.clone();
+            PeerResponse::CacheHits(tokio::task::spawn_blocking(move || cache.hit_rows()).await.unwrap_or_default())
+        }
+        PeerRequest::Archived(job) => PeerResponse::Archived(restore::answer(node, job).await),
+        PeerRequest::Removed => {
+            node.membership.exclude(Exclusion::Removed);
+            PeerResponse::Removed
+        }
+        PeerRequest::Tracked(attempt) => {
+            PeerResponse::Tracked(node.jobs.tracks().latest(attempt).map(|latest| Box::new(Tracked::clone(&latest))))
+        }
+        PeerRequest::CopiesPending => PeerResponse::CopiesPending(node.replication.copies_pending()),
+        PeerRequest::Preparing => {
+            let view = node.view().await.ok()?;
+            PeerResponse::Preparing(view.preparing.into_keys().take(PREPARING_MAX).collect())
+        }
+        PeerRequest::Receive { attempt, addition } => {
+            PeerResponse::Received(receive::serve(node, attempt, addition).await)
+        }
+        PeerRequest::NextNumber { counter, at_least } => {
+            PeerResponse::Number(node.services.counters.next(counter, at_least))
+        }
+        PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
+        PeerRequest::TrackedNow { attempt, files } => {
+            let jobs = node.jobs.clone();
+            let read = move || tracking::current(&jobs, attempt, files);
+            let tracked = tokio::task::spawn_blocking(read).await.unwrap_or_default();
+            PeerResponse::Tracked(tracked.map(|latest| Box::new(Tracked::clone(&latest))))
+        }
+    })
 }
 
 #[cfg(test)]
@@ -207,19 +225,13 @@ mod tests {
     #[test]
     fn golden_ask() {
         let question = PeerRequest::Secrets(vec!["TOKEN".to_owned()]);
-        let answer = PeerResponse::Secrets(BTreeMap::from([("TOKEN".to_owned(), "s3cret".to_owned())]));
         let attempt = fixtures::samples::attempt();
         let points = PeerRequest::Series {
             attempt,
             metric: "loss".to_owned(),
             cut: PointSelection { after: 3, points: 500, every: true },
         };
-        let text = proto::track::Scalar::Text("warm".to_owned());
-        let point = metrics::Point { step: 3, at_unix_ms: 1_700_000_000_500, value: 0.25 };
-        let page =
-            PeerResponse::Series(Some(Page { points: vec![point], texts: BTreeMap::from([(0, text)]), count: 4 }));
         let asked = PeerRequest::SeriesNames { attempt, after: "loss".to_owned() };
-        let names = PeerResponse::SeriesNames(Names { series: vec![("phase".to_owned(), 7)], has_more: true });
         let held = PeerRequest::Held(HeldRequest::sample());
         let key = CacheKey([0xab; 32]);
         let lease = PeerRequest::Lease { key, number: 7, patience_ms: Some(70_000), wait_ms: 1_000 };
@@ -241,11 +253,42 @@ mod tests {
             ("TrackedNow", &PeerRequest::TrackedNow { attempt, files: true }),
             ("Preparing", &PeerRequest::Preparing),
             ("SeriesRange", &PeerRequest::SeriesRange { attempt, metric: "loss".to_owned(), range }),
+            ("Receive", &PeerRequest::Receive { attempt, addition: Addition::Lines("[]".to_owned()) }),
+            ("NextNumber", &PeerRequest::NextNumber { counter: [1; 16], at_least: 3 }),
         ];
         let samples =
             [samples.as_slice(), &[("Lease", &lease), ("Renew", &renew), ("Release", &release)], &more].concat();
         let samples: Vec<Sample> = samples.iter().map(|(name, word)| Sample::new(name, word, written(word))).collect();
         check("node.PeerRequest", &samples);
+    }
+
+    #[test]
+    fn golden_additions() {
+        let end = Addition::End(proto::job::Ending::Stopped, 7);
+        let additions = [
+            ("Lines", Addition::Lines("[]".to_owned())),
+            ("Resume", Addition::Resume),
+            ("End", end),
+            ("Publish", Addition::Publish),
+        ];
+        check("node.Addition", &additions.map(|(name, value)| Sample::new(name, &value, written(&value))));
+        let receipts = [
+            ("Stored", Receipt::Stored(None)),
+            ("Refused", Receipt::Refused("no".to_owned())),
+            ("NotReady", Receipt::NotReady),
+        ];
+        check("node.Receipt", &receipts.map(|(name, value)| Sample::new(name, &value, written(&value))));
+    }
+
+    #[test]
+    fn golden_responses() {
+        let attempt = fixtures::samples::attempt();
+        let answer = PeerResponse::Secrets(BTreeMap::from([("TOKEN".to_owned(), "s3cret".to_owned())]));
+        let text = proto::track::Scalar::Text("warm".to_owned());
+        let point = metrics::Point { step: 3, at_unix_ms: 1_700_000_000_500, value: 0.25 };
+        let page =
+            PeerResponse::Series(Some(Page { points: vec![point], texts: BTreeMap::from([(0, text)]), count: 4 }));
+        let names = PeerResponse::SeriesNames(Names { series: vec![("phase".to_owned(), 7)], has_more: true });
         let here = PeerResponse::Held(true);
         let lease = PeerResponse::Lease(LeaseResponse::Compute);
         let queued = PeerResponse::Archived(Archived::Queued {
@@ -269,6 +312,8 @@ mod tests {
             ("CopiesPending", &PeerResponse::CopiesPending(12)),
             ("Written", &written_answer),
             ("Preparing", &PeerResponse::Preparing(vec![attempt.job])),
+            ("Received", &PeerResponse::Received(Receipt::Stored(None))),
+            ("Number", &PeerResponse::Number(3)),
         ];
         let samples = [samples.as_slice(), &[("Lease", &lease), ("Noted", &PeerResponse::Noted)], &more].concat();
         let samples: Vec<Sample> = samples.iter().map(|(name, word)| Sample::new(name, word, written(word))).collect();

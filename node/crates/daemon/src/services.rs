@@ -23,6 +23,7 @@ pub(crate) struct Services {
     pub(crate) blob_link: BlobLink,
     pub(crate) net: NetHandle,
     pub(crate) changes: crate::changes::Changes,
+    pub(crate) counters: crate::counters::Counters,
     pub(crate) news: broadcast::Sender<NodeNews>,
 }
 

@@ -31,6 +31,7 @@ use crate::handle::{Command, NodeHandle, unix_ms};
 use crate::home::Home;
 use crate::jobs::accounts::{self, Accounts};
 use crate::jobs::attempts::Attempts;
+use crate::jobs::tokens::JobTokens;
 use crate::jobs::tracking;
 use crate::jobs::{Jobs, Programs};
 use crate::machine::Machine;
@@ -204,12 +205,13 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         net,
         news,
         changes: Default::default(),
+        counters: Default::default(),
     });
     // Jobs that do not import the package can run without it.
     let sdk = crate::sdk::Unpacked::open(&config.home.sdk());
     let sdk =
         sdk.map_err(|error| notices.push(format!("jobs cannot import the Python package foundations: {error}"))).ok();
-    let programs = Programs { exe: config.exe.clone(), sdk };
+    let programs = Programs { exe: config.exe.clone(), sdk, tokens: JobTokens::new(config.api, &seed) };
     let cache = Cache::open(services.clone(), config.cache_trust.clone());
     let cache = Arc::new(cache.map_err(|source| StartError::Home { dir: config.home.cache(), source })?);
     let archives = Arc::new(open_archives(&config, Signer::from_seed(seed))?);
@@ -291,6 +293,8 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     if let Some(max) = config.job_disk_max {
         tokio::spawn(crate::cleanup::job_disk::enforce(node.clone(), max));
     }
+    crate::jobs::drafts::recover_all(&node).await;
+    tokio::spawn(crate::jobs::drafts::publish_when_due(node.clone()));
     tokio::spawn(archive::deliver(node.clone()));
     tokio::spawn(single_flight::keep_renewing(node.clone()));
     tokio::spawn(cache::adopt(node.clone()));

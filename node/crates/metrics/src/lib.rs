@@ -12,10 +12,12 @@
 mod line;
 mod reader;
 mod series;
+mod uploads;
 
 pub use line::{Line, PROGRESS_METRIC, parse};
 pub use reader::{Reader, Sealed, TagChange, last_exit};
 pub use series::{Names, Page, Point, PointRange, PointSelection, Series, SeriesError};
+pub use uploads::Uploads;
 
 #[cfg(test)]
 mod golden_tests {

@@ -3,10 +3,13 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use proto::ContentId;
 use proto::track::{ErrorNote, NAME_MAX, SYSTEM_PREFIX, Scalar, TEXT_MAX};
 use serde::Deserialize;
 use serde::de::{self, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
+
+use crate::series::Point;
 
 /// The share of its work that a job has done, from 0 to 1. The job writes it as a [`Line::Reading`].
 pub const PROGRESS_METRIC: &str = "system/progress";
@@ -26,6 +29,11 @@ pub enum Line {
         /// Time in milliseconds since 1970.
         at_unix_ms: u64,
     },
+    /// `["M", key, bits, step, unix_ms]`: a data point that the node received from an MLflow client. `bits` is the
+    /// 64-bit float as an integer, so nothing is rounded. The summary shows the point with the greatest step.
+    Received(String, Point),
+    /// `["b", path, [content, size] | null]`: an artifact that the node received as a blob, or its removal.
+    Upload(String, Option<(ContentId, u64)>),
     /// `["u", name, value, unix_s]`: a measurement of the attempt by the node. [`SYSTEM_PREFIX`] is added to the name.
     Reading {
         /// The name of the series.
@@ -88,6 +96,14 @@ impl<'de> Visitor<'de> for KnownLineVisitor {
                 let step: Option<i64> = need(&mut seq)?;
                 Some(Line::Metric { key, value: value.0, step, at_unix_ms: time(&mut seq)? })
             }
+            "M" => {
+                let (key, value) = (name(&mut seq)?, f64::from_bits(need(&mut seq)?));
+                Some(Line::Received(key, Point { value, step: need(&mut seq)?, at_unix_ms: need(&mut seq)? }))
+            }
+            "b" => match (need(&mut seq)?, need::<Option<(String, u64)>, _>(&mut seq)?) {
+                (path, Some((id, size))) => id.parse().ok().map(|id| Line::Upload(path, Some((id, size)))),
+                (path, None) => Some(Line::Upload(path, None)),
+            },
             "u" => {
                 let key = format!("{SYSTEM_PREFIX}{}", name(&mut seq)?);
                 let value = need(&mut seq)?;

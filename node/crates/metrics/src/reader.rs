@@ -8,7 +8,8 @@ use proto::track::{ArtifactNote, MetricSummary, SYSTEM_PREFIX, Scalar, Summary};
 use rustix::fs::OFlags;
 
 use super::line::{LINE_MAX, Line, PROGRESS_METRIC, parse};
-use super::series::{Names, Page, PointRange, PointSelection, Series, SeriesError};
+use super::series::{Names, Page, Point, PointRange, PointSelection, Series, SeriesError};
+use super::uploads::Uploads;
 
 /// Number of bytes per read.
 const BLOCK: usize = 256 << 10;
@@ -55,6 +56,7 @@ pub struct Reader {
     is_skipping: bool,
     summary: Summary,
     tags: Vec<TagChange>,
+    uploads: Uploads,
     artifacts_changed: bool,
     has_news: bool,
 }
@@ -68,6 +70,7 @@ pub struct Sealed {
     pub tags: Vec<TagChange>,
     /// The path of the sealed file with the data points. `None` if there are none.
     pub series: Option<PathBuf>,
+    pub uploads: Uploads,
 }
 
 impl Reader {
@@ -84,6 +87,7 @@ impl Reader {
             is_skipping: false,
             summary: Summary::default(),
             tags: Vec::new(),
+            uploads: Uploads::default(),
             artifacts_changed: false,
             has_news: false,
         }
@@ -114,12 +118,48 @@ impl Reader {
             }
             self.offset += count as u64;
             left -= count;
-            self.take(&block[..count])?;
+            self.feed(&block[..count])?;
         }
         Ok(true)
     }
 
-    fn take(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+    /// Continues after data that was sealed earlier. Call this before the first line is read.
+    ///
+    /// # Errors
+    /// [`SeriesError`].
+    pub fn resume(&mut self, summary: Summary, series: Option<&Series>, uploads: Uploads) -> Result<(), SeriesError> {
+        // A summary may lack metrics that did not fit, so they are computed again from the points.
+        if let Some(series) = series {
+            series.replay(|key, value, point| {
+                self.on_metric(key.to_owned(), value, Some(point.step), point.at_unix_ms)
+            })?;
+        }
+        let mut metrics = std::mem::take(&mut self.summary.metrics);
+        metrics.extend(summary.metrics);
+        self.summary = Summary { metrics, more_metrics: 0, ..summary };
+        self.uploads = uploads;
+        Ok(())
+    }
+
+    /// Seals the data points so far. The returned file is valid until the next line is read.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    pub fn seal_points(&mut self) -> io::Result<Option<&Path>> {
+        self.series.as_mut().map(|series| series.seal().map(|()| self.series_path.as_path())).transpose()
+    }
+
+    /// The artifacts that are not in the directory of the job.
+    #[must_use]
+    pub fn uploads(&self) -> &Uploads {
+        &self.uploads
+    }
+
+    /// Reads lines from memory.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    pub fn feed(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while let Some(end) = bytes.iter().position(|&byte| byte == b'\n') {
             let (line, after) = bytes.split_at(end);
             bytes = &after[1..];
@@ -162,6 +202,11 @@ impl Reader {
                 return self.on_metric(key, Scalar::Number(value.into()), None, at_unix_ms);
             }
             Some(Line::Metric { key, value, step, at_unix_ms }) => return self.on_metric(key, value, step, at_unix_ms),
+            Some(Line::Received(key, point)) => return self.on_received(&key, point),
+            Some(Line::Upload(path, blob)) => match self.uploads.set(path, blob) {
+                Ok(()) => self.artifacts_changed = true,
+                Err(_) => summary.left_out = summary.left_out.saturating_add(1),
+            },
             Some(Line::Param(key, value)) => drop(summary.params.insert(key, value)),
             Some(Line::InputParams(value)) => summary.input_params = value,
             Some(Line::Tag(key, value)) => self.tags.push(TagChange { key, value: Some(value) }),
@@ -191,6 +236,20 @@ impl Reader {
         match known {
             Some(known) => known.push(value, step, at_unix_ms),
             None => drop(self.summary.metrics.insert(key, MetricSummary::of(value, step, at_unix_ms))),
+        }
+        Ok(())
+    }
+
+    fn on_received(&mut self, key: &str, Point { step, at_unix_ms, value }: Point) -> io::Result<()> {
+        let new = (step, at_unix_ms, Scalar::Number(value.into()));
+        let latest = self.summary.metrics.get(key).map(|known| (known.step, known.at_unix_ms, known.last.clone()));
+        // Clients send the latest point again when they attach it to a model.
+        if latest.as_ref() == Some(&new) {
+            return Ok(());
+        }
+        self.on_metric(key.to_owned(), new.2.clone(), Some(step), at_unix_ms)?;
+        if let Some((latest, known)) = latest.filter(|latest| *latest > new).zip(self.summary.metrics.get_mut(key)) {
+            (known.step, known.at_unix_ms, known.last) = latest;
         }
         Ok(())
     }
@@ -267,7 +326,7 @@ impl Reader {
             }
             None => None,
         };
-        Ok(Sealed { summary: self.summary, tags: self.tags, series })
+        Ok(Sealed { summary: self.summary, tags: self.tags, series, uploads: self.uploads })
     }
 }
 

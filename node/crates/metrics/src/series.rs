@@ -354,6 +354,23 @@ impl Series {
         Ok((start, end))
     }
 
+    /// Calls `each` for all points of all series.
+    pub(crate) fn replay(
+        &self,
+        mut each: impl FnMut(&str, Scalar, Point) -> io::Result<()>,
+    ) -> Result<(), SeriesError> {
+        for name in self.index.keys() {
+            let mut after = 0;
+            while let Some(mut page) = self.first(name, after, CHUNK_POINTS)?.filter(|page| !page.points.is_empty()) {
+                after += page.points.len() as u64;
+                for (at, point) in (0..).zip(page.points) {
+                    each(name, page.texts.remove(&at).unwrap_or(Scalar::Number(point.value.into())), point)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Calls `each` for the points from number `after`, until it returns `false`.
     fn visit(&self, stretch: &Stretch, after: u64, mut each: impl FnMut(Cell) -> bool) -> Result<(), SeriesError> {
         let mut seen = 0;

@@ -53,6 +53,7 @@ impl From<NodeError> for ApiError {
             NodeError::Closing => ErrorCode::ShuttingDown,
             NodeError::Timeout => ErrorCode::Timeout,
             NodeError::Removed(_) => ErrorCode::Conflict,
+            NodeError::Invalid(_) => ErrorCode::BadInput,
             NodeError::Unknown(_) => ErrorCode::NotFound,
             NodeError::Unreachable(_) | NodeError::OutOfReach { .. } | NodeError::Archive { .. } => {
                 ErrorCode::Unreachable

@@ -171,6 +171,7 @@ fn source_of(job: JobId, record: &JobRecord, wanted: Option<AttemptKey>) -> Opti
         Some(finished) => {
             finished.log.clone().map_or(Source::Nothing, |log| Source::Sealed { log, worker: key.worker })
         }
+        None if key.epoch == super::client_runs::EPOCH => Source::Nothing,
         None if attempt.lost.is_some() && record.outcome.is_some() => Source::Nothing,
         None => Source::Live { attempt: key.id(job), worker: key.worker },
     })

@@ -3,21 +3,26 @@
 //! `prepare.rs` makes the directory, the environment and the variables of a job. `watch.rs`, `tracking.rs` and
 //! `usage.rs` observe it while it runs. `collect.rs` stores its files when it has ended. `logs.rs` and `reported.rs`
 //! read logs, metrics and artifacts of all jobs, also from other nodes.
+//! `receive.rs`, `drafts.rs` and `client_runs.rs` store what MLflow clients send.
 
 pub(crate) mod accounts;
 pub(crate) mod attempts;
 pub(crate) mod checkpoints;
+pub mod client_runs;
 pub(crate) mod collect;
 pub(crate) mod directories;
+pub(crate) mod drafts;
 pub mod external_process;
 pub(crate) mod log_times;
 pub(crate) mod logs;
 pub(crate) mod prepare;
 pub mod processes;
+pub mod receive;
 pub mod reported;
 mod requests;
 pub(crate) mod runtime_info;
 pub(crate) mod secrets;
+pub(crate) mod tokens;
 pub mod tracking;
 pub mod tunnel;
 pub mod unfinished;
@@ -62,6 +67,7 @@ pub(crate) struct Programs {
     /// The Python package `foundations`, which is added to the `PYTHONPATH` of jobs. `None` if it could not be
     /// unpacked.
     pub(crate) sdk: Option<crate::sdk::Unpacked>,
+    pub(crate) tokens: tokens::JobTokens,
 }
 
 impl Jobs {

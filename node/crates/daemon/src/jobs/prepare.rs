@@ -487,6 +487,7 @@ fn variables(jobs: &Jobs, run: &Run, user: Option<&User>, extra: BTreeMap<String
     set("CUDA_DEVICE_ORDER", "PCI_BUS_ID".to_owned());
     env.extend(extra);
     env.extend(spec.env.clone());
+    jobs.programs.tokens.add_variables(run.attempt.job, &mut env);
     let given = env.remove("PYTHONPATH").unwrap_or_default();
     let path =
         python_path(&given, &work_dir(&jobs.services.home, run), jobs.programs.sdk.as_ref().map(|sdk| sdk.path()));

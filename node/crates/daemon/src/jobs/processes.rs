@@ -64,7 +64,20 @@ pub struct Peer {
     handle: Result<OwnedFd, Errno>,
 }
 
+impl RunningJob {
+    fn of(run: &Run) -> Arc<Self> {
+        Arc::new(Self { id: run.attempt.job, user: run.spec.user.clone(), secrets: run.spec.secrets.clone() })
+    }
+}
+
 impl Peer {
+    /// The process at the other end of a TCP connection. Without `pid`, only its user counts.
+    #[must_use]
+    pub fn of_process(uid: u32, pid: Option<u32>) -> Self {
+        let open = |pid| rustix::process::pidfd_open(pid, rustix::process::PidfdFlags::empty());
+        Self { uid, pid, handle: pid.and_then(exec::process::raw_pid).map_or(Err(Errno::SRCH), open) }
+    }
+
     /// # Errors
     /// The error of the operating system.
     pub fn of(stream: &UnixStream) -> io::Result<Self> {
@@ -169,11 +182,18 @@ impl NodeHandle {
         if !processes.is_from_job(peer) {
             return Origin::External;
         }
+        processes.wait_for(|| processes.job_of(peer)).await
+    }
+}
+
+impl JobProcesses {
+    /// Calls `find` whenever the runner reports a job, until it succeeds or the time is over.
+    pub(super) async fn wait_for(&self, find: impl Fn() -> Option<Arc<Run>>) -> Origin {
         let found = async {
             loop {
-                let mut added = std::pin::pin!(processes.added.notified());
+                let mut added = std::pin::pin!(self.added.notified());
                 added.as_mut().enable();
-                if let Some(run) = processes.job_of(peer) {
+                if let Some(run) = find() {
                     return run;
                 }
                 added.await;
@@ -181,11 +201,7 @@ impl NodeHandle {
         };
         match tokio::time::timeout(REPORTED_MAX, found).await {
             Err(_) => Origin::UnknownJob,
-            Ok(run) => Origin::Job(Arc::new(RunningJob {
-                id: run.attempt.job,
-                user: run.spec.user.clone(),
-                secrets: run.spec.secrets.clone(),
-            })),
+            Ok(run) => Origin::Job(RunningJob::of(&run)),
         }
     }
 }

@@ -12,6 +12,7 @@ use proto::{AttemptId, ContentId, JobId, Manifest, NodeId};
 use crate::handle::{NodeError, NodeHandle};
 use crate::home::ARTIFACTS_DIR;
 use crate::jobs::tracking::{self, SERIES_FILE};
+use crate::jobs::{client_runs, drafts};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_within};
 use metrics::{Names, Page, PointRange, PointSelection, Series, SeriesError};
 
@@ -170,12 +171,15 @@ fn silent(job: JobId, worker: NodeId) -> NodeError {
 async fn source(node: &NodeHandle, job: JobId) -> Result<Option<Source>, NodeError> {
     let Some(record) = node.job(job)? else { return Ok(None) };
     let Some((key, attempt)) = record.counted() else { return Ok(None) };
+    if drafts::has_points(node, job, &record).await {
+        return Ok(Some(Source::Live(key.id(job), key.worker)));
+    }
     if let Some(files) = attempt.tracked.as_ref().and_then(|tracked| tracked.files)
         && let Some((content, size)) = file(&node.fetch_manifest(files.manifest).await?, SERIES_FILE)
     {
         return Ok(Some(Source::Sealed(content, size)));
     }
-    Ok(attempt.finished.is_none().then(|| Source::Live(key.id(job), key.worker)))
+    Ok((attempt.finished.is_none() && key.epoch != client_runs::EPOCH).then(|| Source::Live(key.id(job), key.worker)))
 }
 
 /// Adds the current summary to `record` if the attempt runs on another node and that node responds in time. The log
@@ -204,7 +208,11 @@ pub async fn with_current(
     mut record: JobRecord,
     files: bool,
 ) -> Result<JobRecord, NodeError> {
-    let Some(key) = record.running().next_back().copied() else { return Ok(record) };
+    let key = match record.running().next_back().filter(|key| key.epoch != client_runs::EPOCH) {
+        Some(key) => Some(*key),
+        None => drafts::likely_attempt(node, job, &record).await,
+    };
+    let Some(key) = key else { return Ok(record) };
     let attempt = key.id(job);
     let current = if key.worker == node.me() {
         let jobs = node.jobs.clone();
@@ -246,7 +254,7 @@ async fn sealed<T: Send + 'static>(
     tokio::task::spawn_blocking(read).await.map_err(|_| NodeError::Closing)?
 }
 
-fn file(manifest: &Manifest, path: &str) -> Option<(ContentId, u64)> {
+pub(super) fn file(manifest: &Manifest, path: &str) -> Option<(ContentId, u64)> {
     manifest.files.iter().find_map(|file| match file.kind {
         FileKind::File { content, size, .. } if file.path == path => Some((content, size)),
         _ => None,

@@ -14,18 +14,20 @@ use proto::codec;
 use proto::job::BundleRef;
 use proto::record::{AttemptKey, JobRecord, Record, RecordKey};
 use proto::track::{Tracked, summary_pause};
-use proto::{AttemptId, JobId, Manifest, ManifestFile, NodeId};
+use proto::{AttemptId, ContentId, JobId, Manifest, ManifestFile, NodeId};
 use tokio::sync::mpsc;
 
 use crate::actor::TaskReport;
 use crate::handle::unix_ms;
 use crate::home::{ARTIFACTS_DIR, Home};
 use crate::jobs::Jobs;
+use crate::jobs::drafts::{self, Drafts};
 use crate::jobs::prepare::attempt_dir;
 use crate::jobs::usage::{self, Meter};
 use crate::replication::bundle::contents;
+use blobs::{BlobError, BlobStore};
 use exec::process::ProcessTable;
-use metrics::{Names, Page, PointRange, PointSelection, Reader, Sealed, SeriesError, TagChange};
+use metrics::{Names, Page, PointRange, PointSelection, Reader, Sealed, TagChange, Uploads};
 
 /// Interval between two reads of the track files.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -44,6 +46,7 @@ pub(crate) struct Tracks {
     live: Mutex<BTreeMap<AttemptId, Arc<Mutex<Live>>>>,
     /// The current summaries. They are not in `live`, because its locks are held while files are read.
     latest: Mutex<BTreeMap<AttemptId, Latest>>,
+    pub(super) drafts: Drafts,
 }
 
 /// The current summary of one attempt.
@@ -97,7 +100,7 @@ fn reader(home: &Home, attempt: AttemptId, points: &str) -> Reader {
     Reader::new(&track_path(home, attempt), &attempt_dir(home, attempt).join(points))
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -143,28 +146,33 @@ impl Tracks {
     /// Data points of one metric of a running attempt. `None` if the attempt does not run here or has no such metric.
     /// Blocks.
     pub(crate) fn page(&self, attempt: AttemptId, key: &str, cut: PointSelection) -> Option<Page> {
-        let live = lock(&self.live).get(&attempt).cloned()?;
-        let mut live = lock(&live);
-        // Include the lines that were written since the last read.
-        let _ = live.reader.read();
-        let page: Result<Option<Page>, SeriesError> = live.reader.page(key, cut);
-        page.ok().flatten()
+        self.with_reader(attempt, |reader| reader.page(key, cut).ok()?)?
     }
 
     /// Like [`Self::page`], for a range of steps or times.
     pub(crate) fn range(&self, attempt: AttemptId, key: &str, range: PointRange) -> Option<Page> {
-        let live = lock(&self.live).get(&attempt).cloned()?;
-        let mut live = lock(&live);
-        let _ = live.reader.read();
-        live.reader.range(key, range).ok().flatten()
+        self.with_reader(attempt, |reader| reader.range(key, range).ok()?)?
     }
 
     /// Names of the metrics of a running attempt that come after `after` in the alphabet. Blocks.
     pub(crate) fn names(&self, attempt: AttemptId, after: &str) -> Names {
-        let Some(live) = lock(&self.live).get(&attempt).cloned() else { return Names::default() };
+        self.with_reader(attempt, |reader| reader.names_after(after)).unwrap_or_default()
+    }
+
+    fn with_reader<T>(&self, attempt: AttemptId, read: impl FnOnce(&Reader) -> T) -> Option<T> {
+        if let Some(draft) = self.drafts.get(attempt) {
+            return Some(read(&lock(&draft).reader));
+        }
+        self.while_running(attempt, read)
+    }
+
+    /// Calls `work` with everything that a running attempt has written. The attempt is not sealed during the call.
+    /// `None` if it does not run here. Blocks.
+    pub(super) fn while_running<T>(&self, attempt: AttemptId, work: impl FnOnce(&Reader) -> T) -> Option<T> {
+        let live = lock(&self.live).get(&attempt).cloned()?;
         let mut live = lock(&live);
         let _ = live.reader.read();
-        live.reader.names_after(after)
+        (!live.is_over).then(|| work(&live.reader))
     }
 
     /// The current summary of an attempt that runs here. `None` if it has reported nothing or does not run here.
@@ -175,16 +183,21 @@ impl Tracks {
     /// Adds the current summaries of the attempts on this node to the record of their job. The log gets summaries only
     /// from time to time.
     pub(crate) fn add_latest_summaries(&self, me: NodeId, job: JobId, record: &mut JobRecord) {
-        let local = record.attempts.iter_mut().filter(|(key, attempt)| key.worker == me && attempt.finished.is_none());
-        for (key, attempt) in local {
-            if let Some(latest) = self.latest(key.id(job)) {
+        for (key, attempt) in &mut record.attempts {
+            let runs_here = key.worker == me && attempt.finished.is_none();
+            let is_newer = |latest: &Arc<Tracked>| runs_here || drafts::is_ahead(latest, attempt);
+            if let Some(latest) = self.latest(key.id(job)).filter(is_newer) {
                 attempt.tracked = Some(Box::new(Tracked::clone(&latest)));
             }
         }
     }
 
-    fn note_latest(&self, attempt: AttemptId, tracked: Tracked, ended: Option<Instant>) {
+    pub(super) fn note_latest(&self, attempt: AttemptId, tracked: Tracked, ended: Option<Instant>) {
         lock(&self.latest).insert(attempt, Latest { tracked: Arc::new(tracked), ended });
+    }
+
+    pub(super) fn forget_latest(&self, attempt: AttemptId) {
+        lock(&self.latest).remove(&attempt);
     }
 
     fn forget_ended(&self) {
@@ -273,7 +286,7 @@ fn read_new_lines(jobs: &Jobs, attempt: AttemptId, live: &mut Live, store_every:
     let has_stored = live.artifacts_dirty && store_every.is_some_and(is_time);
     if has_stored {
         live.artifacts_dirty = false;
-        live.files = store_files(jobs, attempt, None);
+        live.files = store_files(jobs, attempt, None, live.reader.uploads());
         live.stored = Some(Instant::now());
     }
     if has_news || has_stored {
@@ -284,6 +297,9 @@ fn read_new_lines(jobs: &Jobs, attempt: AttemptId, live: &mut Live, store_every:
 /// The current summary of an attempt that runs here, including the latest lines. With `files`, the artifacts are stored
 /// first. `None` if the attempt has reported nothing or does not run here. Blocks.
 pub(crate) fn current(jobs: &Jobs, attempt: AttemptId, files: bool) -> Option<Arc<Tracked>> {
+    if let Some(draft) = jobs.tracks.drafts.get(attempt).filter(|_| files) {
+        lock(&draft).store_artifacts(jobs);
+    }
     let live = lock(&jobs.tracks.live).get(&attempt).cloned();
     if let Some(live) = live {
         let mut live = lock(&live);
@@ -314,14 +330,14 @@ pub(crate) fn seal(jobs: &Jobs, attempt: AttemptId) -> Option<Update> {
         return None;
     }
     // This reads the file again from the start with another reader, because somebody may still use the first one.
-    let Sealed { summary, tags, series, .. } = match reader(&jobs.services.home, attempt, SERIES_FILE).seal() {
+    let Sealed { summary, tags, series, uploads } = match reader(&jobs.services.home, attempt, SERIES_FILE).seal() {
         Ok(sealed) => sealed,
         Err(error) => {
             tracing::warn!(%attempt, %error, "cannot read a track file to its end");
             return None;
         }
     };
-    let files = store_files(jobs, attempt, series.as_deref());
+    let files = store_files(jobs, attempt, series.as_deref(), &uploads);
     let revision = last.max(last_revision(jobs, attempt)).saturating_add(1);
     let tracked = Tracked { revision, summary: summary.bounded(), files };
     jobs.tracks.note_latest(attempt, tracked.clone(), Some(Instant::now()));
@@ -330,33 +346,44 @@ pub(crate) fn seal(jobs: &Jobs, attempt: AttemptId) -> Option<Update> {
 
 /// Stores the data points and the artifacts as one durable bundle. `None` if there are no files, or if the disk is
 /// full.
-fn store_files(jobs: &Jobs, attempt: AttemptId, series: Option<&Path>) -> Option<BundleRef> {
-    let mut manifest = Manifest::default();
+fn store_files(jobs: &Jobs, attempt: AttemptId, series: Option<&Path>, uploads: &Uploads) -> Option<BundleRef> {
+    let mut files = Vec::new();
     let dir = artifacts_dir(&jobs.services.home, attempt);
     if dir.is_dir() {
         match jobs.services.blobs.collect_outputs(&dir, None, ARTIFACTS_MAX_BYTES) {
-            Ok(outputs) => {
-                // Files that are still being copied have temporary names.
-                let whole = outputs.manifest.files.into_iter().filter(|file| !is_part(&file.path));
-                manifest.files = whole
-                    .map(|file| ManifestFile { path: format!("{ARTIFACTS_DIR}/{}", file.path), kind: file.kind })
-                    .collect();
-            }
+            // Files that are still being copied have temporary names.
+            Ok(outputs) => files.extend(outputs.manifest.files.into_iter().filter(|file| !is_part(&file.path))),
             Err(error) => tracing::warn!(%attempt, %error, "cannot store the artifacts"),
         }
     }
-    if let Some((content, size)) = series.and_then(|path| jobs.services.blobs.put_file_of_job(path).ok()) {
+    uploads.apply(&mut files);
+    let series = series.and_then(|path| jobs.services.blobs.put_file_of_job(path).ok());
+    store_bundle(&jobs.services.blobs, files, series).ok()?
+}
+
+/// Makes a durable bundle of artifacts and data points. `None` if there are neither.
+pub(super) fn store_bundle(
+    blobs: &BlobStore,
+    mut files: Vec<ManifestFile>,
+    series: Option<(ContentId, u64)>,
+) -> Result<Option<BundleRef>, BlobError> {
+    files.iter_mut().for_each(|file| file.path = format!("{ARTIFACTS_DIR}/{}", file.path));
+    if let Some((content, size)) = series {
         let kind = FileKind::File { content, size, executable: false };
-        manifest.files.push(ManifestFile { path: SERIES_FILE.to_owned(), kind });
+        files.push(ManifestFile { path: SERIES_FILE.to_owned(), kind });
     }
-    if manifest.files.is_empty() {
-        return None;
+    if files.is_empty() {
+        return Ok(None);
     }
-    manifest.files.sort_by(|one, other| one.path.cmp(&other.path));
-    let id = jobs.services.blobs.put_bytes(&codec::encode(&manifest)).ok()?;
-    jobs.services.blobs.sync(&contents(id, &manifest)).ok()?;
+    files.sort_by(|one, other| one.path.cmp(&other.path));
+    let manifest = Manifest { files, removed: Vec::new() };
+    let id = blobs.put_bytes(&codec::encode(&manifest))?;
+    // An upload may still be only on the node that received it.
+    let mut local = contents(id, &manifest);
+    local.retain(|&content| blobs.has(content).is_some());
+    blobs.sync(&local)?;
     let files = u32::try_from(manifest.files.len()).unwrap_or(u32::MAX);
-    Some(BundleRef { manifest: id, total_bytes: manifest.total_bytes(), files })
+    Ok(Some(BundleRef { manifest: id, total_bytes: manifest.total_bytes(), files }))
 }
 
 fn is_part(path: &str) -> bool {

@@ -38,7 +38,7 @@ _LOCATION_VARIABLES = frozenset(
     "PYTHONPATH PYTHONHASHSEED VIRTUAL_ENV CUDA_VISIBLE_DEVICES _".split()
 )
 # Variables of this package and of programs that start other programs.
-IGNORED_VARIABLE_PREFIXES = ("FNODE_", "FOUNDATIONS_", "SLURM_", "SSH_", "XDG_", "CONDA_")
+IGNORED_VARIABLE_PREFIXES = ("FNODE_", "FOUNDATIONS_", "SLURM_", "SSH_", "XDG_", "CONDA_", "MLFLOW_TRACKING_TOKEN")
 # What a text must look like to be taken for the name of an environment variable.
 VARIABLE_NAME = re.compile("[A-Z][A-Z0-9_]{2,}")
 # Larger files are no scripts or templates.

@@ -1,0 +1,47 @@
+//! Numbers that count up across the cluster, such as the versions of a registered model. The reachable node with the
+//! highest rank for a counter hands them out. Both halves of a partition can hand out the same number.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
+
+use proto::GroupId;
+use proto::record::rank;
+
+use crate::handle::{NodeError, NodeHandle};
+use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+
+/// A number must only be remembered until its use has reached all nodes through the log.
+const REMEMBERED_MAX: usize = 1_024;
+
+/// The numbers that this node has handed out, the newest first.
+#[derive(Default)]
+pub(crate) struct Counters(Mutex<VecDeque<([u8; 16], u64)>>);
+
+impl Counters {
+    pub(crate) fn next(&self, counter: [u8; 16], at_least: u64) -> u64 {
+        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = recent.iter().find(|(other, _)| *other == counter).map_or(0, |(_, last)| *last);
+        let number = at_least.max(last.saturating_add(1));
+        recent.push_front((counter, number));
+        recent.truncate(REMEMBERED_MAX);
+        number
+    }
+}
+
+impl NodeHandle {
+    /// The next number of the counter `name`. `at_least` is the first one that is unused according to the log.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn next_number(&self, name: &str, at_least: u64) -> Result<u64, NodeError> {
+        let counter = blake3::hash(name.as_bytes()).as_bytes().first_chunk().copied().unwrap_or_default();
+        let nodes = self.providers().await?.into_iter().chain([self.me()]);
+        if let Some(manager) = nodes.max_by_key(|&node| rank(GroupId(counter), node)).filter(|&node| node != self.me())
+            && let Some(PeerResponse::Number(number)) =
+                ask(&self.services, manager, &PeerRequest::NextNumber { counter, at_least }).await
+        {
+            return Ok(number);
+        }
+        Ok(self.services.counters.next(counter, at_least))
+    }
+}

@@ -1,0 +1,243 @@
+//! Adds metrics, parameters and artifacts that arrive over HTTP to a job. Only one node writes them: the worker of the
+//! attempt that users see, which is called its host. Other nodes forward to it.
+//!
+//! While the process of a job runs, the lines go to its track file. Otherwise they go to a draft (`drafts.rs`).
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use blobs::BlobError;
+use exec::protocol::LOG_MODE;
+use metrics::{Line, Reader};
+use proto::job::Ending;
+use proto::record::AttemptKey;
+use proto::track::Tracked;
+use proto::{AttemptId, JobId, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::error::blocking;
+use crate::handle::{NodeError, NodeHandle};
+use crate::jobs::{client_runs, drafts, tracking};
+use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
+
+/// Maximum size of all parameters of a job. The rest of its summary is for metrics.
+const PARAMS_MAX: usize = 48 << 10;
+/// Size of the lines in one message. One more line may exceed it.
+const LINES_MAX: usize = 128 << 10;
+/// Maximum time to wait until the log shows that a process has started or ended.
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(25);
+/// Time for a node that has just started to connect, before a run gets another host.
+const TAKEOVER_DELAY: Duration = Duration::from_secs(3);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What a client adds to a job.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Addition {
+    /// Complete lines of a track file.
+    Lines(String),
+    /// Opens a client run again.
+    Resume,
+    /// Ends a client run at this time, in milliseconds since 1970. For other jobs, it only publishes the draft.
+    End(Ending, u64),
+    /// Writes the draft to the log now.
+    Publish,
+}
+
+/// The response of the host.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Receipt {
+    /// With the summary of the draft, so that the forwarding node shows what its client wrote.
+    Stored(Option<Box<Tracked>>),
+    Refused(String),
+    /// The process is just starting or ending, or the job has another host now.
+    NotReady,
+}
+
+impl NodeHandle {
+    /// Adds lines of a track file to a job, on whichever node it is.
+    ///
+    /// # Errors
+    /// Like [`Self::add_to_job`].
+    pub async fn add_lines(&self, job: JobId, mut lines: &str) -> Result<(), NodeError> {
+        while !lines.is_empty() {
+            let end = lines.bytes().skip(LINES_MAX).position(|byte| byte == b'\n');
+            let (part, rest) = lines.split_at(end.map_or(lines.len(), |end| LINES_MAX + end + 1));
+            // The empty line ends a line that a full disk has truncated.
+            self.add_to_job(job, Addition::Lines(format!("\n{part}"))).await?;
+            lines = rest;
+        }
+        Ok(())
+    }
+
+    /// When this returns, the addition survives a crash of the daemon.
+    ///
+    /// # Errors
+    /// [`NodeError::Invalid`] if the job cannot take it, and [`NodeError::OutOfReach`] if its host does not respond.
+    pub async fn add_to_job(&self, job: JobId, addition: Addition) -> Result<(), NodeError> {
+        let mut first_refusal = None;
+        loop {
+            let record = drafts::stored(self, job)?;
+            let receipt = match record.counted() {
+                Some((key, _)) if key.worker == self.me() => add_here(self, key.id(job), addition.clone()).await?,
+                Some((key, _)) => forward(self, key.worker, key.id(job), addition.clone()).await?,
+                None => Receipt::NotReady,
+            };
+            match receipt {
+                Receipt::Stored(_) => {
+                    self.services.changes.note_job(job);
+                    return Ok(());
+                }
+                Receipt::Refused(reason) => return Err(NodeError::Invalid(reason)),
+                Receipt::NotReady if first_refusal.get_or_insert_with(Instant::now).elapsed() < READY_TIMEOUT => {
+                    tokio::time::sleep(RETRY_INTERVAL).await
+                }
+                Receipt::NotReady => {
+                    return Err(NodeError::Invalid(format!("job {job} has not started; wait until it runs")));
+                }
+            }
+        }
+    }
+}
+
+async fn forward(
+    node: &NodeHandle,
+    host: NodeId,
+    attempt: AttemptId,
+    addition: Addition,
+) -> Result<Receipt, NodeError> {
+    let (name, is_connected) = node.name_of(host).await?;
+    if is_connected {
+        let changes_state = !matches!(addition, Addition::Lines(_));
+        let request = PeerRequest::Receive { attempt, addition };
+        if let Some(PeerResponse::Received(receipt)) = ask_within(&node.services, host, &request, FORWARD_TIMEOUT).await
+        {
+            if let Receipt::Stored(Some(tracked)) = &receipt {
+                node.jobs.tracks.note_latest(attempt, Tracked::clone(tracked), Some(Instant::now()));
+            }
+            if changes_state {
+                node.catch_up().await?;
+            }
+            return Ok(receipt);
+        }
+    } else if attempt.epoch == client_runs::EPOCH {
+        tokio::time::sleep(TAKEOVER_DELAY).await;
+        if node.name_of(host).await?.1 {
+            return Ok(Receipt::NotReady);
+        }
+        node.catch_up().await?;
+        let _turn = node.jobs.tracks.drafts.turn(attempt.job).await;
+        let record = drafts::stored(node, attempt.job)?;
+        if let Some((_, old)) = record.counted().filter(|(key, _)| key.worker == host) {
+            drafts::fetch_base(node, old.tracked.as_deref()).await?;
+            node.write_all(client_runs::takeover(node.me(), attempt.job, &record)).await?;
+        }
+        return Ok(Receipt::NotReady);
+    }
+    Err(NodeError::OutOfReach { what: format!("job {}", attempt.job), node: name })
+}
+
+/// Handles an addition that another node has forwarded.
+pub(crate) async fn serve(node: &NodeHandle, attempt: AttemptId, addition: Addition) -> Receipt {
+    if let Addition::Lines(lines) = &addition {
+        for line in parse(lines, "[\"b\"") {
+            if let Line::Upload(_, Some((content, size))) = line {
+                let node = node.clone();
+                // A large file takes longer than the other node waits. Until then, readers fetch it from there.
+                tokio::spawn(async move { node.fetch_blob(content, size).await });
+            }
+        }
+    }
+    let receipt = add_here(node, attempt, addition).await;
+    node.services.changes.note_job(attempt.job);
+    match receipt {
+        Ok(Receipt::Stored(_)) if node.jobs.tracks.drafts.get(attempt).is_some() => {
+            Receipt::Stored(node.jobs.tracks.latest(attempt).map(|latest| Box::new(Tracked::clone(&latest))))
+        }
+        Ok(receipt) => receipt,
+        Err(error) => Receipt::Refused(error.to_string()),
+    }
+}
+
+async fn add_here(node: &NodeHandle, attempt: AttemptId, addition: Addition) -> Result<Receipt, NodeError> {
+    let node = node.clone();
+    // The task continues if the client disconnects. Otherwise the draft and the log could disagree.
+    let task = tokio::spawn(async move { add_in_turn(&node, attempt, addition).await });
+    task.await.map_err(|_| NodeError::Closing)?
+}
+
+async fn add_in_turn(node: &NodeHandle, attempt: AttemptId, addition: Addition) -> Result<Receipt, NodeError> {
+    let (me, jobs) = (node.me(), node.jobs.clone());
+    drafts::make_room(node, attempt).await?;
+    let _turn = node.jobs.tracks.drafts.turn(attempt.job).await;
+    let record = drafts::stored(node, attempt.job)?;
+    let Some((_, known)) = record.counted().filter(|(key, _)| *key == AttemptKey::of(attempt, me)) else {
+        return Ok(Receipt::NotReady);
+    };
+    let is_client_run = client_runs::is_client_run(&record);
+    match addition {
+        Addition::Lines(lines) if known.finished.is_none() => {
+            let path = tracking::track_path(node.home(), attempt);
+            let work = move || jobs.tracks.while_running(attempt, |reader| append(reader, &path, &lines)).transpose();
+            if blocking(work).await?.is_none() {
+                return Ok(Receipt::NotReady);
+            }
+        }
+        Addition::Lines(_) if record.outcome.is_none() => return Ok(Receipt::NotReady),
+        Addition::Lines(lines) => {
+            let draft = drafts::open(node, attempt, known).await?;
+            blocking(move || tracking::lock(&draft).add(&jobs, &lines)).await?;
+        }
+        Addition::Resume if is_client_run => {
+            node.write(client_runs::outcome(me, attempt, &record, Ending::Untold)).await?
+        }
+        Addition::Resume => {}
+        Addition::Publish => drafts::publish(node, attempt, Vec::new()).await?,
+        Addition::End(ending, unix_ms) => {
+            let events =
+                if is_client_run { client_runs::end(me, attempt, &record, ending, unix_ms) } else { Vec::new() };
+            drafts::publish(node, attempt, events).await?;
+        }
+    }
+    Ok(Receipt::Stored(None))
+}
+
+/// Appends lines to a file if they agree with what `reader` has read so far. Blocks.
+pub(super) fn append(reader: &Reader, path: &Path, lines: &str) -> Result<(), NodeError> {
+    check(reader, lines).map_err(NodeError::Invalid)?;
+    let written = job_files::append_to(path, LOG_MODE).and_then(|mut file| file.write_all(lines.as_bytes()));
+    written.map_err(|source| BlobError::Io { verb: "write to", path: path.to_owned(), source }.into())
+}
+
+fn check(reader: &Reader, lines: &str) -> Result<(), String> {
+    let (known, mut added) = (&reader.summary().params, BTreeMap::new());
+    for line in parse(lines, "[\"p\"").chain(parse(lines, "[\"b\"")) {
+        match line {
+            Line::Upload(path, _) => reader.uploads().check(&path)?,
+            Line::Param(key, new) => match known.get(&key).or(added.get(&key)) {
+                // Other types than text come from `foundations.log_param`, which allows changes.
+                Some(old) if *old != new && old.starts_with('"') => {
+                    return Err(format!(
+                        "Changing param values is not allowed: {key:?} is {old} and cannot become {new}"
+                    ));
+                }
+                Some(_) => {}
+                None => drop(added.insert(key, new)),
+            },
+            _ => {}
+        }
+    }
+    let size = || known.iter().chain(&added).map(|(key, value)| key.len() + value.len() + 4).sum::<usize>();
+    if !added.is_empty() && size() > PARAMS_MAX {
+        return Err(format!(
+            "the parameters of a run have at most {PARAMS_MAX} bytes; log large values as an artifact"
+        ));
+    }
+    Ok(())
+}
+
+fn parse<'a>(lines: &'a str, prefix: &'a str) -> impl Iterator<Item = Line> + 'a {
+    lines.lines().filter(move |line| line.starts_with(prefix)).filter_map(|line| metrics::parse(line.as_bytes()))
+}
