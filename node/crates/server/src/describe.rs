@@ -195,6 +195,10 @@ pub(crate) fn bare_line(
         line.archived |= is_archived(&job.marks);
         line.tags.extend(tags(&job.marks));
     }
+    // The name in the specification cannot change, but MLflow clients can rename runs.
+    if let Some(name) = line.tags.remove(crate::mlflow::NAME_TAG) {
+        line.name = name.replace(char::is_control, " ");
+    }
     if let Some((key, attempt)) = job.counted() {
         line.node = Some(names.of(key.worker));
         let finished = attempt.finished.as_deref();

@@ -105,7 +105,7 @@ impl Guard {
         Some(proof(&self.token, &self.addr.to_string(), challenge))
     }
 
-    fn check_names(&self, is_tls: bool, uri: &Uri, headers: &HeaderMap) -> Result<(), ErrorBody> {
+    pub(crate) fn check_names(&self, is_tls: bool, uri: &Uri, headers: &HeaderMap) -> Result<(), ErrorBody> {
         let text = |name| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
         let host = text(HOST).or(uri.authority().map(|authority| authority.as_str())).unwrap_or("");
         let origin = text(ORIGIN);

@@ -19,6 +19,7 @@ mod guard;
 mod handlers;
 mod listener;
 mod listing;
+mod mlflow;
 pub mod near;
 mod openapi;
 mod order;

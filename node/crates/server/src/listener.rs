@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
@@ -25,10 +26,10 @@ use super::guard::{Caller, Guard};
 use super::page::Page;
 use super::page::sessions::Sessions;
 use super::page::tls::{LabConfig, LabListener};
-use super::responder::{Responder, STRANGER_HEAD_MAX};
+use super::responder::{LocalCaller, Responder, STRANGER_HEAD_MAX};
 use super::routes::Shared;
 use super::search::JobIndex;
-use super::tcp_holder::holder;
+use super::tcp_holder::{Holder, holder};
 use daemon::jobs::processes::{Origin, Peer};
 use daemon::{Home, NodeHandle};
 
@@ -36,8 +37,8 @@ use daemon::{Home, NodeHandle};
 const OWNER_SOCKET_LIMITS: Limits = Limits { owner: 256, others: 256, each: 64 };
 /// Connections on the socket for other users.
 const SHARED_SOCKET_LIMITS: Limits = Limits { owner: 16, others: 160, each: 16 };
-/// Connections on loopback. This is enough for a page in each of several browsers. Only the owner has the token.
-const LOOPBACK_LIMITS: Limits = Limits { owner: 96, others: 32, each: 8 };
+/// Connections on loopback. Each MLflow client keeps one open, and up to 20 while it transfers files.
+const LOOPBACK_LIMITS: Limits = Limits { owner: 192, others: 96, each: 48 };
 /// Connections of other machines to the page for the lab.
 const LAB_LIMITS: Limits = Limits { owner: 0, others: 256, each: 32 };
 /// Time to wait after a failure to accept a connection, for example because too many files are open.
@@ -405,7 +406,7 @@ impl Server {
             };
             let holders = if self.node.is_from_job(&peer) { Holders::Jobs(peer.uid) } else { Holders::user(peer.uid) };
             if let Some(place) = self.place(&places, holders).await {
-                self.spawn(stream, caller(peer, self.users.clone(), self.node.clone()), place);
+                self.spawn(stream, caller(peer, self.users.clone(), self.node.clone()), None, place);
             }
         }
     }
@@ -424,7 +425,9 @@ impl Server {
                     let Some(place) = self.place(&places, holders).await else { continue };
                     // Small responses must not wait for a full TCP segment.
                     let _ = stream.set_nodelay(true);
-                    self.spawn(stream, std::future::ready(Caller::Anonymous { is_tls: false }), place);
+                    let local = holder
+                        .map(|holder| local_caller(holder, self.users.clone(), self.node.clone()).boxed().shared());
+                    self.spawn(stream, std::future::ready(Caller::Anonymous { is_tls: false }), local, place);
                 }
                 Err(error) => not_accepted(&error).await,
             }
@@ -446,7 +449,7 @@ impl Server {
                     let (handshake, responder) = (tls.accept(stream), self.responder.clone());
                     self.connections.spawn(async move {
                         if let Ok(Ok(stream)) = tokio::time::timeout(STRANGER_HEAD_MAX, handshake).await {
-                            responder.serve(stream, Caller::Anonymous { is_tls: true }).await;
+                            responder.serve(stream, Caller::Anonymous { is_tls: true }, None).await;
                         }
                         drop(place);
                     });
@@ -465,13 +468,18 @@ impl Server {
     }
 
     /// Serves a connection in its own task, which holds `place` until the end.
-    fn spawn<S>(&self, stream: S, caller: impl Future<Output = Caller> + Send + 'static, place: Place)
-    where
+    fn spawn<S>(
+        &self,
+        stream: S,
+        caller: impl Future<Output = Caller> + Send + 'static,
+        local: Option<LocalCaller>,
+        place: Place,
+    ) where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let responder = self.responder.clone();
         self.connections.spawn(async move {
-            responder.serve(stream, caller.await).await;
+            responder.serve(stream, caller.await, local).await;
             drop(place);
         });
     }
@@ -491,6 +499,16 @@ async fn caller(peer: Peer, users: Arc<Users>, node: NodeHandle) -> Caller {
     }
     let admitted = tokio::task::spawn_blocking(move || users.admit(peer.uid)).await;
     admitted.ok().flatten().map_or(Caller::Stranger, |name| Caller::User { name })
+}
+
+/// Like [`caller`], for a connection on loopback. `None` if the kernel does not report enough.
+async fn local_caller(holder: Holder, users: Arc<Users>, node: NodeHandle) -> Option<Caller> {
+    let process = tokio::task::spawn_blocking(move || holder.process()).await.ok()?;
+    // A hidden process with the account of the node could be a job, which must not get the rights of the owner.
+    if !holder.is_connected || (process.is_none() && holder.uid == rustix::process::getuid().as_raw()) {
+        return None;
+    }
+    Some(caller(Peer::of_process(holder.uid, process.map(|(pid, _)| pid)), users, node).await)
 }
 
 async fn not_accepted(error: &io::Error) {

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::http::request::Parts;
 use axum::http::{HeaderValue, Request};
 use axum::response::{IntoResponse as _, Response};
+use daemon::jobs::processes::Origin;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
@@ -18,6 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use crate::access::Access;
 use crate::error::ApiError;
 use crate::guard::{Caller, Guard};
+use crate::mlflow::{self, Mlflow};
 use crate::page::{assets, tools};
 use crate::routes::{Shared, router};
 use crate::{CHALLENGE_HEADER, PROOF_HEADER, VERSION_HEADER};
@@ -29,7 +32,11 @@ pub(crate) const STRANGER_HEAD_MAX: Duration = Duration::from_secs(5);
 /// Size of the buffer for unread data of a connection, in bytes. Larger request headers are refused.
 const BUFFER_MAX: usize = 64 << 10;
 
+/// The program at the other end of a connection on loopback. It is searched once, when a request first needs it.
+pub(crate) type LocalCaller = futures::future::Shared<futures::future::BoxFuture<'static, Option<Caller>>>;
+
 pub(crate) struct Responder {
+    mlflow: Arc<Mlflow>,
     guard: Guard,
     access: Access,
     router: Router,
@@ -38,17 +45,18 @@ pub(crate) struct Responder {
 
 impl Responder {
     pub(crate) fn new(guard: Guard, shared: Shared) -> Self {
-        Self { guard, access: Access::new(shared.api.node.clone()), router: router(shared.clone()), shared }
+        let mlflow = Mlflow::new(shared.api.node.clone(), shared.index.clone());
+        Self { mlflow, guard, access: Access::new(shared.api.node.clone()), router: router(shared.clone()), shared }
     }
 
     /// Returns when the client has closed the connection, or when the node shuts down.
-    pub(crate) async fn serve<S>(self: Arc<Self>, stream: S, caller: Caller)
+    pub(crate) async fn serve<S>(self: Arc<Self>, stream: S, caller: Caller, local: Option<LocalCaller>)
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let is_known = matches!(caller, Caller::Owner { .. } | Caller::User { .. } | Caller::Job(_));
         let mut closing = self.shared.closing.clone();
-        let service = service_fn(move |request| self.clone().respond(caller.clone(), request));
+        let service = service_fn(move |request| self.clone().respond(caller.clone(), local.clone(), request));
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(if is_known { HEAD_MAX } else { STRANGER_HEAD_MAX });
         http.max_buf_size(BUFFER_MAX);
@@ -65,7 +73,12 @@ impl Responder {
         }
     }
 
-    async fn respond(self: Arc<Self>, caller: Caller, request: Request<Incoming>) -> Result<Response, Infallible> {
+    async fn respond(
+        self: Arc<Self>,
+        caller: Caller,
+        local: Option<LocalCaller>,
+        request: Request<Incoming>,
+    ) -> Result<Response, Infallible> {
         let headers = request.headers();
         let is_loopback = caller == Caller::Anonymous { is_tls: false };
         if let Some(job) = self.shared.page.tools.find(headers).filter(|_| is_loopback) {
@@ -76,7 +89,13 @@ impl Responder {
         // Only browsers send `Sec-Fetch-Site`. For programs on this machine, compression would only cost time.
         let encodings = headers.get("accept-encoding").and_then(|value| value.to_str().ok()).unwrap_or_default();
         let wants_gzip = encodings.contains("gzip") && headers.contains_key("sec-fetch-site");
-        let mut response = self.call_handler(caller, request).await.into_response();
+        let mut response = if mlflow::serves(request.uri().path()) {
+            let (head, body) = request.into_parts();
+            let caller = self.mlflow_caller(caller, local, &head).await;
+            self.mlflow.clone().respond(caller, head, axum::body::Body::new(body)).await
+        } else {
+            self.call_handler(caller, request).await.into_response()
+        };
         for (name, value) in [
             (VERSION_HEADER, env!("CARGO_PKG_VERSION")),
             ("x-content-type-options", "nosniff"),
@@ -91,6 +110,30 @@ impl Responder {
             response.headers_mut().insert(PROOF_HEADER, proof);
         }
         Ok(if wants_gzip { assets::compress(response).await } else { response })
+    }
+
+    /// MLflow clients cannot use a Unix socket. On loopback, they get the same rights without a token.
+    async fn mlflow_caller(
+        &self,
+        mut caller: Caller,
+        local: Option<LocalCaller>,
+        head: &Parts,
+    ) -> Result<Caller, ApiError> {
+        let Parts { uri, headers, .. } = head;
+        if caller == (Caller::Anonymous { is_tls: false }) {
+            self.guard.check_names(false, uri, headers)?;
+            let token = headers.get("authorization").and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+            // A browser runs as its user, but acts for any web site.
+            let is_browser =
+                ["origin", "referer", "sec-fetch-site", "cookie"].iter().any(|name| headers.contains_key(*name));
+            caller = match (self.shared.api.node.origin_of_token(token.unwrap_or_default()).await, local) {
+                (Some(Origin::Job(job)), _) => Caller::Job(job),
+                (Some(_), _) => Caller::UnknownJob,
+                (None, Some(local)) if token.is_none() && !is_browser => local.await.unwrap_or(caller),
+                _ => caller,
+            };
+        }
+        Ok(self.guard.check(caller, uri, headers)?.0)
     }
 
     async fn call_handler(&self, caller: Caller, mut request: Request<Incoming>) -> Result<Response, ApiError> {

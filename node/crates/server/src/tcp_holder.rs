@@ -23,11 +23,17 @@ const QUESTION: usize = HEADER + 56;
 const UID_AT: usize = HEADER + 64;
 const INODE_AT: usize = HEADER + 68;
 
+/// Offset of the state in the response, and its value for an open connection.
+const STATE_AT: usize = HEADER + 1;
+const ESTABLISHED: u8 = 1;
+
 /// Owner of a socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Holder {
     pub(super) uid: u32,
     inode: u32,
+    /// The kernel reports root as the user of a closed socket, so `uid` proves nothing without this.
+    pub(super) is_connected: bool,
 }
 
 /// The owner of the socket that is bound to `local` and connected to `remote`. Without `remote`, it is the socket
@@ -69,7 +75,11 @@ fn question(local: SocketAddr, remote: SocketAddr) -> Vec<u8> {
 fn read(reply: &[u8]) -> Option<Holder> {
     let number = |at: usize| Some(u32::from_ne_bytes(*reply.get(at..)?.first_chunk()?));
     let kind = u16::from_ne_bytes(*reply.get(4..)?.first_chunk()?);
-    (kind == BY_FAMILY).then_some(Holder { uid: number(UID_AT)?, inode: number(INODE_AT)? })
+    (kind == BY_FAMILY).then_some(Holder {
+        uid: number(UID_AT)?,
+        inode: number(INODE_AT)?,
+        is_connected: *reply.get(STATE_AT)? == ESTABLISHED,
+    })
 }
 
 impl fmt::Display for Holder {
@@ -84,14 +94,17 @@ impl fmt::Display for Holder {
 }
 
 impl Holder {
-    fn process(&self) -> Option<(u32, String)> {
+    /// The id and the name of a process that has the socket. Blocks.
+    pub(super) fn process(&self) -> Option<(u32, String)> {
         let wanted = format!("socket:[{}]", self.inode);
         let has_socket = |pid: &u32| {
             let open = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
             open.filter_map(|file| fs::read_link(file.path()).ok()).any(|file| file.as_os_str() == wanted.as_str())
         };
         let processes = fs::read_dir("/proc").ok()?.flatten();
-        let pid = processes.filter_map(|process| process.file_name().to_str()?.parse().ok()).find(has_socket)?;
+        let pids: Vec<u32> = processes.filter_map(|process| process.file_name().to_str()?.parse().ok()).collect();
+        // Clients are usually among the newest processes.
+        let pid = pids.into_iter().rfind(has_socket)?;
         let name = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
         Some((pid, name.trim().chars().filter(|c| !c.is_control()).collect()))
     }

@@ -81,9 +81,17 @@ pub(crate) async fn put(
     Path(id): Path<String>,
     body: Body,
 ) -> ApiResult<BlobResponse> {
-    let id = content_id(&id)?;
-    let blobs = api.node.blobs().clone();
-    let home = api.node.home().clone();
+    let (content, size_bytes) = receive(&api.node, body, Some(content_id(&id)?)).await?;
+    Ok(Json(BlobResponse { content: content.to_string(), size_bytes }))
+}
+
+/// Stores the body of a request as a blob, and returns its hash and size.
+pub(crate) async fn receive(
+    node: &NodeHandle,
+    body: Body,
+    wanted: Option<ContentId>,
+) -> Result<(ContentId, u64), ApiError> {
+    let (blobs, home) = (node.blobs().clone(), node.home().clone());
     let mut stream = body.into_data_stream();
     let mut held = Vec::new();
     let mut spilled: Option<tempfile::NamedTempFile> = None;
@@ -94,6 +102,7 @@ pub(crate) async fn put(
             held.extend_from_slice(&chunk);
             continue;
         }
+        check_room(home.dir(), chunk.len() as u64)?;
         // This write blocks only briefly: the data goes to the page cache and rarely to the disk.
         let file = match &mut spilled {
             Some(file) => file,
@@ -105,19 +114,18 @@ pub(crate) async fn put(
         };
         file.write_all(&chunk).map_err(|source| upload_error(&home, source))?;
     }
-    let stored = blocking(move || match spilled {
+    blocking(move || match spilled {
         None => {
-            check_content(id, ContentId::of(&held))?;
+            check_content(wanted, ContentId::of(&held))?;
             Ok::<_, ApiError>((blobs.put_bytes(&held)?, held.len() as u64))
         }
         Some(file) => {
             let (found, size) = blobs.put_file(file.path())?;
-            check_content(id, found)?;
+            check_content(wanted, found)?;
             Ok((found, size))
         }
-    });
-    let (content, size_bytes) = stored.await?;
-    Ok(Json(BlobResponse { content: content.to_string(), size_bytes }))
+    })
+    .await
 }
 
 fn new_file(home: &Home) -> Result<tempfile::NamedTempFile, ApiError> {
@@ -129,10 +137,8 @@ fn upload_error(home: &Home, source: std::io::Error) -> ApiError {
     BlobError::Io { verb: "write to", path: home.run(), source }.into()
 }
 
-fn check_content(wanted: ContentId, found: ContentId) -> Result<(), ApiError> {
-    if wanted == found {
-        return Ok(());
-    }
+fn check_content(wanted: Option<ContentId>, found: ContentId) -> Result<(), ApiError> {
+    let Some(wanted) = wanted.filter(|&wanted| wanted != found) else { return Ok(()) };
     let message = format!("the received data has the hash {}, not {}", found.short(), wanted.short());
     Err(ErrorBody::bad_input(message, "the file changed while it was sent; submit again").into())
 }

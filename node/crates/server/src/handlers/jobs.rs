@@ -26,7 +26,8 @@ use api::job::{ArchiveInfo, JobDetails, JobLine, JobPage, JobQuery, JobStatus, M
 use api::record::RecordInfo;
 use api::submit::check_label;
 use daemon::archive::Archived;
-use daemon::jobs::reported;
+use daemon::jobs::receive::Addition;
+use daemon::jobs::{client_runs, reported};
 use daemon::{NodeError, NodeHandle, NodeNews, ViewSnapshot, unix_ms};
 use store::{GroupFilter, Parts};
 
@@ -466,6 +467,10 @@ pub(crate) async fn stop(State(Shared { api, .. }): State<Shared>, Path(id): Pat
         let line = describe::job_line(id, &group, job.as_ref(), 0, &Names::default()).unwrap_or_default();
         let message = format!("job {id} has already ended: {}", line.state.as_str());
         return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("see fnode job show {id}")).into());
+    }
+    if job.as_ref().is_some_and(client_runs::is_client_run) {
+        api.node.add_to_job(id, Addition::End(proto::job::Ending::Stopped, unix_ms())).await?;
+        return Ok(done("stop", To::Job(id), format!("run {id} is marked as stopped; its program may still run")));
     }
     api.node.write(Event::StopRequested { job: id }).await?;
     Ok(done("stop", To::Job(id), format!("job {id} will be stopped")))

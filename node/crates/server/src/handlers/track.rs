@@ -150,7 +150,7 @@ fn note_of<'a>(summary: &'a Summary, path: &str) -> Option<&'a ArtifactNote> {
 }
 
 /// Media type of a file, derived from its name. Only types that web pages can show are known.
-pub(super) fn media_type(path: &str) -> &'static str {
+pub(crate) fn media_type(path: &str) -> &'static str {
     let extension = path.rsplit('.').next().unwrap_or_default().to_ascii_lowercase();
     match extension.as_str() {
         "png" => "image/png",

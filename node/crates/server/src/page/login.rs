@@ -67,7 +67,7 @@ pub(crate) async fn log_in(
     let (cookie, key) = blocking(move || page.sessions.log_in(&request.code)).await?;
     let secure = if caller == (Caller::Anonymous { is_tls: true }) { "; Secure" } else { "" };
     let seconds = SESSION_LIFETIME.as_secs();
-    let cookie = format!("{name}={cookie}; Path=/api/fnode; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
+    let cookie = format!("{name}={cookie}; Path=/api; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
     Ok(([(SET_COOKIE, cookie)], Json(LoginResponse { key })))
 }
 

@@ -170,9 +170,10 @@ impl Table {
         let note = marks.find_map(|marks| marks.note.as_ref()).map_or("", |(_, note)| note);
         let nothing = Summary::default();
         let summary = job.and_then(describe::summary).unwrap_or(&nothing);
-        let row = Row::new(id, &line, note, &submitted.spec.params_json, summary, &mut self.keys);
+        let mut row = Row::new(id, &line, note, &submitted.spec.params_json, summary, &mut self.keys);
         if row.state == JobStatus::Running {
             self.running.insert(id);
+            row.run.latest = job.cloned().map(Box::new);
         }
         self.bytes += row.size();
         self.rows.insert(id, Box::new(row));

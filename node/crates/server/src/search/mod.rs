@@ -8,14 +8,17 @@ mod query;
 mod row;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use api::search::{SearchRequest, SearchResponse};
 use axum::Json;
 use axum::extract::State;
+use daemon::NodeHandle;
 use proto::JobId;
 
 use crate::error::{ApiError, ValidJson};
 use crate::handlers::ApiResult;
+use crate::mlflow::{EXPERIMENT_TAG, Run};
 use crate::routes::Shared;
 pub(crate) use index::JobIndex;
 
@@ -24,6 +27,23 @@ pub(crate) async fn search(
     ValidJson(request): ValidJson<SearchRequest>,
 ) -> ApiResult<SearchResponse> {
     shared.index.read(move |table| query::run(table, &request)).await.map(Json)
+}
+
+/// The MLflow runs of some projects, the newest first.
+pub(crate) async fn runs(
+    index: &JobIndex,
+    node: NodeHandle,
+    projects: BTreeSet<String>,
+) -> Result<Vec<Arc<Run>>, ApiError> {
+    let read = move |table: &index::Table| {
+        let experiment = table.keys.column(&format!("tag:{EXPERIMENT_TAG}"))?;
+        let rows = table.rows.values().rev().filter(|row| match row.get(experiment) {
+            Some(row::Cell::Text(project)) => projects.contains(&*project),
+            _ => projects.contains(&*row.project),
+        });
+        Ok(rows.filter_map(|row| row.run.get(&node, row.id).transpose()).collect::<Result<_, _>>()?)
+    };
+    index.read(read).await
 }
 
 /// The ids of all jobs that match a filter.

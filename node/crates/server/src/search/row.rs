@@ -10,6 +10,8 @@ use proto::JobId;
 use proto::track::{SYSTEM_PREFIX, Scalar, Summary};
 use serde_json::Value;
 
+use crate::mlflow::CachedRun;
+
 /// Maximum number of characters of a text in the index. The job itself has the whole text.
 const TEXT_MAX: usize = 300;
 
@@ -89,6 +91,7 @@ pub(super) struct Row {
     duration_ms: Option<u64>,
     /// Sorted by key.
     pub(super) logged: Box<[(Key, Logged)]>,
+    pub(super) run: CachedRun,
 }
 
 impl Keys {
@@ -204,6 +207,7 @@ impl Row {
             ended_unix_ms: line.ended_unix_ms,
             duration_ms: line.duration_ms(daemon::unix_ms()),
             logged: logged.into(),
+            run: CachedRun::default(),
         }
     }
 

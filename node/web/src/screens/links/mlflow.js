@@ -11,7 +11,7 @@ async function resolve([experiment, kind, run], signal) {
   if (experiment === '0') return projectHref('default');
   const options = { prefix: '/api/2.0/mlflow', signal };
   const response = await request('GET', path`/experiments/get?experiment_id=${experiment}`, options);
-  return projectHref((await response.json()).experiment.name);
+  return projectHref((await response.json()).experiment.project);
 }
 
 export default function MlflowLink({ parts }) {

@@ -1,0 +1,147 @@
+//! One request: its fields, the rights of its caller, and access to documents.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, Bytes};
+use axum::extract::Query;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, Uri};
+use daemon::{NodeError, NodeHandle};
+use proto::event::Event;
+use proto::{DOCUMENT_MAX, DocumentKey};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use super::Mlflow;
+use super::error::{Code, Error, Result, invalid};
+use super::fields::Fields;
+use crate::guard::Caller;
+
+/// Clients split batches at 1 MB, but indent them and escape their characters.
+const BODY_MAX: usize = 4 << 20;
+const BODY_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(super) struct Call {
+    pub(super) mlflow: Arc<Mlflow>,
+    pub(super) caller: Caller,
+    pub(super) body: Bytes,
+    fields: Value,
+}
+
+impl Call {
+    pub(super) fn new(mlflow: Arc<Mlflow>, caller: Caller, uri: &Uri) -> Result<Self> {
+        let mut fields = json!({});
+        for (name, value) in query(uri)? {
+            // A list repeats its name.
+            match &mut fields[name] {
+                Value::Array(values) => values.push(value.into()),
+                slot @ Value::Null => *slot = value.into(),
+                slot => *slot = json!([slot, value]),
+            }
+        }
+        Ok(Self { mlflow, caller, body: Bytes::new(), fields })
+    }
+
+    pub(super) async fn read_body(&mut self, headers: &HeaderMap, body: Body) -> Result<()> {
+        let Ok(Ok(body)) = tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, BODY_MAX)).await else {
+            return Err(invalid(format!("the request is incomplete or larger than {BODY_MAX} bytes")));
+        };
+        if body.is_empty() {
+            return Ok(());
+        }
+        // A form on a web site cannot send this type.
+        if !headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/json")) {
+            return Err(invalid("the Content-Type must be application/json"));
+        }
+        self.fields =
+            serde_json::from_slice(&body).map_err(|error| invalid(format!("the request is not JSON: {error}")))?;
+        self.body = body;
+        Ok(())
+    }
+
+    pub(super) fn fields(&self) -> Fields<'_> {
+        Fields(&self.fields)
+    }
+
+    pub(super) fn node(&self) -> &NodeHandle {
+        &self.mlflow.node
+    }
+
+    /// The user to whom new objects belong.
+    pub(super) async fn user(&self) -> Result<String> {
+        Ok(crate::handlers::submit::user(&self.caller, "").await?)
+    }
+
+    /// Fails unless the caller may change an object of `user`. An object without a user belongs to the node's owner.
+    pub(super) fn check_right(&self, user: &str, what: &str) -> Result<()> {
+        match &self.caller {
+            Caller::Owner { .. } | Caller::Loopback => Ok(()),
+            Caller::User { name } if name == user => Ok(()),
+            Caller::Job(job) if job.user == user => Ok(()),
+            _ if user.is_empty() => {
+                Err(Error(Code::Forbidden, format!("only the owner of this node may change this {what}")))
+            }
+            _ => Err(Error(
+                Code::Forbidden,
+                format!("this {what} belongs to {user}; ask that user, or the owner of this node"),
+            )),
+        }
+    }
+
+    pub(super) async fn lock(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        self.mlflow.editing.lock().await
+    }
+
+    /// Runs `work` on a thread where it may read many documents.
+    pub(super) async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&NodeHandle) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let node = self.node().clone();
+        tokio::task::spawn_blocking(move || work(&node)).await.map_err(|_| NodeError::Closing)?
+    }
+}
+
+fn query(uri: &Uri) -> Result<Vec<(String, String)>> {
+    Query::try_from_uri(uri).map(|Query(pairs)| pairs).map_err(|rejection| invalid(rejection.body_text()))
+}
+
+/// Decodes the percent signs in a part of a path.
+pub(super) fn decode_path(text: &str) -> Result<String> {
+    let uri = format!("/?path={}", text.replace('+', "%2B").replace('&', "%26").replace('"', "%22"));
+    let mut pairs = query(&uri.parse().map_err(|_| invalid("the path is not valid"))?)?;
+    Ok(pairs.pop().unwrap_or_default().1)
+}
+
+/// An id that all nodes derive from the same text.
+pub(super) fn id_of(text: &str) -> String {
+    blake3::hash(text.as_bytes()).to_hex()[..16].to_owned()
+}
+
+pub(super) fn read<T: DeserializeOwned>(
+    node: &NodeHandle,
+    collection: &str,
+    name: &str,
+) -> Result<Option<T>, NodeError> {
+    Ok(node.document(collection, name)?.and_then(|text| serde_json::from_str(&text).ok()))
+}
+
+pub(super) fn read_all<T: DeserializeOwned>(node: &NodeHandle, collection: &str) -> Result<Vec<T>> {
+    Ok(node.documents(collection)?.into_iter().filter_map(|(_, text)| serde_json::from_str(&text).ok()).collect())
+}
+
+/// The event that writes a document.
+pub(super) fn written(collection: &str, name: &str, value: &impl Serialize) -> Result<Event> {
+    let text = serde_json::to_string(value).unwrap_or_default();
+    if text.len() > DOCUMENT_MAX {
+        return Err(invalid(format!("the tags and other details of one object have at most {DOCUMENT_MAX} bytes")));
+    }
+    Ok(Event::DocumentWritten { document: Box::new(DocumentKey::new(collection, name)), body: Some(text) })
+}
+
+/// Fails if there is no room for another object.
+pub(super) fn check_count(count: usize, max: usize, what: &str) -> Result<()> {
+    if count < max { Ok(()) } else { Err(invalid(format!("the limit of {max} {what} is reached"))) }
+}

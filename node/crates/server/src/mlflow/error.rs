@@ -1,0 +1,90 @@
+//! Results of handlers, and errors in MLflow's format. Clients repeat a request for minutes after the statuses 500 and
+//! 503, so these are only for problems that can go away.
+
+use api::error::ErrorCode;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use daemon::NodeError;
+use serde_json::json;
+
+use crate::error::ApiError;
+
+/// Messages quote parts of the request, which can be long.
+const MESSAGE_MAX: usize = 1_000;
+
+pub(super) type Result<T, E = Error> = std::result::Result<T, E>;
+/// The JSON text of a response.
+pub(super) type Reply = Result<String>;
+
+#[derive(Debug)]
+pub(super) struct Error(pub(super) Code, pub(super) String);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Code {
+    Invalid,
+    Exists,
+    Unauthenticated,
+    Forbidden,
+    NotFound,
+    NoEndpoint,
+    Unavailable,
+    Internal,
+}
+
+pub(super) fn invalid(message: impl Into<String>) -> Error {
+    Error(Code::Invalid, message.into())
+}
+
+pub(super) fn not_found(message: String) -> Error {
+    Error(Code::NotFound, message)
+}
+
+/// The response of a handler that has nothing to return.
+pub(super) fn empty() -> Reply {
+    Ok("{}".to_owned())
+}
+
+impl Error {
+    pub(super) fn no_endpoint(method: &str, path: &str) -> Self {
+        Self(Code::NoEndpoint, format!("fnode does not support {method} {path}; see docs/mlflow.md"))
+    }
+}
+
+impl From<ApiError> for Error {
+    fn from(ApiError(body): ApiError) -> Self {
+        let (code, hint) = match body.code {
+            ErrorCode::Unauthorized => {
+                (Code::Unauthenticated, "set MLFLOW_TRACKING_TOKEN to a token from: fnode page --token")
+            }
+            ErrorCode::Forbidden => (Code::Forbidden, &*body.hint),
+            ErrorCode::NotFound => (Code::NotFound, &*body.hint),
+            ErrorCode::BadInput | ErrorCode::TooLarge | ErrorCode::Conflict => (Code::Invalid, &*body.hint),
+            ErrorCode::Internal => (Code::Internal, &*body.hint),
+            _ => (Code::Unavailable, &*body.hint),
+        };
+        Self(code, if hint.is_empty() { body.message } else { format!("{}; {hint}", body.message) })
+    }
+}
+
+impl From<NodeError> for Error {
+    fn from(error: NodeError) -> Self {
+        ApiError::from(error).into()
+    }
+}
+
+impl IntoResponse for Error {
+    fn into_response(self) -> Response {
+        let (status, code) = match self.0 {
+            Code::Invalid => (StatusCode::BAD_REQUEST, "INVALID_PARAMETER_VALUE"),
+            Code::Exists => (StatusCode::BAD_REQUEST, "RESOURCE_ALREADY_EXISTS"),
+            Code::Unauthenticated => (StatusCode::UNAUTHORIZED, "UNAUTHENTICATED"),
+            Code::Forbidden => (StatusCode::FORBIDDEN, "PERMISSION_DENIED"),
+            Code::NotFound => (StatusCode::NOT_FOUND, "RESOURCE_DOES_NOT_EXIST"),
+            Code::NoEndpoint => (StatusCode::NOT_FOUND, "ENDPOINT_NOT_FOUND"),
+            Code::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "TEMPORARILY_UNAVAILABLE"),
+            Code::Internal => (StatusCode::INTERNAL_SERVER_ERROR, "INTERNAL_ERROR"),
+        };
+        let message = &self.1[..self.1.floor_char_boundary(MESSAGE_MAX)];
+        (status, axum::Json(json!({"error_code": code, "message": message}))).into_response()
+    }
+}

@@ -1,0 +1,219 @@
+//! Experiments. Every project is one. A document exists only if a client has created or changed the experiment.
+
+use std::collections::BTreeMap;
+
+use daemon::{NodeError, NodeHandle, unix_ms};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::call::{Call, check_count, id_of, read, read_all, written};
+use super::error::{Code, Error, Reply, Result, empty, invalid, not_found};
+use super::fields::{Fields, Pairs, pairs_json};
+use super::filter::{Cell, Field, Schema};
+use super::search::{Search, Searchable, wants_deleted};
+
+const COLLECTION: &str = "mlflow-experiment";
+pub(super) const DEFAULT_ID: &str = "0";
+const DEFAULT_PROJECT: &str = "default";
+const NAME_MAX: usize = 500;
+/// Leaves room for a number at the end of the project's name.
+const PROJECT_MAX: usize = api::submit::NAME_MAX - 8;
+const COUNT_MAX: usize = 10_000;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Experiment {
+    pub(super) id: String,
+    /// Unlike the name, this never changes.
+    pub(super) project: String,
+    name: String,
+    /// Empty if the project existed first.
+    user: String,
+    /// Where clients store artifacts. Empty for the cluster.
+    pub(super) location: String,
+    tags: Pairs,
+    pub(super) is_deleted: bool,
+    created_unix_ms: u64,
+    updated_unix_ms: u64,
+}
+
+impl Experiment {
+    fn new(project: &str) -> Self {
+        let name = if project == DEFAULT_PROJECT { "Default" } else { project };
+        Self { id: id_of_project(project), project: project.to_owned(), name: name.to_owned(), ..Self::default() }
+    }
+
+    pub(super) fn of_project(node: &NodeHandle, project: &str) -> Result<Self, NodeError> {
+        Ok(read(node, COLLECTION, &id_of_project(project))?.unwrap_or_else(|| Self::new(project)))
+    }
+
+    pub(super) fn check_active(&self) -> Result<()> {
+        match self.is_deleted {
+            true => Err(invalid(format!("The experiment {} must be in the 'active' state; restore it first", self.id))),
+            false => Ok(()),
+        }
+    }
+
+    fn has_name(&self, name: &str) -> bool {
+        self.name == name || (self.id == DEFAULT_ID && name == DEFAULT_PROJECT)
+    }
+
+    /// Clients ignore `project`. It is for the web page.
+    fn to_json(&self) -> Value {
+        let location =
+            if self.location.is_empty() { &format!("mlflow-artifacts:/{}", self.id) } else { &self.location };
+        json!({
+            "experiment_id": self.id, "name": self.name, "project": self.project, "artifact_location": location,
+            "lifecycle_stage": if self.is_deleted { "deleted" } else { "active" }, "tags": pairs_json(&self.tags),
+            "creation_time": self.created_unix_ms, "last_update_time": self.updated_unix_ms,
+        })
+    }
+}
+
+impl Searchable for Experiment {
+    const SCHEMA: Schema =
+        Schema { texts: &["name", "experiment_id"], numbers: &["creation_time", "last_update_time"], has_data: false };
+    const ORDER: &[&str] = &["creation_time DESC", "experiment_id"];
+    const PAGE: (u64, u64) = (1_000, 50_000);
+
+    fn get(&self, field: &Field) -> Option<Cell<'_>> {
+        match field {
+            Field::Text("name") => Some(Cell::text(&self.name)),
+            Field::Text("experiment_id") => Some(Cell::text(&self.id)),
+            Field::Number("creation_time") => Some(Cell::Number(self.created_unix_ms as f64)),
+            Field::Number("last_update_time") => Some(Cell::Number(self.updated_unix_ms as f64)),
+            Field::Tag(key) => self.tags.get(key).map(Cell::text),
+            _ => None,
+        }
+    }
+}
+
+pub(super) fn id_of_project(project: &str) -> String {
+    if project == DEFAULT_PROJECT { DEFAULT_ID.to_owned() } else { id_of(project) }
+}
+
+/// All experiments by their id. Blocks.
+pub(super) fn all(node: &NodeHandle) -> Result<BTreeMap<String, Experiment>> {
+    let projects = node.projects()?.into_iter().map(|project| Experiment::new(&project.name));
+    let all = projects.chain([Experiment::new(DEFAULT_PROJECT)]).chain(read_all(node, COLLECTION)?);
+    Ok(all.map(|experiment| (experiment.id.clone(), experiment)).collect())
+}
+
+pub(super) async fn find(call: &Call, id: &str) -> Result<Experiment> {
+    match read(call.node(), COLLECTION, id)? {
+        Some(experiment) => Ok(experiment),
+        None => {
+            call.blocking(all).await?.remove(id).ok_or_else(|| not_found(format!("No Experiment with id={id} exists")))
+        }
+    }
+}
+
+fn check_unused(all: &BTreeMap<String, Experiment>, name: &str, own_id: &str) -> Result<()> {
+    match all.values().any(|other| other.has_name(name) && other.id != own_id) {
+        true => Err(Error(Code::Exists, format!("Experiment '{name}' already exists"))),
+        false => Ok(()),
+    }
+}
+
+pub(super) async fn create(call: &Call) -> Reply {
+    let fields = call.fields();
+    let (name, location) = (fields.name("name", NAME_MAX)?, fields.text("artifact_location")?);
+    let _editing = call.lock().await;
+    let all = call.blocking(all).await?;
+    check_unused(&all, name, "")?;
+    check_count(all.len(), COUNT_MAX, "experiments")?;
+    let base = name[..name.floor_char_boundary(PROJECT_MAX)].trim_matches('/').replace('/', "-");
+    let mut projects =
+        std::iter::once(base.clone()).chain((2..=COUNT_MAX + 2).map(|number| format!("{base}-{number}")));
+    let is_free =
+        |project: &String| api::submit::check_project(project).is_ok() && !all.contains_key(&id_of_project(project));
+    let project = projects.find(is_free).ok_or_else(|| fields.wrong("name"))?;
+    let (user, now) = (call.user().await?, unix_ms());
+    let experiment = Experiment {
+        name: name.to_owned(),
+        user,
+        // Within the cluster, files always belong to their job.
+        location: if location.starts_with("mlflow-artifacts:") { "" } else { location }.to_owned(),
+        tags: fields.pairs("tags", Fields::tag)?,
+        created_unix_ms: now,
+        updated_unix_ms: now,
+        ..Experiment::new(&project)
+    };
+    call.node().write(written(COLLECTION, &experiment.id, &experiment)?).await?;
+    Ok(json!({"experiment_id": experiment.id}).to_string())
+}
+
+pub(super) async fn get(call: &Call) -> Reply {
+    let experiment = find(call, call.fields().required("experiment_id")?).await?;
+    Ok(json!({"experiment": experiment.to_json()}).to_string())
+}
+
+pub(super) async fn get_by_name(call: &Call) -> Reply {
+    let name = call.fields().required("experiment_name")?;
+    // A project that was first used later can have the name of a renamed experiment.
+    let found =
+        call.blocking(all).await?.into_values().filter(|it| it.has_name(name)).max_by_key(|it| it.updated_unix_ms);
+    let experiment = found.ok_or_else(|| not_found(format!("Could not find experiment with name '{name}'")))?;
+    Ok(json!({"experiment": experiment.to_json()}).to_string())
+}
+
+pub(super) async fn search(call: &Call) -> Reply {
+    let (search, deleted) = (Search::new::<Experiment>(call.fields())?, wants_deleted(call.fields(), "view_type")?);
+    let reply = move |node: &NodeHandle| {
+        let all = all(node)?;
+        let shown = all.values().filter(|it| deleted.is_none_or(|deleted| deleted == it.is_deleted));
+        search.reply("experiments", shown, |it| Ok(it.to_json().to_string()))
+    };
+    call.blocking(reply).await
+}
+
+async fn edit(call: &Call, change: impl FnOnce(&mut Experiment) -> Result<()>) -> Reply {
+    let _editing = call.lock().await;
+    let mut experiment = find(call, call.fields().required("experiment_id")?).await?;
+    change(&mut experiment)?;
+    experiment.updated_unix_ms = unix_ms();
+    call.node().write(written(COLLECTION, &experiment.id, &experiment)?).await?;
+    empty()
+}
+
+pub(super) async fn rename(call: &Call) -> Reply {
+    edit(call, |experiment| {
+        call.check_right(&experiment.user, "experiment")?;
+        experiment.check_active()?;
+        experiment.name = call.fields().name("new_name", NAME_MAX)?.to_owned();
+        check_unused(&all(call.node())?, &experiment.name, &experiment.id)
+    })
+    .await
+}
+
+pub(super) async fn set_deleted(call: &Call, is_deleted: bool) -> Reply {
+    edit(call, |experiment| {
+        if experiment.id == DEFAULT_ID {
+            return Err(invalid("Cannot delete the default experiment"));
+        }
+        experiment.is_deleted = is_deleted;
+        call.check_right(&experiment.user, "experiment")
+    })
+    .await
+}
+
+/// All users may add tags, because colleagues run the same script. Only the creator may replace them.
+pub(super) async fn set_tag(call: &Call) -> Reply {
+    let (key, value) = call.fields().tag()?;
+    edit(call, |experiment| {
+        if experiment.tags.insert(key, value.clone()).is_some_and(|old| old != value) && !experiment.user.is_empty() {
+            call.check_right(&experiment.user, "experiment")?;
+        }
+        experiment.check_active()
+    })
+    .await
+}
+
+pub(super) async fn delete_tag(call: &Call) -> Reply {
+    let key = call.fields().required("key")?;
+    edit(call, |experiment| {
+        call.check_right(&experiment.user, "experiment")?;
+        experiment.tags.remove(key).map(drop).ok_or_else(|| not_found(format!("No tag with name: {key}")))
+    })
+    .await
+}

@@ -1,0 +1,375 @@
+//! Logged models of MLflow 3. Each is a document, and its files are artifacts of a job. A model has only the latest
+//! point of each of its metrics; the run has all of them.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use daemon::jobs::receive::Addition;
+use daemon::{NodeHandle, unix_ms};
+use metrics::Point;
+use proto::job::Ending;
+use proto::track::Float;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::call::{Call, decode_path, read, read_all, written};
+use super::error::{Reply, Result, invalid, not_found};
+use super::fields::{Fields, Pairs, pairs_json};
+use super::filter::{Cell, Clause, Field, Schema};
+use super::run::{NAME_TAG, metric_json, run_id};
+use super::search::{Search, Searchable};
+use super::{Mlflow, runs};
+
+/// The experiment of each model. The models themselves are in a collection for each experiment.
+const EXPERIMENTS: &str = "mlflow-model";
+const STATUS_PREFIX: &str = "LOGGED_MODEL_";
+const NAME_MAX: usize = 500;
+const METRICS_MAX: usize = 200;
+/// New points of models are written after this time, at the end of a run, or when too many models have some.
+const METRICS_DELAY: Duration = Duration::from_secs(60);
+const PENDING_MAX: usize = 100;
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct LoggedModel {
+    id: String,
+    experiment: String,
+    name: String,
+    user: String,
+    kind: String,
+    status: String,
+    pub(super) source_run: String,
+    /// The run that has the files.
+    pub(super) files_run: String,
+    pub(super) artifact_uri: String,
+    tags: Pairs,
+    params: Pairs,
+    metrics: Vec<ModelMetric>,
+    is_deleted: bool,
+    created_unix_ms: u64,
+    updated_unix_ms: u64,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct ModelMetric {
+    key: String,
+    /// The name and the digest. Both may be empty.
+    dataset: (String, String),
+    run: String,
+    /// The step, the time and the value.
+    point: (i64, u64, Float),
+}
+
+/// Points that are not in the documents of their models yet.
+#[derive(Default)]
+pub(super) struct PendingMetrics(Mutex<BTreeMap<String, Vec<ModelMetric>>>);
+
+impl PendingMetrics {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Vec<ModelMetric>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn add_to(&self, model: &mut LoggedModel) {
+        self.lock().get(&model.id).into_iter().flatten().for_each(|metric| metric.clone().add_to(&mut model.metrics));
+    }
+}
+
+impl ModelMetric {
+    pub(super) fn new(fields: Fields<'_>, run: String, point: Point) -> Result<Self> {
+        let text = |name| fields.text(name).map(|text| text.chars().take(NAME_MAX).collect());
+        let dataset = (text("dataset_name")?, text("dataset_digest")?);
+        Ok(Self { key: text("key")?, dataset, run, point: (point.step, point.at_unix_ms, point.value.into()) })
+    }
+
+    fn add_to(self, metrics: &mut Vec<Self>) {
+        match metrics
+            .iter()
+            .position(|known| (&known.key, &known.dataset, &known.run) == (&self.key, &self.dataset, &self.run))
+        {
+            Some(at) => metrics[at].point = metrics[at].point.max(self.point),
+            None if metrics.len() < METRICS_MAX => metrics.push(self),
+            None => {}
+        }
+    }
+
+    /// An empty name or digest stands for any.
+    fn is_of(&self, (name, digest): &(String, String)) -> bool {
+        (name.is_empty() || *name == self.dataset.0) && (digest.is_empty() || *digest == self.dataset.1)
+    }
+}
+
+fn collection(experiment: &str) -> String {
+    format!("{EXPERIMENTS}/{experiment}")
+}
+
+impl LoggedModel {
+    fn written(&self) -> Result<proto::event::Event> {
+        written(&collection(&self.experiment), &self.id, self)
+    }
+
+    pub(super) fn data_json(&self) -> Value {
+        let metrics = self.metrics.iter().map(|ModelMetric { key, dataset, run, point }| {
+            let mut json = metric_json(key, point.2.get(), point.0, point.1);
+            let texts =
+                [("model_id", &self.id), ("run_id", run), ("dataset_name", &dataset.0), ("dataset_digest", &dataset.1)];
+            texts.into_iter().filter(|(_, text)| !text.is_empty()).for_each(|(name, text)| json[name] = json!(text));
+            json
+        });
+        json!({"params": pairs_json(&self.params), "metrics": metrics.collect::<Value>()})
+    }
+
+    fn to_json(&self) -> Value {
+        let info = json!({
+            "model_id": self.id, "experiment_id": self.experiment, "name": self.name, "model_type": self.kind,
+            "status": format!("{STATUS_PREFIX}{}", self.status), "source_run_id": self.source_run,
+            "artifact_uri": self.artifact_uri, "tags": pairs_json(&self.tags),
+            "creation_timestamp_ms": self.created_unix_ms, "last_updated_timestamp_ms": self.updated_unix_ms,
+        });
+        json!({"info": info, "data": self.data_json()})
+    }
+
+    fn reply(&self) -> Reply {
+        Ok(json!({"model": self.to_json()}).to_string())
+    }
+}
+
+/// Also finds deleted models, because registered versions may still need their files.
+pub(super) fn stored(node: &NodeHandle, id: &str) -> Result<LoggedModel> {
+    let experiment: String = read(node, EXPERIMENTS, id)?.unwrap_or_default();
+    read(node, &collection(&experiment), id)?.ok_or_else(|| not_found(format!("Logged model with ID '{id}' not found")))
+}
+
+pub(super) fn find(call: &Call, id: &str) -> Result<LoggedModel> {
+    let mut model = stored(call.node(), id)?;
+    if model.is_deleted && !call.fields().flag("allow_deleted") {
+        return Err(not_found(format!("Logged model with ID '{id}' not found; it was deleted")));
+    }
+    call.mlflow.model_metrics.add_to(&mut model);
+    Ok(model)
+}
+
+pub(super) async fn create(call: &Call) -> Reply {
+    let (fields, experiment, now) = (call.fields(), runs::chosen_experiment(call).await?, unix_ms());
+    let id = format!("m-{:032x}", rand::random::<u128>());
+    let location = match experiment.location.trim_end_matches('/') {
+        "" => format!("mlflow-artifacts:/{}", experiment.id),
+        location => location.to_owned(),
+    };
+    let mut model = LoggedModel {
+        name: if fields.text("name")?.is_empty() { &id[..10] } else { fields.name("name", NAME_MAX)? }.to_owned(),
+        artifact_uri: format!("{location}/models/{id}/artifacts"),
+        id,
+        experiment: experiment.id.clone(),
+        user: call.user().await?,
+        kind: fields.text("model_type")?.to_owned(),
+        status: "PENDING".to_owned(),
+        source_run: fields.text("source_run_id")?.to_owned(),
+        tags: fields.pairs("tags", Fields::tag)?,
+        params: fields.pairs("params", Fields::param)?,
+        created_unix_ms: now,
+        updated_unix_ms: now,
+        ..LoggedModel::default()
+    };
+    model.files_run = match runs::find(call, &model.source_run).and_then(|run| runs::check_writable(call, &run)) {
+        Ok(()) => model.source_run.clone(),
+        Err(_) => {
+            let tags = Pairs::from([(NAME_TAG.to_owned(), format!("model {}", model.name))]);
+            let job = runs::create_client_run(call, &experiment, tags, true).await?;
+            call.node().add_to_job(job, Addition::End(Ending::Exited { code: 0 }, unix_ms())).await?;
+            run_id(job)
+        }
+    };
+    call.node().write_all(vec![written(EXPERIMENTS, &model.id, &model.experiment)?, model.written()?]).await?;
+    model.reply()
+}
+
+pub(super) async fn get(call: &Call, id: &str) -> Reply {
+    let _editing = call.lock().await;
+    find(call, id)?.reply()
+}
+
+async fn edit(call: &Call, id: &str, change: impl FnOnce(&mut LoggedModel) -> Result<()>) -> Reply {
+    let _editing = call.lock().await;
+    let mut model = find(call, id)?;
+    call.check_right(&model.user, "model")?;
+    change(&mut model)?;
+    model.updated_unix_ms = unix_ms();
+    call.node().write(model.written()?).await?;
+    model.reply()
+}
+
+pub(super) async fn finalize(call: &Call, id: &str) -> Reply {
+    let Some(status @ ("PENDING" | "READY" | "UPLOAD_FAILED")) =
+        call.fields().required("status")?.strip_prefix(STATUS_PREFIX)
+    else {
+        return Err(call.fields().wrong("status"));
+    };
+    // Other nodes must find the files as soon as the model is ready.
+    let run = runs::find(call, &find(call, id)?.files_run)?;
+    call.check_right(&run.spec.user, "model")?;
+    call.node().add_to_job(run.id, Addition::Publish).await?;
+    edit(call, id, |model| {
+        status.clone_into(&mut model.status);
+        Ok(())
+    })
+    .await
+}
+
+pub(super) async fn delete(call: &Call, id: &str) -> Reply {
+    edit(call, id, |model| {
+        model.is_deleted = true;
+        Ok(())
+    })
+    .await
+}
+
+pub(super) async fn set_params(call: &Call, id: &str) -> Reply {
+    edit(call, id, |model| call.fields().pairs("params", Fields::param).map(|params| model.params.extend(params))).await
+}
+
+pub(super) async fn set_tags(call: &Call, id: &str) -> Reply {
+    edit(call, id, |model| call.fields().pairs("tags", Fields::tag).map(|tags| model.tags.extend(tags))).await
+}
+
+pub(super) async fn delete_tag(call: &Call, id: &str, key: &str) -> Reply {
+    let key = decode_path(key)?;
+    edit(call, id, |model| {
+        model.tags.remove(&key).map(drop).ok_or_else(|| not_found(format!("No tag with key {key:?}")))
+    })
+    .await
+}
+
+/// Lists a registered version in a tag of the model, where clients look for it.
+pub(super) async fn add_version(call: &Call, id: &str, name: &str, number: u64) -> Reply {
+    edit(call, id, |model| {
+        let tag = model.tags.entry("mlflow.modelVersions".to_owned()).or_default();
+        let mut versions: Vec<Value> = serde_json::from_str(tag).unwrap_or_default();
+        versions.push(json!({"name": name, "version": number}));
+        *tag = json!(versions).to_string();
+        Ok(())
+    })
+    .await
+}
+
+/// Attaches points to models. Points for unknown models and for those of other users stay only in their run.
+pub(super) async fn add_metrics(call: &Call, metrics: Vec<(&str, ModelMetric)>) -> Result<()> {
+    for metrics in metrics.chunk_by(|one, other| one.0 == other.0) {
+        let id = metrics[0].0;
+        if stored(call.node(), id).and_then(|model| call.check_right(&model.user, "model")).is_err() {
+            continue;
+        }
+        if call.mlflow.model_metrics.lock().len() >= PENDING_MAX {
+            write_metrics(&call.mlflow).await?;
+        }
+        let mut pending = call.mlflow.model_metrics.lock();
+        if pending.is_empty() {
+            let mlflow = call.mlflow.clone();
+            tokio::spawn(async move {
+                tokio::time::sleep(METRICS_DELAY).await;
+                write_metrics(&mlflow).await
+            });
+        }
+        let known = pending.entry(id.to_owned()).or_default();
+        metrics.iter().for_each(|(_, metric)| metric.clone().add_to(known));
+    }
+    Ok(())
+}
+
+pub(super) async fn write_metrics(mlflow: &Mlflow) -> Result<()> {
+    let _editing = mlflow.editing.lock().await;
+    let (pending, mut events) = (std::mem::take(&mut *mlflow.model_metrics.lock()), Vec::new());
+    for (id, metrics) in pending {
+        let mut model = stored(&mlflow.node, &id)?;
+        metrics.into_iter().for_each(|metric| metric.add_to(&mut model.metrics));
+        // If the document is full, the points are still in their run.
+        events.extend(model.written());
+    }
+    Ok(mlflow.node.write_all(events).await?)
+}
+
+/// A model in a search, with the datasets whose metrics count.
+struct Candidate<'a> {
+    model: LoggedModel,
+    for_filter: &'a [(String, String)],
+    /// By the key of the metric.
+    for_order: &'a BTreeMap<String, (String, String)>,
+}
+
+impl Candidate<'_> {
+    fn filtered_metrics(&self) -> impl Iterator<Item = &ModelMetric> {
+        let counts =
+            |metric: &&ModelMetric| self.for_filter.is_empty() || self.for_filter.iter().any(|it| metric.is_of(it));
+        self.model.metrics.iter().filter(counts)
+    }
+}
+
+impl Searchable for Candidate<'_> {
+    const SCHEMA: Schema = Schema {
+        texts: &["name|model_name", "model_id", "model_type", "status", "source_run_id"],
+        numbers: &["creation_time|creation_timestamp", "last_updated_time|last_updated_timestamp|last_update_time"],
+        has_data: true,
+    };
+    const ORDER: &'static [&'static str] = &["creation_time DESC", "model_id"];
+    const PAGE: (u64, u64) = (100, 50_000);
+
+    fn get(&self, field: &Field) -> Option<Cell<'_>> {
+        let model = &self.model;
+        match field {
+            Field::Text("name") => Some(Cell::text(&model.name)),
+            Field::Text("model_id") => Some(Cell::text(&model.id)),
+            Field::Text("model_type") => Some(Cell::text(&model.kind)),
+            Field::Text("status") => Some(Cell::text(model.status.trim_start_matches("UPLOAD_"))),
+            Field::Text("source_run_id") => Some(Cell::text(&model.source_run)),
+            Field::Number("creation_time") => Some(Cell::Number(model.created_unix_ms as f64)),
+            Field::Number("last_updated_time") => Some(Cell::Number(model.updated_unix_ms as f64)),
+            Field::Metric(key) => {
+                let counts = |it: &&ModelMetric| {
+                    it.key == *key && self.for_order.get(key).is_none_or(|dataset| it.is_of(dataset))
+                };
+                model.metrics.iter().filter(counts).max_by_key(|it| it.point.1).map(|it| Cell::Number(it.point.2.get()))
+            }
+            Field::Param(key) => model.params.get(key).map(Cell::text),
+            Field::Tag(key) => model.tags.get(key).map(Cell::text),
+            _ => None,
+        }
+    }
+
+    fn matches(&self, Clause { field, test }: &Clause) -> bool {
+        let Field::Metric(key) = field else { return test.accepts(self.get(field)) };
+        self.filtered_metrics().any(|it| it.key == *key && test.accepts(Some(Cell::Number(it.point.2.get()))))
+    }
+}
+
+pub(super) async fn search(call: &Call) -> Reply {
+    let dataset = |it: Fields<'_>| Ok((it.text("dataset_name")?.to_owned(), it.text("dataset_digest")?.to_owned()));
+    let for_filter = call.fields().objects("datasets")?.into_iter().map(dataset).collect::<Result<Vec<_>>>()?;
+    let (mut order, mut for_order) = (Vec::new(), BTreeMap::new());
+    for by in call.fields().objects("order_by")? {
+        let name = by.required("field_name")?;
+        let (kind, key) =
+            name.split_once('.').map_or(("attributes", name), |(kind, key)| (kind, key.trim_matches('`')));
+        order.push(format!("{kind}.`{key}` {}", if by.0["ascending"] == false { "DESC" } else { "ASC" }));
+        for_order.insert(key.to_owned(), dataset(by)?);
+    }
+    let search =
+        Search::with_order::<Candidate<'_>>(call.fields(), &order.iter().map(String::as_str).collect::<Vec<_>>())?;
+    let (experiments, mlflow) = (runs::searched_experiments(call)?, call.mlflow.clone());
+    if experiments.is_empty() {
+        return Err(invalid("'experiment_ids' is empty"));
+    }
+    // Points that are being written are neither pending nor stored.
+    drop(call.lock().await);
+    call.blocking(move |node| {
+        let mut all = Vec::new();
+        for experiment in &experiments {
+            for mut model in read_all(node, &collection(experiment))? {
+                mlflow.model_metrics.add_to(&mut model);
+                all.push(Candidate { model, for_filter: &for_filter, for_order: &for_order });
+            }
+        }
+        all.retain(|it| !it.model.is_deleted && (for_filter.is_empty() || it.filtered_metrics().next().is_some()));
+        search.reply("models", all.iter(), |it| Ok(it.model.to_json().to_string()))
+    })
+    .await
+}

@@ -1,0 +1,194 @@
+//! Handlers for what clients log to a run: metrics, parameters, tags, datasets and models. Metrics and parameters become
+//! lines of a track file, so they cause no log entries of their own.
+
+use std::collections::HashSet;
+
+use metrics::{Point, PointSelection};
+use proto::event::Event;
+use proto::track::Scalar;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+
+use super::call::{Call, id_of, written};
+use super::error::{Reply, Result, empty, invalid, not_found};
+use super::fields::{Fields, Pairs, missing};
+use super::logged_models::{self, ModelMetric};
+use super::run::{DATASETS, DatasetInput, metric_json, run_id};
+use super::{runs, search};
+
+/// Maximum number of points in one response. Clients ask for this many.
+const HISTORY_MAX: u64 = 25_000;
+/// The tag in which MLflow 2 lists the models of a run, and the size at which the oldest are dropped.
+const MODELS_TAG: &str = "mlflow.log-model.history";
+const MODELS_TAG_MAX: usize = 16 << 10;
+
+/// The values of metrics as text. The number parser of `serde_json` may round the last digit differently than Python.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ExactValues {
+    value: Option<Box<RawValue>>,
+    metrics: Vec<ExactValues>,
+}
+
+pub(super) async fn metric(call: &Call) -> Reply {
+    let exact = serde_json::from_slice(&call.body).unwrap_or_default();
+    log(call, &[call.fields()], &[exact], &[], Pairs::new()).await
+}
+
+pub(super) async fn parameter(call: &Call) -> Reply {
+    log(call, &[], &[], &[call.fields()], Pairs::new()).await
+}
+
+pub(super) async fn set_tag(call: &Call) -> Reply {
+    log(call, &[], &[], &[], Pairs::from([call.fields().run_tag()?])).await
+}
+
+pub(super) async fn batch(call: &Call) -> Reply {
+    let (fields, exact) = (call.fields(), serde_json::from_slice::<ExactValues>(&call.body).unwrap_or_default());
+    log(
+        call,
+        &fields.objects("metrics")?,
+        &exact.metrics,
+        &fields.objects("params")?,
+        fields.pairs("tags", Fields::run_tag)?,
+    )
+    .await
+}
+
+async fn log(call: &Call, metrics: &[Fields<'_>], exact: &[ExactValues], params: &[Fields<'_>], tags: Pairs) -> Reply {
+    let run = runs::writable(call)?;
+    let (mut lines, mut of_models) = (String::new(), Vec::new());
+    for param in params {
+        let (key, value) = param.param()?;
+        lines += &format!("{}\n", json!(["p", key, value]));
+    }
+    for (at, &metric) in metrics.iter().enumerate() {
+        let (key, point) = (metric.key()?, point(metric, exact.get(at))?);
+        lines += &format!("{}\n", json!(["M", key, point.value.to_bits(), point.step, point.at_unix_ms]));
+        if let Ok(model) = metric.required("model_id") {
+            of_models.push((model, ModelMetric::new(metric, run_id(run.id), point)?));
+        }
+    }
+    call.node().add_lines(run.id, &lines).await?;
+    logged_models::add_metrics(call, of_models).await?;
+    if tags.is_empty() { empty() } else { runs::edit(call, |run| runs::set_tags(run, tags)).await }
+}
+
+fn point(metric: Fields<'_>, exact: Option<&ExactValues>) -> Result<Point> {
+    let text = exact.and_then(|exact| exact.value.as_ref()).ok_or_else(|| missing("value"))?.get();
+    Ok(Point {
+        value: text.trim_matches('"').parse().map_err(|_| metric.wrong("value"))?,
+        at_unix_ms: metric.unsigned("timestamp")?.ok_or_else(|| missing("timestamp"))?,
+        step: metric.integer("step")?.unwrap_or(0),
+    })
+}
+
+pub(super) async fn delete_tag(call: &Call) -> Reply {
+    let key = call.fields().required("key")?;
+    runs::edit(call, |run| {
+        if !run.tags().contains_key(key) {
+            return Err(not_found(format!("No tag with name: {key} in run with id {}", run_id(run.id))));
+        }
+        Ok(run
+            .details
+            .set_tag(key.to_owned(), None)
+            .map(|mark| Event::Marked { job: run.id, mark })
+            .into_iter()
+            .collect())
+    })
+    .await
+}
+
+pub(super) async fn inputs(call: &Call) -> Reply {
+    runs::edit(call, |run| {
+        let mut events = Vec::new();
+        for fields in call.fields().objects("datasets")? {
+            let (input, event) = dataset(fields)?;
+            if !run.details.datasets.iter().any(|known| known.name == input.name && known.digest == input.digest) {
+                events.extend(call.node().document(DATASETS, &input.id)?.is_none().then_some(event));
+                run.details.datasets.push(input);
+            }
+        }
+        for model in call.fields().objects("models")? {
+            run.details.model_inputs.insert(model.required("model_id")?.to_owned());
+        }
+        Ok(events)
+    })
+    .await
+}
+
+/// The reference to a dataset, and the event that stores its description.
+fn dataset(input: Fields<'_>) -> Result<(DatasetInput, Event)> {
+    let (fields, mut dataset) = (Fields(&input.0["dataset"]), json!({}));
+    for name in ["name", "digest", "source_type", "source"] {
+        dataset[name] = fields.required(name)?.into();
+    }
+    // A table with thousands of columns must not make the training fail, so its schema is left out.
+    for name in ["profile", "schema"] {
+        if !fields.text(name)?.is_empty()
+            && json!([dataset, name, fields.0[name]]).to_string().len() < proto::DOCUMENT_MAX
+        {
+            dataset[name] = fields.0[name].clone();
+        }
+    }
+    let (name, digest, id) =
+        (fields.text("name")?.to_owned(), fields.text("digest")?.to_owned(), id_of(&dataset.to_string()));
+    let event = written(DATASETS, &id, &dataset)?;
+    Ok((DatasetInput { id, name, digest, tags: input.pairs("tags", Fields::tag)? }, event))
+}
+
+pub(super) async fn outputs(call: &Call) -> Reply {
+    runs::edit(call, |run| {
+        for model in call.fields().objects("models")? {
+            let output = (model.required("model_id")?.to_owned(), model.integer("step")?.unwrap_or(0));
+            if !run.details.model_outputs.contains(&output) {
+                run.details.model_outputs.push(output);
+            }
+        }
+        Ok(Vec::new())
+    })
+    .await
+}
+
+pub(super) async fn model(call: &Call) -> Reply {
+    let model = serde_json::from_str(call.fields().required("model_json")?).ok().filter(Value::is_object);
+    let model = model.ok_or_else(|| invalid("'model_json' is not a JSON object"))?;
+    runs::edit(call, |run| {
+        let tag = run.details.tags.entry(MODELS_TAG.to_owned()).or_default();
+        let mut models: Vec<Value> = serde_json::from_str(tag).unwrap_or_default();
+        models.push(model);
+        while json!(models).to_string().len() > MODELS_TAG_MAX {
+            models.drain(..models.len().div_ceil(2));
+        }
+        *tag = json!(models).to_string();
+        Ok(Vec::new())
+    })
+    .await
+}
+
+pub(super) async fn history(call: &Call) -> Reply {
+    let (fields, run) = (call.fields(), runs::requested(call)?);
+    let (key, mut after) = (fields.required("metric_key")?, search::offset(fields)?);
+    let limit = fields.unsigned("max_results")?.filter(|&limit| limit > 0).unwrap_or(HISTORY_MAX).min(HISTORY_MAX);
+    let (end, mut count) = (after.saturating_add(limit), u64::MAX);
+    let (mut points, mut seen) = (Vec::new(), HashSet::new());
+    while after < end.min(count) {
+        let selection = PointSelection { after, points: (end - after) as u32, every: true };
+        let page = call.node().series(run.id, key, selection).await?.unwrap_or_default();
+        count = if page.points.is_empty() { after } else { page.count };
+        for (at, point) in (0..selection.points).zip(page.points) {
+            after += 1;
+            // A client repeats a batch if the response was lost.
+            let is_new = seen.insert((point.step, point.at_unix_ms, point.value.to_bits()));
+            if is_new && !matches!(page.texts.get(&at), Some(Scalar::Text(_))) {
+                points.push(metric_json(key, point.value, point.step, point.at_unix_ms));
+            }
+        }
+    }
+    let mut reply = json!({"metrics": points});
+    if after < count {
+        reply["next_page_token"] = after.to_string().into();
+    }
+    Ok(reply.to_string())
+}

@@ -1,0 +1,176 @@
+//! Registered models. Their versions and aliases are separate documents (`versions.rs`), so nodes can add them at the
+//! same time. They refer to the id of the model, which stays the same when it is renamed.
+
+use daemon::{NodeHandle, unix_ms};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::call::{Call, check_count, id_of, read, read_all, written};
+use super::error::{Code, Error, Reply, Result, invalid, not_found};
+use super::fields::{Fields, Pairs, pairs_json};
+use super::filter::{Cell, Field, Schema};
+use super::search::{Search, Searchable};
+use super::versions::Versions;
+
+const COLLECTION: &str = "mlflow-registered";
+const NAME_MAX: usize = 256;
+const COUNT_MAX: usize = 10_000;
+/// Clients store prompts as models with this tag.
+const PROMPT_TAG: &str = "mlflow.prompt.is_prompt";
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Model {
+    pub(super) id: String,
+    pub(super) name: String,
+    pub(super) user: String,
+    description: String,
+    tags: Pairs,
+    /// The document stays, so that a new model with this name gets another id.
+    is_deleted: bool,
+    created_unix_ms: u64,
+    updated_unix_ms: u64,
+}
+
+impl Model {
+    fn to_json(&self, node: &NodeHandle) -> Result<Value> {
+        let versions = Versions::read(node, self.clone())?;
+        Ok(json!({
+            "name": self.name, "user_id": self.user, "description": self.description, "tags": pairs_json(&self.tags),
+            "creation_timestamp": self.created_unix_ms,
+            "last_updated_timestamp": self.updated_unix_ms.max(versions.updated_unix_ms()),
+            "latest_versions": versions.latest_json(&[]), "aliases": versions.aliases_json(),
+        }))
+    }
+
+    async fn reply(self, call: &Call) -> Reply {
+        call.blocking(move |node| Ok(json!({"registered_model": self.to_json(node)?}).to_string())).await
+    }
+}
+
+impl Searchable for Model {
+    const SCHEMA: Schema = Schema {
+        texts: &["name"],
+        numbers: &["creation_timestamp", "last_updated_timestamp|timestamp"],
+        has_data: false,
+    };
+    const ORDER: &[&str] = &["name"];
+    const PAGE: (u64, u64) = (100, 1_000);
+
+    fn get(&self, field: &Field) -> Option<Cell<'_>> {
+        match field {
+            Field::Text("name") => Some(Cell::text(&self.name)),
+            Field::Number("creation_timestamp") => Some(Cell::Number(self.created_unix_ms as f64)),
+            Field::Number("last_updated_timestamp") => Some(Cell::Number(self.updated_unix_ms as f64)),
+            Field::Tag(key) => tag(&self.tags, key),
+            _ => None,
+        }
+    }
+}
+
+/// Clients exclude prompts with `!= 'true'`, which must match models without that tag.
+pub(super) fn tag<'a>(tags: &'a Pairs, key: &str) -> Option<Cell<'a>> {
+    tags.get(key).map(Cell::text).or((key == PROMPT_TAG).then(|| Cell::text("false")))
+}
+
+pub(super) fn all(node: &NodeHandle) -> Result<Vec<Model>> {
+    Ok(read_all::<Model>(node, COLLECTION)?.into_iter().filter(|model| !model.is_deleted).collect())
+}
+
+pub(super) fn find(node: &NodeHandle, name: &str) -> Result<Model> {
+    let model = match read::<Model>(node, COLLECTION, &id_of(name))? {
+        Some(model) if model.name == name && !model.is_deleted => Some(model),
+        _ => all(node)?.into_iter().find(|model| model.name == name),
+    };
+    model.ok_or_else(|| not_found(format!("Registered Model with name={name} not found")))
+}
+
+fn unused_name(call: &Call, field: &str) -> Result<String> {
+    match call.fields().name(field, NAME_MAX)? {
+        name if name.contains(['/', ':']) => {
+            Err(invalid(format!("Invalid model name '{name}'; leave out '/' and ':'")))
+        }
+        name if find(call.node(), name).is_ok() => {
+            Err(Error(Code::Exists, format!("Registered Model (name={name}) already exists.")))
+        }
+        name => Ok(name.to_owned()),
+    }
+}
+
+pub(super) async fn create(call: &Call) -> Reply {
+    let _editing = call.lock().await;
+    let (name, now) = (unused_name(call, "name")?, unix_ms());
+    check_count(call.blocking(all).await?.len(), COUNT_MAX, "registered models")?;
+    // Two nodes that create the model at the same time choose the same id.
+    let mut id = id_of(&name);
+    while call.node().document(COLLECTION, &id)?.is_some() {
+        id = id_of(&id);
+    }
+    let (description, tags) =
+        (call.fields().text("description")?.to_owned(), call.fields().pairs("tags", Fields::tag)?);
+    let model = Model {
+        id,
+        name,
+        user: call.user().await?,
+        description,
+        tags,
+        is_deleted: false,
+        created_unix_ms: now,
+        updated_unix_ms: now,
+    };
+    call.node().write(written(COLLECTION, &model.id, &model)?).await?;
+    model.reply(call).await
+}
+
+pub(super) async fn get(call: &Call) -> Reply {
+    find(call.node(), call.fields().required("name")?)?.reply(call).await
+}
+
+pub(super) async fn search(call: &Call) -> Reply {
+    let search = Search::new::<Model>(call.fields())?;
+    call.blocking(move |node| {
+        let mut all = all(node)?;
+        if search.uses(&Field::Number("last_updated_timestamp")) {
+            for model in &mut all {
+                model.updated_unix_ms =
+                    Versions::read(node, model.clone())?.updated_unix_ms().max(model.updated_unix_ms);
+            }
+        }
+        search.reply("registered_models", all.iter(), |model| Ok(model.to_json(node)?.to_string()))
+    })
+    .await
+}
+
+async fn edit(call: &Call, change: impl FnOnce(&mut Model) -> Result<()>) -> Reply {
+    let _editing = call.lock().await;
+    let mut model = find(call.node(), call.fields().required("name")?)?;
+    call.check_right(&model.user, "registered model")?;
+    change(&mut model)?;
+    model.updated_unix_ms = unix_ms();
+    call.node().write(written(COLLECTION, &model.id, &model)?).await?;
+    model.reply(call).await
+}
+
+pub(super) async fn rename(call: &Call) -> Reply {
+    edit(call, |model| unused_name(call, "new_name").map(|name| model.name = name)).await
+}
+
+pub(super) async fn update(call: &Call) -> Reply {
+    edit(call, |model| call.fields().text("description").map(|text| text.clone_into(&mut model.description))).await
+}
+
+pub(super) async fn delete(call: &Call) -> Reply {
+    edit(call, |model| {
+        *model = Model { id: model.id.clone(), is_deleted: true, ..Model::default() };
+        Ok(())
+    })
+    .await
+}
+
+pub(super) async fn set_tag(call: &Call) -> Reply {
+    edit(call, |model| call.fields().tag().map(|tag| model.tags.extend([tag]))).await
+}
+
+pub(super) async fn delete_tag(call: &Call) -> Reply {
+    edit(call, |model| call.fields().key().map(|key| drop(model.tags.remove(key)))).await
+}

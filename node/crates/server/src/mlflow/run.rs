@@ -1,0 +1,369 @@
+//! A job as an MLflow run. [`Records`] is what the log has about it, and [`Run`] is what clients see.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use api::job::{JobLine, JobStatus};
+use daemon::jobs::client_runs::{RUN_DOCUMENTS, is_client_run};
+use daemon::{NodeError, NodeHandle};
+use proto::event::{Event, Mark};
+use proto::record::{GroupRecord, JobRecord};
+use proto::track::{Scalar, Summary};
+use proto::{GroupSpec, JobId};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::call::{read, written};
+use super::error::{Result, invalid};
+use super::experiments::id_of_project;
+use super::fields::{Pairs, number_json, pairs_json};
+use super::filter::{Cell, Clause, Field, Schema};
+use super::search::Searchable;
+use crate::describe::{self, Names};
+
+pub(crate) const NAME_TAG: &str = "mlflow.runName";
+/// The project of a job's experiment, if its script has chosen another one than the job has.
+pub(crate) const EXPERIMENT_TAG: &str = "mlflow.experiment";
+const NOTE_TAG: &str = "mlflow.note.content";
+const PARENT_TAG: &str = "mlflow.parentRunId";
+/// Datasets by their hash. Many runs use the same one.
+pub(super) const DATASETS: &str = "mlflow-dataset";
+/// Maximum size of a run's tags in bytes, including the keys of removed ones.
+const TAGS_MAX: usize = 128 << 10;
+/// Maximum memory of the runs in the search index. Further runs are read from the store for each search.
+const CACHE_MAX: usize = 512 << 20;
+
+static CACHED_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+/// The document with the data of a run that a job has no place for.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Details {
+    /// The attempt of a job with a process that has created its first run.
+    pub(super) attempt: String,
+    /// The user according to the client. It gives no rights.
+    pub(super) user_id: String,
+    /// The last status from a client, and whether the job had ended by then.
+    pub(super) status: Option<(String, bool)>,
+    pub(super) end_unix_ms: Option<u64>,
+    /// Empty if the artifacts are in the cluster.
+    pub(super) artifact_uri: String,
+    /// Tags that MLflow sets itself. They would fill the lists of jobs.
+    pub(super) tags: Pairs,
+    pub(super) datasets: Vec<DatasetInput>,
+    pub(super) model_inputs: BTreeSet<String>,
+    /// Ids of models with their steps.
+    pub(super) model_outputs: Vec<(String, i64)>,
+    /// The job is no run. It only has the files of a model that was logged outside of a run.
+    pub(super) is_model_only: bool,
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct DatasetInput {
+    pub(super) id: String,
+    pub(super) name: String,
+    pub(super) digest: String,
+    pub(super) tags: Pairs,
+}
+
+pub(super) struct Records {
+    pub(super) id: JobId,
+    pub(super) spec: Arc<GroupSpec>,
+    pub(super) group: GroupRecord,
+    pub(super) job: JobRecord,
+    pub(super) line: JobLine,
+    pub(super) details: Details,
+}
+
+pub(crate) struct Run {
+    id: String,
+    name: String,
+    user: String,
+    status: String,
+    artifact_uri: String,
+    start_unix_ms: u64,
+    end_unix_ms: Option<u64>,
+    metrics: BTreeMap<String, f64>,
+    params: Pairs,
+    tags: Pairs,
+    datasets: Vec<DatasetInput>,
+    pub(super) experiment: String,
+    pub(super) is_deleted: bool,
+    json: String,
+}
+
+/// The place of a run in a row of the search index. A changed job gets a new row.
+#[derive(Default)]
+pub(crate) struct CachedRun {
+    run: OnceLock<Arc<Run>>,
+    /// The record of a running job, with newer metrics than the log has.
+    pub(crate) latest: Option<Box<JobRecord>>,
+}
+
+pub(super) fn run_id(job: JobId) -> String {
+    job.to_string().replace('-', "").replace('/', "-")
+}
+
+/// The id of a job is accepted, too.
+pub(super) fn job_id(run: &str) -> Option<JobId> {
+    run.parse().or_else(|_| run.replace('-', "/").parse()).ok()
+}
+
+impl Details {
+    /// Sets or removes a tag. Returns a mark if it is not stored here.
+    pub(super) fn set_tag(&mut self, key: String, value: Option<String>) -> Option<Mark> {
+        let is_internal = key.starts_with("mlflow.") && !matches!(&*key, NAME_TAG | PARENT_TAG);
+        match value {
+            value if key == NOTE_TAG => return Some(Mark::Noted(value.unwrap_or_default())),
+            Some(value) if is_internal => self.tags.insert(key, value),
+            None if self.tags.contains_key(&key) => self.tags.remove(&key),
+            Some(value) => return Some(Mark::Tagged { key, value }),
+            None => return Some(Mark::Untagged { key }),
+        };
+        None
+    }
+
+    pub(super) fn written(&self, job: JobId) -> Result<Event> {
+        written(RUN_DOCUMENTS, &job.to_string(), self)
+    }
+}
+
+/// Fails if these keys and values are too large for one run.
+pub(super) fn check_tags<'a>(tags: impl Iterator<Item = (&'a String, Option<&'a String>)>) -> Result<()> {
+    // Each tag is stored with the time and the author of its last change.
+    let sizes: BTreeMap<_, _> = tags.map(|(key, value)| (key, key.len() + value.map_or(0, String::len) + 64)).collect();
+    match sizes.values().sum::<usize>() {
+        ..=TAGS_MAX => Ok(()),
+        _ => Err(invalid(format!("the tags of a run have at most {TAGS_MAX} bytes; log large values as an artifact"))),
+    }
+}
+
+impl Records {
+    /// `None` for unknown and deleted jobs, and for an array as a whole.
+    pub(super) fn read(node: &NodeHandle, id: JobId) -> Result<Option<Self>, NodeError> {
+        let (group, job) = (node.group(id.group)?.unwrap_or_default(), node.job(id)?.unwrap_or_default());
+        let spec = group.submitted.as_ref().map(|submitted| submitted.spec.clone());
+        let spec = spec.filter(|spec| spec.contains(id.member) && !group.marks.deleted && !job.marks.deleted);
+        let Some((spec, line)) = spec.zip(describe::bare_line(id, &group, Some(&job), 0, &Names::default())) else {
+            return Ok(None);
+        };
+        let details = read(node, RUN_DOCUMENTS, &id.to_string())?.unwrap_or_default();
+        Ok(Some(Self { id, spec, group, job, line, details }))
+    }
+
+    pub(super) fn project(&self) -> &str {
+        self.line.tags.get(EXPERIMENT_TAG).unwrap_or(&self.spec.project)
+    }
+
+    pub(super) fn artifact_uri(&self) -> String {
+        match self.details.artifact_uri.as_str() {
+            "" => format!("mlflow-artifacts:/{}/{}/artifacts", id_of_project(self.project()), run_id(self.id)),
+            uri => uri.to_owned(),
+        }
+    }
+
+    /// A job with a process has the status from its client, unless the job has failed since.
+    fn status(&self) -> &str {
+        let of_job = match self.line.state {
+            JobStatus::Queued | JobStatus::Preparing => return "SCHEDULED",
+            JobStatus::Running => "RUNNING",
+            JobStatus::Completed => "FINISHED",
+            JobStatus::Failed => "FAILED",
+            JobStatus::Stopped => "KILLED",
+        };
+        match self.details.status.as_ref().map(|(status, is_late)| (status.as_str(), *is_late, of_job)) {
+            Some(("SCHEDULED", _, "RUNNING")) => "SCHEDULED",
+            _ if is_client_run(&self.job) => of_job,
+            Some((status, true, _) | (status, _, "RUNNING") | (status @ ("FAILED" | "KILLED"), _, "FINISHED")) => {
+                status
+            }
+            _ => of_job,
+        }
+    }
+
+    fn end_unix_ms(&self) -> Option<u64> {
+        self.details.end_unix_ms.or(self.line.ended_unix_ms)
+    }
+
+    pub(super) fn tags(&self) -> Pairs {
+        let mut tags = self.details.tags.clone();
+        tags.extend(self.line.tags.clone());
+        let note = self.job.marks.note.as_ref().or(self.group.marks.note.as_ref()).map(|(_, note)| note);
+        let commit = self.spec.checkout.as_ref().map(|checkout| &checkout.commit);
+        for (key, value) in [(NAME_TAG, Some(&self.line.name)), (NOTE_TAG, note), ("mlflow.source.git.commit", commit)]
+        {
+            if let Some(value) = value.filter(|value| !value.is_empty()) {
+                tags.entry(key.to_owned()).or_insert_with(|| value.clone());
+            }
+        }
+        tags
+    }
+
+    pub(super) fn to_run(&self, node: &NodeHandle) -> Result<Run, NodeError> {
+        let (nothing, details) = (Summary::default(), &self.details);
+        let summary = describe::summary(&self.job).unwrap_or(&nothing);
+        let metrics = summary.metrics.iter().filter_map(|(key, metric)| match metric.last {
+            Scalar::Number(number) => Some((key, number.get(), metric)),
+            Scalar::Bool(flag) => Some((key, f64::from(u8::from(flag)), metric)),
+            Scalar::Text(_) => None,
+        });
+        let mut run = Run {
+            id: run_id(self.id),
+            name: self.line.name.clone(),
+            user: if details.user_id.is_empty() { &self.spec.user } else { &details.user_id }.clone(),
+            status: self.status().to_owned(),
+            artifact_uri: self.artifact_uri(),
+            start_unix_ms: self.line.started_unix_ms.unwrap_or(self.line.submitted_unix_ms),
+            end_unix_ms: self.end_unix_ms(),
+            metrics: metrics.clone().map(|(key, value, _)| (key.clone(), value)).collect(),
+            params: params(&self.spec, summary),
+            tags: self.tags(),
+            datasets: details.datasets.clone(),
+            experiment: id_of_project(self.project()),
+            is_deleted: self.line.archived,
+            json: String::new(),
+        };
+        let metrics: Value = metrics.map(|(key, value, it)| metric_json(key, value, it.step, it.at_unix_ms)).collect();
+        let data = json!({"metrics": metrics, "params": pairs_json(&run.params), "tags": pairs_json(&run.tags)});
+        run.json = format!("\"info\":{},\"data\":{data}", run.info());
+        // Clients spend most of the time of a search with parsing, so empty parts are left out.
+        if !details.datasets.is_empty() || !details.model_inputs.is_empty() {
+            run.json += &format!(",\"inputs\":{}", inputs_json(node, details)?);
+        }
+        if !details.model_outputs.is_empty() {
+            let models: Value =
+                details.model_outputs.iter().map(|(id, step)| json!({"model_id": id, "step": step})).collect();
+            run.json += &format!(",\"outputs\":{}", json!({"model_outputs": models}));
+        }
+        Ok(run)
+    }
+}
+
+fn inputs_json(node: &NodeHandle, details: &Details) -> Result<Value, NodeError> {
+    let mut datasets = Vec::new();
+    for input in &details.datasets {
+        let dataset: Option<Value> = read(node, DATASETS, &input.id)?;
+        datasets.extend(dataset.map(|dataset| json!({"dataset": dataset, "tags": pairs_json(&input.tags)})));
+    }
+    let models: Value = details.model_inputs.iter().map(|id| json!({"model_id": id})).collect();
+    Ok(json!({"dataset_inputs": datasets, "model_inputs": models}))
+}
+
+pub(super) fn metric_json(key: &str, value: f64, step: i64, unix_ms: u64) -> Value {
+    json!({"key": key, "value": number_json(value), "step": step, "timestamp": unix_ms.min(i64::MAX as u64)})
+}
+
+/// The parameters of the submission, of the parameters file, and those that were logged. Later ones win.
+fn params(spec: &GroupSpec, summary: &Summary) -> Pairs {
+    let files = [&spec.params_json, &summary.input_params].into_iter().filter(|text| !text.is_empty());
+    let given = files.flat_map(|text| serde_json::from_str::<BTreeMap<String, Value>>(text).unwrap_or_default());
+    let logged = summary.params.iter().map(|(key, text)| (key.clone(), serde_json::from_str(text).unwrap_or_default()));
+    let mut params = Pairs::new();
+    given.chain(logged).for_each(|(key, value)| add_param(key, value, &mut params));
+    params
+}
+
+/// Values are written as Python would log them.
+fn add_param(key: String, value: Value, params: &mut Pairs) {
+    let text = match value {
+        Value::Object(fields) if key.len() < proto::track::NAME_MAX => {
+            return fields.into_iter().for_each(|(field, value)| add_param(format!("{key}.{field}"), value, params));
+        }
+        Value::String(text) => text,
+        Value::Bool(flag) => if flag { "True" } else { "False" }.to_owned(),
+        Value::Null => "None".to_owned(),
+        other => other.to_string(),
+    };
+    params.insert(key, text);
+}
+
+impl Run {
+    pub(super) fn info(&self) -> Value {
+        let mut info = json!({
+            "run_id": self.id, "run_uuid": self.id, "run_name": self.name, "experiment_id": self.experiment,
+            "user_id": self.user, "status": self.status, "start_time": self.start_unix_ms,
+            "artifact_uri": self.artifact_uri, "lifecycle_stage": if self.is_deleted { "deleted" } else { "active" },
+        });
+        if let Some(end) = self.end_unix_ms {
+            info["end_time"] = end.into();
+        }
+        info
+    }
+
+    /// The runs of a deleted experiment count as deleted, without a change of each job.
+    pub(super) fn to_json(&self, is_experiment_deleted: bool) -> String {
+        let text = ["{", &self.json, "}"].concat();
+        match is_experiment_deleted {
+            true => text.replacen(r#""lifecycle_stage":"active""#, r#""lifecycle_stage":"deleted""#, 1),
+            false => text,
+        }
+    }
+
+    /// Approximate memory in bytes.
+    fn size(&self) -> usize {
+        2_000 + 3 * self.json.len()
+    }
+}
+
+impl Searchable for Run {
+    const SCHEMA: Schema = Schema {
+        texts: &["run_id", "run_name|run name", "user_id", "status", "artifact_uri"],
+        numbers: &["start_time|created", "end_time"],
+        has_data: true,
+    };
+    const ORDER: &[&str] = &["start_time DESC", "run_id"];
+    const PAGE: (u64, u64) = (1_000, 50_000);
+
+    fn get(&self, field: &Field) -> Option<Cell<'_>> {
+        match field {
+            Field::Text("run_id") => Some(Cell::text(&self.id)),
+            Field::Text("run_name") => Some(Cell::text(&self.name)),
+            Field::Text("user_id") => Some(Cell::text(&self.user)),
+            Field::Text("status") => Some(Cell::text(&self.status)),
+            Field::Text("artifact_uri") => Some(Cell::text(&self.artifact_uri)),
+            Field::Number("start_time") => Some(Cell::Number(self.start_unix_ms as f64)),
+            Field::Number("end_time") => self.end_unix_ms.map(|time| Cell::Number(time as f64)),
+            Field::Metric(key) => self.metrics.get(key).copied().map(Cell::Number),
+            Field::Param(key) => self.params.get(key).map(Cell::text),
+            Field::Tag(key) => self.tags.get(key).map(Cell::text),
+            _ => None,
+        }
+    }
+
+    fn matches(&self, Clause { field, test }: &Clause) -> bool {
+        let Field::Dataset(key) = field else { return test.accepts(self.get(field)) };
+        let mut values = self.datasets.iter().map(|input| match key.as_str() {
+            "name" => Some(&input.name),
+            "digest" => Some(&input.digest),
+            _ => input.tags.get("mlflow.data.context"),
+        });
+        values.any(|value| test.accepts(value.map(Cell::text)))
+    }
+}
+
+impl CachedRun {
+    /// `None` if the job is no run. Blocks.
+    pub(crate) fn get(&self, node: &NodeHandle, id: JobId) -> Result<Option<Arc<Run>>, NodeError> {
+        if let Some(run) = self.run.get() {
+            return Ok(Some(run.clone()));
+        }
+        let Some(mut records) = Records::read(node, id)?.filter(|it| !it.details.is_model_only) else {
+            return Ok(None);
+        };
+        if let Some(latest) = &self.latest {
+            records.job.clone_from(latest);
+        }
+        let run = Arc::new(records.to_run(node)?);
+        if CACHED_BYTES.load(Ordering::Relaxed) < CACHE_MAX && self.run.set(run.clone()).is_ok() {
+            CACHED_BYTES.fetch_add(run.size(), Ordering::Relaxed);
+        }
+        Ok(Some(run))
+    }
+}
+
+impl Drop for CachedRun {
+    fn drop(&mut self) {
+        CACHED_BYTES.fetch_sub(self.run.get().map_or(0, |run| run.size()), Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,252 @@
+//! Handlers that create, read, end, delete and search runs.
+
+use std::collections::BTreeSet;
+
+use api::submit::NAME_MAX;
+use daemon::jobs::receive::Addition;
+use daemon::jobs::{client_runs, reported};
+use daemon::unix_ms;
+use proto::event::{Event, Mark};
+use proto::job::Ending;
+use proto::{GroupId, GroupSpec, JobId};
+use serde_json::json;
+
+use super::call::Call;
+use super::error::{Reply, Result, empty, invalid, not_found};
+use super::experiments::{self, DEFAULT_ID, Experiment};
+use super::fields::{Fields, Pairs};
+use super::logged_models;
+use super::run::{Details, EXPERIMENT_TAG, NAME_TAG, Records, Run, check_tags, job_id, run_id};
+use super::search::{Search, wants_deleted};
+use crate::describe::attempt_id;
+use crate::guard::Caller;
+
+/// The job that created a run, if the run is not that job itself.
+const JOB_TAG: &str = "fnode.job";
+
+pub(super) fn find(call: &Call, run: &str) -> Result<Records> {
+    let records = job_id(run).map(|id| Records::read(call.node(), id)).transpose()?.flatten();
+    records.ok_or_else(|| not_found(format!("Run with id={run} not found")))
+}
+
+/// The run that the request names.
+pub(super) fn requested(call: &Call) -> Result<Records> {
+    let fields = call.fields();
+    find(
+        call,
+        fields.required(if fields.0["run_id"].is_null() && fields.0["run_uuid"].is_string() {
+            "run_uuid"
+        } else {
+            "run_id"
+        })?,
+    )
+}
+
+/// Like [`requested`], if the caller may add to the run.
+pub(super) fn writable(call: &Call) -> Result<Records> {
+    let run = requested(call)?;
+    check_writable(call, &run).map(|()| run)
+}
+
+pub(super) fn check_writable(call: &Call, run: &Records) -> Result<()> {
+    call.check_right(&run.spec.user, "run")?;
+    if run.line.archived {
+        return Err(invalid(format!("The run {} must be in the 'active' state; restore it first", run_id(run.id))));
+    }
+    Experiment::of_project(call.node(), run.project())?.check_active()
+}
+
+/// Changes the details of the requested run. `change` returns further events.
+pub(super) async fn edit(call: &Call, change: impl FnOnce(&mut Records) -> Result<Vec<Event>>) -> Reply {
+    let _editing = call.lock().await;
+    let mut run = writable(call)?;
+    let before = run.details.clone();
+    let mut events = change(&mut run)?;
+    if run.details != before {
+        events.push(run.details.written(run.id)?);
+    }
+    call.node().write_all(events).await?;
+    empty()
+}
+
+/// Sets those of the tags that have another value now.
+pub(super) fn set_tags(run: &mut Records, mut tags: Pairs) -> Result<Vec<Event>> {
+    let known = run.tags();
+    tags.retain(|key, value| known.get(key) != Some(value));
+    if !tags.is_empty() {
+        let stored =
+            run.group.marks.tags.iter().chain(&run.job.marks.tags).map(|(key, (_, value))| (key, value.as_ref()));
+        check_tags(stored.chain(tags.iter().map(|(key, value)| (key, Some(value)))))?;
+    }
+    Ok(tag_events(run.id, &mut run.details, tags))
+}
+
+fn tag_events(job: JobId, details: &mut Details, tags: Pairs) -> Vec<Event> {
+    let marks = tags.into_iter().filter_map(|(key, value)| details.set_tag(key, Some(value)));
+    marks.map(|mark| Event::Marked { job, mark }).collect()
+}
+
+/// The job of the caller.
+fn calling_job(call: &Call) -> Result<Option<Records>> {
+    let Caller::Job(job) = &call.caller else { return Ok(None) };
+    Ok(Records::read(call.node(), job.id)?)
+}
+
+/// The experiment for a new run or model. In a job, the default is the project of the job.
+pub(super) async fn chosen_experiment(call: &Call) -> Result<Experiment> {
+    let experiment = match (call.fields().text("experiment_id")?, calling_job(call)?) {
+        ("" | DEFAULT_ID, Some(job)) => Experiment::of_project(call.node(), &job.spec.project)?,
+        (id, _) => experiments::find(call, if id.is_empty() { DEFAULT_ID } else { id }).await?,
+    };
+    experiment.check_active().map(|()| experiment)
+}
+
+/// The experiments to search. In a job, the default includes the project of the job.
+pub(super) fn searched_experiments(call: &Call) -> Result<BTreeSet<String>> {
+    let mut ids: BTreeSet<String> = call.fields().texts("experiment_ids")?.into_iter().map(str::to_owned).collect();
+    if ids.contains(DEFAULT_ID) {
+        ids.extend(calling_job(call)?.map(|job| experiments::id_of_project(&job.spec.project)));
+    }
+    Ok(ids)
+}
+
+fn new_details(call: &Call, experiment: &Experiment, id: JobId) -> Result<Details> {
+    let artifact_uri = match experiment.location.trim_end_matches('/') {
+        "" => String::new(),
+        location => format!("{location}/{}/artifacts", run_id(id)),
+    };
+    Ok(Details { user_id: call.fields().text("user_id")?.to_owned(), artifact_uri, ..Details::default() })
+}
+
+pub(super) async fn create(call: &Call) -> Reply {
+    let (name, mut tags) = (call.fields().text("run_name")?, call.fields().pairs("tags", Fields::run_tag)?);
+    if !name.is_empty() && tags.insert(NAME_TAG.to_owned(), name.to_owned()).is_some_and(|tag| tag != name) {
+        return Err(invalid("'run_name' and the tag 'mlflow.runName' have different values"));
+    }
+    let experiment = chosen_experiment(call).await?;
+    let id = match claim_job(call, &experiment, &tags).await? {
+        Some(id) => id,
+        None => create_client_run(call, &experiment, tags, false).await?,
+    };
+    reply(call, &find(call, &run_id(id))?)
+}
+
+/// Makes the calling job the new run, if this is the first run of its attempt.
+async fn claim_job(call: &Call, experiment: &Experiment, tags: &Pairs) -> Result<Option<JobId>> {
+    let Some(job) = calling_job(call)?.filter(|job| client_runs::can_be_run(&job.spec)) else { return Ok(None) };
+    // This waits until the log has the attempt.
+    call.node().add_lines(job.id, "\n").await?;
+    let _editing = call.lock().await;
+    let mut run = find(call, &run_id(job.id))?;
+    let attempt = run.job.counted().filter(|(key, _)| key.worker == call.node().me()).map(|(key, _)| attempt_id(&key));
+    let Some(attempt) = attempt.filter(|attempt| *attempt != run.details.attempt) else { return Ok(None) };
+    run.details = Details { attempt, ..new_details(call, experiment, run.id)? };
+    let mut events = set_tags(&mut run, tags.clone())?;
+    if experiment.project != run.project() {
+        let mark = Mark::Tagged { key: EXPERIMENT_TAG.to_owned(), value: experiment.project.clone() };
+        events.push(Event::Marked { job: run.id, mark });
+    }
+    events.push(run.details.written(run.id)?);
+    call.node().write_all(events).await?;
+    Ok(Some(run.id))
+}
+
+pub(super) async fn create_client_run(
+    call: &Call,
+    experiment: &Experiment,
+    mut tags: Pairs,
+    is_model_only: bool,
+) -> Result<JobId> {
+    check_tags(tags.iter().map(|(key, value)| (key, Some(value))))?;
+    let id = JobId::only(GroupId::v7(unix_ms(), rand::random()));
+    let printable = |text: &str| text[..text.floor_char_boundary(NAME_MAX)].replace(char::is_control, " ");
+    let command = printable(tags.get("mlflow.source.name").map_or("mlflow", String::as_str));
+    let name = tags.get(NAME_TAG).map_or_else(|| format!("run-{}", &run_id(id)[26..]), |name| printable(name));
+    tags.retain(|key, value| key != NAME_TAG || *value != name);
+    if let Caller::Job(job) = &call.caller {
+        tags.insert(JOB_TAG.to_owned(), job.id.to_string());
+    }
+    let spec = GroupSpec { name, ..GroupSpec::new(call.user().await?, &experiment.project, vec![command]) };
+    let started = call.fields().unsigned("start_time")?.filter(|&time| time > 0).unwrap_or_else(unix_ms);
+    let mut details = Details { is_model_only, ..new_details(call, experiment, id)? };
+    let marks = tag_events(id, &mut details, tags);
+    // The first event may be stored alone. A document without its job does no harm.
+    let events = [vec![details.written(id)?], client_runs::creation(call.node().me(), id.group, spec, started), marks];
+    call.node().write_all(events.concat()).await?;
+    Ok(id)
+}
+
+fn reply(call: &Call, run: &Records) -> Reply {
+    let experiment = Experiment::of_project(call.node(), run.project())?;
+    Ok(format!("{{\"run\":{}}}", run.to_run(call.node())?.to_json(experiment.is_deleted)))
+}
+
+/// Adds what the host of the run has not written to the log yet, if it responds.
+pub(super) async fn with_current(call: &Call, mut run: Records, files: bool) -> Records {
+    if let Ok(job) = reported::with_current(call.node(), run.id, run.job.clone(), files).await {
+        run.job = job;
+    }
+    run
+}
+
+pub(super) async fn get(call: &Call) -> Reply {
+    reply(call, &with_current(call, requested(call)?, false).await)
+}
+
+pub(super) async fn update(call: &Call) -> Reply {
+    let (fields, run) = (call.fields(), writable(call)?);
+    let (status, name, end) = (fields.text("status")?, fields.text("run_name")?, fields.unsigned("end_time")?);
+    let ending = match status {
+        "" | "RUNNING" | "SCHEDULED" => None,
+        "FINISHED" => Some(Ending::Exited { code: 0 }),
+        "FAILED" => Some(Ending::Exited { code: 1 }),
+        "KILLED" => Some(Ending::Stopped),
+        _ => return Err(fields.wrong("status")),
+    };
+    if let Some(ending) = ending {
+        logged_models::write_metrics(&call.mlflow).await?;
+        call.node().add_to_job(run.id, Addition::End(ending, end.unwrap_or_else(unix_ms))).await?;
+    } else if !status.is_empty() && run.job.outcome.is_some() {
+        call.node().add_to_job(run.id, Addition::Resume).await?;
+    }
+    edit(call, |run| {
+        if !status.is_empty() {
+            run.details.status = Some((status.to_owned(), run.job.outcome.is_some()));
+        }
+        run.details.end_unix_ms = end.or(run.details.end_unix_ms);
+        set_tags(run, (!name.is_empty()).then(|| (NAME_TAG.to_owned(), name.to_owned())).into_iter().collect())
+    })
+    .await?;
+    Ok(json!({"run_info": requested(call)?.to_run(call.node())?.info()}).to_string())
+}
+
+/// A deleted run can be restored, so it is an archived job.
+pub(super) async fn set_deleted(call: &Call, is_deleted: bool) -> Reply {
+    let run = requested(call)?;
+    call.check_right(&run.spec.user, "run")?;
+    if is_deleted && run.job.outcome.is_none() && !client_runs::is_client_run(&run.job) {
+        return Err(invalid(format!("this run is a job that has not ended; stop it first: fnode stop {}", run.id)));
+    }
+    call.node().write(Event::Marked { job: run.id, mark: Mark::Archived(is_deleted) }).await?;
+    empty()
+}
+
+pub(super) async fn search(call: &Call) -> Reply {
+    let (search, deleted) = (Search::new::<Run>(call.fields())?, wants_deleted(call.fields(), "run_view_type")?);
+    let (ids, mut experiments) = (searched_experiments(call)?, call.blocking(experiments::all).await?);
+    experiments.retain(|id, _| ids.contains(id));
+    if let Some(job) = calling_job(call)? {
+        // A job finds what it has just logged.
+        with_current(call, job, false).await;
+    }
+    let projects = experiments.values().map(|experiment| experiment.project.clone()).collect();
+    let runs = crate::search::runs(&call.mlflow.index, call.node().clone(), projects).await?;
+    experiments.retain(|_, experiment| experiment.is_deleted);
+    call.blocking(move |_| {
+        let is_deleted = |run: &Run| run.is_deleted || experiments.contains_key(&run.experiment);
+        let shown =
+            runs.iter().map(|run| &**run).filter(|run| deleted.is_none_or(|deleted| deleted == is_deleted(run)));
+        search.reply("runs", shown, |run| Ok(run.to_json(is_deleted(run))))
+    })
+    .await
+}
