@@ -1,0 +1,72 @@
+"""Runs while their nodes are killed."""
+
+import os
+import signal
+
+import requests
+from support import Case, start_pair, values, wait
+
+ACROSS_A_RESTART = """
+import mlflow, os, time
+with mlflow.start_run():
+    mlflow.log_metric("loss", 1)
+    mlflow.log_text("hello", "a.txt")
+    open("{directory}/logged", "w").close()
+    while not os.path.exists("{directory}/restarted"):
+        time.sleep(0.1)
+    mlflow.log_metric("loss", 2)
+"""
+
+
+class Faults(Case):
+    def cluster(self):
+        return start_pair(self.addCleanup)
+
+    def test_confirmed_data_survives_kill_9_exactly_once(self):
+        run, client = self.new_run(), self.a
+        for step in range(3):
+            client.log_metric(run, "loss", step, step=step)
+            client.log_param(run, f"p{step}", step)
+            self.assertTrue(requests.put(self.file(run, "a", step), data="x").ok)
+            if step == 1:
+                wait("the run is published", lambda: self.b.search_runs([self.experiment], "params.p1 = '1'"))
+                wait("its files are published", lambda: self.lab.get("b", f"jobs/{run}/artifacts/1").ok)
+            self.lab.crash("a")
+            self.lab.restart("a")
+            client = self.lab.client("a")
+        found = client.get_run(run)
+        self.assertEqual((found.info.status, len(found.data.params)), ("RUNNING", 3))
+        self.assertEqual(self.lab.get("a", f"jobs/{run}/series/loss").json()["count"], 3)
+        self.assertEqual([requests.get(self.file(run, "a", step)).text for step in range(3)], ["x"] * 3)
+        self.assertEqual(len(self.lab.get("a", "jobs?state=running").json()["jobs"]), 1)
+
+    def test_a_run_continues_without_its_node(self):
+        run, idle = self.new_run(), self.new_run()
+        self.a.log_metric(run, "loss", 1)
+        self.a.log_text(run, "hello", "a.txt")
+        self.a.set_terminated(run)
+        wait("a second copy", lambda: len(self.lab.job("a", run)["held_by"]) == 2)
+        self.a.log_metric(run, "loss", 2, step=1)
+        self.lab.crash("a")
+        wait("the node is missed", lambda: self.lab.alive("b") == ["b"])
+        self.b.log_metric(run, "loss", 3, step=2)
+        self.assertEqual(requests.get(self.file(run, "b", "a.txt")).text, "hello")
+        self.assertEqual([self.b.get_run(it).info.status for it in (run, idle)], ["FINISHED", "RUNNING"])
+        self.lab.restart("a")
+        wait("the old node sends what only it had", lambda: sorted(values(self.b, run, "loss")) == [1, 2, 3])
+
+    def test_a_job_goes_on_logging_after_a_crash_of_the_daemon(self):
+        def crash():
+            wait("the job logs", (self.directory / "logged").exists)
+            api = self.lab.api("a")
+            os.kill(api["pid"], signal.SIGKILL)
+            wait("the daemon ends", lambda: api["pid"] not in self.lab.processes("a"))
+            self.lab.restart("a", api["addr"])
+            (self.directory / "restarted").touch()
+
+        run = self.submit(ACROSS_A_RESTART.format(directory=self.directory), "--node", "a", meanwhile=crash)
+        self.assertEqual(values(self.b, run, "loss"), [1, 2])
+        self.assertEqual(requests.get(self.file(run, "b", "a.txt")).text, "hello")
+
+    def file(self, run, node, name):
+        return f"{self.lab.url(node)}/api/2.0/mlflow-artifacts/artifacts/{self.experiment}/{run}/artifacts/{name}"

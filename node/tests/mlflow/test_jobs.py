@@ -1,0 +1,62 @@
+"""Jobs that use MLflow, and jobs that MLflow reads."""
+
+import os
+from unittest import mock
+
+from support import Case, mlflow, values
+
+BOTH = """
+import foundations, mlflow, os
+foundations.log_metric("native", 7)
+foundations.save_artifact("main.py")
+with mlflow.start_run() as run:
+    mlflow.log_metric("loss", 1)
+    mlflow.log_text("hello", "a.txt")
+    assert mlflow.artifacts.load_text(run.info.artifact_uri + "/a.txt") == "hello"
+    assert mlflow.get_run(run.info.run_id).data.metrics["native"] == 7
+assert mlflow.last_active_run().info.status == "FINISHED"
+assert len(mlflow.search_runs(filter_string="metrics.loss = 1", output_format="list")) == 1
+with mlflow.start_run(run_name="second"):
+    mlflow.set_tag("token", os.environ["MLFLOW_TRACKING_TOKEN"])
+"""
+
+WITHOUT_TOKEN = """
+import os, requests
+def post(path, **fields):
+    return requests.post(os.environ["MLFLOW_TRACKING_URI"] + "/api/2.0/mlflow/" + path, json=fields).status_code
+assert post("runs/delete", run_id="{run}") == 403
+assert post("runs/create", experiment_id="{experiment}") == 200
+"""
+
+
+class Jobs(Case):
+    def test_the_first_run_of_a_job_is_the_job(self):
+        run = self.submit(BOTH, "--node", "b")
+        second, first = self.a.search_runs([self.experiment])
+        self.assertEqual((first.info.run_id, first.info.status), (run, "FINISHED"))
+        self.assertEqual(second.data.tags["fnode.job"].replace("-", ""), run)
+        self.a.log_metric(run, "loss", 2, step=1)
+        self.a.log_text(run, "late", "b.txt")
+        self.assertEqual((values(self.a, run, "loss"), values(self.b, run, "native")), ([1, 2], [7]))
+        self.assertEqual([file.path for file in self.a.list_artifacts(run)], ["a.txt", "b.txt", "main.py"])
+        with mock.patch.dict(os.environ, MLFLOW_TRACKING_TOKEN=second.data.tags["token"]):
+            with self.refused("PERMISSION_DENIED"):
+                self.b.get_run(run)
+
+    def test_search_finds_what_foundations_logged_in_an_array(self):
+        script = "import foundations as f, os\nf.log_param('deep', True)\n"
+        script += "f.log_metric('score', int(os.environ['FNODE_ARRAY_INDEX']))"
+        run = self.submit(script, "--array", "1-2")
+        table = mlflow.search_runs(filter_string="params.deep = 'True'", order_by=["metrics.score DESC"])
+        self.assertEqual(list(table["run_id"]), [f"{run}-2", f"{run}-1"])
+        self.assertEqual(values(self.b, f"{run}-2", "score"), [2])
+
+    def test_a_job_without_its_token_is_still_that_job(self):
+        other = self.a.create_experiment("chosen by the script")
+        with mock.patch.dict(self.lab.environment, FNODE_USER="ada"):
+            run = self.submit(WITHOUT_TOKEN.format(run=self.new_run(), experiment=other))
+        self.assertEqual([(it.info.run_id, it.info.user_id) for it in self.a.search_runs([other])], [(run, "ada")])
+
+    def test_another_tracking_server_gets_no_token(self):
+        script = "from os import environ as e\nassert e['MLFLOW_TRACKING_URI'] == 'x' and 'MLFLOW_TRACKING_TOKEN' not in e"
+        self.submit(script, "--env=MLFLOW_TRACKING_URI=x")
