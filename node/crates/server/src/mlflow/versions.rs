@@ -42,7 +42,7 @@ struct Version {
     is_deleted: bool,
     created_unix_ms: u64,
     updated_unix_ms: u64,
-    /// The last change of the stage. Unlike other changes, it counts as one of the model.
+    /// The last change of the stage, or the deletion. Unlike other changes, it counts as one of the model.
     staged_unix_ms: u64,
     /// Whether the document has another number.
     #[serde(skip)]
@@ -270,6 +270,7 @@ pub(super) async fn update(call: &Call) -> Reply {
 pub(super) async fn delete(call: &Call) -> Reply {
     edit(call, |version| {
         version.is_deleted = true;
+        version.staged_unix_ms = version.updated_unix_ms;
         Ok(())
     })
     .await
