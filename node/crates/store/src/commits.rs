@@ -10,7 +10,11 @@ use std::collections::VecDeque;
 
 use proto::core_io::StoreTicket;
 use proto::entry::VerifiedEntry;
+use proto::event::Event;
 
+/// No more entries are added to a batch that changes this number of records. Until a batch is complete, sled blocks all
+/// readers and keeps about 6 KiB for each record. A limit in bytes is not enough: an outcome has less than 10 bytes.
+pub(crate) const BATCH_RECORDS: usize = 2_000;
 /// Maximum number of batches that the store processes at the same time. It is smaller than the store's queue, so the
 /// event loop never waits for the disk. The store commits all queued batches with one sync.
 const IN_FLIGHT_MAX: usize = super::QUEUE_MAX / 2;
@@ -46,10 +50,20 @@ enum BatchState {
 }
 
 impl CommitQueue {
-    /// Adds a batch. Tickets must be in ascending order.
+    /// Adds a batch. Tickets must be in ascending order. A large batch is split into parts with the same ticket.
+    /// Their results must be reported in the order in which they were handed out.
     pub fn push(&mut self, ticket: StoreTicket, entries: Vec<VerifiedEntry>) {
         self.backlog_bytes += bytes_of(&entries);
-        self.batches.push_back(Batch { ticket, state: BatchState::Waiting(entries) });
+        let (mut part, mut records) = (Vec::new(), 0);
+        for entry in entries {
+            if records >= BATCH_RECORDS {
+                self.batches.push_back(Batch { ticket, state: BatchState::Waiting(std::mem::take(&mut part)) });
+                records = 0;
+            }
+            records += changed_records(&entry);
+            part.push(entry);
+        }
+        self.batches.push_back(Batch { ticket, state: BatchState::Waiting(part) });
     }
 
     /// Returns the next batch for the store. Returns `None` if there is none, if the store already has enough, or after
@@ -77,7 +91,11 @@ impl CommitQueue {
         let Some((_, entries)) = self.take_in_flight(ticket) else { return Vec::new() };
         self.backlog_bytes = self.backlog_bytes.saturating_sub(bytes_of(&entries));
         while self.batches.front().is_some_and(|batch| matches!(batch.state, BatchState::Durable)) {
-            self.durable = self.batches.pop_front().map(|batch| batch.ticket);
+            let ticket = self.batches.pop_front().map(|batch| batch.ticket);
+            let is_last_part = ticket != self.batches.front().map(|next| next.ticket);
+            if is_last_part {
+                self.durable = ticket;
+            }
         }
         entries
     }
@@ -93,7 +111,8 @@ impl CommitQueue {
 
     /// Marks a batch as durable. Returns its index and entries, or `None` if the store does not have it.
     fn take_in_flight(&mut self, ticket: StoreTicket) -> Option<(usize, Vec<VerifiedEntry>)> {
-        let at = self.batches.binary_search_by_key(&ticket, |batch| batch.ticket).ok()?;
+        let is_wanted = |batch: &Batch| batch.ticket == ticket && matches!(batch.state, BatchState::InFlight(_));
+        let at = self.batches.iter().position(is_wanted)?;
         let batch = &mut self.batches[at];
         let BatchState::InFlight(entries) = &mut batch.state else { return None };
         let entries = std::mem::take(entries);
@@ -125,6 +144,11 @@ impl CommitQueue {
     pub fn is_full(&self) -> bool {
         self.backlog_bytes > BACKLOG_MAX_BYTES
     }
+}
+
+/// Estimates the number of records that an entry changes.
+pub(crate) fn changed_records(entry: &VerifiedEntry) -> usize {
+    entry.events().iter().map(|event| if let Event::Outcomes { jobs, .. } = event { jobs.len() } else { 1 }).sum()
 }
 
 fn bytes_of(entries: &[VerifiedEntry]) -> usize {

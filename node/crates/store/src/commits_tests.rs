@@ -182,3 +182,30 @@ fn the_number_of_entries_that_wait_for_the_disk_is_limited() {
     }
     assert_eq!((queue.durable(), queue.is_full()), (Some(StoreTicket(1_399)), false));
 }
+
+#[test]
+fn a_batch_with_many_outcomes_is_split_and_is_durable_only_with_its_last_part() {
+    use proto::event::{Event, JobOutcome};
+
+    let identity = proto::entry::Identity::from_seed([1; 32]);
+    let mut log = proto::log::Log::new(identity, 1, Default::default(), proto::Hlc::default());
+    let stopped =
+        |index| JobOutcome { member: proto::Member::Index(index), attempt: None, ending: proto::Ending::Stopped };
+    let event =
+        Event::Outcomes { group: fixtures::samples::group(), epoch: 1, jobs: (0..3_000).map(stopped).collect() };
+    let entries = (0..3).map(|_| log.append(1, &mut [event.clone()].into()).expect("the event fits")).collect();
+    let (mut queue, ticket) = (CommitQueue::default(), StoreTicket(1));
+    queue.push(ticket, entries);
+    let parts = |queue: &mut CommitQueue| -> Vec<u64> {
+        std::iter::from_fn(|| queue.next_batch()).map(|(_, entries)| entries[0].position().seq).collect()
+    };
+    assert_eq!(parts(&mut queue), [1, 2, 3]);
+    queue.on_success(ticket);
+    queue.on_failure(ticket);
+    queue.on_success(ticket);
+    assert_eq!(queue.durable(), None);
+    queue.retry();
+    assert_eq!(parts(&mut queue), [2]);
+    queue.on_success(ticket);
+    assert_eq!(queue.durable(), Some(ticket));
+}

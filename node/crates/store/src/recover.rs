@@ -16,6 +16,7 @@ use proto::view::LiveGroup;
 
 use super::base;
 use super::cell::{self, IndexMetadata, LAYOUT, LogState};
+use super::commits::{BATCH_RECORDS, changed_records};
 use super::digest::Digest;
 use super::error::{StoreError, TableError};
 use super::fold::Fold;
@@ -29,9 +30,7 @@ use super::query;
 use super::scan::{Found, Scan};
 use super::table::{Batch, Opened, Order, Table, TableSource};
 
-/// Number of entries that are applied in one batch. It limits the memory, and is large enough for an effective cache.
-const REPLAY_ENTRIES: usize = 1024;
-/// The same limit in bytes of the journal.
+/// Bytes of the journal that are applied in one batch. It limits the memory.
 const REPLAY_BYTES: u64 = 4 << 20;
 
 /// A consistent journal and index.
@@ -160,8 +159,15 @@ fn replay(
     notices: &mut Vec<String>,
 ) -> Result<(Journal, Ledger, IndexMetadata), StoreError> {
     let applied = metadata.applied;
-    let mut replay =
-        Replay { table, ledger: Ledger::new(logs), metadata, pending: Vec::new(), bytes: 0, apart: BTreeMap::new() };
+    let mut replay = Replay {
+        table,
+        ledger: Ledger::new(logs),
+        metadata,
+        pending: Vec::new(),
+        bytes: 0,
+        records: 0,
+        apart: BTreeMap::new(),
+    };
     let mut end = applied;
     let (segments, bases) = (segments(medium.as_ref())?, bases(medium.as_ref())?);
     let numbers: BTreeSet<u64> = segments.iter().chain(&bases).copied().collect();
@@ -235,6 +241,7 @@ struct Replay<'a> {
     metadata: IndexMetadata,
     pending: Vec<(VerifiedEntry, Location, u32)>,
     bytes: u64,
+    records: usize,
     /// Entries with missing predecessors. For each log, the last of them and their number.
     apart: BTreeMap<LogId, (u64, u64)>,
 }
@@ -249,9 +256,10 @@ impl Replay<'_> {
                 *count += 1;
             }
             Admitted::Next(number) => {
+                self.records += changed_records(&entry);
                 self.pending.push((entry, location, number));
                 self.bytes += u64::from(location.len);
-                if self.pending.len() >= REPLAY_ENTRIES || self.bytes >= REPLAY_BYTES {
+                if self.records >= BATCH_RECORDS || self.bytes >= REPLAY_BYTES {
                     self.apply(End { segment: location.segment, offset: location.offset + u64::from(location.len) })?;
                 }
             }
@@ -301,7 +309,7 @@ impl Replay<'_> {
         self.table.apply(batch)?;
         self.ledger.settle();
         self.pending.clear();
-        self.bytes = 0;
+        (self.bytes, self.records) = (0, 0);
         Ok(())
     }
 }

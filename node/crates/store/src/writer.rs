@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use tokio::sync::oneshot;
 
 use super::cell::{self, IndexMetadata};
+use super::commits::{BATCH_RECORDS, changed_records};
 use super::error::{StoreError, TableError};
 use super::fold::Fold;
 use super::frozen::LiveTable;
@@ -117,11 +118,12 @@ impl Writer {
             let mut next = Some(command);
             let mut step = None;
             let mut batch = Vec::new();
-            let mut bytes = 0;
+            let (mut bytes, mut records) = (0, 0);
             while let Some(command) = next {
                 match command {
                     Command::Commit(request) => {
                         bytes += request.entries.iter().map(|entry| entry.signed().bytes.len()).sum::<usize>();
+                        records += request.entries.iter().map(changed_records).sum::<usize>();
                         batch.push(request);
                     }
                     // The reader has already recorded the error. This command only wakes up the writer.
@@ -129,7 +131,7 @@ impl Writer {
                     Command::Step(wanted) => step = Some(wanted),
                     Command::Close(done) => closing = Some(done),
                 }
-                let more = closing.is_none() && step.is_none() && bytes < BATCH_BYTES;
+                let more = closing.is_none() && step.is_none() && bytes < BATCH_BYTES && records < BATCH_RECORDS;
                 next = if more { commands.try_recv().ok() } else { None };
             }
             self.serve(batch);
