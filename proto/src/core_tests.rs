@@ -419,3 +419,17 @@ fn events_of_a_busy_node_are_collected_for_ten_milliseconds() {
     assert_eq!(host.step(22, second), []);
     assert_eq!(host.step(23, Input::Tick), [Done::Stores(vec![one, two])]);
 }
+
+#[test]
+fn a_started_node_can_be_paused() {
+    let mut host = Host::new();
+    host.step(3, Input::Accepting(Accepting::Paused));
+    assert_eq!(host.core.worker.accepting(), Accepting::Paused);
+}
+
+#[test]
+fn the_durable_entries_are_listed_by_author() {
+    let host = Host::new();
+    let heads = |number| host.core.durable().of(identity(number).node()).map(|head| head.seq).collect::<Vec<_>>();
+    assert_eq!((heads(1), heads(2)), (vec![1], vec![]));
+}

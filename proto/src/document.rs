@@ -109,6 +109,11 @@ mod tests {
         assert_eq!(text(&records), None, "the deletion is newer");
         written(&mut records, &key, stamp(5), Some(&"fifth".to_owned()));
         assert_eq!(text(&records).as_deref(), Some("fifth"));
+        let Some(Record::Document(record)) = records.into_values().next() else { panic!("it was written") };
+        let mut other = BTreeMap::new();
+        written(&mut other, &key, stamp(4), None);
+        merge(&mut other, &key, record);
+        assert_eq!(text(&other).as_deref(), Some("fifth"), "records of snapshots follow the same rule");
     }
 
     #[test]

@@ -469,3 +469,15 @@ fn archived_and_deleted_jobs_are_hidden() {
         assert_eq!(Marks { archived, deleted, ..Marks::default() }.is_hidden(), expected);
     }
 }
+
+#[test]
+fn the_two_newest_checkpoints_are_kept() {
+    use crate::test_support::{TWO, attempt};
+
+    let bundle = BundleRef { manifest: crate::ContentId([1; 32]), total_bytes: 1, files: 1 };
+    let (mut record, key) = (JobRecord::default(), AttemptKey::of(attempt(1, 1, 1), TWO));
+    for number in [3, 1, 2] {
+        record.add_checkpoint((key, number), super::Checkpoint { bundle, saved_unix_ms: 1 });
+    }
+    assert_eq!(record.checkpoints.into_keys().collect::<Vec<_>>(), [(key, 2), (key, 3)]);
+}

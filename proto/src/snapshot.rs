@@ -470,6 +470,7 @@ mod tests {
         };
         let (_, head, name) = any_snapshot(&[one.clone(), two.clone()]);
         let whole = signed(&name, &[&one, &two]);
+        assert_eq!(whole.check(&SnapshotHead { format: [9; 3], ..head.clone() }), Err(SnapshotError::Format));
         assert_eq!(whole.check(&head), Ok(whole));
         assert_eq!(signed(&name, &[&one]).check(&head), Err(SnapshotError::Unsigned));
         assert_eq!(signed(&name, &[&one, &stranger]).check(&head), Err(SnapshotError::Unsigned));

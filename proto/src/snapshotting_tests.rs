@@ -47,7 +47,7 @@ fn view(me: u8, peers: &[u8]) -> View {
     view
 }
 
-fn words(out: &Out) -> Vec<(NodeId, SnapshotMessage)> {
+fn sent_messages(out: &Out) -> Vec<(NodeId, SnapshotMessage)> {
     let message = |(to, sent): &(NodeId, Message)| match sent {
         Message::Snapshot(message) => (*to, message.clone()),
         other => panic!("{other:?}"),
@@ -66,7 +66,7 @@ fn propose(node: &mut Snapshotting, durable: &VersionVector) -> SnapshotMessage 
     let mut out = Out::default();
     node.on_equal(now(1), identity(2).node(), durable, &mut out);
     assert_eq!(out.effects, [Effect::Snapshot(SnapshotOrder::Make)]);
-    let [(to, message)] = <[_; 1]>::try_from(words(&out)).expect("one word");
+    let [(to, message)] = <[_; 1]>::try_from(sent_messages(&out)).expect("one word");
     assert_eq!(to, identity(2).node());
     message
 }
@@ -77,7 +77,7 @@ fn made(node: &mut Snapshotting, me: u8, name: &SnapshotName) -> Out {
     out
 }
 
-fn hear(node: &mut Snapshotting, me: u8, from: u8, message: SnapshotMessage, durable: &VersionVector) -> Out {
+fn receive(node: &mut Snapshotting, me: u8, from: u8, message: SnapshotMessage, durable: &VersionVector) -> Out {
     let mut out = Out::default();
     let local_state = (durable, &identity(me), &view(me, &[from]));
     node.on_word(now(3), identity(from).node(), message, local_state, &mut out);
@@ -100,17 +100,17 @@ fn two_nodes_with_equal_snapshots_install_them_with_both_signatures() {
 fn both_keep_what_they_made(durable: &VersionVector) {
     let (mut one, mut two) = (node(Vec::new()), node(Vec::new()));
     let proposal = propose(&mut one, durable);
-    assert_eq!(hear(&mut two, 2, 1, proposal, durable).effects, [Effect::Snapshot(SnapshotOrder::Make)]);
+    assert_eq!(receive(&mut two, 2, 1, proposal, durable).effects, [Effect::Snapshot(SnapshotOrder::Make)]);
     let same = name(durable.clone(), "state");
     let from_one = made(&mut one, 1, &same);
     let from_two = made(&mut two, 2, &same);
     assert_eq!((&from_one.effects, &from_two.effects), (&Vec::new(), &Vec::new()), "one signature is not enough");
     let keep = [Effect::Snapshot(SnapshotOrder::Keep(Box::new(signed(&same, &[1, 2]))))];
     for (node, me, other, result) in [(&mut one, 1, 2, from_two), (&mut two, 2, 1, from_one)] {
-        let [(_, vote)] = <[_; 1]>::try_from(words(&result)).expect("one vote");
+        let [(_, vote)] = <[_; 1]>::try_from(sent_messages(&result)).expect("one vote");
         assert!(crate::codec::encode_bounded(&Message::Snapshot(vote.clone())).is_ok());
-        assert_eq!(hear(node, me, other, vote.clone(), durable).effects, keep);
-        assert_eq!(hear(node, me, other, vote, durable).effects, [], "once");
+        assert_eq!(receive(node, me, other, vote.clone(), durable).effects, keep);
+        assert_eq!(receive(node, me, other, vote, durable).effects, [], "once");
     }
 }
 
@@ -122,11 +122,11 @@ fn no_snapshot_is_made_too_early_or_with_different_entries() {
     one.on_equal(now(1), identity(2).node(), &early, &mut out);
     assert!(out.is_empty());
     let proposal = propose(&mut one, &due);
-    let refused = hear(&mut node(Vec::new()), 2, 1, proposal, &early);
-    assert_eq!(words(&refused), [(identity(1).node(), SnapshotMessage::refusal())], "another vector");
+    let refused = receive(&mut node(Vec::new()), 2, 1, proposal, &early);
+    assert_eq!(sent_messages(&refused), [(identity(1).node(), SnapshotMessage::refusal())], "another vector");
     let other = SnapshotMessage::Proposal { vector: due.digest(), format: [0; 3] };
-    let refused = hear(&mut node(Vec::new()), 2, 1, other, &due);
-    assert_eq!(words(&refused), [(identity(1).node(), SnapshotMessage::refusal())], "another format");
+    let refused = receive(&mut node(Vec::new()), 2, 1, other, &due);
+    assert_eq!(sent_messages(&refused), [(identity(1).node(), SnapshotMessage::refusal())], "another format");
     let covered = signed(&name(vector(&[(1, 1)]), "old"), &[1, 2]);
     one = node(vec![covered]);
     one.on_equal(now(1), identity(2).node(), &due, &mut out);
@@ -139,7 +139,7 @@ fn after_a_refusal_the_node_tries_again() {
     let mut one = node(Vec::new());
     propose(&mut one, &durable);
     assert!(
-        hear(&mut one, 1, 2, SnapshotMessage::refusal(), &durable).is_empty(),
+        receive(&mut one, 1, 2, SnapshotMessage::refusal(), &durable).is_empty(),
         "its own snapshot is not complete yet"
     );
     assert!(made(&mut one, 1, &name(durable.clone(), "state")).effects.is_empty());
@@ -159,7 +159,7 @@ fn different_states_of_the_same_entries_are_reported() {
         let _ = made(&mut one, 1, &name(durable.clone(), "state"));
         let vote = SnapshotMessage::Vote { signature: theirs.sign(&identity(2)), name: theirs };
         let want = if result { vec![Effect::News(News::Diverged(identity(2).node()))] } else { Vec::new() };
-        assert_eq!(hear(&mut one, 1, 2, vote, &durable).effects, want);
+        assert_eq!(receive(&mut one, 1, 2, vote, &durable).effects, want);
         let mut out = Out::default();
         one.on_equal(now(100), identity(2).node(), &durable, &mut out);
         assert!(out.is_empty(), "the next attempt must wait");
@@ -176,8 +176,8 @@ fn votes_with_an_invalid_signature_are_ignored() {
     let same = name(durable.clone(), "state");
     let _ = made(&mut one, 1, &same);
     let stranger = SnapshotMessage::Vote { name: same.clone(), signature: same.sign(&identity(3)) };
-    assert!(hear(&mut one, 1, 3, stranger.clone(), &durable).is_empty(), "this node was not asked");
-    assert!(hear(&mut one, 1, 2, stranger, &durable).is_empty());
+    assert!(receive(&mut one, 1, 3, stranger.clone(), &durable).is_empty(), "this node was not asked");
+    assert!(receive(&mut one, 1, 2, stranger, &durable).is_empty());
 }
 
 #[test]
@@ -209,11 +209,11 @@ fn nodes_that_miss_many_or_deleted_entries_get_the_snapshot() {
     ] {
         let mut out = Out::default();
         assert_eq!(one.answer(peer, missing, &mut out), entries, "{what}");
-        assert_eq!(words(&out), if offer { offered.clone() } else { Vec::new() }, "{what}");
+        assert_eq!(sent_messages(&out), if offer { offered.clone() } else { Vec::new() }, "{what}");
     }
     // A node that cannot use the snapshot gets the entries that still exist.
     let durable = vector(&[(1, 200)]);
-    assert!(hear(&mut one, 1, 2, SnapshotMessage::Declined(ContentId::of(b"state")), &durable).is_empty());
+    assert!(receive(&mut one, 1, 2, SnapshotMessage::Declined(ContentId::of(b"state")), &durable).is_empty());
     let mut out = Out::default();
     assert_eq!(one.answer(peer, vec![range(1, 9), range(50, 200)], &mut out), [range(50, 200)]);
     assert!(out.is_empty());
@@ -230,20 +230,22 @@ fn a_valid_and_useful_snapshot_is_fetched_once() {
     let declined = [(identity(2).node(), SnapshotMessage::Declined(same.id))];
     let mut forged = signed(&same, &[1, 2]);
     forged.name.size += 1;
-    let out = hear(&mut joiner, 3, 2, offer(forged), &none);
-    assert_eq!((words(&out).as_slice(), out.effects), (&declined[..], vec![]));
-    let out = hear(&mut joiner, 3, 2, offer(signed(&SnapshotName { format: [9; 3], ..same.clone() }, &[1, 2])), &none);
-    assert_eq!((words(&out).as_slice(), out.effects), (&declined[..], vec![]), "another version");
-    assert!(hear(&mut joiner, 3, 2, offer(signed(&same, &[1, 2])), &same.vector).is_empty(), "all of it is here");
+    let out = receive(&mut joiner, 3, 2, offer(forged), &none);
+    assert_eq!((sent_messages(&out).as_slice(), out.effects), (&declined[..], vec![]));
+    let out =
+        receive(&mut joiner, 3, 2, offer(signed(&SnapshotName { format: [9; 3], ..same.clone() }, &[1, 2])), &none);
+    assert_eq!((sent_messages(&out).as_slice(), out.effects), (&declined[..], vec![]), "another version");
+    assert!(receive(&mut joiner, 3, 2, offer(signed(&same, &[1, 2])), &same.vector).is_empty(), "all of it is here");
     let genuine = signed(&same, &[1, 2]);
     let providers = vec![identity(2).node()];
     let fetch = Effect::Snapshot(SnapshotOrder::Fetch { signed: Box::new(genuine.clone()), providers });
-    assert_eq!(hear(&mut joiner, 3, 2, offer(genuine.clone()), &none).effects, std::slice::from_ref(&fetch));
-    assert!(hear(&mut joiner, 3, 2, offer(genuine.clone()), &none).is_empty(), "it is on its way");
+    assert_eq!(receive(&mut joiner, 3, 2, offer(genuine.clone()), &none).effects, std::slice::from_ref(&fetch));
+    joiner.on_tick(now(3), &none, &crate::test_support::view(&[identity(2).node()]), &mut Out::default());
+    assert!(receive(&mut joiner, 3, 2, offer(genuine.clone()), &none).is_empty(), "it is on its way");
     let mut out = Out::default();
     joiner.on_failed(now(4), same.id, &mut out);
-    assert_eq!(words(&out), declined, "it could not be fetched");
-    assert_eq!(hear(&mut joiner, 3, 2, offer(genuine.clone()), &none).effects, [fetch]);
+    assert_eq!(sent_messages(&out), declined, "it could not be fetched");
+    assert_eq!(receive(&mut joiner, 3, 2, offer(genuine.clone()), &none).effects, [fetch]);
     let mut out = Out::default();
     let from = joiner.on_installed(now(5), genuine.clone(), same.vector.clone(), &mut out);
     assert_eq!(from, Some(identity(2).node()), "which may have more");
@@ -256,10 +258,10 @@ fn a_snapshot_with_a_placeholder_vector_is_fetched_once() {
     let all = signed(&name(very_many_lives(), "state"), &[1, 2]);
     let mut joiner = node(Vec::new());
     let offer = SnapshotMessage::Signed(Box::new(all.brief()));
-    let out = hear(&mut joiner, 3, 2, offer.clone(), &VersionVector::default());
+    let out = receive(&mut joiner, 3, 2, offer.clone(), &VersionVector::default());
     assert!(matches!(out.effects.as_slice(), [Effect::Snapshot(SnapshotOrder::Fetch { .. })]));
     joiner.on_installed(now(4), all.clone(), VersionVector::default(), &mut Out::default());
-    assert!(hear(&mut joiner, 3, 2, offer, &all.name.vector).is_empty(), "it is here");
+    assert!(receive(&mut joiner, 3, 2, offer, &all.name.vector).is_empty(), "it is here");
 }
 
 #[test]
@@ -289,6 +291,6 @@ fn covered_entries_are_deleted_after_the_horizon() {
     let range = EntryRange { log: log(1), first: 20, last: 20 };
     let mut out = Out::default();
     assert_eq!(one.answer(identity(2).node(), vec![range], &mut out), []);
-    assert_eq!(words(&out).len(), 1);
+    assert_eq!(sent_messages(&out).len(), 1);
     assert!(durable.covers(Position { log: log(1), seq: 20 }));
 }

@@ -300,4 +300,11 @@ mod tests {
         assert!(!format!("{:?}", sample()).contains("90"));
         assert!(format!("{:?}", sample()).contains("Secret(3)"));
     }
+
+    #[test]
+    fn only_a_later_secret_supersedes_another() {
+        let secret = |number, key| Secret { number, key: [key; 32] };
+        assert!(secret(2, 1).supersedes(&secret(1, 9)) && secret(2, 2).supersedes(&secret(2, 1)));
+        assert!(!secret(2, 1).supersedes(&secret(2, 1)));
+    }
 }
