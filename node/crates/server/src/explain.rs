@@ -168,7 +168,8 @@ fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> String {
         }
         UnmetRequirement::MemoryBusy { free } => format!("{free} memory free, {} required", required.memory),
         UnmetRequirement::GpuBusy { free } => {
-            format!("{free} GPUs free, {}{} required", required.gpus, with_memory(required))
+            let unit = if *free == 1 { "GPU" } else { "GPUs" };
+            format!("{free} {unit} free, {}{} required", required.gpus, with_memory(required))
         }
         UnmetRequirement::NotAccepting => "takes no jobs now (draining, paused or starting)".to_owned(),
         UnmetRequirement::NotAlive => "cannot be reached".to_owned(),
