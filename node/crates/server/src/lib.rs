@@ -10,6 +10,7 @@
 
 mod access;
 mod accounts;
+mod cell;
 mod describe;
 mod documents;
 mod error;

@@ -89,12 +89,7 @@ impl ListingQuery {
         for (column, is_down) in self.sort.iter().rev() {
             let mut keyed: Vec<(Option<Cell>, AtlasJob)> =
                 std::mem::take(jobs).into_iter().map(|job| (cell(&job, column), job)).collect();
-            keyed.sort_by(|(one, _), (other, _)| match (one, other) {
-                // Missing values come last in both directions.
-                (Some(one), Some(other)) if *is_down => other.compare(one),
-                (Some(one), Some(other)) => one.compare(other),
-                (one, other) => other.is_some().cmp(&one.is_some()),
-            });
+            keyed.sort_by(|(one, _), (other, _)| Cell::sort_order(one.as_ref(), other.as_ref(), *is_down));
             jobs.extend(keyed.into_iter().map(|(_, job)| job));
         }
         Ok(())
@@ -193,7 +188,7 @@ impl Filter {
     fn like(&self, cell: &Cell, text: &str) -> Option<Cell> {
         match cell {
             Cell::Number(_) => Form::of_own(&self.column).unwrap_or(Form::Number).read(text).map(Cell::Number),
-            Cell::Text(_) => Some(Cell::Text(text.to_owned())),
+            Cell::Text(_) => Some(Cell::Text(text.to_owned().into())),
         }
     }
 
@@ -209,34 +204,12 @@ impl Filter {
 }
 
 /// A value of a column, for comparisons.
-#[derive(Debug, PartialEq)]
-enum Cell {
-    Number(f64),
-    Text(String),
-}
-
-impl Cell {
-    fn text(self) -> String {
-        match self {
-            Self::Number(number) => number.to_string(),
-            Self::Text(text) => text,
-        }
-    }
-
-    fn compare(&self, other: &Self) -> Ordering {
-        match (self, other) {
-            (Self::Number(one), Self::Number(other)) => one.total_cmp(other),
-            (Self::Text(one), Self::Text(other)) => one.cmp(other),
-            (Self::Number(_), Self::Text(_)) => Ordering::Less,
-            (Self::Text(_), Self::Number(_)) => Ordering::Greater,
-        }
-    }
-}
+type Cell = crate::cell::Cell<'static>;
 
 /// The value of a column. If `column` is not one that every job has, it is the name of a parameter or a metric. For a
 /// metric that was logged several times, this is the last value. `None` if the job has no value.
 fn cell(job: &AtlasJob, column: &str) -> Option<Cell> {
-    let text = |text: &str| (!text.is_empty()).then(|| Cell::Text(text.to_owned()));
+    let text = |text: &str| (!text.is_empty()).then(|| Cell::Text(text.to_owned().into()));
     let time = |time: Option<u64>| time.map(|time| Cell::Number(time as f64));
     match column {
         "job_id" => text(&job.job_id),
@@ -288,8 +261,8 @@ fn single(value: &Value) -> Option<Cell> {
     match value {
         Value::Null => None,
         Value::Number(number) => number.as_f64().map(Cell::Number),
-        Value::String(text) => Some(Cell::Text(text.clone())),
-        other => Some(Cell::Text(other.to_string())),
+        Value::String(text) => Some(Cell::Text(text.clone().into())),
+        other => Some(Cell::Text(other.to_string().into())),
     }
 }
 

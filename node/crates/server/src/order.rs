@@ -73,12 +73,8 @@ pub(crate) struct Place {
     tie: u128,
 }
 
-/// A value of a column, for comparisons. NaN counts as a missing value.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-enum Cell {
-    Number(f64),
-    Text(String),
-}
+/// NaN counts as a missing value.
+type Cell = crate::cell::Cell<'static>;
 
 /// The end of a page: the position of its last job, and the time at which the first page was created. That time is
 /// needed because the duration of running jobs changes between two pages.
@@ -128,11 +124,8 @@ impl Order {
     /// Compares two positions. Missing values come last in both directions.
     pub(crate) fn compare(&self, one: &Place, other: &Place) -> Ordering {
         let cells = one.cells.iter().zip(&other.cells).zip(&self.0);
-        let mut orders = cells.map(|((one, other), (_, is_down))| match (one, other) {
-            (Some(one), Some(other)) if *is_down => other.compare(one),
-            (Some(one), Some(other)) => one.compare(other),
-            (one, other) => other.is_some().cmp(&one.is_some()),
-        });
+        let mut orders =
+            cells.map(|((one, other), (_, is_down))| Cell::sort_order(one.as_ref(), other.as_ref(), *is_down));
         orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal).then(one.tie.cmp(&other.tie))
     }
 
@@ -274,18 +267,6 @@ fn of_number(value: f64) -> Option<Cell> {
 
 fn of_text(text: &str) -> Option<Cell> {
     (!text.is_empty()).then(|| Cell::Text(text.chars().take(TEXT_MAX).collect()))
-}
-
-impl Cell {
-    /// Numbers come before texts.
-    fn compare(&self, other: &Self) -> Ordering {
-        match (self, other) {
-            (Self::Number(one), Self::Number(other)) => one.total_cmp(other),
-            (Self::Text(one), Self::Text(other)) => one.cmp(other),
-            (Self::Number(_), Self::Text(_)) => Ordering::Less,
-            (Self::Text(_), Self::Number(_)) => Ordering::Greater,
-        }
-    }
 }
 
 /// Selects the first `limit` jobs after a position. The jobs can be added in any order. It stores at most about

@@ -13,7 +13,8 @@ use api::error::ErrorBody;
 use api::job::JobStatus;
 use proto::JobId;
 
-use super::row::{Cell, Column, Keys, Row};
+use super::row::{Column, Keys, Row};
+use crate::cell::Cell;
 
 /// Maximum number of words and symbols. It allows a list of 1,000 ids.
 const TOKENS_MAX: usize = 4_100;

@@ -38,7 +38,7 @@ pub(crate) async fn runs(
     let read = move |table: &index::Table| {
         let experiment = table.keys.column(&format!("tag:{EXPERIMENT_TAG}"))?;
         let rows = table.rows.values().rev().filter(|row| match row.get(experiment) {
-            Some(row::Cell::Text(project)) => projects.contains(&*project),
+            Some(crate::cell::Cell::Text(project)) => projects.contains(&*project),
             _ => projects.contains(&*row.project),
         });
         Ok(rows.filter_map(|row| row.run.get(&node, row.id).transpose()).collect::<Result<_, _>>()?)

@@ -10,7 +10,8 @@ use serde_json::Value;
 
 use super::filter::Filter;
 use super::index::Table;
-use super::row::{Cell, Column, FIELDS, Keys, Row};
+use super::row::{Column, FIELDS, Keys, Row};
+use crate::cell::Cell;
 use crate::error::ApiError;
 use crate::handlers::jobs::limit;
 
@@ -69,11 +70,7 @@ fn sorted<'a>(rows: &[&'a Row], order: &[SortKey]) -> Vec<&'a Row> {
     // The sort is stable, so sorting by the last column first gives the order by all of them.
     for &(column, is_descending) in order.iter().rev() {
         let mut cells: Vec<_> = rows.iter().map(|&row| (sort_value(row, column), row)).collect();
-        cells.sort_by(|(one, _), (other, _)| match (one, other) {
-            (Some(one), Some(other)) if is_descending => other.compare(one),
-            (Some(one), Some(other)) => one.compare(other),
-            _ => one.is_none().cmp(&other.is_none()),
-        });
+        cells.sort_by(|(one, _), (other, _)| Cell::sort_order(one.as_ref(), other.as_ref(), is_descending));
         rows = cells.into_iter().map(|(_, row)| row).collect();
     }
     rows

@@ -1,7 +1,6 @@
 //! The row of a job in the search index, and the columns by which its values are read.
 
 use std::borrow::Cow;
-use std::cmp::Ordering;
 use std::collections::HashMap;
 
 use api::error::ErrorBody;
@@ -9,6 +8,8 @@ use api::job::{JobLine, JobStatus};
 use proto::JobId;
 use proto::track::{SYSTEM_PREFIX, Scalar, Summary};
 use serde_json::Value;
+
+use crate::cell::Cell;
 
 use crate::mlflow::CachedRun;
 
@@ -63,12 +64,6 @@ pub(super) enum Column {
     Absent,
 }
 
-#[derive(Clone, Debug, PartialEq)]
-pub(super) enum Cell<'a> {
-    Number(f64),
-    Text(Cow<'a, str>),
-}
-
 pub(super) enum Logged {
     Number { last: f64, min: f64, max: f64 },
     Text(Box<str>),
@@ -114,29 +109,6 @@ impl Keys {
                 let hint = format!("write metric:NAME, min:NAME, max:NAME, param:NAME, tag:NAME, or one of {fields}");
                 ErrorBody::bad_input(format!("{name:?} is not a column"), hint)
             }),
-        }
-    }
-}
-
-impl Cell<'_> {
-    /// Numbers come before texts.
-    pub(super) fn compare(&self, other: &Self) -> Ordering {
-        match (self, other) {
-            (Self::Number(one), Self::Number(other)) => one.partial_cmp(other).unwrap_or(one.total_cmp(other)),
-            (Self::Text(one), Self::Text(other)) => one.cmp(other),
-            (Self::Number(_), Self::Text(_)) => Ordering::Less,
-            (Self::Text(_), Self::Number(_)) => Ordering::Greater,
-        }
-    }
-
-    pub(super) fn is_nan(&self) -> bool {
-        matches!(self, Self::Number(number) if number.is_nan())
-    }
-
-    pub(super) fn to_json(&self) -> Value {
-        match self {
-            Self::Number(number) => api::track::number(*number),
-            Self::Text(text) => text.as_ref().into(),
         }
     }
 }
