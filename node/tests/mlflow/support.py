@@ -44,6 +44,11 @@ class Cluster(Lab):
         headers = {"Authorization": "Bearer " + self.api(node)["token"]}
         return requests.get(f"{self.url(node)}/api/fnode/v1/{path}", headers=headers, timeout=DEADLINE_S)
 
+    def search(self, node, **request):
+        """The rows that the web page gets."""
+        url, headers = f"{self.url(node)}/api/fnode/v1/search", {"Authorization": "Bearer " + self.api(node)["token"]}
+        return requests.post(url, json=request, headers=headers, timeout=DEADLINE_S).json()["rows"]
+
     def job(self, node, run):
         return self.get(node, f"jobs/{run}?current=1").json()
 
@@ -100,7 +105,7 @@ class Case(unittest.TestCase):
             yield
         self.assertEqual(caught.exception.error_code, code, caught.exception)
 
-    def submit(self, script, *flags, meanwhile=lambda: None):
+    def submit(self, script, *flags, meanwhile=lambda: None, result="completed"):
         """Runs a script as a job, and returns the id of its run."""
         (self.directory / "main.py").write_text(script)
         variables = {**SETTINGS, "PYTHONPATH": os.environ["PYTHONPATH"]}
@@ -109,6 +114,6 @@ class Case(unittest.TestCase):
         job = self.lab.json("a", *command)["id"]
         meanwhile()
         wait("the job ends", lambda: self.lab.job("b", job).get("state") in ("completed", "failed"))
-        if self.lab.job("a", job)["state"] != "completed":
+        if self.lab.job("a", job)["state"] != result:
             self.fail(self.lab.run("a", "logs", job))
         return job.replace("-", "")

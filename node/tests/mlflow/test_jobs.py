@@ -3,7 +3,7 @@
 import os
 from unittest import mock
 
-from support import Case, mlflow, values
+from support import Case, mlflow, values, wait
 
 BOTH = """
 import foundations, mlflow, os
@@ -26,6 +26,16 @@ def post(path, **fields):
     return requests.post(os.environ["MLFLOW_TRACKING_URI"] + "/api/2.0/mlflow/" + path, json=fields).status_code
 assert post("runs/delete", run_id="{run}") == 403
 assert post("runs/create", experiment_id="{experiment}") == 200
+"""
+
+KILLED_IN_SECOND_RUN = """
+import os, requests
+def post(path, **fields):
+    return requests.post(os.environ["MLFLOW_TRACKING_URI"] + "/api/2.0/mlflow/" + path, json=fields).json()
+first = post("runs/create", run_name="first")["run"]["info"]["run_id"]
+post("runs/update", run_id=first, status="FINISHED")
+post("runs/create", run_name="second")
+os.kill(os.getpid(), 9)
 """
 
 
@@ -56,6 +66,31 @@ class Jobs(Case):
         with mock.patch.dict(self.lab.environment, FNODE_USER="ada"):
             run = self.submit(WITHOUT_TOKEN.format(run=self.new_run(), experiment=other))
         self.assertEqual([(it.info.run_id, it.info.user_id) for it in self.a.search_runs([other])], [(run, "ada")])
+
+    def test_a_job_is_listed_in_its_experiment_and_under_both_names(self):
+        run = self.submit("import mlflow\nmlflow.set_experiment('solo')\nmlflow.start_run(run_name='new')", "--name=old")
+        for query in ("solo", "solo&sort=name", "solo&name=old", "solo&name=new", self.name):
+            jobs = self.lab.get("a", f"jobs?project={query}").json()["jobs"]
+            self.assertEqual([job["id"].replace("-", "") for job in jobs], [run], query)
+        self.assertEqual([row["name"] for row in self.lab.search("a", project="solo")], ["new"])
+        (solo,) = [it for it in self.lab.get("a", "projects").json()["projects"] if it["name"] == "solo"]
+        self.assertEqual((solo["jobs"], solo["completed"]), (1, 1))
+
+    def test_a_killed_job_fails_only_its_open_run(self):
+        self.submit(KILLED_IN_SECOND_RUN, result="failed")
+
+        def statuses():
+            return {run.info.run_name: run.info.status for run in self.a.search_runs([self.experiment])}
+
+        wait("the second run ends", lambda: statuses().get("second", "RUNNING") != "RUNNING")
+        self.assertEqual(statuses(), {"first": "FINISHED", "second": "FAILED"})
+
+    def test_lists_sort_numeric_parameters_as_numbers(self):
+        for value in ("10", "1e-05", "auto", "2"):
+            with mlflow.start_run(run_name=value):
+                mlflow.log_param("C", value)
+        jobs = self.lab.get("a", f"jobs?project={self.name}&sort=param:C").json()["jobs"]
+        self.assertEqual([job["name"] for job in jobs], ["1e-05", "2", "10", "auto"])
 
     def test_another_tracking_server_gets_no_token(self):
         script = "from os import environ as e\nassert e['MLFLOW_TRACKING_URI'] == 'x' and 'MLFLOW_TRACKING_TOKEN' not in e"

@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import numpy
+from lab import Failed
 from sklearn.linear_model import LinearRegression
 from support import IS_VERSION_3, Case, mlflow
 
@@ -41,6 +42,23 @@ class Models(Case):
         self.assertEqual([model.name for model in found], ["first", "second"])
         self.lab.use("b")
         self.assertAlmostEqual(mlflow.sklearn.load_model(first.model_uri).coef_[0], 2)
+
+    def test_a_job_is_not_deleted_while_a_version_needs_it(self):
+        with mlflow.start_run() as run:
+            mlflow.sklearn.log_model(LinearRegression(), "model", pip_requirements=[], registered_model_name="needed")
+        with self.assertRaisesRegex(Failed, 'version 1 of the registered model "needed"'):
+            self.lab.run("a", "job", "delete", run.info.run_id)
+        self.a.delete_model_version("needed", "1")
+        self.lab.run("a", "job", "delete", run.info.run_id)
+
+    @unittest.skipUnless(IS_VERSION_3, "MLflow 2 has no logged models")
+    def test_logging_a_model_repeats_no_point(self):
+        with mlflow.start_run() as run:
+            for step in range(3):
+                mlflow.log_metric("loss", 3 - step, step=step)
+            model = mlflow.sklearn.log_model(LinearRegression(), name="model", pip_requirements=[])
+        self.assertEqual(self.lab.job("a", run.info.run_id)["metrics"]["loss"]["count"], 3)
+        self.assertEqual([it.value for it in self.a.get_logged_model(model.model_id).metrics], [3])
 
     def test_the_registry_has_stages_aliases_and_new_names(self):
         self.a.create_registered_model("old", {"team": "vision"})

@@ -243,13 +243,10 @@ impl ApiListener {
         let mut tasks = tokio::task::JoinSet::new();
         tasks.spawn(index.clone().drop_when_idle());
         tasks.spawn(crate::webhooks::run(node.clone()));
-        let server = Server {
-            responder: Arc::new(Responder::new(guard, Shared { api, page, index, closing: closing.clone() })),
-            node,
-            users: Arc::new(self.sharing.users),
-            connections: TaskTracker::new(),
-            closing,
-        };
+        let responder = Arc::new(Responder::new(guard, Shared { api, page, index, closing: closing.clone() }));
+        tasks.spawn(responder.mlflow.clone().end_abandoned_runs());
+        let server =
+            Server { responder, node, users: Arc::new(self.sharing.users), connections: TaskTracker::new(), closing };
         let unix = async {
             match &self.unix {
                 Some(listener) => server.accept_unix(listener, OWNER_SOCKET_LIMITS).await,

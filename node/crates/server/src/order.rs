@@ -241,7 +241,7 @@ fn param(name: &str, row: &Row<'_>) -> Option<Cell> {
         Value::Null => None,
         Value::Number(number) => of_number(number.as_f64()?),
         Value::Bool(value) => of_number(f64::from(u8::from(*value))),
-        Value::String(text) => of_text(text),
+        Value::String(text) => param_number(text).map_or_else(|| of_text(text), of_number),
         Value::Object(object) if object.len() == 1 => match object.get("f").and_then(Value::as_str) {
             Some("inf") => of_number(f64::INFINITY),
             Some("-inf") => of_number(f64::NEG_INFINITY),
@@ -250,6 +250,12 @@ fn param(name: &str, row: &Row<'_>) -> Option<Cell> {
         },
         other => of_text(&other.to_string()),
     }
+}
+
+/// Many programs log numbers as texts. They are compared as numbers.
+pub(crate) fn param_number(text: &str) -> Option<f64> {
+    // Long numbers are usually ids, and would lose digits.
+    text.parse::<f64>().ok().filter(|number| number.abs() < 1e15)
 }
 
 fn of_scalar(value: &Scalar) -> Option<Cell> {

@@ -36,7 +36,7 @@ const BUFFER_MAX: usize = 64 << 10;
 pub(crate) type LocalCaller = futures::future::Shared<futures::future::BoxFuture<'static, Option<Caller>>>;
 
 pub(crate) struct Responder {
-    mlflow: Arc<Mlflow>,
+    pub(crate) mlflow: Arc<Mlflow>,
     guard: Guard,
     access: Access,
     router: Router,

@@ -18,6 +18,7 @@ use super::record::RuntimeInfos;
 use super::{ApiResult, To, done, has_ended, job_id, job_records, node_id, projects, record, sorted, track, view};
 use crate::describe::{self, Names};
 use crate::error::{ApiError, Path, ValidJson, ValidQuery, blocking};
+use crate::mlflow::{check_unregistered, linked_jobs};
 use crate::order::{Cursor, Order};
 use crate::routes::Shared;
 use api::Done;
@@ -198,7 +199,7 @@ fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> Result<JobP
     let mut runtime_infos = RuntimeInfos::new(node);
     let mut scanned = 0;
     loop {
-        let groups = node.groups(&filter, BATCH)?;
+        let groups = linked_jobs::groups(node, &filter, BATCH)?;
         let is_last = groups.len() < BATCH;
         for (group, record) in groups {
             if group.unix_ms() < wanted.oldest_unix_ms {
@@ -226,8 +227,10 @@ fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> Result<JobP
 /// Whether a group matches the filters that the store cannot check.
 pub(super) fn fits(seen: &Seen, group: GroupId, record: &GroupRecord, wanted: &Wanted, seeing: &ListContext) -> bool {
     let is_here = |wanted| wanted == seeing.view.me && seeing.preparing.contains_key(&group);
+    // An MLflow client may have renamed the job.
+    let submitted_name = record.submitted.as_ref().map(|submitted| &submitted.spec.name);
     (wanted.states.is_empty() || matches(&seen.line, &wanted.states))
-        && (wanted.name.is_empty() || seen.line.name == wanted.name)
+        && (wanted.name.is_empty() || seen.line.name == wanted.name || submitted_name == Some(&wanted.name))
         && !record.marks.deleted
         && wanted.node.is_none_or(|wanted| seen.nodes.contains(&wanted) || is_here(wanted))
 }
@@ -483,6 +486,8 @@ pub(crate) async fn delete(State(Shared { api, .. }): State<Shared>, Path(id): P
         let message = format!("job {id} has not ended");
         return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("stop it first: fnode stop {id}")).into());
     }
+    let handle = api.node.clone();
+    blocking(move || check_unregistered(&handle, id)).await?;
     // The files of its parts were only needed by this job.
     let filter = GroupFilter { hidden: true, parts: Parts::Of(id), ..GroupFilter::default() };
     let handle = api.node.clone();

@@ -9,6 +9,7 @@ use proto::{NOTE_MAX, NOTES_MAX, ProjectNote};
 use super::{ApiResult, To, done, submit};
 use crate::error::{ApiError, Path, ValidJson, blocking};
 use crate::guard::Caller;
+use crate::mlflow::linked_jobs;
 use crate::routes::Shared;
 use api::Done;
 use api::error::ErrorBody;
@@ -25,7 +26,7 @@ const COUNTED_MAX: usize = 10_000;
 pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<Projects> {
     let handle = api.node.clone();
     let projects = blocking(move || {
-        let summaries = handle.projects()?;
+        let summaries = linked_jobs::projects(&handle)?;
         summaries.into_iter().map(|summary| count(&handle, summary)).collect::<Result<Vec<_>, NodeError>>()
     });
     Ok(Json(Projects { projects: projects.await? }))
@@ -40,7 +41,7 @@ pub(crate) async fn show(State(Shared { api, .. }): State<Shared>, Path(name): P
 /// Finds a project by name.
 pub(crate) async fn find(node: &NodeHandle, name: &str) -> Result<ProjectSummary, ApiError> {
     let handle = node.clone();
-    let projects = blocking(move || handle.projects()).await?;
+    let projects = blocking(move || linked_jobs::projects(&handle)).await?;
     projects.into_iter().find(|project| project.name == name).ok_or_else(|| {
         ApiError(ErrorBody::not_found(format!("there is no project {name:?}"), "see fnode project list"))
     })
@@ -109,7 +110,7 @@ fn count(node: &NodeHandle, summary: ProjectSummary) -> Result<ProjectInfo, Node
         ..ProjectInfo::default()
     };
     let filter = GroupFilter { project: Some(summary.name), hidden: true, ..GroupFilter::default() };
-    for (_, group) in node.groups(&filter, COUNTED_MAX)? {
+    for (_, group) in linked_jobs::groups(node, &filter, COUNTED_MAX)? {
         let Some(submitted) = &group.submitted else { continue };
         let tally = group.tally;
         info.running += u64::from(tally.running);

@@ -12,6 +12,7 @@ use super::members::{MemberFilter, each_member};
 use super::record::RuntimeInfos;
 use crate::describe;
 use crate::error::ApiError;
+use crate::mlflow::linked_jobs;
 use crate::order::{self, Row};
 use api::error::ErrorBody;
 use api::job::{JobLine, JobPage};
@@ -27,7 +28,7 @@ pub(super) fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> 
     let mut filter = wanted.filter.clone();
     let mut scanned = 0;
     'all: loop {
-        let groups = node.groups(&filter, BATCH)?;
+        let groups = linked_jobs::groups(node, &filter, BATCH)?;
         let is_last = groups.len() < BATCH;
         for (group, record) in groups {
             if group.unix_ms() < wanted.oldest_unix_ms {

@@ -56,12 +56,18 @@ pub(super) async fn handle(call: &Call, method: &str, path: &str, body: &mut Bod
 
 /// The job, and the path within its artifacts.
 pub(super) fn locate(call: &Call, path: &str) -> Result<(Records, String)> {
+    let (run, path) = resolve(call.node(), path)?;
+    Ok((runs::find(call, &run)?, path))
+}
+
+/// Like [`locate`], with only the id of the run.
+pub(super) fn resolve(node: &daemon::NodeHandle, path: &str) -> Result<(String, String)> {
     match parts(path)?.as_slice() {
         [_, "models", model, "artifacts", rest @ ..] => {
-            let run = runs::find(call, &logged_models::stored(call.node(), model)?.files_run)?;
+            let run = logged_models::stored(node, model)?.files_run;
             Ok((run, [&[MODELS_DIR, model], rest].concat().join("/")))
         }
-        [_, run, "artifacts", rest @ ..] => Ok((runs::find(call, run)?, rest.join("/"))),
+        [_, run, "artifacts", rest @ ..] => Ok(((*run).to_owned(), rest.join("/"))),
         _ => Err(invalid(format!("{path:?} is not below the artifact URI of a run or a model"))),
     }
 }

@@ -128,7 +128,7 @@ pub(super) fn read<T: DeserializeOwned>(
     Ok(node.document(collection, name)?.and_then(|text| serde_json::from_str(&text).ok()))
 }
 
-pub(super) fn read_all<T: DeserializeOwned>(node: &NodeHandle, collection: &str) -> Result<Vec<T>> {
+pub(super) fn read_all<T: DeserializeOwned>(node: &NodeHandle, collection: &str) -> Result<Vec<T>, NodeError> {
     Ok(node.documents(collection)?.into_iter().filter_map(|(_, text)| serde_json::from_str(&text).ok()).collect())
 }
 

@@ -99,6 +99,11 @@ pub(super) fn all(node: &NodeHandle) -> Result<BTreeMap<String, Experiment>> {
     Ok(all.map(|experiment| (experiment.id.clone(), experiment)).collect())
 }
 
+/// The projects of the experiments that have a document. Blocks.
+pub(super) fn stored_projects(node: &NodeHandle) -> Result<Vec<String>, NodeError> {
+    Ok(read_all::<Experiment>(node, COLLECTION)?.into_iter().map(|experiment| experiment.project).collect())
+}
+
 pub(super) async fn find(call: &Call, id: &str) -> Result<Experiment> {
     match read(call.node(), COLLECTION, id)? {
         Some(experiment) => Ok(experiment),

@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use metrics::{Point, PointSelection};
+use metrics::{Point, PointRange, PointSelection};
 use proto::event::Event;
 use proto::track::Scalar;
 use serde::Deserialize;
@@ -14,11 +14,13 @@ use super::call::{Call, id_of, written};
 use super::error::{Reply, Result, empty, invalid, not_found};
 use super::fields::{Fields, Pairs, missing};
 use super::logged_models::{self, ModelMetric};
-use super::run::{DATASETS, DatasetInput, metric_json, run_id};
+use super::run::{DATASETS, DatasetInput, Records, metric_json, run_id};
 use super::{runs, search};
 
 /// Maximum number of points in one response. Clients ask for this many.
 const HISTORY_MAX: u64 = 25_000;
+/// Maximum number of points with the same time among which a repeated one is searched.
+const SIMULTANEOUS_MAX: u32 = 1_000;
 /// The tag in which MLflow 2 lists the models of a run, and the size at which the oldest are dropped.
 const MODELS_TAG: &str = "mlflow.log-model.history";
 const MODELS_TAG_MAX: usize = 16 << 10;
@@ -57,7 +59,10 @@ pub(super) async fn batch(call: &Call) -> Reply {
 }
 
 async fn log(call: &Call, metrics: &[Fields<'_>], exact: &[ExactValues], params: &[Fields<'_>], tags: Pairs) -> Reply {
-    let run = runs::writable(call)?;
+    let mut run = runs::writable(call)?;
+    if metrics.iter().any(|metric| metric.0["model_id"].is_string()) {
+        run = runs::with_current(call, run, false).await;
+    }
     let (mut lines, mut of_models) = (String::new(), Vec::new());
     for param in params {
         let (key, value) = param.param()?;
@@ -65,14 +70,34 @@ async fn log(call: &Call, metrics: &[Fields<'_>], exact: &[ExactValues], params:
     }
     for (at, &metric) in metrics.iter().enumerate() {
         let (key, point) = (metric.key()?, point(metric, exact.get(at))?);
-        lines += &format!("{}\n", json!(["M", key, point.value.to_bits(), point.step, point.at_unix_ms]));
         if let Ok(model) = metric.required("model_id") {
             of_models.push((model, ModelMetric::new(metric, run_id(run.id), point)?));
+            // `log_model` sends points of the run again, to attach them to the model.
+            if has_point(call, &run, key, point).await {
+                continue;
+            }
         }
+        lines += &format!("{}\n", json!(["M", key, point.value.to_bits(), point.step, point.at_unix_ms]));
     }
     call.node().add_lines(run.id, &lines).await?;
     logged_models::add_metrics(call, of_models).await?;
     if tags.is_empty() { empty() } else { runs::edit(call, |run| runs::set_tags(run, tags)).await }
+}
+
+/// Reads the series only if the point is not newer than its last one.
+async fn has_point(call: &Call, run: &Records, key: &str, point: Point) -> bool {
+    let last = crate::describe::summary(&run.job).and_then(|summary| summary.metrics.get(key));
+    if last.is_none_or(|last| last.at_unix_ms < point.at_unix_ms) {
+        return false;
+    }
+    let time = point.at_unix_ms as i64;
+    let range = PointRange { by_time: true, from: time, to: time, points: SIMULTANEOUS_MAX };
+    let page = call.node().series_range(run.id, key, range).await.ok().flatten().unwrap_or_default();
+    page.points.iter().any(|known| identity(known) == identity(&point))
+}
+
+fn identity(point: &Point) -> (i64, u64, u64) {
+    (point.step, point.at_unix_ms, point.value.to_bits())
 }
 
 fn point(metric: Fields<'_>, exact: Option<&ExactValues>) -> Result<Point> {
@@ -180,7 +205,7 @@ pub(super) async fn history(call: &Call) -> Reply {
         for (at, point) in (0..selection.points).zip(page.points) {
             after += 1;
             // A client repeats a batch if the response was lost.
-            let is_new = seen.insert((point.step, point.at_unix_ms, point.value.to_bits()));
+            let is_new = seen.insert(identity(&point));
             if is_new && !matches!(page.texts.get(&at), Some(Scalar::Text(_))) {
                 points.push(metric_json(key, point.value, point.step, point.at_unix_ms));
             }

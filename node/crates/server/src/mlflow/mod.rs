@@ -9,6 +9,8 @@ mod error;
 mod experiments;
 mod fields;
 mod filter;
+mod further_runs;
+pub(crate) mod linked_jobs;
 mod logged_models;
 mod logging;
 mod registry;
@@ -34,6 +36,7 @@ use crate::search::JobIndex;
 use call::Call;
 use error::{Code, Error, Reply, Result};
 pub(crate) use run::{CachedRun, EXPERIMENT_TAG, NAME_TAG, Run};
+pub(crate) use versions::check_unregistered;
 
 const PREFIXES: [&str; 2] = ["/api/2.0/mlflow/", "/ajax-api/2.0/mlflow/"];
 /// From 3.4 on, clients would send traces with OpenTelemetry.
@@ -49,6 +52,7 @@ pub(crate) struct Mlflow {
     /// Held between reading and writing a document, so that requests on this node do not undo each other.
     editing: tokio::sync::Mutex<()>,
     model_metrics: logged_models::PendingMetrics,
+    further_runs: further_runs::FurtherRuns,
 }
 
 /// Whether a path belongs to this protocol. Unknown paths need errors in its format, too.
@@ -59,7 +63,13 @@ pub(crate) fn serves(path: &str) -> bool {
 
 impl Mlflow {
     pub(crate) fn new(node: NodeHandle, index: JobIndex) -> Arc<Self> {
-        Arc::new(Self { node, index, editing: Default::default(), model_metrics: Default::default() })
+        Arc::new(Self {
+            node,
+            index,
+            editing: Default::default(),
+            model_metrics: Default::default(),
+            further_runs: Default::default(),
+        })
     }
 
     pub(crate) async fn respond(

@@ -1,7 +1,7 @@
 //! Registered models. Their versions and aliases are separate documents (`versions.rs`), so nodes can add them at the
 //! same time. They refer to the id of the model, which stays the same when it is renamed.
 
-use daemon::{NodeHandle, unix_ms};
+use daemon::{NodeError, NodeHandle, unix_ms};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -73,7 +73,7 @@ pub(super) fn tag<'a>(tags: &'a Pairs, key: &str) -> Option<Cell<'a>> {
     tags.get(key).map(Cell::text).or((key == PROMPT_TAG).then(|| Cell::text("false")))
 }
 
-pub(super) fn all(node: &NodeHandle) -> Result<Vec<Model>> {
+pub(super) fn all(node: &NodeHandle) -> Result<Vec<Model>, NodeError> {
     Ok(read_all::<Model>(node, COLLECTION)?.into_iter().filter(|model| !model.is_deleted).collect())
 }
 
@@ -100,7 +100,7 @@ fn unused_name(call: &Call, field: &str) -> Result<String> {
 pub(super) async fn create(call: &Call) -> Reply {
     let _editing = call.lock().await;
     let (name, now) = (unused_name(call, "name")?, unix_ms());
-    check_count(call.blocking(all).await?.len(), COUNT_MAX, "registered models")?;
+    check_count(call.blocking(|node| Ok(all(node)?)).await?.len(), COUNT_MAX, "registered models")?;
     // Two nodes that create the model at the same time choose the same id.
     let mut id = id_of(&name);
     while call.node().document(COLLECTION, &id)?.is_some() {

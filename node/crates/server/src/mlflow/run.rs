@@ -44,7 +44,8 @@ pub(super) struct Details {
     pub(super) attempt: String,
     /// The user according to the client. It gives no rights.
     pub(super) user_id: String,
-    /// The last status from a client, and whether the job had ended by then.
+    /// The last status from a client, and whether it is independent of the result of the job. That is so if the job had
+    /// ended by then, or if it has gone on to another run.
     pub(super) status: Option<(String, bool)>,
     pub(super) end_unix_ms: Option<u64>,
     /// Empty if the artifacts are in the cluster.
@@ -172,7 +173,7 @@ impl Records {
             JobStatus::Failed => "FAILED",
             JobStatus::Stopped => "KILLED",
         };
-        match self.details.status.as_ref().map(|(status, is_late)| (status.as_str(), *is_late, of_job)) {
+        match self.details.status.as_ref().map(|(status, is_fixed)| (status.as_str(), *is_fixed, of_job)) {
             Some(("SCHEDULED", _, "RUNNING")) => "SCHEDULED",
             _ if is_client_run(&self.job) => of_job,
             Some((status, true, _) | (status, _, "RUNNING") | (status @ ("FAILED" | "KILLED"), _, "FINISHED")) => {

@@ -15,14 +15,12 @@ use super::call::Call;
 use super::error::{Reply, Result, empty, invalid, not_found};
 use super::experiments::{self, DEFAULT_ID, Experiment};
 use super::fields::{Fields, Pairs};
-use super::logged_models;
+use super::further_runs::JOB_TAG;
 use super::run::{Details, EXPERIMENT_TAG, NAME_TAG, Records, Run, check_tags, job_id, run_id};
 use super::search::{Search, wants_deleted};
+use super::{linked_jobs, logged_models};
 use crate::describe::attempt_id;
 use crate::guard::Caller;
-
-/// The job that created a run, if the run is not that job itself.
-const JOB_TAG: &str = "fnode.job";
 
 pub(super) fn find(call: &Call, run: &str) -> Result<Records> {
     let records = job_id(run).map(|id| Records::read(call.node(), id)).transpose()?.flatten();
@@ -139,12 +137,24 @@ async fn claim_job(call: &Call, experiment: &Experiment, tags: &Pairs) -> Result
     let _editing = call.lock().await;
     let mut run = find(call, &run_id(job.id))?;
     let attempt = run.job.counted().filter(|(key, _)| key.worker == call.node().me()).map(|(key, _)| attempt_id(&key));
-    let Some(attempt) = attempt.filter(|attempt| *attempt != run.details.attempt) else { return Ok(None) };
+    let Some(attempt) = attempt.filter(|attempt| *attempt != run.details.attempt) else {
+        // If the job fails from now on, its ended first run is not the cause.
+        if let Some((status, is_fixed @ false)) = &mut run.details.status
+            && matches!(status.as_str(), "FINISHED" | "FAILED" | "KILLED")
+        {
+            *is_fixed = true;
+            call.node().write(run.details.written(run.id)?).await?;
+        }
+        return Ok(None);
+    };
     run.details = Details { attempt, ..new_details(call, experiment, run.id)? };
     let mut events = set_tags(&mut run, tags.clone())?;
     if experiment.project != run.project() {
         let mark = Mark::Tagged { key: EXPERIMENT_TAG.to_owned(), value: experiment.project.clone() };
         events.push(Event::Marked { job: run.id, mark });
+    }
+    if experiment.project != run.spec.project {
+        events.push(linked_jobs::link(&experiment.project, run.id.group, run.spec.len())?);
     }
     events.push(run.details.written(run.id)?);
     call.node().write_all(events).await?;
@@ -173,6 +183,9 @@ pub(super) async fn create_client_run(
     // The first event may be stored alone. A document without its job does no harm.
     let events = [vec![details.written(id)?], client_runs::creation(call.node().me(), id.group, spec, started), marks];
     call.node().write_all(events.concat()).await?;
+    if let Caller::Job(job) = &call.caller {
+        call.mlflow.further_runs.add(job.id, id);
+    }
     Ok(id)
 }
 

@@ -3,8 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::error::{ErrorBody, ErrorCode};
 use daemon::jobs::receive::Addition;
 use daemon::{NodeHandle, unix_ms};
+use proto::JobId;
 use proto::event::{Event, Mark};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -16,6 +18,7 @@ use super::filter::{Cell, Field, Schema};
 use super::registry::{self, Model};
 use super::search::{Search, Searchable};
 use super::{logged_models, runs};
+use crate::error::ApiError;
 
 const STAGES: [&str; 4] = ["None", "Staging", "Production", "Archived"];
 const VERSIONS_MAX: usize = 10_000;
@@ -200,6 +203,26 @@ pub(super) async fn create(call: &Call) -> Reply {
     // There may be no logged model, or it may belong to another user.
     let _ = logged_models::add_version(call, &version.logged_model, &versions.model.name, version.number).await;
     versions.reply(call, &version)
+}
+
+/// Fails if a version needs files of this job, or of a job of this array. Blocks.
+pub(crate) fn check_unregistered(node: &NodeHandle, id: JobId) -> Result<(), ApiError> {
+    let needs_job = |version: &&Version| {
+        let path = version.location.strip_prefix("mlflow-artifacts:");
+        let job = path.and_then(|path| super::run::job_id(&super::artifacts::resolve(node, path).ok()?.0));
+        job.is_some_and(|job| job == id || JobId::only(job.group) == id)
+    };
+    for model in registry::all(node)? {
+        let mut versions = read_all(node, &version_collection(&model))?;
+        renumber(&mut versions);
+        if let Some(version) = versions.iter().filter(|version| !version.is_deleted).find(needs_job) {
+            let (name, number) = (&model.name, version.number);
+            let message = format!("job {id} has the files of version {number} of the registered model {name:?}");
+            let hint = format!("delete the version first: MlflowClient().delete_model_version({name:?}, {number})");
+            return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());
+        }
+    }
+    Ok(())
 }
 
 /// The address of the files of a new version. The node never opens it; only clients do.

@@ -53,9 +53,11 @@ pub(super) fn run(table: &Table, request: &SearchRequest) -> Result<SearchRespon
 /// The matching rows, the newest first.
 pub(super) fn select<'a>(table: &'a Table, request: &SearchRequest) -> Result<Vec<&'a Row>, ErrorBody> {
     let filter = Filter::parse(&request.filter, &table.keys)?;
+    let experiment = table.keys.column(&format!("tag:{}", crate::mlflow::EXPERIMENT_TAG))?;
+    let project = Some(Cell::Text(request.project.as_str().into()));
     let is_wanted = |row: &&Row| {
         (request.archived || !row.is_archived)
-            && (request.project.is_empty() || *row.project == request.project)
+            && (request.project.is_empty() || *row.project == request.project || row.get(experiment) == project)
             && filter.matches(row, &table.keys)
     };
     Ok(table.rows.values().rev().map(Box::as_ref).filter(is_wanted).collect())

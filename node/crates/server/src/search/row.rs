@@ -121,11 +121,9 @@ impl Logged {
         }
     }
 
-    /// Many programs log numbers as texts. They are compared as numbers.
     fn of_param(value: &Value) -> Self {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        // Long numbers are usually ids, and would lose digits.
-        match text.parse::<f64>().ok().filter(|number| number.abs() < 1e15) {
+        match crate::order::param_number(&text) {
             Some(number) => Self::Number { last: number, min: number, max: number },
             None => Self::Text(shortened(&text)),
         }

@@ -1,0 +1,77 @@
+//! Jobs whose script has chosen another experiment than their project. They are listed in both projects. The store
+//! finds a group only by the project of its submission, so a document links it to the other one.
+
+use std::cmp::Reverse;
+
+use daemon::{NodeError, NodeHandle};
+use proto::GroupId;
+use proto::event::Event;
+use proto::record::GroupRecord;
+use store::{GroupFilter, Parts, ProjectSummary};
+
+use super::call::written;
+use super::error::Result;
+use super::experiments::{self, id_of_project};
+
+fn collection(project: &str) -> String {
+    format!("mlflow-job/{}", id_of_project(project))
+}
+
+/// The event that lists a group with this number of jobs in `project`, too.
+pub(super) fn link(project: &str, group: GroupId, jobs: u64) -> Result<Event> {
+    written(&collection(project), &group.to_string(), &jobs)
+}
+
+/// The linked groups with their numbers of jobs, the newest first.
+fn links(node: &NodeHandle, project: &str) -> Result<Vec<(GroupId, u64)>, NodeError> {
+    let documents = node.documents(&collection(project))?.into_iter().rev();
+    Ok(documents.filter_map(|(group, jobs)| group.parse().ok().zip(jobs.parse().ok())).collect())
+}
+
+/// Like [`NodeHandle::projects`], with linked groups. Blocks.
+pub(crate) fn projects(node: &NodeHandle) -> Result<Vec<ProjectSummary>, NodeError> {
+    let mut projects = node.projects()?;
+    for name in experiments::stored_projects(node)? {
+        if let Err(at) = projects.binary_search_by(|project| project.name.cmp(&name))
+            && !links(node, &name)?.is_empty()
+        {
+            projects.insert(at, ProjectSummary { name, ..ProjectSummary::default() });
+        }
+    }
+    for project in &mut projects {
+        for (group, jobs) in links(node, &project.name)? {
+            project.groups += 1;
+            project.jobs = project.jobs.saturating_add(jobs);
+            project.last_used = project.last_used.max(Some(group));
+        }
+    }
+    Ok(projects)
+}
+
+/// Like [`NodeHandle::groups`], with linked groups. Blocks.
+pub(crate) fn groups(
+    node: &NodeHandle,
+    filter: &GroupFilter,
+    limit: usize,
+) -> Result<Vec<(GroupId, GroupRecord)>, NodeError> {
+    let mut groups = node.groups(filter, limit)?;
+    let Some(project) = filter.project.as_ref().filter(|_| !matches!(filter.parts, Parts::Of(_))) else {
+        return Ok(groups);
+    };
+    let enough = groups.len() + limit;
+    for (id, _) in links(node, project)?.into_iter().filter(|(id, _)| filter.before.is_none_or(|before| *id < before)) {
+        groups.extend(node.group(id)?.filter(|group| matches(group, filter)).map(|group| (id, group)));
+        if groups.len() >= enough {
+            break;
+        }
+    }
+    groups.sort_by_key(|(id, _)| Reverse(*id));
+    groups.truncate(limit);
+    Ok(groups)
+}
+
+fn matches(group: &GroupRecord, filter: &GroupFilter) -> bool {
+    group.submitted.as_ref().is_some_and(|it| filter.user.as_ref().is_none_or(|user| *user == it.spec.user))
+        && (filter.hidden || !group.marks.is_hidden())
+        && !(filter.unfinished && group.is_finished())
+}
