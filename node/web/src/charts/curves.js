@@ -38,6 +38,13 @@ export function useChartView({ onlyTime = false } = {}) {
   return { range, settled, onZoom, onlyTime, byTime, isLog, weight: SMOOTHING[param('smooth')] };
 }
 
+/** The view for metrics without steps. While the other charts show steps, it has a zoom of its own. */
+export function useTimeView(view) {
+  const range = useSignal(null);
+  const onZoom = (next) => (!next || next[1] - next[0] >= ZOOM_WIDTH_MIN) && (range.value = next);
+  return view.byTime ? view : { ...view, byTime: true, settled: null, range, onZoom };
+}
+
 export function ChartControls({ view }) {
   const smoothing = Object.entries({ '': 'Not smoothed', low: 'Smooth a little', high: 'Smooth a lot' });
   return html`

@@ -49,6 +49,8 @@ export async function request(method, url, { body, signal, prefix = API } = {}) 
 export const send = async (method, url, body, signal) => (await request(method, url, { body, signal })).json();
 export const get = (url, signal) => send('GET', url, undefined, signal);
 export const search = (body, signal) => send('POST', '/search', body, signal);
+export const mlflow = async (method, url, body, signal) =>
+  (await request(method, url, { body, signal, prefix: '/api/2.0/mlflow' })).json();
 
 /** Reads the first `limit` bytes of a response, which may be of any size. */
 export async function readBytes(url, limit, signal) {

@@ -21,6 +21,9 @@ export const nameOf = (column) => splitColumn(column)[1];
 
 /** Guesses from the name of a metric which values are better: -1 for low ones, 1 for high ones, 0 if unknown. */
 export function direction(name) {
+  // A search of scikit-learn logs `std_test_score`, `mean_score_time` and `rank_test_score`.
+  if (/(^|[^a-z])std($|[^a-z])|_time$/i.test(name)) return 0;
+  if (/(^|:)rank_[a-z]/i.test(name)) return -1;
   if (/loss|error|perplexity|latency|(^|[^a-z])(r?mse|mae|mape|[wc]er|fid|nll|ppl)($|[^a-z])/i.test(name)) return -1;
   return /accuracy|score|reward|precision|recall|(^|[^a-z])(acc|auc|f1|map|m?iou|dice|r2|bleu)($|[^a-z])/i.test(name)
     ? 1
@@ -50,6 +53,11 @@ export function jobOfRun(run) {
   const [, ...parts] = run.match(/^(\w{8})(\w{4})(\w{4})(\w{4})(\w{12})(?:-(\d+))?$/) ?? [];
   return parts.length ? parts.slice(0, 5).join('-') + (parts[5] ? `/${parts[5]}` : '') : run;
 }
+
+export const runOfJob = (id) => id.replaceAll('-', '').replace('/', '-');
+
+/** False for a run that an MLflow client has created. Its attempts have the epoch 0. */
+export const hasProcess = (job) => !job.attempts[0]?.id.startsWith('0.');
 
 /** The attempt that decided the result, or else the latest one. */
 export const mainAttempt = (job) => job.attempts.find((attempt) => attempt.counts) ?? job.attempts.at(-1);

@@ -36,6 +36,8 @@ test('words of a filter are quoted, and alternatives stay together', () => {
 
 test('the name of a metric says what is better', () => {
   deepEqual(['val_loss', 'test/rmse', 'val_acc', 'power', 'grad_accum'].map(direction), [-1, -1, 1, 0, 0]);
+  const ofSearch = ['metric:rank_test_score', 'std_test_score', 'mean_score_time', 'mean_test_score', 'rank_loss'];
+  deepEqual(ofSearch.map(direction), [-1, 0, 0, 1, -1]);
 });
 
 test('an MLflow run id names a job of an array', () => {

@@ -2,7 +2,7 @@
 
 import { html } from '../../vendor/preact.js';
 import { mayChange, maySubmit, path, send } from '../../core/api.js';
-import { hasEnded, jobName } from '../../core/job.js';
+import { hasEnded, hasProcess, jobName } from '../../core/job.js';
 import { useKeys } from '../../core/keys.js';
 import { compareHref, go, projectHref } from '../../core/route.js';
 import { Button } from '../../ui/basics.js';
@@ -17,7 +17,8 @@ export function Actions({ job }) {
   const stop = mayChange(job) && !hasEnded(job) && (() => stopJobs([job]));
   const keep = () =>
     act(() => mark(job, { kept: !job.kept }), job.kept ? 'Clean-up may remove the files' : 'The files are kept');
-  useKeys({ c: compare, s: stop, r: maySubmit() && (() => rerunJobs([job])) });
+  const mayRerun = maySubmit() && hasProcess(job);
+  useKeys({ c: compare, s: stop, r: mayRerun && (() => rerunJobs([job])) });
   return html`
     <${Menu} icon="more" label="More actions" kind="quiet">
       <${Button} icon="copy" onClick=${() => copy(submitCommand(job))}>Copy the command<//>
@@ -42,7 +43,7 @@ export function Actions({ job }) {
     <//>
     ${compare && html`<${Button} icon="compare" onClick=${compare}>Compare<//>`}
     ${
-      maySubmit() &&
+      mayRerun &&
       html`
         <${Button} icon="edit" onClick=${() => editAndRun(job)}>Edit and run<//>
         <${Button} icon="again" onClick=${() => act(() => rerun(job), 'Submitted again')}>Run again<//>

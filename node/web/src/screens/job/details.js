@@ -2,7 +2,7 @@
 
 import { html } from '../../vendor/preact.js';
 import { bytes, duration, exactTime } from '../../core/format.js';
-import { mainAttempt, packagesOf } from '../../core/job.js';
+import { hasProcess, mainAttempt, packagesOf } from '../../core/job.js';
 import { jobHref } from '../../core/route.js';
 import { Facts, Section, Table, Time } from '../../ui/basics.js';
 import { Command } from '../../ui/overlays.js';
@@ -48,7 +48,7 @@ function recordFacts(job) {
   return Object.entries({
     Id: html`<code>${job.id}</code>`,
     Submitted: exactTime(job.submitted_unix_ms),
-    Requires: requirements(job),
+    Requires: hasProcess(job) && requirements(job),
     Commit: checkout && html`<code>${checkout.commit}</code>`,
     Branch: checkout?.branch,
     Remote: checkout?.remote,

@@ -3,7 +3,7 @@
 import { html } from '../../vendor/preact.js';
 import { get, path } from '../../core/api.js';
 import { duration, plural, roughly, sentence } from '../../core/format.js';
-import { hasEnded, jobName } from '../../core/job.js';
+import { hasEnded, hasProcess, jobName } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { jobHref, param, projectHref, useTitle } from '../../core/route.js';
 import { Bar, Button, Empty, ErrorNotice, Facts, Notice, PageHead, Pending, Tabs, Time } from '../../ui/basics.js';
@@ -40,7 +40,9 @@ export default function Job({ parts }) {
     `;
   }
   if (!job) return html`<${Pending} error=${error} />`;
-  const tabs = TABS.filter(([, , , isForArrays]) => isForArrays || !job.array);
+  const tabs = TABS.filter(([name, , , isForArrays]) =>
+    job.array ? isForArrays : name !== 'resources' || hasProcess(job),
+  );
   const [current, , Tab] = tabs.find(([name]) => name === param('tab')) ?? tabs[0];
   return html`
     <${PageHead}

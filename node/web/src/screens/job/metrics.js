@@ -1,7 +1,7 @@
 // The charts of one job: the metrics that it logged, and the use of resources that its node measured.
 
 import { html, useState } from '../../vendor/preact.js';
-import { ChartControls, LineChart, LineKey, useChartView, useCurves } from '../../charts/curves.js';
+import { ChartControls, LineChart, LineKey, useChartView, useCurves, useTimeView } from '../../charts/curves.js';
 import { lineStyle } from '../../charts/scales.js';
 import { Sparkline, useSparklines } from '../../charts/sparkline.js';
 import { get, path } from '../../core/api.js';
@@ -21,6 +21,20 @@ const RESOURCES = {
   'system/memory_bytes': ['Memory', bytes],
 };
 
+/** MLflow logs at step 0 by default, and its evaluation logs the same value twice. */
+const hasCurve = ({ count, step, min, max }) => count > 1 && min !== undefined && (step !== 0 || min !== max);
+
+/** Loads groups of metrics. `chartOf` returns the curves and the view of a group. Without steps, it shows the time. */
+function useCharts(job, groups, view) {
+  const timeView = useTimeView(view);
+  const hasSteps = (keys) => keys.some((key) => job.metrics?.[key]?.step !== 0);
+  const byStep = useCurves([job.id], groups.filter(hasSteps).flat(), view, !hasEnded(job));
+  const byTime = useCurves([job.id], groups.filter((keys) => !hasSteps(keys)).flat(), timeView, !hasEnded(job));
+  const chartOf = (keys) =>
+    hasSteps(keys) ? { curves: byStep.curves, view } : { curves: byTime.curves, view: timeView, note: 'by time' };
+  return { chartOf, error: byStep.error ?? byTime.error };
+}
+
 async function loadNames(id, signal, after = '') {
   const { series, next } = await get(path`/jobs/${id}/series?after=${after}`, signal);
   return series.map(({ key }) => key).concat(next ? await loadNames(id, signal, next) : []);
@@ -32,15 +46,14 @@ export function Metrics({ job }) {
   const listed = useQuery(more && [id, more], (signal) => loadNames(id, signal)).data;
   const all = listed?.filter((key) => !key.startsWith('system/')) ?? Object.keys(metrics);
   const keys = all.filter((key) => key.toLowerCase().includes(param('metric').toLowerCase()));
-  const isCurve = (key) => !metrics[key] || (metrics[key].count > 1 && metrics[key].min !== undefined);
+  const isCurve = (key) => !metrics[key] || hasCurve(metrics[key]);
   const groups = [...Map.groupBy(keys.filter(isCurve), (key) => key.replace(SPLIT, ''))];
   const shown = groups.sort(([one], [other]) => byImportance(one, other)).slice(0, limit);
   const view = useChartView();
-  const { curves, error } = useCurves(
-    [id],
-    shown.flatMap(([, keys]) => keys),
+  const { chartOf, error } = useCharts(
+    job,
+    shown.map(([, keys]) => keys),
     view,
-    !hasEnded(job),
   );
   const actions = html`
     ${
@@ -61,7 +74,9 @@ export function Metrics({ job }) {
     <${Section} title="Metrics" note=${all.length > 0 && count(all.length)} actions=${actions}>
       <${ErrorNotice} error=${error} />
       <div class="charts">
-        ${shown.map(([title, keys]) => html`<${Figure} key=${title} ...${{ title, keys, curves, metrics, view }} />`)}
+        ${shown.map(
+          ([title, keys]) => html` <${Figure} key=${title} ...${{ title, keys, metrics, ...chartOf(keys) }} /> `,
+        )}
       </div>
       ${
         groups.length > limit &&
@@ -79,13 +94,14 @@ export function Metrics({ job }) {
   `;
 }
 
-function Figure({ title, keys, curves, metrics, view }) {
+function Figure({ title, keys, curves, metrics, view, note }) {
   const lines = keys.map((key, at) => ({ ...curves.find((curve) => curve.key === key), label: key, ...lineStyle(at) }));
   const name = keys.length > 1 ? title : keys[0];
   return html`
     <figure>
       <figcaption class="row wrap">
         <h3 class="cut">${name}</h3>
+        ${note && html`<span class="faint">${note}</span>`}
         ${lines.map(
           (line) => html`
             <span class="row muted number">

@@ -3,6 +3,7 @@
 import { html } from '../../vendor/preact.js';
 import { get, mayChange, path } from '../../core/api.js';
 import { bytes, count, value } from '../../core/format.js';
+import { hasProcess } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { jobHref, projectHref } from '../../core/route.js';
 import { Button, Facts, JobLink, Pending, Section, Table } from '../../ui/basics.js';
@@ -10,6 +11,7 @@ import { mark, tagJobs } from '../../ui/job-actions.js';
 import { act, ask, copy, Field } from '../../ui/overlays.js';
 import { Log } from './log.js';
 import { Metrics, ResourceSummary } from './metrics.js';
+import { RunSections } from './run.js';
 import { Stages, STAGES_FILE } from './stages.js';
 
 const MEMBERS_MAX = 50;
@@ -29,7 +31,8 @@ export function Overview({ job }) {
         <aside class="sections">
           <${Parameters} job=${job} />
           <${Notes} job=${job} />
-          ${job.attempts.length > 0 && html`<${ResourceSummary} job=${job} />`}
+          ${job.attempts.length > 0 && html`<${RunSections} job=${job} />`}
+          ${job.attempts.length > 0 && hasProcess(job) && html`<${ResourceSummary} job=${job} />`}
           ${
             files.length > 0 &&
             html`

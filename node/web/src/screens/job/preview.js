@@ -33,12 +33,25 @@ function TextPreview({ name, url }) {
   return useMemo(() => data && renderText(name, data), [data]) ?? html`<${Pending} error=${error} />`;
 }
 
+/** The titles and rows of a CSV file, or of a JSON file from MLflow's `log_table`. `null` for other files. */
+function readTable(name, text) {
+  if (/\.[ct]sv$/i.test(name)) return readCsv(text, /csv$/i.test(name) ? ',' : '\t');
+  if (!/\.json$/i.test(name)) return null;
+  try {
+    const { columns, data } = JSON.parse(text);
+    return [columns, ...data].map((row) => row.map((cell) => (typeof cell === 'string' ? cell : JSON.stringify(cell))));
+  } catch {
+    return null;
+  }
+}
+
 function renderText(name, { bytes, isCut }) {
   if (bytes.includes(0)) return none('The file is not text.');
   const text = new TextDecoder().decode(bytes);
   const hint = (isLong) => (isCut || isLong) && html`<p class="hint">This is only the beginning of the file.</p>`;
-  if (/\.[ct]sv$/i.test(name)) {
-    const [titles, ...rows] = readCsv(text, /csv$/i.test(name) ? ',' : '\t');
+  const table = readTable(name, text);
+  if (table) {
+    const [titles, ...rows] = table;
     const columns = titles.slice(0, COLUMNS_MAX).map((title, at) => [title, (row) => row[at]]);
     return html`
       ${hint(rows.length > ROWS_MAX || titles.length > COLUMNS_MAX)}

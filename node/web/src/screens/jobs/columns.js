@@ -50,14 +50,23 @@ export function allColumns(infos) {
   return [...Object.keys(FIELD_WIDTHS), ...infos.map((info) => info.name), ...derived];
 }
 
-/** The most useful columns that fit into `width` pixels. */
-export function defaultColumns(infos, width, { hasProject, hasBaseline } = {}) {
+/** The most common metrics, the most important first. */
+export const mainMetrics = (infos) =>
+  infos
+    .map((info) => info.name)
+    .filter(isMetric)
+    .slice(0, 20)
+    .sort(byImportance);
+
+/** The most useful columns that fit into `width` pixels. The metrics in `flat` get no curve. */
+export function defaultColumns(infos, width, { hasProject, hasBaseline, flat = [] } = {}) {
   const ofKind = (kind) => infos.filter((info) => kindOf(info.name) === kind && !info.name.startsWith('tag:mlflow.'));
   const names = (list) => list.map((info) => info.name);
-  const metrics = names(ofKind('metric')).slice(0, 20).sort(byImportance);
+  const metrics = mainMetrics(infos);
   const params = names(ofKind('param').filter((info) => info.varies || info.jobs === 1));
   const tags = names(ofKind('tag'));
-  const [curve, project] = [metrics[0] && `curve:${nameOf(metrics[0])}`, !hasProject && 'project'];
+  const changing = metrics.find((name) => !flat.includes(name));
+  const [curve, project] = [changing && `curve:${nameOf(changing)}`, !hasProject && 'project'];
   const first = [metrics[0], 'submitted', 'duration', project, 'user', 'note', params[0], metrics[1], params[1], curve];
   const then = [params[2], tags[0], params[3], 'node', ...metrics.slice(2, 6), ...params.slice(4, 10), tags[1]];
   const chosen = new Set();

@@ -11,7 +11,7 @@ import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, useSize } from '
 import { act, Command } from '../../ui/overlays.js';
 import { defaultColumns, layOut } from './columns.js';
 import { clearFilters, Filters } from './filters.js';
-import { exportJobs, useRows } from './rows.js';
+import { describeJobs, exportJobs, useRows } from './rows.js';
 import { SelectionBar, useSelection } from './selection.js';
 import { JobTable } from './table.js';
 import { ColumnChooser, GroupChooser, SavedViews } from './view-options.js';
@@ -30,7 +30,7 @@ export default function AllJobs() {
 export function Jobs({ project }) {
   const scope = { project, archived: Boolean(param('archived')) };
   const order = { filter: allOf([param('q'), ...params('filter')]), sort: params('sort'), group: param('group') };
-  const describe = (signal) => search({ ...scope, describe: true, columns: [], limit: 1 }, signal);
+  const describe = (signal) => describeJobs(scope, signal);
   const { data: all, error } = useQuery(scope, describe, { every: ({ counts }) => (counts.running ? 8000 : 60_000) });
   const viewport = useViewport(JSON.stringify(order));
   const selection = useSelection(project);
@@ -39,7 +39,7 @@ export function Jobs({ project }) {
   const infos = all?.columns ?? [];
   const chosen = param('column')
     ? params('column')
-    : defaultColumns(infos, viewport.width, { hasProject: project, hasBaseline: param('baseline') });
+    : defaultColumns(infos, viewport.width, { hasProject: project, hasBaseline: param('baseline'), flat: all?.flat });
   const shown = chosen.filter((column) => column !== 'name');
   const request = {
     ...scope,

@@ -2,15 +2,26 @@
 
 import { useMemo, useRef, useState } from '../../vendor/preact.js';
 import { search } from '../../core/api.js';
-import { allOf } from '../../core/job.js';
+import { allOf, nameOf } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
-import { TIMES } from './columns.js';
+import { mainMetrics, TIMES } from './columns.js';
 import { linesOf } from './lines.js';
 
 const [PAGE, LARGE_PAGE] = [100, 1000];
 /** Number of lines outside of the view that are loaded in advance. */
 const AHEAD = 25;
 const NOTHING = { total: 0, groups: [], infos: [], rows: new Map() };
+
+/** Describes the columns of all jobs in `scope`. `flat` has the metrics that change in none of the newest jobs. */
+export async function describeJobs(scope, signal) {
+  const all = await search({ ...scope, describe: true, columns: [], limit: 1 }, signal);
+  const metrics = mainMetrics(all.columns ?? []);
+  if (!metrics.length) return all;
+  const range = (metric) => [`min:${nameOf(metric)}`, `max:${nameOf(metric)}`];
+  const { rows } = await search({ ...scope, columns: metrics.flatMap(range), limit: PAGE }, signal);
+  const changes = ([min, max]) => rows.some((row) => row[min] < row[max]);
+  return { ...all, flat: metrics.filter((metric) => !changes(range(metric))) };
+}
 
 async function loadPages(request, pages, signal) {
   const load = (page, at) => search({ ...request, offset: page * PAGE, limit: PAGE, describe: at === 0 }, signal);

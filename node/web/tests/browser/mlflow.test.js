@@ -1,0 +1,56 @@
+// Runs of MLflow clients on the page: their metrics without steps, models, datasets, relatives and tables.
+
+import assert from 'node:assert/strict';
+import { jobOfRun } from '../../src/core/job.js';
+import { startSuite } from '../support/suite.js';
+
+const { node, scenario, page, role, open, follow, see, texts } = await startSuite();
+
+async function call(method, path, body) {
+  const headers = { authorization: `Bearer ${node.token}`, 'content-type': 'application/json', connection: 'close' };
+  const response = await fetch(`${node.url}/api/2.0/${path}`, { method, headers, body: JSON.stringify(body) });
+  assert.ok(response.ok, path);
+  return response.json();
+}
+
+const post = (path, body) => call('POST', `mlflow/${path}`, body);
+const create = async (name, tags) => (await post('runs/create', { run_name: name, tags })).run.info.run_id;
+const points = (key, values) => values.map((value, at) => ({ key, value, timestamp: Date.now() + 1000 * at }));
+
+const run = await create('grid');
+await create('trial', [{ key: 'mlflow.parentRunId', value: run }]);
+await post('runs/log-batch', { run_id: run, metrics: [...points('score', [5, 5]), ...points('heat', [1, 2, 3])] });
+await call('PUT', `mlflow-artifacts/artifacts/0/${run}/artifacts/t.json`, { columns: ['q', 'a'], data: [['x', [1]]] });
+await post('runs/update', { run_id: run, status: 'FINISHED' });
+
+scenario('a run shows its models, datasets and relatives, and nothing about a process', async () => {
+  const { model_id } = (await post('logged-models', { name: 'tree', source_run_id: run })).model.info;
+  await post('runs/outputs', { run_id: run, models: [{ model_id }] });
+  await post('runs/log-model', { run_id: run, model_json: '{"artifact_path": "old"}' });
+  await post('registered-models/create', { name: 'iris' });
+  await post('model-versions/create', { name: 'iris', source: `models:/${model_id}` });
+  await post('registered-models/alias', { name: 'iris', alias: 'champion', version: '1' });
+  const dataset = { name: 'flowers', digest: 'abc', source_type: 'code', source: '{}' };
+  await post('runs/log-inputs', { run_id: run, datasets: [{ dataset }] });
+  await open(`/job/${jobOfRun(run)}`);
+  await texts('[aria-label=Models] :is(dt, dd)', ['tree', 'iris v1 @champion', 'old', 'not registered']);
+  await texts('[aria-label=Datasets] dt', ['flowers']);
+  assert.equal(await page.getByText(/Run again|Edit and run|Reserved/).count(), 0);
+  await follow('trial');
+  await texts('[aria-label="Parent run"] a', ['grid']);
+});
+
+scenario('a repeated value is no curve, and values without steps are drawn over time', async () => {
+  await open(`/job/${jobOfRun(run)}`);
+  await role('img', 'heat, 1 curve').waitFor();
+  await see('by time');
+  await texts('[aria-label=Metrics] dt', ['score']);
+  await open('/jobs');
+  await see('heat curve');
+});
+
+scenario('a logged table is shown as a table', async () => {
+  await open(`/job/${jobOfRun(run)}?tab=files&file=artifacts/t.json`);
+  await role('columnheader', 'q').waitFor();
+  await role('cell', '[1]').waitFor();
+});
