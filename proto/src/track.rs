@@ -16,6 +16,8 @@ pub const SUMMARY_MAX: usize = 64 << 10;
 /// The part of [`SUMMARY_MAX`] that metrics may use before parameters and artifacts are added. The latter are stored
 /// nowhere else.
 const METRICS_FIRST: usize = SUMMARY_MAX / 2;
+/// Metrics never displace parameters up to this size, as counted by [`param_size`].
+pub const PARAMS_MAX: usize = 48 << 10;
 /// Maximum length of the name of a parameter or metric, in bytes.
 pub const NAME_MAX: usize = 256;
 /// Prefix of metrics that the node measures itself, for example memory usage. Jobs cannot report metrics with this
@@ -222,11 +224,12 @@ impl Summary {
         }
         bounded.error = self.error.clone().filter(|error| left.take(error.size()));
         // System metrics come first, then metrics of the whole job. Metrics of single parts of a model have more
-        // separators in their names.
-        let parts = |name: &str| name.matches(['/', '.']).count();
+        // separators and digits in their names.
+        let parts = |name: &str| (name.matches(['/', '.']).count(), name.bytes().filter(u8::is_ascii_digit).count());
         let mut metrics: Vec<(&String, &MetricSummary)> = self.metrics.iter().collect();
-        metrics.sort_by_key(|(name, _)| (!name.starts_with(SYSTEM_PREFIX), parts(name)));
-        let mut first = Room(METRICS_FIRST.min(left.0));
+        metrics.sort_by_cached_key(|(name, _)| (!name.starts_with(SYSTEM_PREFIX), parts(name)));
+        let params: usize = self.params.iter().map(|(name, value)| param_size(name, value)).sum();
+        let mut first = Room(METRICS_FIRST.min(left.0.saturating_sub(params.min(PARAMS_MAX))));
         let mut waiting = Vec::new();
         for (name, metric) in metrics {
             if first.take(metric.size(name)) && left.take(metric.size(name)) {
@@ -236,7 +239,7 @@ impl Summary {
             }
         }
         bounded.left_out +=
-            copy_fitting(&self.params, &mut bounded.params, &mut left, |name, value| name.len() + value.len() + 4);
+            copy_fitting(&self.params, &mut bounded.params, &mut left, |name, value| param_size(name, value));
         bounded.left_out += copy_fitting(&self.artifacts, &mut bounded.artifacts, &mut left, |key, note| {
             key.len() + note.key.len() + note.file.len() + note.mime.len() + 8
         });
@@ -252,6 +255,12 @@ impl Summary {
         }
         bounded
     }
+}
+
+/// The space that a parameter takes in a summary, in bytes.
+#[must_use]
+pub fn param_size(name: &str, json: &str) -> usize {
+    name.len() + json.len() + 4
 }
 
 /// Remaining space in bytes.
@@ -388,6 +397,15 @@ mod tests {
                 assert!((SUMMARY_MAX / 2..=SUMMARY_MAX).contains(&bytes), "{bytes} bytes of parts of {len}");
             }
         }
+    }
+
+    #[test]
+    fn metrics_of_layers_displace_neither_parameters_nor_the_main_metric() {
+        let names = (0..900).map(|index| format!("layer{index}/grad")).chain(["validation/accuracy".to_owned()]);
+        let metrics = names.map(|name| (name, MetricSummary::of(number(1.0), 0, 0))).collect();
+        let params = (0..48).map(|index| (format!("p{index}"), "x".repeat(1_000))).collect();
+        let bounded = Summary { metrics, params, ..Summary::default() }.bounded();
+        assert_eq!((bounded.params.len(), bounded.metrics.contains_key("validation/accuracy")), (48, true));
     }
 
     #[test]
