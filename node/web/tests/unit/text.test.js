@@ -78,6 +78,8 @@ test('progress bars take one line, also long and nested ones', () => {
 test('the lines of a log are bounded in number and length', () => {
   equal(linesOf('x\n'.repeat(2 * LINES_MAX))[0], `${2 * LINES_MAX}:x`);
   equal(linesOf('x'.repeat(20_000)).length, 3);
+  equal(linesOf('x'.repeat(10 << 20)).length, 31);
+  equal(linesOf('\x1b[32m.\x1b[0m'.repeat(200_000)).length < 25, true);
 });
 
 test('colours become names, and other control sequences disappear', () => {

@@ -1,6 +1,6 @@
 // The table of a comparison: one column for each shown job, and one row for each value. The baseline is first.
 
-import { html } from '../../vendor/preact.js';
+import { html, useState } from '../../vendor/preact.js';
 import { LineKey } from '../../charts/curves.js';
 import { get, path } from '../../core/api.js';
 import { delta, duration, metric, value } from '../../core/format.js';
@@ -12,6 +12,8 @@ import { differs, isSame, ranked } from './model.js';
 
 const GROUPS = { metric: 'Metrics', param: 'Parameters', tag: 'Tags', code: 'Code and packages', field: 'Run' };
 const FIELDS = ['state', 'duration', 'user', 'node', 'project', 'command', 'note'];
+/** Number of rows of a group at first. A run can have thousands of metrics. */
+const FIRST_ROWS = 100;
 
 /** Values that the rows of the search do not have. */
 async function loadCode(id, signal) {
@@ -69,7 +71,7 @@ export function Differences({ shown, jobs, goal, sign, styleOf, onRemove, childr
                   <tr>
                     <td colspan=${rows.length + 1}><b>${title}</b></td>
                   </tr>
-                  ${groups.get(kind).map(line)}
+                  <${SomeLines} columns=${groups.get(kind)} line=${line} width=${rows.length + 1} />
                 </tbody>
               `,
           )}
@@ -77,6 +79,18 @@ export function Differences({ shown, jobs, goal, sign, styleOf, onRemove, childr
       </div>
     <//>
   `;
+}
+
+function SomeLines({ columns, line, width }) {
+  const [count, setCount] = useState(FIRST_ROWS);
+  const more = html`
+    <tr>
+      <td colspan=${width}>
+        <button class="link" onClick=${() => setCount(2 * count)}>Show more (${columns.length - count} left)</button>
+      </td>
+    </tr>
+  `;
+  return [columns.slice(0, count).map(line), columns.length > count && more];
 }
 
 function Head({ job, isBaseline, styleOf, onRemove }) {

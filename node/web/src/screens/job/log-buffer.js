@@ -3,6 +3,8 @@
 
 export const LINES_MAX = 3000;
 const LINE_BYTES_MAX = 8192;
+/** Maximum size of all lines in characters. The browser needs about as long for a span as for `SPAN_SIZE` of them. */
+const [SIZE_MAX, SPAN_SIZE] = [256 << 10, 16];
 const [NEWLINE, RETURN] = [10, 13];
 const COLORS = ['grey', 'red', 'green', 'yellow', 'blue', 'magenta', 'cyan', ''];
 /** A control sequence (ECMA-48, 5.4), a command for the terminal, a control character, or text. */
@@ -68,7 +70,16 @@ export class LogBuffer {
       if (overwritten <= 0) this.#finishLine(taken, this.end - rest.length);
     }
     this.#pending = rest.slice();
-    if (this.#lines.splice(0, this.#lines.length - LINES_MAX).length) this.start = this.#lines[0].offset;
+    this.#dropOldLines();
+  }
+
+  #dropOldLines() {
+    let size = 0;
+    const lastDropped = this.#lines.findLastIndex(({ spans }, at) => {
+      for (const span of spans) size += span.text.length + SPAN_SIZE;
+      return size > SIZE_MAX || this.#lines.length - at > LINES_MAX;
+    });
+    if (this.#lines.splice(0, lastDropped + 1).length) this.start = this.#lines[0].offset;
   }
 
   #finishLine(bytes, nextStart) {

@@ -10,6 +10,7 @@ import { Button, classes, ErrorNotice, SearchInput, Section } from '../../ui/bas
 import { LINES_MAX, LogBuffer, parseLine } from './log-buffer.js';
 
 const TAIL_LINES = 500;
+const LINE_MARKS_MAX = 20;
 /** The largest tail that the node sends. */
 const TAIL_BYTES_MAX = 16 << 20;
 /** If more has been written since the last request, the page skips to the end. */
@@ -134,8 +135,10 @@ function Lines({ log, text, look }) {
 
 function renderSpans(spans, wanted) {
   const pattern = wanted && new RegExp(`(${wanted.replace(/\W/g, '\\$&')})`, 'i');
+  let marks = 0;
+  const marked = (part, at) => (at % 2 && marks++ < LINE_MARKS_MAX ? html`<mark>${part}</mark>` : part);
   return spans.map(({ text, color, isBold }) => {
-    const parts = pattern ? text.split(pattern).map((part, at) => (at % 2 ? html`<mark>${part}</mark>` : part)) : text;
+    const parts = pattern ? text.split(pattern).map(marked) : text;
     return color || isBold ? html`<${isBold ? 'b' : 'span'} class=${color && `ansi-${color}`}>${parts}<//>` : parts;
   });
 }
