@@ -10,7 +10,7 @@ pub(crate) fn now_unix_ms() -> u64 {
 
 /// A date and time such as `2026-11-21 05:56:01 UTC`.
 pub(crate) fn date(unix_ms: u64) -> String {
-    let at = UNIX_EPOCH.checked_add(Duration::from_millis(unix_ms)).unwrap_or(UNIX_EPOCH);
+    let at = UNIX_EPOCH + Duration::from_millis(unix_ms.min(api::TIME_MAX_MS));
     let text = humantime::format_rfc3339_seconds(at).to_string();
     text.replace('T', " ").replace('Z', " UTC")
 }

@@ -180,6 +180,9 @@ pub struct Findings {
     pub findings: Vec<Finding>,
 }
 
+/// The last second of the year 9999, in milliseconds since 1970. Later times cannot be shown as dates.
+pub const TIME_MAX_MS: u64 = 253_402_300_799_000;
+
 /// An event of `GET /events`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EventInfo {

@@ -16,7 +16,7 @@ mod uploads;
 
 pub use line::{Line, PROGRESS_METRIC, parse};
 pub use reader::{Reader, Sealed, TagChange, last_exit};
-pub use series::{Names, Page, Point, PointRange, PointSelection, Series, SeriesError};
+pub use series::{Names, Page, Point, PointRange, PointSelection, SERIES_MAX, Series, SeriesError};
 pub use uploads::Uploads;
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ const WAITING_MAX: usize = 256 << 10;
 /// Size of a point in a chunk in bytes.
 const POINT: usize = 24;
 /// Maximum number of series per attempt. Points of further series are only counted.
-const SERIES_MAX: usize = 10_000;
+pub const SERIES_MAX: usize = 10_000;
 /// Maximum size of the texts and names in one response in bytes. Together with the numbers, the response fits in one
 /// message between nodes.
 const PAGE_TEXT_MAX: usize = 96 << 10;

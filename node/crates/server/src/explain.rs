@@ -107,7 +107,7 @@ fn missing_files(away: &[AwayNode], names: &Names) -> (String, String) {
 /// Time of day in UTC. If the time is not today, the date comes first.
 pub(crate) fn clock_time(unix_ms: u64) -> String {
     let text = |at| humantime::format_rfc3339_seconds(at).to_string();
-    let then = UNIX_EPOCH.checked_add(Duration::from_millis(unix_ms)).unwrap_or(UNIX_EPOCH);
+    let then = UNIX_EPOCH + Duration::from_millis(unix_ms.min(api::TIME_MAX_MS));
     let (then, now) = (text(then), text(SystemTime::now()));
     let (day, time) = (then.get(..10).unwrap_or_default(), then.get(11..16).unwrap_or_default());
     if now.starts_with(day) { format!("{time} UTC") } else { format!("{day} {time} UTC") }

@@ -505,6 +505,10 @@ async fn local_caller(holder: Holder, users: Arc<Users>, node: NodeHandle) -> Op
     if !holder.is_connected || (process.is_none() && holder.uid == rustix::process::getuid().as_raw()) {
         return None;
     }
+    // A webhook can point at this port. Its requests must not get the rights of the node.
+    if process.as_ref().is_some_and(|&(pid, _)| i64::from(pid) == i64::from(std::process::id())) {
+        return None;
+    }
     Some(caller(Peer::of_process(holder.uid, process.map(|(pid, _)| pid)), users, node).await)
 }
 

@@ -3,17 +3,17 @@
 //!
 //! While the process of a job runs, the lines go to its track file. Otherwise they go to a draft (`drafts.rs`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use blobs::BlobError;
 use exec::protocol::LOG_MODE;
-use metrics::{Line, Reader};
+use metrics::{Line, Reader, SERIES_MAX};
 use proto::job::Ending;
 use proto::record::AttemptKey;
-use proto::track::Tracked;
+use proto::track::{PARAMS_MAX, Tracked, param_size};
 use proto::{AttemptId, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -22,8 +22,6 @@ use crate::handle::{NodeError, NodeHandle};
 use crate::jobs::{client_runs, drafts, tracking};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
 
-/// Maximum size of all parameters of a job. The rest of its summary is for metrics.
-const PARAMS_MAX: usize = 48 << 10;
 /// Size of the lines in one message. One more line may exceed it.
 const LINES_MAX: usize = 128 << 10;
 /// Maximum time to wait until the log shows that a process has started or ended.
@@ -206,7 +204,7 @@ async fn add_in_turn(node: &NodeHandle, attempt: AttemptId, addition: Addition) 
 
 /// Appends lines to a file if they agree with what `reader` has read so far. Blocks.
 pub(super) fn append(reader: &Reader, path: &Path, lines: &str) -> Result<(), NodeError> {
-    check(reader, lines).map_err(NodeError::Invalid)?;
+    check(reader, lines).and_then(|()| check_metric_count(reader, lines)).map_err(NodeError::Invalid)?;
     let written = job_files::append_to(path, LOG_MODE).and_then(|mut file| file.write_all(lines.as_bytes()));
     written.map_err(|source| BlobError::Io { verb: "write to", path: path.to_owned(), source }.into())
 }
@@ -229,11 +227,25 @@ fn check(reader: &Reader, lines: &str) -> Result<(), String> {
             _ => {}
         }
     }
-    let size = || known.iter().chain(&added).map(|(key, value)| key.len() + value.len() + 4).sum::<usize>();
+    let size = || known.iter().chain(&added).map(|(key, value)| param_size(key, value)).sum::<usize>();
     if !added.is_empty() && size() > PARAMS_MAX {
         return Err(format!(
             "the parameters of a run have at most {PARAMS_MAX} bytes; log large values as an artifact"
         ));
+    }
+    Ok(())
+}
+
+fn check_metric_count(reader: &Reader, lines: &str) -> Result<(), String> {
+    let known = &reader.summary().metrics;
+    if known.len() + lines.lines().count() <= SERIES_MAX {
+        return Ok(());
+    }
+    let names =
+        parse(lines, "[\"M\"").filter_map(|line| if let Line::Received(name, _) = line { Some(name) } else { None });
+    let new: BTreeSet<String> = names.filter(|name| !known.contains_key(name)).collect();
+    if !new.is_empty() && known.len() + new.len() > SERIES_MAX {
+        return Err(format!("a run has at most {SERIES_MAX} metrics; use steps instead of new names"));
     }
     Ok(())
 }

@@ -45,7 +45,7 @@ pub(super) async fn handle(call: &Call, method: &str, path: &str, body: &mut Bod
             format!("{}\n", json!(["b", path, [content.to_string(), size]]))
         }
         "DELETE" => {
-            call.check_right(&run.spec.user, "run")?;
+            runs::check_writable(call, &run)?;
             files(call, run, &path).await?.iter().map(|(path, ..)| format!("{}\n", json!(["b", path, null]))).collect()
         }
         _ => return Err(Error::no_endpoint(method, PREFIX)),

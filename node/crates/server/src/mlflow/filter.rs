@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::error::{Error, Result, invalid};
 
 const CLAUSES_MAX: usize = 100;
-/// The time to match a pattern grows with its length.
+/// Maximum length of all patterns of a filter together. The time to match them grows with it.
 const PATTERN_MAX: usize = 512;
 
 /// The names that a kind of object has. Other spellings of an attribute follow the first one after a `|`.
@@ -108,6 +108,10 @@ pub(super) fn parse_filter(text: &str, schema: &Schema) -> Result<Vec<Clause>> {
         }
         let field = parser.field(schema)?;
         clauses.push(Clause { test: parser.test(matches!(field, Field::Number(_) | Field::Metric(_)))?, field });
+    }
+    let length = |clause: &Clause| if let Test::Like { pattern, .. } = &clause.test { pattern.len() } else { 0 };
+    if clauses.iter().map(length).sum::<usize>() > PATTERN_MAX {
+        return Err(invalid(format!("the patterns of a filter have at most {PATTERN_MAX} bytes")));
     }
     Ok(clauses)
 }
@@ -215,19 +219,14 @@ impl<'a> Parser<'a> {
 
     fn text_test(&mut self) -> Result<Test> {
         match self.word().to_lowercase().as_str() {
-            "like" => Ok(Test::Like { pattern: self.pattern()?, ignores_case: false }),
-            "ilike" => Ok(Test::Like { pattern: self.pattern()?.to_lowercase(), ignores_case: true }),
+            "like" => Ok(Test::Like { pattern: self.text()?, ignores_case: false }),
+            "ilike" => Ok(Test::Like { pattern: self.text()?.to_lowercase(), ignores_case: true }),
             "in" => self.list().map(Test::In),
             "not" if self.keyword("in") => self.list().map(Test::NotIn),
             "is" if self.keyword("null") => Ok(Test::IsNull(true)),
             "is" if self.keyword("not") && self.keyword("null") => Ok(Test::IsNull(false)),
             word => Err(Parser(word).expected("=, !=, LIKE, ILIKE, IN, NOT IN or IS NULL")),
         }
-    }
-
-    fn pattern(&mut self) -> Result<String> {
-        let too_long = || invalid(format!("a pattern has at most {PATTERN_MAX} bytes"));
-        Some(self.text()?).filter(|pattern| pattern.len() <= PATTERN_MAX).ok_or_else(too_long)
     }
 
     fn list(&mut self) -> Result<BTreeSet<String>> {

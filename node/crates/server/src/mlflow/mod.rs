@@ -108,6 +108,12 @@ impl Mlflow {
         if method != "GET" && !route.is_empty() {
             call.read_body(&head.headers, std::mem::take(body)).await?;
         }
+        // These routes write a whole document. It must contain what the client has just changed on another node.
+        let is_edit =
+            ["registered-models/", "model-versions/", "experiments/"].iter().any(|kind| route.starts_with(kind));
+        if is_edit && method != "GET" && !is_search && !route.ends_with("/create") {
+            call.node().catch_up().await?;
+        }
         let handler = || find_handler(&call, method, route).ok_or_else(|| Error::no_endpoint(method, path));
         let mut reply = handler()?.await;
         // The client may have just created the object on another node.

@@ -126,6 +126,9 @@ impl Details {
     }
 
     pub(super) fn written(&self, job: JobId) -> Result<Event> {
+        // A run must still be able to end when its details are full, so they are checked with the longest ending.
+        let ended = Self { status: Some(("SCHEDULED".to_owned(), false)), end_unix_ms: Some(u64::MAX), ..self.clone() };
+        written(RUN_DOCUMENTS, &job.to_string(), &ended)?;
         written(RUN_DOCUMENTS, &job.to_string(), self)
     }
 }
