@@ -121,6 +121,11 @@ pub(crate) async fn status(mut client: Client, args: &StatusArgs, output: Output
         output.print(&status, |status| status_text(status, output))?;
         return Ok(Exit::Done);
     }
+    super::follow::interruptible(watch_status(client, output)).await.unwrap_or(Ok(Exit::Interrupted))
+}
+
+/// Prints the status again and again. Returns only with an error.
+async fn watch_status(mut client: Client, output: Output) -> Result<Exit, CliError> {
     let mut events = super::follow::EventLines::open(client.another()).await?;
     loop {
         let status: Status = client.get("/status").await?;
@@ -132,10 +137,6 @@ pub(crate) async fn status(mut client: Client, args: &StatusArgs, output: Output
             output.write_text(&format!("{}\n", status_text(&status, output)))?;
         }
         tokio::select! {
-            interrupted = tokio::signal::ctrl_c() => {
-                drop(interrupted);
-                return Ok(Exit::Interrupted);
-            }
             () = tokio::time::sleep(WATCH_EVERY) => {}
             () = events.next() => tokio::time::sleep(WATCH_PAUSE).await,
         }
