@@ -279,3 +279,20 @@ fn a_job_cannot_store_cached_results_as_another_user() {
     assert!(printed.contains("stored"), "{printed}");
     assert_eq!(node.json(&["cache", "list"])["values"][0]["user"], "bob");
 }
+
+/// Starts a job of `user` that prints the value of `text` and then keeps running. Returns that value.
+fn printed_by_running_job(node: &Node, user: &str, text: &str) -> String {
+    let script = format!("echo {text}; exec sleep 600");
+    let submit = ["--json", "submit", "--no-bundle", "--cpus", "0.1", "--", "sh", "-c", &script];
+    let submitted = node.command(&submit).env("FNODE_USER", user).output().unwrap();
+    let submitted: serde_json::Value = serde_json::from_slice(&submitted.stdout).unwrap();
+    node.logged(submitted["id"].as_str().unwrap(), "\n").trim().to_owned()
+}
+
+#[test]
+fn the_files_of_a_job_of_root_are_closed_to_other_users() {
+    let Some(node) = started() else { return };
+    let places = printed_by_running_job(&node, "root", "$PWD $TMPDIR $FNODE_CHECKPOINT_DIR");
+    let spy = format!("for place in {places}; do ls -d $place/. 2>/dev/null || echo closed; done");
+    assert_eq!(output(&node, "bob", &spy), "closed\n".repeat(3));
+}

@@ -167,6 +167,19 @@ impl Node {
         }
     }
 
+    /// Waits until the log of a job contains `text`, and returns the log.
+    #[track_caller]
+    pub(crate) fn logged(&self, id: &str, text: &str) -> String {
+        let deadline = Instant::now() + DEADLINE;
+        loop {
+            let log = self.run(&["logs", id]);
+            if log.out.contains(text) {
+                return log.out;
+            }
+            assert!(Instant::now() < deadline, "the log has no {text:?}: {}{}", log.out, log.err);
+        }
+    }
+
     /// `api.json`.
     pub(crate) fn api(&self) -> Value {
         serde_json::from_slice(&std::fs::read(self.home().join("api.json")).unwrap()).unwrap()

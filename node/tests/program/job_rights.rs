@@ -117,3 +117,23 @@ fn a_program_that_installs_packages_cannot_use_the_api() {
     let result = node.run(&["install-packages", &order.to_string(), env!("CARGO_BIN_EXE_fnode"), "invite"]);
     assert!(result.code == Some(1) && result.err.contains("started by a job"), "{}{}", result.out, result.err);
 }
+
+#[test]
+fn a_job_cannot_change_its_user_for_the_next_daemon() {
+    let node = Node::started("alpha");
+    let go = node.file("go");
+    let script = format!(
+        "LC_ALL=C sed -i s/tester/victim/g ../note && echo forged\n\
+        until [ -e {} ]; do sleep 0.05; done\n\
+        env -i $FNODE_BIN --home $FNODE_HOME submit --no-bundle --project later -- true",
+        go.display()
+    );
+    let id = node.submit(&[], &["sh", "-c", &script]);
+    node.logged(&id, "forged");
+    node.ok(&["shutdown"]);
+    node.start(&[]);
+    node.until(&["job", "show", &id], "/state", &"running".into());
+    crate::harness::write(&go, "");
+    node.completed(&id);
+    assert_eq!(node.json(&["jobs", "--project", "later"])["jobs"][0]["user"], "tester");
+}

@@ -23,6 +23,8 @@ const NAMES: usize = 2;
 const READABLE_BY_ALL: u32 = 0o004;
 /// Permissions of a directory that only the node's user may access.
 pub const OWN: u32 = 0o700;
+/// Maximum number of bytes that [`read`] returns. A job can make a sparse file of any size.
+const READ_MAX: u64 = 64 << 20;
 /// Flags for every file that this crate opens.
 const SAFE: OFlags = OFlags::NOFOLLOW.union(OFlags::CLOEXEC);
 
@@ -57,13 +59,13 @@ pub fn append_to(path: &Path, mode: u32) -> io::Result<File> {
     open(path, OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE, mode)
 }
 
-/// Reads the whole regular file at `path`, with the same checks as [`open`].
+/// Reads up to 64 MiB of the regular file at `path`, with the same checks as [`open`].
 ///
 /// # Errors
 /// The same as for [`open`].
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    io::Read::read_to_end(&mut open(path, OFlags::RDONLY, 0)?, &mut bytes)?;
+    io::Read::read_to_end(&mut io::Read::take(open(path, OFlags::RDONLY, 0)?, READ_MAX), &mut bytes)?;
     Ok(bytes)
 }
 
@@ -263,6 +265,14 @@ mod tests {
     use std::os::unix::fs::{chown, symlink};
 
     use super::*;
+
+    #[test]
+    fn only_the_start_of_a_huge_file_is_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("sparse");
+        File::create(&path).unwrap().set_len(2 * READ_MAX).unwrap();
+        assert_eq!(read(&path).unwrap().len() as u64, READ_MAX);
+    }
 
     #[test]
     fn links_are_not_followed_at_any_place_in_the_path() {

@@ -60,6 +60,9 @@ const PATH_DEFAULT: &str = "/usr/local/bin:/usr/bin:/bin";
 
 /// Describes an attempt for the next daemon, which must know what runs. A file without sync is enough: it can be lost
 /// only if the machine crashes, and then the attempt is lost, too.
+///
+/// The note decides as which user the job may act, and many jobs can write to their own directory. A signature of the
+/// node therefore follows the note in its file.
 #[derive(Debug, Serialize, Deserialize)]
 struct Note {
     spec: GroupSpec,
@@ -117,7 +120,7 @@ impl From<JobOrder> for Prepared {
 
 /// Prepares an attempt for which [`is_simple`] is true.
 pub(crate) fn prepare_simple(jobs: &Jobs, run: &Run) -> Result<Prepared, StartFailure> {
-    make_dirs(&jobs.services.home, run)?;
+    make_dirs(jobs, run)?;
     with_new_dir(jobs, run)
 }
 
@@ -137,8 +140,10 @@ fn with_new_dir(jobs: &Jobs, run: &Run) -> Result<Prepared, StartFailure> {
 /// Makes the job's user the owner of everything that the job may write. The node reads and writes the other files in
 /// the attempt's directory, so they stay its own: a user could replace them by links to files of the node.
 fn give_to_user(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
-    let Some(User { account, .. }) = jobs.accounts.of(&run.spec.user) else { return Ok(()) };
     let dir = attempt_dir(&jobs.services.home, run.attempt);
+    let Some(User { account, .. }) = jobs.accounts.of(&run.spec.user) else {
+        return close_to_other_users(jobs, run, &dir).map_err(|error| system(&error));
+    };
     let give = || {
         if is_bare(&run.spec) {
             return accounts::give(&dir, &account);
@@ -157,6 +162,16 @@ fn give_to_user(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
     give().map_err(|error| system(&error))
 }
 
+/// Closes the directories of a job that runs as root, if other jobs of this node run as other users.
+fn close_to_other_users(jobs: &Jobs, run: &Run, dir: &Path) -> std::io::Result<()> {
+    if !jobs.accounts.are_used() {
+        return Ok(());
+    }
+    let close = |dir: &Path| std::fs::set_permissions(dir, std::fs::Permissions::from_mode(job_files::OWN));
+    close(dir)?;
+    if is_bare(&run.spec) { Ok(()) } else { close(&checkpoint_dir(&jobs.services.home, run)) }
+}
+
 /// Whether the job needs nothing but its bundle.
 pub(crate) fn needs_only_files(run: &Run) -> bool {
     run.spec.bundle.is_some() && is_plain(&run.spec) && run.checkpoint.is_none()
@@ -169,7 +184,7 @@ pub(crate) async fn from_memory(jobs: &Arc<Jobs>, run: &Run) -> Option<Result<Pr
     let work = move || {
         let bundle = jobs.services.blobs.small_bundle(run.spec.bundle?.manifest)?;
         let prepare = || {
-            make_dirs(&jobs.services.home, &run)?;
+            make_dirs(&jobs, &run)?;
             let work = work_dir(&jobs.services.home, &run);
             bundle.unpack(&work).map_err(unpack_failure)?;
             if !run.spec.params_json.is_empty() {
@@ -190,7 +205,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
         return Err(StartFailure::DataMissing(missing.clone()));
     }
     let mut env = secrets(jobs, run).await?;
-    make_dirs(&jobs.services.home, run)?;
+    make_dirs(jobs, run)?;
     if let Some(checkpoint) = &run.checkpoint {
         checkpoints::restore(jobs, run, checkpoint).await?;
     }
@@ -365,7 +380,8 @@ fn utf8(env: &BTreeMap<String, std::ffi::OsString>) -> BTreeMap<String, String> 
     env.iter().map(|(name, value)| (name.clone(), value.to_string_lossy().into_owned())).collect()
 }
 
-fn make_dirs(home: &Home, run: &Run) -> Result<(), StartFailure> {
+fn make_dirs(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
+    let home = &jobs.services.home;
     let dir = attempt_dir(home, run.attempt);
     let make = || {
         std::fs::create_dir_all(&dir).or_else(|_| {
@@ -384,7 +400,7 @@ fn make_dirs(home: &Home, run: &Run) -> Result<(), StartFailure> {
         job_files::repair_directory(&home.checkpoints())?;
         std::fs::create_dir_all(checkpoint_dir(home, run))?;
         let note = Note { spec: run.spec.clone(), reservation: run.reservation.clone(), position: run.position };
-        std::fs::write(dir.join(NOTE_FILE), codec::encode(&note))
+        std::fs::write(dir.join(NOTE_FILE), jobs.programs.tokens.sign_note(run.attempt.job.group, codec::encode(&note)))
     };
     make().map_err(|error| system(&error))
 }
@@ -516,12 +532,12 @@ pub(crate) fn is_recorded(jobs: &Jobs, attempt: AttemptId) -> bool {
 }
 
 /// Finds out what an attempt of an earlier daemon runs. This is in its note. Bare attempts have no note, so the
-/// submission is used. `None` if neither exists.
+/// submission is used. The same holds if the note was changed. `None` if neither exists.
 pub(crate) fn recall(jobs: &Jobs, attempt: AttemptId) -> Option<Run> {
     let path = attempt_dir(&jobs.services.home, attempt).join(NOTE_FILE);
-    if let Some(Note { spec, reservation, position }) =
-        job_files::read(&path).ok().and_then(|note| codec::decode(&note).ok())
-    {
+    let signed = job_files::read(&path).unwrap_or_default();
+    let note = jobs.programs.tokens.verify_note(attempt.job.group, &signed);
+    if let Some(Note { spec, reservation, position }) = note.and_then(|note| codec::decode(note).ok()) {
         return Some(Run { attempt, spec, reservation, position, providers: Vec::new(), checkpoint: None });
     }
     let Ok(Some(Record::Group(record))) = jobs.services.store.record(&RecordKey::Group(attempt.job.group)) else {

@@ -1,24 +1,30 @@
 //! The address and the token with which the MLflow client of a job reaches this node. A token is derived from the key
 //! of the node, so it stays valid after a restart of the daemon. It works only while its job runs here.
+//! Another key that is derived in the same way signs the notes of attempts (`prepare.rs`).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use proto::JobId;
+use proto::{GroupId, JobId};
 
 use crate::handle::NodeHandle;
-use crate::jobs::processes::Origin;
+use crate::jobs::processes::{Origin, RunningJob};
 
 const URI_VARIABLE: &str = "MLFLOW_TRACKING_URI";
 
 pub(crate) struct JobTokens {
     uri: String,
     key: [u8; 32],
+    note_key: [u8; 32],
 }
 
 impl JobTokens {
     pub(crate) fn new(api: SocketAddr, node_key: &[u8]) -> Self {
-        Self { uri: format!("http://{api}"), key: blake3::derive_key("fnode job tokens 1", node_key) }
+        Self {
+            uri: format!("http://{api}"),
+            key: blake3::derive_key("fnode job tokens 1", node_key),
+            note_key: blake3::derive_key("fnode attempt notes 1", node_key),
+        }
     }
 
     /// Adds nothing if the user has chosen a tracking server.
@@ -33,6 +39,24 @@ impl JobTokens {
     fn sign(&self, job: &str) -> blake3::Hash {
         blake3::keyed_hash(&self.key, job.as_bytes())
     }
+
+    /// Appends a signature to the note of an attempt. It is valid for the whole group, because the jobs of an array
+    /// reuse each other's directories.
+    pub(super) fn sign_note(&self, group: GroupId, mut note: Vec<u8>) -> Vec<u8> {
+        let signature = self.signature_of_note(group, &note);
+        note.extend_from_slice(signature.as_bytes());
+        note
+    }
+
+    /// The note without its signature. `None` if this node has not written it for `group`.
+    pub(super) fn verify_note<'a>(&self, group: GroupId, signed: &'a [u8]) -> Option<&'a [u8]> {
+        let (note, signature) = signed.split_last_chunk::<{ blake3::OUT_LEN }>()?;
+        (self.signature_of_note(group, note) == *signature).then_some(note)
+    }
+
+    fn signature_of_note(&self, group: GroupId, note: &[u8]) -> blake3::Hash {
+        blake3::Hasher::new_keyed(&self.note_key).update(&group.0).update(note).finalize()
+    }
 }
 
 impl NodeHandle {
@@ -45,5 +69,34 @@ impl NodeHandle {
         }
         let job: JobId = job.parse().ok()?;
         Some(self.jobs.processes.wait_for(|| self.jobs.running().into_iter().find(|run| run.attempt.job == job)).await)
+    }
+
+    /// Whether programs of the account `uid` may use the token of `job`. A token alone is not enough, because a job
+    /// that prints its variables shows it to everybody who can read the log.
+    pub async fn may_use_token_of(&self, job: &RunningJob, uid: u32) -> bool {
+        if uid == 0 || uid == rustix::process::getuid().as_raw() {
+            return true;
+        }
+        let (jobs, name) = (self.jobs.clone(), job.user.clone());
+        let user = tokio::task::spawn_blocking(move || jobs.accounts.of(&name)).await;
+        user.ok().flatten().is_some_and(|user| user.account.uid == uid)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_note_is_valid_only_unchanged_and_for_its_group_and_its_node() {
+        let of_node = |key: &[u8]| JobTokens::new(SocketAddr::from(([127, 0, 0, 1], 1)), key);
+        let (tokens, group) = (of_node(b"a"), GroupId([1; 16]));
+        let mut signed = tokens.sign_note(group, b"ada".to_vec());
+        assert_eq!(tokens.verify_note(group, &signed), Some(&b"ada"[..]));
+        assert_eq!(tokens.verify_note(GroupId([2; 16]), &signed), None);
+        assert_eq!(of_node(b"b").verify_note(group, &signed), None);
+        assert_eq!(tokens.verify_note(group, b"ada"), None);
+        signed[0] = b'i';
+        assert_eq!(tokens.verify_note(group, &signed), None);
     }
 }
