@@ -137,3 +137,21 @@ fn a_job_cannot_change_its_user_for_the_next_daemon() {
     node.completed(&id);
     assert_eq!(node.json(&["jobs", "--project", "later"])["jobs"][0]["user"], "tester");
 }
+
+#[test]
+fn a_job_cannot_take_the_mark_of_another_job() {
+    // If the test runs as root, the jobs of this node have cgroups.
+    let node = Node::started("alpha");
+    node.run_with(&["secret", "set", "TOKEN"], "of the owner");
+    let prints = "prlimit --locks --output HARD --noheadings --raw; exec sleep 600";
+    let other = node.submit(&["--secret", "TOKEN", "--cpus", "0.1"], &["sh", "-c", prints]);
+    let mark = node.logged(&other, "\n").trim().to_owned();
+    let steal = format!(
+        "prlimit --pid $$ --locks={mark}:{mark}; until [ -e orphaned ]; do sleep 0.05; done\n\
+        $FNODE_BIN submit --no-bundle --secret TOKEN -- true > output 2>&1; touch done"
+    );
+    let script =
+        format!("(setsid sh -c '{steal}' &); touch orphaned; until [ -e done ]; do sleep 0.05; done; cat output");
+    let printed = output(&node, &["--cpus", "0.1"], &script);
+    assert!(printed.contains("fnode: secret \"TOKEN\" was not given to this job"), "{printed}");
+}

@@ -261,3 +261,43 @@ async fn sigterm_stops_the_jobs_and_ends_the_runner() {
     until_gone(runner).await;
     until("no job is left", || fixture.jobs_left().is_empty()).await;
 }
+
+/// Connects to the socket in its first argument, once itself and once in a child that exits at once. Sends the file
+/// `hello` on both connections, and exits with 10 plus the number of responses.
+const INTRUDER: &str = "
+import os, socket, sys, time
+while not os.path.exists('go'):
+    time.sleep(0.01)
+own, inherited = socket.socket(socket.AF_UNIX), socket.socket(socket.AF_UNIX)
+own.connect(sys.argv[1])
+if os.fork() == 0:
+    inherited.connect(sys.argv[1])
+    os._exit(0)
+os.wait()
+open('connected', 'w').close()
+def responds(connection):
+    try:
+        connection.sendall(open('hello', 'rb').read())
+        return len(connection.recv(1))
+    except ConnectionError:
+        return 0
+sys.exit(10 + responds(own) + responds(inherited))
+";
+
+#[tokio::test]
+async fn a_job_cannot_connect_to_the_runner_even_through_a_process_that_has_exited() {
+    let mut fixture = Fixture::new();
+    let mut daemon = fixture.connect().await;
+    let mut hello = Vec::new();
+    put_frame(&mut hello, HANDSHAKE, &Hello::ours()).expect("fits");
+    fs::write(fixture.path("hello"), hello).expect("written");
+    let socket = fixture.files().socket().display().to_string();
+    daemon.start([fixture.order(1, &["python3", "-c", INTRUDER, &socket])]);
+    daemon.started(fixture.attempt(1)).await;
+    // A job can also keep the runner busy until its child has exited.
+    signal(daemon.runner.runner, Signal::STOP);
+    fs::write(fixture.path("go"), "").expect("written");
+    until("the job has connected", || fixture.path("connected").exists()).await;
+    signal(daemon.runner.runner, Signal::CONT);
+    assert_eq!(daemon.ended(fixture.attempt(1)).await.ending, Ending::Exited { code: 10 });
+}

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use proto::AttemptId;
 use proto::job::{Ending, LostReason, StartFailure, Usage};
-use rustix::process::{Signal, kill_process_group, test_kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process, test_kill_process_group};
 
 use super::attempt::{Attempt, Cause, Phase};
 use super::cgroup::{Cgroup, Cgroups};
@@ -89,9 +89,11 @@ impl Attempts {
         !self.live.is_empty() || self.waiting.len() > 0
     }
 
-    /// Whether the process `pid` belongs to a job. Jobs must not send commands to the runner.
-    pub(super) fn belongs_to_job(&self, pid: i32) -> bool {
-        u32::try_from(pid).is_ok_and(|pid| self.tags.of(pid).is_some())
+    /// Whether the process `pid` may belong to a job. Jobs must not send commands to the runner. A process that has
+    /// exited counts, too: it has no tag any more, and its parent can still use its connection.
+    pub(super) fn may_belong_to_job(&self, pid: Pid) -> bool {
+        let has_tag = self.tags.of(pid.as_raw_nonzero().get().unsigned_abs()).is_some();
+        has_tag || test_kill_process(pid) == Err(rustix::io::Errno::SRCH)
     }
 
     /// Removes resources that only a runner needs.

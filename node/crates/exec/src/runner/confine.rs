@@ -52,7 +52,7 @@ pub(super) struct Confinement {
     ruleset: Option<OwnedFd>,
     /// Protects the runner if there is no ruleset.
     filter: Option<Filter>,
-    /// Prevents changes of tags. Applied to jobs that can only be identified by their tag.
+    /// Prevents changes of tags. Jobs with a cgroup need it, too: the tag also decides about their rights.
     tag_lock: Filter,
     view: Option<View>,
     /// The view for jobs of other users. For them, the data directory may be inside a directory that they cannot enter

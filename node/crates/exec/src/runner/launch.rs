@@ -183,8 +183,7 @@ fn become_program(plan: &mut Plan<'_>) -> (Step, c_int) {
                 let limit = libc::rlimit { rlim_cur: tag, rlim_max: tag };
                 check(Step::Limits, libc::setrlimit(libc::RLIMIT_LOCKS, &raw const limit))?;
             }
-            let keeps_tag = plan.tag.is_some() && !plan.is_in_cgroup;
-            plan.confinement.enter(plan.account.is_some(), plan.may_signal, keeps_tag)?;
+            plan.confinement.enter(plan.account.is_some(), plan.may_signal, plan.tag.is_some())?;
             if let Some(account) = plan.account {
                 let (groups, user, group) = (&account.groups, account.uid, account.gid);
                 let set = |result: i64| check(Step::User, if result < 0 { -1 } else { 0 });

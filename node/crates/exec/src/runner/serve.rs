@@ -164,7 +164,7 @@ impl Server {
         match rustix::net::sockopt::socket_peercred(&stream) {
             // The socket's permissions already exclude other users. This check also holds if someone changed the
             // permissions of the directory.
-            Ok(peer) if self.attempts.belongs_to_job(peer.pid.as_raw_nonzero().get()) => {
+            Ok(peer) if self.attempts.may_belong_to_job(peer.pid) => {
                 return note(format_args!("refused a connection from a job"));
             }
             Ok(peer) if peer.uid.is_root() || peer.uid == rustix::process::geteuid() => {}

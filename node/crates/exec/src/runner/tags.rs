@@ -1,6 +1,6 @@
 //! Tags identify the processes of a job, even if they change their parent, process group, session or environment. The
 //! tag is a unique limit on the number of file locks. Processes inherit this limit, and Linux has ignored it since
-//! version 2.4.25. For jobs without a cgroup, a system call filter prevents changes of the limit (`confine.rs`).
+//! version 2.4.25. A system call filter prevents changes of the limit (`confine.rs`).
 
 use std::path::Path;
 use std::time::Duration;
