@@ -303,6 +303,23 @@ fn users_who_are_let_in_do_not_administer_the_node() {
 }
 
 #[test]
+fn the_token_of_a_user_ends_with_the_access_of_that_user() {
+    let Some(machine) = Machine::new() else { return };
+    let token = machine.json(ADA, &["page", "--token"])["token"].as_str().unwrap().to_owned();
+    let headers = format!("Host: localhost\r\nAuthorization: Bearer {token}\r\n");
+    let statuses = || {
+        ["GET /jobs", "GET /api/2.0/mlflow/experiments/search"].map(|head| {
+            let stream = TcpStream::connect(machine.node.api()["addr"].as_str().unwrap()).unwrap();
+            request(stream, head, &headers, b"").status
+        })
+    };
+    assert_eq!(statuses(), [200; 2]);
+    machine.node.ok(&["shutdown"]);
+    machine.node.start(&[]);
+    assert_eq!(statuses(), [403; 2]);
+}
+
+#[test]
 fn a_job_keeps_its_user_on_every_node() {
     let Some(machine) = Machine::new() else { return };
     let beta = Node::new();

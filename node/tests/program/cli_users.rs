@@ -296,3 +296,16 @@ fn the_files_of_a_job_of_root_are_closed_to_other_users() {
     let spy = format!("for place in {places}; do ls -d $place/. 2>/dev/null || echo closed; done");
     assert_eq!(output(&node, "bob", &spy), "closed\n".repeat(3));
 }
+
+#[test]
+fn the_mlflow_token_in_the_log_of_a_job_is_useless_for_other_users() {
+    let Some(node) = started() else { return };
+    let token = printed_by_running_job(&node, "ada", "$MLFLOW_TRACKING_TOKEN");
+    let port = node.api()["addr"].as_str().unwrap().replace(':', "/");
+    let request = format!(
+        "GET /api/2.0/mlflow/experiments/search HTTP/1.1\\r\\nHost: localhost\\r\\nAuthorization: Bearer {token}\\r\\n\\r\\n"
+    );
+    let script = format!("bash -c 'exec 3<>/dev/tcp/{port}; printf \"{request}\" >&3; head -c 12 <&3'");
+    assert_eq!(output(&node, "ada", &script), "HTTP/1.1 200");
+    assert_eq!(output(&node, "bob", &script), "HTTP/1.1 403");
+}

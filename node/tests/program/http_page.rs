@@ -189,4 +189,57 @@ fn a_webhook_gets_each_chosen_event_once_and_again_after_an_error() {
     assert_eq!(receive(200), text);
     beta.submit(&["--array", "1-3"], &["false"]);
     assert!(receive(200).contains("has ended: 0 completed, 3 failed"));
+    assert!(beta.ok(&["node", "remove", "alpha", "--yes"]).contains("fnode webhook list"));
+}
+
+/// Sends a request on loopback and leaves the connection open. Returns it with the status of the response.
+fn open_stream(node: &Node, path: &str, headers: &str) -> (TcpStream, String) {
+    let mut stream = TcpStream::connect(node.api()["addr"].as_str().unwrap()).unwrap();
+    // Streams of events send a comment every 15 seconds, so a longer timeout would never expire.
+    stream.set_read_timeout(Some(DEADLINE / 3)).unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\n{headers}\r\n").unwrap();
+    let mut start = [0; 12];
+    stream.read_exact(&mut start).unwrap();
+    (stream, String::from_utf8_lossy(&start[9..]).into_owned())
+}
+
+#[test]
+fn open_streams_end_with_their_session() {
+    let node = Node::started("alpha");
+    let token = node.json(&["page", "--token"])["token"].as_str().unwrap().to_owned();
+    let headers = format!("Host: localhost\r\nAuthorization: Bearer {token}\r\nConnection: close\r\n");
+    let (stream, status) = open_stream(&node, "/api/fnode/v1/events", &headers);
+    assert_eq!(status, "200");
+    node.ok(&["page", "--end", "somebody-else"]);
+    node.submit(&[], &["true"]);
+    let mut lines = BufReader::new(stream).lines().map(|line| line.expect("the stream goes on or ends"));
+    assert!(lines.any(|line| line.starts_with("data:")));
+    node.ok(&["page", "--end", "tester"]);
+    lines.for_each(drop);
+}
+
+/// A tool that accepts every request as a WebSocket.
+const WEBSOCKETS: &str = "
+import os, socket
+os.chdir(os.environ['TMPDIR'])
+server, connections = socket.socket(socket.AF_UNIX), []
+server.bind('http.sock')
+server.listen()
+while True:
+    connections.append(server.accept()[0])
+    if connections[-1].recv(4096):
+        connections[-1].sendall(b'HTTP/1.1 101 X\\r\\nConnection: upgrade\\r\\nUpgrade: websocket\\r\\n\\r\\n')
+";
+
+#[test]
+fn websockets_to_tools_are_limited_and_end_with_the_sessions() {
+    let node = Node::started("alpha");
+    let id = node.submit(&[], &["python3", "-c", WEBSOCKETS]);
+    let link = until_true(&node, &format!("POST /jobs/{id}/tool"), &Value::Null, |link| link["host"].is_string());
+    let headers = format!("Host: {}\r\nConnection: upgrade\r\nUpgrade: websocket\r\n", link["host"].as_str().unwrap());
+    let mut open: Vec<_> = (0..128).map(|_| open_stream(&node, "/", &headers)).collect();
+    assert!(open.iter().all(|(_, status)| status == "101"));
+    assert_eq!(open_stream(&node, "/", &headers).1, "409");
+    node.ok(&["page", "--end"]);
+    open[0].0.read_to_end(&mut Vec::new()).expect("the node closes the connection");
 }

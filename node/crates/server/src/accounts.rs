@@ -59,8 +59,16 @@ impl Users {
     /// The name of the user `uid`, if this user may use the node.
     pub(crate) fn admit(&self, uid: u32) -> Option<String> {
         let user = User::from_uid(Uid::from_raw(uid)).ok().flatten()?;
-        let is_named = self.0.contains(&user.name);
-        (is_named || self.names_group_of(&user)).then_some(user.name)
+        self.includes(&user).then_some(user.name)
+    }
+
+    /// Whether the account `name` exists and may use the node.
+    pub(crate) fn admits_name(&self, name: &str) -> bool {
+        User::from_name(name).ok().flatten().is_some_and(|user| self.includes(&user))
+    }
+
+    fn includes(&self, user: &User) -> bool {
+        self.0.contains(&user.name) || self.names_group_of(user)
     }
 
     fn names_group_of(&self, user: &User) -> bool {

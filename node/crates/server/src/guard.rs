@@ -83,11 +83,7 @@ impl Guard {
                 let hint = "start it from a terminal, or submit it with: fnode submit";
                 Err(ErrorBody::new(ErrorCode::Forbidden, message, hint))
             }
-            Caller::Stranger => {
-                let message = "this node is not open to your user";
-                let hint = "ask its owner to add you to users in config.toml, or start a node of your own: fnode start";
-                Err(ErrorBody::new(ErrorCode::Forbidden, message, hint))
-            }
+            Caller::Stranger => Err(not_admitted()),
             Caller::Anonymous { is_tls } => {
                 self.check_names(is_tls, uri, headers)?;
                 let is_public =
@@ -132,8 +128,8 @@ impl Guard {
         };
         let caller = match person.clone() {
             Some(Person { role: Role::Owner, .. }) if !is_tls => Caller::Loopback,
-            Some(Person { role: Role::Submit, user }) => Caller::User { name: user },
-            Some(Person { role: Role::Read, user }) => Caller::Reader { name: user },
+            Some(Person { role: Role::Submit, user, .. }) => Caller::User { name: user },
+            Some(Person { role: Role::Read, user, .. }) => Caller::Reader { name: user },
             _ => {
                 let hint = "run fnode page for a browser, or send Authorization: Bearer with the token from api.json";
                 return Err(ErrorBody::new(ErrorCode::Unauthorized, "the token is missing or wrong", hint));
@@ -141,6 +137,12 @@ impl Guard {
         };
         Ok((caller, person))
     }
+}
+
+/// The error for an account of this machine that may not use the node.
+pub(crate) fn not_admitted() -> ErrorBody {
+    let hint = "ask its owner to add you to users in config.toml, or start a node of your own: fnode start";
+    ErrorBody::new(ErrorCode::Forbidden, "this node is not open to your user", hint)
 }
 
 /// The port does not matter, because an SSH tunnel may use any.

@@ -243,10 +243,11 @@ impl ApiListener {
         let mut tasks = tokio::task::JoinSet::new();
         tasks.spawn(index.clone().drop_when_idle());
         tasks.spawn(crate::webhooks::run(node.clone()));
-        let responder = Arc::new(Responder::new(guard, Shared { api, page, index, closing: closing.clone() }));
+        let users = Arc::new(self.sharing.users);
+        let responder =
+            Arc::new(Responder::new(guard, users.clone(), Shared { api, page, index, closing: closing.clone() }));
         tasks.spawn(responder.mlflow.clone().end_abandoned_runs());
-        let server =
-            Server { responder, node, users: Arc::new(self.sharing.users), connections: TaskTracker::new(), closing };
+        let server = Server { responder, node, users, connections: TaskTracker::new(), closing };
         let unix = async {
             match &self.unix {
                 Some(listener) => server.accept_unix(listener, OWNER_SOCKET_LIMITS).await,
@@ -410,6 +411,8 @@ impl Server {
 
     async fn accept_tcp(&self, listener: &TcpListener) {
         let places = Places::new(LOOPBACK_LIMITS);
+        // Some sandboxes do not report the users of sockets.
+        let has_holders = listener.local_addr().is_ok_and(|addr| holder(addr, None).is_some());
         loop {
             let accepted = tokio::select! {
                 () = self.closed() => return,
@@ -422,8 +425,11 @@ impl Server {
                     let Some(place) = self.place(&places, holders).await else { continue };
                     // Small responses must not wait for a full TCP segment.
                     let _ = stream.set_nodelay(true);
-                    let local = holder
-                        .map(|holder| local_caller(holder, self.users.clone(), self.node.clone()).boxed().shared());
+                    let holder = holder.filter(|holder| holder.is_connected);
+                    let local = has_holders.then(|| LocalCaller {
+                        uid: holder.map(|holder| holder.uid),
+                        program: local_caller(holder, self.users.clone(), self.node.clone()).boxed().shared(),
+                    });
                     self.spawn(stream, std::future::ready(Caller::Anonymous { is_tls: false }), local, place);
                 }
                 Err(error) => not_accepted(&error).await,
@@ -499,10 +505,11 @@ async fn caller(peer: Peer, users: Arc<Users>, node: NodeHandle) -> Caller {
 }
 
 /// Like [`caller`], for a connection on loopback. `None` if the kernel does not report enough.
-async fn local_caller(holder: Holder, users: Arc<Users>, node: NodeHandle) -> Option<Caller> {
+async fn local_caller(holder: Option<Holder>, users: Arc<Users>, node: NodeHandle) -> Option<Caller> {
+    let holder = holder?;
     let process = tokio::task::spawn_blocking(move || holder.process()).await.ok()?;
     // A hidden process with the account of the node could be a job, which must not get the rights of the owner.
-    if !holder.is_connected || (process.is_none() && holder.uid == rustix::process::getuid().as_raw()) {
+    if process.is_none() && holder.uid == rustix::process::getuid().as_raw() {
         return None;
     }
     // A webhook can point at this port. Its requests must not get the rights of the node.

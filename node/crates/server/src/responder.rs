@@ -5,11 +5,14 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::error::{ErrorBody, ErrorCode};
 use axum::Router;
+use axum::body::{Body, HttpBody as _};
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Request};
+use axum::http::{HeaderMap, HeaderValue, Request, Uri};
 use axum::response::{IntoResponse as _, Response};
-use daemon::jobs::processes::Origin;
+use daemon::jobs::processes::{Origin, RunningJob};
+use futures::StreamExt as _;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
@@ -18,10 +21,12 @@ use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::access::Access;
-use crate::error::ApiError;
-use crate::guard::{Caller, Guard};
+use crate::accounts::Users;
+use crate::error::{ApiError, blocking};
+use crate::guard::{Caller, Guard, not_admitted};
 use crate::mlflow::{self, Mlflow};
-use crate::page::{assets, tools};
+use crate::page::assets;
+use crate::page::sessions::Person;
 use crate::routes::{Shared, router};
 use crate::{CHALLENGE_HEADER, PROOF_HEADER, VERSION_HEADER};
 
@@ -32,21 +37,35 @@ pub(crate) const STRANGER_HEAD_MAX: Duration = Duration::from_secs(5);
 /// Size of the buffer for unread data of a connection, in bytes. Larger request headers are refused.
 const BUFFER_MAX: usize = 64 << 10;
 
-/// The program at the other end of a connection on loopback. It is searched once, when a request first needs it.
-pub(crate) type LocalCaller = futures::future::Shared<futures::future::BoxFuture<'static, Option<Caller>>>;
+/// The other end of a connection on loopback, on systems where the kernel reports it.
+#[derive(Clone)]
+pub(crate) struct LocalCaller {
+    /// `None` if the client has already closed the connection.
+    pub(crate) uid: Option<u32>,
+    /// The program is searched once, when a request first needs it.
+    pub(crate) program: futures::future::Shared<futures::future::BoxFuture<'static, Option<Caller>>>,
+}
 
 pub(crate) struct Responder {
     pub(crate) mlflow: Arc<Mlflow>,
     guard: Guard,
+    users: Arc<Users>,
     access: Access,
     router: Router,
     shared: Shared,
 }
 
 impl Responder {
-    pub(crate) fn new(guard: Guard, shared: Shared) -> Self {
+    pub(crate) fn new(guard: Guard, users: Arc<Users>, shared: Shared) -> Self {
         let mlflow = Mlflow::new(shared.api.node.clone(), shared.index.clone());
-        Self { mlflow, guard, access: Access::new(shared.api.node.clone()), router: router(shared.clone()), shared }
+        Self {
+            mlflow,
+            guard,
+            users,
+            access: Access::new(shared.api.node.clone()),
+            router: router(shared.clone()),
+            shared,
+        }
     }
 
     /// Returns when the client has closed the connection, or when the node shuts down.
@@ -82,7 +101,7 @@ impl Responder {
         let headers = request.headers();
         let is_loopback = caller == Caller::Anonymous { is_tls: false };
         if let Some(job) = self.shared.page.tools.find(headers).filter(|_| is_loopback) {
-            return Ok(tools::forward(&self.shared.api.node, job, request).await.into_response());
+            return Ok(self.shared.page.tools.forward(&self.shared.api.node, job, request).await.into_response());
         }
         let challenge = headers.get(CHALLENGE_HEADER).filter(|_| is_loopback);
         let proof = challenge.and_then(|challenge| self.guard.answer_challenge(challenge.as_bytes()));
@@ -92,7 +111,7 @@ impl Responder {
         let mut response = if mlflow::serves(request.uri().path()) {
             let (head, body) = request.into_parts();
             let caller = self.mlflow_caller(caller, local, &head).await;
-            self.mlflow.clone().respond(caller, head, axum::body::Body::new(body)).await
+            self.mlflow.clone().respond(caller, head, Body::new(body)).await
         } else {
             self.call_handler(caller, request).await.into_response()
         };
@@ -127,17 +146,47 @@ impl Responder {
             let is_browser =
                 ["origin", "referer", "sec-fetch-site", "cookie"].iter().any(|name| headers.contains_key(*name));
             caller = match (self.shared.api.node.origin_of_token(token.unwrap_or_default()).await, local) {
-                (Some(Origin::Job(job)), _) => Caller::Job(job),
+                (Some(Origin::Job(job)), local) => self.caller_with_token(job, local).await?,
                 (Some(_), _) => Caller::UnknownJob,
-                (None, Some(local)) if token.is_none() && !is_browser => local.await.unwrap_or(caller),
+                (None, Some(local)) if token.is_none() && !is_browser => local.program.await.unwrap_or(caller),
                 _ => caller,
             };
         }
-        Ok(self.guard.check(caller, uri, headers)?.0)
+        Ok(self.authenticate(caller, uri, headers).await?.0)
+    }
+
+    /// The caller that has sent the token of `job`.
+    async fn caller_with_token(&self, job: Arc<RunningJob>, local: Option<LocalCaller>) -> Result<Caller, ApiError> {
+        let is_allowed = match local.map(|local| local.uid) {
+            Some(Some(uid)) => self.shared.api.node.may_use_token_of(&job, uid).await,
+            Some(None) => false,
+            None => true,
+        };
+        if is_allowed {
+            return Ok(Caller::Job(job));
+        }
+        let message = format!("the token belongs to job {}, which runs as another user", job.id);
+        Err(ErrorBody::new(ErrorCode::Forbidden, message, "unset MLFLOW_TRACKING_TOKEN").into())
+    }
+
+    /// Like [`Guard::check`]. Also refuses the sessions and tokens of an account that has lost its access.
+    async fn authenticate(
+        &self,
+        caller: Caller,
+        uri: &Uri,
+        headers: &HeaderMap,
+    ) -> Result<(Caller, Option<Person>), ApiError> {
+        let (caller, person) = self.guard.check(caller, uri, headers)?;
+        if let Some(person) = person.as_ref().filter(|person| person.is_local_user) {
+            let (users, name) = (self.users.clone(), person.user.clone());
+            blocking(move || if users.admits_name(&name) { Ok(()) } else { Err(not_admitted()) }).await?;
+        }
+        Ok((caller, person))
     }
 
     async fn call_handler(&self, caller: Caller, mut request: Request<Incoming>) -> Result<Response, ApiError> {
-        let (caller, person) = self.guard.check(caller, request.uri(), request.headers())?;
+        let (caller, person) = self.authenticate(caller, request.uri(), request.headers()).await?;
+        let ended = person.as_ref().map(|person| self.guard.sessions.ended(person.user.clone()));
         self.access.check(&caller, &mut request).await?;
         let is_anonymous = matches!(caller, Caller::Anonymous { .. });
         request.extensions_mut().insert(caller);
@@ -150,6 +199,10 @@ impl Responder {
             true => tokio::time::timeout(HEAD_MAX, response).await.map_err(|_| daemon::NodeError::Timeout)?,
             false => response.await,
         };
-        Ok(response)
+        // A stream, such as the log of a running job, must not outlive the session that has opened it.
+        Ok(match ended.filter(|_| response.body().size_hint().exact().is_none()) {
+            Some(ended) => response.map(|body| Body::from_stream(body.into_data_stream().take_until(ended))),
+            None => response,
+        })
     }
 }

@@ -48,6 +48,12 @@ pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<
     Ok(Json(Webhooks { webhooks: WEBHOOKS.list(&api.node)? }))
 }
 
+/// A reminder for the person who removes a node. Its owner may have added a webhook that sends data to them.
+pub(crate) fn reminder(node: &NodeHandle) -> Option<&'static str> {
+    let has_webhooks = WEBHOOKS.list(node).is_ok_and(|webhooks| !webhooks.is_empty());
+    has_webhooks.then_some("; webhooks that were added on it still receive messages, so check: fnode webhook list")
+}
+
 pub(crate) async fn put(
     State(Shared { api, .. }): State<Shared>,
     Path(name): Path<String>,

@@ -44,8 +44,9 @@ pub(crate) async fn remove(
     let jobs = if query.keep_jobs { "continue" } else { "are stopped" };
     let text = format!(
         "{} was removed permanently, and the cluster has a new secret; \
-         jobs that were submitted on it {jobs}, other jobs that ran on it restart on other nodes",
-        names.name(id)
+         jobs that were submitted on it {jobs}, other jobs that ran on it restart on other nodes{}",
+        names.name(id),
+        crate::webhooks::reminder(&api.node).unwrap_or_default()
     );
     Ok(done("remove", To::Node(id), text))
 }

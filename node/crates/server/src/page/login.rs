@@ -46,7 +46,8 @@ pub(crate) async fn link(
             );
         }
     };
-    let person = Person { user: submit::user(&caller, &request.user).await?, role };
+    let is_local_user = matches!(caller, Caller::User { .. });
+    let person = Person { user: submit::user(&caller, &request.user).await?, role, is_local_user };
     let (purpose, lifetime) = if request.token { (Purpose::Token, TOKEN_LIFETIME) } else { (Purpose::Code, lifetime) };
     let secret = blocking(move || page.sessions.grant(person, purpose, lifetime)).await?;
     index.warm_up();
@@ -75,7 +76,7 @@ pub(crate) async fn show(
     State(Shared { api, index, .. }): State<Shared>,
     session: Option<Extension<Person>>,
 ) -> ApiResult<SessionInfo> {
-    let Some(Extension(Person { user, role })) = session else {
+    let Some(Extension(Person { user, role, .. })) = session else {
         return Err(ErrorBody::not_found("this request belongs to no session", "start one with: fnode page").into());
     };
     index.warm_up();

@@ -12,6 +12,7 @@ use axum::http::HeaderMap;
 use axum::http::header::COOKIE;
 use daemon::unix_ms;
 use serde::{Deserialize, Serialize};
+use tokio::sync::broadcast;
 
 use super::new_secret;
 
@@ -21,11 +22,17 @@ const KEY_HEADER: &str = "fnode-session-key";
 /// Maximum number of secrets of one person. The one that expires first is dropped for a new one.
 const PER_USER_MAX: usize = 50;
 const GRANTS_MAX: usize = 5_000;
+/// Maximum number of endings that a stream has not seen yet. Beyond it, the stream ends.
+const ENDINGS_MAX: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Person {
     pub(crate) user: String,
     pub(crate) role: Role,
+    /// Whether the person has access because of an account on this machine. The secret then works only while that
+    /// account may use the node.
+    #[serde(default)]
+    pub(crate) is_local_user: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,13 +56,20 @@ pub(crate) struct Sessions {
     pub(super) cookie_name: String,
     /// By the hash of the secret.
     grants: Mutex<BTreeMap<String, Grant>>,
+    /// The users whose secrets were ended. An empty name stands for everybody.
+    endings: broadcast::Sender<String>,
 }
 
 impl Sessions {
     /// If the file is missing or damaged, everybody must log in again.
     pub(crate) fn open(path: PathBuf, node: &str) -> Self {
         let grants = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        Self { path, cookie_name: format!("fnode-{node}"), grants: Mutex::new(grants.unwrap_or_default()) }
+        Self {
+            path,
+            cookie_name: format!("fnode-{node}"),
+            grants: Mutex::new(grants.unwrap_or_default()),
+            endings: broadcast::channel(ENDINGS_MAX).0,
+        }
     }
 
     /// Creates a secret. Blocks.
@@ -118,7 +132,15 @@ impl Sessions {
     pub(super) fn end(&self, user: &str) -> Result<usize, ErrorBody> {
         let mut grants = self.grants();
         let count = grants.extract_if(.., |_, grant| user.is_empty() || grant.person.user == user).count();
+        // This fails if no stream is open.
+        let _ = self.endings.send(user.to_owned());
         self.save(&grants).map(|()| count)
+    }
+
+    /// Completes at the next call of [`Self::end`] that concerns `user`.
+    pub(crate) fn ended(&self, user: String) -> impl Future<Output = ()> + Send + use<> {
+        let mut endings = self.endings.subscribe();
+        async move { while endings.recv().await.is_ok_and(|ended| !ended.is_empty() && ended != user) {} }
     }
 
     fn cookie<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
@@ -155,7 +177,7 @@ mod tests {
     fn each_secret_works_only_for_its_purpose_and_until_it_expires() {
         let dir = tempfile::tempdir().unwrap();
         let sessions = Sessions::open(dir.path().join("sessions.json"), "n");
-        let ada = Person { user: "ada".to_owned(), role: Role::Submit };
+        let ada = Person { user: "ada".to_owned(), role: Role::Submit, is_local_user: false };
         let grant = |purpose, lifetime| sessions.grant(ada.clone(), purpose, lifetime).unwrap();
         assert!(sessions.log_in(&grant(Purpose::Code, Duration::ZERO)).is_err());
         let (code, token) = (grant(Purpose::Code, SESSION_LIFETIME), grant(Purpose::Token, SESSION_LIFETIME));

@@ -4,7 +4,7 @@
 //! its own host name below `localhost`, which browsers resolve themselves. The name is a secret and replaces the login.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use api::error::{ErrorBody, ErrorCode};
 use api::page::{TensorBoardRequest, ToolLink};
@@ -16,10 +16,12 @@ use axum::http::{HeaderMap, HeaderValue, Request, StatusCode};
 use axum::response::Response;
 use axum::{Extension, Json};
 use daemon::NodeHandle;
+use futures::StreamExt as _;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use proto::blob::FileKind;
 use proto::{ContentId, JobId, Manifest, ManifestFile};
+use tokio::sync::{Notify, Semaphore};
 
 use super::new_secret;
 use crate::error::{ApiError, Path, ValidJson, blocking};
@@ -29,13 +31,25 @@ use crate::routes::Shared;
 
 /// Maximum number of host names. The oldest one is dropped for a new one.
 const HOSTS_MAX: usize = 256;
+/// Maximum number of WebSockets to all tools. The limits of the listener no longer count a connection after its upgrade.
+const WEBSOCKETS_MAX: usize = 128;
 const TENSORBOARD_JOBS_MAX: usize = 100;
 const REQUIREMENTS: (&str, &str) = ("requirements.txt", "tensorboard\n");
 const SCRIPT: (&str, &str) = ("serve_tensorboard.py", include_str!("serve_tensorboard.py"));
 
-/// The secret host name of each tool.
-#[derive(Default)]
-pub(crate) struct Tools(Mutex<VecDeque<(String, JobId)>>);
+pub(crate) struct Tools {
+    /// The secret host name of each tool.
+    hosts: Mutex<VecDeque<(String, JobId)>>,
+    websockets: Arc<Semaphore>,
+    /// Notified when the host names stop working.
+    cleared: Arc<Notify>,
+}
+
+impl Default for Tools {
+    fn default() -> Self {
+        Self { hosts: Mutex::default(), websockets: Arc::new(Semaphore::new(WEBSOCKETS_MAX)), cleared: Arc::default() }
+    }
+}
 
 impl Tools {
     /// The job whose host name a request has.
@@ -46,8 +60,53 @@ impl Tools {
         self.hosts().iter().find(|(known, _)| blake3::hash(known.as_bytes()) == hash).map(|(_, job)| *job)
     }
 
+    /// Forwards a request to the server of a job. Streams and WebSockets are passed through.
+    pub(crate) async fn forward(
+        &self,
+        node: &NodeHandle,
+        job: JobId,
+        mut request: Request<Incoming>,
+    ) -> Result<Response, ApiError> {
+        let cleared = self.cleared.clone().notified_owned();
+        let gone =
+            || ErrorBody::new(ErrorCode::Unreachable, format!("job {job} does not respond"), "start the tool again");
+        let tunnel = node.open_tunnel(job).await?.ok_or_else(gone)?;
+        let (mut sender, connection) =
+            hyper::client::conn::http1::handshake(TokioIo::new(tunnel)).await.map_err(|_| gone())?;
+        tokio::spawn(connection.with_upgrades());
+        for secret in [AUTHORIZATION, COOKIE] {
+            request.headers_mut().remove(secret);
+        }
+        let browser = hyper::upgrade::on(&mut request);
+        let mut response = sender.send_request(request).await.map_err(|_| gone())?;
+        // Links to other sites must not reveal the host name.
+        response.headers_mut().insert(REFERRER_POLICY, HeaderValue::from_static("same-origin"));
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            return Ok(response.map(|body| Body::from_stream(Body::new(body).into_data_stream().take_until(cleared))));
+        }
+        let permit = self.websockets.clone().try_acquire_owned().map_err(|_| {
+            let message = format!("this node already has {WEBSOCKETS_MAX} WebSockets to tools");
+            ErrorBody::new(ErrorCode::Conflict, message, "close some tabs, or run: fnode page --end")
+        })?;
+        let tool = hyper::upgrade::on(&mut response);
+        let copy = async move {
+            let (browser, tool) = tokio::try_join!(browser, tool).map_err(std::io::Error::other)?;
+            tokio::io::copy_bidirectional(&mut TokioIo::new(browser), &mut TokioIo::new(tool)).await
+        };
+        tokio::spawn(async move {
+            tokio::select! {
+                _ = copy => {}
+                () = cleared => {}
+            }
+            drop(permit);
+        });
+        Ok(response.map(Body::new))
+    }
+
+    /// Forgets all host names, and closes the streams and WebSockets that were opened with them.
     pub(super) fn clear(&self) {
         self.hosts().clear();
+        self.cleared.notify_waiters();
     }
 
     fn host_of(&self, job: JobId) -> String {
@@ -62,7 +121,7 @@ impl Tools {
     }
 
     fn hosts(&self) -> MutexGuard<'_, VecDeque<(String, JobId)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -72,34 +131,6 @@ pub(crate) async fn link(
 ) -> ApiResult<ToolLink> {
     let job = job_id(&api.node, &id).await?;
     Ok(Json(ToolLink { host: api.node.open_tunnel(job).await?.map(|_| page.tools.host_of(job)) }))
-}
-
-/// Forwards a request to the server of a job. Streams and WebSockets are passed through.
-pub(crate) async fn forward(
-    node: &NodeHandle,
-    job: JobId,
-    mut request: Request<Incoming>,
-) -> Result<Response, ApiError> {
-    let gone = || ErrorBody::new(ErrorCode::Unreachable, format!("job {job} does not respond"), "start the tool again");
-    let tunnel = node.open_tunnel(job).await?.ok_or_else(gone)?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(tunnel)).await.map_err(|_| gone())?;
-    tokio::spawn(connection.with_upgrades());
-    for secret in [AUTHORIZATION, COOKIE] {
-        request.headers_mut().remove(secret);
-    }
-    let browser = hyper::upgrade::on(&mut request);
-    let mut response = sender.send_request(request).await.map_err(|_| gone())?;
-    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        let tool = hyper::upgrade::on(&mut response);
-        tokio::spawn(async move {
-            let (browser, tool) = tokio::try_join!(browser, tool).map_err(std::io::Error::other)?;
-            tokio::io::copy_bidirectional(&mut TokioIo::new(browser), &mut TokioIo::new(tool)).await
-        });
-    }
-    // Links to other sites must not reveal the host name.
-    response.headers_mut().insert(REFERRER_POLICY, HeaderValue::from_static("same-origin"));
-    Ok(response.map(Body::new))
 }
 
 /// Submits a job that shows the metrics and event files of other jobs in TensorBoard.
