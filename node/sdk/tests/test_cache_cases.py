@@ -28,6 +28,8 @@ PROJECTS = [project for name in FILES for project in importlib.import_module(nam
 OPEN = {
     # The result is not stored, with a warning, because the call registers a lambda.
     "after a hit: an abstract class that the call registers with: the same call",
+    # The call runs without the cache, with a warning, because it uses up an iterator.
+    "daily: iterators that outlive a call: the same steps",
     # The cache cannot see which settings of a library have an effect on the result.
     "arrays: errors of floating point: others are raised",
     "environment: what the standard library reads of it: the width of the terminal, for a progress bar",

@@ -24,7 +24,7 @@ from .tracing.collected_inputs import (
 )
 from .tracing.inputs import bool_digest, digest_input, find_code_digest, settings_digest
 from .tracing.memoized_values import MemoizedValues
-from .tracing.trace import is_only_call
+from .tracing.trace import INCOMPLETE, is_only_call
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -188,12 +188,12 @@ class CallRecorder:
 
     def _inputs(self, trace: Trace) -> Dict[Input, bytes]:
         """Returns the inputs of the call that its key does not contain yet."""
-        if trace.is_incomplete:
+        if INCOMPLETE in trace.flags:
             raise container.NotStorableError(
                 "the function reads too many files. Pass their directory as a pathlib.Path instead."
             )
         project = self._key_builder.project
-        has_native_reads = bool(native_reads.packages_with_native_reads(self.key.packages))
+        has_native_reads = native_reads.may_read_unseen(self.key)
         inputs = self._argument_files(trace, has_native_reads)
         counted_paths: Set[str] = {
             path for name, path in self.key.argument_paths().items() if name in inputs or name in self.key.inputs

@@ -1,8 +1,9 @@
 """Records what a call reads while it runs: files, environment variables, modules and random generators.
 
 - `trace.py` contains the records of a call, and knows which thread works for which call.
+  `shared_records.py` exchanges the records with forked processes.
 - `audit_hook.py` and `replaced_functions.py` are informed when the program reads something.
-- `executed_code.py`, `library_hooks.py`, `native_reads.py`, `package_imports.py` and `memoized_values.py` find what
-  these two miss.
+- `executed_code.py`, `library_hooks.py`, `native_reads.py`, `package_imports.py`, `script_imports.py` and
+  `memoized_values.py` find what these two miss.
 - `collected_inputs.py` converts the records of a call to inputs, and `inputs.py` computes their digests.
 """

@@ -12,11 +12,11 @@ import sys
 import threading
 
 from ..code import packages
-from . import replaced_functions, untraced
+from . import replaced_functions, script_imports, untraced
 from .filters import input_path, is_location_variable, is_system_path, variable_names_in_file
 from .pause import pause_tracing, paused_threads
 from .replaced_functions import IMPORT_MODULES
-from .trace import active_traces, recording_traces, traces_by_thread
+from .trace import INCOMPLETE, active_traces, recording_traces, traces_by_thread
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -206,8 +206,19 @@ def _on_open_database(arguments: Any) -> None:
         location = input_path(text)
         if location is not None:
             for trace in recording_traces():
-                trace.record_read(*location)
-                trace.record_write(location[0])
+                _record_database(trace, *location)
+
+
+def _record_database(trace: Trace, path: str, is_relative: bool) -> None:
+    if path not in trace.read_files and path not in trace.written_files:
+        # While another connection is open, the newest rows may be only in the write-ahead log.
+        log = os.path.join(os.path.dirname(path), untraced.link_target(path) or path) + "-wal"
+        if untraced.kind_of(log) == "file":
+            trace.record_read(log, is_relative)
+        else:
+            trace.record_check(log, is_relative)
+    trace.record_read(path, is_relative)
+    trace.record_write(path)
 
 
 def _on_start_program(arguments: Any) -> None:
@@ -242,6 +253,9 @@ def _record_command(words: List[str], directory: str) -> None:
                 else:
                     trace.record_read(path, not os.path.isabs(name))
                     _record_variables(trace, variable_names_in_file(path))
+                    if path.endswith(".py"):
+                        sources = script_imports.imported_files(path, directory)
+                        trace.imported_files.update((source, False) for source in sources)
 
 
 def _record_variables(trace: Trace, names: Iterable[str]) -> None:
@@ -295,7 +309,7 @@ def _hook(event: str, arguments: Any) -> None:
     except Exception:
         # An exception would stop the operation of the program.
         for trace in active_traces():
-            trace.is_incomplete = True
+            trace.flags.add(INCOMPLETE)
 
 
 _install_lock = threading.Lock()

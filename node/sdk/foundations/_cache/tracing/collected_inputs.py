@@ -9,6 +9,7 @@ from hashlib import sha256
 
 from ..code import packages
 from ..hashing.file_contents import content_digest
+from ..storage.container import NotStorableError
 from . import untraced
 from .inputs import (
     bool_digest,
@@ -22,7 +23,7 @@ from .inputs import (
     user_name,
     variable_digest,
 )
-from .trace import SET_BY_CALL
+from .trace import READS_WORKING_DIRECTORY, SET_BY_CALL
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -37,10 +38,8 @@ if TYPE_CHECKING:
     # The base and the name of a file, from `ProjectPaths.relative`.
     FileName = Tuple[str, str]
 
-# If a call has written more files to a directory that it has listed, the list is no input.
-_WRITTEN_NAMES_MAX = 1000
-# Maximum number of files whose modification times count.
-_TIMED_FILES_MAX = 10_000
+# If a call has written more files to a directory that it has listed, its result is not stored.
+_WRITTEN_NAMES_MAX = 100_000
 # Shorter paths are often part of a text by chance.
 _PATH_LENGTH_MIN = 3
 
@@ -128,9 +127,9 @@ def _add_created_files_in_listed_directories(inputs: Any, trace: Trace, project:
     for (path, _), (is_relative, names) in trace.glob_results.items():
         listed.setdefault(path, (is_relative, names))
     for directory, (is_relative, names) in sorted(listed.items()):
-        prefix = directory.rstrip(os.sep) + os.sep
-        created = [path for path in trace.created_files if path.startswith(prefix) and path[len(prefix) :] not in names]
-        for path in sorted(created)[:_WRITTEN_NAMES_MAX]:
+        prefix, found = directory.rstrip(os.sep) + os.sep, set(names)
+        created = [path for path in trace.created_files if path.startswith(prefix) and path[len(prefix) :] not in found]
+        for path in sorted(created):
             if os.path.isfile(path):
                 _add_created_file(inputs, path, project.relative(path, is_relative))
 
@@ -144,7 +143,11 @@ def _names_written_in(directory: str, trace: Trace) -> Optional[Tuple[str, ...]]
         return None
     prefix = directory.rstrip(os.sep) + os.sep
     names = {path[len(prefix) :] for path in trace.written_files if path.startswith(prefix)}
-    return tuple(sorted(names)) if len(names) < _WRITTEN_NAMES_MAX else None
+    if len(names) > _WRITTEN_NAMES_MAX:
+        raise NotStorableError(
+            "the function lists {} and writes too many files to it. Write them to another directory.".format(directory)
+        )
+    return tuple(sorted(names))
 
 
 def _add_variables(inputs: Any, trace: Trace) -> None:
@@ -222,7 +225,7 @@ def collect_inputs_in_result(
     locations = {path for path in (working_directory, project.source) if len(path) > _PATH_LENGTH_MIN}
     if any(pickled.contains(path) for path in locations):
         inputs["place",] = location_digest(project)
-    elif trace.reads_working_directory and pickled.contains(os.path.basename(working_directory)):
+    elif READS_WORKING_DIRECTORY in trace.flags and pickled.contains(os.path.basename(working_directory)):
         inputs["directory",] = directory_name_digest()
     return inputs
 
@@ -237,17 +240,17 @@ def _add_file_state(
         if not _is_within(path, trace.written_files)
     ]
     if code_digest.reads_file_permissions:
-        for path, file_name, _ in files[:_TIMED_FILES_MAX]:
+        for path, file_name, _ in files:
             inputs[("rights", *file_name)] = permissions_digest(path)
     timed: List[Tuple[str, FileName]] = [
         (path, file_name)
         for path, file_name, returns_only_time in files
         if code_digest.reads_file_times or returns_only_time
     ]
-    if 1 < len(timed) < _TIMED_FILES_MAX:
+    if len(timed) > 1:
         names = [part for _, file_name in timed for part in file_name]
         inputs[("times", *names)] = time_order_digest([path for path, _ in timed])
-    for path, file_name in timed[:_TIMED_FILES_MAX]:
+    for path, file_name in timed:
         time_ns = modification_time_ns(path)
         # The time as `pickle` stores it: in seconds as a float or an integer, or in nanoseconds.
         encodings = [struct.pack(">d", time_ns / 1e9), struct.pack("<i", time_ns // 10**9), struct.pack("<q", time_ns)]

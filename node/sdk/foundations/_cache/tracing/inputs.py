@@ -46,6 +46,7 @@ from ..code import library_settings, packages, project_sources, syntax_trees
 from ..hashing.file_contents import content_digest
 from . import random_generators, untraced
 from .memoized_values import CACHED_PROPERTY, LRU_CACHE, digest_cached_property, digest_lru_cache
+from .trace import READS_WORKING_DIRECTORY
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -195,7 +196,8 @@ def variable_digest(value: Optional[str], default: Optional[str] = None) -> byte
 
 def names_digest(names: List[str], ignored: Tuple[str, ...]) -> bytes:
     """Returns the digest of a list of names, without those that are ignored."""
-    counted = [name for name in names if name not in ignored]
+    skipped = set(ignored)
+    counted = [name for name in names if name not in skipped]
     return sha256(dumps(counted).encode("utf-8", "surrogatepass")).digest()
 
 
@@ -291,7 +293,7 @@ def _add_to_trace(name: Input, project: ProjectPaths, paths: Dict[str, List[str]
     elif kind == "origin":
         trace.searched_modules.add(name[1])
     elif kind == "directory":
-        trace.reads_working_directory = True
+        trace.flags.add(READS_WORKING_DIRECTORY)
     elif kind in ("time", "times", "rights"):
         for base, file in zip(name[1::2], name[2::2]):
             trace.timed_files[project.absolute(base, file)] = (base == "working directory", True)

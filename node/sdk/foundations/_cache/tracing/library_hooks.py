@@ -13,13 +13,13 @@ from ..code import packages, used_names
 from . import native_reads
 from .filters import input_path
 from .pause import pause_tracing
-from .trace import recording_traces
+from .trace import INCOMPLETE, recording_traces
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Callable
 
-    from .trace import Trace
+    from .trace import INCOMPLETE, Trace
 
 
 def _is_of_project(frame: Any) -> bool:
@@ -90,7 +90,7 @@ def _with_hook(original: Callable[..., Any], hook: Any) -> Callable[..., Any]:
                     hook(trace, sys._getframe(1), *arguments, **options)
             except Exception:
                 # An unknown version of the library must not stop the program.
-                trace.is_incomplete = True
+                trace.flags.add(INCOMPLETE)
         return original(*arguments, **options)
 
     return traced

@@ -17,7 +17,7 @@ from .filters import VARIABLE_NAME, input_path, is_location_variable, is_system_
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Dict, FrozenSet, Iterable, List
+    from typing import Dict, Iterable, List
 
     from ..key import CallKey
     from .project_paths import ProjectPaths
@@ -30,7 +30,7 @@ _NATIVE_READERS = frozenset(
 # Longer strings are no file names.
 _NAME_LENGTH_MAX = 500
 _SUFFIX_LENGTH_MAX = len(".safetensors")
-# Maximum number of directories that are searched, and of strings that are tried in each of them.
+# Maximum number of directories that are searched, and of strings that are tried in all but the working directory.
 _DIRECTORIES_MAX = 50
 _STRINGS_MAX = 5000
 # Maximum number of variables, and of files that are searched for their names.
@@ -38,8 +38,12 @@ _VARIABLES_MAX = 1000
 _SEARCHED_FILES_MAX = 100
 # Characters that are rare in file names. Strings with one of them are usually texts or patterns.
 _NOT_IN_NAMES = frozenset("\0\n\t{}%<>|*?\"'")
-# A file as a table in SQL: `read_csv('a.csv')` or `FROM 'a.csv'`.
-_SQL_PATH = re.compile(r"(?:\bread_\w+\s*\(|\bfrom\s|\bjoin\s)\s*'([^'\n]+)'", re.IGNORECASE)
+# A file as a table in SQL: `read_csv('a.csv')` or `FROM 'a.csv'`. Or a database: `ATTACH 'a.db'`.
+_SQL_PATH = re.compile(r"\b(?:read_\w+\s*\(|(?:from|join|attach|database)\s)\s*'([^'\n]+)'", re.IGNORECASE)
+# SQLite opens a second database without an event.
+_SQL_ATTACH = re.compile(r"\battach\s+(?:database\b|['?:])", re.IGNORECASE)
+# Ways to start workers that are new processes and report nothing. `joblib.Parallel` uses one by default.
+_START_METHODS = frozenset(("spawn", "forkserver"))
 
 
 def paths_in_sql(query: str) -> List[str]:
@@ -47,9 +51,15 @@ def paths_in_sql(query: str) -> List[str]:
     return _SQL_PATH.findall(query)
 
 
-def packages_with_native_reads(package_names: Iterable[str]) -> FrozenSet[str]:
-    """Returns those packages that read files with their own system calls."""
-    return _NATIVE_READERS.intersection(package_names)
+def may_read_unseen(key: CallKey) -> bool:
+    """Returns whether a call uses a library or workers that open files without an event in this process."""
+    code = key.code_digest
+    return (
+        not _NATIVE_READERS.isdisjoint(key.packages)
+        or ("joblib" in key.packages and "Parallel" in code.identifiers)
+        or not _START_METHODS.isdisjoint(code.strings)
+        or any(map(_SQL_ATTACH.search, code.strings))
+    )
 
 
 def add_library_path(trace: Trace, text: str, functions: List[str]) -> None:
@@ -145,13 +155,13 @@ def find_named_files(strings: Iterable[str], key: CallKey, project: ProjectPaths
     """
     strings = [name for text in strings for name in (text, *paths_in_sql(text))]
     names = {text for text in strings if 0 < len(text) < _NAME_LENGTH_MAX and "\0" not in text and "\n" not in text}
-    sorted_names = sorted(names)[:_STRINGS_MAX]
+    sorted_names = sorted(names)
     argument_paths = [path for paths in key.paths.values() for path in paths]
     directories = list(dict.fromkeys([os.getcwd(), project.source, *argument_paths]))
     files: Dict[str, None] = {}
     # The loop also visits the directories that it adds.
     for directory in directories:
-        for name in sorted_names:
+        for name in sorted_names if directory == directories[0] else sorted_names[:_STRINGS_MAX]:
             path = os.path.abspath(os.path.join(directory, name))
             kind = untraced.kind_of(path) if path not in files else "nothing"
             if kind == "file" and not is_system_path(path) and not path.endswith((".py", ".pyc")):

@@ -15,7 +15,7 @@ from ..code import packages
 from . import native_reads, untraced
 from .filters import IGNORED_VARIABLE_PREFIXES, input_path, is_location_variable
 from .pause import pause_tracing, paused_threads
-from .trace import SET_BY_CALL, recording_traces, traces_by_thread
+from .trace import READS_WORKING_DIRECTORY, SET_BY_CALL, recording_traces, traces_by_thread
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -31,6 +31,7 @@ _FORWARDING_MODULES = frozenset(
     "os collections collections.abc _collections_abc genericpath posixpath pathlib pathlib._local pathlib._abc string "
     "configparser functools contextlib".split()
 )
+_COPY_FUNCTIONS = frozenset("copy copy2 copyfile copymode copystat _samefile _stat".split())
 
 
 def install() -> None:
@@ -73,6 +74,9 @@ def record_stat(path: Any, returns_details: bool, returns_only_time: bool = Fals
     if location is None:
         return
     absolute, is_relative = location
+    if not returns_details and _is_copying() and untraced.kind_of(absolute) != "directory":
+        # A copy replaces its target. It does not matter whether the target was there.
+        return
     # A package that checks a file often reads it after this, without an audit event.
     is_read = untraced.kind_of(absolute) == "file" and (
         returns_details or _calling_package() not in (None, packages.PYTHON)
@@ -84,6 +88,15 @@ def record_stat(path: Any, returns_details: bool, returns_only_time: bool = Fals
             trace.timed_files[absolute] = (is_relative, returns_only_time or was_only_time)
         if is_read:
             trace.record_read(absolute, is_relative)
+
+
+def _is_copying() -> bool:
+    """Returns whether `shutil` checks a file to copy it."""
+    for frame in _frames():
+        module = frame.f_globals.get("__name__")
+        if module != __name__ and module not in _FORWARDING_MODULES:
+            return module == "shutil" and frame.f_code.co_name in _COPY_FUNCTIONS
+    return False
 
 
 def _calling_package() -> Optional[str]:
@@ -208,7 +221,7 @@ def _on_getcwd(directory: str) -> None:
     functions = [caller.f_code.co_name for caller in (frame, frame.f_back) if caller is not None]
     if "cwd" in functions or packages.of_code(frame.f_code.co_filename, None) is None:
         for trace in recording_traces():
-            trace.reads_working_directory = True
+            trace.flags.add(READS_WORKING_DIRECTORY)
 
 
 # The original function that converts the name of a variable to bytes.
@@ -244,14 +257,14 @@ def _record_variable(key: Any) -> None:
     # The method of `os.environ` that was called.
     method = sys._getframe(2)
     default = _default_argument(method.f_back)
-    traces = [trace for trace in recording_traces() if default not in trace.variable_defaults.get(name, ())]
+    traces = [trace for trace in recording_traces() if (name, default) not in trace.variable_defaults]
     if not traces:
         return
     is_set = method.f_code.co_name in ("__setitem__", "__delitem__")
     if is_set or _calling_package() is None:
         value = _current_value(key)
         for trace in traces:
-            trace.variable_defaults.setdefault(name, set()).add(default)
+            trace.variable_defaults.add((name, default))
             variables = trace.copied_variables if name in trace.listed_variables else trace.variables
             if name not in trace.variables and name not in trace.copied_variables:
                 variables[name] = SET_BY_CALL if is_set else value

@@ -11,6 +11,7 @@ import threading
 
 from . import untraced
 from .pause import pause_tracing, paused_threads
+from .shared_records import SharedDict, SharedFile, SharedSet
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -25,6 +26,10 @@ SET_BY_CALL = "\0"
 _READ_FILES_MAX = 100_000
 # A program that lists all variables and then reads this share of them probably copies the environment.
 _COPIED_SHARE = 0.5
+# Flags of a trace: something could not be recorded, and the program has asked for the working directory.
+INCOMPLETE, READS_WORKING_DIRECTORY = "incomplete", "reads working directory"
+# These fields describe the random generators of one process. All others are shared with forked processes.
+_UNSHARED_FIELDS = frozenset(("random_states", "seeded_generators", "used_generators", "saved_states"))
 
 
 class Trace:
@@ -63,8 +68,8 @@ class Trace:
 
         # Environment variables that were read. None means that the variable was not set.
         self.variables: Dict[str, Optional[str]] = {}
-        # The default values that the program uses for variables that are not set. None means that it uses none.
-        self.variable_defaults: Dict[str, Set[Optional[str]]] = {}
+        # Variables with the default values that the program uses if they are not set. None means that it uses none.
+        self.variable_defaults: Set[Tuple[str, Optional[str]]] = set()
         # The names of variables that the program has listed, and the values that it has read after that.
         self.listed_variables: Set[str] = set()
         self.copied_variables: Dict[str, Optional[str]] = {}
@@ -72,7 +77,6 @@ class Trace:
         self.variable_prefixes: Set[str] = set()
         # Variables that describe the machine or the user. They count only if their value is part of the result.
         self.location_variables: Dict[str, Optional[str]] = {}
-        self.reads_working_directory = False
 
         # Files of modules that were imported, with is_relative.
         self.imported_files: Set[Tuple[str, bool]] = set()
@@ -98,13 +102,10 @@ class Trace:
         # By generator: how many states the call has read and not restored. They may be part of the result.
         self.saved_states: Dict[str, int] = {}
 
-        # The earliest time at which a cached result that the call has used expires.
-        self.expires_unix_ms: Optional[int] = None
-        # Whether something could not be recorded.
-        self.is_incomplete = False
-        # A file in memory to which forked processes write what they read.
-        self._reports: Optional[int] = None
-        self._is_forked = False
+        self.flags: Set[str] = set()
+        self._expiry_times: Set[int] = set()
+        # Exists after the call has forked a process.
+        self._shared_file: Optional[SharedFile] = None
 
     def __enter__(self) -> Trace:
         from . import audit_hook, executed_code, library_hooks, random_generators
@@ -137,8 +138,9 @@ class Trace:
             traces_by_thread.pop(thread, None)
         else:
             traces_by_thread[thread] = self._outer_traces
-        if self._reports is not None:
-            self._add_reports(self._reports)
+        if self._shared_file is not None:
+            self._receive_records()
+            self._shared_file.close()
 
     def record_read(self, path: str, is_relative: bool) -> None:
         """The program opens a file for reading."""
@@ -149,20 +151,18 @@ class Trace:
                 self.created_files[path] = is_relative
                 return
             self.read_files[path] = (is_relative, stamp)
-            self.is_incomplete = self.is_incomplete or len(self.read_files) > _READ_FILES_MAX
-            self._report("record_read", path, is_relative)
+            if len(self.read_files) > _READ_FILES_MAX:
+                self.flags.add(INCOMPLETE)
 
     def record_check(self, path: str, is_relative: bool) -> None:
         """The program checks whether a path exists."""
         if path not in self.checked_paths:
             self.checked_paths[path] = (is_relative, untraced.kind_of(path))
-            self._report("record_check", path, is_relative)
 
     def record_listing(self, path: str, is_relative: bool) -> None:
         """The program lists a directory."""
         if path not in self.listed_directories:
             self.listed_directories[path] = (is_relative, untraced.list_directory(path))
-            self._report("record_listing", path, is_relative)
 
     def record_link(self, path: str, is_relative: bool, target: str) -> None:
         """The program reads a symbolic link."""
@@ -171,21 +171,25 @@ class Trace:
     def record_variable(self, name: str, value: Optional[str], default: Optional[str] = None) -> None:
         """The program reads an environment variable. It uses the default if the variable is not set."""
         self.variables.setdefault(name, value)
-        self.variable_defaults.setdefault(name, set()).add(default)
+        self.variable_defaults.add((name, default))
 
     def record_write(self, path: str) -> None:
         """The program is about to write a file."""
+        # Another process may have read the file. Then its old content counts.
+        self._receive_records()
         if path not in self.written_files:
             self.written_files[path] = _content_digest(path) if path in self.read_files else None
 
     def record_removal(self, path: str, is_relative: bool) -> None:
         """The program is about to remove a file or a directory."""
+        self._receive_records()
         if path not in self.written_files and untraced.kind_of(path) != "nothing":
             self.removed_paths[path] = is_relative
         self.record_write(path)
 
     def record_move(self, path: str, new_path: str, is_relative: bool) -> None:
         """The program renames a file or a directory. Many programs write a temporary file first and then rename it."""
+        self._receive_records()
         prefix = path + os.sep
         for created in [other for other in self.created_files if other == path or other.startswith(prefix)]:
             del self.created_files[created]
@@ -199,15 +203,20 @@ class Trace:
     def record_expiry(self, unix_ms: int) -> None:
         """The program uses a cached result that expires at this time."""
         if self.expires_unix_ms is None or unix_ms < self.expires_unix_ms:
-            self.expires_unix_ms = unix_ms
+            self._expiry_times.add(unix_ms)
+
+    @property
+    def expires_unix_ms(self) -> Optional[int]:
+        """The earliest time at which a cached result that the call has used expires."""
+        return min(self._expiry_times, default=None)
 
     def default_of(self, name: str) -> Optional[str]:
         """Returns the default of a variable if all readers use the same one.
 
         Then not setting it is the same as this value.
         """
-        defaults = self.variable_defaults.get(name, ())
-        return next(iter(defaults)) if len(defaults) == 1 else None
+        defaults = [default for variable, default in list(self.variable_defaults) if variable == name]
+        return defaults[0] if len(defaults) == 1 else None
 
     @property
     def copies_environment(self) -> bool:
@@ -222,33 +231,29 @@ class Trace:
         return any(path.startswith(prefix) for path in self.read_files)
 
     def prepare_fork(self) -> None:
-        """Another process may soon work for this call."""
-        if self._reports is None and hasattr(os, "memfd_create"):
-            self._reports = os.memfd_create("foundations-trace")
+        """Another process may soon work for this call. From now on, all processes share their records."""
+        # The child may draw from its copies of the generators. Only `random` gets a new seed in it.
+        for generator in self.random_states.keys() - {"random"}:
+            if not self.seeded_generators.setdefault(generator, False):
+                self.used_generators.add(generator)
+        if self._shared_file is None and hasattr(os, "memfd_create"):
+            self._shared_file = SharedFile()
+            for field, records in list(vars(self).items()):
+                if type(records) in (set, dict) and field not in _UNSHARED_FIELDS:
+                    shared_class = SharedSet if type(records) is set else SharedDict
+                    setattr(self, field, shared_class(records, field, self._shared_file))
 
-    def mark_forked(self) -> None:
-        """This is now the copy of the trace in a forked process."""
-        self._is_forked = True
-
-    def _report(self, method: str, path: str, is_relative: bool) -> None:
-        """In a forked process, tells the parent to call a method of its trace."""
-        if self._is_forked and self._reports is not None:
-            line = "{}\0{:d}\0{}\n".format(method, is_relative, path.replace("\n", "\0"))
-            os.write(self._reports, line.encode("utf-8", "surrogateescape"))
-
-    def _add_reports(self, descriptor: int) -> None:
-        """Adds what forked processes have reported."""
-        data = b""
-        while True:
-            more = os.pread(descriptor, 1 << 20, len(data))
-            if not more:
-                break
-            data += more
-        os.close(descriptor)
-        self._reports = None
-        for line in data.decode("utf-8", "surrogateescape").splitlines():
-            method, is_relative, path = line.split("\0", 2)
-            getattr(self, method)(path, is_relative == "1")
+    def _receive_records(self) -> None:
+        """Adds what other processes have recorded."""
+        for field, key, value in self._shared_file.new_records() if self._shared_file else ():
+            records = getattr(self, field)
+            if field in ("variables", "copied_variables"):
+                # A variable that one process sets keeps its value in the others.
+                if value == SET_BY_CALL:
+                    continue
+                if records.get(key) == SET_BY_CALL:
+                    del records[key]
+            records.receive(key, value)
 
 
 # By thread: the traces of all calls that it runs, the innermost last.
@@ -309,10 +314,11 @@ def _after_fork() -> None:
     # The child has only this thread. The ids of the others may be used again.
     thread = threading.get_ident()
     paused_threads.intersection_update((thread,))
-    for other in [other for other in traces_by_thread if other != thread]:
-        del traces_by_thread[other]
-    for trace in traces_by_thread.get(thread, ()):
-        trace.mark_forked()
+    # A pool replaces its workers from a thread that runs no cached function itself.
+    traces = recording_traces() or traces_by_thread.get(thread)
+    traces_by_thread.clear()
+    if traces:
+        traces_by_thread[thread] = traces
 
 
 os.register_at_fork(before=_before_fork, after_in_child=_after_fork)
