@@ -162,6 +162,31 @@ class Projects(Nodes):
         os.chdir(self.path("elsewhere"))
         self.assertEqual(self.run_script("check.py"), ["True False"])
 
+    def test_cache_why_explains_a_miss_and_a_hit_with_the_traced_inputs(self):
+        self.write(
+            "count.py",
+            "import foundations, os\n"
+            "@foundations.cache\n"
+            "def count():\n"
+            "    return [open('{}.csv'.format(n)).read() for n in range(10)], os.environ.get('SPLIT')\n"
+            "outcome = count.run((), {})\n"
+            "print(outcome.hit, outcome.key)\n",
+        )
+        for number in range(10):
+            self.write("{}.csv".format(number), "a")
+        self.run_script("count.py")
+        hit, key = self.run_script("count.py")[0].split()
+        self.assertEqual(hit, "True")
+        lines = self.fnode("cache", "why", key).splitlines()
+        self.assertIn("  env SPLIT", lines)
+        self.assertRegex("\n".join(lines), r"  file 0.csv, 1.csv, .*7.csv and 2 more")
+        self.write("9.csv", "b")
+        hit, key = self.run_script("count.py")[0].split()
+        self.assertEqual(hit, "False")
+        why = json.loads(self.fnode("cache", "why", key, "--json"))
+        self.assertEqual(why["differs"], [{"kind": "file", "name": "9.csv", "change": "changed"}])
+        self.assertEqual(len(why["inputs"]["file"]), 10)
+
     def test_result_reader_reads_all_projects(self):
         self.project("v1_stages")
         with self.printed():

@@ -20,6 +20,8 @@ use api::cache::{
 
 /// Number of digits of a key in tables. They identify the key.
 const KEY_DIGITS: usize = 12;
+/// Number of inputs of one kind that `why` names. `--json` has all.
+const SHOWN_INPUTS_MAX: usize = 8;
 
 pub(crate) async fn cache(mut client: Client, command: CacheCommand, output: Output) -> Result<Exit, CliError> {
     match command {
@@ -175,8 +177,23 @@ fn value_text(value: &CacheValue) -> String {
 }
 
 fn why_text(why: &CacheWhy) -> String {
-    let text = differences_text(why);
+    let text = differences_text(why) + &inputs_text(why);
     if why.trust.is_empty() { text } else { format!("{text}\n{}", why.trust) }
+}
+
+fn inputs_text(why: &CacheWhy) -> String {
+    let mut text = String::new();
+    if !why.inputs.is_empty() {
+        text.push_str("\na call gets this result if these inputs are unchanged:");
+    }
+    for (kind, names) in &why.inputs {
+        let shown: Vec<&str> = names.iter().take(SHOWN_INPUTS_MAX).map(String::as_str).collect();
+        text.push_str(format!("\n  {kind} {}", shown.join(", ")).trim_end());
+        if names.len() > shown.len() {
+            text.push_str(&format!(" and {} more (--json lists all)", names.len() - shown.len()));
+        }
+    }
+    text
 }
 
 fn differences_text(why: &CacheWhy) -> String {

@@ -1,5 +1,7 @@
 //! Cached results in the API.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -103,7 +105,7 @@ pub struct CacheHits {
     pub saved_ms: u64,
 }
 
-/// Why a result was computed although the function had been called before.
+/// Why a result was computed although the function had been called before, and when it is used again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CacheWhy {
     /// The result.
@@ -112,6 +114,9 @@ pub struct CacheWhy {
     pub earlier: Option<CacheValue>,
     /// Differences between the inputs of the two calls.
     pub differs: Vec<CacheDifference>,
+    /// Names of all inputs of the call, by kind. A call gets this result if they are unchanged.
+    #[serde(default)]
+    pub inputs: BTreeMap<String, Vec<String>>,
     /// Why programs of other users do not load this result but compute it again. Empty if they load it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub trust: String,

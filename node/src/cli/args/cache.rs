@@ -27,7 +27,7 @@ pub(crate) enum CacheCommand {
     /// Show a cached result
     #[command(after_help = "EXAMPLES:\n  fnode cache show 3fa9\n  fnode cache show 3fa9 --json")]
     Show(CacheKeyArgs),
-    /// Explain why a result was computed again: show the differences to the most similar earlier call
+    /// Explain a result: show its inputs, and the differences to the most similar earlier call
     #[command(after_help = "EXAMPLES:\n  fnode cache why 3fa9\n  fnode cache list --function lab.train   find the key")]
     Why(CacheKeyArgs),
     /// Verify cached results: their bytes or, with a command, what their functions compute

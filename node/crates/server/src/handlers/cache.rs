@@ -99,8 +99,17 @@ pub(crate) async fn why(State(Shared { api, .. }): State<Shared>, Path(key): Pat
     let (_, names) = view(&api.node).await?;
     let differs = why.earlier.as_ref().map(|(_, then)| differences(&why.parts, then)).unwrap_or_default();
     let earlier = why.earlier.map(|(earlier, _)| cache_value(&earlier, &names));
+    let inputs = names_by_kind(&why.parts);
     let trust = api.node.cache_distrust(&why.value.note.user).unwrap_or_default();
-    Ok(Json(CacheWhy { value: cache_value(&why.value, &names), earlier, differs, trust }))
+    Ok(Json(CacheWhy { value: cache_value(&why.value, &names), earlier, differs, inputs, trust }))
+}
+
+fn names_by_kind(parts: &Parts) -> BTreeMap<String, Vec<String>> {
+    let mut inputs: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (kind, name) in parts.keys() {
+        inputs.entry(kind.clone()).or_default().push(name.clone());
+    }
+    inputs
 }
 
 fn differences(now: &Parts, then: &Parts) -> Vec<CacheDifference> {
