@@ -56,7 +56,7 @@ pub(crate) struct Followed {
 
 /// The current position in a log.
 #[derive(Default)]
-struct Place {
+struct LogPosition {
     /// The attempt that is being read. Empty at the start.
     attempt: String,
     offset: u64,
@@ -107,14 +107,14 @@ pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Output) ->
             None => Ok(detached(&job.line.id)),
         };
     }
-    let mut place = Place::default();
-    let is_there = print_log(&mut client, &job.line.id, &start, &mut place, None, output).await?;
-    let lost_at = lost_at(&job, &start.attempt).filter(|_| place.offset == 0);
+    let mut position = LogPosition::default();
+    let is_there = print_log(&mut client, &job.line.id, &start, &mut position, None, output).await?;
+    let lost_at = lost_at(&job, &start.attempt).filter(|_| position.offset == 0);
     let why = match (job.line.state, lost_at, start.since_unix_ms) {
         (_, Some(node), _) => format!("was lost together with its node {node}, and so was its output"),
         _ if is_there => {
             if start.attempt.is_empty() {
-                say_failure(&mut client, &job, place.is_line_open, output).await;
+                say_failure(&mut client, &job, position.is_line_open, output).await;
             }
             return Ok(Exit::Done);
         }
@@ -253,16 +253,16 @@ async fn follow(
     output: Output,
     begun: Begun<'_>,
 ) -> Result<Followed, CliError> {
-    let mut place = Place::default();
+    let mut position = LogPosition::default();
     let mut start = start.clone();
     let mut is_begun = false;
     let mut begin = || if std::mem::replace(&mut is_begun, true) { Ok(()) } else { begun() };
     loop {
-        match print_log(client, id, &start, &mut place, Some(&mut begin), output).await {
+        match print_log(client, id, &start, &mut position, Some(&mut begin), output).await {
             // The log of this attempt is complete. Continue with the next attempt, if there is one.
             Ok(true) => {
-                place.read = std::mem::take(&mut place.attempt);
-                place.offset = 0;
+                position.read = std::mem::take(&mut position.attempt);
+                position.offset = 0;
                 start = Start::default();
             }
             Ok(false) => {
@@ -270,7 +270,7 @@ async fn follow(
                 if job.line.state.is_final() {
                     // Wait until a second node has stored the end of the job.
                     let job = client.get(&format!("/jobs/{}/wait", segment(id))).await?;
-                    return Ok(Followed { job, is_line_open: place.is_line_open });
+                    return Ok(Followed { job, is_line_open: position.is_line_open });
                 }
             }
             Err(error) if is_passing(&error) => {
@@ -279,33 +279,33 @@ async fn follow(
                 start = Start::default();
             }
             // A new attempt has no record yet. After a restart, the daemon finds it without its id.
-            Err(error) if error.is_refusal(ErrorCode::NotFound) && !place.attempt.is_empty() => {
-                place.attempt.clear();
+            Err(error) if error.is_refusal(ErrorCode::NotFound) && !position.attempt.is_empty() => {
+                position.attempt.clear();
             }
             Err(error) => return Err(error),
         }
     }
 }
 
-/// Prints the log of an attempt from the position `place`. If `begun` is given, it is called first, and the function
+/// Prints the log of an attempt from `position` on. If `begun` is given, it is called first, and the function
 /// follows the log until the attempt ends. Otherwise, only the existing output is printed. Returns false if there is
 /// no attempt.
 async fn print_log(
     client: &mut Client,
     id: &str,
     start: &Start,
-    place: &mut Place,
+    position: &mut LogPosition,
     begun: Option<Begun<'_>>,
     output: Output,
 ) -> Result<bool, CliError> {
     let number = |value: u64| if value == 0 { String::new() } else { value.to_string() };
-    let attempt = if place.attempt.is_empty() { start.attempt.clone() } else { place.attempt.clone() };
+    let attempt = if position.attempt.is_empty() { start.attempt.clone() } else { position.attempt.clone() };
     let parameters = query(&[
         ("tail", number(start.tail)),
         ("since_unix_ms", number(start.since_unix_ms)),
         ("attempt", attempt),
-        ("after_attempt", place.read.clone()),
-        ("offset", number(place.offset)),
+        ("after_attempt", position.read.clone()),
+        ("offset", number(position.offset)),
         ("follow", number(u64::from(begun.is_some()))),
     ]);
     let path = format!("/jobs/{}/log{parameters}", segment(id));
@@ -313,7 +313,7 @@ async fn print_log(
     let Some(attempt) = response.headers().get(ATTEMPT_HEADER).and_then(|name| name.to_str().ok()) else {
         return Ok(false);
     };
-    attempt.clone_into(&mut place.attempt);
+    attempt.clone_into(&mut position.attempt);
     if let Some(begun) = begun {
         begun()?;
     }
@@ -322,30 +322,30 @@ async fn print_log(
         let frame = frame.map_err(|_| client.broken("closed the connection during a log".to_owned()))?;
         let Ok(data) = frame.into_data() else { continue };
         if output.is_json() {
-            print_part(place, &data, output)?
+            print_part(position, &data, output)?
         } else {
             write_out(&data)?
         }
         // After a tail, the position in the log is not known, so reading cannot continue there.
-        place.offset += data.len() as u64;
-        place.is_line_open = data.last().map_or(place.is_line_open, |last| *last != b'\n');
+        position.offset += data.len() as u64;
+        position.is_line_open = data.last().map_or(position.is_line_open, |last| *last != b'\n');
     }
-    if output.is_json() && !place.carried.is_empty() {
-        let rest = std::mem::take(&mut place.carried);
+    if output.is_json() && !position.carried.is_empty() {
+        let rest = std::mem::take(&mut position.carried);
         output.print_json_line(&LogLine { log: &String::from_utf8_lossy(&rest) })?;
     }
     Ok(true)
 }
 
 /// Prints the text as JSON. An incomplete character at the end is kept for the next part.
-fn print_part(place: &mut Place, data: &[u8], output: Output) -> Result<(), CliError> {
-    place.carried.extend_from_slice(data);
-    let whole = match std::str::from_utf8(&place.carried) {
+fn print_part(position: &mut LogPosition, data: &[u8], output: Output) -> Result<(), CliError> {
+    position.carried.extend_from_slice(data);
+    let whole = match std::str::from_utf8(&position.carried) {
         Err(error) if error.error_len().is_none() => error.valid_up_to(),
-        _ => place.carried.len(),
+        _ => position.carried.len(),
     };
-    let rest = place.carried.split_off(whole);
-    let text = std::mem::replace(&mut place.carried, rest);
+    let rest = position.carried.split_off(whole);
+    let text = std::mem::replace(&mut position.carried, rest);
     if text.is_empty() {
         return Ok(());
     }

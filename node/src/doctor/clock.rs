@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::{Context, Verdict};
+use super::{CheckResult, Context};
 use exec::inventory::command;
 
 /// 2025-01-01. An earlier time is wrong, because this program is newer.
@@ -17,36 +17,36 @@ const REMEDY: &str = "sudo timedatectl set-ntp true, or install chrony";
 /// Names of time daemons. The kernel shortens names of processes to 15 characters.
 const DAEMONS: [&str; 4] = ["chronyd", "ntpd", "ntpsec", "systemd-timesyn"];
 
-pub(super) fn year(_: &Context) -> Verdict {
+pub(super) fn year(_: &Context) -> CheckResult {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     if now < BUILT_AFTER_UNIX_S {
-        return Verdict::fail(format!("the clock of this machine is years behind ({now} s since 1970)"), REMEDY);
+        return CheckResult::fail(format!("the clock of this machine is years behind ({now} s since 1970)"), REMEDY);
     }
-    Verdict::ok(format!("{} UTC", humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(now))))
+    CheckResult::ok(format!("{} UTC", humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(now))))
 }
 
-pub(super) fn synchronised(_: &Context) -> Verdict {
+pub(super) fn synchronised(_: &Context) -> CheckResult {
     if Path::new("/run/systemd/timesync/synchronized").exists() {
-        return Verdict::ok("synchronised by systemd-timesyncd");
+        return CheckResult::ok("synchronised by systemd-timesyncd");
     }
     let mut timedatectl = Command::new("timedatectl");
     timedatectl.args(["show", "--property=NTPSynchronized", "--value"]);
     let output = command::run(&mut timedatectl, ASK_LIMIT).ok().and_then(command::Finished::success);
     let daemon = daemon(Path::new("/proc"));
     match (output.as_deref().map(str::trim), daemon) {
-        (Some("yes"), _) => Verdict::ok("synchronised"),
-        (Some("no"), Some(daemon)) => Verdict::warn(
+        (Some("yes"), _) => CheckResult::ok("synchronised"),
+        (Some("no"), Some(daemon)) => CheckResult::warn(
             format!("{daemon} runs, but the clock is not synchronised yet"),
             "wait a minute; if this does not help, check whether time servers are reachable (UDP 123)",
         ),
         (Some("no"), None) => {
             let finding =
                 "the clock is not synchronised; if it is wrong by more than 5 s, this node does not start schedules";
-            Verdict::warn(finding, REMEDY)
+            CheckResult::warn(finding, REMEDY)
         }
-        (_, Some(daemon)) => Verdict::ok(format!("synchronised by {daemon}")),
+        (_, Some(daemon)) => CheckResult::ok(format!("synchronised by {daemon}")),
         // Containers and virtual machines often use the clock of their host. This cannot be detected from inside.
-        (_, None) => Verdict::skipped("unknown, because there is no timedatectl and no time daemon"),
+        (_, None) => CheckResult::skipped("unknown, because there is no timedatectl and no time daemon"),
     }
 }
 

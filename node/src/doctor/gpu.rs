@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustix::fs::{Access, access};
 
-use super::{Context, Verdict};
+use super::{CheckResult, Context};
 use exec::inventory::gpu::{AdapterKind, NvmlClient, cards, has_gpu_device};
 
 /// A little less than the limits of these checks, so that the checks can report what hangs.
@@ -21,74 +21,74 @@ const VENDORS: [(&str, &str, &str); 2] = [
     ("0x1002", "AMD", "load the amdgpu driver (modprobe amdgpu), and install ROCm for machine learning"),
 ];
 
-pub(super) fn devices(_: &Context) -> Verdict {
+pub(super) fn devices(_: &Context) -> CheckResult {
     devices_below(Path::new("/"))
 }
 
-fn devices_below(root: &Path) -> Verdict {
+fn devices_below(root: &Path) -> CheckResult {
     let nodes = nodes(root);
     if has_gpu_device(root) {
         let names: Vec<String> = nodes.iter().map(|path| format!("/{}", relative(root, path))).collect();
         let drivers: Vec<String> =
             cards(root).into_iter().map(|card| format!("{} {}", card.driver, card.pci)).collect();
         let cards = if drivers.is_empty() { String::new() } else { format!("; {}", drivers.join(", ")) };
-        return Verdict::ok(format!("{}{cards}", names.join(" ")));
+        return CheckResult::ok(format!("{}{cards}", names.join(" ")));
     }
     match idle_card(root) {
         Some((pci, name, remedy)) => {
-            Verdict::warn(format!("there is an {name} card at {pci}, but no device file for it"), remedy)
+            CheckResult::warn(format!("there is an {name} card at {pci}, but no device file for it"), remedy)
         }
-        None => Verdict::skipped("this machine has no GPU"),
+        None => CheckResult::skipped("this machine has no GPU"),
     }
 }
 
-pub(super) fn permissions(_: &Context) -> Verdict {
+pub(super) fn permissions(_: &Context) -> CheckResult {
     let nodes = nodes(Path::new("/"));
     if nodes.is_empty() {
-        return Verdict::skipped("this machine has no GPU");
+        return CheckResult::skipped("this machine has no GPU");
     }
     let closed: Vec<String> =
         nodes.iter().filter(|node| !may_use(node)).map(|node| node.display().to_string()).collect();
     if closed.is_empty() {
-        return Verdict::ok("this user has access to all devices");
+        return CheckResult::ok("this user has access to all devices");
     }
     let finding = format!("this user has no access to {}", closed.join(" "));
-    Verdict::fail(
+    CheckResult::fail(
         finding,
         "sudo usermod -aG render,video $USER, then log in again; in a container, pass the devices to it",
     )
 }
 
-pub(super) fn nvml(_: &Context) -> Verdict {
+pub(super) fn nvml(_: &Context) -> CheckResult {
     if !["/dev/nvidiactl", "/dev/dxg"].iter().any(|node| Path::new(node).exists()) {
-        return Verdict::skipped("NVIDIA's driver is not loaded");
+        return CheckResult::skipped("NVIDIA's driver is not loaded");
     }
     match NvmlClient::default().ask(NVML_LIMIT) {
-        Ok(gpus) if gpus.is_empty() => Verdict::warn(
+        Ok(gpus) if gpus.is_empty() => CheckResult::warn(
             "NVIDIA's driver is loaded, but finds no card",
             "see the output of `nvidia-smi` and `dmesg | grep -i nvrm`; the machine may need a restart",
         ),
         Ok(gpus) => {
             let names: Vec<&str> = gpus.iter().map(|gpu| gpu.name.as_str()).collect();
-            Verdict::ok(format!("{}; driver {}, CUDA {}", names.join(", "), gpus[0].driver, gpus[0].cuda))
+            CheckResult::ok(format!("{}; driver {}, CUDA {}", names.join(", "), gpus[0].driver, gpus[0].cuda))
         }
-        Err(error) => Verdict::fail(
+        Err(error) => CheckResult::fail(
             error.to_string(),
             "first make `nvidia-smi` work, because it uses the same library (libnvidia-ml.so.1)",
         ),
     }
 }
 
-pub(super) fn vulkan(context: &Context) -> Verdict {
+pub(super) fn vulkan(context: &Context) -> CheckResult {
     let has_device = has_gpu_device(Path::new("/"));
     let report = match context.probe.list(PROBE_LIMIT) {
         Ok(report) => report,
         Err(error) if has_device => {
             let remedy =
                 "update the driver of the card; until then its speed is not measured, but NVIDIA and ROCm cards work";
-            return Verdict::warn(error.to_string().replace('\n', " "), remedy);
+            return CheckResult::warn(error.to_string().replace('\n', " "), remedy);
         }
-        Err(error) => return Verdict::skipped(error.to_string().replace('\n', " ")),
+        Err(error) => return CheckResult::skipped(error.to_string().replace('\n', " ")),
     };
     let named = |software: bool| {
         let chosen = report.adapters.iter().filter(|adapter| (adapter.kind == AdapterKind::Software) == software);
@@ -96,15 +96,15 @@ pub(super) fn vulkan(context: &Context) -> Verdict {
     };
     let (hardware, software) = (named(false), named(true));
     let seen = match (hardware.is_empty(), software.is_empty()) {
-        (false, _) => return Verdict::ok(hardware),
+        (false, _) => return CheckResult::ok(hardware),
         (true, false) => format!("only software adapters, which are not used: {software}"),
         (true, true) => no_adapter(),
     };
     if has_device {
         let remedy = "install libvulkan1 and the Vulkan driver of the card; without them, its speed is not measured";
-        Verdict::warn(seen, remedy)
+        CheckResult::warn(seen, remedy)
     } else {
-        Verdict::skipped(seen)
+        CheckResult::skipped(seen)
     }
 }
 
@@ -183,6 +183,6 @@ mod tests {
         for node in ["nvidia0", "nvidiactl", "nvidia-modeset"] {
             fs::write(dir.path().join("dev").join(node), "").unwrap();
         }
-        assert_eq!(devices_below(dir.path()), Verdict::ok("/dev/nvidia0 /dev/nvidiactl"));
+        assert_eq!(devices_below(dir.path()), CheckResult::ok("/dev/nvidia0 /dev/nvidiactl"));
     }
 }

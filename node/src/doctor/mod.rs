@@ -84,13 +84,13 @@ impl Context {
 
 /// The result of a check, without its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Verdict {
+struct CheckResult {
     state: State,
     finding: String,
     remedy: String,
 }
 
-impl Verdict {
+impl CheckResult {
     fn ok(finding: impl Into<String>) -> Self {
         Self { state: State::Ok, finding: finding.into(), remedy: String::new() }
     }
@@ -108,7 +108,7 @@ impl Verdict {
     }
 }
 
-type Run = fn(&Context) -> Verdict;
+type Run = fn(&Context) -> CheckResult;
 
 const CHECKS: [(&str, Run, Duration); 20] = [
     ("data directory", storage::directory, CHECK_LIMIT),
@@ -157,9 +157,9 @@ fn run(table: &[(&str, Run, Duration)], context: &Context) -> Vec<Check> {
         let left = limit.saturating_sub(start.elapsed());
         let verdict = receiver.recv_timeout(left).unwrap_or_else(|_| {
             let finding = format!("no result within {} s", limit.as_secs());
-            Verdict::warn(finding, "check `dmesg` and the load of this machine, and run fnode doctor again")
+            CheckResult::warn(finding, "check `dmesg` and the load of this machine, and run fnode doctor again")
         });
-        let Verdict { state, finding, remedy } = verdict;
+        let CheckResult { state, finding, remedy } = verdict;
         done.push(Check { name: name.to_owned(), state, finding, remedy });
     }
     done
@@ -192,12 +192,12 @@ mod tests {
 
     #[test]
     fn a_check_that_hangs_or_panics_is_a_warning() {
-        fn hangs(_: &Context) -> Verdict {
+        fn hangs(_: &Context) -> CheckResult {
             loop {
                 thread::park();
             }
         }
-        fn panics(_: &Context) -> Verdict {
+        fn panics(_: &Context) -> CheckResult {
             panic!("a bug in a check")
         }
         let context = Context::new(Path::new("/"), 0, false);

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
 
-use super::{Context, Verdict};
+use super::{CheckResult, Context};
 use daemon::Home;
 use exec::inventory::command;
 
@@ -22,48 +22,48 @@ const ECHO_LIMIT: Duration = Duration::from_millis(800);
 /// Time limit for each of two tools. Both must finish within the limit of a check.
 const TOOL_LIMIT: Duration = Duration::from_millis(800);
 
-pub(super) fn addresses(_: &Context) -> Verdict {
+pub(super) fn addresses(_: &Context) -> CheckResult {
     let v4 = ipv4(&fs::read_to_string("/proc/net/fib_trie").unwrap_or_default());
     let v6 = ipv6(&fs::read_to_string("/proc/net/if_inet6").unwrap_or_default());
     let all: Vec<String> = v4.iter().map(ToString::to_string).chain(v6.iter().map(ToString::to_string)).collect();
     if all.is_empty() {
         let finding = "only loopback: nodes on other machines cannot reach this one";
-        return Verdict::warn(finding, "connect this machine to the network of the lab");
+        return CheckResult::warn(finding, "connect this machine to the network of the lab");
     }
-    Verdict::ok(all.join(" "))
+    CheckResult::ok(all.join(" "))
 }
 
-pub(super) fn port(context: &Context) -> Verdict {
+pub(super) fn port(context: &Context) -> CheckResult {
     if context.running {
         let port = fs::read_to_string(Home::new(&context.home).last_port()).unwrap_or_default();
-        return Verdict::ok(format!("TCP {} is in use by this node", port.trim()));
+        return CheckResult::ok(format!("TCP {} is in use by this node", port.trim()));
     }
     if context.port == 0 {
-        return Verdict::ok("any free port");
+        return CheckResult::ok("any free port");
     }
     match TcpListener::bind((Ipv4Addr::UNSPECIFIED, context.port)) {
-        Ok(_) => Verdict::ok(format!("TCP {} is free", context.port)),
-        Err(error) if error.kind() == io::ErrorKind::AddrInUse => Verdict::fail(
+        Ok(_) => CheckResult::ok(format!("TCP {} is free", context.port)),
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => CheckResult::fail(
             format!("TCP {} is in use by another program", context.port),
             format!("find it with `ss -ltnp sport = :{}`, or choose another port with --listen", context.port),
         ),
-        Err(error) => Verdict::fail(
+        Err(error) => CheckResult::fail(
             format!("TCP {} cannot be used: {error}", context.port),
             "choose a port above 1023 with --listen",
         ),
     }
 }
 
-pub(super) fn mdns(_: &Context) -> Verdict {
+pub(super) fn mdns(_: &Context) -> CheckResult {
     let remedy = "join with a ticket (fnode invite), or allow UDP 5353 to 224.0.0.251 on this network";
     match echo() {
-        Ok(true) => Verdict::ok("packets to 224.0.0.251:5353 are sent and received"),
-        Ok(false) => Verdict::warn("packets to 224.0.0.251:5353 are lost, probably because of a firewall", remedy),
-        Err(error) => Verdict::warn(format!("224.0.0.251:5353 cannot be used: {error}"), remedy),
+        Ok(true) => CheckResult::ok("packets to 224.0.0.251:5353 are sent and received"),
+        Ok(false) => CheckResult::warn("packets to 224.0.0.251:5353 are lost, probably because of a firewall", remedy),
+        Err(error) => CheckResult::warn(format!("224.0.0.251:5353 cannot be used: {error}"), remedy),
     }
 }
 
-pub(super) fn firewall(context: &Context) -> Verdict {
+pub(super) fn firewall(context: &Context) -> CheckResult {
     let allow = |with: &str| match with {
         "ufw" => format!("sudo ufw allow {}/tcp && sudo ufw allow 5353/udp", context.port),
         "firewalld" => format!(
@@ -79,7 +79,7 @@ pub(super) fn firewall(context: &Context) -> Verdict {
         command::run(Command::new(program).args(arguments), TOOL_LIMIT).ok().and_then(command::Finished::success)
     };
     if context.port == 0 {
-        return Verdict::skipped("the rules cannot be checked, because the node uses any free port");
+        return CheckResult::skipped("the rules cannot be checked, because the node uses any free port");
     }
     let nft = output("nft", &["list", "ruleset"]).map(|rules| nft_blocks(&rules, context.port));
     let iptables = output("iptables", &["-S", "INPUT"]).map(|rules| iptables_blocks(&rules, context.port));
@@ -96,14 +96,14 @@ pub(super) fn firewall(context: &Context) -> Verdict {
     match (nft, iptables) {
         (nft, iptables) if nft == Some(true) || iptables == Some(true) => {
             let finding = format!("incoming connections are dropped, and no rule accepts TCP {}", context.port);
-            Verdict::warn(finding, allow(owner))
+            CheckResult::warn(finding, allow(owner))
         }
         (None, None) if !owner.is_empty() => {
             let finding = format!("{owner} is active, but only root can read its rules");
-            Verdict::warn(finding, allow(owner))
+            CheckResult::warn(finding, allow(owner))
         }
-        (None, None) => Verdict::skipped("the rules cannot be read (nft and iptables are missing, or need root)"),
-        _ => Verdict::ok(format!("found no rule that drops TCP {}", context.port)),
+        (None, None) => CheckResult::skipped("the rules cannot be read (nft and iptables are missing, or need root)"),
+        _ => CheckResult::ok(format!("found no rule that drops TCP {}", context.port)),
     }
 }
 

@@ -5,39 +5,40 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use super::{Context, Verdict};
+use super::{CheckResult, Context};
 use exec::inventory::command;
 use exec::inventory::python::{Pythons, Search};
 
 /// A little less than the limit of a check. Importing two modules takes about 50 ms.
 const ASK_LIMIT: Duration = Duration::from_millis(1_800);
 
-pub(super) fn interpreters(_: &Context) -> Verdict {
+pub(super) fn interpreters(_: &Context) -> CheckResult {
     let pythons = Pythons::find(&Search::of_this_process(None));
     let versions: Vec<String> = pythons.versions().into_iter().collect();
     match pythons.get("") {
-        Some(default) => Verdict::ok(format!("{}; python3 is {}", versions.join(", "), default.path.display())),
-        None => Verdict::warn("there is no Python 3, so Python jobs cannot run", "apt-get install python3"),
+        Some(default) => CheckResult::ok(format!("{}; python3 is {}", versions.join(", "), default.path.display())),
+        None => CheckResult::warn("there is no Python 3, so Python jobs cannot run", "apt-get install python3"),
     }
 }
 
-pub(super) fn venv(_: &Context) -> Verdict {
+pub(super) fn venv(_: &Context) -> CheckResult {
     let pythons = Pythons::find(&Search::of_this_process(None));
-    let Some(python) = pythons.get("") else { return Verdict::skipped("there is no Python 3") };
+    let Some(python) = pythons.get("") else { return CheckResult::skipped("there is no Python 3") };
     let mut ask = Command::new(&python.path);
     ask.args(["-I", "-c", "import ensurepip, venv"]);
     match command::run(&mut ask, ASK_LIMIT).ok().map(|finished| finished.status) {
         Some(Some(status)) if status.success() => {
-            Verdict::ok(format!("{} can create virtual environments", python.path.display()))
+            CheckResult::ok(format!("{} can create virtual environments", python.path.display()))
         }
-        Some(None) => Verdict::warn(
+        Some(None) => CheckResult::warn(
             format!("{} takes more than {} ms to start", python.path.display(), ASK_LIMIT.as_millis()),
             "check the load and the disk of this machine",
         ),
-        _ if find_uv().is_some() => {
-            Verdict::ok(format!("{} has no venv module, but uv can create virtual environments", python.path.display()))
-        }
-        _ => Verdict::warn(
+        _ if find_uv().is_some() => CheckResult::ok(format!(
+            "{} has no venv module, but uv can create virtual environments",
+            python.path.display()
+        )),
+        _ => CheckResult::warn(
             format!(
                 "{} cannot create virtual environments, so jobs with requirements fail on this node",
                 python.path.display()
@@ -47,11 +48,11 @@ pub(super) fn venv(_: &Context) -> Verdict {
     }
 }
 
-pub(super) fn uv(_: &Context) -> Verdict {
+pub(super) fn uv(_: &Context) -> CheckResult {
     match find_uv() {
-        Some(uv) => Verdict::ok(uv.display().to_string()),
+        Some(uv) => CheckResult::ok(uv.display().to_string()),
         None => {
-            Verdict::skipped("not in PATH; environments are built with venv and pip, which is several times slower")
+            CheckResult::skipped("not in PATH; environments are built with venv and pip, which is several times slower")
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use proto::ByteSize;
 
-use super::{Context, Verdict};
+use super::{CheckResult, Context};
 use exec::inventory::machine::disk_free;
 
 /// With less free space, the node cannot accept larger jobs.
@@ -23,19 +23,19 @@ const TMPFS: i64 = 0x0102_1994;
 const RAMFS: i64 = 0x8584_58f6;
 const NETWORK: [(i64, &str); 4] = [(0x6969, "NFS"), (0xff53_4d42, "CIFS"), (0xfe53_4d42, "SMB"), (0x0102_1997, "9P")];
 
-pub(super) fn directory(context: &Context) -> Verdict {
+pub(super) fn directory(context: &Context) -> CheckResult {
     let shown = context.home.display();
     let place = match existing(&context.home) {
         Some(place) if place.is_dir() => place,
-        _ => return Verdict::fail(format!("{shown} is not a directory"), "choose another directory with --home"),
+        _ => return CheckResult::fail(format!("{shown} is not a directory"), "choose another directory with --home"),
     };
     if let Err(error) = tempfile::NamedTempFile::new_in(&place) {
         let remedy =
             format!("make {} writable for this user, or choose another directory with --home", place.display());
-        return Verdict::fail(format!("{shown} cannot be written: {error}"), remedy);
+        return CheckResult::fail(format!("{shown} cannot be written: {error}"), remedy);
     }
     match file_system(&place) {
-        Some(TMPFS | RAMFS) => Verdict::warn(
+        Some(TMPFS | RAMFS) => CheckResult::warn(
             format!("{shown} is in memory: all jobs are lost when this machine restarts, and files use up memory"),
             "choose a directory on a disk with --home",
         ),
@@ -43,37 +43,39 @@ pub(super) fn directory(context: &Context) -> Verdict {
             let name = NETWORK.iter().find(|(number, _)| *number == kind).map_or("", |(_, name)| name);
             let finding =
                 format!("{shown} is on the network file system {name}: it is slow, and a failure of its server");
-            Verdict::warn(finding + " stops this node", "choose a directory on a local disk with --home")
+            CheckResult::warn(finding + " stops this node", "choose a directory on a local disk with --home")
         }
-        _ => Verdict::ok(format!("{shown} is writable")),
+        _ => CheckResult::ok(format!("{shown} is writable")),
     }
 }
 
-pub(super) fn space(context: &Context) -> Verdict {
+pub(super) fn space(context: &Context) -> CheckResult {
     let free = disk_free(&context.home);
     let finding = format!("{free} free for {}", context.home.display());
     let remedy = "free some space (fnode gc), or choose another disk with --home";
     if free < SPACE_FAIL {
-        Verdict::fail(finding, remedy)
+        CheckResult::fail(finding, remedy)
     } else if free < SPACE_WARN {
-        Verdict::warn(finding + "; one Python environment can take 6 GB", remedy)
+        CheckResult::warn(finding + "; one Python environment can take 6 GB", remedy)
     } else {
-        Verdict::ok(finding)
+        CheckResult::ok(finding)
     }
 }
 
-pub(super) fn sync(context: &Context) -> Verdict {
-    let Some(place) = existing(&context.home) else { return Verdict::skipped("there is no directory for the test") };
+pub(super) fn sync(context: &Context) -> CheckResult {
+    let Some(place) = existing(&context.home) else {
+        return CheckResult::skipped("there is no directory for the test");
+    };
     match median_sync(&place) {
-        Err(error) => Verdict::skipped(format!("{} cannot be written: {error}", place.display())),
+        Err(error) => CheckResult::skipped(format!("{} cannot be written: {error}", place.display())),
         Ok(median) => {
             let finding = format!("a write is durable after {:.1} ms (fdatasync, median)", median.as_secs_f64() * 1e3);
             if median > SYNC_WARN {
                 let remedy = "each submission waits for this; choose a faster disk with --home, \
                               or check which program uses the disk";
-                Verdict::warn(finding, remedy)
+                CheckResult::warn(finding, remedy)
             } else {
-                Verdict::ok(finding)
+                CheckResult::ok(finding)
             }
         }
     }

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use exec::environment::{Environment, EnvironmentError, Environments, Kind, Wanted};
+use exec::environment::{Environment, EnvironmentError, EnvironmentRequest, Environments, Kind};
 
 /// Writes `lab_pkg-1.0-py3-none-any.whl`, a package with one function, always of the same bytes, into the directory of its argument.
 const MAKE_WHEEL: &str = r#"
@@ -34,13 +34,13 @@ fn python_can_build() -> bool {
 }
 
 /// A project whose requirements name a wheel beside them, through an included file.
-fn project(dir: &Path) -> Wanted {
+fn project(dir: &Path) -> EnvironmentRequest {
     fs::create_dir(dir.join("wheels")).expect("a fresh directory");
     let made = Command::new("python3").args(["-c", MAKE_WHEEL]).arg(dir.join("wheels")).status();
     assert!(made.is_ok_and(|status| status.success()));
     fs::write(dir.join("base.txt"), "lab-pkg==1.0\n").expect("a fresh directory");
     let text = "--no-index\n--find-links wheels\n-r base.txt\n";
-    Wanted {
+    EnvironmentRequest {
         kind: Kind::Requirements,
         bytes: text.as_bytes().to_vec(),
         file_name: "requirements.txt".to_owned(),
@@ -98,7 +98,7 @@ async fn a_missing_package_fails_the_job_with_the_installer_output() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let log = dir.path().join("job.log");
     let environments = Environments::open(&dir.path().join("environments"), FNODE.as_ref()).expect("a fresh directory");
-    let wanted = Wanted {
+    let wanted = EnvironmentRequest {
         kind: Kind::PyProject,
         bytes: b"[project]\nname = 'x'\nversion = '1'\ndependencies = ['such-pkg @ file:///no/such_pkg-1.0-py3-none-any.whl']\n"
             .to_vec(),

@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use super::error::PackError;
-use super::walk::{FoundKind, Rules, walk};
+use super::walk::{Rules, WalkedKind, walk};
 
 /// The result of [`archive()`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,9 +37,9 @@ pub fn archive(from: &Path, to: &Path, max: u64) -> Result<Archived, PackError> 
         let (source, target) = (from.join(&found.path), to.join(&found.path));
         let copied = match (found.kind, target.parent().map(fs::create_dir_all)) {
             (_, Some(Err(error))) => Err(error),
-            (FoundKind::EmptyDirectory, _) => fs::create_dir_all(&target).map(|()| 0),
-            (FoundKind::Link(to), _) => symlink(to, &target).map(|()| 0),
-            (FoundKind::File { .. }, _) => copy_within(&source, &target, max - archived.bytes),
+            (WalkedKind::EmptyDirectory, _) => fs::create_dir_all(&target).map(|()| 0),
+            (WalkedKind::Link(to), _) => symlink(to, &target).map(|()| 0),
+            (WalkedKind::File { .. }, _) => copy_within(&source, &target, max - archived.bytes),
         };
         match copied {
             Ok(bytes) => {

@@ -143,7 +143,7 @@ pub enum UnpackError {
         id: ContentId,
     },
     /// The length of the blob differs from the length in the manifest.
-    #[error("cannot unpack {path:?}: blob {id} has {have} bytes instead of the {said} in the manifest")]
+    #[error("cannot unpack {path:?}: blob {id} has {have} bytes instead of the {declared} in the manifest")]
     Size {
         /// The path inside the bundle.
         path: String,
@@ -152,7 +152,7 @@ pub enum UnpackError {
         /// Length of the blob in bytes.
         have: u64,
         /// Length in the manifest in bytes.
-        said: u64,
+        declared: u64,
     },
     /// The destination is not empty.
     #[error("{} already exists and is not an empty directory", .0.display())]

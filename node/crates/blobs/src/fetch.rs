@@ -108,11 +108,11 @@ pub enum ProviderFailure {
     #[error("it sent wrong data for blob {0}")]
     WrongBytes(ContentId),
     /// The provider reports another size than the manifest.
-    #[error("it reports {said} bytes for blob {id} instead of {expected:?}")]
+    #[error("it reports {declared} bytes for blob {id} instead of {expected:?}")]
     WrongSize {
         id: ContentId,
         /// The reported size in bytes.
-        said: u64,
+        declared: u64,
         /// The expected size in bytes, if it is known.
         expected: Option<u64>,
     },
@@ -171,7 +171,7 @@ pub async fn fetch_with<O: OpenStream>(
     });
     let tally = Tally::default();
     loop {
-        let mut changes = store.inner.flights.changed.subscribe();
+        let mut changes = store.inner.fetches.changed.subscribe();
         // The blobs are claimed before the store is checked. Otherwise a blob that another fetch completes in between
         // would be fetched again.
         let claim = Claim::of(store, rest.keys().copied());
@@ -244,15 +244,15 @@ impl Fetches {
 
 /// The exclusive right of one fetch to download some blobs. It is released when this value is dropped.
 struct Claim<'a> {
-    flights: &'a Fetches,
+    fetches: &'a Fetches,
     ids: HashSet<ContentId>,
 }
 
 impl<'a> Claim<'a> {
     fn of(store: &'a BlobStore, ids: impl Iterator<Item = ContentId>) -> Self {
-        let flights = &store.inner.flights;
-        let mut claimed = lock(&flights.claimed);
-        Self { flights, ids: ids.filter(|&id| claimed.insert(id)).collect() }
+        let fetches = &store.inner.fetches;
+        let mut claimed = lock(&fetches.claimed);
+        Self { fetches, ids: ids.filter(|&id| claimed.insert(id)).collect() }
     }
 }
 
@@ -261,10 +261,10 @@ impl Drop for Claim<'_> {
         if self.ids.is_empty() {
             return;
         }
-        let mut claimed = lock(&self.flights.claimed);
+        let mut claimed = lock(&self.fetches.claimed);
         claimed.retain(|id| !self.ids.contains(id));
         drop(claimed);
-        self.flights.changed.send_modify(|changes| *changes += 1);
+        self.fetches.changed.send_modify(|changes| *changes += 1);
     }
 }
 

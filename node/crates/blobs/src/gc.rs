@@ -101,7 +101,7 @@ impl BlobStore {
         let mut freed = Freed::default();
         let partials = self.partials()?;
         for (id, meta) in partials.iter().filter(|(_, meta)| is_old(meta)) {
-            if self.inner.flights.contains(*id) {
+            if self.inner.fetches.contains(*id) {
                 continue;
             }
             if !dry_run {

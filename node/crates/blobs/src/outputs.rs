@@ -18,7 +18,7 @@ use super::pack::{FILES_MAX, encoded_len_max, skeleton};
 use super::stat_cache::StatCache;
 use super::store::BlobStore;
 use super::tree::WHOLE_MAX;
-use super::walk::{Found, FoundKind, walk_job};
+use super::walk::{WalkedEntry, WalkedKind, walk_job};
 use job_files::JobDirectory;
 
 /// Maximum number of listed files that were not collected. Further ones are only counted.
@@ -216,7 +216,7 @@ fn size_of(file: &ManifestFile) -> u64 {
 
 /// Returns the entries of `original` that no longer exist. Entries that were only not visited, for example in
 /// unreadable directories or caches, still exist.
-fn removed(made: &JobDirectory, found: &[Found], original: &BTreeMap<&str, &FileKind>) -> Vec<String> {
+fn removed(made: &JobDirectory, found: &[WalkedEntry], original: &BTreeMap<&str, &FileKind>) -> Vec<String> {
     let is_found = |path: &str| found.binary_search_by(|entry| entry.path.as_str().cmp(path)).is_ok();
     let gone = original.iter().filter(|&(path, was)| !is_found(path) && is_gone(made, path, was));
     gone.map(|(path, _)| (*path).to_owned()).collect()
@@ -232,7 +232,7 @@ fn is_gone(made: &JobDirectory, path: &str, was: &FileKind) -> bool {
 }
 
 /// Whether an entry is unchanged, as far as this can be decided without storing it.
-fn is_unchanged(made: &JobDirectory, entry: &Found, was: Option<&FileKind>, cache: &StatCache) -> bool {
+fn is_unchanged(made: &JobDirectory, entry: &WalkedEntry, was: Option<&FileKind>, cache: &StatCache) -> bool {
     let hashes_to = |content: ContentId| {
         // The file is read in place, because storing it would copy it first.
         let mut bytes = Vec::new();
@@ -240,9 +240,9 @@ fn is_unchanged(made: &JobDirectory, entry: &Found, was: Option<&FileKind>, cach
         read.is_ok() && ContentId::of(&bytes) == content
     };
     match (&entry.kind, was) {
-        (FoundKind::EmptyDirectory, Some(FileKind::EmptyDirectory)) => true,
-        (FoundKind::Link(now), Some(FileKind::Link(then))) => now == then,
-        (FoundKind::File { stamp, executable: now }, Some(FileKind::File { content, size, executable: then })) => {
+        (WalkedKind::EmptyDirectory, Some(FileKind::EmptyDirectory)) => true,
+        (WalkedKind::Link(now), Some(FileKind::Link(then))) => now == then,
+        (WalkedKind::File { stamp, executable: now }, Some(FileKind::File { content, size, executable: then })) => {
             now == then
                 && stamp.size == *size
                 && match cache.get(&entry.path, stamp) {

@@ -14,7 +14,7 @@ use super::error::{BlobError, PackError, at};
 use super::stat_cache::{Stamp, StatCache, now_ns};
 use super::store::{BlobStore, in_parallel};
 use super::tree::{self, WHOLE_MAX};
-use super::walk::{Found, FoundKind, Rules, walk};
+use super::walk::{Rules, WalkedEntry, WalkedKind, walk};
 
 /// Maximum number of entries in a bundle. The messages in `proto` are designed for it.
 pub(super) const FILES_MAX: usize = 100_000;
@@ -97,7 +97,7 @@ impl BlobStore {
         let mut to_read = Vec::new();
         let mut so_far = PackProgress { files_total: found.len(), ..PackProgress::default() };
         for (index, entry) in found.iter().enumerate() {
-            let FoundKind::File { stamp, .. } = &entry.kind else {
+            let WalkedKind::File { stamp, .. } = &entry.kind else {
                 so_far.files_done += 1;
                 continue;
             };
@@ -132,7 +132,7 @@ impl BlobStore {
     fn read_in(
         &self,
         dir: &Path,
-        found: &[Found],
+        found: &[WalkedEntry],
         to_read: &[usize],
         manifest: &mut Manifest,
         mut done: impl FnMut(usize, &Ingested),
@@ -250,11 +250,11 @@ impl Read for Copying<'_> {
     }
 }
 
-impl Found {
+impl WalkedEntry {
     pub(super) fn size(&self) -> u64 {
         match &self.kind {
-            FoundKind::File { stamp, .. } => stamp.size,
-            FoundKind::Link(_) | FoundKind::EmptyDirectory => 0,
+            WalkedKind::File { stamp, .. } => stamp.size,
+            WalkedKind::Link(_) | WalkedKind::EmptyDirectory => 0,
         }
     }
 }
@@ -272,15 +272,15 @@ pub(super) fn existing_directory(dir: &Path) -> Result<std::path::PathBuf, PackE
 }
 
 /// Creates the manifest without the hashes of the files.
-pub(super) fn skeleton(found: &[Found]) -> Manifest {
+pub(super) fn skeleton(found: &[WalkedEntry]) -> Manifest {
     let files = found.iter().map(|entry| ManifestFile {
         path: entry.path.clone(),
         kind: match &entry.kind {
-            FoundKind::File { stamp, executable } => {
+            WalkedKind::File { stamp, executable } => {
                 FileKind::File { content: ContentId([0; 32]), size: stamp.size, executable: *executable }
             }
-            FoundKind::Link(target) => FileKind::Link(target.clone()),
-            FoundKind::EmptyDirectory => FileKind::EmptyDirectory,
+            WalkedKind::Link(target) => FileKind::Link(target.clone()),
+            WalkedKind::EmptyDirectory => FileKind::EmptyDirectory,
         },
     });
     Manifest { files: files.collect(), ..Manifest::default() }

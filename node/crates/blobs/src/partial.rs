@@ -41,7 +41,7 @@ pub(super) enum Stopped {
     /// The data ended too early. The sender of the data knows the reason.
     Short,
     /// The data does not belong to the blob.
-    Lie,
+    HashMismatch,
     /// An error of this node's disk.
     Disk(BlobError),
 }
@@ -99,7 +99,9 @@ impl Partial {
                 Ok(BaoContentItem::Leaf(leaf)) => self.write(&self.data, leaf.offset, &leaf.data).map(|()| {
                     end = leaf.offset + leaf.data.len() as u64;
                 }),
-                Err(DecodeError::ParentHashMismatch(_) | DecodeError::LeafHashMismatch(_)) => Err(Stopped::Lie),
+                Err(DecodeError::ParentHashMismatch(_) | DecodeError::LeafHashMismatch(_)) => {
+                    Err(Stopped::HashMismatch)
+                }
                 Err(_) => Err(Stopped::Short),
             };
             if let Err(stopped) = step {

@@ -258,9 +258,9 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
             Err(failure) => Err(failure),
         };
         match answer {
-            Ok(Response::Data { size: said }) if said == size => {}
-            Ok(Response::Data { size: said } | Response::OtherSize { size: said }) => {
-                let failure = ProviderFailure::WrongSize { id, said, expected: Some(size) };
+            Ok(Response::Data { size: declared }) if declared == size => {}
+            Ok(Response::Data { size: declared } | Response::OtherSize { size: declared }) => {
+                let failure = ProviderFailure::WrongSize { id, declared, expected: Some(size) };
                 return (all(), Err(Ended::Provider(failure)));
             }
             Ok(Response::NotHere) => {
@@ -311,7 +311,7 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
         let result = match (stopped, poured) {
             (Ok(()), _) => Ok(()),
             (Err(Stopped::Disk(error)), _) => Err(Ended::Local(error)),
-            (Err(Stopped::Lie), _) => Err(Ended::Provider(ProviderFailure::WrongBytes(id))),
+            (Err(Stopped::HashMismatch), _) => Err(Ended::Provider(ProviderFailure::WrongBytes(id))),
             (Err(Stopped::Short), Err(error)) => Err(Ended::Provider(broken(error))),
             (Err(Stopped::Short), Ok(())) => Err(Ended::Provider(ProviderFailure::WrongBytes(id))),
         };
@@ -369,8 +369,8 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
                         return Ok(outcome); // The writing thread has stopped and reports the reason.
                     }
                 }
-                Response::Data { size: said } | Response::OtherSize { size: said } => {
-                    return Err(ProviderFailure::WrongSize { id, said, expected });
+                Response::Data { size: declared } | Response::OtherSize { size: declared } => {
+                    return Err(ProviderFailure::WrongSize { id, declared, expected });
                 }
                 Response::NotHere => lock(&self.plan).lacks(node, id),
                 Response::Busy => outcome = Outcome::Busy,

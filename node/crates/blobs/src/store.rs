@@ -57,7 +57,7 @@ pub(super) struct Inner {
     /// Locked for reading while a blob is renewed, and for writing while one is removed. This prevents the removal of a
     /// blob that was just found, based on its old access time.
     pub(super) gate: RwLock<()>,
-    pub(super) flights: Fetches,
+    pub(super) fetches: Fetches,
     pub(super) whole: CompleteBundles,
     pub(super) small: SmallBundles,
     pub(super) verified: VerifiedBlobs,
@@ -97,7 +97,7 @@ impl BlobStore {
             dir: dir.to_owned(),
             space: Space::new(free_space),
             gate: RwLock::new(()),
-            flights: Fetches::default(),
+            fetches: Fetches::default(),
             whole: CompleteBundles::default(),
             small: SmallBundles::default(),
             verified: VerifiedBlobs::default(),

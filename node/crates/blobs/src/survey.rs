@@ -14,7 +14,7 @@ use super::pack::{FILES_PER_THREAD, PackProgress, READS_MAX, check_names, existi
 use super::stat_cache::{Stamp, StatCache, now_ns};
 use super::store::in_parallel;
 use super::tree::WHOLE_MAX;
-use super::walk::{Found, FoundKind, Rules, walk};
+use super::walk::{Rules, WalkedEntry, WalkedKind, walk};
 
 /// The result of [`survey`].
 #[derive(Debug)]
@@ -54,7 +54,7 @@ pub fn survey(
     let mut so_far = PackProgress { files_total: found.len(), ..PackProgress::default() };
     for (index, entry) in found.iter().enumerate() {
         so_far.bytes_total += entry.size();
-        let FoundKind::File { stamp, .. } = &entry.kind else { continue };
+        let WalkedKind::File { stamp, .. } = &entry.kind else { continue };
         match known.get(&entry.path, stamp) {
             Some(id) => {
                 fresh.note(&entry.path, *stamp, id, taken_ns);
@@ -118,7 +118,7 @@ fn hash_file(file: &mut File, size: u64) -> io::Result<ContentId> {
 }
 
 /// An I/O error here always concerns the user's own file.
-fn about(error: BlobError, dir: &Path, found: &Found) -> PackError {
+fn about(error: BlobError, dir: &Path, found: &WalkedEntry) -> PackError {
     match error {
         BlobError::Io { source, .. } => PackError::Unreadable { path: dir.join(&found.path), source },
         other => PackError::Store(other),

@@ -66,12 +66,12 @@ impl BlobStore {
     /// are not removed while the files are written.
     fn check_contents(&self, manifest: &Manifest) -> Result<(), UnpackError> {
         for file in &manifest.files {
-            let FileKind::File { content: id, size: said, .. } = file.kind else { continue };
+            let FileKind::File { content: id, size: declared, .. } = file.kind else { continue };
             match self.has(id) {
-                Some(have) if have == said => self.touch(id),
+                Some(have) if have == declared => self.touch(id),
                 // The length of the file has changed, so the check has removed the blob.
                 Some(_) if !self.check(id)? => return Err(UnpackError::Missing { path: file.path.clone(), id }),
-                Some(have) => return Err(UnpackError::Size { path: file.path.clone(), id, have, said }),
+                Some(have) => return Err(UnpackError::Size { path: file.path.clone(), id, have, declared }),
                 None => return Err(UnpackError::Missing { path: file.path.clone(), id }),
             };
         }

@@ -30,7 +30,7 @@ pub(super) struct VerifiedBlobs(Mutex<BTreeMap<ContentId, Stamp>>);
 
 /// The stat of a blob's file, which was taken before the content is read.
 #[derive(Clone, Copy)]
-pub(super) struct Seen {
+pub(super) struct FileStat {
     stamp: Stamp,
     taken_ns: i64,
 }
@@ -63,14 +63,14 @@ impl BlobStore {
     }
 
     /// Takes the stat of a blob's open file before it is read.
-    pub(super) fn look_at(&self, id: ContentId, blob: &File) -> Result<Seen, BlobError> {
+    pub(super) fn look_at(&self, id: ContentId, blob: &File) -> Result<FileStat, BlobError> {
         let taken_ns = now_ns();
         let meta = blob.metadata().map_err(at("read", &self.blob_path(id)))?;
-        Ok(Seen { stamp: Stamp::of(&meta), taken_ns })
+        Ok(FileStat { stamp: Stamp::of(&meta), taken_ns })
     }
 
     /// Whether the blob was verified and its file has not changed since.
-    pub(super) fn is_verified(&self, id: ContentId, seen: &Seen) -> bool {
+    pub(super) fn is_verified(&self, id: ContentId, seen: &FileStat) -> bool {
         lock(&self.inner.verified.0).get(&id) == Some(&seen.stamp)
     }
 
@@ -79,7 +79,7 @@ impl BlobStore {
     ///
     /// # Errors
     /// [`BlobError::Corrupt`]. The blob was removed in this case.
-    pub(super) fn judge(&self, id: ContentId, found: ContentId, blob: &File, seen: &Seen) -> Result<(), BlobError> {
+    pub(super) fn judge(&self, id: ContentId, found: ContentId, blob: &File, seen: &FileStat) -> Result<(), BlobError> {
         if found != id {
             tracing::warn!(blob = %id, "removing a blob whose file was changed; it will be fetched again when needed");
             self.remove(id)?;

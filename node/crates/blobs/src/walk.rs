@@ -50,13 +50,13 @@ pub(super) enum Rules {
 }
 
 /// A supported entry.
-pub(super) struct Found {
+pub(super) struct WalkedEntry {
     /// Path relative to the root, separated by `/`.
     pub(super) path: String,
-    pub(super) kind: FoundKind,
+    pub(super) kind: WalkedKind,
 }
 
-pub(super) enum FoundKind {
+pub(super) enum WalkedKind {
     File { stamp: Stamp, executable: bool },
     Link(String),
     EmptyDirectory,
@@ -68,7 +68,7 @@ pub(super) fn walk(
     root: &Path,
     rules: Rules,
     mut odd: impl FnMut(PackError) -> Result<(), PackError>,
-) -> Result<Vec<Found>, PackError> {
+) -> Result<Vec<WalkedEntry>, PackError> {
     let mut found = Vec::new();
     let mut directories = BTreeSet::new();
     let mut inhabited = BTreeSet::new();
@@ -100,7 +100,7 @@ pub(super) fn walk(
             continue;
         }
         match look_at(&entry) {
-            Ok(kind) => found.push(Found { path, kind }),
+            Ok(kind) => found.push(WalkedEntry { path, kind }),
             Err(error) => odd(error)?,
         }
     }
@@ -114,7 +114,7 @@ pub(super) fn walk(
 pub(super) fn walk_job(
     root: &JobDirectory,
     mut odd: impl FnMut(PackError) -> Result<(), PackError>,
-) -> Result<Vec<Found>, PackError> {
+) -> Result<Vec<WalkedEntry>, PackError> {
     let mut found = Vec::new();
     let mut directories = BTreeSet::new();
     let mut inhabited = BTreeSet::new();
@@ -147,7 +147,7 @@ pub(super) fn walk_job(
                 Ok(Some(_)) if is_left_out_file(name.as_bytes()) => {}
                 Ok(Some(kind)) => {
                     inhabited.insert(directory.clone());
-                    found.push(Found { path, kind });
+                    found.push(WalkedEntry { path, kind });
                 }
                 Err(error) => {
                     inhabited.insert(directory.clone());
@@ -161,9 +161,9 @@ pub(super) fn walk_job(
 }
 
 /// Adds the empty directories, and sorts the entries.
-fn add_empty(found: &mut Vec<Found>, directories: BTreeSet<String>, inhabited: &BTreeSet<String>) {
+fn add_empty(found: &mut Vec<WalkedEntry>, directories: BTreeSet<String>, inhabited: &BTreeSet<String>) {
     let empty = directories.into_iter().filter(|path| !inhabited.contains(path));
-    found.extend(empty.map(|path| Found { path, kind: FoundKind::EmptyDirectory }));
+    found.extend(empty.map(|path| WalkedEntry { path, kind: WalkedKind::EmptyDirectory }));
     found.sort_unstable_by(|a, b| a.path.cmp(&b.path));
 }
 
@@ -199,7 +199,7 @@ fn is_left_out_file(name: &[u8]) -> bool {
 }
 
 /// Returns the type of an entry, or the reason why it is not supported.
-fn look_at(entry: &DirEntry) -> Result<FoundKind, PackError> {
+fn look_at(entry: &DirEntry) -> Result<WalkedKind, PackError> {
     let path = entry.path();
     let unreadable = |source| PackError::Unreadable { path: path.to_owned(), source };
     let meta = fs::symlink_metadata(path).map_err(unreadable)?;
@@ -207,22 +207,22 @@ fn look_at(entry: &DirEntry) -> Result<FoundKind, PackError> {
 }
 
 /// The same for an entry of a job's directory. Returns `None` for a directory.
-fn look_inside(root: &JobDirectory, path: &str) -> Result<Option<FoundKind>, PackError> {
+fn look_inside(root: &JobDirectory, path: &str) -> Result<Option<WalkedKind>, PackError> {
     let path = Path::new(path);
     let meta = root.metadata(path).map_err(|source| PackError::Unreadable { path: path.to_owned(), source })?;
     if meta.is_dir() { Ok(None) } else { kind_of(path, &meta, || root.link_target(path)).map(Some) }
 }
 
-fn kind_of(path: &Path, meta: &Metadata, read_link: impl Fn() -> io::Result<PathBuf>) -> Result<FoundKind, PackError> {
+fn kind_of(path: &Path, meta: &Metadata, read_link: impl Fn() -> io::Result<PathBuf>) -> Result<WalkedKind, PackError> {
     let kind = meta.file_type();
     if kind.is_file() {
         let executable = meta.permissions().mode() & 0o100 != 0;
-        return Ok(FoundKind::File { stamp: Stamp::of(meta), executable });
+        return Ok(WalkedKind::File { stamp: Stamp::of(meta), executable });
     }
     if kind.is_symlink() {
         let target = read_link().map_err(|source| PackError::Unreadable { path: path.to_owned(), source })?;
         let target = target.into_os_string().into_string();
-        return target.map(FoundKind::Link).map_err(|_| PackError::NotUtf8(path.to_owned()));
+        return target.map(WalkedKind::Link).map_err(|_| PackError::NotUtf8(path.to_owned()));
     }
     let kind = if kind.is_socket() {
         "socket"

@@ -92,7 +92,7 @@ pub(crate) struct Actor {
 #[derive(Default)]
 pub(crate) struct State {
     requests: u64,
-    waiting: BTreeMap<RequestId, Waiting>,
+    waiting: BTreeMap<RequestId, PendingRequest>,
     wake: Option<Timestamp>,
     inputs: Vec<Input>,
     adopted: bool,
@@ -117,7 +117,8 @@ struct Closing {
     answer: oneshot::Sender<()>,
 }
 
-enum Waiting {
+/// The sender for the response to a request that the core has not answered yet.
+enum PendingRequest {
     Submit(oneshot::Sender<Result<Vec<NodeId>, RequestError>>),
     Write(oneshot::Sender<Result<(), RequestError>>),
 }
@@ -383,10 +384,10 @@ impl Actor {
 
     fn reply(&mut self, request: RequestId, answer: Reply) {
         match (self.state.waiting.remove(&request), answer) {
-            (Some(Waiting::Submit(asker)), Reply::Accepted { held_by }) => drop(asker.send(Ok(held_by))),
-            (Some(Waiting::Submit(asker)), Reply::Refused(refusal)) => drop(asker.send(Err(refusal))),
-            (Some(Waiting::Write(asker)), Reply::Written) => drop(asker.send(Ok(()))),
-            (Some(Waiting::Write(asker)), Reply::Refused(refusal)) => drop(asker.send(Err(refusal))),
+            (Some(PendingRequest::Submit(asker)), Reply::Accepted { held_by }) => drop(asker.send(Ok(held_by))),
+            (Some(PendingRequest::Submit(asker)), Reply::Refused(refusal)) => drop(asker.send(Err(refusal))),
+            (Some(PendingRequest::Write(asker)), Reply::Written) => drop(asker.send(Ok(()))),
+            (Some(PendingRequest::Write(asker)), Reply::Refused(refusal)) => drop(asker.send(Err(refusal))),
             _ => {}
         }
     }
@@ -417,11 +418,11 @@ impl Actor {
         match command {
             Command::Submit { group, spec, inline, answer } => {
                 self.note_bundle(spec.bundle);
-                let request = self.expect(Waiting::Submit(answer));
+                let request = self.expect(PendingRequest::Submit(answer));
                 self.state.inputs.push(Input::Submit { request, group, spec, inline });
             }
             Command::Write { event, answer } => {
-                let request = self.expect(Waiting::Write(answer));
+                let request = self.expect(PendingRequest::Write(answer));
                 self.state.inputs.push(Input::Write { request, event });
             }
             Command::WriteAll { first, last, answer } => {
@@ -431,7 +432,7 @@ impl Actor {
             Command::RemoveMember { node, keep_jobs, answer } => {
                 let event = self.admission.remove(self.core.view(), node, keep_jobs);
                 self.peers.forget(node);
-                let request = self.expect(Waiting::Write(answer));
+                let request = self.expect(PendingRequest::Write(answer));
                 self.state.inputs.push(Input::Write { request, event: Event::MemberRemoved { node } });
                 self.write(event);
                 self.stop_jobs_of_expelled();
@@ -459,7 +460,7 @@ impl Actor {
         }
     }
 
-    fn expect(&mut self, waiting: Waiting) -> RequestId {
+    fn expect(&mut self, waiting: PendingRequest) -> RequestId {
         self.state.requests += 1;
         let request = RequestId(self.state.requests);
         // The core replies to every request, also if the caller is gone. Then the entry is removed here.

@@ -117,12 +117,13 @@ pub enum SeriesError {
 pub struct Series {
     file: File,
     end: u64,
-    index: BTreeMap<String, Stretch>,
+    index: BTreeMap<String, StoredSeries>,
     waiting: usize,
 }
 
+/// The points of one series: chunks in the file, followed by a tail that is still in memory.
 #[derive(Debug, Default)]
-struct Stretch {
+struct StoredSeries {
     chunks: Vec<Chunk>,
     count: u64,
     tail: Vec<Cell>,
@@ -178,7 +179,7 @@ impl Series {
                 return Err(SeriesError::Damaged);
             }
             let count = chunks.iter().map(|chunk| u64::from(chunk.points)).sum();
-            index.insert(name, Stretch { chunks, count, ..Stretch::default() });
+            index.insert(name, StoredSeries { chunks, count, ..StoredSeries::default() });
         }
         Ok(Self { file, end, index, waiting: 0 })
     }
@@ -188,13 +189,13 @@ impl Series {
     pub fn names_after(&self, after: &str) -> Names {
         let mut names = Names::default();
         let mut bytes = 0;
-        for (name, stretch) in self.index.range::<str, _>((Bound::Excluded(after), Bound::Unbounded)) {
+        for (name, stored) in self.index.range::<str, _>((Bound::Excluded(after), Bound::Unbounded)) {
             bytes += name.len() + NAME_COST;
             if bytes > PAGE_TEXT_MAX {
                 names.has_more = true;
                 break;
             }
-            names.series.push((name.clone(), stretch.count));
+            names.series.push((name.clone(), stored.count));
         }
         names
     }
@@ -208,20 +209,20 @@ impl Series {
             if self.index.len() >= SERIES_MAX {
                 return Ok(false);
             }
-            self.index.insert(name.to_owned(), Stretch::default());
+            self.index.insert(name.to_owned(), StoredSeries::default());
         }
-        let stretch = self.index.get_mut(name).expect("inserted above");
+        let stored = self.index.get_mut(name).expect("inserted above");
         let bits = match value {
             Scalar::Number(number) => cell::of_number(number.get()),
             Scalar::Bool(flag) => cell::of_bool(*flag),
-            Scalar::Text(text) => stretch.write_text(text, &self.file, &mut self.end)?,
+            Scalar::Text(text) => stored.write_text(text, &self.file, &mut self.end)?,
         };
-        stretch.tail.push(Cell { step, at_unix_ms, bits });
-        stretch.count += 1;
+        stored.tail.push(Cell { step, at_unix_ms, bits });
+        stored.count += 1;
         self.waiting += 1;
-        if stretch.tail.len() >= CHUNK_POINTS {
-            self.waiting -= stretch.tail.len();
-            stretch.flush(&self.file, &mut self.end)?;
+        if stored.tail.len() >= CHUNK_POINTS {
+            self.waiting -= stored.tail.len();
+            stored.flush(&self.file, &mut self.end)?;
         }
         if self.waiting >= WAITING_MAX {
             self.flush()?;
@@ -230,8 +231,8 @@ impl Series {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        for stretch in self.index.values_mut() {
-            stretch.flush(&self.file, &mut self.end)?;
+        for stored in self.index.values_mut() {
+            stored.flush(&self.file, &mut self.end)?;
         }
         self.waiting = 0;
         Ok(())
@@ -243,7 +244,7 @@ impl Series {
     /// Any I/O error.
     pub fn seal(&mut self) -> io::Result<()> {
         self.flush()?;
-        let chunks = self.index.iter().map(|(name, stretch)| (name.clone(), stretch.chunks.clone())).collect();
+        let chunks = self.index.iter().map(|(name, stored)| (name.clone(), stored.chunks.clone())).collect();
         let mut bytes = codec::encode(&Index(chunks));
         bytes.extend((bytes.len() as u64).to_le_bytes());
         self.file.write_all_at(&bytes, self.end)
@@ -265,15 +266,15 @@ impl Series {
     /// # Errors
     /// [`SeriesError`].
     pub fn page(&self, name: &str, after: u64, points: usize) -> Result<Option<Page>, SeriesError> {
-        let Some(stretch) = self.index.get(name) else { return Ok(None) };
+        let Some(stored) = self.index.get(name) else { return Ok(None) };
         let mut points = points.max(2);
         loop {
-            let mut picked = Picker::new(stretch.count.saturating_sub(after), points);
-            self.visit(stretch, after, |cell| {
+            let mut picked = Picker::new(stored.count.saturating_sub(after), points);
+            self.visit(stored, after, |cell| {
                 picked.push(cell);
                 true
             })?;
-            let page = self.decode_page(stretch, &picked.finish())?;
+            let page = self.decode_page(stored, &picked.finish())?;
             // This ends, because one or two texts always fit.
             match page.1 {
                 true => return Ok(Some(page.0)),
@@ -288,15 +289,15 @@ impl Series {
     /// # Errors
     /// [`SeriesError`].
     pub fn first(&self, name: &str, after: u64, points: usize) -> Result<Option<Page>, SeriesError> {
-        let Some(stretch) = self.index.get(name) else { return Ok(None) };
+        let Some(stored) = self.index.get(name) else { return Ok(None) };
         let mut cells = Vec::new();
-        self.visit(stretch, after, |cell| {
+        self.visit(stored, after, |cell| {
             if cells.len() < points {
                 cells.push(cell);
             }
             cells.len() < points
         })?;
-        Ok(Some(self.decode_page(stretch, &cells)?.0))
+        Ok(Some(self.decode_page(stored, &cells)?.0))
     }
 
     /// Returns the numbers in a range, reduced as by [`Self::page`], with one more point on each side. If the steps of
@@ -305,13 +306,13 @@ impl Series {
     /// # Errors
     /// [`SeriesError`].
     pub fn range(&self, name: &str, range: PointRange) -> Result<Option<Page>, SeriesError> {
-        let Some(stretch) = self.index.get(name) else { return Ok(None) };
-        let (start, end) = self.bounds(stretch, range)?;
+        let Some(stored) = self.index.get(name) else { return Ok(None) };
+        let (start, end) = self.bounds(stored, range)?;
         let start = start.saturating_sub(1);
-        let count = (end + 1).min(stretch.count).saturating_sub(start);
+        let count = (end + 1).min(stored.count).saturating_sub(start);
         let mut inner = Picker::new(count.saturating_sub(2), range.points as usize);
         let (mut seen, mut first, mut last) = (0, None, None);
-        self.visit(stretch, start, |cell| {
+        self.visit(stored, start, |cell| {
             seen += 1;
             match seen {
                 1 => first = Some(cell),
@@ -322,18 +323,18 @@ impl Series {
         })?;
         let point = |Cell { step, at_unix_ms, bits }| Point { step, at_unix_ms, value: cell::rank(bits) };
         let points = first.into_iter().chain(inner.finish()).chain(last).map(point).collect();
-        Ok(Some(Page { points, count: stretch.count, ..Page::default() }))
+        Ok(Some(Page { points, count: stored.count, ..Page::default() }))
     }
 
     /// The number of the first point that is not before the range, and of the point after the last one that is not
     /// after it. Reads only the column of steps or times.
-    fn bounds(&self, stretch: &Stretch, range: PointRange) -> io::Result<(u64, u64)> {
+    fn bounds(&self, stored: &StoredSeries, range: PointRange) -> io::Result<(u64, u64)> {
         match (range.from, range.to) {
-            (i64::MIN, i64::MAX) => return Ok((0, stretch.count)),
-            (i64::MAX, _) => return Ok((stretch.count, stretch.count)),
+            (i64::MIN, i64::MAX) => return Ok((0, stored.count)),
+            (i64::MAX, _) => return Ok((stored.count, stored.count)),
             _ => {}
         }
-        let (mut start, mut end, mut number) = (stretch.count, 0, 0);
+        let (mut start, mut end, mut number) = (stored.count, 0, 0);
         let mut check = |position: i64| {
             if position >= range.from {
                 start = start.min(number);
@@ -344,13 +345,13 @@ impl Series {
             }
         };
         let mut column = Vec::new();
-        for chunk in &stretch.chunks {
+        for chunk in &stored.chunks {
             column.resize(chunk.points as usize * 8, 0);
             self.file
                 .read_exact_at(&mut column, chunk.offset + u64::from(range.by_time) * u64::from(chunk.points) * 8)?;
             column.as_chunks().0.iter().for_each(|&bytes| check(i64::from_le_bytes(bytes)));
         }
-        stretch.tail.iter().for_each(|cell| check(if range.by_time { cell.at_unix_ms as i64 } else { cell.step }));
+        stored.tail.iter().for_each(|cell| check(if range.by_time { cell.at_unix_ms as i64 } else { cell.step }));
         Ok((start, end))
     }
 
@@ -372,10 +373,10 @@ impl Series {
     }
 
     /// Calls `each` for the points from number `after`, until it returns `false`.
-    fn visit(&self, stretch: &Stretch, after: u64, mut each: impl FnMut(Cell) -> bool) -> Result<(), SeriesError> {
+    fn visit(&self, stored: &StoredSeries, after: u64, mut each: impl FnMut(Cell) -> bool) -> Result<(), SeriesError> {
         let mut seen = 0;
         let mut bytes = Vec::new();
-        for chunk in &stretch.chunks {
+        for chunk in &stored.chunks {
             let count = u64::from(chunk.points);
             if seen + count > after {
                 bytes.resize(chunk.points as usize * POINT, 0);
@@ -386,13 +387,13 @@ impl Series {
             }
             seen += count;
         }
-        let _ = stretch.tail.iter().skip(after.saturating_sub(seen) as usize).all(|&cell| each(cell));
+        let _ = stored.tail.iter().skip(after.saturating_sub(seen) as usize).all(|&cell| each(cell));
         Ok(())
     }
 
     /// Decodes `cells` until the texts are too long for one response. Also returns whether all cells were decoded.
-    fn decode_page(&self, stretch: &Stretch, cells: &[Cell]) -> Result<(Page, bool), SeriesError> {
-        let mut page = Page { points: Vec::with_capacity(cells.len()), count: stretch.count, ..Page::default() };
+    fn decode_page(&self, stored: &StoredSeries, cells: &[Cell]) -> Result<(Page, bool), SeriesError> {
+        let mut page = Page { points: Vec::with_capacity(cells.len()), count: stored.count, ..Page::default() };
         let mut bytes = 0;
         for (at, cell) in (0..).zip(cells) {
             let original = match cell::decode(cell.bits) {
@@ -429,7 +430,7 @@ impl Series {
     }
 }
 
-impl Stretch {
+impl StoredSeries {
     /// Writes `text` to the file, unless it is the same as the last one. Returns its encoded value.
     fn write_text(&mut self, text: &str, file: &File, end: &mut u64) -> io::Result<u64> {
         match &self.text {

@@ -2,7 +2,7 @@
 //!
 //! A connection needs resources from its first packet until the end of the handshake. An attacker who opens connections
 //! and stays silent must not use up the resources that members need. Therefore the number of handshakes per address is
-//! limited, and the oldest one is aborted when a new one needs its place. A normal handshake takes only milliseconds.
+//! limited, and the oldest one is aborted when a new one needs its slot. A normal handshake takes only milliseconds.
 //! Used by the transport, only for incoming connections.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -32,17 +32,17 @@ const DONE: u8 = 2;
 
 /// All handshakes in progress.
 #[derive(Clone, Default)]
-pub(super) struct Handshakes(Arc<Mutex<Places>>);
+pub(super) struct Handshakes(Arc<Mutex<Slots>>);
 
 #[derive(Default)]
-struct Places {
+struct Slots {
     next: u64,
     total: usize,
     /// The handshakes by address, oldest first.
-    by_address: BTreeMap<IpAddr, VecDeque<Arc<Place>>>,
+    by_address: BTreeMap<IpAddr, VecDeque<Arc<Slot>>>,
 }
 
-struct Place {
+struct Slot {
     number: u64,
     from: SocketAddr,
     /// One of [`PENDING`], [`EVICTED`] and [`DONE`].
@@ -54,59 +54,59 @@ struct Place {
 pub(super) struct Guarded<S> {
     stream: S,
     /// The handshake. `None` for outgoing connections.
-    place: Option<(Handshakes, Arc<Place>)>,
+    slot: Option<(Handshakes, Arc<Slot>)>,
 }
 
 impl Handshakes {
     /// Starts the handshake of an incoming connection.
     pub(super) fn begin<S>(&self, stream: S, from: SocketAddr) -> Guarded<S> {
-        let place = self.0.lock().unwrap_or_else(PoisonError::into_inner).begin(from);
-        Guarded { stream, place: Some((self.clone(), place)) }
+        let slot = self.0.lock().unwrap_or_else(PoisonError::into_inner).begin(from);
+        Guarded { stream, slot: Some((self.clone(), slot)) }
     }
 
     /// Records that the handshake with this peer succeeded.
     pub(super) fn finish(&self, from: SocketAddr) {
-        let mut places = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let found = places.by_address.get(&from.ip()).and_then(|places| places.iter().find(|place| place.from == from));
-        if let Some(place) = found.cloned() {
-            place.state.store(DONE, Ordering::Release);
-            places.end(&place);
+        let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = slots.by_address.get(&from.ip()).and_then(|slots| slots.iter().find(|slot| slot.from == from));
+        if let Some(slot) = found.cloned() {
+            slot.state.store(DONE, Ordering::Release);
+            slots.end(&slot);
         }
     }
 }
 
-impl Places {
-    fn begin(&mut self, from: SocketAddr) -> Arc<Place> {
-        if self.by_address.get(&from.ip()).is_some_and(|places| places.len() >= PER_ADDRESS_MAX) {
+impl Slots {
+    fn begin(&mut self, from: SocketAddr) -> Arc<Slot> {
+        if self.by_address.get(&from.ip()).is_some_and(|slots| slots.len() >= PER_ADDRESS_MAX) {
             self.evict(from.ip());
         } else if self.total >= TOTAL_MAX {
-            let busiest = self.by_address.iter().max_by_key(|(_, places)| places.len()).map(|(&address, _)| address);
+            let busiest = self.by_address.iter().max_by_key(|(_, slots)| slots.len()).map(|(&address, _)| address);
             busiest.into_iter().for_each(|address| self.evict(address));
         }
         self.next += 1;
         let state = AtomicU8::new(PENDING);
-        let place = Arc::new(Place { number: self.next, from, state, waker: AtomicWaker::new() });
-        self.by_address.entry(from.ip()).or_default().push_back(place.clone());
+        let slot = Arc::new(Slot { number: self.next, from, state, waker: AtomicWaker::new() });
+        self.by_address.entry(from.ip()).or_default().push_back(slot.clone());
         self.total += 1;
-        place
+        slot
     }
 
     /// Aborts the oldest handshake from an address.
     fn evict(&mut self, from: IpAddr) {
-        let Some(oldest) = self.by_address.get(&from).and_then(|places| places.front()).cloned() else { return };
+        let Some(oldest) = self.by_address.get(&from).and_then(|slots| slots.front()).cloned() else { return };
         self.end(&oldest);
         oldest.state.store(EVICTED, Ordering::Release);
         oldest.waker.wake();
     }
 
-    fn end(&mut self, place: &Place) {
-        let address = place.from.ip();
-        let Some(places) = self.by_address.get_mut(&address) else { return };
-        if let Ok(at) = places.binary_search_by_key(&place.number, |other| other.number) {
-            places.remove(at);
+    fn end(&mut self, slot: &Slot) {
+        let address = slot.from.ip();
+        let Some(slots) = self.by_address.get_mut(&address) else { return };
+        if let Ok(at) = slots.binary_search_by_key(&slot.number, |other| other.number) {
+            slots.remove(at);
             self.total -= 1;
         }
-        if places.is_empty() {
+        if slots.is_empty() {
             self.by_address.remove(&address);
         }
     }
@@ -115,17 +115,17 @@ impl Places {
 impl<S> Guarded<S> {
     /// Wraps the stream of an outgoing connection, whose handshake is not limited.
     pub(super) fn outgoing(stream: S) -> Self {
-        Self { stream, place: None }
+        Self { stream, slot: None }
     }
 
     /// Returns an error if the handshake was aborted.
     fn check(&self, cx: &Context<'_>) -> io::Result<()> {
-        let Some((_, place)) = &self.place else { return Ok(()) };
-        if place.state.load(Ordering::Acquire) == DONE {
+        let Some((_, slot)) = &self.slot else { return Ok(()) };
+        if slot.state.load(Ordering::Acquire) == DONE {
             return Ok(());
         }
-        place.waker.register(cx.waker());
-        match place.state.load(Ordering::Acquire) {
+        slot.waker.register(cx.waker());
+        match slot.state.load(Ordering::Acquire) {
             EVICTED => {
                 Err(io::Error::new(io::ErrorKind::ConnectionAborted, "there are too many simultaneous handshakes"))
             }
@@ -136,10 +136,10 @@ impl<S> Guarded<S> {
 
 impl<S> Drop for Guarded<S> {
     fn drop(&mut self) {
-        if let Some((handshakes, place)) = self.place.take()
-            && place.state.load(Ordering::Acquire) == PENDING
+        if let Some((handshakes, slot)) = self.slot.take()
+            && slot.state.load(Ordering::Acquire) == PENDING
         {
-            handshakes.0.lock().unwrap_or_else(PoisonError::into_inner).end(&place);
+            handshakes.0.lock().unwrap_or_else(PoisonError::into_inner).end(&slot);
         }
     }
 }

@@ -425,10 +425,10 @@ mod tests {
         let keys = [("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "hunter2"), ("AWS_ENDPOINT_URL", &address)];
         let refuse = |text: &str, pairs: &[(&str, &str)]| {
             let objects = Objects::new(Credentials::from_pairs(pairs));
-            let trouble = run(objects.put(&place(text), "x", Vec::new())).expect_err(text);
-            let line = trouble.to_string();
+            let error = run(objects.put(&place(text), "x", Vec::new())).expect_err(text);
+            let line = error.to_string();
             assert!(line.contains("; ") && !line.contains('\n') && !line.contains("hunter2"), "{line}");
-            trouble
+            error
         };
         assert!(matches!(refuse("s3://lab", &keys).why, Why::PlainHttp));
         let allowed = [keys.as_slice(), &[("AWS_ALLOW_HTTP", "true")]].concat();

@@ -75,7 +75,7 @@ impl Ledger {
         logs.iter().any(is_behind)
     }
 
-    /// Updates the logs that are behind a base. They continue after it.
+    /// Moves each log forward to its last entry in a snapshot. Logs that already have this entry do not change.
     pub(crate) fn raise(&mut self, logs: &BTreeMap<LogId, SnapshotLog>) {
         for (&log, &SnapshotLog { head, hlc }) in logs {
             let known = self.known.get(&log);

@@ -27,7 +27,7 @@ use super::ledger::{Admitted, Ledger};
 use super::medium::{self, Medium};
 use super::places::Places;
 use super::query;
-use super::scan::{Found, Scan};
+use super::scan::{Scan, SegmentPart};
 use super::table::{Batch, Opened, Order, Table, TableSource};
 
 /// Bytes of the journal that are applied in one batch. It limits the memory.
@@ -212,8 +212,8 @@ fn replay_segment(
     let (mut damaged_bytes, mut foreign) = (0, 0_u64);
     while let Some(found) = scan.next().map_err(failed)? {
         match found {
-            Found::Damage { len } => damaged_bytes += len,
-            Found::Record(location, signed) => {
+            SegmentPart::Damage { len } => damaged_bytes += len,
+            SegmentPart::Record(location, signed) => {
                 // After a damaged section, a found record may be data inside an entry. Therefore its signature must be
                 // valid.
                 match if damaged_bytes > 0 { signed.verify() } else { SignedEntry::trust(signed) } {

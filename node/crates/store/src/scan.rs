@@ -16,7 +16,7 @@ const WINDOW: usize = 1 << 20;
 
 /// The next part of a segment.
 #[derive(Debug)]
-pub(crate) enum Found {
+pub(crate) enum SegmentPart {
     /// A record with a correct checksum.
     Record(Location, SignedEntry),
     /// Damaged bytes, up to the next record or the end.
@@ -54,12 +54,12 @@ impl<'a> Scan<'a> {
     }
 
     /// Returns the next record or damaged section, or `None` at the end.
-    pub(crate) fn next(&mut self) -> io::Result<Option<Found>> {
+    pub(crate) fn next(&mut self) -> io::Result<Option<SegmentPart>> {
         let start = self.at;
         if let Some((location, signed)) = self.record_at(start)? {
             self.at += u64::from(location.len);
             self.good = self.at;
-            return Ok(Some(Found::Record(location, signed)));
+            return Ok(Some(SegmentPart::Record(location, signed)));
         }
         if self.first_nonzero(start)?.is_none() {
             self.at = self.len;
@@ -67,14 +67,14 @@ impl<'a> Scan<'a> {
         }
         if let Some(next) = self.find_record(start + 1)? {
             self.at = next;
-            return Ok(Some(Found::Damage { len: next - start }));
+            return Ok(Some(SegmentPart::Damage { len: next - start }));
         }
         let mut end = start;
         while let Some(at) = self.first_nonzero(end)? {
             end = at + 1;
         }
         self.at = self.len;
-        Ok(Some(Found::Damage { len: end - start }))
+        Ok(Some(SegmentPart::Damage { len: end - start }))
     }
 
     fn record_at(&mut self, at: u64) -> io::Result<Option<(Location, SignedEntry)>> {

@@ -16,7 +16,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::error::{StoreError, TableError};
 use super::journal::{End, Journal, Location, RECORD_HEADER, SEGMENT_MAX, frame, payload_of, read_record};
 use super::medium::{Medium, Memory};
-use super::scan::{Found, Scan};
+use super::scan::{Scan, SegmentPart};
 use super::table::{Batch, MemorySource, MemoryTable, Opened, Order, Table, TableSource, Visit};
 use super::{GroupFilter, ProjectSummary, Recovered, Store};
 use fixtures::attack::attack;
@@ -64,7 +64,7 @@ fn hostile_bytes_in_a_segment_are_harmless() {
         let mut scan = Scan::new(&medium, 1, 0).expect("memory");
         let mut records = Vec::new();
         while let Some(next) = scan.next().expect("memory") {
-            if let Found::Record(_, found) = next {
+            if let SegmentPart::Record(_, found) = next {
                 records.push(found);
             }
         }
@@ -113,7 +113,7 @@ fn records(medium: &Arc<dyn Medium>, segment: u64) -> Vec<Location> {
     let mut scan = Scan::new(medium.as_ref(), segment, 0).expect("there");
     let mut found = Vec::new();
     while let Some(next) = scan.next().expect("memory") {
-        if let Found::Record(location, _) = next {
+        if let SegmentPart::Record(location, _) = next {
             found.push(location);
         }
     }

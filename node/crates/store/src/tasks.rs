@@ -22,7 +22,7 @@ use super::super::journal::FIRST;
 use super::super::medium::{self, Medium};
 use super::super::places;
 use super::super::query;
-use super::super::scan::{Found, Scan};
+use super::super::scan::{Scan, SegmentPart};
 use super::super::table::{Batch, Table};
 use super::super::{Shared, cell, inline, keys};
 use super::{Changed, Command, RESERVE_BYTES, Writer, io_error};
@@ -328,7 +328,7 @@ fn read_extent(medium: &dyn Medium, segment: u64, now_unix_ms: u64) -> Result<Ex
     let mut scan = Scan::new(medium, segment, 0).map_err(failed)?;
     while let Some(found) = scan.next().map_err(failed)? {
         // Damaged sections are ignored. They are lost even if the segment is kept.
-        if let Found::Record(_, signed) = found
+        if let SegmentPart::Record(_, signed) = found
             && let Ok(entry) = SignedEntry::trust(signed)
         {
             let written_unix_ms = Some(entry.hlc().unix_ms).filter(|&unix_ms| unix_ms <= now_unix_ms);

@@ -42,7 +42,7 @@ pub struct Cached {
 
 /// Filter for a list of cache entries. An empty text matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct EntryFilter {
     pub function: String,
     pub project: String,
     pub user: String,
@@ -72,7 +72,7 @@ impl NodeHandle {
     ///
     /// # Errors
     /// [`NodeError::Store`].
-    pub fn cached(&self, wanted: &Wanted, limit: usize) -> Result<Vec<Cached>, NodeError> {
+    pub fn cached(&self, wanted: &EntryFilter, limit: usize) -> Result<Vec<Cached>, NodeError> {
         self.matching(wanted, limit, wanted.function.ends_with(INPUTS))
     }
 
@@ -80,11 +80,11 @@ impl NodeHandle {
     ///
     /// # Errors
     /// [`NodeError::Store`].
-    pub fn cached_with_inputs(&self, wanted: &Wanted) -> Result<Vec<Cached>, NodeError> {
+    pub fn cached_with_inputs(&self, wanted: &EntryFilter) -> Result<Vec<Cached>, NodeError> {
         self.matching(wanted, usize::MAX, true)
     }
 
-    fn matching(&self, wanted: &Wanted, limit: usize, with_inputs: bool) -> Result<Vec<Cached>, NodeError> {
+    fn matching(&self, wanted: &EntryFilter, limit: usize, with_inputs: bool) -> Result<Vec<Cached>, NodeError> {
         let mut found = Vec::new();
         let is = |wanted: &str, has: &str| wanted.is_empty() || wanted == has;
         for_each(&self.cache, |known| {

@@ -41,7 +41,7 @@ pub(crate) type Renewal = (CacheKey, u64, bool);
 
 /// The response to a program that requested a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum LookupResult {
     /// The result is available on this machine.
     Hit,
     /// The program has the lease and must compute the result.
@@ -106,10 +106,10 @@ pub(crate) async fn want(
     key: CacheKey,
     function: &str,
     wait: Duration,
-) -> Result<Found, NodeError> {
+) -> Result<LookupResult, NodeError> {
     let leased = node.cache.trust.lease_key(key, reader);
     let until = Instant::now() + wait;
-    let mut waiting = Waiting { node, number, is_counted: false };
+    let mut waiting = WaitGuard { node, number, is_counted: false };
     let mut pace = None;
     // Managing nodes that did not respond. All waiting programs then ask the next node in the same order, so still only
     // one of them computes.
@@ -117,7 +117,7 @@ pub(crate) async fn want(
     loop {
         let mut changes = node.cache.changes();
         if bring(node, key, Some(reader)).await? {
-            return Ok(Found::Hit);
+            return Ok(LookupResult::Hit);
         }
         let patience = match pace {
             Some(patience) => patience,
@@ -130,17 +130,19 @@ pub(crate) async fn want(
             continue;
         };
         match answer {
-            LeaseResponse::Compute if node.cache.flights.add(number, leased) => return Ok(Found::Compute),
+            LeaseResponse::Compute if node.cache.flights.add(number, leased) => return Ok(LookupResult::Compute),
             LeaseResponse::Compute => {
                 // The program has disconnected in the meantime.
                 release_lease(node, number, leased, false).await;
-                return Ok(Found::Alone);
+                return Ok(LookupResult::Alone);
             }
-            LeaseResponse::Alone => return Ok(Found::Alone),
-            LeaseResponse::Busy { node, since_ms } if left.is_zero() => return Ok(Found::Busy { node, since_ms }),
+            LeaseResponse::Alone => return Ok(LookupResult::Alone),
+            LeaseResponse::Busy { node, since_ms } if left.is_zero() => {
+                return Ok(LookupResult::Busy { node, since_ms });
+            }
             LeaseResponse::Busy { .. } => waiting.count(),
             // The result exists, but `reader` does not trust the user who computed it.
-            LeaseResponse::Stored if has_distrusted(node, key, reader)? => return Ok(Found::Alone),
+            LeaseResponse::Stored if has_distrusted(node, key, reader)? => return Ok(LookupResult::Alone),
             // The result exists, but its log entry has not arrived yet.
             LeaseResponse::Stored => changed(&mut changes, key, HOLD_MAX / 4).await,
         }
@@ -154,13 +156,13 @@ fn has_distrusted(node: &NodeHandle, key: CacheKey, reader: &Reader) -> Result<b
 }
 
 /// Counts a request of a program as waiting until this value is dropped.
-struct Waiting<'a> {
+struct WaitGuard<'a> {
     node: &'a NodeHandle,
     number: u64,
     is_counted: bool,
 }
 
-impl Waiting<'_> {
+impl WaitGuard<'_> {
     fn count(&mut self) {
         if !std::mem::replace(&mut self.is_counted, true) && self.node.cache.flights.wait(self.number) {
             let node = self.node.clone();
@@ -169,7 +171,7 @@ impl Waiting<'_> {
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         if self.is_counted {
             self.node.cache.flights.end_wait(self.number);

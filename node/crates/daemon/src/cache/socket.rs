@@ -21,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use crate::cache::files::RECORD_INLINE_MAX;
 use crate::cache::object_store;
-use crate::cache::single_flight::{self, Found};
+use crate::cache::single_flight::{self, LookupResult};
 use crate::cache::trust::Reader;
 use crate::cache::{self, FetchedEntry, NAME_MAX, Offer};
 use crate::error::blocking;
@@ -325,22 +325,24 @@ impl Program {
         let wanted = single_flight::want(&self.node, self.number, &reader, key, &ask.function, wait);
         let found = match wanted.await? {
             // Only the program with the lease searches the object store. The others wait for it.
-            Found::Compute | Found::Alone if object_store::import(&self.node, key, &reader, place.as_ref()).await => {
+            LookupResult::Compute | LookupResult::Alone
+                if object_store::import(&self.node, key, &reader, place.as_ref()).await =>
+            {
                 single_flight::release_lease(&self.node, self.number, self.lease_key(key), true).await;
-                Found::Hit
+                LookupResult::Hit
             }
             found => found,
         };
         Ok(match found {
-            Found::Hit => {
+            LookupResult::Hit => {
                 if !ask.quiet {
                     self.count_hit(key, ask.project, reader.user).await?;
                 }
                 ResponseBody::Hit {}
             }
-            Found::Compute => ResponseBody::Compute { lease: lease_of(self.number) },
-            Found::Alone => ResponseBody::Alone {},
-            Found::Busy { node, since_ms } => {
+            LookupResult::Compute => ResponseBody::Compute { lease: lease_of(self.number) },
+            LookupResult::Alone => ResponseBody::Alone {},
+            LookupResult::Busy { node, since_ms } => {
                 let (name, _) = self.node.name_of(node).await?;
                 ResponseBody::Busy { node: name, seconds: Duration::from_millis(since_ms).as_secs_f64() }
             }

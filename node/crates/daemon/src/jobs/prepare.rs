@@ -27,7 +27,7 @@ use crate::jobs::runtime_info;
 use crate::jobs::tracking;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use blobs::UnpackError;
-use exec::environment::{Environment, EnvironmentError, Kind, Wanted};
+use exec::environment::{Environment, EnvironmentError, EnvironmentRequest, Kind};
 use exec::protocol::{JobOrder, LOG_MODE, Output, Rights, StartOrder};
 
 /// The parameters file of Foundations, which existing projects read.
@@ -308,7 +308,7 @@ async fn build(
         _ => Kind::Requirements,
     };
     let rule = wanted.rule;
-    let wanted = Wanted {
+    let wanted = EnvironmentRequest {
         kind,
         bytes,
         file_name: wanted.path.clone(),

@@ -31,39 +31,39 @@ impl NodeHandle {
 }
 
 /// Executes `order` in a task.
-pub(crate) fn run(services: Arc<Services>, answers: Results, order: SnapshotOrder) {
+pub(crate) fn run(services: Arc<Services>, results: Results, order: SnapshotOrder) {
     match order {
-        SnapshotOrder::Make => drop(tokio::spawn(make(services, answers))),
-        SnapshotOrder::Keep(signed) => drop(tokio::spawn(keep(services, answers, *signed))),
-        SnapshotOrder::Fetch { signed, providers } => drop(tokio::spawn(fetch(services, answers, *signed, providers))),
-        SnapshotOrder::Compact { before_unix_ms } => drop(tokio::spawn(compact(services, answers, before_unix_ms))),
+        SnapshotOrder::Make => drop(tokio::spawn(make(services, results))),
+        SnapshotOrder::Keep(signed) => drop(tokio::spawn(keep(services, results, *signed))),
+        SnapshotOrder::Fetch { signed, providers } => drop(tokio::spawn(fetch(services, results, *signed, providers))),
+        SnapshotOrder::Compact { before_unix_ms } => drop(tokio::spawn(compact(services, results, before_unix_ms))),
     }
 }
 
-async fn make(services: Arc<Services>, answers: Results) {
+async fn make(services: Arc<Services>, results: Results) {
     let made = services.store.make_snapshot().await;
     if let Err(error) = &made {
         tracing::warn!(%error, "cannot make a snapshot of the log; it is tried again later");
     }
-    let _ = answers.send(TaskReport::Input(Input::Snapshot(SnapshotInput::Made(made.ok()))));
+    let _ = results.send(TaskReport::Input(Input::Snapshot(SnapshotInput::Made(made.ok()))));
 }
 
-async fn keep(services: Arc<Services>, answers: Results, signed: SignedSnapshot) {
+async fn keep(services: Arc<Services>, results: Results, signed: SignedSnapshot) {
     let id = signed.name.id;
-    let done = move |kept| on_base(&answers, id, kept);
+    let done = move |kept| on_base(&results, id, kept);
     if services.store.keep_snapshot_with(signed, done).await.is_err() {
         tracing::error!("the store is closed");
     }
 }
 
-async fn compact(services: Arc<Services>, answers: Results, before_unix_ms: u64) {
+async fn compact(services: Arc<Services>, results: Results, before_unix_ms: u64) {
     match services.store.compact(before_unix_ms).await {
-        Ok(floors) => drop(answers.send(TaskReport::Input(Input::Snapshot(SnapshotInput::Compacted(floors))))),
+        Ok(floors) => drop(results.send(TaskReport::Input(Input::Snapshot(SnapshotInput::Compacted(floors))))),
         Err(error) => tracing::warn!(%error, "cannot remove old segments of the log; it is tried again later"),
     }
 }
 
-async fn fetch(services: Arc<Services>, answers: Results, signed: SignedSnapshot, providers: Vec<NodeId>) {
+async fn fetch(services: Arc<Services>, results: Results, signed: SignedSnapshot, providers: Vec<NodeId>) {
     let (id, size) = (signed.name.id, signed.name.size);
     let wanted = [(id, size)];
     let fetched = tokio::time::timeout(FETCH_MAX, services.blob_link.fetch(&wanted, &providers)).await;
@@ -74,20 +74,20 @@ async fn fetch(services: Arc<Services>, answers: Results, signed: SignedSnapshot
     };
     match file {
         Ok(file) => {
-            let done = move |installed| on_base(&answers, id, installed);
+            let done = move |installed| on_base(&results, id, installed);
             if services.store.install_snapshot_with(signed, file, done).await.is_err() {
                 tracing::error!("the store is closed");
             }
         }
         Err(why) => {
             tracing::warn!(%id, why, "cannot fetch a snapshot of the log that a peer offered");
-            let _ = answers.send(TaskReport::Input(Input::Snapshot(SnapshotInput::Failed(id))));
+            let _ = results.send(TaskReport::Input(Input::Snapshot(SnapshotInput::Failed(id))));
         }
     }
 }
 
 /// Reports whether the store uses a new snapshot. Called on the thread that writes the store, in order with commits.
-fn on_base(answers: &Results, id: ContentId, base: Result<Installed, StoreError>) {
+fn on_base(results: &Results, id: ContentId, base: Result<Installed, StoreError>) {
     let input = match base {
         Ok(installed) => SnapshotInput::Installed(Box::new(installed)),
         Err(error) => {
@@ -95,7 +95,7 @@ fn on_base(answers: &Results, id: ContentId, base: Result<Installed, StoreError>
             SnapshotInput::Failed(id)
         }
     };
-    let _ = answers.send(TaskReport::Input(Input::Snapshot(input)));
+    let _ = results.send(TaskReport::Input(Input::Snapshot(input)));
 }
 
 /// Adds the current snapshots of the store to the blob store, so that peers can fetch them. Removes earlier ones.

@@ -56,8 +56,8 @@ fn program(path: &Path, script: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
 }
 
-fn wanted(text: &str) -> Wanted {
-    Wanted {
+fn wanted(text: &str) -> EnvironmentRequest {
+    EnvironmentRequest {
         kind: Kind::Requirements,
         bytes: text.as_bytes().to_vec(),
         file_name: "requirements.txt".to_owned(),
@@ -219,7 +219,7 @@ async fn a_build_of_a_killed_daemon_is_stopped_by_the_next_daemon() {
 #[tokio::test]
 async fn the_error_about_a_missing_python_lists_the_available_versions() {
     let lab = Lab::new("true");
-    let wanted = Wanted { python: "3.9".to_owned(), ..wanted("a") };
+    let wanted = EnvironmentRequest { python: "3.9".to_owned(), ..wanted("a") };
     let error = lab.environments.ensure(&wanted, &lab.path("job.log")).await.unwrap_err();
     assert_eq!(error, EnvironmentError::NoPython { wanted: "3.9".to_owned(), have: "3.11".to_owned() });
     assert!(error.is_transient(), "another node may have this version");
@@ -243,7 +243,7 @@ async fn a_layered_environment_uses_the_packages_of_the_node_and_its_key_depends
         ),
     );
     let log = lab.path("job.log");
-    let layered = Wanted { is_layered: true, ..wanted("a") };
+    let layered = EnvironmentRequest { is_layered: true, ..wanted("a") };
     let built = lab.environments.ensure(&layered, &log).await.unwrap().unwrap();
     let seen = fs::read_to_string(built.root.join("lib/python3.11/site-packages/fnode_node.pth")).unwrap();
     assert_eq!(seen.trim(), site.display().to_string());

@@ -75,7 +75,7 @@ pub enum Kind {
 
 /// The environment that a job needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct EnvironmentRequest {
     /// The format of `bytes`.
     pub kind: Kind,
     pub bytes: Vec<u8>,
@@ -214,7 +214,11 @@ impl Environments {
     /// # Errors
     /// See [`EnvironmentError`]. An error of a build is returned to all jobs that waited for it, and to all that need
     /// the same environment within [`FAILURE_KEPT`].
-    pub async fn ensure(&self, wanted: &Wanted, log: &Path) -> Result<Option<Arc<Environment>>, EnvironmentError> {
+    pub async fn ensure(
+        &self,
+        wanted: &EnvironmentRequest,
+        log: &Path,
+    ) -> Result<Option<Arc<Environment>>, EnvironmentError> {
         self.ensure_within(wanted, log, Duration::ZERO).await
     }
 
@@ -225,7 +229,7 @@ impl Environments {
     /// The same as for [`Self::ensure`].
     pub async fn ensure_unless_failed(
         &self,
-        wanted: &Wanted,
+        wanted: &EnvironmentRequest,
         log: &Path,
     ) -> Result<Option<Arc<Environment>>, EnvironmentError> {
         self.ensure_within(wanted, log, OPTIONAL_FAILURE_KEPT).await
@@ -233,7 +237,7 @@ impl Environments {
 
     async fn ensure_within(
         &self,
-        wanted: &Wanted,
+        wanted: &EnvironmentRequest,
         log: &Path,
         failure_kept: Duration,
     ) -> Result<Option<Arc<Environment>>, EnvironmentError> {
@@ -357,7 +361,7 @@ impl Inner {
     }
 
     /// Reads the requirements and calculates the key. Returns `None` if there is nothing to install.
-    fn plan(&self, wanted: &Wanted) -> Result<Option<Build>, EnvironmentError> {
+    fn plan(&self, wanted: &EnvironmentRequest) -> Result<Option<Build>, EnvironmentError> {
         let Some(recipe) = Recipe::read(wanted)? else { return Ok(None) };
         let interpreter = self.interpreter(&wanted.python, wanted.account.is_some())?;
         let python = full_version(&interpreter.path, self.search.cache.as_deref())

@@ -6,7 +6,7 @@ use std::fs;
 use std::io::Read;
 use std::path::{Component, Path, PathBuf};
 
-use super::{EnvironmentError, Kind, Wanted};
+use super::{EnvironmentError, EnvironmentRequest, Kind};
 
 /// Maximum size of a requirements file in bytes. The lock file of a large project has about 5 MB.
 const FILE_MAX: u64 = 16 << 20;
@@ -49,7 +49,7 @@ pub(super) struct Tree {
 
 impl Recipe {
     /// Reads the requirements of `wanted`. Returns `None` if there is nothing to install. Blocks.
-    pub(super) fn read(wanted: &Wanted) -> Result<Option<Self>, EnvironmentError> {
+    pub(super) fn read(wanted: &EnvironmentRequest) -> Result<Option<Self>, EnvironmentError> {
         let file = inside(Path::new(&wanted.file_name)).ok_or_else(|| EnvironmentError::OutsideProject {
             file: wanted.file_name.clone(),
             line: wanted.file_name.clone(),
@@ -92,7 +92,7 @@ pub(super) fn frame(hasher: &mut blake3::Hasher, bytes: &[u8]) {
     hasher.update(&(bytes.len() as u64).to_le_bytes()).update(bytes);
 }
 
-fn from_requirements(wanted: &Wanted, file: PathBuf) -> Result<Option<Recipe>, EnvironmentError> {
+fn from_requirements(wanted: &EnvironmentRequest, file: PathBuf) -> Result<Option<Recipe>, EnvironmentError> {
     let mut recipe = Recipe {
         install: Install::Requirements,
         file: file.clone(),
@@ -145,7 +145,7 @@ fn from_requirements(wanted: &Wanted, file: PathBuf) -> Result<Option<Recipe>, E
 
 /// Uses only the dependencies. The project itself runs from the job's copy of the bundle, so changes of its code need
 /// no new environment. To install the project too, use a requirements file with `-e .`.
-fn from_pyproject(wanted: &Wanted) -> Result<Option<Recipe>, EnvironmentError> {
+fn from_pyproject(wanted: &EnvironmentRequest) -> Result<Option<Recipe>, EnvironmentError> {
     let bad = |reason: &str| EnvironmentError::PyProject { file: wanted.file_name.clone(), reason: reason.to_owned() };
     let text = text_of(Path::new(&wanted.file_name), &wanted.bytes)?;
     let table: toml::Table = text.parse().map_err(|error: toml::de::Error| bad(error.message()))?;
@@ -172,7 +172,7 @@ fn from_pyproject(wanted: &Wanted) -> Result<Option<Recipe>, EnvironmentError> {
     Ok(Some(Recipe::of_one_file(Install::Requirements, PathBuf::from("pyproject-dependencies.txt"), &bytes)))
 }
 
-fn from_uv_lock(wanted: &Wanted, file: PathBuf) -> Result<Recipe, EnvironmentError> {
+fn from_uv_lock(wanted: &EnvironmentRequest, file: PathBuf) -> Result<Recipe, EnvironmentError> {
     let beside = file.parent().unwrap_or(Path::new("")).join("pyproject.toml");
     let bytes = read_project_file(wanted, &beside)?;
     let mut recipe = Recipe::of_one_file(Install::UvSync, file, &wanted.bytes);
@@ -296,11 +296,11 @@ fn outside(file: &Path, line: &str) -> EnvironmentError {
     EnvironmentError::OutsideProject { file: file.display().to_string(), line: line.to_owned() }
 }
 
-fn project_root(wanted: &Wanted) -> Result<PathBuf, EnvironmentError> {
+fn project_root(wanted: &EnvironmentRequest) -> Result<PathBuf, EnvironmentError> {
     wanted.project_files.clone().ok_or_else(|| EnvironmentError::NoProjectFiles { file: wanted.file_name.clone() })
 }
 
-fn read_project_file(wanted: &Wanted, path: &Path) -> Result<Vec<u8>, EnvironmentError> {
+fn read_project_file(wanted: &EnvironmentRequest, path: &Path) -> Result<Vec<u8>, EnvironmentError> {
     let root = project_root(wanted)?;
     let whole = root.join(path);
     let fail = |error: std::io::Error| EnvironmentError::io(&whole, &error);

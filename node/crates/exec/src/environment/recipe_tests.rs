@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn wanted(kind: Kind, file_name: &str, text: &str, project: Option<&Path>) -> Wanted {
-    Wanted {
+fn wanted(kind: Kind, file_name: &str, text: &str, project: Option<&Path>) -> EnvironmentRequest {
+    EnvironmentRequest {
         kind,
         bytes: text.as_bytes().to_vec(),
         file_name: file_name.to_owned(),
@@ -93,7 +93,8 @@ fn includes_outside_the_project_are_rejected() {
     assert!(matches!(requirements("-r gone.txt", Some(dir.path())), Err(EnvironmentError::Io { .. })));
     let absolute = wanted(Kind::Requirements, "/etc/passwd", "a", None);
     assert!(matches!(Recipe::read(&absolute), Err(EnvironmentError::OutsideProject { .. })));
-    let binary = Wanted { bytes: vec![0xff, 0xfe, 0], ..wanted(Kind::Requirements, "requirements.txt", "", None) };
+    let binary =
+        EnvironmentRequest { bytes: vec![0xff, 0xfe, 0], ..wanted(Kind::Requirements, "requirements.txt", "", None) };
     assert!(matches!(Recipe::read(&binary), Err(EnvironmentError::NotText { .. })));
 }
 
@@ -131,11 +132,11 @@ fn the_type_of_a_lock_file_depends_on_its_name() {
 fn a_layered_environment_does_not_install_the_package_that_the_node_provides() {
     let text = "numpy==1.0 # kept\nFoundations==0.1.0\ndessa_foundations>=0.1\n./dist/dessa_foundations-0.1.whl\n\
                 foundations_contrib\nfoundations-of-statistics\n";
-    let layered = Wanted { is_layered: true, ..wanted(Kind::Requirements, "requirements.txt", text, None) };
+    let layered = EnvironmentRequest { is_layered: true, ..wanted(Kind::Requirements, "requirements.txt", text, None) };
     let recipe = Recipe::read(&layered).unwrap().unwrap();
     let file = String::from_utf8(recipe.files[Path::new("requirements.txt")].clone()).unwrap();
     assert_eq!(file, "numpy==1.0\nfoundations-of-statistics");
-    let none = Wanted { bytes: b"dessa-foundations\n".to_vec(), ..layered };
+    let none = EnvironmentRequest { bytes: b"dessa-foundations\n".to_vec(), ..layered };
     assert_eq!(Recipe::read(&none).unwrap(), None, "nothing is left to install");
     let exact = requirements("Foundations==0.1.0\n", None).unwrap().unwrap();
     assert_eq!(exact.files[Path::new("requirements.txt")], b"Foundations==0.1.0\n");

@@ -20,10 +20,10 @@ use super::cleaner::Cleaner;
 use super::log::{note, unix_ms};
 use super::memory::{OomCount, Watchdog, beyond, proportional_bytes, resident_bytes};
 use super::orphans::{Marks, Orphans};
-use super::spawn::{Place, Spawner, system};
+use super::spawn::{ProcessMarks, Spawner, system};
 use super::sys;
 use super::tags::Tags;
-use super::waiting::Waiting;
+use super::waiting::WaitingOrders;
 use crate::process::{ProcessRow, ProcessTable, raw_pid, signal};
 use crate::protocol::{AttemptStatus, Ended, Event, JobOrder, StartOrder, Started};
 
@@ -39,7 +39,7 @@ pub(super) struct Attempts {
     spawner: Spawner,
     cgroups: Option<Cgroups>,
     cleaner: Cleaner,
-    waiting: Waiting,
+    waiting: WaitingOrders,
     live: BTreeMap<AttemptId, Attempt>,
     /// Attempts by the number of their main process, until the runner has waited for that process.
     mains: HashMap<u32, AttemptId>,
@@ -67,7 +67,7 @@ impl Attempts {
             spawner,
             cgroups,
             cleaner: Cleaner::default(),
-            waiting: Waiting::default(),
+            waiting: WaitingOrders::default(),
             live: BTreeMap::new(),
             mains: HashMap::new(),
             draining: BTreeSet::new(),
@@ -289,7 +289,7 @@ impl Attempts {
         }
         let cgroup = self.make_cgroup(order);
         let oom_count = self.oom_count.recent(now);
-        let place = Place { tag: self.tags.next(), cgroup: cgroup.as_ref().map(Cgroup::procs) };
+        let place = ProcessMarks { tag: self.tags.next(), cgroup: cgroup.as_ref().map(Cgroup::procs) };
         let tag = place.tag;
         let spawned = self.spawner.spawn(order, rights, place);
         let is_used = spawned.as_ref().is_ok_and(|spawned| spawned.is_in_cgroup);

@@ -46,7 +46,7 @@ enum State {
 
 /// The next action of the runner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum NextAction {
     /// Wait until this time or the next event.
     Wait(Option<Instant>),
     /// Start the daemon now.
@@ -108,21 +108,21 @@ impl Daemon {
     }
 
     /// Returns the next action at the time `now`. `busy` says whether attempts run.
-    pub(super) fn next(&self, now: Instant, busy: bool) -> Verdict {
+    pub(super) fn next(&self, now: Instant, busy: bool) -> NextAction {
         let linger = |since: Instant| match since + LINGER {
-            _ if busy => Verdict::Wait(None),
-            end if now >= end => Verdict::Exit,
-            end => Verdict::Wait(Some(end)),
+            _ if busy => NextAction::Wait(None),
+            end if now >= end => NextAction::Exit,
+            end => NextAction::Wait(Some(end)),
         };
         match self.state {
-            State::Connected { .. } => Verdict::Wait(None),
-            State::SaidGoodbye if busy => Verdict::Wait(None),
-            State::SaidGoodbye => Verdict::Exit,
+            State::Connected { .. } => NextAction::Wait(None),
+            State::SaidGoodbye if busy => NextAction::Wait(None),
+            State::SaidGoodbye => NextAction::Exit,
             State::Awaited { since } => linger(since),
             State::Lost { since, .. } if !self.respawn => linger(since),
-            State::Lost { .. } if self.child.is_some() => Verdict::Wait(None),
-            State::Lost { next_try, .. } if now >= next_try => Verdict::Respawn,
-            State::Lost { next_try, .. } => Verdict::Wait(Some(next_try)),
+            State::Lost { .. } if self.child.is_some() => NextAction::Wait(None),
+            State::Lost { next_try, .. } if now >= next_try => NextAction::Respawn,
+            State::Lost { next_try, .. } => NextAction::Wait(Some(next_try)),
         }
     }
 }
@@ -136,24 +136,24 @@ mod tests {
         let now = Instant::now();
         let mut daemon = Daemon::awaited(now, true);
         daemon.on_connected(now);
-        assert_eq!(daemon.next(now, false), Verdict::Wait(None));
+        assert_eq!(daemon.next(now, false), NextAction::Wait(None));
         daemon.on_disconnected(now);
         let mut at = now + BACKOFF_MIN;
-        assert_eq!(daemon.next(now, false), Verdict::Wait(Some(at)));
+        assert_eq!(daemon.next(now, false), NextAction::Wait(Some(at)));
         for pause in [400, 800, 1_600, 3_200, 6_400, 12_800, 25_600, 51_200, 102_400, 204_800, 300_000, 300_000] {
-            assert_eq!(daemon.next(at, false), Verdict::Respawn);
+            assert_eq!(daemon.next(at, false), NextAction::Respawn);
             daemon.on_respawned(at, Some(7));
-            assert_eq!(daemon.next(at, false), Verdict::Wait(None), "it may still connect");
+            assert_eq!(daemon.next(at, false), NextAction::Wait(None), "it may still connect");
             assert!(!daemon.on_child_ended(at, 8) && daemon.on_child_ended(at, 7));
             at += Duration::from_millis(pause);
-            assert_eq!(daemon.next(now, false), Verdict::Wait(Some(at)));
+            assert_eq!(daemon.next(now, false), NextAction::Wait(Some(at)));
         }
         daemon.on_connected(at);
         at += HEALTHY_AFTER - Duration::from_millis(1);
         daemon.on_disconnected(at);
         assert_eq!(
             daemon.next(at, false),
-            Verdict::Wait(Some(at + BACKOFF_MAX)),
+            NextAction::Wait(Some(at + BACKOFF_MAX)),
             "a short connection does not reset the pause"
         );
         daemon.on_connected(at);
@@ -161,7 +161,7 @@ mod tests {
         daemon.on_disconnected(at);
         assert_eq!(
             daemon.next(at, false),
-            Verdict::Wait(Some(at + BACKOFF_MIN)),
+            NextAction::Wait(Some(at + BACKOFF_MIN)),
             "the pause is reset after a long connection"
         );
     }
@@ -175,9 +175,9 @@ mod tests {
             daemon.on_connected(now);
             now += Duration::from_millis(300);
             daemon.on_disconnected(now);
-            let Verdict::Wait(Some(next)) = daemon.next(now, false) else { panic!("it waits") };
+            let NextAction::Wait(Some(next)) = daemon.next(now, false) else { panic!("it waits") };
             now = next;
-            assert_eq!(daemon.next(now, false), Verdict::Respawn);
+            assert_eq!(daemon.next(now, false), NextAction::Respawn);
             daemon.on_respawned(now, Some(7));
             assert!(daemon.on_child_ended(now, 7));
             starts += 1;
@@ -192,21 +192,21 @@ mod tests {
         daemon.on_connected(now);
         daemon.on_goodbye();
         daemon.on_disconnected(now);
-        assert_eq!(daemon.next(now, true), Verdict::Wait(None));
-        assert_eq!(daemon.next(now, false), Verdict::Exit);
+        assert_eq!(daemon.next(now, true), NextAction::Wait(None));
+        assert_eq!(daemon.next(now, false), NextAction::Exit);
         daemon.on_connected(now);
-        assert_eq!(daemon.next(now, false), Verdict::Wait(None), "a new daemon may connect meanwhile");
+        assert_eq!(daemon.next(now, false), NextAction::Wait(None), "a new daemon may connect meanwhile");
     }
 
     #[test]
     fn a_runner_that_cannot_restart_its_daemon_waits_and_exits() {
         let now = Instant::now();
         let mut daemon = Daemon::awaited(now, false);
-        assert_eq!(daemon.next(now, false), Verdict::Wait(Some(now + LINGER)));
-        assert_eq!(daemon.next(now + LINGER, false), Verdict::Exit, "no daemon connected");
+        assert_eq!(daemon.next(now, false), NextAction::Wait(Some(now + LINGER)));
+        assert_eq!(daemon.next(now + LINGER, false), NextAction::Exit, "no daemon connected");
         daemon.on_connected(now);
         daemon.on_disconnected(now);
-        assert_eq!(daemon.next(now + LINGER, true), Verdict::Wait(None));
-        assert_eq!(daemon.next(now + LINGER, false), Verdict::Exit);
+        assert_eq!(daemon.next(now + LINGER, true), NextAction::Wait(None));
+        assert_eq!(daemon.next(now + LINGER, false), NextAction::Exit);
     }
 }

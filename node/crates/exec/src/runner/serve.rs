@@ -10,7 +10,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::attempts::Attempts;
 use super::connection::{Connection, ConnectionError};
-use super::daemon::{Daemon, Verdict};
+use super::daemon::{Daemon, NextAction};
 use super::files::RunnerRecord;
 use super::log::note;
 use super::respawn::DaemonCommand;
@@ -134,8 +134,8 @@ impl Server {
 
     fn next_due(&self) -> Option<Instant> {
         let daemon = match self.daemon.next(Instant::now(), self.attempts.is_busy()) {
-            Verdict::Wait(until) => until,
-            Verdict::Respawn | Verdict::Exit => Some(Instant::now()),
+            NextAction::Wait(until) => until,
+            NextAction::Respawn | NextAction::Exit => Some(Instant::now()),
         };
         [self.attempts.next_due(), self.events_due, daemon].into_iter().flatten().min()
     }
@@ -315,9 +315,9 @@ impl Server {
             return false;
         }
         match self.daemon.next(now, busy) {
-            Verdict::Wait(_) => true,
-            Verdict::Exit => false,
-            Verdict::Respawn => {
+            NextAction::Wait(_) => true,
+            NextAction::Exit => false,
+            NextAction::Respawn => {
                 if !self.command.is_possible() {
                     note(format_args!("cannot restart the daemon: its program or directory no longer exists"));
                     self.daemon.give_up();

@@ -34,7 +34,7 @@ pub(super) struct Spawner {
 
 /// The properties that identify the processes of an attempt.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Place<'a> {
+pub(super) struct ProcessMarks<'a> {
     pub(super) tag: Option<u64>,
     /// The `cgroup.procs` file of the cgroup to enter.
     pub(super) cgroup: Option<BorrowedFd<'a>>,
@@ -68,7 +68,7 @@ impl Spawner {
         &mut self,
         order: &StartOrder,
         rights: &Rights,
-        place: Place<'_>,
+        place: ProcessMarks<'_>,
     ) -> Result<Spawned, StartFailure> {
         check(order)?;
         let mut programs = find_programs(order)?;
@@ -335,8 +335,9 @@ mod tests {
         file(&cwd.join("script"), 0o755);
         fs::write(cwd.join("script"), "#!/no/such/python\n").expect("written");
         let mut spawner = Spawner::new(Confinement::default()).expect("opens");
-        let mut failure =
-            |order: &StartOrder| spawner.spawn(order, &Rights::default(), Place::default()).expect_err("cannot start");
+        let mut failure = |order: &StartOrder| {
+            spawner.spawn(order, &Rights::default(), ProcessMarks::default()).expect_err("cannot start")
+        };
         assert!(matches!(failure(&order(cwd, "./text", "")), StartFailure::NotExecutable(text) if text.contains("#!")));
         let script = failure(&order(cwd, "./script", ""));
         assert!(matches!(script, StartFailure::CommandNotFound(text) if text.contains("interpreter")));
@@ -358,7 +359,7 @@ mod tests {
         order.command.extend(["-c".to_owned(), "kill -0 $$ && kill -0 $PPID".to_owned()]);
         let exit_code = |confinement| {
             let mut spawner = Spawner::new(confinement).expect("opens");
-            let spawned = spawner.spawn(&order, &Rights::default(), Place::default()).expect("starts");
+            let spawned = spawner.spawn(&order, &Rights::default(), ProcessMarks::default()).expect("starts");
             let pid = rustix::process::Pid::from_raw(i32::try_from(spawned.process.pid).expect("fits"));
             let waited = rustix::process::waitpid(pid, rustix::process::WaitOptions::empty()).expect("waits");
             waited.expect("it has ended").1.exit_status()

@@ -9,14 +9,14 @@ use crate::protocol::JobOrder;
 
 /// Orders that wait for another attempt, and orders that are ready to start.
 #[derive(Debug, Default)]
-pub(super) struct Waiting {
+pub(super) struct WaitingOrders {
     /// The waiting orders by the attempt that they wait for. The lists are never empty.
     orders: BTreeMap<AttemptId, Vec<JobOrder>>,
     ready: VecDeque<JobOrder>,
     ids: BTreeSet<AttemptId>,
 }
 
-impl Waiting {
+impl WaitingOrders {
     /// The number of orders, including those that are ready.
     pub(super) fn len(&self) -> usize {
         self.ids.len()

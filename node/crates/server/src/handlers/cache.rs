@@ -23,7 +23,7 @@ use daemon::NodeHandle;
 use daemon::cache::check::{Checked, Damage};
 use daemon::cache::evict::evict;
 use daemon::cache::hits::HitRow;
-use daemon::cache::queries::{Cached, Parts, Wanted};
+use daemon::cache::queries::{Cached, EntryFilter, Parts};
 
 /// Default and maximum number of results in a response.
 const LIMIT: usize = 100;
@@ -33,7 +33,7 @@ const PURGES_MAX: usize = 64;
 
 pub(crate) async fn stats(State(Shared { api, .. }): State<Shared>) -> ApiResult<CacheStats> {
     let node = api.node.clone();
-    let all = blocking(move || node.cached(&Wanted::default(), usize::MAX)).await?;
+    let all = blocking(move || node.cached(&EntryFilter::default(), usize::MAX)).await?;
     let (hits, silent) = api.node.cache_hits().await?;
     let (_, names) = view(&api.node).await?;
     let silent = silent.into_iter().map(|node| names.of(node)).collect();
@@ -81,7 +81,7 @@ pub(crate) async fn list(
 ) -> ApiResult<CacheValues> {
     let CacheQuery { function, project, user, limit } = query;
     let limit = if limit == 0 { LIMIT } else { (limit as usize).min(LIMIT_MAX) };
-    let (node, wanted) = (api.node.clone(), Wanted { function, project, user });
+    let (node, wanted) = (api.node.clone(), EntryFilter { function, project, user });
     let found = blocking(move || node.cached(&wanted, limit)).await?;
     let (_, names) = view(&api.node).await?;
     Ok(Json(CacheValues { values: found.iter().map(|value| cache_value(value, &names)).collect() }))
@@ -145,8 +145,8 @@ pub(crate) async fn purge_many(
     ValidJson(request): ValidJson<CachePurgeRequest>,
 ) -> ApiResult<CachePurged> {
     let CachePurgeRequest { function, project, user, dry_run } = request;
-    let wanted = Wanted { function, project, user };
-    if wanted == Wanted::default() {
+    let wanted = EntryFilter { function, project, user };
+    if wanted == EntryFilter::default() {
         let message = "the request selects no results";
         return Err(ErrorBody::new(ErrorCode::BadInput, message, "set a function, a project or a user").into());
     }

@@ -43,11 +43,11 @@ pub(crate) async fn list(
         describe::preparing(&view).remove(&id.group).unwrap_or_default().into_iter().collect();
     let known = (query.reasons != 0).then(|| (view.clone(), names.clone()));
     let handle = api.node.clone();
-    let wish = MemberFilter { states, after, limit, recorded, order, cursor };
+    let filter = MemberFilter { states, after, limit, recorded, order, cursor };
     let seeing = ListContext { preparing: BTreeMap::new(), view, names };
-    let listed = move || match wish.order.is_default() {
-        true => member_page(&handle, id.group, &group, &preparing, &wish, &seeing).map_err(ApiError::from),
-        false => sorted::members(&handle, id.group, &group, &preparing, &wish, &seeing),
+    let listed = move || match filter.order.is_default() {
+        true => member_page(&handle, id.group, &group, &preparing, &filter, &seeing).map_err(ApiError::from),
+        false => sorted::members(&handle, id.group, &group, &preparing, &filter, &seeing),
     };
     let mut page = blocking(listed).await?;
     if let Some((view, names)) = known {
@@ -72,26 +72,26 @@ fn member_page(
     id: GroupId,
     group: &GroupRecord,
     preparing: &BTreeSet<Member>,
-    wish: &MemberFilter,
+    filter: &MemberFilter,
     ListContext { view, names, .. }: &ListContext,
 ) -> Result<JobPage, NodeError> {
     let mut page = JobPage::default();
     let mut runtime_infos = RuntimeInfos::new(node);
     let mut scanned = 0;
-    each_member(node, id, group, wish.after, |member, job| {
+    each_member(node, id, group, filter.after, |member, job| {
         scanned += 1;
         let known = u64::from(preparing.contains(&member));
         let line = describe::job_line(JobId { group: id, member }, group, job.as_ref(), known, names);
         let Some(mut line) = line else { return Ok(ControlFlow::Continue(())) };
         line.provisional = job.as_ref().is_some_and(|job| describe::is_provisional(job, view));
-        if wish.recorded {
+        if filter.recorded {
             line.recorded = Some(describe::recorded(&line, group, job.as_ref(), |content| runtime_infos.get(content)));
         }
         let is_deleted = job.is_some_and(|job| job.marks.deleted);
-        if !is_deleted && (wish.states.is_empty() || wish.states.contains(&line.state)) {
+        if !is_deleted && (filter.states.is_empty() || filter.states.contains(&line.state)) {
             page.jobs.push(line);
         }
-        if page.jobs.len() < wish.limit && scanned < MEMBERS_SCANNED_MAX {
+        if page.jobs.len() < filter.limit && scanned < MEMBERS_SCANNED_MAX {
             return Ok::<_, NodeError>(ControlFlow::Continue(()));
         }
         if let Member::Index(index) = member {

@@ -101,7 +101,7 @@ pub(super) fn members(
     id: GroupId,
     group: &GroupRecord,
     preparing: &BTreeSet<Member>,
-    wish: &MemberFilter,
+    filter: &MemberFilter,
     seeing: &ListContext,
 ) -> Result<JobPage, ApiError> {
     let line = |member: Member, job: Option<&JobRecord>| {
@@ -110,14 +110,14 @@ pub(super) fn members(
         line.provisional = job.is_some_and(|job| describe::is_provisional(job, &seeing.view));
         Some(line)
     };
-    let mut page = order::Page::new(&wish.order, wish.cursor.clone(), wish.limit, unix_ms());
+    let mut page = order::Page::new(&filter.order, filter.cursor.clone(), filter.limit, unix_ms());
     let mut scanned = 0;
     each_member(node, id, group, None, |member, job| {
         scanned = counted(scanned)?;
         let is_deleted = job.as_ref().is_some_and(|job| job.marks.deleted);
         if let Some(line) = line(member, job.as_ref())
             && !is_deleted
-            && (wish.states.is_empty() || wish.states.contains(&line.state))
+            && (filter.states.is_empty() || filter.states.contains(&line.state))
         {
             let index = if let Member::Index(index) = member { index } else { 0 };
             page.push(&row(&line, group, job.as_ref(), index.into()), member);
@@ -131,7 +131,7 @@ pub(super) fn members(
         let job = node.job(JobId { group: id, member })?;
         let Some(mut line) = line(member, job.as_ref()) else { continue };
         line.tracking = describe::tracking(job.as_ref());
-        if wish.recorded {
+        if filter.recorded {
             line.recorded = Some(describe::recorded(&line, group, job.as_ref(), |content| runtime_infos.get(content)));
         }
         jobs.push(line);

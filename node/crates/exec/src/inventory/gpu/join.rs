@@ -16,14 +16,14 @@ const BUSY_PERCENT: u32 = 20;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Joined {
     /// The offered GPUs, sorted by PCI address and UUID.
-    pub gpus: Vec<Found>,
+    pub gpus: Vec<OfferedGpu>,
     /// The devices that are not offered to jobs.
     pub uncounted: Vec<Uncounted>,
 }
 
 /// An offered GPU.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Found {
+pub struct OfferedGpu {
     /// The GPU as jobs see it. Its scores are 0 at first.
     pub gpu: Gpu,
     /// The wgpu adapter for the benchmark. `None` if no Vulkan driver supports the GPU.
@@ -196,8 +196,8 @@ fn reason_against(card: &Card, adapter: Option<&Adapter>, has_rocm: bool) -> Opt
     }
 }
 
-fn from_nvml(seen: &NvmlGpu, adapter: Option<&Adapter>) -> Found {
-    Found {
+fn from_nvml(seen: &NvmlGpu, adapter: Option<&Adapter>) -> OfferedGpu {
+    OfferedGpu {
         gpu: Gpu {
             uuid: seen.uuid.clone(),
             name: seen.name.clone(),
@@ -215,8 +215,8 @@ fn from_nvml(seen: &NvmlGpu, adapter: Option<&Adapter>) -> Found {
     }
 }
 
-fn from_card(card: &Card, adapter: Option<&Adapter>) -> Found {
-    Found {
+fn from_card(card: &Card, adapter: Option<&Adapter>) -> OfferedGpu {
+    OfferedGpu {
         gpu: Gpu {
             uuid: card.pci.clone(),
             name: adapter.map_or_else(|| card_name(card), |adapter| adapter.name.clone()),
@@ -231,8 +231,8 @@ fn from_card(card: &Card, adapter: Option<&Adapter>) -> Found {
     }
 }
 
-fn from_adapter(adapter: &Adapter) -> Found {
-    Found {
+fn from_adapter(adapter: &Adapter) -> OfferedGpu {
+    OfferedGpu {
         gpu: Gpu {
             uuid: adapter.pci.clone(),
             name: adapter.name.clone(),

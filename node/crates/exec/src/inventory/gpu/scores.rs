@@ -126,7 +126,7 @@ fn unix_s() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::join::Found;
+    use super::super::join::OfferedGpu;
     use super::*;
     use fixtures::attack::attack_lenient;
     use fixtures::golden::{Sample, check};
@@ -146,7 +146,7 @@ mod tests {
         assert!(scores.settled(&adapter("550")) && !scores.settled(&adapter("560")));
         let mut joined = Joined::default();
         for driver in ["550", "560"] {
-            joined.gpus.push(Found { adapter: Some(adapter(driver)), ..Found::default() });
+            joined.gpus.push(OfferedGpu { adapter: Some(adapter(driver)), ..OfferedGpu::default() });
         }
         scores.rate(&mut joined);
         let rated: Vec<_> = joined.gpus.iter().map(|found| (found.gpu.gflops, found.gpu.gbytes_per_s)).collect();
