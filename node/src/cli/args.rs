@@ -181,7 +181,8 @@ pub(crate) struct GcArgs {
     /// environments that no job has used for this time
     #[arg(long, value_name = "DURATION", value_parser = values::age, allow_hyphen_values = true)]
     pub(crate) older_than: Option<std::time::Duration>,
-    /// Also remove the least used files of ended jobs until all files fit into this size, unless the jobs are kept
+    /// Also remove the least recently used files of ended jobs until all files fit into this size, unless the jobs are
+    /// kept
     #[arg(long, value_name = "SIZE", value_parser = values::size)]
     pub(crate) max_size: Option<proto::ByteSize>,
     /// Only show what would be removed

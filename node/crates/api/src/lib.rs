@@ -99,8 +99,8 @@ pub struct CollectRequest {
     /// environments that no job has used for this time. 0: only remove files of deleted jobs, and environments that no
     /// job has used for 30 days.
     pub older_than_s: u64,
-    /// Then remove the least used files of ended jobs, until all files take at most this many bytes. Files of kept
-    /// jobs stay. `null`: no limit.
+    /// Then remove the least recently used files of ended jobs, until all files take at most this many bytes. Files of
+    /// kept jobs stay. `null`: no limit.
     pub max_bytes: Option<u64>,
     /// Whether to only report what would be removed.
     pub dry_run: bool,

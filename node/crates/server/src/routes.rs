@@ -278,7 +278,7 @@ fn cache_routes() -> Vec<Route> {
     vec![
         Route::new(M::GET, "/cache/stats", "Get the size of the cache and the computing time that it saved", cache::stats).gives::<CacheStats>(),
         Route::new(M::POST, "/cache/check", "Verify the hashes of cached results on this node", cache::check).takes::<CacheCheckRequest>().gives::<CacheChecked>(),
-        Route::new(M::POST, "/cache/gc", "Remove the least used cached results from this node", cache::gc).takes::<CacheCollectRequest>().gives::<CacheCollected>(),
+        Route::new(M::POST, "/cache/gc", "Remove the least recently used cached results from this node", cache::gc).takes::<CacheCollectRequest>().gives::<CacheCollected>(),
         Route::new(M::GET, "/cache/values", "List cached results, the newest first", cache::list).asks::<CacheQuery>().gives::<CacheValues>(),
         Route::new(M::GET, "/cache/values/{key}", "Get a cached result by key or unique prefix", cache::show).gives::<CacheValue>(),
         Route::new(M::DELETE, "/cache/values/{key}", "Remove a cached result from every node", cache::purge).gives::<Done>(),

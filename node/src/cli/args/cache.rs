@@ -50,7 +50,7 @@ pub(crate) enum CacheCommand {
                       fnode gc    then frees the disk space"
     )]
     Purge(CachePurgeArgs),
-    /// Remove the least used cached results from the disk of this node. Other nodes keep their copies
+    /// Remove the least recently used cached results from the disk of this node. Other nodes keep their copies
     #[command(after_help = "Results that other nodes also have are removed first. Results that are protected with\n\
                       `fnode cache keep` stay.\n\n\
                       EXAMPLES:\n  fnode cache gc --max-size 20GiB\n  fnode cache gc --max-size 20GiB --dry-run\n  \

@@ -47,10 +47,10 @@ pub(crate) struct StartArgs {
     /// Remove files of jobs that ended more than this time ago, unless the jobs are kept
     #[arg(long, value_name = "DURATION", value_parser = values::duration, allow_hyphen_values = true)]
     pub(crate) retention: Option<std::time::Duration>,
-    /// Maximum size of all files of jobs. The least used files of ended jobs are removed first
+    /// Maximum size of all files of jobs. The least recently used files of ended jobs are removed first
     #[arg(long, value_name = "SIZE", value_parser = values::size, allow_hyphen_values = true)]
     pub(crate) blobs_max: Option<proto::ByteSize>,
-    /// Maximum size of cached results. The least used ones are removed first
+    /// Maximum size of cached results. The least recently used ones are removed first
     #[arg(long, value_name = "SIZE", value_parser = values::size, allow_hyphen_values = true)]
     pub(crate) cache_max: Option<proto::ByteSize>,
     /// Archive the files of jobs in this object store: s3://BUCKET/PREFIX, gs://…, az://… or file:///DIRECTORY

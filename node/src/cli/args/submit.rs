@@ -115,7 +115,7 @@ pub(crate) struct SubmitArgs {
     #[arg(long, value_name = "INDICES", value_parser = values::array, allow_hyphen_values = true,
           help_heading = "Scheduling")]
     pub(crate) array: Option<String>,
-    /// Maximum duration of an attempt
+    /// Stop the job if it runs longer than this, for example 2h. The time starts again with each retry
     #[arg(long, value_name = "DURATION", value_parser = values::duration, allow_hyphen_values = true,
           help_heading = "Scheduling")]
     pub(crate) timeout: Option<Duration>,

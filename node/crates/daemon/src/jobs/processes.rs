@@ -3,8 +3,8 @@
 //!
 //! The decision does not depend on anything that a process can change itself, such as its variables, session or name.
 //! The processes of a job are descendants of its main process. Processes that have left their parent are descendants of
-//! the runner. They still have the limit on file locks that the runner has set for the job (`exec/runner/tags.rs`), and
-//! only root can raise it.
+//! the runner. They still have the limit on file locks that the runner has set for the job (`exec/src/runner/tags.rs`),
+//! and only root can raise it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

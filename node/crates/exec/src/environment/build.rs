@@ -1,5 +1,5 @@
 //! Builds one environment with `uv`, or with `venv` and `pip`. Their output goes to the build log. Packages execute
-//! code during their installation, so the tools run with the restrictions of a job (`exec/runner/install.rs`).
+//! code during their installation, so the tools run with the restrictions of a job (`exec/src/runner/install.rs`).
 //! [`super::Environments`] runs this in a task, and dropping the future kills the tools. This file does not decide
 //! which environments are built or kept.
 
