@@ -6,10 +6,9 @@ use proto::ByteSize;
 
 use super::args::{CacheCommand, CacheGcArgs, CacheListArgs, CachePurgeArgs};
 use super::client::{Client, segment};
-use super::cluster::print_done;
 use super::error::CliError;
 use super::exit::Exit;
-use super::output::{Output, fields, table};
+use super::output::{Output, fields, print_done, table};
 use super::time::{ago, counted, date, length, now_unix_ms};
 use super::verify::verify;
 use api::Done;

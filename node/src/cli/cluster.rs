@@ -17,7 +17,7 @@ use super::client::{Client, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::jobs;
-use super::output::{Output, fields, say, table, write_out};
+use super::output::{Output, fields, print_done, say, table, write_out};
 use super::time::{ago, counted, date, now_unix_ms};
 use api::job::JobPage;
 use api::node::{AcceptingState, DrainRequest, LabelRequest, NodeInfo, NodeStatus, Nodes, PresenceState, Status};
@@ -33,12 +33,6 @@ const WATCH_PAUSE: Duration = Duration::from_millis(250);
 const GONE_MAX: Duration = Duration::from_secs(15);
 /// Number of jobs in `project show`.
 const PROJECT_JOBS: u32 = 10;
-
-/// Prints the sentence about what was changed.
-pub(crate) fn print_done(done: &Done, output: Output) -> Result<Exit, CliError> {
-    output.print(done, |done| done.done.clone())?;
-    Ok(Exit::Done)
-}
 
 pub(crate) async fn shutdown(client: Client, args: &ShutdownArgs, output: Output) -> Result<Exit, CliError> {
     let mut client = client.with_any_version();

@@ -4,10 +4,9 @@ use comfy_table::Cell;
 
 use super::args::LimitArgs;
 use super::client::Client;
-use super::cluster::print_done;
 use super::error::CliError;
 use super::exit::Exit;
-use super::output::{Output, say, table};
+use super::output::{Output, print_done, say, table};
 use api::Done;
 use api::node::{LimitRequest, SettingInfo, SettingsInfo};
 

@@ -48,7 +48,7 @@ pub(super) async fn export(mut client: Client, args: &ExportArgs, output: Output
             ),
             ..Done::default()
         };
-        super::cluster::print_done(&done, output)?;
+        super::output::print_done(&done, output)?;
     }
     if missed > 0 {
         say(&format!(

@@ -6,15 +6,14 @@ use comfy_table::Cell;
 use hyper::Method;
 use proto::ByteSize;
 
-use super::args::{ExplainArgs, FilterArgs, JobCommand, ListArgs, MarkArgs, NoteArgs, StopArgs, TagArgs};
+use super::args::{ExplainArgs, FilterArgs, ListArgs, MarkArgs, NoteArgs, StopArgs, TagArgs};
 use super::client::{Client, query, segment};
-use super::cluster::print_done;
 use super::error::CliError;
 use super::exit::Exit;
 use super::find_job::find_job;
-use super::output::{Output, fields, say, table};
+use super::output::{Output, fields, print_done, say, table};
 use super::time::{ago, counted, date, length, now_unix_ms};
-use super::{compare, follow, get, graph, record, rerun, track};
+use super::{record, track};
 use api::Done;
 use api::explain::JobExplanation;
 use api::job::{
@@ -27,31 +26,6 @@ const PAGE: u32 = 1_000;
 const COMMAND_MAX: usize = 40;
 /// Number of characters of a job id in lists. They contain the time in milliseconds and twelve random bits.
 const ID_SHOWN: usize = 18;
-
-pub(crate) async fn job(client: Client, command: JobCommand, output: Output) -> Result<Exit, CliError> {
-    match command {
-        JobCommand::List(args) => list(client, &args, output).await,
-        JobCommand::Show(args) => show(client, &args, output).await,
-        JobCommand::Graph(args) => graph::graph(client, &args, output).await,
-        JobCommand::Compare(args) => compare::compare(client, &args, output).await,
-        JobCommand::Diff(args) => record::diff(client, &args.job, output).await,
-        JobCommand::Explain(args) => explain(client, &args, output).await,
-        JobCommand::Wait(args) => follow::wait_to_end(client, &args.jobs, args.timeout, args.propagate, output).await,
-        JobCommand::Stop(args) => stop(client, &args, output).await,
-        JobCommand::Rerun(args) => rerun::rerun(client, &args, output).await,
-        JobCommand::Get(args) => get::get(client, &args, output).await,
-        JobCommand::Archive(args) => {
-            mark(client, &args, |on| MarkRequest { archived: Some(on), ..MarkRequest::default() }, output).await
-        }
-        JobCommand::Keep(args) => {
-            mark(client, &args, |on| MarkRequest { kept: Some(on), ..MarkRequest::default() }, output).await
-        }
-        JobCommand::Delete(args) => delete(client, &args, output).await,
-        JobCommand::Tag(args) => tag(client, args, output).await,
-        JobCommand::Note(args) => note(client, args, output).await,
-        JobCommand::Logs(args) => follow::logs(client, &args, output).await,
-    }
-}
 
 pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Output) -> Result<Exit, CliError> {
     let mut all = JobPage::default();
@@ -210,7 +184,7 @@ fn cut(text: &str, max: usize) -> String {
     text.chars().take(max - 1).chain(['…']).collect()
 }
 
-async fn show(mut client: Client, args: &ExplainArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn show(mut client: Client, args: &ExplainArgs, output: Output) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
     let job: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
     output.print(&job, job_text)?;
@@ -368,7 +342,7 @@ fn attempt_text(attempt: &AttemptInfo, size: &impl Fn(u64) -> String) -> String 
     format!("{} on {}: {how}{duration}{used}{memory}", attempt.id, attempt.node.name)
 }
 
-async fn explain(mut client: Client, args: &ExplainArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn explain(mut client: Client, args: &ExplainArgs, output: Output) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
     let explanation: JobExplanation = client.get(&format!("/jobs/{}/explanation", segment(&id))).await?;
     output.print(&explanation, explanation_text)?;
@@ -422,7 +396,7 @@ fn print_result(done: &Done, of: usize, output: Output) -> Result<(), CliError> 
     if of == 1 || !output.is_json() { print_done(done, output).map(drop) } else { output.print_json_line(done) }
 }
 
-async fn mark(
+pub(crate) async fn mark(
     mut client: Client,
     args: &MarkArgs,
     request: impl Fn(bool) -> MarkRequest,
@@ -440,13 +414,13 @@ async fn patch(client: &mut Client, id: &str, request: &MarkRequest) -> Result<D
     client.json(Method::PATCH, &format!("/jobs/{}/marks", segment(&id)), Some(request)).await
 }
 
-async fn delete(mut client: Client, args: &ExplainArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn delete(mut client: Client, args: &ExplainArgs, output: Output) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
     let done: Done = client.json(Method::DELETE, &format!("/jobs/{}", segment(&id)), None::<&()>).await?;
     print_done(&done, output)
 }
 
-async fn tag(mut client: Client, args: TagArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn tag(mut client: Client, args: TagArgs, output: Output) -> Result<Exit, CliError> {
     let request = MarkRequest {
         tags: args.tags.into_iter().collect(),
         untag: args.remove.into_iter().collect(),
@@ -456,7 +430,7 @@ async fn tag(mut client: Client, args: TagArgs, output: Output) -> Result<Exit, 
     print_done(&done, output)
 }
 
-async fn note(mut client: Client, args: NoteArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn note(mut client: Client, args: NoteArgs, output: Output) -> Result<Exit, CliError> {
     let request = MarkRequest { note: Some(args.text), ..MarkRequest::default() };
     let done = patch(&mut client, &args.job, &request).await?;
     print_done(&done, output)

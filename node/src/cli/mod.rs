@@ -25,6 +25,7 @@ mod gc;
 mod get;
 mod graph;
 mod guess;
+mod job_command;
 mod jobs;
 mod join;
 mod output;
@@ -165,7 +166,7 @@ async fn ask(command: Command, client: Client, output: Output) -> Result<Exit, C
         Command::Submit(args) => submit::submit(client, &args, output).await,
         Command::Jobs(args) => jobs::list(client, &args, output).await,
         Command::Export(args) => export::export(client, &args, output).await,
-        Command::Job(args) => jobs::job(client, args.command, output).await,
+        Command::Job(args) => job_command::job(client, args.command, output).await,
         Command::Stop(args) => jobs::stop(client, &args, output).await,
         Command::Logs(args) => follow::logs(client, &args, output).await,
         Command::Status(args) => cluster::status(client, &args, output).await,

@@ -12,6 +12,8 @@ use comfy_table::{Cell, Color, ContentArrangement, Table, presets};
 use serde::Serialize;
 
 use super::error::CliError;
+use super::exit::Exit;
+use api::Done;
 use api::job::JobStatus;
 
 /// The format of results.
@@ -75,6 +77,12 @@ impl Output {
     pub(crate) fn cell(self, text: &str, colour: Color) -> Cell {
         if self.colour { Cell::new(text).fg(colour) } else { Cell::new(text) }
     }
+}
+
+/// Prints the sentence about what was changed.
+pub(crate) fn print_done(done: &Done, output: Output) -> Result<Exit, CliError> {
+    output.print(done, |done| done.done.clone())?;
+    Ok(Exit::Done)
 }
 
 /// Writes to standard output without buffering. If the reader has closed the pipe, the command ends without an error.
