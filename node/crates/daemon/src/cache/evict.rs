@@ -136,7 +136,7 @@ pub(crate) fn having(blobs: &BlobStore, contents: &[ContentId]) -> Vec<bool> {
 }
 
 fn remove(node: &NodeHandle, going: &[Held]) -> Result<(), NodeError> {
-    let needed = references::needed(node, 0)?;
+    let needed = references::needed(node, node.archives.queued_jobs(), 0)?;
     for Held { key, content, .. } in going {
         node.cache.files.remove(*key);
         if let Some(content) = content.filter(|content| !needed.contains(content)) {

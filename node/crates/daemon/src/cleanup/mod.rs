@@ -71,7 +71,7 @@ pub struct Collection {
 pub fn collect(node: &NodeHandle, retention: Retention, dry_run: bool) -> Result<Collection, NodeError> {
     let oldest_unix_ms = retention.older_than.map_or(0, |age| unix_ms().saturating_sub(millis(age)));
     let sweep = Sweep { unused_for: UNUSED_FOR, until: SweepUntil::Done, dry_run };
-    let mut needed = needed(node, oldest_unix_ms)?;
+    let mut needed = needed(node, node.archives.queued_jobs(), oldest_unix_ms)?;
     cache::for_each_content(&node.cache, |content| needed.extend([content]))?;
     let mut removed = Vec::new();
     let mut on_removed = |id, bytes| removed.push((id, bytes));
@@ -84,7 +84,7 @@ pub fn collect(node: &NodeHandle, retention: Retention, dry_run: bool) -> Result
     }
     let excess = retention.bytes_max.map_or(0, |max| remaining.saturating_sub(max.0));
     if excess > 0 {
-        let mut pinned = self::needed(node, u64::MAX)?;
+        let mut pinned = self::needed(node, node.archives.queued_jobs(), u64::MAX)?;
         let kept_values = |known: cache::Known| known.is_kept.then_some(known.note.content);
         cache::for_each(&node.cache, |known| pinned.extend(kept_values(known)))?;
         let goes_first = |id: ContentId| pinned.contains(&id) || (dry_run && !needed.contains(&id));
@@ -114,7 +114,7 @@ pub fn collect(node: &NodeHandle, retention: Retention, dry_run: bool) -> Result
 pub async fn last_copies(node: &NodeHandle, blobs: Vec<(ContentId, u64)>) -> Result<Freed, NodeError> {
     let handle = node.clone();
     let look = move || {
-        let needed = needed(&handle, 0)?;
+        let needed = needed(&handle, handle.archives.queued_jobs(), 0)?;
         let mut of_jobs = Vec::new();
         for (id, bytes) in blobs.into_iter().filter(|(id, _)| needed.contains(id)) {
             // Every node has the blobs that are stored in the log.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use blobs::BlobStore;
 use proto::record::{GroupRecord, JobRecord, Marks};
-use proto::{ContentId, GroupId, Manifest};
+use proto::{ContentId, GroupId, JobId, Manifest};
 use store::{GroupFilter, Parts};
 
 use crate::handle::{NodeError, NodeHandle, unix_ms};
@@ -44,12 +44,16 @@ pub(crate) fn millis(age: Duration) -> u64 {
 }
 
 /// The blobs that must be kept: those of unfinished jobs, of jobs marked to be kept, and of jobs that ended at
-/// `oldest_unix_ms` or later.
-pub(crate) fn needed(node: &NodeHandle, oldest_unix_ms: u64) -> Result<BTreeSet<ContentId>, NodeError> {
+/// `oldest_unix_ms` or later. `uploading` are the jobs in the upload queue of the archive.
+pub(crate) fn needed(
+    node: &NodeHandle,
+    uploading: Vec<JobId>,
+    oldest_unix_ms: u64,
+) -> Result<BTreeSet<ContentId>, NodeError> {
     // Peers fetch snapshots of the log as blobs.
     let mut needed: BTreeSet<ContentId> = node.snapshots().into_iter().map(|signed| signed.name.id).collect();
     // Files of jobs must be kept until they are in their archive.
-    for job in node.archives.queued_jobs() {
+    for job in uploading {
         if let Some(record) = node.job(job)? {
             add_job(node.blobs(), &record, &mut needed);
         }
