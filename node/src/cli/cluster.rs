@@ -17,7 +17,7 @@ use super::client::{Client, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::jobs;
-use super::output::{Output, fields, print_done, say, table, write_out};
+use super::output::{Output, fields, print_done, say, serde_text, table, write_out};
 use super::time::{ago, counted, date, now_unix_ms};
 use api::job::JobPage;
 use api::node::{AcceptingState, DrainRequest, LabelRequest, NodeInfo, NodeStatus, Nodes, PresenceState, Status};
@@ -303,11 +303,6 @@ fn node_text(node: &NodeStatus) -> String {
     let facts: Vec<(&str, String)> = node.facts.iter().map(|(key, value)| (key.as_str(), value.clone())).collect();
     pairs.extend(facts);
     fields(&pairs)
-}
-
-/// The name of an enum value in JSON.
-pub(crate) fn serde_text(value: &impl Serialize) -> String {
-    serde_json::to_value(value).ok().and_then(|value| value.as_str().map(str::to_owned)).unwrap_or_default()
 }
 
 pub(crate) async fn secret(mut client: Client, command: SecretCommand, output: Output) -> Result<Exit, CliError> {

@@ -208,7 +208,7 @@ fn job_text(job: &JobDetails) -> String {
         )
     };
     let after: Vec<String> =
-        job.after.iter().map(|after| format!("{}:{}", after.job, super::cluster::serde_text(&after.trigger))).collect();
+        job.after.iter().map(|after| format!("{}:{}", after.job, super::output::serde_text(&after.trigger))).collect();
     let count = |count: u32| if count == 0 { String::new() } else { count.to_string() };
     let runtime_info = job.attempts.last().and_then(|last| last.runtime_info.as_ref());
     fields(&[

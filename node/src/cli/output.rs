@@ -85,6 +85,11 @@ pub(crate) fn print_done(done: &Done, output: Output) -> Result<Exit, CliError> 
     Ok(Exit::Done)
 }
 
+/// The name of an enum value in JSON.
+pub(crate) fn serde_text(value: &impl Serialize) -> String {
+    serde_json::to_value(value).ok().and_then(|value| value.as_str().map(str::to_owned)).unwrap_or_default()
+}
+
 /// Writes to standard output without buffering. If the reader has closed the pipe, the command ends without an error.
 pub(crate) fn write_out(bytes: &[u8]) -> Result<(), CliError> {
     let mut out = io::stdout().lock();
