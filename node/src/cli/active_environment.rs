@@ -73,7 +73,7 @@ pub(super) async fn explain_missing_module(client: &mut Client, job: &JobDetails
     let (python, node) = (python.trim_end(), &attempt.node.name);
     say(&match job.environment.as_ref().map(|environment| environment.path.as_str()) {
         None => format!(
-            "fnode: the job used {python} of node {node}, which has no module {module}; submit it with --active-env \
+            "fnode: the job used {python} on node {node}, which has no module {module}; submit it with --active-env \
              to use the packages of your active environment, or list them in requirements.txt"
         ),
         Some(REQUIREMENTS_FILE) => format!(

@@ -197,7 +197,7 @@ pub(crate) struct GcArgs {
 #[group(required = true, multiple = true)]
 pub(crate) struct LimitArgs {
     /// Maximum number of CPUs for jobs
-    #[arg(long, value_name = "N", value_parser = values::cpus, allow_hyphen_values = true)]
+    #[arg(long, value_name = "N", value_parser = values::offered_cpus, allow_hyphen_values = true)]
     pub(crate) cpus: Option<u32>,
     /// Maximum memory for jobs
     #[arg(long, value_name = "SIZE", value_parser = values::memory, allow_hyphen_values = true)]

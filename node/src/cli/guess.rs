@@ -1,6 +1,9 @@
 //! Names the right command for words that users of other tools try first: `ps`, `cancel`, `kill`, `squeue`.
 
+use clap::CommandFactory as _;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+
+use super::args::Cli;
 
 /// Words that are no commands, and the command for the same purpose.
 const COMMANDS: [(&[&str], &str); 14] = [
@@ -18,6 +21,13 @@ const COMMANDS: [(&[&str], &str); 14] = [
     (&["rm", "delete"], "fnode job delete JOB"),
     (&["nodes", "members", "sinfo"], "fnode node list"),
     (&["join", "up"], "fnode start --join"),
+];
+/// Words that are guessed after a noun such as `fnode secret`, and subcommands for the same purpose.
+const SUBCOMMANDS: [(&[&str], &[&str]); 4] = [
+    (&["ls", "ps"], &["list"]),
+    (&["rm", "delete", "remove", "clear"], &["remove", "purge"]),
+    (&["get", "describe", "inspect", "info"], &["show"]),
+    (&["add", "create"], &["set", "add"]),
 ];
 /// Options that `fnode submit` does not have, and the option for the same purpose.
 const SUBMIT_OPTIONS: [(&[&str], &str); 6] = [
@@ -42,22 +52,38 @@ pub(super) fn hint(error: &clap::Error, help: &str) -> Option<String> {
     match error.kind() {
         ErrorKind::InvalidSubcommand => {
             let word = word(ContextKind::InvalidSubcommand)?;
-            Some(format!("there is no command {word:?}; use: {}", find(&COMMANDS, word)?))
+            let meant = match help.split(' ').nth(1)? {
+                "--help" | "job" => find(&COMMANDS, word)?.to_owned(),
+                noun => format!("fnode {noun} {}", subcommand_for(noun, word)?),
+            };
+            Some(format!("there is no command {word:?}; use: {meant}"))
         }
         ErrorKind::UnknownArgument if help.starts_with("fnode submit") => {
             let word = word(ContextKind::InvalidArg)?;
             Some(format!("there is no option {word}; use: {}", find(&SUBMIT_OPTIONS, word)?))
         }
+        ErrorKind::UnknownArgument if help.starts_with("fnode job rerun") => {
+            let word = word(ContextKind::InvalidArg)?;
+            let long = word.strip_prefix("--")?;
+            let is_of_submit =
+                Cli::command().find_subcommand("submit")?.get_arguments().any(|arg| arg.get_long() == Some(long));
+            is_of_submit.then(|| format!("job rerun has no option {word}; use: fnode submit {word}"))
+        }
         _ => None,
     }
 }
 
+/// The subcommand of `fnode NOUN` that has the purpose of `word`.
+fn subcommand_for(noun: &str, word: &str) -> Option<&'static str> {
+    let (_, candidates) = SUBCOMMANDS.iter().find(|(words, _)| words.contains(&word))?;
+    let command = Cli::command();
+    let noun = command.find_subcommand(noun)?;
+    candidates.iter().copied().find(|name| noun.find_subcommand(name).is_some())
+}
+
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
-
     use super::*;
-    use crate::cli::args::Cli;
 
     #[test]
     fn every_suggested_command_exists_and_no_guessed_word_does() {

@@ -293,7 +293,7 @@ fn params(given: &str) -> Result<String, CliError> {
         ));
     }
     let path = Path::new(given);
-    let remedy = "use a file with JSON, or JSON text";
+    let remedy = r#"use a file with JSON, or JSON text such as '{"lr": 0.1}'"#;
     let refuse = |source| CliError::File { verb: "read", path: path.to_owned(), source, remedy };
     let size = std::fs::metadata(path).map_err(refuse)?.len();
     if size > PARAMS_MAX {

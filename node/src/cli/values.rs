@@ -40,6 +40,14 @@ pub(crate) fn cpus(text: &str) -> Result<u32, String> {
     }
 }
 
+/// Like [`cpus`], for the CPUs that a node offers.
+pub(crate) fn offered_cpus(text: &str) -> Result<u32, String> {
+    if text.trim().parse::<f64>() == Ok(0.0) {
+        return Err("a node offers more than 0 CPUs; to accept no new jobs, use: fnode pause".to_owned());
+    }
+    cpus(text)
+}
+
 /// Parses a size of memory greater than zero.
 pub(crate) fn memory(text: &str) -> Result<ByteSize, String> {
     memory_size(text, MEMORY_MAX)

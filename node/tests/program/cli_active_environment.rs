@@ -9,7 +9,7 @@ fn a_missing_module_is_explained() {
     let node = Node::started("alpha");
     let id = node.submit(&[], &["python3", "-c", "import not_installed"]);
     for result in [node.ended(&id), node.run(&["logs", &id])] {
-        let hint = "of node alpha, which has no module not_installed; submit it with --active-env";
+        let hint = "on node alpha, which has no module not_installed; submit it with --active-env";
         assert!(result.err.contains("the job used Python ") && result.err.contains(hint), "{}", result.err);
     }
 }

@@ -36,7 +36,13 @@ fn usage_errors_are_one_line_with_exit_code_2() {
     run(&["get", "0193"], "there is no command \"get\"; use: fnode job get JOB");
     run(&["submit", "--param", "lr=1", "--", "true"], "there is no option --param; use: --params '{\"NAME\": VALUE}'");
     run(&["submit", "-n", "x", "--", "true"], "there is no option -n; use: --name NAME; see fnode submit --help");
-    run(&["submit"], "the following required arguments were not provided: <COMMAND>...; see fnode submit --help");
+    run(&["node", "ls"], "there is no command \"ls\"; use: fnode node list");
+    run(&["secret", "rm", "x"], "there is no command \"rm\"; use: fnode secret remove");
+    run(&["cache", "delete"], "there is no command \"delete\"; use: fnode cache purge");
+    run(&["project", "rm"], "unrecognized subcommand 'rm'");
+    run(&["job", "rerun", "x", "--active-env"], "job rerun has no option --active-env; use: fnode submit --active-env");
+    run(&["limit", "--cpus", "0"], "to accept no new jobs, use: fnode pause");
+    run(&["submit", "train.py"], "<COMMAND>...; write -- before the command of the job");
     run(&["submit", "--cpsu", "1", "--", "true"], "unexpected argument '--cpsu' found");
     run(&["jobs", "--limit", "0"], "invalid value '0' for '--limit <N>'");
     run(&["logs", "x", "--tail", "-1"], "invalid value '-1' for '--tail <LINES>'");
