@@ -44,16 +44,18 @@ class Packages(support.Case):
         program = os.path.join(folder.name, "fnode")
         # Debug information is most of a test build.
         subprocess.run(["objcopy", "--strip-debug", test_projects.PROGRAM, program], check=True)
+        formats = ["wheel", "tarball"] + (["deb"] if shutil.which("dpkg-deb") else [])
         done = subprocess.run(
-            [sys.executable, PACKAGE, "--binary", program, "--output", folder.name, "wheel", "tarball"],
-            env=dict(os.environ, SOURCE_DATE_EPOCH=str(TIME)),
+            [sys.executable, PACKAGE, "--binary", program, "--output", folder.name, *formats],
+            # The usual compression of Debian packages takes minutes for a test build.
+            env=dict(os.environ, SOURCE_DATE_EPOCH=str(TIME), DPKG_DEB_COMPRESSOR_LEVEL="0"),
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             universal_newlines=True,
             timeout=180,
         )
         assert done.returncode == 0, done.stderr
-        cls.wheel, cls.tarball = (line.split(" (")[0] for line in done.stdout.splitlines())
+        cls.wheel, cls.tarball, *cls.debs = (line.split(" (")[0] for line in done.stdout.splitlines())
 
     def setUp(self):
         super().setUp()
@@ -122,6 +124,16 @@ class Packages(support.Case):
         (top,) = [name for name in os.listdir(self.dir) if name.startswith("fnode-")]
         self.run_a_job(self.path(top, "bin", "fnode"))
         self.command(self.path(top, "bin", "foundations"), "--version")
+
+    @unittest.skipUnless(shutil.which("dpkg-deb"), "dpkg-deb is missing")
+    def test_an_unpacked_debian_package_runs_jobs(self):
+        (deb,) = self.debs
+        self.command("dpkg-deb", "--extract", deb, self.path("root"))
+        self.run_a_job(self.path("root", "usr", "bin", "fnode"))
+        self.command(self.path("root", "usr", "bin", "foundations"), "--version")
+        with open(self.path("root", "usr", "lib", "systemd", "system", "fnode.service")) as unit:
+            self.assertRegex(unit.read(), r"(?m)^ExecStart=/usr/bin/fnode ")
+        self.assertTrue(os.path.isfile(self.path("root", "usr/lib/python3/dist-packages/foundations/__init__.py")))
 
 
 if __name__ == "__main__":
