@@ -2,8 +2,10 @@
 //!
 //! In a page, a block ```` ```console ```` holds commands after `$ ` and some of the lines that they print, in order. A block
 //! ```` ```python train.py ```` is the contents of that file. All blocks of a page run in one shell. Times, sizes, numbers
-//! and ids may differ. Other blocks, such as ```` ```sh ````, are not run.
+//! and ids may differ. Other blocks, such as ```` ```sh ````, are not run, but their commands and options must
+//! exist, like those in the text.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -144,6 +146,62 @@ fn the_examples_about_stages_work() {
 #[test]
 fn the_examples_about_configuration_work() {
     check("docs/configuration.md", true);
+}
+
+/// The arguments of each call of `fnode` in the shell blocks and between the backticks of a page.
+fn calls(page: &str) -> Vec<Vec<&str>> {
+    let mut code: Vec<&str> = Vec::new();
+    for (at, part) in page.split("```").enumerate() {
+        match part.split_once('\n') {
+            _ if at % 2 == 0 => code.extend(part.split('`').skip(1).step_by(2)),
+            Some(("sh", block)) => code.extend(block.lines()),
+            Some(("console", block)) => code.extend(block.lines().filter_map(|line| line.strip_prefix("$ "))),
+            _ => {}
+        }
+    }
+    let commands = code.into_iter().flat_map(|line| line.split(" #").take(1)).flat_map(|line| line.split(['|', ';']));
+    let arguments = commands.filter_map(|command| command.trim().trim_start_matches("sudo ").strip_prefix("fnode "));
+    arguments.map(|text| text.split_whitespace().take_while(|word| *word != "--").collect()).collect()
+}
+
+/// The first command or option of a call that the program does not have. `helps` keeps the help texts of commands.
+fn unknown_word<'a>(helps: &mut BTreeMap<String, Option<String>>, call: &[&'a str]) -> Option<&'a str> {
+    let print_help = |path: &[&str]| {
+        let output = Command::new(binary::fnode()).args(path).arg("--help").output().expect("the program");
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+    };
+    let mut help_of = |path: &[&str]| helps.entry(path.join(" ")).or_insert_with(|| print_help(path)).clone();
+    let (mut path, mut help) = (Vec::new(), help_of(&[]).expect("the help of fnode"));
+    for &word in call {
+        if word.starts_with("--") {
+            if !help.split([' ', '\n', '[', ',']).any(|known| known == word) {
+                return Some(word);
+            }
+        } else if help.contains("\nCommands:") && word.chars().all(|c| c.is_ascii_lowercase()) {
+            path.push(word);
+            let Some(below) = help_of(&path) else { return Some(word) };
+            help = below;
+        }
+    }
+    None
+}
+
+#[test]
+fn all_commands_and_options_that_the_pages_name_exist() {
+    let mut helps = BTreeMap::new();
+    assert_eq!(unknown_word(&mut helps, &["job", "rerun", "first", "--fresh"]), None);
+    assert_eq!(unknown_word(&mut helps, &["job", "rerun", "first", "--stale"]), Some("--stale"));
+    assert_eq!(unknown_word(&mut helps, &["job", "repeat"]), Some("repeat"));
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let docs = std::fs::read_dir(root.join("docs")).expect("the pages").map(|entry| entry.expect("a page").path());
+    let mut wrong = Vec::new();
+    for path in docs.filter(|path| path.is_file()).chain([root.join("README.md")]) {
+        let page = std::fs::read_to_string(&path).expect("a page of text");
+        for call in calls(&page) {
+            wrong.extend(unknown_word(&mut helps, &call).map(|word| format!("{}: {word} in {call:?}", path.display())));
+        }
+    }
+    assert!(wrong.is_empty(), "fnode does not know:\n{}", wrong.join("\n"));
 }
 
 #[test]
