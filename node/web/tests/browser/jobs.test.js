@@ -177,6 +177,8 @@ scenario('a comparison shows differences to its baseline, the best job, and char
   const axis = page.locator('.handle').last();
   await axis.dragTo(axis, { sourcePosition: { x: 10, y: 2 }, targetPosition: { x: 10, y: 50 } });
   await columns('cat', 'ant');
+  await page.reload();
+  await columns('cat', 'ant');
   await press('Show all jobs');
   await press('Axes');
   await role('checkbox', 'model').uncheck();

@@ -1,19 +1,19 @@
 // Compares up to 500 jobs. The table shows the baseline and a few jobs at a time, the best first. The charts show all
 // jobs, and colour those of the table.
 
-import { html, useState } from '../../vendor/preact.js';
-import { ChartControls, LineChart, LineKey, useChartView, useCurves } from '../../charts/curves.js';
+import { html } from '../../vendor/preact.js';
 import { axisFor, COLORS, lineStyle } from '../../charts/scales.js';
 import { search } from '../../core/api.js';
 import { delta, metric, plural } from '../../core/format.js';
-import { byImportance, COMPARE_MAX, direction, hasEnded, idFilter, jobName, kindOf, nameOf } from '../../core/job.js';
+import { byImportance, COMPARE_MAX, direction, idFilter, jobName, kindOf, nameOf } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { param, params, setParams, useTitle } from '../../core/route.js';
-import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, Section, Select } from '../../ui/basics.js';
+import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, Select } from '../../ui/basics.js';
 import { Finder } from '../../ui/finder.js';
 import { copy, openDialog } from '../../ui/overlays.js';
+import { Curves } from './curves.js';
 import { Differences } from './differences.js';
-import { brushed, ranked } from './model.js';
+import { brushed, ranked, readBrushes, writeBrushes } from './model.js';
 import { Parallel, Scatter } from './parameters.js';
 
 /** Number of jobs beside the baseline in the table. */
@@ -21,6 +21,7 @@ const PAGE = 3;
 const AXES_MAX = 6;
 const MUTED = { color: '--line-strong', isMuted: true };
 
+const setBrushes = (brushes) => setParams({ brush: writeBrushes(brushes), from: '' });
 const setJobs = (ids) => setParams({ jobs: ids.join() });
 
 export default function Compare() {
@@ -51,7 +52,7 @@ export default function Compare() {
 }
 
 function Comparison({ ids, jobs, infos }) {
-  const [brushes, setBrushes] = useState({});
+  const brushes = readBrushes(params('brush'));
   const names = (kind, test) =>
     infos.filter((info) => kindOf(info.name) === kind && test(info)).map((info) => info.name);
   const metrics = names('metric', (info) => info.min !== null).sort(byImportance);
@@ -93,7 +94,7 @@ function Comparison({ ids, jobs, infos }) {
         ${others.length > PAGE && html`<${Pager} start=${start} total=${others.length} />`}
       <//>
       <div class="sections">
-        ${metrics.length > 0 && html`<${Curves} name=${nameOf(goal)} ...${{ jobs, drawn, styleOf }} />`}
+        ${metrics.length > 0 && html`<${Curves} ...${{ metrics, goal, jobs, drawn, styleOf }} />`}
         ${
           axes.length > 1 &&
           html`
@@ -149,37 +150,5 @@ function Pager({ start, total }) {
     ${step('left', 'Better jobs', start - PAGE)}
     <span class="muted number">${start + 1}–${Math.min(total, start + PAGE)} of ${total}</span>
     ${step('right', 'Worse jobs', start + PAGE)}
-  `;
-}
-
-function Curves({ name, jobs, drawn, styleOf }) {
-  const view = useChartView();
-  const { curves, error } = useCurves(
-    jobs.map((job) => job.id),
-    [name],
-    view,
-    !jobs.every(hasEnded),
-  );
-  const byJob = new Map(curves.map((curve) => [curve.job, curve]));
-  const lines = drawn
-    .filter((job) => byJob.has(job.id))
-    .map((job) => ({ ...byJob.get(job.id), label: jobName(job), ...styleOf(job) }));
-  return html`
-    <${Section} title=${name} note="drag to zoom" actions=${html`<${ChartControls} view=${view} />`}>
-      <${ErrorNotice} error=${error} />
-      <${LineChart} label=${name} lines=${lines} view=${view} />
-      <div class="legend row wrap muted">
-        ${lines.map(
-          (line) =>
-            !line.isMuted &&
-            html`
-              <span class="row">
-                <${LineKey} ...${line} />
-                <span class="cut">${line.label}</span>
-              </span>
-            `,
-        )}
-      </div>
-    <//>
   `;
 }

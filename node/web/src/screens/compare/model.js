@@ -15,3 +15,20 @@ export function brushed(jobs, axes, brushes) {
   const isWithin = (place, [from, to]) => place >= from && place <= to;
   return jobs.filter((job) => active.every(({ column, at }) => isWithin(at(job[column]), brushes[column])));
 }
+
+/** The address has each brush as `FROM,TO,COLUMN`. */
+export function readBrushes(texts) {
+  const entries = texts.map((text) => text.split(',')).map(([from, to, ...name]) => [name.join(), [+from, +to]]);
+  return Object.fromEntries(entries.filter(([, [from, to]]) => from < to));
+}
+
+export const writeBrushes = (brushes) =>
+  Object.entries(brushes).flatMap(([column, range]) =>
+    range ? [`${range.map((at) => at.toFixed(3))},${column}`] : [],
+  );
+
+/** `lines`, `without steps` or `single values`. MLflow logs each point at step 0, unless the script names a step. */
+export function shapeOf(curves) {
+  if (!curves.length || curves.some(({ xs }) => xs.at(-1) > xs[0])) return 'lines';
+  return curves.some(({ ys }) => ys.some((y) => y !== ys[0])) ? 'without steps' : 'single values';
+}

@@ -5,8 +5,8 @@ import { axisFor, shortLabel } from '../../charts/scales.js';
 import { duration, value } from '../../core/format.js';
 import { jobName, nameOf } from '../../core/job.js';
 import { jobHref, param, setParams } from '../../core/route.js';
-import { Checkbox, classes, Section, Select, useSize } from '../../ui/basics.js';
-import { Popover } from '../../ui/overlays.js';
+import { classes, Section, Select, useSize } from '../../ui/basics.js';
+import { Chooser } from './chooser.js';
 
 const [HEIGHT, TOP, BOTTOM, LEFT, RIGHT] = [280, 48, 246, 80, 36];
 const BRUSH_WIDTH = 20;
@@ -46,7 +46,13 @@ export function Parallel({ jobs, axes, columns, styleOf, brushes, setBrushes }) 
       Object.values(brushes).some(Boolean) &&
       html`<button class="link" onClick=${() => setBrushes({})}>Show all jobs</button>`
     }
-    <${AxisChooser} columns=${columns} chosen=${axes.slice(0, -1).map((axis) => axis.column)} />
+    <${Chooser}
+      icon="columns"
+      text="Axes"
+      columns=${columns}
+      chosen=${axes.slice(0, -1).map((axis) => axis.column)}
+      onChange=${(parallel) => setParams({ parallel })}
+    />
   `;
   return html`
     <${Section} title="Parameters and result" note="drag along an axis to filter" actions=${actions}>
@@ -73,17 +79,6 @@ export function Parallel({ jobs, axes, columns, styleOf, brushes, setBrushes }) 
         </svg>
       </div>
     <//>
-  `;
-}
-
-function AxisChooser({ columns, chosen }) {
-  function entry(column) {
-    const others = chosen.filter((other) => other !== column);
-    const onChange = (isOn) => setParams({ parallel: isOn ? [...others, column] : others });
-    return html`<${Checkbox} checked=${chosen.includes(column)} onChange=${onChange}>${nameOf(column)}<//>`;
-  }
-  return html`
-    <${Popover} icon="columns" text="Axes" content=${() => html`<div class="stack">${columns.map(entry)}</div>`} />
   `;
 }
 
