@@ -4,7 +4,7 @@
 import { uPlot } from '../vendor/uplot.js';
 import { duration, value } from '../core/format.js';
 import { colorOf } from '../core/theme.js';
-import { ticks } from './scales.js';
+import { multiples, ticks } from './scales.js';
 import { indicesIn, xExtent, yExtent, zoomed } from './series.js';
 
 const STEP_INCREMENTS = Array.from({ length: 16 }, (_, power) => [1, 2, 5].map((digit) => digit * 10 ** power)).flat();
@@ -25,7 +25,8 @@ function axes({ byTime, isLog, unit = 1, format = (y) => value(y, 8) }) {
   const common = { font, stroke: () => colorOf('--text-3'), ticks: { show: false } };
   const x = {
     size: 24,
-    space: 72,
+    space: (_plot, _axis, _low, high) => Math.max(72, 24 + 7 * value(Math.round(high)).length),
+    splits: (_plot, _axis, low, high, increment) => multiples(low, high, increment),
     incrs: byTime ? TIME_INCREMENTS : STEP_INCREMENTS,
     grid: { show: false },
     border: { show: true, width: 1, stroke: () => colorOf('--line-strong') },
@@ -111,11 +112,13 @@ function drawLine(plot, { xs, ys, raw, color, dash = [], isMuted, opacity = 1 },
   ctx.lineWidth = isThick ? 1.75 * ratio : isMuted ? 1 : ratio;
   ctx.setLineDash(isThick ? dash.map((length) => length * ratio) : []);
   ctx.beginPath();
+  const isGap = (at) => ys[at] === null || (isLog && ys[at] <= 0);
   let end = null;
   for (let at = first; at <= last; at++) {
-    const isGap = ys[at] === null || (isLog && ys[at] <= 0);
-    const point = isGap ? null : [plot.valToPos(xs[at], 'x', true), plot.valToPos(ys[at], 'y', true)];
+    const point = isGap(at) ? null : [plot.valToPos(xs[at], 'x', true), plot.valToPos(ys[at], 'y', true)];
     if (point && end) ctx.lineTo(point[0], point[1]);
+    // A point between two gaps is on no line.
+    else if (point && isGap(at + 1)) ctx.rect(point[0] - ratio, point[1] - ratio, 2 * ratio, 2 * ratio);
     else if (point) ctx.moveTo(point[0], point[1]);
     end = point;
   }

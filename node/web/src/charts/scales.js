@@ -3,6 +3,7 @@
 import { value } from '../core/format.js';
 
 export const COLORS = 8;
+const TICKS_MAX = 100;
 const DASHES = [
   [8, 4],
   [2, 4],
@@ -27,6 +28,13 @@ export function ticks(low, high, isLog, most = 5) {
   const first = Math.ceil(low / step);
   const all = Array.from({ length: most + 1 }, (_, at) => Number(((first + at) * step).toPrecision(14)));
   return all.filter((tick) => tick <= high);
+}
+
+/** The multiples of `step` in a range. It counts them, because adding a step to a huge number may not change it. */
+export function multiples(low, high, step) {
+  const first = Math.ceil(low / step);
+  const length = Math.min(TICKS_MAX, Math.floor(high / step) - first + 1);
+  return [...new Set(Array.from({ length }, (_, at) => (first + at) * step || 0))];
 }
 
 /**

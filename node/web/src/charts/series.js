@@ -1,5 +1,8 @@
 // Arithmetic on curves. A curve is `{ xs, ys }`, sorted by x. A y of `null` is a gap. Pure functions.
 
+/** The distance between larger values could be infinite. */
+const Y_MAX = 1e307;
+
 /** Converts a curve of the API. Steps can go back, for example after a restart from a checkpoint. */
 export function toPoints({ steps, seconds, values }, byTime) {
   const xs = byTime ? seconds : steps;
@@ -50,7 +53,7 @@ export function smooth(ys, weight) {
 export function xExtent(curves) {
   const ends = curves.flatMap(({ xs }) => (xs.length ? [xs[0], xs.at(-1)] : []));
   const [low, high] = ends.length ? [Math.min(...ends), Math.max(...ends)] : [0, 1];
-  return [low, high > low ? high : low + 1];
+  return [low, high > low ? high : low + Math.max(1, Math.abs(low) / 1e9)];
 }
 
 /** The values that are visible in a range, with a margin. */
@@ -64,6 +67,7 @@ export function yExtent(curves, range, isLog) {
     }
   }
   if (low > high) return [0.1, 1];
+  [low, high] = [low, high].map((y) => Math.max(-Y_MAX, Math.min(Y_MAX, y)));
   if (isLog) return [low / 1.05, high * 1.05];
   const margin = (high - low || Math.abs(high) || 1) * 0.06;
   return [low - margin, high + margin];

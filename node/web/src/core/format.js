@@ -42,6 +42,7 @@ export const exactTime = (unixMs) => String(new Date(unixMs)).slice(0, 24);
 
 export function time(unixMs, now = Date.now()) {
   const [date, today] = [new Date(unixMs).toDateString(), new Date(now).toDateString()];
+  if (Number.isNaN(new Date(unixMs).getTime())) return 'Invalid date';
   const [weekday, month, day, year] = date.split(' ');
   if (date === today) return `Today ${clock(unixMs)}`;
   if (Math.abs(now - unixMs) < 6 * DAY_MS) return `${weekday} ${clock(unixMs)}`;

@@ -2,12 +2,16 @@
 
 export const COMPARE_MAX = 500;
 
+/** These characters would also reverse the text after a name. */
+const DIRECTION_MARKS = /[\u202a-\u202e\u2066-\u2069]/g;
+
 export const hasEnded = (job) => ['completed', 'failed', 'stopped'].includes(job.state);
 
 /** The name of a job, or else its command. A job of an array also has its index. */
 export function jobName(job) {
   const index = job.id.split('/')[1];
-  return (job.name || [job.command].flat().join(' ') || job.id.slice(0, 18)) + (index ? ` #${index}` : '');
+  const name = job.name || [job.command].flat().join(' ') || job.id.slice(0, 18);
+  return name.replace(DIRECTION_MARKS, '') + (index ? ` #${index}` : '');
 }
 
 /** Splits `metric:loss` into kind and name. Columns that every job has are of the kind `field`. */

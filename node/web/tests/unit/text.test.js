@@ -5,7 +5,7 @@ import { execFileSync } from 'node:child_process';
 import { test } from 'node:test';
 import { readCsv, writeCsv } from '../../src/core/csv.js';
 import { bytes, duration, time, value } from '../../src/core/format.js';
-import { allOf, direction, jobOfRun, quote } from '../../src/core/job.js';
+import { allOf, direction, jobName, jobOfRun, quote } from '../../src/core/job.js';
 import { exactSize, indentJson, joinWords, parseSize, splitWords } from '../../src/screens/job/command.js';
 import { LINES_MAX, LogBuffer, parseLine } from '../../src/screens/job/log-buffer.js';
 
@@ -27,6 +27,11 @@ test('numbers, sizes and times are short', () => {
     [20, 19, 3, 0].map((number) => time(day(number), day(20))),
     ['Today 09:05', 'Mon 09:05', '3 Jan', '31 Dec 2025'],
   );
+});
+
+test('an impossible time and a reversed name do not garble a sentence', () => {
+  equal(time(2 ** 63), 'Invalid date');
+  equal(jobName({ id: 'a/2', name: 'x\u202ey' }), 'xy #2');
 });
 
 test('words of a filter are quoted, and alternatives stay together', () => {

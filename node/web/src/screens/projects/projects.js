@@ -58,7 +58,7 @@ function List() {
       <a class=${style} href=${projectHref(project.name, { filter: `state = ${state}` })}>${count(project[state])}</a>
     `;
   const columns = [
-    ['Project', ({ name }) => html`<a href=${projectHref(name)}><b>${name}</b></a>`],
+    ['Project', ({ name }) => html`<a href=${projectHref(name)} title=${name}><b>${name}</b></a>`, 'grow'],
     ['Description', summary, 'grow muted wide'],
     ['Running', inState('running', 'link'), 'number'],
     ['Queued', inState('queued', 'attention'), 'number wide'],
