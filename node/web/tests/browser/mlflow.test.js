@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { jobOfRun } from '../../src/core/job.js';
 import { startSuite } from '../support/suite.js';
 
-const { node, scenario, page, role, open, follow, see, texts } = await startSuite();
+const { node, scenario, page, role, open, press, follow, see, texts } = await startSuite();
 
 async function call(method, path, body) {
   const headers = { authorization: `Bearer ${node.token}`, 'content-type': 'application/json', connection: 'close' };
@@ -47,6 +47,57 @@ scenario('a repeated value is no curve, and values without steps are drawn over 
   await texts('[aria-label=Metrics] dt', ['score']);
   await open('/jobs');
   await see('heat curve');
+});
+
+scenario('a comparison draws several metrics, also those without steps, and keeps its ranking', async () => {
+  const other = await create('other');
+  await post('runs/log-batch', { run_id: other, metrics: [...points('score', [7]), ...points('heat', [4, 2])] });
+  await open(`/compare?jobs=${[run, other].map(jobOfRun)}`);
+  await see('Each job has only one value');
+  await press('Metrics');
+  await role('checkbox', 'heat').check();
+  await see('by time');
+  await page.reload();
+  await role('img', 'heat, 2 curves').waitFor();
+  await texts('figure h3', ['score', 'heat']);
+  await see('other has the best score');
+});
+
+scenario('a slider goes through the images of a series', async () => {
+  for (const step of [10, 2]) await call('PUT', `mlflow-artifacts/artifacts/0/${run}/artifacts/step-${step}.svg`, '');
+  await open(`/job/${jobOfRun(run)}?tab=files&file=artifacts/step-2.svg`);
+  await role('slider', 'Image of the series').press('ArrowRight');
+  await role('heading', 'step-10.svg').waitFor();
+  await see('2 of 2');
+});
+
+scenario('system metrics are shown as resources, and a run has no log', async () => {
+  await post('runs/log-batch', { run_id: run, metrics: points('system/gpu_0_power_usage_watts', [70, 250]) });
+  await open(`/job/${jobOfRun(run)}`);
+  await texts('nav[aria-label=Job] a', ['Overview', 'Files', 'Resources', 'Details']);
+  await follow('Resources');
+  await role('img', 'GPU 0 power usage watts, 1 curve').waitFor();
+});
+
+scenario('huge steps freeze no chart, and long texts widen no screen', async () => {
+  const long = 'W'.repeat(100);
+  const { experiment_id } = await post('experiments/create', { name: long });
+  const run_id = (await post('runs/create', { experiment_id, run_name: long })).run.info.run_id;
+  const metrics = points('loss', [2, 1]).map((point, at) => ({ ...point, step: `${2n ** 62n + BigInt(at)}` }));
+  await post('runs/log-batch', { run_id, metrics, params: [{ key: 'prompt', value: `${long.repeat(9)} the end` }] });
+  await open(`/job/${jobOfRun(run_id)}`);
+  await role('img', 'loss, 1 curve').waitFor();
+  await press('Show all');
+  await see('the end');
+  await page.setViewportSize({ width: 400, height: 800 });
+  for (const [route, text] of [
+    ['/projects', 'All jobs'],
+    [`/compare?jobs=${jobOfRun(run_id)}`, 'has the best'],
+  ]) {
+    await open(route).then(() => see(text));
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 400, route);
+  }
+  await page.setViewportSize({ width: 1440, height: 900 });
 });
 
 scenario('a logged table is shown as a table', async () => {

@@ -2,10 +2,11 @@
 
 import { deepEqual, equal, ok } from 'node:assert/strict';
 import { test } from 'node:test';
-import { axisFor, ticks } from '../../src/charts/scales.js';
-import { indicesIn, smooth, toPoints, withDetail, yExtent, zoomed } from '../../src/charts/series.js';
+import { axisFor, multiples, ticks } from '../../src/charts/scales.js';
+import { indicesIn, smooth, toPoints, withDetail, xExtent, yExtent, zoomed } from '../../src/charts/series.js';
 import { sum } from '../../src/core/format.js';
 import { ranked } from '../../src/screens/compare/model.js';
+import { seriesOf } from '../../src/screens/job/image-series.js';
 import { placeStages, stageState } from '../../src/screens/job/stage-layout.js';
 import { CHECK_WIDTH, defaultColumns, layOut, nextSort } from '../../src/screens/jobs/columns.js';
 import { linesOf } from '../../src/screens/jobs/lines.js';
@@ -35,6 +36,14 @@ test('axes have round ticks, and adapt to their values', () => {
   deepEqual(ticks(1e-4, 1, true), [1e-4, 1e-3, 0.01, 0.1, 1]);
   deepEqual([10, undefined].map(axisFor([1, 100]).at), [0.5, NaN]);
   deepEqual(['adam', 'sgd'].map(axisFor(['sgd', 'adam']).at), [0, 1]);
+});
+
+test('axes stay finite for huge numbers', () => {
+  deepEqual(multiples(-3, 11, 5), [0, 5, 10]);
+  deepEqual(multiples(2 ** 62, 2 ** 62, 1), [2 ** 62]);
+  const [from, to] = xExtent([{ xs: [2 ** 62] }]);
+  const [low, high] = yExtent([{ xs: [0, 1], ys: [-1.7e308, 1.7e308] }], [0, 1]);
+  ok(to > from && Number.isFinite(high - low));
 });
 
 test('the default columns fit, however many there are', () => {
@@ -69,6 +78,14 @@ test('jobs without a number rank last in both directions', () => {
     [1, -1].map((sign) => ranked(jobs, 'x', sign)[0].x),
     [2, 1],
   );
+});
+
+test('images whose names differ only in numbers are a series', () => {
+  const logged = (step, id) => `gan+step+${step}+${id.repeat(8)}-0a0a-4b4b-8c8c-${id.repeat(12)}.png`;
+  const names = ['epoch10.png', 'epoch9.png', 'roc.png', '1.txt', '2.txt', logged(10, 'a'), logged(2, 'f')];
+  const files = names.map((name) => ({ name }));
+  const series = (at) => seriesOf(files, files[at]).map((file) => files.indexOf(file));
+  deepEqual([0, 2, 3, 5].map(series), [[1, 0], [2], [], [6, 5]]);
 });
 
 test('a stage stands to the right of all that it needs', () => {

@@ -7,7 +7,7 @@ import { jobHref } from '../../core/route.js';
 import { Facts, Section, Table, Time } from '../../ui/basics.js';
 import { Command } from '../../ui/overlays.js';
 import { submitCommand } from './command.js';
-import { requirements } from './metrics.js';
+import { requirements } from './resources.js';
 
 export function Details({ job }) {
   const [machine, packages] = [mainAttempt(job)?.runtime_info, packagesOf(job)];

@@ -4,9 +4,10 @@ import { html, useState } from '../../vendor/preact.js';
 import { API, get, path } from '../../core/api.js';
 import { bytes, count } from '../../core/format.js';
 import { useQuery } from '../../core/live.js';
-import { hrefWith, param } from '../../core/route.js';
+import { hrefWith, param, setParams } from '../../core/route.js';
 import { Button, Empty, ErrorNotice, Notice, Pending, SearchInput, Section } from '../../ui/basics.js';
 import { Command } from '../../ui/overlays.js';
+import { seriesOf } from './image-series.js';
 import { Preview } from './preview.js';
 
 const LISTED_MAX = 300;
@@ -53,6 +54,18 @@ export function Code({ job }) {
   `;
 }
 
+function Slider({ series, current }) {
+  if (series.length < 2) return null;
+  const at = series.indexOf(current);
+  const show = (event) => setParams({ file: series[event.target.value].id }, { replace: true });
+  return html`
+    <div class="row image-series">
+      <input type="range" aria-label="Image of the series" max=${series.length - 1} value=${at} onInput=${show} />
+      <span class="muted number">${count(at + 1)} of ${count(series.length)}</span>
+    </div>
+  `;
+}
+
 /** A list of files with a preview of one. Without files, it shows its children. */
 function Browser({ files, first = files[0], error, isStale, children }) {
   const [text, setText] = useState('');
@@ -84,6 +97,7 @@ function Browser({ files, first = files[0], error, isStale, children }) {
         ${found.length > LISTED_MAX && html`<small>Type to find ${count(found.length - LISTED_MAX)} more.</small>`}
       </div>
       <${Section} title=${current.name} note=${bytes(current.size)} actions=${download}>
+        <${Slider} series=${seriesOf(files, current)} current=${current} />
         <div class="preview"><${Preview} key=${current.id + current.content} ...${current} /></div>
       <//>
     </div>

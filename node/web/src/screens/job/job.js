@@ -12,8 +12,8 @@ import { Actions } from './actions.js';
 import { Details } from './details.js';
 import { Code, Files } from './files.js';
 import { Log } from './log.js';
-import { Resources } from './metrics.js';
 import { Overview } from './overview.js';
+import { Resources } from './resources.js';
 
 /** Name in the address, title, component, and whether an array has the tab. */
 const TABS = [
@@ -24,6 +24,8 @@ const TABS = [
   ['resources', 'Resources', Resources],
   ['details', 'Details', Details, true],
 ];
+/** A run of an MLflow client has nothing to show in these tabs. */
+const PROCESS_TABS = ['log', 'code'];
 
 export default function Job({ parts }) {
   const url = path`/jobs/${parts.join('/')}`;
@@ -41,7 +43,7 @@ export default function Job({ parts }) {
   }
   if (!job) return html`<${Pending} error=${error} />`;
   const tabs = TABS.filter(([name, , , isForArrays]) =>
-    job.array ? isForArrays : name !== 'resources' || hasProcess(job),
+    job.array ? isForArrays : hasProcess(job) || !PROCESS_TABS.includes(name),
   );
   const [current, , Tab] = tabs.find(([name]) => name === param('tab')) ?? tabs[0];
   return html`

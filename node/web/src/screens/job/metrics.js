@@ -1,25 +1,21 @@
-// The charts of one job: the metrics that it logged, and the use of resources that its node measured.
+// The charts of the metrics that one job has logged.
 
 import { html, useState } from '../../vendor/preact.js';
 import { ChartControls, LineChart, LineKey, useChartView, useCurves, useTimeView } from '../../charts/curves.js';
 import { lineStyle } from '../../charts/scales.js';
-import { Sparkline, useSparklines } from '../../charts/sparkline.js';
 import { get, path } from '../../core/api.js';
-import { bytes, count, cpus, duration, metric, plural, value } from '../../core/format.js';
-import { byImportance, hasEnded, mainAttempt } from '../../core/job.js';
+import { count, metric, plural, value } from '../../core/format.js';
+import { byImportance, hasEnded } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { param, setParams } from '../../core/route.js';
 import { ErrorNotice, Facts, SearchInput, Section } from '../../ui/basics.js';
 
-const [CHARTS_AT_FIRST, CHARTS_MAX] = [4, 48];
+const CHARTS_AT_FIRST = 4;
+export const CHARTS_MAX = 48;
+/** These metrics are shown with the resources. */
+export const SYSTEM_PREFIX = 'system/';
 /** Metrics that differ only by such a prefix share a chart. */
 const SPLIT = /^(train(ing)?|val(id(ation)?)?|eval|test)[_/.]/;
-const RESOURCES = {
-  'system/gpu_percent': ['GPU', (percent) => `${value(percent, 3)} %`],
-  'system/gpu_memory_bytes': ['GPU memory', bytes],
-  'system/cpu': ['CPUs', (used) => String(Number(used.toFixed(3)))],
-  'system/memory_bytes': ['Memory', bytes],
-};
 
 /** MLflow logs at step 0 by default, and its evaluation logs the same value twice. */
 const hasCurve = ({ count, step, min, max }) => count > 1 && min !== undefined && (step !== 0 || min !== max);
@@ -35,7 +31,8 @@ function useCharts(job, groups, view) {
   return { chartOf, error: byStep.error ?? byTime.error };
 }
 
-async function loadNames(id, signal, after = '') {
+/** The names of all metrics that follow `after` in the alphabet. */
+export async function loadNames(id, signal, after = '') {
   const { series, next } = await get(path`/jobs/${id}/series?after=${after}`, signal);
   return series.map(({ key }) => key).concat(next ? await loadNames(id, signal, next) : []);
 }
@@ -44,7 +41,7 @@ export function Metrics({ job }) {
   const { id, metrics = {}, more_metrics: more } = job;
   const [limit, setLimit] = useState(CHARTS_AT_FIRST);
   const listed = useQuery(more && [id, more], (signal) => loadNames(id, signal)).data;
-  const all = listed?.filter((key) => !key.startsWith('system/')) ?? Object.keys(metrics);
+  const all = listed?.filter((key) => !key.startsWith(SYSTEM_PREFIX)) ?? Object.keys(metrics);
   const keys = all.filter((key) => key.toLowerCase().includes(param('metric').toLowerCase()));
   const isCurve = (key) => !metrics[key] || hasCurve(metrics[key]);
   const groups = [...Map.groupBy(keys.filter(isCurve), (key) => key.replace(SPLIT, ''))];
@@ -119,56 +116,5 @@ function Figure({ title, keys, curves, metrics, view, note }) {
       </figcaption>
       <${LineChart} label=${name} lines=${lines.filter((line) => line.xs)} view=${view} />
     </figure>
-  `;
-}
-
-export function ResourceSummary({ job }) {
-  const valuesOf = useSparklines([job.id], Object.keys(RESOURCES), !hasEnded(job));
-  const measured = Object.entries(RESOURCES).map(([key, [title, format]]) => {
-    const values = valuesOf(job.id, key);
-    return [
-      title,
-      values?.length &&
-        html`
-          <span class="row resource running">
-            <${Sparkline} values=${values} fromZero />
-            <span class="number">${format(values.at(-1) ?? 0)}</span>
-          </span>
-        `,
-    ];
-  });
-  const { cpu_ms: cpuMs, memory_max_bytes: peak } = mainAttempt(job);
-  const totals = [
-    ['CPU time', cpuMs && duration(cpuMs)],
-    ['Peak memory', peak && bytes(peak)],
-    ['Reserved', requirements(job)],
-  ];
-  return html`<${Section} title="Resources"><${Facts} facts=${[...measured, ...totals]} /><//>`;
-}
-
-export function requirements({ gpus, cpu_milli: milli, memory_bytes: memory }) {
-  return [gpus && plural(gpus, 'GPU'), cpus(milli), memory && bytes(memory)].filter(Boolean).join(', ');
-}
-
-export function Resources({ job }) {
-  const view = useChartView({ onlyTime: true });
-  const { curves, error } = useCurves([job.id], Object.keys(RESOURCES), view, !hasEnded(job));
-  function figure(curve) {
-    const [label, format] = RESOURCES[curve.key];
-    const unit = format === bytes ? 1024 ** Math.floor(Math.log2(Math.max(1, ...curve.ys)) / 10) : 1;
-    return html`
-      <figure key=${label}>
-        <figcaption><h3>${label}</h3></figcaption>
-        <${LineChart} lines=${[{ ...curve, label, ...lineStyle(0) }]} ...${{ label, format, unit, view }} />
-      </figure>
-    `;
-  }
-  const actions = html`<${ChartControls} view=${view} />`;
-  return html`
-    <${Section} title="Use of resources" note="${requirements(job)} reserved" actions=${actions}>
-      <${ErrorNotice} error=${error} />
-      <div class="charts">${curves.map(figure)}</div>
-      <p class="hint">The node measures every few seconds. Very short jobs have no curves.</p>
-    <//>
   `;
 }

@@ -1,6 +1,6 @@
 // The first tab of a job: stages, metrics and log, with parameters, notes and files beside them.
 
-import { html } from '../../vendor/preact.js';
+import { html, useState } from '../../vendor/preact.js';
 import { get, mayChange, path } from '../../core/api.js';
 import { bytes, count, value } from '../../core/format.js';
 import { hasProcess } from '../../core/job.js';
@@ -10,11 +10,13 @@ import { Button, Facts, JobLink, Pending, Section, Table } from '../../ui/basics
 import { mark, tagJobs } from '../../ui/job-actions.js';
 import { act, ask, copy, Field } from '../../ui/overlays.js';
 import { Log } from './log.js';
-import { Metrics, ResourceSummary } from './metrics.js';
+import { Metrics } from './metrics.js';
+import { ResourceSummary } from './resources.js';
 import { RunSections } from './run.js';
 import { Stages, STAGES_FILE } from './stages.js';
 
 const MEMBERS_MAX = 50;
+const VALUE_LENGTH_MAX = 160;
 
 const isObject = (item) => typeof item === 'object' && item !== null && !Array.isArray(item);
 
@@ -26,7 +28,8 @@ export function Overview({ job }) {
       <${Stages} job=${job} />
       <div class="columns">
         <div class="sections">
-          ${job.array ? html`<${Members} job=${job} />` : html`<${Metrics} job=${job} /><${Log} job=${job} />`}
+          ${job.array ? html`<${Members} job=${job} />` : html`<${Metrics} job=${job} />`}
+          ${!job.array && hasProcess(job) && html`<${Log} job=${job} />`}
         </div>
         <aside class="sections">
           <${Parameters} job=${job} />
@@ -53,12 +56,19 @@ function flatten(object, prefix = '') {
   );
 }
 
+function Shortened({ text }) {
+  const [showsAll, setShowsAll] = useState(false);
+  if (showsAll || text.length <= VALUE_LENGTH_MAX) return text;
+  return html`${text.slice(0, VALUE_LENGTH_MAX)}…
+    <button class="link" onClick=${() => setShowsAll(true)}>Show all</button>`;
+}
+
 function Parameters({ job }) {
   const all = Object.assign(
     {},
     ...[JSON.parse(job.params_json || '{}'), job.input_params, job.params].filter(isObject),
   );
-  const facts = flatten(all);
+  const facts = flatten(all).map(([name, text]) => [name, html`<${Shortened} text=${text} />`]);
   const actions =
     facts.length > 0 &&
     html`<button class="link" onClick=${() => copy(JSON.stringify(all, null, 2))}>Copy as JSON</button>`;

@@ -5,6 +5,7 @@ import { API, readBytes } from '../../core/api.js';
 import { readCsv } from '../../core/csv.js';
 import { useQuery } from '../../core/live.js';
 import { Empty, Pending, Table } from '../../ui/basics.js';
+import { isImage } from './image-series.js';
 
 const [TEXT_BYTES_MAX, LINES_MAX, ROWS_MAX, COLUMNS_MAX] = [256 << 10, 5000, 500, 100];
 /** The node fetches the whole file from its peer first, so a click must not start that for a large checkpoint. */
@@ -21,7 +22,7 @@ export function Preview({ name, url, size, content }) {
   // A running job can replace a file. The content id makes the browser load it again.
   const src = `${API}${url}?v=${content}`;
   if (size > FILE_BYTES_MAX) return none('The file is too large.');
-  if (/\.(png|jpe?g|gif|webp|bmp|svg)$/i.test(name)) return html`<img src=${src} alt=${name} />`;
+  if (isImage(name)) return html`<img src=${src} alt=${name} />`;
   if (/\.(wav|mp3|ogg|flac)$/i.test(name)) return html`<audio src=${src} controls />`;
   if (/\.mp4$/i.test(name)) return html`<video src=${src} controls />`;
   if (/\.html?$/i.test(name)) return html`<iframe sandbox="allow-scripts" src=${src} title=${name} />`;

@@ -1,0 +1,85 @@
+// The use of resources by one job: what its node has measured, and the system metrics of an MLflow client.
+
+import { html } from '../../vendor/preact.js';
+import { ChartControls, LineChart, useChartView, useCurves } from '../../charts/curves.js';
+import { lineStyle } from '../../charts/scales.js';
+import { Sparkline, useSparklines } from '../../charts/sparkline.js';
+import { bytes, capitalized, cpus, duration, plural, value } from '../../core/format.js';
+import { hasEnded, hasProcess, mainAttempt } from '../../core/job.js';
+import { useQuery } from '../../core/live.js';
+import { ErrorNotice, Facts, Section } from '../../ui/basics.js';
+import { CHARTS_MAX, loadNames, SYSTEM_PREFIX } from './metrics.js';
+
+const PROGRESS = 'system/progress';
+const NODE_HINT = 'The node measures every few seconds. Very short jobs have no curves.';
+const MLFLOW_HINT = 'MLflow measures these if the script calls start_run(log_system_metrics=True).';
+const RESOURCES = {
+  'system/gpu_percent': ['GPU', (percent) => `${value(percent, 3)} %`],
+  'system/gpu_memory_bytes': ['GPU memory', bytes],
+  'system/cpu': ['CPUs', (used) => String(Number(used.toFixed(3)))],
+  'system/memory_bytes': ['Memory', bytes],
+};
+
+export function ResourceSummary({ job }) {
+  const valuesOf = useSparklines([job.id], Object.keys(RESOURCES), !hasEnded(job));
+  const measured = Object.entries(RESOURCES).map(([key, [title, format]]) => {
+    const values = valuesOf(job.id, key);
+    return [
+      title,
+      values?.length &&
+        html`
+          <span class="row resource running">
+            <${Sparkline} values=${values} fromZero />
+            <span class="number">${format(values.at(-1) ?? 0)}</span>
+          </span>
+        `,
+    ];
+  });
+  const { cpu_ms: cpuMs, memory_max_bytes: peak } = mainAttempt(job);
+  const totals = [
+    ['CPU time', cpuMs && duration(cpuMs)],
+    ['Peak memory', peak && bytes(peak)],
+    ['Reserved', requirements(job)],
+  ];
+  return html`<${Section} title="Resources"><${Facts} facts=${[...measured, ...totals]} /><//>`;
+}
+
+export function requirements({ gpus, cpu_milli: milli, memory_bytes: memory }) {
+  return [gpus && plural(gpus, 'GPU'), cpus(milli), memory && bytes(memory)].filter(Boolean).join(', ');
+}
+
+/** The title of a chart, and the format of its values. */
+function describe(key) {
+  const words = key.slice(SYSTEM_PREFIX.length).replaceAll('_', ' ');
+  return RESOURCES[key] ?? [capitalized(words.replace(/^[cg]pu/, (word) => word.toUpperCase())), value];
+}
+
+function useResourceNames(job) {
+  const load = (signal) => loadNames(job.id, signal, SYSTEM_PREFIX);
+  const { data = [] } = useQuery(job.id, load, { every: !hasEnded(job) && 15_000 });
+  const logged = data.filter((key) => key.startsWith(SYSTEM_PREFIX) && key !== PROGRESS);
+  return [...new Set([...Object.keys(RESOURCES), ...logged])].slice(0, CHARTS_MAX);
+}
+
+export function Resources({ job }) {
+  const view = useChartView({ onlyTime: true });
+  const { curves, error } = useCurves([job.id], useResourceNames(job), view, !hasEnded(job));
+  function figure(curve) {
+    const [label, format] = describe(curve.key);
+    const unit = format === bytes ? 1024 ** Math.floor(Math.log2(Math.max(1, ...curve.ys)) / 10) : 1;
+    return html`
+      <figure key=${curve.key}>
+        <figcaption><h3>${label}</h3></figcaption>
+        <${LineChart} lines=${[{ ...curve, label, ...lineStyle(0) }]} ...${{ label, format, unit, view }} />
+      </figure>
+    `;
+  }
+  const actions = html`<${ChartControls} view=${view} />`;
+  return html`
+    <${Section} title="Use of resources" note=${hasProcess(job) && `${requirements(job)} reserved`} actions=${actions}>
+      <${ErrorNotice} error=${error} />
+      <div class="charts">${curves.map(figure)}</div>
+      <p class="hint">${hasProcess(job) ? NODE_HINT : MLFLOW_HINT}</p>
+    <//>
+  `;
+}
