@@ -11,7 +11,7 @@ fn main() -> ExitCode {
     match args.next() {
         Some(arg) if arg == "runner" => exec::runner::main(args),
         Some(arg) if arg == exec::runner::INSTALL_COMMAND => exec::runner::install_main(args),
-        Some(arg) if arg == "attend" => daemon::external_process_main(args),
+        Some(arg) if arg == "wait-for-process" => daemon::external_process_main(args),
         Some(arg) if arg == "gpu-probe" => node::cli::gpu_probe(args),
         Some(arg) if arg == "sdk-request" => node::cli::sdk_request(args),
         _ => command(&name),

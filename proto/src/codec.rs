@@ -147,7 +147,7 @@ fn body_len<W: Enveloped>(header: &[u8]) -> Result<usize, DecodeError> {
 ///
 /// # Errors
 /// If the header is invalid.
-pub fn word_len<W: Enveloped>(bytes: &[u8]) -> Result<Option<usize>, DecodeError> {
+pub fn encoded_len<W: Enveloped>(bytes: &[u8]) -> Result<Option<usize>, DecodeError> {
     let Some(header) = bytes.get(..HEADER_LEN) else { return Ok(None) };
     Ok(Some(HEADER_LEN + body_len::<W>(header)?))
 }

@@ -109,7 +109,7 @@ pub struct Core {
     snapshotting: Snapshotting,
     worker: Worker,
     coordinator: Coordinator,
-    keeping: OutputReplication,
+    output_replication: OutputReplication,
     checkpoints: Checkpoints,
     view: View,
     rng: StdRng,
@@ -172,7 +172,7 @@ impl Core {
             snapshotting: Snapshotting::new(boot.snapshot_rules, boot.snapshots, boot.floors),
             worker: Worker::new(boot.capacity),
             coordinator: Coordinator::default(),
-            keeping: OutputReplication::default(),
+            output_replication: OutputReplication::default(),
             checkpoints: Checkpoints::default(),
             view,
             rng: StdRng::seed_from_u64(boot.seed ^ 0x5eed),
@@ -261,7 +261,7 @@ impl Core {
     /// Number of copies that this node still has to make, so that two nodes have the files of every job.
     #[must_use]
     pub fn copies_pending(&self) -> usize {
-        self.keeping.pending()
+        self.output_replication.pending()
     }
 
     /// All attempts that this node has accepted, and whether each was passed to the daemon to run.
@@ -359,8 +359,8 @@ impl Core {
             Input::Fetched { position, bundle, complete } => {
                 self.replication.on_fetched(position, bundle, complete, out);
             }
-            Input::Kept { left, complete } => self.keeping.on_kept(now, &left, complete, &self.view, out),
-            Input::Reviewed(left) => self.keeping.on_reviewed(now, left, &self.view),
+            Input::Kept { left, complete } => self.output_replication.on_kept(now, &left, complete, &self.view, out),
+            Input::Reviewed(left) => self.output_replication.on_reviewed(now, left, &self.view),
             Input::LookedUp { job, group, record } => {
                 self.coordinator.on_looked_up(job, group.as_deref(), record.as_deref());
                 self.worker.on_looked_up(now, job, group.as_deref(), record.as_deref(), out);
@@ -473,7 +473,7 @@ impl Core {
             }
             Message::Snapshot(snapshot) => {
                 let local_state = (self.replication.durable(), self.log.identity(), &self.view);
-                self.snapshotting.on_word(now, from, snapshot, local_state, out);
+                self.snapshotting.on_message(now, from, snapshot, local_state, out);
             }
             // The daemon handles secrets and addresses. `Secret::supersedes` decides which of two secrets is valid.
             Message::Secret(_) | Message::SecretChanged(_) | Message::Addrs(_) => {}
@@ -505,9 +505,9 @@ impl Core {
         self.replication.on_tick(now, &self.view, &mut self.rng, out);
         self.snapshotting.on_tick(now, self.replication.durable(), &self.view, out);
         self.worker.on_tick(now, &self.view, out);
-        self.keeping.on_tick(now, &self.view, out);
+        self.output_replication.on_tick(now, &self.view, out);
         if std::mem::take(&mut self.members_changed) {
-            self.keeping.on_alarm(now);
+            self.output_replication.on_alarm(now);
             self.coordinator.mark_dirty();
             self.take_over_orphans(out);
         }
@@ -554,7 +554,7 @@ impl Core {
             || self.worker.needs_tick_soon()
             || self.coordinator.needs_tick_soon(now)
             || self.replication.is_busy()
-            || self.keeping.needs_tick_soon();
+            || self.output_replication.needs_tick_soon();
         let membership = self.membership.next_wake().map(|at| at.max(self.ticked_at + TICK_BUSY));
         let tick_after = |pause| {
             let tick = self.ticked_at + pause;

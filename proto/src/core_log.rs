@@ -204,8 +204,8 @@ impl Core {
         let checkpoint = || JobArtifacts::checkpoint_of(job, record).filter(|left| Some(left) != known.as_ref());
         let left = JobArtifacts::of(job, record).or_else(checkpoint);
         if let Some(left) = left {
-            self.keeping.add_new_artifacts(now, left, &self.view);
-            self.keeping.begin(now, &self.view, out);
+            self.output_replication.add_new_artifacts(now, left, &self.view);
+            self.output_replication.begin(now, &self.view, out);
         }
     }
 

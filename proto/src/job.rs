@@ -53,7 +53,7 @@ pub struct GroupSpec {
     pub environment: Option<EnvironmentSpec>,
     /// A process that was already running on the submitting node and is now tracked as this job. `command` is the
     /// command it was started with; it is not started again. `None` for all other jobs.
-    pub attends: Option<ExternalProcess>,
+    pub external_process: Option<ExternalProcess>,
     /// The git checkout that the job was submitted from. `None` if there is none, or if git did not answer in time.
     pub checkout: Option<Checkout>,
     /// The job that this one belongs to, for example the graph of a stage. This job is stopped when the parent ends.
@@ -292,7 +292,7 @@ impl GroupSpec {
             keep_outputs: true,
             params_json: String::new(),
             environment: None,
-            attends: None,
+            external_process: None,
             checkout: None,
             parent: None,
             near: BTreeMap::new(),

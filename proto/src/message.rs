@@ -345,14 +345,14 @@ mod tests {
 
     #[test]
     fn a_job_that_asks_for_no_processor_is_attended_wherever_the_runner_has_answered() {
-        for (accepting, takes, attends) in [
+        for (accepting, takes, takes_external) in [
             (Accepting::Starting, false, false),
             (Accepting::Yes, true, true),
             (Accepting::Paused, false, true),
             (Accepting::Draining, false, true),
         ] {
             let asked = [spec(1).requirement, spec(0).requirement].map(|requirement| accepting.takes(&requirement));
-            assert_eq!(asked, [takes, attends], "{accepting:?}");
+            assert_eq!(asked, [takes, takes_external], "{accepting:?}");
         }
     }
 }

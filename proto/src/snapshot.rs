@@ -311,7 +311,7 @@ impl Reading {
 
     fn read_value<W: Enveloped>(&mut self) -> Result<Option<(W, u32)>, SnapshotError> {
         let rest = &self.buffer[self.at..];
-        let Some(len) = codec::word_len::<W>(rest)?.filter(|&len| len <= rest.len()) else { return Ok(None) };
+        let Some(len) = codec::encoded_len::<W>(rest)?.filter(|&len| len <= rest.len()) else { return Ok(None) };
         let value = codec::decode(&rest[..len])?;
         self.at += len;
         self.offset += len as u64;

@@ -80,7 +80,7 @@ struct Attempt {
     /// The other node's snapshot and its signature.
     theirs: Option<(SnapshotName, Vec<u8>)>,
     /// Whether the snapshot is complete and is being installed as the new base.
-    keeping: bool,
+    is_installing: bool,
 }
 
 #[derive(Debug)]
@@ -116,7 +116,8 @@ impl Snapshotting {
     }
 
     fn begin(&mut self, now: Now, with: Option<NodeId>, out: &mut Out) {
-        self.attempt = Some(Attempt { with, until: now.at + ATTEMPT_MAX, made: None, theirs: None, keeping: false });
+        self.attempt =
+            Some(Attempt { with, until: now.at + ATTEMPT_MAX, made: None, theirs: None, is_installing: false });
         out.effects.push(Effect::Snapshot(SnapshotOrder::Make));
     }
 
@@ -153,7 +154,7 @@ impl Snapshotting {
         self.again_at = now.at + AGAIN_AFTER;
     }
 
-    pub(crate) fn on_word(
+    pub(crate) fn on_message(
         &mut self,
         now: Now,
         from: NodeId,
@@ -183,7 +184,7 @@ impl Snapshotting {
 
     /// Handles the snapshot that this node has created. `None` if this failed.
     pub(crate) fn on_made(&mut self, now: Now, made: Option<SnapshotName>, identity: &Identity, out: &mut Out) {
-        let Some(attempt) = self.attempt.as_mut().filter(|attempt| !attempt.keeping) else { return };
+        let Some(attempt) = self.attempt.as_mut().filter(|attempt| !attempt.is_installing) else { return };
         let Some(name) = made else { return self.lapse(now) };
         if let Some(peer) = attempt.with {
             send(peer, SnapshotMessage::Vote { signature: name.sign(identity), name: name.brief() }, out);
@@ -194,7 +195,7 @@ impl Snapshotting {
 
     /// Compares the snapshots of both nodes, and installs this node's snapshot if they are equal.
     fn settle(&mut self, now: Now, identity: &Identity, out: &mut Out) {
-        let Some(attempt) = self.attempt.as_mut().filter(|attempt| !attempt.keeping) else { return };
+        let Some(attempt) = self.attempt.as_mut().filter(|attempt| !attempt.is_installing) else { return };
         let Some(name) = attempt.made.clone() else { return };
         let mut signatures = BTreeMap::from([(identity.node(), name.sign(identity))]);
         if let Some(peer) = attempt.with {
@@ -208,7 +209,7 @@ impl Snapshotting {
             }
             signatures.insert(peer, signature);
         }
-        attempt.keeping = true;
+        attempt.is_installing = true;
         attempt.until = now.at + ATTEMPT_MAX;
         out.effects.push(Effect::Snapshot(SnapshotOrder::Keep(Box::new(SignedSnapshot { name, signatures }))));
     }
@@ -275,7 +276,7 @@ impl Snapshotting {
         self.covered = count_covered(&self.held);
         self.floors = floors;
         self.compact_at = now.at;
-        self.attempt.take_if(|attempt| attempt.keeping);
+        self.attempt.take_if(|attempt| attempt.is_installing);
         self.fetching.take_if(|fetching| fetching.id == id).map(|fetching| fetching.from)
     }
 
@@ -284,7 +285,7 @@ impl Snapshotting {
         if let Some(fetching) = self.fetching.take_if(|fetching| fetching.id == id) {
             send(fetching.from, SnapshotMessage::Declined(id), out);
         }
-        if self.attempt.as_ref().is_some_and(|attempt| attempt.keeping) {
+        if self.attempt.as_ref().is_some_and(|attempt| attempt.is_installing) {
             self.lapse(now);
         }
     }

@@ -80,7 +80,7 @@ fn made(node: &mut Snapshotting, me: u8, name: &SnapshotName) -> Out {
 fn receive(node: &mut Snapshotting, me: u8, from: u8, message: SnapshotMessage, durable: &VersionVector) -> Out {
     let mut out = Out::default();
     let local_state = (durable, &identity(me), &view(me, &[from]));
-    node.on_word(now(3), identity(from).node(), message, local_state, &mut out);
+    node.on_message(now(3), identity(from).node(), message, local_state, &mut out);
     out
 }
 

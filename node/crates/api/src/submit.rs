@@ -399,7 +399,7 @@ impl SubmitRequest {
             keep_outputs: self.keep_outputs,
             params_json: self.params.clone(),
             environment: self.environment.as_ref().map(EnvironmentInfo::to_spec).transpose()?,
-            attends: None,
+            external_process: None,
             checkout: self.checkout.as_ref().map(CheckoutInfo::to_spec).transpose()?,
             parent: None,
             near: BTreeMap::new(),

@@ -49,7 +49,7 @@ pub(crate) struct Cache {
     services: Arc<Services>,
     files: CacheFiles,
     trust: CacheTrust,
-    flights: SingleFlight,
+    single_flight: SingleFlight,
     leases: Mutex<Leases>,
     /// Keys that changed, because a lease was released or because the log contains a new result.
     changed: broadcast::Sender<CacheKey>,
@@ -100,7 +100,7 @@ impl Cache {
             files,
             trust,
             hits: Hits::open(&dir),
-            flights: SingleFlight::default(),
+            single_flight: SingleFlight::default(),
             leases: Mutex::default(),
             changed: broadcast::channel(CHANGES_MAX).0,
             started: Instant::now(),

@@ -130,7 +130,7 @@ pub(crate) async fn want(
             continue;
         };
         match answer {
-            LeaseResponse::Compute if node.cache.flights.add(number, leased) => return Ok(LookupResult::Compute),
+            LeaseResponse::Compute if node.cache.single_flight.add(number, leased) => return Ok(LookupResult::Compute),
             LeaseResponse::Compute => {
                 // The program has disconnected in the meantime.
                 release_lease(node, number, leased, false).await;
@@ -164,7 +164,7 @@ struct WaitGuard<'a> {
 
 impl WaitGuard<'_> {
     fn count(&mut self) {
-        if !std::mem::replace(&mut self.is_counted, true) && self.node.cache.flights.wait(self.number) {
+        if !std::mem::replace(&mut self.is_counted, true) && self.node.cache.single_flight.wait(self.number) {
             let node = self.node.clone();
             tokio::spawn(async move { renew(&node).await });
         }
@@ -174,7 +174,7 @@ impl WaitGuard<'_> {
 impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         if self.is_counted {
-            self.node.cache.flights.end_wait(self.number);
+            self.node.cache.single_flight.end_wait(self.number);
         }
     }
 }
@@ -254,7 +254,7 @@ pub(crate) fn release_here(cache: &Cache, who: Process, key: CacheKey, stored: b
 
 /// Releases a lease, because the program has stored the result or given up. Waiting programs then continue.
 pub(crate) async fn release_lease(node: &NodeHandle, number: u64, key: CacheKey, stored: bool) {
-    node.cache.flights.remove(number, key);
+    node.cache.single_flight.remove(number, key);
     let Ok(keepers) = keepers(node, &[key], &BTreeSet::new()).await else { return };
     for keeper in keepers {
         if keeper == node.me() {
@@ -268,7 +268,7 @@ pub(crate) async fn release_lease(node: &NodeHandle, number: u64, key: CacheKey,
 
 /// Removes a program that has disconnected, and releases its leases.
 pub(crate) async fn end(node: &NodeHandle, number: u64) {
-    let gone = node.cache.flights.programs().remove(&number);
+    let gone = node.cache.single_flight.programs().remove(&number);
     for key in gone.into_iter().flat_map(|program| program.leases) {
         release_lease(node, number, key, false).await;
     }
@@ -299,7 +299,7 @@ pub(crate) async fn keep_renewing(node: NodeHandle) {
 }
 
 async fn renew(node: &NodeHandle) -> Result<(), NodeError> {
-    let renewals = node.cache.flights.renewals();
+    let renewals = node.cache.single_flight.renewals();
     if renewals.is_empty() {
         return Ok(());
     }

@@ -185,7 +185,7 @@ async fn program(
     permit: OwnedSemaphorePermit,
 ) {
     let number = rand::random();
-    node.cache.flights.begin(number);
+    node.cache.single_flight.begin(number);
     let (read, mut write) = stream.into_split();
     let (answers, mut queue) = mpsc::channel::<Response>(ANSWERS_MAX);
     let writing = tokio::spawn(async move {

@@ -275,10 +275,10 @@ impl Attempts {
     fn measure(&self, started: &Started, is_new: bool) {
         let Some(live) = self.table.get(&started.attempt) else { return };
         self.jobs.processes.add(started.process, live.run.clone());
-        let attended = live.run.spec.attends.as_ref();
-        let process = attended
-            .map_or(started.process, |attended| ProcessId { pid: attended.pid, start_time: attended.start_time });
-        let is_new = is_new && attended.is_none();
+        let external = live.run.spec.external_process.as_ref();
+        let process = external
+            .map_or(started.process, |external| ProcessId { pid: external.pid, start_time: external.start_time });
+        let is_new = is_new && external.is_none();
         let meter = Meter::new(process, live.run.reservation.gpus.clone(), is_new, Instant::now());
         self.jobs.tracks.measure(started.attempt, meter);
     }
@@ -310,7 +310,7 @@ impl Attempts {
             report_end(collected, reports);
             return;
         }
-        if live.run.spec.attends.is_some() && matches!(ended.ending, Ending::Exited { .. }) {
+        if live.run.spec.external_process.is_some() && matches!(ended.ending, Ending::Exited { .. }) {
             let track = tracking::track_path(&self.jobs.services.home, ended.attempt);
             // This exit code belongs to the process that waited for the external one. Only the parent of a process
             // learns its exit code. So it is known only if the process has written it to its track file.

@@ -100,7 +100,7 @@ pub(crate) fn present(record: &mut JobRecord) {
 
 /// Like [`present`], for the record of a group.
 pub(crate) fn present_group(node: &NodeHandle, id: GroupId, group: &mut GroupRecord) -> Result<(), NodeError> {
-    let is_external = group.submitted.as_ref().is_some_and(|submitted| submitted.spec.attends.is_some());
+    let is_external = group.submitted.as_ref().is_some_and(|submitted| submitted.spec.external_process.is_some());
     if is_external && group.tally.failed == 1 && node.job(JobId::only(id))?.is_some_and(|job| job.outcome.is_none()) {
         group.tally = Tally { running: 1, ..Tally::default() };
     }
@@ -146,7 +146,7 @@ pub fn creation(me: NodeId, group: GroupId, spec: GroupSpec, started_unix_ms: u6
     let spec = GroupSpec {
         requirement: Requirement { cpu_milli: 0, ..Requirement::default() },
         on_lost: OnLost::Fail,
-        attends: Some(ExternalProcess { pid: 0, start_time: 0, directory: String::new() }),
+        external_process: Some(ExternalProcess { pid: 0, start_time: 0, directory: String::new() }),
         ..spec
     };
     vec![

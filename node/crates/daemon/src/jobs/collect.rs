@@ -76,7 +76,7 @@ pub(crate) fn collect_log_alone(jobs: &Jobs, run: &Run, ended: &Ended) -> Option
 pub(crate) async fn collect(jobs: &Arc<Jobs>, run: &Run, ended: Ended) -> Collected {
     let (jobs, run) = (jobs.clone(), run.clone());
     let mut collected = Collected::from(finished(ended));
-    if run.spec.attends.is_some() {
+    if run.spec.external_process.is_some() {
         // The process that waited for the external one used almost nothing. The usage of the external process itself is
         // in its metrics.
         collected.finished.usage = Usage::default();
@@ -131,7 +131,7 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool) -> Option<BundleRef> {
     outputs.manifest.files.retain(|file| file.path != prepare::PARAMS_FILE);
     // Missing files count as removed by the job only if its directory was filled from its bundle. This is not so if the
     // preparation failed, or for external processes.
-    if !has_started || run.spec.attends.is_some() {
+    if !has_started || run.spec.external_process.is_some() {
         outputs.manifest.removed.clear();
     }
     for skipped in &outputs.skipped {

@@ -7,7 +7,7 @@
 //! program must therefore not wait until the script has ended. Instead, the script writes to a pipe when it has nothing
 //! more to do.
 //!
-//! Called as `fnode attend PID START_TIME DIRECTORY`. The working directory is that of the job.
+//! Called as `fnode wait-for-process PID START_TIME DIRECTORY`. The working directory is that of the job.
 
 use std::ffi::OsString;
 use std::io;
@@ -46,7 +46,7 @@ pub fn end_pipe(track: &Path) -> PathBuf {
     track.with_file_name(END_PIPE)
 }
 
-/// The main function of `fnode attend`.
+/// The main function of `fnode wait-for-process`.
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let args: Vec<String> = args.filter_map(|arg| arg.into_string().ok()).collect();
     let [pid, start_time, directory] = args.as_slice() else { return usage() };
@@ -65,7 +65,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 fn usage() -> ExitCode {
-    eprintln!("fnode: attend is an internal command of the node; see fnode help");
+    eprintln!("fnode: wait-for-process is an internal command of the node; see fnode help");
     ExitCode::from(2)
 }
 

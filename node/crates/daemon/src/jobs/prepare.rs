@@ -423,7 +423,7 @@ fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> JobOrder {
     let user = jobs.accounts.of(&spec.user);
     let env = variables(jobs, run, user.as_ref(), extra);
     // The process that waits for an external process must be allowed to pass signals on to it.
-    let rights = Rights { account: user.map(|user| user.account), may_signal: spec.attends.is_some() };
+    let rights = Rights { account: user.map(|user| user.account), may_signal: spec.external_process.is_some() };
     let start = StartOrder {
         attempt: run.attempt,
         command: command(jobs, spec, &env),
@@ -443,7 +443,7 @@ fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> JobOrder {
 
 /// The command that the runner starts. For an external process, which runs already, it is a process that waits for it.
 fn command(jobs: &Jobs, spec: &GroupSpec, env: &BTreeMap<String, String>) -> Vec<String> {
-    match &spec.attends {
+    match &spec.external_process {
         // Debian and Ubuntu have no program `python`, but many projects and all of Foundations use this name.
         None if spec.command.first().is_some_and(|program| program == "python" && !is_on_path(program, env)) => {
             [&["python3".to_owned()], &spec.command[1..]].concat()
@@ -451,7 +451,7 @@ fn command(jobs: &Jobs, spec: &GroupSpec, env: &BTreeMap<String, String>) -> Vec
         None => spec.command.clone(),
         Some(ExternalProcess { pid, start_time, directory }) => {
             let exe = jobs.programs.exe.display().to_string();
-            vec![exe, "attend".to_owned(), pid.to_string(), start_time.to_string(), directory.clone()]
+            vec![exe, "wait-for-process".to_owned(), pid.to_string(), start_time.to_string(), directory.clone()]
         }
     }
 }

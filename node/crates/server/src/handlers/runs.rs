@@ -64,7 +64,7 @@ fn spec(node: &NodeHandle, request: &RunRequest, user: String, process_info: Ext
         // The job reserves no resources, because it already runs.
         requirement: Requirement { nodes: here.into_iter().collect(), cpu_milli: 0, ..Requirement::default() },
         on_lost: OnLost::Fail,
-        attends: Some(process_info),
+        external_process: Some(process_info),
         env: request.env(),
         ..GroupSpec::new(user, request.project.clone(), request.command.clone())
     }

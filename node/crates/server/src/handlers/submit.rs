@@ -86,7 +86,7 @@ pub(crate) async fn rerun(
         );
     };
     let mut spec = (*submitted.spec).clone();
-    if spec.attends.is_some() {
+    if spec.external_process.is_some() {
         let message = format!("job {id} was a script that fnode did not start, so the cluster cannot start it again");
         let hint = "start the script again, or submit its directory with: fnode submit";
         return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());
@@ -174,7 +174,7 @@ pub(crate) async fn part(
         let message = format!("job {id} has ended, so it cannot have more parts");
         return Err(ErrorBody::new(ErrorCode::Conflict, message, "submit a separate job with: fnode submit").into());
     }
-    if submitted.spec.attends.is_some() {
+    if submitted.spec.external_process.is_some() {
         let message = format!("job {id} is a script that fnode did not start, so it has no directory for other jobs");
         return Err(ErrorBody::new(ErrorCode::Conflict, message, "submit its directory with: fnode submit").into());
     }
