@@ -16,7 +16,7 @@ os.environ["FOUNDATIONS_COMMAND_LINE"] = "True"
 sys.path.insert(0, os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 
 import foundations
-from foundations._cache import keeping
+from foundations._cache.storage import writer
 
 
 @foundations.cache
@@ -34,7 +34,7 @@ def main():
     if what == "make":
         for number in range(count):
             small(number), large(number)
-        return 0 if keeping.flush(60) else 1
+        return 0 if writer.flush(60) else 1
     times = {"small": [], "large": []}
     # The first calls of a process look at code and connect; what counts is a value's way.
     small(0), large(0)
