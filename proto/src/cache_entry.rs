@@ -323,6 +323,14 @@ mod tests {
     }
 
     #[test]
+    fn a_request_to_keep_a_result_reaches_its_record() {
+        let (key, mut records) = (CacheKey([7; 32]), std::collections::BTreeMap::new());
+        kept(&mut records, key, stamp(5, 1), true);
+        let record = records.into_values().next();
+        assert!(matches!(record, Some(Record::CacheEntry(CacheRecord { kept: Some((_, true)), .. }))), "{record:?}");
+    }
+
+    #[test]
     fn keys_are_parsed_as_printed_and_invalid_ones_are_refused() {
         let key = CacheKey([0xab; 32]);
         assert_eq!(key.to_string().parse(), Ok(key));

@@ -125,6 +125,13 @@ mod tests {
     }
 
     #[test]
+    fn the_newest_checkpoint_of_an_unfinished_job_gets_a_second_copy() {
+        let (job, view) = (attempt(1).job, view(&[(3, 3), (4, 4)]));
+        let record = &view.groups[&job.group].jobs[&job.member];
+        assert_eq!(JobArtifacts::checkpoint_of(job, record), Some(JobArtifacts::outputs_of(job, ME, bundle(4))));
+    }
+
+    #[test]
     fn the_next_attempt_gets_the_newest_checkpoint_first() {
         let (job, none) = (attempt(2).job, CheckpointMap::new());
         let run = for_run(job, &none, &view(&[(3, 3), (4, 4)])).expect("there are two");

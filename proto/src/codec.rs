@@ -185,6 +185,28 @@ fn decode_within<T: DeserializeOwned, const CLAIM_MAX: usize>(body: &[u8]) -> Re
 mod tests {
     use super::*;
 
+    #[derive(Serialize, serde::Deserialize)]
+    struct Small(Vec<u8>);
+
+    impl Enveloped for Small {
+        const KIND: u16 = 9_999;
+        const MAX: usize = 4;
+    }
+
+    #[test]
+    fn a_value_of_the_maximum_size_is_encoded_and_a_larger_one_is_refused() {
+        let largest = Small(vec![7; 3]);
+        assert_eq!(encode_bounded(&largest).ok(), Some(encode(&largest)));
+        assert!(encode_bounded(&Small(vec![7; 4])).is_err());
+    }
+
+    #[test]
+    fn the_length_of_a_value_is_known_from_its_header() {
+        let bytes = encode(&Small(vec![7; 2]));
+        assert_eq!(encoded_len::<Small>(&bytes[..HEADER_LEN]), Ok(Some(bytes.len())));
+        assert_eq!(encoded_len::<Small>(&bytes[..HEADER_LEN - 1]), Ok(None));
+    }
+
     #[test]
     fn values_with_a_very_short_encoding_are_decoded_at_every_size() {
         for len in [0_usize, 500, 4_000, 5_000, 60_000, 70_000, 1_100_000, 9_000_000] {

@@ -322,6 +322,14 @@ mod tests {
     }
 
     #[test]
+    fn a_vector_counts_the_entries_of_a_range_that_it_includes() {
+        let log = log(1, 1).own();
+        let vector = VersionVector(BTreeMap::from([(log, 5)]));
+        let overlap = |(first, last)| vector.overlap(&EntryRange { log, first, last });
+        assert_eq!([(2, 3), (4, 9), (6, 9)].map(overlap), [2, 2, 0]);
+    }
+
+    #[test]
     fn entries_are_taken_in_order_once() {
         let (mut author, mut reader) = (log(1, 1), log(2, 1));
         let (one, two, three) = (write(&mut author, 1), write(&mut author, 2), write(&mut author, 3));

@@ -50,5 +50,8 @@ mod tests {
         pace.on_written(at(14));
         assert_eq!(pace.waits_until(at(15)), Some(at(24)), "and so does the next");
         assert_eq!(pace.waits_until(at(100)), None, "after an idle period, entries are not delayed");
+        pace.on_written(at(55));
+        assert_eq!(pace.waits_until(at(61)), Some(at(65)));
+        assert_eq!(pace.waits_until(at(62)), None, "the fifth entry before is too old");
     }
 }
