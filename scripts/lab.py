@@ -18,13 +18,13 @@ class Failed(Exception):
     """A command or a check failed."""
 
 
-def build(profile="release", config=()):
+def build(profile="release", config=(), options=()):
     """Returns the path of the program. Builds it if necessary, unless FNODE_BIN names one."""
     given = os.environ.get("FNODE_BIN")
     if given:
         return pathlib.Path(given).resolve()
     print("building the program; the first time takes minutes", file=sys.stderr, flush=True)
-    command = ["cargo", "build", "--profile", profile, "--locked", "-p", "node", "--bin", "fnode"]
+    command = ["cargo", "build", "--profile", profile, "--locked", "-p", "node", "--bin", "fnode", *options]
     for value in config:
         command += ["--config", value]
     if not sys.stderr.isatty():

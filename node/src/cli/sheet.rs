@@ -1,25 +1,16 @@
 //! Writes tables as CSV, JSON Lines or Parquet. NaN and infinity, which JSON does not have, are numbers in Parquet.
 //! In text formats they are `NaN`, `inf` and `-inf`, which Python and R can read.
 
-use std::io::{self, Write};
-use std::sync::Arc;
+#[cfg(feature = "parquet")]
+mod parquet;
 
-use parquet::basic::{LogicalType, Repetition, Type as Physical};
-use parquet::column::writer::ColumnWriter;
-use parquet::data_type::ByteArray;
-use parquet::errors::ParquetError;
-use parquet::file::properties::WriterProperties;
-use parquet::file::writer::SerializedFileWriter;
-use parquet::schema::types::Type;
+use std::io::{self, Write};
+
 use serde_json::Value;
 
 use super::args::ExportFormat;
 use super::columns::{number, special, text};
 use super::error::CliError;
-
-/// Number of rows in a row group of a Parquet file. They are held in memory. Large groups are faster to read, and a
-/// row has at most a few KiB.
-const GROUP_ROWS: usize = 10_000;
 
 /// The type of a column. A column with values of different types is text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +36,8 @@ pub(super) struct Sheet {
 enum To {
     Csv(Box<dyn Write + Send>),
     Json(Box<dyn Write + Send>),
-    Parquet { writer: Box<SerializedFileWriter<Box<dyn Write + Send>>>, rows: Vec<Vec<Value>> },
+    #[cfg(feature = "parquet")]
+    Parquet(Box<parquet::ParquetFile>),
 }
 
 impl Kind {
@@ -78,10 +70,12 @@ impl Sheet {
                 To::Csv(out)
             }
             ExportFormat::Json => To::Json(out),
+            #[cfg(feature = "parquet")]
+            ExportFormat::Parquet => To::Parquet(Box::new(parquet::ParquetFile::new(&columns, out)?)),
+            #[cfg(not(feature = "parquet"))]
             ExportFormat::Parquet => {
-                let properties = Arc::new(WriterProperties::builder().build());
-                let writer = SerializedFileWriter::new(out, schema(&columns).map_err(refused)?, properties);
-                To::Parquet { writer: Box::new(writer.map_err(refused)?), rows: Vec::new() }
+                let what = "this build of fnode cannot write Parquet";
+                return Err(CliError::usage(what, "export as CSV, or build fnode with its default features"));
             }
         };
         Ok(Self { columns, to })
@@ -101,13 +95,8 @@ impl Sheet {
                     named.map(|(column, value)| (column.name.clone(), plain(value))).collect();
                 writeln!(out, "{}", Value::Object(row)).map_err(broken)
             }
-            To::Parquet { writer, rows } => {
-                rows.push(row);
-                if rows.len() < GROUP_ROWS {
-                    return Ok(());
-                }
-                write_group(writer, &self.columns, &std::mem::take(rows)).map_err(refused)
-            }
+            #[cfg(feature = "parquet")]
+            To::Parquet(file) => file.push(&self.columns, row),
         }
     }
 
@@ -115,77 +104,10 @@ impl Sheet {
     pub(super) fn finish(self) -> Result<(), CliError> {
         match self.to {
             To::Csv(mut out) | To::Json(mut out) => out.flush().map_err(broken),
-            To::Parquet { mut writer, rows } => {
-                if !rows.is_empty() {
-                    write_group(&mut writer, &self.columns, &rows).map_err(refused)?;
-                }
-                let mut out = writer.into_inner().map_err(refused)?;
-                out.flush().map_err(broken)
-            }
+            #[cfg(feature = "parquet")]
+            To::Parquet(file) => file.finish(&self.columns),
         }
     }
-}
-
-fn schema(columns: &[Column]) -> Result<Arc<Type>, ParquetError> {
-    let field = |column: &Column| {
-        let (physical, logical) = match column.kind {
-            Kind::Bool => (Physical::BOOLEAN, None),
-            Kind::Whole => (Physical::INT64, None),
-            Kind::Number => (Physical::DOUBLE, None),
-            Kind::Text => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
-        };
-        let field = Type::primitive_type_builder(&column.name, physical).with_logical_type(logical);
-        field.with_repetition(Repetition::OPTIONAL).build().map(Arc::new)
-    };
-    let fields = columns.iter().map(field).collect::<Result<Vec<_>, _>>()?;
-    Type::group_type_builder("rows").with_fields(fields).build().map(Arc::new)
-}
-
-fn write_group<W: Write + Send>(
-    writer: &mut SerializedFileWriter<W>,
-    columns: &[Column],
-    rows: &[Vec<Value>],
-) -> Result<(), ParquetError> {
-    let mut group = writer.next_row_group()?;
-    for at in 0..columns.len() {
-        let Some(mut column) = group.next_column()? else { break };
-        let values = || rows.iter().map(|row| row.get(at).unwrap_or(&Value::Null));
-        match column.untyped() {
-            ColumnWriter::BoolColumnWriter(column) => {
-                let (values, levels) = present(values(), Value::as_bool);
-                column.write_batch(&values, Some(&levels), None)?;
-            }
-            ColumnWriter::Int64ColumnWriter(column) => {
-                // Memory sizes and times are far below the maximum of an `i64`.
-                let whole = |value: &Value| value.as_i64().or_else(|| value.as_u64().map(|_| i64::MAX));
-                let (values, levels) = present(values(), whole);
-                column.write_batch(&values, Some(&levels), None)?;
-            }
-            ColumnWriter::DoubleColumnWriter(column) => {
-                let (values, levels) = present(values(), number);
-                column.write_batch(&values, Some(&levels), None)?;
-            }
-            ColumnWriter::ByteArrayColumnWriter(column) => {
-                let bytes = |value: &Value| (!value.is_null()).then(|| ByteArray::from(text(value).into_bytes()));
-                let (values, levels) = present(values(), bytes);
-                column.write_batch(&values, Some(&levels), None)?;
-            }
-            _ => return Err(ParquetError::General("a column has a type that is not in the schema".to_owned())),
-        }
-        column.close()?;
-    }
-    group.close().map(drop)
-}
-
-/// The values that are not null, and for each row whether it has a value.
-fn present<'a, T>(values: impl Iterator<Item = &'a Value>, read: impl Fn(&Value) -> Option<T>) -> (Vec<T>, Vec<i16>) {
-    let (mut there, mut levels) = (Vec::new(), Vec::new());
-    for value in values {
-        let value = read(value);
-        levels.push(i16::from(value.is_some()));
-        there.extend(value);
-    }
-    (there, levels)
 }
 
 /// Quotes a CSV value if necessary (RFC 4180).
@@ -198,55 +120,21 @@ fn broken(error: io::Error) -> CliError {
     if error.kind() == io::ErrorKind::BrokenPipe { CliError::OutputClosed } else { CliError::Output(error) }
 }
 
-fn refused(error: ParquetError) -> CliError {
-    match error {
-        ParquetError::External(source) => match source.downcast::<io::Error>() {
-            Ok(error) => broken(*error),
-            Err(source) => CliError::Output(io::Error::other(source)),
-        },
-        error => CliError::Output(io::Error::other(error)),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use parquet::file::reader::{FileReader as _, SerializedFileReader};
-    use parquet::record::RowAccessor as _;
     use serde_json::json;
 
-    fn column(name: &str, kind: Kind) -> Column {
+    pub(super) fn column(name: &str, kind: Kind) -> Column {
         Column { name: name.to_owned(), kind }
     }
 
-    fn written(format: ExportFormat, columns: Vec<Column>, rows: &[Vec<Value>]) -> tempfile::NamedTempFile {
+    pub(super) fn written(format: ExportFormat, columns: Vec<Column>, rows: &[Vec<Value>]) -> tempfile::NamedTempFile {
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut sheet = Sheet::new(format, columns, Box::new(file.reopen().unwrap())).unwrap();
         rows.iter().for_each(|row| sheet.push(row.clone()).unwrap());
         sheet.finish().unwrap();
         file
-    }
-
-    #[test]
-    fn parquet_preserves_numbers_texts_and_missing_values() {
-        let columns = vec![
-            column("loss", Kind::Number),
-            column("name", Kind::Text),
-            column("at", Kind::Whole),
-            column("dirty", Kind::Bool),
-        ];
-        let mut rows = vec![
-            vec![json!({"f": "nan"}), json!("ä"), json!(1_700_000_000_000u64), json!(true)],
-            vec![Value::Null, Value::Null, Value::Null, Value::Null],
-        ];
-        rows.resize(GROUP_ROWS + 5, vec![json!(0.5), json!([1, 2]), json!(-1), json!(false)]);
-        let file = written(ExportFormat::Parquet, columns, &rows);
-        let reader = SerializedFileReader::new(file.reopen().unwrap()).unwrap();
-        assert_eq!((reader.num_row_groups(), reader.metadata().file_metadata().num_rows()), (2, rows.len() as i64));
-        let read: Vec<_> = reader.get_row_iter(None).unwrap().map(Result::unwrap).collect();
-        assert!(read[0].get_double(0).unwrap().is_nan() && read[1].get_double(0).is_err(), "missing is not NaN");
-        assert_eq!((read[0].get_string(1).unwrap().as_str(), read[0].get_long(2).unwrap()), ("ä", 1_700_000_000_000));
-        assert_eq!((read[2].get_string(1).unwrap().as_str(), read[2].get_bool(3).unwrap()), ("[1,2]", false));
     }
 
     #[test]
@@ -275,7 +163,8 @@ mod tests {
                 Err(io::ErrorKind::BrokenPipe.into())
             }
         }
-        for format in [ExportFormat::Csv, ExportFormat::Json, ExportFormat::Parquet] {
+        let parquet = cfg!(feature = "parquet").then_some(ExportFormat::Parquet);
+        for format in [ExportFormat::Csv, ExportFormat::Json].into_iter().chain(parquet) {
             let result = Sheet::new(format, vec![column("x", Kind::Number)], Box::new(Gone)).and_then(|mut sheet| {
                 sheet.push(vec![json!(1)])?;
                 sheet.finish()

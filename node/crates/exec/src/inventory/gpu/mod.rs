@@ -2,6 +2,7 @@
 //! and sysfs. Used by the inventory. Missing drivers, libraries or devices are normal. They are reported as facts, and
 //! never as errors.
 
+#[cfg(feature = "wgpu")]
 mod benchmark;
 mod child;
 mod join;
@@ -9,6 +10,8 @@ mod nvml;
 mod probe;
 mod scores;
 mod sysfs;
+#[cfg(feature = "wgpu")]
+mod vulkan;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

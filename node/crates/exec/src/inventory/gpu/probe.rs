@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, Signal, getpid, kill_process, setrlimit};
 
-use super::benchmark::measure;
-use super::child::Measured;
+#[cfg(feature = "wgpu")]
+use super::vulkan::probe;
 use super::{Adapter, AdapterKind, ProbeReport};
 
 /// Maximum lifetime of this process. It matters if a driver hangs after the parent process has died. It is longer than
@@ -57,43 +57,10 @@ pub fn probe_main(args: &ProbeArgs) -> ExitCode {
     }
 }
 
-async fn probe(args: &ProbeArgs) -> ProbeReport {
-    let instance = wgpu::Instance::new(wgpu::InstanceDescriptor {
-        backends: wgpu::Backends::VULKAN,
-        // Debug builds would load validation layers, which slow down the benchmark.
-        flags: wgpu::InstanceFlags::empty(),
-        ..wgpu::InstanceDescriptor::new_without_display_handle()
-    });
-    let mut report = ProbeReport { fnode_gpu_probe: 1, ..ProbeReport::default() };
-    for (index, adapter) in (0..).zip(instance.enumerate_adapters(wgpu::Backends::VULKAN).await) {
-        let described = describe(index, adapter.get_info());
-        let wanted = args.adapter.is_none_or(|wanted| wanted == index);
-        if args.benchmark && wanted && (args.software || described.kind != AdapterKind::Software) {
-            report.measured.push(Measured { index, result: measure(&adapter).await });
-        }
-        report.adapters.push(described);
-    }
-    report
-}
-
-fn describe(index: u32, info: wgpu::AdapterInfo) -> Adapter {
-    let kind = match info.device_type {
-        wgpu::DeviceType::DiscreteGpu => AdapterKind::Discrete,
-        wgpu::DeviceType::IntegratedGpu => AdapterKind::Integrated,
-        wgpu::DeviceType::VirtualGpu => AdapterKind::Virtual,
-        wgpu::DeviceType::Cpu => AdapterKind::Software,
-        wgpu::DeviceType::Other => AdapterKind::Other,
-    };
-    Adapter {
-        index,
-        name: info.name,
-        kind,
-        pci: info.device_pci_bus_id,
-        vendor: info.vendor,
-        device: info.device,
-        driver_name: info.driver,
-        driver_info: info.driver_info,
-    }
+/// A build without wgpu finds no adapter. The node still finds NVIDIA's GPUs through their driver.
+#[cfg(not(feature = "wgpu"))]
+async fn probe(_: &ProbeArgs) -> ProbeReport {
+    ProbeReport { fnode_gpu_probe: 1, ..ProbeReport::default() }
 }
 
 fn print(report: &ProbeReport, json: bool) -> io::Result<()> {
