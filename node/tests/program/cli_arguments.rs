@@ -41,8 +41,8 @@ fn usage_errors_are_one_line_with_exit_code_2() {
     run(&["cache", "delete"], "there is no command \"delete\"; use: fnode cache purge");
     run(&["project", "rm"], "unrecognized subcommand 'rm'");
     run(&["job", "rerun", "x", "--active-env"], "job rerun has no option --active-env; use: fnode submit --active-env");
-    run(&["limit", "--cpus", "0"], "to accept no new jobs, use: fnode pause");
-    run(&["submit", "train.py"], "<COMMAND>...; write -- before the command of the job");
+    run(&["limit", "--cpus", "0"], "invalid value '0' for '--cpus <N>': a node offers more than 0 CPUs; to accept no");
+    run(&["submit", "train.py"], "the following required arguments were not provided: <COMMAND>...; write -- before");
     run(&["submit", "--cpsu", "1", "--", "true"], "unexpected argument '--cpsu' found");
     run(&["jobs", "--limit", "0"], "invalid value '0' for '--limit <N>'");
     run(&["logs", "x", "--tail", "-1"], "invalid value '-1' for '--tail <LINES>'");
