@@ -21,10 +21,13 @@ struct Args {
     /// `group-without-hope`, `queue` or `starts`
     #[arg(long, value_name = "NAME", value_parser = parse_large, conflicts_with = "seeds")]
     large: Option<Large>,
+    /// Submit mostly sweeps
+    #[arg(long, conflicts_with = "large")]
+    sweeps: bool,
     /// Run without any faults
     #[arg(long)]
     without_faults: bool,
-    /// Succeed only if a seed violates this invariant (`I1` … `I7`). Use it with `--inject`
+    /// Succeed only if a seed violates this invariant (`I1` … `I10`). Use it with `--inject`
     #[arg(long, value_name = "INVARIANT")]
     expect_violation: Option<String>,
     /// Activate this known bug first. Needs a build with debug assertions
@@ -86,7 +89,8 @@ fn main() -> ExitCode {
     let mut coverage = Coverage::default();
     let mut steps = 0;
     for seed in seeds.clone() {
-        let plan = args.large.map_or_else(|| Plan::of(seed), Plan::large);
+        let plan =
+            args.large.map_or_else(|| if args.sweeps { Plan::sweeps(seed) } else { Plan::of(seed) }, Plan::large);
         let plan = if args.without_faults { plan.without_faults() } else { plan };
         match run(&plan, 0) {
             Ok(report) => {
@@ -189,6 +193,7 @@ fn print_failure(plan: &Plan, args: &Args) -> ExitCode {
     let faults = if args.without_faults { " --without-faults" } else { "" };
     let name = Large::ALL.iter().find(|(large, _)| Some(*large) == args.large).map(|(_, name)| name);
     let what = name.map_or_else(|| format!("--seed {}", plan.seed), |name| format!("--large {name}"));
-    println!("reproduce: cargo run -p cluster-tests --bin sim -- {what}{faults}");
+    let sweeps = if args.sweeps { " --sweeps" } else { "" };
+    println!("reproduce: cargo run -p cluster-tests --bin sim -- {what}{sweeps}{faults}");
     ExitCode::FAILURE
 }

@@ -58,6 +58,29 @@ fn every_invariant_holds_in_every_seed() {
 }
 
 #[test]
+fn every_invariant_holds_for_sweeps() {
+    let mut coverage = Coverage::default();
+    for seed in (0..120).chain([366]) {
+        match run(&Plan::sweeps(seed), 0) {
+            Ok(report) => coverage.add(&report.coverage),
+            Err(failure) => panic!(
+                "seed {seed} broke {}\nreproduce: cargo run -p cluster-tests --bin sim -- --sweeps --seed {seed}",
+                failure.violation
+            ),
+        }
+    }
+    let situations = [
+        "sweep continued from the log",
+        "sweep ended early",
+        "sweep paused or resumed",
+        "trial copies another one",
+        "trial paused",
+        "trial paused without an answer",
+    ];
+    situations.iter().for_each(|situation| assert!(coverage.of(situation) > 0, "no seed reached: {situation}"));
+}
+
+#[test]
 fn a_seed_repeats_byte_for_byte() {
     for seed in [3, 17, 50] {
         let once = run(&Plan::of(seed), 0).map_err(|failure| failure.violation);
@@ -119,7 +142,11 @@ fn every_injected_bug_is_found_from_seeds_alone() {
 fn expect_found(name: &str, invariant: &str) {
     let began = Instant::now();
     // Only the largest states can exceed a limit, and no seed generates them.
-    let runs = if invariant == "limits" { ["--large", "starts"] } else { ["--seeds", SEEDS_TO_FIND] };
+    let runs: &[&str] = match invariant {
+        "limits" => &["--large", "starts"],
+        "I10" => &["--sweeps", "--seeds", SEEDS_TO_FIND],
+        _ => &["--seeds", SEEDS_TO_FIND],
+    };
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))
         .args(runs)
         .args(["--inject", name, "--expect-violation", invariant])

@@ -24,7 +24,7 @@ const LONG_FUNCTIONS: &[(&str, &str, &str)] = &[
 const LAYERS: [&str; 6] = ["blobs", "exec", "metrics", "net", "objects", "store"];
 
 /// Features of the daemon, each a folder of `node/crates/daemon/src`.
-const FEATURES: [&str; 6] = ["archive", "cache", "cleanup", "cluster", "jobs", "replication"];
+const FEATURES: [&str; 7] = ["archive", "cache", "cleanup", "cluster", "jobs", "replication", "sweeps"];
 
 /// Fields of `NodeHandle`, and the features that own them.
 const FEATURE_FIELDS: [(&str, &str); 5] = [
@@ -47,6 +47,7 @@ const FEATURE_USES: &[(&str, &str, &str)] = &[
     ("cleanup", "cache", "garbage collection keeps cached results up to their own quota"),
     ("cleanup", "jobs", "jobs that fill the disk are stopped"),
     ("cleanup", "replication", "files that the log refers to are kept"),
+    ("sweeps", "jobs", "a trial that reports is a running job"),
 ];
 
 /// One of our source files.

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 
 use crate::core_io::RunCheckpoint;
 use crate::event::Event;
-use crate::id::{AttemptId, JobId, NodeId};
-use crate::job::BundleRef;
+use crate::id::{AttemptId, JobId, Member, NodeId};
+use crate::job::{BundleRef, GroupSpec};
 use crate::outbox::Out;
 use crate::output_replication::{JobArtifacts, providers};
 use crate::record::{AttemptKey, CHECKPOINTS_MAX, Checkpoint, CheckpointMap};
+use crate::sweep::{Definition, TrialPlan};
 use crate::view::View;
 
 /// The last checkpoint of each attempt that this node wrote to its log, until the attempt ends.
@@ -54,9 +55,31 @@ impl Checkpoints {
     }
 }
 
+/// The specification and the checkpoints with which `job` runs. A trial gets its own parameters, and may continue from
+/// the checkpoint of a better trial.
+pub(crate) fn for_attempt(
+    job: JobId,
+    spec: &GroupSpec,
+    offered: &CheckpointMap,
+    view: &View,
+) -> (GroupSpec, Option<RunCheckpoint>) {
+    let mut spec = spec.clone();
+    if let (Some(definition), Member::Index(number)) = (Definition::of(&spec), job.member) {
+        definition.specialize(job.group, number, &mut spec);
+    }
+    let inherits = TrialPlan::of(&spec).and_then(|plan| plan.inherits);
+    let is_newest = |after| offered.keys().all(|(attempt, _)| attempt.number <= after);
+    let inherited =
+        inherits.filter(|inherits| is_newest(inherits.after_attempt)).and_then(|inherits| inherits.checkpoint);
+    let Some((worker, bundle)) = inherited else { return (spec, for_run(job, offered, view)) };
+    let providers = providers(&JobArtifacts::outputs_of(job, worker, bundle), view);
+    // No node has this checkpoint in the directory of this job, so none is named as the one that saved it.
+    (spec, Some(RunCheckpoint { bundles: vec![(NodeId([0; 32]), bundle)], providers }))
+}
+
 /// The checkpoints for the next attempt of `job`. Combines those that the coordinator `offered` with those that this
 /// node knows.
-pub(crate) fn for_run(job: JobId, offered: &CheckpointMap, view: &View) -> Option<RunCheckpoint> {
+fn for_run(job: JobId, offered: &CheckpointMap, view: &View) -> Option<RunCheckpoint> {
     let record = view.groups.get(&job.group).and_then(|live| live.jobs.get(&job.member));
     let mut known = record.map(|record| record.checkpoints.clone()).unwrap_or_default();
     known.extend(offered);

@@ -5,11 +5,12 @@
 //! ended is computed from the job's record (see [`crate::verdict`]).
 //!
 //! The cost of a step depends on what changed, not on the number of waiting jobs. A group without an active attempt is
-//! only an entry in the [`Backlog`]. `placing.rs` decides where jobs run, and `recount.rs` asks workers which jobs they
-//! have.
+//! only an entry in the [`Backlog`]. `placing.rs` decides where jobs run, `recount.rs` asks workers which jobs they
+//! have, and `sweeps.rs` holds trials back until their sweep starts them.
 
 mod placing;
 mod recount;
+mod sweeps;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -62,6 +63,9 @@ pub(crate) struct Coordinator {
     /// Groups that wait for other jobs or have a parent job. A limited number of them is checked in each tick.
     followers: BTreeSet<GroupId>,
     followed_last: Option<GroupId>,
+    /// Groups that are rounds of sweeps, and those of them whose controllers must act in this step.
+    sweeps: BTreeSet<GroupId>,
+    changed_sweeps: BTreeSet<GroupId>,
     /// Groups that currently no node with free resources can prepare, and when to try them again.
     parked: BTreeMap<GroupId, Timestamp>,
     /// When a node was last connected. It may have files that were missing.
@@ -95,7 +99,8 @@ impl Coordinator {
 
     /// Whether the next tick should come soon.
     pub(crate) fn needs_tick_soon(&self, now: Now) -> bool {
-        self.needs_placement || self.urgent || now.at < self.replies_due_until || self.backlog.has_news()
+        let has_work = self.needs_placement || self.urgent || !self.changed_sweeps.is_empty();
+        has_work || now.at < self.replies_due_until || self.backlog.has_news()
     }
 
     /// Whether any group waits for other jobs. Then changes of other jobs must be checked.
@@ -133,15 +138,17 @@ impl Coordinator {
             }
             return;
         };
-        if live.record.submitted.is_none() {
-            return;
-        }
-        if self.groups.get(&group).is_none_or(|state| state.claim != claim) {
+        let Some(submitted) = &live.record.submitted else { return };
+        if self
+            .groups
+            .get(&group)
+            .is_none_or(|state| state.claim != claim || state.position != Some(submitted.position))
+        {
             self.start_coordinating(now, group, claim, fresh, view, out);
         }
         if live.record.stop.is_some() {
             let state = self.groups.get_mut(&group).expect("this node coordinates the group");
-            state.closed.get_or_insert(Closed::Stopped);
+            state.close(Closed::Stopped, &submitted.spec, live);
             self.judge_known(now, group, view, out);
             self.end_queued(now, group, view, out);
         }
@@ -162,6 +169,7 @@ impl Coordinator {
             out.effects.push(Effect::News(News::TookOver(group)));
             self.replies_due_until = now.at + UNSURE_FOR;
         }
+        self.changed_sweeps.extend(state.sweep.is_some().then_some(group));
         self.groups.insert(group, state);
         self.urgent = true;
         self.index(group, view);
@@ -182,8 +190,10 @@ impl Coordinator {
         let state = self.groups.get(&group);
         put(&mut self.active, state.is_some_and(GroupState::is_active));
         put(&mut self.followers, state.is_some_and(GroupState::follows_others));
+        put(&mut self.sweeps, state.is_some_and(|state| state.sweep.is_some()));
         if state.is_none() {
             self.parked.remove(&group);
+            self.changed_sweeps.remove(&group);
         }
         let waiting = state
             .filter(|state| state.is_open() && !self.parked.contains_key(&group))
@@ -225,8 +235,10 @@ impl Coordinator {
             Verdict::Done { attempt, ending } => state.decide(job, attempt, ending, out),
             Verdict::Running => {}
             Verdict::Needed => {
-                if submitted.spec.contains(job.member) && state.jobs.enqueue(job.member) {
+                if submitted.spec.contains(job.member) && state.on_needed(job, record, out) {
                     self.needs_placement = true;
+                    // A sweep queues a trial only when there is room for it.
+                    self.urgent |= state.sweep.is_some();
                 }
             }
         }
@@ -343,6 +355,9 @@ impl Coordinator {
         view: &View,
         out: &mut Out,
     ) {
+        if !self.sweeps.is_empty() {
+            self.run_sweeps(now, ticked, &planned(), view, out);
+        }
         let placing = std::mem::take(&mut self.urgent);
         if placing {
             self.place(now, planned, view, out);
@@ -437,7 +452,9 @@ impl Coordinator {
                 }
             }
             Gate::Never(on) => {
-                state.closed = Some(Closed::Impossible(on));
+                if let Some((spec, live)) = view.spec(group).zip(view.groups.get(&group)) {
+                    state.close(Closed::Impossible(on), spec, live);
+                }
                 self.end_queued(now, group, view, out);
             }
         }

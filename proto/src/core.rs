@@ -365,6 +365,9 @@ impl Core {
                 self.coordinator.on_looked_up(job, group.as_deref(), record.as_deref());
                 self.worker.on_looked_up(now, job, group.as_deref(), record.as_deref(), out);
             }
+            Input::SweepLoaded { group, history } => {
+                self.coordinator.on_sweep_loaded(now, group, *history, &self.view, out);
+            }
             Input::Adopted { attempts } => self.worker.on_adopted(now, attempts, &self.view, out),
             Input::Started { attempt, started_unix_ms } => self.worker.on_started(now, attempt, started_unix_ms),
             Input::Checkpoint { attempt, bundle, saved_unix_ms } => {

@@ -13,6 +13,8 @@ use crate::message::{Accepting, Message};
 use crate::output_replication::JobArtifacts;
 use crate::record::{GroupRecord, JobRecord, Record, RecordKey};
 use crate::snapshot::{SnapshotInput, SnapshotOrder};
+use crate::sweep::Definition;
+use crate::sweep::history::SweepHistory;
 use crate::time::Timestamp;
 
 /// Identifies a request of a local user until the core sends its [`Reply`]. Unique within one run of the daemon.
@@ -107,6 +109,8 @@ pub enum Input {
         /// The record of the job. `None` if there is none.
         record: Option<Box<JobRecord>>,
     },
+    /// The result of an [`Effect::LoadSweep`].
+    SweepLoaded { group: GroupId, history: Box<SweepHistory> },
     /// The runner reported its attempts. This happens once after the start. Until then, no offer is accepted.
     Adopted {
         /// Attempts whose process is running, and attempts whose end was not reported yet.
@@ -211,6 +215,8 @@ pub enum Effect {
     Snapshot(SnapshotOrder),
     /// Read the records of a job whose group is not in memory, then report [`Input::LookedUp`].
     LookUp(JobId),
+    /// Call [`SweepHistory::read`], then report [`Input::SweepLoaded`]. The effect is repeated if there is no result.
+    LoadSweep { group: GroupId, definition: Box<Definition> },
     /// Answer a request of a local user.
     Reply { request: RequestId, answer: Reply },
     /// Report [`Input::Tick`] at this time or earlier.

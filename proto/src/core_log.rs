@@ -136,6 +136,7 @@ impl Core {
                 }
                 self.replication.on_installed(&logs, &self.view, out);
                 self.on_changed(now, changed, out);
+                self.coordinator.reload_sweeps(now);
                 if let Some(from) = self.snapshotting.on_installed(now, signed, floors, out) {
                     self.replication.on_more(from, out);
                 }
@@ -151,6 +152,7 @@ impl Core {
         let mut jobs = Vec::new();
         let mut groups = Vec::new();
         let mut finished = Vec::new();
+        let mut ids = Vec::new();
         for (key, record) in changed {
             match (&key, &record) {
                 (RecordKey::Job(job), _) => jobs.push((*job, record)),
@@ -158,6 +160,13 @@ impl Core {
                     groups.push(*group);
                     // Keep a finished group in the view until its jobs are processed, because they look it up.
                     if new.is_finished() { finished.push((key, record)) } else { self.view.on_record(&key, record) }
+                }
+                (RecordKey::Sweep(group), Record::Sweep(sweep)) => {
+                    self.coordinator.on_sweep_record(*group, sweep, &self.view);
+                }
+                (RecordKey::Trial(job), Record::Trial(trial)) => {
+                    self.coordinator.on_trial_record(*job, trial.clone());
+                    ids.push(*job);
                 }
                 _ => {
                     // The removed member may have coordinated groups or run jobs.
@@ -170,11 +179,11 @@ impl Core {
                 }
             }
         }
-        let mut ids = Vec::new();
         for (job, record) in jobs {
             if let Record::Job(record) = &record {
                 self.worker.on_record(now, job, record, &self.view, out);
                 self.replicate_artifacts(now, job, record, out);
+                self.coordinator.on_trial_job(job, record);
             }
             self.view.on_record(&RecordKey::Job(job), record);
             ids.push(job);

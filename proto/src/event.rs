@@ -15,6 +15,7 @@ use crate::document::DocumentKey;
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::job::{BundleRef, Ending, GroupSpec, LostReason, Usage};
 use crate::project::ProjectNote;
+use crate::sweep::{EndReason, Report, TrialPlan};
 use crate::track::Tracked;
 
 /// Maximum size of an event in bytes. It has room for the largest specification with its inline bundle.
@@ -150,6 +151,14 @@ pub enum Event {
     },
     /// An event of a kind or version that this software does not know. It is stored and forwarded, but not applied.
     Unknown(Frame),
+    /// What a trial of a sweep does next. Written by the coordinator. The highest revision wins.
+    TrialPlanned { job: JobId, plan: Box<TrialPlan> },
+    /// A trial has reached a milestone. Written by its worker. The earliest report of a milestone wins.
+    TrialReported { job: JobId, milestone: u64, report: Report },
+    /// A user changed whether further trials of a sweep start. Any node may write this, and the last writer wins.
+    SweepPaused { group: GroupId, paused: bool },
+    /// Why the coordinator stops a sweep. It writes [`Self::StopRequested`] as well.
+    SweepEnded { group: GroupId, reason: EndReason },
 }
 
 /// The result of an attempt, reported by its worker.
@@ -333,6 +342,7 @@ impl Event {
                 | Self::CacheEntryPurged { .. }
                 | Self::CacheEntryKept { .. }
                 | Self::DocumentWritten { .. }
+                | Self::SweepPaused { .. }
         )
     }
 
@@ -409,6 +419,10 @@ frames! {
     19 => ProjectNoted { project, note },
     20 => CacheEntryKept { key, kept },
     21 => DocumentWritten { document, body },
+    22 => TrialPlanned { job, plan },
+    23 => TrialReported { job, milestone, report },
+    24 => SweepPaused { group, paused },
+    25 => SweepEnded { group, reason },
 }
 
 #[cfg(test)]

@@ -11,15 +11,18 @@ use crate::assignment::Assignment;
 use crate::capacity::UnmetRequirement;
 use crate::core_io::Now;
 use crate::dependency::DependencyStatus;
+use crate::entry::Position;
 use crate::event::JobOutcome;
-use crate::id::{AttemptId, JobId, NodeId};
+use crate::id::{AttemptId, JobId, Member, NodeId};
 use crate::injected_bug::{self, InjectedBug};
-use crate::job::{Dependency, Ending, GroupSpec, StartFailure};
+use crate::job::{Dependency, Ending, GroupSpec, JobState, StartFailure};
 use crate::job_table::JobTable;
 use crate::members::MemberSet;
 use crate::message::Message;
 use crate::outbox::Out;
 use crate::record::{Claim, JobRecord};
+use crate::sweep::Definition;
+use crate::sweep::controller::Controller;
 use crate::time::Timestamp;
 use crate::view::{LiveGroup, View};
 
@@ -33,6 +36,8 @@ const UNFIT_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct GroupState {
     pub(crate) claim: Claim,
+    /// The submission that this state belongs to. If two nodes have accepted the same id, the earlier one replaces it.
+    pub(crate) position: Option<Position>,
     pub(crate) jobs: JobTable,
     /// Why the queued jobs cannot run any more, if so. The coordinator ends them step by step, because an array can
     /// have a million jobs.
@@ -49,6 +54,16 @@ pub(crate) struct GroupState {
     pub(crate) recount: Option<RecountId>,
     pub(crate) waits_for: Vec<WaitsFor>,
     pub(crate) parent: Option<Parent>,
+    /// `None` if the group is not a round of a sweep.
+    pub(crate) sweep: Option<Box<SweepState>>,
+}
+
+/// The state of a group that is a round of a sweep.
+#[derive(Debug)]
+pub(crate) struct SweepState {
+    pub(crate) controller: Controller,
+    /// When to request the history from the store. `None` if it has arrived.
+    pub(crate) load_at: Option<Timestamp>,
 }
 
 /// The parent job of a group, as far as it is known.
@@ -96,13 +111,23 @@ pub(crate) struct WaitsFor {
 impl GroupState {
     /// Creates the initial state. All unfinished jobs are queued until their records are checked.
     pub(crate) fn new(claim: Claim, spec: &GroupSpec, live: &LiveGroup) -> Self {
-        let mut queue = MemberSet::all(spec);
-        for member in live.ended.iter() {
-            queue.remove(member);
+        let mut queue = unfinished(spec, live);
+        let sweep = Definition::of(spec).map(|definition| {
+            let mut controller = Controller::new(definition, queue.indices().clone());
+            for (member, record) in &live.jobs {
+                if let (Member::Index(number), false) = (member, record.attempts.is_empty()) {
+                    controller.on_attempted(*number);
+                }
+            }
+            Box::new(SweepState { controller, load_at: Some(Timestamp::default()) })
+        });
+        if sweep.as_ref().is_some_and(|sweep| !sweep.controller.queues_all()) {
+            queue = MemberSet::default();
         }
         let waits_for = |&dependency| WaitsFor { dependency, status: DependencyStatus::default(), held_seq: None };
         Self {
             claim,
+            position: live.record.submitted.as_ref().map(|submitted| submitted.position),
             jobs: JobTable::new(queue),
             closed: None,
             losing: BTreeSet::new(),
@@ -112,12 +137,27 @@ impl GroupState {
             recount: None,
             waits_for: spec.after.iter().map(waits_for).collect(),
             parent: spec.parent.map(|job| Parent { job, has_ended: false, is_followed: false }),
+            sweep,
+        }
+    }
+
+    /// Notes that the queued jobs cannot run any more. Trials that a sweep has held back are queued, so that they end.
+    pub(crate) fn close(&mut self, why: Closed, spec: &GroupSpec, live: &LiveGroup) {
+        if self.closed.is_some() {
+            return;
+        }
+        self.closed = Some(why);
+        if self.sweep.as_ref().is_some_and(|sweep| !sweep.controller.queues_all()) {
+            for member in unfinished(spec, live).iter().filter(|&member| live.state(member) == JobState::Queued) {
+                self.jobs.enqueue(member);
+            }
         }
     }
 
     /// Whether jobs of the group may be offered.
     pub(crate) fn is_open(&self) -> bool {
-        self.recount.is_none() && self.waits_for.is_empty() && self.closed.is_none()
+        let is_sweep_open = self.sweep.as_ref().is_none_or(|sweep| sweep.controller.is_open());
+        self.recount.is_none() && self.waits_for.is_empty() && self.closed.is_none() && is_sweep_open
     }
 
     /// Whether `node` recently failed to prepare a job of this group. Missing files are tried again if a node was
@@ -228,6 +268,15 @@ impl GroupState {
             out.send(worker, Message::Cancel(vec![attempt]));
         }
     }
+}
+
+/// The jobs of a group that have not ended.
+fn unfinished(spec: &GroupSpec, live: &LiveGroup) -> MemberSet {
+    let mut members = MemberSet::all(spec);
+    for member in live.ended.iter() {
+        members.remove(member);
+    }
+    members
 }
 
 /// What the node lacked when it could not prepare a job. `None` if the problem is in the job itself, so that other

@@ -70,6 +70,24 @@ impl IndexRanges {
         self.0.iter().flat_map(|&(first, last)| first..=last)
     }
 
+    /// The index that has `position` smaller ones. The time depends only on the number of ranges.
+    #[must_use]
+    pub fn nth(&self, mut position: u32) -> Option<u32> {
+        for &(first, last) in &self.0 {
+            if position <= last - first {
+                return Some(first + position);
+            }
+            position -= last - first + 1;
+        }
+        None
+    }
+
+    /// The largest index.
+    #[must_use]
+    pub fn last(&self) -> Option<u32> {
+        self.0.last().map(|&(_, last)| last)
+    }
+
     /// Adds `index`, and joins adjacent ranges.
     pub fn insert(&mut self, index: u32) {
         let at = self.0.partition_point(|&(_, last)| last < index);

@@ -37,10 +37,16 @@ pub enum InjectedBug {
     ForgetCopies = 12,
     /// Size limits: always sends its whole version vector in one message.
     WholeVector = 13,
+    /// I10: runs one trial more at a time than a sweep allows.
+    OneTrialTooMany = 14,
+    /// I10: ends a trial that was interrupted, instead of running it again.
+    LoseTrial = 15,
+    /// I10: promotes a trial past a rung for which it has reported no result.
+    SkipRung = 16,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 13] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 16] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -54,6 +60,9 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 13] = [
     (InjectedBug::LossesUseUpRetries, "losses-use-up-retries", "I8"),
     (InjectedBug::ForgetCopies, "forget-copies", "I9"),
     (InjectedBug::WholeVector, "whole-vector", "limits"),
+    (InjectedBug::OneTrialTooMany, "one-trial-too-many", "I10"),
+    (InjectedBug::LoseTrial, "lose-trial", "I10"),
+    (InjectedBug::SkipRung, "skip-rung", "I10"),
 ];
 
 #[cfg(debug_assertions)]

@@ -85,6 +85,11 @@ impl JobTable {
         self.phase(member) == JobPhase::Idle && self.queued.insert(member)
     }
 
+    /// Takes a job out of the queue.
+    pub(crate) fn dequeue(&mut self, member: Member) {
+        self.queued.remove(member);
+    }
+
     pub(crate) fn assign(&mut self, member: Member, assignment: Assignment) {
         self.queued.remove(member);
         self.assignments.insert(member, assignment);

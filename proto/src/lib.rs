@@ -48,6 +48,7 @@ mod replication;
 pub mod size;
 pub mod snapshot;
 pub mod snapshotting;
+pub mod sweep;
 #[cfg(test)]
 mod test_support;
 pub mod ticket;

@@ -63,6 +63,12 @@ impl MemberSet {
         was_there
     }
 
+    /// The members that have an index.
+    #[must_use]
+    pub fn indices(&self) -> &IndexRanges {
+        &self.indices
+    }
+
     /// All members in order.
     pub fn iter(&self) -> impl Iterator<Item = Member> + '_ {
         self.only.then_some(Member::Only).into_iter().chain(self.indices.iter().map(Member::Index))

@@ -18,6 +18,7 @@ use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::injected_bug::{self, InjectedBug};
 use crate::job::{BundleRef, Ending, GroupSpec, JobState, LostReason};
 use crate::project::{self, ProjectRecord};
+use crate::sweep::{self, SweepRecord, TrialRecord};
 use crate::time::Hlc;
 use crate::track::Tracked;
 
@@ -35,6 +36,8 @@ pub enum RecordKey {
     Cluster,
     CacheEntry(CacheKey),
     Document(DocumentKey),
+    Sweep(GroupId),
+    Trial(JobId),
 }
 
 /// A record of any kind. The variants correspond to those of [`RecordKey`].
@@ -47,6 +50,8 @@ pub enum Record {
     Cluster(ClusterRecord),
     CacheEntry(CacheRecord),
     Document(DocumentRecord),
+    Sweep(SweepRecord),
+    Trial(TrialRecord),
 }
 
 /// Access to the records while a batch of entries is applied.
@@ -323,18 +328,15 @@ pub fn apply_event(stamp: Stamp, event: &Event, records: &mut impl Records) {
         Event::MemberDrained { node, drained } => {
             edit_node(records, *node, |record| latest(&mut record.drained, stamp, *drained));
         }
-        Event::SecretRotated { number } => {
-            let mut record = match records.get(&RecordKey::Cluster) {
-                Some(Record::Cluster(record)) => record,
-                _ => ClusterRecord::default(),
-            };
-            record.secret_number = record.secret_number.max(*number);
-            records.put(RecordKey::Cluster, Record::Cluster(record));
-        }
+        Event::SecretRotated { number } => merge::raise_secret_number(records, *number),
         Event::CacheEntryStored { key, value, .. } => cache_entry::made(records, *key, stamp, value),
         Event::CacheEntryPurged { key } => cache_entry::purged(records, *key, stamp),
         Event::CacheEntryKept { key, kept } => cache_entry::kept(records, *key, stamp, *kept),
         Event::DocumentWritten { document, body } => document::written(records, document, stamp, body.as_ref()),
+        Event::TrialPlanned { .. }
+        | Event::TrialReported { .. }
+        | Event::SweepPaused { .. }
+        | Event::SweepEnded { .. } => sweep::record::apply(stamp, event, records),
         Event::Unknown(_) => {}
     }
 }

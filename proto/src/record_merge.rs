@@ -11,6 +11,7 @@ use crate::document;
 use crate::id::GroupId;
 use crate::injected_bug::{self, InjectedBug};
 use crate::project;
+use crate::sweep;
 
 /// Merges `record` of another node into `records`. Ignored if the record's kind does not match its key.
 pub fn merge(key: &RecordKey, record: Record, records: &mut impl Records) {
@@ -21,18 +22,21 @@ pub fn merge(key: &RecordKey, record: Record, records: &mut impl Records) {
         (RecordKey::Job(job), Record::Job(theirs)) => edit_job(records, *job, |mine| mine.merge(job.group, theirs)),
         (RecordKey::Node(node), Record::Node(theirs)) => edit_node(records, *node, |mine| mine.merge(theirs)),
         (RecordKey::Project(name), Record::Project(theirs)) => project::merge(records, name, theirs),
-        (RecordKey::Cluster, Record::Cluster(theirs)) => {
-            let mine = match records.get(key) {
-                Some(Record::Cluster(record)) => record.secret_number,
-                _ => 0,
-            };
-            let secret_number = mine.max(theirs.secret_number);
-            records.put(RecordKey::Cluster, Record::Cluster(ClusterRecord { secret_number }));
-        }
+        (RecordKey::Cluster, Record::Cluster(theirs)) => raise_secret_number(records, theirs.secret_number),
         (RecordKey::CacheEntry(key), Record::CacheEntry(theirs)) => cache_entry::merge(records, *key, theirs),
         (RecordKey::Document(key), Record::Document(theirs)) => document::merge(records, key, theirs),
+        (RecordKey::Sweep(group), Record::Sweep(theirs)) => sweep::record::merge_sweep(records, *group, &theirs),
+        (RecordKey::Trial(job), Record::Trial(theirs)) => sweep::record::merge_trial(records, *job, theirs),
         _ => {}
     }
+}
+
+pub(super) fn raise_secret_number(records: &mut impl Records, number: u32) {
+    let known = match records.get(&RecordKey::Cluster) {
+        Some(Record::Cluster(record)) => record.secret_number,
+        _ => 0,
+    };
+    records.put(RecordKey::Cluster, Record::Cluster(ClusterRecord { secret_number: known.max(number) }));
 }
 
 pub(crate) fn latest_of<T>(slot: &mut Option<(Stamp, T)>, theirs: Option<(Stamp, T)>) {

@@ -20,6 +20,7 @@ use crate::id::{AttemptId, GroupId, JobId, Member};
 use crate::job::{BundleRef, Ending, GroupSpec, IndexRanges, LostReason, StartFailure, Usage};
 use crate::log::Log;
 use crate::project::{ProjectNote, ProjectRecord};
+use crate::sweep::{EndReason, Report, SweepRecord, TrialOrder, TrialPlan, TrialRecord};
 use crate::time::Hlc;
 use crate::track::{Summary, Tracked};
 
@@ -54,7 +55,7 @@ fn any_event(rng: &mut StdRng, nodes: &[crate::NodeId]) -> Event {
     let attempt = AttemptId { job, epoch: rng.random_range(1..3), number: rng.random_range(1..3) };
     let worker = *nodes.choose(rng).expect("some");
     let ending = any_ending(rng, job);
-    match rng.random_range(0..21) {
+    match rng.random_range(0..23) {
         0 => Event::GroupSubmitted { group, spec: spec(rng.random_range(0..3)), inline: Vec::new() },
         1 => Event::TookOver { group, epoch: attempt.epoch + 1 },
         2 | 3 => Event::AttemptStarted { attempt, started_unix_ms: rng.random_range(0..100) },
@@ -107,7 +108,28 @@ fn any_event(rng: &mut StdRng, nodes: &[crate::NodeId]) -> Event {
         18 => Event::CacheEntryStored { key: any_key(rng), value: Box::new(any_value(rng)), inline: vec![vec![7; 3]] },
         19 if rng.random() => Event::CacheEntryKept { key: any_key(rng), kept: rng.random() },
         19 if rng.random() => Event::CacheEntryPurged { key: any_key(rng) },
+        21 | 22 => any_sweep_event(rng, job),
         _ => Event::SecretRotated { number: rng.random_range(0..9) },
+    }
+}
+
+fn any_sweep_event(rng: &mut StdRng, job: JobId) -> Event {
+    match rng.random_range(0..6) {
+        0 | 1 => {
+            let order = *[TrialOrder::Run { until: Some(3) }, TrialOrder::Pause].choose(rng).expect("some");
+            let plan = TrialPlan { revision: rng.random_range(1..4), order, params: None, inherits: None };
+            Event::TrialPlanned { job, plan: Box::new(plan) }
+        }
+        2 | 3 => {
+            let value = rng.random::<f64>().into();
+            let report = Report { value, best: value, mean: value };
+            Event::TrialReported { job, milestone: rng.random_range(1..3), report }
+        }
+        4 => Event::SweepPaused { group: job.group, paused: rng.random() },
+        _ => {
+            let reason = *[EndReason::TargetReached, EndReason::TimeOver].choose(rng).expect("some");
+            Event::SweepEnded { group: job.group, reason }
+        }
     }
 }
 
@@ -293,7 +315,7 @@ fn every_kind_of_event_and_every_field_of_a_record_takes_part() {
             });
         }
     }
-    assert_eq!(kinds, (1..=21).chain([999]).collect());
+    assert_eq!(kinds, (1..=25).chain([999]).collect());
     let fields: BTreeSet<&str> = seen.iter().map(|(field, _)| *field).collect();
     let always: Vec<&str> = fields.iter().copied().filter(|field| !seen.contains(&(*field, true))).collect();
     assert_eq!(always, Vec::<&str>::new(), "fields that were never set");
@@ -345,6 +367,14 @@ fn see(record: &Record, report: &mut impl FnMut(&'static str, bool)) {
         Record::Document(DocumentRecord { body }) => {
             report("document.body", body.as_ref().is_some_and(|(_, body)| body.is_some()));
             report("document.deleted", body.as_ref().is_some_and(|(_, body)| body.is_none()));
+        }
+        Record::Sweep(SweepRecord { paused, end }) => {
+            report("sweep.paused", paused.is_some());
+            report("sweep.end", end.is_some());
+        }
+        Record::Trial(TrialRecord { plan, reports }) => {
+            report("trial.plan", plan.is_some());
+            report("trial.reports", !reports.is_empty());
         }
         Record::Cluster(ClusterRecord { secret_number }) => report("cluster.secret_number", *secret_number > 0),
         Record::CacheEntry(CacheRecord { values, purged, kept }) => {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::capacity::{Capacity, Requirement, Reservation, UnmetRequirement};
-use crate::checkpoint::for_run;
+use crate::checkpoint::for_attempt;
 use crate::core_io::{Effect, Now, Run};
 use crate::entry::Position;
 use crate::event::{AttemptFinished, Event};
@@ -320,8 +320,7 @@ impl Worker {
         let position = slot.position.expect("an offered attempt has a position");
         let coordinator = self.fences.get(&attempt.job.group).map(|claim| claim.coordinator);
         let providers = providers(coordinator, position.log.author, &slot.spec, view);
-        let spec = GroupSpec::clone(&slot.spec);
-        let checkpoint = for_run(attempt.job, &slot.checkpoints, view);
+        let (spec, checkpoint) = for_attempt(attempt.job, &slot.spec, &slot.checkpoints, view);
         let run = Run { attempt, spec, reservation, position, providers, checkpoint };
         out.effects.push(Effect::Run(Box::new(run)));
     }

@@ -249,7 +249,7 @@ impl Disk {
             RecordKey::Group(group) => alive(*group),
             RecordKey::Job(job) => alive(job.group),
             RecordKey::Node(_) => true,
-            RecordKey::Project(_) | RecordKey::Cluster | RecordKey::CacheEntry(_) | RecordKey::Document(_) => false,
+            _ => false,
         });
         wanted.map(|(key, record)| (key.clone(), record.clone())).collect()
     }

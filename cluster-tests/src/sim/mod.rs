@@ -23,6 +23,7 @@ mod plan;
 mod runner;
 mod shell;
 mod snapshots;
+mod sweeps;
 mod trace;
 mod workload;
 mod world;

@@ -79,6 +79,8 @@ pub struct Plan {
     pub write_every_us: Option<u64>,
     /// Whether the run is a measurement. Then only arrays of short jobs are submitted, and the run ends with phase one.
     pub churn: bool,
+    /// Whether most groups are sweeps.
+    pub sweeps: bool,
 }
 
 /// Number of crashes of a daemon in a crash loop.
@@ -146,6 +148,7 @@ impl Plan {
             large: None,
             write_every_us: None,
             churn: false,
+            sweeps: false,
         }
     }
 

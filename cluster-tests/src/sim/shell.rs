@@ -13,6 +13,7 @@ use rand::RngExt as _;
 use super::host::Host;
 use super::invariants::{Violation, limits};
 use super::runner::Phase;
+use super::trace::brief_message;
 use super::workload::{Behaviour, ending, length_us};
 use super::world::{SimEvent, SimMessage, World};
 
@@ -64,6 +65,7 @@ impl World {
                 let after = self.rng.random_range(50..2_000);
                 self.after(after, SimEvent::Feed { host, life, input });
             }
+            Effect::LoadSweep { group, definition } => self.load_sweep(host, group, &definition),
             Effect::Reply { request, answer } => self.on_reply(host, request, answer)?,
             Effect::WakeAt(at) => {
                 let wake_us = self.hosts[host].clock.global_us(at).max(self.now_us + 1);
@@ -121,6 +123,7 @@ impl World {
                 if let Some(submission) = self.submissions.get(&group) {
                     self.checks.faults.on_decided(group, &jobs, submission, &self.hosts)?;
                 }
+                self.checks.sweeps.on_decided(group, &jobs, &self.hosts[host])?;
                 return self.checks.outcome.on_decided(host, &self.hosts, group, &jobs, self.now_us, calm_for_us);
             }
             News::EventDropped { kind, bytes } => {
@@ -334,6 +337,9 @@ impl World {
     fn start_process(&mut self, host: usize, run: Run) -> Result<(), Violation> {
         self.trace(|| format!("{host} -> runs {}", run.attempt));
         self.checks.once.on_run(host, &self.hosts, run.attempt)?;
+        if let Some(submission) = self.submissions.get(&run.attempt.job.group) {
+            self.checks.sweeps.on_run(&run, &submission.spec, &self.hosts)?;
+        }
         if !run.spec.after.is_empty() {
             self.coverage.count("dependency opened");
         }
@@ -373,6 +379,11 @@ impl World {
         }
         let process = self.hosts[host].runner.get_mut(attempt, serial).expect("the process existed a moment ago");
         process.phase = Phase::Running { started_unix_ms };
+        if proto::sweep::trial::is_trial(&spec) {
+            let progress = super::sweeps::TrialProgress { attempt, serial, step: 0, waited_us: 0 };
+            self.after(1_000, SimEvent::TrialAsks { host, progress });
+            return self.step(host, Input::Started { attempt, started_unix_ms });
+        }
         let length_us = length_us(&spec, &mut self.rng);
         let ending = ending(&spec, &mut self.rng);
         self.after(length_us, SimEvent::Ends { host, attempt, serial, ending });
@@ -463,6 +474,7 @@ impl World {
         self.checks.outcome.on_process_ended(host, &finished);
         self.checks.faults.on_process_ended(&finished);
         self.checks.once.on_ended(&finished);
+        self.checks.sweeps.on_process_ended(&finished);
         if self.hosts[host].daemon.as_ref().is_some_and(|daemon| daemon.adopted) {
             return self.step(host, Input::Ended { finished, inline: Vec::new() });
         }
@@ -502,6 +514,9 @@ impl World {
                     self.trace(|| format!("{host} -> writes {event:?}"));
                 }
                 self.count_event(event);
+                if let Event::TrialPlanned { job, plan } = event {
+                    self.checks.sweeps.on_planned(*job, plan, &self.submissions[&job.group].spec, &self.hosts[host])?;
+                }
             }
         }
         Ok(())
@@ -515,6 +530,8 @@ impl World {
                 "attempt lost: not found"
             }
             Event::AttemptFinished { finished, .. } if finished.attempt.number > 1 => "attempt after the first",
+            Event::TrialPlanned { plan, .. } if plan.inherits.is_some() => "trial copies another one",
+            Event::SweepEnded { .. } => "sweep ended early",
             Event::Outcomes { jobs, .. } => {
                 for job in jobs {
                     self.coverage.count(match (&job.ending, job.ending.state()) {
@@ -567,34 +584,4 @@ fn look_up(host: &Host, job: JobId) -> Input {
         _ => None,
     };
     Input::LookedUp { job, group, record }
-}
-
-/// Describes an input in one line.
-pub(crate) fn brief(input: &Input) -> String {
-    match input {
-        Input::Received { message, from } => format!("{}: {}", from.short(), brief_message(message)),
-        Input::Entries { from, entries, .. } => format!("{}: {} entries", from.short(), entries.len()),
-        Input::Stored { ticket, changed } => format!("stored {ticket:?}, {} records changed", changed.len()),
-        Input::Submit { group, .. } => format!("submit {group}"),
-        Input::LookedUp { job, group, .. } => format!("looked up {job}: {}", group.is_some()),
-        Input::Adopted { attempts } => {
-            format!("adopted {:?}", attempts.iter().map(|adopted| adopted.attempt).collect::<Vec<_>>())
-        }
-        other => format!("{other:?}"),
-    }
-}
-
-fn brief_message(message: &Message) -> String {
-    match message {
-        Message::Membership(packet) => format!("membership, {} bytes", packet.len()),
-        Message::Fresh(entries) => format!("{} fresh entries", entries.len()),
-        Message::Entries { entries, more } => format!("{} entries, more: {more}", entries.len()),
-        Message::Vector(vector) => format!("vector of {} logs", vector.0.len()),
-        Message::Offer(offer) => format!("offer {}@{} {:?}", offer.group, offer.epoch, offer.members),
-        Message::Advert(advert) => format!("advert {:?} {:?}", advert.version, advert.accepting),
-        Message::Demands(demands) => {
-            format!("demands {:?}", demands.iter().map(|demand| (demand.group, demand.waiting)).collect::<Vec<_>>())
-        }
-        other => format!("{other:?}"),
-    }
 }

@@ -4,7 +4,8 @@
 use std::collections::VecDeque;
 use std::fmt;
 
-use proto::ContentId;
+use proto::message::Message;
+use proto::{ContentId, Input};
 
 /// The record of one run.
 #[derive(Debug)]
@@ -57,5 +58,35 @@ impl Trace {
 impl fmt::Display for Trace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.lines.iter().try_for_each(|line| writeln!(f, "{line}"))
+    }
+}
+
+/// Describes an input in one line.
+pub(crate) fn brief(input: &Input) -> String {
+    match input {
+        Input::Received { message, from } => format!("{}: {}", from.short(), brief_message(message)),
+        Input::Entries { from, entries, .. } => format!("{}: {} entries", from.short(), entries.len()),
+        Input::Stored { ticket, changed } => format!("stored {ticket:?}, {} records changed", changed.len()),
+        Input::Submit { group, .. } => format!("submit {group}"),
+        Input::LookedUp { job, group, .. } => format!("looked up {job}: {}", group.is_some()),
+        Input::Adopted { attempts } => {
+            format!("adopted {:?}", attempts.iter().map(|adopted| adopted.attempt).collect::<Vec<_>>())
+        }
+        other => format!("{other:?}"),
+    }
+}
+
+pub(crate) fn brief_message(message: &Message) -> String {
+    match message {
+        Message::Membership(packet) => format!("membership, {} bytes", packet.len()),
+        Message::Fresh(entries) => format!("{} fresh entries", entries.len()),
+        Message::Entries { entries, more } => format!("{} entries, more: {more}", entries.len()),
+        Message::Vector(vector) => format!("vector of {} logs", vector.0.len()),
+        Message::Offer(offer) => format!("offer {}@{} {:?}", offer.group, offer.epoch, offer.members),
+        Message::Advert(advert) => format!("advert {:?} {:?}", advert.version, advert.accepting),
+        Message::Demands(demands) => {
+            format!("demands {:?}", demands.iter().map(|demand| (demand.group, demand.waiting)).collect::<Vec<_>>())
+        }
+        other => format!("{other:?}"),
     }
 }

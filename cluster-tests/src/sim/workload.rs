@@ -60,7 +60,9 @@ impl Behaviour {
     pub(crate) fn work_us(spec: &GroupSpec) -> u64 {
         let behaviour = Self::of(spec);
         let deaths = if behaviour.is_poison() { proto::verdict::LOST_MAX as u64 } else { 0 };
-        behaviour.length_ms * 1_500 * spec.len() * (u64::from(spec.retries) + 1 + deaths)
+        // A trial works for this time between two milestones.
+        let parts = if proto::sweep::is_sweep(spec) { 4 } else { 1 };
+        behaviour.length_ms * 1_500 * parts * spec.len() * (u64::from(spec.retries) + 1 + deaths)
     }
 
     pub(crate) fn of(spec: &GroupSpec) -> Self {
@@ -80,7 +82,7 @@ impl World {
             let until_us = if self.plan.churn { self.plan.phase_one_us } else { self.plan.phase_one_us * 3 / 4 };
             let at = self.rng.random_range(self.plan.quiet_us..until_us);
             self.schedule(at, SimEvent::Submit);
-            if !self.plan.churn && self.rng.random_range(0..4) == 0 {
+            if self.plan.sweeps || (!self.plan.churn && self.rng.random_range(0..4) == 0) {
                 let at = self.rng.random_range(0..self.plan.phase_one_us);
                 self.schedule(at, SimEvent::UserWrites);
             }
@@ -93,6 +95,9 @@ impl World {
         let now = self.hosts[host].now(self.now_us);
         let group = GroupId::v7(now.unix_ms, self.rng.random());
         let mut spec = if self.plan.churn { churn_spec(self.submissions.len()) } else { self.any_spec(host) };
+        if self.plan.sweeps && self.rng.random_bool(0.8) {
+            super::sweeps::make_sweep(&mut spec, &mut self.rng);
+        }
         if self.plan.only_host_losses && self.rng.random_bool(0.5) {
             wait_with_files(&mut spec, &mut self.rng);
         }
@@ -204,6 +209,9 @@ impl World {
     pub(crate) fn user_writes_at(&mut self, host: usize) -> Result<(), Violation> {
         let known: Vec<GroupId> = self.submissions.keys().copied().collect();
         let Some(&group) = known.choose(&mut self.rng) else { return Ok(()) };
+        if self.plan.sweeps && self.rng.random_bool(0.5) {
+            return self.toggle_pause(host, group);
+        }
         let members: Vec<Member> = self.submissions[&group].spec.members().collect();
         let member = *members.choose(&mut self.rng).expect("a group has a job");
         let whole = self.rng.random_bool(0.6);

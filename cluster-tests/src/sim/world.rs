@@ -22,6 +22,7 @@ use super::large::Large;
 use super::meter::{Meter, kind_of_input};
 use super::network::Network;
 use super::plan::Plan;
+use super::sweeps::TrialProgress;
 use super::trace::Trace;
 use super::workload::{Behaviour, Submission};
 
@@ -69,6 +70,7 @@ pub(crate) enum SimEvent {
     Snapshot { host: usize, life: u64, order: SnapshotOrder },
     Starts { host: usize, attempt: AttemptId, serial: u64 },
     Ends { host: usize, attempt: AttemptId, serial: u64, ending: Ending },
+    TrialAsks { host: usize, progress: TrialProgress },
     Adopt { host: usize, life: u64 },
     Submit,
     Large { large: Large, stops: Option<GroupId> },
@@ -262,6 +264,7 @@ impl World {
             SimEvent::Snapshot { host, life, order } => self.on_snapshot_order(host, life, order),
             SimEvent::Starts { host, attempt, serial } => self.on_starts(host, attempt, serial),
             SimEvent::Ends { host, attempt, serial, ending } => self.on_ends(host, attempt, serial, ending),
+            SimEvent::TrialAsks { host, progress } => self.on_trial_asks(host, progress),
             SimEvent::Adopt { host, life } => self.on_adopt(host, life),
             SimEvent::Submit => self.submit(),
             SimEvent::Large { large, stops } => self.on_large(large, stops),
@@ -289,7 +292,7 @@ impl World {
         let Some(daemon) = &mut self.hosts[host].daemon else { return Ok(()) };
         self.steps += 1;
         if self.trace.is_printed() && !matches!(input, Input::Tick) {
-            let line = format!("{host} <- {}", super::shell::brief(&input));
+            let line = format!("{host} <- {}", super::trace::brief(&input));
             self.trace.print(self.now_us, || line);
         }
         let core = &mut daemon.core;
@@ -334,6 +337,7 @@ impl World {
     }
 
     fn on_look(&mut self) -> Result<(), Violation> {
+        self.resume_sweeps()?;
         match settled(&self.hosts, &self.submissions) {
             Ok(()) => {
                 self.over = true;

@@ -174,13 +174,25 @@ impl Coordinator {
         let state = &self.groups[&group];
         let Some(live) = view.groups.get(&group) else { return };
         let Some(submitted) = &live.record.submitted else { return };
+        let plan = |member: &Member| match (&state.sweep, member) {
+            (Some(sweep), Member::Index(number)) => sweep.controller.plan(*number),
+            _ => None,
+        };
+        let mut spec = (*submitted.spec).clone();
+        match members {
+            [member] => plan(member).into_iter().for_each(|plan| plan.write_to(&mut spec)),
+            // A plan travels in the specification, so each planned trial needs its own offer.
+            _ if members.iter().any(|member| plan(member).is_some()) => {
+                return members.chunks(1).for_each(|member| self.send_offer(group, worker, member, view, out));
+            }
+            _ => {}
+        }
         let checkpoints = members.iter().filter_map(|member| {
             let checkpoints = &live.jobs.get(member)?.checkpoints;
             (!checkpoints.is_empty()).then(|| (*member, checkpoints.clone()))
         });
         let checkpoints = checkpoints.collect();
         let members = members.iter().map(|member| (*member, state.jobs.assignments()[member].attempt.number)).collect();
-        let spec = (*submitted.spec).clone();
         let offer = Offer { group, epoch: state.claim.epoch, members, checkpoints, spec, position: submitted.position };
         out.send(worker, Message::Offer(Box::new(offer)));
     }

@@ -44,6 +44,11 @@ impl Outcomes {
         }
     }
 
+    /// A trial that has reported a result may be pruned, which completes its job.
+    pub(crate) fn on_trial_reported(&mut self, job: JobId) {
+        self.completed.insert(job);
+    }
+
     pub(crate) fn on_host_died(&mut self, _host: usize, _runner: &Runner) {}
 
     pub(crate) fn on_decided(

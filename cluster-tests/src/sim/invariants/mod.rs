@@ -1,5 +1,6 @@
 //! The invariants of the simulation, with one file each. Most are checked after every step, and some at the end.
 
+mod i10_sweeps;
 mod i1_accepted;
 mod i2_outcome;
 mod i3_capacity;
@@ -23,7 +24,7 @@ use super::plan::Plan;
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// `I1` to `I9`, `once`, `limits`, or `core` if a check in the core itself panicked.
+    /// `I1` to `I10`, `once`, `limits`, or `core` if a check in the core itself panicked.
     pub invariant: &'static str,
     /// A description of the violation.
     pub what: String,
@@ -40,6 +41,7 @@ pub(crate) struct Checks {
     pub(crate) log: i7_log::Logs,
     pub(crate) faults: i8_faults::FaultFailures,
     pub(crate) copies: i9_copies::Copies,
+    pub(crate) sweeps: i10_sweeps::Sweeps,
     pub(crate) once: once::Once,
 }
 
@@ -54,6 +56,7 @@ impl Checks {
             log: i7_log::Logs::default(),
             faults: i8_faults::FaultFailures::default(),
             copies: i9_copies::Copies::default(),
+            sweeps: i10_sweeps::Sweeps::new(plan.calm),
             once: once::Once::new(plan.calm),
         }
     }

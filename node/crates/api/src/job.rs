@@ -190,6 +190,9 @@ pub struct JobDetails {
     /// The fields that lists also have.
     #[serde(flatten)]
     pub line: JobLine,
+    /// Id of the sweep, if this is a trial or an array of trials.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sweep: Option<String>,
     /// Required CPUs, in thousandths.
     pub cpu_milli: u32,
     /// Required memory, in bytes.

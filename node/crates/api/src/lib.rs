@@ -20,6 +20,8 @@ pub mod record;
 pub mod runtime_info;
 pub mod search;
 pub mod submit;
+pub mod sweep;
+pub mod sweep_definition;
 pub mod track;
 
 use serde::{Deserialize, Serialize};

@@ -55,6 +55,7 @@ impl PartRequest {
             near,
             ..spec.clone()
         };
+        proto::sweep::trial::detach(&mut part);
         part.env.extend(self.env.clone());
         let bytes: usize = part.env.iter().map(|(key, value)| key.len() + value.len()).sum();
         if bytes > SPEC_BYTES_MAX {

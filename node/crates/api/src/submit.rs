@@ -513,8 +513,10 @@ pub fn check_places(env: &BTreeMap<String, String>) -> Result<(), ErrorBody> {
 
 /// Variable with the cache mode of a job. Jobs that a job submits inherit it.
 pub const CACHE_MODE: &str = "FNODE_CACHE";
-/// Variables that users may set although their names begin with `FNODE_`. The Python package reads them.
-const PACKAGE_VARIABLES: [&str; 2] = [CACHE_MODE, "FNODE_PARALLEL_STAGES"];
+/// The variable that requests a warm start, with the value `1`.
+pub const WARM_START: &str = "FNODE_WARM";
+/// Variables that users may set although their names begin with `FNODE_`. The Python package or the runner reads them.
+const PACKAGE_VARIABLES: [&str; 3] = [CACHE_MODE, WARM_START, "FNODE_PARALLEL_STAGES"];
 
 /// Checks the name of an environment variable.
 ///

@@ -254,6 +254,13 @@ impl Actor {
                 crate::replication::snapshots::run(self.services.clone(), self.reports.0.clone(), order)
             }
             Effect::LookUp(job) => self.look_up(job),
+            Effect::LoadSweep { group, definition } => {
+                let (store, reports) = (self.services.store.clone(), self.reports.0.clone());
+                tokio::task::spawn_blocking(move || {
+                    let loaded = crate::sweeps::load(store, group, &definition);
+                    loaded.into_iter().for_each(|input| drop(reports.send(TaskReport::Input(input))));
+                });
+            }
             Effect::Reply { request, answer } => self.reply(request, answer),
             Effect::WakeAt(at) => self.state.wake = Some(at),
             Effect::News(news) => self.on_news(&news),

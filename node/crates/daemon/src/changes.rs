@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use proto::record::{GroupRecord, Record, RecordKey, Tally};
 use proto::view::View;
 use proto::{GroupId, JobId};
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 
 use crate::handle::NodeHandle;
 use crate::jobs::client_runs::{OpenRuns, RUN_DOCUMENTS};
@@ -32,6 +32,8 @@ pub(crate) struct Changes {
     transitions: broadcast::Sender<Transition>,
     recent: Mutex<VecDeque<Transition>>,
     pub(crate) open_runs: OpenRuns,
+    /// Wakes the trials that wait for their next plan.
+    pub(crate) trials: watch::Sender<()>,
 }
 
 impl Default for Changes {
@@ -41,6 +43,7 @@ impl Default for Changes {
             transitions: broadcast::Sender::new(TRANSITIONS_MAX),
             recent: Mutex::default(),
             open_runs: OpenRuns::default(),
+            trials: watch::Sender::new(()),
         }
     }
 }
@@ -54,6 +57,7 @@ impl Changes {
                     self.note_job(*job);
                     self.open_runs.note(job.group, record);
                 }
+                (RecordKey::Trial(_), _) => self.trials.send_replace(()),
                 (RecordKey::Document(key), _) if key.collection == RUN_DOCUMENTS => {
                     key.name.parse().into_iter().for_each(|job| self.note_job(job));
                 }

@@ -1,7 +1,7 @@
 //! A running node: startup, the event loop, and the handle that the HTTP API uses.
 //!
 //! Start reading at [`start()`], then `actor.rs` (the event loop) and `jobs/attempts.rs` (a job from its start to its
-//! end). Each feature has a folder: `jobs`, `cache`, `replication`, `archive`, `cluster`, `cleanup`. `handle.rs`
+//! end). Each feature has a folder: `jobs`, `cache`, `replication`, `archive`, `cluster`, `cleanup`, `sweeps`. `handle.rs`
 //! lists the operations that the rest of the program can call.
 //!
 //! Decisions about jobs, members and log entries are in `proto`.
@@ -26,6 +26,7 @@ pub(crate) mod replication;
 pub mod sdk;
 mod services;
 mod start;
+mod sweeps;
 
 pub use actor::CLUSTER_LOG_TARGET;
 pub use archive::Places;
@@ -44,6 +45,7 @@ pub use jobs::secrets::{SECRET_MAX, SecretError, Secrets};
 pub use private_files::write_private;
 pub use replication::rate::{COPY_RATE, COPY_RATE_MIN};
 pub use start::{Running, StartError, start};
+pub use sweeps::{ReportDecision, StoredSweeps, TrialReport};
 
 #[cfg(test)]
 mod golden_tests {

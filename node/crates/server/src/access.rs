@@ -127,6 +127,17 @@ const RIGHTS: &[(&str, &str, Right)] = {
         ("DELETE", "/api/fnode/v1/cache/values/{key}", Owner),
         ("POST", "/api/fnode/v1/cache/values/{key}/keep", Owner),
         ("POST", "/api/fnode/v1/cache/purge", Owner),
+        // The id of a sweep is that of a job.
+        ("GET", "/api/fnode/v1/sweeps", Reader),
+        ("POST", "/api/fnode/v1/sweeps", AnyUser),
+        ("POST", "/api/fnode/v1/sweep-previews", AnyUser),
+        ("GET", "/api/fnode/v1/sweeps/{id}", Reader),
+        ("GET", "/api/fnode/v1/sweeps/{id}/trials", Reader),
+        ("POST", "/api/fnode/v1/sweeps/{id}/pause", JobUser),
+        ("POST", "/api/fnode/v1/sweeps/{id}/resume", JobUser),
+        ("POST", "/api/fnode/v1/sweeps/{id}/stop", JobUser),
+        ("POST", "/api/fnode/v1/sweeps/{id}/extend", JobUser),
+        ("POST", "/api/fnode/v1/jobs/{id}/reports", JobUser),
         // The Atlas tracker.
         ("GET", "/api/v2beta/projects", Reader),
         ("GET", "/api/v2beta/projects/{project}/job_listing", Reader),

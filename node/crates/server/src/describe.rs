@@ -242,6 +242,7 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
     let note = |marks: &Marks| marks.note.as_ref().map(|(_, note)| note.clone()).filter(|note| !note.is_empty());
     let outputs = job.and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_ref()?.outputs);
     JobDetails {
+        sweep: proto::sweep::Definition::of(spec).map(|definition| definition.sweep(id.group).to_string()),
         cpu_milli: requirement.cpu_milli,
         memory_bytes: requirement.memory.0,
         gpus: requirement.gpus,
@@ -250,7 +251,12 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
         labels: requirement.labels.clone(),
         nodes: requirement.nodes.clone(),
         data: requirement.data.clone(),
-        env: spec.env.clone().into_iter().filter(|(name, _)| name != daemon::LINEAGE_VARIABLE).collect(),
+        env: spec
+            .env
+            .clone()
+            .into_iter()
+            .filter(|(name, _)| ![daemon::LINEAGE_VARIABLE, proto::sweep::DEFINITION_VARIABLE].contains(&name.as_str()))
+            .collect(),
         secrets: spec.secrets.clone(),
         indices: spec.array.to_string(),
         timeout_s: spec.timeout_s,

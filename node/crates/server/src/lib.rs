@@ -28,6 +28,7 @@ mod page;
 mod responder;
 mod routes;
 mod search;
+mod sweeps;
 mod tcp_holder;
 mod webhooks;
 

@@ -244,8 +244,8 @@ impl ApiListener {
         tasks.spawn(index.clone().drop_when_idle());
         tasks.spawn(crate::webhooks::run(node.clone()));
         let users = Arc::new(self.sharing.users);
-        let responder =
-            Arc::new(Responder::new(guard, users.clone(), Shared { api, page, index, closing: closing.clone() }));
+        let shared = Shared { api, page, index, trials: Default::default(), closing: closing.clone() };
+        let responder = Arc::new(Responder::new(guard, users.clone(), shared));
         tasks.spawn(responder.mlflow.clone().end_abandoned_runs());
         let server = Server { responder, node, users, connections: TaskTracker::new(), closing };
         let unix = async {

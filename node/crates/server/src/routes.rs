@@ -17,6 +17,7 @@ use super::handlers::{curves, log_search, overview};
 use super::openapi::Described;
 use super::page::{Page, assets, login, tools, views};
 use super::search::{self, JobIndex};
+use super::sweeps::{self, TrialCache, control};
 use super::webhooks;
 use super::{API_PREFIX, ATLAS_PREFIX, Api};
 use api::atlas::{
@@ -43,6 +44,10 @@ use api::part::PartRequest;
 use api::project::{ProjectInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
 use api::search::{Curves, CurvesRequest, LogMatches, LogSearchQuery, SearchRequest, SearchResponse};
 use api::submit::{RerunRequest, SubmitRequest, SubmitResponse};
+use api::sweep::{
+    ExtendRequest, PreviewRequest, ReportRequest, ReportResponse, ResumeRequest, SweepDetails, SweepPreview,
+    SweepQuery, SweepRequest, Sweeps, TrialPage, TrialQuery,
+};
 use api::track::{
     Artifacts, FollowQuery, MetricSeries, RunRequest, RunResponse, SeriesNames, SeriesNamesQuery, SeriesQuery,
 };
@@ -61,6 +66,7 @@ pub(crate) struct Shared {
     pub(crate) api: Api,
     pub(crate) page: std::sync::Arc<Page>,
     pub(crate) index: JobIndex,
+    pub(crate) trials: TrialCache,
     /// Becomes true when the node shuts down. Streams end then.
     pub(crate) closing: watch::Receiver<bool>,
 }
@@ -169,7 +175,13 @@ impl Route {
 /// Every route, in the order of the OpenAPI document.
 #[must_use]
 pub fn described_routes() -> Vec<Route> {
-    own_routes().into_iter().chain(page_routes()).chain(cache_routes()).chain(atlas_routes()).collect()
+    own_routes()
+        .into_iter()
+        .chain(page_routes())
+        .chain(cache_routes())
+        .chain(sweep_routes())
+        .chain(atlas_routes())
+        .collect()
 }
 
 /// Routes of this API, without those of the cache.
@@ -285,6 +297,24 @@ fn cache_routes() -> Vec<Route> {
         Route::new(M::POST, "/cache/values/{key}/keep", "Protect a cached result from eviction, or end the protection", cache::keep).takes::<CacheKeepRequest>().gives::<Done>(),
         Route::new(M::POST, "/cache/purge", "Remove the cached results of a function, project or user from every node", cache::purge_many).takes::<CachePurgeRequest>().gives::<CachePurged>(),
         Route::new(M::GET, "/cache/values/{key}/why", "Explain why a result was computed again", cache::why).gives::<CacheWhy>(),
+    ]
+}
+
+/// Routes about sweeps.
+#[rustfmt::skip]
+fn sweep_routes() -> Vec<Route> {
+    use Method as M;
+    vec![
+        Route::new(M::GET, "/sweeps", "List sweeps, the newest first", sweeps::list).asks::<SweepQuery>().gives::<Sweeps>(),
+        Route::new(M::POST, "/sweeps", "Start a sweep", control::start).takes::<SweepRequest>().gives::<SubmitResponse>(),
+        Route::new(M::POST, "/sweep-previews", "Check the definition of a sweep and get its first trials", sweeps::preview).takes::<PreviewRequest>().gives::<SweepPreview>(),
+        Route::new(M::GET, "/sweeps/{id}", "Get a sweep by id, unique prefix or name", sweeps::show).gives::<SweepDetails>(),
+        Route::new(M::GET, "/sweeps/{id}/trials", "List the trials of a sweep", sweeps::trials).asks::<TrialQuery>().gives::<TrialPage>(),
+        Route::new(M::POST, "/sweeps/{id}/pause", "Start no further trials", control::pause).gives::<Done>(),
+        Route::new(M::POST, "/sweeps/{id}/resume", "Continue a paused sweep, or run stopped and failed trials again", control::resume).may_take::<ResumeRequest>().gives::<Done>(),
+        Route::new(M::POST, "/sweeps/{id}/stop", "Stop a sweep and its running trials", control::stop).gives::<Done>(),
+        Route::new(M::POST, "/sweeps/{id}/extend", "Add trials to a sweep", control::extend).takes::<ExtendRequest>().gives::<Done>(),
+        Route::new(M::POST, "/jobs/{id}/reports", "Report the objective of a trial and ask whether it may go on", sweeps::report).takes::<ReportRequest>().gives::<ReportResponse>(),
     ]
 }
 

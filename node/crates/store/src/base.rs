@@ -136,6 +136,7 @@ pub(crate) fn make(
         let (key, record) = query::open_document(table, key, cell)?;
         put_record(RecordKey::Document(key), Record::Document(record))
     })?;
+    for_each_of_sweeps(table, &mut put_record)?;
     for_each(table, keys::UNKNOWN, |key, cell| {
         let (stamp, frame): (Stamp, _) = cell::decode(&cell::open(table, key, cell)?.0)?;
         put(SnapshotPart::Unknown(stamp, frame))
@@ -160,6 +161,23 @@ pub(crate) fn make(
 
 fn malformed() -> StoreError {
     TableError::Corrupt("a key is malformed".to_owned()).into()
+}
+
+/// Visits the records of all rounds of sweeps, then those of all trials.
+fn for_each_of_sweeps(
+    table: &dyn Table,
+    visit: &mut impl FnMut(RecordKey, Record) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    let mut open = |key: Option<RecordKey>, cell: &[u8]| {
+        let key = key.ok_or_else(malformed)?;
+        let (record, _) = cell::open_record(table, &key, cell)?;
+        visit(key, record)
+    };
+    for_each(table, keys::SWEEPS, |key, cell| open(keys::group_of(key).map(RecordKey::Sweep), cell))?;
+    for_each(table, keys::TRIALS, |key, cell| {
+        let job = keys::group_of_job(key).zip(keys::member_of(key)).map(|(group, member)| JobId { group, member });
+        open(job.map(RecordKey::Trial), cell)
+    })
 }
 
 /// Visits all pairs whose key starts with `prefix`. Stops at the first error.

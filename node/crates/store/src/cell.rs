@@ -21,7 +21,7 @@ use super::keys::{self, Key};
 use super::table::{Batch, Table};
 
 /// Version of the layout of keys and values, and of the records in `proto`. If either changes, the index is rebuilt.
-pub(crate) const LAYOUT: (u32, u16) = (6, Record::KIND);
+pub(crate) const LAYOUT: (u32, u16) = (7, Record::KIND);
 /// Maximum size of a piece in bytes. sled works best with small values, so longer ones are split.
 const PIECE: usize = 16 << 10;
 /// The first byte of a cell.
@@ -156,6 +156,8 @@ pub(crate) fn open_record(table: &dyn Table, key: &RecordKey, cell: &[u8]) -> Re
         RecordKey::Cluster => Record::Cluster(decode(&bytes)?),
         RecordKey::CacheEntry(_) => Record::CacheEntry(decode(&bytes)?),
         RecordKey::Document(_) => Record::Document(decode::<(DocumentKey, DocumentRecord)>(&bytes)?.1),
+        RecordKey::Sweep(_) => Record::Sweep(decode(&bytes)?),
+        RecordKey::Trial(_) => Record::Trial(decode(&bytes)?),
     };
     Ok((record, found))
 }
@@ -187,6 +189,8 @@ pub(crate) fn encode_record(key: &RecordKey, record: &Record) -> Vec<u8> {
         },
         Record::Cluster(cluster) => encode(cluster),
         Record::CacheEntry(value) => encode(value),
+        Record::Sweep(sweep) => encode(sweep),
+        Record::Trial(trial) => encode(trial),
         Record::Document(document) => match key {
             RecordKey::Document(key) => encode(&(key, document)),
             _ => unreachable!("a document has a document key"),

@@ -16,6 +16,7 @@
 //! | `v` key | record of a cached result |
 //! | `f` hash(function) time key | a cached result, by its function and creation time |
 //! | `d` hash(collection) hash(name) | a document |
+//! | `S` group, `T` group member | records of a round of a sweep, and of a trial |
 //! | `x` hash(key) piece | a piece of a value that is too long for one cell |
 
 use proto::entry::LogId;
@@ -43,6 +44,10 @@ pub(crate) const UNKNOWN: &[u8] = b"w";
 pub(crate) const VALUES: &[u8] = b"v";
 /// Documents of all collections.
 pub(crate) const DOCUMENTS: &[u8] = b"d";
+/// Rounds of sweeps.
+pub(crate) const SWEEPS: &[u8] = b"S";
+/// Trials of all sweeps. Their keys are laid out like those of jobs.
+pub(crate) const TRIALS: &[u8] = b"T";
 /// Small blobs with the runtime information of attempts.
 pub(crate) const RUNTIME_INFOS: &[u8] = b"r";
 /// Projects that groups refer to.
@@ -58,6 +63,8 @@ pub(crate) fn record(key: &RecordKey) -> Key {
         RecordKey::Cluster => b"c".to_vec(),
         RecordKey::CacheEntry(key) => value(*key),
         RecordKey::Document(key) => [&documents_of(&key.collection)[..], &name_hash(&key.name)].concat(),
+        RecordKey::Sweep(group) => group_key(SWEEPS, *group),
+        RecordKey::Trial(job) => member_key(TRIALS, *job),
     }
 }
 
@@ -73,7 +80,12 @@ pub(crate) fn spec(group: GroupId) -> Key {
 
 /// The key of a job.
 pub(crate) fn job_key(job: JobId) -> Key {
-    let mut key = jobs(job.group);
+    member_key(JOBS, job)
+}
+
+/// The key of the data of kind `kind` that belongs to a job.
+pub(crate) fn member_key(kind: &[u8], job: JobId) -> Key {
+    let mut key = group_key(kind, job.group);
     match job.member {
         Member::Only => key.push(0),
         Member::Index(index) => {
@@ -82,11 +94,6 @@ pub(crate) fn job_key(job: JobId) -> Key {
         }
     }
     key
-}
-
-/// The common prefix of the keys of a group's jobs.
-pub(crate) fn jobs(group: GroupId) -> Key {
-    group_key(JOBS, group)
 }
 
 /// Extracts the member from the key of a job.
@@ -266,6 +273,8 @@ mod tests {
             ("cached value", record(&RecordKey::CacheEntry(CacheKey([0xab; 32])))),
             ("value of a function", value_of_function("lab.train", 1_700_000_000_000, CacheKey([0xab; 32]))),
             ("document", record(&RecordKey::Document(samples::document_key()))),
+            ("round of a sweep", record(&RecordKey::Sweep(group))),
+            ("trial", record(&RecordKey::Trial(job))),
             ("piece of a value", piece(b"k", 300)),
             ("what the table stands for", INDEX_METADATA.to_vec()),
         ];

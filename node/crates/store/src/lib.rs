@@ -394,6 +394,19 @@ impl Store {
         self.query(|table| query::jobs_of(table, group, after, limit))
     }
 
+    /// Like [`Self::jobs_of`], for the trial records of a round of a sweep.
+    ///
+    /// # Errors
+    /// [`StoreError::Index`].
+    pub fn trials_of(
+        &self,
+        group: GroupId,
+        after: Option<Member>,
+        limit: usize,
+    ) -> Result<Vec<(Member, proto::sweep::TrialRecord)>, StoreError> {
+        self.query(|table| query::members_of(table, keys::TRIALS, group, after, limit))
+    }
+
     /// Returns up to `limit` groups whose hexadecimal id starts with `prefix`, oldest first. Returns none if `prefix`
     /// is not hexadecimal.
     ///

@@ -214,9 +214,20 @@ pub(crate) fn jobs_of(
     after: Option<Member>,
     limit: usize,
 ) -> Result<Vec<(Member, JobRecord)>, TableError> {
-    let prefix = keys::jobs(group);
+    members_of(table, keys::JOBS, group, after, limit)
+}
+
+/// Like [`jobs_of`], for any kind of record whose keys are laid out like those of jobs.
+pub(crate) fn members_of<T: serde::de::DeserializeOwned>(
+    table: &dyn Table,
+    kind: &[u8],
+    group: GroupId,
+    after: Option<Member>,
+    limit: usize,
+) -> Result<Vec<(Member, T)>, TableError> {
+    let prefix = keys::group_key(kind, group);
     let from = match after {
-        Some(member) => [&keys::job_key(JobId { group, member })[..], &[0]].concat(),
+        Some(member) => [&keys::member_key(kind, JobId { group, member })[..], &[0]].concat(),
         None => prefix.clone(),
     };
     let mut found = Vec::new();
@@ -225,7 +236,7 @@ pub(crate) fn jobs_of(
         if found.len() >= limit {
             return ControlFlow::Break(());
         }
-        match (keys::member_of(key), cell::open_job(table, key, cell)) {
+        match (keys::member_of(key), cell::open(table, key, cell).and_then(|(bytes, _)| cell::decode(&bytes))) {
             (Some(member), Ok(job)) => found.push((member, job)),
             (None, _) => failure = Some(TableError::Corrupt("a key of a job is malformed".to_owned())),
             (_, Err(error)) => failure = Some(error),

@@ -55,7 +55,7 @@ fn spec(project: &str) -> Box<GroupSpec> {
 fn any_event(rng: &mut StdRng) -> Event {
     let group = group(rng.random_range(0..6));
     let job = JobId { group, member: Member::Index(rng.random_range(1..3)) };
-    match rng.random_range(0..15) {
+    match rng.random_range(0..17) {
         0 | 1 => {
             let project = rng.random_range(0..2).to_string();
             Event::GroupSubmitted { group, spec: spec(&project), inline: bundle(&project).1 }
@@ -107,6 +107,8 @@ fn any_event(rng: &mut StdRng) -> Event {
             document: Box::new(proto::DocumentKey::new("views", rng.random_range(0..3).to_string())),
             body: rng.random::<bool>().then(|| "b".to_owned()),
         },
+        15 => Event::SweepPaused { group, paused: rng.random() },
+        16 => Event::TrialPlanned { job, plan: Box::new(fixtures::samples::trial_plan()) },
         _ => Event::ProjectDescribed { project: rng.random_range(0..3).to_string(), description: "d".to_owned() },
     }
 }

@@ -9,7 +9,7 @@ use proto::codec;
 use proto::core_io::Run;
 use proto::event::{AttemptFinished, INLINE_MAX, LogRef};
 use proto::job::{BundleRef, Usage};
-use proto::{ContentId, JobState, Manifest};
+use proto::{ContentId, Ending, JobState, Manifest};
 use rustix::fs::OFlags;
 
 use crate::jobs::Jobs;
@@ -19,6 +19,7 @@ use crate::jobs::logs;
 use crate::jobs::prepare;
 use crate::jobs::runtime_info;
 use crate::jobs::tracking::{self, Update};
+use crate::jobs::trials;
 use crate::jobs::watch;
 use crate::replication::bundle;
 use blobs::BlobStore;
@@ -81,11 +82,18 @@ pub(crate) async fn collect(jobs: &Arc<Jobs>, run: &Run, ended: Ended) -> Collec
         // in its metrics.
         collected.finished.usage = Usage::default();
     }
-    let goes_on = collected.finished.ending.state() == JobState::Failed && !prepare::is_bare(&run.spec);
+    let has_paused = trials::has_paused(&jobs.services.home, &run, &collected.finished.ending);
+    if has_paused {
+        // A stopped attempt leaves its job unfinished, and does not count as a failure.
+        collected.finished.ending = Ending::Stopped;
+    }
+    let has_failed = collected.finished.ending.state() == JobState::Failed;
+    let goes_on = (has_failed || has_paused) && !prepare::is_bare(&run.spec);
+    let has_completed = collected.finished.ending.state() == JobState::Completed;
     let has_started = collected.finished.started_unix_ms > 0;
     let work = move || {
         let checkpoint = if goes_on { watch::store(&jobs, &run) } else { None };
-        let outputs = outputs(&jobs, &run, has_started);
+        let outputs = outputs(&jobs, &run, has_started, has_completed);
         let update = tracking::seal(&jobs, run.attempt);
         if jobs.archives.ignores_named_place(&run, jobs.has_account_of(&run)) {
             note_in_log(
@@ -111,7 +119,7 @@ pub(crate) async fn collect(jobs: &Arc<Jobs>, run: &Run, ended: Ended) -> Collec
     collected
 }
 
-fn outputs(jobs: &Jobs, run: &Run, has_started: bool) -> Option<BundleRef> {
+fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_completed: bool) -> Option<BundleRef> {
     if !run.spec.keep_outputs {
         return None;
     }
@@ -133,6 +141,9 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool) -> Option<BundleRef> {
     // preparation failed, or for external processes.
     if !has_started || run.spec.external_process.is_some() {
         outputs.manifest.removed.clear();
+    }
+    if has_completed && let Err(why) = trials::add_checkpoint(&jobs.services, run, &mut outputs.manifest) {
+        note_in_log(jobs, run, &format!("the last checkpoint is not among the outputs: {why}"));
     }
     for skipped in &outputs.skipped {
         note_in_log(jobs, run, &format!("output not stored: {} ({})", skipped.path, skipped.reason));

@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use proto::core_io::Run;
+use proto::sweep::trial::is_trial;
 use proto::{GroupId, Member};
 use rustix::fs::{AtFlags, CWD, OFlags, Timespec, Timestamps};
 
@@ -76,9 +77,10 @@ impl Stamp {
 
 impl AttemptDir {
     /// Records the directory of `run`, which is complete and which the job has not used yet. `None` if it cannot be
-    /// reused: the job is not part of an array, or the directory is too large.
+    /// reused: the job is not part of an array, it has parameters of its own, or the directory is too large.
     pub(crate) fn remember(home: &Home, run: &Run) -> Option<Self> {
-        if !matches!(run.attempt.job.member, Member::Index(_)) || prepare::is_bare(&run.spec) {
+        let is_alike = matches!(run.attempt.job.member, Member::Index(_)) && !is_trial(&run.spec);
+        if !is_alike || prepare::is_bare(&run.spec) {
             return None;
         }
         let mut remembered = Self {

@@ -24,6 +24,7 @@ pub(crate) mod runtime_info;
 pub(crate) mod secrets;
 pub(crate) mod tokens;
 pub mod tracking;
+pub(crate) mod trials;
 pub mod tunnel;
 pub mod unfinished;
 pub(crate) mod usage;

@@ -399,6 +399,7 @@ fn make_dirs(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
         }
         job_files::repair_directory(&home.checkpoints())?;
         std::fs::create_dir_all(checkpoint_dir(home, run))?;
+        crate::jobs::trials::record_params(home, run)?;
         let note = Note { spec: run.spec.clone(), reservation: run.reservation.clone(), position: run.position };
         std::fs::write(dir.join(NOTE_FILE), jobs.programs.tokens.sign_note(run.attempt.job.group, codec::encode(&note)))
     };
@@ -505,8 +506,8 @@ fn variables(jobs: &Jobs, run: &Run, user: Option<&User>, extra: BTreeMap<String
     env.extend(spec.env.clone());
     jobs.programs.tokens.add_variables(run.attempt.job, &mut env);
     let given = env.remove("PYTHONPATH").unwrap_or_default();
-    let path =
-        python_path(&given, &work_dir(&jobs.services.home, run), jobs.programs.sdk.as_ref().map(|sdk| sdk.path()));
+    let sdk = jobs.programs.sdk.as_ref().map(|sdk| sdk.path());
+    let path = python_path(&given, &work_dir(&jobs.services.home, run), sdk);
     if !path.is_empty() {
         env.insert("PYTHONPATH".to_owned(), path);
     }

@@ -30,7 +30,7 @@ const EVERY_TIMES: u32 = 20;
 /// A directory that changes at every check is stored after this time, if it does not change while it is stored.
 const RESTLESS_MAX: Duration = Duration::from_secs(60);
 /// Maximum size of checkpoints. Larger ones are not stored, so only this node has them.
-const CHECKPOINT_MAX_BYTES: u64 = 8 << 30;
+pub(crate) const CHECKPOINT_MAX_BYTES: u64 = 8 << 30;
 /// Maximum number of entries in a checkpoint directory. Larger ones are not stored, because checking them every second
 /// would take too long.
 const ENTRIES_MAX: usize = 20_000;

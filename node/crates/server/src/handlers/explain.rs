@@ -39,6 +39,11 @@ pub(crate) async fn show(
             if explanation.state != JobStatus::Queued && !away.is_empty() {
                 explanation.summary = away;
             }
+            if explanation.state == JobStatus::Queued
+                && let Some(reason) = crate::sweeps::held_back_reason(&api.node, id)?
+            {
+                (explanation.summary, explanation.help) = reason;
+            }
             Ok(Json(explanation))
         }
         _ => Ok(Json(ended_explanation(id, &group, job.as_ref(), &names))),
@@ -139,6 +144,9 @@ async fn waiting(node: &NodeHandle, id: JobId, names: &Names) -> Result<String, 
     let first = group.submitted.as_ref().and_then(|submitted| submitted.spec.members().next());
     let member = if id.member == Member::Only { first.unwrap_or(Member::Only) } else { id.member };
     let id = JobId { group: id.group, member };
+    if let Some((reason, _)) = crate::sweeps::held_back_reason(node, id)? {
+        return Ok(reason);
+    }
     let Some(explanation) = explanation_of(node, id, &group).await? else { return Ok(String::new()) };
     Ok(explain::short_reason(&explain::explanation(id, &explanation, &group, names)))
 }

@@ -9,6 +9,7 @@ use proto::entry::Position;
 use proto::event::{Event, Mark};
 use proto::output_replication::JobArtifacts;
 use proto::record::{GroupRecord, JobRecord};
+use proto::sweep::is_sweep;
 use proto::{GroupId, JobId, Member, NodeId};
 use tokio::time::Instant;
 
@@ -368,6 +369,11 @@ async fn details(
     };
     let line = describe::job_line(id, group, job, preparing as u64, &names);
     let mut details = describe::job(line.unwrap_or_default(), id, group, job, &names);
+    if let Some(submitted) = group.submitted.as_ref().filter(|it| is_sweep(&it.spec) && id.member != Member::Only) {
+        let trial = crate::sweeps::spec_of_trial(node, id, &submitted.spec)?;
+        (details.line.command, details.params_json) = (trial.command, trial.params_json);
+        crate::sweeps::mark_pauses(&mut details);
+    }
     details.line.provisional = match job {
         Some(job) => describe::is_provisional(job, &view),
         None if details.line.array.is_some() => {
@@ -487,7 +493,8 @@ pub(crate) async fn delete(State(Shared { api, .. }): State<Shared>, Path(id): P
         return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("stop it first: fnode stop {id}")).into());
     }
     let handle = api.node.clone();
-    blocking(move || check_unregistered(&handle, id)).await?;
+    blocking(move || crate::sweeps::check_deletable(&handle, id).and_then(|()| check_unregistered(&handle, id)))
+        .await?;
     // The files of its parts were only needed by this job.
     let filter = GroupFilter { hidden: true, parts: Parts::Of(id), ..GroupFilter::default() };
     let handle = api.node.clone();

@@ -19,6 +19,7 @@ use crate::error::{ApiError, OptionalJson, Path, ValidJson, blocking};
 use crate::explain;
 use crate::guard::Caller;
 use crate::routes::Shared;
+use crate::sweeps::spec_of_trial;
 use api::error::{ErrorBody, ErrorCode};
 use api::explain::JobExplanation;
 use api::job::JobStatus;
@@ -41,12 +42,23 @@ pub(crate) async fn submit(
     Extension(caller): Extension<Caller>,
     ValidJson(request): ValidJson<SubmitRequest>,
 ) -> ApiResult<SubmitResponse> {
+    let (view, names) = view(&api.node).await?;
+    let (group, spec) = checked_spec(&api.node, &caller, &request, &view, &names).await?;
+    accept(&api.node, group, spec, &view, &names).await
+}
+
+/// Checks a request and converts it to a specification. Also returns the id that the client has chosen.
+pub(crate) async fn checked_spec(
+    node: &NodeHandle,
+    caller: &Caller,
+    request: &SubmitRequest,
+    view: &ViewSnapshot,
+    names: &Names,
+) -> Result<(Option<GroupId>, GroupSpec), ApiError> {
     request.check()?;
-    let node = &api.node;
     node.check_member()?;
-    let (view, names) = view(node).await?;
-    check_places(&request, &view, &names)?;
-    let group = requested_id(&request, node).await?;
+    check_places(request, view, names)?;
+    let group = requested_id(request, node).await?;
     let mut after = Vec::with_capacity(request.after.len());
     for dependency in &request.after {
         // The only possible cycle is a job that depends on its own id, because the id of a new job is not known to
@@ -61,13 +73,13 @@ pub(crate) async fn submit(
         "" => None,
         text => Some(bundle_of(node, text).await?),
     };
-    check_environment(&request, bundle.as_ref())?;
-    check_diff(&request, bundle.as_ref())?;
-    check_secrets(&request.secrets, node, &caller)?;
-    let user = user(&caller, &request.user).await?;
+    check_environment(request, bundle.as_ref())?;
+    check_diff(request, bundle.as_ref())?;
+    check_secrets(&request.secrets, node, caller)?;
+    let user = user(caller, &request.user).await?;
     let mut spec = request.to_spec(Resolved { bundle: bundle.map(|(bundle, _)| bundle), after, user })?;
-    set_lineage(node, &mut spec, &caller)?;
-    accept(node, group, spec, &view, &names).await
+    set_lineage(node, &mut spec, caller)?;
+    Ok((group, spec))
 }
 
 pub(crate) async fn rerun(
@@ -85,7 +97,12 @@ pub(crate) async fn rerun(
             ErrorBody::not_found(format!("job {id} is not known on this node yet"), "try again in a moment").into()
         );
     };
-    let mut spec = (*submitted.spec).clone();
+    let mut spec = spec_of_trial(&api.node, id, &submitted.spec)?;
+    if proto::sweep::is_sweep(&spec) {
+        let hint =
+            "repeat its failed trials with fnode sweep resume --failed, or start it again with fnode sweep start";
+        return Err(ErrorBody::new(ErrorCode::Conflict, format!("job {id} is a sweep"), hint).into());
+    }
     if spec.external_process.is_some() {
         let message = format!("job {id} was a script that fnode did not start, so the cluster cannot start it again");
         let hint = "start the script again, or submit its directory with: fnode submit";
@@ -93,6 +110,10 @@ pub(crate) async fn rerun(
     }
     if let Member::Index(index) = id.member {
         spec.array = IndexRanges::from_indices([index]);
+        // With the name of the sweep, the new job would hide the trial.
+        if proto::sweep::is_sweep(&submitted.spec) && !spec.name.is_empty() {
+            (spec.name, spec.array) = (format!("{}-trial-{index}", spec.name), IndexRanges::default());
+        }
     }
     change(&api.node, &mut spec, request).await?;
     check_secrets(&spec.secrets, &api.node, &caller)?;
@@ -115,7 +136,7 @@ pub(crate) async fn rerun(
 }
 
 /// Applies the changes of a request to the specification of the earlier job. They are checked like a new submission.
-async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: RerunRequest) -> Result<(), ApiError> {
+pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: RerunRequest) -> Result<(), ApiError> {
     if request == RerunRequest::default() {
         return Ok(());
     }
@@ -181,7 +202,7 @@ pub(crate) async fn part(
     // A part receives the secrets of its job.
     may_use_secrets(&submitted.spec.secrets, &caller)?;
     let near = node.near(request.reads()?).await?;
-    let mut spec = request.to_spec(id, &submitted.spec, near)?;
+    let mut spec = request.to_spec(id, &spec_of_trial(node, id, &submitted.spec)?, near)?;
     set_lineage(node, &mut spec, &caller)?;
     if let Some(bundle) = spec.bundle {
         bundle_of(node, &bundle.manifest.to_string()).await?;
@@ -191,7 +212,7 @@ pub(crate) async fn part(
 }
 
 /// Notes where the submitting job comes from, so that the removal of that node also stops the new job.
-fn set_lineage(node: &NodeHandle, spec: &mut GroupSpec, caller: &Caller) -> Result<(), ApiError> {
+pub(crate) fn set_lineage(node: &NodeHandle, spec: &mut GroupSpec, caller: &Caller) -> Result<(), ApiError> {
     spec.env.remove(daemon::LINEAGE_VARIABLE);
     match caller {
         Caller::Job(job) if !node.inherit_lineage(spec, job.id)? => {
@@ -211,7 +232,7 @@ fn submit_error(node: &NodeHandle, error: NodeError) -> ApiError {
     error.into()
 }
 
-async fn accept(
+pub(crate) async fn accept(
     node: &NodeHandle,
     group: Option<GroupId>,
     spec: GroupSpec,
@@ -325,7 +346,7 @@ fn may_use_secrets(secrets: &BTreeSet<String>, caller: &Caller) -> Result<(), Ap
 
 /// Checks that this node has the secrets. The node that runs the job fetches them from here, so a missing one would
 /// make the job fail later.
-fn check_secrets(secrets: &BTreeSet<String>, node: &NodeHandle, caller: &Caller) -> Result<(), ApiError> {
+pub(crate) fn check_secrets(secrets: &BTreeSet<String>, node: &NodeHandle, caller: &Caller) -> Result<(), ApiError> {
     may_use_secrets(secrets, caller)?;
     let known = node.secrets().list();
     match secrets.iter().find(|name| !known.contains(name)) {
@@ -354,7 +375,7 @@ async fn requested_id(request: &SubmitRequest, node: &NodeHandle) -> Result<Opti
 }
 
 /// The bundle and its manifest. Missing files are fetched from other nodes.
-async fn bundle_of(node: &NodeHandle, text: &str) -> Result<(BundleRef, Manifest), ApiError> {
+pub(crate) async fn bundle_of(node: &NodeHandle, text: &str) -> Result<(BundleRef, Manifest), ApiError> {
     let id: ContentId = text.parse().map_err(|_| {
         ErrorBody::bad_input(
             format!("{text:?} is not a content id"),

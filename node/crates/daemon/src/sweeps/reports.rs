@@ -1,0 +1,118 @@
+//! Answers a trial that asks whether it may go on. At a milestone, its result is written to the log, and the answer is
+//! the next plan of the coordinator.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::JobId;
+use proto::core_io::Run;
+use proto::event::Event;
+use proto::sweep::trial::is_trial;
+use proto::sweep::{Definition, Report, Scheduler, TrialOrder, TrialPlan};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::handle::{NodeError, NodeHandle};
+use crate::jobs::trials;
+
+/// Maximum time to wait for the coordinator. A trial must not idle on a GPU while another node takes the sweep over.
+const PLAN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum time for the runner to announce a process that is already running, and the interval for checking this.
+const START_TIMEOUT: Duration = Duration::from_secs(2);
+const START_CHECK_EVERY: Duration = Duration::from_millis(5);
+
+/// What a trial reports.
+#[derive(Clone, Copy, Debug)]
+pub struct TrialReport {
+    pub step: u64,
+    pub values: Report,
+    /// Whether the value must also be logged as a metric of the job.
+    pub log: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReportDecision {
+    /// Go on, and report again at this step. `None`: never again.
+    Continue(Option<u64>),
+    Pause,
+    Stop,
+}
+
+impl NodeHandle {
+    /// Answers the report of a trial that runs on this node. Other jobs always continue, so that the program of a trial
+    /// also works on its own.
+    ///
+    /// # Errors
+    /// [`NodeError::Invalid`] if the job does not run on this node.
+    pub async fn report(&self, job: JobId, report: TrialReport) -> Result<ReportDecision, NodeError> {
+        let run = self.running_trial(job).await?;
+        if report.log {
+            trials::log_objective(self.home(), &run, report.step, report.values.value.get())?;
+        }
+        if !is_trial(&run.spec) {
+            return Ok(ReportDecision::Continue(None));
+        }
+        let decision = match self.wait_for_order(&run, report).await? {
+            Some(TrialOrder::Run { until }) => ReportDecision::Continue(until),
+            Some(TrialOrder::Pause) => ReportDecision::Pause,
+            Some(TrialOrder::Stop | TrialOrder::Finish) => ReportDecision::Stop,
+            None if self.can_resume(job)? => ReportDecision::Pause,
+            None => ReportDecision::Continue(Some(report.step.saturating_add(1))),
+        };
+        if decision == ReportDecision::Pause {
+            trials::note_paused(self.home(), run.attempt)?;
+        }
+        Ok(decision)
+    }
+
+    async fn running_trial(&self, job: JobId) -> Result<Arc<Run>, NodeError> {
+        let deadline = Instant::now() + START_TIMEOUT;
+        loop {
+            match self.jobs.running().into_iter().filter(|run| run.attempt.job == job).max_by_key(|run| run.attempt) {
+                Some(run) => return Ok(run),
+                None if Instant::now() < deadline && self.may_run_here(job)? => sleep(START_CHECK_EVERY).await,
+                None => {
+                    let message =
+                        format!("job {job} is not a trial that runs on this node; report from inside a trial");
+                    return Err(NodeError::Invalid(message));
+                }
+            }
+        }
+    }
+
+    fn may_run_here(&self, job: JobId) -> Result<bool, NodeError> {
+        let is_known = self.group(job.group)?.is_some();
+        Ok(is_known && self.job(job)?.is_none_or(|record| record.outcome.is_none()))
+    }
+
+    /// Reports each milestone that the trial has passed. `None` if the coordinator does not answer in time.
+    async fn wait_for_order(&self, run: &Run, report: TrialReport) -> Result<Option<TrialOrder>, NodeError> {
+        let (job, offered) = (run.attempt.job, TrialPlan::of(&run.spec));
+        let mut changes = self.services.changes.trials.subscribe();
+        let deadline = Instant::now() + PLAN_TIMEOUT;
+        loop {
+            let record = self.trial(job)?;
+            let order = record.plan.max(offered.clone()).map_or(TrialOrder::Run { until: None }, |plan| plan.order);
+            match order {
+                TrialOrder::Run { until: Some(milestone) } if milestone <= report.step => {
+                    if !record.reports.contains_key(&milestone) {
+                        self.write(Event::TrialReported { job, milestone, report: report.values }).await?;
+                    }
+                }
+                order => return Ok(Some(order)),
+            }
+            if !matches!(timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
+                return Ok(None);
+            }
+        }
+    }
+
+    fn can_resume(&self, job: JobId) -> Result<bool, NodeError> {
+        let scheduler = self.definition(job)?.and_then(|definition| definition.scheduler);
+        Ok(matches!(scheduler, Some(Scheduler::Halving { resumes: true, .. } | Scheduler::Population { .. })))
+    }
+
+    fn definition(&self, job: JobId) -> Result<Option<Definition>, NodeError> {
+        let submitted = self.group(job.group)?.and_then(|group| group.submitted);
+        Ok(submitted.and_then(|submitted| Definition::of(&submitted.spec)))
+    }
+}

@@ -1,0 +1,272 @@
+//! Handlers that start, pause, resume, stop and extend sweeps.
+
+use std::time::{Duration, Instant};
+
+use axum::extract::State;
+use axum::{Extension, Json};
+use proto::event::Event;
+use proto::job::{ARRAY_MAX, Dependency, IndexRanges, Trigger};
+use proto::sweep::{Continuation, Definition, ROUNDS_MAX, Scheduler, Search, round_group};
+use proto::{GroupId, GroupSpec, JobId};
+
+use super::describe::Described;
+use super::rounds::{Round, SWEEP_DOCUMENTS, Sweep};
+use crate::error::{ApiError, OptionalJson, Path, ValidJson, blocking};
+use crate::guard::Caller;
+use crate::handlers::submit::{accept, change, check_secrets, checked_spec, set_lineage};
+use crate::handlers::{ApiResult, To, done, view};
+use crate::routes::Shared;
+use api::Done;
+use api::error::{ErrorBody, ErrorCode};
+use api::submit::{RerunRequest, SubmitResponse};
+use api::sweep::{ExtendRequest, ResumeRequest, SweepRequest, TrialStatus};
+use api::sweep_definition::{self, ParsedDefinition};
+use daemon::{NodeHandle, unix_ms};
+
+/// Maximum time to wait for a round that another request adds, and the interval for checking this.
+const OTHER_ROUND_TIMEOUT: Duration = Duration::from_secs(5);
+const OTHER_ROUND_CHECK_EVERY: Duration = Duration::from_millis(20);
+
+pub(crate) async fn start(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    ValidJson(SweepRequest { job, definition }): ValidJson<SweepRequest>,
+) -> ApiResult<SubmitResponse> {
+    let node = &api.node;
+    if !job.array.is_empty() || !job.params.is_empty() {
+        let message = "a sweep cannot have an array or parameters of its own";
+        return Err(ErrorBody::bad_input(message, "use max_trials and parameters in its definition").into());
+    }
+    let parsed = blocking(move || sweep_definition::parse(&definition).map_err(ErrorBody::from)).await?;
+    let ParsedDefinition { mut definition, trials, warm_start } = parsed;
+    for name in &warm_start {
+        definition.warm_start.push(Sweep::find(node, name).await?.id);
+    }
+    let (view, names) = view(node).await?;
+    if let Some((&old, _)) = view.nodes.iter().find(|(_, seen)| seen.is_older()) {
+        let message = format!("{} has a version of fnode that cannot run sweeps", names.name(old));
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, "upgrade or remove that node").into());
+    }
+    let (group, mut spec) = checked_spec(node, &caller, &job, &view, &names).await?;
+    let group = group.unwrap_or_else(|| GroupId::v7(unix_ms(), rand::random()));
+    spec.array = IndexRanges::from_range(0, trials.saturating_sub(1));
+    definition.write_to(&mut spec);
+    // The list ignores an id without a submission, so a failure after this write does no harm.
+    node.write_document(SWEEP_DOCUMENTS, &group.to_string(), Some(spec.project.clone())).await?;
+    accept(node, Some(group), spec, &view, &names).await
+}
+
+pub(crate) async fn pause(State(Shared { api, .. }): State<Shared>, Path(id): Path<String>) -> ApiResult<Done> {
+    let sweep = running(&api.node, &id).await?;
+    api.node.write_all(set_paused(&sweep, true)).await?;
+    Ok(changed("pause", &sweep, "is paused; running trials continue, and no further trial starts"))
+}
+
+pub(crate) async fn stop(State(Shared { api, .. }): State<Shared>, Path(id): Path<String>) -> ApiResult<Done> {
+    let sweep = running(&api.node, &id).await?;
+    // A later round would start as soon as the one before it has ended, so it is stopped first.
+    let mut stops: Vec<Event> =
+        sweep.unfinished().map(|round| Event::StopRequested { job: JobId::only(round.id) }).collect();
+    stops.reverse();
+    api.node.write_all(stops).await?;
+    Ok(changed("stop", &sweep, "will be stopped"))
+}
+
+pub(crate) async fn resume(
+    State(shared): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<String>,
+    OptionalJson(request): OptionalJson<ResumeRequest>,
+) -> ApiResult<Done> {
+    let node = shared.api.node.clone();
+    let sweep = Sweep::find(&node, &id).await?;
+    let is_paused = sweep.unfinished().any(|round| round.record.is_paused() && round.group.stop.is_none());
+    let numbers = to_repeat(shared, &sweep, request.failed).await?;
+    if numbers.is_empty() && (!is_paused || !request.bundle.is_empty()) {
+        let what = if request.failed { "stopped or failed" } else { "stopped" };
+        let hint =
+            if request.failed { "add trials with: fnode sweep extend" } else { "repeat failed trials with --failed" };
+        return Err(conflict(format!("sweep {} has no {what} trials to run again", sweep.label()), hint));
+    }
+    if !numbers.is_empty() {
+        let mut spec = GroupSpec { array: numbers.clone(), ..GroupSpec::clone(&sweep.last().spec) };
+        if !request.bundle.is_empty() {
+            let files = RerunRequest {
+                bundle: Some(request.bundle),
+                environment: request.environment,
+                ..RerunRequest::default()
+            };
+            change(&node, &mut spec, files).await?;
+        }
+        add_round(&node, &caller, &sweep, spec, with_all_pinned(&sweep, &numbers)).await?;
+    }
+    node.write_all(set_paused(&sweep, false)).await?;
+    Ok(match numbers.len() {
+        0 => changed("resume", &sweep, "continues"),
+        count => changed("resume", &sweep, &format!("runs {} again, from the beginning", trials(count))),
+    })
+}
+
+/// The trials that `resume` runs again. Trials that users have stopped one by one are left alone until the sweep ends.
+async fn to_repeat(shared: Shared, sweep: &Sweep, failed: bool) -> Result<IndexRanges, ApiError> {
+    if sweep.unfinished().any(|round| round.group.stop.is_some()) {
+        return Err(conflict(format!("sweep {} is still being stopped", sweep.label()), "try again when it has ended"));
+    }
+    let (sweep, has_ended) = (sweep.clone(), sweep.unfinished().next().is_none());
+    blocking(move || {
+        let names = crate::describe::Names::default();
+        let described = Described::read(&shared, &sweep, &names)?;
+        let is_wanted =
+            |status| (has_ended && status == TrialStatus::Stopped) || (failed && status == TrialStatus::Failed);
+        let wanted = described.recorded().filter(|(_, trial)| is_wanted(trial.status()));
+        Ok::<_, ApiError>(IndexRanges::from_indices(wanted.map(|(number, _)| number)))
+    })
+    .await
+}
+
+/// The definition for repeating `numbers`. It keeps the parameters that any round has pinned for them.
+fn with_all_pinned(sweep: &Sweep, numbers: &IndexRanges) -> Definition {
+    let pinned = |number| sweep.rounds.iter().rev().find_map(|round| round.definition.pinned.get(&number));
+    let pinned: Vec<_> = numbers.iter().filter_map(|number| Some((number, pinned(number)?.clone()))).collect();
+    let mut definition = sweep.first().definition.clone();
+    definition.pinned = pinned.into_iter().collect();
+    // The user wants these trials although the target was reached.
+    if sweep.last().record.end == Some(proto::sweep::EndReason::TargetReached) {
+        definition.objective.iter_mut().for_each(|objective| objective.target = None);
+    }
+    definition
+}
+
+pub(crate) async fn extend(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<String>,
+    ValidJson(request): ValidJson<ExtendRequest>,
+) -> ApiResult<Done> {
+    let sweep = Sweep::find(&api.node, &id).await?;
+    let (first, mut definition) = (sweep.len(), sweep.first().definition.clone());
+    match request.first {
+        Some(expected) if expected < first => return Ok(changed("extend", &sweep, "already has these trials")),
+        Some(expected) if expected > first => {
+            return Err(conflict(
+                format!("sweep {} has only {}", sweep.label(), trials(first.into())),
+                "try again in a moment",
+            ));
+        }
+        _ => {}
+    }
+    let count = added_count(&definition, &request, first)?;
+    let pin = |(number, params)| Ok((number, sweep_definition::check_pinned(&definition.space, params)?));
+    let pinned: Result<_, sweep_definition::DefinitionError> = (first..).zip(&request.params).map(pin).collect();
+    definition.pinned = pinned.map_err(ErrorBody::from)?;
+    let array = IndexRanges::from_range(first, first + count - 1);
+    let spec = GroupSpec { array, ..GroupSpec::clone(&sweep.last().spec) };
+    add_round(&api.node, &caller, &sweep, spec, definition).await?;
+    Ok(changed("extend", &sweep, &format!("has {} more, {} in all", trials(count.into()), first + count)))
+}
+
+/// Number of trials that `request` adds to a sweep with `present` trials.
+fn added_count(definition: &Definition, request: &ExtendRequest, present: u32) -> Result<u32, ErrorBody> {
+    let pinned = request.params.len() as u64;
+    let count = request.trials.map_or(pinned, u64::from);
+    let total = u64::from(present) + count;
+    if total > ARRAY_MAX {
+        let message = format!("the sweep would have {total} trials, but the limit is {ARRAY_MAX}");
+        return Err(ErrorBody::bad_input(message, "start another sweep, with this one as its warm_start"));
+    }
+    if count == 0 || count < pinned {
+        let hint = format!("add at least {}", trials(pinned.max(1)));
+        return Err(ErrorBody::bad_input(format!("cannot add {}", trials(count)), hint));
+    }
+    if matches!(definition.scheduler, Some(Scheduler::Population { .. })) {
+        return Err(ErrorBody::bad_input("a population cannot grow", "start another sweep with more trials"));
+    }
+    if definition.space.parameters.is_empty() && count > pinned {
+        let message = "the sweep is a list of trials, so it cannot choose parameters for more";
+        return Err(ErrorBody::bad_input(message, "start another sweep with more trials"));
+    }
+    match &definition.search {
+        Search::Grid { points } if count > pinned && total > points.len() => {
+            let left = points.len().saturating_sub(present.into());
+            let message = format!("the grid has {left} combinations left, so it cannot get {} more", trials(count));
+            Err(ErrorBody::bad_input(message, "start another sweep with more values"))
+        }
+        _ => Ok(u32::try_from(count).unwrap_or(u32::MAX)),
+    }
+}
+
+/// Submits the next round. It starts when the last one has ended.
+async fn add_round(
+    node: &NodeHandle,
+    caller: &Caller,
+    sweep: &Sweep,
+    mut spec: GroupSpec,
+    mut definition: Definition,
+) -> Result<(), ApiError> {
+    node.check_member()?;
+    let round = u32::try_from(sweep.rounds.len()).unwrap_or(u32::MAX);
+    if round >= ROUNDS_MAX {
+        let message = format!("sweep {} was extended or resumed {ROUNDS_MAX} times", sweep.label());
+        return Err(conflict(message, "start another sweep, with this one as its warm_start"));
+    }
+    definition.continues = Some(Continuation { sweep: sweep.id, round });
+    definition.write_to(&mut spec);
+    let last = sweep.unfinished().last();
+    spec.after =
+        last.map(|last| Dependency { on: JobId::only(last.id), trigger: Trigger::AllDone }).into_iter().collect();
+    check_secrets(&spec.secrets, node, caller)?;
+    set_lineage(node, &mut spec, caller)?;
+    if let Some(bundle) = spec.bundle {
+        crate::handlers::submit::bundle_of(node, &bundle.manifest.to_string()).await?;
+    }
+    let group = round_group(sweep.id, round);
+    if !reserve(node, group).await? {
+        return Err(conflict(
+            format!("somebody else has just changed sweep {}", sweep.label()),
+            "look at it, and try again",
+        ));
+    }
+    node.submit(Some(group), spec).await?;
+    Ok(())
+}
+
+/// Whether this request may submit the round `group`. Of several requests at the same time, only one may.
+async fn reserve(node: &NodeHandle, group: GroupId) -> Result<bool, ApiError> {
+    let is_first = node.next_number(&format!("round {group}"), 1).await? == 1;
+    // If the round of the first request does not arrive, that request has failed.
+    let deadline = Instant::now() + if is_first { Duration::ZERO } else { OTHER_ROUND_TIMEOUT };
+    while Round::read(node, group)?.is_none() {
+        if Instant::now() >= deadline {
+            return Ok(true);
+        }
+        tokio::time::sleep(OTHER_ROUND_CHECK_EVERY).await;
+    }
+    Ok(false)
+}
+
+async fn running(node: &NodeHandle, id: &str) -> Result<Sweep, ApiError> {
+    let sweep = Sweep::find(node, id).await?;
+    if sweep.unfinished().next().is_none() {
+        return Err(conflict(
+            format!("sweep {} has already ended", sweep.label()),
+            &format!("see fnode sweep show {}", sweep.id),
+        ));
+    }
+    Ok(sweep)
+}
+
+fn set_paused(sweep: &Sweep, paused: bool) -> Vec<Event> {
+    sweep.unfinished().map(|round| Event::SweepPaused { group: round.id, paused }).collect()
+}
+
+fn changed(action: &str, sweep: &Sweep, how: &str) -> Json<Done> {
+    done(action, To::Job(JobId::only(sweep.id)), format!("sweep {} {how}", sweep.label()))
+}
+
+fn conflict(message: String, hint: &str) -> ApiError {
+    ErrorBody::new(ErrorCode::Conflict, message, hint).into()
+}
+
+fn trials(count: u64) -> String {
+    if count == 1 { "1 trial".to_owned() } else { format!("{count} trials") }
+}

@@ -1,0 +1,115 @@
+//! Finds sweeps, and the arrays that are their rounds.
+
+use std::sync::Arc;
+
+use proto::record::GroupRecord;
+use proto::sweep::history::TrialSource as _;
+use proto::sweep::{Definition, ROUNDS_MAX, SweepRecord, round_group};
+use proto::{GroupId, GroupSpec, JobId, Member};
+
+use crate::error::{ApiError, blocking};
+use crate::handlers::job_id;
+use api::error::{ErrorBody, ErrorCode};
+use daemon::{NodeError, NodeHandle};
+
+/// The collection of documents that lists all sweeps. The name of a document is the id, and its text is the project.
+pub(super) const SWEEP_DOCUMENTS: &str = "sweep";
+/// Maximum number of sweeps that are compared with a name.
+const NAMED_MAX: usize = 1_000;
+
+#[derive(Clone)]
+pub(super) struct Sweep {
+    pub(super) id: GroupId,
+    /// Never empty.
+    pub(super) rounds: Vec<Round>,
+}
+
+#[derive(Clone)]
+pub(super) struct Round {
+    pub(super) id: GroupId,
+    pub(super) group: GroupRecord,
+    pub(super) spec: Arc<GroupSpec>,
+    pub(super) definition: Definition,
+    pub(super) record: SweepRecord,
+    pub(super) submitted_unix_ms: u64,
+}
+
+impl Round {
+    /// `None` if the group is unknown or not a round.
+    pub(super) fn read(node: &NodeHandle, id: GroupId) -> Result<Option<Self>, NodeError> {
+        let Some(group) = node.group(id)? else { return Ok(None) };
+        let Some(submitted) = group.submitted.clone() else { return Ok(None) };
+        let Some(definition) = Definition::of(&submitted.spec) else { return Ok(None) };
+        let record = node.sweeps().round(id)?.unwrap_or_default();
+        Ok(Some(Self { id, group, spec: submitted.spec, definition, record, submitted_unix_ms: submitted.hlc.unix_ms }))
+    }
+}
+
+/// Refuses to delete a round while its sweep has not ended, because the sweep would run on unseen.
+pub(crate) fn check_deletable(node: &NodeHandle, job: JobId) -> Result<(), ApiError> {
+    let Some(round) = Round::read(node, job.group)?.filter(|_| job.member == Member::Only) else { return Ok(()) };
+    match Sweep::read(node, round.definition.sweep(job.group))?.filter(|sweep| sweep.unfinished().next().is_some()) {
+        Some(sweep) => {
+            let hint = format!("stop it first: fnode sweep stop {}", sweep.id);
+            Err(ErrorBody::new(ErrorCode::Conflict, format!("sweep {} has not ended", sweep.label()), hint).into())
+        }
+        None => Ok(()),
+    }
+}
+
+impl Sweep {
+    /// Finds a sweep by the id, the prefix or the name of one of its rounds.
+    pub(super) async fn find(node: &NodeHandle, text: &str) -> Result<Self, ApiError> {
+        let missing = || ErrorBody::not_found(format!("there is no sweep {text:?}"), "see fnode sweep list");
+        let group = match job_id(node, text).await {
+            Err(ApiError(error)) if error.code == ErrorCode::NotFound => return Err(missing().into()),
+            found => found?.group,
+        };
+        let (node, name) = (node.clone(), text.to_owned());
+        let read = move || match Round::read(&node, group)? {
+            Some(round) => Self::read(&node, round.definition.sweep(group)),
+            // A newer job has the same name, for example a trial that was run again.
+            None => Ok(Self::newest(&node, "", NAMED_MAX)?.into_iter().find(|sweep| sweep.first().spec.name == name)),
+        };
+        Ok(blocking(read).await?.ok_or_else(missing)?)
+    }
+
+    fn read(node: &NodeHandle, id: GroupId) -> Result<Option<Self>, NodeError> {
+        let rounds = (0..ROUNDS_MAX).map_while(|round| Round::read(node, round_group(id, round)).transpose());
+        let rounds: Vec<Round> = rounds.collect::<Result<_, _>>()?;
+        Ok(rounds.first().is_some_and(|first| !first.group.marks.deleted).then_some(Self { id, rounds }))
+    }
+
+    /// The newest sweeps of a project, or of all if `project` is empty. Archived ones are left out.
+    pub(super) fn newest(node: &NodeHandle, project: &str, limit: usize) -> Result<Vec<Self>, NodeError> {
+        let listed = node.documents(SWEEP_DOCUMENTS)?.into_iter().rev();
+        let ids = listed.filter(|(_, of)| project.is_empty() || of == project).filter_map(|(id, _)| id.parse().ok());
+        let sweeps = ids.filter_map(|id| Self::read(node, id).transpose());
+        sweeps
+            .filter(|sweep| !sweep.as_ref().is_ok_and(|sweep| sweep.first().group.marks.is_hidden()))
+            .take(limit)
+            .collect()
+    }
+
+    pub(super) fn first(&self) -> &Round {
+        &self.rounds[0]
+    }
+
+    pub(super) fn last(&self) -> &Round {
+        &self.rounds[self.rounds.len() - 1]
+    }
+
+    pub(super) fn unfinished(&self) -> impl Iterator<Item = &Round> {
+        self.rounds.iter().filter(|round| !round.group.is_finished())
+    }
+
+    /// Number of trials. Their numbers start at 0 and have no gaps.
+    pub(super) fn len(&self) -> u32 {
+        self.rounds.iter().filter_map(|round| round.spec.array.last()).max().map_or(0, |last| last.saturating_add(1))
+    }
+
+    /// The name, or the id if it has none.
+    pub(super) fn label(&self) -> String {
+        Some(self.first().spec.name.clone()).filter(|name| !name.is_empty()).unwrap_or_else(|| self.id.to_string())
+    }
+}

@@ -1,0 +1,101 @@
+//! Reads what a coordinator must know before it continues a sweep. The daemon and the simulator run this code on their
+//! stores, outside of the core.
+
+use std::collections::BTreeMap;
+
+use super::definition::{Definition, ROUNDS_MAX, round_group};
+use super::record::{SweepRecord, TrialRecord};
+use super::trial::TrialResult;
+use crate::id::{GroupId, Member};
+use crate::record::JobRecord;
+
+/// Access to the records of sweeps.
+pub trait TrialSource {
+    type Error;
+
+    /// The record of a round. `None` if the group is unknown.
+    ///
+    /// # Errors
+    /// If the store cannot be read. The same holds for the other methods.
+    fn round(&self, group: GroupId) -> Result<Option<SweepRecord>, Self::Error>;
+    /// Calls `visit` for each job record of the group.
+    fn visit_jobs(&self, group: GroupId, visit: &mut dyn FnMut(Member, JobRecord)) -> Result<(), Self::Error>;
+    /// Calls `visit` for each trial record of the group.
+    fn visit_trials(&self, group: GroupId, visit: &mut dyn FnMut(Member, TrialRecord)) -> Result<(), Self::Error>;
+}
+
+/// The past of a round.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SweepHistory {
+    pub record: SweepRecord,
+    /// The trials of this round.
+    pub own: BTreeMap<u32, PastTrial>,
+    /// The trials of earlier rounds. For each number, the newest round in which it ran counts.
+    pub earlier: BTreeMap<u32, PastTrial>,
+    /// The trials of the sweeps that are named for a warm start.
+    pub foreign: Vec<PastTrial>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PastTrial {
+    pub record: TrialRecord,
+    /// `None` if its job has no record.
+    pub result: Option<TrialResult>,
+}
+
+impl SweepHistory {
+    /// Reads the history of the round `group`. Trials are left out if no decision depends on them.
+    ///
+    /// # Errors
+    /// Those of `source`.
+    pub fn read<S: TrialSource>(source: &S, group: GroupId, definition: &Definition) -> Result<Self, S::Error> {
+        let mut history = Self { record: source.round(group)?.unwrap_or_default(), ..Self::default() };
+        let has_target = definition.objective.as_ref().is_some_and(|objective| objective.target.is_some());
+        if definition.needs_plans() || has_target {
+            history.own = read_round(source, group, definition)?;
+        }
+        if !definition.needs_plans() {
+            return Ok(history);
+        }
+        for round in definition.earlier_rounds() {
+            add_round(&mut history.earlier, read_round(source, round, definition)?);
+        }
+        for &sweep in &definition.warm_start {
+            let mut trials = BTreeMap::new();
+            for round in (0..ROUNDS_MAX).map(|round| round_group(sweep, round)) {
+                if source.round(round)?.is_none() {
+                    break;
+                }
+                add_round(&mut trials, read_round(source, round, definition)?);
+            }
+            history.foreign.extend(trials.into_values());
+        }
+        Ok(history)
+    }
+}
+
+fn add_round(trials: &mut BTreeMap<u32, PastTrial>, later: BTreeMap<u32, PastTrial>) {
+    let has_begun = |trial: &PastTrial| {
+        trial.record.plan.is_some() || trial.result.as_ref().is_some_and(|result| result.last_attempt > 0)
+    };
+    trials.extend(later.into_iter().filter(|(_, trial)| has_begun(trial)));
+}
+
+fn read_round<S: TrialSource>(
+    source: &S,
+    group: GroupId,
+    definition: &Definition,
+) -> Result<BTreeMap<u32, PastTrial>, S::Error> {
+    let mut trials: BTreeMap<u32, PastTrial> = BTreeMap::new();
+    source.visit_jobs(group, &mut |member, record| {
+        if let Member::Index(number) = member {
+            trials.entry(number).or_default().result = Some(TrialResult::of(definition, &record));
+        }
+    })?;
+    source.visit_trials(group, &mut |member, record| {
+        if let Member::Index(number) = member {
+            trials.entry(number).or_default().record = record;
+        }
+    })?;
+    Ok(trials)
+}

@@ -1,0 +1,41 @@
+//! Sweeps: searches over hyperparameters. A sweep is an array whose jobs are its trials. `docs/design/sweeps.md`
+//! explains how the parts work together.
+//!
+//! | question | file |
+//! | --- | --- |
+//! | What is searched? | `definition.rs`, `space.rs`, `scale.rs`, `expression.rs` |
+//! | Which parameters does a trial get? | `sample.rs`, `random.rs`, `sobol.rs`, `tpe.rs`, `parzen.rs` |
+//! | What does a trial run, and what is its result? | `trial.rs`, `command.rs` |
+//! | Which trial starts, pauses or stops? | `controller.rs`, `halving.rs`, `median.rs`, `population.rs` |
+//! | What is in the log? | `record.rs` |
+//! | Which parameters matter? | `importance.rs` |
+
+pub mod command;
+pub(crate) mod controller;
+mod definition;
+pub mod expression;
+mod halving;
+pub mod history;
+pub mod importance;
+mod median;
+mod parzen;
+mod population;
+mod random;
+pub(crate) mod record;
+mod sample;
+mod scale;
+#[cfg(test)]
+mod search_tests;
+mod sobol;
+mod space;
+pub mod tpe;
+pub mod trial;
+
+pub use definition::{
+    Continuation, DEFINITION_VARIABLE, Definition, Goal, Objective, ROUNDS_MAX, Scheduler, Search, is_sweep,
+    round_group,
+};
+pub use record::{EndReason, Inheritance, REPORTS_MAX, Report, SweepRecord, TrialOrder, TrialPlan, TrialRecord};
+pub use sample::{Axis, Sampler};
+pub use scale::round_to_decimals;
+pub use space::{Distribution, NESTING_MAX, Parameter, Params, Space};

@@ -1,0 +1,131 @@
+//! One trial of a sweep: the specification with which it runs, and its result. The worker uses the first, and the
+//! coordinator and the API use the second.
+
+use super::command;
+use super::definition::{DEFINITION_VARIABLE, Definition, Goal};
+use super::record::{TrialOrder, TrialPlan, TrialRecord};
+use super::space::Params;
+use crate::id::{GroupId, NodeId};
+use crate::job::{BundleRef, GroupSpec, JobState};
+use crate::record::{AttemptRecord, JobRecord};
+use crate::track::{Scalar, Summary};
+
+/// The variable with the id of the sweep. Only trials have it.
+pub const SWEEP_VARIABLE: &str = "FNODE_SWEEP";
+/// The variable in which an offer carries the [`TrialPlan`], as JSON. The worker may not have its record yet.
+pub const PLAN_VARIABLE: &str = "FNODE_TRIAL_PLAN";
+const NUMBER_VARIABLE: &str = "FNODE_TRIAL";
+const SEED_VARIABLE: &str = "FNODE_TRIAL_SEED";
+const UNTIL_VARIABLE: &str = "FNODE_TRIAL_UNTIL";
+/// The variable with the name of the metric by which trials are compared.
+pub const OBJECTIVE_VARIABLE: &str = "FNODE_OBJECTIVE";
+const GOAL_VARIABLE: &str = "FNODE_GOAL";
+
+/// What the record of its job says about a trial.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TrialResult {
+    pub state: JobState,
+    /// The last value of the objective, and its step.
+    pub objective: Option<(f64, i64)>,
+    /// The parameters with which it ran. `None` until an attempt has recorded them.
+    pub params: Option<Params>,
+    /// Its newest checkpoint, and the node that saved it.
+    pub checkpoint: Option<(NodeId, BundleRef)>,
+    /// The highest number of its attempts.
+    pub last_attempt: u32,
+}
+
+impl TrialResult {
+    #[must_use]
+    pub fn of(definition: &Definition, record: &JobRecord) -> Self {
+        // An attempt that resumed a trial may have had nothing left to do, so earlier attempts are read as well.
+        let counted = record.counted().map(|(_, attempt)| attempt);
+        let summaries = || counted.into_iter().chain(record.attempts.values().rev()).filter_map(summary_of);
+        let objective = |summary: &Summary| {
+            let metric = summary.metrics.get(&definition.objective.as_ref()?.metric)?;
+            if let Scalar::Number(value) = metric.last { Some((value.get(), metric.step)) } else { None }
+        };
+        let params = |summary: &Summary| serde_json::from_str(&summary.input_params).ok();
+        let checkpoint = record.checkpoints.last_key_value();
+        Self {
+            state: record.state(),
+            objective: summaries().find_map(objective),
+            params: summaries().find_map(params).map(|nested| definition.space.flatten(&nested)),
+            checkpoint: checkpoint.map(|((attempt, _), checkpoint)| (attempt.worker, checkpoint.bundle)),
+            last_attempt: record.last_number(),
+        }
+    }
+}
+
+fn summary_of(attempt: &AttemptRecord) -> Option<&Summary> {
+    attempt.tracked.as_ref().map(|tracked| &tracked.summary)
+}
+
+impl TrialPlan {
+    /// The plan that came with the offer of a trial.
+    #[must_use]
+    pub fn of(spec: &GroupSpec) -> Option<Self> {
+        serde_json::from_str(spec.env.get(PLAN_VARIABLE)?).ok()
+    }
+
+    pub(crate) fn write_to(&self, spec: &mut GroupSpec) {
+        let text = serde_json::to_string(self).expect("a plan contains no map");
+        spec.env.insert(PLAN_VARIABLE.to_owned(), text);
+    }
+
+    pub(crate) fn chosen_params(&self) -> Option<Params> {
+        serde_json::from_str(self.params.as_deref()?).ok()
+    }
+}
+
+impl TrialRecord {
+    /// Whether the scheduler has held the trial back. If its job has completed, it was pruned.
+    #[must_use]
+    pub fn is_held_back(&self) -> bool {
+        self.plan.as_ref().is_some_and(|plan| matches!(plan.order, TrialOrder::Pause | TrialOrder::Stop))
+    }
+}
+
+impl Definition {
+    /// The parameters of a trial with this plan.
+    #[must_use]
+    pub fn params(&self, trial: u32, plan: Option<&TrialPlan>) -> Params {
+        plan.and_then(TrialPlan::chosen_params).unwrap_or_else(|| self.generate(trial))
+    }
+
+    /// Turns the specification of a round into that of one trial.
+    pub fn specialize(&self, group: GroupId, trial: u32, spec: &mut GroupSpec) {
+        let plan = TrialPlan::of(spec);
+        let params = self.params(trial, plan.as_ref());
+        spec.command = command::fill(&spec.command, &self.space, &params);
+        spec.params_json = self.space.nest(&params).to_string();
+        let seed =
+            blake3::Hasher::new().update(&self.seed.to_le_bytes()).update(spec.params_json.as_bytes()).finalize();
+        let seed = u32::from_le_bytes(*seed.as_bytes().first_chunk().expect("a hash has 32 bytes"));
+        spec.env.remove(DEFINITION_VARIABLE);
+        let mut set = |name: &str, value: String| spec.env.insert(name.to_owned(), value);
+        set(SWEEP_VARIABLE, self.sweep(group).to_string());
+        set(NUMBER_VARIABLE, trial.to_string());
+        set(SEED_VARIABLE, seed.to_string());
+        if let Some(objective) = &self.objective {
+            set(OBJECTIVE_VARIABLE, objective.metric.clone());
+            set(GOAL_VARIABLE, if objective.goal == Goal::Minimize { "minimize" } else { "maximize" }.to_owned());
+        }
+        if let Some(TrialPlan { order: TrialOrder::Run { until: Some(until) }, .. }) = plan {
+            set(UNTIL_VARIABLE, until.to_string());
+        }
+    }
+}
+
+/// Whether `spec` is that of a trial, as the worker runs it.
+#[must_use]
+pub fn is_trial(spec: &GroupSpec) -> bool {
+    spec.env.contains_key(SWEEP_VARIABLE)
+}
+
+/// Removes the variables of a sweep, so that `spec` describes an ordinary job.
+pub fn detach(spec: &mut GroupSpec) {
+    for name in [DEFINITION_VARIABLE, SWEEP_VARIABLE, PLAN_VARIABLE, UNTIL_VARIABLE] {
+        spec.env.remove(name);
+    }
+}
