@@ -43,6 +43,11 @@ pub const TEXT_MAX: usize = 1 << 10;
 /// This variable is set in the environment of every job. It identifies processes that left their parent and their
 /// process group.
 pub const MARKER: &str = "FNODE_ATTEMPT_ID";
+/// With the value `1`, this variable of a job requests a warm start. `auto` does the same, but a cold start is not
+/// explained in the job's log. Warm starts need no new messages, and an older runner ignores the variable.
+pub const WARM_VARIABLE: &str = "FNODE_WARM";
+/// The daemon sets this variable to the Python program that serves warm starts.
+pub const WARM_SERVER_VARIABLE: &str = "FNODE_WARM_SERVER";
 /// The directory next to the runner's directory that contains one directory per attempt. [`AttemptId::file_name`] is
 /// the name.
 pub const JOBS_DIR: &str = "jobs";

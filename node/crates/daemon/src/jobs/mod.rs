@@ -28,6 +28,7 @@ pub(crate) mod trials;
 pub mod tunnel;
 pub mod unfinished;
 pub(crate) mod usage;
+mod warm;
 pub(crate) mod watch;
 
 use std::path::PathBuf;

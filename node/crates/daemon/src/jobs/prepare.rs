@@ -507,6 +507,7 @@ fn variables(jobs: &Jobs, run: &Run, user: Option<&User>, extra: BTreeMap<String
     jobs.programs.tokens.add_variables(run.attempt.job, &mut env);
     let given = env.remove("PYTHONPATH").unwrap_or_default();
     let sdk = jobs.programs.sdk.as_ref().map(|sdk| sdk.path());
+    super::warm::add_variables(spec, sdk, &mut env);
     let path = python_path(&given, &work_dir(&jobs.services.home, run), sdk);
     if !path.is_empty() {
         env.insert("PYTHONPATH".to_owned(), path);

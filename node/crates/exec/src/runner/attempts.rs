@@ -24,6 +24,7 @@ use super::spawn::{ProcessMarks, Spawner, system};
 use super::sys;
 use super::tags::Tags;
 use super::waiting::WaitingOrders;
+use super::warm::{Start, WarmStarts};
 use crate::process::{ProcessRow, ProcessTable, raw_pid, signal};
 use crate::protocol::{AttemptStatus, Ended, Event, JobOrder, StartOrder, Started};
 
@@ -40,6 +41,7 @@ pub(super) struct Attempts {
     cgroups: Option<Cgroups>,
     cleaner: Cleaner,
     waiting: WaitingOrders,
+    pub(super) warm: WarmStarts,
     live: BTreeMap<AttemptId, Attempt>,
     /// Attempts by the number of their main process, until the runner has waited for that process.
     mains: HashMap<u32, AttemptId>,
@@ -68,6 +70,7 @@ impl Attempts {
             cgroups,
             cleaner: Cleaner::default(),
             waiting: WaitingOrders::default(),
+            warm: WarmStarts::default(),
             live: BTreeMap::new(),
             mains: HashMap::new(),
             draining: BTreeSet::new(),
@@ -99,6 +102,7 @@ impl Attempts {
     /// Removes resources that only a runner needs.
     pub(super) fn clean_up(&mut self) {
         self.cgroups.iter_mut().for_each(Cgroups::remove_spare);
+        self.warm = WarmStarts::default();
     }
 
     /// Endings that the daemon may not have stored yet.
@@ -124,7 +128,7 @@ impl Attempts {
     /// The time of the next call of [`Attempts::on_time`].
     pub(super) fn next_due(&self) -> Option<Instant> {
         let timer = self.timers.first().map(|&(at, _)| at);
-        [timer, self.watchdog.due()].into_iter().flatten().min()
+        [timer, self.watchdog.due(), self.warm.next_due()].into_iter().flatten().min()
     }
 
     /// Starts an attempt, or queues it until its predecessor has ended. If the attempt is already known, repeats its
@@ -142,7 +146,7 @@ impl Attempts {
             match order.start.after.filter(is_pending) {
                 Some(after) if self.waiting.len() < WAITING_MAX => self.waiting.add(order, after),
                 Some(_) => self.refuse(id, system("too many attempts are waiting in the runner")),
-                None => self.start_now(&order, now),
+                None => self.start_now(order, now),
             }
         }
     }
@@ -191,6 +195,7 @@ impl Attempts {
     /// of an attempt.
     pub(super) fn reap(&mut self, now: Instant, mut on_other: impl FnMut(u32)) {
         while let Some(pid) = sys::dead_child() {
+            self.warm.on_reaped(pid, now);
             let Some(id) = self.mains.get(&pid).copied() else {
                 sys::reap(pid);
                 self.orphans.on_reaped(pid);
@@ -217,6 +222,7 @@ impl Attempts {
 
     /// Handles all expired timers: timeouts, grace periods, repeated SIGKILLs and memory checks.
     pub(super) fn on_time(&mut self, now: Instant) {
+        self.warm.on_time(now);
         let mut killing = Vec::new();
         while let Some(&(at, id)) = self.timers.first() {
             if at > now {
@@ -263,15 +269,20 @@ impl Attempts {
         self.on_time(now);
     }
 
-    /// Starts the attempts whose predecessor has ended.
+    /// Starts the attempts whose predecessor has ended, or whose server is ready.
     fn start_ready(&mut self, now: Instant) {
-        while let Some(order) = self.waiting.next_ready() {
-            self.start_now(&order, now);
+        while let Some(order) = self.waiting.next_ready(|key| self.warm.is_pending(key)) {
+            self.start_now(order, now);
         }
     }
 
-    fn start_now(&mut self, order: &JobOrder, now: Instant) {
-        if let Err(failure) = self.try_start(order, now) {
+    fn start_now(&mut self, order: JobOrder, now: Instant) {
+        let may_wait = !self.shutting_down && self.waiting.len() < WAITING_MAX;
+        let start =
+            if may_wait { self.warm.choose(&order, &mut self.spawner, &mut self.tags, now) } else { Start::Cold };
+        if let Start::Later(key) = start {
+            self.waiting.hold(order, key);
+        } else if let Err(failure) = self.try_start(&order, &start, now) {
             self.refuse(order.start.attempt, failure);
         }
     }
@@ -280,7 +291,12 @@ impl Attempts {
         self.report(never_started(id, Ending::NotStarted(failure)));
     }
 
-    fn try_start(&mut self, JobOrder { start: order, rights }: &JobOrder, now: Instant) -> Result<(), StartFailure> {
+    fn try_start(
+        &mut self,
+        JobOrder { start: order, rights }: &JobOrder,
+        start: &Start<'_>,
+        now: Instant,
+    ) -> Result<(), StartFailure> {
         if self.shutting_down {
             return Err(system("the runner is shutting down"));
         }
@@ -289,9 +305,11 @@ impl Attempts {
         }
         let cgroup = self.make_cgroup(order);
         let oom_count = self.oom_count.recent(now);
-        let place = ProcessMarks { tag: self.tags.next(), cgroup: cgroup.as_ref().map(Cgroup::procs) };
+        let place =
+            ProcessMarks { tag: self.tags.next(), cgroup: cgroup.as_ref().map(Cgroup::procs), server_socket: None };
         let tag = place.tag;
-        let spawned = self.spawner.spawn(order, rights, place);
+        let warm = if let Start::Warm(plan) = start { self.warm.start(plan, place, now) } else { None };
+        let spawned = warm.map_or_else(|| self.spawner.spawn(order, rights, place), Ok);
         let is_used = spawned.as_ref().is_ok_and(|spawned| spawned.is_in_cgroup);
         let (cgroup, unused) = if is_used { (cgroup, None) } else { (None, cgroup) };
         if let (Some(group), Some(cgroups)) = (unused, &mut self.cgroups) {
@@ -407,7 +425,7 @@ impl Attempts {
     fn find_orphans(&mut self) {
         let mains = &self.mains;
         let live = self.live.iter().map(|(&attempt, live)| Marks { attempt, group: live.pid(), tag: live.tag });
-        self.orphans.find(|pid| mains.contains_key(&pid), live, &self.tags);
+        self.orphans.find(|pid| mains.contains_key(&pid), live, &self.tags, &self.warm);
     }
 
     fn finish(&mut self, id: AttemptId, now: Instant) {

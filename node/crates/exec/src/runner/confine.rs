@@ -123,6 +123,11 @@ impl Confinement {
         Self { filter, tag_lock: Filter::locking_tags(), is_without_privileges: true, ..Self::default() }
     }
 
+    /// Whether each job gets a Landlock domain of its own.
+    pub(super) fn scopes_signals(&self) -> bool {
+        self.ruleset.is_some()
+    }
+
     /// Applies the restrictions to the calling process. It runs between clone and exec, so it may only make system
     /// calls.
     pub(super) fn enter(&self, is_other_user: bool, may_signal: bool, keeps_tag: bool) -> Result<(), (Step, c_int)> {

@@ -27,6 +27,7 @@ mod spawn;
 mod sys;
 mod tags;
 mod waiting;
+mod warm;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;

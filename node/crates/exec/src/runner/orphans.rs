@@ -11,6 +11,7 @@ use rustix::process::Signal;
 
 use super::log::note;
 use super::tags::Tags;
+use super::warm::WarmStarts;
 use crate::process::{ProcessTable, marker_of, read_row, signal};
 
 /// The properties that identify the processes of an attempt.
@@ -64,9 +65,10 @@ impl Orphans {
         is_main: impl Fn(u32) -> bool,
         live: impl Iterator<Item = Marks> + Clone,
         tags: &Tags,
+        warm: &WarmStarts,
     ) {
         for pid in self.children() {
-            if is_main(pid) || self.owners.contains_key(&pid) {
+            if is_main(pid) || warm.has_process(pid) || self.owners.contains_key(&pid) {
                 continue;
             }
             let Ok(row) = read_row(pid) else { continue };
@@ -75,6 +77,10 @@ impl Orphans {
                 continue;
             }
             let tag = tags.of(pid);
+            // A new spare process becomes a child of the runner before its server reports it.
+            if tag.is_some_and(|tag| warm.has_tag(tag)) {
+                continue;
+            }
             let owner = match tag {
                 Some(_) => live.clone().find(|marks| marks.tag == tag),
                 // There is no tag if the job ran as root and changed its limits, or if this node itself runs inside a

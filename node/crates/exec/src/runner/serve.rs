@@ -51,6 +51,7 @@ struct Ready {
     listener: bool,
     connection: bool,
     pending: Vec<bool>,
+    warm: bool,
 }
 
 impl Server {
@@ -88,6 +89,10 @@ impl Server {
     fn turn(&mut self) -> io::Result<bool> {
         let ready = self.wait()?;
         let now = Instant::now();
+        // The last message of a server is read before its end is noticed.
+        if ready.warm {
+            self.attempts.warm.receive(now);
+        }
         if ready.signals {
             self.on_signals(now);
         }
@@ -116,6 +121,8 @@ impl Server {
         fds.extend(self.pending.iter().map(|candidate| PollFd::from_borrowed_fd(candidate.as_fd(), wanted(candidate))));
         let connection = self.connection.as_ref();
         fds.extend(connection.map(|connection| PollFd::from_borrowed_fd(connection.as_fd(), wanted(connection))));
+        let servers = fds.len();
+        fds.extend(self.attempts.warm.sockets().map(|socket| PollFd::from_borrowed_fd(socket, PollFlags::IN)));
         let timeout = self.next_due().map(|due| timespec(due.saturating_duration_since(Instant::now())));
         let is_interrupted = match poll(&mut fds, timeout.as_ref()) {
             Ok(_) => false,
@@ -128,7 +135,8 @@ impl Server {
             signals: is_interrupted || is_ready(0),
             listener: is_ready(1),
             pending: (2..2 + pending).map(is_ready).collect(),
-            connection: is_ready(2 + pending),
+            connection: connection.is_some() && is_ready(2 + pending),
+            warm: (servers..fds.len()).any(is_ready),
         })
     }
 

@@ -23,6 +23,8 @@ const PATH_DEFAULT: &str = "/bin:/usr/bin";
 /// `oom_score_adj` of jobs. The kernel then kills jobs before the daemon and the runner. It is less than 1000, so that
 /// a much larger process of another user is killed first.
 const OOM_SCORE_ADJ: i32 = 300;
+/// Number of bytes that are enough for the id of any attempt.
+const MARKER_ROOM: usize = 96;
 
 pub(super) struct Spawner {
     /// `/dev/null`, opened once.
@@ -38,6 +40,8 @@ pub(super) struct ProcessMarks<'a> {
     pub(super) tag: Option<u64>,
     /// The `cgroup.procs` file of the cgroup to enter.
     pub(super) cgroup: Option<BorrowedFd<'a>>,
+    /// Set if the process is a server for warm starts. It gets this socket as its standard output.
+    pub(super) server_socket: Option<BorrowedFd<'a>>,
 }
 
 /// A started process.
@@ -64,6 +68,11 @@ impl Spawner {
         Ok(Self { null, oom_score: OomScore::open()?, stack: Stack::new(), confinement })
     }
 
+    /// Whether jobs are prevented from sending signals to each other.
+    pub(super) fn scopes_signals(&self) -> bool {
+        self.confinement.scopes_signals()
+    }
+
     pub(super) fn spawn(
         &mut self,
         order: &StartOrder,
@@ -79,8 +88,10 @@ impl Spawner {
         let (stdout, stderr) = outputs(order, rights.account.as_ref())?;
         let null = self.null.as_fd();
         let stdout = stdout.as_ref().map_or(null, File::as_fd);
-        let texts =
-            Texts::of(order, &programs).map_err(|_| system("the command or environment contains a zero byte"))?;
+        // A server belongs to no attempt. Its jobs write their own markers over this one.
+        let marker = if place.server_socket.is_some() { "-".repeat(MARKER_ROOM) } else { order.attempt.to_string() };
+        let texts = Texts::of(order, &programs, &marker)
+            .map_err(|_| system("the command or environment contains a zero byte"))?;
         let before = now_ticks();
         self.oom_score.raise();
         let launched = launch(
@@ -90,7 +101,7 @@ impl Spawner {
                 arguments: &texts.arguments,
                 environment: &texts.environment,
                 directory: &texts.directory,
-                stdout,
+                stdout: place.server_socket.unwrap_or(stdout),
                 stderr: stderr.as_ref().map_or(if order.stderr == order.stdout { stdout } else { null }, File::as_fd),
                 tag: place.tag,
                 cgroup: place.cgroup,
@@ -119,11 +130,11 @@ struct Texts {
 }
 
 impl Texts {
-    fn of(order: &StartOrder, programs: &[PathBuf]) -> Result<Self, NulError> {
+    fn of(order: &StartOrder, programs: &[PathBuf], marker: &str) -> Result<Self, NulError> {
         let path = |path: &Path| CString::new(path.as_os_str().as_bytes());
         let variables =
             order.env.iter().filter(|(name, _)| *name != MARKER).map(|(name, value)| format!("{name}={value}"));
-        let marker = format!("{MARKER}={}", order.attempt);
+        let marker = format!("{MARKER}={marker}");
         Ok(Self {
             programs: programs.iter().map(|program| path(program)).collect::<Result<_, _>>()?,
             arguments: order
@@ -138,7 +149,10 @@ impl Texts {
 }
 
 /// Opens the files for standard output and standard error. The second is `None` also if both are the same file.
-fn outputs(order: &StartOrder, owner: Option<&Account>) -> Result<(Option<File>, Option<File>), StartFailure> {
+pub(super) fn outputs(
+    order: &StartOrder,
+    owner: Option<&Account>,
+) -> Result<(Option<File>, Option<File>), StartFailure> {
     let open = |output: &Output| match output {
         Output::Null => Ok(None),
         Output::File(path) => open_log(path, owner).map(Some),

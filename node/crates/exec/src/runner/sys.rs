@@ -1,5 +1,5 @@
 //! System calls that neither `std` nor `rustix` offers in this form: waiting for any child together with its resource
-//! usage, reading a limit of another process, and signal handling.
+//! usage, reading and lowering a limit of another process, and signal handling.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
@@ -9,6 +9,10 @@ use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
 use proto::job::Usage;
 use rustix::event::{EventfdFlags, eventfd};
+use rustix::process::{Resource, Rlimit, geteuid, prlimit};
+
+use crate::process::raw_pid;
+use crate::protocol::Account;
 
 /// A child process that the runner has waited for.
 #[derive(Clone, Copy, Debug)]
@@ -133,15 +137,50 @@ pub(super) fn reap(pid: u32) -> Option<Reaped> {
     Some(Reaped { status: ExitStatus::from_raw(status), usage })
 }
 
-/// The limit on the number of file locks of the process `pid`. `None` if the process has exited or belongs to another
-/// user.
+/// The limit on the number of file locks of the process `pid`. `None` if the process has exited, or if it belongs to
+/// another user and the runner is not root.
 pub(super) fn lock_limit(pid: u32) -> Option<u64> {
     let pid = i32::try_from(pid).ok().filter(|&pid| pid > 0)?;
     // SAFETY: `rlimit` is a plain struct, and zeros are valid for it. With a null pointer as the new limit, prlimit
     // only reads.
     #[expect(unsafe_code, reason = "rustix's prlimit always sets a limit")]
-    unsafe {
+    let limit = unsafe {
         let mut limit = std::mem::zeroed::<libc::rlimit>();
         (libc::prlimit(pid, libc::RLIMIT_LOCKS, std::ptr::null(), &raw mut limit) == 0).then_some(limit.rlim_max)
+    };
+    // In containers, root usually lacks CAP_SYS_RESOURCE, which the call needs for processes of other users.
+    if limit.is_none() && io::Error::last_os_error().raw_os_error() == Some(libc::EPERM) && geteuid().is_root() {
+        let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).ok()?;
+        let line = limits.lines().find_map(|line| line.strip_prefix("Max file locks"))?;
+        return line.split_ascii_whitespace().nth(1)?.parse().ok();
+    }
+    limit
+}
+
+/// Lowers the limit on file locks of the process `pid`, which runs as `account`. Returns whether this has worked.
+pub(super) fn lower_lock_limit(pid: u32, limit: u64, account: Option<&Account>) -> bool {
+    let Some(pid) = raw_pid(pid) else { return false };
+    let lower = || prlimit(Some(pid), Resource::Locks, Rlimit { current: Some(limit), maximum: Some(limit) }).is_ok();
+    if lower() {
+        return true;
+    }
+    let Some(&Account { uid, gid, .. }) = account else { return false };
+    // Without CAP_SYS_RESOURCE, only a process with the same real user and group may do this.
+    // SAFETY: the child makes only system calls, and exits without running the exit handlers of the parent.
+    #[expect(unsafe_code, reason = "std starts programs, not copies of this process")]
+    unsafe {
+        let child = libc::fork();
+        if child == 0 {
+            let is_user = libc::syscall(libc::SYS_setresgid, gid, gid, gid) == 0
+                && libc::syscall(libc::SYS_setresuid, uid, uid, uid) == 0;
+            libc::_exit(i32::from(!(is_user && lower())));
+        }
+        let mut status = -1;
+        // The user can stop the child. This must not block the runner.
+        let has_changed = child > 0 && libc::waitpid(child, &raw mut status, libc::WUNTRACED) == child;
+        if has_changed && libc::WIFSTOPPED(status) {
+            libc::kill(child, libc::SIGKILL);
+        }
+        status == 0
     }
 }

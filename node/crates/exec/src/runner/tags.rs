@@ -14,6 +14,9 @@ use crate::process::{ProcessTable, signal};
 /// several nodes.
 const JOB_BITS: u32 = 30;
 const HOME_BITS: u32 = 32;
+/// The highest numbers are those of servers for warm starts.
+const SERVER_TAGS: u64 = 1 << 16;
+const JOB_TAGS: u64 = (1 << JOB_BITS) - SERVER_TAGS;
 /// Maximum number of rounds of SIGKILL for processes of an earlier runner. Each round catches processes that were
 /// started during the previous one.
 const ROUNDS: u32 = 50;
@@ -31,6 +34,7 @@ pub(super) struct Tags {
     /// The lowest tag of this node.
     first: u64,
     given: u64,
+    given_to_servers: u64,
     /// Whether this node runs inside a job of another node. It then assigns no tags, because the outer runner finds all
     /// processes of its job by their tag.
     is_nested: bool,
@@ -43,7 +47,7 @@ impl Tags {
         let home =
             hash.as_bytes().iter().take(HOME_BITS as usize / 8).fold(0, |bits, &byte| bits << 8 | u64::from(byte));
         let first = 1 << (HOME_BITS + JOB_BITS) | home << JOB_BITS;
-        Self { first, given: 0, is_nested: getrlimit(Resource::Locks).maximum.is_some() }
+        Self { first, given: 0, given_to_servers: 0, is_nested: getrlimit(Resource::Locks).maximum.is_some() }
     }
 
     /// Returns the tag of the next job, or `None` inside a job of another node.
@@ -51,8 +55,14 @@ impl Tags {
         if self.is_nested {
             return None;
         }
-        self.given = (self.given + 1) % (1 << JOB_BITS);
+        self.given = (self.given + 1) % JOB_TAGS;
         Some(self.first + self.given)
+    }
+
+    /// Returns the tag of the next server for warm starts, or `None` inside a job of another node.
+    pub(super) fn next_for_server(&mut self) -> Option<u64> {
+        self.given_to_servers = (self.given_to_servers + 1) % SERVER_TAGS;
+        (!self.is_nested).then_some(self.first + JOB_TAGS + self.given_to_servers)
     }
 
     /// Whether `tag` belongs to a job of this node.

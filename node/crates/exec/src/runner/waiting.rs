@@ -1,10 +1,11 @@
 //! Orders that start when another attempt ends. The daemon has already given them the reservation of that attempt. The
-//! runner only ensures the order.
+//! runner only ensures the order. Orders also wait here for the server of a warm start.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use proto::AttemptId;
 
+use super::warm::Key;
 use crate::protocol::JobOrder;
 
 /// Orders that wait for another attempt, and orders that are ready to start.
@@ -13,6 +14,8 @@ pub(super) struct WaitingOrders {
     /// The waiting orders by the attempt that they wait for. The lists are never empty.
     orders: BTreeMap<AttemptId, Vec<JobOrder>>,
     ready: VecDeque<JobOrder>,
+    /// Orders that wait for a server, oldest first.
+    held: VecDeque<(Key, JobOrder)>,
     ids: BTreeSet<AttemptId>,
 }
 
@@ -46,9 +49,18 @@ impl WaitingOrders {
         self.ready.len() > before
     }
 
-    /// Removes and returns the next order that is ready.
-    pub(super) fn next_ready(&mut self) -> Option<JobOrder> {
-        let order = self.ready.pop_front()?;
+    /// Stores `order` until the server of `key` is ready or has failed.
+    pub(super) fn hold(&mut self, order: JobOrder, key: Key) {
+        self.ids.insert(order.start.attempt);
+        self.held.push_back((key, order));
+    }
+
+    /// Removes and returns the next order that is ready. `is_pending` says whether a server is still busy.
+    pub(super) fn next_ready(&mut self, is_pending: impl Fn(&Key) -> bool) -> Option<JobOrder> {
+        let order = match self.held.iter().position(|(key, _)| !is_pending(key)) {
+            Some(at) => self.held.remove(at)?.1,
+            None => self.ready.pop_front()?,
+        };
         self.ids.remove(&order.start.attempt);
         Some(order)
     }
@@ -59,6 +71,7 @@ impl WaitingOrders {
             return false;
         }
         self.ready.retain(|order| order.start.attempt != id);
+        self.held.retain(|(_, order)| order.start.attempt != id);
         self.orders.retain(|_, orders| {
             orders.retain(|order| order.start.attempt != id);
             !orders.is_empty()
