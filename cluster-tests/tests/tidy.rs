@@ -24,7 +24,7 @@ const LONG_FUNCTIONS: &[(&str, &str, &str)] = &[
 const LAYERS: [&str; 6] = ["blobs", "exec", "metrics", "net", "objects", "store"];
 
 /// Features of the daemon, each a folder of `node/crates/daemon/src`.
-const FEATURES: [&str; 7] = ["archive", "cache", "cleanup", "cluster", "jobs", "replication", "sweeps"];
+const FEATURES: [&str; 8] = ["archive", "cache", "cleanup", "cluster", "jobs", "journals", "replication", "sweeps"];
 
 /// Fields of `NodeHandle`, and the features that own them.
 const FEATURE_FIELDS: [(&str, &str); 5] = [

@@ -11,6 +11,7 @@ pub mod ending;
 pub mod error;
 pub mod explain;
 pub mod job;
+pub mod journal;
 pub mod node;
 pub mod overview;
 pub mod page;

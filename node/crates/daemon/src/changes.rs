@@ -11,6 +11,7 @@ use tokio::sync::{broadcast, watch};
 
 use crate::handle::NodeHandle;
 use crate::jobs::client_runs::{OpenRuns, RUN_DOCUMENTS};
+use crate::journals::BATCHES_PREFIX;
 
 /// Maximum number of changed jobs that are remembered. With more, the reader must read all records again.
 const CHANGED_MAX: usize = 100_000;
@@ -34,6 +35,8 @@ pub(crate) struct Changes {
     pub(crate) open_runs: OpenRuns,
     /// Wakes the trials that wait for their next plan.
     pub(crate) trials: watch::Sender<()>,
+    /// Wakes the requests that wait for batches of a journal.
+    pub(crate) journals: watch::Sender<()>,
 }
 
 impl Default for Changes {
@@ -44,6 +47,7 @@ impl Default for Changes {
             recent: Mutex::default(),
             open_runs: OpenRuns::default(),
             trials: watch::Sender::new(()),
+            journals: watch::Sender::new(()),
         }
     }
 }
@@ -58,6 +62,9 @@ impl Changes {
                     self.open_runs.note(job.group, record);
                 }
                 (RecordKey::Trial(_), _) => self.trials.send_replace(()),
+                (RecordKey::Document(key), _) if key.collection.starts_with(BATCHES_PREFIX) => {
+                    self.journals.send_replace(());
+                }
                 (RecordKey::Document(key), _) if key.collection == RUN_DOCUMENTS => {
                     key.name.parse().into_iter().for_each(|job| self.note_job(job));
                 }

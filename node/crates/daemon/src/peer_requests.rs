@@ -1,6 +1,7 @@
 //! Requests from one node to another that do not use the log. Each has its own stream. Only members of the cluster can
 //! send them, because the `net` crate rejects all others. They change nothing on disk, except that
-//! [`PeerRequest::Removed`] is remembered, and that [`PeerRequest::Receive`] adds to a job.
+//! [`PeerRequest::Removed`] is remembered, that [`PeerRequest::Receive`] adds to a job, and that
+//! [`PeerRequest::AppendToJournal`] adds to a journal.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use crate::handle::NodeHandle;
 use crate::jobs::receive::{self, Addition, Receipt};
 use crate::jobs::reported;
 use crate::jobs::tracking;
+use crate::journals::ordering::{self, AppendOutcome, JournalAppend};
 use crate::peer_messages::{read_message, write_message};
 use crate::replication::copies::{self, HeldRequest};
 use crate::services::Services;
@@ -73,6 +75,10 @@ pub(crate) enum PeerRequest {
     Receive { attempt: AttemptId, addition: Addition },
     /// The next value of a counter that the receiving node manages.
     NextNumber { counter: [u8; 16], at_least: u64 },
+    /// Entries for a journal that the receiving node orders.
+    AppendToJournal(JournalAppend),
+    /// Number of batches of this journal on the receiving node.
+    JournalLength(String),
 }
 
 /// The response to a [`PeerRequest`]. It does not implement `Debug` outside of tests, because it can contain secrets.
@@ -105,6 +111,8 @@ pub(crate) enum PeerResponse {
     Preparing(Vec<JobId>),
     Received(Receipt),
     Number(u64),
+    Appended(AppendOutcome),
+    JournalLength(usize),
 }
 
 /// Sends a request to `node`. `None` if it does not respond in time.
@@ -200,6 +208,8 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::NextNumber { counter, at_least } => {
             PeerResponse::Number(node.services.counters.next(counter, at_least))
         }
+        PeerRequest::AppendToJournal(append) => PeerResponse::Appended(ordering::order(node, append).await),
+        PeerRequest::JournalLength(name) => PeerResponse::JournalLength(ordering::length(node, &name).await.ok()?),
         PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
         PeerRequest::TrackedNow { attempt, files } => {
             let jobs = node.jobs.clone();
@@ -242,6 +252,13 @@ mod tests {
         let having = PeerRequest::Having(vec![fixtures::samples::content(0xcc)]);
         let range = PointRange { by_time: true, from: -1, to: 9, points: 500 };
         let archived = PeerRequest::Archived(attempt.job);
+        let append = PeerRequest::AppendToJournal(JournalAppend {
+            journal: "studies".to_owned(),
+            after: crate::Cursor { length: 2, last: 0xab },
+            id: "first".to_owned(),
+            user: "ada".to_owned(),
+            entries: vec!["{}".to_owned()],
+        });
         let more = [
             ("Archived", &archived),
             ("Having", &having),
@@ -255,6 +272,8 @@ mod tests {
             ("SeriesRange", &PeerRequest::SeriesRange { attempt, metric: "loss".to_owned(), range }),
             ("Receive", &PeerRequest::Receive { attempt, addition: Addition::Lines("[]".to_owned()) }),
             ("NextNumber", &PeerRequest::NextNumber { counter: [1; 16], at_least: 3 }),
+            ("AppendToJournal", &append),
+            ("JournalLength", &PeerRequest::JournalLength("studies".to_owned())),
         ];
         let samples =
             [samples.as_slice(), &[("Lease", &lease), ("Renew", &renew), ("Release", &release)], &more].concat();
@@ -278,6 +297,12 @@ mod tests {
             ("NotReady", Receipt::NotReady),
         ];
         check("node.Receipt", &receipts.map(|(name, value)| Sample::new(name, &value, written(&value))));
+    }
+
+    #[test]
+    fn golden_append_outcomes() {
+        let outcomes = [AppendOutcome::Ordered(3), AppendOutcome::TryAgain, AppendOutcome::Refused("full".to_owned())];
+        check("node.AppendOutcome", &fixtures::golden::sections(&outcomes, written));
     }
 
     #[test]
@@ -314,6 +339,8 @@ mod tests {
             ("Preparing", &PeerResponse::Preparing(vec![attempt.job])),
             ("Received", &PeerResponse::Received(Receipt::Stored(None))),
             ("Number", &PeerResponse::Number(3)),
+            ("Appended", &PeerResponse::Appended(AppendOutcome::Ordered(3))),
+            ("JournalLength", &PeerResponse::JournalLength(3)),
         ];
         let samples = [samples.as_slice(), &[("Lease", &lease), ("Noted", &PeerResponse::Noted)], &more].concat();
         let samples: Vec<Sample> = samples.iter().map(|(name, word)| Sample::new(name, word, written(word))).collect();

@@ -24,6 +24,7 @@ pub(crate) struct Services {
     pub(crate) net: NetHandle,
     pub(crate) changes: crate::changes::Changes,
     pub(crate) counters: crate::counters::Counters,
+    pub(crate) journals: crate::journals::Journals,
     pub(crate) news: broadcast::Sender<NodeNews>,
 }
 

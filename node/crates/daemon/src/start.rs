@@ -206,6 +206,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         news,
         changes: Default::default(),
         counters: Default::default(),
+        journals: Default::default(),
     });
     // Jobs that do not import the package can run without it.
     let sdk = crate::sdk::Unpacked::open(&config.home.sdk());

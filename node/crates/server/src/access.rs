@@ -138,6 +138,11 @@ const RIGHTS: &[(&str, &str, Right)] = {
         ("POST", "/api/fnode/v1/sweeps/{id}/stop", JobUser),
         ("POST", "/api/fnode/v1/sweeps/{id}/extend", JobUser),
         ("POST", "/api/fnode/v1/jobs/{id}/reports", JobUser),
+        ("GET", "/api/fnode/v1/journals", Reader),
+        ("GET", "/api/fnode/v1/journals/{name}", Reader),
+        ("POST", "/api/fnode/v1/journals/{name}", AnyUser),
+        // The handler checks who created the journal.
+        ("DELETE", "/api/fnode/v1/journals/{name}", AnyUser),
         // The Atlas tracker.
         ("GET", "/api/v2beta/projects", Reader),
         ("GET", "/api/v2beta/projects/{project}/job_listing", Reader),

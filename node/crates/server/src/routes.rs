@@ -13,7 +13,7 @@ use super::handlers::{
     atlas, blobs, cache, cluster, events, explain, jobs, logs, members, nodes, points, projects, record, runs, secrets,
     settings, submit, track,
 };
-use super::handlers::{curves, log_search, overview};
+use super::handlers::{curves, journals, log_search, overview};
 use super::openapi::Described;
 use super::page::{Page, assets, login, tools, views};
 use super::search::{self, JobIndex};
@@ -32,6 +32,7 @@ use api::cache::{
 use api::error::{ErrorBody, ErrorCode};
 use api::explain::JobExplanation;
 use api::job::{JobDetails, JobPage, JobQuery, LogEvent, LogQuery, MarkRequest, MemberQuery, OneJobQuery, WaitQuery};
+use api::journal::{AppendRequest, JournalPage, JournalQuery, Journals};
 use api::node::{
     DrainRequest, LabelRequest, LimitRequest, NodeInfo, NodeStatus, Nodes, RemoveNodeQuery, SettingsInfo, Status,
 };
@@ -315,6 +316,10 @@ fn sweep_routes() -> Vec<Route> {
         Route::new(M::POST, "/sweeps/{id}/stop", "Stop a sweep and its running trials", control::stop).gives::<Done>(),
         Route::new(M::POST, "/sweeps/{id}/extend", "Add trials to a sweep", control::extend).takes::<ExtendRequest>().gives::<Done>(),
         Route::new(M::POST, "/jobs/{id}/reports", "Report the objective of a trial and ask whether it may go on", sweeps::report).takes::<ReportRequest>().gives::<ReportResponse>(),
+        Route::new(M::GET, "/journals", "List the journals, which store Optuna studies", journals::list).gives::<Journals>(),
+        Route::new(M::GET, "/journals/{name}", "Get the entries of a journal after a cursor", journals::read).asks::<JournalQuery>().gives::<JournalPage>(),
+        Route::new(M::POST, "/journals/{name}", "Append to a journal and get the entries after a cursor", journals::append).takes::<AppendRequest>().gives::<JournalPage>(),
+        Route::new(M::DELETE, "/journals/{name}", "Delete a journal", journals::remove).gives::<Done>(),
     ]
 }
 

@@ -10,6 +10,7 @@ pub(crate) mod curves;
 pub(crate) mod events;
 pub(crate) mod explain;
 pub(crate) mod jobs;
+pub(crate) mod journals;
 pub(crate) mod log_search;
 pub(crate) mod logs;
 pub(crate) mod members;

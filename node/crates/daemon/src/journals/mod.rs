@@ -1,0 +1,186 @@
+//! Journals: named lists of text entries that all nodes serve in one order. They are stored as documents, one for each
+//! append. `chain.rs` has the rules, `ordering.rs` appends, and this file reads and deletes.
+
+mod chain;
+pub(crate) mod ordering;
+
+use std::collections::VecDeque;
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use api::journal::JournalPage;
+use proto::DocumentKey;
+use proto::event::Event;
+
+pub use chain::Cursor;
+use chain::{Batches, Chain, Header};
+pub use ordering::JournalAppend;
+
+use crate::error::{NodeError, blocking};
+use crate::handle::NodeHandle;
+
+/// The collection with a document for each journal. Its text is the user who created the journal.
+const JOURNAL_NAMES: &str = "journals";
+/// The names of all collections of batches begin with this.
+pub(crate) const BATCHES_PREFIX: &str = "journal/";
+/// Number of journals that stay in memory while no request uses them.
+const IDLE_MAX: usize = 16;
+/// A page ends with the batch that reaches this size.
+const PAGE_BYTES: usize = 1 << 20;
+/// Number of batches that one write deletes.
+const DELETIONS_AT_ONCE: usize = 200;
+
+/// The journals that this node has in memory, the most recently used first.
+#[derive(Default)]
+pub(crate) struct Journals(Mutex<VecDeque<OpenJournal>>);
+
+impl Journals {
+    fn open(&self, name: &str) -> OpenJournal {
+        let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = open.iter().position(|journal| journal.name == name).and_then(|place| open.remove(place));
+        let journal =
+            known.unwrap_or_else(|| OpenJournal(Arc::new(Journal { name: name.to_owned(), ..Journal::default() })));
+        open.push_front(journal.clone());
+        // A journal in use must stay, because a second copy would have a second lock.
+        let mut idle = 0;
+        open.retain(|other| {
+            let is_used = Arc::strong_count(&other.0) > 1;
+            idle += usize::from(!is_used);
+            is_used || idle <= IDLE_MAX
+        });
+        journal
+    }
+}
+
+#[derive(Default)]
+struct Journal {
+    name: String,
+    chain: Mutex<Chain>,
+    /// Held during an append. The value says whether this node has compared the journal with that of its peers.
+    ordering: tokio::sync::Mutex<bool>,
+}
+
+#[derive(Clone)]
+struct OpenJournal(Arc<Journal>);
+
+impl Deref for OpenJournal {
+    type Target = Journal;
+
+    fn deref(&self) -> &Journal {
+        &self.0
+    }
+}
+
+impl OpenJournal {
+    /// Updates the chain from the store and calls `look` with it, on a thread that may block.
+    async fn inspect<T: Send + 'static>(
+        &self,
+        node: &NodeHandle,
+        look: impl FnOnce(&Chain) -> Result<T, NodeError> + Send + 'static,
+    ) -> Result<T, NodeError> {
+        let (journal, node) = (self.clone(), node.clone());
+        blocking(move || {
+            let mut chain = journal.chain.lock().unwrap_or_else(PoisonError::into_inner);
+            chain.update(&StoredBatches { node: &node, name: &journal.name })?;
+            look(&chain)
+        })
+        .await
+    }
+}
+
+struct StoredBatches<'a> {
+    node: &'a NodeHandle,
+    name: &'a str,
+}
+
+impl Batches for StoredBatches<'_> {
+    type Error = NodeError;
+
+    fn at(&self, depth: usize) -> Result<Vec<(u128, Header)>, NodeError> {
+        let documents = self.node.documents(&level_name(self.name, depth))?;
+        let parse = |(id, text): &(String, String)| Some((u128::from_str_radix(id, 16).ok()?, Header::parse(text)?));
+        Ok(documents.iter().filter_map(parse).collect())
+    }
+}
+
+/// The collection of the batches that have `depth` batches before them. It has several only if the journal has forked.
+fn level_name(journal: &str, depth: usize) -> String {
+    format!("{BATCHES_PREFIX}{depth}/{journal}")
+}
+
+/// The width is fixed, so that names are ordered like ids.
+fn batch_name(id: u128) -> String {
+    format!("{id:032x}")
+}
+
+fn page(node: &NodeHandle, name: &str, chain: &Chain, after: Cursor) -> Result<JournalPage, NodeError> {
+    let diverged = JournalPage { diverged: true, ..JournalPage::default() };
+    if !chain.contains(after) {
+        return Ok(diverged);
+    }
+    let (mut entries, mut end, mut bytes) = (Vec::new(), after, 0);
+    for cursor in chain.after(after) {
+        let Some(text) = node.document(&level_name(name, cursor.length - 1), &batch_name(cursor.last))? else {
+            return Ok(diverged);
+        };
+        entries.extend(text.split('\n').skip(1).map(ToOwned::to_owned));
+        (end, bytes) = (cursor, bytes + text.len());
+        if bytes >= PAGE_BYTES {
+            break;
+        }
+    }
+    let (has_more, last_writer) = (end.length < chain.end().length, chain.last().map(|last| last.writer.to_string()));
+    Ok(JournalPage { entries, cursor: end.to_string(), has_more, last_writer, diverged: false })
+}
+
+/// The documents of all branches, the deepest first, and then that of the name. A deletion that is interrupted thus
+/// leaves a shorter journal, which can be deleted again.
+fn documents_of(node: &NodeHandle, name: &str) -> Result<Vec<DocumentKey>, NodeError> {
+    let mut keys = vec![DocumentKey::new(JOURNAL_NAMES, name)];
+    for level in (0..usize::MAX).map(|depth| level_name(name, depth)) {
+        let documents = node.documents(&level)?;
+        if documents.is_empty() {
+            break;
+        }
+        keys.extend(documents.into_iter().map(|(id, _)| DocumentKey::new(&level, id)));
+    }
+    keys.reverse();
+    Ok(keys)
+}
+
+impl NodeHandle {
+    /// The name and the creator of each journal.
+    ///
+    /// # Errors
+    /// [`NodeError::Store`].
+    pub fn journals(&self) -> Result<Vec<(String, String)>, NodeError> {
+        self.documents(JOURNAL_NAMES)
+    }
+
+    /// The next entries after `after` that this node has.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn read_journal(&self, name: &str, after: Cursor) -> Result<JournalPage, NodeError> {
+        let journal = self.services.journals.open(name);
+        let (node, name) = (self.clone(), name.to_owned());
+        journal.inspect(self, move |chain| page(&node, &name, chain, after)).await
+    }
+
+    /// Deletes a journal on all nodes. Its name can be used again.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn delete_journal(&self, name: &str) -> Result<(), NodeError> {
+        let journal = self.services.journals.open(name);
+        let _no_appends = journal.ordering.lock().await;
+        let (node, name) = (self.clone(), name.to_owned());
+        let keys = blocking(move || documents_of(&node, &name)).await?;
+        for some in keys.chunks(DELETIONS_AT_ONCE) {
+            let events: Vec<Event> =
+                some.iter().map(|key| Event::DocumentWritten { document: Box::new(key.clone()), body: None }).collect();
+            self.write_all(events).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,203 @@
+//! Appends to a journal. One node at a time orders them: the node that wrote the last batch, as long as it is up, and
+//! otherwise the node with the highest rank. Other nodes forward their appends, and wait for them to arrive by the log.
+
+use std::time::Duration;
+
+use proto::event::Event;
+use proto::record::rank;
+use proto::view::Presence;
+use proto::{DocumentKey, GroupId, NodeId};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
+
+use super::chain::{Cursor, Header, id_of};
+use super::{JOURNAL_NAMES, OpenJournal, batch_name, level_name};
+use crate::error::{NodeError, blocking};
+use crate::handle::{NodeHandle, ViewSnapshot};
+use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_within};
+
+const JOURNALS_MAX: usize = 1_000;
+/// Maximum number of appends to one journal. A node that serves the journal needs 32 bytes of memory for each.
+const BATCHES_MAX: usize = 500_000;
+/// Maximum size of the entries of one journal. Every node stores them.
+const BYTES_MAX: usize = 128 << 20;
+/// Maximum time for which an append is tried. The client can repeat it afterwards.
+const APPEND_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Maximum time to wait for batches that another node has. The log repairs a lost message within 2 s.
+const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(3);
+const PEER_WAIT_MAX: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// A request to append entries.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct JournalAppend {
+    pub journal: String,
+    /// What the sender has read. Nothing is appended to a journal that does not contain it.
+    pub after: Cursor,
+    /// Chosen by the client. It is the same when the request is repeated.
+    pub id: String,
+    pub user: String,
+    /// Without entries, the request only finds the end of the journal.
+    pub entries: Vec<String>,
+}
+
+/// The answer of the ordering node.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum AppendOutcome {
+    /// The entries are among this number of batches.
+    Ordered(usize),
+    /// The nodes disagree about the journal or about who orders it. That ends when the log has caught up.
+    TryAgain,
+    /// Contains the complete message.
+    Refused(String),
+}
+
+impl NodeHandle {
+    /// Appends entries, and returns when this node has them and all before them. Appends nothing if the journal does
+    /// not contain `append.after`; the next read then shows that.
+    ///
+    /// # Errors
+    /// [`NodeError::Unreachable`] if the request should be repeated, [`NodeError::Invalid`] at a limit.
+    pub async fn append_to_journal(&self, mut append: JournalAppend) -> Result<(), NodeError> {
+        let journal = self.services.journals.open(&append.journal);
+        let (after, request) = (append.after, id_of(&append.id));
+        let deadline = Instant::now() + APPEND_WAIT_MAX;
+        while Instant::now() < deadline {
+            let (is_settled, end, last) = journal
+                .inspect(self, move |chain| {
+                    Ok((!chain.contains(after) || chain.has_request(after, request), chain.end(), chain.last()))
+                })
+                .await?;
+            if is_settled {
+                return Ok(());
+            }
+            append.after = end;
+            let orderer = orderer(&self.view().await?, &append.journal, last);
+            let outcome = if orderer == self.me() {
+                order(self, append.clone()).await
+            } else {
+                match ask(&self.services, orderer, &PeerRequest::AppendToJournal(append.clone())).await {
+                    Some(PeerResponse::Appended(outcome)) => outcome,
+                    _ => AppendOutcome::TryAgain,
+                }
+            };
+            match outcome {
+                // With entries, the next round checks that they are on the branch that wins.
+                AppendOutcome::Ordered(length) => {
+                    if wait_for(self, &journal, length).await? && append.entries.is_empty() {
+                        return Ok(());
+                    }
+                }
+                AppendOutcome::TryAgain => tokio::time::sleep(RETRY_PAUSE).await,
+                AppendOutcome::Refused(message) => return Err(NodeError::Invalid(message)),
+            }
+        }
+        Err(NodeError::Unreachable(format!("the end of journal {:?}", append.journal)))
+    }
+}
+
+/// Appends a batch if this node orders the journal.
+pub(crate) async fn order(node: &NodeHandle, append: JournalAppend) -> AppendOutcome {
+    // A caller that goes away must not release the lock while the batch is on its way to the disk.
+    let node = node.clone();
+    match tokio::spawn(async move { order_locked(&node, append).await }).await {
+        Ok(Ok(outcome)) => outcome,
+        Ok(Err(NodeError::Closing | NodeError::Timeout)) | Err(_) => AppendOutcome::TryAgain,
+        Ok(Err(error)) => AppendOutcome::Refused(error.to_string()),
+    }
+}
+
+/// Number of batches of a journal on this node.
+pub(crate) async fn length(node: &NodeHandle, name: &str) -> Result<usize, NodeError> {
+    node.services.journals.open(name).inspect(node, |chain| Ok(chain.end().length)).await
+}
+
+async fn order_locked(node: &NodeHandle, append: JournalAppend) -> Result<AppendOutcome, NodeError> {
+    let journal = node.services.journals.open(&append.journal);
+    let mut has_caught_up = journal.ordering.lock().await;
+    let (after, request) = (append.after, id_of(&append.id));
+    let look = || {
+        journal.inspect(node, move |chain| {
+            Ok((chain.end(), chain.last(), chain.contains(after), chain.has_request(after, request)))
+        })
+    };
+    let mut seen = look().await?;
+    if !*has_caught_up || seen.1.is_none_or(|last| last.writer != node.me()) {
+        let view = node.view().await?;
+        *has_caught_up = orderer(&view, &journal.name, seen.1) == node.me() && catch_up(node, &journal, &view).await?;
+        seen = look().await?;
+        if !*has_caught_up || orderer(&view, &journal.name, seen.1) != node.me() {
+            return Ok(AppendOutcome::TryAgain);
+        }
+    }
+    let (end, last, is_continuation, is_repeated) = seen;
+    if !is_continuation {
+        return Ok(AppendOutcome::TryAgain);
+    }
+    if is_repeated || append.entries.is_empty() {
+        return Ok(AppendOutcome::Ordered(end.length));
+    }
+    let bytes: usize = append.entries.iter().map(|entry| entry.len() + 1).sum();
+    let total_bytes = bytes.saturating_add(last.map_or(0, |last| last.total_bytes));
+    write(node, append, end.length, Header { parent: end.last, request, total_bytes, writer: node.me() }).await?;
+    Ok(AppendOutcome::Ordered(end.length + 1))
+}
+
+async fn write(node: &NodeHandle, append: JournalAppend, depth: usize, header: Header) -> Result<(), NodeError> {
+    let JournalAppend { journal: name, user, entries, .. } = append;
+    let text = header.with_entries(&entries);
+    if depth >= BATCHES_MAX || header.total_bytes > BYTES_MAX || text.len() > proto::DOCUMENT_MAX {
+        let limits = format!("{BATCHES_MAX} appends or {} MiB", BYTES_MAX >> 20);
+        return Err(NodeError::Invalid(format!("journal {name:?} is full ({limits}); continue in another one")));
+    }
+    let written = |key, text| Event::DocumentWritten { document: Box::new(key), body: Some(text) };
+    let mut events = Vec::new();
+    if depth == 0 {
+        let handle = node.clone();
+        if blocking(move || handle.journals()).await?.len() >= JOURNALS_MAX {
+            return Err(NodeError::Invalid(format!("the cluster already has {JOURNALS_MAX} journals; delete one")));
+        }
+        events.push(written(DocumentKey::new(JOURNAL_NAMES, name.as_str()), user));
+    }
+    events.push(written(DocumentKey::new(level_name(&name, depth), batch_name(id_of(&text))), text));
+    node.write_all(events).await
+}
+
+fn orderer(view: &ViewSnapshot, name: &str, last: Option<Header>) -> NodeId {
+    let candidates = peers(view).chain([view.me]);
+    let key = GroupId(id_of(name).to_be_bytes());
+    let writer = last.map(|last| last.writer);
+    candidates.max_by_key(|&node| (Some(node) == writer, rank(key, node))).unwrap_or(view.me)
+}
+
+fn peers(view: &ViewSnapshot) -> impl Iterator<Item = NodeId> + '_ {
+    view.nodes.iter().filter(|&(&node, seen)| node != view.me && seen.presence() == Presence::Up).map(|(&node, _)| node)
+}
+
+/// Waits for the batches that any reachable node has. Otherwise a takeover would start a branch whenever the last
+/// batch of the lost node has reached only some nodes. Returns whether this node has them now.
+async fn catch_up(node: &NodeHandle, journal: &OpenJournal, view: &ViewSnapshot) -> Result<bool, NodeError> {
+    if peers(view).any(|peer| view.nodes.get(&peer).is_some_and(|seen| seen.silent_since_start)) {
+        return Ok(false);
+    }
+    let question = PeerRequest::JournalLength(journal.name.clone());
+    let asked: Vec<_> = peers(view).map(|peer| ask_within(&node.services, peer, &question, PEER_WAIT_MAX)).collect();
+    let lengths = futures::future::join_all(asked).await.into_iter().filter_map(|answer| match answer {
+        Some(PeerResponse::JournalLength(length)) => Some(length),
+        _ => None,
+    });
+    let longest = lengths.max().unwrap_or(0);
+    wait_for(node, journal, longest).await
+}
+
+/// Whether the journal reaches `length` batches on this node in time.
+async fn wait_for(node: &NodeHandle, journal: &OpenJournal, length: usize) -> Result<bool, NodeError> {
+    let deadline = Instant::now() + ARRIVAL_WAIT_MAX;
+    let mut changes = node.services.changes.journals.subscribe();
+    while journal.inspect(node, |chain| Ok(chain.end().length)).await? < length {
+        if !matches!(timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
