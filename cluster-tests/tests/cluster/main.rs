@@ -17,4 +17,5 @@ mod removal;
 mod replication;
 mod storage;
 mod submit;
+mod sweeps;
 mod upgrade;

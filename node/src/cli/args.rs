@@ -7,6 +7,7 @@ mod job;
 mod node;
 mod page;
 mod submit;
+mod sweep;
 
 use std::path::PathBuf;
 
@@ -20,6 +21,10 @@ pub(crate) use job::{
 pub(crate) use node::{LabelArgs, NodeArgs, NodeCommand, RemoveNodeArgs, StartArgs, address};
 pub(crate) use page::{PageArgs, WebhookCommand};
 pub(crate) use submit::SubmitArgs;
+pub(crate) use sweep::{
+    SweepBestArgs, SweepCommand, SweepExportArgs, SweepExtendArgs, SweepFollowArgs, SweepListArgs, SweepReportArgs,
+    SweepResumeArgs, SweepStartArgs, SweepTrialsArgs, TrialOptions,
+};
 
 use super::values;
 
@@ -119,6 +124,9 @@ pub(crate) enum Command {
     /// Print the standard output and standard error of a job
     #[command(after_help = job::LOGS_EXAMPLES)]
     Logs(LogsArgs),
+    /// Search for good hyperparameters on all machines
+    #[command(subcommand)]
+    Sweep(SweepCommand),
     /// Open the web page of the cluster in a browser
     #[command(after_help = page::EXAMPLES)]
     Page(PageArgs),

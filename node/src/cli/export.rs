@@ -30,26 +30,11 @@ const POINTS: u32 = 5_000;
 
 pub(super) async fn export(mut client: Client, args: &ExportArgs, output: Output) -> Result<Exit, CliError> {
     let mut target = Target::open(&args.out)?;
-    let (rows, missed) = {
-        let out: Box<dyn Write + Send> = Box::new(BufWriter::with_capacity(1 << 16, target.writer()?));
-        if args.series { series(&mut client, args, out).await? } else { (jobs(&mut client, args, out).await?, 0) }
-    };
+    let out = target.writer()?;
+    let (rows, missed) =
+        if args.series { series(&mut client, args, out).await? } else { (jobs(&mut client, args, out).await?, 0) };
     target.finish(&args.out)?;
-    if args.out != Path::new("-") {
-        let done = Done {
-            action: "export".to_owned(),
-            file: args.out.display().to_string(),
-            rows: Some(rows),
-            done: format!(
-                "exported {} of {} to {}",
-                counted(rows as usize, "row"),
-                what(args.series),
-                args.out.display()
-            ),
-            ..Done::default()
-        };
-        super::output::print_done(&done, output)?;
-    }
+    print_exported(&args.out, rows, if args.series { "points" } else { "jobs" }, output)?;
     if missed > 0 {
         say(&format!(
             "fnode: the points of {missed} metrics are on unreachable nodes; repeat the command when more nodes are up"
@@ -59,15 +44,26 @@ pub(super) async fn export(mut client: Client, args: &ExportArgs, output: Output
     Ok(Exit::Done)
 }
 
-fn what(series: bool) -> &'static str {
-    if series { "points" } else { "jobs" }
+/// Says what was written to the file `out`. Prints nothing if the table itself went to standard output.
+pub(super) fn print_exported(out: &Path, rows: u64, what: &str, output: Output) -> Result<(), CliError> {
+    if out == Path::new("-") {
+        return Ok(());
+    }
+    let done = Done {
+        action: "export".to_owned(),
+        file: out.display().to_string(),
+        rows: Some(rows),
+        done: format!("exported {} of {what} to {}", counted(rows, "row"), out.display()),
+        ..Done::default()
+    };
+    super::output::print_done(&done, output).map(drop)
 }
 
 /// Standard output, or a file. The file gets its name only when it is complete.
-struct Target(Option<tempfile::NamedTempFile>);
+pub(super) struct Target(Option<tempfile::NamedTempFile>);
 
 impl Target {
-    fn open(out: &Path) -> Result<Self, CliError> {
+    pub(super) fn open(out: &Path) -> Result<Self, CliError> {
         if out == Path::new("-") {
             return Ok(Self(None));
         }
@@ -75,15 +71,16 @@ impl Target {
         tempfile::NamedTempFile::new_in(dir).map(|file| Self(Some(file))).map_err(|error| unwritable(out, error))
     }
 
-    fn writer(&mut self) -> Result<Box<dyn Write + Send>, CliError> {
-        match &self.0 {
-            None if std::io::stdout().is_terminal() => Ok(Box::new(ForTerminal::new(std::io::stdout()))),
-            None => Ok(Box::new(std::io::stdout())),
-            Some(file) => Ok(Box::new(file.reopen().map_err(CliError::Output)?)),
-        }
+    pub(super) fn writer(&mut self) -> Result<Box<dyn Write + Send>, CliError> {
+        let out: Box<dyn Write + Send> = match &self.0 {
+            None if std::io::stdout().is_terminal() => Box::new(ForTerminal::new(std::io::stdout())),
+            None => Box::new(std::io::stdout()),
+            Some(file) => Box::new(file.reopen().map_err(CliError::Output)?),
+        };
+        Ok(Box::new(BufWriter::with_capacity(1 << 16, out)))
     }
 
-    fn finish(&mut self, out: &Path) -> Result<(), CliError> {
+    pub(super) fn finish(&mut self, out: &Path) -> Result<(), CliError> {
         use std::os::unix::fs::PermissionsExt as _;
         let Some(file) = self.0.take() else { return Ok(()) };
         // Temporary files are only readable for their owner, but other users can normally read files that a user
@@ -143,7 +140,7 @@ impl Pages<'_> {
 
 /// Writes a row for each job. Returns the number of rows.
 async fn jobs(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Send>) -> Result<u64, CliError> {
-    let mut spool = Spool::new()?;
+    let mut spool = Spool::new(job_columns())?;
     let mut pages = Pages { filter: &args.filter, next: Some(String::new()) };
     loop {
         let page = pages.next(client).await?;
@@ -158,21 +155,24 @@ async fn jobs(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Send>
 }
 
 /// Rows in a temporary file, and the columns that they have.
-struct Spool {
+pub(super) struct Spool {
     file: BufWriter<File>,
+    /// The columns that come first, even if no row has them.
+    fixed: Vec<Column>,
     /// Types of the additional columns by name.
     kinds: BTreeMap<String, Kind>,
     rows: u64,
 }
 
 impl Spool {
-    fn new() -> Result<Self, CliError> {
+    pub(super) fn new(fixed: Vec<Column>) -> Result<Self, CliError> {
         let file = tempfile::tempfile().map_err(CliError::Output)?;
-        Ok(Self { file: BufWriter::new(file), kinds: BTreeMap::new(), rows: 0 })
+        Ok(Self { file: BufWriter::new(file), fixed, kinds: BTreeMap::new(), rows: 0 })
     }
 
-    fn push(&mut self, row: Vec<(String, Value)>) -> Result<(), CliError> {
-        for (name, value) in row.iter().filter(|(name, value)| !FIXED.contains(&name.as_str()) && !value.is_null()) {
+    pub(super) fn push(&mut self, row: Vec<(String, Value)>) -> Result<(), CliError> {
+        let is_fixed = |name: &String| self.fixed.iter().any(|column| column.name == *name);
+        for (name, value) in row.iter().filter(|(name, value)| !is_fixed(name) && !value.is_null()) {
             let kind = Kind::of(value);
             let known = self.kinds.entry(name.clone()).or_insert(kind);
             *known = known.join(kind);
@@ -184,12 +184,11 @@ impl Spool {
         Ok(())
     }
 
-    fn write(self, format: ExportFormat, out: Box<dyn Write + Send>) -> Result<u64, CliError> {
+    pub(super) fn write(self, format: ExportFormat, out: Box<dyn Write + Send>) -> Result<u64, CliError> {
         let mut file = self.file.into_inner().map_err(|error| CliError::Output(error.into_error()))?;
         file.rewind().map_err(CliError::Output)?;
-        let fixed = FIXED.iter().map(|&name| Column { name: name.to_owned(), kind: fixed_kind(name) });
         let logged = self.kinds.into_iter().map(|(name, kind)| Column { name, kind });
-        let columns: Vec<Column> = fixed.chain(logged).collect();
+        let columns: Vec<Column> = self.fixed.into_iter().chain(logged).collect();
         let names: Vec<String> = columns.iter().map(|column| column.name.clone()).collect();
         let mut sheet = Sheet::new(format, columns, out)?;
         for line in BufReader::new(file).lines() {
@@ -200,6 +199,10 @@ impl Spool {
         sheet.finish()?;
         Ok(self.rows)
     }
+}
+
+fn job_columns() -> Vec<Column> {
+    FIXED.iter().map(|&name| Column { name: name.to_owned(), kind: fixed_kind(name) }).collect()
 }
 
 fn fixed_kind(name: &str) -> Kind {
@@ -303,7 +306,7 @@ mod tests {
 
     #[test]
     fn rows_of_different_jobs_share_their_columns() {
-        let mut spool = Spool::new().unwrap();
+        let mut spool = Spool::new(job_columns()).unwrap();
         let row =
             |pairs: &[(&str, Value)]| pairs.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
         spool

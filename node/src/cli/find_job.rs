@@ -2,11 +2,12 @@
 
 use proto::GroupId;
 
-use super::client::{Client, query};
+use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::output::say;
 use super::time::{ago, now_unix_ms};
-use api::job::{JobLine, JobPage};
+use api::error::ErrorCode;
+use api::job::{JobDetails, JobLine, JobPage};
 
 /// Replaces the name of a job by the id of the newest job with this name. If there are several, prints which one it is.
 /// Ids and their beginnings do not change, and neither do unknown names, because the daemon explains them better.
@@ -22,8 +23,14 @@ pub(crate) async fn find_job(client: &mut Client, given: &str) -> Result<String,
     }
     match given.rsplit_once('/').filter(|(_, index)| index.parse::<u32>().is_ok()) {
         Some((name, index)) if !is_id(name) => {
-            let id = newest(client, name).await?;
-            Ok(id.map_or_else(|| given.to_owned(), |id| format!("{id}/{index}")))
+            // The rounds of a sweep share their name. The daemon finds the one that has the index.
+            let found = match client.get::<JobDetails>(&format!("/jobs/{}", segment(given))).await {
+                Ok(job) if job.sweep.is_some() => return Ok(job.line.id),
+                Err(error) if error.is_refusal(ErrorCode::NotFound) => None,
+                job => Some(job?.line.id),
+            };
+            let in_newest = newest(client, name).await?.map(|id| format!("{id}/{index}"));
+            Ok(found.or(in_newest).unwrap_or_else(|| given.to_owned()))
         }
         _ => Ok(given.to_owned()),
     }

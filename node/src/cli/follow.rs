@@ -353,12 +353,12 @@ fn print_part(position: &mut LogPosition, data: &[u8], output: Output) -> Result
 }
 
 /// Whether the command can continue after the daemon has restarted.
-fn is_passing(error: &CliError) -> bool {
+pub(crate) fn is_passing(error: &CliError) -> bool {
     matches!(error, CliError::Broken { .. } | CliError::NoDaemon(_)) || error.is_refusal(ErrorCode::ShuttingDown)
 }
 
 /// Waits until the daemon responds again. After the maximum time, returns the original error.
-async fn reconnect(client: &mut Client, error: CliError) -> Result<(), CliError> {
+pub(crate) async fn reconnect(client: &mut Client, error: CliError) -> Result<(), CliError> {
     let deadline = Instant::now() + RECONNECT_MAX;
     loop {
         tokio::time::sleep(RECONNECT_EVERY).await;

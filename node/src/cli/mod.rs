@@ -37,6 +37,7 @@ mod settings;
 mod sheet;
 mod start;
 mod submit;
+mod sweep;
 mod time;
 mod track;
 mod values;
@@ -169,6 +170,7 @@ async fn ask(command: Command, client: Client, output: Output) -> Result<Exit, C
         Command::Job(args) => job_command::job(client, args.command, output).await,
         Command::Stop(args) => jobs::stop(client, &args, output).await,
         Command::Logs(args) => follow::logs(client, &args, output).await,
+        Command::Sweep(command) => sweep::sweep(client, command, output).await,
         Command::Status(args) => cluster::status(client, &args, output).await,
         Command::Node(args) => cluster::node(client, args.command, output).await,
         Command::Cache(args) => cache::cache(client, args.command, output).await,

@@ -73,6 +73,20 @@ impl Output {
         self.cell(state.as_str(), colour)
     }
 
+    /// A text outside of tables, with a colour if colours are enabled.
+    pub(crate) fn paint(self, text: &str, colour: Color) -> String {
+        let code = match colour {
+            Color::Red => 31,
+            Color::Green => 32,
+            Color::Yellow => 33,
+            Color::Blue => 34,
+            Color::Magenta => 35,
+            Color::Cyan => 36,
+            _ => 39,
+        };
+        if self.colour && !text.is_empty() { format!("\u{1b}[{code}m{text}\u{1b}[39m") } else { text.to_owned() }
+    }
+
     /// A table cell, with a colour if colours are enabled.
     pub(crate) fn cell(self, text: &str, colour: Color) -> Cell {
         if self.colour { Cell::new(text).fg(colour) } else { Cell::new(text) }

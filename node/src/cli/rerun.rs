@@ -1,8 +1,10 @@
 //! `fnode job rerun`: submits a job again, with the files of that time or with new ones.
 
+use std::path::Path;
+
 use super::active_environment::{ActiveEnvironment, REQUIREMENTS_FILE};
 use super::args::RerunArgs;
-use super::bundle;
+use super::bundle::{self, Sent};
 use super::client::{Client, segment};
 use super::error::CliError;
 use super::exit::Exit;
@@ -11,7 +13,7 @@ use super::follow;
 use super::output::{Output, fields, say};
 use super::time::{counted, date};
 use api::job::JobDetails;
-use api::submit::{RerunRequest, SubmitResponse};
+use api::submit::{EnvironmentInfo, RerunRequest, SubmitResponse};
 
 pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Output) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
@@ -25,16 +27,10 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Output) 
         ..RerunRequest::default()
     };
     if let Some(dir) = &args.fresh {
-        let used_active = earlier.environment.as_ref().is_some_and(|environment| environment.path == REQUIREMENTS_FILE);
-        let active = used_active.then(ActiveEnvironment::read).transpose()?;
-        let sent = bundle::send(&mut client, dir, active.as_ref(), output.is_json()).await?;
+        let (sent, environment) = send_fresh_files(&mut client, dir, &earlier, output).await?;
         let shown = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.clone());
         say(&format!("fnode: the job runs with {} of {}", counted(sent.answer.files, "file"), shown.display()));
-        let rule = earlier.environment.as_ref().map(|environment| environment.rule).unwrap_or_default();
-        request.environment = sent.environment(rule).map(|mut environment| {
-            environment.python.clone_from(&earlier.python);
-            environment
-        });
+        request.environment = environment;
         (request.bundle, request.checkout) = (Some(sent.answer.manifest), sent.checkout);
     } else if earlier.bundle.is_some() {
         let submitted = date(earlier.line.submitted_unix_ms);
@@ -54,4 +50,19 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Output) 
         fields(&[("job", response.id.clone()), ("next", format!("fnode logs -f {0}    fnode stop {0}", response.id))])
     })?;
     Ok(Exit::Done)
+}
+
+/// Sends `dir` as new files for the job `earlier`. Their Python environment is chosen in the same way as before.
+pub(crate) async fn send_fresh_files(
+    client: &mut Client,
+    dir: &Path,
+    earlier: &JobDetails,
+    output: Output,
+) -> Result<(Sent, Option<EnvironmentInfo>), CliError> {
+    let used_active = earlier.environment.as_ref().is_some_and(|environment| environment.path == REQUIREMENTS_FILE);
+    let active = used_active.then(ActiveEnvironment::read).transpose()?;
+    let sent = bundle::send(client, dir, active.as_ref(), output.is_json()).await?;
+    let rule = earlier.environment.as_ref().map(|environment| environment.rule).unwrap_or_default();
+    let environment = sent.environment(rule).map(|found| EnvironmentInfo { python: earlier.python.clone(), ..found });
+    Ok((sent, environment))
 }

@@ -19,7 +19,7 @@ use super::time::{counted, now_unix_ms};
 use api::error::ErrorCode;
 use api::job::{JobDetails, JobStatus};
 use api::node::NodeInfo;
-use api::submit::{CACHE_MODE, DependencyInfo, SubmitRequest, SubmitResponse, check_project};
+use api::submit::{CACHE_MODE, DependencyInfo, SubmitRequest, SubmitResponse, WARM_START, check_project};
 use objects::VARIABLES;
 
 /// Maximum size of parameters, because they are stored in the log.
@@ -48,6 +48,26 @@ pub(crate) struct BundleLine {
     manifest_bytes: u64,
 }
 
+impl Submitted {
+    /// The size of the bundle, and how much of it was sent. Empty without a bundle.
+    pub(crate) fn bundle_text(&self) -> String {
+        let Some(bundle) = &self.bundle else { return String::new() };
+        let (all, sent) = (ByteSize(bundle.total_bytes), ByteSize(self.sent_bytes));
+        let (files, manifest) = (counted(bundle.files, "file"), ByteSize(bundle.manifest_bytes));
+        format!("{files}, {all}; sent {sent} and a manifest of {manifest}")
+    }
+
+    /// The nodes that have stored the submission.
+    pub(crate) fn holders_text(&self) -> String {
+        let held: Vec<&str> = self.answer.held_by.iter().map(|node| node.name.as_str()).collect();
+        match held.as_slice() {
+            [] => String::new(),
+            [one] => format!("1 node: {one}"),
+            several => format!("{} nodes: {}", several.len(), several.join(", ")),
+        }
+    }
+}
+
 pub(crate) async fn submit(mut client: Client, args: &SubmitArgs, output: Output) -> Result<Exit, CliError> {
     let submitted = submit_job(&mut client, args, output.is_json()).await?;
     if !submitted.answer.warning.is_empty() {
@@ -63,6 +83,17 @@ pub(crate) async fn submit(mut client: Client, args: &SubmitArgs, output: Output
 
 /// Sends the directory and submits the job. Prints only the progress, and nothing if `is_quiet` is set.
 pub(crate) async fn submit_job(client: &mut Client, args: &SubmitArgs, is_quiet: bool) -> Result<Submitted, CliError> {
+    let (request, sent) = prepare_job(client, args, is_quiet).await?;
+    let response = post(client, "/jobs", &request, &request.id).await?;
+    Ok(submitted(response, sent.as_ref()))
+}
+
+/// Sends the directory, and returns the request that would submit it. Sweeps use it for their trials.
+pub(crate) async fn prepare_job(
+    client: &mut Client,
+    args: &SubmitArgs,
+    is_quiet: bool,
+) -> Result<(SubmitRequest, Option<Sent>), CliError> {
     let mut request = request(args)?;
     request.check().map_err(CliError::Refused)?;
     for dependency in &mut request.after {
@@ -88,21 +119,25 @@ pub(crate) async fn submit_job(client: &mut Client, args: &SubmitArgs, is_quiet:
         }
         sent = Some(bundle);
     }
-    let response = post(client, &request).await?;
-    Ok(submitted(response, sent.as_ref()))
+    Ok((request, sent))
 }
 
 /// Sends the request until there is a response. If the response of an earlier request was lost, the id shows that the
 /// job was accepted.
-async fn post(client: &mut Client, request: &SubmitRequest) -> Result<SubmitResponse, CliError> {
+pub(crate) async fn post(
+    client: &mut Client,
+    route: &str,
+    request: &impl Serialize,
+    id: &str,
+) -> Result<SubmitResponse, CliError> {
     let mut repeats = 0;
     loop {
-        match client.post("/jobs", request).await {
+        match client.post(route, request).await {
             Err(CliError::Broken { .. }) if repeats < REPEATS_MAX => repeats += 1,
             Err(error) if repeats > 0 && error.is_refusal(ErrorCode::Conflict) => {
-                let job: JobDetails = client.get(&format!("/jobs/{}", segment(&request.id))).await?;
+                let job: JobDetails = client.get(&format!("/jobs/{}", segment(id))).await?;
                 return Ok(SubmitResponse {
-                    id: request.id.clone(),
+                    id: id.to_owned(),
                     jobs: job.line.array.map_or(1, |counts| counts.total),
                     held_by: Vec::new(),
                     state: job.line.state,
@@ -116,7 +151,7 @@ async fn post(client: &mut Client, request: &SubmitRequest) -> Result<SubmitResp
     }
 }
 
-fn submitted(response: SubmitResponse, sent: Option<&Sent>) -> Submitted {
+pub(crate) fn submitted(response: SubmitResponse, sent: Option<&Sent>) -> Submitted {
     let bundle = sent.map(|sent| BundleLine {
         manifest: sent.answer.manifest.clone(),
         files: sent.answer.files,
@@ -147,25 +182,11 @@ fn text(submitted: &Submitted, with_next: bool) -> String {
     let response = &submitted.answer;
     let jobs =
         if response.jobs > 1 { format!("{} ({} jobs)", response.id, response.jobs) } else { response.id.clone() };
-    let bundle = submitted.bundle.as_ref().map(|bundle| {
-        let (all, sent) = (ByteSize(bundle.total_bytes), ByteSize(submitted.sent_bytes));
-        format!(
-            "{}, {all}; sent {sent} and a manifest of {}",
-            counted(bundle.files, "file"),
-            ByteSize(bundle.manifest_bytes)
-        )
-    });
-    let held: Vec<&str> = response.held_by.iter().map(|node| node.name.as_str()).collect();
-    let held = match held.as_slice() {
-        [] => String::new(),
-        [one] => format!("1 node: {one}"),
-        several => format!("{} nodes: {}", several.len(), several.join(", ")),
-    };
     let next = if with_next { format!("fnode logs -f {0}    fnode stop {0}", response.id) } else { String::new() };
     fields(&[
         ("job", jobs),
-        ("bundle", bundle.unwrap_or_default()),
-        ("held by", held),
+        ("bundle", submitted.bundle_text()),
+        ("held by", submitted.holders_text()),
         ("state", state_text(response)),
         ("next", next),
     ])
@@ -197,7 +218,7 @@ async fn finish(
     follow::wait_to_end(client, &ids, None, args.propagate, output).await
 }
 
-fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
+pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
     let gpu_memory = args.gpu_memory.unwrap_or_default();
     // With `--gpu-memory` but without `--gpus`, the job gets one GPU.
     let gpus = args.gpus.unwrap_or(u32::from(gpu_memory.0 > 0));
@@ -239,7 +260,8 @@ fn env(args: &SubmitArgs, cache_mode: Option<String>) -> BTreeMap<String, String
     let mode = cache_mode.filter(|mode| !mode.is_empty()).map(|mode| (CACHE_MODE.to_owned(), mode));
     let places = VARIABLES.iter().zip([&args.archive, &args.cache_store]);
     let places = places.filter_map(|(name, place)| Some(((*name).to_owned(), place.clone()?)));
-    mode.into_iter().chain(args.env.iter().cloned()).chain(places).collect()
+    let warm = args.warm.then(|| (WARM_START.to_owned(), "1".to_owned()));
+    mode.into_iter().chain(warm).chain(args.env.iter().cloned()).chain(places).collect()
 }
 
 /// The project from `--project`, or else the name of the directory.

@@ -106,7 +106,7 @@ pub(super) fn artifacts(job: &JobDetails) -> String {
 }
 
 /// A value for tables, with at most five significant digits and limited length.
-fn shown(value: &Value) -> String {
+pub(super) fn shown(value: &Value) -> String {
     let text = match value {
         Value::Number(number) => match number.as_f64() {
             Some(float) if number.is_f64() => significant(float),
@@ -118,15 +118,20 @@ fn shown(value: &Value) -> String {
         }
         other => other.to_string(),
     };
+    shortened(&text, VALUE_MAX)
+}
+
+/// `text` in one line of at most `max` characters and an ellipsis.
+pub(super) fn shortened(text: &str, max: usize) -> String {
     let text = text.replace(|c: char| c.is_control(), " ");
-    match text.char_indices().nth(VALUE_MAX) {
+    match text.char_indices().nth(max) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
     }
 }
 
 fn significant(value: f64) -> String {
-    let digits = value.abs().log10().floor();
+    let digits = if value == 0.0 { 0.0 } else { value.abs().log10().floor() };
     if (-5.0..6.0).contains(&digits) {
         let text = format!("{value:.*}", (4.0 - digits).max(0.0) as usize);
         let short = if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &text };

@@ -13,6 +13,7 @@ mod cli_foundations;
 mod cli_foundations_python;
 mod cli_preparing;
 mod cli_record;
+mod cli_sweep;
 mod cli_users;
 mod cli_waiting;
 mod environment_build;

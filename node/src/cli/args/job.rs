@@ -164,12 +164,7 @@ pub(crate) struct ExportArgs {
 impl ExportArgs {
     /// The format from `--format`, or else the one that belongs to the extension of the file.
     pub(crate) fn format(&self) -> ExportFormat {
-        let ending = self.out.extension().and_then(std::ffi::OsStr::to_str).unwrap_or_default();
-        self.format.unwrap_or(match ending {
-            "json" | "jsonl" | "ndjson" => ExportFormat::Json,
-            "parquet" => ExportFormat::Parquet,
-            _ => ExportFormat::Csv,
-        })
+        self.format.unwrap_or_else(|| ExportFormat::of_file(&self.out))
     }
 }
 
@@ -179,6 +174,17 @@ pub(crate) enum ExportFormat {
     Csv,
     Json,
     Parquet,
+}
+
+impl ExportFormat {
+    /// The format that belongs to the extension of a file.
+    pub(crate) fn of_file(path: &std::path::Path) -> Self {
+        match path.extension().and_then(std::ffi::OsStr::to_str).unwrap_or_default() {
+            "json" | "jsonl" | "ndjson" => Self::Json,
+            "parquet" => Self::Parquet,
+            _ => Self::Csv,
+        }
+    }
 }
 
 #[derive(Debug, Args)]

@@ -20,7 +20,7 @@ EXAMPLES:
   fnode submit --array 1-100 --name sweep -- sh -c 'python train.py --seed $FNODE_ARRAY_INDEX'
   fnode submit --no-bundle --wait --propagate -- nvidia-smi";
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct SubmitArgs {
     /// Directory in which the job runs. The job gets its own copy
     #[arg(value_name = "DIR", default_value = ".")]
@@ -103,6 +103,9 @@ pub(crate) struct SubmitArgs {
     /// Do not store the files that the job creates or changes
     #[arg(long, help_heading = "Environment and files")]
     pub(crate) no_outputs: bool,
+    /// Start a Python job from a process that has already imported its packages
+    #[arg(long, help_heading = "Environment and files")]
+    pub(crate) warm: bool,
     /// Archive the files of the job in this object store, not in that of the node: s3://BUCKET/PREFIX, gs://…, az://…
     /// or file:///DIRECTORY
     #[arg(long, value_name = "PLACE", value_parser = values::end_point, help_heading = "Environment and files")]

@@ -20,7 +20,7 @@ mod server;
 mod split;
 mod submission;
 mod submit;
-mod yaml;
+pub(super) mod yaml;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

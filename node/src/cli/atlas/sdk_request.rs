@@ -7,6 +7,7 @@
 //! | `object-stores` | a configuration file | the URLs in it, see [`ObjectStores`] |
 //! | `parallel-stages` | the directory of a job | whether its `job.config.yaml` asks for parallel stages |
 //! | `submit` | the directory of a job | the [`SubmittedJob`]. Standard input is a [`Submission`] |
+//! | `prepare` | the same | the request that would submit it, for a sweep. The files are sent, but no job is created |
 //!
 //! Each line of the output is a JSON object. Lines with `level` and `message` are for the user. The last line has either
 //! the `result`, or the kind of the `error` and a `message`.
@@ -28,6 +29,7 @@ use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::output::{say, write_out};
 use crate::cli::small_runtime;
+use api::submit::SubmitRequest;
 
 /// Answers a request of the Python package. `args` are the name of the request and a path.
 #[must_use]
@@ -45,7 +47,8 @@ pub fn sdk_request(args: impl Iterator<Item = OsString>) -> ExitCode {
         "parallel-stages" => read_config(path, Console::json())
             .map(|config| (config.parallel_stages == Some(true)).to_string())
             .map_err(AtlasError::from),
-        "submit" => match serde_json::from_reader(std::io::stdin().lock()) {
+        "submit" | "prepare" => match serde_json::from_reader(std::io::stdin().lock()) {
+            Ok(submission) if name == "prepare" => prepare(submission, path).map(|job| json!(job).to_string()),
             Ok(submission) => submit(submission, path).map(|job| json!(job).to_string()),
             Err(error) => return unknown(&format!("the submission is invalid: {error}")),
         },
@@ -69,6 +72,11 @@ fn unknown(what: &str) -> ExitCode {
 fn submit(submission: Submission, directory: &Path) -> Result<SubmittedJob, AtlasError> {
     let mut client = crate::cli::client(&server::home()?, &|name| std::env::var(name).ok());
     small_runtime()?.block_on(submission.submit(&mut client, directory, Console::json()))
+}
+
+fn prepare(submission: Submission, directory: &Path) -> Result<SubmitRequest, AtlasError> {
+    let mut client = crate::cli::client(&server::home()?, &|name| std::env::var(name).ok());
+    small_runtime()?.block_on(submission.prepare(&mut client, directory, Console::json()))
 }
 
 fn error_line(error: &AtlasError) -> serde_json::Value {

@@ -19,9 +19,9 @@ use super::yaml::ConfigError;
 use crate::cli::args::{Cli, Command, SubmitArgs};
 use crate::cli::client::Client;
 use crate::cli::error::{CliError, explain_usage, plain};
-use crate::cli::submit::{Submitted, submit_job};
+use crate::cli::submit::{Submitted, prepare_job, submit_job};
 use api::node::NodeInfo;
-use api::submit::CACHE_MODE;
+use api::submit::{CACHE_MODE, SubmitRequest};
 
 /// Maximum size of parameters in the log. Larger parameters are only in a file of the submitted directory.
 const PARAMS_MAX: usize = 100 << 10;
@@ -47,6 +47,9 @@ pub(crate) struct Submission {
     /// Parameters of the caller. They replace those in `job.config.yaml`.
     #[serde(default)]
     pub(crate) params: Option<Params>,
+    /// Further options of `fnode submit`, each as `--name=value`.
+    #[serde(default)]
+    pub(crate) options: Vec<String>,
 }
 
 /// What the job runs, and which configuration belongs to it.
@@ -94,6 +97,7 @@ struct JobRequest {
     gpus: u32,
     environment: Vec<(String, String)>,
     stores: ObjectStores,
+    options: Vec<String>,
     command: Vec<String>,
 }
 
@@ -106,7 +110,25 @@ impl Submission {
             process_values: JobValues::default(),
             process_stores: ObjectStores::default(),
             params: None,
+            options: Vec::new(),
         }
+    }
+
+    /// Sends `directory`, and returns the request that would submit it. The trials of a sweep are made from it.
+    pub(crate) async fn prepare(
+        self,
+        client: &mut Client,
+        directory: &Path,
+        console: Console,
+    ) -> Result<SubmitRequest, AtlasError> {
+        let places = ConfigDirs::of_process();
+        let config = self.task.config_file(&places)?;
+        let stores = self.stores(&places, config.as_deref(), console)?;
+        // Each trial has its own parameters.
+        let request = JobRequest { params: None, ..self.into_request(directory, stores, console)? };
+        let (prepared, sent) = prepare_job(client, &arguments(&request)?, false).await?;
+        warn_of_size(sent.map_or(0, |sent| sent.answer.total_bytes), console);
+        Ok(prepared)
     }
 
     /// Submits `directory`.
@@ -176,6 +198,7 @@ impl Submission {
             gpus: values.num_gpus.unwrap_or(0),
             environment: environment(config, std::env::var(CACHE_MODE).is_ok_and(|mode| !mode.is_empty())),
             stores,
+            options: self.options,
             directory,
         })
     }
@@ -328,13 +351,17 @@ async fn launch(client: &mut Client, request: &JobRequest, console: Console) -> 
     if !submitted.answer.warning.is_empty() {
         console.warning(&submitted.answer.warning);
     }
-    let megabytes = submitted.bundle.as_ref().map_or(0.0, |bundle| bundle.total_bytes as f64 / 1e6);
+    warn_of_size(submitted.bundle.as_ref().map_or(0, |bundle| bundle.total_bytes), console);
+    Ok(submitted)
+}
+
+fn warn_of_size(bundle_bytes: u64, console: Console) {
+    let megabytes = bundle_bytes as f64 / 1e6;
     if let Some((_, size)) = LARGE_MB.iter().find(|(limit, _)| megabytes > *limit) {
         console.warning(&format!(
             "The job's directory is {size}: {megabytes:.0} MB; list files that the job does not need in .fnodeignore"
         ));
     }
-    Ok(submitted)
 }
 
 /// The arguments for `fnode submit`. Its parser checks them.
@@ -343,7 +370,7 @@ fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
     if request.gpus > 0 {
         argv.extend(["--gpus".to_owned(), request.gpus.to_string()]);
     }
-    if request.memory_bytes > 0 {
+    if request.memory_bytes > 0 && !request.options.iter().any(|option| option.starts_with("--memory=")) {
         argv.extend(["--memory".to_owned(), format!("{}B", request.memory_bytes)]);
     }
     for (name, value) in &request.environment {
@@ -363,6 +390,7 @@ fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
     for (option, value) in options {
         argv.extend(value.into_iter().flat_map(|value| [option.to_owned(), value.clone()]));
     }
+    argv.extend(request.options.iter().cloned());
     let mut argv: Vec<std::ffi::OsString> = argv.into_iter().map(Into::into).collect();
     argv.extend([request.directory.clone().into_os_string(), "--".into()]);
     argv.extend(request.command.iter().map(Into::into));
@@ -536,8 +564,12 @@ mod tests {
             memory_bytes: 5,
             gpus: 1,
             environment: vec![("A".to_owned(), "b=c".to_owned())],
+            options: Vec::new(),
             command: strings(&["python", "main.py", "--json"]),
         };
+        let with_options = JobRequest { options: strings(&["--memory=1KiB", "--cpus=2"]), ..request("p") };
+        let args = arguments(&with_options).unwrap();
+        assert_eq!((args.memory.unwrap().0, args.cpus), (1024, 2000));
         let args = arguments(&request("p")).unwrap();
         assert_eq!(args.archive.as_deref(), Some("s3://lab/x"));
         assert_eq!(

@@ -1,0 +1,332 @@
+//! Reads the file of a sweep. The keys that describe the job become options, and the others are the definition for the
+//! node. Errors name the file and the line.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::Value as Json;
+
+use crate::cli::args::TrialOptions;
+use crate::cli::atlas::yaml::{self, Entry, Map, Value};
+use crate::cli::error::CliError;
+use crate::cli::settings::Variables;
+use crate::cli::values;
+use api::sweep_definition::DefinitionError;
+
+/// The command of a file that has only a `program`.
+const DEFAULT_COMMAND: [&str; 3] = ["${interpreter}", "${program}", "${args}"];
+/// Characters that have a meaning for a shell. A command with them must be written as a list.
+const SHELL_CHARACTERS: [char; 11] = ['"', '\'', '\\', '|', '&', ';', '<', '>', '(', '`', '\n'];
+const RETRIES_MAX: u32 = 1_000;
+
+#[derive(Debug, Default)]
+pub(super) struct SweepFile {
+    path: PathBuf,
+    content: Map,
+    pub(super) options: TrialOptions,
+    pub(super) definition: serde_json::Map<String, Json>,
+    program: Option<String>,
+    command: Vec<String>,
+}
+
+/// What is wrong in a line of the file, and what to do.
+struct Mistake {
+    line: usize,
+    text: String,
+}
+
+impl Mistake {
+    fn new(entry: &Entry, text: &str) -> Self {
+        Self { line: entry.line, text: format!("{}: {text}", entry.key) }
+    }
+}
+
+impl SweepFile {
+    pub(super) fn read(path: &Path) -> Result<Self, CliError> {
+        let content = yaml::read_map(path).map_err(|error| CliError::Wrong(error.0))?;
+        Self::of(path, content)
+    }
+
+    fn of(path: &Path, content: Map) -> Result<Self, CliError> {
+        let mut file = Self { path: path.to_owned(), ..Self::default() };
+        for entry in &content.entries {
+            file.add(entry).map_err(|Mistake { line, text }| file.refuse(Some(line), &text))?;
+        }
+        Ok(Self { content, ..file })
+    }
+
+    fn add(&mut self, entry: &Entry) -> Result<(), Mistake> {
+        let options = &mut self.options;
+        match entry.key.as_str() {
+            // Files for Weights & Biases have these keys.
+            "description" | "entity" => {}
+            "name" => options.name = Some(text(entry)?),
+            "project" => options.project = Some(parsed(entry, values::project)?),
+            "program" => self.program = Some(text(entry)?),
+            "command" => self.command = command(entry)?,
+            "warm" => options.warm = parsed(entry, |text| text.parse().map_err(|_| "write true or false".to_owned()))?,
+            "timeout" => options.timeout = Some(parsed(entry, values::duration)?),
+            "retries" => options.retries = Some(parsed(entry, retries)?),
+            "resources" => entries(entry)?.iter().try_for_each(|entry| add_resource(options, entry))?,
+            "env" => options.env = pairs(entry, values::variable)?,
+            key => drop(self.definition.insert(key.to_owned(), json(&entry.value, entry)?)),
+        }
+        Ok(())
+    }
+
+    /// The command of the trials: `given`, or else that of the file. Only the macros for parameters are left in it.
+    pub(super) fn command(&self, given: &[String], variables: Variables<'_>) -> Result<Vec<String>, CliError> {
+        let default = DEFAULT_COMMAND.map(str::to_owned);
+        let words = match (given, self.command.as_slice(), &self.program) {
+            ([], [], None) => {
+                let text = "the sweep has no command; add `program: train.py`, or write a command after --";
+                return Err(self.refuse(None, text));
+            }
+            ([], [], Some(_)) => default.as_slice(),
+            ([], words, _) | (words, ..) => words,
+        };
+        // Only assignments and options need the program `env`. Without it, the node sees that the command is Python.
+        let words = match words {
+            [env, next, ..] if env == "${env}" && !next.contains('=') && !next.starts_with('-') => &words[1..],
+            words => words,
+        };
+        let resolved: Result<_, String> = words.iter().map(|word| self.resolve(word, variables)).collect();
+        resolved.map_err(|text| match self.content.get("command") {
+            Some(entry) if given.is_empty() => self.refuse(Some(entry.line), &text),
+            _ => CliError::Wrong(text),
+        })
+    }
+
+    /// Checks that a script that the key `program` names is in the directory of the sweep.
+    pub(super) fn check_program(&self, directory: &Path) -> Result<(), CliError> {
+        let is_missing = |program: &&String| {
+            program.ends_with(".py") && !program.starts_with('/') && !directory.join(program).exists()
+        };
+        let Some(program) = self.program.as_ref().filter(is_missing) else { return Ok(()) };
+        let text = format!(
+            "there is no file {program} in {}; correct it, or name the directory after the file",
+            directory.display()
+        );
+        Err(self.refuse(self.content.get("program").map(|entry| entry.line), &text))
+    }
+
+    /// Replaces the macros that do not depend on the trial.
+    fn resolve(&self, word: &str, variables: Variables<'_>) -> Result<String, String> {
+        let (mut resolved, mut rest) = (String::new(), word);
+        while let Some((before, name, after)) = next_macro(rest) {
+            let value = match (name, name.strip_prefix("envvar:")) {
+                ("env", _) => "env".to_owned(),
+                ("interpreter", _) => "python".to_owned(),
+                ("program", _) => self.program.clone().ok_or("the command uses ${program}; add the key `program`")?,
+                (_, Some(variable)) => variables(variable)
+                    .ok_or_else(|| format!("the command uses the variable {variable}, which is not set; set it"))?,
+                _ => format!("${{{name}}}"),
+            };
+            resolved.extend([before, value.as_str()]);
+            rest = after;
+        }
+        Ok(resolved + rest)
+    }
+
+    /// Adds the line to an error about the definition.
+    pub(super) fn locate(&self, error: &DefinitionError) -> CliError {
+        self.refuse(line_of(&self.content, &error.path), &format!("{error}; {}", error.hint))
+    }
+
+    /// Replaces a key of the definition by the value of an option.
+    pub(super) fn replace(&mut self, key: &str, value: Option<u64>) {
+        let Some(value) = value else { return };
+        let is_replaced = |other: &str| other == key || (key, other) == ("max_trials", "run_cap");
+        self.content.entries.retain(|entry| !is_replaced(&entry.key));
+        self.definition.retain(|other, _| !is_replaced(other));
+        self.definition.insert(key.to_owned(), value.into());
+    }
+
+    fn refuse(&self, line: Option<usize>, text: &str) -> CliError {
+        let line = line.map(|line| format!(":{line}")).unwrap_or_default();
+        CliError::Wrong(format!("{}{line}: {}", self.path.display(), text.replace('\n', " ")))
+    }
+}
+
+/// The first `${name}` that is left in the command of a trial. Names in capitals are probably variables of a shell.
+pub(super) fn unknown_macro(command: &[String]) -> Option<&str> {
+    let macros =
+        command.iter().flat_map(|word| std::iter::successors(next_macro(word), |(.., after)| next_macro(after)));
+    macros.map(|(_, name, _)| name).find(|name| name.starts_with(char::is_lowercase))
+}
+
+/// The text before the first `${NAME}`, the name, and the text after it.
+fn next_macro(text: &str) -> Option<(&str, &str, &str)> {
+    let (before, rest) = text.split_once("${")?;
+    let (name, after) = rest.split_once('}')?;
+    Some((before, name, after))
+}
+
+/// The line of the last key on `path` that the file has.
+fn line_of(map: &Map, path: &[String]) -> Option<usize> {
+    let (key, rest) = path.split_first()?;
+    let entry = map.get(key)?;
+    Some(line_inside(&entry.value, rest).unwrap_or(entry.line))
+}
+
+fn line_inside(value: &Value, path: &[String]) -> Option<usize> {
+    match value {
+        Value::Map(map) => line_of(map, path),
+        Value::List(items) => {
+            let (index, rest) = path.split_first()?;
+            let item = items.get(index.parse::<usize>().ok()?)?;
+            let first_line = if let Value::Map(map) = item { map.entries.first().map(|it| it.line) } else { None };
+            line_inside(item, rest).or(first_line)
+        }
+        _ => None,
+    }
+}
+
+fn add_resource(options: &mut TrialOptions, entry: &Entry) -> Result<(), Mistake> {
+    match entry.key.as_str() {
+        "cpus" => options.cpus = Some(parsed(entry, values::cpus)?),
+        "memory" => options.memory = Some(parsed(entry, values::memory)?),
+        "gpus" => options.gpus = Some(parsed(entry, values::gpus)?),
+        "gpu_memory" => options.gpu_memory = Some(parsed(entry, values::gpu_memory)?),
+        // YAML reads 3.10 as the number 3.1.
+        "python" if matches!(entry.value, Value::Float(_)) => {
+            return Err(Mistake::new(entry, "a version is a text; put it in quotes"));
+        }
+        "python" => options.python = Some(parsed(entry, values::python)?),
+        "labels" => options.labels = pairs(entry, values::required_label)?,
+        "nodes" => options.nodes = texts(entry)?,
+        "data" => options.data = texts(entry)?,
+        _ => {
+            let text = "this is not a resource; use cpus, memory, gpus, gpu_memory, python, labels, nodes or data";
+            return Err(Mistake::new(entry, text));
+        }
+    }
+    Ok(())
+}
+
+fn retries(text: &str) -> Result<u32, String> {
+    let count = text.parse().ok().filter(|count| *count <= RETRIES_MAX);
+    count.ok_or_else(|| format!("write a number from 0 to {RETRIES_MAX}"))
+}
+
+fn command(entry: &Entry) -> Result<Vec<String>, Mistake> {
+    match &entry.value {
+        Value::Text(text) if text.trim().contains(SHELL_CHARACTERS) => {
+            Err(Mistake::new(entry, "no shell reads this text; write a list of arguments, such as [sh, -c, 'a | b']"))
+        }
+        Value::Text(text) => Ok(text.split_whitespace().map(str::to_owned).collect()),
+        _ => texts(entry),
+    }
+}
+
+/// A single value, read like the option with the same name.
+fn parsed<T>(entry: &Entry, parse: impl Fn(&str) -> Result<T, String>) -> Result<T, Mistake> {
+    parse(&text(entry)?).map_err(|text| Mistake::new(entry, &text))
+}
+
+/// Keys with values, each read like an option `KEY=VALUE`.
+fn pairs<T>(entry: &Entry, parse: impl Fn(&str) -> Result<T, String>) -> Result<Vec<T>, Mistake> {
+    entries(entry)?.iter().map(|entry| parsed(entry, |value| parse(&format!("{}={value}", entry.key)))).collect()
+}
+
+fn entries(entry: &Entry) -> Result<&[Entry], Mistake> {
+    match &entry.value {
+        Value::Map(map) => Ok(&map.entries),
+        Value::Null => Ok(&[]),
+        _ => Err(Mistake::new(entry, "write keys with values")),
+    }
+}
+
+fn text(entry: &Entry) -> Result<String, Mistake> {
+    scalar(&entry.value).ok_or_else(|| Mistake::new(entry, "write a single value"))
+}
+
+/// A list of single values, or one of them.
+fn texts(entry: &Entry) -> Result<Vec<String>, Mistake> {
+    let items =
+        if let Value::List(items) = &entry.value { items.as_slice() } else { std::slice::from_ref(&entry.value) };
+    let texts: Option<Vec<String>> = items.iter().map(scalar).collect();
+    texts.ok_or_else(|| Mistake::new(entry, "write a list of texts; put a text with `: ` or brackets in quotes"))
+}
+
+fn scalar(value: &Value) -> Option<String> {
+    match value {
+        Value::Null => Some(String::new()),
+        Value::Bool(value) => Some(value.to_string()),
+        Value::Int(number) => Some(number.to_string()),
+        Value::Float(number) => Some(format!("{number:?}")),
+        Value::Text(text) => Some(text.clone()),
+        Value::List(_) | Value::Map(_) => None,
+    }
+}
+
+/// Converts a value that is inside `entry`.
+fn json(value: &Value, entry: &Entry) -> Result<Json, Mistake> {
+    let number = |number: Option<serde_json::Number>| {
+        let text = "the number is too large or not finite; use a smaller one, or put it in quotes";
+        number.map(Json::Number).ok_or_else(|| Mistake::new(entry, text))
+    };
+    match value {
+        Value::Null => Ok(Json::Null),
+        Value::Bool(value) => Ok(Json::Bool(*value)),
+        Value::Int(whole) => number(serde_json::Number::from_i128(*whole)),
+        Value::Float(float) => number(serde_json::Number::from_f64(*float)),
+        Value::Text(text) => Ok(Json::String(text.clone())),
+        Value::List(items) => items.iter().map(|item| json(item, entry)).collect(),
+        Value::Map(map) => map.entries.iter().map(|it| Ok((it.key.clone(), json(&it.value, it)?))).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Result<SweepFile, String> {
+        let Ok(Value::Map(content)) = yaml::parse(text, &"f") else { panic!("{text}") };
+        SweepFile::of(Path::new("f"), content).map_err(|error| error.to_string())
+    }
+
+    fn command_of(text: &str) -> Result<String, String> {
+        let variables = |name: &str| (name == "DATA").then(|| "/data".to_owned());
+        read(text)?.command(&[], &variables).map(|words| words.join(" ")).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn the_macros_of_weights_and_biases_are_resolved() {
+        for (text, command) in [
+            ("program: t.py", "python t.py ${args}"),
+            ("program: t.py\ncommand: ['${env}', '${interpreter}', '${program}', '${args}']", "python t.py ${args}"),
+            ("command: ['${env}', A=1, run, 3, 1.0]", "env A=1 run 3 1.0"),
+            ("command: run --in=${envvar:DATA}/${set} ${", "run --in=/data/${set} ${"),
+        ] {
+            assert_eq!(command_of(text).as_deref(), Ok(command));
+        }
+    }
+
+    #[test]
+    fn mistakes_about_the_job_name_their_line() {
+        for (text, line) in [
+            ("seed: 1", "f: the sweep has no command"),
+            ("\ncommand: ['${program}']", "f:2: the command uses ${program}"),
+            ("command: ['${envvar:NONE}']", "f:1: the command uses the variable NONE"),
+            ("command: a | b", "f:1: command: no shell reads this text"),
+            ("command: [[a]]", "f:1: command: write a list of texts"),
+            ("resources:\n  cpus: 1\n  gpu: 1", "f:3: gpu: this is not a resource"),
+            ("resources:\n  memory: 16", "f:2: memory: 16 bytes are too little"),
+            ("resources: {python: 3.10}", "f:1: python: a version is a text"),
+            ("env:\n  FNODE_TRIAL: 1", "f:2: FNODE_TRIAL: FNODE_TRIAL is set by the node"),
+            ("retries: -1", "f:1: retries: write a number from 0 to 1000"),
+            ("parameters:\n  x:\n    max: .inf", "f:3: max: the number is too large or not finite"),
+        ] {
+            let error = command_of(text).unwrap_err();
+            assert!(error.starts_with(line), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_path_leads_to_the_nearest_line() {
+        let file = read("a:\n  b:\n    - 1\n    - c: 1\n      d: 2\n").unwrap();
+        let line = |path: &str| line_of(&file.content, &path.split('.').map(str::to_owned).collect::<Vec<_>>());
+        let lines = ["a.none", "a.b.0", "a.b.1", "a.b.1.d", "a.b.7", "none"].map(line);
+        assert_eq!(lines, [Some(1), Some(2), Some(4), Some(5), Some(2), None]);
+    }
+}

@@ -1,0 +1,121 @@
+//! `fnode sweep start`: combines the file with the options, and submits the sweep or shows its first trials.
+
+use std::path::Path;
+
+use comfy_table::Cell;
+use serde_json::Value;
+
+use super::file::{SweepFile, unknown_macro};
+use super::trials::{parameter_cells, parameter_names};
+use super::watch;
+use crate::cli::args::{SubmitArgs, SweepStartArgs, TrialOptions};
+use crate::cli::client::Client;
+use crate::cli::error::CliError;
+use crate::cli::exit::Exit;
+use crate::cli::output::{Output, fields, say, table_as_titled};
+use crate::cli::submit::{self, Submitted};
+use crate::cli::time::counted;
+use api::sweep::{PreviewRequest, SweepPreview, SweepRequest};
+use api::sweep_definition;
+
+/// Number of trials that `--dry-run` shows.
+const SAMPLES: u32 = 10;
+
+pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Output) -> Result<Exit, CliError> {
+    let mut file = SweepFile::read(&args.file)?;
+    file.replace("max_trials", args.max_trials.map(u64::from));
+    file.replace("max_concurrent", args.max_concurrent.map(u64::from));
+    file.replace("seed", args.seed);
+    let command = file.command(&args.command, &|name| std::env::var(name).ok())?;
+    let command = connect_wandb(command, &args.dir);
+    let definition = Value::Object(file.definition.clone());
+    let samples = Some(if args.dry_run { SAMPLES } else { 1 });
+    let checked = PreviewRequest { definition, command, samples };
+    let preview = sweep_definition::preview(&checked).map_err(|error| file.locate(&error))?;
+    if !args.no_bundle {
+        file.check_program(&args.dir)?;
+    }
+    if let Some(name) = preview.samples.first().and_then(|sample| unknown_macro(&sample.command)) {
+        say(&format!(
+            "fnode: warning: ${{{name}}} is not a parameter of the sweep, so it stays in the command as it is"
+        ));
+    }
+    let submission = submission(args, file.options, checked.command);
+    if args.dry_run {
+        submit::request(&submission)?.check().map_err(CliError::Refused)?;
+        return output.print(&preview, preview_text).map(|()| Exit::Done);
+    }
+    let (job, sent) = submit::prepare_job(&mut client, &submission, output.is_json()).await?;
+    let request = SweepRequest { job, definition: checked.definition };
+    let response = submit::post(&mut client, "/sweeps", &request, &request.job.id).await?;
+    let submitted = submit::submitted(response, sent.as_ref());
+    if !submitted.answer.warning.is_empty() {
+        say(&format!("fnode: warning: {}", submitted.answer.warning));
+    }
+    let text = started_text(&submitted, !args.then.watch && !args.then.wait);
+    watch::announce(client, &submitted.answer.id, (&submitted, &text), args.then, output).await
+}
+
+/// Runs a Python script that mentions Weights & Biases through the module that connects its calls to the trial.
+fn connect_wandb(mut command: Vec<String>, directory: &Path) -> Vec<String> {
+    let uses_wandb = |script: &str| {
+        std::fs::read_to_string(directory.join(script)).is_ok_and(|text| text.to_lowercase().contains("wandb"))
+    };
+    if matches!(command.as_slice(), [python, script, ..] if python.starts_with("python") && uses_wandb(script)) {
+        command.splice(1..1, ["-m", "foundations.wandb_trial"].map(str::to_owned));
+    }
+    command
+}
+
+/// The trials as `fnode submit` would describe them. Options replace single values of the file, and add to its lists.
+fn submission(args: &SweepStartArgs, file: TrialOptions, command: Vec<String>) -> SubmitArgs {
+    let given = args.options.clone();
+    SubmitArgs {
+        dir: args.dir.clone(),
+        command,
+        project: given.project.or(file.project),
+        name: given.name.or(file.name).unwrap_or_default(),
+        cpus: given.cpus.or(file.cpus).unwrap_or(1_000),
+        memory: given.memory.or(file.memory),
+        gpus: given.gpus.or(file.gpus),
+        gpu_memory: given.gpu_memory.or(file.gpu_memory),
+        python: given.python.or(file.python),
+        labels: [file.labels, given.labels].concat(),
+        nodes: if given.nodes.is_empty() { file.nodes } else { given.nodes },
+        data: [file.data, given.data].concat(),
+        env: [file.env, given.env].concat(),
+        warm: given.warm || file.warm,
+        secrets: args.secrets.clone(),
+        no_bundle: args.no_bundle,
+        no_env: args.no_env,
+        active_env: args.active_env,
+        no_outputs: args.no_outputs,
+        timeout: given.timeout.or(file.timeout),
+        retries: given.retries.or(file.retries).unwrap_or_default(),
+        priority: args.priority,
+        ..SubmitArgs::default()
+    }
+}
+
+fn started_text(submitted: &Submitted, with_next: bool) -> String {
+    let id = &submitted.answer.id;
+    let next =
+        if with_next { format!("fnode sweep show --watch {id}    fnode sweep stop {id}") } else { String::new() };
+    fields(&[
+        ("sweep", format!("{id} ({})", counted(submitted.answer.jobs, "trial"))),
+        ("bundle", submitted.bundle_text()),
+        ("held by", submitted.holders_text()),
+        ("next", next),
+    ])
+}
+
+fn preview_text(preview: &SweepPreview) -> String {
+    let names = parameter_names(preview.samples.iter().map(|sample| &sample.params));
+    let rows = preview.samples.iter().map(|sample| {
+        std::iter::once(Cell::new(sample.number)).chain(parameter_cells(&names, &sample.params)).collect()
+    });
+    let titles = [vec!["TRIAL".to_owned()], names.clone()].concat();
+    let command = preview.samples.first().map(|sample| sample.command.join(" ")).unwrap_or_default();
+    let summary = fields(&[("trials", format!("{}; nothing was submitted", preview.trials)), ("first", command)]);
+    format!("{summary}\n{}", table_as_titled(&titles, rows))
+}
