@@ -18,6 +18,7 @@ Example::
 # - `_tracking`: metrics, parameters, tags and files that a job logs.
 # - `_jobs`: submits jobs, and reads their state and results.
 # - `_stages`: graphs of functions that run as one job.
+# - `_sweeps`: searches for hyperparameters. `tune` has their public helpers.
 # - `_cache`: cached results of functions.
 # - `_process`: makes a script or notebook a job, and records how a job ends.
 # - `_client`, `_http` and `_home`: the connection to the daemon.
@@ -36,7 +37,7 @@ from ._stages import import_hook as _import_hook
 # module.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from . import artifacts, global_state, job_parameters, parameters, prototype, testing
+    from . import artifacts, global_state, job_parameters, parameters, prototype, testing, tune
     from ._cache.cached import cache
     from ._cache.files import Directory, File
     from ._config import config_manager, set_environment, set_job_resources, set_project_name
@@ -65,16 +66,15 @@ if TYPE_CHECKING:
     from ._stages.context import context_aware
     from ._stages.results import Job, JobPersister, ResultReader
     from ._stages.stage import Hyperparameter, create_stage
+    from ._sweeps.handle import Sweep, Trial, get_sweep
+    from ._sweeps.hyperparameters import DiscreteHyperparameter, FloatingHyperparameter, IntegerHyperparameter
+    from ._sweeps.reports import checkpoint_dir, report
+    from ._sweeps.start import sweep
     from ._tracking.artifacts import save_artifact
     from ._tracking.metrics import log_metric, log_metrics, progress, set_tag
     from ._tracking.parameters import flatten_parameter_dictionary, load_parameters, log_param, log_params
     from ._tracking.syncable_directory import SyncableDirectory, create_syncable_directory, set_tensorboard_logdir
-    from ._unavailable import (
-        DiscreteHyperparameter,
-        FloatingHyperparameter,
-        IntegerHyperparameter,
-        track_production_metrics,
-    )
+    from ._unavailable import track_production_metrics
     from .parameters.generate_random_parameters import generate_random_parameters
 
 __version__ = "0.2.0"
@@ -110,20 +110,19 @@ _NAMES = {
     "_stages.context": ("context_aware",),
     "_stages.results": ("Job", "JobPersister", "ResultReader"),
     "_stages.stage": ("Hyperparameter", "create_stage"),
+    "_sweeps.handle": ("Sweep", "Trial", "get_sweep"),
+    "_sweeps.hyperparameters": ("DiscreteHyperparameter", "FloatingHyperparameter", "IntegerHyperparameter"),
+    "_sweeps.reports": ("checkpoint_dir", "report"),
+    "_sweeps.start": ("sweep",),
     "_tracking.artifacts": ("save_artifact",),
     "_tracking.metrics": ("log_metric", "log_metrics", "progress", "set_tag"),
     "_tracking.parameters": ("flatten_parameter_dictionary", "load_parameters", "log_param", "log_params"),
     "_tracking.syncable_directory": ("SyncableDirectory", "create_syncable_directory", "set_tensorboard_logdir"),
-    "_unavailable": (
-        "DiscreteHyperparameter",
-        "FloatingHyperparameter",
-        "IntegerHyperparameter",
-        "track_production_metrics",
-    ),
+    "_unavailable": ("track_production_metrics",),
     "parameters.generate_random_parameters": ("generate_random_parameters",),
 }
 _MODULE_OF = {name: module for module, names in _NAMES.items() for name in names}
-_PUBLIC_MODULES = ("artifacts", "global_state", "job_parameters", "parameters", "prototype", "testing")
+_PUBLIC_MODULES = ("artifacts", "global_state", "job_parameters", "parameters", "prototype", "testing", "tune")
 
 __all__ = sorted((*_MODULE_OF, *_PUBLIC_MODULES, "__version__"))
 
@@ -131,7 +130,8 @@ __all__ = sorted((*_MODULE_OF, *_PUBLIC_MODULES, "__version__"))
 def __getattr__(name: str) -> object:
     from importlib import import_module
 
-    if name in _PUBLIC_MODULES:
+    # `optuna` is not in `__all__`, because `from foundations import *` would then hide the package of that name.
+    if name in _PUBLIC_MODULES or name == "optuna":
         return import_module("." + name, __name__)
     module = _MODULE_OF.get(name)
     if module is None:
@@ -151,7 +151,8 @@ if _os.environ.get("FNODE_TRACK"):
     from ._process import end as _end
 
     _end.record_submitted_job()
-elif "FNODE_JOB_ID" not in _os.environ:
+elif "FNODE_JOB_ID" not in _os.environ and "FNODE_WARM_SERVER" not in _os.environ:
+    # The process is neither a job nor a server for warm starts.
     from ._process import start as _start
 
     _start.start_job_at_import()

@@ -38,11 +38,6 @@ class Unavailable:
         return "<{}.{}, not available yet>".format(self._package, self.__name__)
 
 
-_SEARCHES = ("searches over stages", "submit one job for each set of parameters with foundations.submit(params=…)")
-
-DiscreteHyperparameter = Unavailable("DiscreteHyperparameter", *_SEARCHES)
-FloatingHyperparameter = Unavailable("FloatingHyperparameter", *_SEARCHES)
-IntegerHyperparameter = Unavailable("IntegerHyperparameter", *_SEARCHES)
 track_production_metrics = Unavailable(
     "track_production_metrics", "Orbit's monitoring of models", "log the values with foundations.log_metric"
 )

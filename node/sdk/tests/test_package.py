@@ -27,8 +27,9 @@ PUBLIC = """
     get_metrics_for_all_jobs get_queued_jobs global_state job_parameters load_parameters log_manager log_metric
     log_metrics log_param log_params parameters progress prototype save_artifact set_environment set_job_resources
     set_project_name set_tag set_tensorboard_logdir submit testing track_production_metrics wait_on_deployment_set
+    Sweep Trial checkpoint_dir get_sweep report sweep tune
 """
-UNAVAILABLE = "DiscreteHyperparameter FloatingHyperparameter IntegerHyperparameter track_production_metrics"
+UNAVAILABLE = "track_production_metrics"
 
 
 def modules():
@@ -85,7 +86,7 @@ class Names(support.Case):
             self.assertNotIn("\n", str(caught.exception))
             self.assertIsInstance(caught.exception, NotImplementedError)
         with self.assertRaises(foundations.NotAvailableYetError):
-            foundations.DiscreteHyperparameter.grid_elements()
+            foundations.track_production_metrics.anything()
 
     def test_the_tree_of_exceptions_is_documented(self):
         documented = re.findall(r"[├└]── (\w+)(?: \((\w+)\))?", _errors.__doc__)

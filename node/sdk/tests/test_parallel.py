@@ -479,9 +479,5 @@ class AfterTheLossOfANode(Parallel):
         self.assertEqual([part["state"] for part in self.parts(job)], ["completed"])
 
 
-# Otherwise, the test runner would also use the base class.
-del Parallel
-
-
 if __name__ == "__main__":
     unittest.main()

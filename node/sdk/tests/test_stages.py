@@ -178,9 +178,6 @@ class Graph(Case):
         self.assertEqual(first.stage(divmod, 2).function_name(), "divmod")
         self.assertIs(foundations.create_stage(load_stage), load_stage)
         self.assertEqual(load_stage.__name__, "load")
-        for search in (first.grid_search, first.random_search, first.adaptive_search):
-            with self.assertRaisesRegex(foundations.NotAvailableYetError, "searches over stages"):
-                search({})
         with self.assertRaisesRegex(TypeError, "parallel must be True or False, not 2"):
             first.run(parallel=2)
         with self.assertRaisesRegex(TypeError, "takes a function or a class, not int"):
@@ -500,7 +497,7 @@ class Submitted(Case):
         text = hidden + "import foundations\nfoundations.create_stage(lambda x: x)(1).run()\n"
         done = self.run_driver(text)
         self.assertIn("SubmissionError: the stages cannot be sent to a job", done.stderr)
-        self.assertIn("define their functions at the top level of a module, or install cloudpickle", done.stderr)
+        self.assertIn("define functions at the top level of a module, or install cloudpickle", done.stderr)
         text = "import foundations, threading\nfoundations.create_stage(len)(threading.Lock()).run()\n"
         self.assertIn("cannot be sent to a job (TypeError: cannot pickle", self.run_driver(text).stderr)
 

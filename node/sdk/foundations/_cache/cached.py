@@ -201,12 +201,18 @@ class Cached:
                 recorder.abandon()
             raise
         seconds = time.perf_counter() - start
-        is_stored = recorder.store(value, seconds, trace, track=track() if track is not None else ())
+        is_stored = self._may_store(recorder.key, trace) and recorder.store(
+            value, seconds, trace, track=track() if track is not None else ()
+        )
         if not is_stored:
             recorder.abandon()
         outcome = Outcome(value, False, seconds, recorder.key.hex)
         outcome.expires_unix_ms = recorder.expires_unix_ms
         return outcome, is_stored
+
+    def _may_store(self, key: CallKey, trace: Trace) -> bool:
+        """Whether the result of a call that has just ended is stored. Trials of sweeps have further conditions."""
+        return True
 
     def _foundations_describe(self, traversal: Traversal) -> Node:
         """Describes this function when another cached function uses it."""

@@ -115,19 +115,23 @@ def submit_task(
     :param values: the result of `_config.job_values`.
     :raises ConfigurationError, NoDaemonError, SubmissionError: like `submit`.
     """
-    body = {
-        "task": task,
-        "values": values or {},
-        "process_values": _config.process_values(),
-        "process_stores": _config.process_end_points(),
-        "params": None if params is None else _params(params),
-    }
+    body = dict(submission(task, values), params=None if params is None else _params(params))
     driver_script = sys.modules.get("foundations._stages.driver_script")
     if driver_script is not None and driver_script.is_loading():
         # A job loads its driver script only for the definitions in it.
         return driver_script.SkippedDeployment()
     job = _program.request("submit", os.fspath(directory or os.curdir), body)
     return Deployment(job["id"], job["project"], job["is_local"])
+
+
+def submission(task: Dict[str, Any], values: Optional[Dict[str, Any]]) -> Dict[str, Any]:
+    """A ``Submission`` of ``node/src/cli/atlas/submission.rs``, with the settings of this process."""
+    return {
+        "task": task,
+        "values": values or {},
+        "process_values": _config.process_values(),
+        "process_stores": _config.process_end_points(),
+    }
 
 
 def print_log(job: Deployment) -> None:

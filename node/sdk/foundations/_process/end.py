@@ -121,12 +121,14 @@ def end_job() -> None:
 def forget_job() -> None:
     """Clears everything that this process remembers about its job. The environment variables must change separately."""
     from .._stages import record
+    from .._sweeps import reports
     from .._tracking import artifacts, metrics, track_file
 
     track_file.close()
     metrics.forget_tags()
     artifacts.forget_artifacts()
     record.forget_runs()
+    reports.forget_reports()
 
 
 def write_exception(exception: exit_status.ExceptionInfo) -> None:

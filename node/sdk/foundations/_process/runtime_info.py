@@ -53,10 +53,9 @@ def packages() -> List[str]:
         except OSError:
             continue
         for name in names:
-            stem, ending = os.path.splitext(name)
-            if ending not in (".dist-info", ".egg-info"):
+            if not name.endswith((".dist-info", ".egg-info")):
                 continue
-            parts = stem.split("-")
+            parts = name.rpartition(".")[0].split("-")
             if len(parts) >= 2:
                 # Python imports the first one on the path.
                 found.setdefault(parts[0].replace("_", "-").lower(), parts[1])

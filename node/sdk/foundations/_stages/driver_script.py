@@ -16,7 +16,7 @@ from .._errors import SubmissionError
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Iterator, Optional
+    from typing import Any, Dict, Iterator, Optional
 
     from .._jobs.deployment import Deployment
 
@@ -24,6 +24,8 @@ MODULE_NAME = "__foundations_main__"
 
 # Number of calls of `run` in this process until now.
 run_count = 0
+# The ids of the sweeps among these runs, by their number. A job that loads the script gives it the same sweeps.
+sweeps: Dict[int, str] = {}
 # Path of the driver script in this job, and the number of the call of `run` that submitted the graph.
 _path: Optional[str] = None
 _run_number = 0
@@ -57,7 +59,8 @@ class SkippedDeployment:
 def relative_path(directory: str) -> Optional[str]:
     """The path of the program that runs in this process, relative to `directory`. None if it is not in there."""
     path = getattr(sys.modules.get("__main__"), "__file__", None)
-    if path is None or not is_inside(path, directory):
+    # A program from standard input has the name `<stdin>`.
+    if path is None or not os.path.isfile(path) or not is_inside(path, directory):
         return None
     return os.path.relpath(os.path.realpath(path), os.path.realpath(directory))
 
@@ -91,6 +94,11 @@ def set_script(path: Optional[str], run_number: int) -> None:
 def is_loading() -> bool:
     """Whether the script is being loaded, so that it must not run or submit anything."""
     return _remaining_runs is not None
+
+
+def loading_run_number() -> int:
+    """While the script is loaded: the number of its next call of `run`."""
+    return _run_number - (_remaining_runs or 0)
 
 
 def skip_run() -> Deployment:

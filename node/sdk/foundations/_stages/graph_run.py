@@ -124,12 +124,15 @@ class GraphRun:
                 self._users[needed.uuid()] += 1
         self._users[last.uuid()] += 1
 
-    def execute(self) -> Any:
-        """Runs all stages and returns the result of the last one. Raises the exception of a stage that fails."""
+    def execute(self, logged_params: Optional[Dict[str, Any]] = None) -> Any:
+        """Runs all stages and returns the result of the last one. Raises the exception of a stage that fails.
+
+        :param logged_params: what to log instead of the parameters, if JSON cannot store these.
+        """
         if self.params and track_file.current() is not None:
             from .._tracking.parameters import log_params
 
-            log_params(self.params)
+            log_params(logged_params or self.params)
         try:
             self._run_all()
         finally:

@@ -18,7 +18,7 @@ from contextlib import contextmanager
 
 from .. import _client, _console, _context
 from .._errors import DaemonError, RemoteException, SubmissionError
-from . import part, record, serialization, transfer
+from . import part, record, serialization, transfer, warm_parts
 from .execution import StageExecution
 from .graph import argument_stages
 from .graph_run import GraphRun
@@ -87,6 +87,7 @@ class ParallelRun(GraphRun):
         self._job_id = job_id
         self._run_number = run_number
         self._graph_key = graph_key
+        self._warm_variables = warm_parts.variables()
         self._changed = threading.Condition(threading.RLock())
         self._waiting: Dict[str, Stage] = {stage.uuid(): stage for stage in self._stages}
         self._parts: Dict[str, PartJob] = {}
@@ -444,7 +445,7 @@ class ParallelRun(GraphRun):
         request = {
             "name": self._part_name(stage),
             "command": ["python", "-m", "foundations._stages", "--stage", stage.function_name()],
-            "env": {part.TASK_VARIABLE: json.dumps(task)},
+            "env": {part.TASK_VARIABLE: json.dumps(task), **self._warm_variables},
             "reads": [key for key, _ in largest],
         }
         with self._changed:

@@ -1,4 +1,4 @@
-"""Converts a graph of stages to bytes, so that a job can run it.
+"""Converts a graph of stages, or the function of a sweep, to bytes, so that a job can run it.
 
 Functions and classes are stored by the name of their module, and the job imports them from its copy of the directory.
 Those of the driver script are loaded by ``driver_script.py``. Functions without a name, for example lambdas, need the
@@ -37,6 +37,17 @@ def serialize_graph(
     :param run_number: number of this call of `run` in the driver script. The first one has number 0.
     :raises SubmissionError: the graph cannot be pickled. The message contains the reason.
     """
+    graph = {"last": last, "params": params, "job_name": job_name, "parallel": parallel}
+    return serialize(graph, run_number, "the stages")
+
+
+def serialize(value: Any, run_number: int, what: str, by_value: bool = False) -> bytes:
+    """Converts any value to bytes for `deserialize`.
+
+    :param what: describes the value in error messages.
+    :param by_value: whether to store the code of the driver script's functions, instead of their names.
+    :raises SubmissionError: the value cannot be pickled.
+    """
     directory = os.getcwd()
     # Python adds the directory of the script to the path. The job must find the same modules.
     script_dir = [path or directory for path in sys.path[:1] if driver_script.is_inside(path or directory, directory)]
@@ -44,19 +55,31 @@ def serialize_graph(
         "path": [os.path.relpath(path, directory) for path in script_dir],
         "script": driver_script.relative_path(directory),
         "number": run_number,
+        "sweeps": driver_script.sweeps,
     }
-    graph = {"last": last, "params": params, "job_name": job_name, "parallel": parallel}
-    return pickle.dumps(header) + _pickle(graph)
+    data, has_code = _pickle(value, what, by_value)
+    if has_code:
+        header["python"] = _python_version()
+    return pickle.dumps(header, protocol=_PICKLE_PROTOCOL) + data
 
 
 def deserialize_graph(data: bytes) -> Dict[str, Any]:
-    """Returns a dict with the arguments of `serialize_graph`: ``last``, ``params``, ``job_name`` and ``parallel``.
+    """Returns a dict with the arguments of `serialize_graph`: ``last``, ``params``, ``job_name`` and ``parallel``."""
+    return deserialize(data)
 
-    Also adds the directory of the driver script to `sys.path`.
+
+def deserialize(data: bytes) -> Any:
+    """Returns the value that `serialize` has converted. Also adds the directory of the driver script to `sys.path`.
+
+    :raises SubmissionError: the bytes contain code for another version of Python.
     """
     file = io.BytesIO(data)
     header = pickle.load(file)
+    if header.get("python", _python_version()) != _python_version():
+        text = "a function was sent as code for Python {}, but this job has {}; define it at the top level of a module"
+        raise SubmissionError(text.format(header["python"], _python_version()))
     driver_script.set_script(header["script"], header["number"])
+    driver_script.sweeps.update(header.get("sweeps", {}))
     paths: List[str] = [os.path.abspath(path) for path in header["path"]]
     sys.path[:0] = [path for path in paths if path not in sys.path]
     return pickle.load(file)
@@ -130,22 +153,25 @@ class _Pickler(pickle.Pickler):
         return load_from_script, (value.__qualname__, is_wrapped)
 
 
-def _pickle(graph: Dict[str, Any]) -> bytes:
-    file = io.BytesIO()
+def _python_version() -> str:
+    return "{}.{}".format(*sys.version_info)
+
+
+def _pickle(value: Any, what: str, by_value: bool) -> Tuple[bytes, bool]:
+    """Returns the bytes, and whether they can contain the code of functions."""
+    file, reason = io.BytesIO(), ""
     try:
-        _Pickler(file, protocol=_PICKLE_PROTOCOL).dump(graph)
-        return file.getvalue()
+        if not by_value:
+            _Pickler(file, protocol=_PICKLE_PROTOCOL).dump(value)
+            return file.getvalue(), False
     except Exception as error:
         reason = "{}: {}".format(type(error).__name__, error)
     try:
         import cloudpickle
     except ImportError:
-        text = (
-            "the stages cannot be sent to a job ({}); define their functions at the top level of a module, or install "
-            "cloudpickle"
-        )
-        raise SubmissionError(text.format(reason)) from None
+        text = "{} cannot be sent to a job ({}); define functions at the top level of a module, or install cloudpickle"
+        raise SubmissionError(text.format(what, reason or "it uses names from the main block of the script")) from None
     try:
-        return cloudpickle.dumps(graph, protocol=_PICKLE_PROTOCOL)
-    except Exception:
-        raise SubmissionError("the stages cannot be sent to a job ({})".format(reason)) from None
+        return cloudpickle.dumps(value, protocol=_PICKLE_PROTOCOL), True
+    except Exception as error:
+        raise SubmissionError("{} cannot be sent to a job ({})".format(what, reason or error)) from None

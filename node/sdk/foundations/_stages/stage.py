@@ -5,16 +5,14 @@ from __future__ import annotations
 import itertools
 from hashlib import sha256
 
-from .._errors import NotAvailableYetError
 from .context import is_context_aware
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Callable, Dict, Iterator, List, Optional, Tuple
+    from typing import Any, Callable, Dict, Iterable, Iterator, List, Optional, Tuple
 
     from .._jobs.deployment import Deployment
 
-_NO_SEARCH = "fnode has no searches over stages yet, so {} is not available; call run in a loop"
 # Types in which stages are found, and the maximum number of nested levels.
 CONTAINERS = (list, tuple, dict)
 DEPTH_MAX = 32
@@ -193,17 +191,52 @@ class Stage:
         self._cache_name = str(name)
         return self
 
-    def grid_search(self, *args: Any, **kwargs: Any) -> Any:
-        """Not available yet. Raises `NotAvailableYetError`."""
-        raise NotAvailableYetError(_NO_SEARCH.format("grid_search"))
+    def grid_search(
+        self, params_range_dict: Dict[str, Any], max_iterations: Optional[int] = None
+    ) -> Dict[str, Deployment]:
+        """Runs this stage for each combination of values, as one sweep. Returns at once, also in a job.
 
-    def random_search(self, *args: Any, **kwargs: Any) -> Any:
-        """Not available yet. Raises `NotAvailableYetError`."""
-        raise NotAvailableYetError(_NO_SEARCH.format("random_search"))
+        :param params_range_dict: a `DiscreteHyperparameter`, `FloatingHyperparameter` or `IntegerHyperparameter` for
+            each name. The names are sorted, and the value of the last one changes fastest.
+        :param max_iterations: maximum number of jobs. The default is all combinations.
+        :returns: the jobs by id.
+        :raises ValueError, SubmissionError: like `run`.
 
-    def adaptive_search(self, *args: Any, **kwargs: Any) -> Any:
-        """Not available yet. Raises `NotAvailableYetError`."""
-        raise NotAvailableYetError(_NO_SEARCH.format("adaptive_search"))
+        Example::
+
+            score = foundations.create_stage(model.train)(rate=foundations.Hyperparameter())
+            jobs = score.grid_search({"rate": foundations.DiscreteHyperparameter([0.1, 0.01])})
+        """
+        from .._sweeps.stage_searches import grid_search
+
+        return grid_search(self, params_range_dict, max_iterations)
+
+    def random_search(self, params_range_dict: Dict[str, Any], max_iterations: int) -> Dict[str, Deployment]:
+        """Runs this stage with `max_iterations` independent draws of values, as one sweep. See `grid_search`.
+
+        After ``random.seed(…)``, the draws are the same in each run of the script.
+        """
+        from .._sweeps.stage_searches import random_search
+
+        return random_search(self, params_range_dict, max_iterations)
+
+    def adaptive_search(
+        self,
+        set_of_initial_params: Iterable[Dict[str, Any]],
+        params_generator_function: Callable[[Any], Iterable[Dict[str, Any]]],
+        error_handler: Optional[Callable[[Exception], None]] = None,
+    ) -> None:
+        """Calls `run` with each set of values, and with those that follow from the results. Returns after the last job.
+
+        The search needs this process. A generator for `foundations.sweep` does not.
+
+        :param params_generator_function: gets the metrics of each job that has ended, as a dict. Returns further sets.
+        :param error_handler: gets the exception of a failed job. `params_generator_function` then gets None.
+        :raises RemoteException: a job has failed, and there is no `error_handler`.
+        """
+        from .._sweeps.stage_searches import adaptive_search
+
+        adaptive_search(self, set_of_initial_params, params_generator_function, error_handler)
 
     def __getitem__(self, key: Any) -> Stage:
         return Stage(get_item, (self, key), {}, "item")

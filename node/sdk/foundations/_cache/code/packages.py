@@ -69,7 +69,8 @@ def of_file(path: str, top_level: str) -> Optional[str]:
     None is the project. `top_level` is the top-level module, if known.
     """
     path = os.path.abspath(path)
-    if path.startswith(_OWN_DIRECTORY):
+    # In a job with its own copy of this package, the code for warm starts comes from the copy of the node.
+    if path.startswith(_OWN_DIRECTORY) or "/foundations/_warm/" in path:
         return OWN
     parts = path.split(os.sep)
     for site in _SITE_DIRECTORIES:
