@@ -24,6 +24,20 @@ const RUNNING = [
   ['effnet-b3', 'bird-calls', 'ada', 'osprey', 1, 23],
   ['river-gru', 'river-flow', 'sam', 'wren', 1, 42],
 ];
+const SWEEP = {
+  method: 'tpe',
+  metric: { name: 'val_acc', goal: 'maximize' },
+  max_trials: 80,
+  max_concurrent: 4,
+  parameters: {
+    lr: { min: 1e-5, max: 1e-2, log: true },
+    mixup: { min: 0, max: 0.8 },
+    layers: [4, 6, 8, 12],
+    optimizer: ['adamw', 'lion', 'sgd'],
+    momentum: { min: 0.5, max: 0.99, when: 'optimizer == "sgd"' },
+  },
+  early_terminate: { type: 'asha', min_step: 2, reduction: 2, max_step: 27, resume: false },
+};
 const DESCRIPTION = `Recognise 264 species in field recordings.
 
 ## Goal
@@ -67,6 +81,7 @@ export async function populate(lab) {
     const name = `${params.model}-${['plain', 'mixup', 'warm', 'specaug', 'wide'][at >> 2]}`;
     ids.trained.push(await node.ended(train(name, params, { user: USERS[at % 3], nodes: [lab.nodes[at % 4].name] })));
   }
+  ids.sweep = await runSweep(node, common);
   for (const [name, project, user, place, slots, epoch] of RUNNING) {
     const params = { model: name.split('-').slice(0, 2).join('-'), lr: 2e-4, batch: 128, mixup: 0.4, pause_at: epoch };
     ids.running.push(await train(name, params, { project, user, nodes: [place], cpu_milli: slots * SLOT }));
@@ -88,6 +103,14 @@ export async function populate(lab) {
   await annotate(node, ids);
   await eventually(async () => (await node.job(ids.running.at(-1))).progress.per_mille);
   return { ...ids, failed: ids.trained[17] };
+}
+
+async function runSweep(node, job) {
+  const { id } = await node.call('POST', '/sweeps', {
+    job: { ...job, project: 'frog-calls', name: 'lr-and-augment', user: 'sam', command: ['python3', 'trial.py'] },
+    definition: SWEEP,
+  });
+  return node.ended(id, 600_000);
 }
 
 async function annotate(node, { trained, running }) {
@@ -120,6 +143,11 @@ function enlargeJob(job) {
   return { ...job, ...use, cpu_milli: slots * 8000, progress };
 }
 
+function enlargeSweep(sweep) {
+  const tookMs = 9 * 3.6e6;
+  return { ...sweep, submitted_unix_ms: sweep.ended_unix_ms - tookMs, compute_ms: 3.8 * tookMs };
+}
+
 function steadyUse(level) {
   const steps = [...Array(60).keys()];
   const values = steps.map((step) => Math.round(level * (step % 17 === 9 ? 0.5 : 1 - (step % 3) / 40)));
@@ -131,10 +159,12 @@ export function enlarge(key, value) {
   if (/^(submitted|started|ended|made)_unix_ms$/.test(key) && value)
     return value - 7.4e6 - (key.startsWith('ended') ? 0 : (value % 997) * 6000);
   if (key === 'duration') return 3e6 + (value % 97) * 2e5;
-  if (/^(saved_ms|took_ms|saved_seconds|seconds)$/.test(key) && typeof value === 'number') return value * 4000;
+  if (/^(saved_ms|took_ms|compute_ms|saved_seconds|seconds)$/.test(key) && typeof value === 'number')
+    return value * 4000;
   if (value?.key?.startsWith('system/')) return { ...value, ...steadyUse(value.key.endsWith('cpu') ? 29 : 212 * GIB) };
   if (key === 'reason' || key === 'summary')
     return value.replace(/[\d.]+(?= CPUs| required)/g, (cpus) => cpus * 10).replace('CPUs', 'GPUs');
+  if (value?.search && value.ended_unix_ms) return enlargeSweep(value);
   if (value?.presence) return enlargeNode(value);
   return value?.cpu_milli ? enlargeJob(value) : value;
 }

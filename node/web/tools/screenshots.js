@@ -7,7 +7,8 @@ import { launch, logIn, newPage, visit } from '../tests/support/browser.js';
 import { eventually, Lab, ROOT } from '../tests/support/lab.js';
 import { enlarge, populate, startNode } from './example-lab.js';
 
-const TOUR = ['now', 'jobs', 'job-dark', 'compare', 'stages'];
+const TOUR = ['now', 'jobs', 'job-dark', 'compare', 'stages', 'sweep'];
+const HEIGHTS = { stages: 430, sweep: 1500 };
 const LOOKS = { '': [1440, 'light'], '-dark': [1440, 'dark'], '-narrow': [400, 'light'] };
 /** A picture is taken when no request has been open for this time. */
 const QUIET_MS = 400;
@@ -19,21 +20,24 @@ const { page, messages } = await newPage(browser);
 const press = (name) => page.getByRole('button', { name, exact: true }).click();
 
 let [open, lastActivity] = [0, 0];
-await page.route(/v1\/(overview|search|curves|cache|jobs(?!.*\/(log|diff|bundle\/|artifacts\/c)))/, async (route) => {
-  open++;
-  const rewrite = async (response) =>
-    route.fulfill({ status: response.status(), json: JSON.parse(await response.text(), enlarge) });
-  await route
-    .fetch()
-    .then(rewrite)
-    .catch(() => route.abort().catch(() => {}));
-  [open, lastActivity] = [open - 1, Date.now()];
-});
+await page.route(
+  /v1\/(overview|search|curves|cache|sweeps|jobs(?!.*\/(log|diff|bundle\/|artifacts\/c)))/,
+  async (route) => {
+    open++;
+    const rewrite = async (response) =>
+      route.fulfill({ status: response.status(), json: JSON.parse(await response.text(), enlarge) });
+    await route
+      .fetch()
+      .then(rewrite)
+      .catch(() => route.abort().catch(() => {}));
+    [open, lastActivity] = [open - 1, Date.now()];
+  },
+);
 
 async function shoot(title, route, prepare) {
   const looks = Object.entries(LOOKS).filter(([suffix]) => wanted.test(title + suffix));
   for (const [suffix, [width, colorScheme]] of looks) {
-    await page.setViewportSize({ width, height: title === 'stages' ? 430 : 900 });
+    await page.setViewportSize({ width, height: HEIGHTS[title] ?? 900 });
     await page.emulateMedia({ colorScheme });
     if (route) await visit(page, route);
     await page.mouse.move(0, 0);
@@ -54,9 +58,10 @@ async function shoot(title, route, prepare) {
 await page.goto(node.url);
 await shoot('login');
 await logIn(page, await node.link({ user: 'ada' }));
-for (const name of ['', 'jobs', 'projects', 'cache', 'webhooks']) await shoot(`empty-${name || 'now'}`, `/${name}`);
+for (const name of ['', 'jobs', 'sweeps', 'projects', 'cache', 'webhooks'])
+  await shoot(`empty-${name || 'now'}`, `/${name}`);
 
-const { trained, running, ...others } = await populate(lab);
+const { trained, running, sweep, ...others } = await populate(lab);
 const table = '/projects/bird-calls?sort=-metric:val_acc&filter=metric:val_acc > 0.8';
 await shoot('now', '/');
 await shoot('find', '/', () => press('Find'));
@@ -74,6 +79,8 @@ for (const tab of ['files', 'code', 'resources', 'details']) await shoot(tab, `/
 for (const [name, id] of Object.entries(others)) await shoot(name, `/job/${id}`);
 await shoot('compare', `/compare?jobs=${trained.slice(0, 16)}`);
 await shoot('scatter', `/compare?jobs=${trained.slice(0, 6)}&x=param:lr`, () => page.locator('.figure').last().hover());
+await shoot('sweeps', '/sweeps');
+await shoot('sweep', `/sweep/${sweep}`);
 await shoot('projects', '/projects');
 await shoot('notes', '/projects/bird-calls?tab=notes');
 await shoot('nodes', '/nodes', () => press('Manage wren'));

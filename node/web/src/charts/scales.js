@@ -39,9 +39,10 @@ export function multiples(low, high, step) {
 
 /**
  * An axis for the values of a parameter or metric. `at` maps a value to 0…1, or to NaN if it has no place. Texts are
- * categories. Positive numbers that differ by a large factor, such as learning rates, get a logarithmic axis.
+ * categories. Positive numbers that differ by a large factor, such as learning rates, get a logarithmic axis,
+ * unless `wantsLog` decides it.
  */
-export function axisFor(values) {
+export function axisFor(values, wantsLog) {
   const known = [...new Set(values)].filter((item) => ['number', 'string'].includes(typeof item));
   if (known.length < 2 || known.some((item) => typeof item === 'string')) {
     const places = new Map(known.sort().map((item, at) => [item, known.length > 1 ? at / (known.length - 1) : 0.5]));
@@ -49,7 +50,7 @@ export function axisFor(values) {
     return { at: (item) => places.get(item) ?? NaN, marks };
   }
   const [low, high] = [Math.min(...known), Math.max(...known)];
-  const isLog = low > 0 && high / low >= 30;
+  const isLog = low > 0 && (wantsLog ?? high / low >= 30);
   const scale = isLog ? Math.log : Number;
   const at = (item) => (scale(item) - scale(low)) / (scale(high) - scale(low));
   return { at, marks: [low, ...ticks(low, high, isLog).filter((tick) => at(tick) > 0.12 && at(tick) < 0.88), high] };

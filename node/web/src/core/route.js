@@ -32,6 +32,7 @@ export function href(path, values = {}, start = '') {
 }
 
 export const jobHref = (id, values) => href(`/job/${id}`, values);
+export const sweepHref = (id) => href(`/sweep/${id}`);
 export const projectHref = (name, values) => href(`/projects/${encodeURIComponent(name)}`, values);
 export const compareHref = (ids) => href('/compare', { jobs: ids.join() });
 /** The current address with some changed parameters. */

@@ -14,6 +14,8 @@ const SCREENS = new Map([
   ['jobs', ['jobs/jobs', 'jobs']],
   ['job', ['job/job', 'job', 'charts']],
   ['compare', ['compare/compare', 'compare', 'charts']],
+  ['sweeps', ['sweeps/sweeps', 'sweeps']],
+  ['sweep', ['sweeps/sweep', 'compare', 'sweeps']],
   ['projects', ['projects/projects', 'jobs', 'markdown']],
   ['nodes', ['nodes/nodes', 'now']],
   ['cache', ['cache/cache']],

@@ -14,13 +14,14 @@ import { act, Menu, openDialog } from '../ui/overlays.js';
 const PLACES = [
   ['', 'Now', 'n'],
   ['jobs', 'Jobs', 'j'],
+  ['sweeps', 'Sweeps', 's'],
   ['projects', 'Projects', 'p'],
   ['nodes', 'Nodes', 'm'],
   ['cache', 'Cache', 'c'],
 ];
 const THEMES = Object.entries({ system: 'System', light: 'Light', dark: 'Dark' });
 const KEYS = [
-  ['Find a job, project or node', '/'],
+  ['Find a job, sweep, project or node', '/'],
   ...PLACES.map(([, title, key]) => [`Go to ${title}`, `g ${key}`]),
   ['Next and previous row', 'j k'],
   ['Select the row', 'x'],
@@ -40,7 +41,7 @@ function showKeys() {
 
 export function TopBar() {
   const { user, node, cluster } = session.value;
-  const place = (route.value.parts[0] ?? '').replace(/^(job|compare)$/, 'jobs');
+  const place = (route.value.parts[0] ?? '').replace(/^(job|compare)$/, 'jobs').replace(/^sweep$/, 'sweeps');
   const jumps = PLACES.map(([name, , key]) => [`g ${key}`, () => go(`#/${name}`)]);
   useKeys({ '/': find, '?': showKeys, ...Object.fromEntries(jumps) });
   return html`
@@ -57,7 +58,7 @@ export function TopBar() {
       <${Tabs} label="Main" tabs=${PLACES} current=${place} hrefOf=${(name) => `#/${name}`} />
       <button class="find row push" aria-label="Find" onClick=${find}>
         <${Icon} name="search" />
-        <span class="wide">Find a job, project or node</span>
+        <span class="wide">Find a job or sweep</span>
         <kbd class="wide">/</kbd>
       </button>
       ${!maySubmit() && html`<span class="tag">Read only</span>`}

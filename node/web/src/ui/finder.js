@@ -1,19 +1,26 @@
-// The content of the dialog that finds jobs, projects and nodes. With `onJob`, it lets the user choose a job instead.
+// The content of the dialog that finds jobs, sweeps, projects and nodes. With `onJob`, it only chooses a job.
 
 import { html, useLayoutEffect, useState } from '../vendor/preact.js';
 import { get, search } from '../core/api.js';
 import { time } from '../core/format.js';
 import { jobName, quote } from '../core/job.js';
 import { useQuery } from '../core/live.js';
-import { go, href, jobHref, projectHref } from '../core/route.js';
+import { go, href, jobHref, projectHref, sweepHref } from '../core/route.js';
 import { Button, ErrorNotice, SearchInput } from './basics.js';
 import { StateIcon } from './icons.js';
 import { closeDialog } from './overlays.js';
 
 async function loadPlaces(signal) {
-  const [{ projects }, { nodes }] = await Promise.all([get('/projects', signal), get('/nodes', signal)]);
+  const lists = ['/projects', '/nodes', '/sweeps'].map((url) => get(url, signal));
+  const [{ projects }, { nodes }, { sweeps }] = await Promise.all(lists);
   return [
     ...projects.map(({ name }) => ({ name, note: 'Project', open: () => go(projectHref(name)) })),
+    ...sweeps.map(({ name, id, state, project }) => ({
+      name,
+      state,
+      note: `Sweep · ${project}`,
+      open: () => go(sweepHref(id)),
+    })),
     ...nodes.map(({ name, id }) => ({ name, note: 'Node', open: () => go(href(`/nodes/${id}`)) })),
   ];
 }

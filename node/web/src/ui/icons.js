@@ -13,6 +13,9 @@ const ICONS = {
   completed: 'm3.5 8.5 3 3 6-7',
   failed: { solid: 'M5.7 2.5h4.6l3.2 3.2v4.6l-3.2 3.2H5.7l-3.2-3.2V5.7z', hole: 'm6 6 4 4m0-4-4 4' },
   stopped: 'M4 4h8v8H4z',
+  paused: 'M5.5 3.5v9M10.5 3.5v9',
+  pruned: 'M2.5 8h7M7 5.5 9.5 8 7 10.5M12.5 4v8',
+  play: 'M5 3.2v9.6L12.5 8z',
   warning: 'M8 2.5 14 13H2zM8 6.5v3M8 11.2v.1',
   info: `${RING}M8 7.5V11M8 5.2v.1`,
   search: 'M7 2.8a4.2 4.2 0 1 0 0 8.4a4.2 4.2 0 1 0 0-8.4M10.2 10.2l3.3 3.3',
@@ -42,7 +45,8 @@ const ICONS = {
 };
 
 export function Icon({ name }) {
-  const paths = typeof ICONS[name] === 'string' ? { line: ICONS[name] } : (ICONS[name] ?? ICONS.queued);
+  const icon = ICONS[name] ?? ICONS.queued;
+  const paths = typeof icon === 'string' ? { line: icon } : icon;
   return html`
     <svg class="icon" viewBox="0 0 16 16" aria-hidden="true">
       ${Object.entries(paths).map(([style, d]) => html`<path class=${style} d=${d} />`)}

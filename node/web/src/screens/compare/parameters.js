@@ -28,7 +28,7 @@ function Mark({ job, look, text = '', children }) {
   `;
 }
 
-export function Parallel({ jobs, axes, columns, styleOf, brushes, setBrushes }) {
+export function Parallel({ jobs, axes, columns, styleOf, brushes, setBrushes, noun = 'jobs', children }) {
   const [ref, size] = useSize();
   const width = Math.max(size.width, axes.length * 84);
   const gap = (width - LEFT - RIGHT) / (axes.length - 1);
@@ -44,8 +44,9 @@ export function Parallel({ jobs, axes, columns, styleOf, brushes, setBrushes }) 
   const actions = html`
     ${
       Object.values(brushes).some(Boolean) &&
-      html`<button class="link" onClick=${() => setBrushes({})}>Show all jobs</button>`
+      html`<button class="link" onClick=${() => setBrushes({})}>Show all ${noun}</button>`
     }
+    ${children}
     <${Chooser}
       icon="columns"
       text="Axes"
@@ -95,11 +96,12 @@ function Axis({ column, at, marks, x, brush, onBrush }) {
     if (drag) onBrush(range[1] - range[0] > 0.02 ? range : null);
     setDrag(null);
   }
+  const numbers = marks.filter((mark) => typeof mark === 'number');
   // Lines would run through labels beside the axis, so numbers only stand at its ends.
   function label(mark) {
     const [place, text] = [at(mark), labelOf(column, mark)];
     if (x === LEFT) return html`<text x="-8" y=${yOf(place) + 4} text-anchor="end">${text}</text>`;
-    if (typeof mark === 'number' && marks.length > 1 && place % 1) return null;
+    if (typeof mark === 'number' && mark !== numbers[0] && mark !== numbers.at(-1)) return null;
     return html`<text y=${yOf(place) + (place ? -8 : 17)} text-anchor="middle">${text}</text>`;
   }
   const box = ([from, to]) => ({ x: -BRUSH_WIDTH / 2, width: BRUSH_WIDTH, y: yOf(to), height: yOf(from) - yOf(to) });

@@ -1,11 +1,11 @@
 // The screen of one job, or of an array as a whole: its head, what needs attention, and its tabs.
 
-import { html } from '../../vendor/preact.js';
+import { html, useLayoutEffect } from '../../vendor/preact.js';
 import { get, path } from '../../core/api.js';
 import { duration, plural, roughly, sentence } from '../../core/format.js';
 import { hasEnded, hasProcess, jobName } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
-import { jobHref, param, projectHref, useTitle } from '../../core/route.js';
+import { go, jobHref, param, projectHref, sweepHref, useTitle } from '../../core/route.js';
 import { Bar, Button, Empty, ErrorNotice, Facts, Notice, PageHead, Pending, Tabs, Time } from '../../ui/basics.js';
 import { StateBadge } from '../../ui/icons.js';
 import { Actions } from './actions.js';
@@ -33,6 +33,11 @@ export default function Job({ parts }) {
     every: (job) => (hasEnded(job) ? 15_000 : 2000),
   });
   useTitle(job ? jobName(job) : 'Job');
+  // The overview of an array of trials is the screen of its sweep.
+  const sweep = job?.array && !param('tab') && job.sweep;
+  useLayoutEffect(() => {
+    if (sweep) go(sweepHref(sweep), { replace: true });
+  }, [sweep]);
   if (error?.code === 'not_found') {
     return html`
       <${Empty} title="This job does not exist">
@@ -41,7 +46,7 @@ export default function Job({ parts }) {
       <//>
     `;
   }
-  if (!job) return html`<${Pending} error=${error} />`;
+  if (!job || sweep) return html`<${Pending} error=${error} />`;
   const tabs = TABS.filter(([name, , , isForArrays]) =>
     job.array ? isForArrays : hasProcess(job) || !PROCESS_TABS.includes(name),
   );
@@ -81,7 +86,8 @@ function Summary({ job }) {
       ${checkout && html`<code>${checkout.branch}@${checkout.commit.slice(0, 7)}</code>`}
       ${checkout?.is_dirty && link(job.id, 'code', 'uncommitted changes')}
       ${attempts.length > 1 && link(job.id, 'details', `${attempts.length} attempts`)}
-      ${job.id.includes('/') && link(job.id.split('/')[0], '', 'part of an array')}
+      ${job.sweep && html`<a class="link" href=${sweepHref(job.sweep)}>part of a sweep</a>`}
+      ${!job.sweep && job.id.includes('/') && link(job.id.split('/')[0], '', 'part of an array')}
       ${job.parent && link(job.parent, '', 'part of a job')} ${job.archived && html`<span class="tag">archived</span>`}
     </span>
   `;

@@ -82,13 +82,10 @@ async function loadAll(request) {
 
 /** Lets the browser save jobs as a CSV file. */
 export async function exportJobs(jobs) {
-  const { writeCsv } = await import('../../core/csv.js');
+  const { saveCsv } = await import('../../ui/download.js');
   const columns = [...new Set(['id', 'name', 'project', 'state'].concat(jobs.flatMap(Object.keys)))];
   const cell = (job, column) =>
     job[column] && TIMES.includes(column) ? new Date(job[column]).toISOString() : job[column];
   const titles = columns.map((column) => (column === 'duration' ? 'duration_ms' : column));
-  const text = writeCsv([titles, ...jobs.map((job) => columns.map((column) => cell(job, column)))]);
-  const href = URL.createObjectURL(new Blob([text], { type: 'text/csv' }));
-  Object.assign(document.createElement('a'), { href, download: 'jobs.csv' }).click();
-  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+  saveCsv('jobs.csv', [titles, ...jobs.map((job) => columns.map((column) => cell(job, column)))]);
 }
