@@ -1,0 +1,302 @@
+"""The figure `sweeps` of scripts/bench: searches in Python, beside Optuna, Ray Tune and HyperQueue.
+
+`measure` starts a node and copies this file into a project. It then runs the functions in the second half of the file
+there, with the Python that has the packages. The time to start a cluster is never counted, for no program.
+
+SWEEPS_PYTHON can name a Python that has scikit-learn, Optuna and Ray Tune already. SWEEPS_PARTS selects some of
+no_op, scikit_learn, asha and large. SWEEPS_SCALE multiplies all sizes, for example by 0.01 to see that it works.
+"""
+
+import json
+import os
+import pathlib
+import random
+import shutil
+import statistics
+import subprocess
+import tempfile
+import time
+
+SLOTS = len(os.sched_getaffinity(0))
+EPOCHS = 27
+# ASHA must reach the best loss of a random search with this many complete trials.
+RANDOM_TRIALS = 60
+SETTINGS = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1", "RAY_USAGE_STATS_ENABLED": "0", "no_proxy": "*"}
+
+
+def measure(bench, python_with, hyperqueue):
+    """`hyperqueue` is the class that starts HyperQueue, or None if its program is missing."""
+    from lab import Failed
+
+    with tempfile.TemporaryDirectory(prefix="fnode-sweeps-") as below:
+        python = os.environ.get("SWEEPS_PYTHON")
+        python = python or python_with(below, "scikit-learn", "optuna", "ray[tune]")
+        python = python or python_with(below, "scikit-learn", "optuna")
+        if not python:
+            raise Failed("scikit-learn and Optuna cannot be installed")
+        for part in os.environ.get("SWEEPS_PARTS", "no_op scikit_learn asha large").split():
+            started = bench.lab(1, below)
+            path = os.path.dirname(python) + os.pathsep + os.environ["PATH"]
+            started.lab.environment.update(SETTINGS, PATH=path)
+            with started as lab:
+                getattr(Figures(bench, lab, python, hyperqueue), part)()
+
+
+class Figures:
+    def __init__(self, bench, lab, python, hyperqueue):
+        from lab import ROOT
+
+        self.bench, self.lab, self.python, self.hyperqueue, self.add = bench, lab, python, hyperqueue, bench.report.add
+        self.project = lab.base / "project"
+        self.project.mkdir()
+        shutil.copy(__file__, self.project)
+        own = {"FNODE_HOME": str(lab.home("n0")), "FNODE_BIN": str(lab.program), "FOUNDATIONS_COMMAND_LINE": "True"}
+        self.environment = {**lab.environment, **own, "PYTHONPATH": str(ROOT / "node" / "sdk")}
+
+    def size(self, usual, quick):
+        return max(2, round((quick if self.bench.quick else usual) * float(os.environ.get("SWEEPS_SCALE", 1))))
+
+    def call(self, function, *arguments):
+        """The result of a function of this file in the project."""
+        from lab import Failed
+
+        code = (
+            f"import json, bench_sweeps; print('\\nresult', json.dumps(bench_sweeps.{function.__name__}(*{arguments})))"
+        )
+        command = [self.python, "-B", "-c", code]
+        done = subprocess.run(
+            command, cwd=self.project, env=self.environment, capture_output=True, text=True, check=False
+        )
+        if done.returncode != 0:
+            raise Failed(f"{function.__name__}: {done.stderr.strip().splitlines()[-1:]}")
+        return json.loads(done.stdout.rpartition("\nresult ")[2].splitlines()[0])
+
+    def compare(self, what, ours, peer, theirs, goal):
+        ratio = statistics.median(theirs) / statistics.median(ours)
+        note = f"{peer} {statistics.median(theirs):.2f} s, fnode {statistics.median(ours):.2f} s"
+        self.add(f"{what}, × {peer}", f"{ratio:.1f}", "×", goal and f"≥ {goal}", goal and ratio >= goal, note)
+
+    def no_op(self):
+        count, base = self.size(1_000, 200), str(self.lab.base)
+        has_ray = (
+            subprocess.run([self.python, "-c", "import ray.tune"], capture_output=True, check=False).returncode == 0
+        )
+        ours, optuna, ray = [], [], []
+        for seed in range(1 if self.bench.quick else 3):
+            ours.append(self.call(sweep_s, "nothing", count, {"seed": seed}))
+            optuna.append(self.call(optuna_s, count, f"{base}/optuna-{seed}.db"))
+            ray += [self.call(ray_s, count, f"{base}/ray-{seed}")] if has_ray else []
+        self.compare(f"{count:,} no-op trials", ours, "Optuna", optuna, 10)
+        if ray:
+            self.compare(f"{count:,} no-op trials", ours, "Ray Tune", ray, 5)
+        else:
+            print("  Ray Tune: skipped, it cannot be installed for this Python")
+
+    def scikit_learn(self):
+        count, warm, cold, peer = self.size(200, 20), [], [], []
+        for seed in range(1 if self.bench.quick else 3):
+            warm.append(self.call(sweep_s, "fit_tree", count, {"seed": seed}))
+            cold.append(self.call(sweep_s, "fit_tree", count, {"seed": seed, "warm": False, "cache": False}))
+            peer += [self.hyperqueue_s(count)] if self.hyperqueue else []
+        self.compare(f"{count} scikit-learn trials", warm, "cold starts", cold, None)
+        if peer:
+            self.compare(f"{count} scikit-learn trials", warm, "HyperQueue", peer, 8)
+        else:
+            print("  HyperQueue: skipped, there is no program hq; set HQ=PATH")
+
+    def hyperqueue_s(self, count):
+        from lab import Failed
+
+        code = f"import os, bench_sweeps; bench_sweeps.fit_tree(int(os.environ['HQ_TASK_ID']) / {count})"
+        options = [
+            "--array",
+            f"1-{count}",
+            "--cwd",
+            str(self.project),
+            "--stdout",
+            "none",
+            "--stderr",
+            "none",
+            "--wait",
+        ]
+        options += [f"--env={name}={value}" for name, value in SETTINGS.items()]
+        with self.hyperqueue(SLOTS) as peer:
+            began = time.monotonic()
+            done = peer.run("submit", *options, "--", str(self.python), "-B", "-c", code)
+            if done.returncode != 0:
+                raise Failed(f"hq submit: {done.stderr.decode()[-300:]}")
+            return time.monotonic() - began
+
+    def asha(self):
+        curves, seeds = self.size(520, 80), self.size(21, 3)
+        self.call(record_curves, curves)
+        shares = [self.call(asha_share, seed, str(self.lab.base / f"epochs-{seed}")) for seed in range(seeds)]
+        shares.sort()
+        low, median, high = (shares[(len(shares) - 1) * quarter // 4] for quarter in (1, 2, 3))
+        note = f"quartiles {low:.0%} to {high:.0%}; {seeds} seeds, {curves} curves"
+        self.add(
+            "ASHA's epochs to random's best loss, digits", f"{median * 100:.0f}", "%", "≤ 33", median <= 1 / 3, note
+        )
+
+    def large(self):
+        from bench_scale import memory_mib
+
+        count = self.size(100_000, 5_000)
+        took_ms, seconds = self.call(large_sweep, count)
+        peak = memory_mib(self.lab, "VmHWM")
+        self.add(f"{count:,} random trials: submission", f"{took_ms:.0f}", "ms", "≤ 100", took_ms <= 100)
+        self.add(f"{count:,} random trials: peak memory of the daemon", f"{peak:.0f}", "MiB", "≤ 150", peak <= 150)
+        self.add(f"{count:,} random trials of true", f"{count / seconds:.0f}", "1/s")
+
+
+def nothing(x):
+    return x
+
+
+def fit_tree(x):
+    from sklearn.datasets import load_digits
+    from sklearn.tree import DecisionTreeClassifier
+
+    images, labels = load_digits(return_X_y=True)
+    tree = DecisionTreeClassifier(max_features=0.05 + 0.95 * x).fit(images[:1200], labels[:1200])
+    return 1 - tree.score(images[1200:], labels[1200:])
+
+
+def completed(sweep, count):
+    counts = sweep.wait().details()["trials"]
+    assert counts["completed"] == count, counts
+
+
+def sweep_s(function, count, options):
+    import foundations
+
+    began = time.monotonic()
+    space = {"x": foundations.tune.uniform(0, 1)}
+    completed(foundations.sweep(globals()[function], space, max_trials=count, **options), count)
+    return time.monotonic() - began
+
+
+def optuna_worker(url, count):
+    import optuna
+
+    study = optuna.load_study(study_name="bench", storage=url, sampler=optuna.samplers.RandomSampler())
+    study.optimize(lambda trial: trial.suggest_float("x", 0, 1), n_trials=count)
+
+
+def optuna_s(count, database):
+    import multiprocessing
+
+    import optuna
+
+    optuna.logging.set_verbosity(optuna.logging.WARNING)
+    url = "sqlite:///" + database
+    study = optuna.create_study(study_name="bench", storage=url)
+    began = time.monotonic()
+    with multiprocessing.get_context("fork").Pool(SLOTS) as pool:
+        pool.starmap(optuna_worker, [(url, len(range(slot, count, SLOTS))) for slot in range(SLOTS)])
+    took = time.monotonic() - began
+    assert len(study.trials) == count
+    return took
+
+
+def ray_s(count, directory):
+    import ray
+    from ray import tune
+
+    ray.init(num_cpus=SLOTS, include_dashboard=False, log_to_driver=False, _node_ip_address="127.0.0.1")
+    try:
+        began = time.monotonic()
+        results = tune.Tuner(
+            lambda config: {"loss": config["x"]},
+            param_space={"x": tune.uniform(0, 1)},
+            tune_config=tune.TuneConfig(num_samples=count, reuse_actors=True),
+            run_config=tune.RunConfig(storage_path=directory, verbose=0),
+        ).fit()
+        assert len(results) == count and not results.num_errors
+        return time.monotonic() - began
+    finally:
+        ray.shutdown()
+
+
+def train_network(number):
+    """The loss after each epoch, for a network with random parameters."""
+    from sklearn.datasets import load_digits
+    from sklearn.metrics import log_loss
+    from sklearn.model_selection import train_test_split
+    from sklearn.neural_network import MLPClassifier
+
+    images, labels = load_digits(return_X_y=True)
+    images, held_images, labels, held_labels = train_test_split(images / 16, labels, random_state=0)
+    draw = random.Random(number)
+    network = MLPClassifier(
+        hidden_layer_sizes=(round(2 ** draw.uniform(3, 7)),),
+        learning_rate_init=10 ** draw.uniform(-5, -0.5),
+        alpha=10 ** draw.uniform(-6, 1),
+        batch_size=round(2 ** draw.uniform(5, 8)),
+        activation=draw.choice(["relu", "tanh", "logistic"]),
+        random_state=number,
+    )
+    losses = []
+    for _ in range(EPOCHS):
+        network.partial_fit(images, labels, classes=range(10))
+        losses.append(float(log_loss(held_labels, network.predict_proba(held_images))))
+    return losses
+
+
+def record_curves(count):
+    import multiprocessing
+
+    with multiprocessing.get_context("fork").Pool(SLOTS) as pool:
+        pathlib.Path("curves.json").write_text(json.dumps(pool.map(train_network, range(count))))
+
+
+def replay_curve(curve, epochs_file):
+    """Reports a recorded curve like a training with checkpoints. Each epoch adds its loss to `epochs_file`."""
+    import foundations
+
+    losses = json.loads(pathlib.Path("curves.json").read_text())[curve]
+    checkpoint = pathlib.Path(foundations.checkpoint_dir(), "epoch")
+    for epoch in range(int(checkpoint.read_text()) if checkpoint.exists() else 0, EPOCHS):
+        with open(epochs_file, "a") as file:
+            file.write(f"{losses[epoch]!r}\n")
+        checkpoint.write_text(str(epoch + 1))
+        if not foundations.report(epoch + 1, losses[epoch]):
+            return
+
+
+def asha_share(seed, epochs_file):
+    """The epochs after which ASHA has the best loss of a random search, as a share of that search's epochs."""
+    import foundations
+    from foundations import tune
+
+    curves = json.loads(pathlib.Path("curves.json").read_text())
+    goal = min(min(curve) for curve in random.Random(seed).choices(curves, k=RANDOM_TRIALS))
+    space = {"curve": tune.integer(0, len(curves) - 1), "epochs_file": epochs_file}
+    budget, path = RANDOM_TRIALS * EPOCHS, pathlib.Path(epochs_file)
+    path.touch()
+    sweep = foundations.sweep(
+        replay_curve, space, seed=seed, max_trials=budget, scheduler=tune.ASHA(EPOCHS), max_concurrent=2
+    )
+    while True:
+        has_ended = sweep.state != "running"
+        losses = [float(line) for line in path.read_text().split("\n")[:-1]]
+        needed = next((count for count, loss in enumerate(losses, 1) if loss <= goal), None)
+        if needed or len(losses) >= budget or has_ended:
+            sweep.stop()
+            sweep.wait()
+            return (needed or float("inf")) / budget
+        time.sleep(0.5)
+
+
+def large_sweep(count):
+    """The milliseconds of `foundations.sweep`, and the seconds until all trials have ended."""
+    import foundations
+    from foundations import tune
+
+    space = {"rate": tune.log_uniform(1e-5, 0.1), "layers": tune.integer(1, 8), "optimizer": ["adam", "sgd"]}
+    completed(foundations.sweep(["true"], space, max_trials=1, warm=False), 1)
+    began = time.monotonic()
+    sweep = foundations.sweep(["true", "${args}"], space, max_trials=count, warm=False)
+    took_ms = (time.monotonic() - began) * 1000
+    completed(sweep, count)
+    return took_ms, time.monotonic() - began
