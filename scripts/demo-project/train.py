@@ -42,9 +42,9 @@ def standardize(train, test):
 class Network:
     """Four inputs, one tanh layer, softmax over the species; trained by stochastic gradient descent."""
 
-    def __init__(self, rng, inputs, outputs):
-        self.first = [[rng.gauss(0, 1 / math.sqrt(inputs)) for _ in range(inputs + 1)] for _ in range(HIDDEN)]
-        self.second = [[rng.gauss(0, 1 / math.sqrt(HIDDEN)) for _ in range(HIDDEN + 1)] for _ in range(outputs)]
+    def __init__(self, rng, inputs, outputs, hidden=HIDDEN):
+        self.first = [[rng.gauss(0, 1 / math.sqrt(inputs)) for _ in range(inputs + 1)] for _ in range(hidden)]
+        self.second = [[rng.gauss(0, 1 / math.sqrt(hidden)) for _ in range(hidden + 1)] for _ in range(outputs)]
 
     def forward(self, row):
         """Returns the hidden layer, its constant 1 included, and the probability of each species."""
@@ -61,7 +61,8 @@ class Network:
         """One step on one flower. Returns its loss (cross-entropy) before the step."""
         hidden, chances = self.forward(row)
         errors = [chance - (species == label) for species, chance in enumerate(chances)]
-        back = [sum(e * weights[unit] for e, weights in zip(errors, self.second)) for unit in range(HIDDEN)]
+        units = range(len(self.first))
+        back = [sum(e * weights[unit] for e, weights in zip(errors, self.second)) for unit in units]
         for error, weights in zip(errors, self.second):
             for unit, value in enumerate(hidden):
                 weights[unit] -= rate * error * value

@@ -144,6 +144,16 @@ fn the_examples_about_stages_work() {
 }
 
 #[test]
+fn the_examples_about_sweeps_work() {
+    check("docs/sweeps.md", true);
+}
+
+#[test]
+fn the_examples_about_sweeps_in_python_work() {
+    check("docs/sweeps-python.md", true);
+}
+
+#[test]
 fn the_examples_about_configuration_work() {
     check("docs/configuration.md", true);
 }
