@@ -3,8 +3,9 @@
 `measure` starts a node and copies this file into a project. It then runs the functions in the second half of the file
 there, with the Python that has the packages. The time to start a cluster is never counted, for no program.
 
-SWEEPS_PYTHON can name a Python that has scikit-learn, Optuna and Ray Tune already. SWEEPS_PARTS selects some of
-no_op, scikit_learn, asha and large. SWEEPS_SCALE multiplies all sizes, for example by 0.01 to see that it works.
+SWEEPS_PYTHON can name a Python that has scikit-learn, Optuna, HyperQueue and Ray Tune already. SWEEPS_PARTS selects
+some of no_op, scikit_learn, asha and large. SWEEPS_SCALE multiplies all sizes, for example by 0.01 to see that it works.
+SWEEPS_ROUNDS is the number of runs of each comparison.
 """
 
 import json
@@ -14,6 +15,7 @@ import random
 import shutil
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 
@@ -24,29 +26,29 @@ RANDOM_TRIALS = 60
 SETTINGS = {"OMP_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1", "RAY_USAGE_STATS_ENABLED": "0", "no_proxy": "*"}
 
 
-def measure(bench, python_with, hyperqueue):
-    """`hyperqueue` is the class that starts HyperQueue, or None if its program is missing."""
+def measure(bench, python_with):
     from lab import Failed
 
     with tempfile.TemporaryDirectory(prefix="fnode-sweeps-") as below:
         python = os.environ.get("SWEEPS_PYTHON")
-        python = python or python_with(below, "scikit-learn", "optuna", "ray[tune]")
-        python = python or python_with(below, "scikit-learn", "optuna")
+        python = python or python_with(below, "scikit-learn", "optuna", "hyperqueue", "ray[tune]")
+        python = python or python_with(below, "scikit-learn", "optuna", "hyperqueue")
         if not python:
-            raise Failed("scikit-learn and Optuna cannot be installed")
+            raise Failed("scikit-learn, Optuna and HyperQueue cannot be installed")
         for part in os.environ.get("SWEEPS_PARTS", "no_op scikit_learn asha large").split():
             started = bench.lab(1, below)
             path = os.path.dirname(python) + os.pathsep + os.environ["PATH"]
             started.lab.environment.update(SETTINGS, PATH=path)
             with started as lab:
-                getattr(Figures(bench, lab, python, hyperqueue), part)()
+                getattr(Figures(bench, lab, python), part)()
 
 
 class Figures:
-    def __init__(self, bench, lab, python, hyperqueue):
+    def __init__(self, bench, lab, python):
         from lab import ROOT
 
-        self.bench, self.lab, self.python, self.hyperqueue, self.add = bench, lab, python, hyperqueue, bench.report.add
+        self.bench, self.lab, self.python, self.add = bench, lab, python, bench.report.add
+        self.rounds = int(os.environ.get("SWEEPS_ROUNDS", 1 if bench.quick else 3))
         self.project = lab.base / "project"
         self.project.mkdir()
         shutil.copy(__file__, self.project)
@@ -82,7 +84,7 @@ class Figures:
             subprocess.run([self.python, "-c", "import ray.tune"], capture_output=True, check=False).returncode == 0
         )
         ours, optuna, ray = [], [], []
-        for seed in range(1 if self.bench.quick else 3):
+        for seed in range(self.rounds):
             ours.append(self.call(sweep_s, "nothing", count, {"seed": seed}))
             optuna.append(self.call(optuna_s, count, f"{base}/optuna-{seed}.db"))
             ray += [self.call(ray_s, count, f"{base}/ray-{seed}")] if has_ray else []
@@ -93,39 +95,11 @@ class Figures:
             print("  Ray Tune: skipped, it cannot be installed for this Python")
 
     def scikit_learn(self):
-        count, warm, cold, peer = self.size(200, 20), [], [], []
-        for seed in range(1 if self.bench.quick else 3):
-            warm.append(self.call(sweep_s, "fit_tree", count, {"seed": seed}))
-            cold.append(self.call(sweep_s, "fit_tree", count, {"seed": seed, "warm": False, "cache": False}))
-            peer += [self.hyperqueue_s(count)] if self.hyperqueue else []
-        self.compare(f"{count} scikit-learn trials", warm, "cold starts", cold, None)
-        if peer:
-            self.compare(f"{count} scikit-learn trials", warm, "HyperQueue", peer, 8)
-        else:
-            print("  HyperQueue: skipped, there is no program hq; set HQ=PATH")
-
-    def hyperqueue_s(self, count):
-        from lab import Failed
-
-        code = f"import os, bench_sweeps; bench_sweeps.fit_tree(int(os.environ['HQ_TASK_ID']) / {count})"
-        options = [
-            "--array",
-            f"1-{count}",
-            "--cwd",
-            str(self.project),
-            "--stdout",
-            "none",
-            "--stderr",
-            "none",
-            "--wait",
-        ]
-        options += [f"--env={name}={value}" for name, value in SETTINGS.items()]
-        with self.hyperqueue(SLOTS) as peer:
-            began = time.monotonic()
-            done = peer.run("submit", *options, "--", str(self.python), "-B", "-c", code)
-            if done.returncode != 0:
-                raise Failed(f"hq submit: {done.stderr.decode()[-300:]}")
-            return time.monotonic() - began
+        count, ours, peer = self.size(200, 20), [], []
+        for seed in range(self.rounds):
+            ours.append(self.call(sweep_s, "fit_tree", count, {"seed": seed}))
+            peer.append(self.call(hyperqueue_s, count))
+        self.compare(f"{count} scikit-learn trials", ours, "HyperQueue", peer, 8)
 
     def asha(self):
         curves, seeds = self.size(520, 80), self.size(21, 3)
@@ -174,6 +148,20 @@ def sweep_s(function, count, options):
     space = {"x": foundations.tune.uniform(0, 1)}
     completed(foundations.sweep(globals()[function], space, max_trials=count, **options), count)
     return time.monotonic() - began
+
+
+def hyperqueue_s(count):
+    from hyperqueue import Job, LocalCluster
+    from hyperqueue.cluster import WorkerConfig
+
+    job = Job(default_workdir=os.getcwd())
+    for trial in range(count):
+        code = f"import bench_sweeps; bench_sweeps.fit_tree({trial / count})"
+        job.program([sys.executable, "-B", "-c", code], env=SETTINGS, stdout=None, stderr=None)
+    with LocalCluster(worker_config=WorkerConfig(cores=SLOTS)) as cluster:
+        client, began = cluster.client(), time.monotonic()
+        assert client.wait_for_jobs([client.submit(job)])
+        return time.monotonic() - began
 
 
 def optuna_worker(url, count):
