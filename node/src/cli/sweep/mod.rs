@@ -114,7 +114,7 @@ async fn resume(mut client: Client, args: &SweepResumeArgs, output: Output) -> R
 
 async fn extend(mut client: Client, args: &SweepExtendArgs, output: Output) -> Result<Exit, CliError> {
     let sweep = details(&mut client, &args.name.sweep).await?.line;
-    let request = ExtendRequest { trials: Some(args.trials), params: Vec::new(), first: Some(sweep.trials.total) };
+    let request = ExtendRequest { trials: Some(args.trials), params: Vec::new(), first: None };
     let done = change(&mut client, &sweep.id, "extend", &request).await?;
     watch::announce(client, &sweep.id, (&done, &done.done), args.then, output).await
 }
