@@ -33,6 +33,16 @@ impl Described {
         }
     }
 
+    /// The schemas of the types that this one contains.
+    fn parts(&self) -> &[(String, RefOr<Schema>)] {
+        self.schemas.get(1..).unwrap_or_default()
+    }
+
+    /// The schemas that [`Self::reference`] needs in the document.
+    fn components(&self) -> &[(String, RefOr<Schema>)] {
+        if self.list().is_some() { self.parts() } else { &self.schemas }
+    }
+
     /// The schema, if this is a list.
     fn list(&self) -> Option<&RefOr<Schema>> {
         self.schemas.first().map(|(_, schema)| schema).filter(|schema| matches!(schema, RefOr::T(Schema::Array(_))))
@@ -58,20 +68,21 @@ impl Described {
 pub fn document() -> Value {
     let mut paths: BTreeMap<String, Map<String, Value>> = BTreeMap::new();
     let mut schemas = BTreeMap::new();
-    let mut add = |described: &Described| {
-        for (name, schema) in described.schemas.iter().skip(usize::from(described.list().is_some())) {
+    let mut add = |named: &[(String, RefOr<Schema>)]| {
+        for (name, schema) in named {
             schemas.entry(name.clone()).or_insert_with(|| serde_json::to_value(schema).unwrap_or_default());
         }
     };
-    add(&Described::of::<ErrorResponse>());
+    add(Described::of::<ErrorResponse>().components());
     for route in described_routes() {
+        add(route.query.as_ref().map_or(&[], Described::parts));
         if let Body::Json(described) | Body::OptionalJson(described) = &route.body {
-            add(described);
+            add(described.components());
         }
         if let ResponseKind::Json(described) | ResponseKind::Events(described) | ResponseKind::Log(described) =
             &route.answer
         {
-            add(described);
+            add(described.components());
         }
         let path = format!("{}{}", route.prefix, route.path);
         paths.entry(path).or_default().insert(route.method.as_str().to_lowercase(), operation(&route));
