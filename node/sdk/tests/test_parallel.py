@@ -386,10 +386,10 @@ class OnThreeNodes(Parallel):
         self.kill(node)
         self.wait_until(lambda: len(self.noted("once")) == 2, lambda: self.fnode("jobs", "--parts", "--all"))
 
-        # If the part were still queued, the job of the graph could run its stage itself.
+        # Until the part has ended, this node can see it as queued. The job of the graph would then run its stage.
         again = self.noted("once")[1]
         self.wait_until(
-            lambda: [(part["state"] != "queued", part["node"]["name"]) for part in self.parts(job)] == [(True, again)],
+            lambda: [(part["state"], part["node"]["name"]) for part in self.parts(job)] == [("completed", again)],
             lambda: str(self.parts(job)),
         )
         self.write("place/go", "")
