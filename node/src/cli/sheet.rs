@@ -24,6 +24,7 @@ pub(super) enum Kind {
 #[derive(Clone, Debug)]
 pub(super) struct Column {
     pub(super) name: String,
+    #[cfg_attr(not(feature = "parquet"), allow(dead_code, reason = "only Parquet files have typed columns"))]
     pub(super) kind: Kind,
 }
 
