@@ -10,7 +10,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use proto::job::StartFailure;
-use rustix::fs::{Access, access};
+use rustix::fs::{Access, FallocateFlags, access, fallocate};
 use rustix::io::Errno;
 
 use super::confine::Confinement;
@@ -25,6 +25,8 @@ const PATH_DEFAULT: &str = "/bin:/usr/bin";
 const OOM_SCORE_ADJ: i32 = 300;
 /// Number of bytes that are enough for the id of any attempt.
 const MARKER_ROOM: usize = 96;
+/// Space that is reserved for a log before its job starts. It is one block, which every log with content needs anyway.
+const LOG_RESERVE_BYTES: u64 = 4096;
 
 pub(super) struct Spawner {
     /// `/dev/null`, opened once.
@@ -258,9 +260,17 @@ fn open_log(path: &Path, owner: Option<&Account>) -> Result<File, StartFailure> 
             // Without this, a program of another user could not open `/dev/stdout`.
             std::os::unix::fs::fchown(&file, Some(owner.uid), Some(owner.gid))?;
         }
-        Ok(file)
+        // An empty file can be created on a full disk, and the job would then run without a log.
+        match fallocate(&file, FallocateFlags::KEEP_SIZE, 0, LOG_RESERVE_BYTES) {
+            Err(error @ (Errno::NOSPC | Errno::DQUOT)) => Err(error.into()),
+            // Not every file system can reserve space.
+            _ => Ok(file),
+        }
     };
-    open().map_err(|error: io::Error| system(&format!("cannot open log file {}: {error}", path.display())))
+    open().map_err(|error: io::Error| match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StartFailure::DiskFull,
+        _ => system(&format!("cannot open log file {}: {error}", path.display())),
+    })
 }
 
 /// The reason why the process did not start although the program was found.
@@ -297,6 +307,18 @@ mod tests {
     use proto::{AttemptId, GroupId, JobId};
 
     use super::*;
+
+    #[test]
+    fn a_new_log_is_empty_and_has_room_for_its_first_lines() {
+        use std::os::unix::fs::MetadataExt as _;
+
+        let dir = tempfile::tempdir().expect("made");
+        let probe = File::create(dir.path().join("probe")).expect("made");
+        let can_reserve = fallocate(&probe, FallocateFlags::KEEP_SIZE, 0, LOG_RESERVE_BYTES).is_ok()
+            && probe.metadata().expect("exists").blocks() > 0;
+        let log = open_log(&dir.path().join("log"), None).expect("opens").metadata().expect("exists");
+        assert_eq!((log.len(), log.blocks() > 0), (0, can_reserve));
+    }
 
     fn order(cwd: &Path, program: &str, path: &str) -> StartOrder {
         StartOrder {
