@@ -130,6 +130,15 @@ fn a_crash_of_the_machine_leaves_no_damaged_blobs() {
 }
 
 #[test]
+fn a_disk_is_full_when_only_the_reserve_is_left() {
+    let tmp = tempfile::tempdir().unwrap();
+    for (free, is_full) in [(RESERVE_BYTES, true), (RESERVE_BYTES + 1, false)] {
+        let store = BlobStore::open_with(&tmp.path().join(free.to_string()), Arc::new(move |_: &Path| Ok(free)));
+        assert_eq!(store.unwrap().is_full(), is_full);
+    }
+}
+
+#[test]
 fn a_full_disk_is_detected_before_anything_is_written() {
     let tmp = tempfile::tempdir().unwrap();
     let store = BlobStore::open_with(&tmp.path().join("store"), Arc::new(|_: &Path| Ok(RESERVE_BYTES + 100))).unwrap();

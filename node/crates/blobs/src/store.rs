@@ -434,6 +434,12 @@ impl BlobStore {
         Ok(TempFile { path, file })
     }
 
+    /// Whether the disk has no room for even one more byte of a blob.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.inner.space.reserve(&self.inner.dir, 1).is_err_and(|error| error.is_disk_full())
+    }
+
     /// Converts an error to [`BlobError::DiskFull`] if the disk became full during a write.
     pub(super) fn full(&self, error: BlobError, need: u64) -> BlobError {
         let dir = &self.inner.dir;

@@ -4,6 +4,7 @@
 use std::io::{Read as _, Write as _};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use proto::codec;
 use proto::core_io::Run;
@@ -27,6 +28,9 @@ use exec::protocol::{Ended, LOG_MODE};
 
 /// Maximum size of a job's outputs. Larger files are not stored, and a line in the job's log says so.
 const OUTPUTS_MAX_BYTES: u64 = 8 << 30;
+/// Maximum time for which the outputs of a completed job wait for room on a full disk. The job keeps its slot meanwhile.
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(120);
+const ROOM_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// The end of an attempt, with the small files that are stored in the same log entry.
 pub(crate) struct Collected {
@@ -91,6 +95,9 @@ pub(crate) async fn collect(jobs: &Arc<Jobs>, run: &Run, ended: Ended) -> Collec
     let goes_on = (has_failed || has_paused) && !prepare::is_bare(&run.spec);
     let has_completed = collected.finished.ending.state() == JobState::Completed;
     let has_started = collected.finished.started_unix_ms > 0;
+    if has_completed && run.spec.keep_outputs {
+        wait_for_room(&jobs.services.blobs).await;
+    }
     let work = move || {
         let checkpoint = if goes_on { watch::store(&jobs, &run) } else { None };
         let outputs = outputs(&jobs, &run, has_started, has_completed);
@@ -117,6 +124,14 @@ pub(crate) async fn collect(jobs: &Arc<Jobs>, run: &Run, ended: Ended) -> Collec
         collected.runtime_info(runtime_info);
     }
     collected
+}
+
+/// A disk is often full only until a clean-up has run or another job has ended.
+async fn wait_for_room(blobs: &BlobStore) {
+    let deadline = Instant::now() + ROOM_WAIT_MAX;
+    while blobs.is_full() && Instant::now() < deadline {
+        tokio::time::sleep(ROOM_CHECK_EVERY).await;
+    }
 }
 
 fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_completed: bool) -> Option<BundleRef> {
