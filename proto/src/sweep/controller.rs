@@ -1,5 +1,5 @@
-//! Decides which trials of a round start, pause and stop. The coordinator of the round owns the controller, tells it
-//! about changed records, and executes its [`Action`]s.
+//! Decides which trials of a round start, pause and stop. The coordinator of the round owns the controller, passes
+//! changed records to it, and executes its [`Action`]s.
 //!
 //! ```text
 //!             start                 pause, stop, finish               the attempt has ended
