@@ -1,7 +1,7 @@
 //! Checks the structure of the source: dependencies, lengths, file headers, and names in `ARCHITECTURE.md`. Inspired by
 //! tigerbeetle `src/tidy.zig` and rust-analyzer `xtask/src/tidy.rs`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -26,27 +26,16 @@ const LAYERS: [&str; 6] = ["blobs", "exec", "metrics", "net", "objects", "store"
 /// Features of the daemon, each a folder of `node/crates/daemon/src`.
 const FEATURES: [&str; 8] = ["archive", "cache", "cleanup", "cluster", "jobs", "journals", "replication", "sweeps"];
 
-/// Fields of `NodeHandle`, and the features that own them.
-const FEATURE_FIELDS: [(&str, &str); 5] = [
-    ("archives", "archive"),
-    ("cache", "cache"),
-    ("jobs", "jobs"),
-    ("membership", "cluster"),
-    ("replication", "replication"),
-];
-
 /// Which feature uses which other one, and why. There must be no cycle.
 const FEATURE_USES: &[(&str, &str, &str)] = &[
     ("archive", "replication", "files that are uploaded or restored may be on other nodes"),
     ("cache", "archive", "a result that no node has may be in an object store"),
-    ("cache", "jobs", "programs of a job may do less than programs of the node's owner"),
-    ("cache", "replication", "evicts only results that another node has and no job needs"),
+    ("cache", "jobs", "programs of a job have fewer rights, and blobs that jobs need are not evicted"),
+    ("cache", "replication", "results are fetched from the nodes that have them"),
     ("jobs", "archive", "the files of a job are uploaded when it has ended"),
-    ("jobs", "replication", "bundles are read and made durable"),
-    ("cleanup", "archive", "files that wait for their upload are kept"),
+    ("jobs", "replication", "bundles are fetched, read and made durable"),
     ("cleanup", "cache", "garbage collection keeps cached results up to their own quota"),
-    ("cleanup", "jobs", "jobs that fill the disk are stopped"),
-    ("cleanup", "replication", "files that the log refers to are kept"),
+    ("cleanup", "jobs", "files that jobs refer to are kept, and jobs that fill the disk are stopped"),
     ("sweeps", "jobs", "a trial that reports is a running job"),
 ];
 
@@ -66,11 +55,6 @@ impl Source {
     /// The feature of the daemon that the file belongs to.
     fn feature(&self) -> Option<&'static str> {
         FEATURES.into_iter().find(|name| self.path.starts_with(&format!("node/crates/daemon/src/{name}/")))
-    }
-
-    /// The bodies of all blocks `impl NodeHandle`.
-    fn handle_blocks(&self) -> impl Iterator<Item = &str> {
-        self.body().split("\nimpl NodeHandle {").skip(1).filter_map(|rest| rest.split("\n}").next())
     }
 
     /// Lines that are neither comments nor attributes.
@@ -181,12 +165,8 @@ fn layers_depend_on_proto_alone() {
 #[test]
 fn features_of_the_daemon_use_only_what_is_listed() {
     let mut used = BTreeSet::new();
-    let sources = sources();
-    let owners = owners_of_handle_members(&sources);
-    for source in &sources {
+    for source in &sources() {
         let Some(feature) = source.feature() else { continue };
-        let through_handle = handle_members_used(source).into_iter().filter_map(|name| owners.get(&name).copied());
-        used.extend(through_handle.filter(|&other| other != feature).map(|other| (feature, other)));
         for (_, line) in source.code() {
             let others = FEATURES.into_iter().filter(|&other| other != feature && names_feature(line, other));
             used.extend(others.map(|other| (feature, other)));
@@ -201,29 +181,15 @@ fn features_of_the_daemon_use_only_what_is_listed() {
     assert!(used.is_empty(), "these features use each other in a cycle: {used:?}");
 }
 
-/// The feature behind each field and method of `NodeHandle`. Through the handle, features use each other without an
-/// import.
-fn owners_of_handle_members(sources: &[Source]) -> BTreeMap<String, &'static str> {
-    let mut owners: BTreeMap<_, _> = FEATURE_FIELDS.map(|(field, feature)| (field.to_owned(), feature)).into();
-    for source in sources {
-        let Some(feature) = source.feature() else { continue };
-        owners.extend(source.handle_blocks().flat_map(functions).map(|(name, ..)| (name, feature)));
+/// The handle contains all features. A feature that had it could use all others without an import.
+#[test]
+fn no_feature_of_the_daemon_names_the_handle() {
+    let mut found = Vec::new();
+    for source in sources().iter().filter(|source| source.feature().is_some()) {
+        let lines = source.code().filter(|(_, line)| words(line).any(|word| word == "NodeHandle"));
+        found.extend(lines.map(|(at, _)| format!("{}:{at}", source.path)));
     }
-    owners
-}
-
-/// The fields and methods of `NodeHandle` that a file uses. By convention, a handle is named `node` or `handle`.
-fn handle_members_used(source: &Source) -> Vec<String> {
-    let members = |text: &str, receiver: &str| -> Vec<String> {
-        let parts: Vec<&str> = text.split('.').collect();
-        let of_receiver = parts
-            .windows(2)
-            .filter(|pair| pair[0].trim_end().ends_with(receiver) && words(pair[0]).last() == Some(receiver));
-        of_receiver.filter_map(|pair| words(pair[1]).next()).map(str::to_owned).collect()
-    };
-    let code = source.code().map(|(_, line)| line).collect::<Vec<_>>().join("\n");
-    let in_methods = source.handle_blocks().flat_map(|block| members(block, "self"));
-    members(&code, "node").into_iter().chain(members(&code, "handle")).chain(in_methods).collect()
+    assert_none("give the feature the `Context` and the features that it needs instead of `NodeHandle`", &found);
 }
 
 /// Whether a line names a feature by its path, such as `use crate::cache::Cache`.

@@ -36,7 +36,7 @@ fn measure(jobs: u32) -> Result<(), Box<dyn Error>> {
     let runtime = || tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let (first, second) = (runtime()?, runtime()?);
     let a = first.block_on(start(config(home.path(), "a")?))?;
-    let ticket = first.block_on(a.handle.invite(Duration::from_secs(600), false))?;
+    let ticket = first.block_on(a.handle.membership().invite(Duration::from_secs(600), false))?;
     let joining = Config { join: Some(ticket), ..config(home.path(), "b")? };
     let b = second.block_on(async { tokio::spawn(start(joining)).await })??;
     first.block_on(met(&a, &b));

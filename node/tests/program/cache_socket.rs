@@ -31,7 +31,7 @@ impl Lab {
 
     async fn start_with(&self, name: &str, join: Option<&NodeHandle>, cache_trust: CacheTrust) -> Running {
         let join = match join {
-            Some(node) => Some(node.invite(Duration::from_secs(60), false).await.unwrap()),
+            Some(node) => Some(node.membership().invite(Duration::from_secs(60), false).await.unwrap()),
             None => None,
         };
         let config = Config {

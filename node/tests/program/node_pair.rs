@@ -81,7 +81,8 @@ async fn log(node: &NodeHandle, job: JobId) -> String {
     let read = async {
         let mut text = Vec::new();
         loop {
-            let chunk = node.log_chunk(job, None, text.len() as u64, 1 << 16, Duration::from_secs(1)).await.unwrap();
+            let chunk =
+                node.jobs().log_chunk(job, None, text.len() as u64, 1 << 16, Duration::from_secs(1)).await.unwrap();
             text.extend(chunk.bytes);
             if chunk.eof {
                 return String::from_utf8(text).unwrap();
@@ -96,7 +97,7 @@ async fn log(node: &NodeHandle, job: JobId) -> String {
 async fn a_reader_that_catches_up_finds_what_another_node_has_just_written() {
     let lab = Lab { dir: tempfile::tempdir().unwrap() };
     let a = start(lab.config("a")).await.unwrap();
-    let ticket = a.handle.invite(Duration::from_secs(60), false).await.unwrap();
+    let ticket = a.handle.membership().invite(Duration::from_secs(60), false).await.unwrap();
     let b = start(Config { join: Some(ticket), ..lab.config("b") }).await.unwrap();
     sees(&a.handle, &b.handle).await;
     sees(&b.handle, &a.handle).await;
@@ -113,6 +114,31 @@ async fn a_reader_that_catches_up_finds_what_another_node_has_just_written() {
     stop(a).await;
 }
 
+#[tokio::test]
+async fn a_job_does_not_show_as_running_after_its_node_has_shut_down_with_its_jobs() {
+    let lab = Lab { dir: tempfile::tempdir().unwrap() };
+    let a = start(lab.config("a")).await.unwrap();
+    let ticket = a.handle.membership().invite(Duration::from_secs(60), false).await.unwrap();
+    let b = start(Config { join: Some(ticket), ..lab.config("b") }).await.unwrap();
+    sees(&a.handle, &b.handle).await;
+    let mut spec = shell("exec sleep 600");
+    spec.requirement.nodes = BTreeSet::from(["b".to_owned()]);
+    let job = JobId::only(a.handle.submit(None, spec).await.unwrap().group);
+    let is_running = || a.handle.job(job).unwrap().is_some_and(|record| record.running().next().is_some());
+    let started = async {
+        while !is_running() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(DEADLINE, started).await.expect("the job starts");
+
+    stop(b).await;
+
+    assert!(!is_running(), "{:?}", a.handle.job(job));
+    assert!(a.handle.job(job).unwrap().unwrap().outcome.is_none(), "the job waits for its next attempt");
+    stop(a).await;
+}
+
 async fn stop(running: Running) {
     running.handle.shutdown(true).await.unwrap();
     running.ended.await.unwrap();
@@ -122,7 +148,7 @@ async fn stop(running: Running) {
 async fn a_job_submitted_on_one_node_runs_on_another_and_is_read_on_both() {
     let lab = Lab { dir: tempfile::tempdir().unwrap() };
     let a = start(lab.config("a")).await.unwrap();
-    let ticket = a.handle.invite(Duration::from_secs(60), false).await.unwrap();
+    let ticket = a.handle.membership().invite(Duration::from_secs(60), false).await.unwrap();
     let b = start(Config { join: Some(ticket), ..lab.config("b") }).await.unwrap();
     assert_eq!(a.handle.cluster(), b.handle.cluster());
     sees(&a.handle, &b.handle).await;

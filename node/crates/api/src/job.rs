@@ -279,6 +279,31 @@ pub struct JobDetails {
     pub attempts: Vec<AttemptInfo>,
 }
 
+impl From<&proto::GroupSpec> for JobDetails {
+    /// The options that are shown as they were submitted. The server adds the other fields.
+    fn from(spec: &proto::GroupSpec) -> Self {
+        let requirement = &spec.requirement;
+        Self {
+            cpu_milli: requirement.cpu_milli,
+            memory_bytes: requirement.memory.0,
+            gpus: requirement.gpus,
+            gpu_memory_bytes: requirement.gpu_memory.0,
+            python: requirement.python.clone(),
+            labels: requirement.labels.clone(),
+            nodes: requirement.nodes.clone(),
+            data: requirement.data.clone(),
+            secrets: spec.secrets.clone(),
+            indices: spec.array.to_string(),
+            timeout_s: spec.timeout_s,
+            retries: spec.retries,
+            on_lost: spec.on_lost.into(),
+            priority: spec.priority,
+            params_json: spec.params_json.clone(),
+            ..Self::default()
+        }
+    }
+}
+
 /// Archive of a job's files in an object store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ArchiveInfo {

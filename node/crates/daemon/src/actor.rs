@@ -4,8 +4,8 @@
 //! The loop must never wait, because other nodes declare this one dead if its heartbeats are late. Therefore only `run`
 //! and `close` are asynchronous. All other functions are ordinary ones, so they cannot wait for another task.
 //!
-//! Inputs are commands of [`super::NodeHandle`]s, network events, events of the runner and finished work. The loop ends
-//! with `Command::Shutdown`, or when all handles are dropped.
+//! Inputs are commands (`event_loop.rs`), network events, events of the runner and finished work. The loop ends
+//! with `Command::Shutdown`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -35,14 +35,15 @@ use crate::cluster::admission::Admission;
 use crate::cluster::exclusion::{Exclusion, Membership};
 use crate::cluster::net_orders::NetOrders;
 use crate::cluster::peers::Peers;
-use crate::handle::{Command, NodeNews, ViewSnapshot, unix_ms};
-use crate::jobs::attempts::{Attempts, Done};
+use crate::context::{Context, NodeNews, unix_ms};
+use crate::event_loop::{Command, ViewSnapshot};
+use crate::jobs::Jobs;
+use crate::jobs::attempts::{Attempts, Done, STOP_GRACE};
 use crate::jobs::directories::take_unneeded_dirs;
 use crate::jobs::tracking::Update;
 use crate::jobs::unfinished::Unfinished;
 use crate::machine::Machine;
 use crate::replication::Replication;
-use crate::services::Services;
 use crate::start::{CommandInbox, dialable};
 use exec::client::{RunnerEvent, RunnerEvents};
 use exec::protocol::ShutdownWhen;
@@ -60,6 +61,8 @@ const COMMIT_RETRY: Duration = Duration::from_secs(2);
 const REFRESH_EVERY: Duration = Duration::from_secs(10);
 /// Maximum time to inform the runner that this node shuts down.
 const GOODBYE_MAX: Duration = Duration::from_secs(5);
+/// Maximum time to wait until the ends of interrupted jobs are in the log. Their processes get `STOP_GRACE` to exit.
+const INTERRUPT_MAX: Duration = STOP_GRACE.saturating_add(Duration::from_secs(3));
 /// Maximum number of streams that are served to peers at the same time. Further streams are closed at once.
 pub(crate) const SERVED_MAX: usize = 256;
 
@@ -69,11 +72,12 @@ pub const CLUSTER_LOG_TARGET: &str = "fnode::cluster";
 /// The event loop and everything that it owns.
 pub(crate) struct Actor {
     pub(crate) core: Core,
-    pub(crate) services: Arc<Services>,
+    pub(crate) context: Arc<Context>,
     pub(crate) membership: Arc<Membership>,
     pub(crate) replication: Arc<Replication>,
     pub(crate) archives: Arc<Archives>,
     pub(crate) cache: Arc<Cache>,
+    pub(crate) jobs: Arc<Jobs>,
     pub(crate) attempts: Attempts,
     pub(crate) machine: Machine,
     pub(crate) admission: Admission,
@@ -113,8 +117,12 @@ pub(crate) struct State {
 }
 
 struct Closing {
+    /// Whether the runner has received the order to stop all jobs.
+    has_stopped_jobs: bool,
     stop_jobs: bool,
-    answer: oneshot::Sender<()>,
+    /// The loop ends at this time at the latest.
+    deadline: Instant,
+    answers: Vec<oneshot::Sender<()>>,
 }
 
 /// The sender for the response to a request that the core has not answered yet.
@@ -145,17 +153,18 @@ impl Actor {
         refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         self.state.inputs.push(Input::Tick);
         self.probe_gpus();
-        crate::replication::snapshots::offer(&self.services, &mut self.state.snapshots_offered);
+        crate::replication::snapshots::offer(&self.context, &mut self.state.snapshots_offered);
         self.find_peers();
         loop {
             self.turn();
             if std::mem::take(&mut self.state.data_paths_changed) {
                 self.refresh_capacity();
             }
-            if self.state.closing.is_some() {
+            if self.may_close() {
                 break;
             }
             let wake = self.state.wake.map(|at| self.started + Duration::from_millis(at.0));
+            let wake = wake.into_iter().chain(self.state.closing.as_ref().map(|closing| closing.deadline)).min();
             tokio::select! {
                 command = self.commands.recv() => match command {
                     Some(command) => self.on_command(command),
@@ -229,7 +238,7 @@ impl Actor {
     fn run_effect(&mut self, effect: Effect) {
         match effect {
             Effect::Send { to, message } => {
-                send(&self.services, to, &message);
+                send(&self.context, to, &message);
             }
             Effect::Store { ticket, entries } => {
                 self.state.commits.push(ticket, entries);
@@ -251,11 +260,11 @@ impl Actor {
             Effect::Keep { left, providers, skip_if_replicated } => self.keep(left, providers, skip_if_replicated),
             Effect::Review { oldest_unix_ms } => self.review(oldest_unix_ms),
             Effect::Snapshot(order) => {
-                crate::replication::snapshots::run(self.services.clone(), self.reports.0.clone(), order)
+                crate::replication::snapshots::run(self.context.clone(), self.reports.0.clone(), order)
             }
             Effect::LookUp(job) => self.look_up(job),
             Effect::LoadSweep { group, definition } => {
-                let (store, reports) = (self.services.store.clone(), self.reports.0.clone());
+                let (store, reports) = (self.context.store.clone(), self.reports.0.clone());
                 tokio::task::spawn_blocking(move || {
                     let loaded = crate::sweeps::load(store, group, &definition);
                     loaded.into_iter().for_each(|input| drop(reports.send(TaskReport::Input(input))));
@@ -275,7 +284,7 @@ impl Actor {
     }
 
     fn commit(&mut self, ticket: StoreTicket, entries: Vec<VerifiedEntry>) {
-        let queued = self.services.store.commit_with(entries, self.report_commit(ticket));
+        let queued = self.context.store.commit_with(entries, self.report_commit(ticket));
         // This never has to wait, because `CommitQueue` hands out fewer batches than the store's queue can hold.
         // `unconstrained` prevents that tokio interrupts it to let other tasks run.
         let error = match tokio::task::unconstrained(queued).now_or_never() {
@@ -325,23 +334,23 @@ impl Actor {
     }
 
     fn send_entries(&self, to: NodeId, ranges: Vec<EntryRange>) {
-        let services = self.services.clone();
+        let context = self.context.clone();
         tokio::task::spawn_blocking(move || {
-            for message in entries_for(&services, &ranges) {
-                send(&services, to, &message);
+            for message in entries_for(&context, &ranges) {
+                send(&context, to, &message);
             }
         });
     }
 
     /// Copies the bundle of a submission to this disk in a task, and reports [`Input::Fetched`].
     fn fetch(&self, position: proto::entry::Position, bundle: BundleRef, from: NodeId) {
-        let (services, reports) = (self.services.clone(), self.reports.0.clone());
+        let (context, reports) = (self.context.clone(), self.reports.0.clone());
         tokio::spawn(async move {
-            let fetched = services.blob_link.fetch_bundle(bundle.manifest, &[from]).await;
+            let fetched = context.blob_link.fetch_bundle(bundle.manifest, &[from]).await;
             let complete = match fetched {
                 Ok(files) => {
                     let (blobs, ids) =
-                        (services.blobs.clone(), crate::replication::bundle::contents(bundle.manifest, &files));
+                        (context.blobs.clone(), crate::replication::bundle::contents(bundle.manifest, &files));
                     let sync = move || {
                         if !blobs.is_whole(bundle.manifest) {
                             blobs.sync(&ids)?;
@@ -369,7 +378,7 @@ impl Actor {
     }
 
     fn review(&self, oldest_unix_ms: u64) {
-        let (store, reports) = (self.services.store.clone(), self.reports.0.clone());
+        let (store, reports) = (self.context.store.clone(), self.reports.0.clone());
         tokio::task::spawn_blocking(move || match crate::replication::copies::review(&store, oldest_unix_ms) {
             Ok(left) => drop(reports.send(TaskReport::Input(Input::Reviewed(left)))),
             // The store has logged the error. The next review follows soon.
@@ -378,11 +387,11 @@ impl Actor {
     }
 
     fn look_up(&mut self, job: proto::JobId) {
-        let group = match self.services.store.record(&RecordKey::Group(job.group)) {
+        let group = match self.context.store.record(&RecordKey::Group(job.group)) {
             Ok(Some(Record::Group(record))) => Some(Box::new(record)),
             _ => None,
         };
-        let record = match self.services.store.record(&RecordKey::Job(job)) {
+        let record = match self.context.store.record(&RecordKey::Job(job)) {
             Ok(Some(Record::Job(record))) => Some(Box::new(record)),
             _ => None,
         };
@@ -463,7 +472,7 @@ impl Actor {
                 }
                 let _ = answer.send(self.ticket(ttl));
             }
-            Command::Shutdown { jobs, answer } => self.state.closing = Some(Closing { stop_jobs: jobs, answer }),
+            Command::Shutdown { jobs, answer } => self.begin_shutdown(jobs, answer),
         }
     }
 
@@ -493,38 +502,61 @@ impl Actor {
     fn ticket(&self, ttl: Duration) -> Ticket {
         let expires = unix_ms().saturating_add(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
         Ticket {
-            cluster: self.services.cluster.0,
-            cluster_name: self.services.cluster.1.clone(),
+            cluster: self.context.cluster.0,
+            cluster_name: self.context.cluster.1.clone(),
             secret: self.admission.secret().clone(),
-            addrs: dialable(&self.services).iter().map(ToString::to_string).collect(),
+            addrs: dialable(&self.context).iter().map(ToString::to_string).collect(),
             expires_unix_ms: expires,
         }
     }
 
+    /// With `stop_jobs`, the loop continues until the ends of the jobs are in the log. Other nodes cannot tell whether
+    /// the jobs of a node that has left still run, so they would show them as running and wait for them.
+    fn begin_shutdown(&mut self, stop_jobs: bool, answer: oneshot::Sender<()>) {
+        if let Some(closing) = &mut self.state.closing {
+            return closing.answers.push(answer);
+        }
+        let has_stopped_jobs = stop_jobs && self.attempts.interrupt_all();
+        let mut deadline = Instant::now();
+        if has_stopped_jobs {
+            self.state.inputs.push(Input::Accepting(Accepting::Paused));
+            deadline += INTERRUPT_MAX;
+        }
+        self.state.closing = Some(Closing { has_stopped_jobs, stop_jobs, deadline, answers: vec![answer] });
+    }
+
+    fn may_close(&self) -> bool {
+        let Some(closing) = &self.state.closing else { return false };
+        let view = self.core.view();
+        let is_replicated =
+            view.peers().next().is_none() || self.core.durable().of(view.me).all(|head| view.held.covers(head));
+        closing.deadline <= Instant::now() || (self.attempts.is_empty() && is_replicated)
+    }
+
     /// Ends the work of the node after the last turn. Only here may the loop wait.
     async fn close(&mut self) {
-        if let Some(Closing { stop_jobs, .. }) = self.state.closing {
+        if let Some(Closing { has_stopped_jobs: false, stop_jobs, .. }) = self.state.closing {
             let runner = self.attempts.runner();
             let last =
                 async { if stop_jobs { runner.shutdown(ShutdownWhen::Now).await } else { runner.goodbye().await } };
             if !matches!(tokio::time::timeout(GOODBYE_MAX, last).await, Ok(Ok(()))) {
                 tracing::warn!("the runner was not informed that this node shuts down");
             }
-            self.state.inputs.push(Input::Leave);
-            self.turn();
         }
+        self.state.inputs.push(Input::Leave);
+        self.turn();
         self.peers.save();
         self.admission.save();
         while let Some((ticket, entries)) = self.state.commits.take_waiting() {
-            if self.services.store.commit_with(entries, self.report_commit(ticket)).await.is_err() {
+            if self.context.store.commit_with(entries, self.report_commit(ticket)).await.is_err() {
                 tracing::error!("the store was closed before all log entries were written");
             }
         }
-        self.services.store.close().await;
-        self.services.net.shutdown().await;
+        self.context.store.close().await;
+        self.context.net.shutdown().await;
         // If this fails, the next start replaces the socket.
-        let _ = std::fs::remove_file(self.services.home.cache_socket());
-        if let Some(Closing { answer, .. }) = self.state.closing.take() {
+        let _ = std::fs::remove_file(self.context.home.cache_socket());
+        for answer in self.state.closing.take().into_iter().flat_map(|closing| closing.answers) {
             let _ = answer.send(());
         }
     }
@@ -537,8 +569,8 @@ impl Actor {
                     self.send_to_all(&Message::Addrs(vec![(node, hello.listen_addrs.clone())]));
                 }
                 let book = Message::Addrs(self.peers.address_book());
-                send(&self.services, node, &book);
-                send(&self.services, node, &self.admission.greeting(self.core.view(), node));
+                send(&self.context, node, &book);
+                send(&self.context, node, &self.admission.greeting(self.core.view(), node));
                 self.membership.on_admitted();
                 self.state.inputs.push(Input::Connected(node));
             }
@@ -598,7 +630,7 @@ impl Actor {
                 self.state.adopted = true;
                 let adopted = self.attempts.adopt(attempts, &mut reports);
                 let held: Vec<String> = adopted.iter().map(|adopted| adopted.attempt.file_name()).collect();
-                if let Some(unneeded) = take_unneeded_dirs(&self.services.home.jobs(), &held) {
+                if let Some(unneeded) = take_unneeded_dirs(&self.context.home.jobs(), &held) {
                     tokio::task::spawn_blocking(move || job_files::remove_tree(unneeded));
                 }
                 self.state.inputs.push(Input::Adopted { attempts: adopted });
@@ -607,6 +639,7 @@ impl Actor {
                 self.attempts.on_runner_changed(&attempts, &mut reports)
             }
             RunnerEvent::Progress(progress) => self.attempts.on_progress(progress, &mut reports),
+            RunnerEvent::Gone if self.state.closing.is_some() => {}
             RunnerEvent::Gone => tracing::warn!("lost the connection to the runner; reconnecting"),
         }
         self.on_reports(reports);
@@ -645,9 +678,9 @@ impl Actor {
                 if let SnapshotInput::Installed(installed) = snapshot {
                     self.note_changes(&installed.changed);
                     crate::cache::follow_snapshot(&self.cache);
-                    self.services.changes.note_all();
+                    self.context.changes.note_all();
                 }
-                crate::replication::snapshots::offer(&self.services, &mut self.state.snapshots_offered);
+                crate::replication::snapshots::offer(&self.context, &mut self.state.snapshots_offered);
             }
             _ => {}
         }
@@ -658,7 +691,7 @@ impl Actor {
         crate::cache::follow(&self.cache, changed);
         self.archives.follow(changed);
         self.state.inputs.extend(crate::jobs::drafts::published_files(changed).map(Input::Reviewed));
-        self.services.changes.note(changed, self.core.view());
+        self.context.changes.note(changed, self.core.view());
         for (key, record) in changed {
             match (key, record) {
                 (RecordKey::Node(node), Record::Node(record)) if record.removed => {
@@ -670,13 +703,13 @@ impl Actor {
                 }
                 (RecordKey::Group(group), Record::Group(record)) => {
                     if record.is_finished() && self.core.view().groups.contains_key(group) {
-                        self.replication.on_group_ended(*group);
+                        self.jobs.on_group_ended(*group);
                     }
                     let data = record.submitted.iter().flat_map(|submitted| &submitted.spec.requirement.data);
                     self.state.data_paths_changed |=
                         data.into_iter().any(|path| !self.state.data_wanted.contains(path));
                 }
-                (RecordKey::Job(job), Record::Job(record)) if self.services.news.receiver_count() > 0 => {
+                (RecordKey::Job(job), Record::Job(record)) if self.context.news.receiver_count() > 0 => {
                     let group = self.core.view().groups.get(&job.group);
                     let submitted = group.and_then(|group| group.record.submitted.as_ref());
                     let state = submitted.map_or_else(
@@ -684,7 +717,7 @@ impl Actor {
                         |submitted| visible_state(&submitted.spec, *job, record),
                     );
                     if self.state.job_states.insert(*job, state) != Some(state) {
-                        let _ = self.services.news.send(NodeNews::Job { job: job.to_string(), state });
+                        let _ = self.context.news.send(NodeNews::Job { job: job.to_string(), state });
                     }
                     if state.is_final() {
                         self.state.job_states.remove(job);
@@ -693,10 +726,10 @@ impl Actor {
                 _ => {}
             }
         }
-        if self.services.news.receiver_count() == 0 {
+        if self.context.news.receiver_count() == 0 {
             self.state.job_states.clear();
         } else if changed.iter().any(|(key, record)| is_new_or_marked(self.core.view(), key, record)) {
-            let _ = self.services.news.send(NodeNews::GroupsChanged);
+            let _ = self.context.news.send(NodeNews::GroupsChanged);
         }
     }
 
@@ -743,7 +776,7 @@ impl Actor {
         if let NodeNews::Notice { text } = &reported {
             tracing::warn!("{text}");
         }
-        let _: Result<usize, broadcast::error::SendError<NodeNews>> = self.services.news.send(reported);
+        let _: Result<usize, broadcast::error::SendError<NodeNews>> = self.context.news.send(reported);
     }
 
     fn name_of(&self, node: NodeId) -> &str {
@@ -753,7 +786,7 @@ impl Actor {
 
     /// Warns if another node has the same name, because users can then distinguish the two only by their IDs.
     fn check_namesakes(&self, node: NodeId, name: &str) {
-        let me = (node != self.services.me && self.services.name == name).then_some(self.services.me);
+        let me = (node != self.context.me && self.context.name == name).then_some(self.context.me);
         let mut others = self.core.view().nodes.keys().copied();
         let namesake = me.or_else(|| others.find(|&other| other != node && self.name_of(other) == name));
         if let Some(other) = namesake {
@@ -766,7 +799,7 @@ impl Actor {
     }
 
     fn notice(&self, text: String) {
-        self.services.notice(text);
+        self.context.notice(text);
     }
 
     /// Checks for changes that have causes outside of this program.
@@ -806,7 +839,7 @@ impl Actor {
 
     /// Keeps connections to all members. Does nothing if the members have not changed.
     fn keep_connected(&mut self) {
-        let me = self.services.me;
+        let me = self.context.me;
         let known = self.core.view().nodes.keys().chain(self.peers.known().keys()).copied();
         let wanted: BTreeSet<NodeId> = known.filter(|&node| node != me).collect();
         if self.state.connected_members != wanted {
@@ -831,8 +864,8 @@ impl Actor {
     fn send_to_all(&self, message: &Message) {
         let Some(bytes) = encode(message) else { return };
         let connected = self.core.view().nodes.iter().filter(|(_, seen)| seen.connected);
-        for (&node, _) in connected.filter(|&(&node, _)| node != self.services.me) {
-            let _ = self.services.net.send(node, bytes.clone());
+        for (&node, _) in connected.filter(|&(&node, _)| node != self.context.me) {
+            let _ = self.context.net.send(node, bytes.clone());
         }
     }
 
@@ -840,7 +873,7 @@ impl Actor {
     fn note_addrs(&mut self) {
         for (node, addrs) in std::mem::take(&mut self.state.reported_addrs) {
             let known = self.peers.known().contains_key(&node);
-            if node == self.services.me || known || self.admission.is_removed(node) {
+            if node == self.context.me || known || self.admission.is_removed(node) {
                 continue;
             }
             self.peers.met(node, &addrs);
@@ -856,7 +889,7 @@ impl Actor {
             .view()
             .nodes
             .iter()
-            .filter(|&(&node, seen)| node != self.services.me && !seen.connected)
+            .filter(|&(&node, seen)| node != self.context.me && !seen.connected)
             .filter_map(|(&node, seen)| Some((node, seen.advert.as_ref()?.addrs.clone())))
             .collect();
         for (node, addrs) in news {
@@ -878,15 +911,15 @@ fn encode(message: &Message) -> Option<bytes::Bytes> {
 }
 
 /// Sends a message. It is dropped if the queue is full: messages are repeated, or their loss is repaired later.
-pub(crate) fn send(services: &Services, to: NodeId, message: &Message) {
+pub(crate) fn send(context: &Context, to: NodeId, message: &Message) {
     if let Some(bytes) = encode(message) {
-        let _ = services.net.send(to, bytes);
+        let _ = context.net.send(to, bytes);
     }
 }
 
 /// Messages with the stored entries of `ranges`, up to a size limit. The last message says whether there are more
 /// entries.
-fn entries_for(services: &Services, ranges: &[EntryRange]) -> Vec<Message> {
+fn entries_for(context: &Context, ranges: &[EntryRange]) -> Vec<Message> {
     let mut messages = Vec::new();
     let mut left = ENTRIES_MAX_BYTES;
     let mut more = false;
@@ -897,7 +930,7 @@ fn entries_for(services: &Services, ranges: &[EntryRange]) -> Vec<Message> {
                 more = true;
                 break;
             }
-            let Ok(entries) = services.store.read(range, MESSAGE_MAX / 2) else { break };
+            let Ok(entries) = context.store.read(range, MESSAGE_MAX / 2) else { break };
             let Some(last) = entries.last().cloned().and_then(|entry| entry.trust().ok()) else { break };
             let size: usize = entries.iter().map(|entry| entry.bytes.len() + 80).sum();
             left = left.saturating_sub(size);

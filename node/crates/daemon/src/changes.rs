@@ -9,7 +9,6 @@ use proto::view::View;
 use proto::{GroupId, JobId};
 use tokio::sync::{broadcast, watch};
 
-use crate::handle::NodeHandle;
 use crate::jobs::client_runs::{OpenRuns, RUN_DOCUMENTS};
 use crate::journals::BATCHES_PREFIX;
 
@@ -86,6 +85,14 @@ impl Changes {
         *self.jobs() = None;
     }
 
+    pub(crate) fn take_jobs(&self) -> Option<BTreeSet<JobId>> {
+        self.jobs().replace(BTreeSet::new())
+    }
+
+    pub(crate) fn transitions(&self) -> broadcast::Receiver<Transition> {
+        self.transitions.subscribe()
+    }
+
     fn note_transition(&self, group: GroupId, record: &GroupRecord, view: &View) {
         let is_coordinator = record.claim.is_some_and(|claim| claim.coordinator == view.me);
         let Some(before) = view.groups.get(&group).filter(|before| is_coordinator && !before.record.is_finished())
@@ -117,19 +124,4 @@ impl Changes {
 pub(crate) fn is_new_or_marked(view: &View, key: &RecordKey, record: &Record) -> bool {
     let (RecordKey::Group(group), Record::Group(record)) = (key, record) else { return false };
     view.groups.get(group).is_none_or(|before| before.record.marks != record.marks)
-}
-
-impl NodeHandle {
-    /// The jobs and groups whose records have changed since the last call. `None` if all may have changed. There can be
-    /// only one reader.
-    #[must_use]
-    pub fn take_changed_jobs(&self) -> Option<BTreeSet<JobId>> {
-        self.services.changes.jobs().replace(BTreeSet::new())
-    }
-
-    /// The transitions from now on.
-    #[must_use]
-    pub fn transitions(&self) -> broadcast::Receiver<Transition> {
-        self.services.changes.transitions.subscribe()
-    }
 }

@@ -7,7 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use proto::GroupId;
 use proto::record::rank;
 
-use crate::handle::{NodeError, NodeHandle};
+use crate::context::Context;
+use crate::error::NodeError;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 
 /// A number must only be remembered until its use has reached all nodes through the log.
@@ -28,20 +29,17 @@ impl Counters {
     }
 }
 
-impl NodeHandle {
+impl Context {
     /// The next number of the counter `name`. `at_least` is the first one that is unused according to the log.
-    ///
-    /// # Errors
-    /// [`NodeError`].
-    pub async fn next_number(&self, name: &str, at_least: u64) -> Result<u64, NodeError> {
+    pub(crate) async fn next_number(&self, name: &str, at_least: u64) -> Result<u64, NodeError> {
         let counter = blake3::hash(name.as_bytes()).as_bytes().first_chunk().copied().unwrap_or_default();
-        let nodes = self.providers().await?.into_iter().chain([self.me()]);
-        if let Some(manager) = nodes.max_by_key(|&node| rank(GroupId(counter), node)).filter(|&node| node != self.me())
+        let nodes = self.event_loop.providers().await?.into_iter().chain([self.me]);
+        if let Some(manager) = nodes.max_by_key(|&node| rank(GroupId(counter), node)).filter(|&node| node != self.me)
             && let Some(PeerResponse::Number(number)) =
-                ask(&self.services, manager, &PeerRequest::NextNumber { counter, at_least }).await
+                ask(self, manager, &PeerRequest::NextNumber { counter, at_least }).await
         {
             return Ok(number);
         }
-        Ok(self.services.counters.next(counter, at_least))
+        Ok(self.counters.next(counter, at_least))
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use proto::core_io::RequestError;
 
-use crate::handle::ANSWER_MAX;
+use crate::event_loop::ANSWER_MAX;
 use objects::StorageError;
 use store::StoreError;
 

@@ -1,8 +1,9 @@
 //! A running node: startup, the event loop, and the handle that the HTTP API uses.
 //!
 //! Start reading at [`start()`], then `actor.rs` (the event loop) and `jobs/attempts.rs` (a job from its start to its
-//! end). Each feature has a folder: `jobs`, `cache`, `replication`, `archive`, `cluster`, `cleanup`, `sweeps`. `handle.rs`
-//! lists the operations that the rest of the program can call.
+//! end). Each feature has a folder: `jobs`, `cache`, `replication`, `archive`, `cluster`, `cleanup`, `sweeps`,
+//! `journals`. A feature is a struct with its own state, the `Context` (`context.rs`) and the few features that it uses.
+//! `handle.rs` gives the HTTP server access to all of them.
 //!
 //! Decisions about jobs, members and log entries are in `proto`.
 
@@ -13,8 +14,10 @@ mod changes;
 pub mod cleanup;
 pub(crate) mod cluster;
 mod config;
+mod context;
 mod counters;
 mod error;
+mod event_loop;
 mod handle;
 mod home;
 pub mod jobs;
@@ -22,10 +25,11 @@ mod journals;
 mod machine;
 mod peer_messages;
 mod peer_requests;
+mod peer_server;
 mod private_files;
+mod records;
 pub(crate) mod replication;
 pub mod sdk;
-mod services;
 mod start;
 mod sweeps;
 
@@ -34,20 +38,26 @@ pub use archive::Places;
 pub use cache::trust::CacheTrust;
 pub use changes::Transition;
 pub use cleanup::Retention;
+pub use cluster::exclusion::Membership;
 pub use cluster::lineage::LINEAGE_VARIABLE;
 pub use cluster::{Cluster, ClusterError};
 pub use config::{API_PORT, Config, P2P_PORT};
-pub use handle::{Accepted, NodeError, NodeHandle, NodeNews, Resolved, ViewSnapshot, unix_ms};
+pub use context::{NodeNews, unix_ms};
+pub use error::NodeError;
+pub use event_loop::ViewSnapshot;
+pub use handle::{NodeHandle, Resolved};
 pub use home::Home;
 pub use jobs::accounts::JobUsers;
 pub use jobs::external_process::main as external_process_main;
 pub use jobs::logs::LogChunk;
+pub use jobs::requests::Accepted;
 pub use jobs::secrets::{SECRET_MAX, SecretError, Secrets};
-pub use journals::{Cursor, JournalAppend};
+pub use journals::{Cursor, JournalAppend, Journals};
 pub use private_files::write_private;
+pub use replication::Replication;
 pub use replication::rate::{COPY_RATE, COPY_RATE_MIN};
 pub use start::{Running, StartError, start};
-pub use sweeps::{ReportDecision, StoredSweeps, TrialReport};
+pub use sweeps::{ReportDecision, StoredSweeps, Sweeps, TrialReport};
 
 #[cfg(test)]
 mod golden_tests {

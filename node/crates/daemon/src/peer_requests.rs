@@ -1,39 +1,30 @@
 //! Requests from one node to another that do not use the log. Each has its own stream. Only members of the cluster can
 //! send them, because the `net` crate rejects all others. They change nothing on disk, except that
 //! [`PeerRequest::Removed`] is remembered, that [`PeerRequest::Receive`] adds to a job, and that
-//! [`PeerRequest::AppendToJournal`] adds to a journal.
+//! [`PeerRequest::AppendToJournal`] adds to a journal. `peer_server.rs` answers them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use proto::lease::{LeaseResponse, Process};
+use proto::lease::LeaseResponse;
 use proto::log::VersionVector;
 use proto::track::Tracked;
 use proto::{AttemptId, CacheKey, ContentId, JobId, NodeId};
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::archive::{Archived, restore};
-use crate::cache::evict;
+use crate::archive::Archived;
 use crate::cache::hits::HitRow;
-use crate::cache::single_flight::{self, Renewal};
-use crate::cluster::exclusion::Exclusion;
-use crate::handle::NodeHandle;
-use crate::jobs::receive::{self, Addition, Receipt};
-use crate::jobs::reported;
-use crate::jobs::tracking;
-use crate::journals::ordering::{self, AppendOutcome, JournalAppend};
+use crate::cache::single_flight::Renewal;
+use crate::context::Context;
+use crate::jobs::receive::{Addition, Receipt};
+use crate::journals::ordering::{AppendOutcome, JournalAppend};
 use crate::peer_messages::{read_message, write_message};
-use crate::replication::copies::{self, HeldRequest};
-use crate::services::Services;
+use crate::replication::copies::HeldRequest;
 use metrics::{Names, Page, PointRange, PointSelection};
 use net::BulkProtocol;
 
 /// Maximum time to wait for a response.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
-/// Maximum number of jobs in [`PeerResponse::Preparing`].
-const PREPARING_MAX: usize = 1_000;
-
 /// A request to another node.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum PeerRequest {
@@ -116,108 +107,23 @@ pub(crate) enum PeerResponse {
 }
 
 /// Sends a request to `node`. `None` if it does not respond in time.
-pub(crate) async fn ask(services: &Services, node: NodeId, question: &PeerRequest) -> Option<PeerResponse> {
-    ask_within(services, node, question, ANSWER_MAX).await
+pub(crate) async fn ask(context: &Context, node: NodeId, question: &PeerRequest) -> Option<PeerResponse> {
+    ask_within(context, node, question, ANSWER_MAX).await
 }
 
 /// Like [`ask`], but with another time limit.
 pub(crate) async fn ask_within(
-    services: &Services,
+    context: &Context,
     node: NodeId,
     question: &PeerRequest,
     limit: Duration,
 ) -> Option<PeerResponse> {
     let asked = async {
-        let mut stream = services.net.open_bulk(node, BulkProtocol::Ask).await.ok()?;
+        let mut stream = context.net.open_bulk(node, BulkProtocol::Ask).await.ok()?;
         write_message(&mut stream, question).await.ok()?;
         read_message(&mut stream).await.ok()
     };
     tokio::time::timeout(limit, asked).await.ok().flatten()
-}
-
-/// Serves the requests of the peer `from` until it closes the stream.
-pub(crate) async fn serve<S>(node: NodeHandle, from: NodeId, mut stream: S)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    while let Ok(question) = read_message::<PeerRequest>(&mut stream).await {
-        let Some(answer) = respond(&node, from, question).await else { return };
-        if write_message(&mut stream, &answer).await.is_err() {
-            return;
-        }
-    }
-}
-
-/// `None` if the node shuts down.
-async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Option<PeerResponse> {
-    Some(match question {
-        PeerRequest::Secrets(names) => PeerResponse::Secrets(node.jobs.secrets().known(&names)),
-        PeerRequest::Series { attempt, metric, cut } => {
-            let jobs = node.jobs.clone();
-            let read = move || jobs.tracks().page(attempt, &metric, reported::bounded(cut));
-            PeerResponse::Series(tokio::task::spawn_blocking(read).await.unwrap_or_default())
-        }
-        PeerRequest::SeriesNames { attempt, after } => {
-            let jobs = node.jobs.clone();
-            let read = move || jobs.tracks().names(attempt, &after);
-            PeerResponse::SeriesNames(tokio::task::spawn_blocking(read).await.unwrap_or_default())
-        }
-        PeerRequest::SeriesRange { attempt, metric, range } => {
-            PeerResponse::Series(reported::live_range(node, attempt, metric, range).await)
-        }
-        PeerRequest::Held(request) => PeerResponse::Held(copies::answer(&node.services, request).await),
-        PeerRequest::Lease { key, number, patience_ms, wait_ms } => {
-            let (patience, wait) = (patience_ms.map(Duration::from_millis), Duration::from_millis(wait_ms));
-            PeerResponse::Lease(
-                single_flight::ask_here(&node.cache, Process { node: from, number }, key, patience, wait).await,
-            )
-        }
-        PeerRequest::Renew(renewals) => {
-            single_flight::renew_here(&node.cache, from, &renewals);
-            PeerResponse::Noted
-        }
-        PeerRequest::Release { key, number, stored } => {
-            single_flight::release_here(&node.cache, Process { node: from, number }, key, stored);
-            PeerResponse::Noted
-        }
-        PeerRequest::Having(contents) => {
-            let services = node.services.clone();
-            let look = move || evict::having(&services.blobs, &contents);
-            PeerResponse::Having(tokio::task::spawn_blocking(look).await.unwrap_or_default())
-        }
-        PeerRequest::CacheHits => {
-            let cache = node.cache.clone();
-            PeerResponse::CacheHits(tokio::task::spawn_blocking(move || cache.hit_rows()).await.unwrap_or_default())
-        }
-        PeerRequest::Archived(job) => PeerResponse::Archived(restore::answer(node, job).await),
-        PeerRequest::Removed => {
-            node.membership.exclude(Exclusion::Removed);
-            PeerResponse::Removed
-        }
-        PeerRequest::Tracked(attempt) => {
-            PeerResponse::Tracked(node.jobs.tracks().latest(attempt).map(|latest| Box::new(Tracked::clone(&latest))))
-        }
-        PeerRequest::CopiesPending => PeerResponse::CopiesPending(node.replication.copies_pending()),
-        PeerRequest::Preparing => {
-            let view = node.view().await.ok()?;
-            PeerResponse::Preparing(view.preparing.into_keys().take(PREPARING_MAX).collect())
-        }
-        PeerRequest::Receive { attempt, addition } => {
-            PeerResponse::Received(receive::serve(node, attempt, addition).await)
-        }
-        PeerRequest::NextNumber { counter, at_least } => {
-            PeerResponse::Number(node.services.counters.next(counter, at_least))
-        }
-        PeerRequest::AppendToJournal(append) => PeerResponse::Appended(ordering::order(node, append).await),
-        PeerRequest::JournalLength(name) => PeerResponse::JournalLength(ordering::length(node, &name).await.ok()?),
-        PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
-        PeerRequest::TrackedNow { attempt, files } => {
-            let jobs = node.jobs.clone();
-            let read = move || tracking::current(&jobs, attempt, files);
-            let tracked = tokio::task::spawn_blocking(read).await.unwrap_or_default();
-            PeerResponse::Tracked(tracked.map(|latest| Box::new(Tracked::clone(&latest))))
-        }
-    })
 }
 
 #[cfg(test)]

@@ -21,23 +21,28 @@ use crate::archive::Archives;
 use crate::cache::single_flight;
 use crate::cache::socket;
 use crate::cache::{self, Cache};
+use crate::cleanup::Cleanup;
 use crate::cluster::admission::Admission;
 use crate::cluster::exclusion::{Exclusion, Membership};
 use crate::cluster::net_orders::NetOrders;
 use crate::cluster::peers::Peers;
 use crate::cluster::{Cluster, ClusterError};
 use crate::config::Config;
-use crate::handle::{Command, NodeHandle, unix_ms};
+use crate::context::Context;
+use crate::context::unix_ms;
+use crate::event_loop::{Command, EventLoop};
+use crate::handle::NodeHandle;
 use crate::home::Home;
 use crate::jobs::accounts::{self, Accounts};
 use crate::jobs::attempts::Attempts;
 use crate::jobs::tokens::JobTokens;
 use crate::jobs::tracking;
 use crate::jobs::{Jobs, Programs};
+use crate::journals::Journals;
 use crate::machine::Machine;
 use crate::replication::Replication;
 use crate::replication::fetch::BlobLink;
-use crate::services::Services;
+use crate::sweeps::Sweeps;
 use blobs::{BlobError, BlobStore};
 use exec::client::{RunnerError, RunnerHandle, RunnerLaunch};
 use exec::environment::{EnvironmentError, Environments};
@@ -194,7 +199,8 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     if accounts.are_used() {
         accounts::open_to_jobs(&config.home).map_err(|source| home_error(&config.home, source))?;
     }
-    let services = Arc::new(Services {
+    let (commands, command_inbox) = mpsc::channel(COMMANDS_MAX);
+    let context = Arc::new(Context {
         home: config.home.clone(),
         me,
         name: config.name.clone(),
@@ -204,29 +210,39 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         blobs,
         net,
         news,
+        event_loop: EventLoop(commands),
         changes: Default::default(),
         counters: Default::default(),
-        journals: Default::default(),
     });
     // Jobs that do not import the package can run without it.
     let sdk = crate::sdk::Unpacked::open(&config.home.sdk());
     let sdk =
         sdk.map_err(|error| notices.push(format!("jobs cannot import the Python package foundations: {error}"))).ok();
     let programs = Programs { exe: config.exe.clone(), sdk, tokens: JobTokens::new(config.api, &seed) };
-    let cache = Cache::open(services.clone(), config.cache_trust.clone());
-    let cache = Arc::new(cache.map_err(|source| StartError::Home { dir: config.home.cache(), source })?);
-    let archives = Arc::new(open_archives(&config, Signer::from_seed(seed))?);
+    let replication = Arc::new(Replication::new(context.clone(), config.copy_rate));
+    let archives = Arc::new(open_archives(&config, &context, &replication, Signer::from_seed(seed))?);
     let environments = Environments::open(&config.home.environments(), &config.exe)?;
-    let jobs = Jobs::new(services.clone(), archives.clone(), machine.clone(), environments, accounts, programs);
-    let (commands, command_inbox) = mpsc::channel(COMMANDS_MAX);
+    let jobs = Arc::new(Jobs::new(
+        context.clone(),
+        replication.clone(),
+        archives.clone(),
+        machine.clone(),
+        environments,
+        accounts,
+        programs,
+    ));
+    let cache = Cache::open(context.clone(), jobs.clone(), archives.clone(), config.cache_trust.clone());
+    let cache = Arc::new(cache.map_err(|source| StartError::Home { dir: config.home.cache(), source })?);
     let node = NodeHandle {
-        commands,
-        membership: Arc::new(Membership::new(services.clone(), exclusion)),
-        replication: Arc::new(Replication::new(services.clone(), config.copy_rate)),
+        membership: Arc::new(Membership::new(context.clone(), exclusion)),
+        cleanup: Arc::new(Cleanup::new(context.clone(), jobs.clone(), cache.clone())),
+        journals: Arc::new(Journals::new(context.clone())),
+        sweeps: Arc::new(Sweeps::new(context.clone(), jobs.clone())),
+        replication,
         archives,
-        jobs: Arc::new(jobs),
+        jobs,
         cache,
-        services,
+        context,
     };
     tokio::spawn(serve_bulk(node.clone(), bulk));
     let (runner, runner_events) = RunnerHandle::connect_or_spawn(runner_launch(&config)?).await?;
@@ -239,7 +255,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     }
     let (done, done_inbox) = mpsc::unbounded_channel();
     let removed = removed_members(&recovered);
-    let addrs = dialable(&node.services);
+    let addrs = dialable(&node.context);
     note_place(&config.home, &config.name, &addrs);
     let core = Core::new(Boot {
         identity: Signer::from_seed(seed),
@@ -257,12 +273,12 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         addrs: addrs.iter().map(ToString::to_string).collect(),
         seed: rand::random(),
     });
-    let net_orders = NetOrders::start(node.services.net.clone());
+    let net_orders = NetOrders::start(node.context.net.clone());
     let actor = Actor {
         core,
         attempts: Attempts::new(node.jobs.clone(), runner, done),
         machine,
-        admission: Admission::new(node.services.clone(), node.membership.clone(), net_orders.clone(), cluster, removed),
+        admission: Admission::new(node.context.clone(), node.membership.clone(), net_orders.clone(), cluster, removed),
         net_orders,
         commands: command_inbox,
         net: events,
@@ -272,42 +288,48 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         peers: Peers::load(config.home.peers()),
         started: Instant::now(),
         state: State::default(),
-        services: node.services.clone(),
+        context: node.context.clone(),
         membership: node.membership.clone(),
         replication: node.replication.clone(),
         archives: node.archives.clone(),
         cache: node.cache.clone(),
+        jobs: node.jobs.clone(),
     };
     tokio::spawn(tracking::watch(node.jobs.clone(), actor.reports.0.clone()));
     let jobs = node.jobs.clone();
     tokio::task::spawn_blocking(move || jobs.warm_runtime_info());
     let ended = tokio::spawn(actor.run());
-    tokio::spawn(crate::cleanup::run_garbage_collection(node.clone(), config.retention));
+    tokio::spawn(crate::cleanup::run_garbage_collection(node.cleanup.clone(), config.retention));
     tokio::spawn(crate::cleanup::memory::release_program_pages());
     tokio::spawn(crate::cleanup::memory::release_free_memory());
     let listener = socket::open(&config.home.cache_socket(), node.jobs.accounts().are_used());
     match listener.and_then(|listener| link_cache_socket(&config.home).map(|()| listener)) {
-        Ok(listener) => drop(tokio::spawn(socket::serve(node.clone(), listener))),
+        Ok(listener) => drop(tokio::spawn(socket::serve(node.cache.clone(), listener))),
         Err(error) => notices
             .push(format!("cannot open the cache socket: {error}; results that programs cache stay on this machine")),
     }
     if let Some(max) = config.job_disk_max {
-        tokio::spawn(crate::cleanup::job_disk::enforce(node.clone(), max));
+        tokio::spawn(crate::cleanup::job_disk::enforce(node.cleanup.clone(), max));
     }
-    crate::jobs::drafts::recover_all(&node).await;
-    tokio::spawn(crate::jobs::drafts::publish_when_due(node.clone()));
-    tokio::spawn(archive::deliver(node.clone()));
-    tokio::spawn(single_flight::keep_renewing(node.clone()));
-    tokio::spawn(cache::adopt(node.clone()));
+    crate::jobs::drafts::recover_all(&node.jobs).await;
+    tokio::spawn(crate::jobs::drafts::publish_when_due(node.jobs.clone()));
+    tokio::spawn(archive::deliver(node.archives.clone()));
+    tokio::spawn(single_flight::keep_renewing(node.cache.clone()));
+    tokio::spawn(cache::adopt(node.cache.clone()));
     Ok(Running { handle: node, notices, addrs, is_new_cluster: is_new, ended })
 }
 
 /// Opens the upload queue, and the object stores with the credentials of this node.
-fn open_archives(config: &Config, signer: Signer) -> Result<Archives, StartError> {
+fn open_archives(
+    config: &Config,
+    context: &Arc<Context>,
+    replication: &Arc<Replication>,
+    signer: Signer,
+) -> Result<Archives, StartError> {
     let objects =
         Objects::excluding(Credentials::read(&config.home.storage_env())?, config.home.dir().canonicalize().ok());
     let dir = config.home.archive_queue();
-    let archives = Archives::open(dir.clone(), objects, config.places.clone(), signer);
+    let archives = Archives::open(context.clone(), replication.clone(), objects, config.places.clone(), signer);
     archives.map_err(|source| StartError::Home { dir, source })
 }
 
@@ -501,9 +523,9 @@ fn runner_launch(config: &Config) -> Result<RunnerLaunch, StartError> {
 }
 
 /// The addresses at which peers can reach this node, including its peer ID.
-pub(crate) fn dialable(services: &Services) -> Vec<Multiaddr> {
-    let peer = net::peer_id_of(services.me);
-    let addrs = services.net.listen_addrs();
+pub(crate) fn dialable(context: &Context) -> Vec<Multiaddr> {
+    let peer = net::peer_id_of(context.me);
+    let addrs = context.net.listen_addrs();
     addrs.into_iter().map(|addr| addr.with_p2p(peer).unwrap_or_else(|addr| addr)).collect()
 }
 
@@ -524,7 +546,7 @@ async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBu
                     }
                 }
                 net::BulkProtocol::Tail => crate::jobs::logs::serve(node.jobs.clone(), stream).await,
-                net::BulkProtocol::Ask => crate::peer_requests::serve(node, from, stream).await,
+                net::BulkProtocol::Ask => crate::peer_server::serve(node, from, stream).await,
                 net::BulkProtocol::Tunnel => {
                     if let Err(error) = crate::jobs::tunnel::serve(node.jobs.clone(), stream).await {
                         tracing::debug!(peer = %from.short(), %error, "a tunnel ended early");
@@ -536,5 +558,5 @@ async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBu
     }
 }
 
-/// Receives the commands of [`NodeHandle`]s for the event loop.
+/// Receives the commands of the [`EventLoop`].
 pub(crate) type CommandInbox = mpsc::Receiver<Command>;

@@ -235,7 +235,6 @@ fn tags(marks: &Marks) -> BTreeMap<String, String> {
 pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&JobRecord>, names: &Names) -> JobDetails {
     let Some(submitted) = &group.submitted else { return JobDetails { line, ..JobDetails::default() } };
     let spec = &*submitted.spec;
-    let requirement = &spec.requirement;
     // The marks of a single job are stored with its group.
     let own = job.filter(|_| matches!(id.member, Member::Index(_))).map(|job| &job.marks);
     let kept = |marks: &Marks| marks.kept.is_some_and(|(_, kept)| kept);
@@ -243,28 +242,13 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
     let outputs = job.and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_ref()?.outputs);
     JobDetails {
         sweep: proto::sweep::Definition::of(spec).map(|definition| definition.sweep(id.group).to_string()),
-        cpu_milli: requirement.cpu_milli,
-        memory_bytes: requirement.memory.0,
-        gpus: requirement.gpus,
-        gpu_memory_bytes: requirement.gpu_memory.0,
-        python: requirement.python.clone(),
-        labels: requirement.labels.clone(),
-        nodes: requirement.nodes.clone(),
-        data: requirement.data.clone(),
         env: spec
             .env
             .clone()
             .into_iter()
             .filter(|(name, _)| ![daemon::LINEAGE_VARIABLE, proto::sweep::DEFINITION_VARIABLE].contains(&name.as_str()))
             .collect(),
-        secrets: spec.secrets.clone(),
-        indices: spec.array.to_string(),
-        timeout_s: spec.timeout_s,
-        retries: spec.retries,
-        on_lost: spec.on_lost.into(),
-        priority: spec.priority,
         after: after(spec),
-        params_json: spec.params_json.clone(),
         artifacts: Vec::new(),
         bundle: spec.bundle.map(bundle),
         checkout: checkout(spec, &line),
@@ -286,6 +270,7 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
         note: own.and_then(note).or_else(|| note(&group.marks)).unwrap_or_default(),
         attempts: job.map(|job| attempts(job, names)).unwrap_or_default(),
         line,
+        ..JobDetails::from(spec)
     }
 }
 

@@ -402,7 +402,8 @@ impl Server {
                     continue;
                 }
             };
-            let holders = if self.node.is_from_job(&peer) { Holders::Jobs(peer.uid) } else { Holders::user(peer.uid) };
+            let holders =
+                if self.node.jobs().is_from_job(&peer) { Holders::Jobs(peer.uid) } else { Holders::user(peer.uid) };
             if let Some(place) = self.place(&places, holders).await {
                 self.spawn(stream, caller(peer, self.users.clone(), self.node.clone()), None, place);
             }
@@ -494,7 +495,7 @@ fn is_owner(uid: u32) -> bool {
 
 /// Determines the caller of a connection from what the kernel reports.
 async fn caller(peer: Peer, users: Arc<Users>, node: NodeHandle) -> Caller {
-    match node.origin(&peer).await {
+    match node.jobs().origin(&peer).await {
         Origin::Job(job) => return Caller::Job(job),
         Origin::UnknownJob => return Caller::UnknownJob,
         Origin::External if is_owner(peer.uid) => return Caller::Owner { uid: peer.uid },

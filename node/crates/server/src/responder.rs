@@ -145,7 +145,7 @@ impl Responder {
             // A browser runs as its user, but acts for any web site.
             let is_browser =
                 ["origin", "referer", "sec-fetch-site", "cookie"].iter().any(|name| headers.contains_key(*name));
-            caller = match (self.shared.api.node.origin_of_token(token.unwrap_or_default()).await, local) {
+            caller = match (self.shared.api.node.jobs().origin_of_token(token.unwrap_or_default()).await, local) {
                 (Some(Origin::Job(job)), local) => self.caller_with_token(job, local).await?,
                 (Some(_), _) => Caller::UnknownJob,
                 (None, Some(local)) if token.is_none() && !is_browser => local.program.await.unwrap_or(caller),
@@ -158,7 +158,7 @@ impl Responder {
     /// The caller that has sent the token of `job`.
     async fn caller_with_token(&self, job: Arc<RunningJob>, local: Option<LocalCaller>) -> Result<Caller, ApiError> {
         let is_allowed = match local.map(|local| local.uid) {
-            Some(Some(uid)) => self.shared.api.node.may_use_token_of(&job, uid).await,
+            Some(Some(uid)) => self.shared.api.node.jobs().may_use_token_of(&job, uid).await,
             Some(None) => false,
             None => true,
         };

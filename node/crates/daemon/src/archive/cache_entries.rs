@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use super::restore::download;
 use super::upload_queue::Subject;
 use super::{Archives, Failure, Ran, is_of_place};
-use crate::error::blocking;
-use crate::handle::{NodeError, NodeHandle, unix_ms};
+use crate::context::unix_ms;
+use crate::error::{NodeError, blocking};
 use objects::{Place, StorageError, Why};
 
 /// Maximum time to wait for the entry of a key. After that, the program computes the result.
@@ -110,30 +110,30 @@ impl Archives {
     /// program names.
     pub(crate) fn enqueue_cache_entry(&self, key: CacheKey, named: Option<&Place>) {
         if let Some(place) = named.or(self.cache.as_ref()) {
-            self.enqueue(Subject::Value(key), place.clone());
+            self.uploads.enqueue(Subject::Value(key), place.clone());
         }
     }
 
     /// Removes a purged key from the object store, too.
     pub(crate) fn purge_cache_entry(&self, key: CacheKey) {
         if let Some(place) = &self.cache {
-            self.enqueue(Subject::Purge(key), place.clone());
+            self.uploads.enqueue(Subject::Purge(key), place.clone());
         }
     }
 }
 
 /// Uploads a cached result. Its bytes are uploaded before the file of its key, which refers to them.
-pub(crate) async fn deliver(node: &NodeHandle, key: CacheKey, place: &Place) -> Ran {
+pub(crate) async fn deliver(archives: &Archives, key: CacheKey, place: &Place) -> Ran {
     let local_error = |error: NodeError| Ran::Failed(Failure::Here(error.to_string()));
-    let services = node.services.clone();
-    let known = match blocking(move || Ok(services.store.value(key)?.unwrap_or_default())).await {
+    let context = archives.context.clone();
+    let known = match blocking(move || Ok(context.store.value(key)?.unwrap_or_default())).await {
         Ok(known) => known,
         Err(error) => return local_error(error),
     };
     let Some((_, note)) = known.canonical(unix_ms()) else { return Ran::Dropped };
-    match put_value(node, place, key, note).await {
+    match put_value(archives, place, key, note).await {
         // The result was purged during the upload, so it may have been uploaded after the purge.
-        Ok(true) if is_purged(node, key) => purge(node, key, place).await,
+        Ok(true) if is_purged(archives, key) => purge(archives, key, place).await,
         Ok(true) => Ran::Delivered,
         // The result was evicted before it could be uploaded.
         Ok(false) => Ran::Dropped,
@@ -141,30 +141,30 @@ pub(crate) async fn deliver(node: &NodeHandle, key: CacheKey, place: &Place) -> 
     }
 }
 
-fn is_purged(node: &NodeHandle, key: CacheKey) -> bool {
-    let known = node.services.store.value(key).ok().flatten();
+fn is_purged(archives: &Archives, key: CacheKey) -> bool {
+    let known = archives.context.store.value(key).ok().flatten();
     known.is_some_and(|known| known.values.is_empty())
 }
 
-async fn put_value(node: &NodeHandle, place: &Place, key: CacheKey, note: &CacheEntry) -> Result<bool, StorageError> {
-    let (objects, name) = (&node.archives.objects, value_name(note.content));
+async fn put_value(archives: &Archives, place: &Place, key: CacheKey, note: &CacheEntry) -> Result<bool, StorageError> {
+    let (objects, name) = (&archives.objects, value_name(note.content));
     let exists = objects.head(place, &name).await?.is_some_and(|(_, size)| size == note.bytes);
     if !exists {
-        let inline = if note.is_inline() { node.inline(note.content).ok().flatten() } else { None };
-        match (inline, node.blobs().open_blob_async(note.content).await) {
+        let inline = if note.is_inline() { archives.context.store.inline(note.content).ok().flatten() } else { None };
+        match (inline, archives.context.blobs.open_blob_async(note.content).await) {
             (Some(bytes), _) => objects.put(place, &name, bytes).await?,
             (None, Ok(file)) => objects.put_file(place, &name, file).await?,
             (None, Err(_)) => return Ok(false),
         }
     }
-    let text = serde_json::to_vec(&KeyFile::new(&node.archives.signer, key, note)).unwrap_or_default();
+    let text = serde_json::to_vec(&KeyFile::new(&archives.signer, key, note)).unwrap_or_default();
     objects.put(place, &key_name(key), text).await?;
     Ok(true)
 }
 
 /// Removes the file of a key from an object store. The bytes stay there, because another key may refer to them.
-pub(crate) async fn purge(node: &NodeHandle, key: CacheKey, place: &Place) -> Ran {
-    match node.archives.objects.remove(place, &key_name(key)).await {
+pub(crate) async fn purge(archives: &Archives, key: CacheKey, place: &Place) -> Ran {
+    match archives.objects.remove(place, &key_name(key)).await {
         Ok(()) => Ran::Delivered,
         Err(cause) => Ran::Failed(Failure::Store(cause)),
     }
@@ -174,13 +174,13 @@ impl Archives {
     /// The object store in which to look for cached results: `named`, or else that of this node. `None` if there is
     /// none, or if it has failed recently.
     pub(crate) fn cache_place<'a>(&'a self, named: Option<&'a Place>) -> Option<&'a Place> {
-        named.or(self.cache.as_ref()).filter(|place| self.may_ask(place))
+        named.or(self.cache.as_ref()).filter(|place| self.uploads.may_ask(place))
     }
 
     /// Logs why a cached result could not be read. A place that fails as a whole is not used for some time.
     pub(crate) fn on_cache_error(&self, key: CacheKey, place: &Place, error: &StorageError) {
         if is_of_place(&error.why) {
-            self.note_place(place.clone(), Some(Err(error.to_string())));
+            self.uploads.note_place(place.clone(), Some(Err(error.to_string())));
         } else {
             tracing::warn!(key = %key.short(), "{error}");
         }

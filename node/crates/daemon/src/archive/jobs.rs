@@ -20,7 +20,6 @@ use serde::Serialize;
 
 use super::upload_queue::{Subject, Task};
 use super::{Archives, Failure, Ran};
-use crate::handle::NodeHandle;
 use crate::home::ARTIFACTS_DIR;
 use objects::{EndPoint, Place, StorageError, VARIABLES, key};
 
@@ -167,67 +166,68 @@ impl Archives {
     /// that a crash cannot lose the upload.
     pub(crate) fn enqueue_job(&self, run: &Run, is_foreign: bool) {
         if let Some(place) = self.target(run, is_foreign) {
-            self.enqueue(Subject::Job(run.attempt), place);
+            self.uploads.enqueue(Subject::Job(run.attempt), place);
         }
     }
 }
 
 /// Uploads the files of an attempt.
-pub(crate) async fn deliver(node: &NodeHandle, attempt: AttemptId, task: &Task) -> Ran {
-    match try_deliver(node, attempt, task).await {
+pub(crate) async fn deliver(archives: &Archives, attempt: AttemptId, task: &Task) -> Ran {
+    match try_deliver(archives, attempt, task).await {
         Ok(ran) => ran,
         Err(failure) => Ran::Failed(failure),
     }
 }
 
-async fn try_deliver(node: &NodeHandle, attempt: AttemptId, task: &Task) -> Result<Ran, Failure> {
+async fn try_deliver(archives: &Archives, attempt: AttemptId, task: &Task) -> Result<Ran, Failure> {
     let local_error = |error: crate::NodeError| Failure::Here(error.to_string());
-    let (Some(group), Some(record)) =
-        (node.group(attempt.job.group).map_err(local_error)?, node.job(attempt.job).map_err(local_error)?)
-    else {
+    let (Some(group), Some(record)) = (
+        archives.context.group(attempt.job.group).map_err(local_error)?,
+        archives.context.job(attempt.job).map_err(local_error)?,
+    ) else {
         return Ok(Ran::Early);
     };
     if group.marks.deleted || record.marks.deleted {
         return Ok(Ran::Dropped);
     }
     let Some(outcome) = &record.outcome else { return Ok(Ran::Early) };
-    if outcome.attempt != Some((attempt, node.me())) {
+    if outcome.attempt != Some((attempt, archives.context.me)) {
         return Ok(Ran::Dropped);
     }
-    let key = AttemptKey::of(attempt, node.me());
+    let key = AttemptKey::of(attempt, archives.context.me);
     let Some((left, finished)) = record.attempts.get(&key).and_then(|left| Some((left, left.finished.as_deref()?)))
     else {
         return Ok(Ran::Early);
     };
     let tracked = left.tracked.as_ref().and_then(|tracked| tracked.files);
-    let outputs = manifest(node, finished.outputs).await?;
-    let tracked = manifest(node, tracked).await?;
-    let mut items: Vec<Item> = log_item(node, finished.log.as_ref())?.into_iter().collect();
+    let outputs = manifest(archives, finished.outputs).await?;
+    let tracked = manifest(archives, tracked).await?;
+    let mut items: Vec<Item> = log_item(archives, finished.log.as_ref())?.into_iter().collect();
     items.extend(outputs.iter().flat_map(|(bundle, manifest)| items_of(Area::Outputs, *bundle, manifest)));
     items.extend(tracked.iter().flat_map(|(bundle, manifest)| items_of(Area::Tracked, *bundle, manifest)));
-    put_all(node, task, attempt.job, items).await?;
+    put_all(archives, task, attempt.job, items).await?;
     let files = [(Area::Outputs, &outputs), (Area::Tracked, &tracked)];
     let files = files.into_iter().flat_map(|(area, found)| found.iter().flat_map(move |(_, files)| lines(area, files)));
-    let file = record_file(node, (attempt, &group, &record), (left, finished), files.collect());
+    let file = record_file(archives, (attempt, &group, &record), (left, finished), files.collect());
     let bytes = serde_json::to_vec_pretty(&file).map_err(|error| Failure::Here(error.to_string()))?;
     let name = format!("{}/{RECORD_FILE}", job_dir(attempt.job));
-    node.archives.objects.put(&task.place, &name, bytes).await.map_err(Failure::Store)?;
+    archives.objects.put(&task.place, &name, bytes).await.map_err(Failure::Store)?;
     Ok(Ran::Delivered)
 }
 
 /// Reads a manifest and makes sure that all its files are on this disk. Missing files are fetched from other nodes.
-async fn manifest(node: &NodeHandle, bundle: Option<BundleRef>) -> Result<Option<(BundleRef, Manifest)>, Failure> {
+async fn manifest(archives: &Archives, bundle: Option<BundleRef>) -> Result<Option<(BundleRef, Manifest)>, Failure> {
     let Some(bundle) = bundle else { return Ok(None) };
-    match node.fetch_bundle(bundle.manifest).await {
+    match archives.replication.fetch_bundle(bundle.manifest).await {
         Ok(manifest) => Ok(Some((bundle, manifest))),
         Err(error) => Err(Failure::Here(error.to_string())),
     }
 }
 
-fn log_item(node: &NodeHandle, log: Option<&LogRef>) -> Result<Option<Item>, Failure> {
+fn log_item(archives: &Archives, log: Option<&LogRef>) -> Result<Option<Item>, Failure> {
     let Some(log) = log else { return Ok(None) };
     let content = if log.is_inline() {
-        let bytes = node.inline(log.content).map_err(|error| Failure::Here(error.to_string()))?;
+        let bytes = archives.context.store.inline(log.content).map_err(|error| Failure::Here(error.to_string()))?;
         Content::Bytes(bytes.unwrap_or_default())
     } else {
         Content::Blob(log.content)
@@ -247,30 +247,34 @@ fn items_of(area: Area, bundle: BundleRef, manifest: &Manifest) -> Vec<Item> {
 }
 
 /// Uploads the files in their order, starting after those that are already uploaded.
-async fn put_all(node: &NodeHandle, task: &Task, job: JobId, items: Vec<Item>) -> Result<(), Failure> {
+async fn put_all(archives: &Archives, task: &Task, job: JobId, items: Vec<Item>) -> Result<(), Failure> {
     let dir = job_dir(job);
     let puts = items
         .into_iter()
         .skip(task.done)
-        .map(|item| put(node, &task.place, format!("{dir}/{}", item.name), item.content));
+        .map(|item| put(archives, &task.place, format!("{dir}/{}", item.name), item.content));
     let mut puts = futures::stream::iter(puts).buffered(FILES_AT_ONCE);
     let mut done = task.done;
     while let Some(()) = puts.try_next().await? {
         done += 1;
         if done.is_multiple_of(NOTED_EVERY) {
-            node.archives.queue.note_done(task, done);
+            archives.uploads.queue.note_done(task, done);
         }
     }
     Ok(())
 }
 
-async fn put(node: &NodeHandle, place: &Place, name: String, content: Content) -> Result<(), Failure> {
-    let objects = &node.archives.objects;
+async fn put(archives: &Archives, place: &Place, name: String, content: Content) -> Result<(), Failure> {
+    let objects = &archives.objects;
     let put: Result<(), StorageError> = match content {
         Content::Bytes(bytes) => objects.put(place, &name, bytes).await,
         Content::Blob(content) => {
-            let file: File =
-                node.blobs().open_blob_async(content).await.map_err(|error| Failure::Here(error.to_string()))?;
+            let file: File = archives
+                .context
+                .blobs
+                .open_blob_async(content)
+                .await
+                .map_err(|error| Failure::Here(error.to_string()))?;
             objects.put_file(place, &name, file).await
         }
     };
@@ -311,7 +315,7 @@ fn scalar(value: &Scalar) -> serde_json::Value {
 }
 
 fn record_file<'a>(
-    node: &'a NodeHandle,
+    archives: &'a Archives,
     (attempt, group, record): (AttemptId, &'a GroupRecord, &'a JobRecord),
     (left, finished): (&'a AttemptRecord, &'a AttemptFinished),
     files: Vec<FileLine>,
@@ -340,8 +344,8 @@ fn record_file<'a>(
         state: format!("{:?}", record.state()).to_lowercase(),
         exit_code,
         attempt: format!("{}.{}", attempt.epoch, attempt.number),
-        node: node.name().to_owned(),
-        cluster: node.cluster().1,
+        node: archives.context.name.clone(),
+        cluster: &archives.context.cluster.1,
         submitted_unix_ms: attempt.job.group.unix_ms(),
         started_unix_ms: finished.started_unix_ms,
         ended_unix_ms: finished.ended_unix_ms,

@@ -13,7 +13,7 @@ mod upload_queue;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use proto::JobId;
@@ -24,7 +24,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::upload_queue::{Subject, Task, UploadQueue};
-use crate::handle::{NodeHandle, unix_ms};
+use crate::context::Context;
+use crate::context::unix_ms;
+use crate::replication::Replication;
 use objects::{Objects, Place, StorageError, Why};
 
 /// Maximum number of uploads at the same time.
@@ -39,17 +41,24 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 const PROBE_MAX: Duration = Duration::from_secs(5);
 
 /// The object stores of this node and the uploads that wait for them.
-pub(crate) struct Archives {
+pub struct Archives {
+    context: Arc<Context>,
+    replication: Arc<Replication>,
     pub(crate) objects: Objects,
     /// Where the files of jobs are archived, unless a job names another place.
     pub(crate) archive: Option<Place>,
     /// Where cached results are stored, unless a program names another place.
     cache: Option<Place>,
     signer: Identity,
+    uploads: Uploads,
+    scratch: PathBuf,
+}
+
+/// Decides when the tasks of the upload queue run. A place that has failed gets one task at a time, after a pause.
+struct Uploads {
     queue: UploadQueue,
     outages: Mutex<BTreeMap<Place, Down>>,
     wake: Notify,
-    scratch: PathBuf,
 }
 
 /// The places in object stores to which a node writes, from its configuration.
@@ -102,30 +111,25 @@ pub enum Archived {
 }
 
 impl Archives {
-    /// Opens the upload queue in `dir`, with the tasks that remain from earlier starts.
+    /// Opens the upload queue, with the tasks that remain from earlier starts.
     ///
     /// # Errors
-    /// The error of the operating system for `dir`.
-    pub(crate) fn open(dir: PathBuf, objects: Objects, places: Places, signer: Identity) -> io::Result<Self> {
+    /// The error of the operating system for the directory of the queue.
+    pub(crate) fn open(
+        context: Arc<Context>,
+        replication: Arc<Replication>,
+        objects: Objects,
+        places: Places,
+        signer: Identity,
+    ) -> io::Result<Self> {
+        let dir = context.home.archive_queue();
         let scratch = dir.join("incoming");
         // Incomplete downloads of an earlier start are useless.
         let _ = std::fs::remove_dir_all(&scratch);
         std::fs::create_dir_all(&scratch)?;
-        let queue = UploadQueue::open(dir.join("owed"))?;
+        let uploads = Uploads::open(dir.join("owed"))?;
         let Places { archive, cache } = places;
-        Ok(Self { objects, archive, cache, signer, queue, outages: Mutex::default(), wake: Notify::new(), scratch })
-    }
-
-    fn outages(&self) -> MutexGuard<'_, BTreeMap<Place, Down>> {
-        self.outages.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Adds an upload to the queue. It survives a restart.
-    pub(crate) fn enqueue(&self, subject: Subject, place: Place) {
-        if let Err(error) = self.queue.add(Task::new(subject, place, unix_ms())) {
-            tracing::warn!(%error, "cannot write the upload queue; this upload is lost if the node restarts");
-        }
-        self.wake.notify_one();
+        Ok(Self { context, replication, objects, archive, cache, signer, uploads, scratch })
     }
 
     /// Checks the uploads of jobs again that have an outcome now.
@@ -134,14 +138,32 @@ impl Archives {
             (RecordKey::Job(job), Record::Job(record)) if record.outcome.is_some() => Some(*job),
             _ => None,
         });
-        if self.queue.hurry(ended) {
-            self.wake.notify_one();
+        if self.uploads.queue.hurry(ended) {
+            self.uploads.wake.notify_one();
         }
     }
 
     /// Jobs whose files must be kept until they are uploaded.
     pub(crate) fn queued_jobs(&self) -> Vec<JobId> {
-        self.queue.jobs()
+        self.uploads.queue.jobs()
+    }
+}
+
+impl Uploads {
+    fn open(dir: PathBuf) -> io::Result<Self> {
+        Ok(Self { queue: UploadQueue::open(dir)?, outages: Mutex::default(), wake: Notify::new() })
+    }
+
+    fn outages(&self) -> MutexGuard<'_, BTreeMap<Place, Down>> {
+        self.outages.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds an upload to the queue. It survives a restart.
+    fn enqueue(&self, subject: Subject, place: Place) {
+        if let Err(error) = self.queue.add(Task::new(subject, place, unix_ms())) {
+            tracing::warn!(%error, "cannot write the upload queue; this upload is lost if the node restarts");
+        }
+        self.wake.notify_one();
     }
 
     /// The place and the last error of a job whose upload is in the queue.
@@ -240,32 +262,32 @@ fn is_of_place(why: &Why) -> bool {
 }
 
 /// Runs the upload tasks until the node shuts down.
-pub(crate) async fn deliver(node: NodeHandle) {
+pub(crate) async fn deliver(archives: Arc<Archives>) {
     let mut running: JoinSet<(Task, Ran)> = JoinSet::new();
     loop {
         while running.len() < AT_ONCE
-            && let Some(task) = node.archives.next()
+            && let Some(task) = archives.uploads.next()
         {
-            let node = node.clone();
+            let archives = archives.clone();
             running.spawn(async move {
-                let ran = run(&node, &task).await;
+                let ran = run(&archives, &task).await;
                 (task, ran)
             });
         }
-        let due = node.archives.due().filter(|_| running.len() < AT_ONCE);
+        let due = archives.uploads.due().filter(|_| running.len() < AT_ONCE);
         tokio::select! {
-            Some(Ok((task, ran))) = running.join_next() => node.archives.on_task_result(task, ran),
-            () = node.archives.wake.notified() => {}
+            Some(Ok((task, ran))) = running.join_next() => archives.uploads.on_task_result(task, ran),
+            () = archives.uploads.wake.notified() => {}
             () = sleep_until(due) => {}
         }
     }
 }
 
-async fn run(node: &NodeHandle, task: &Task) -> Ran {
+async fn run(archives: &Archives, task: &Task) -> Ran {
     let ran = match &task.subject {
-        Subject::Job(attempt) => jobs::deliver(node, *attempt, task).await,
-        Subject::Value(key) => cache_entries::deliver(node, *key, &task.place).await,
-        Subject::Purge(key) => cache_entries::purge(node, *key, &task.place).await,
+        Subject::Job(attempt) => jobs::deliver(archives, *attempt, task).await,
+        Subject::Value(key) => cache_entries::deliver(archives, *key, &task.place).await,
+        Subject::Purge(key) => cache_entries::purge(archives, *key, &task.place).await,
     };
     if let Ran::Failed(Failure::Here(line)) = &ran {
         tracing::debug!(place = %task.place, "{line}");
@@ -282,12 +304,12 @@ async fn sleep_until(due: Option<Instant>) {
 
 /// Checks whether all configured places can be written and read now. Returns the name, the place and the result of
 /// each.
-pub async fn probe(node: &NodeHandle) -> Vec<(&'static str, String, Result<(), String>)> {
+pub async fn probe(archives: &Archives) -> Vec<(&'static str, String, Result<(), String>)> {
     let mut results = Vec::new();
-    for (name, place) in [("archive", &node.archives.archive), ("cache store", &node.archives.cache)] {
+    for (name, place) in [("archive", &archives.archive), ("cache store", &archives.cache)] {
         if let Some(place) = place {
-            let name_there = format!("{}-{:016x}", node.services.me.short(), rand::random::<u64>());
-            let tried = node.archives.objects.probe(place, &name_there);
+            let name_there = format!("{}-{:016x}", archives.context.me.short(), rand::random::<u64>());
+            let tried = archives.objects.probe(place, &name_there);
             let tried = tokio::time::timeout(PROBE_MAX, tried).await;
             let slow = || {
                 Err(format!(
@@ -330,27 +352,25 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let _guard = runtime.enter();
         let dir = tempfile::tempdir().unwrap();
-        let objects = Objects::new(objects::Credentials::default());
-        let archives =
-            Archives::open(dir.path().to_owned(), objects, Places::default(), Identity::from_seed([1; 32])).unwrap();
+        let uploads = Uploads::open(dir.path().join("owed")).unwrap();
         let place = Place::parse("s3://lab/x").unwrap();
         for at in 0..3 {
-            archives.enqueue(Subject::Value(proto::CacheKey([at; 32])), place.clone());
+            uploads.enqueue(Subject::Value(proto::CacheKey([at; 32])), place.clone());
         }
         let down = || Ran::Failed(Failure::Store(StorageError { place: place.clone(), why: Why::Denied }));
-        let first = archives.next().expect("all are due");
-        archives.on_task_result(first, down());
-        assert!(archives.next().is_none(), "no requests are sent for some time after an error");
-        assert!(!archives.may_ask(&place) && archives.due().is_some());
+        let first = uploads.next().expect("all are due");
+        uploads.on_task_result(first, down());
+        assert!(uploads.next().is_none(), "no requests are sent for some time after an error");
+        assert!(!uploads.may_ask(&place) && uploads.due().is_some());
         // The waiting time is over, so one task tries again.
-        archives.outages().get_mut(&place).unwrap().until = Instant::now();
-        let second = archives.next().expect("one task tries again");
-        assert!(archives.next().is_none() && archives.due().is_none(), "the other tasks wait for it");
-        archives.on_task_result(second, Ran::Delivered);
+        uploads.outages().get_mut(&place).unwrap().until = Instant::now();
+        let second = uploads.next().expect("one task tries again");
+        assert!(uploads.next().is_none() && uploads.due().is_none(), "the other tasks wait for it");
+        uploads.on_task_result(second, Ran::Delivered);
         let (third, fourth) =
-            (archives.next().expect("the place works again"), archives.next().expect("the place works again"));
-        archives.on_task_result(third, Ran::Dropped);
-        archives.on_task_result(fourth, Ran::Delivered);
-        assert!(archives.next().is_none() && archives.due().is_none(), "the queue is empty");
+            (uploads.next().expect("the place works again"), uploads.next().expect("the place works again"));
+        uploads.on_task_result(third, Ran::Dropped);
+        uploads.on_task_result(fourth, Ran::Delivered);
+        assert!(uploads.next().is_none() && uploads.due().is_none(), "the queue is empty");
     }
 }

@@ -9,8 +9,7 @@ use proto::{ContentId, JobId, Manifest, codec};
 
 use super::jobs::{Area, LOG_FILE, job_dir, place_of};
 use super::{Archived, Archives};
-use crate::error::blocking;
-use crate::handle::{NodeError, NodeHandle};
+use crate::error::{NodeError, blocking};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use blobs::FetchProgress;
 use objects::{Place, StorageError, Why};
@@ -20,9 +19,9 @@ const MANIFEST_MAX: u64 = codec::BODY_MAX as u64 + 64;
 /// Maximum time to wait for a node or an object store that is asked whether a job is archived.
 const STATUS_MAX: Duration = Duration::from_secs(2);
 
-impl NodeHandle {
-    /// Like [`NodeHandle::fetch_bundle_with_progress`], but for a bundle of `job`. If no node has it, it is restored from the
-    /// job's archive.
+impl Archives {
+    /// Like [`crate::Replication::fetch_bundle_with_progress`], but for a bundle of `job`. If no node has it, it
+    /// is restored from the job's archive.
     ///
     /// # Errors
     /// [`NodeError::Unreachable`], [`NodeError::Archive`].
@@ -32,7 +31,7 @@ impl NodeHandle {
         bundle: BundleRef,
         progress: impl Fn(FetchProgress) + Send + Sync,
     ) -> Result<Manifest, NodeError> {
-        match self.fetch_bundle_with_progress(bundle.manifest, &progress).await {
+        match self.replication.fetch_bundle_with_progress(bundle.manifest, &progress).await {
             Err(NodeError::Unreachable(what)) => {
                 let area = self.area_of(job, bundle)?;
                 let (Some(area), Some(place)) = (area, self.archive_of(job)?) else {
@@ -46,13 +45,13 @@ impl NodeHandle {
 
     /// The place where the files of `job` are archived, as far as this node knows.
     fn archive_of(&self, job: JobId) -> Result<Option<Place>, NodeError> {
-        let group = self.group(job.group)?;
-        Ok(group.and_then(|group| place_of(&group, self.archives.archive.as_ref())))
+        let group = self.context.group(job.group)?;
+        Ok(group.and_then(|group| place_of(&group, self.archive.as_ref())))
     }
 
     /// Finds out which bundle of `job` this is. `None` if it is none of its bundles.
     fn area_of(&self, job: JobId, bundle: BundleRef) -> Result<Option<Area>, NodeError> {
-        let Some(record) = self.job(job)? else { return Ok(None) };
+        let Some(record) = self.context.job(job)? else { return Ok(None) };
         let Some((_, attempt)) = record.counted() else { return Ok(None) };
         let outputs = attempt.finished.as_ref().and_then(|finished| finished.outputs);
         let tracked = attempt.tracked.as_ref().and_then(|tracked| tracked.files);
@@ -80,20 +79,20 @@ impl NodeHandle {
         let Some((_, worker)) = record.outcome.as_ref().and_then(|outcome| outcome.attempt) else {
             return Ok(Archived::No);
         };
-        if worker != self.me() && self.providers().await?.contains(&worker) {
+        if worker != self.context.me && self.context.event_loop.providers().await?.contains(&worker) {
             let question = PeerRequest::Archived(job);
-            let asked = ask(&self.services, worker, &question);
+            let asked = ask(&self.context, worker, &question);
             if let Ok(Some(PeerResponse::Archived(archived))) = tokio::time::timeout(STATUS_MAX * 2, asked).await {
                 return Ok(archived);
             }
         }
-        Ok(archived_here(&self.archives, self.archive_of(job)?, job).await)
+        Ok(archived_here(self, self.archive_of(job)?, job).await)
     }
 }
 
 /// Whether the files of a job are in an archive, according to this node's upload queue and the archive.
 pub(crate) async fn archived_here(archives: &Archives, place: Option<Place>, job: JobId) -> Archived {
-    if let Some(queued) = archives.queued_upload(job) {
+    if let Some(queued) = archives.uploads.queued_upload(job) {
         return queued;
     }
     let Some(place) = place else { return Archived::No };
@@ -111,16 +110,12 @@ pub(crate) async fn archived_here(archives: &Archives, place: Option<Place>, job
 }
 
 /// Handles the request of a peer.
-pub(crate) async fn answer(node: &NodeHandle, job: JobId) -> Archived {
-    let place = match node.services.store.record(&proto::record::RecordKey::Group(job.group)) {
-        Ok(Some(proto::record::Record::Group(group))) => place_of(&group, node.archives.archive.as_ref()),
-        _ => None,
-    };
-    archived_here(&node.archives, place, job).await
+pub(crate) async fn answer(archives: &Archives, job: JobId) -> Archived {
+    archived_here(archives, archives.archive_of(job).ok().flatten(), job).await
 }
 
 async fn recall(
-    node: &NodeHandle,
+    archives: &Archives,
     place: &Place,
     job: JobId,
     (area, bundle): (Area, BundleRef),
@@ -128,7 +123,7 @@ async fn recall(
 ) -> Result<Manifest, NodeError> {
     let dir = job_dir(job);
     let name = format!("{dir}/{}", area.manifest_name());
-    let objects = &node.archives.objects;
+    let objects = &archives.objects;
     let bytes = objects.get(place, &name, MANIFEST_MAX).await.map_err(|cause| refused(job, cause))?;
     let altered = |name: &str| refused(job, StorageError { place: place.clone(), why: Why::Altered(name.to_owned()) });
     if ContentId::of(&bytes) != bundle.manifest {
@@ -136,14 +131,14 @@ async fn recall(
     }
     let manifest: Manifest = codec::decode(&bytes).map_err(|_| altered(&name))?;
     manifest.check().map_err(|_| altered(&name))?;
-    let blobs = node.services.blobs.clone();
+    let blobs = archives.context.blobs.clone();
     blocking(move || Ok(blobs.put_bytes(&bytes)?)).await?;
     let mut done = FetchProgress { bytes_total: manifest.total_bytes(), ..FetchProgress::default() };
     for file in &manifest.files {
         let proto::blob::FileKind::File { content, size, .. } = file.kind else { continue };
-        if node.services.blobs.has(content) != Some(size) {
+        if archives.context.blobs.has(content) != Some(size) {
             let name = format!("{dir}/{}", area.name(&file.path, content));
-            restore_file(node, place, &name, (content, size)).await.map_err(|error| of_job(job, error))?;
+            restore_file(archives, place, &name, (content, size)).await.map_err(|error| of_job(job, error))?;
         }
         done.bytes_done += size;
         progress(done);
@@ -164,12 +159,12 @@ fn of_job(job: JobId, error: NodeError) -> NodeError {
 
 /// Downloads one object into the blob store and verifies its hash.
 pub(crate) async fn restore_file(
-    node: &NodeHandle,
+    archives: &Archives,
     place: &Place,
     name: &str,
     (content, size): (ContentId, u64),
 ) -> Result<(), NodeError> {
-    let (file, blobs) = (download(&node.archives, place, name, (content, size)).await?, node.services.blobs.clone());
+    let (file, blobs) = (download(archives, place, name, (content, size)).await?, archives.context.blobs.clone());
     if blocking(move || Ok(blobs.take_file(&file)?.0)).await? == content {
         return Ok(());
     }

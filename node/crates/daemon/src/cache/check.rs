@@ -2,11 +2,13 @@
 //! another node. This does not check whether a function would still compute the same result, because only a program
 //! that calls it can do that.
 
+use std::sync::Arc;
+
 use proto::{CacheKey, ContentId};
 
-use crate::cache::Cache;
-use crate::cache::{blocking, bring};
-use crate::handle::{NodeError, NodeHandle, unix_ms};
+use crate::cache::{Cache, bring};
+use crate::context::unix_ms;
+use crate::error::NodeError;
 
 /// Maximum number of results in one call. A call then takes only a few seconds, and the caller can show the progress.
 const VALUES_MAX: usize = 1_000;
@@ -36,14 +38,13 @@ pub struct Damage {
     pub is_repaired: bool,
 }
 
-impl NodeHandle {
+impl Cache {
     /// Verifies results on this machine whose keys come after `after`, in the order of the keys.
     ///
     /// # Errors
     /// [`NodeError`].
-    pub async fn check_cached(&self, after: Option<CacheKey>) -> Result<Checked, NodeError> {
-        let cache = self.cache.clone();
-        let mut checked = blocking(move || look(&cache, after)).await?;
+    pub async fn check_cached(self: &Arc<Self>, after: Option<CacheKey>) -> Result<Checked, NodeError> {
+        let mut checked = self.blocking(move |cache| look(cache, after)).await?;
         for damage in &mut checked.damaged {
             damage.is_repaired = bring(self, damage.key, None).await?;
         }
@@ -54,17 +55,17 @@ impl NodeHandle {
     ///
     /// # Errors
     /// [`NodeError`].
-    pub async fn cache_held_bytes(&self) -> Result<u64, NodeError> {
-        let cache = self.cache.clone();
-        let held =
-            move || cache.files.held().map_err(|source| NodeError::Cache { dir: cache.services.home.cache(), source });
-        Ok(blocking(held).await?.iter().map(|held| held.bytes).sum())
+    pub async fn cache_held_bytes(self: &Arc<Self>) -> Result<u64, NodeError> {
+        let held = |cache: &Self| {
+            cache.files.held().map_err(|source| NodeError::Cache { dir: cache.context.home.cache(), source })
+        };
+        Ok(self.blocking(held).await?.iter().map(|held| held.bytes).sum())
     }
 }
 
 fn look(cache: &Cache, after: Option<CacheKey>) -> Result<Checked, NodeError> {
     let files = &cache.files;
-    let unreadable = |source| NodeError::Cache { dir: cache.services.home.cache(), source };
+    let unreadable = |source| NodeError::Cache { dir: cache.context.home.cache(), source };
     let mut keys = files.keys().map_err(unreadable)?;
     keys.retain(|key| after.is_none_or(|after| *key > after));
     keys.sort_unstable();
@@ -73,7 +74,7 @@ fn look(cache: &Cache, after: Option<CacheKey>) -> Result<Checked, NodeError> {
         if checked.values >= VALUES_MAX as u64 || checked.bytes >= BYTES_MAX {
             return Ok(checked);
         }
-        let known = cache.services.store.value(key)?.unwrap_or_default();
+        let known = cache.context.store.value(key)?.unwrap_or_default();
         // A result that is not in the log yet has just been written by a program.
         let counting = cache.trust.counting(&known, unix_ms());
         let is_here = counting.iter().find(|(_, note)| files.names(key, note.content));
@@ -94,7 +95,7 @@ fn look(cache: &Cache, after: Option<CacheKey>) -> Result<Checked, NodeError> {
 fn is_sound(cache: &Cache, key: CacheKey, content: ContentId) -> Result<bool, NodeError> {
     match cache.files.read(key) {
         Some((line, body)) if line.inline => Ok(ContentId::of(&body) == content),
-        Some((line, _)) => Ok(line.blob == Some(content.to_string()) && cache.services.blobs.check(content)?),
+        Some((line, _)) => Ok(line.blob == Some(content.to_string()) && cache.context.blobs.check(content)?),
         None => Ok(false),
     }
 }

@@ -5,6 +5,7 @@
 //! longest.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use proto::cache_entry::is_spare;
@@ -14,10 +15,9 @@ use tokio::task::JoinSet;
 
 use crate::cache::Cache;
 use crate::cache::files::Held;
-use crate::error::blocking;
-use crate::handle::{NodeError, NodeHandle};
+use crate::error::NodeError;
+use crate::jobs::references;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
-use crate::replication::references;
 use blobs::{BlobStore, Freed};
 
 /// Maximum number of blobs in one request to another node.
@@ -31,19 +31,18 @@ const ASK_MAX: Duration = Duration::from_secs(2);
 ///
 /// # Errors
 /// [`NodeError`]. Results that were removed before the error stay removed.
-pub async fn evict(node: &NodeHandle, max: ByteSize, dry_run: bool) -> Result<Freed, NodeError> {
-    let cache = node.cache.clone();
-    let (held_bytes, candidates) = blocking(move || candidates(&cache)).await?;
+pub async fn evict(cache: &Arc<Cache>, max: ByteSize, dry_run: bool) -> Result<Freed, NodeError> {
+    let (held_bytes, candidates) = cache.blocking(candidates).await?;
     let mut room = Room { left: held_bytes, max: max.0, going: Vec::new() };
     let mut last = Vec::new();
     for batch in candidates.chunks(ASKED_MAX) {
         if room.is_enough() {
             break;
         }
-        let holders = holders(node, batch).await?;
+        let holders = holders(cache, batch).await?;
         for held in batch {
             let others = held.content.and_then(|content| holders.get(&content)).into_iter().flatten();
-            match is_inline(held) || is_spare(held.key, node.me(), others.copied()) {
+            match is_inline(held) || is_spare(held.key, cache.context.me, others.copied()) {
                 true => room.take(held.clone()),
                 false => last.push(held.clone()),
             }
@@ -52,8 +51,7 @@ pub async fn evict(node: &NodeHandle, max: ByteSize, dry_run: bool) -> Result<Fr
     last.into_iter().for_each(|held| room.take(held));
     let freed = Freed { blobs: room.going.len() as u64, bytes: room.going.iter().map(|held| held.bytes).sum() };
     if !dry_run && !room.going.is_empty() {
-        let node = node.clone();
-        blocking(move || remove(&node, &room.going)).await?;
+        cache.blocking(move |cache| remove(cache, &room.going)).await?;
     }
     Ok(freed)
 }
@@ -80,12 +78,12 @@ impl Room {
 
 /// The size of all results on this node, and the results that may be evicted, the least recently used first.
 fn candidates(cache: &Cache) -> Result<(u64, Vec<Held>), NodeError> {
-    let unreadable = |source| NodeError::Cache { dir: cache.services.home.cache(), source };
+    let unreadable = |source| NodeError::Cache { dir: cache.context.home.cache(), source };
     let mut held = cache.files.held().map_err(unreadable)?;
     let held_bytes = held.iter().map(|held| held.bytes).sum();
     let mut kept = Vec::new();
     for held in &held {
-        kept.push(cache.services.store.value(held.key)?.is_some_and(|record| record.is_kept()));
+        kept.push(cache.context.store.value(held.key)?.is_some_and(|record| record.is_kept()));
     }
     let mut kept = kept.into_iter();
     held.retain(|_| !kept.next().unwrap_or_default());
@@ -98,15 +96,15 @@ fn is_inline(held: &Held) -> bool {
 }
 
 /// The other nodes that have the blobs of these results, as far as they respond in time.
-async fn holders(node: &NodeHandle, batch: &[Held]) -> Result<BTreeMap<ContentId, Vec<NodeId>>, NodeError> {
+async fn holders(cache: &Cache, batch: &[Held]) -> Result<BTreeMap<ContentId, Vec<NodeId>>, NodeError> {
     let large = batch.iter().filter(|held| !is_inline(held));
     let contents: Vec<ContentId> = large.filter_map(|held| held.content).collect();
-    holders_of_blobs(node, &contents).await
+    holders_of_blobs(cache, &contents).await
 }
 
 /// The other nodes that have these blobs, as far as they respond in time. At most [`ASKED_MAX`] blobs.
 pub(crate) async fn holders_of_blobs(
-    node: &NodeHandle,
+    cache: &Cache,
     contents: &[ContentId],
 ) -> Result<BTreeMap<ContentId, Vec<NodeId>>, NodeError> {
     let mut found: BTreeMap<ContentId, Vec<NodeId>> = BTreeMap::new();
@@ -114,10 +112,10 @@ pub(crate) async fn holders_of_blobs(
         return Ok(found);
     }
     let mut asking = JoinSet::new();
-    for other in node.providers().await? {
-        let (services, question) = (node.services.clone(), PeerRequest::Having(contents.to_vec()));
+    for other in cache.context.event_loop.providers().await? {
+        let (context, question) = (cache.context.clone(), PeerRequest::Having(contents.to_vec()));
         asking.spawn(async move {
-            let answer = tokio::time::timeout(ASK_MAX, ask(&services, other, &question)).await;
+            let answer = tokio::time::timeout(ASK_MAX, ask(&context, other, &question)).await;
             (other, answer)
         });
     }
@@ -135,12 +133,12 @@ pub(crate) fn having(blobs: &BlobStore, contents: &[ContentId]) -> Vec<bool> {
     contents.iter().take(ASKED_MAX).map(|&content| blobs.has(content).is_some()).collect()
 }
 
-fn remove(node: &NodeHandle, going: &[Held]) -> Result<(), NodeError> {
-    let needed = references::needed(node, node.archives.queued_jobs(), 0)?;
+fn remove(cache: &Cache, going: &[Held]) -> Result<(), NodeError> {
+    let needed = references::needed(&cache.jobs, 0)?;
     for Held { key, content, .. } in going {
-        node.cache.files.remove(*key);
+        cache.files.remove(*key);
         if let Some(content) = content.filter(|content| !needed.contains(content)) {
-            node.services.blobs.discard(content)?;
+            cache.context.blobs.discard(content)?;
         }
     }
     Ok(())

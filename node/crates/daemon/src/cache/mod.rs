@@ -29,14 +29,15 @@ use proto::{ByteSize, CacheEntry, CacheKey, CacheRecord, ContentId, NodeId, Time
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 
+use crate::archive::Archives;
 use crate::cache::files::{Bytes, CacheFiles, NO_READER, RECORD_INLINE_MAX, RecordLine, Seen};
 use crate::cache::hits::{HitRow, Hits};
 use crate::cache::single_flight::SingleFlight;
 use crate::cache::trust::{CacheTrust, Reader};
-use crate::error::blocking;
-use crate::handle::{NodeError, NodeHandle, unix_ms};
+use crate::context::{Context, unix_ms};
+use crate::error::{NodeError, blocking};
+use crate::jobs::Jobs;
 use crate::replication::copies;
-use crate::services::Services;
 use store::StoreError;
 
 /// Maximum number of changed keys that a waiting program can fall behind. If it misses some, it checks its key again.
@@ -45,8 +46,10 @@ const CHANGES_MAX: usize = 1024;
 const BATCH: usize = 500;
 
 /// The state of the cache on this node.
-pub(crate) struct Cache {
-    services: Arc<Services>,
+pub struct Cache {
+    context: Arc<Context>,
+    jobs: Arc<Jobs>,
+    archives: Arc<Archives>,
     files: CacheFiles,
     trust: CacheTrust,
     single_flight: SingleFlight,
@@ -92,11 +95,18 @@ impl Cache {
     ///
     /// # Errors
     /// The error of the operating system.
-    pub(crate) fn open(services: Arc<Services>, trust: CacheTrust) -> io::Result<Self> {
-        let dir = services.home.cache();
+    pub(crate) fn open(
+        context: Arc<Context>,
+        jobs: Arc<Jobs>,
+        archives: Arc<Archives>,
+        trust: CacheTrust,
+    ) -> io::Result<Self> {
+        let dir = context.home.cache();
         let files = CacheFiles::open(&dir)?;
         Ok(Self {
-            services,
+            context,
+            jobs,
+            archives,
             files,
             trust,
             hits: Hits::open(&dir),
@@ -126,6 +136,15 @@ impl Cache {
     /// Writes the counted hits to disk. Blocks.
     pub(crate) fn save_hits(&self) {
         self.hits.save();
+    }
+
+    /// Calls `work` on a thread that may block.
+    async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> Result<T, NodeError> + Send + 'static,
+    ) -> Result<T, NodeError> {
+        let cache = self.clone();
+        blocking(move || work(&cache)).await
     }
 
     /// The clock for leases.
@@ -161,17 +180,17 @@ pub(crate) async fn changed(changes: &mut broadcast::Receiver<CacheKey>, key: Ca
 ///
 /// # Errors
 /// [`NodeError`] if something fails on this machine.
-pub(crate) async fn bring(node: &NodeHandle, key: CacheKey, reader: Option<&Reader>) -> Result<bool, NodeError> {
-    let (cache, wanted_by) = (node.cache.clone(), reader.cloned());
-    let remote = match blocking(move || find_on_disk(&cache, key, wanted_by.as_ref())).await? {
+pub(crate) async fn bring(cache: &Arc<Cache>, key: CacheKey, reader: Option<&Reader>) -> Result<bool, NodeError> {
+    let wanted_by = reader.cloned();
+    let remote = match cache.blocking(move |cache| find_on_disk(cache, key, wanted_by.as_ref())).await? {
         LocalState::Written => return Ok(true),
         LocalState::Missing(values) => values,
     };
     for (maker, entry) in remote {
-        if !fetch(node, maker, &entry).await {
+        if !fetch(cache, maker, &entry).await {
             continue;
         }
-        let (cache, reader) = (node.cache.clone(), reader.cloned());
+        let (cache, reader) = (cache.clone(), reader.cloned());
         let write = move || write_record(&cache, key, maker, &entry, seen(&cache, &entry), reader.as_ref());
         if blocking(write).await? {
             return Ok(true);
@@ -180,22 +199,22 @@ pub(crate) async fn bring(node: &NodeHandle, key: CacheKey, reader: Option<&Read
     Ok(false)
 }
 
-impl NodeHandle {
+impl Cache {
     /// The size of the given cached results per node. Counts the nodes that computed them, and this node if it has
     /// copies. Small results are ignored, because every node has them.
     ///
     /// # Errors
     /// [`NodeError`].
-    pub async fn near(&self, keys: Vec<CacheKey>) -> Result<BTreeMap<NodeId, ByteSize>, NodeError> {
-        let (cache, me) = (self.cache.clone(), self.me());
-        blocking(move || {
+    pub async fn near(self: &Arc<Self>, keys: Vec<CacheKey>) -> Result<BTreeMap<NodeId, ByteSize>, NodeError> {
+        let me = self.context.me;
+        self.blocking(move |cache| {
             let mut near: BTreeMap<NodeId, ByteSize> = BTreeMap::new();
             for key in keys {
-                let known = cache.services.store.value(key)?.unwrap_or_default();
+                let known = cache.context.store.value(key)?.unwrap_or_default();
                 let Some((maker, entry)) = known.canonical(unix_ms()).filter(|(_, entry)| !entry.is_inline()) else {
                     continue;
                 };
-                let here = cache.services.blobs.has(entry.content).map(|_| me).filter(|&me| me != maker);
+                let here = cache.context.blobs.has(entry.content).map(|_| me).filter(|&me| me != maker);
                 for node in [Some(maker), here].into_iter().flatten() {
                     near.entry(node).or_default().0 += entry.bytes;
                 }
@@ -214,14 +233,14 @@ enum LocalState {
 }
 
 fn find_on_disk(cache: &Cache, key: CacheKey, reader: Option<&Reader>) -> Result<LocalState, NodeError> {
-    let mut fresh = fresh(&cache.services.store.value(key)?.unwrap_or_default());
+    let mut fresh = fresh(&cache.context.store.value(key)?.unwrap_or_default());
     fresh.retain(|(_, entry)| cache.trust.is_trusted(&entry.user, reader));
     for (maker, entry) in &fresh {
         // A program sends a request if it found no valid record file. So the bytes on this disk may be damaged, and
         // their hash is checked. The file's metadata is read before that, so that readers notice if the file changes
         // during the check.
         let seen = seen(cache, entry);
-        let is_here = entry.is_inline() || cache.services.blobs.check(entry.content)?;
+        let is_here = entry.is_inline() || cache.context.blobs.check(entry.content)?;
         if is_here && write_record(cache, key, *maker, entry, seen, reader)? {
             return Ok(LocalState::Written);
         }
@@ -236,20 +255,20 @@ fn fresh(record: &CacheRecord) -> Vec<(NodeId, CacheEntry)> {
 }
 
 /// Fetches the bytes of a result from the node that computed it, or else from another one that has it.
-async fn fetch(node: &NodeHandle, maker: NodeId, entry: &CacheEntry) -> bool {
-    let (cache, wanted) = (&node.cache, [(entry.content, entry.bytes)]);
-    let Ok(others) = node.providers().await else { return false };
-    if others.contains(&maker) && cache.services.blob_link.fetch(&wanted, &[maker]).await.is_ok() {
+async fn fetch(cache: &Cache, maker: NodeId, entry: &CacheEntry) -> bool {
+    let wanted = [(entry.content, entry.bytes)];
+    let Ok(others) = cache.context.event_loop.providers().await else { return false };
+    if others.contains(&maker) && cache.context.blob_link.fetch(&wanted, &[maker]).await.is_ok() {
         return true;
     }
     let others: Vec<NodeId> = others.into_iter().filter(|&other| other != maker).collect();
-    let holders: Vec<NodeId> = copies::blob_holders(&node.services, entry.content, &others).await.into_iter().collect();
-    !holders.is_empty() && cache.services.blob_link.fetch(&wanted, &holders).await.is_ok()
+    let holders: Vec<NodeId> = copies::blob_holders(&cache.context, entry.content, &others).await.into_iter().collect();
+    !holders.is_empty() && cache.context.blob_link.fetch(&wanted, &holders).await.is_ok()
 }
 
 /// The metadata of the blob that contains a result. `None` if the blob is not on this machine.
 fn seen(cache: &Cache, entry: &CacheEntry) -> Option<Seen> {
-    Seen::of(&cache.services.blobs.path_of(entry.content))
+    Seen::of(&cache.context.blobs.path_of(entry.content))
 }
 
 /// Writes the record file of a result whose bytes are on this machine. `seen` is the metadata of the blob from before
@@ -268,19 +287,19 @@ fn write_record(
     // it.
     let reader = if for_all { None } else { Some(reader.map_or(NO_READER, |reader| reader.uid)) };
     let line = RecordLine { reader, ..RecordLine::new(key, maker, entry) };
-    let small = if entry.is_inline() { cache.services.store.inline(entry.content)? } else { None };
+    let small = if entry.is_inline() { cache.context.store.inline(entry.content)? } else { None };
     let written = match (small, seen) {
         (Some(bytes), _) => files.write(line, Bytes::Here(&bytes)),
-        _ if cache.services.blobs.has(entry.content) != Some(entry.bytes) => return Ok(false),
+        _ if cache.context.blobs.has(entry.content) != Some(entry.bytes) => return Ok(false),
         _ if entry.bytes <= RECORD_INLINE_MAX => {
-            files.write(line, Bytes::Here(&cache.services.blobs.read_small(entry.content, RECORD_INLINE_MAX)?))
+            files.write(line, Bytes::Here(&cache.context.blobs.read_small(entry.content, RECORD_INLINE_MAX)?))
         }
         (None, None) => return Ok(false),
-        (None, Some(seen)) => files.write(line, Bytes::Blob(&cache.services.blobs.path_of(entry.content), seen)),
+        (None, Some(seen)) => files.write(line, Bytes::Blob(&cache.context.blobs.path_of(entry.content), seen)),
     };
-    written.map_err(|source| NodeError::Cache { dir: cache.services.home.cache(), source })?;
+    written.map_err(|source| NodeError::Cache { dir: cache.context.home.cache(), source })?;
     // A purge at the same time has not found the new record file, so it must be removed here.
-    let known = cache.services.store.value(key)?.unwrap_or_default();
+    let known = cache.context.store.value(key)?.unwrap_or_default();
     let is_known = known.values.values().any(|value| value.content == entry.content);
     if !is_known {
         files.remove(key);
@@ -293,23 +312,23 @@ fn write_record(
 ///
 /// # Errors
 /// [`NodeError`]. Then the result cannot be found.
-pub(crate) async fn keep(node: &NodeHandle, offer: Offer, reader: Reader) -> Result<u64, NodeError> {
-    let (key, cache) = (offer.key, node.cache.clone());
-    let (entry, inline) = blocking(move || make_durable(&cache, offer)).await?;
-    let known = node.services.store.value(key)?.unwrap_or_default();
+pub(crate) async fn keep(cache: &Arc<Cache>, offer: Offer, reader: Reader) -> Result<u64, NodeError> {
+    let key = offer.key;
+    let (entry, inline) = cache.blocking(move |cache| make_durable(cache, offer)).await?;
+    let known = cache.context.store.value(key)?.unwrap_or_default();
     let now = unix_ms();
     if known.is_stale(now) {
-        node.write(Event::CacheEntryPurged { key }).await?;
+        cache.context.event_loop.write(Event::CacheEntryPurged { key }).await?;
     }
     // Do not write the event again for a result that was evicted here and computed again: the log still contains it.
-    let trust = &node.cache.trust;
+    let trust = &cache.trust;
     let mut counting = trust.counting(&known, now).into_iter();
     let known = counting.find(|(_, value)| trust.is_trusted(&value.user, Some(&reader)));
     let is_known = known.is_some_and(|(_, value)| value.content == entry.content);
     if !is_known {
-        node.write(Event::CacheEntryStored { key, value: Box::new(entry.clone()), inline }).await?;
+        cache.context.event_loop.write(Event::CacheEntryStored { key, value: Box::new(entry.clone()), inline }).await?;
     }
-    let (cache, bytes, me) = (node.cache.clone(), entry.bytes, node.me());
+    let (cache, bytes, me) = (cache.clone(), entry.bytes, cache.context.me);
     blocking(move || write_record(&cache, key, me, &entry, seen(&cache, &entry), Some(&reader))).await?;
     Ok(bytes)
 }
@@ -320,18 +339,18 @@ fn make_durable(cache: &Cache, offer: Offer) -> Result<(CacheEntry, Vec<Vec<u8>>
         FetchedEntry::Here(bytes) if bytes.len() <= INLINE_MAX => {
             (ContentId::of(&bytes), bytes.len() as u64, vec![bytes])
         }
-        FetchedEntry::Here(bytes) => (cache.services.blobs.put_bytes(&bytes)?, bytes.len() as u64, Vec::new()),
+        FetchedEntry::Here(bytes) => (cache.context.blobs.put_bytes(&bytes)?, bytes.len() as u64, Vec::new()),
         FetchedEntry::File(path) => {
-            let (content, bytes) = cache.services.blobs.take_file(&path)?;
+            let (content, bytes) = cache.context.blobs.take_file(&path)?;
             // Small results are stored in the log entry, also if they came as a file.
             let small = bytes <= INLINE_MAX as u64;
             let inline =
-                if small { vec![cache.services.blobs.read_small(content, INLINE_MAX as u64)?] } else { Vec::new() };
+                if small { vec![cache.context.blobs.read_small(content, INLINE_MAX as u64)?] } else { Vec::new() };
             (content, bytes, inline)
         }
     };
     if inline.is_empty() {
-        cache.services.blobs.sync(&[content])?;
+        cache.context.blobs.sync(&[content])?;
     }
     let entry = CacheEntry {
         content,
@@ -351,23 +370,23 @@ fn make_durable(cache: &Cache, offer: Offer) -> Result<(CacheEntry, Vec<Vec<u8>>
 ///
 /// # Errors
 /// [`NodeError`].
-pub(crate) async fn purge(node: &NodeHandle, key: CacheKey) -> Result<(), NodeError> {
-    node.write(Event::CacheEntryPurged { key }).await?;
-    let (cache, archives) = (node.cache.clone(), node.archives.clone());
-    blocking(move || {
-        archives.purge_cache_entry(key);
-        cache.files.remove(key);
-        Ok(())
-    })
-    .await
+pub(crate) async fn purge(cache: &Arc<Cache>, key: CacheKey) -> Result<(), NodeError> {
+    cache.context.event_loop.write(Event::CacheEntryPurged { key }).await?;
+    cache
+        .blocking(move |cache| {
+            cache.archives.purge_cache_entry(key);
+            cache.files.remove(key);
+            Ok(())
+        })
+        .await
 }
 
 /// Sets whether nodes may evict the result of `key`. With `kept`, none of them does.
 ///
 /// # Errors
 /// [`NodeError`].
-pub(crate) async fn pin(node: &NodeHandle, key: CacheKey, kept: bool) -> Result<(), NodeError> {
-    node.write(Event::CacheEntryKept { key, kept }).await
+pub(crate) async fn pin(cache: &Cache, key: CacheKey, kept: bool) -> Result<(), NodeError> {
+    cache.context.event_loop.write(Event::CacheEntryKept { key, kept }).await
 }
 
 /// Follows changes of the log: wakes waiting programs, and removes record files whose result is not valid any more.
@@ -408,7 +427,7 @@ pub(crate) fn follow_snapshot(cache: &Arc<Cache>) {
         for key in files.keys().unwrap_or_default() {
             // Do not remove records that a program wrote while no daemon ran: `adopt` adds them to the log.
             let is_ours = files.read(key).is_none_or(|(line, _)| line.node.is_some());
-            let known = cache.services.store.value(key).ok().flatten().unwrap_or_default();
+            let known = cache.context.store.value(key).ok().flatten().unwrap_or_default();
             if is_ours && !files.refers_to_any(key, &contents(&cache, &known)) {
                 files.remove(key);
             }
@@ -419,11 +438,10 @@ pub(crate) fn follow_snapshot(cache: &Arc<Cache>) {
 
 /// Adds results to the log that programs stored while no daemon ran. Removes record files of results that were purged
 /// in that time.
-pub(crate) async fn adopt(node: NodeHandle) {
-    let cache = node.cache.clone();
-    let listed = blocking(move || {
+pub(crate) async fn adopt(cache: Arc<Cache>) {
+    let listed = cache.blocking(|cache| {
         cache.files.tidy();
-        cache.files.keys().map_err(|source| NodeError::Cache { dir: cache.services.home.cache(), source })
+        cache.files.keys().map_err(|source| NodeError::Cache { dir: cache.context.home.cache(), source })
     });
     let keys = match listed.await {
         Ok(keys) => keys,
@@ -432,13 +450,12 @@ pub(crate) async fn adopt(node: NodeHandle) {
         }
     };
     for key in keys {
-        let cache = node.cache.clone();
-        let looked = blocking(move || take_unlogged(&cache, key)).await;
+        let looked = cache.blocking(move |cache| take_unlogged(cache, key)).await;
         let adopted = match looked {
             Ok(Some(offer)) => {
                 let uid = rustix::process::getuid().as_raw();
                 let reader = Reader { user: offer.user.clone(), uid, is_job: false };
-                keep(&node, offer, reader).await.map(drop)
+                keep(&cache, offer, reader).await.map(drop)
             }
             Ok(None) => Ok(()),
             Err(error) => Err(error),
@@ -452,7 +469,7 @@ pub(crate) async fn adopt(node: NodeHandle) {
 /// Returns the result if a program stored it while no daemon ran. Removes all other record files that do not match the
 /// log.
 fn take_unlogged(cache: &Cache, key: CacheKey) -> Result<Option<Offer>, NodeError> {
-    let known = cache.services.store.value(key)?.unwrap_or_default();
+    let known = cache.context.store.value(key)?.unwrap_or_default();
     let contents = contents(cache, &known);
     let files = &cache.files;
     if files.refers_to_any(key, &contents) {
@@ -500,7 +517,7 @@ pub(crate) fn for_each(cache: &Cache, mut visit: impl FnMut(Known)) -> Result<()
     let now = unix_ms();
     let mut after = None;
     loop {
-        let page = cache.services.store.values(after, BATCH)?;
+        let page = cache.context.store.values(after, BATCH)?;
         for (key, record) in &page {
             if let Some((maker, entry)) = record.canonical(now) {
                 visit(Known { key: *key, maker, note: entry.clone(), is_kept: record.is_kept() });
@@ -520,7 +537,7 @@ pub(crate) fn for_each(cache: &Cache, mut visit: impl FnMut(Known)) -> Result<()
 pub(crate) fn for_each_content(cache: &Cache, mut visit: impl FnMut(ContentId)) -> Result<(), StoreError> {
     let mut after = None;
     loop {
-        let page = cache.services.store.values(after, BATCH)?;
+        let page = cache.context.store.values(after, BATCH)?;
         page.iter().flat_map(|(_, record)| contents(cache, record)).for_each(&mut visit);
         match page.last() {
             Some((last, _)) if page.len() == BATCH => after = Some(*last),

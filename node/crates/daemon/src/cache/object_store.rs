@@ -1,40 +1,42 @@
 //! Takes a result that no node has from an object store into the cache of the cluster.
 
+use std::sync::Arc;
+
 use objects::Place;
 use proto::{CacheEntry, CacheKey};
 
 use crate::archive::cache_entries::{download_result, read_entry};
+use crate::cache::Cache;
 use crate::cache::trust::Reader;
 use crate::cache::{self, FetchedEntry, Offer};
-use crate::error::blocking;
-use crate::handle::{NodeError, NodeHandle};
+use crate::error::{NodeError, blocking};
 
 /// Looks for the result of `key` in an object store, which is `named` or else that of this node. Returns whether
 /// `reader` can load the result on this machine now.
-pub(super) async fn import(node: &NodeHandle, key: CacheKey, reader: &Reader, named: Option<&Place>) -> bool {
-    let Some(place) = node.archives.cache_place(named) else { return false };
-    try_import(node, key, reader, place).await.unwrap_or_else(|error| {
+pub(super) async fn import(cache: &Arc<Cache>, key: CacheKey, reader: &Reader, named: Option<&Place>) -> bool {
+    let Some(place) = cache.archives.cache_place(named) else { return false };
+    try_import(cache, key, reader, place).await.unwrap_or_else(|error| {
         match error {
-            NodeError::Archive { cause, .. } => node.archives.on_cache_error(key, place, &cause),
+            NodeError::Archive { cause, .. } => cache.archives.on_cache_error(key, place, &cause),
             error => tracing::debug!(key = %key.short(), %error, "cannot use a cached result from an object store"),
         }
         false
     })
 }
 
-async fn try_import(node: &NodeHandle, key: CacheKey, reader: &Reader, place: &Place) -> Result<bool, NodeError> {
-    let record = node.services.store.value(key)?.unwrap_or_default();
-    if let Some(entry) = node.cache.trusted_entry(&record, reader) {
+async fn try_import(cache: &Arc<Cache>, key: CacheKey, reader: &Reader, place: &Place) -> Result<bool, NodeError> {
+    let record = cache.context.store.value(key)?.unwrap_or_default();
+    if let Some(entry) = cache.trusted_entry(&record, reader) {
         // The log contains the entry, but no node has its bytes.
-        let Some(file) = download_result(&node.archives, place, &entry).await? else { return Ok(false) };
-        let blobs = node.services.blobs.clone();
+        let Some(file) = download_result(&cache.archives, place, &entry).await? else { return Ok(false) };
+        let blobs = cache.context.blobs.clone();
         blocking(move || Ok(blobs.take_file(&file)?)).await?;
-        return cache::bring(node, key, Some(reader)).await;
+        return cache::bring(cache, key, Some(reader)).await;
     }
-    let entry = read_entry(&node.archives, key, place, &record).await?;
-    let Some(entry) = entry.filter(|entry| node.cache.is_trusted(entry, reader)) else { return Ok(false) };
-    let Some(file) = download_result(&node.archives, place, &entry).await? else { return Ok(false) };
-    cache::keep(node, offer(key, entry, file.to_path_buf()), reader.clone()).await.map(|_| true)
+    let entry = read_entry(&cache.archives, key, place, &record).await?;
+    let Some(entry) = entry.filter(|entry| cache.is_trusted(entry, reader)) else { return Ok(false) };
+    let Some(file) = download_result(&cache.archives, place, &entry).await? else { return Ok(false) };
+    cache::keep(cache, offer(key, entry, file.to_path_buf()), reader.clone()).await.map(|_| true)
 }
 
 fn offer(key: CacheKey, entry: CacheEntry, file: std::path::PathBuf) -> Offer {

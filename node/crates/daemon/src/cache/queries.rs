@@ -1,9 +1,10 @@
 //! Queries about the cache for users: which results exist, how much time they saved, and why a result was not found.
-//! Most answers come from the log. Only [`NodeHandle::why_cached`] reads the results themselves, because they contain
+//! Most answers come from the log. Only [`Cache::why_cached`] reads the results themselves, because they contain
 //! the parts of their keys.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
+use std::sync::Arc;
 use std::time::Duration;
 
 use proto::{CacheEntry, CacheKey, NodeId};
@@ -11,8 +12,9 @@ use tokio::task::JoinSet;
 
 use crate::cache::files::RecordLine;
 use crate::cache::hits::HitRow;
-use crate::cache::{self, Known, blocking, for_each};
-use crate::handle::{NodeError, NodeHandle, unix_ms};
+use crate::cache::{self, Cache, Known, blocking, for_each};
+use crate::context::unix_ms;
+use crate::error::NodeError;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 
 /// The first bytes of a cached result. The length of its header and the header follow.
@@ -66,7 +68,7 @@ pub struct Why {
     pub parts: Parts,
 }
 
-impl NodeHandle {
+impl Cache {
     /// The newest results that match `wanted`, at most `limit`. Lists of inputs are only included if the function name
     /// in `wanted` has their suffix. Blocks.
     ///
@@ -87,7 +89,7 @@ impl NodeHandle {
     fn matching(&self, wanted: &EntryFilter, limit: usize, with_inputs: bool) -> Result<Vec<Cached>, NodeError> {
         let mut found = Vec::new();
         let is = |wanted: &str, has: &str| wanted.is_empty() || wanted == has;
-        for_each(&self.cache, |known| {
+        for_each(self, |known| {
             let note = &known.note;
             let function = note.function.strip_suffix(INPUTS);
             if (function.is_none() || with_inputs)
@@ -104,7 +106,7 @@ impl NodeHandle {
     }
 
     fn looked_at(&self, Known { key, maker, note, is_kept }: Known) -> Cached {
-        let is_here = self.cache.files.names(key, note.content);
+        let is_here = self.files.names(key, note.content);
         Cached { key, maker, note, is_here, is_kept }
     }
 
@@ -114,14 +116,14 @@ impl NodeHandle {
     /// [`NodeError::Store`].
     pub fn cached_with_prefix(&self, prefix: &str, limit: usize) -> Result<Vec<Cached>, NodeError> {
         if let Ok(key) = prefix.parse::<CacheKey>() {
-            let record = self.services.store.value(key)?.unwrap_or_default();
+            let record = self.context.store.value(key)?.unwrap_or_default();
             let known = record.canonical(unix_ms()).map(|(maker, note)| {
                 self.looked_at(Known { key, maker, note: note.clone(), is_kept: record.is_kept() })
             });
             return Ok(known.into_iter().collect());
         }
         let mut found = Vec::new();
-        for_each(&self.cache, |known| {
+        for_each(self, |known| {
             if found.len() < limit && known.key.to_string().starts_with(prefix) {
                 found.push(known);
             }
@@ -134,17 +136,16 @@ impl NodeHandle {
     ///
     /// # Errors
     /// [`NodeError`].
-    pub async fn cache_hits(&self) -> Result<(Vec<HitRow>, Vec<NodeId>), NodeError> {
+    pub async fn cache_hits(self: &Arc<Self>) -> Result<(Vec<HitRow>, Vec<NodeId>), NodeError> {
         let mut asking = JoinSet::new();
-        for other in self.providers().await? {
-            let services = self.services.clone();
+        for other in self.context.event_loop.providers().await? {
+            let context = self.context.clone();
             asking.spawn(async move {
-                let answer = tokio::time::timeout(ASK_MAX, ask(&services, other, &PeerRequest::CacheHits)).await;
+                let answer = tokio::time::timeout(ASK_MAX, ask(&context, other, &PeerRequest::CacheHits)).await;
                 (other, answer)
             });
         }
-        let cache = self.cache.clone();
-        let mut rows = blocking(move || Ok(cache.hits.rows())).await?;
+        let mut rows = self.blocking(|cache| Ok(cache.hits.rows())).await?;
         let mut silent = Vec::new();
         for (other, answer) in asking.join_all().await {
             match answer {
@@ -168,8 +169,8 @@ impl NodeHandle {
     ///
     /// # Errors
     /// [`NodeError`].
-    pub async fn purge_cached(&self, key: CacheKey) -> Result<(), NodeError> {
-        let cache = self.cache.clone();
+    pub async fn purge_cached(self: &Arc<Self>, key: CacheKey) -> Result<(), NodeError> {
+        let cache = self.clone();
         let head = move || Ok(cache.files.read(key).and_then(|(line, body)| head(&line, &body)));
         let found_by = blocking(head).await?.and_then(|head| head.get("found_by")?.as_str()?.parse::<CacheKey>().ok());
         cache::purge(self, key).await?;
@@ -181,7 +182,7 @@ impl NodeHandle {
 
     /// Explains why only programs of the user `maker` load the results of `maker`. `None` if all programs load them.
     pub fn cache_distrust(&self, maker: &str) -> Option<String> {
-        let trust = &self.cache.trust;
+        let trust = &self.trust;
         let why = format!("only programs of {maker} load it on this node, others compute it (cache_trust is {trust})");
         (!trust.is_trusted_by_all(maker)).then_some(why)
     }
@@ -191,16 +192,16 @@ impl NodeHandle {
     ///
     /// # Errors
     /// [`NodeError::Unreachable`] if the result itself cannot be fetched.
-    pub async fn why_cached(&self, value: Cached) -> Result<Why, NodeError> {
+    pub async fn why_cached(self: &Arc<Self>, value: Cached) -> Result<Why, NodeError> {
         let parts = self.parts_of(value.key).await?;
         let parts = parts.ok_or_else(|| NodeError::Unreachable(format!("the value of {}", value.key.short())))?;
-        let (cache, note) = (self.cache.clone(), value.note.clone());
+        let (cache, note) = (self.clone(), value.note.clone());
         let rows =
-            blocking(move || Ok(cache.services.store.values_of(&note.function, note.made_unix_ms, EARLIER_MAX)?));
+            blocking(move || Ok(cache.context.store.values_of(&note.function, note.made_unix_ms, EARLIER_MAX)?));
         let mut nearest: Option<(usize, (Cached, Parts))> = None;
         for row in rows.await?.into_iter().filter(|row| row.key != value.key) {
-            let (node, key) = (self.clone(), row.key);
-            let found = blocking(move || node.cached_with_prefix(&key.to_string(), 1)).await?.pop();
+            let key = row.key;
+            let found = self.blocking(move |cache| cache.cached_with_prefix(&key.to_string(), 1)).await?.pop();
             let wanted = |earlier: &Cached| earlier.is_here || earlier.note.is_inline() || nearest.is_none();
             let Some(earlier) = found.filter(wanted) else { continue };
             // Skip results that cannot be fetched. An older one may be available.
@@ -214,11 +215,11 @@ impl NodeHandle {
         Ok(Why { value, earlier: nearest.map(|(_, earlier)| earlier), parts })
     }
 
-    async fn parts_of(&self, key: CacheKey) -> Result<Option<Parts>, NodeError> {
+    async fn parts_of(self: &Arc<Self>, key: CacheKey) -> Result<Option<Parts>, NodeError> {
         if !cache::bring(self, key, None).await? {
             return Ok(None);
         }
-        let cache = self.cache.clone();
+        let cache = self.clone();
         let head = move || cache.files.read(key).and_then(|(line, body)| head(&line, &body));
         blocking(move || Ok(head().as_ref().and_then(parts_in))).await
     }

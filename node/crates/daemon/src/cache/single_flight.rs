@@ -5,7 +5,7 @@
 //! If the managing node does not respond, the program computes the result without waiting.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use proto::lease::{LeaseResponse, Process, RENEW_EVERY, keeper, patience};
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::cache::Cache;
 use crate::cache::trust::Reader;
 use crate::cache::{blocking, bring, changed};
-use crate::handle::{NodeError, NodeHandle};
+use crate::error::NodeError;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 
 /// Maximum time that the managing node delays its response while another program computes.
@@ -100,40 +100,40 @@ impl SingleFlight {
 /// # Errors
 /// [`NodeError`] if something fails on this machine.
 pub(crate) async fn want(
-    node: &NodeHandle,
+    cache: &Arc<Cache>,
     number: u64,
     reader: &Reader,
     key: CacheKey,
     function: &str,
     wait: Duration,
 ) -> Result<LookupResult, NodeError> {
-    let leased = node.cache.trust.lease_key(key, reader);
+    let leased = cache.trust.lease_key(key, reader);
     let until = Instant::now() + wait;
-    let mut waiting = WaitGuard { node, number, is_counted: false };
+    let mut waiting = WaitGuard { cache, number, is_counted: false };
     let mut pace = None;
     // Managing nodes that did not respond. All waiting programs then ask the next node in the same order, so still only
     // one of them computes.
     let mut silent = BTreeSet::new();
     loop {
-        let mut changes = node.cache.changes();
-        if bring(node, key, Some(reader)).await? {
+        let mut changes = cache.changes();
+        if bring(cache, key, Some(reader)).await? {
             return Ok(LookupResult::Hit);
         }
         let patience = match pace {
             Some(patience) => patience,
-            None => *pace.insert(patience_with(node, function).await?),
+            None => *pace.insert(patience_with(cache, function).await?),
         };
         let left = until.saturating_duration_since(Instant::now());
-        let keeper = keepers(node, &[leased], &silent).await?.pop().unwrap_or(node.me());
-        let Some(answer) = lease(node, keeper, number, leased, patience, left.min(HOLD_MAX)).await else {
+        let keeper = keepers(cache, &[leased], &silent).await?.pop().unwrap_or(cache.context.me);
+        let Some(answer) = lease(cache, keeper, number, leased, patience, left.min(HOLD_MAX)).await else {
             silent.insert(keeper);
             continue;
         };
         match answer {
-            LeaseResponse::Compute if node.cache.single_flight.add(number, leased) => return Ok(LookupResult::Compute),
+            LeaseResponse::Compute if cache.single_flight.add(number, leased) => return Ok(LookupResult::Compute),
             LeaseResponse::Compute => {
                 // The program has disconnected in the meantime.
-                release_lease(node, number, leased, false).await;
+                release_lease(cache, number, leased, false).await;
                 return Ok(LookupResult::Alone);
             }
             LeaseResponse::Alone => return Ok(LookupResult::Alone),
@@ -142,7 +142,7 @@ pub(crate) async fn want(
             }
             LeaseResponse::Busy { .. } => waiting.count(),
             // The result exists, but `reader` does not trust the user who computed it.
-            LeaseResponse::Stored if has_distrusted(node, key, reader)? => return Ok(LookupResult::Alone),
+            LeaseResponse::Stored if has_distrusted(cache, key, reader)? => return Ok(LookupResult::Alone),
             // The result exists, but its log entry has not arrived yet.
             LeaseResponse::Stored => changed(&mut changes, key, HOLD_MAX / 4).await,
         }
@@ -150,23 +150,23 @@ pub(crate) async fn want(
 }
 
 /// Whether a user whom `reader` does not trust has computed a result of `key`.
-fn has_distrusted(node: &NodeHandle, key: CacheKey, reader: &Reader) -> Result<bool, NodeError> {
-    let (known, trust) = (node.services.store.value(key)?.unwrap_or_default(), &node.cache.trust);
+fn has_distrusted(cache: &Cache, key: CacheKey, reader: &Reader) -> Result<bool, NodeError> {
+    let (known, trust) = (cache.context.store.value(key)?.unwrap_or_default(), &cache.trust);
     Ok(known.values.values().any(|value| !trust.is_trusted(&value.user, Some(reader))))
 }
 
 /// Counts a request of a program as waiting until this value is dropped.
 struct WaitGuard<'a> {
-    node: &'a NodeHandle,
+    cache: &'a Arc<Cache>,
     number: u64,
     is_counted: bool,
 }
 
 impl WaitGuard<'_> {
     fn count(&mut self) {
-        if !std::mem::replace(&mut self.is_counted, true) && self.node.cache.single_flight.wait(self.number) {
-            let node = self.node.clone();
-            tokio::spawn(async move { renew(&node).await });
+        if !std::mem::replace(&mut self.is_counted, true) && self.cache.single_flight.wait(self.number) {
+            let cache = self.cache.clone();
+            tokio::spawn(async move { renew(&cache).await });
         }
     }
 }
@@ -174,40 +174,40 @@ impl WaitGuard<'_> {
 impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         if self.is_counted {
-            self.node.cache.single_flight.end_wait(self.number);
+            self.cache.single_flight.end_wait(self.number);
         }
     }
 }
 
-async fn patience_with(node: &NodeHandle, function: &str) -> Result<Option<Duration>, NodeError> {
-    let (cache, function) = (node.cache.clone(), function.to_owned());
-    let calls = blocking(move || Ok(cache.services.store.values_of(&function, u64::MAX, PACE_CALLS)?)).await?;
+async fn patience_with(cache: &Arc<Cache>, function: &str) -> Result<Option<Duration>, NodeError> {
+    let (cache, function) = (cache.clone(), function.to_owned());
+    let calls = blocking(move || Ok(cache.context.store.values_of(&function, u64::MAX, PACE_CALLS)?)).await?;
     Ok(patience(calls.into_iter().map(|call| call.took_ms).collect()))
 }
 
 /// Requests the lease of `key` from the node that manages it. `None` if that node does not respond.
 async fn lease(
-    node: &NodeHandle,
+    cache: &Cache,
     keeper: NodeId,
     number: u64,
     key: CacheKey,
     patience: Option<Duration>,
     wait: Duration,
 ) -> Option<LeaseResponse> {
-    if keeper == node.me() {
-        return Some(ask_here(&node.cache, Process { node: keeper, number }, key, patience, wait).await);
+    if keeper == cache.context.me {
+        return Some(ask_here(cache, Process { node: keeper, number }, key, patience, wait).await);
     }
     let millis = |length: Duration| u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
     let question = PeerRequest::Lease { key, number, patience_ms: patience.map(millis), wait_ms: millis(wait) };
-    match ask(&node.services, keeper, &question).await {
+    match ask(&cache.context, keeper, &question).await {
         Some(PeerResponse::Lease(answer)) => Some(answer),
         _ => None,
     }
 }
 
 /// The nodes that manage these keys, chosen from the nodes that are up and not in `silent`.
-async fn keepers(node: &NodeHandle, keys: &[CacheKey], silent: &BTreeSet<NodeId>) -> Result<Vec<NodeId>, NodeError> {
-    let view = node.view().await?;
+async fn keepers(cache: &Cache, keys: &[CacheKey], silent: &BTreeSet<NodeId>) -> Result<Vec<NodeId>, NodeError> {
+    let view = cache.context.event_loop.view().await?;
     let is_up = |(id, seen): &(&NodeId, &NodeView)| {
         **id == view.me || (seen.presence() == Presence::Up && !silent.contains(id))
     };
@@ -253,38 +253,37 @@ pub(crate) fn release_here(cache: &Cache, who: Process, key: CacheKey, stored: b
 }
 
 /// Releases a lease, because the program has stored the result or given up. Waiting programs then continue.
-pub(crate) async fn release_lease(node: &NodeHandle, number: u64, key: CacheKey, stored: bool) {
-    node.cache.single_flight.remove(number, key);
-    let Ok(keepers) = keepers(node, &[key], &BTreeSet::new()).await else { return };
+pub(crate) async fn release_lease(cache: &Cache, number: u64, key: CacheKey, stored: bool) {
+    cache.single_flight.remove(number, key);
+    let Ok(keepers) = keepers(cache, &[key], &BTreeSet::new()).await else { return };
     for keeper in keepers {
-        if keeper == node.me() {
-            release_here(&node.cache, Process { node: keeper, number }, key, stored);
+        if keeper == cache.context.me {
+            release_here(cache, Process { node: keeper, number }, key, stored);
         } else {
             // If this message is lost, the lease expires because nobody renews it.
-            let _ = ask(&node.services, keeper, &PeerRequest::Release { key, number, stored }).await;
+            let _ = ask(&cache.context, keeper, &PeerRequest::Release { key, number, stored }).await;
         }
     }
 }
 
 /// Removes a program that has disconnected, and releases its leases.
-pub(crate) async fn end(node: &NodeHandle, number: u64) {
-    let gone = node.cache.single_flight.programs().remove(&number);
+pub(crate) async fn end(cache: &Cache, number: u64) {
+    let gone = cache.single_flight.programs().remove(&number);
     for key in gone.into_iter().flat_map(|program| program.leases) {
-        release_lease(node, number, key, false).await;
+        release_lease(cache, number, key, false).await;
     }
 }
 
 /// Renews the leases of the programs on this machine, until the node shuts down.
-pub(crate) async fn keep_renewing(node: NodeHandle) {
+pub(crate) async fn keep_renewing(cache: Arc<Cache>) {
     let mut beat = tokio::time::interval(RENEW_EVERY);
     beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         beat.tick().await;
-        let cache = &node.cache;
         cache.leases().sweep(cache.now());
         // This check avoids waking a thread every second on an idle node.
         if cache.hits.has_new() {
-            let cache = node.cache.clone();
+            let cache = cache.clone();
             let saved = blocking(move || {
                 cache.hits.save();
                 Ok(())
@@ -292,30 +291,30 @@ pub(crate) async fn keep_renewing(node: NodeHandle) {
             // The call below detects that the node shuts down.
             let _ = saved.await;
         }
-        if matches!(renew(&node).await, Err(NodeError::Closing)) {
+        if matches!(renew(&cache).await, Err(NodeError::Closing)) {
             return;
         }
     }
 }
 
-async fn renew(node: &NodeHandle) -> Result<(), NodeError> {
-    let renewals = node.cache.single_flight.renewals();
+async fn renew(cache: &Arc<Cache>) -> Result<(), NodeError> {
+    let renewals = cache.single_flight.renewals();
     if renewals.is_empty() {
         return Ok(());
     }
     let keys: Vec<CacheKey> = renewals.iter().map(|(key, ..)| *key).collect();
     let mut by_keeper: BTreeMap<NodeId, Vec<Renewal>> = BTreeMap::new();
-    for (keeper, renewal) in keepers(node, &keys, &BTreeSet::new()).await?.into_iter().zip(renewals) {
+    for (keeper, renewal) in keepers(cache, &keys, &BTreeSet::new()).await?.into_iter().zip(renewals) {
         by_keeper.entry(keeper).or_default().push(renewal);
     }
     for (keeper, renewals) in by_keeper {
-        if keeper == node.me() {
-            renew_here(&node.cache, keeper, &renewals);
+        if keeper == cache.context.me {
+            renew_here(cache, keeper, &renewals);
             continue;
         }
-        let node = node.clone();
+        let cache = cache.clone();
         // Each message is sent in its own task, so that a node that does not respond does not delay the others.
-        tokio::spawn(async move { ask(&node.services, keeper, &PeerRequest::Renew(renewals)).await });
+        tokio::spawn(async move { ask(&cache.context, keeper, &PeerRequest::Renew(renewals)).await });
     }
     Ok(())
 }

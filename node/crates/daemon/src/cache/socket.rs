@@ -23,9 +23,9 @@ use crate::cache::files::RECORD_INLINE_MAX;
 use crate::cache::object_store;
 use crate::cache::single_flight::{self, LookupResult};
 use crate::cache::trust::Reader;
-use crate::cache::{self, FetchedEntry, NAME_MAX, Offer};
-use crate::error::blocking;
-use crate::handle::{NodeError, NodeHandle, unix_ms};
+use crate::cache::{self, Cache, FetchedEntry, NAME_MAX, Offer};
+use crate::context::unix_ms;
+use crate::error::{NodeError, blocking};
 use crate::jobs::processes::{Origin, Peer, RunningJob};
 use objects::Place;
 
@@ -152,11 +152,11 @@ pub(crate) fn open(path: &Path, is_shared: bool) -> io::Result<UnixListener> {
 }
 
 /// Accepts and serves programs.
-pub(crate) async fn serve(node: NodeHandle, listener: UnixListener) {
+pub(crate) async fn serve(cache: Arc<Cache>, listener: UnixListener) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     while let Ok(permit) = room.clone().acquire_owned().await {
         match listener.accept().await.and_then(|(stream, _)| Ok((Peer::of(&stream)?, stream))) {
-            Ok((peer, stream)) => drop(tokio::spawn(admit(node.clone(), peer, stream, permit))),
+            Ok((peer, stream)) => drop(tokio::spawn(admit(cache.clone(), peer, stream, permit))),
             Err(error) => {
                 tracing::debug!(%error, "cannot accept a connection to the cache socket");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -166,26 +166,26 @@ pub(crate) async fn serve(node: NodeHandle, listener: UnixListener) {
 }
 
 /// Serves jobs of this node, and programs of its owner and of root.
-async fn admit(node: NodeHandle, peer: Peer, stream: UnixStream, permit: OwnedSemaphorePermit) {
+async fn admit(cache: Arc<Cache>, peer: Peer, stream: UnixStream, permit: OwnedSemaphorePermit) {
     let uid = peer.uid;
     let is_owner = uid == 0 || uid == rustix::process::getuid().as_raw();
-    match node.origin(&peer).await {
-        Origin::Job(job) => program(node, uid, Some(job), stream, permit).await,
-        Origin::External if is_owner => program(node, uid, None, stream, permit).await,
+    match cache.jobs.origin(&peer).await {
+        Origin::Job(job) => program(cache, uid, Some(job), stream, permit).await,
+        Origin::External if is_owner => program(cache, uid, None, stream, permit).await,
         Origin::External | Origin::UnknownJob => tracing::debug!(uid, "rejected a program that may not use the cache"),
     }
 }
 
 /// Serves one program until it disconnects.
 async fn program(
-    node: NodeHandle,
+    cache: Arc<Cache>,
     uid: u32,
     job: Option<Arc<RunningJob>>,
     stream: UnixStream,
     permit: OwnedSemaphorePermit,
 ) {
     let number = rand::random();
-    node.cache.single_flight.begin(number);
+    cache.single_flight.begin(number);
     let (read, mut write) = stream.into_split();
     let (answers, mut queue) = mpsc::channel::<Response>(ANSWERS_MAX);
     let writing = tokio::spawn(async move {
@@ -198,7 +198,7 @@ async fn program(
         }
     });
     let program = Program {
-        node: node.clone(),
+        cache: cache.clone(),
         uid,
         job,
         number,
@@ -207,7 +207,7 @@ async fn program(
         stores: Arc::new(Semaphore::new(STORES_MAX)),
     };
     read_lines(&program, BufReader::new(read)).await;
-    single_flight::end(&node, number).await;
+    single_flight::end(&cache, number).await;
     drop(program);
     // Results that the program has sent before are still stored. Their responses are discarded.
     let _ = writing.await;
@@ -232,7 +232,7 @@ async fn read_lines(program: &Program, mut read: BufReader<tokio::net::unix::Own
 
 #[derive(Clone)]
 struct Program {
-    node: NodeHandle,
+    cache: Arc<Cache>,
     /// The user ID of the program.
     uid: u32,
     /// The job to which the program belongs. `None` if the owner started it by hand.
@@ -311,7 +311,7 @@ impl Program {
 
     /// The key of the program's lease for `key`.
     fn lease_key(&self, key: CacheKey) -> CacheKey {
-        self.node.cache.trust.lease_key(key, &self.reader(""))
+        self.cache.trust.lease_key(key, &self.reader(""))
     }
 
     async fn ask(&self, ask: Ask) -> Result<ResponseBody, Refused> {
@@ -322,13 +322,13 @@ impl Program {
         let place = self.place(ask.place.as_deref());
         let wait = Duration::from_millis(ask.wait_ms).min(WAIT_MAX);
         let reader = self.reader(&ask.user);
-        let wanted = single_flight::want(&self.node, self.number, &reader, key, &ask.function, wait);
+        let wanted = single_flight::want(&self.cache, self.number, &reader, key, &ask.function, wait);
         let found = match wanted.await? {
             // Only the program with the lease searches the object store. The others wait for it.
             LookupResult::Compute | LookupResult::Alone
-                if object_store::import(&self.node, key, &reader, place.as_ref()).await =>
+                if object_store::import(&self.cache, key, &reader, place.as_ref()).await =>
             {
-                single_flight::release_lease(&self.node, self.number, self.lease_key(key), true).await;
+                single_flight::release_lease(&self.cache, self.number, self.lease_key(key), true).await;
                 LookupResult::Hit
             }
             found => found,
@@ -343,16 +343,16 @@ impl Program {
             LookupResult::Compute => ResponseBody::Compute { lease: lease_of(self.number) },
             LookupResult::Alone => ResponseBody::Alone {},
             LookupResult::Busy { node, since_ms } => {
-                let (name, _) = self.node.name_of(node).await?;
+                let (name, _) = self.cache.context.event_loop.name_of(node).await?;
                 ResponseBody::Busy { node: name, seconds: Duration::from_millis(since_ms).as_secs_f64() }
             }
         })
     }
 
     async fn count_hit(&self, key: CacheKey, project: String, user: String) -> Result<(), NodeError> {
-        let cache = self.node.cache.clone();
+        let cache = self.cache.clone();
         blocking(move || {
-            let known = cache.services.store.value(key)?.unwrap_or_default();
+            let known = cache.context.store.value(key)?.unwrap_or_default();
             let took_ms = known.canonical(unix_ms()).map_or(0, |(_, value)| value.took_ms);
             cache.hits.note(&project, &user, took_ms);
             Ok(())
@@ -366,12 +366,12 @@ impl Program {
         let stored = match self.offer(key, store) {
             Ok(offer) => {
                 let reader = self.reader(&offer.user);
-                let kept = cache::keep(&self.node, offer, reader).await.map_err(Refused::from);
-                kept.inspect(|_| self.node.archives.enqueue_cache_entry(key, place.as_ref()))
+                let kept = cache::keep(&self.cache, offer, reader).await.map_err(Refused::from);
+                kept.inspect(|_| self.cache.archives.enqueue_cache_entry(key, place.as_ref()))
             }
             Err(refused) => Err(refused),
         };
-        single_flight::release_lease(&self.node, self.number, self.lease_key(key), stored.is_ok()).await;
+        single_flight::release_lease(&self.cache, self.number, self.lease_key(key), stored.is_ok()).await;
         Ok(ResponseBody::Stored { bytes: stored? })
     }
 
@@ -394,7 +394,7 @@ impl Program {
                 FetchedEntry::Here(bytes)
             }
             (None, Some(name)) => {
-                let path = self.node.cache.files.incoming(&name);
+                let path = self.cache.files.incoming(&name);
                 FetchedEntry::File(path.ok_or_else(|| wrong(&format!("there is no file {name:?} in incoming/")))?)
             }
             _ => return Err(wrong("a result must have either inline or file")),
@@ -413,16 +413,16 @@ impl Program {
     }
 
     async fn drop_lease(&self, key: &str) -> Result<ResponseBody, Refused> {
-        single_flight::release_lease(&self.node, self.number, self.lease_key(key_of(key)?), false).await;
+        single_flight::release_lease(&self.cache, self.number, self.lease_key(key_of(key)?), false).await;
         Ok(ResponseBody::Dropped {})
     }
 
     async fn purge(&self, key: &str) -> Result<ResponseBody, Refused> {
         let key = key_of(key)?;
         if self.job.is_some() {
-            let (cache, reader) = (self.node.cache.clone(), self.reader(""));
+            let (cache, reader) = (self.cache.clone(), self.reader(""));
             let is_of_others = blocking(move || {
-                let (known, trust) = (cache.services.store.value(key)?.unwrap_or_default(), &cache.trust);
+                let (known, trust) = (cache.context.store.value(key)?.unwrap_or_default(), &cache.trust);
                 let counting = trust.counting(&known, unix_ms());
                 Ok(counting.iter().any(|(_, value)| !trust.is_trusted(&value.user, Some(&reader))))
             });
@@ -431,7 +431,7 @@ impl Program {
                 return Err(Refused("forbidden", message.to_owned()));
             }
         }
-        cache::purge(&self.node, key).await?;
+        cache::purge(&self.cache, key).await?;
         Ok(ResponseBody::Purged {})
     }
 }

@@ -1,13 +1,14 @@
 //! Stops jobs whose files take more space than the setting `job_disk_max` allows.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use proto::event::Event;
 use proto::{ByteSize, JobId};
 
 use super::disk_usage::bytes_below;
-use crate::handle::NodeHandle;
+use crate::cleanup::Cleanup;
 use crate::jobs::collect::note_in_log;
 use crate::jobs::prepare::{attempt_dir, checkpoint_dir};
 
@@ -17,15 +18,15 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 50;
 
 /// Measures the directories of running jobs until the node shuts down.
-pub(crate) async fn enforce(node: NodeHandle, max: ByteSize) {
+pub(crate) async fn enforce(cleanup: Arc<Cleanup>, max: ByteSize) {
     let mut stopped = BTreeSet::new();
     loop {
-        let (started, handle, known) = (Instant::now(), node.clone(), stopped.clone());
-        let Ok(too_large) = tokio::task::spawn_blocking(move || too_large(&handle, max, &known)).await else { return };
+        let (started, shared, known) = (Instant::now(), cleanup.clone(), stopped.clone());
+        let Ok(too_large) = tokio::task::spawn_blocking(move || too_large(&shared, max, &known)).await else { return };
         let pause = INTERVAL.max(started.elapsed() * PAUSE_FACTOR);
         stopped.retain(|job| too_large.contains(job));
         for job in too_large {
-            if !stopped.contains(&job) && node.write(Event::StopRequested { job }).await.is_ok() {
+            if !stopped.contains(&job) && cleanup.context.event_loop.write(Event::StopRequested { job }).await.is_ok() {
                 stopped.insert(job);
             }
         }
@@ -34,14 +35,14 @@ pub(crate) async fn enforce(node: NodeHandle, max: ByteSize) {
 }
 
 /// The jobs above the limit. Writes the reason into the logs of those that were not `stopped` before.
-fn too_large(node: &NodeHandle, max: ByteSize, stopped: &BTreeSet<JobId>) -> BTreeSet<JobId> {
+fn too_large(cleanup: &Cleanup, max: ByteSize, stopped: &BTreeSet<JobId>) -> BTreeSet<JobId> {
     let mut jobs = BTreeSet::new();
-    for run in node.jobs.running() {
-        let dirs = [attempt_dir(node.home(), run.attempt), checkpoint_dir(node.home(), &run)];
+    for run in cleanup.jobs.running() {
+        let dirs = [attempt_dir(&cleanup.context.home, run.attempt), checkpoint_dir(&cleanup.context.home, &run)];
         let used = ByteSize(dirs.iter().map(|dir| bytes_below(dir, None, &mut BTreeSet::new())).sum());
         if used > max && jobs.insert(run.attempt.job) && !stopped.contains(&run.attempt.job) {
             let text = format!("stopping the job: its files take {used}, but this node allows {max} (job_disk_max)");
-            note_in_log(&node.jobs, &run, &text);
+            note_in_log(&cleanup.jobs, &run, &text);
         }
     }
     jobs

@@ -13,15 +13,18 @@ pub mod disk_usage;
 pub(crate) mod job_disk;
 pub(crate) mod memory;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use blobs::{Freed, Sweep, SweepUntil};
 use proto::{ByteSize, ContentId, GroupId};
 
-use crate::cache;
 use crate::cache::evict::{ASKED_MAX, evict, holders_of_blobs};
-use crate::handle::{NodeError, NodeHandle, unix_ms};
-use crate::replication::references::{millis, needed};
+use crate::cache::{self, Cache};
+use crate::context::{Context, unix_ms};
+use crate::error::NodeError;
+use crate::jobs::Jobs;
+use crate::jobs::references::{millis, needed};
 
 /// Blobs that were used within this time are not removed. They may belong to a bundle whose job is just being
 /// submitted.
@@ -33,6 +36,19 @@ const EVERY: Duration = Duration::from_secs(3_600);
 const FIRST: Duration = Duration::from_secs(60);
 /// If less disk space than this is free, unneeded files are removed even if no limits are configured.
 const DISK_FREE_MIN: u64 = 2 << 30;
+
+/// What garbage collection needs to know which files are in use.
+pub struct Cleanup {
+    context: Arc<Context>,
+    jobs: Arc<Jobs>,
+    cache: Arc<Cache>,
+}
+
+impl Cleanup {
+    pub(crate) fn new(context: Arc<Context>, jobs: Arc<Jobs>, cache: Arc<Cache>) -> Self {
+        Self { context, jobs, cache }
+    }
+}
 
 /// Limits for the files of finished jobs and for the cache.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,28 +84,28 @@ pub struct Collection {
 ///
 /// # Errors
 /// [`NodeError`]. Blobs that were removed before the error stay removed.
-pub fn collect(node: &NodeHandle, retention: Retention, dry_run: bool) -> Result<Collection, NodeError> {
+pub fn collect(cleanup: &Cleanup, retention: Retention, dry_run: bool) -> Result<Collection, NodeError> {
     let oldest_unix_ms = retention.older_than.map_or(0, |age| unix_ms().saturating_sub(millis(age)));
     let sweep = Sweep { unused_for: UNUSED_FOR, until: SweepUntil::Done, dry_run };
-    let mut needed = needed(node, node.archives.queued_jobs(), oldest_unix_ms)?;
-    cache::for_each_content(&node.cache, |content| needed.extend([content]))?;
+    let mut needed = needed(&cleanup.jobs, oldest_unix_ms)?;
+    cache::for_each_content(&cleanup.cache, |content| needed.extend([content]))?;
     let mut removed = Vec::new();
     let mut on_removed = |id, bytes| removed.push((id, bytes));
-    let freed = node.blobs().sweep_with(|id| needed.contains(&id), sweep, &mut on_removed)?;
+    let freed = cleanup.context.blobs.sweep_with(|id| needed.contains(&id), sweep, &mut on_removed)?;
     let mut collection = Collection { freed, ..Collection::default() };
-    let used = node.blobs().usage()?;
+    let used = cleanup.context.blobs.usage()?;
     let mut remaining = used.bytes + used.partial_bytes;
     if dry_run {
         remaining = remaining.saturating_sub(collection.freed.bytes);
     }
     let excess = retention.bytes_max.map_or(0, |max| remaining.saturating_sub(max.0));
     if excess > 0 {
-        let mut pinned = self::needed(node, node.archives.queued_jobs(), u64::MAX)?;
+        let mut pinned = self::needed(&cleanup.jobs, u64::MAX)?;
         let kept_values = |known: cache::Known| known.is_kept.then_some(known.note.content);
-        cache::for_each(&node.cache, |known| pinned.extend(kept_values(known)))?;
+        cache::for_each(&cleanup.cache, |known| pinned.extend(kept_values(known)))?;
         let goes_first = |id: ContentId| pinned.contains(&id) || (dry_run && !needed.contains(&id));
         let sweep = Sweep { until: SweepUntil::Freed(excess), ..sweep };
-        collection.named = node.blobs().sweep_with(goes_first, sweep, &mut on_removed)?;
+        collection.named = cleanup.context.blobs.sweep_with(goes_first, sweep, &mut on_removed)?;
         collection.freed.blobs += collection.named.blobs;
         collection.freed.bytes += collection.named.bytes;
         remaining = remaining.saturating_sub(collection.named.bytes);
@@ -97,7 +113,7 @@ pub fn collect(node: &NodeHandle, retention: Retention, dry_run: bool) -> Result
     collection.left_bytes = remaining;
     collection.removed = removed;
     let unused_for = retention.older_than.unwrap_or(ENVIRONMENT_UNUSED);
-    match node.jobs.remove_unused_environments(unused_for, dry_run) {
+    match cleanup.jobs.remove_unused_environments(unused_for, dry_run) {
         Ok(removed) => {
             collection.environments = removed.len() as u64;
             collection.environments_bytes = removed.iter().map(|environment| environment.bytes).sum();
@@ -105,20 +121,20 @@ pub fn collect(node: &NodeHandle, retention: Retention, dry_run: bool) -> Result
         Err(error) => tracing::warn!(%error, "cannot remove unused Python environments"),
     }
     if !dry_run {
-        forget_checkpoints(node)?;
+        forget_checkpoints(cleanup)?;
     }
     Ok(collection)
 }
 
 /// Those of the blobs that a job refers to and that no other reachable node has. Blobs of deleted jobs do not count.
-pub async fn last_copies(node: &NodeHandle, blobs: Vec<(ContentId, u64)>) -> Result<Freed, NodeError> {
-    let handle = node.clone();
+pub async fn last_copies(cleanup: &Arc<Cleanup>, blobs: Vec<(ContentId, u64)>) -> Result<Freed, NodeError> {
+    let shared = cleanup.clone();
     let look = move || {
-        let needed = needed(&handle, handle.archives.queued_jobs(), 0)?;
+        let needed = needed(&shared.jobs, 0)?;
         let mut of_jobs = Vec::new();
         for (id, bytes) in blobs.into_iter().filter(|(id, _)| needed.contains(id)) {
             // Every node has the blobs that are stored in the log.
-            if handle.inline(id)?.is_none() {
+            if shared.context.store.inline(id)?.is_none() {
                 of_jobs.push((id, bytes));
             }
         }
@@ -128,7 +144,7 @@ pub async fn last_copies(node: &NodeHandle, blobs: Vec<(ContentId, u64)>) -> Res
     let mut last = Freed::default();
     for batch in of_jobs.chunks(ASKED_MAX) {
         let contents: Vec<ContentId> = batch.iter().map(|(id, _)| *id).collect();
-        let holders = holders_of_blobs(node, &contents).await?;
+        let holders = holders_of_blobs(&cleanup.cache, &contents).await?;
         for (_, bytes) in batch.iter().filter(|(id, _)| !holders.contains_key(id)) {
             last.blobs += 1;
             last.bytes += bytes;
@@ -139,11 +155,11 @@ pub async fn last_copies(node: &NodeHandle, blobs: Vec<(ContentId, u64)>) -> Res
 
 /// Removes the checkpoint directories of finished jobs, because no attempt will continue from them. If one cannot be
 /// removed, the next collection tries it again.
-fn forget_checkpoints(node: &NodeHandle) -> Result<(), NodeError> {
-    let Ok(dirs) = std::fs::read_dir(node.home().checkpoints()) else { return Ok(()) };
+fn forget_checkpoints(cleanup: &Cleanup) -> Result<(), NodeError> {
+    let Ok(dirs) = std::fs::read_dir(cleanup.context.home.checkpoints()) else { return Ok(()) };
     for dir in dirs.flatten() {
         let Some(group) = dir.file_name().to_str().and_then(|name| name.parse::<GroupId>().ok()) else { continue };
-        if node.group(group)?.is_some_and(|record| record.is_finished()) {
+        if cleanup.jobs.group(group)?.is_some_and(|record| record.is_finished()) {
             let _ = job_files::remove_tree(dir.path());
         }
     }
@@ -151,24 +167,24 @@ fn forget_checkpoints(node: &NodeHandle) -> Result<(), NodeError> {
 }
 
 /// Applies the configured limits every hour, and checks the free disk space. Runs until the node shuts down.
-pub(crate) async fn run_garbage_collection(node: NodeHandle, retention: Retention) {
+pub(crate) async fn run_garbage_collection(cleanup: Arc<Cleanup>, retention: Retention) {
     let mut wait = FIRST;
     loop {
         tokio::time::sleep(wait).await;
         wait = EVERY;
         if let Some(max) = retention.cache_max
-            && let Err(error) = evict(&node, max, false).await
+            && let Err(error) = evict(&cleanup.cache, max, false).await
         {
             tracing::warn!(%error, "cannot evict cached results");
         }
-        let node = node.clone();
+        let cleanup = cleanup.clone();
         let look = move || {
-            node.cache.save_hits();
-            let is_low = node.blobs().free_bytes().is_ok_and(|free| free < DISK_FREE_MIN);
+            cleanup.cache.save_hits();
+            let is_low = cleanup.context.blobs.free_bytes().is_ok_and(|free| free < DISK_FREE_MIN);
             if is_low || retention != Retention::default() {
-                collect(&node, retention, false)
+                collect(&cleanup, retention, false)
             } else {
-                forget_checkpoints(&node).map(|()| Collection::default())
+                forget_checkpoints(&cleanup).map(|()| Collection::default())
             }
         };
         match tokio::task::spawn_blocking(look).await {

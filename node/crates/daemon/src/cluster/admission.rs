@@ -20,8 +20,8 @@ use crate::cluster::Cluster;
 use crate::cluster::exclusion::{Exclusion, Membership};
 use crate::cluster::lineage::lineage;
 use crate::cluster::net_orders::NetOrders;
+use crate::context::Context;
 use crate::private_files::LatestFile;
-use crate::services::Services;
 use crate::start::gate;
 use net::GateRules;
 
@@ -33,7 +33,7 @@ const STOPS_MAX: usize = 10_000;
 
 /// The members of the cluster and its secrets.
 pub(crate) struct Admission {
-    services: Arc<Services>,
+    context: Arc<Context>,
     membership: Arc<Membership>,
     net_orders: NetOrders,
     cluster: Cluster,
@@ -47,23 +47,14 @@ pub(crate) struct Admission {
 
 impl Admission {
     pub(crate) fn new(
-        services: Arc<Services>,
+        context: Arc<Context>,
         membership: Arc<Membership>,
         net_orders: NetOrders,
         cluster: Cluster,
         removed: BTreeSet<NodeId>,
     ) -> Self {
-        let file = LatestFile::new(services.home.cluster());
-        Self {
-            services,
-            membership,
-            net_orders,
-            cluster,
-            removed,
-            expelled: BTreeSet::new(),
-            unsaved_since: None,
-            file,
-        }
+        let file = LatestFile::new(context.home.cluster());
+        Self { context, membership, net_orders, cluster, removed, expelled: BTreeSet::new(), unsaved_since: None, file }
     }
 
     /// The current secret of the cluster.
@@ -106,7 +97,7 @@ impl Admission {
     pub(crate) fn on_change(&mut self, view: &View, from: NodeId, change: SecretChange) {
         // This comes first, because this node may not know about the removals yet and must not send the secret to
         // removed nodes.
-        let me = self.services.me;
+        let me = self.context.me;
         for &node in change.removed.iter().filter(|&&node| node != me) {
             self.shut_out(node);
         }
@@ -137,7 +128,7 @@ impl Admission {
             "node {} joined with an earlier secret of the cluster and was disconnected; its jobs are stopped; if it should be a member, start it with a new ticket (fnode invite)",
             node.short()
         );
-        self.services.notice(text);
+        self.context.notice(text);
         self.expelled.insert(node);
         self.net_orders.disconnect(node);
     }
@@ -150,7 +141,7 @@ impl Admission {
             return BTreeSet::new();
         }
         let is_outside = |&(node, seen): &(&NodeId, &NodeView)| {
-            !members.contains(node) && !seen.connected && *node != self.services.me && seen.presence() != Presence::Up
+            !members.contains(node) && !seen.connected && *node != self.context.me && seen.presence() != Presence::Up
         };
         view.nodes.iter().filter(is_outside).map(|(&node, _)| node).collect()
     }
@@ -171,8 +162,8 @@ impl Admission {
         }
         // The connected member with the lowest ID changes the secret. If it cannot reach some members, one of these
         // does the same, and one of the two secrets wins.
-        let is_alone = connected(view).all(|node| node == self.services.me);
-        let leads = !is_alone && connected(view).all(|node| node >= self.services.me);
+        let is_alone = connected(view).all(|node| node == self.context.me);
+        let leads = !is_alone && connected(view).all(|node| node >= self.context.me);
         if leads && self.cluster.keyring.must_change(&self.removed) {
             return Some(self.change_secret(view));
         }
@@ -201,10 +192,10 @@ impl Admission {
         }
         self.unsaved_since = None;
         let write = self.file.write(self.cluster.to_bytes());
-        let services = self.services.clone();
+        let context = self.context.clone();
         tokio::task::spawn_blocking(move || {
             if let Err(error) = write() {
-                services.notice(format!(
+                context.notice(format!(
                     "cannot write the secret of the cluster to disk: {error}; free some space on the disk of the data directory"
                 ));
             }
@@ -227,7 +218,7 @@ impl Admission {
 
     /// Called when a member rejects this node because the secret was changed before it joined.
     pub(crate) fn on_ticket_needed(&self, view: &View) {
-        if connected(view).all(|node| node == self.services.me) {
+        if connected(view).all(|node| node == self.context.me) {
             self.membership.exclude(Exclusion::TicketNeeded);
         }
     }
@@ -242,8 +233,8 @@ impl Admission {
         self.set_gate();
         let members = &self.cluster.keyring.latest().members;
         for node in connected(view).filter(|node| members.contains(node) && Some(*node) != from) {
-            if node != self.services.me {
-                crate::actor::send(&self.services, node, &self.greeting(view, node));
+            if node != self.context.me {
+                crate::actor::send(&self.context, node, &self.greeting(view, node));
             }
         }
     }

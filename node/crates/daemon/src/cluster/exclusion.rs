@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::services::Services;
+use crate::context::Context;
 
 /// Why the other members of a cluster reject a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,15 +29,15 @@ impl Exclusion {
 }
 
 /// Whether the other members of the cluster accept this node.
-pub(crate) struct Membership {
-    services: Arc<Services>,
+pub struct Membership {
+    pub(super) context: Arc<Context>,
     exclusion: Mutex<Option<Exclusion>>,
 }
 
 impl Membership {
     /// `exclusion` is the reason that was known at the end of the last start.
-    pub(crate) fn new(services: Arc<Services>, exclusion: Option<Exclusion>) -> Self {
-        Self { services, exclusion: Mutex::new(exclusion) }
+    pub(crate) fn new(context: Arc<Context>, exclusion: Option<Exclusion>) -> Self {
+        Self { context, exclusion: Mutex::new(exclusion) }
     }
 
     /// Why the other members reject this node. `None` while they accept it.
@@ -53,8 +53,8 @@ impl Membership {
             return;
         }
         *exclusion = Some(why);
-        let Services { home, cluster: (_, cluster), .. } = &*self.services;
-        self.services.notice(why.text(cluster));
+        let Context { home, cluster: (_, cluster), .. } = &*self.context;
+        self.context.notice(why.text(cluster));
         if why == Exclusion::Removed
             && let Err(error) = std::fs::write(home.removed(), cluster)
         {

@@ -4,7 +4,8 @@
 use proto::record::Submitted;
 use proto::{GroupSpec, JobId, NodeId};
 
-use crate::handle::{NodeError, NodeHandle};
+use crate::cluster::exclusion::Membership;
+use crate::error::NodeError;
 
 /// The environment variable of a job that lists the nodes, separated by commas. Users cannot set it.
 pub const LINEAGE_VARIABLE: &str = "FNODE_SUBMITTED_ON";
@@ -19,18 +20,18 @@ pub(crate) fn lineage(submitted: &Submitted) -> impl Iterator<Item = NodeId> {
     std::iter::once(author).chain(ancestors).take(LINEAGE_MAX)
 }
 
-impl NodeHandle {
+impl Membership {
     /// Notes in `spec` that the job `submitter` submits it. Returns false if that job comes from a removed member.
     ///
     /// # Errors
     /// [`NodeError::Store`].
     pub fn inherit_lineage(&self, spec: &mut GroupSpec, submitter: JobId) -> Result<bool, NodeError> {
-        let submitted = self.group(submitter.group)?.and_then(|group| group.submitted);
-        let nodes: Vec<NodeId> = submitted.iter().flat_map(lineage).filter(|&node| node != self.me()).collect();
+        let submitted = self.context.group(submitter.group)?.and_then(|group| group.submitted);
+        let nodes: Vec<NodeId> = submitted.iter().flat_map(lineage).filter(|&node| node != self.context.me).collect();
         if !nodes.is_empty() {
             let list: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
             spec.env.insert(LINEAGE_VARIABLE.to_owned(), list.join(","));
         }
-        Ok(!self.nodes()?.iter().any(|(node, record)| record.removed && nodes.contains(node)))
+        Ok(!self.context.store.nodes()?.iter().any(|(node, record)| record.removed && nodes.contains(node)))
     }
 }

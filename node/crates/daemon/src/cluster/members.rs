@@ -5,20 +5,22 @@ use std::time::Duration;
 use proto::NodeId;
 use proto::ticket::Ticket;
 
-use crate::handle::{Command, NodeError, NodeHandle};
+use crate::cluster::exclusion::Membership;
+use crate::error::NodeError;
+use crate::event_loop::Command;
 use crate::peer_requests::{PeerRequest, ask};
 
 /// Maximum time to wait until a removed member has been informed.
 const REMOVED_MAX: Duration = Duration::from_secs(1);
 
-impl NodeHandle {
+impl Membership {
     /// Checks that the other members accept this node. If they do not, jobs that are submitted here run on no other
     /// node.
     ///
     /// # Errors
     /// [`NodeError::Removed`] with the reason.
     pub fn check_member(&self) -> Result<(), NodeError> {
-        self.membership.exclusion().map_or(Ok(()), |why| Err(NodeError::Removed(why.text(&self.services.cluster.1))))
+        self.exclusion().map_or(Ok(()), |why| Err(NodeError::Removed(why.text(&self.context.cluster.1))))
     }
 
     /// Creates a ticket with which another node can join. With `revoke`, the cluster first gets a new secret, and all
@@ -27,7 +29,7 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError`].
     pub async fn invite(&self, ttl: Duration, revoke: bool) -> Result<Ticket, NodeError> {
-        self.ask(|answer| Command::Invite { ttl, revoke, answer }).await
+        self.context.event_loop.ask(|answer| Command::Invite { ttl, revoke, answer }).await
     }
 
     /// Removes a member permanently. It is disconnected at once, and the cluster gets a new secret. Jobs that were
@@ -38,8 +40,8 @@ impl NodeHandle {
     pub async fn remove_member(&self, node: NodeId, keep_jobs: bool) -> Result<(), NodeError> {
         // This is the last message that the member gets. If it is offline, the next node that it connects to informs
         // it.
-        let informed = ask(&self.services, node, &PeerRequest::Removed);
+        let informed = ask(&self.context, node, &PeerRequest::Removed);
         let _ = tokio::time::timeout(REMOVED_MAX, informed).await;
-        Ok(self.ask(|answer| Command::RemoveMember { node, keep_jobs, answer }).await??)
+        Ok(self.context.event_loop.ask(|answer| Command::RemoveMember { node, keep_jobs, answer }).await??)
     }
 }

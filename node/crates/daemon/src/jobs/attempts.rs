@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
 use proto::core_io::{Adopted, Run};
 use proto::event::AttemptFinished;
 use proto::job::{BundleRef, Ending, LostReason, StartFailure, Usage};
@@ -14,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 use crate::actor::TaskReport;
-use crate::handle::unix_ms;
+use crate::context::unix_ms;
 use crate::jobs::Jobs;
 use crate::jobs::collect::{self, Collected};
 use crate::jobs::directories::{AttemptDir, SpareDirs};
@@ -24,7 +25,7 @@ use crate::jobs::tracking;
 use crate::jobs::usage::Meter;
 use crate::jobs::watch;
 use exec::client::RunnerHandle;
-use exec::protocol::{AttemptStatus, Ended, Event, JobOrder, ProcessId, Started};
+use exec::protocol::{AttemptStatus, Ended, Event, JobOrder, ProcessId, ShutdownWhen, Started};
 use metrics::last_exit;
 
 /// Time between SIGTERM and SIGKILL when a job is stopped.
@@ -39,6 +40,8 @@ pub(crate) struct Attempts {
     /// Attempts that have ended, until their end is durable in the log.
     ended: Vec<(AttemptId, Remains)>,
     spare_dirs: SpareDirs,
+    /// Whether the node shuts down with its jobs. Then no further attempt starts.
+    is_interrupted: bool,
     done: mpsc::UnboundedSender<Done>,
 }
 
@@ -104,7 +107,7 @@ impl Jobs {
     /// Starts to read the metrics and parameters of an attempt. Bare attempts cannot write any.
     fn track(&self, run: &Run) {
         if !prepare::is_bare(&run.spec) {
-            self.tracks.begin(&self.services.home, run.attempt);
+            self.tracks.begin(&self.context.home, run.attempt);
         }
     }
 }
@@ -120,6 +123,7 @@ impl Attempts {
             orders: Vec::new(),
             ended: Default::default(),
             spare_dirs: SpareDirs::default(),
+            is_interrupted: false,
             done,
         }
     }
@@ -135,6 +139,9 @@ impl Attempts {
 
     /// Starts an attempt, as the core has ordered.
     pub(crate) fn run(&mut self, run: Run, reports: &mut Vec<TaskReport>) {
+        if self.is_interrupted {
+            return;
+        }
         let (attempt, run) = (run.attempt, Arc::new(run));
         let (stage, dir) = match self.prepare_now(&run) {
             Some(Ok(prepared)) => {
@@ -161,7 +168,7 @@ impl Attempts {
             return None;
         }
         let jobs = &self.jobs;
-        if let Some(dir) = self.spare_dirs.take(&jobs.services.home, run) {
+        if let Some(dir) = self.spare_dirs.take(&jobs.context.home, run) {
             return Some(Ok(prepare::prepare_in(jobs, run, dir)));
         }
         prepare::is_simple(&run.spec).then(|| prepare::prepare_simple(jobs, run))
@@ -199,11 +206,37 @@ impl Attempts {
         }
     }
 
+    /// Orders the runner to stop all attempts and to exit. It reports them as lost. Attempts without a process get no
+    /// end, because their coordinator takes them back when this node has left. Returns false, and does nothing, if
+    /// there are no attempts or if the runner cannot be reached.
+    pub(crate) fn interrupt_all(&mut self) -> bool {
+        self.flush();
+        // The first poll queues the order. If the socket is full, the rest is sent while events are received.
+        if self.is_empty() || matches!(self.runner.shutdown(ShutdownWhen::Now).now_or_never(), Some(Err(_))) {
+            return false;
+        }
+        self.is_interrupted = true;
+        let mut unstarted = Vec::new();
+        for (&attempt, live) in &self.table {
+            if let Stage::Preparing(task) = &live.stage {
+                task.abort();
+                unstarted.push(attempt);
+            }
+        }
+        unstarted.into_iter().for_each(|attempt| self.discard(attempt));
+        true
+    }
+
+    /// Whether all attempts have ended, and their ends are durable in the log.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.table.is_empty() && self.ended.is_empty()
+    }
+
     /// Removes an attempt that did not start, with all its files.
     fn discard(&mut self, attempt: AttemptId) {
         self.table.remove(&attempt);
         self.jobs.tracks.end(attempt);
-        let dir = prepare::attempt_dir(&self.jobs.services.home, attempt);
+        let dir = prepare::attempt_dir(&self.jobs.context.home, attempt);
         tokio::task::spawn_blocking(move || job_files::remove_tree(dir));
     }
 
@@ -311,7 +344,7 @@ impl Attempts {
             return;
         }
         if live.run.spec.external_process.is_some() && matches!(ended.ending, Ending::Exited { .. }) {
-            let track = tracking::track_path(&self.jobs.services.home, ended.attempt);
+            let track = tracking::track_path(&self.jobs.context.home, ended.attempt);
             // This exit code belongs to the process that waited for the external one. Only the parent of a process
             // learns its exit code. So it is known only if the process has written it to its track file.
             if last_exit(&track).ok().flatten().is_none() {
@@ -431,7 +464,7 @@ impl Attempts {
             match remains {
                 Remains::Nothing => {}
                 Remains::Untouched(dir) => unneeded.extend(self.spare_dirs.keep(dir)),
-                Remains::Files => changed.push(prepare::attempt_dir(&self.jobs.services.home, attempt)),
+                Remains::Files => changed.push(prepare::attempt_dir(&self.jobs.context.home, attempt)),
             }
         }
         if changed.is_empty() && unneeded.is_empty() {

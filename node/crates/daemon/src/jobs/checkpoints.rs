@@ -8,7 +8,7 @@ use std::sync::Arc;
 use proto::core_io::{Run, RunCheckpoint};
 use proto::job::StartFailure;
 
-use crate::handle::NodeError;
+use crate::error::NodeError;
 use crate::jobs::Jobs;
 use crate::jobs::collect::note_in_log;
 use crate::jobs::prepare::{checkpoint_dir, system, unpack_failure};
@@ -20,14 +20,14 @@ use crate::jobs::prepare::{checkpoint_dir, system, unpack_failure};
 /// The disk is full or cannot be written. It is not an error if no node has a checkpoint any more. The attempt then
 /// starts with the files in the directory, and a line in its log says so.
 pub(crate) async fn restore(jobs: &Arc<Jobs>, run: &Run, checkpoint: &RunCheckpoint) -> Result<(), StartFailure> {
-    let dir = checkpoint_dir(&jobs.services.home, run);
+    let dir = checkpoint_dir(&jobs.context.home, run);
     for (worker, bundle) in &checkpoint.bundles {
-        if *worker == jobs.services.me && !is_empty(&dir) {
+        if *worker == jobs.context.me && !is_empty(&dir) {
             return Ok(());
         }
         let fresh = dir.with_extension("fresh");
         remove(&fresh)?;
-        match jobs.services.blob_link.unpack_bundle(bundle.manifest, &checkpoint.providers, &fresh).await {
+        match jobs.context.blob_link.unpack_bundle(bundle.manifest, &checkpoint.providers, &fresh).await {
             Ok(unpacked) => unpacked.map_err(unpack_failure)?,
             Err(NodeError::Blob(error)) if error.is_disk_full() => return Err(StartFailure::DiskFull),
             Err(error) => {

@@ -15,7 +15,9 @@ use proto::record::{GroupRecord, JobRecord, Tally};
 use proto::{AttemptId, GroupId, GroupSpec, JobId, JobState, Member, NodeId, Requirement};
 use store::{GroupFilter, Parts};
 
-use crate::handle::{NodeError, NodeHandle, unix_ms};
+use crate::context::unix_ms;
+use crate::error::NodeError;
+use crate::jobs::Jobs;
 use crate::jobs::tracking::lock;
 
 /// The collection of documents with further data of runs. The name of a document is the id of its job.
@@ -99,9 +101,9 @@ pub(crate) fn present(record: &mut JobRecord) {
 }
 
 /// Like [`present`], for the record of a group.
-pub(crate) fn present_group(node: &NodeHandle, id: GroupId, group: &mut GroupRecord) -> Result<(), NodeError> {
+pub(crate) fn present_group(jobs: &Jobs, id: GroupId, group: &mut GroupRecord) -> Result<(), NodeError> {
     let is_external = group.submitted.as_ref().is_some_and(|submitted| submitted.spec.external_process.is_some());
-    if is_external && group.tally.failed == 1 && node.job(JobId::only(id))?.is_some_and(|job| job.outcome.is_none()) {
+    if is_external && group.tally.failed == 1 && jobs.job(JobId::only(id))?.is_some_and(|job| job.outcome.is_none()) {
         group.tally = Tally { running: 1, ..Tally::default() };
     }
     Ok(())
@@ -109,22 +111,22 @@ pub(crate) fn present_group(node: &NodeHandle, id: GroupId, group: &mut GroupRec
 
 /// Adds the open runs to a page of unfinished groups.
 pub(crate) fn add_open(
-    node: &NodeHandle,
+    jobs: &Jobs,
     filter: &GroupFilter,
     limit: usize,
     groups: &mut Vec<(GroupId, GroupRecord)>,
 ) -> Result<(), NodeError> {
-    let open = &node.services.changes.open_runs;
+    let open = &jobs.context.changes.open_runs;
     if !open.has_searched.swap(true, Ordering::Relaxed) {
         for (id, _) in
-            node.groups(&GroupFilter::default(), LISTED_MAX)?.iter().filter(|(_, group)| group.tally.running == 1)
+            jobs.groups(&GroupFilter::default(), LISTED_MAX)?.iter().filter(|(_, group)| group.tally.running == 1)
         {
-            open.note(*id, &super::drafts::stored(node, JobId::only(*id))?);
+            open.note(*id, &super::drafts::stored(jobs, JobId::only(*id))?);
         }
     }
     let ids = lock(&open.groups).clone();
     for id in ids.into_iter().filter(|&id| filter.before.is_none_or(|before| id < before)) {
-        let Some(group) = node.group(id)?.filter(|group| !group.is_finished()) else { continue };
+        let Some(group) = jobs.group(id)?.filter(|group| !group.is_finished()) else { continue };
         let Some(spec) = group.submitted.as_ref().map(|submitted| &submitted.spec) else { continue };
         if filter.project.as_ref().is_none_or(|project| *project == spec.project)
             && filter.user.as_ref().is_none_or(|user| *user == spec.user)

@@ -62,7 +62,7 @@ impl Collected {
 /// Collects an attempt that has left no files except its log, without starting a task. `None` if the log is too large
 /// for that.
 pub(crate) fn collect_log_alone(jobs: &Jobs, run: &Run, ended: &Ended) -> Option<Collected> {
-    let log_len = logs::log_len(&logs::log_path(&jobs.services.home, run.attempt));
+    let log_len = logs::log_len(&logs::log_path(&jobs.context.home, run.attempt));
     if log_len > INLINE_MAX as u64 {
         return None;
     }
@@ -86,7 +86,7 @@ pub(crate) async fn collect(jobs: &Arc<Jobs>, run: &Run, ended: Ended) -> Collec
         // in its metrics.
         collected.finished.usage = Usage::default();
     }
-    let has_paused = trials::has_paused(&jobs.services.home, &run, &collected.finished.ending);
+    let has_paused = trials::has_paused(&jobs.context.home, &run, &collected.finished.ending);
     if has_paused {
         // A stopped attempt leaves its job unfinished, and does not count as a failure.
         collected.finished.ending = Ending::Stopped;
@@ -96,7 +96,7 @@ pub(crate) async fn collect(jobs: &Arc<Jobs>, run: &Run, ended: Ended) -> Collec
     let has_completed = collected.finished.ending.state() == JobState::Completed;
     let has_started = collected.finished.started_unix_ms > 0;
     if has_completed && run.spec.keep_outputs {
-        wait_for_room(&jobs.services.blobs).await;
+        wait_for_room(&jobs.context.blobs).await;
     }
     let work = move || {
         let checkpoint = if goes_on { watch::store(&jobs, &run) } else { None };
@@ -138,12 +138,12 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_completed: bool) -> Op
     if !run.spec.keep_outputs {
         return None;
     }
-    let small = run.spec.bundle.and_then(|bundle| jobs.services.blobs.small_bundle(bundle.manifest));
-    let read = || run.spec.bundle.and_then(|bundle| bundle::read_manifest(&jobs.services.blobs, bundle.manifest).ok());
+    let small = run.spec.bundle.and_then(|bundle| jobs.context.blobs.small_bundle(bundle.manifest));
+    let read = || run.spec.bundle.and_then(|bundle| bundle::read_manifest(&jobs.context.blobs, bundle.manifest).ok());
     let large = if small.is_none() { read() } else { None };
     let original = small.as_ref().map(|bundle| &bundle.manifest).or(large.as_ref());
-    let work = prepare::work_dir(&jobs.services.home, run);
-    let mut outputs = match jobs.services.blobs.collect_outputs(&work, original, OUTPUTS_MAX_BYTES) {
+    let work = prepare::work_dir(&jobs.context.home, run);
+    let mut outputs = match jobs.context.blobs.collect_outputs(&work, original, OUTPUTS_MAX_BYTES) {
         Ok(outputs) => outputs,
         Err(error) => {
             note_in_log(jobs, run, &format!("cannot store the outputs: {error}"));
@@ -157,7 +157,7 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_completed: bool) -> Op
     if !has_started || run.spec.external_process.is_some() {
         outputs.manifest.removed.clear();
     }
-    if has_completed && let Err(why) = trials::add_checkpoint(&jobs.services, run, &mut outputs.manifest) {
+    if has_completed && let Err(why) = trials::add_checkpoint(&jobs.context, run, &mut outputs.manifest) {
         note_in_log(jobs, run, &format!("the last checkpoint is not among the outputs: {why}"));
     }
     for skipped in &outputs.skipped {
@@ -166,7 +166,7 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_completed: bool) -> Op
     if outputs.manifest.files.is_empty() && outputs.manifest.removed.is_empty() {
         return None;
     }
-    store_manifest(&jobs.services.blobs, &outputs.manifest)
+    store_manifest(&jobs.context.blobs, &outputs.manifest)
 }
 
 /// Stores a manifest, and makes it and its files durable. The files must already be in the blob store.
@@ -180,7 +180,7 @@ pub(crate) fn store_manifest(blobs: &BlobStore, manifest: &Manifest) -> Option<B
 /// Stores the log of the attempt. A small log is stored in the log entry with the attempt's end, so that every node has
 /// it. A larger log becomes a blob.
 fn log(jobs: &Jobs, run: &Run) -> Option<(LogRef, Vec<Vec<u8>>)> {
-    let path = logs::log_path(&jobs.services.home, run.attempt);
+    let path = logs::log_path(&jobs.context.home, run.attempt);
     let len = logs::log_len(&path);
     if len == 0 {
         return None;
@@ -194,14 +194,14 @@ fn log(jobs: &Jobs, run: &Run) -> Option<(LogRef, Vec<Vec<u8>>)> {
             return Some(with_times(log, vec![bytes], &path));
         }
     }
-    let (content, size) = jobs.services.blobs.put_file_of_job(&path).ok()?;
+    let (content, size) = jobs.context.blobs.put_file_of_job(&path).ok()?;
     let log = LogRef { content, size, times: None };
     if log.is_inline() {
         // The log was larger when its length was read above: a job can truncate its own log.
-        let bytes = jobs.services.blobs.read_small(content, INLINE_MAX as u64).ok()?;
+        let bytes = jobs.context.blobs.read_small(content, INLINE_MAX as u64).ok()?;
         return Some(with_times(log, vec![bytes], &path));
     }
-    jobs.services.blobs.sync(&[content]).ok()?;
+    jobs.context.blobs.sync(&[content]).ok()?;
     Some(with_times(log, Vec::new(), &path))
 }
 
@@ -215,7 +215,7 @@ fn with_times(log: LogRef, mut inline: Vec<Vec<u8>>, path: &Path) -> (LogRef, Ve
 
 /// Writes a line into the job's log, because users look there first.
 pub(crate) fn note_in_log(jobs: &Jobs, run: &Run, text: &str) {
-    let path = logs::log_path(&jobs.services.home, run.attempt);
+    let path = logs::log_path(&jobs.context.home, run.attempt);
     if let Ok(mut file) = job_files::append_to(&path, LOG_MODE) {
         let _ = writeln!(file, "fnode: {text}");
     }

@@ -18,8 +18,7 @@ use proto::record::{AttemptKey, AttemptRecord, JobRecord, Record, RecordKey};
 use proto::track::{Tracked, summary_pause};
 use proto::{AttemptId, ContentId, JobId, Manifest, ManifestFile};
 
-use crate::error::blocking;
-use crate::handle::{NodeError, NodeHandle};
+use crate::error::{NodeError, blocking};
 use crate::home::ARTIFACTS_DIR;
 use crate::jobs::tracking::{self, SERIES_FILE, lock};
 use crate::jobs::{Jobs, client_runs, receive, reported};
@@ -112,7 +111,7 @@ impl Draft {
     fn store_bundle(&mut self, jobs: &Jobs) -> Result<(), BlobError> {
         let mut files = Vec::new();
         self.reader.uploads().apply(&mut files);
-        self.files = tracking::store_bundle(&jobs.services.blobs, files, self.series)?;
+        self.files = tracking::store_bundle(&jobs.context.blobs, files, self.series)?;
         self.has_new_artifacts = false;
         self.show(jobs);
         Ok(())
@@ -123,7 +122,7 @@ impl Draft {
         let Some(due_at) = &mut self.due_at else { return Ok(None) };
         *due_at = Instant::now() + RECOVERY_INTERVAL;
         if let Some(path) = self.reader.seal_points().map_err(|error| disk_error(jobs, error))? {
-            self.series = Some(jobs.services.blobs.put_file_of_job(path)?);
+            self.series = Some(jobs.context.blobs.put_file_of_job(path)?);
         }
         self.store_bundle(jobs)?;
         let tracked = self.tracked();
@@ -133,12 +132,12 @@ impl Draft {
 }
 
 fn disk_error(jobs: &Jobs, source: std::io::Error) -> NodeError {
-    BlobError::Io { verb: "write to", path: jobs.services.home.drafts(), source }.into()
+    BlobError::Io { verb: "write to", path: jobs.context.home.drafts(), source }.into()
 }
 
 /// The path of a journal, with a revision as `suffix`, or of the data points.
 fn path(jobs: &Jobs, attempt: AttemptId, suffix: impl std::fmt::Display) -> PathBuf {
-    jobs.services.home.drafts().join(format!("{}.{suffix}", attempt.file_name()))
+    jobs.context.home.drafts().join(format!("{}.{suffix}", attempt.file_name()))
 }
 
 fn revision(attempt: &AttemptRecord) -> u32 {
@@ -146,11 +145,8 @@ fn revision(attempt: &AttemptRecord) -> u32 {
 }
 
 /// The record of a job exactly as the log has it.
-pub(super) fn stored(node: &NodeHandle, job: JobId) -> Result<JobRecord, NodeError> {
-    match node.services.store.record(&RecordKey::Job(job))? {
-        Some(Record::Job(record)) => Ok(record),
-        _ => Ok(JobRecord::default()),
-    }
+pub(super) fn stored(jobs: &Jobs, job: JobId) -> Result<JobRecord, NodeError> {
+    Ok(jobs.context.job(job)?.unwrap_or_default())
 }
 
 /// Whether `latest` is the summary of a draft that the log does not have yet.
@@ -170,46 +166,46 @@ pub(crate) fn published_files(changed: &[(RecordKey, Record)]) -> Option<Vec<Job
 }
 
 /// The attempt of a job if it probably has a draft, and if its host can be reached.
-pub(super) async fn likely_attempt(node: &NodeHandle, job: JobId, record: &JobRecord) -> Option<AttemptKey> {
+pub(super) async fn likely_attempt(jobs: &Jobs, job: JobId, record: &JobRecord) -> Option<AttemptKey> {
     let (key, attempt) = record.counted()?;
-    if key.worker == node.me() {
-        return node.jobs.tracks.drafts.get(key.id(job)).map(|_| key);
+    if key.worker == jobs.context.me {
+        return jobs.tracks.drafts.get(key.id(job)).map(|_| key);
     }
     let is_open = key.epoch == client_runs::EPOCH && attempt.is_running();
-    let has_forwarded = node.jobs.tracks.latest(key.id(job)).is_some();
-    ((is_open || has_forwarded) && node.name_of(key.worker).await.ok()?.1).then_some(key)
+    let has_forwarded = jobs.tracks.latest(key.id(job)).is_some();
+    ((is_open || has_forwarded) && jobs.context.event_loop.name_of(key.worker).await.ok()?.1).then_some(key)
 }
 
 /// Whether the data points of a job must be read from a draft, on this node or on another one.
-pub(super) async fn has_points(node: &NodeHandle, job: JobId, record: &JobRecord) -> bool {
-    let Some(key) = likely_attempt(node, job, record).await else { return false };
+pub(super) async fn has_points(jobs: &Jobs, job: JobId, record: &JobRecord) -> bool {
+    let Some(key) = likely_attempt(jobs, job, record).await else { return false };
     let request = PeerRequest::Tracked(key.id(job));
-    key.worker == node.me()
-        || matches!(ask(&node.services, key.worker, &request).await, Some(PeerResponse::Tracked(Some(_))))
+    key.worker == jobs.context.me
+        || matches!(ask(&jobs.context, key.worker, &request).await, Some(PeerResponse::Tracked(Some(_))))
 }
 
 /// Fetches what a draft starts from: the manifest and the data points.
-pub(super) async fn fetch_base(node: &NodeHandle, tracked: Option<&Tracked>) -> Result<Manifest, NodeError> {
+pub(super) async fn fetch_base(jobs: &Jobs, tracked: Option<&Tracked>) -> Result<Manifest, NodeError> {
     let Some(files) = tracked.and_then(|tracked| tracked.files) else { return Ok(Manifest::default()) };
-    let manifest = node.fetch_manifest(files.manifest).await?;
+    let manifest = jobs.replication.fetch_manifest(files.manifest).await?;
     if let Some((content, size)) = reported::file(&manifest, SERIES_FILE) {
-        node.fetch_blob(content, size).await?;
+        jobs.replication.fetch_blob(content, size).await?;
     }
     Ok(manifest)
 }
 
 /// Finds or creates the draft of an attempt. The caller has the turn.
 pub(super) async fn open(
-    node: &NodeHandle,
+    jobs: &Arc<Jobs>,
     attempt: AttemptId,
     known: &AttemptRecord,
 ) -> Result<SharedDraft, NodeError> {
-    let drafts = &node.jobs.tracks.drafts;
+    let drafts = &jobs.tracks.drafts;
     let draft = match drafts.get(attempt) {
         Some(draft) => draft,
         None => {
-            let manifest = fetch_base(node, known.tracked.as_deref()).await?;
-            let (jobs, known) = (node.jobs.clone(), known.clone());
+            let manifest = fetch_base(jobs, known.tracked.as_deref()).await?;
+            let (jobs, known) = (jobs.clone(), known.clone());
             Arc::new(Mutex::new(blocking(move || load(&jobs, attempt, known, manifest)).await?))
         }
     };
@@ -219,7 +215,7 @@ pub(super) async fn open(
 }
 
 fn load(jobs: &Jobs, attempt: AttemptId, known: AttemptRecord, manifest: Manifest) -> Result<Draft, NodeError> {
-    std::fs::create_dir_all(jobs.services.home.drafts()).map_err(|error| disk_error(jobs, error))?;
+    std::fs::create_dir_all(jobs.context.home.drafts()).map_err(|error| disk_error(jobs, error))?;
     let journal = path(jobs, attempt, revision(&known));
     let mut draft = Draft {
         reader: Reader::new(&journal, &path(jobs, attempt, SERIES_FILE)),
@@ -236,7 +232,7 @@ fn load(jobs: &Jobs, attempt: AttemptId, known: AttemptRecord, manifest: Manifes
         |file: ManifestFile| Some((file.path.strip_prefix(ARTIFACTS_DIR)?.strip_prefix('/')?.to_owned(), file.kind));
     let uploads = manifest.files.into_iter().filter_map(artifact).collect();
     let summary = known.tracked.map(|tracked| tracked.summary).unwrap_or_default();
-    let file = draft.series.map(|(content, _)| jobs.services.blobs.open_blob(content)).transpose()?;
+    let file = draft.series.map(|(content, _)| jobs.context.blobs.open_blob(content)).transpose()?;
     let resumed =
         file.map(Series::open).transpose().and_then(|series| draft.reader.resume(summary, series.as_ref(), uploads));
     resumed.map_err(|error| NodeError::Invalid(error.to_string()))?;
@@ -247,13 +243,15 @@ fn load(jobs: &Jobs, attempt: AttemptId, known: AttemptRecord, manifest: Manifes
 }
 
 /// Writes the draft of an attempt to the log, if it has one, followed by `events`. The caller has the turn.
-pub(super) async fn publish(node: &NodeHandle, attempt: AttemptId, mut events: Vec<Event>) -> Result<(), NodeError> {
-    let Some(draft) = node.jobs.tracks.drafts.get(attempt) else { return node.write_all(events).await };
-    let (jobs, sealed) = (node.jobs.clone(), draft.clone());
-    let Some(tracked) = blocking(move || lock(&sealed).seal(&jobs)).await? else { return node.write_all(events).await };
-    let next_journal = path(&node.jobs, attempt, tracked.revision);
+pub(super) async fn publish(jobs: &Arc<Jobs>, attempt: AttemptId, mut events: Vec<Event>) -> Result<(), NodeError> {
+    let Some(draft) = jobs.tracks.drafts.get(attempt) else { return jobs.context.event_loop.write_all(events).await };
+    let (shared, sealed) = (jobs.clone(), draft.clone());
+    let Some(tracked) = blocking(move || lock(&sealed).seal(&shared)).await? else {
+        return jobs.context.event_loop.write_all(events).await;
+    };
+    let next_journal = path(jobs, attempt, tracked.revision);
     events.insert(0, Event::AttemptTracked { attempt, tracked: Box::new(tracked) });
-    node.write_all(events).await?;
+    jobs.context.event_loop.write_all(events).await?;
     let mut draft = lock(&draft);
     draft.due_at = None;
     // If this fails, the next start removes the file.
@@ -262,59 +260,59 @@ pub(super) async fn publish(node: &NodeHandle, attempt: AttemptId, mut events: V
 }
 
 /// Drops the draft that was unused for the longest time, if one for `attempt` would be too many.
-pub(super) async fn make_room(node: &NodeHandle, attempt: AttemptId) -> Result<(), NodeError> {
+pub(super) async fn make_room(jobs: &Arc<Jobs>, attempt: AttemptId) -> Result<(), NodeError> {
     loop {
         let oldest = {
-            let open = lock(&node.jobs.tracks.drafts.open);
+            let open = lock(&jobs.tracks.drafts.open);
             let is_full = open.len() >= DRAFTS_MAX && !open.contains_key(&attempt);
             open.iter().take_while(|_| is_full).min_by_key(|(_, (used_at, _))| *used_at).map(|(oldest, _)| *oldest)
         };
         let Some(oldest) = oldest else { return Ok(()) };
-        flush(node, oldest, true).await?;
+        flush(jobs, oldest, true).await?;
     }
 }
 
 /// Publishes a draft. If the run has another host now, the journal is left for [`recover`].
-async fn flush(node: &NodeHandle, attempt: AttemptId, should_drop: bool) -> Result<(), NodeError> {
-    let tracks = &node.jobs.tracks;
+async fn flush(jobs: &Arc<Jobs>, attempt: AttemptId, should_drop: bool) -> Result<(), NodeError> {
+    let tracks = &jobs.tracks;
     let _turn = tracks.drafts.turn(attempt.job).await;
-    let is_host = is_host(node, attempt, &stored(node, attempt.job)?);
+    let is_host = is_host(jobs, attempt, &stored(jobs, attempt.job)?);
     if is_host {
-        publish(node, attempt, Vec::new()).await?;
+        publish(jobs, attempt, Vec::new()).await?;
     }
     if should_drop || !is_host {
         tracks.forget_latest(attempt);
         lock(&tracks.drafts.open).remove(&attempt);
-        let _ = std::fs::remove_file(path(&node.jobs, attempt, SERIES_FILE));
+        let _ = std::fs::remove_file(path(jobs, attempt, SERIES_FILE));
     }
     Ok(())
 }
 
-fn is_host(node: &NodeHandle, attempt: AttemptId, record: &JobRecord) -> bool {
-    record.counted().is_some_and(|(key, _)| key == AttemptKey::of(attempt, node.me()))
+fn is_host(jobs: &Jobs, attempt: AttemptId, record: &JobRecord) -> bool {
+    record.counted().is_some_and(|(key, _)| key == AttemptKey::of(attempt, jobs.context.me))
 }
 
 /// Handles a file that may belong to no draft: it is opened, sent to the new host of its run, or removed.
-async fn recover(node: &NodeHandle, attempt: AttemptId, suffix: &str) -> Result<(), NodeError> {
-    let turn = node.jobs.tracks.drafts.turn(attempt.job).await;
-    if node.jobs.tracks.drafts.get(attempt).is_some() {
+async fn recover(jobs: &Arc<Jobs>, attempt: AttemptId, suffix: &str) -> Result<(), NodeError> {
+    let turn = jobs.tracks.drafts.turn(attempt.job).await;
+    if jobs.tracks.drafts.get(attempt).is_some() {
         return Ok(());
     }
-    let (record, file) = (stored(node, attempt.job)?, path(&node.jobs, attempt, suffix));
-    let known = record.attempts.get(&AttemptKey::of(attempt, node.me()));
+    let (record, file) = (stored(jobs, attempt.job)?, path(jobs, attempt, suffix));
+    let known = record.attempts.get(&AttemptKey::of(attempt, jobs.context.me));
     if let Some(known) = known.filter(|known| suffix.parse() == Ok(revision(known))) {
-        if is_host(node, attempt, &record) {
-            return open(node, attempt, known).await.map(drop);
+        if is_host(jobs, attempt, &record) {
+            return open(jobs, attempt, known).await.map(drop);
         }
         drop(turn);
         // Old lines are no reason to take the run back from a host that cannot be reached.
         if let Some((key, _)) = record.counted()
-            && !node.name_of(key.worker).await?.1
+            && !jobs.context.event_loop.name_of(key.worker).await?.1
         {
             return Ok(());
         }
-        let bytes = tokio::fs::read(&file).await.map_err(|error| disk_error(&node.jobs, error))?;
-        match node.add_lines(attempt.job, &String::from_utf8_lossy(&bytes)).await {
+        let bytes = tokio::fs::read(&file).await.map_err(|error| disk_error(jobs, error))?;
+        match jobs.add_lines(attempt.job, &String::from_utf8_lossy(&bytes)).await {
             Err(NodeError::Invalid(reason)) => {
                 tracing::warn!(%attempt, reason, "the new host of a run refused older data")
             }
@@ -326,13 +324,13 @@ async fn recover(node: &NodeHandle, attempt: AttemptId, suffix: &str) -> Result<
 }
 
 /// Calls [`recover`] for all files. Returns whether there are any.
-pub(crate) async fn recover_all(node: &NodeHandle) -> bool {
-    let files = std::fs::read_dir(node.home().drafts()).into_iter().flatten().flatten();
+pub(crate) async fn recover_all(jobs: &Arc<Jobs>) -> bool {
+    let files = std::fs::read_dir(jobs.context.home.drafts()).into_iter().flatten().flatten();
     let names: Vec<String> = files.filter_map(|file| file.file_name().into_string().ok()).collect();
     for name in &names {
         if let Some((attempt, suffix)) = name.rsplit_once('.')
             && let Some(attempt) = AttemptId::from_file_name(attempt)
-            && let Err(error) = recover(node, attempt, suffix).await
+            && let Err(error) = recover(jobs, attempt, suffix).await
         {
             tracing::debug!(%attempt, %error, "cannot recover the data of a run yet");
         }
@@ -341,10 +339,10 @@ pub(crate) async fn recover_all(node: &NodeHandle) -> bool {
 }
 
 /// Publishes drafts until the node shuts down. It sleeps while there are none.
-pub(crate) async fn publish_when_due(node: NodeHandle) {
-    let drafts = &node.jobs.tracks.drafts;
+pub(crate) async fn publish_when_due(jobs: Arc<Jobs>) {
+    let drafts = &jobs.tracks.drafts;
     loop {
-        if !recover_all(&node).await && lock(&drafts.open).is_empty() {
+        if !recover_all(&jobs).await && lock(&drafts.open).is_empty() {
             drafts.opened.notified().await;
         }
         let next_recovery = Instant::now() + RECOVERY_INTERVAL;
@@ -355,7 +353,7 @@ pub(crate) async fn publish_when_due(node: NodeHandle) {
                 let is_due = draft.try_lock().is_ok_and(|draft| draft.due_at.is_some_and(|at| at <= Instant::now()));
                 let is_idle = used_at.elapsed() >= IDLE_MAX;
                 if (is_due || is_idle)
-                    && let Err(error) = flush(&node, attempt, is_idle).await
+                    && let Err(error) = flush(&jobs, attempt, is_idle).await
                 {
                     tracing::debug!(%attempt, %error, "cannot publish the data of a run yet");
                 }

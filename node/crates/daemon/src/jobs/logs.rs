@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
-use crate::handle::{NodeError, NodeHandle};
+use crate::error::NodeError;
 use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::log_times;
@@ -64,14 +64,14 @@ enum Source {
     Nothing,
 }
 
-impl NodeHandle {
+impl Jobs {
     /// Reads a part of an attempt's log, starting at `offset`. Without `attempt`, this is the last attempt that
     /// started. Waits up to `wait` for more output while the attempt runs. Works on every node that can reach the log.
     ///
     /// # Errors
     /// [`NodeError::Unknown`] if no attempt of the job has started yet, [`NodeError::Unreachable`].
     pub async fn log_chunk(
-        &self,
+        self: &Arc<Self>,
         job: JobId,
         attempt: Option<AttemptKey>,
         offset: u64,
@@ -106,12 +106,17 @@ impl NodeHandle {
     ///
     /// # Errors
     /// As [`Self::log_chunk`].
-    pub async fn log_offset_at(&self, job: JobId, attempt: AttemptKey, unix_ms: u64) -> Result<u64, NodeError> {
+    pub async fn log_offset_at(
+        self: &Arc<Self>,
+        job: JobId,
+        attempt: AttemptKey,
+        unix_ms: u64,
+    ) -> Result<u64, NodeError> {
         let source = self.job(job)?.and_then(|record| source_of(job, &record, Some(attempt)));
         let len = match source {
             Some(Source::Sealed { log: LogRef { times: Some(times), .. }, .. }) => {
-                let jobs = self.jobs.clone();
-                let read = tokio::task::spawn_blocking(move || jobs.services.store.inline(times));
+                let jobs = self.clone();
+                let read = tokio::task::spawn_blocking(move || jobs.context.store.inline(times));
                 let bytes = read.await.map_err(|_| NodeError::Closing)??;
                 bytes.map_or(0, |bytes| log_times::offset_in_sealed(&bytes, unix_ms))
             }
@@ -130,15 +135,15 @@ impl NodeHandle {
 }
 
 /// `None` if no attempt of the job has started yet.
-async fn find(node: &NodeHandle, job: JobId, wanted: Option<AttemptKey>) -> Result<Option<Source>, NodeError> {
-    let record = node.job(job)?;
+async fn find(jobs: &Jobs, job: JobId, wanted: Option<AttemptKey>) -> Result<Option<Source>, NodeError> {
+    let record = jobs.job(job)?;
     if let Some(record) = &record
         && let Some(source) = source_of(job, record, wanted)
     {
         return Ok(Some(source));
     }
-    let explanation = node.explain(job).await?;
-    if explanation.is_none() && record.is_none_or(|record| record.outcome.is_none()) && node.group(job.group)?.is_none()
+    let explanation = jobs.explain(job).await?;
+    if explanation.is_none() && record.is_none_or(|record| record.outcome.is_none()) && jobs.group(job.group)?.is_none()
     {
         return Err(NodeError::Unknown(format!("this node does not know job {job}")));
     }
@@ -178,29 +183,29 @@ fn source_of(job: JobId, record: &JobRecord, wanted: Option<AttemptKey>) -> Opti
 }
 
 async fn sealed(
-    node: &NodeHandle,
+    jobs: &Arc<Jobs>,
     job: JobId,
     worker: NodeId,
     log: &LogRef,
     (offset, max): (u64, usize),
 ) -> Result<LogChunk, NodeError> {
-    let is_here = log.is_inline() || node.blobs().open_blob_async(log.content).await.is_ok();
-    if !is_here && node.fetch_blob(log.content, log.size).await.is_err() {
-        match node.restore_log(job, log.content, log.size).await {
+    let is_here = log.is_inline() || jobs.context.blobs.open_blob_async(log.content).await.is_ok();
+    if !is_here && jobs.replication.fetch_blob(log.content, log.size).await.is_err() {
+        match jobs.archives.restore_log(job, log.content, log.size).await {
             Ok(()) => {}
-            Err(NodeError::Unreachable(_)) => return Err(out_of_reach(node, job, worker).await),
+            Err(NodeError::Unreachable(_)) => return Err(out_of_reach(jobs, job, worker).await),
             Err(error) => return Err(error),
         }
     }
-    let (jobs, log, size) = (node.jobs.clone(), log.clone(), log.size);
+    let (jobs, log, size) = (jobs.clone(), log.clone(), log.size);
     let read = move || -> Result<Vec<u8>, NodeError> {
         if log.is_inline()
-            && let Some(bytes) = jobs.services.store.inline(log.content)?
+            && let Some(bytes) = jobs.context.store.inline(log.content)?
         {
             let rest = bytes.get(usize::try_from(offset).unwrap_or(usize::MAX)..).unwrap_or_default();
             return Ok(rest[..rest.len().min(max)].to_vec());
         }
-        let mut file = jobs.services.blobs.open_blob(log.content)?;
+        let mut file = jobs.context.blobs.open_blob(log.content)?;
         read_from(&mut file, offset, max)
             .map_err(|error| NodeError::Unknown(format!("cannot read the log {}: {error}", log.content)))
     };
@@ -210,9 +215,9 @@ async fn sealed(
 }
 
 /// The error for a log that only `worker` has.
-async fn out_of_reach(node: &NodeHandle, job: JobId, worker: NodeId) -> NodeError {
+async fn out_of_reach(jobs: &Jobs, job: JobId, worker: NodeId) -> NodeError {
     let what = format!("the log of job {job}");
-    match node.name_of(worker).await {
+    match jobs.context.event_loop.name_of(worker).await {
         Ok((_, true)) => NodeError::Unreachable(what),
         Ok((name, false)) => NodeError::OutOfReach { what, node: name },
         Err(error) => error,
@@ -220,32 +225,32 @@ async fn out_of_reach(node: &NodeHandle, job: JobId, worker: NodeId) -> NodeErro
 }
 
 async fn live(
-    node: &NodeHandle,
+    jobs: &Jobs,
     attempt: AttemptId,
     worker: NodeId,
     offset: u64,
     max: usize,
     wait: Duration,
 ) -> Result<Option<LogChunk>, NodeError> {
-    if worker == node.me() {
-        return Ok(local(&node.jobs, attempt, offset, max, wait).await);
+    if worker == jobs.context.me {
+        return Ok(local(jobs, attempt, offset, max, wait).await);
     }
-    match ask(node, attempt, worker, offset, max, wait).await {
+    match ask(jobs, attempt, worker, offset, max, wait).await {
         Ok(chunk) => Ok(chunk),
-        Err(_) => Err(out_of_reach(node, attempt.job, worker).await),
+        Err(_) => Err(out_of_reach(jobs, attempt.job, worker).await),
     }
 }
 
 /// Requests a part of the log from the node on which the attempt runs.
 async fn ask(
-    node: &NodeHandle,
+    jobs: &Jobs,
     attempt: AttemptId,
     worker: NodeId,
     offset: u64,
     max: usize,
     wait: Duration,
 ) -> std::io::Result<Option<LogChunk>> {
-    let stream = node.services.net.open_bulk(worker, BulkProtocol::Tail).await;
+    let stream = jobs.context.net.open_bulk(worker, BulkProtocol::Tail).await;
     let mut stream = stream.map_err(std::io::Error::other)?;
     let request = TailRequest::Part {
         attempt,
@@ -259,12 +264,12 @@ async fn ask(
 
 /// The length of a running attempt's log at a given time. Returns 0 if the node does not respond; reading the log will
 /// then report the error.
-async fn length_at(node: &NodeHandle, attempt: AttemptId, worker: NodeId, unix_ms: u64) -> u64 {
-    if worker == node.me() {
-        return log_times::offset_in_file(&log_path(node.home(), attempt), unix_ms);
+async fn length_at(jobs: &Jobs, attempt: AttemptId, worker: NodeId, unix_ms: u64) -> u64 {
+    if worker == jobs.context.me {
+        return log_times::offset_in_file(&log_path(&jobs.context.home, attempt), unix_ms);
     }
     let asking = async {
-        let stream = node.services.net.open_bulk(worker, BulkProtocol::Tail).await;
+        let stream = jobs.context.net.open_bulk(worker, BulkProtocol::Tail).await;
         let mut stream = stream.map_err(std::io::Error::other)?;
         write_message(&mut stream, &TailRequest::LengthAt { attempt, unix_ms }).await?;
         read_message::<u64>(&mut stream).await
@@ -275,7 +280,7 @@ async fn length_at(node: &NodeHandle, attempt: AttemptId, worker: NodeId, unix_m
 /// Reads a part of the log of an attempt on this node. `None` if the log is not here, or if the attempt has ended and
 /// there are no more bytes.
 async fn local(jobs: &Jobs, attempt: AttemptId, offset: u64, max: usize, wait: Duration) -> Option<LogChunk> {
-    let path = log_path(&jobs.services.home, attempt);
+    let path = log_path(&jobs.context.home, attempt);
     let deadline = Instant::now() + wait;
     let mut look = LOOK_MIN;
     loop {
@@ -325,7 +330,7 @@ where
                 write_message(&mut stream, &chunk).await
             }
             TailRequest::LengthAt { attempt, unix_ms } => {
-                let len = log_times::offset_in_file(&log_path(&jobs.services.home, attempt), unix_ms);
+                let len = log_times::offset_in_file(&log_path(&jobs.context.home, attempt), unix_ms);
                 write_message(&mut stream, &len).await
             }
         };

@@ -18,8 +18,10 @@ pub(crate) mod logs;
 pub(crate) mod prepare;
 pub mod processes;
 pub mod receive;
+mod records;
+pub(crate) mod references;
 pub mod reported;
-mod requests;
+pub(crate) mod requests;
 pub(crate) mod runtime_info;
 pub(crate) mod secrets;
 pub(crate) mod tokens;
@@ -35,22 +37,27 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::GroupId;
 use proto::core_io::Run;
 
 use crate::archive::Archives;
+use crate::context::Context;
 use crate::jobs::accounts::Accounts;
 use crate::jobs::processes::JobProcesses;
+use crate::jobs::references::RecentEnds;
 use crate::jobs::runtime_info::RuntimeInfos;
 use crate::jobs::secrets::Secrets;
 use crate::jobs::tracking::Tracks;
 use crate::machine::Machine;
-use crate::services::Services;
+use crate::replication::Replication;
 use exec::environment::{EnvironmentError, Environments, Listed};
 
 /// The state of the jobs on this node that the event loop, the HTTP API and other nodes can ask for. The attempts
 /// themselves belong to the event loop (`attempts.rs`).
-pub(crate) struct Jobs {
-    services: Arc<Services>,
+pub struct Jobs {
+    context: Arc<Context>,
+    replication: Arc<Replication>,
+    recent_ends: RecentEnds,
     archives: Arc<Archives>,
     machine: Machine,
     environments: Environments,
@@ -74,7 +81,8 @@ pub(crate) struct Programs {
 
 impl Jobs {
     pub(crate) fn new(
-        services: Arc<Services>,
+        context: Arc<Context>,
+        replication: Arc<Replication>,
         archives: Arc<Archives>,
         machine: Machine,
         environments: Environments,
@@ -82,8 +90,10 @@ impl Jobs {
         programs: Programs,
     ) -> Self {
         Self {
-            secrets: Secrets::new(services.home.secrets()),
-            services,
+            secrets: Secrets::new(context.home.secrets()),
+            context,
+            replication,
+            recent_ends: RecentEnds::default(),
             archives,
             machine,
             environments,
@@ -95,13 +105,19 @@ impl Jobs {
         }
     }
 
+    /// Records that all jobs of `group` have just ended.
+    pub(crate) fn on_group_ended(&self, group: GroupId) {
+        self.recent_ends.note(group, std::time::Instant::now());
+    }
+
     /// The attempts whose processes run now.
     pub(crate) fn running(&self) -> Vec<Arc<Run>> {
         self.processes.all()
     }
 
     /// Secrets that users stored on this node.
-    pub(crate) fn secrets(&self) -> &Secrets {
+    #[must_use]
+    pub fn secrets(&self) -> &Secrets {
         &self.secrets
     }
 
@@ -130,7 +146,7 @@ impl Jobs {
         unused_for: Duration,
         dry_run: bool,
     ) -> Result<Vec<Listed>, EnvironmentError> {
-        let in_use = runtime_info::environments_in_use(&self.services.home);
+        let in_use = runtime_info::environments_in_use(&self.context.home);
         self.environments.gc(unused_for, &in_use, dry_run)
     }
 }

@@ -16,7 +16,7 @@ use proto::record::{AttemptKey, Record, RecordKey, Submitted};
 use proto::{AttemptId, GroupId, GroupSpec, Member, NodeId, codec};
 use serde::{Deserialize, Serialize};
 
-use crate::handle::NodeError;
+use crate::error::NodeError;
 use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::accounts::{self, User};
@@ -133,14 +133,14 @@ pub(crate) fn prepare_in(jobs: &Jobs, run: &Run, dir: AttemptDir) -> Prepared {
 fn with_new_dir(jobs: &Jobs, run: &Run) -> Result<Prepared, StartFailure> {
     give_to_user(jobs, run)?;
     let is_archived = jobs.archives.is_archived(run, jobs.has_account_of(run));
-    let dir = if is_archived { None } else { AttemptDir::remember(&jobs.services.home, run) };
+    let dir = if is_archived { None } else { AttemptDir::remember(&jobs.context.home, run) };
     Ok(Prepared { order: order(jobs, run, BTreeMap::new()), dir })
 }
 
 /// Makes the job's user the owner of everything that the job may write. The node reads and writes the other files in
 /// the attempt's directory, so they stay its own: a user could replace them by links to files of the node.
 fn give_to_user(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
-    let dir = attempt_dir(&jobs.services.home, run.attempt);
+    let dir = attempt_dir(&jobs.context.home, run.attempt);
     let Some(User { account, .. }) = jobs.accounts.of(&run.spec.user) else {
         return close_to_other_users(jobs, run, &dir).map_err(|error| system(&error));
     };
@@ -148,14 +148,14 @@ fn give_to_user(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
         if is_bare(&run.spec) {
             return accounts::give(&dir, &account);
         }
-        std::fs::create_dir_all(tracking::artifacts_dir(&jobs.services.home, run.attempt))?;
-        for name in [dir.join("work"), dir.join("tmp"), tracking::artifacts_dir(&jobs.services.home, run.attempt)] {
+        std::fs::create_dir_all(tracking::artifacts_dir(&jobs.context.home, run.attempt))?;
+        for name in [dir.join("work"), dir.join("tmp"), tracking::artifacts_dir(&jobs.context.home, run.attempt)] {
             accounts::give(&name, &account)?;
         }
-        accounts::give(&checkpoint_dir(&jobs.services.home, run), &account)?;
+        accounts::give(&checkpoint_dir(&jobs.context.home, run), &account)?;
         // Other users may list the directory of the attempt, but must not read its arguments and variables.
         std::fs::set_permissions(dir.join(NOTE_FILE), std::fs::Permissions::from_mode(LOG_MODE))?;
-        let track = tracking::track_path(&jobs.services.home, run.attempt);
+        let track = tracking::track_path(&jobs.context.home, run.attempt);
         std::fs::OpenOptions::new().create(true).append(true).mode(LOG_MODE).open(&track)?;
         std::os::unix::fs::chown(track, Some(account.uid), Some(account.gid))
     };
@@ -169,7 +169,7 @@ fn close_to_other_users(jobs: &Jobs, run: &Run, dir: &Path) -> std::io::Result<(
     }
     let close = |dir: &Path| std::fs::set_permissions(dir, std::fs::Permissions::from_mode(job_files::OWN));
     close(dir)?;
-    if is_bare(&run.spec) { Ok(()) } else { close(&checkpoint_dir(&jobs.services.home, run)) }
+    if is_bare(&run.spec) { Ok(()) } else { close(&checkpoint_dir(&jobs.context.home, run)) }
 }
 
 /// Whether the job needs nothing but its bundle.
@@ -182,10 +182,10 @@ pub(crate) fn needs_only_files(run: &Run) -> bool {
 pub(crate) async fn from_memory(jobs: &Arc<Jobs>, run: &Run) -> Option<Result<Prepared, StartFailure>> {
     let (jobs, run) = (jobs.clone(), run.clone());
     let work = move || {
-        let bundle = jobs.services.blobs.small_bundle(run.spec.bundle?.manifest)?;
+        let bundle = jobs.context.blobs.small_bundle(run.spec.bundle?.manifest)?;
         let prepare = || {
             make_dirs(&jobs, &run)?;
-            let work = work_dir(&jobs.services.home, &run);
+            let work = work_dir(&jobs.context.home, &run);
             bundle.unpack(&work).map_err(unpack_failure)?;
             if !run.spec.params_json.is_empty() {
                 std::fs::write(work.join(PARAMS_FILE), &run.spec.params_json).map_err(|error| system(&error))?;
@@ -209,7 +209,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     if let Some(checkpoint) = &run.checkpoint {
         checkpoints::restore(jobs, run, checkpoint).await?;
     }
-    let work = work_dir(&jobs.services.home, run);
+    let work = work_dir(&jobs.context.home, run);
     if let Some(bundle) = spec.bundle {
         unpack_bundle(jobs, run, bundle.manifest, &work).await?;
     }
@@ -245,12 +245,12 @@ async fn secrets(jobs: &Jobs, run: &Run) -> Result<BTreeMap<String, String>, Sta
     let above = run.spec.parent.and_then(|parent| submitter_of(jobs, parent.group));
     let first: BTreeSet<NodeId> = [Some(submitter), above].into_iter().flatten().collect();
     let others = run.providers.iter().copied().filter(|node| !first.contains(node));
-    for node in first.iter().copied().chain(others).filter(|&node| node != jobs.services.me) {
+    for node in first.iter().copied().chain(others).filter(|&node| node != jobs.context.me) {
         let missing: Vec<String> = wanted.iter().filter(|name| !values.contains_key(*name)).cloned().collect();
         if missing.is_empty() {
             break;
         }
-        if let Some(PeerResponse::Secrets(received)) = ask(&jobs.services, node, &PeerRequest::Secrets(missing)).await {
+        if let Some(PeerResponse::Secrets(received)) = ask(&jobs.context, node, &PeerRequest::Secrets(missing)).await {
             // Ignore secrets that were not requested: they must not become variables of the job.
             values.extend(received.into_iter().filter(|(name, _)| wanted.contains(name)));
         }
@@ -262,7 +262,7 @@ async fn secrets(jobs: &Jobs, run: &Run) -> Result<BTreeMap<String, String>, Sta
 }
 
 fn submitter_of(jobs: &Jobs, group: GroupId) -> Option<NodeId> {
-    match jobs.services.store.record(&RecordKey::Group(group)) {
+    match jobs.context.store.record(&RecordKey::Group(group)) {
         Ok(Some(Record::Group(record))) => record.submitted.map(|submitted| submitted.position.log.author),
         _ => None,
     }
@@ -270,7 +270,7 @@ fn submitter_of(jobs: &Jobs, group: GroupId) -> Option<NodeId> {
 
 /// Unpacks a bundle. Its files come from this disk, from a log entry, or from other nodes.
 async fn unpack_bundle(jobs: &Arc<Jobs>, run: &Run, id: proto::ContentId, work: &Path) -> Result<(), StartFailure> {
-    match jobs.services.blob_link.unpack_bundle(id, &run.providers, work).await {
+    match jobs.context.blob_link.unpack_bundle(id, &run.providers, work).await {
         Ok(unpacked) => unpacked.map_err(unpack_failure),
         Err(NodeError::Blob(error)) if error.is_disk_full() => Err(StartFailure::DiskFull),
         Err(_) => Err(StartFailure::BundleMissing(id)),
@@ -317,7 +317,7 @@ async fn build(
         is_layered: rule != EnvironmentRule::Exact,
         account: jobs.accounts.of(&run.spec.user).map(|user| user.account),
     };
-    let log = crate::jobs::logs::log_path(&jobs.services.home, run.attempt);
+    let log = crate::jobs::logs::log_path(&jobs.context.home, run.attempt);
     let built = match rule {
         EnvironmentRule::Lenient => jobs.environments.ensure_unless_failed(&wanted, &log).await,
         _ => jobs.environments.ensure(&wanted, &log).await,
@@ -358,7 +358,7 @@ async fn python_alone(jobs: &Arc<Jobs>, run: &Run) -> Result<BTreeMap<String, St
     let found =
         found.map_err(|_| StartFailure::System("an internal error occurred while Python was searched".to_owned()))?;
     let found = found.map_err(|error| StartFailure::Environment(error.to_string()))?;
-    let bin = attempt_dir(&jobs.services.home, run.attempt).join("bin");
+    let bin = attempt_dir(&jobs.context.home, run.attempt).join("bin");
     let quoted = found.display().to_string().replace('\'', r"'\''");
     let script = format!("#!/bin/sh\nexec '{quoted}' \"$@\"\n");
     let write = || {
@@ -381,7 +381,7 @@ fn utf8(env: &BTreeMap<String, std::ffi::OsString>) -> BTreeMap<String, String> 
 }
 
 fn make_dirs(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
-    let home = &jobs.services.home;
+    let home = &jobs.context.home;
     let dir = attempt_dir(home, run.attempt);
     let make = || {
         std::fs::create_dir_all(&dir).or_else(|_| {
@@ -418,7 +418,7 @@ pub(crate) fn checkpoint_dir(home: &Home, run: &Run) -> PathBuf {
 
 fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> JobOrder {
     let spec = &run.spec;
-    let dir = attempt_dir(&jobs.services.home, run.attempt);
+    let dir = attempt_dir(&jobs.context.home, run.attempt);
     let bare = is_bare(spec);
     let output = if spec.capture { Output::File(dir.join("log")) } else { Output::Null };
     let user = jobs.accounts.of(&spec.user);
@@ -428,7 +428,7 @@ fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> JobOrder {
     let start = StartOrder {
         attempt: run.attempt,
         command: command(jobs, spec, &env),
-        cwd: work_dir(&jobs.services.home, run),
+        cwd: work_dir(&jobs.context.home, run),
         env,
         stdout: output.clone(),
         stderr: output,
@@ -464,7 +464,7 @@ fn is_on_path(program: &str, env: &BTreeMap<String, String>) -> bool {
 /// All environment variables of the job. Later values replace earlier ones.
 fn variables(jobs: &Jobs, run: &Run, user: Option<&User>, extra: BTreeMap<String, String>) -> BTreeMap<String, String> {
     let spec = &run.spec;
-    let dir = attempt_dir(&jobs.services.home, run.attempt);
+    let dir = attempt_dir(&jobs.context.home, run.attempt);
     let mut env: BTreeMap<String, String> =
         PASSED_ON.iter().filter_map(|&name| Some((name.to_owned(), std::env::var(name).ok()?))).collect();
     env.entry("PATH".to_owned()).or_insert_with(|| PATH_DEFAULT.to_owned());
@@ -477,7 +477,7 @@ fn variables(jobs: &Jobs, run: &Run, user: Option<&User>, extra: BTreeMap<String
     }
     set("TMPDIR", tmp.display().to_string());
     set("PYTHONUNBUFFERED", "1".to_owned());
-    set("FNODE_HOME", jobs.services.home.dir().display().to_string());
+    set("FNODE_HOME", jobs.context.home.dir().display().to_string());
     set("FNODE_JOB_ID", run.attempt.job.to_string());
     set("FNODE_GROUP_ID", run.attempt.job.group.to_string());
     set("FNODE_ATTEMPT", run.attempt.number.to_string());
@@ -488,15 +488,15 @@ fn variables(jobs: &Jobs, run: &Run, user: Option<&User>, extra: BTreeMap<String
     set("FOUNDATIONS_JOB_ID", run.attempt.job.to_string());
     set("FOUNDATIONS_PROJECT_NAME", spec.project.clone());
     set("FOUNDATIONS_USER", spec.user.clone());
-    set("FNODE_NODE", jobs.services.name.clone());
+    set("FNODE_NODE", jobs.context.name.clone());
     set("FNODE_JOB_CPUS", (spec.requirement.cpu_milli.div_ceil(1_000)).to_string());
     if let Member::Index(index) = run.attempt.job.member {
         set("FNODE_ARRAY_INDEX", index.to_string());
     }
     if !is_bare(spec) {
-        set("FNODE_CHECKPOINT_DIR", checkpoint_dir(&jobs.services.home, run).display().to_string());
-        set("FNODE_TRACK", tracking::track_path(&jobs.services.home, run.attempt).display().to_string());
-        set("FNODE_ARTIFACTS_DIR", tracking::artifacts_dir(&jobs.services.home, run.attempt).display().to_string());
+        set("FNODE_CHECKPOINT_DIR", checkpoint_dir(&jobs.context.home, run).display().to_string());
+        set("FNODE_TRACK", tracking::track_path(&jobs.context.home, run.attempt).display().to_string());
+        set("FNODE_ARTIFACTS_DIR", tracking::artifacts_dir(&jobs.context.home, run.attempt).display().to_string());
     }
     // This is also set if the job has no GPUs: it must see only the GPUs that are reserved for it.
     let gpus: Vec<&str> = run.reservation.gpus.iter().map(String::as_str).collect();
@@ -508,7 +508,7 @@ fn variables(jobs: &Jobs, run: &Run, user: Option<&User>, extra: BTreeMap<String
     let given = env.remove("PYTHONPATH").unwrap_or_default();
     let sdk = jobs.programs.sdk.as_ref().map(|sdk| sdk.path());
     super::warm::add_variables(spec, sdk, &mut env);
-    let path = python_path(&given, &work_dir(&jobs.services.home, run), sdk);
+    let path = python_path(&given, &work_dir(&jobs.context.home, run), sdk);
     if !path.is_empty() {
         env.insert("PYTHONPATH".to_owned(), path);
     }
@@ -526,8 +526,8 @@ fn python_path(given: &str, work: &Path, sdk: Option<&Path>) -> String {
 
 /// Whether the log already contains the end of this attempt.
 pub(crate) fn is_recorded(jobs: &Jobs, attempt: AttemptId) -> bool {
-    let key = AttemptKey::of(attempt, jobs.services.me);
-    match jobs.services.store.record(&RecordKey::Job(attempt.job)) {
+    let key = AttemptKey::of(attempt, jobs.context.me);
+    match jobs.context.store.record(&RecordKey::Job(attempt.job)) {
         Ok(Some(Record::Job(record))) => record.attempts.get(&key).is_some_and(|known| known.finished.is_some()),
         _ => false,
     }
@@ -536,13 +536,13 @@ pub(crate) fn is_recorded(jobs: &Jobs, attempt: AttemptId) -> bool {
 /// Finds out what an attempt of an earlier daemon runs. This is in its note. Bare attempts have no note, so the
 /// submission is used. The same holds if the note was changed. `None` if neither exists.
 pub(crate) fn recall(jobs: &Jobs, attempt: AttemptId) -> Option<Run> {
-    let path = attempt_dir(&jobs.services.home, attempt).join(NOTE_FILE);
+    let path = attempt_dir(&jobs.context.home, attempt).join(NOTE_FILE);
     let signed = job_files::read(&path).unwrap_or_default();
     let note = jobs.programs.tokens.verify_note(attempt.job.group, &signed);
     if let Some(Note { spec, reservation, position }) = note.and_then(|note| codec::decode(note).ok()) {
         return Some(Run { attempt, spec, reservation, position, providers: Vec::new(), checkpoint: None });
     }
-    let Ok(Some(Record::Group(record))) = jobs.services.store.record(&RecordKey::Group(attempt.job.group)) else {
+    let Ok(Some(Record::Group(record))) = jobs.context.store.record(&RecordKey::Group(attempt.job.group)) else {
         return None;
     };
     let Submitted { spec, position, .. } = record.submitted?;

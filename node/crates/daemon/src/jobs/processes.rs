@@ -21,7 +21,7 @@ use rustix::io::Errno;
 use tokio::net::UnixStream;
 use tokio::sync::Notify;
 
-use crate::handle::NodeHandle;
+use crate::jobs::Jobs;
 use exec::process::read_row;
 use exec::protocol::ProcessId;
 
@@ -170,15 +170,15 @@ impl JobProcesses {
     }
 }
 
-impl NodeHandle {
+impl Jobs {
     /// Whether a job on this machine has started `peer`.
     pub fn is_from_job(&self, peer: &Peer) -> bool {
-        self.jobs.processes.is_from_job(peer)
+        self.processes.is_from_job(peer)
     }
 
     /// Finds the job to which `peer` belongs. Waits for a moment if the runner has not reported the job yet.
     pub async fn origin(&self, peer: &Peer) -> Origin {
-        let processes = &self.jobs.processes;
+        let processes = &self.processes;
         if !processes.is_from_job(peer) {
             return Origin::External;
         }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use blobs::BlobError;
@@ -17,9 +18,8 @@ use proto::track::{PARAMS_MAX, Tracked, param_size};
 use proto::{AttemptId, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::error::blocking;
-use crate::handle::{NodeError, NodeHandle};
-use crate::jobs::{client_runs, drafts, tracking};
+use crate::error::{NodeError, blocking};
+use crate::jobs::{Jobs, client_runs, drafts, tracking};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
 
 /// Size of the lines in one message. One more line may exceed it.
@@ -54,12 +54,12 @@ pub(crate) enum Receipt {
     NotReady,
 }
 
-impl NodeHandle {
+impl Jobs {
     /// Adds lines of a track file to a job, on whichever node it is.
     ///
     /// # Errors
     /// Like [`Self::add_to_job`].
-    pub async fn add_lines(&self, job: JobId, mut lines: &str) -> Result<(), NodeError> {
+    pub async fn add_lines(self: &Arc<Self>, job: JobId, mut lines: &str) -> Result<(), NodeError> {
         while !lines.is_empty() {
             let end = lines.bytes().skip(LINES_MAX).position(|byte| byte == b'\n');
             let (part, rest) = lines.split_at(end.map_or(lines.len(), |end| LINES_MAX + end + 1));
@@ -74,18 +74,20 @@ impl NodeHandle {
     ///
     /// # Errors
     /// [`NodeError::Invalid`] if the job cannot take it, and [`NodeError::OutOfReach`] if its host does not respond.
-    pub async fn add_to_job(&self, job: JobId, addition: Addition) -> Result<(), NodeError> {
+    pub async fn add_to_job(self: &Arc<Self>, job: JobId, addition: Addition) -> Result<(), NodeError> {
         let mut first_refusal = None;
         loop {
             let record = drafts::stored(self, job)?;
             let receipt = match record.counted() {
-                Some((key, _)) if key.worker == self.me() => add_here(self, key.id(job), addition.clone()).await?,
+                Some((key, _)) if key.worker == self.context.me => {
+                    add_here(self, key.id(job), addition.clone()).await?
+                }
                 Some((key, _)) => forward(self, key.worker, key.id(job), addition.clone()).await?,
                 None => Receipt::NotReady,
             };
             match receipt {
                 Receipt::Stored(_) => {
-                    self.services.changes.note_job(job);
+                    self.context.changes.note_job(job);
                     return Ok(());
                 }
                 Receipt::Refused(reason) => return Err(NodeError::Invalid(reason)),
@@ -100,37 +102,32 @@ impl NodeHandle {
     }
 }
 
-async fn forward(
-    node: &NodeHandle,
-    host: NodeId,
-    attempt: AttemptId,
-    addition: Addition,
-) -> Result<Receipt, NodeError> {
-    let (name, is_connected) = node.name_of(host).await?;
+async fn forward(jobs: &Jobs, host: NodeId, attempt: AttemptId, addition: Addition) -> Result<Receipt, NodeError> {
+    let (name, is_connected) = jobs.context.event_loop.name_of(host).await?;
     if is_connected {
         let changes_state = !matches!(addition, Addition::Lines(_));
         let request = PeerRequest::Receive { attempt, addition };
-        if let Some(PeerResponse::Received(receipt)) = ask_within(&node.services, host, &request, FORWARD_TIMEOUT).await
+        if let Some(PeerResponse::Received(receipt)) = ask_within(&jobs.context, host, &request, FORWARD_TIMEOUT).await
         {
             if let Receipt::Stored(Some(tracked)) = &receipt {
-                node.jobs.tracks.note_latest(attempt, Tracked::clone(tracked), Some(Instant::now()));
+                jobs.tracks.note_latest(attempt, Tracked::clone(tracked), Some(Instant::now()));
             }
             if changes_state {
-                node.catch_up().await?;
+                jobs.replication.catch_up().await?;
             }
             return Ok(receipt);
         }
     } else if attempt.epoch == client_runs::EPOCH {
         tokio::time::sleep(TAKEOVER_DELAY).await;
-        if node.name_of(host).await?.1 {
+        if jobs.context.event_loop.name_of(host).await?.1 {
             return Ok(Receipt::NotReady);
         }
-        node.catch_up().await?;
-        let _turn = node.jobs.tracks.drafts.turn(attempt.job).await;
-        let record = drafts::stored(node, attempt.job)?;
+        jobs.replication.catch_up().await?;
+        let _turn = jobs.tracks.drafts.turn(attempt.job).await;
+        let record = drafts::stored(jobs, attempt.job)?;
         if let Some((_, old)) = record.counted().filter(|(key, _)| key.worker == host) {
-            drafts::fetch_base(node, old.tracked.as_deref()).await?;
-            node.write_all(client_runs::takeover(node.me(), attempt.job, &record)).await?;
+            drafts::fetch_base(jobs, old.tracked.as_deref()).await?;
+            jobs.context.event_loop.write_all(client_runs::takeover(jobs.context.me, attempt.job, &record)).await?;
         }
         return Ok(Receipt::NotReady);
     }
@@ -138,65 +135,65 @@ async fn forward(
 }
 
 /// Handles an addition that another node has forwarded.
-pub(crate) async fn serve(node: &NodeHandle, attempt: AttemptId, addition: Addition) -> Receipt {
+pub(crate) async fn serve(jobs: &Arc<Jobs>, attempt: AttemptId, addition: Addition) -> Receipt {
     if let Addition::Lines(lines) = &addition {
         for line in parse(lines, "[\"b\"") {
             if let Line::Upload(_, Some((content, size))) = line {
-                let node = node.clone();
+                let jobs = jobs.clone();
                 // A large file takes longer than the other node waits. Until then, readers fetch it from there.
-                tokio::spawn(async move { node.fetch_blob(content, size).await });
+                tokio::spawn(async move { jobs.replication.fetch_blob(content, size).await });
             }
         }
     }
-    let receipt = add_here(node, attempt, addition).await;
-    node.services.changes.note_job(attempt.job);
+    let receipt = add_here(jobs, attempt, addition).await;
+    jobs.context.changes.note_job(attempt.job);
     match receipt {
-        Ok(Receipt::Stored(_)) if node.jobs.tracks.drafts.get(attempt).is_some() => {
-            Receipt::Stored(node.jobs.tracks.latest(attempt).map(|latest| Box::new(Tracked::clone(&latest))))
+        Ok(Receipt::Stored(_)) if jobs.tracks.drafts.get(attempt).is_some() => {
+            Receipt::Stored(jobs.tracks.latest(attempt).map(|latest| Box::new(Tracked::clone(&latest))))
         }
         Ok(receipt) => receipt,
         Err(error) => Receipt::Refused(error.to_string()),
     }
 }
 
-async fn add_here(node: &NodeHandle, attempt: AttemptId, addition: Addition) -> Result<Receipt, NodeError> {
-    let node = node.clone();
+async fn add_here(jobs: &Arc<Jobs>, attempt: AttemptId, addition: Addition) -> Result<Receipt, NodeError> {
+    let jobs = jobs.clone();
     // The task continues if the client disconnects. Otherwise the draft and the log could disagree.
-    let task = tokio::spawn(async move { add_in_turn(&node, attempt, addition).await });
+    let task = tokio::spawn(async move { add_in_turn(&jobs, attempt, addition).await });
     task.await.map_err(|_| NodeError::Closing)?
 }
 
-async fn add_in_turn(node: &NodeHandle, attempt: AttemptId, addition: Addition) -> Result<Receipt, NodeError> {
-    let (me, jobs) = (node.me(), node.jobs.clone());
-    drafts::make_room(node, attempt).await?;
-    let _turn = node.jobs.tracks.drafts.turn(attempt.job).await;
-    let record = drafts::stored(node, attempt.job)?;
+async fn add_in_turn(jobs: &Arc<Jobs>, attempt: AttemptId, addition: Addition) -> Result<Receipt, NodeError> {
+    let (me, shared) = (jobs.context.me, jobs.clone());
+    drafts::make_room(jobs, attempt).await?;
+    let _turn = jobs.tracks.drafts.turn(attempt.job).await;
+    let record = drafts::stored(jobs, attempt.job)?;
     let Some((_, known)) = record.counted().filter(|(key, _)| *key == AttemptKey::of(attempt, me)) else {
         return Ok(Receipt::NotReady);
     };
     let is_client_run = client_runs::is_client_run(&record);
     match addition {
         Addition::Lines(lines) if known.finished.is_none() => {
-            let path = tracking::track_path(node.home(), attempt);
-            let work = move || jobs.tracks.while_running(attempt, |reader| append(reader, &path, &lines)).transpose();
+            let path = tracking::track_path(&jobs.context.home, attempt);
+            let work = move || shared.tracks.while_running(attempt, |reader| append(reader, &path, &lines)).transpose();
             if blocking(work).await?.is_none() {
                 return Ok(Receipt::NotReady);
             }
         }
         Addition::Lines(_) if record.outcome.is_none() => return Ok(Receipt::NotReady),
         Addition::Lines(lines) => {
-            let draft = drafts::open(node, attempt, known).await?;
-            blocking(move || tracking::lock(&draft).add(&jobs, &lines)).await?;
+            let draft = drafts::open(jobs, attempt, known).await?;
+            blocking(move || tracking::lock(&draft).add(&shared, &lines)).await?;
         }
         Addition::Resume if is_client_run => {
-            node.write(client_runs::outcome(me, attempt, &record, Ending::Untold)).await?
+            jobs.context.event_loop.write(client_runs::outcome(me, attempt, &record, Ending::Untold)).await?
         }
         Addition::Resume => {}
-        Addition::Publish => drafts::publish(node, attempt, Vec::new()).await?,
+        Addition::Publish => drafts::publish(jobs, attempt, Vec::new()).await?,
         Addition::End(ending, unix_ms) => {
             let events =
                 if is_client_run { client_runs::end(me, attempt, &record, ending, unix_ms) } else { Vec::new() };
-            drafts::publish(node, attempt, events).await?;
+            drafts::publish(jobs, attempt, events).await?;
         }
     }
     Ok(Receipt::Stored(None))

@@ -2,6 +2,7 @@
 //! has ended, they are read from its bundle, which may have to be fetched first.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use proto::blob::FileKind;
@@ -9,10 +10,10 @@ use proto::record::JobRecord;
 use proto::track::Tracked;
 use proto::{AttemptId, ContentId, JobId, Manifest, NodeId};
 
-use crate::handle::{NodeError, NodeHandle};
+use crate::error::NodeError;
 use crate::home::ARTIFACTS_DIR;
 use crate::jobs::tracking::{self, SERIES_FILE};
-use crate::jobs::{client_runs, drafts};
+use crate::jobs::{Jobs, client_runs, drafts};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_within};
 use metrics::{Names, Page, PointRange, PointSelection, Series, SeriesError};
 
@@ -32,14 +33,19 @@ enum Source {
     Live(AttemptId, NodeId),
 }
 
-impl NodeHandle {
+impl Jobs {
     /// Points of one metric of a job, starting after the point with the number `after`. Returns about `points` of them
     /// at most: longer series are divided into ranges, of which only the minimum and the maximum are returned. `None`
     /// if the job has no metric with this name. Works on every node.
     ///
     /// # Errors
     /// [`NodeError::Unreachable`].
-    pub async fn series(&self, job: JobId, metric: &str, cut: PointSelection) -> Result<Option<Page>, NodeError> {
+    pub async fn series(
+        self: &Arc<Self>,
+        job: JobId,
+        metric: &str,
+        cut: PointSelection,
+    ) -> Result<Option<Page>, NodeError> {
         let cut = bounded(cut);
         let (attempt, worker) = match source(self, job).await? {
             None => return Ok(None),
@@ -49,13 +55,13 @@ impl NodeHandle {
             }
             Some(Source::Live(attempt, worker)) => (attempt, worker),
         };
-        if worker == self.me() {
-            let (jobs, metric) = (self.jobs.clone(), metric.to_owned());
+        if worker == self.context.me {
+            let (jobs, metric) = (self.clone(), metric.to_owned());
             let read = move || jobs.tracks.page(attempt, &metric, cut);
             return tokio::task::spawn_blocking(read).await.map_err(|_| NodeError::Closing);
         }
         let question = PeerRequest::Series { attempt, metric: metric.to_owned(), cut };
-        match ask(&self.services, worker, &question).await {
+        match ask(&self.context, worker, &question).await {
             Some(PeerResponse::Series(page)) => Ok(page),
             _ => Err(silent(job, worker)),
         }
@@ -65,18 +71,23 @@ impl NodeHandle {
     ///
     /// # Errors
     /// [`NodeError::Unreachable`].
-    pub async fn series_range(&self, job: JobId, metric: &str, range: PointRange) -> Result<Option<Page>, NodeError> {
+    pub async fn series_range(
+        self: &Arc<Self>,
+        job: JobId,
+        metric: &str,
+        range: PointRange,
+    ) -> Result<Option<Page>, NodeError> {
         let metric = metric.to_owned();
         match source(self, job).await? {
             None => Ok(None),
             Some(Source::Sealed(content, size)) => {
                 sealed(self, (content, size), move |series| series.range(&metric, range)).await
             }
-            Some(Source::Live(attempt, worker)) if worker == self.me() => {
+            Some(Source::Live(attempt, worker)) if worker == self.context.me => {
                 Ok(live_range(self, attempt, metric, range).await)
             }
             Some(Source::Live(attempt, worker)) => {
-                match ask(&self.services, worker, &PeerRequest::SeriesRange { attempt, metric, range }).await {
+                match ask(&self.context, worker, &PeerRequest::SeriesRange { attempt, metric, range }).await {
                     Some(PeerResponse::Series(page)) => Ok(page),
                     _ => Err(silent(job, worker)),
                 }
@@ -91,7 +102,7 @@ impl NodeHandle {
     pub async fn artifacts(&self, record: &JobRecord) -> Result<Vec<(String, ContentId, u64)>, NodeError> {
         let Some((_, attempt)) = record.counted() else { return Ok(Vec::new()) };
         let Some(files) = attempt.tracked.as_ref().and_then(|tracked| tracked.files) else { return Ok(Vec::new()) };
-        let manifest = self.fetch_manifest(files.manifest).await?;
+        let manifest = self.replication.fetch_manifest(files.manifest).await?;
         let artifact = |file: &proto::ManifestFile| match file.kind {
             FileKind::File { content, size, .. } => {
                 let path = file.path.strip_prefix(ARTIFACTS_DIR)?.strip_prefix('/')?;
@@ -104,21 +115,21 @@ impl NodeHandle {
 }
 
 /// Names of a job's metrics that come after `after`, as many as fit into one response.
-pub async fn names(node: &NodeHandle, job: JobId, after: &str) -> Result<Names, NodeError> {
+pub async fn names(jobs: &Arc<Jobs>, job: JobId, after: &str) -> Result<Names, NodeError> {
     let after = after.to_owned();
-    let (attempt, worker) = match source(node, job).await? {
+    let (attempt, worker) = match source(jobs, job).await? {
         None => return Ok(Names::default()),
         Some(Source::Sealed(content, size)) => {
-            return sealed(node, (content, size), move |series| Ok(series.names_after(&after))).await;
+            return sealed(jobs, (content, size), move |series| Ok(series.names_after(&after))).await;
         }
         Some(Source::Live(attempt, worker)) => (attempt, worker),
     };
-    if worker == node.me() {
-        let jobs = node.jobs.clone();
+    if worker == jobs.context.me {
+        let jobs = jobs.clone();
         let read = move || jobs.tracks.names(attempt, &after);
         return tokio::task::spawn_blocking(read).await.map_err(|_| NodeError::Closing);
     }
-    match ask(&node.services, worker, &PeerRequest::SeriesNames { attempt, after }).await {
+    match ask(&jobs.context, worker, &PeerRequest::SeriesNames { attempt, after }).await {
         Some(PeerResponse::SeriesNames(names)) => Ok(names),
         _ => Err(silent(job, worker)),
     }
@@ -126,11 +137,11 @@ pub async fn names(node: &NodeHandle, job: JobId, after: &str) -> Result<Names, 
 
 /// Data points of several metrics of a job. Metrics that the job does not have are missing in the result.
 pub async fn several(
-    node: &NodeHandle,
+    jobs: &Arc<Jobs>,
     job: JobId,
     wanted: Vec<(String, PointSelection)>,
 ) -> Result<BTreeMap<String, Page>, NodeError> {
-    match source(node, job).await? {
+    match source(jobs, job).await? {
         None => Ok(BTreeMap::new()),
         Some(Source::Sealed(content, size)) => {
             let read = move |file: &Series| {
@@ -139,12 +150,12 @@ pub async fn several(
                 };
                 wanted.into_iter().filter_map(|one| page(one).transpose()).collect()
             };
-            sealed(node, (content, size), read).await
+            sealed(jobs, (content, size), read).await
         }
         Some(Source::Live(..)) => {
             let mut pages = BTreeMap::new();
             for (metric, cut) in wanted {
-                let page = node.series(job, &metric, cut).await?;
+                let page = jobs.series(job, &metric, cut).await?;
                 pages.extend(page.map(|page| (metric, page)));
             }
             Ok(pages)
@@ -154,12 +165,12 @@ pub async fn several(
 
 /// A range of a metric of an attempt that runs on this node.
 pub(crate) async fn live_range(
-    node: &NodeHandle,
+    jobs: &Arc<Jobs>,
     attempt: AttemptId,
     metric: String,
     range: PointRange,
 ) -> Option<Page> {
-    let (jobs, range) = (node.jobs.clone(), PointRange { points: range.points.min(POINTS_MAX as u32), ..range });
+    let (jobs, range) = (jobs.clone(), PointRange { points: range.points.min(POINTS_MAX as u32), ..range });
     tokio::task::spawn_blocking(move || jobs.tracks.range(attempt, &metric, range)).await.unwrap_or_default()
 }
 
@@ -168,14 +179,14 @@ fn silent(job: JobId, worker: NodeId) -> NodeError {
 }
 
 /// `None` if the job has no metrics.
-async fn source(node: &NodeHandle, job: JobId) -> Result<Option<Source>, NodeError> {
-    let Some(record) = node.job(job)? else { return Ok(None) };
+async fn source(jobs: &Jobs, job: JobId) -> Result<Option<Source>, NodeError> {
+    let Some(record) = jobs.job(job)? else { return Ok(None) };
     let Some((key, attempt)) = record.counted() else { return Ok(None) };
-    if drafts::has_points(node, job, &record).await {
+    if drafts::has_points(jobs, job, &record).await {
         return Ok(Some(Source::Live(key.id(job), key.worker)));
     }
     if let Some(files) = attempt.tracked.as_ref().and_then(|tracked| tracked.files)
-        && let Some((content, size)) = file(&node.fetch_manifest(files.manifest).await?, SERIES_FILE)
+        && let Some((content, size)) = file(&jobs.replication.fetch_manifest(files.manifest).await?, SERIES_FILE)
     {
         return Ok(Some(Source::Sealed(content, size)));
     }
@@ -184,11 +195,11 @@ async fn source(node: &NodeHandle, job: JobId) -> Result<Option<Source>, NodeErr
 
 /// Adds the current summary to `record` if the attempt runs on another node and that node responds in time. The log
 /// gets summaries only from time to time.
-pub async fn with_latest(node: &NodeHandle, job: JobId, mut record: JobRecord) -> JobRecord {
-    let remote = record.running().next_back().copied().filter(|key| key.worker != node.me());
+pub async fn with_latest(jobs: &Jobs, job: JobId, mut record: JobRecord) -> JobRecord {
+    let remote = record.running().next_back().copied().filter(|key| key.worker != jobs.context.me);
     let Some(key) = remote else { return record };
     let question = PeerRequest::Tracked(key.id(job));
-    let answer = tokio::time::timeout(LATEST_MAX, ask(&node.services, key.worker, &question)).await;
+    let answer = tokio::time::timeout(LATEST_MAX, ask(&jobs.context, key.worker, &question)).await;
     if let Ok(Some(PeerResponse::Tracked(Some(latest)))) = answer
         && let Some(attempt) = record.attempts.get_mut(&key)
     {
@@ -203,24 +214,24 @@ pub async fn with_latest(node: &NodeHandle, job: JobId, mut record: JobRecord) -
 /// # Errors
 /// [`NodeError::Unreachable`] if the node where the attempt runs does not respond.
 pub async fn with_current(
-    node: &NodeHandle,
+    jobs: &Arc<Jobs>,
     job: JobId,
     mut record: JobRecord,
     files: bool,
 ) -> Result<JobRecord, NodeError> {
     let key = match record.running().next_back().filter(|key| key.epoch != client_runs::EPOCH) {
         Some(key) => Some(*key),
-        None => drafts::likely_attempt(node, job, &record).await,
+        None => drafts::likely_attempt(jobs, job, &record).await,
     };
     let Some(key) = key else { return Ok(record) };
     let attempt = key.id(job);
-    let current = if key.worker == node.me() {
-        let jobs = node.jobs.clone();
+    let current = if key.worker == jobs.context.me {
+        let jobs = jobs.clone();
         let read = move || tracking::current(&jobs, attempt, files);
         let read = tokio::task::spawn_blocking(read).await.map_err(|_| NodeError::Closing)?;
         read.map(|latest| Box::new(Tracked::clone(&latest)))
     } else {
-        match ask_within(&node.services, key.worker, &PeerRequest::TrackedNow { attempt, files }, CURRENT_MAX).await {
+        match ask_within(&jobs.context, key.worker, &PeerRequest::TrackedNow { attempt, files }, CURRENT_MAX).await {
             Some(PeerResponse::Tracked(current)) => current,
             _ => return Err(silent(job, key.worker)),
         }
@@ -239,14 +250,14 @@ pub(crate) fn bounded(cut: PointSelection) -> PointSelection {
 }
 
 async fn sealed<T: Send + 'static>(
-    node: &NodeHandle,
+    jobs: &Jobs,
     (content, size): (ContentId, u64),
     read: impl FnOnce(&Series) -> Result<T, SeriesError> + Send + 'static,
 ) -> Result<T, NodeError> {
-    if node.blobs().open_blob_async(content).await.is_err() {
-        node.fetch_blob(content, size).await?;
+    if jobs.context.blobs.open_blob_async(content).await.is_err() {
+        jobs.replication.fetch_blob(content, size).await?;
     }
-    let blobs = node.blobs().clone();
+    let blobs = jobs.context.blobs.clone();
     let read = move || {
         let result = Series::open(blobs.open_blob(content)?).and_then(|series| read(&series));
         result.map_err(|error| NodeError::Unknown(error.to_string()))

@@ -3,17 +3,28 @@
 use std::time::Duration;
 
 use proto::explain::Explanation;
-use proto::{Capacity, GroupId, GroupSpec, JobId};
+use proto::{Capacity, GroupId, GroupSpec, JobId, NodeId};
 
-use crate::handle::{Accepted, Command, NodeError, NodeHandle, ViewSnapshot, unix_ms};
+use crate::context::unix_ms;
+use crate::error::NodeError;
+use crate::event_loop::{Command, ViewSnapshot};
+use crate::jobs::Jobs;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
 use exec::inventory::Caps;
 
 /// Maximum time to wait until a node says which jobs it prepares. After that, these jobs are shown as queued.
 const PREPARING_TIMEOUT: Duration = Duration::from_millis(300);
 
-impl NodeHandle {
-    /// Submits a group. The bundle must be in [`Self::blobs`].
+/// A submission that was accepted.
+#[derive(Clone, Debug)]
+pub struct Accepted {
+    pub group: GroupId,
+    /// Nodes that have the group on disk. This node comes first.
+    pub held_by: Vec<NodeId>,
+}
+
+impl Jobs {
+    /// Submits a group. The bundle must be in the blob store.
     ///
     /// Returns when the group is durable on two nodes. If there is no other node, or none confirms within five seconds,
     /// one copy is enough.
@@ -24,7 +35,7 @@ impl NodeHandle {
         let group = group.unwrap_or_else(|| GroupId::v7(unix_ms(), rand::random()));
         let inline = self.make_bundle_durable(&spec).await?;
         let spec = Box::new(spec);
-        let held_by = self.ask(|answer| Command::Submit { group, spec, inline, answer }).await??;
+        let held_by = self.context.event_loop.ask(|answer| Command::Submit { group, spec, inline, answer }).await??;
         Ok(Accepted { group, held_by })
     }
 
@@ -32,7 +43,7 @@ impl NodeHandle {
     /// in the log entry itself.
     async fn make_bundle_durable(&self, spec: &GroupSpec) -> Result<Vec<Vec<u8>>, NodeError> {
         let Some(bundle) = spec.bundle else { return Ok(Vec::new()) };
-        let blobs = self.services.blobs.clone();
+        let blobs = self.context.blobs.clone();
         let work = move || crate::replication::bundle::make_durable(&blobs, bundle);
         tokio::task::spawn_blocking(work).await.map_err(|_| NodeError::Closing)?
     }
@@ -42,7 +53,7 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError`].
     pub async fn explain(&self, job: JobId) -> Result<Option<Explanation>, NodeError> {
-        self.ask(|answer| Command::Explain { job, answer }).await
+        self.context.event_loop.ask(|answer| Command::Explain { job, answer }).await
     }
 
     /// Adds the jobs that other nodes prepare to `view`. The log does not contain this short state.
@@ -51,7 +62,7 @@ impl NodeHandle {
             view.nodes.iter().filter(|(node, seen)| **node != view.me && seen.connected && seen.used().cpu_milli > 0);
         let busy: Vec<_> = busy.map(|(&node, _)| node).collect();
         let requests =
-            busy.iter().map(|&node| ask_within(&self.services, node, &PeerRequest::Preparing, PREPARING_TIMEOUT));
+            busy.iter().map(|&node| ask_within(&self.context, node, &PeerRequest::Preparing, PREPARING_TIMEOUT));
         for (response, node) in futures::future::join_all(requests).await.into_iter().zip(busy) {
             if let Some(PeerResponse::Preparing(jobs)) = response {
                 view.preparing.extend(jobs.into_iter().map(|job| (job, node)));
@@ -64,7 +75,7 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError`].
     pub async fn pause(&self) -> Result<(), NodeError> {
-        self.ask(|answer| Command::Pause(true, answer)).await
+        self.context.event_loop.ask(|answer| Command::Pause(true, answer)).await
     }
 
     /// Accepts jobs again after [`Self::pause`].
@@ -72,23 +83,23 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError`].
     pub async fn resume(&self) -> Result<(), NodeError> {
-        self.ask(|answer| Command::Pause(false, answer)).await
+        self.context.event_loop.ask(|answer| Command::Pause(false, answer)).await
     }
     /// Changes how much of this machine is offered to jobs, until the next start. Running jobs continue.
     ///
     /// # Errors
     /// [`NodeError`].
     pub async fn limit(&self, limits: Caps) -> Result<Capacity, NodeError> {
-        let machine = self.jobs.machine.clone();
+        let machine = self.machine.clone();
         let set = tokio::task::spawn_blocking(move || machine.set_limits(limits));
         let capacity = set.await.map_err(|_| NodeError::Closing)?;
-        self.ask(Command::RefreshCapacity).await?;
+        self.context.event_loop.ask(Command::RefreshCapacity).await?;
         Ok(capacity)
     }
 
     /// The limits with which the daemon was started, and the current ones.
     #[must_use]
     pub fn limits(&self) -> (Caps, Caps) {
-        self.jobs.machine.known_limits()
+        self.machine.known_limits()
     }
 }

@@ -91,7 +91,7 @@ pub(crate) fn note(jobs: &Jobs, run: &Run, environment: Option<&Environment>) {
         with.packages = packages::packages(&environment.root);
         with.python = packages::python_version(&environment.root);
     }
-    if let Err(error) = std::fs::write(path(&jobs.services.home, run.attempt), encode(with)) {
+    if let Err(error) = std::fs::write(path(&jobs.context.home, run.attempt), encode(with)) {
         tracing::warn!(attempt = %run.attempt, %error, "cannot write the runtime information of an attempt");
     }
 }
@@ -110,7 +110,7 @@ impl RuntimeInfos {
 
     /// The information for an attempt that has ended. Blocks.
     pub(crate) fn of(&self, jobs: &Jobs, attempt: AttemptId) -> StoredInfo {
-        match job_files::read(&path(&jobs.services.home, attempt)) {
+        match job_files::read(&path(&jobs.context.home, attempt)) {
             // The job may be able to change this file, so invalid contents are ignored.
             Ok(own) if own.len() <= INLINE_MAX && serde_json::from_slice::<RuntimeInfo>(&own).is_ok() => {
                 self.stored_info(jobs, &own)
@@ -138,7 +138,7 @@ impl RuntimeInfos {
         if self.logged.lock().unwrap_or_else(PoisonError::into_inner).contains(&content) {
             return true;
         }
-        let is_there = matches!(jobs.services.store.inline(content), Ok(Some(_)));
+        let is_there = matches!(jobs.context.store.inline(content), Ok(Some(_)));
         if is_there {
             self.mark_logged(content, &[]);
         }

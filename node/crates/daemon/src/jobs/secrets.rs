@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use crate::handle::NodeHandle;
 use crate::private_files::write_private;
 
 /// Maximum length of a secret in bytes. It must fit into an environment variable.
@@ -92,14 +91,6 @@ fn check_name(name: &str) -> Result<(), SecretError> {
         && name.chars().all(plain)
         && !name.starts_with(|c: char| c.is_ascii_digit());
     if sound { Ok(()) } else { Err(SecretError::Name(name.to_owned())) }
-}
-
-impl NodeHandle {
-    /// Secrets that users stored on this node.
-    #[must_use]
-    pub fn secrets(&self) -> &Secrets {
-        self.jobs.secrets()
-    }
 }
 
 #[cfg(test)]

@@ -4,10 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use proto::{GroupId, JobId};
 
-use crate::handle::NodeHandle;
+use crate::jobs::Jobs;
 use crate::jobs::processes::{Origin, RunningJob};
 
 const URI_VARIABLE: &str = "MLFLOW_TRACKING_URI";
@@ -59,25 +60,25 @@ impl JobTokens {
     }
 }
 
-impl NodeHandle {
+impl Jobs {
     /// The job to which this node has given `token`. `None` if it is not the token of a job.
     pub async fn origin_of_token(&self, token: &str) -> Option<Origin> {
         let (job, signature) = token.split_once('.')?;
         // Hashes are compared in constant time.
-        if blake3::Hash::from_hex(signature).ok()? != self.jobs.programs.tokens.sign(job) {
+        if blake3::Hash::from_hex(signature).ok()? != self.programs.tokens.sign(job) {
             return None;
         }
         let job: JobId = job.parse().ok()?;
-        Some(self.jobs.processes.wait_for(|| self.jobs.running().into_iter().find(|run| run.attempt.job == job)).await)
+        Some(self.processes.wait_for(|| self.running().into_iter().find(|run| run.attempt.job == job)).await)
     }
 
     /// Whether programs of the account `uid` may use the token of `job`. A token alone is not enough, because a job
     /// that prints its variables shows it to everybody who can read the log.
-    pub async fn may_use_token_of(&self, job: &RunningJob, uid: u32) -> bool {
+    pub async fn may_use_token_of(self: &Arc<Self>, job: &RunningJob, uid: u32) -> bool {
         if uid == 0 || uid == rustix::process::getuid().as_raw() {
             return true;
         }
-        let (jobs, name) = (self.jobs.clone(), job.user.clone());
+        let (jobs, name) = (self.clone(), job.user.clone());
         let user = tokio::task::spawn_blocking(move || jobs.accounts.of(&name)).await;
         user.ok().flatten().is_some_and(|user| user.account.uid == uid)
     }

@@ -18,7 +18,7 @@ use proto::{AttemptId, ContentId, JobId, Manifest, ManifestFile, NodeId};
 use tokio::sync::mpsc;
 
 use crate::actor::TaskReport;
-use crate::handle::unix_ms;
+use crate::context::unix_ms;
 use crate::home::{ARTIFACTS_DIR, Home};
 use crate::jobs::Jobs;
 use crate::jobs::drafts::{self, Drafts};
@@ -250,7 +250,7 @@ fn measure(jobs: &Jobs, all: &[(AttemptId, Arc<Mutex<Live>>)]) {
         // This check needs the lock: nothing may be added after the attempt has ended.
         if !live.is_over
             && !values.is_empty()
-            && let Err(error) = usage::note(&track_path(&jobs.services.home, *attempt), &values, unix_ms())
+            && let Err(error) = usage::note(&track_path(&jobs.context.home, *attempt), &values, unix_ms())
         {
             tracing::debug!(%attempt, %error, "cannot write the resource usage of an attempt");
         }
@@ -312,8 +312,8 @@ pub(crate) fn current(jobs: &Jobs, attempt: AttemptId, files: bool) -> Option<Ar
 
 /// The revision of the summary in the log. It may have been written before this daemon started.
 fn last_revision(jobs: &Jobs, attempt: AttemptId) -> u32 {
-    let key = AttemptKey::of(attempt, jobs.services.me);
-    match jobs.services.store.record(&RecordKey::Job(attempt.job)) {
+    let key = AttemptKey::of(attempt, jobs.context.me);
+    match jobs.context.store.record(&RecordKey::Job(attempt.job)) {
         Ok(Some(Record::Job(record))) => {
             let tracked = record.attempts.get(&key).and_then(|known| known.tracked.as_ref());
             tracked.map_or(0, |tracked| tracked.revision)
@@ -326,11 +326,11 @@ fn last_revision(jobs: &Jobs, attempt: AttemptId) -> u32 {
 /// has reported nothing. Blocks.
 pub(crate) fn seal(jobs: &Jobs, attempt: AttemptId) -> Option<Update> {
     let last = jobs.tracks.end(attempt);
-    if !track_path(&jobs.services.home, attempt).exists() {
+    if !track_path(&jobs.context.home, attempt).exists() {
         return None;
     }
     // This reads the file again from the start with another reader, because somebody may still use the first one.
-    let Sealed { summary, tags, series, uploads } = match reader(&jobs.services.home, attempt, SERIES_FILE).seal() {
+    let Sealed { summary, tags, series, uploads } = match reader(&jobs.context.home, attempt, SERIES_FILE).seal() {
         Ok(sealed) => sealed,
         Err(error) => {
             tracing::warn!(%attempt, %error, "cannot read a track file to its end");
@@ -348,17 +348,17 @@ pub(crate) fn seal(jobs: &Jobs, attempt: AttemptId) -> Option<Update> {
 /// full.
 fn store_files(jobs: &Jobs, attempt: AttemptId, series: Option<&Path>, uploads: &Uploads) -> Option<BundleRef> {
     let mut files = Vec::new();
-    let dir = artifacts_dir(&jobs.services.home, attempt);
+    let dir = artifacts_dir(&jobs.context.home, attempt);
     if dir.is_dir() {
-        match jobs.services.blobs.collect_outputs(&dir, None, ARTIFACTS_MAX_BYTES) {
+        match jobs.context.blobs.collect_outputs(&dir, None, ARTIFACTS_MAX_BYTES) {
             // Files that are still being copied have temporary names.
             Ok(outputs) => files.extend(outputs.manifest.files.into_iter().filter(|file| !is_part(&file.path))),
             Err(error) => tracing::warn!(%attempt, %error, "cannot store the artifacts"),
         }
     }
     uploads.apply(&mut files);
-    let series = series.and_then(|path| jobs.services.blobs.put_file_of_job(path).ok());
-    store_bundle(&jobs.services.blobs, files, series).ok()?
+    let series = series.and_then(|path| jobs.context.blobs.put_file_of_job(path).ok());
+    store_bundle(&jobs.context.blobs, files, series).ok()?
 }
 
 /// Makes a durable bundle of artifacts and data points. `None` if there are neither.

@@ -8,12 +8,12 @@ use proto::sweep::trial::{OBJECTIVE_VARIABLE, is_trial};
 use proto::{AttemptId, Ending, Manifest, ManifestFile};
 use serde_json::{Value, json};
 
-use crate::handle::{NodeError, unix_ms};
+use crate::context::{Context, unix_ms};
+use crate::error::NodeError;
 use crate::home::Home;
 use crate::jobs::prepare::{attempt_dir, checkpoint_dir};
 use crate::jobs::tracking::track_path;
 use crate::jobs::watch::CHECKPOINT_MAX_BYTES;
-use crate::services::Services;
 use exec::protocol::LOG_MODE;
 
 /// A file in the attempt's directory. It survives a restart of the daemon.
@@ -54,12 +54,12 @@ pub(crate) fn has_paused(home: &Home, run: &Run, ending: &Ending) -> bool {
 ///
 /// # Errors
 /// Why that is impossible, for the log of the job.
-pub(crate) fn add_checkpoint(services: &Services, run: &Run, outputs: &mut Manifest) -> Result<(), String> {
-    let dir = checkpoint_dir(&services.home, run);
+pub(crate) fn add_checkpoint(context: &Context, run: &Run, outputs: &mut Manifest) -> Result<(), String> {
+    let dir = checkpoint_dir(&context.home, run);
     if !is_trial(&run.spec) || !std::fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_some()) {
         return Ok(());
     }
-    let stored = services.blobs.collect_outputs(&dir, None, CHECKPOINT_MAX_BYTES).map_err(|error| error.to_string())?;
+    let stored = context.blobs.collect_outputs(&dir, None, CHECKPOINT_MAX_BYTES).map_err(|error| error.to_string())?;
     if let Some(skipped) = stored.skipped.first() {
         return Err(format!("{} ({})", skipped.path, skipped.reason));
     }

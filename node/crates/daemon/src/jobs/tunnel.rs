@@ -16,7 +16,7 @@ use proto::JobId;
 use tokio::net::UnixStream;
 use tokio_util::either::Either;
 
-use crate::handle::{NodeError, NodeHandle};
+use crate::error::NodeError;
 use crate::jobs::Jobs;
 use crate::jobs::prepare::attempt_dir;
 use crate::peer_messages::{read_message, write_message};
@@ -27,7 +27,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A connection to a job on this node or on another one.
 pub type Tunnel = Either<UnixStream, BulkStream>;
 
-impl NodeHandle {
+impl Jobs {
     /// Connects to the server of a job. `None` if the job does not run, does not listen, or cannot be reached.
     ///
     /// # Errors
@@ -36,10 +36,10 @@ impl NodeHandle {
         let running = self.job(job)?.and_then(|record| record.running().next_back().copied());
         let open = async {
             let worker = running?.worker;
-            if worker == self.me() {
-                return connect(&self.jobs, job).await.ok().map(Either::Left);
+            if worker == self.context.me {
+                return connect(self, job).await.ok().map(Either::Left);
             }
-            let mut stream = self.services.net.open_bulk(worker, BulkProtocol::Tunnel).await.ok()?;
+            let mut stream = self.context.net.open_bulk(worker, BulkProtocol::Tunnel).await.ok()?;
             write_message(&mut stream, &job).await.ok()?;
             read_message::<bool>(&mut stream).await.ok()?.then_some(Either::Right(stream))
         };
@@ -57,7 +57,7 @@ pub(crate) async fn serve(jobs: Arc<Jobs>, mut stream: BulkStream) -> io::Result
 
 async fn connect(jobs: &Jobs, job: JobId) -> io::Result<UnixStream> {
     let run = jobs.running().into_iter().find(|run| run.attempt.job == job).ok_or(io::ErrorKind::NotFound)?;
-    let directory = JobDirectory::open(&attempt_dir(&jobs.services.home, run.attempt).join("tmp"))?;
+    let directory = JobDirectory::open(&attempt_dir(&jobs.context.home, run.attempt).join("tmp"))?;
     // The real path may be too long for a socket, and the job could make it a link to a socket of the node.
     let socket = directory.socket(Path::new(SOCKET_NAME))?;
     let stream = UnixStream::connect(format!("/proc/self/fd/{}", socket.as_raw_fd())).await?;

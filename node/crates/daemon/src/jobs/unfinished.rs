@@ -5,7 +5,9 @@ use std::sync::Arc;
 use proto::view::View;
 use proto::{GroupId, GroupSpec, JobId};
 
-use crate::handle::{Command, NodeError, NodeHandle};
+use crate::error::NodeError;
+use crate::event_loop::Command;
+use crate::jobs::Jobs;
 
 const RUNNING_MAX: usize = 500;
 const WAITING_MAX: usize = 30;
@@ -41,10 +43,10 @@ impl Unfinished {
     }
 }
 
-impl NodeHandle {
+impl Jobs {
     /// # Errors
     /// [`NodeError`].
     pub async fn unfinished(&self) -> Result<Unfinished, NodeError> {
-        self.ask(Command::Unfinished).await
+        self.context.event_loop.ask(Command::Unfinished).await
     }
 }

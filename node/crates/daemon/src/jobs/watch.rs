@@ -12,7 +12,7 @@ use proto::job::BundleRef;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
 
-use crate::handle::unix_ms;
+use crate::context::unix_ms;
 use crate::jobs::Jobs;
 use crate::jobs::attempts::Done;
 use crate::jobs::collect::store_manifest;
@@ -97,7 +97,7 @@ pub(crate) async fn watch(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::UnboundedS
 
 /// Records the new length of the log if it differs from `known`. Returns the current length.
 fn note_log(jobs: &Jobs, run: &Run, known: u64) -> u64 {
-    let path = log_path(&jobs.services.home, run.attempt);
+    let path = log_path(&jobs.context.home, run.attempt);
     let len = log_len(&path);
     if len != known {
         log_times::note(&path, unix_ms(), len);
@@ -106,7 +106,7 @@ fn note_log(jobs: &Jobs, run: &Run, known: u64) -> u64 {
 }
 
 fn look(jobs: &Jobs, run: &Run, pace: &mut Pace) -> Option<BundleRef> {
-    let dir = checkpoint_dir(&jobs.services.home, run);
+    let dir = checkpoint_dir(&jobs.context.home, run);
     let began = Instant::now();
     let print = print_of(&dir);
     if !pace.is_due(began, print) {
@@ -121,13 +121,13 @@ fn look(jobs: &Jobs, run: &Run, pace: &mut Pace) -> Option<BundleRef> {
 
 /// Stores the checkpoint directory durably. `None` if it is empty, too large, or if some of its files cannot be read.
 pub(crate) fn store(jobs: &Jobs, run: &Run) -> Option<BundleRef> {
-    let dir = checkpoint_dir(&jobs.services.home, run);
-    let outputs = jobs.services.blobs.collect_outputs(&dir, None, CHECKPOINT_MAX_BYTES).ok()?;
+    let dir = checkpoint_dir(&jobs.context.home, run);
+    let outputs = jobs.context.blobs.collect_outputs(&dir, None, CHECKPOINT_MAX_BYTES).ok()?;
     if let Some(skipped) = outputs.skipped.first() {
         tracing::warn!(attempt = %run.attempt, path = %skipped.path, reason = %skipped.reason, "a checkpoint was not stored because of this file");
         return None;
     }
-    (!outputs.manifest.files.is_empty()).then(|| store_manifest(&jobs.services.blobs, &outputs.manifest))?
+    (!outputs.manifest.files.is_empty()).then(|| store_manifest(&jobs.context.blobs, &outputs.manifest))?
 }
 
 /// `None` if the directory is empty, missing, or has too many entries.

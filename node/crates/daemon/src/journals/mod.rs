@@ -16,8 +16,8 @@ pub use chain::Cursor;
 use chain::{Batches, Chain, Header};
 pub use ordering::JournalAppend;
 
+use crate::context::Context;
 use crate::error::{NodeError, blocking};
-use crate::handle::NodeHandle;
 
 /// The collection with a document for each journal. Its text is the user who created the journal.
 const JOURNAL_NAMES: &str = "journals";
@@ -30,11 +30,17 @@ const PAGE_BYTES: usize = 1 << 20;
 /// Number of batches that one write deletes.
 const DELETIONS_AT_ONCE: usize = 200;
 
+/// The journals of the cluster, as this node serves them.
+pub struct Journals {
+    context: Arc<Context>,
+    memory: OpenJournals,
+}
+
 /// The journals that this node has in memory, the most recently used first.
 #[derive(Default)]
-pub(crate) struct Journals(Mutex<VecDeque<OpenJournal>>);
+struct OpenJournals(Mutex<VecDeque<OpenJournal>>);
 
-impl Journals {
+impl OpenJournals {
     fn open(&self, name: &str) -> OpenJournal {
         let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = open.iter().position(|journal| journal.name == name).and_then(|place| open.remove(place));
@@ -75,13 +81,13 @@ impl OpenJournal {
     /// Updates the chain from the store and calls `look` with it, on a thread that may block.
     async fn inspect<T: Send + 'static>(
         &self,
-        node: &NodeHandle,
+        context: &Arc<Context>,
         look: impl FnOnce(&Chain) -> Result<T, NodeError> + Send + 'static,
     ) -> Result<T, NodeError> {
-        let (journal, node) = (self.clone(), node.clone());
+        let (journal, context) = (self.clone(), context.clone());
         blocking(move || {
             let mut chain = journal.chain.lock().unwrap_or_else(PoisonError::into_inner);
-            chain.update(&StoredBatches { node: &node, name: &journal.name })?;
+            chain.update(&StoredBatches { context: &context, name: &journal.name })?;
             look(&chain)
         })
         .await
@@ -89,7 +95,7 @@ impl OpenJournal {
 }
 
 struct StoredBatches<'a> {
-    node: &'a NodeHandle,
+    context: &'a Context,
     name: &'a str,
 }
 
@@ -97,7 +103,7 @@ impl Batches for StoredBatches<'_> {
     type Error = NodeError;
 
     fn at(&self, depth: usize) -> Result<Vec<(u128, Header)>, NodeError> {
-        let documents = self.node.documents(&level_name(self.name, depth))?;
+        let documents = self.context.documents(&level_name(self.name, depth))?;
         let parse = |(id, text): &(String, String)| Some((u128::from_str_radix(id, 16).ok()?, Header::parse(text)?));
         Ok(documents.iter().filter_map(parse).collect())
     }
@@ -113,14 +119,14 @@ fn batch_name(id: u128) -> String {
     format!("{id:032x}")
 }
 
-fn page(node: &NodeHandle, name: &str, chain: &Chain, after: Cursor) -> Result<JournalPage, NodeError> {
+fn page(context: &Context, name: &str, chain: &Chain, after: Cursor) -> Result<JournalPage, NodeError> {
     let diverged = JournalPage { diverged: true, ..JournalPage::default() };
     if !chain.contains(after) {
         return Ok(diverged);
     }
     let (mut entries, mut end, mut bytes) = (Vec::new(), after, 0);
     for cursor in chain.after(after) {
-        let Some(text) = node.document(&level_name(name, cursor.length - 1), &batch_name(cursor.last))? else {
+        let Some(text) = context.document(&level_name(name, cursor.length - 1), &batch_name(cursor.last))? else {
             return Ok(diverged);
         };
         entries.extend(text.split('\n').skip(1).map(ToOwned::to_owned));
@@ -135,10 +141,10 @@ fn page(node: &NodeHandle, name: &str, chain: &Chain, after: Cursor) -> Result<J
 
 /// The documents of all branches, the deepest first, and then that of the name. A deletion that is interrupted thus
 /// leaves a shorter journal, which can be deleted again.
-fn documents_of(node: &NodeHandle, name: &str) -> Result<Vec<DocumentKey>, NodeError> {
+fn documents_of(context: &Context, name: &str) -> Result<Vec<DocumentKey>, NodeError> {
     let mut keys = vec![DocumentKey::new(JOURNAL_NAMES, name)];
     for level in (0..usize::MAX).map(|depth| level_name(name, depth)) {
-        let documents = node.documents(&level)?;
+        let documents = context.documents(&level)?;
         if documents.is_empty() {
             break;
         }
@@ -148,13 +154,17 @@ fn documents_of(node: &NodeHandle, name: &str) -> Result<Vec<DocumentKey>, NodeE
     Ok(keys)
 }
 
-impl NodeHandle {
+impl Journals {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
+        Self { context, memory: OpenJournals::default() }
+    }
+
     /// The name and the creator of each journal.
     ///
     /// # Errors
     /// [`NodeError::Store`].
-    pub fn journals(&self) -> Result<Vec<(String, String)>, NodeError> {
-        self.documents(JOURNAL_NAMES)
+    pub fn list(&self) -> Result<Vec<(String, String)>, NodeError> {
+        self.context.documents(JOURNAL_NAMES)
     }
 
     /// The next entries after `after` that this node has.
@@ -162,9 +172,9 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError`].
     pub async fn read_journal(&self, name: &str, after: Cursor) -> Result<JournalPage, NodeError> {
-        let journal = self.services.journals.open(name);
-        let (node, name) = (self.clone(), name.to_owned());
-        journal.inspect(self, move |chain| page(&node, &name, chain, after)).await
+        let journal = self.memory.open(name);
+        let (context, name) = (self.context.clone(), name.to_owned());
+        journal.inspect(&self.context, move |chain| page(&context, &name, chain, after)).await
     }
 
     /// Deletes a journal on all nodes. Its name can be used again.
@@ -172,14 +182,14 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError`].
     pub async fn delete_journal(&self, name: &str) -> Result<(), NodeError> {
-        let journal = self.services.journals.open(name);
+        let journal = self.memory.open(name);
         let _no_appends = journal.ordering.lock().await;
-        let (node, name) = (self.clone(), name.to_owned());
-        let keys = blocking(move || documents_of(&node, &name)).await?;
+        let (context, name) = (self.context.clone(), name.to_owned());
+        let keys = blocking(move || documents_of(&context, &name)).await?;
         for some in keys.chunks(DELETIONS_AT_ONCE) {
             let events: Vec<Event> =
                 some.iter().map(|key| Event::DocumentWritten { document: Box::new(key.clone()), body: None }).collect();
-            self.write_all(events).await?;
+            self.context.event_loop.write_all(events).await?;
         }
         Ok(())
     }

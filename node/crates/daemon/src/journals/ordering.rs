@@ -1,6 +1,7 @@
 //! Appends to a journal. One node at a time orders them: the node that wrote the last batch, as long as it is up, and
 //! otherwise the node with the highest rank. Other nodes forward their appends, and wait for them to arrive by the log.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use proto::event::Event;
@@ -11,9 +12,9 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
 use super::chain::{Cursor, Header, id_of};
-use super::{JOURNAL_NAMES, OpenJournal, batch_name, level_name};
+use super::{JOURNAL_NAMES, Journals, OpenJournal, batch_name, level_name};
 use crate::error::{NodeError, blocking};
-use crate::handle::{NodeHandle, ViewSnapshot};
+use crate::event_loop::ViewSnapshot;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_within};
 
 const JOURNALS_MAX: usize = 1_000;
@@ -52,19 +53,19 @@ pub(crate) enum AppendOutcome {
     Refused(String),
 }
 
-impl NodeHandle {
+impl Journals {
     /// Appends entries, and returns when this node has them and all before them. Appends nothing if the journal does
     /// not contain `append.after`; the next read then shows that.
     ///
     /// # Errors
     /// [`NodeError::Unreachable`] if the request should be repeated, [`NodeError::Invalid`] at a limit.
-    pub async fn append_to_journal(&self, mut append: JournalAppend) -> Result<(), NodeError> {
-        let journal = self.services.journals.open(&append.journal);
+    pub async fn append_to_journal(self: &Arc<Self>, mut append: JournalAppend) -> Result<(), NodeError> {
+        let journal = self.memory.open(&append.journal);
         let (after, request) = (append.after, id_of(&append.id));
         let deadline = Instant::now() + APPEND_WAIT_MAX;
         while Instant::now() < deadline {
             let (is_settled, end, last) = journal
-                .inspect(self, move |chain| {
+                .inspect(&self.context, move |chain| {
                     Ok((!chain.contains(after) || chain.has_request(after, request), chain.end(), chain.last()))
                 })
                 .await?;
@@ -72,11 +73,11 @@ impl NodeHandle {
                 return Ok(());
             }
             append.after = end;
-            let orderer = orderer(&self.view().await?, &append.journal, last);
-            let outcome = if orderer == self.me() {
+            let orderer = orderer(&self.context.event_loop.view().await?, &append.journal, last);
+            let outcome = if orderer == self.context.me {
                 order(self, append.clone()).await
             } else {
-                match ask(&self.services, orderer, &PeerRequest::AppendToJournal(append.clone())).await {
+                match ask(&self.context, orderer, &PeerRequest::AppendToJournal(append.clone())).await {
                     Some(PeerResponse::Appended(outcome)) => outcome,
                     _ => AppendOutcome::TryAgain,
                 }
@@ -97,10 +98,10 @@ impl NodeHandle {
 }
 
 /// Appends a batch if this node orders the journal.
-pub(crate) async fn order(node: &NodeHandle, append: JournalAppend) -> AppendOutcome {
+pub(crate) async fn order(journals: &Arc<Journals>, append: JournalAppend) -> AppendOutcome {
     // A caller that goes away must not release the lock while the batch is on its way to the disk.
-    let node = node.clone();
-    match tokio::spawn(async move { order_locked(&node, append).await }).await {
+    let journals = journals.clone();
+    match tokio::spawn(async move { order_locked(&journals, append).await }).await {
         Ok(Ok(outcome)) => outcome,
         Ok(Err(NodeError::Closing | NodeError::Timeout)) | Err(_) => AppendOutcome::TryAgain,
         Ok(Err(error)) => AppendOutcome::Refused(error.to_string()),
@@ -108,25 +109,26 @@ pub(crate) async fn order(node: &NodeHandle, append: JournalAppend) -> AppendOut
 }
 
 /// Number of batches of a journal on this node.
-pub(crate) async fn length(node: &NodeHandle, name: &str) -> Result<usize, NodeError> {
-    node.services.journals.open(name).inspect(node, |chain| Ok(chain.end().length)).await
+pub(crate) async fn length(journals: &Journals, name: &str) -> Result<usize, NodeError> {
+    journals.memory.open(name).inspect(&journals.context, |chain| Ok(chain.end().length)).await
 }
 
-async fn order_locked(node: &NodeHandle, append: JournalAppend) -> Result<AppendOutcome, NodeError> {
-    let journal = node.services.journals.open(&append.journal);
+async fn order_locked(journals: &Arc<Journals>, append: JournalAppend) -> Result<AppendOutcome, NodeError> {
+    let journal = journals.memory.open(&append.journal);
     let mut has_caught_up = journal.ordering.lock().await;
     let (after, request) = (append.after, id_of(&append.id));
     let look = || {
-        journal.inspect(node, move |chain| {
+        journal.inspect(&journals.context, move |chain| {
             Ok((chain.end(), chain.last(), chain.contains(after), chain.has_request(after, request)))
         })
     };
     let mut seen = look().await?;
-    if !*has_caught_up || seen.1.is_none_or(|last| last.writer != node.me()) {
-        let view = node.view().await?;
-        *has_caught_up = orderer(&view, &journal.name, seen.1) == node.me() && catch_up(node, &journal, &view).await?;
+    if !*has_caught_up || seen.1.is_none_or(|last| last.writer != journals.context.me) {
+        let view = journals.context.event_loop.view().await?;
+        *has_caught_up =
+            orderer(&view, &journal.name, seen.1) == journals.context.me && catch_up(journals, &journal, &view).await?;
         seen = look().await?;
-        if !*has_caught_up || orderer(&view, &journal.name, seen.1) != node.me() {
+        if !*has_caught_up || orderer(&view, &journal.name, seen.1) != journals.context.me {
             return Ok(AppendOutcome::TryAgain);
         }
     }
@@ -139,11 +141,12 @@ async fn order_locked(node: &NodeHandle, append: JournalAppend) -> Result<Append
     }
     let bytes: usize = append.entries.iter().map(|entry| entry.len() + 1).sum();
     let total_bytes = bytes.saturating_add(last.map_or(0, |last| last.total_bytes));
-    write(node, append, end.length, Header { parent: end.last, request, total_bytes, writer: node.me() }).await?;
+    write(journals, append, end.length, Header { parent: end.last, request, total_bytes, writer: journals.context.me })
+        .await?;
     Ok(AppendOutcome::Ordered(end.length + 1))
 }
 
-async fn write(node: &NodeHandle, append: JournalAppend, depth: usize, header: Header) -> Result<(), NodeError> {
+async fn write(journals: &Arc<Journals>, append: JournalAppend, depth: usize, header: Header) -> Result<(), NodeError> {
     let JournalAppend { journal: name, user, entries, .. } = append;
     let text = header.with_entries(&entries);
     if depth >= BATCHES_MAX || header.total_bytes > BYTES_MAX || text.len() > proto::DOCUMENT_MAX {
@@ -153,14 +156,14 @@ async fn write(node: &NodeHandle, append: JournalAppend, depth: usize, header: H
     let written = |key, text| Event::DocumentWritten { document: Box::new(key), body: Some(text) };
     let mut events = Vec::new();
     if depth == 0 {
-        let handle = node.clone();
-        if blocking(move || handle.journals()).await?.len() >= JOURNALS_MAX {
+        let shared = journals.clone();
+        if blocking(move || shared.list()).await?.len() >= JOURNALS_MAX {
             return Err(NodeError::Invalid(format!("the cluster already has {JOURNALS_MAX} journals; delete one")));
         }
         events.push(written(DocumentKey::new(JOURNAL_NAMES, name.as_str()), user));
     }
     events.push(written(DocumentKey::new(level_name(&name, depth), batch_name(id_of(&text))), text));
-    node.write_all(events).await
+    journals.context.event_loop.write_all(events).await
 }
 
 fn orderer(view: &ViewSnapshot, name: &str, last: Option<Header>) -> NodeId {
@@ -176,25 +179,25 @@ fn peers(view: &ViewSnapshot) -> impl Iterator<Item = NodeId> + '_ {
 
 /// Waits for the batches that any reachable node has. Otherwise a takeover would start a branch whenever the last
 /// batch of the lost node has reached only some nodes. Returns whether this node has them now.
-async fn catch_up(node: &NodeHandle, journal: &OpenJournal, view: &ViewSnapshot) -> Result<bool, NodeError> {
+async fn catch_up(journals: &Journals, journal: &OpenJournal, view: &ViewSnapshot) -> Result<bool, NodeError> {
     if peers(view).any(|peer| view.nodes.get(&peer).is_some_and(|seen| seen.silent_since_start)) {
         return Ok(false);
     }
     let question = PeerRequest::JournalLength(journal.name.clone());
-    let asked: Vec<_> = peers(view).map(|peer| ask_within(&node.services, peer, &question, PEER_WAIT_MAX)).collect();
+    let asked: Vec<_> = peers(view).map(|peer| ask_within(&journals.context, peer, &question, PEER_WAIT_MAX)).collect();
     let lengths = futures::future::join_all(asked).await.into_iter().filter_map(|answer| match answer {
         Some(PeerResponse::JournalLength(length)) => Some(length),
         _ => None,
     });
     let longest = lengths.max().unwrap_or(0);
-    wait_for(node, journal, longest).await
+    wait_for(journals, journal, longest).await
 }
 
 /// Whether the journal reaches `length` batches on this node in time.
-async fn wait_for(node: &NodeHandle, journal: &OpenJournal, length: usize) -> Result<bool, NodeError> {
+async fn wait_for(journals: &Journals, journal: &OpenJournal, length: usize) -> Result<bool, NodeError> {
     let deadline = Instant::now() + ARRIVAL_WAIT_MAX;
-    let mut changes = node.services.changes.journals.subscribe();
-    while journal.inspect(node, |chain| Ok(chain.end().length)).await? < length {
+    let mut changes = journals.context.changes.journals.subscribe();
+    while journal.inspect(&journals.context, |chain| Ok(chain.end().length)).await? < length {
         if !matches!(timeout_at(deadline, changes.changed()).await, Ok(Ok(()))) {
             return Ok(false);
         }

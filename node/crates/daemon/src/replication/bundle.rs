@@ -4,7 +4,7 @@ use proto::event::INLINE_MAX;
 use proto::job::BundleRef;
 use proto::{ContentId, Manifest, codec};
 
-use crate::handle::NodeError;
+use crate::error::NodeError;
 use blobs::BlobStore;
 
 /// Maximum size of a manifest. It is the maximum size of an encoded value.

@@ -8,8 +8,9 @@ use futures::StreamExt as _;
 use proto::NodeId;
 use proto::log::VersionVector;
 
-use crate::handle::{NodeError, NodeHandle};
+use crate::error::NodeError;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::replication::Replication;
 
 /// Maximum time to wait for the response of another node.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
@@ -18,18 +19,18 @@ const ARRIVAL_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of nodes that are asked at the same time.
 const ASKED_AT_ONCE: usize = 64;
 
-impl NodeHandle {
+impl Replication {
     /// Waits until this node has everything that the connected nodes had written when this was called. Returns the
     /// nodes that did not respond, or whose entries did not arrive in time.
     ///
     /// # Errors
     /// [`NodeError::Closing`], [`NodeError::Timeout`].
     pub async fn catch_up(&self) -> Result<Vec<NodeId>, NodeError> {
-        let view = self.view().await?;
+        let view = self.context.event_loop.view().await?;
         let others = view.nodes.iter().filter(|&(&node, seen)| node != view.me && seen.connected);
         let others: Vec<NodeId> = others.map(|(&node, _)| node).collect();
         let asked = futures::stream::iter(others).map(|node| async move {
-            let answer = tokio::time::timeout(ANSWER_MAX, ask(&self.services, node, &PeerRequest::Written)).await;
+            let answer = tokio::time::timeout(ANSWER_MAX, ask(&self.context, node, &PeerRequest::Written)).await;
             (node, answer.ok().flatten())
         });
         let answers: Vec<(NodeId, Option<PeerResponse>)> = asked.buffer_unordered(ASKED_AT_ONCE).collect().await;
@@ -41,10 +42,10 @@ impl NodeHandle {
                 _ => behind.push(node),
             }
         }
-        let mut written = self.replication.written.subscribe();
+        let mut written = self.written.subscribe();
         let arrived = written.wait_for(|written| wanted.beyond(written).is_empty());
         if !matches!(tokio::time::timeout(ARRIVAL_MAX, arrived).await, Ok(Ok(_))) {
-            let missing = wanted.beyond(&self.replication.written.borrow());
+            let missing = wanted.beyond(&self.written.borrow());
             behind.extend(missing.iter().map(|range| range.log.author));
         }
         behind.sort_unstable();

@@ -15,13 +15,13 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::handle::{NodeError, NodeHandle};
+use crate::context::Context;
+use crate::error::NodeError;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::replication::Replication;
 use crate::replication::bundle::{contents, read_manifest};
 use crate::replication::fetch::BlobLink;
 use crate::replication::rate::RateLimit;
-use crate::services::Services;
 use blobs::BlobStore;
 use store::{GroupFilter, Parts, Store, StoreError};
 
@@ -90,7 +90,7 @@ fn bundles_of(artifacts: &JobArtifacts) -> impl Iterator<Item = &BundleRef> {
     artifacts.bundle.iter().chain(&artifacts.outputs).chain(&artifacts.tracked)
 }
 
-impl NodeHandle {
+impl Replication {
     /// Number of copies that all nodes still have to make, until two nodes have the files of every job. Nodes that do
     /// not respond within [`ASK_MAX`] are not counted.
     ///
@@ -98,14 +98,14 @@ impl NodeHandle {
     /// [`NodeError`].
     pub async fn copies_pending(&self) -> Result<u64, NodeError> {
         let mut asked = JoinSet::new();
-        for node in self.providers().await? {
-            let services = self.services.clone();
+        for node in self.context.event_loop.providers().await? {
+            let context = self.context.clone();
             asked.spawn(async move {
-                let answer = tokio::time::timeout(ASK_MAX, ask(&services, node, &PeerRequest::CopiesPending)).await;
+                let answer = tokio::time::timeout(ASK_MAX, ask(&context, node, &PeerRequest::CopiesPending)).await;
                 if let Ok(Some(PeerResponse::CopiesPending(count))) = answer { count } else { 0 }
             });
         }
-        Ok(asked.join_all().await.into_iter().fold(self.replication.copying.pending(), u64::saturating_add))
+        Ok(asked.join_all().await.into_iter().fold(self.copying.pending(), u64::saturating_add))
     }
 
     /// The nodes that have all files of a job, as far as they respond within a second. This node comes first.
@@ -113,18 +113,17 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError`].
     pub async fn holders_of(&self, artifacts: &JobArtifacts) -> Result<Vec<NodeId>, NodeError> {
-        let others = self.providers().await?;
-        let (here, there) =
-            tokio::join!(is_here(&self.services, artifacts), holders(&self.services, artifacts, &others));
-        let mut holders: Vec<NodeId> = here.then_some(self.services.me).into_iter().collect();
+        let others = self.context.event_loop.providers().await?;
+        let (here, there) = tokio::join!(is_here(&self.context, artifacts), holders(&self.context, artifacts, &others));
+        let mut holders: Vec<NodeId> = here.then_some(self.context.me).into_iter().collect();
         holders.extend(there);
         Ok(holders)
     }
 }
 
 /// Whether a bundle is stored in the log. Then every node has it.
-async fn is_in_log(services: &Arc<Services>, bundle: BundleRef) -> bool {
-    let store = services.store.clone();
+async fn is_in_log(context: &Arc<Context>, bundle: BundleRef) -> bool {
+    let store = context.store.clone();
     let look = move || bundle.total_bytes <= INLINE_MAX as u64 && matches!(store.inline(bundle.manifest), Ok(Some(_)));
     tokio::task::spawn_blocking(look).await.unwrap_or(false)
 }
@@ -140,15 +139,15 @@ pub(crate) async fn keep(
     providers: &[NodeId],
     skip_if_replicated: bool,
 ) -> Result<(), NodeError> {
-    let services = &replication.services;
+    let context = &replication.context;
     if let Some(bundle) = artifacts.bundle
-        && is_in_log(services, bundle).await
+        && is_in_log(context, bundle).await
     {
         return Ok(());
     }
     if skip_if_replicated
-        && !is_here(services, artifacts).await
-        && holders(services, artifacts, providers).await.len() >= 2
+        && !is_here(context, artifacts).await
+        && holders(context, artifacts, providers).await.len() >= 2
     {
         return Ok(());
     }
@@ -158,7 +157,7 @@ pub(crate) async fn keep(
     for bundle in bundles_of(artifacts) {
         replication.copying.link.fetch_bundle(bundle.manifest, providers).await?;
     }
-    let (blobs, request) = (services.blobs.clone(), HeldRequest::about(artifacts));
+    let (blobs, request) = (context.blobs.clone(), HeldRequest::about(artifacts));
     let sync = move || match request.found(&blobs) {
         Some(found) => blobs.sync(&found).map_err(NodeError::from),
         None => Err(NodeError::Unreachable("the files of the job".to_owned())),
@@ -167,22 +166,22 @@ pub(crate) async fn keep(
 }
 
 /// Whether this node has all files of a job.
-pub(crate) async fn is_here(services: &Arc<Services>, artifacts: &JobArtifacts) -> bool {
-    let (blobs, request) = (services.blobs.clone(), HeldRequest::about(artifacts));
+pub(crate) async fn is_here(context: &Arc<Context>, artifacts: &JobArtifacts) -> bool {
+    let (blobs, request) = (context.blobs.clone(), HeldRequest::about(artifacts));
     tokio::task::spawn_blocking(move || request.found(&blobs).is_some()).await.unwrap_or(false)
 }
 
 /// The nodes that confirm within [`ASK_MAX`] that they have all files of a job. All are asked at the same time.
-pub(crate) async fn holders(services: &Arc<Services>, artifacts: &JobArtifacts, nodes: &[NodeId]) -> BTreeSet<NodeId> {
-    ask_all(services, nodes, || HeldRequest::about(artifacts)).await
+pub(crate) async fn holders(context: &Arc<Context>, artifacts: &JobArtifacts, nodes: &[NodeId]) -> BTreeSet<NodeId> {
+    ask_all(context, nodes, || HeldRequest::about(artifacts)).await
 }
 
-async fn ask_all(services: &Arc<Services>, nodes: &[NodeId], request: impl Fn() -> HeldRequest) -> BTreeSet<NodeId> {
+async fn ask_all(context: &Arc<Context>, nodes: &[NodeId], request: impl Fn() -> HeldRequest) -> BTreeSet<NodeId> {
     let mut asked = JoinSet::new();
     for &node in nodes {
-        let (services, question) = (services.clone(), PeerRequest::Held(request()));
+        let (context, question) = (context.clone(), PeerRequest::Held(request()));
         asked.spawn(async move {
-            let asking = tokio::time::timeout(ASK_MAX, ask(&services, node, &question));
+            let asking = tokio::time::timeout(ASK_MAX, ask(&context, node, &question));
             matches!(asking.await, Ok(Some(PeerResponse::Held(true)))).then_some(node)
         });
     }
@@ -190,14 +189,14 @@ async fn ask_all(services: &Arc<Services>, nodes: &[NodeId], request: impl Fn() 
 }
 
 /// The nodes that confirm within [`ASK_MAX`] that they have this blob.
-pub(crate) async fn blob_holders(services: &Arc<Services>, content: ContentId, nodes: &[NodeId]) -> BTreeSet<NodeId> {
+pub(crate) async fn blob_holders(context: &Arc<Context>, content: ContentId, nodes: &[NodeId]) -> BTreeSet<NodeId> {
     let request = || HeldRequest { log: Some(content), bundles: Vec::new() };
-    ask_all(services, nodes, request).await
+    ask_all(context, nodes, request).await
 }
 
 /// Handles the request of a peer: whether this node has all these files.
-pub(crate) async fn answer(services: &Arc<Services>, request: HeldRequest) -> bool {
-    let blobs = services.blobs.clone();
+pub(crate) async fn answer(context: &Arc<Context>, request: HeldRequest) -> bool {
+    let blobs = context.blobs.clone();
     tokio::task::spawn_blocking(move || request.found(&blobs).is_some()).await.unwrap_or(false)
 }
 

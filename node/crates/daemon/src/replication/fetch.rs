@@ -8,7 +8,8 @@ use std::sync::Arc;
 use proto::event::INLINE_MAX;
 use proto::{ContentId, Manifest, NodeId};
 
-use crate::handle::{NodeError, NodeHandle};
+use crate::error::NodeError;
+use crate::replication::Replication;
 use crate::replication::bundle::read_manifest;
 use crate::replication::rate::{Limited, RateLimit};
 use blobs::{BlobStore, FetchProgress, OpenStream, UnpackError, Wanted, fetch};
@@ -139,14 +140,14 @@ impl BlobLink {
     }
 }
 
-impl NodeHandle {
+impl Replication {
     /// Fetches a manifest and all its files from any nodes that have them.
     ///
     /// # Errors
     /// [`NodeError::Unreachable`].
     pub async fn fetch_bundle(&self, manifest: ContentId) -> Result<proto::Manifest, NodeError> {
-        let providers = self.providers().await?;
-        self.services.blob_link.fetch_bundle(manifest, &providers).await
+        let providers = self.context.event_loop.providers().await?;
+        self.context.blob_link.fetch_bundle(manifest, &providers).await
     }
 
     /// Like [`Self::fetch_bundle`], but reports the progress while files are transferred.
@@ -158,8 +159,8 @@ impl NodeHandle {
         manifest: ContentId,
         progress: impl Fn(FetchProgress) + Send + Sync,
     ) -> Result<proto::Manifest, NodeError> {
-        let providers = self.providers().await?;
-        self.services.blob_link.fetch_bundle_with_progress(manifest, &providers, progress).await
+        let providers = self.context.event_loop.providers().await?;
+        self.context.blob_link.fetch_bundle_with_progress(manifest, &providers, progress).await
     }
 
     /// Fetches a manifest without its files.
@@ -167,8 +168,8 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError::Unreachable`].
     pub async fn fetch_manifest(&self, manifest: ContentId) -> Result<proto::Manifest, NodeError> {
-        let providers = self.providers().await?;
-        self.services.blob_link.fetch_manifest(manifest, &providers).await
+        let providers = self.context.event_loop.providers().await?;
+        self.context.blob_link.fetch_manifest(manifest, &providers).await
     }
 
     /// Fetches one blob to this node.
@@ -176,8 +177,8 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError::Unreachable`].
     pub async fn fetch_blob(&self, content: ContentId, size: u64) -> Result<(), NodeError> {
-        let providers = self.providers().await?;
-        self.services.blob_link.fetch(&[(content, size)], &providers).await
+        let providers = self.context.event_loop.providers().await?;
+        self.context.blob_link.fetch(&[(content, size)], &providers).await
     }
 }
 

@@ -13,8 +13,8 @@ use proto::{ContentId, Input, NodeId};
 use tokio::sync::mpsc;
 
 use crate::actor::TaskReport;
-use crate::handle::NodeHandle;
-use crate::services::Services;
+use crate::context::Context;
+use crate::replication::Replication;
 use store::StoreError;
 
 /// Maximum time to fetch a snapshot. After that, the core waits until a peer offers one again.
@@ -22,60 +22,60 @@ const FETCH_MAX: Duration = Duration::from_secs(300);
 
 type Results = mpsc::UnboundedSender<TaskReport>;
 
-impl NodeHandle {
+impl Replication {
     /// The snapshots of the log that this node starts from, from oldest to newest.
     #[must_use]
     pub fn snapshots(&self) -> Vec<SignedSnapshot> {
-        self.services.store.snapshots().into_iter().map(|(signed, _)| signed).collect()
+        self.context.store.snapshots().into_iter().map(|(signed, _)| signed).collect()
     }
 }
 
 /// Executes `order` in a task.
-pub(crate) fn run(services: Arc<Services>, results: Results, order: SnapshotOrder) {
+pub(crate) fn run(context: Arc<Context>, results: Results, order: SnapshotOrder) {
     match order {
-        SnapshotOrder::Make => drop(tokio::spawn(make(services, results))),
-        SnapshotOrder::Keep(signed) => drop(tokio::spawn(keep(services, results, *signed))),
-        SnapshotOrder::Fetch { signed, providers } => drop(tokio::spawn(fetch(services, results, *signed, providers))),
-        SnapshotOrder::Compact { before_unix_ms } => drop(tokio::spawn(compact(services, results, before_unix_ms))),
+        SnapshotOrder::Make => drop(tokio::spawn(make(context, results))),
+        SnapshotOrder::Keep(signed) => drop(tokio::spawn(keep(context, results, *signed))),
+        SnapshotOrder::Fetch { signed, providers } => drop(tokio::spawn(fetch(context, results, *signed, providers))),
+        SnapshotOrder::Compact { before_unix_ms } => drop(tokio::spawn(compact(context, results, before_unix_ms))),
     }
 }
 
-async fn make(services: Arc<Services>, results: Results) {
-    let made = services.store.make_snapshot().await;
+async fn make(context: Arc<Context>, results: Results) {
+    let made = context.store.make_snapshot().await;
     if let Err(error) = &made {
         tracing::warn!(%error, "cannot make a snapshot of the log; it is tried again later");
     }
     let _ = results.send(TaskReport::Input(Input::Snapshot(SnapshotInput::Made(made.ok()))));
 }
 
-async fn keep(services: Arc<Services>, results: Results, signed: SignedSnapshot) {
+async fn keep(context: Arc<Context>, results: Results, signed: SignedSnapshot) {
     let id = signed.name.id;
     let done = move |kept| on_base(&results, id, kept);
-    if services.store.keep_snapshot_with(signed, done).await.is_err() {
+    if context.store.keep_snapshot_with(signed, done).await.is_err() {
         tracing::error!("the store is closed");
     }
 }
 
-async fn compact(services: Arc<Services>, results: Results, before_unix_ms: u64) {
-    match services.store.compact(before_unix_ms).await {
+async fn compact(context: Arc<Context>, results: Results, before_unix_ms: u64) {
+    match context.store.compact(before_unix_ms).await {
         Ok(floors) => drop(results.send(TaskReport::Input(Input::Snapshot(SnapshotInput::Compacted(floors))))),
         Err(error) => tracing::warn!(%error, "cannot remove old segments of the log; it is tried again later"),
     }
 }
 
-async fn fetch(services: Arc<Services>, results: Results, signed: SignedSnapshot, providers: Vec<NodeId>) {
+async fn fetch(context: Arc<Context>, results: Results, signed: SignedSnapshot, providers: Vec<NodeId>) {
     let (id, size) = (signed.name.id, signed.name.size);
     let wanted = [(id, size)];
-    let fetched = tokio::time::timeout(FETCH_MAX, services.blob_link.fetch(&wanted, &providers)).await;
+    let fetched = tokio::time::timeout(FETCH_MAX, context.blob_link.fetch(&wanted, &providers)).await;
     let file = match fetched {
-        Ok(Ok(())) => services.blobs.open_blob_async(id).await.map_err(|error| error.to_string()),
+        Ok(Ok(())) => context.blobs.open_blob_async(id).await.map_err(|error| error.to_string()),
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err(format!("no node sent it within {}s", FETCH_MAX.as_secs())),
     };
     match file {
         Ok(file) => {
             let done = move |installed| on_base(&results, id, installed);
-            if services.store.install_snapshot_with(signed, file, done).await.is_err() {
+            if context.store.install_snapshot_with(signed, file, done).await.is_err() {
                 tracing::error!("the store is closed");
             }
         }
@@ -99,12 +99,12 @@ fn on_base(results: &Results, id: ContentId, base: Result<Installed, StoreError>
 }
 
 /// Adds the current snapshots of the store to the blob store, so that peers can fetch them. Removes earlier ones.
-pub(crate) fn offer(services: &Arc<Services>, offered: &mut BTreeSet<ContentId>) {
-    let bases = services.store.snapshots();
+pub(crate) fn offer(context: &Arc<Context>, offered: &mut BTreeSet<ContentId>) {
+    let bases = context.store.snapshots();
     let now: BTreeSet<ContentId> = bases.iter().map(|(signed, _)| signed.name.id).collect();
     let gone: Vec<ContentId> = offered.difference(&now).copied().collect();
     *offered = now;
-    let blobs = services.blobs.clone();
+    let blobs = context.blobs.clone();
     tokio::task::spawn_blocking(move || {
         for (signed, path) in bases {
             if blobs.has(signed.name.id).is_none()

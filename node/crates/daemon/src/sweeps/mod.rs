@@ -3,17 +3,27 @@
 
 mod reports;
 
+use std::sync::Arc;
+
 use proto::record::{JobRecord, Record, RecordKey};
 use proto::sweep::history::{SweepHistory, TrialSource};
 use proto::sweep::{Definition, SweepRecord, TrialRecord};
 use proto::{GroupId, Input, JobId, Member};
 use store::{Store, StoreError};
 
-use crate::handle::{NodeError, NodeHandle};
+use crate::context::Context;
+use crate::error::NodeError;
+use crate::jobs::Jobs;
 pub use reports::{ReportDecision, TrialReport};
 
 /// Number of records that are read from the store at a time.
 const BATCH: usize = 1_000;
+
+/// The sweeps of the cluster, and the trials that run on this node.
+pub struct Sweeps {
+    context: Arc<Context>,
+    jobs: Arc<Jobs>,
+}
 
 /// The records of sweeps in the store of this node. All methods block.
 #[derive(Clone)]
@@ -61,10 +71,14 @@ pub(crate) fn load(store: Store, group: GroupId, definition: &Definition) -> Opt
     Some(Input::SweepLoaded { group, history: Box::new(history) })
 }
 
-impl NodeHandle {
+impl Sweeps {
+    pub(crate) fn new(context: Arc<Context>, jobs: Arc<Jobs>) -> Self {
+        Self { context, jobs }
+    }
+
     #[must_use]
-    pub fn sweeps(&self) -> StoredSweeps {
-        StoredSweeps(self.services.store.clone())
+    pub fn stored(&self) -> StoredSweeps {
+        StoredSweeps(self.context.store.clone())
     }
 
     /// The plan and the reports of a trial. They are empty for other jobs.
@@ -72,7 +86,7 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError::Store`].
     pub fn trial(&self, job: JobId) -> Result<TrialRecord, NodeError> {
-        match self.services.store.record(&RecordKey::Trial(job))? {
+        match self.context.store.record(&RecordKey::Trial(job))? {
             Some(Record::Trial(record)) => Ok(record),
             _ => Ok(TrialRecord::default()),
         }

@@ -11,8 +11,9 @@ use proto::sweep::trial::is_trial;
 use proto::sweep::{Definition, Report, Scheduler, TrialOrder, TrialPlan};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::handle::{NodeError, NodeHandle};
+use crate::error::NodeError;
 use crate::jobs::trials;
+use crate::sweeps::Sweeps;
 
 /// Maximum time to wait for the coordinator. A trial must not idle on a GPU while another node takes the sweep over.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,7 +38,7 @@ pub enum ReportDecision {
     Stop,
 }
 
-impl NodeHandle {
+impl Sweeps {
     /// Answers the report of a trial that runs on this node. Other jobs always continue, so that the program of a trial
     /// also works on its own.
     ///
@@ -46,7 +47,7 @@ impl NodeHandle {
     pub async fn report(&self, job: JobId, report: TrialReport) -> Result<ReportDecision, NodeError> {
         let run = self.running_trial(job).await?;
         if report.log {
-            trials::log_objective(self.home(), &run, report.step, report.values.value.get())?;
+            trials::log_objective(&self.context.home, &run, report.step, report.values.value.get())?;
         }
         if !is_trial(&run.spec) {
             return Ok(ReportDecision::Continue(None));
@@ -59,7 +60,7 @@ impl NodeHandle {
             None => ReportDecision::Continue(Some(report.step.saturating_add(1))),
         };
         if decision == ReportDecision::Pause {
-            trials::note_paused(self.home(), run.attempt)?;
+            trials::note_paused(&self.context.home, run.attempt)?;
         }
         Ok(decision)
     }
@@ -80,14 +81,14 @@ impl NodeHandle {
     }
 
     fn may_run_here(&self, job: JobId) -> Result<bool, NodeError> {
-        let is_known = self.group(job.group)?.is_some();
-        Ok(is_known && self.job(job)?.is_none_or(|record| record.outcome.is_none()))
+        let is_known = self.context.group(job.group)?.is_some();
+        Ok(is_known && self.jobs.job(job)?.is_none_or(|record| record.outcome.is_none()))
     }
 
     /// Reports each milestone that the trial has passed. `None` if the coordinator does not answer in time.
     async fn wait_for_order(&self, run: &Run, report: TrialReport) -> Result<Option<TrialOrder>, NodeError> {
         let (job, offered) = (run.attempt.job, TrialPlan::of(&run.spec));
-        let mut changes = self.services.changes.trials.subscribe();
+        let mut changes = self.context.changes.trials.subscribe();
         let deadline = Instant::now() + PLAN_TIMEOUT;
         loop {
             let record = self.trial(job)?;
@@ -95,7 +96,10 @@ impl NodeHandle {
             match order {
                 TrialOrder::Run { until: Some(milestone) } if milestone <= report.step => {
                     if !record.reports.contains_key(&milestone) {
-                        self.write(Event::TrialReported { job, milestone, report: report.values }).await?;
+                        self.context
+                            .event_loop
+                            .write(Event::TrialReported { job, milestone, report: report.values })
+                            .await?;
                     }
                 }
                 order => return Ok(Some(order)),
@@ -112,7 +116,7 @@ impl NodeHandle {
     }
 
     fn definition(&self, job: JobId) -> Result<Option<Definition>, NodeError> {
-        let submitted = self.group(job.group)?.and_then(|group| group.submitted);
+        let submitted = self.context.group(job.group)?.and_then(|group| group.submitted);
         Ok(submitted.and_then(|submitted| Definition::of(&submitted.spec)))
     }
 }

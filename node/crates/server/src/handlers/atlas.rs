@@ -113,7 +113,7 @@ async fn with_all_values(node: &NodeHandle, jobs: Vec<AtlasJob>) -> Vec<AtlasJob
         let wanted = job.repeated.iter().map(|(metric, &count)| {
             (metric.clone(), PointSelection { after: 0, points: most.max(2), every: count <= u64::from(most) })
         });
-        let pages = tokio::time::timeout_at(deadline, reported::several(node, id, wanted.collect())).await;
+        let pages = tokio::time::timeout_at(deadline, reported::several(node.jobs(), id, wanted.collect())).await;
         for (metric, page) in pages.ok().and_then(Result::ok).unwrap_or_default() {
             job.set_values(&metric, track::values(&page));
         }
@@ -251,7 +251,7 @@ pub(crate) async fn logs(
     let mut bytes = Vec::new();
     let mut offset = 0;
     while bytes.len() < LOG_MAX {
-        let chunk = api.node.log_chunk(job, None, offset, CHUNK, Duration::ZERO).await?;
+        let chunk = api.node.jobs().log_chunk(job, None, offset, CHUNK, Duration::ZERO).await?;
         offset = chunk.next_offset;
         if chunk.bytes.is_empty() {
             break;

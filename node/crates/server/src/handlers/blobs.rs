@@ -203,7 +203,7 @@ pub(crate) async fn outputs(
     let mut manifest = Manifest::default();
     let mut removed = Vec::new();
     for bundle in &bundles {
-        let layer = api.node.fetch_job_bundle(job, *bundle, |_| {}).await?;
+        let layer = api.node.archives().fetch_job_bundle(job, *bundle, |_| {}).await?;
         manifest = manifest.overlaid(&layer);
         removed = layer.removed;
     }
@@ -310,7 +310,7 @@ pub(crate) async fn fetch_outputs(
                 // If the client is slow, this event is dropped. The next one has newer numbers.
                 let _ = sender.try_send(FetchEvent { bytes_done, bytes_total, ..FetchEvent::default() });
             };
-            if let Err(error) = api.node.fetch_job_bundle(job, bundle, progress).await {
+            if let Err(error) = api.node.archives().fetch_job_bundle(job, bundle, progress).await {
                 last = FetchEvent { error: Some(ApiError::from(error).0), ..FetchEvent::default() };
                 break;
             }

@@ -33,8 +33,8 @@ const PURGES_MAX: usize = 64;
 
 pub(crate) async fn stats(State(Shared { api, .. }): State<Shared>) -> ApiResult<CacheStats> {
     let node = api.node.clone();
-    let all = blocking(move || node.cached(&EntryFilter::default(), usize::MAX)).await?;
-    let (hits, silent) = api.node.cache_hits().await?;
+    let all = blocking(move || node.cache().cached(&EntryFilter::default(), usize::MAX)).await?;
+    let (hits, silent) = api.node.cache().cache_hits().await?;
     let (_, names) = view(&api.node).await?;
     let silent = silent.into_iter().map(|node| names.of(node)).collect();
     Ok(Json(CacheStats { hits: saved(hits), silent, ..sum(&all) }))
@@ -82,7 +82,7 @@ pub(crate) async fn list(
     let CacheQuery { function, project, user, limit } = query;
     let limit = if limit == 0 { LIMIT } else { (limit as usize).min(LIMIT_MAX) };
     let (node, wanted) = (api.node.clone(), EntryFilter { function, project, user });
-    let found = blocking(move || node.cached(&wanted, limit)).await?;
+    let found = blocking(move || node.cache().cached(&wanted, limit)).await?;
     let (_, names) = view(&api.node).await?;
     Ok(Json(CacheValues { values: found.iter().map(|value| cache_value(value, &names)).collect() }))
 }
@@ -95,12 +95,12 @@ pub(crate) async fn show(State(Shared { api, .. }): State<Shared>, Path(key): Pa
 
 pub(crate) async fn why(State(Shared { api, .. }): State<Shared>, Path(key): Path<String>) -> ApiResult<CacheWhy> {
     let found = find(&api.node, key).await?;
-    let why = api.node.why_cached(found).await?;
+    let why = api.node.cache().why_cached(found).await?;
     let (_, names) = view(&api.node).await?;
     let differs = why.earlier.as_ref().map(|(_, then)| differences(&why.parts, then)).unwrap_or_default();
     let earlier = why.earlier.map(|(earlier, _)| cache_value(&earlier, &names));
     let inputs = names_by_kind(&why.parts);
-    let trust = api.node.cache_distrust(&why.value.note.user).unwrap_or_default();
+    let trust = api.node.cache().cache_distrust(&why.value.note.user).unwrap_or_default();
     Ok(Json(CacheWhy { value: cache_value(&why.value, &names), earlier, differs, inputs, trust }))
 }
 
@@ -128,7 +128,7 @@ fn differences(now: &Parts, then: &Parts) -> Vec<CacheDifference> {
 
 pub(crate) async fn purge(State(Shared { api, .. }): State<Shared>, Path(key): Path<String>) -> ApiResult<Done> {
     let found = find(&api.node, key).await?;
-    api.node.purge_cached(found.key).await?;
+    api.node.cache().purge_cached(found.key).await?;
     Ok(done(
         "purge",
         To::Value(found.key),
@@ -151,12 +151,12 @@ pub(crate) async fn purge_many(
         return Err(ErrorBody::new(ErrorCode::BadInput, message, "set a function, a project or a user").into());
     }
     let node = api.node.clone();
-    let found = blocking(move || node.cached_with_inputs(&wanted)).await?;
+    let found = blocking(move || node.cache().cached_with_inputs(&wanted)).await?;
     if !dry_run {
         let keys: Vec<CacheKey> = found.iter().map(|value| value.key).collect();
         let purge = |key| {
             let node = api.node.clone();
-            async move { node.purge_cached(key).await }
+            async move { node.cache().purge_cached(key).await }
         };
         futures::stream::iter(keys).map(purge).buffer_unordered(PURGES_MAX).try_collect::<()>().await?;
     }
@@ -171,7 +171,7 @@ pub(crate) async fn keep(
     ValidJson(CacheKeepRequest { kept }): ValidJson<CacheKeepRequest>,
 ) -> ApiResult<Done> {
     let found = find(&api.node, key).await?;
-    api.node.keep_cached(found.key, kept).await?;
+    api.node.cache().keep_cached(found.key, kept).await?;
     let (short, function) = (found.key.short(), found.note.function);
     let (action, message) = match kept {
         true => (
@@ -194,7 +194,7 @@ pub(crate) async fn check(
 ) -> ApiResult<CacheChecked> {
     let after = after.map(|key| key.parse::<CacheKey>()).transpose();
     let after = after.map_err(|error| ErrorBody::new(ErrorCode::BadInput, error.to_string(), "use a complete key"))?;
-    let Checked { values, bytes, damaged, next } = api.node.check_cached(after).await?;
+    let Checked { values, bytes, damaged, next } = api.node.cache().check_cached(after).await?;
     let damage = |damage: Damage| CacheDamage {
         key: damage.key.to_string(),
         function: damage.function,
@@ -203,7 +203,7 @@ pub(crate) async fn check(
     Ok(Json(CacheChecked {
         values,
         bytes,
-        held_bytes: api.node.cache_held_bytes().await?,
+        held_bytes: api.node.cache().cache_held_bytes().await?,
         damaged: damaged.into_iter().map(damage).collect(),
         next: next.map(|key| key.to_string()),
     }))
@@ -214,14 +214,14 @@ pub(crate) async fn gc(
     ValidJson(request): ValidJson<CacheCollectRequest>,
 ) -> ApiResult<CacheCollected> {
     let CacheCollectRequest { max_bytes, dry_run } = request;
-    let freed = evict(&api.node, ByteSize(max_bytes), dry_run).await?;
+    let freed = evict(api.node.cache(), ByteSize(max_bytes), dry_run).await?;
     Ok(Json(CacheCollected { values: freed.blobs, freed_bytes: freed.bytes, dry_run }))
 }
 
 /// Finds the result whose key begins with `key`.
 async fn find(node: &NodeHandle, key: String) -> Result<Cached, ApiError> {
     let (handle, prefix) = (node.clone(), key.to_lowercase());
-    let mut found = blocking(move || handle.cached_with_prefix(&prefix, 3)).await?;
+    let mut found = blocking(move || handle.cache().cached_with_prefix(&prefix, 3)).await?;
     match (found.pop(), found.pop()) {
         (Some(value), None) => Ok(value),
         (Some(one), Some(other)) => {

@@ -61,13 +61,13 @@ fn info(api: &Api) -> NodeInfo {
 
 pub(crate) async fn status(State(Shared { api, .. }): State<Shared>) -> ApiResult<Status> {
     let (mut view, names) = view(&api.node).await?;
-    api.node.add_preparing(&mut view).await;
+    api.node.jobs().add_preparing(&mut view).await;
     let handle = api.node.clone();
-    let copies_pending = api.node.copies_pending().await?;
+    let copies_pending = api.node.replication().copies_pending().await?;
     let nodes = describe::nodes(&view, &names);
     let known = (view.clone(), names.clone());
     let filter = GroupFilter { unfinished: true, hidden: true, ..GroupFilter::default() };
-    let counts = api.node.unfinished().await?;
+    let counts = api.node.jobs().unfinished().await?;
     let preparing_count = counts.waiting_count.min(view.preparing.len() as u64);
     let (mut unfinished, log) = blocking(move || {
         let preparing = describe::preparing(&view);
@@ -98,7 +98,7 @@ pub(crate) async fn status(State(Shared { api, .. }): State<Shared>) -> ApiResul
 }
 
 fn log(node: &NodeHandle) -> Result<LogInfo, NodeError> {
-    let snapshot = node.snapshots().pop();
+    let snapshot = node.replication().snapshots().pop();
     Ok(LogInfo {
         bytes: node.log_bytes()?,
         snapshot_entries: snapshot.as_ref().map_or(0, |signed| signed.name.vector.len()),
@@ -121,7 +121,7 @@ pub(crate) async fn doctor(State(Shared { api, .. }): State<Shared>) -> ApiResul
 
 /// Writes, reads and deletes a small file in each object store.
 pub(crate) async fn storage(State(Shared { api, .. }): State<Shared>) -> ApiResult<Findings> {
-    let findings = archive::probe(&api.node).await.into_iter().map(|(subject, place, tried)| {
+    let findings = archive::probe(api.node.archives()).await.into_iter().map(|(subject, place, tried)| {
         let subject = subject.to_owned();
         match tried {
             Ok(()) => {
@@ -153,13 +153,13 @@ pub(crate) async fn invite(
     if ttl.is_zero() || ttl > INVITE_MAX {
         return Err(ErrorBody::bad_input("a ticket can be valid for 1 s to 30 days", "choose another --ttl").into());
     }
-    let ticket = api.node.invite(ttl, request.revoke).await?;
+    let ticket = api.node.membership().invite(ttl, request.revoke).await?;
     let text = ticket.to_text().map_err(|error| ErrorBody::bad_input(error.to_string(), ""))?;
     Ok(Json(Invitation { ticket: text, cluster_name: ticket.cluster_name, expires_unix_ms: ticket.expires_unix_ms }))
 }
 
 pub(crate) async fn pause(State(Shared { api, .. }): State<Shared>) -> ApiResult<Done> {
-    api.node.pause().await?;
+    api.node.jobs().pause().await?;
     Ok(done(
         "pause",
         To::Node(api.node.me()),
@@ -168,7 +168,7 @@ pub(crate) async fn pause(State(Shared { api, .. }): State<Shared>) -> ApiResult
 }
 
 pub(crate) async fn resume(State(Shared { api, .. }): State<Shared>) -> ApiResult<Done> {
-    api.node.resume().await?;
+    api.node.jobs().resume().await?;
     Ok(done("resume", To::Node(api.node.me()), format!("{} accepts jobs again", api.node.name())))
 }
 
@@ -197,12 +197,12 @@ pub(crate) async fn gc(
         cache_max: None,
     };
     let (collection, disk) = blocking(move || {
-        let collection = cleanup::collect(&handle, retention, dry_run)?;
+        let collection = cleanup::collect(handle.cleanup(), retention, dry_run)?;
         Ok::<_, ApiError>((collection, disk_usage(handle.home())))
     })
     .await?;
     let Collection { freed, left_bytes, named, environments, environments_bytes, removed } = collection;
-    let last = if dry_run { cleanup::last_copies(&api.node, removed).await? } else { Freed::default() };
+    let last = if dry_run { cleanup::last_copies(api.node.cleanup(), removed).await? } else { Freed::default() };
     Ok(Json(Collected {
         blobs: freed.blobs,
         freed_bytes: freed.bytes,

@@ -29,7 +29,7 @@ async fn present(node: &NodeHandle, line: JobLine) -> (JobLine, bool) {
     let runs = line.state == JobStatus::Running && line.array.is_none();
     let Some(id) = line.id.parse::<JobId>().ok().filter(|_| runs) else { return (line, true) };
     let Ok(Some(record)) = node.job(id) else { return (line, true) };
-    match reported::with_current(node, id, record, false).await {
+    match reported::with_current(node.jobs(), id, record, false).await {
         Ok(record) => (JobLine { tracking: describe::tracking(Some(&record)), ..line }, true),
         Err(_) => (line, false),
     }

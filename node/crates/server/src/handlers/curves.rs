@@ -59,7 +59,7 @@ async fn curves_of(node: &NodeHandle, job: &str, request: &CurvesRequest) -> Res
     };
     let mut curves = Vec::new();
     for key in &request.keys {
-        let Some(page) = node.series_range(id, key, range).await? else { continue };
+        let Some(page) = node.jobs().series_range(id, key, range).await? else { continue };
         curves.push(Curve {
             job: job.to_owned(),
             key: key.clone(),

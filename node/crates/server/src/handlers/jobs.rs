@@ -99,7 +99,7 @@ pub(crate) async fn list(
     let is_current = query.current != 0;
     let behind = if is_current { api.node.catch_up().await? } else { Vec::new() };
     let (mut view, names) = view(&api.node).await?;
-    api.node.add_preparing(&mut view).await;
+    api.node.jobs().add_preparing(&mut view).await;
     let behind = behind.into_iter().map(|node| names.name(node)).collect();
     if !query.project.is_empty() {
         projects::find(&api.node, &query.project).await?;
@@ -315,8 +315,8 @@ pub(crate) async fn show(
     let (group, mut job) = job_records(&api.node, id).await?;
     if let Some(known) = job.take() {
         job = Some(match query.current {
-            0 => reported::with_latest(&api.node, id, known).await,
-            _ => reported::with_current(&api.node, id, known, true).await?,
+            0 => reported::with_latest(api.node.jobs(), id, known).await,
+            _ => reported::with_current(api.node.jobs(), id, known, true).await?,
         });
     }
     let mut details = details(&api.node, id, &group, job.as_ref()).await?;
@@ -328,12 +328,12 @@ pub(crate) async fn show(
     record::add_runtime_info(&api.node, job.as_ref(), &mut details).await?;
     let left = job.as_ref().and_then(|job| JobArtifacts::of(id, job).or_else(|| JobArtifacts::checkpoint_of(id, job)));
     if let Some(left) = left {
-        let holders = api.node.holders_of(&left).await?;
+        let holders = api.node.replication().holders_of(&left).await?;
         let (_, names) = view(&api.node).await?;
         details.held_by = Some(holders.into_iter().map(|node| names.name(node)).collect());
     }
     if let Some(job) = &job {
-        details.archive = archive(api.node.archived(id, job).await?);
+        details.archive = archive(api.node.archives().archived(id, job).await?);
     }
     Ok(Json(details))
 }
@@ -360,7 +360,7 @@ async fn details(
 ) -> Result<JobDetails, ApiError> {
     let (mut view, names) = view(node).await?;
     if !group.is_finished() && job.is_none_or(|job| job.state() == proto::JobState::Queued) {
-        node.add_preparing(&mut view).await;
+        node.jobs().add_preparing(&mut view).await;
     }
     let known = describe::preparing(&view).remove(&id.group).unwrap_or_default();
     let preparing = match id.member {
@@ -478,7 +478,7 @@ pub(crate) async fn stop(State(Shared { api, .. }): State<Shared>, Path(id): Pat
         return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("see fnode job show {id}")).into());
     }
     if job.as_ref().is_some_and(client_runs::is_client_run) {
-        api.node.add_to_job(id, Addition::End(proto::job::Ending::Stopped, unix_ms())).await?;
+        api.node.jobs().add_to_job(id, Addition::End(proto::job::Ending::Stopped, unix_ms())).await?;
         return Ok(done("stop", To::Job(id), format!("run {id} is marked as stopped; its program may still run")));
     }
     api.node.write(Event::StopRequested { job: id }).await?;

@@ -25,7 +25,7 @@ pub(crate) async fn read(
     ValidQuery(query): ValidQuery<JournalQuery>,
 ) -> ApiResult<JournalPage> {
     check_name(&name)?;
-    Ok(Json(api.node.read_journal(&name, cursor(&query.after)?).await?))
+    Ok(Json(api.node.journals().read_journal(&name, cursor(&query.after)?).await?))
 }
 
 pub(crate) async fn append(
@@ -38,8 +38,8 @@ pub(crate) async fn append(
     check_entries(&request)?;
     let (after, user) = (cursor(&request.after)?, submit::user(&caller, "").await?);
     let append = JournalAppend { journal: name.clone(), after, id: request.id, user, entries: request.entries };
-    api.node.append_to_journal(append).await?;
-    Ok(Json(api.node.read_journal(&name, after).await?))
+    api.node.journals().append_to_journal(append).await?;
+    Ok(Json(api.node.journals().read_journal(&name, after).await?))
 }
 
 pub(crate) async fn remove(
@@ -55,13 +55,13 @@ pub(crate) async fn remove(
         let message = format!("journal {name:?} belongs to {}", journal.user);
         return Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask that user, or the owner of this node").into());
     }
-    api.node.delete_journal(&name).await?;
+    api.node.journals().delete_journal(&name).await?;
     Ok(Json(Done { action: "delete".to_owned(), done: format!("journal {name} was deleted"), ..Done::default() }))
 }
 
 async fn all(node: &NodeHandle) -> Result<Vec<JournalInfo>, ApiError> {
     let node = node.clone();
-    let journals = blocking(move || node.journals()).await?;
+    let journals = blocking(move || node.journals().list()).await?;
     Ok(journals.into_iter().map(|(name, user)| JournalInfo { name, user }).collect())
 }
 

@@ -36,7 +36,7 @@ pub(crate) async fn search(
     let mut search = Search { text: query.text.to_ascii_lowercase(), offset: query.offset, ..Search::default() };
     let (started, mut next) = (Instant::now(), query.offset);
     loop {
-        let chunk = api.node.log_chunk(job, Some(attempt), next, CHUNK, Duration::ZERO).await?;
+        let chunk = api.node.jobs().log_chunk(job, Some(attempt), next, CHUNK, Duration::ZERO).await?;
         let is_last = chunk.eof || chunk.bytes.is_empty();
         next = chunk.next_offset;
         search.push(&chunk.bytes, is_last);

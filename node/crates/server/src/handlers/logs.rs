@@ -193,7 +193,7 @@ fn parse_attempt(text: &str) -> Result<Option<(u32, u32)>, ApiError> {
 impl Reading {
     async fn next(&mut self) -> Result<LogChunk, NodeError> {
         let wait = if self.follow { WAIT } else { Duration::ZERO };
-        let chunk = self.node.log_chunk(self.job, Some(self.attempt), self.offset, CHUNK, wait).await?;
+        let chunk = self.node.jobs().log_chunk(self.job, Some(self.attempt), self.offset, CHUNK, wait).await?;
         self.offset = chunk.next_offset;
         Ok(chunk)
     }
@@ -205,7 +205,7 @@ impl Reading {
         if self.is_lost() || (self.follow && !ended) {
             return Ok(());
         }
-        self.node.log_chunk(self.job, Some(self.attempt), self.offset, 1, Duration::ZERO).await.map(drop)
+        self.node.jobs().log_chunk(self.job, Some(self.attempt), self.offset, 1, Duration::ZERO).await.map(drop)
     }
 
     /// The record of the attempt.
@@ -219,7 +219,7 @@ impl Reading {
         if finished.is_some_and(|finished| finished.ended_unix_ms < since_unix_ms) {
             return Ok(false);
         }
-        let offset = self.node.log_offset_at(self.job, self.attempt, since_unix_ms).await?;
+        let offset = self.node.jobs().log_offset_at(self.job, self.attempt, since_unix_ms).await?;
         self.offset = self.offset.max(offset);
         Ok(true)
     }

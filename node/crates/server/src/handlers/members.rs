@@ -31,7 +31,7 @@ pub(crate) async fn list(
     let id = job_id(&api.node, &id).await?;
     let (group, _) = job_records(&api.node, id).await?;
     let (mut view, names) = view(&api.node).await?;
-    api.node.add_preparing(&mut view).await;
+    api.node.jobs().add_preparing(&mut view).await;
     let order = Order::parse(&query.sort)?;
     let (after, cursor) = match query.after.as_str() {
         "" => (None, None),

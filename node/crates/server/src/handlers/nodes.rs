@@ -40,7 +40,7 @@ pub(crate) async fn remove(
         let hint = "remove it from another node, or stop it with: fnode shutdown";
         return Err(ErrorBody::new(ErrorCode::Conflict, "a node cannot remove itself", hint).into());
     }
-    api.node.remove_member(id, query.keep_jobs).await?;
+    api.node.membership().remove_member(id, query.keep_jobs).await?;
     let jobs = if query.keep_jobs { "continue" } else { "are stopped" };
     let text = format!(
         "{} was removed permanently, and the cluster has a new secret; \

@@ -31,9 +31,9 @@ const COMMAND_MAX: usize = 80;
 
 pub(crate) async fn show(State(Shared { api, .. }): State<Shared>) -> ApiResult<Overview> {
     let (node, (mut view, names)) = (&api.node, view(&api.node).await?);
-    let unfinished = node.unfinished().await?;
+    let unfinished = node.jobs().unfinished().await?;
     if unfinished.waiting_count > 0 {
-        node.add_preparing(&mut view).await;
+        node.jobs().add_preparing(&mut view).await;
     }
     let deadline = Instant::now() + LATEST_TIMEOUT;
     let running = futures::stream::iter(unfinished.running).map(|(id, spec)| running_job(node, id, spec, deadline));
@@ -63,7 +63,7 @@ pub(crate) async fn show(State(Shared { api, .. }): State<Shared>) -> ApiResult<
 
 async fn running_job(node: &NodeHandle, id: JobId, spec: Arc<GroupSpec>, deadline: Instant) -> Option<ActiveJob> {
     let logged = node.job(id).ok()??;
-    let record = timeout_at(deadline, reported::with_latest(node, id, logged.clone())).await.unwrap_or(logged);
+    let record = timeout_at(deadline, reported::with_latest(node.jobs(), id, logged.clone())).await.unwrap_or(logged);
     let (key, attempt) = record.counted()?;
     let gpu_percent = async {
         // A range after all points gives the last one.
@@ -73,7 +73,8 @@ async fn running_job(node: &NodeHandle, id: JobId, spec: Arc<GroupSpec>, deadlin
             to: i64::MAX,
             points: 2,
         })?;
-        let page = timeout_at(deadline, node.series_range(id, "system/gpu_percent", range)).await.ok()?.ok()??;
+        let page =
+            timeout_at(deadline, node.jobs().series_range(id, "system/gpu_percent", range)).await.ok()?.ok()??;
         page.points.last().map(|point| point.value)
     };
     Some(ActiveJob {

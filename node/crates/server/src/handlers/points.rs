@@ -63,7 +63,7 @@ impl Following {
             let (group, job) = job_records(&self.node, self.job).await.ok()?;
             let ended = has_ended(self.job, &group, job.as_ref());
             let cut = PointSelection { after: self.after, points: reported::POINTS_MAX as u32, every: true };
-            match self.node.series(self.job, &self.key, cut).await {
+            match self.node.jobs().series(self.job, &self.key, cut).await {
                 Ok(Some(page)) if page.count < self.after => {
                     // The job has a new attempt, which logs the metric from the beginning.
                     self.after = 0;

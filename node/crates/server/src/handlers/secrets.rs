@@ -13,7 +13,7 @@ use daemon::NodeError;
 
 pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<SecretNames> {
     let handle = api.node.clone();
-    let names = blocking(move || Ok::<_, NodeError>(handle.secrets().list())).await?;
+    let names = blocking(move || Ok::<_, NodeError>(handle.jobs().secrets().list())).await?;
     Ok(Json(SecretNames { names }))
 }
 
@@ -31,7 +31,7 @@ pub(crate) async fn set(
         return Err(ErrorBody::bad_input(format!("the value of {name} is not UTF-8 text"), hint).into());
     }
     let (handle, kept) = (api.node.clone(), name.clone());
-    blocking(move || handle.secrets().set(&kept, &value)).await?;
+    blocking(move || handle.jobs().secrets().set(&kept, &value)).await?;
     Ok(done(
         "set",
         To::Secret(&name, api.node.me()),
@@ -41,7 +41,7 @@ pub(crate) async fn set(
 
 pub(crate) async fn remove(State(Shared { api, .. }): State<Shared>, Path(name): Path<String>) -> ApiResult<Done> {
     let (handle, secret) = (api.node.clone(), name.clone());
-    if !blocking(move || handle.secrets().remove(&secret)).await? {
+    if !blocking(move || handle.jobs().secrets().remove(&secret)).await? {
         let message = format!("{} has no secret {name:?}", api.node.name());
         return Err(ErrorBody::not_found(message, "see fnode secret list").into());
     }

@@ -17,7 +17,7 @@ use exec::inventory::Caps;
 const LIMIT_ORIGIN: &str = "fnode limit";
 
 pub(crate) async fn show(State(Shared { api, .. }): State<Shared>) -> Json<SettingsInfo> {
-    let (at_start, now) = api.node.limits();
+    let (at_start, now) = api.node.jobs().limits();
     let changed = [
         ("cpus", at_start.cpu_milli != now.cpu_milli, now.cpu_milli.map(cpus)),
         ("memory", at_start.memory != now.memory, now.memory.map(|memory| memory.to_string())),
@@ -42,14 +42,14 @@ pub(crate) async fn limit(
             ErrorBody::bad_input("the request changes nothing", "use --cpus, --memory, --gpus or --reset").into()
         );
     }
-    let (at_start, now) = api.node.limits();
+    let (at_start, now) = api.node.jobs().limits();
     let before = if request.reset { at_start } else { now };
     let limits = Caps {
         cpu_milli: request.cpu_milli.or(before.cpu_milli),
         memory: request.memory_bytes.map(ByteSize).or(before.memory),
         gpus: request.gpus.or(before.gpus),
     };
-    let offered = api.node.limit(limits).await?;
+    let offered = api.node.jobs().limit(limits).await?;
     let text = format!(
         "{} offers {} CPUs, {} memory and {} GPUs until it is started again; running jobs continue",
         api.node.name(),

@@ -201,7 +201,7 @@ pub(crate) async fn part(
     }
     // A part receives the secrets of its job.
     may_use_secrets(&submitted.spec.secrets, &caller)?;
-    let near = node.near(request.reads()?).await?;
+    let near = node.cache().near(request.reads()?).await?;
     let mut spec = request.to_spec(id, &spec_of_trial(node, id, &submitted.spec)?, near)?;
     set_lineage(node, &mut spec, &caller)?;
     if let Some(bundle) = spec.bundle {
@@ -215,7 +215,7 @@ pub(crate) async fn part(
 pub(crate) fn set_lineage(node: &NodeHandle, spec: &mut GroupSpec, caller: &Caller) -> Result<(), ApiError> {
     spec.env.remove(daemon::LINEAGE_VARIABLE);
     match caller {
-        Caller::Job(job) if !node.inherit_lineage(spec, job.id)? => {
+        Caller::Job(job) if !node.membership().inherit_lineage(spec, job.id)? => {
             let message = "this job comes from a node that was removed, so it cannot submit jobs";
             Err(ErrorBody::new(ErrorCode::Forbidden, message, "submit it again on a member").into())
         }
@@ -348,7 +348,7 @@ fn may_use_secrets(secrets: &BTreeSet<String>, caller: &Caller) -> Result<(), Ap
 /// make the job fail later.
 pub(crate) fn check_secrets(secrets: &BTreeSet<String>, node: &NodeHandle, caller: &Caller) -> Result<(), ApiError> {
     may_use_secrets(secrets, caller)?;
-    let known = node.secrets().list();
+    let known = node.jobs().secrets().list();
     match secrets.iter().find(|name| !known.contains(name)) {
         None => Ok(()),
         Some(missing) => {

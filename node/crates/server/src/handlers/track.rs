@@ -42,7 +42,7 @@ pub(crate) async fn series(
         }
     };
     let cut = PointSelection { after: query.after, points, every: query.every != 0 };
-    let page = api.node.series(id, &key, cut).await?;
+    let page = api.node.jobs().series(id, &key, cut).await?;
     let Some(page) = page else {
         let message = format!("job {id} has no metric {key:?}");
         return Err(ErrorBody::not_found(message, "see its metrics with: fnode job show").into());
@@ -69,7 +69,7 @@ pub(crate) async fn names(
 ) -> ApiResult<SeriesNames> {
     let id = job_id(&api.node, &id).await?;
     job_records(&api.node, id).await?;
-    let names = reported::names(&api.node, id, &query.after).await?;
+    let names = reported::names(api.node.jobs(), id, &query.after).await?;
     let next = names.series.last().filter(|_| names.has_more).map(|(key, _)| key.clone()).unwrap_or_default();
     let series = names.series.into_iter().map(|(key, count)| SeriesName { key, count }).collect();
     Ok(Json(SeriesNames { series, next }))
@@ -95,7 +95,7 @@ pub(crate) async fn artifacts(
 async fn record(node: &NodeHandle, id: JobId) -> Result<Option<JobRecord>, ApiError> {
     let (_, job) = job_records(node, id).await?;
     Ok(match job {
-        Some(job) => Some(reported::with_current(node, id, job, false).await?),
+        Some(job) => Some(reported::with_current(node.jobs(), id, job, false).await?),
         None => None,
     })
 }
@@ -107,7 +107,7 @@ pub(crate) async fn artifact(
     let id: JobId = job_id(&api.node, &id).await?;
     let job = record(&api.node, id).await?;
     let all = match &job {
-        Some(job) => api.node.artifacts(job).await?,
+        Some(job) => api.node.jobs().artifacts(job).await?,
         None => Vec::new(),
     };
     let Some((path, content, size)) = all.into_iter().find(|(path, ..)| *path == file) else {
@@ -124,7 +124,7 @@ pub(crate) async fn artifact(
 pub(crate) async fn of(node: &NodeHandle, job: Option<&JobRecord>) -> Result<Vec<ArtifactInfo>, ApiError> {
     let Some(job) = job else { return Ok(Vec::new()) };
     let Some((_, AttemptRecord { tracked: Some(tracked), .. })) = job.counted() else { return Ok(Vec::new()) };
-    let files = node.artifacts(job).await?;
+    let files = node.jobs().artifacts(job).await?;
     let info = |(filename, content, size): (String, proto::ContentId, u64)| {
         let note = note_of(&tracked.summary, &filename);
         let logged = note.map(|note| note.mime.clone()).filter(|mime| !mime.is_empty());

@@ -50,7 +50,7 @@ pub(super) async fn handle(call: &Call, method: &str, path: &str, body: &mut Bod
         }
         _ => return Err(Error::no_endpoint(method, PREFIX)),
     };
-    node.add_lines(id, &lines).await?;
+    node.jobs().add_lines(id, &lines).await?;
     Ok(Json(json!({})).into_response())
 }
 
@@ -90,7 +90,7 @@ async fn files(call: &Call, run: Records, path: &str) -> Result<Vec<File>> {
     };
     let mut job = runs::with_current(call, run, true).await.job;
     loop {
-        let files: Vec<File> = call.node().artifacts(&job).await?.into_iter().filter(is_wanted).collect();
+        let files: Vec<File> = call.node().jobs().artifacts(&job).await?.into_iter().filter(is_wanted).collect();
         // An earlier attempt of the job may have logged the model.
         let Some((key, _)) = job.counted().filter(|_| is_model && files.is_empty()) else { return Ok(files) };
         job.attempts.remove(&key);

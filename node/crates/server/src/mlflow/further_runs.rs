@@ -102,7 +102,7 @@ impl Mlflow {
             let this = self.clone();
             let endings = blocking(move || this.further_runs.take_abandoned(&this.node)).await.unwrap_or_default();
             for (run, ending) in endings {
-                let _ = self.node.add_to_job(run, Addition::End(ending, unix_ms())).await;
+                let _ = self.node.jobs().add_to_job(run, Addition::End(ending, unix_ms())).await;
             }
         }
     }

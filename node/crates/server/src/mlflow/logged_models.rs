@@ -176,7 +176,7 @@ pub(super) async fn create(call: &Call) -> Reply {
         Err(_) => {
             let tags = Pairs::from([(NAME_TAG.to_owned(), format!("model {}", model.name))]);
             let job = runs::create_client_run(call, &experiment, tags, true).await?;
-            call.node().add_to_job(job, Addition::End(Ending::Exited { code: 0 }, unix_ms())).await?;
+            call.node().jobs().add_to_job(job, Addition::End(Ending::Exited { code: 0 }, unix_ms())).await?;
             run_id(job)
         }
     };
@@ -208,7 +208,7 @@ pub(super) async fn finalize(call: &Call, id: &str) -> Reply {
     // Other nodes must find the files as soon as the model is ready.
     let run = runs::find(call, &find(call, id)?.files_run)?;
     call.check_right(&run.spec.user, "model")?;
-    call.node().add_to_job(run.id, Addition::Publish).await?;
+    call.node().jobs().add_to_job(run.id, Addition::Publish).await?;
     edit(call, id, |model| {
         status.clone_into(&mut model.status);
         Ok(())

@@ -79,7 +79,7 @@ async fn log(call: &Call, metrics: &[Fields<'_>], exact: &[ExactValues], params:
         }
         lines += &format!("{}\n", json!(["M", key, point.value.to_bits(), point.step, point.at_unix_ms]));
     }
-    call.node().add_lines(run.id, &lines).await?;
+    call.node().jobs().add_lines(run.id, &lines).await?;
     logged_models::add_metrics(call, of_models).await?;
     if tags.is_empty() { empty() } else { runs::edit(call, |run| runs::set_tags(run, tags)).await }
 }
@@ -92,7 +92,7 @@ async fn has_point(call: &Call, run: &Records, key: &str, point: Point) -> bool 
     }
     let time = point.at_unix_ms as i64;
     let range = PointRange { by_time: true, from: time, to: time, points: SIMULTANEOUS_MAX };
-    let page = call.node().series_range(run.id, key, range).await.ok().flatten().unwrap_or_default();
+    let page = call.node().jobs().series_range(run.id, key, range).await.ok().flatten().unwrap_or_default();
     page.points.iter().any(|known| identity(known) == identity(&point))
 }
 
@@ -200,7 +200,7 @@ pub(super) async fn history(call: &Call) -> Reply {
     let (mut points, mut seen) = (Vec::new(), HashSet::new());
     while after < end.min(count) {
         let selection = PointSelection { after, points: (end - after) as u32, every: true };
-        let page = call.node().series(run.id, key, selection).await?.unwrap_or_default();
+        let page = call.node().jobs().series(run.id, key, selection).await?.unwrap_or_default();
         count = if page.points.is_empty() { after } else { page.count };
         for (at, point) in (0..selection.points).zip(page.points) {
             after += 1;

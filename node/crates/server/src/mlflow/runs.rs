@@ -133,7 +133,7 @@ pub(super) async fn create(call: &Call) -> Reply {
 async fn claim_job(call: &Call, experiment: &Experiment, tags: &Pairs) -> Result<Option<JobId>> {
     let Some(job) = calling_job(call)?.filter(|job| client_runs::can_be_run(&job.spec)) else { return Ok(None) };
     // This waits until the log has the attempt.
-    call.node().add_lines(job.id, "\n").await?;
+    call.node().jobs().add_lines(job.id, "\n").await?;
     let _editing = call.lock().await;
     let mut run = find(call, &run_id(job.id))?;
     let attempt = run.job.counted().filter(|(key, _)| key.worker == call.node().me()).map(|(key, _)| attempt_id(&key));
@@ -196,7 +196,7 @@ fn reply(call: &Call, run: &Records) -> Reply {
 
 /// Adds what the host of the run has not written to the log yet, if it responds.
 pub(super) async fn with_current(call: &Call, mut run: Records, files: bool) -> Records {
-    if let Ok(job) = reported::with_current(call.node(), run.id, run.job.clone(), files).await {
+    if let Ok(job) = reported::with_current(call.node().jobs(), run.id, run.job.clone(), files).await {
         run.job = job;
     }
     run
@@ -218,9 +218,9 @@ pub(super) async fn update(call: &Call) -> Reply {
     };
     if let Some(ending) = ending {
         logged_models::write_metrics(&call.mlflow).await?;
-        call.node().add_to_job(run.id, Addition::End(ending, end.unwrap_or_else(unix_ms))).await?;
+        call.node().jobs().add_to_job(run.id, Addition::End(ending, end.unwrap_or_else(unix_ms))).await?;
     } else if !status.is_empty() && run.job.outcome.is_some() {
-        call.node().add_to_job(run.id, Addition::Resume).await?;
+        call.node().jobs().add_to_job(run.id, Addition::Resume).await?;
     }
     edit(call, |run| {
         if !status.is_empty() {

@@ -194,7 +194,7 @@ pub(super) async fn create(call: &Call) -> Reply {
     {
         // Every node must find the files, and garbage collection must not remove them. If the host of the run is away,
         // the version uses what it has published.
-        let _ = call.node().add_to_job(run.id, Addition::Publish).await;
+        let _ = call.node().jobs().add_to_job(run.id, Addition::Publish).await;
         call.node().write(Event::Marked { job: run.id, mark: Mark::Kept(true) }).await?;
     }
     let unused = versions.all.last().map_or(1, |last| last.number.saturating_add(1));

@@ -70,7 +70,7 @@ impl Tools {
         let cleared = self.cleared.clone().notified_owned();
         let gone =
             || ErrorBody::new(ErrorCode::Unreachable, format!("job {job} does not respond"), "start the tool again");
-        let tunnel = node.open_tunnel(job).await?.ok_or_else(gone)?;
+        let tunnel = node.jobs().open_tunnel(job).await?.ok_or_else(gone)?;
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(tunnel)).await.map_err(|_| gone())?;
         tokio::spawn(connection.with_upgrades());
@@ -130,7 +130,7 @@ pub(crate) async fn link(
     Path(id): Path<String>,
 ) -> ApiResult<ToolLink> {
     let job = job_id(&api.node, &id).await?;
-    Ok(Json(ToolLink { host: api.node.open_tunnel(job).await?.map(|_| page.tools.host_of(job)) }))
+    Ok(Json(ToolLink { host: api.node.jobs().open_tunnel(job).await?.map(|_| page.tools.host_of(job)) }))
 }
 
 /// Submits a job that shows the metrics and event files of other jobs in TensorBoard.

@@ -199,7 +199,7 @@ impl Table {
         let mut ids: Vec<JobId> = self.running.iter().copied().collect();
         // If the time is not enough for all jobs, each gets its turn.
         rand::seq::SliceRandom::shuffle(ids.as_mut_slice(), &mut rand::rng());
-        let latest = |id| async move { Some((id, reported::with_latest(node, id, node.job(id).ok()??).await)) };
+        let latest = |id| async move { Some((id, reported::with_latest(node.jobs(), id, node.job(id).ok()??).await)) };
         let records = futures::stream::iter(ids).map(latest).buffer_unordered(LATEST_REQUESTS);
         records.take_until(tokio::time::sleep(LATEST_TIMEOUT)).filter_map(std::future::ready).collect().await
     }

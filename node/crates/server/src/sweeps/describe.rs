@@ -346,7 +346,7 @@ fn scheduler_name(scheduler: Scheduler) -> &'static str {
 /// Why its sweep does not start a waiting trial, and what would help. `None` if the sweep is not the reason.
 pub(crate) fn held_back_reason(node: &NodeHandle, job: JobId) -> Result<Option<(String, String)>, NodeError> {
     let Some(round) = Round::read(node, job.group)? else { return Ok(None) };
-    let (sweep, order) = (round.definition.sweep(job.group), node.trial(job)?.plan.map(|plan| plan.order));
+    let (sweep, order) = (round.definition.sweep(job.group), node.sweeps().trial(job)?.plan.map(|plan| plan.order));
     let is_full = round.definition.max_concurrent.is_some_and(|max| round.group.tally.running >= max);
     let why = match order {
         _ if round.record.is_paused() => {
@@ -373,8 +373,8 @@ pub(crate) fn spec_of_trial(node: &NodeHandle, job: JobId, spec: &GroupSpec) -> 
     let mut spec = spec.clone();
     if let (Some(mut definition), Member::Index(number)) = (Definition::of(&spec), job.member) {
         let recorded = node.job(job)?.and_then(|record| trial::TrialResult::of(&definition, &record).params);
-        let params =
-            recorded.map_or_else(|| node.trial(job).map(|it| definition.params(number, it.plan.as_ref())), Ok)?;
+        let params = recorded
+            .map_or_else(|| node.sweeps().trial(job).map(|it| definition.params(number, it.plan.as_ref())), Ok)?;
         definition.pinned = BTreeMap::from([(number, params)]);
         definition.specialize(job.group, number, &mut spec);
         trial::detach(&mut spec);

@@ -83,7 +83,7 @@ pub(crate) async fn report(
     let (best, mean) = (request.best.unwrap_or(value), request.mean.unwrap_or(value));
     let values = Report { value: value.into(), best: best.into(), mean: mean.into() };
     let (decision, next_step) =
-        match api.node.report(job, TrialReport { step: request.step, values, log: request.log }).await? {
+        match api.node.sweeps().report(job, TrialReport { step: request.step, values, log: request.log }).await? {
             ReportDecision::Continue(next_step) => (Decision::Continue, next_step),
             ReportDecision::Pause => (Decision::Pause, None),
             ReportDecision::Stop => (Decision::Stop, None),

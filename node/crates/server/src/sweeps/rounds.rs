@@ -40,7 +40,7 @@ impl Round {
         let Some(group) = node.group(id)? else { return Ok(None) };
         let Some(submitted) = group.submitted.clone() else { return Ok(None) };
         let Some(definition) = Definition::of(&submitted.spec) else { return Ok(None) };
-        let record = node.sweeps().round(id)?.unwrap_or_default();
+        let record = node.sweeps().stored().round(id)?.unwrap_or_default();
         Ok(Some(Self { id, group, spec: submitted.spec, definition, record, submitted_unix_ms: submitted.hlc.unix_ms }))
     }
 }

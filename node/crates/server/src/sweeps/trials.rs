@@ -78,7 +78,7 @@ impl TrialCache {
 }
 
 fn read(node: &NodeHandle, round: &Round) -> Result<Trials, NodeError> {
-    let (source, mut trials) = (node.sweeps(), Trials::new());
+    let (source, mut trials) = (node.sweeps().stored(), Trials::new());
     source.visit_jobs(round.id, &mut |member, record| {
         if let Member::Index(number) = member {
             trials.insert(number, Trial::of(&round.definition, &record));

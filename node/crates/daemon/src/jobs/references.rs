@@ -6,10 +6,12 @@ use std::time::{Duration, Instant};
 
 use blobs::BlobStore;
 use proto::record::{GroupRecord, JobRecord, Marks};
-use proto::{ContentId, GroupId, JobId, Manifest};
+use proto::{ContentId, GroupId, Manifest};
 use store::{GroupFilter, Parts};
 
-use crate::handle::{NodeError, NodeHandle, unix_ms};
+use crate::context::unix_ms;
+use crate::error::NodeError;
+use crate::jobs::Jobs;
 
 /// Number of records that are read from the store at a time.
 const BATCH: usize = 500;
@@ -44,28 +46,25 @@ pub(crate) fn millis(age: Duration) -> u64 {
 }
 
 /// The blobs that must be kept: those of unfinished jobs, of jobs marked to be kept, and of jobs that ended at
-/// `oldest_unix_ms` or later. `uploading` are the jobs in the upload queue of the archive.
-pub(crate) fn needed(
-    node: &NodeHandle,
-    uploading: Vec<JobId>,
-    oldest_unix_ms: u64,
-) -> Result<BTreeSet<ContentId>, NodeError> {
+/// `oldest_unix_ms` or later.
+pub(crate) fn needed(jobs: &Jobs, oldest_unix_ms: u64) -> Result<BTreeSet<ContentId>, NodeError> {
     // Peers fetch snapshots of the log as blobs.
-    let mut needed: BTreeSet<ContentId> = node.snapshots().into_iter().map(|signed| signed.name.id).collect();
+    let mut needed: BTreeSet<ContentId> =
+        jobs.replication.snapshots().into_iter().map(|signed| signed.name.id).collect();
     // Files of jobs must be kept until they are in their archive.
-    for job in uploading {
-        if let Some(record) = node.job(job)? {
-            add_job(node.blobs(), &record, &mut needed);
+    for job in jobs.archives.queued_jobs() {
+        if let Some(record) = jobs.job(job)? {
+            add_job(&jobs.context.blobs, &record, &mut needed);
         }
     }
     let now_unix_ms = unix_ms();
-    let recent_ends = node.replication.recent_ends.unix_ms(Instant::now(), now_unix_ms);
+    let recent_ends = jobs.recent_ends.unix_ms(Instant::now(), now_unix_ms);
     let mut filter = GroupFilter { hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
     loop {
-        let groups = node.groups(&filter, BATCH)?;
+        let groups = jobs.groups(&filter, BATCH)?;
         for (id, group) in &groups {
             let limits = Limits { oldest_unix_ms, now_unix_ms, learned_unix_ms: recent_ends.get(id).copied() };
-            add_group(node, *id, group, limits, &mut needed)?;
+            add_group(jobs, *id, group, limits, &mut needed)?;
         }
         match groups.last() {
             Some((last, _)) if groups.len() == BATCH => filter.before = Some(*last),
@@ -102,7 +101,7 @@ fn likely_end(times: impl Iterator<Item = u64>, now_unix_ms: u64) -> u64 {
 }
 
 fn add_group(
-    node: &NodeHandle,
+    jobs: &Jobs,
     id: GroupId,
     group: &GroupRecord,
     limits: Limits,
@@ -116,19 +115,19 @@ fn add_group(
     let mut is_wanted = is_kept || !group.is_finished();
     let mut after = None;
     loop {
-        let jobs = node.jobs_of(id, after, BATCH)?;
-        for (_, job) in jobs.iter().filter(|(_, job)| is_kept || limits.want(job)) {
+        let records = jobs.jobs_of(id, after, BATCH)?;
+        for (_, job) in records.iter().filter(|(_, job)| is_kept || limits.want(job)) {
             is_wanted = true;
-            add_job(node.blobs(), job, needed);
+            add_job(&jobs.context.blobs, job, needed);
         }
-        match jobs.last() {
-            Some((last, _)) if jobs.len() == BATCH => after = Some(*last),
+        match records.last() {
+            Some((last, _)) if records.len() == BATCH => after = Some(*last),
             _ => break,
         }
     }
     if is_wanted {
         if let Some(bundle) = submitted.spec.bundle {
-            add_bundle(node.blobs(), bundle.manifest, needed);
+            add_bundle(&jobs.context.blobs, bundle.manifest, needed);
         }
         needed.extend(submitted.spec.environment.iter().map(|environment| environment.content));
     }

@@ -1,0 +1,68 @@
+//! What every feature of the daemon needs: the data directory, the stores, the network, the event loop, and the
+//! identity of this node. Features receive it when the daemon starts. State that belongs to one feature is in the folder
+//! of that feature.
+
+use proto::{ClusterId, NodeId};
+use serde::Serialize;
+use tokio::sync::broadcast;
+
+use crate::event_loop::EventLoop;
+use crate::home::Home;
+use crate::replication::fetch::BlobLink;
+use blobs::BlobStore;
+use net::NetHandle;
+use store::Store;
+
+pub(crate) struct Context {
+    pub(crate) home: Home,
+    pub(crate) me: NodeId,
+    pub(crate) name: String,
+    /// The ID and the name of the cluster.
+    pub(crate) cluster: (ClusterId, String),
+    pub(crate) store: Store,
+    pub(crate) blobs: BlobStore,
+    /// Fetches missing blobs from other nodes.
+    pub(crate) blob_link: BlobLink,
+    pub(crate) net: NetHandle,
+    pub(crate) event_loop: EventLoop,
+    pub(crate) changes: crate::changes::Changes,
+    pub(crate) counters: crate::counters::Counters,
+    pub(crate) news: broadcast::Sender<NodeNews>,
+}
+
+/// Something that happened, for users and for event streams.
+#[derive(Clone, Debug, Serialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum NodeNews {
+    /// A job's state changed.
+    Job { job: String, state: proto::JobState },
+    /// The record of a group has changed, for example by its submission or by a tag. One event can stand for many groups.
+    GroupsChanged,
+    /// A node is up.
+    NodeUp { node: String },
+    /// A node was declared dead.
+    NodeDown { node: String },
+    /// This node coordinates a group from now on.
+    TookOver { group: String },
+    /// Something that users should know.
+    Notice {
+        /// One line of text.
+        text: String,
+    },
+}
+
+impl Context {
+    /// Logs a warning and shows it to users who follow the events of this node.
+    pub(crate) fn notice(&self, text: String) {
+        tracing::warn!("{text}");
+        // Sending fails if nobody listens, which is fine.
+        let _ = self.news.send(NodeNews::Notice { text });
+    }
+}
+
+/// Milliseconds since 1970 according to the clock of this machine.
+#[must_use]
+pub fn unix_ms() -> u64 {
+    let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}

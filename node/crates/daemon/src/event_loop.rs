@@ -1,0 +1,145 @@
+//! The way into the event loop (`actor.rs`). Features use it to write to the log and to read the state of the cluster.
+//! Every call returns within a bounded time, also while the node shuts down.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use proto::core_io::RequestError;
+use proto::entry::Position;
+use proto::event::Event;
+use proto::explain::Explanation;
+use proto::log::VersionVector;
+use proto::ticket::Ticket;
+use proto::view::NodeView;
+use proto::{GroupId, GroupSpec, JobId, NodeId};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::error::NodeError;
+
+/// Maximum time to wait for a response of the event loop. It is longer than all timeouts in the core.
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(20);
+
+/// Sends commands to the event loop.
+pub(crate) struct EventLoop(pub(crate) mpsc::Sender<Command>);
+
+/// A request to the event loop.
+pub(crate) enum Command {
+    Submit {
+        group: GroupId,
+        spec: Box<GroupSpec>,
+        inline: Vec<Vec<u8>>,
+        answer: oneshot::Sender<Result<Vec<NodeId>, RequestError>>,
+    },
+    Write {
+        event: Event,
+        answer: oneshot::Sender<Result<(), RequestError>>,
+    },
+    /// Appends `first` and then `last`. The answer is that for `last`.
+    WriteAll {
+        first: Vec<Event>,
+        last: Event,
+        answer: oneshot::Sender<Result<(), RequestError>>,
+    },
+    View(oneshot::Sender<ViewSnapshot>),
+    Explain {
+        job: JobId,
+        answer: oneshot::Sender<Option<Explanation>>,
+    },
+    Unfinished(oneshot::Sender<crate::jobs::unfinished::Unfinished>),
+    Pause(bool, oneshot::Sender<()>),
+    /// Reads the capacity of this machine again now.
+    RefreshCapacity(oneshot::Sender<()>),
+    Invite {
+        ttl: Duration,
+        revoke: bool,
+        answer: oneshot::Sender<Ticket>,
+    },
+    RemoveMember {
+        node: NodeId,
+        keep_jobs: bool,
+        answer: oneshot::Sender<Result<(), RequestError>>,
+    },
+    Shutdown {
+        jobs: bool,
+        answer: oneshot::Sender<()>,
+    },
+}
+
+/// The state of the cluster, as this node sees it now.
+#[derive(Clone, Debug)]
+pub struct ViewSnapshot {
+    /// This node.
+    pub me: NodeId,
+    /// All nodes, including this one.
+    pub nodes: BTreeMap<NodeId, NodeView>,
+    /// Number of unfinished groups.
+    pub groups_unfinished: usize,
+    /// Sequence number of the last entry of its own log that is on its disk, or 0 if there is none. Compare it with
+    /// `NodeView::acked_seq`.
+    pub own_seq: u64,
+    /// Jobs that are being prepared, with their nodes. Only `Jobs::add_preparing` adds those of other nodes.
+    pub preparing: BTreeMap<JobId, NodeId>,
+    /// Entries that this node wrote and that are on its disk. It has one log for each start.
+    pub own: VersionVector,
+    /// Entries that this node wrote and that are also on the disk of another node.
+    pub held: VersionVector,
+    /// Whether no other node is up.
+    pub is_alone: bool,
+    /// Nodes that the log contains but that are not members. They joined with a secret that had already been replaced.
+    pub outsiders: BTreeSet<NodeId>,
+}
+
+impl ViewSnapshot {
+    /// Whether the entry at `position`, which this node has, is on two disks. Then it cannot be lost with one node.
+    #[must_use]
+    pub fn is_held(&self, position: Position) -> bool {
+        position.log.author != self.me || self.held.covers(position)
+    }
+
+    /// The last position in each log that this node wrote. Pass them to [`Self::is_held`].
+    pub fn written(&self) -> impl Iterator<Item = Position> + '_ {
+        self.own.of(self.me)
+    }
+}
+
+impl EventLoop {
+    /// Appends an event that any node may write.
+    pub(crate) async fn write(&self, event: Event) -> Result<(), NodeError> {
+        Ok(self.ask(|answer| Command::Write { event, answer }).await??)
+    }
+
+    /// Appends several events in their order. All but the first usually share one log entry.
+    pub(crate) async fn write_all(&self, mut events: Vec<Event>) -> Result<(), NodeError> {
+        let Some(last) = events.pop() else { return Ok(()) };
+        Ok(self.ask(|answer| Command::WriteAll { first: events, last, answer }).await??)
+    }
+
+    pub(crate) async fn view(&self) -> Result<ViewSnapshot, NodeError> {
+        self.ask(Command::View).await
+    }
+
+    /// The connected nodes, from which blobs can be fetched.
+    pub(crate) async fn providers(&self) -> Result<Vec<NodeId>, NodeError> {
+        let view = self.view().await?;
+        let connected = view.nodes.iter().filter(|(_, seen)| seen.connected).map(|(&node, _)| node);
+        Ok(connected.filter(|&node| node != view.me).collect())
+    }
+
+    /// The name of `node` for users, and whether this node is connected to it.
+    pub(crate) async fn name_of(&self, node: NodeId) -> Result<(String, bool), NodeError> {
+        let view = self.view().await?;
+        let seen = view.nodes.get(&node);
+        let advertised = seen.and_then(|seen| seen.advert.as_ref()).map(|advert| advert.name.clone());
+        let recorded = || seen.and_then(|seen| Some(seen.record.joined.as_ref()?.1.clone()));
+        let name = advertised.filter(|name| !name.is_empty()).or_else(recorded).unwrap_or_else(|| node.short());
+        Ok((name, node == view.me || seen.is_some_and(|seen| seen.connected)))
+    }
+
+    /// Sends a command to the event loop and waits for the answer.
+    pub(crate) async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Result<T, NodeError> {
+        let (answer, answered) = oneshot::channel();
+        self.0.send(command(answer)).await.map_err(|_| NodeError::Closing)?;
+        let answered = tokio::time::timeout(ANSWER_MAX, answered).await.map_err(|_| NodeError::Timeout)?;
+        answered.map_err(|_| NodeError::Closing)
+    }
+}

@@ -1,0 +1,52 @@
+//! The records of jobs as users see them: with the latest metrics of the attempts on this node, and with open client
+//! runs shown as running.
+
+use proto::record::{GroupRecord, JobRecord};
+use proto::{GroupId, JobId, Member};
+use store::GroupFilter;
+
+use crate::error::NodeError;
+use crate::jobs::{Jobs, client_runs};
+
+impl Jobs {
+    pub(crate) fn group(&self, group: GroupId) -> Result<Option<GroupRecord>, NodeError> {
+        let Some(mut record) = self.context.group(group)? else { return Ok(None) };
+        client_runs::present_group(self, group, &mut record)?;
+        Ok(Some(record))
+    }
+
+    pub(crate) fn job(&self, job: JobId) -> Result<Option<JobRecord>, NodeError> {
+        let Some(mut record) = self.context.job(job)? else { return Ok(None) };
+        self.present(job, &mut record);
+        Ok(Some(record))
+    }
+
+    /// Up to `limit` job records of a group, ordered by index, starting after `after`.
+    pub(crate) fn jobs_of(
+        &self,
+        group: GroupId,
+        after: Option<Member>,
+        limit: usize,
+    ) -> Result<Vec<(Member, JobRecord)>, NodeError> {
+        let mut jobs = self.context.store.jobs_of(group, after, limit)?;
+        for (member, record) in &mut jobs {
+            self.present(JobId { group, member: *member }, record);
+        }
+        Ok(jobs)
+    }
+
+    /// Up to `limit` groups that match `filter`, newest first.
+    pub(crate) fn groups(&self, filter: &GroupFilter, limit: usize) -> Result<Vec<(GroupId, GroupRecord)>, NodeError> {
+        let mut groups = self.context.store.groups(filter, limit)?;
+        groups.iter_mut().try_for_each(|(id, group)| client_runs::present_group(self, *id, group))?;
+        if filter.unfinished {
+            client_runs::add_open(self, filter, limit, &mut groups)?;
+        }
+        Ok(groups)
+    }
+
+    fn present(&self, job: JobId, record: &mut JobRecord) {
+        self.tracks.add_latest_summaries(self.context.me, job, record);
+        client_runs::present(record);
+    }
+}

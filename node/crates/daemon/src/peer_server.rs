@@ -1,0 +1,106 @@
+//! Answers the requests of other nodes (`peer_requests.rs`), by passing each to the feature that it concerns.
+
+use std::time::Duration;
+
+use proto::NodeId;
+use proto::lease::Process;
+use proto::track::Tracked;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::archive::restore;
+use crate::cache::{evict, single_flight};
+use crate::cluster::exclusion::Exclusion;
+use crate::handle::NodeHandle;
+use crate::jobs::{receive, reported, tracking};
+use crate::journals::ordering;
+use crate::peer_messages::{read_message, write_message};
+use crate::peer_requests::{PeerRequest, PeerResponse};
+use crate::replication::copies;
+
+/// Maximum number of jobs in [`PeerResponse::Preparing`].
+const PREPARING_MAX: usize = 1_000;
+
+/// Serves the requests of the peer `from` until it closes the stream.
+pub(crate) async fn serve<S>(node: NodeHandle, from: NodeId, mut stream: S)
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
+    while let Ok(question) = read_message::<PeerRequest>(&mut stream).await {
+        let Some(answer) = respond(&node, from, question).await else { return };
+        if write_message(&mut stream, &answer).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// `None` if the node shuts down.
+async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Option<PeerResponse> {
+    Some(match question {
+        PeerRequest::Secrets(names) => PeerResponse::Secrets(node.jobs.secrets().known(&names)),
+        PeerRequest::Series { attempt, metric, cut } => {
+            let jobs = node.jobs.clone();
+            let read = move || jobs.tracks().page(attempt, &metric, reported::bounded(cut));
+            PeerResponse::Series(tokio::task::spawn_blocking(read).await.unwrap_or_default())
+        }
+        PeerRequest::SeriesNames { attempt, after } => {
+            let jobs = node.jobs.clone();
+            let read = move || jobs.tracks().names(attempt, &after);
+            PeerResponse::SeriesNames(tokio::task::spawn_blocking(read).await.unwrap_or_default())
+        }
+        PeerRequest::SeriesRange { attempt, metric, range } => {
+            PeerResponse::Series(reported::live_range(&node.jobs, attempt, metric, range).await)
+        }
+        PeerRequest::Held(request) => PeerResponse::Held(copies::answer(&node.context, request).await),
+        PeerRequest::Lease { key, number, patience_ms, wait_ms } => {
+            let (patience, wait) = (patience_ms.map(Duration::from_millis), Duration::from_millis(wait_ms));
+            let who = Process { node: from, number };
+            PeerResponse::Lease(single_flight::ask_here(&node.cache, who, key, patience, wait).await)
+        }
+        PeerRequest::Renew(renewals) => {
+            single_flight::renew_here(&node.cache, from, &renewals);
+            PeerResponse::Noted
+        }
+        PeerRequest::Release { key, number, stored } => {
+            single_flight::release_here(&node.cache, Process { node: from, number }, key, stored);
+            PeerResponse::Noted
+        }
+        PeerRequest::Having(contents) => {
+            let context = node.context.clone();
+            let look = move || evict::having(&context.blobs, &contents);
+            PeerResponse::Having(tokio::task::spawn_blocking(look).await.unwrap_or_default())
+        }
+        PeerRequest::CacheHits => {
+            let cache = node.cache.clone();
+            PeerResponse::CacheHits(tokio::task::spawn_blocking(move || cache.hit_rows()).await.unwrap_or_default())
+        }
+        PeerRequest::Archived(job) => PeerResponse::Archived(restore::answer(&node.archives, job).await),
+        PeerRequest::Removed => {
+            node.membership.exclude(Exclusion::Removed);
+            PeerResponse::Removed
+        }
+        PeerRequest::Tracked(attempt) => {
+            PeerResponse::Tracked(node.jobs.tracks().latest(attempt).map(|latest| Box::new(Tracked::clone(&latest))))
+        }
+        PeerRequest::CopiesPending => PeerResponse::CopiesPending(node.replication.own_copies_pending()),
+        PeerRequest::Preparing => {
+            PeerResponse::Preparing(node.view().await.ok()?.preparing.into_keys().take(PREPARING_MAX).collect())
+        }
+        PeerRequest::Receive { attempt, addition } => {
+            PeerResponse::Received(receive::serve(&node.jobs, attempt, addition).await)
+        }
+        PeerRequest::NextNumber { counter, at_least } => {
+            PeerResponse::Number(node.context.counters.next(counter, at_least))
+        }
+        PeerRequest::AppendToJournal(append) => PeerResponse::Appended(ordering::order(&node.journals, append).await),
+        PeerRequest::JournalLength(name) => {
+            PeerResponse::JournalLength(ordering::length(&node.journals, &name).await.ok()?)
+        }
+        PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
+        PeerRequest::TrackedNow { attempt, files } => {
+            let jobs = node.jobs.clone();
+            let read = move || tracking::current(&jobs, attempt, files);
+            let tracked = tokio::task::spawn_blocking(read).await.unwrap_or_default();
+            PeerResponse::Tracked(tracked.map(|latest| Box::new(Tracked::clone(&latest))))
+        }
+    })
+}

@@ -1,0 +1,38 @@
+//! Reads records exactly as the log has them. `jobs/records.rs` adds what users see in addition: the latest metrics of
+//! running jobs, and the state of client runs.
+
+use proto::record::{GroupRecord, JobRecord, Record, RecordKey};
+use proto::{DocumentKey, GroupId, JobId};
+
+use crate::context::Context;
+use crate::error::NodeError;
+
+impl Context {
+    pub(crate) fn group(&self, group: GroupId) -> Result<Option<GroupRecord>, NodeError> {
+        match self.store.record(&RecordKey::Group(group))? {
+            Some(Record::Group(record)) => Ok(Some(record)),
+            _ => Ok(None),
+        }
+    }
+
+    /// `None` if there are no events about the job yet.
+    pub(crate) fn job(&self, job: JobId) -> Result<Option<JobRecord>, NodeError> {
+        match self.store.record(&RecordKey::Job(job))? {
+            Some(Record::Job(record)) => Ok(Some(record)),
+            _ => Ok(None),
+        }
+    }
+
+    /// The name and the text of each document in a collection, sorted by name.
+    pub(crate) fn documents(&self, collection: &str) -> Result<Vec<(String, String)>, NodeError> {
+        Ok(self.store.documents(collection)?)
+    }
+
+    /// The text of a document. `None` if it does not exist.
+    pub(crate) fn document(&self, collection: &str, name: &str) -> Result<Option<String>, NodeError> {
+        match self.store.record(&RecordKey::Document(DocumentKey::new(collection, name)))? {
+            Some(Record::Document(record)) => Ok(record.text().map(ToOwned::to_owned)),
+            _ => Ok(None),
+        }
+    }
+}
