@@ -4,7 +4,6 @@ mod adoption;
 mod both_killed;
 mod cache;
 mod control;
-mod documentation;
 mod host_death;
 mod joining;
 mod lab;

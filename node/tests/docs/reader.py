@@ -1,0 +1,177 @@
+"""Does what a reader of a page does: types its commands into one shell, in a new home directory with real nodes."""
+
+import functools
+import json
+import os
+import re
+import subprocess
+import sys
+import sysconfig
+import tempfile
+import venv
+
+from lab import ROOT, Failed, Lab, build, until
+from pages import Step, first_missing, fnode_arguments, simple_commands
+
+# Printed after each command, with its exit code.
+MARK = "@@ exit code"
+PAGE_MAX_S = 240
+JOBS_MAX_S = 90
+# The pages use the usual ports. Here, several nodes run at a time.
+USUAL_API = "127.0.0.1:4681"
+ACTUAL_API = """$(grep -o '127\\.0\\.0\\.1:[0-9]*' "$FNODE_HOME/api.json")"""
+SETTINGS = {
+    "USER": "ada",
+    "FNODE_LISTEN": "127.0.0.1:0",
+    "FNODE_API": "0",
+    "FNODE_MDNS": "false",
+    "FNODE_RESPAWN": "0",
+    "MLFLOW_DISABLE_TELEMETRY": "true",
+}
+
+
+@functools.cache
+def program():
+    return build("dev")
+
+
+def run(page):
+    """Runs all steps of a page, and returns what went wrong."""
+    steps = list(page.steps)
+    calls = [words for step in steps if "\n" not in step.command for words in simple_commands(step.command)]
+    if next((words[1:2] for words in calls if words[0] == "fnode"), None) != ["start"]:
+        steps.insert(0, Step(0, "fnode start --detach --name alpha"))
+    lab = Lab(program())
+    home = lab.home("home")
+    try:
+        environment = _prepare(home, with_packages=bool(page.needs))
+        return _type_in(steps, home, environment) or _failed_jobs(environment)
+    finally:
+        until("the processes of the page end", 30, lambda: lab.kill("home") or not lab.processes("home"))
+        lab.close()
+
+
+def _prepare(home, with_packages):
+    """Makes the home directory, with a Python into which the page may install. Returns the variables of the shell."""
+    (home / "project").mkdir(parents=True)
+    python = home / "python"
+    venv.create(python, symlinks=True)
+    (python / "bin/fnode").symlink_to(program())
+    if with_packages:
+        folders = [*filter(None, os.environ.get("PYTHONPATH", "").split(":")), sysconfig.get_path("purelib")]
+        (site,) = python.glob("lib/*/site-packages")
+        (site / "packages.pth").write_text("".join(os.path.abspath(folder) + "\n" for folder in folders))
+    path = f"{python / 'bin'}:{os.environ['PATH']}"
+    return {**SETTINGS, "HOME": str(home), "FNODE_HOME": str(home / ".fnode"), "PATH": path}
+
+
+def _type_in(steps, home, environment):
+    script = "set -o pipefail\n"
+    for step in steps:
+        script += f'{{ {step.command.replace(USUAL_API, ACTUAL_API)}\n}}\necho "{MARK} $?"\n'
+    # A pipe would stay open as long as any program in the background.
+    with open(home / "printed", "w+", encoding="utf-8", errors="replace") as output:
+        command = ["timeout", "--kill-after=5", str(PAGE_MAX_S), "bash", "-c", script]
+        streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
+        subprocess.run(command, cwd=home / "project", env=environment, check=False, **streams)
+        output.seek(0)
+        parts = re.split(f"{MARK} (\\d+)\n", output.read())
+    wrong = []
+    for step, printed, code in zip(steps, parts[0::2], [*parts[1::2], f"none within {PAGE_MAX_S} s"]):
+        missing = first_missing(step.expected, printed)
+        if code != "0" or missing:
+            problem = f"exit code {code}" if code != "0" else f"not printed: {missing}"
+            wrong.append(f"line {step.line}: $ {step.command}\n{problem}\nprinted:\n{printed}")
+    return wrong
+
+
+def _failed_jobs(environment):
+    """Waits for the jobs that the page did not wait for. Returns the logs of those that have failed."""
+
+    def fnode(*arguments):
+        command = [program(), *arguments]
+        return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=JOBS_MAX_S, check=False)
+
+    def jobs(where):
+        listed = fnode("jobs", "--json", "--where", where)
+        if listed.returncode != 0:
+            raise Failed(listed.stderr)
+        return json.loads(listed.stdout)["jobs"]
+
+    if "no daemon is running" in fnode("status").stderr:
+        return []
+    unfinished = "not (state = completed or state = failed or state = stopped)"
+    until("the jobs of the page end", JOBS_MAX_S, lambda: not jobs(unfinished))
+    return [f"{job['command']} has failed:\n{fnode('logs', job['id']).stdout}" for job in jobs("state = failed")]
+
+
+def check_without_running(block):
+    """Returns the mistakes in a block that is not run: its syntax, and the arguments of our programs."""
+    if block.language == "python":
+        try:
+            compile(block.text, "the example", "exec")
+        except SyntaxError as error:
+            return [f"line {block.line}: {error}"]
+    wrong = []
+    for step in block.commands():
+        syntax = subprocess.run(["bash", "-n", "-c", step.command], capture_output=True, text=True, check=False).stderr
+        problems = [syntax] if syntax else map(_usage_error, simple_commands(step.command))
+        wrong += [f"line {step.line}: $ {step.command}\n{problem}" for problem in problems if problem]
+    return wrong
+
+
+def _usage_error(words):
+    if words[0].startswith("scripts/"):
+        return _script_error(ROOT / words[0], words[1:])
+    arguments = fnode_arguments(words)
+    if arguments is None:
+        return None
+    if "--home" in arguments:
+        at = arguments.index("--home")
+        arguments = arguments[:at] + arguments[at + 2 :]
+    code, message = _without_home(*arguments)
+    return None if code == 0 or (code, message) == _without_home("status") else message
+
+
+@functools.cache
+def _without_home(*arguments):
+    """Without a data directory, the program ends as soon as it has parsed its arguments. So it changes nothing."""
+    with tempfile.TemporaryDirectory() as empty:
+        streams = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True}
+        done = subprocess.run([program(), *arguments], cwd=empty, env={}, timeout=JOBS_MAX_S, check=False, **streams)
+    return done.returncode, done.stderr
+
+
+def _script_error(script, arguments):
+    if not script.is_file():
+        return "there is no such script"
+    if not arguments or "argparse" not in script.read_text():
+        return None
+    # The script checks the arguments before --help, except for unknown options.
+    command = [sys.executable, "-B", script, *arguments, "--help"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    return done.stderr if done.returncode != 0 else _unknown_option(done.stdout, arguments)
+
+
+def _unknown_option(help_text, words):
+    known = re.findall(r"--[\w-]+", help_text)
+    return next((word for word in words if word.startswith("--") and word not in known), None)
+
+
+@functools.cache
+def _help(*path):
+    done = subprocess.run([program(), *path, "--help"], capture_output=True, text=True, check=False)
+    return done.stdout if done.returncode == 0 else None
+
+
+def unknown_word(arguments):
+    """The first command or option that the program does not have. Values may be missing, or placeholders."""
+    path = []
+    for word in arguments:
+        if _unknown_option(_help(*path), [word]):
+            return word
+        if "\nCommands:" in _help(*path) and re.fullmatch("[a-z]+", word):
+            path.append(word)
+            if _help(*path) is None:
+                return word
+    return None
