@@ -368,6 +368,12 @@ class RuntimeInfo(support.Case):
         sys.path[:] = ["lib", "later", "nothing"]
         try:
             self.assertEqual(runtime_info.packages(), ["old==0.1", "some-package==1.2"])
+            sys.path[:] = [self.path("later")]
+            os.utime("later", (0, 0))
+            runtime_info.remember_packages()
+            self.assertEqual(runtime_info.packages(), ["some-package==9"])
+            os.makedirs("later/new-1.dist-info")
+            self.assertEqual(runtime_info.packages(), ["new==1", "some-package==9"])
         finally:
             sys.path[:] = path
 

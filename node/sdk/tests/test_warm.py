@@ -108,12 +108,16 @@ def until(condition):
         time.sleep(0.01)
 
 
-def is_running(pid):
+def state(pid):
     try:
         with open("/proc/{}/stat".format(pid)) as file:
-            return file.read().rpartition(")")[2].split()[0] != "Z"
+            return file.read().rpartition(")")[2].split()[0]
     except OSError:
-        return False
+        return "Z"
+
+
+def is_running(pid):
+    return state(pid) != "Z"
 
 
 class WarmStarts(test_projects.Nodes):
@@ -227,6 +231,40 @@ class WarmStarts(test_projects.Nodes):
         )
         for number in "123":
             self.assertEqual(self.log_of("cached.py", number), self.log_of("cached.py", number, options=()))
+
+    def test_own_files_are_compiled_once_and_behave_as_after_a_cold_start(self):
+        self.write("project/own/__init__.py", "")
+        self.write("project/own/fails.py", "def fail():\n    raise ValueError(__loader__.get_code.__name__)\n")
+        self.write("project/warns.py", "same = __name__ is 1\n")
+        self.write("project/broken.py", "def\n")
+        self.write(
+            "project/main.py",
+            "import os, sys, traceback, own.fails, warns\n"
+            "print(os.path.isdir('own/__pycache__'), file=sys.stderr)\n"
+            "open('changes.py', 'w').write('print({!r})'.format(os.environ['FNODE_JOB_ID']))\n"
+            "for step in (lambda: __import__('changes'), lambda: __import__('broken'), own.fails.fail):\n"
+            "    try:\n"
+            "        step()\n"
+            "    except Exception:\n"
+            "        traceback.print_exc()\n",
+        )
+
+        def log(*options):
+            job_id = self.submit("main.py", options=(*options, "--env", "PYTHONDONTWRITEBYTECODE="))
+            return self.finish(job_id)[1].replace(job_id, "JOB")
+
+        cold = log()
+        self.assertRegex(cold, r"(?s)SyntaxWarning.*\nTrue\nJOB\n.*SyntaxError.*own/fails.py.*ValueError: get_code")
+        # A job that gets the code from its server writes no bytecode.
+        self.assertTrue(any("\nFalse\n" in log("--warm") for _ in range(5)))
+        self.assertEqual(log("--warm"), cold.replace("\nTrue\n", "\nFalse\n"))
+
+    def test_a_suspended_spare_process_runs_its_job(self):
+        self.log_of("probe.py")
+        until(lambda: [state(pid) for pid in self.servers()] == ["S", "S"])
+        # The server is the process that still has the socket on which jobs report.
+        os.kill(min(self.servers(), key=lambda pid: len(os.listdir("/proc/{}/fd".format(pid)))), signal.SIGSTOP)
+        self.assertEqual(self.log_of("probe.py"), "started True []\n")
 
     def test_a_cold_start_is_explained(self):
         self.assertRegex(self.log_of("-c", "print(1)"), r"^fnode: this job starts cold, because the command .*\n1\n$")

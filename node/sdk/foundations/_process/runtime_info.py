@@ -12,7 +12,7 @@ from time import monotonic
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Dict, List, Optional
+    from typing import Any, Dict, List, Optional, Tuple
 
 # Maximum time in seconds for all calls of git together.
 _GIT_MAX_S = 1.0
@@ -23,6 +23,9 @@ _OUTPUT_MAX = 4 * DIFF_MAX
 _PACKAGES_MAX = 1000
 _ARGUMENTS_MAX = 100
 _ARGUMENT_LENGTH_MAX = 1024
+
+# For the directories of a server for warm starts: the time of their last change, and their packages.
+_remembered: Dict[str, Tuple[Optional[int], Dict[str, str]]] = {}
 
 
 def collect(with_git: bool) -> Dict[str, Any]:
@@ -47,19 +50,38 @@ def packages() -> List[str]:
     Names and versions come from the names of the metadata directories. Reading the metadata files would take a second.
     """
     found: Dict[str, str] = {}
-    for folder in sys.path:
-        try:
-            names = os.listdir(folder or os.curdir)
-        except OSError:
-            continue
-        for name in names:
-            if not name.endswith((".dist-info", ".egg-info")):
-                continue
-            parts = name.rpartition(".")[0].split("-")
-            if len(parts) >= 2:
-                # Python imports the first one on the path.
-                found.setdefault(parts[0].replace("_", "-").lower(), parts[1])
-    return ["{}=={}".format(name, version) for name, version in sorted(found.items())][:_PACKAGES_MAX]
+    # Python imports the first one on the path.
+    for folder in reversed(sys.path):
+        changed, known = _remembered.get(folder, (None, {}))
+        found.update(known if changed is not None and changed == _change_time(folder) else _packages_in(folder))
+    return [found[name] for name in sorted(found)[:_PACKAGES_MAX]]
+
+
+def remember_packages() -> None:
+    """Lists the packages once in a server for warm starts, so that its jobs need not."""
+    for folder in filter(os.path.isabs, sys.path):
+        _remembered[folder] = (_change_time(folder), _packages_in(folder))
+
+
+def _packages_in(folder: str) -> Dict[str, str]:
+    try:
+        names = os.listdir(folder or os.curdir)
+    except OSError:
+        return {}
+    found: Dict[str, str] = {}
+    for name in names:
+        parts = name.rpartition(".")[0].split("-") if name.endswith((".dist-info", ".egg-info")) else []
+        if len(parts) >= 2:
+            package = parts[0].replace("_", "-").lower()
+            found.setdefault(package, "{}=={}".format(package, parts[1]))
+    return found
+
+
+def _change_time(folder: str) -> Optional[int]:
+    try:
+        return os.stat(folder).st_mtime_ns
+    except OSError:
+        return None
 
 
 def git_state(directory: str) -> Dict[str, Any]:

@@ -127,9 +127,12 @@ def load() -> types.ModuleType:
     sys.modules[MODULE_NAME] = module
     with open(_path, "rb") as file:
         source = file.read()
+    # After a warm start, the server may have compiled the script already.
+    compiled = sys.modules.get("_foundations_warm.compiled")
+    code = compiled.take(MODULE_NAME, module.__file__, source) if compiled else None
     _remaining_runs = _run_number
     try:
-        exec(compile(source, module.__file__, "exec", dont_inherit=True), module.__dict__)
+        exec(code or compile(source, module.__file__, "exec", dont_inherit=True), module.__dict__)
     except _StopLoading:
         pass
     finally:

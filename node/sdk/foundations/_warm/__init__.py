@@ -6,6 +6,7 @@ The runner starts this directory as a program. ``docs/design/warm-starts.md`` ex
 - `preload`: imports modules, and checks that the process can still be copied.
 - `spare`: a copy that waits for a job and then becomes its process.
 - `learning`: reports to the server what a job imports.
+- `compiled`: compiles the job's own files once.
 - `program`: runs the script or module, and ends the process as Python does.
 
 These modules must not import the rest of `foundations`, because a job can bring its own copy. They import little else,

@@ -1,16 +1,18 @@
 """Reports to the server which modules a job imports, so that later jobs find them loaded.
 
-A report is the name of a module, `VARIABLES_CHANGED`, or `REFUSAL` with a reason. Reports may be lost. The next job
-then sends them again.
+A report is the name of a module, `VARIABLES_CHANGED`, `REFUSAL` with a reason, or a file for `compiled`. Reports may
+be lost. The next job then sends them again.
 """
 
 from __future__ import annotations
 
 import _socket
 import os
+import runpy
 import sys
 from posix import fstat, listdir, stat
 
+from . import compiled
 from .preload import is_installed
 
 TYPE_CHECKING = False
@@ -22,9 +24,13 @@ VARIABLES_CHANGED = "="
 
 # The socket has a high number, so that the files of a job get the same numbers as after a cold start.
 _DESCRIPTOR = 255
-_REPORT_MAX = 512
 # Maximum number of reports that are read at once.
 _BATCH_MAX = 1000
+# Maximum length of the files that are compiled at once. A job may wait for the server meanwhile.
+_COMPILED_MAX = 256 << 10
+# Maximum length of a report that is no file.
+_TEXT_MAX = 512
+_FIND_MAIN_MODULE = runpy._get_module_details.__code__  # type: ignore[attr-defined]
 
 
 def connect() -> Tuple[_socket.socket, Reporter]:
@@ -36,16 +42,24 @@ def connect() -> Tuple[_socket.socket, Reporter]:
 
 
 def receive(socket: _socket.socket) -> Iterator[str]:
-    """The reports that have arrived."""
+    """The reports that have arrived. Files are compiled instead of returned."""
+    length = 0
     for _ in range(_BATCH_MAX):
         try:
-            yield socket.recv(_REPORT_MAX, _socket.MSG_DONTWAIT).decode(errors="replace")
+            report = socket.recv(compiled.REPORT_MAX, _socket.MSG_DONTWAIT)
         except BlockingIOError:
             return
+        if report.startswith(compiled.REPORT):
+            compiled.add(report)
+            length += len(report)
+            if length > _COMPILED_MAX:
+                return
+        else:
+            yield report[:_TEXT_MAX].decode(errors="replace")
 
 
 class Reporter:
-    """The first finder in `sys.meta_path` of a job. It finds nothing itself.
+    """The first finder in `sys.meta_path` of a job. It finds only what the other finders would find.
 
     `seen` are the reports that the server already knows.
     """
@@ -61,6 +75,7 @@ class Reporter:
     def install(self, server_path: Iterable[str]) -> None:
         """Starts to watch this process. `server_path` are the directories in which the server finds modules."""
         self._server_path = set(server_path)
+        compiled.send = self._send_bytes
         sys.meta_path.insert(0, self)  # type: ignore[arg-type]
         # Replacing `os.putenv` instead would change the keys of cached functions that use `os`.
         sys.addaudithook(self._on_event)
@@ -77,13 +92,20 @@ class Reporter:
                 names |= self._names[directory]
         return names
 
-    def find_spec(self, name: str, path: Any = None, target: Any = None) -> None:
+    def find_spec(self, name: str, path: Any = None, target: Any = None) -> Any:
         """Called by Python's import system."""
         caller = sys._getframe(1).f_back
-        # `importlib.util.find_spec` only asks whether a module exists.
-        if caller is None or caller.f_code.co_name != "_find_and_load_unlocked" or name in self.seen:
-            return
-        is_own = name.partition(".")[0] in self.own_names()
+        # `importlib.util.find_spec` only asks whether a module exists, unless it is called for `python -m`.
+        if caller is not None and caller.f_code.co_name == "_find_and_load_unlocked":
+            is_own = name.partition(".")[0] in self.own_names()
+            if name not in self.seen:
+                self._report_import(name, path, is_own)
+            is_compiled = is_own
+        else:
+            is_compiled = caller is not None and getattr(caller.f_back, "f_code", None) is _FIND_MAIN_MODULE
+        return compiled.find_spec(self, name, path, target) if is_compiled else None
+
+    def _report_import(self, name: str, path: Any, is_own: bool) -> None:
         if not _is_in_import_of_package():
             if not is_own:
                 self._send(VARIABLES_CHANGED if self._has_changed_variables else name)
@@ -98,13 +120,15 @@ class Reporter:
                 self._has_changed_variables = True
 
     def _send(self, report: str) -> None:
-        if report in self.seen:
-            return
-        self.seen.add(report)
+        if report not in self.seen:
+            self.seen.add(report)
+            self._send_bytes(report.encode(errors="replace"))
+
+    def _send_bytes(self, report: bytes) -> None:
         try:
             # The job may have closed the socket and opened something else with its number.
             if fstat(_DESCRIPTOR).st_ino == self._inode:
-                self._socket.send(report.encode(errors="replace"), _socket.MSG_DONTWAIT | _socket.MSG_NOSIGNAL)
+                self._socket.send(report, _socket.MSG_DONTWAIT | _socket.MSG_NOSIGNAL)
         except OSError:
             pass
 

@@ -18,6 +18,7 @@ import runpy
 import sys
 from importlib.machinery import SourceFileLoader
 
+from . import compiled
 from .preload import is_installed
 from .spare import libc
 
@@ -66,7 +67,7 @@ def _run_script(name: str) -> None:
     variables.update(__file__=path, __cached__=None, __loader__=SourceFileLoader("__main__", path))
     with open(path, "rb") as file:
         source = file.read()
-    exec(compile(source, path, "exec", dont_inherit=True), variables)
+    exec(compiled.take("__main__", path, source) or compile(source, path, "exec", dont_inherit=True), variables)
 
 
 def _handle(error: BaseException) -> Optional[int]:
@@ -133,7 +134,7 @@ def _destroy_objects(last_preloaded: str) -> None:
         vars(sys).pop(name, None)
     sys.stdout, sys.stderr = sys.__stdout__, sys.__stderr__
     names = ["__mp_main__", "__main__"]
-    for name in reversed(list(sys.modules)):
+    for name in reversed(sys.modules):
         if name == last_preloaded:
             break
         if type(sys.modules[name]) is type(sys) and not is_installed(

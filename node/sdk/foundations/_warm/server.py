@@ -7,6 +7,7 @@ The other end of the socket is ``node/crates/exec/src/runner/warm``. The server 
 from __future__ import annotations
 
 import _socket
+import ctypes
 import gc
 import os
 import select
@@ -29,6 +30,8 @@ _NAMES_MAX = 2000
 _MEMORY_CHECK_S = 5
 # The server ends if less than this share of the machine's memory is available.
 _MEMORY_SHARE_MIN = 0.05
+# Unlike `os.fork`, this skips Python's fork handlers. The process in the middle only forks again, which runs them.
+_fork_without_handlers = ctypes.PyDLL(None).fork
 
 
 class _Refusal(Exception):
@@ -44,7 +47,9 @@ def main() -> NoReturn:
     try:
         if sys.argv[1] != _VERSION:
             raise _Refusal("the runner has another version than the node; restart the node when it is idle")
-        command = _Server(control).serve()
+        # A job must not free the server, because the kernel would copy each page that this changes.
+        server = _Server(control)
+        command = server.serve()
     except Exception as error:
         if os.getpid() == server_pid:
             reason = str(error) if isinstance(error, _Refusal) else "its server has failed: {!r}".format(error)
@@ -79,7 +84,9 @@ class _Server:
             if self._wanted:
                 self._import_wanted()
             reading, writing = os.pipe()
-            child = os.fork()
+            child = _fork_without_handlers()
+            if child < 0:
+                raise _Refusal("its server cannot create a process")
             if child == 0:
                 os.close(reading)
                 self._reports.close()
@@ -143,6 +150,7 @@ class _Server:
                 self._note("{} is not preloaded, because {}".format(package, error))
                 self._restart()
             self._read_reports()
+        _prepare_modules()
         # A collection in a job would write to all these objects, and the kernel would have to copy them.
         gc.collect()
         gc.freeze()
@@ -161,6 +169,13 @@ class _Server:
             if descriptor > 2:
                 os.closerange(descriptor, descriptor + 1)
         os.execve(sys.executable, [sys.executable, *self._arguments], {**self._variables, _STATE_VARIABLE: state})
+
+
+def _prepare_modules() -> None:
+    """Does the work whose result is the same for all jobs."""
+    runtime_info = sys.modules.get("foundations._process.runtime_info")
+    if runtime_info is not None:
+        runtime_info.remember_packages()
 
 
 def _is_memory_short() -> bool:

@@ -110,7 +110,7 @@ class Template:
         os.environ[_WARM_VARIABLE] = "1"
         self._reporter.install(sys.path)
         sys.path[:] = self._job_path(words)
-        hidden = self._reporter.own_names() & (preloader.packages | _STARTUP_MODULES)
+        hidden = [name for name in self._reporter.own_names() if name in preloader.packages or name in _STARTUP_MODULES]
         if hidden:
             return "its module {} replaces one of Python or of a package".format(min(hidden))
         sys.argv[:] = words[:1] + words[2:] if words[0] == "-m" else words

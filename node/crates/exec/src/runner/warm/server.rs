@@ -103,6 +103,8 @@ impl Server {
         }
         let enter = |cgroup| rustix::io::write(cgroup, process.pid.to_string().as_bytes()).is_ok();
         let is_in_cgroup = place.cgroup.is_some_and(enter);
+        // Somebody may have suspended the process while it waited. The job would then never start.
+        signal(process, Signal::CONT);
         if self.send(&message, log.as_ref()).is_err() {
             self.discard_spare();
             return None;

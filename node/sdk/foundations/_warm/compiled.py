@@ -1,0 +1,92 @@
+"""Compiles the job's own Python files once, in the server. Each job has a new directory, and so no ``__pycache__``.
+
+A job sends the text of a file, never code. A later job gets the code only if its own file has the same text. So a job
+cannot change what another job runs. The server does not execute this code.
+"""
+
+from __future__ import annotations
+
+import _imp
+import sys
+import warnings
+from importlib.machinery import SourceFileLoader
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from types import CodeType
+    from typing import Any, Callable, Dict, Optional
+
+# The start of a report that contains a file. The name of its module, a zero byte and the text follow.
+REPORT = b"#"
+# Maximum length of such a report. It must fit into the buffer of a socket.
+REPORT_MAX = 128 << 10
+# Maximum length of all reports that a server keeps.
+_TOTAL_MAX = 4 << 20
+# Some tools replace these methods, to change the code of modules.
+_METHODS = (SourceFileLoader.get_code, SourceFileLoader.source_to_code)
+
+# The code for each report. None if jobs must compile the file themselves.
+_codes: Dict[bytes, Optional[CodeType]] = {}
+_total = 0
+# Sends a report to the server. It is set in the process of a job.
+send: Optional[Callable[[bytes], None]] = None
+
+
+def add(report: bytes) -> None:
+    """Compiles a file in the server."""
+    global _total
+    if report in _codes or _total >= _TOTAL_MAX:
+        return
+    _total += len(report)
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        try:
+            code = compile(report.partition(b"\0")[2], "<job>", "exec", dont_inherit=True)
+        except Exception:
+            code = None
+    # Each job must show the warnings and errors of the compiler.
+    _codes[report] = None if caught else code
+
+
+def take(name: str, path: str, source: bytes) -> Optional[CodeType]:
+    """The code of the module `name`, whose file `path` contains `source`. None if the job must compile it."""
+    report = b"".join((REPORT, name.encode(errors="replace"), b"\0", source))
+    if report not in _codes:
+        if send is not None and len(report) <= REPORT_MAX and _total < _TOTAL_MAX:
+            send(report)
+        return None
+    # The code gets its path in place, so it can be used only once.
+    code, _codes[report] = _codes[report], None
+    if code is not None:
+        _imp._fix_co_filename(code, path)  # type: ignore[attr-defined]
+    return code
+
+
+def find_spec(first: Any, name: str, path: Any, target: Any) -> Any:
+    """Asks the finders after `first` for a module that is loaded next. Gives its loader the code, if that is known."""
+    for finder in sys.meta_path[sys.meta_path.index(first) + 1 :]:
+        if not hasattr(finder, "find_spec"):
+            # Only Python itself knows how to use the old kind of finder.
+            return None
+        spec = finder.find_spec(name, path, target)
+        if spec is not None:
+            is_unchanged = (SourceFileLoader.get_code, SourceFileLoader.source_to_code) == _METHODS
+            if type(spec.loader) is SourceFileLoader and is_unchanged:
+                _prepare(spec.loader, name)
+            return spec
+    return None
+
+
+def _prepare(loader: Any, name: str) -> None:
+    try:
+        # The cache knows an import by this function.
+        code = take(name, loader.path, loader.get_data(loader.path))
+    except OSError:
+        return
+
+    def get_code(_: str) -> Any:
+        del loader.get_code
+        return code
+
+    if code is not None:
+        loader.get_code = get_code
