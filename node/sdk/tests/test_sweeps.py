@@ -318,6 +318,25 @@ class Searches(Driver, test_projects.Nodes):
             (planned, lines[0]), ([{"a": 1, "b": {"c": 2}}], "The sweep would have 1 trials. The first ones:")
         )
 
+    def test_a_sweep_whose_generator_crashes_has_failed(self):
+        (sweep,) = self.drive(
+            """
+            def search():
+                yield [{"x": 1}]
+                raise KeyError("no idea")
+
+            def loss(x):
+                return x
+
+            print(json.dumps(foundations.sweep(loss, search=search, cache=False).id))
+            """
+        )
+        with self.assertRaisesRegex(foundations.RemoteException, "the generator of .* has failed; .*no idea"):
+            foundations.Sweep(sweep).wait(support.TIMEOUT_S)
+        details = foundations.Sweep(sweep).details()
+        self.assertEqual(details["state"], "failed")
+        self.assertIn("KeyError", self.fnode("logs", details["reason"].rstrip(")").split()[-1]))
+
     def test_the_searches_of_foundations(self):
         grid, drawn, seen = self.drive(
             """

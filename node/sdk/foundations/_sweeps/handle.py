@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from hashlib import sha256
 from time import monotonic, sleep
 
 from .. import _client, _console
@@ -206,11 +205,12 @@ class Sweep:
             return None
 
     def _check_end(self, details: Dict[str, Any], driver: Optional[Dict[str, Any]]) -> None:
-        if details["state"] == "failed":
+        if details["state"] == "failed" and not details["reason"].startswith("its generator"):
             job = self.trials("failed", limit=1)[0].job.job_name()
             raise RemoteException("sweep {}: {}; {}".format(self.id, details["reason"], _failure(job)))
-        if driver is not None and driver["state"] == "failed":
-            raise RemoteException("the generator of sweep {} has failed; {}".format(self.id, _failure(driver["id"])))
+        if details["state"] == "failed" or (driver is not None and driver["state"] == "failed"):
+            failure = _failure(driver_id(self.id))
+            raise RemoteException("the generator of sweep {} has failed; {}".format(self.id, failure))
         if details["warning"]:
             _console.warning("In sweep {}, {}.".format(self.id, details["warning"]))
         failed = details["trials"]["failed"]
@@ -234,9 +234,11 @@ def get_sweep(name: str) -> Sweep:
 
 
 def driver_id(sweep_id: str) -> str:
-    """The id of the job that runs the generator of a sweep. It has the time and the version of the sweep's id."""
-    digits = sha256(sweep_id.encode()).hexdigest()
-    return "{}{}-{}".format(sweep_id[:20], digits[:3], digits[3:15])
+    """The id of the job that runs the generator of a sweep: the sweep's id with its last seven bytes inverted.
+
+    The node finds the job by the same rule, in ``node/crates/server/src/sweeps/rounds.rs``.
+    """
+    return sweep_id[:21] + sweep_id[21:].translate(str.maketrans("0123456789abcdef", "fedcba9876543210"))
 
 
 def wait_for_job(job_id: str, seconds: float) -> None:

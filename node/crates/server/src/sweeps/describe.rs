@@ -130,7 +130,12 @@ impl<'a> Described<'a> {
 
     pub(super) fn line(&self) -> SweepLine {
         let (first, definition, counts) = (self.sweep.first(), self.definition(), self.counts());
-        let (state, reason) = self.status(counts);
+        let (state, reason) = match (self.status(counts), self.sweep.failed_generator) {
+            ((SweepStatus::Completed, ""), Some(job)) => {
+                (SweepStatus::Failed, format!("its generator has failed (see fnode logs {job})"))
+            }
+            ((state, reason), _) => (state, reason.to_owned()),
+        };
         let has_ended = !matches!(state, SweepStatus::Running | SweepStatus::Paused);
         let candidates = self.recorded().filter(|(_, trial)| trial.status() != TrialStatus::Failed);
         let best = candidates
@@ -142,7 +147,7 @@ impl<'a> Described<'a> {
             project: first.spec.project.clone(),
             user: first.spec.user.clone(),
             state,
-            reason: reason.to_owned(),
+            reason,
             search: search_name(&definition.search).to_owned(),
             scheduler: definition.scheduler.map_or("", scheduler_name).to_owned(),
             objective: definition.objective.as_ref().map(|objective| ObjectiveInfo {

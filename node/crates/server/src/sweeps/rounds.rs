@@ -22,6 +22,8 @@ pub(super) struct Sweep {
     pub(super) id: GroupId,
     /// Never empty.
     pub(super) rounds: Vec<Round>,
+    /// The job that has run the Python generator of the search, if that job has failed.
+    pub(super) failed_generator: Option<GroupId>,
 }
 
 #[derive(Clone)]
@@ -43,6 +45,14 @@ impl Round {
         let record = node.sweeps().stored().round(id)?.unwrap_or_default();
         Ok(Some(Self { id, group, spec: submitted.spec, definition, record, submitted_unix_ms: submitted.hlc.unix_ms }))
     }
+}
+
+/// The id of the job that runs the generator of a sweep, if it has one. The Python package chooses it (`driver_id`).
+fn generator_id(mut sweep: GroupId) -> GroupId {
+    for byte in &mut sweep.0[9..] {
+        *byte = !*byte;
+    }
+    sweep
 }
 
 /// Refuses to delete a round while its sweep has not ended, because the sweep would run on unseen.
@@ -77,7 +87,10 @@ impl Sweep {
     fn read(node: &NodeHandle, id: GroupId) -> Result<Option<Self>, NodeError> {
         let rounds = (0..ROUNDS_MAX).map_while(|round| Round::read(node, round_group(id, round)).transpose());
         let rounds: Vec<Round> = rounds.collect::<Result<_, _>>()?;
-        Ok(rounds.first().is_some_and(|first| !first.group.marks.deleted).then_some(Self { id, rounds }))
+        let generator = generator_id(id);
+        let failed_generator = node.group(generator)?.filter(|group| group.tally.failed > 0).map(|_| generator);
+        let exists = rounds.first().is_some_and(|first| !first.group.marks.deleted);
+        Ok(exists.then_some(Self { id, rounds, failed_generator }))
     }
 
     /// The newest sweeps of a project, or of all if `project` is empty. Archived ones are left out.
