@@ -7,6 +7,7 @@ use crate::capacity::{Requirement, Reservation};
 use crate::id::{GroupId, NodeId};
 use crate::job::GroupSpec;
 use crate::record::rank;
+use crate::size::ByteSize;
 use crate::view::{NodeView, View};
 
 /// The free resources of every node while a set of jobs is placed.
@@ -22,9 +23,12 @@ pub(crate) struct Rooms<'a> {
 /// eighth of a second. Smaller differences are no reason to prefer a node.
 const NEAR_STEP: u64 = 16 << 20;
 
-/// The score of a node; the smallest is the best. In this order: faster GPUs, no unused GPU, more input already there,
-/// low load in steps of 25%, the bundle already there, exact load, this node itself, rendezvous rank.
-type Score = (Reverse<u64>, bool, Reverse<u64>, u64, bool, u64, bool, Reverse<[u8; 32]>);
+/// The value in [`GroupSpec::near`] for a node that is chosen whenever the job fits there.
+pub(crate) const PREFERRED: ByteSize = ByteSize(u64::MAX);
+
+/// The score of a node; the smallest is the best. In this order: preferred, faster GPUs, no unused GPU, more input already
+/// there, low load in steps of 25%, the bundle already there, exact load, this node itself, rendezvous rank.
+type Score = (bool, Reverse<u64>, bool, Reverse<u64>, u64, bool, u64, bool, Reverse<[u8; 32]>);
 
 /// The nodes where one more job of a group fits, the best first.
 pub(crate) struct Candidates<'a> {
@@ -135,7 +139,8 @@ fn score(group: GroupId, spec: &GroupSpec, node: NodeId, seen: &NodeView, used: 
     // Keep nodes with GPUs free for jobs that need them.
     let wastes_gpu = spec.requirement.gpus == 0 && !seen.capacity.gpus.is_empty();
     let rank = Reverse(rank(group, node));
-    (Reverse(gflops), wastes_gpu, Reverse(near), load_milli / 250, !has_bundle, load_milli, node != me, rank)
+    let is_other = spec.near.get(&node) != Some(&PREFERRED);
+    (is_other, Reverse(gflops), wastes_gpu, Reverse(near), load_milli / 250, !has_bundle, load_milli, node != me, rank)
 }
 
 #[cfg(test)]

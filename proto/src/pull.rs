@@ -200,7 +200,7 @@ impl Pull {
                 return;
             }
             let waited = Duration::from_millis(now.unix_ms.saturating_sub(demand.submitted_unix_ms));
-            if only_busy && ahead == 0 && waited > HOLD_BACK_AFTER && keeps_room(demand, view) {
+            if only_busy && ahead == 0 && waited > HOLD_BACK_AFTER && keeps_room(demand, worker, view) {
                 self.held_back_for = Some((coordinator, group));
                 break;
             }
@@ -215,11 +215,12 @@ impl Pull {
 }
 
 /// Whether this node keeps resources free for a job that has waited for a long time. Only one node does: among those
-/// that could run it when idle, the one with the highest rank.
-fn keeps_room(demand: &Demand, view: &View) -> bool {
+/// that could run it when idle, the one with the highest rank. Replicas of services do not end, so it keeps nothing
+/// free for a job that does not fit beside them.
+fn keeps_room(demand: &Demand, worker: &Worker, view: &View) -> bool {
     let can_run = |node: &NodeId| view.lacks(*node, &demand.requirement, &Reservation::default()).is_empty();
     let first = view.nodes.keys().copied().filter(can_run).max_by_key(|&node| rank(demand.ranking_key(), node));
-    first == Some(view.me)
+    first == Some(view.me) && view.lacks(view.me, &demand.requirement, &worker.used_by_replicas()).is_empty()
 }
 
 fn is_busy(unmet: &UnmetRequirement) -> bool {

@@ -38,15 +38,13 @@ fn asks(worker: &mut Worker, now: Now, view: &View) -> Did {
 
 /// Runs a job of group `number` on the worker, which reserves these CPUs.
 fn occupy(worker: &mut Worker, view: &View, now: Now, number: u8, cpu_milli: u32) -> AttemptId {
+    run(worker, view, now, number, spec(cpu_milli))
+}
+
+fn run(worker: &mut Worker, view: &View, now: Now, number: u8, spec: GroupSpec) -> AttemptId {
     let members = vec![(Member::Only, 1)];
-    let offer = Offer {
-        group: group(number),
-        epoch: 1,
-        members,
-        spec: spec(cpu_milli),
-        position: position(TWO),
-        checkpoints: BTreeMap::new(),
-    };
+    let offer =
+        Offer { group: group(number), epoch: 1, members, spec, position: position(TWO), checkpoints: BTreeMap::new() };
     did(|out| worker.on_offer(now, TWO, offer, view, out));
     let handed = did(|out| worker.run_next(now, view, out));
     assert!(matches!(handed.effects.as_slice(), [Effect::Run(_)]), "{handed:?}");
@@ -234,6 +232,23 @@ fn one_node_keeps_resources_free_for_a_large_job_that_waited_long() {
         // Resources are kept free only as long as the job waits.
         worker.pull_mut().on_demands(now, TWO, vec![young]);
         assert!(!worker.pull_mut().keeps_room_for_others(&spec(1_000)));
+    }
+}
+
+#[test]
+fn no_resources_are_kept_free_for_a_job_that_does_not_fit_beside_a_replica() {
+    for (cpu_milli, keeps) in [(3_000, true), (4_000, false)] {
+        let mut view = view(&[TWO]);
+        view.nodes.get_mut(&TWO).expect("a peer").capacity = capacity(1_000);
+        let mut worker = open(&view);
+        let mut replica = GroupSpec { parent: Some(crate::JobId::only(group(7))), ..spec(1_000) };
+        replica.env.insert("FNODE_REPLICA_OF".to_owned(), "1 0 digits".to_owned());
+        run(&mut worker, &view, at(0), 8, replica);
+        occupy(&mut worker, &view, at(0), 9, 1_000);
+        let now = Now { unix_ms: at(0).unix_ms + 30_001, ..at(0) };
+        let young = Demand { submitted_unix_ms: now.unix_ms, ..demand(2, 1, 1_000) };
+        worker.pull_mut().on_demands(now, TWO, vec![demand(1, 1, cpu_milli), young]);
+        assert_eq!(asks(&mut worker, now, &view), if keeps { Did::NOTHING } else { claims(TWO, 2, 1) });
     }
 }
 

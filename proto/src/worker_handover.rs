@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Phase, Slot, Worker, ended, of_group, of_job};
+use crate::capacity::Reservation;
 use crate::core_io::{Adopted, Effect, Now};
 use crate::group_state::unmet_requirement;
 use crate::id::{AttemptId, GroupId, JobId, NodeId};
@@ -12,6 +13,7 @@ use crate::job::{Ending, StartFailure};
 use crate::message::{Accepting, HELD_MAX, Message, OfferReply};
 use crate::outbox::Out;
 use crate::record::{AttemptKey, CheckpointMap, Claim, GroupRecord, JobRecord};
+use crate::service::ReplicaOrigin;
 use crate::view::View;
 
 /// After a job failed because the disk was full, no jobs are accepted for this time. The free space is measured again
@@ -19,6 +21,17 @@ use crate::view::View;
 const DISK_FULL_FOR: Duration = Duration::from_secs(15);
 
 impl Worker {
+    /// The resources that running replicas of services have reserved.
+    pub(crate) fn used_by_replicas(&self) -> Reservation {
+        let mut used = Reservation::default();
+        for slot in self.slots.values().filter(|slot| ReplicaOrigin::of(&slot.spec).is_some()) {
+            if let Phase::Running { reservation, .. } = &slot.phase {
+                used.add(reservation);
+            }
+        }
+        used
+    }
+
     /// Takes over the attempts that the runner kept while the daemon was not running. Attempts that should run here
     /// according to the log, but are unknown to the runner, are reported as lost.
     pub(crate) fn on_adopted(&mut self, now: Now, adopted: Vec<Adopted>, view: &View, out: &mut Out) {
