@@ -24,10 +24,13 @@ struct Args {
     /// Submit mostly sweeps
     #[arg(long, conflicts_with = "large")]
     sweeps: bool,
+    /// Run a service, and add versions of a model
+    #[arg(long, conflicts_with_all = ["large", "sweeps"])]
+    services: bool,
     /// Run without any faults
     #[arg(long)]
     without_faults: bool,
-    /// Succeed only if a seed violates this invariant (`I1` … `I10`). Use it with `--inject`
+    /// Succeed only if a seed violates this invariant (`I1` … `I12`). Use it with `--inject`
     #[arg(long, value_name = "INVARIANT")]
     expect_violation: Option<String>,
     /// Activate this known bug first. Needs a build with debug assertions
@@ -89,8 +92,12 @@ fn main() -> ExitCode {
     let mut coverage = Coverage::default();
     let mut steps = 0;
     for seed in seeds.clone() {
-        let plan =
-            args.large.map_or_else(|| if args.sweeps { Plan::sweeps(seed) } else { Plan::of(seed) }, Plan::large);
+        let plan = match args.large {
+            Some(large) => Plan::large(large),
+            None if args.sweeps => Plan::sweeps(seed),
+            None if args.services => Plan::services(seed),
+            None => Plan::of(seed),
+        };
         let plan = if args.without_faults { plan.without_faults() } else { plan };
         match run(&plan, 0) {
             Ok(report) => {

@@ -81,6 +81,22 @@ fn every_invariant_holds_for_sweeps() {
 }
 
 #[test]
+fn every_invariant_holds_for_services_and_versions() {
+    let mut coverage = Coverage::default();
+    for seed in 0..30 {
+        match run(&Plan::services(seed), 0) {
+            Ok(report) => coverage.add(&report.coverage),
+            Err(failure) => panic!(
+                "seed {seed} broke {}\nreproduce: cargo run -p cluster-tests --bin sim -- --services --seed {seed}",
+                failure.violation
+            ),
+        }
+    }
+    let situations = ["number of a version used twice", "replica adopted", "service updated"];
+    situations.iter().for_each(|situation| assert!(coverage.of(situation) > 0, "no seed reached: {situation}"));
+}
+
+#[test]
 fn a_seed_repeats_byte_for_byte() {
     for seed in [3, 17, 50] {
         let once = run(&Plan::of(seed), 0).map_err(|failure| failure.violation);
@@ -145,6 +161,7 @@ fn expect_found(name: &str, invariant: &str) {
     let runs: &[&str] = match invariant {
         "limits" => &["--large", "starts"],
         "I10" => &["--sweeps", "--seeds", SEEDS_TO_FIND],
+        "I11" | "I12" => &["--services", "--seeds", SEEDS_TO_FIND],
         _ => &["--seeds", SEEDS_TO_FIND],
     };
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))

@@ -43,10 +43,14 @@ pub enum InjectedBug {
     LoseTrial = 15,
     /// I10: promotes a trial past a rung for which it has reported no result.
     SkipRung = 16,
+    /// I11: does not look for replicas that the state of their service does not list.
+    ForgetReplicas = 17,
+    /// I12: gives the same label to versions with the same number.
+    SameLabels = 18,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 16] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 18] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -63,6 +67,8 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 16] = [
     (InjectedBug::OneTrialTooMany, "one-trial-too-many", "I10"),
     (InjectedBug::LoseTrial, "lose-trial", "I10"),
     (InjectedBug::SkipRung, "skip-rung", "I10"),
+    (InjectedBug::ForgetReplicas, "forget-replicas", "I11"),
+    (InjectedBug::SameLabels, "same-labels", "I12"),
 ];
 
 #[cfg(debug_assertions)]

@@ -81,6 +81,8 @@ pub struct Plan {
     pub churn: bool,
     /// Whether most groups are sweeps.
     pub sweeps: bool,
+    /// Whether users run a service and add versions of a model.
+    pub services: bool,
 }
 
 /// Number of crashes of a daemon in a crash loop.
@@ -149,6 +151,7 @@ impl Plan {
             write_every_us: None,
             churn: false,
             sweeps: false,
+            services: false,
         }
     }
 

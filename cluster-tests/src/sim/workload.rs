@@ -58,6 +58,10 @@ impl Behaviour {
     /// The total duration of all attempts of a group in microseconds, if they run one after another. A job that crashes
     /// its host is repeated until it has been lost too often.
     pub(crate) fn work_us(spec: &GroupSpec) -> u64 {
+        // A replica runs until it is stopped.
+        if spec.parent.is_some() {
+            return 0;
+        }
         let behaviour = Self::of(spec);
         let deaths = if behaviour.is_poison() { proto::verdict::LOST_MAX as u64 } else { 0 };
         // A trial works for this time between two milestones.
@@ -78,6 +82,9 @@ impl World {
             self.plan_large(large);
         }
         self.plan_writers();
+        if self.plan.services {
+            self.plan_services();
+        }
         for _ in 0..self.plan.groups {
             let until_us = if self.plan.churn { self.plan.phase_one_us } else { self.plan.phase_one_us * 3 / 4 };
             let at = self.rng.random_range(self.plan.quiet_us..until_us);

@@ -22,6 +22,7 @@ use super::large::Large;
 use super::meter::{Meter, kind_of_input};
 use super::network::Network;
 use super::plan::Plan;
+use super::services::Services;
 use super::sweeps::TrialProgress;
 use super::trace::Trace;
 use super::workload::{Behaviour, Submission};
@@ -75,6 +76,8 @@ pub(crate) enum SimEvent {
     Submit,
     Large { large: Large, stops: Option<GroupId> },
     UserWrites,
+    ServiceUser,
+    Control,
     WritesAgain { host: usize },
     Fault(Fault),
     PhaseTwo,
@@ -106,6 +109,7 @@ pub(crate) struct World {
     pub(crate) requests_made: u64,
     /// Entries whose signature was already verified. The result never changes, so each is verified only once.
     pub(crate) verified: BTreeMap<ContentId, VerifiedEntry>,
+    pub(crate) services: Services,
     pub(crate) checks: Checks,
     pub(crate) coverage: Coverage,
     pub(crate) trace: Trace,
@@ -164,6 +168,7 @@ impl World {
             requests: BTreeMap::new(),
             requests_made: 0,
             verified: BTreeMap::new(),
+            services: Services::default(),
             checks: Checks::new(&plan),
             coverage: Coverage::default(),
             trace: Trace::new(lines_max),
@@ -269,6 +274,8 @@ impl World {
             SimEvent::Submit => self.submit(),
             SimEvent::Large { large, stops } => self.on_large(large, stops),
             SimEvent::UserWrites => self.user_writes(),
+            SimEvent::ServiceUser => self.on_service_user(),
+            SimEvent::Control => self.on_control(),
             SimEvent::WritesAgain { host } => self.write_again(host),
             SimEvent::Fault(fault) => self.on_fault(fault),
             SimEvent::PhaseTwo => self.on_phase_two(),
@@ -338,6 +345,10 @@ impl World {
 
     fn on_look(&mut self) -> Result<(), Violation> {
         self.resume_sweeps()?;
+        if self.plan.services && !self.settle_services(self.phase_two_ends_us())? {
+            self.after(LOOK_EVERY_US, SimEvent::Look);
+            return Ok(());
+        }
         match settled(&self.hosts, &self.submissions) {
             Ok(()) => {
                 self.over = true;
@@ -353,6 +364,6 @@ impl World {
 
     fn phase_two_ends_us(&self) -> u64 {
         let work_us: u64 = self.submissions.values().map(|submission| Behaviour::work_us(&submission.spec)).sum();
-        self.plan.phase_one_us + PHASE_TWO_US + work_us
+        self.services.removed_us.unwrap_or(self.plan.phase_one_us) + PHASE_TWO_US + work_us
     }
 }

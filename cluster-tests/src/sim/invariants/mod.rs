@@ -1,6 +1,8 @@
 //! The invariants of the simulation, with one file each. Most are checked after every step, and some at the end.
 
 mod i10_sweeps;
+pub(crate) mod i11_services;
+pub(crate) mod i12_versions;
 mod i1_accepted;
 mod i2_outcome;
 mod i3_capacity;
@@ -24,7 +26,7 @@ use super::plan::Plan;
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// `I1` to `I10`, `once`, `limits`, or `core` if a check in the core itself panicked.
+    /// `I1` to `I12`, `once`, `limits`, or `core` if a check in the core itself panicked.
     pub invariant: &'static str,
     /// A description of the violation.
     pub what: String,

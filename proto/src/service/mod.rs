@@ -1,0 +1,18 @@
+//! Services: their documents, the rules of their controller, and the rules by which gateways choose a replica.
+//! `docs/design/services.md` explains the design.
+
+mod controller;
+mod documents;
+mod observed;
+mod rollout;
+pub mod routing;
+
+pub use controller::{Controller, Orders};
+pub use documents::{
+    ENDED_MAX, EndedReplica, Probation, REPLICAS_MAX, REVISIONS_MAX, REVISIONS_PREFIX, Rejection, Replica,
+    ReplicaOrigin, ReplicaPhase, Revision, Rollout, SERVICES, SERVICES_MAX, STATES, ServedModel, Service, ServiceState,
+    Shares, WAKES, main_revision, read_revisions, revision_document, revisions_of,
+};
+pub use observed::{
+    GIVE_BACK_IDLE_MS, Health, JobPhase, Nodes, Observed, ReplicaJob, Report, SpareReplica, gives_back,
+};

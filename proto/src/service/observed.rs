@@ -1,0 +1,195 @@
+//! What the controller of a service knows when it decides, and the rules that compare replicas with nodes.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::documents::{ReplicaOrigin, Revision, Service};
+use crate::blob::ContentId;
+use crate::capacity::{Requirement, UnmetRequirement};
+use crate::id::{GroupId, NodeId};
+use crate::job::Ending;
+use crate::record::{GroupRecord, JobRecord, rank};
+use crate::time::Timestamp;
+use crate::view::{NodeView, Presence};
+
+/// Minimum time without requests before a replica gives its GPU to a waiting job.
+pub const GIVE_BACK_IDLE_MS: u64 = 2_000;
+
+/// The nodes, as one of them sees them.
+#[derive(Clone, Copy, Debug)]
+pub struct Nodes<'a> {
+    pub me: NodeId,
+    pub all: &'a BTreeMap<NodeId, NodeView>,
+}
+
+/// The input of one step of a controller.
+#[derive(Clone, Copy, Debug)]
+pub struct Observed<'a> {
+    pub service: &'a Service,
+    pub revisions: &'a BTreeMap<u32, Revision>,
+    /// The text of the last request to wake it. Empty if there is none.
+    pub wake: &'a str,
+    /// The jobs of all unfinished replicas with this name, and of those that the state lists.
+    pub jobs: &'a BTreeMap<GroupId, ReplicaJob>,
+    /// The newest report of each running replica.
+    pub reports: &'a BTreeMap<GroupId, Report>,
+    pub nodes: Nodes<'a>,
+    /// A replica whose GPU another job needs.
+    pub give_back: Option<GroupId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaJob {
+    pub origin: ReplicaOrigin,
+    pub phase: JobPhase,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JobPhase {
+    Queued,
+    /// It is being submitted, or a node prepares it.
+    Preparing,
+    Running(NodeId),
+    /// Its stop was requested, but it may still hold its resources.
+    Stopping,
+    /// Its node was declared dead, and the job has not ended yet.
+    Unreachable,
+    /// It was stopped, or lost with its node. That is not the fault of its revision.
+    Stopped,
+    Failed(String),
+}
+
+/// The result of asking a replica for its status.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct Report {
+    pub at: Timestamp,
+    pub health: Health,
+    /// Number of requests in it now.
+    pub requests: u32,
+    /// Mean number of requests in it during the last seconds.
+    pub load: f64,
+    pub idle_ms: u64,
+    /// Number of all its responses.
+    pub responses: u64,
+    /// Number of its responses with a status of 500 or more.
+    pub errors: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Health {
+    #[default]
+    Silent,
+    Loading,
+    Ready,
+    Draining,
+}
+
+impl ReplicaJob {
+    /// `None` if the group is not a replica. `describe` says why it has failed.
+    pub fn of(
+        group: &GroupRecord,
+        job: Option<&JobRecord>,
+        nodes: Nodes<'_>,
+        describe: impl FnOnce(&Ending) -> String,
+    ) -> Option<Self> {
+        let origin = ReplicaOrigin::of(&group.submitted.as_ref()?.spec)?;
+        let worker = job.and_then(|job| job.running().next_back()).map(|attempt| attempt.worker);
+        let is_lost = worker.is_some_and(|worker| nodes.presence(worker) == Presence::Down);
+        let phase = match job.and_then(|job| job.outcome.as_ref()).map(|outcome| &outcome.ending) {
+            Some(Ending::Stopped | Ending::Lost(_)) => JobPhase::Stopped,
+            Some(_) if group.stop.is_some() => JobPhase::Stopped,
+            Some(ending) => JobPhase::Failed(describe(ending)),
+            None if group.stop.is_some() && is_lost => JobPhase::Stopped,
+            None if group.stop.is_some() => JobPhase::Stopping,
+            None if is_lost => JobPhase::Unreachable,
+            None => worker.map_or(JobPhase::Queued, JobPhase::Running),
+        };
+        Some(Self { origin, phase })
+    }
+
+    /// Whether it goes on unless somebody stops it.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        !matches!(self.phase, JobPhase::Stopping | JobPhase::Stopped | JobPhase::Failed(_))
+    }
+}
+
+impl Nodes<'_> {
+    #[must_use]
+    pub fn presence(&self, node: NodeId) -> Presence {
+        if node == self.me { Presence::Up } else { self.all.get(&node).map_or(Presence::Down, NodeView::presence) }
+    }
+
+    /// The node that controls the service `name`: the available one with the highest rank.
+    #[must_use]
+    pub fn controller(&self, name: &str) -> NodeId {
+        let key = GroupId(ContentId::of(name.as_bytes()).0.first_chunk().copied().unwrap_or_default());
+        let able = self.all.iter().filter(|&(&node, seen)| self.presence(node) == Presence::Up && !seen.is_older());
+        able.map(|(&node, _)| node).max_by_key(|&node| rank(key, node)).unwrap_or(self.me)
+    }
+
+    pub(super) fn is_drained(&self, node: NodeId) -> bool {
+        self.all.get(&node).is_some_and(|seen| seen.record.drained.is_some_and(|(_, drained)| drained))
+    }
+
+    /// The resources that `node` lacks now for a job. `None` if it would not accept the job anyway.
+    fn lacks(&self, node: NodeId, requirement: &Requirement) -> Option<Vec<UnmetRequirement>> {
+        let seen = self.all.get(&node)?;
+        let advert = seen.advert.as_ref()?;
+        let is_named =
+            requirement.nodes.is_empty() || requirement.nodes.iter().any(|name| advert.is_called(node, name));
+        let accepts = is_named && self.presence(node) == Presence::Up && seen.accepting().takes(requirement);
+        accepts.then(|| seen.capacity.lacks(requirement, &seen.used()))
+    }
+
+    /// The node with room for a job that occurs least often in `taken`.
+    pub(super) fn emptiest(&self, job: GroupId, requirement: &Requirement, taken: &[NodeId]) -> Option<NodeId> {
+        let with_room = self.all.iter().filter(|&(&node, _)| self.lacks(node, requirement) == Some(Vec::new()));
+        let order = |&(&node, seen): &(&NodeId, &NodeView)| {
+            let wastes_gpu = requirement.gpus == 0 && !seen.capacity.gpus.is_empty();
+            (taken.iter().filter(|&&other| other == node).count(), wastes_gpu, Reverse(rank(job, node)))
+        };
+        with_room.min_by_key(order).map(|(&node, _)| node)
+    }
+
+    /// Whether a job does not fit on `node` now, but would if `count` jobs with the requirement `held` ended there.
+    #[must_use]
+    pub fn would_fit(&self, node: NodeId, wanted: &Requirement, held: &Requirement, count: u32) -> bool {
+        let is_mended = |lack: &UnmetRequirement| match lack {
+            UnmetRequirement::CpuBusy { free } => {
+                free.saturating_add(held.cpu_milli.saturating_mul(count)) >= wanted.cpu_milli
+            }
+            UnmetRequirement::MemoryBusy { free } => {
+                free.0.saturating_add(held.memory.0.saturating_mul(count.into())) >= wanted.memory.0
+            }
+            UnmetRequirement::GpuBusy { free } => free.saturating_add(held.gpus.saturating_mul(count)) >= wanted.gpus,
+            _ => false,
+        };
+        self.lacks(node, wanted).is_some_and(|lacks| !lacks.is_empty() && lacks.iter().all(is_mended))
+    }
+}
+
+/// A replica with a GPU that its service could do without.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SpareReplica {
+    pub job: GroupId,
+    pub node: NodeId,
+    pub requirement: Requirement,
+    pub idle_ms: u64,
+    /// Whether it already drains.
+    pub is_leaving: bool,
+}
+
+/// The replica that makes room for a job that waits for a GPU: the one that was used least recently. All controllers
+/// ask the same replicas, so they agree, and only one replica leaves at a time.
+#[must_use]
+pub fn gives_back(nodes: Nodes<'_>, waiting: &Requirement, spare: &[SpareReplica]) -> Option<GroupId> {
+    let idle = || spare.iter().filter(|replica| replica.is_leaving || replica.idle_ms >= GIVE_BACK_IDLE_MS);
+    let is_useful = |replica: &&SpareReplica| {
+        let count = idle().filter(|other| other.node == replica.node).count();
+        nodes.would_fit(replica.node, waiting, &replica.requirement, u32::try_from(count).unwrap_or(u32::MAX))
+    };
+    let useful: BTreeSet<_> =
+        idle().filter(is_useful).map(|replica| (replica.is_leaving, replica.idle_ms, replica.job)).collect();
+    useful.last().filter(|(is_leaving, ..)| !is_leaving && waiting.gpus > 0).map(|&(.., job)| job)
+}

@@ -1,0 +1,368 @@
+//! Datasets and models: names for series of versions. This file has the documents that describe them, and the rules
+//! that give every node the same labels from the same documents. `docs/design/versions.md` explains the design.
+
+mod pattern;
+mod reference;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::injected_bug::{InjectedBug, is_injected};
+use crate::record::rank;
+use crate::{ContentId, GroupId, GroupSpec, NodeId};
+pub use pattern::Pattern;
+pub use reference::{Reference, Selector, VersionError, check_alias, check_name};
+
+/// The variable of a job that contains its [`Input`]s as JSON.
+pub const INPUTS_VARIABLE: &str = "FNODE_INPUTS";
+/// The collection of [`Pin`]s.
+pub const PINS: &str = "pins";
+/// Number of nodes that keep the files of a version.
+pub const COPIES: usize = 2;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AssetKind {
+    #[default]
+    Dataset,
+    Model,
+}
+
+impl AssetKind {
+    pub const ALL: [Self; 2] = [Self::Dataset, Self::Model];
+
+    /// The collection with an [`Asset`] for each name. It is also the directory in which jobs find their inputs.
+    #[must_use]
+    pub fn plural(self) -> &'static str {
+        match self {
+            Self::Dataset => "datasets",
+            Self::Model => "models",
+        }
+    }
+}
+
+impl fmt::Display for AssetKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.plural().trim_end_matches('s'))
+    }
+}
+
+/// The collection with the [`History`] of a name.
+#[must_use]
+pub fn collection(kind: AssetKind, name: &str) -> String {
+    format!("{}/{name}", kind.plural())
+}
+
+/// What all versions of a name have in common.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Asset {
+    pub project: String,
+    pub owner: String,
+    pub description: String,
+    pub tags: BTreeSet<String>,
+}
+
+/// One version. Its number and its hash are in the name of its document, so no write can change them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Version {
+    #[serde(skip)]
+    pub number: u64,
+    #[serde(skip)]
+    pub manifest: ContentId,
+    /// `v3`, or `v3-1a2b` if an older version has the same number.
+    #[serde(skip)]
+    pub label: String,
+    pub files: u32,
+    pub total_bytes: u64,
+    pub is_file: bool,
+    pub user: String,
+    pub added_unix_ms: u64,
+    /// Id of the job that made it. Empty if none.
+    pub job: String,
+    /// The address that it was copied from. Empty if none.
+    pub source: String,
+}
+
+impl Default for Version {
+    fn default() -> Self {
+        Self {
+            number: 0,
+            manifest: ContentId([0; 32]),
+            label: String::new(),
+            files: 0,
+            total_bytes: 0,
+            is_file: false,
+            user: String::new(),
+            added_unix_ms: 0,
+            job: String::new(),
+            source: String::new(),
+        }
+    }
+}
+
+impl Version {
+    fn key(&self) -> String {
+        format!("{}-{}", self.number, self.manifest)
+    }
+
+    /// The name and the text of the document that adds this version.
+    #[must_use]
+    pub fn document(&self) -> (String, String) {
+        (format!("version/{}", self.key()), to_text(self))
+    }
+
+    /// The name and the text of the document that removes this version.
+    #[must_use]
+    pub fn removal(&self) -> (String, String) {
+        (format!("removed/{}", self.key()), "{}".to_owned())
+    }
+
+    fn read(key: &str, text: &str) -> Option<Self> {
+        let (number, manifest) = key.split_once('-')?;
+        let version = Self { number: number.parse().ok()?, manifest: manifest.parse().ok()?, ..from_text(text)? };
+        (version.key() == key).then_some(version)
+    }
+}
+
+/// The name of the document of an alias. Its text is the hash of a version.
+#[must_use]
+pub fn alias_document(alias: &str) -> String {
+    format!("alias/{alias}")
+}
+
+/// The name of the document with the metadata of a version.
+#[must_use]
+pub fn metadata_document(manifest: ContentId) -> String {
+    format!("metadata/{manifest}")
+}
+
+/// The versions and aliases of a name.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct History {
+    versions: Vec<Version>,
+    aliases: BTreeMap<String, ContentId>,
+    metadata: BTreeMap<ContentId, String>,
+    /// The highest number, including those of removed versions.
+    last_number: u64,
+}
+
+impl History {
+    /// Reads the names and texts of the documents in a [`collection`]. Their order has no effect.
+    pub fn read(documents: impl IntoIterator<Item = (String, String)>) -> Self {
+        let (mut history, mut removed) = (Self::default(), BTreeSet::new());
+        for (name, text) in documents {
+            match name.split_once('/') {
+                Some(("version", key)) => history.versions.extend(Version::read(key, &text)),
+                Some(("removed", key)) => removed.extend(Version::read(key, &text).map(|it| (it.number, it.manifest))),
+                Some(("alias", alias)) => history.aliases.extend(text.parse().ok().map(|id| (alias.to_owned(), id))),
+                Some(("metadata", hash)) => history.metadata.extend(hash.parse().ok().map(|id| (id, text))),
+                _ => {}
+            }
+        }
+        history.versions.sort_by_key(|version| (version.number, version.added_unix_ms, version.manifest));
+        // Removed versions take part, so that a removal never changes the label of another version.
+        history.versions.chunk_by_mut(|a, b| a.number == b.number).for_each(set_labels);
+        let numbers = history.versions.iter().map(|version| version.number).chain(removed.iter().map(|key| key.0));
+        history.last_number = numbers.max().unwrap_or(0);
+        history.versions.retain(|version| !removed.contains(&(version.number, version.manifest)));
+        let existing: BTreeSet<ContentId> = history.versions.iter().map(|version| version.manifest).collect();
+        history.aliases.retain(|_, manifest| existing.contains(manifest));
+        history
+    }
+
+    /// The versions that were not removed, the oldest first.
+    #[must_use]
+    pub fn versions(&self) -> &[Version] {
+        &self.versions
+    }
+
+    /// The aliases whose versions exist.
+    #[must_use]
+    pub fn aliases(&self) -> &BTreeMap<String, ContentId> {
+        &self.aliases
+    }
+
+    #[must_use]
+    pub fn metadata(&self, manifest: ContentId) -> BTreeMap<String, Value> {
+        self.metadata.get(&manifest).and_then(|text| from_text(text)).unwrap_or_default()
+    }
+
+    /// The first number above all that were ever used.
+    #[must_use]
+    pub fn next_number(&self) -> u64 {
+        self.last_number.saturating_add(1)
+    }
+
+    /// The version with this content. If both sides of a partition have added it, this is the first one.
+    #[must_use]
+    pub fn with_content(&self, manifest: ContentId) -> Option<&Version> {
+        self.versions.iter().find(|version| version.manifest == manifest)
+    }
+
+    /// # Errors
+    /// No version matches, or the start of a hash matches several.
+    pub fn resolve(&self, selector: &Selector) -> Result<&Version, VersionError> {
+        let found = match selector {
+            Selector::Latest => self.versions.last(),
+            Selector::Label(label) => self.versions.iter().find(|version| version.label == *label),
+            Selector::Alias(alias) => self.aliases.get(alias).and_then(|&manifest| self.with_content(manifest)),
+            Selector::Hash(start) => {
+                let mut all = self.versions.iter().filter(|version| version.manifest.to_string().starts_with(start));
+                let first = all.next();
+                if first.is_some_and(|first| all.any(|other| other.manifest != first.manifest)) {
+                    return Err(VersionError::Ambiguous(start.clone()));
+                }
+                first
+            }
+        };
+        found.ok_or_else(|| VersionError::Missing(selector.to_string()))
+    }
+}
+
+/// Labels versions with the same number, which are sorted by age.
+fn set_labels(same_number: &mut [Version]) {
+    let mut used = BTreeSet::new();
+    for (at, version) in same_number.iter_mut().enumerate() {
+        let number = version.number;
+        version.label = if at == 0 || is_injected(InjectedBug::SameLabels) {
+            format!("v{number}")
+        } else {
+            let hash = version.manifest.to_string();
+            let digits = if used.insert(hash[..4].to_owned()) { 4 } else { hash.len() };
+            format!("v{number}-{}", &hash[..digits])
+        };
+    }
+}
+
+/// A version that a job gets as files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Input {
+    pub kind: AssetKind,
+    pub name: String,
+    /// The label at the time of the submission.
+    pub label: String,
+    #[serde(with = "as_text")]
+    pub manifest: ContentId,
+    /// A [`Pattern`]. Empty: all files.
+    pub pattern: String,
+    /// Path in the job's directory.
+    pub path: String,
+}
+
+impl Input {
+    /// All files of a version, at the usual path.
+    #[must_use]
+    pub fn new(kind: AssetKind, name: &str, version: &Version) -> Self {
+        let (label, manifest, path) = (version.label.clone(), version.manifest, collection(kind, name));
+        Self { kind, name: name.to_owned(), label, manifest, pattern: String::new(), path }
+    }
+
+    #[must_use]
+    pub fn link(&self) -> Link {
+        Link { kind: self.kind, name: self.name.clone(), label: self.label.clone(), manifest: self.manifest }
+    }
+}
+
+#[must_use]
+pub fn inputs(spec: &GroupSpec) -> Vec<Input> {
+    spec.env.get(INPUTS_VARIABLE).and_then(|text| from_text(text)).unwrap_or_default()
+}
+
+pub fn set_inputs(spec: &mut GroupSpec, inputs: &[Input]) {
+    spec.env.remove(INPUTS_VARIABLE);
+    if !inputs.is_empty() {
+        spec.env.insert(INPUTS_VARIABLE.to_owned(), to_text(&inputs));
+    }
+}
+
+/// Checks that the paths of inputs are inside the job's directory, and that none is inside another.
+///
+/// # Errors
+/// The first path that is not.
+pub fn check_paths(inputs: &[Input]) -> Result<(), VersionError> {
+    for (at, Input { path, .. }) in inputs.iter().enumerate() {
+        let is_plain = |part: &str| !matches!(part, "" | "." | "..") && part.len() <= 255;
+        if path.len() > 1_024 || path.contains(char::is_control) || !path.split('/').all(is_plain) {
+            return Err(VersionError::Path(path.clone()));
+        }
+        if inputs[..at].iter().any(|other| is_within(path, &other.path) || is_within(&other.path, path)) {
+            return Err(VersionError::SamePath(path.clone()));
+        }
+    }
+    Ok(())
+}
+
+/// Whether `path` is `directory` or below it.
+#[must_use]
+pub fn is_within(path: &str, directory: &str) -> bool {
+    path.strip_prefix(directory).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+/// A version that a job has read or made.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Link {
+    pub kind: AssetKind,
+    pub name: String,
+    /// The label at that time.
+    pub label: String,
+    #[serde(with = "as_text")]
+    pub manifest: ContentId,
+}
+
+/// Keeps the files of a manifest on two nodes, as long as its document exists.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Pin {
+    #[serde(with = "as_text")]
+    pub manifest: ContentId,
+    /// Name of the service that needs the files.
+    pub service: String,
+}
+
+impl Pin {
+    #[must_use]
+    pub fn to_text(&self) -> String {
+        to_text(self)
+    }
+}
+
+/// Sorts nodes by their rank for a collection, the highest first. The first [`COPIES`] keep its files.
+#[must_use]
+pub fn ranked(collection: &str, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
+    let key = GroupId(ContentId::of(collection.as_bytes()).0.first_chunk().copied().unwrap_or_default());
+    nodes.sort_by_cached_key(|&node| std::cmp::Reverse(rank(key, node)));
+    nodes
+}
+
+/// The text of a document.
+#[must_use]
+pub fn to_text(value: &impl Serialize) -> String {
+    serde_json::to_string(value).unwrap_or_default()
+}
+
+/// `None` if a newer program has written the document in another format.
+#[must_use]
+pub fn from_text<T: serde::de::DeserializeOwned>(text: &str) -> Option<T> {
+    serde_json::from_str(text).ok()
+}
+
+/// Writes a hash as hexadecimal digits, because jobs read it.
+mod as_text {
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    use crate::ContentId;
+
+    pub(super) fn serialize<S: Serializer>(id: &ContentId, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(id)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ContentId, D::Error> {
+        String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+    }
+}
