@@ -24,7 +24,8 @@ const LONG_FUNCTIONS: &[(&str, &str, &str)] = &[
 const LAYERS: [&str; 6] = ["blobs", "exec", "metrics", "net", "objects", "store"];
 
 /// Features of the daemon, each a folder of `node/crates/daemon/src`.
-const FEATURES: [&str; 8] = ["archive", "cache", "cleanup", "cluster", "jobs", "journals", "replication", "sweeps"];
+const FEATURES: [&str; 9] =
+    ["archive", "cache", "cleanup", "cluster", "jobs", "journals", "replication", "sweeps", "versions"];
 
 /// Which feature uses which other one, and why. There must be no cycle.
 const FEATURE_USES: &[(&str, &str, &str)] = &[
@@ -34,6 +35,8 @@ const FEATURE_USES: &[(&str, &str, &str)] = &[
     ("cache", "replication", "results are fetched from the nodes that have them"),
     ("jobs", "archive", "the files of a job are uploaded when it has ended"),
     ("jobs", "replication", "bundles are fetched, read and made durable"),
+    ("jobs", "versions", "datasets and models are inputs of jobs, and their files are kept"),
+    ("versions", "replication", "their files are fetched from other nodes"),
     ("cleanup", "cache", "garbage collection keeps cached results up to their own quota"),
     ("cleanup", "jobs", "files that jobs refer to are kept, and jobs that fill the disk are stopped"),
     ("sweeps", "jobs", "a trial that reports is a running job"),

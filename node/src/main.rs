@@ -12,6 +12,7 @@ fn main() -> ExitCode {
         Some(arg) if arg == "runner" => exec::runner::main(args),
         Some(arg) if arg == exec::runner::INSTALL_COMMAND => exec::runner::install_main(args),
         Some(arg) if arg == "wait-for-process" => daemon::external_process_main(args),
+        Some(arg) if arg == "replica" => node::cli::replica(),
         Some(arg) if arg == "gpu-probe" => node::cli::gpu_probe(args),
         Some(arg) if arg == "sdk-request" => node::cli::sdk_request(args),
         _ => command(&name),

@@ -235,16 +235,25 @@ fn a_job_gets_the_files_of_its_bundle_although_a_program_has_changed_them_on_its
         let file = std::fs::OpenOptions::new().write(true).open(blob(node)).expect("the file is writable");
         file.write_all_at(b"changed", 2_000_000).expect("the file is writable");
     };
+    // A submission sends a changed file again, so the change comes after it.
+    let submit_and_change = |nodes: &[usize]| {
+        lab.fnode(0, &["pause"]).ok();
+        let job = submit();
+        nodes.iter().copied().for_each(change);
+        lab.fnode(0, &["resume"]).ok();
+        job
+    };
+    let assert_original_bytes = |job: &str| {
+        lab.wait_ended(0, job, SOON);
+        assert_eq!(lab.logs(0, job).trim(), "0", "the job got the original bytes");
+        assert_eq!(std::fs::read(blob(0)).expect("stored again"), weights);
+    };
+    assert_original_bytes(&submit_and_change(&[0]));
     change(0);
-    let job = submit();
-    lab.wait_ended(0, &job, SOON);
-    assert_eq!(lab.logs(0, &job).trim(), "0", "the job got the original bytes");
-    assert_eq!(std::fs::read(blob(0)).expect("fetched again"), weights);
+    assert_original_bytes(&submit());
 
     // Now nobody has the right bytes: the job waits and says so.
-    change(0);
-    change(1);
-    let job = submit();
+    let job = submit_and_change(&[0, 1]);
     wait_for("the job says what it waits for", SOON, || {
         let why = lab.json(0, &["job", "explain", &job]).to_string();
         why.contains("files").then_some(())

@@ -19,6 +19,7 @@ Example::
 # - `_jobs`: submits jobs, and reads their state and results.
 # - `_stages`: graphs of functions that run as one job.
 # - `_sweeps`: searches for hyperparameters. `tune` has their public helpers.
+# - `_versions`: the functions of `datasets` and `models`, and the client of ML Lab.
 # - `_cache`: cached results of functions.
 # - `_process`: makes a script or notebook a job, and records how a job ends.
 # - `_client`, `_http` and `_home`: the connection to the daemon.
@@ -37,12 +38,14 @@ from ._stages import import_hook as _import_hook
 # module.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from . import artifacts, global_state, job_parameters, parameters, prototype, testing, tune
+    from . import artifacts, datasets, global_state, job_parameters, models, parameters, prototype, services
+    from . import testing, tune
     from ._cache.cached import cache
     from ._cache.files import Directory, File
     from ._config import config_manager, set_environment, set_job_resources, set_project_name
     from ._console import log_manager
     from ._errors import (
+        CommandError,
         ConfigurationError,
         DaemonError,
         DaemonTimeoutError,
@@ -54,6 +57,7 @@ if TYPE_CHECKING:
         ParametersError,
         RefusedError,
         RemoteException,
+        ServiceError,
         SubmissionError,
         TrackError,
         UnknownProjectError,
@@ -73,8 +77,8 @@ if TYPE_CHECKING:
     from ._tracking.artifacts import save_artifact
     from ._tracking.metrics import log_metric, log_metrics, progress, set_tag
     from ._tracking.parameters import flatten_parameter_dictionary, load_parameters, log_param, log_params
+    from ._tracking.production import track_production_metrics
     from ._tracking.syncable_directory import SyncableDirectory, create_syncable_directory, set_tensorboard_logdir
-    from ._unavailable import track_production_metrics
     from .parameters.generate_random_parameters import generate_random_parameters
 
 __version__ = "0.2.0"
@@ -87,6 +91,7 @@ _NAMES = {
     "_config": ("config_manager", "set_environment", "set_job_resources", "set_project_name"),
     "_console": ("log_manager",),
     "_errors": (
+        "CommandError",
         "ConfigurationError",
         "DaemonError",
         "DaemonTimeoutError",
@@ -98,6 +103,7 @@ _NAMES = {
         "ParametersError",
         "RefusedError",
         "RemoteException",
+        "ServiceError",
         "SubmissionError",
         "TrackError",
         "UnknownProjectError",
@@ -117,12 +123,23 @@ _NAMES = {
     "_tracking.artifacts": ("save_artifact",),
     "_tracking.metrics": ("log_metric", "log_metrics", "progress", "set_tag"),
     "_tracking.parameters": ("flatten_parameter_dictionary", "load_parameters", "log_param", "log_params"),
+    "_tracking.production": ("track_production_metrics",),
     "_tracking.syncable_directory": ("SyncableDirectory", "create_syncable_directory", "set_tensorboard_logdir"),
-    "_unavailable": ("track_production_metrics",),
     "parameters.generate_random_parameters": ("generate_random_parameters",),
 }
 _MODULE_OF = {name: module for module, names in _NAMES.items() for name in names}
-_PUBLIC_MODULES = ("artifacts", "global_state", "job_parameters", "parameters", "prototype", "testing", "tune")
+_PUBLIC_MODULES = (
+    "artifacts",
+    "datasets",
+    "global_state",
+    "job_parameters",
+    "models",
+    "parameters",
+    "prototype",
+    "services",
+    "testing",
+    "tune",
+)
 
 __all__ = sorted((*_MODULE_OF, *_PUBLIC_MODULES, "__version__"))
 

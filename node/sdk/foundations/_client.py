@@ -209,7 +209,7 @@ class Client:
         :param offset: number of bytes to skip.
         """
         parameters = {"follow": "1", "attempt": attempt, "offset": str(offset), "after_attempt": after_attempt}
-        path = "/jobs/{}/log?{}".format(segment(job_id), _query(parameters))
+        path = "/jobs/{}/log?{}".format(segment(job_id), query(parameters))
         return self._send("GET", path, None, self._timeout_s, stream=True)
 
     def submit_part(self, job_id: str, part: Dict[str, Any]) -> str:
@@ -243,7 +243,7 @@ class Client:
     def _pages(self, path: str, filters: Dict[str, str]) -> Iterator[Dict[str, Any]]:
         after = ""
         while True:
-            page = self.request("GET", "{}?{}".format(path, _query(dict(filters, limit=str(PAGE_SIZE), after=after))))
+            page = self.request("GET", "{}?{}".format(path, query(dict(filters, limit=str(PAGE_SIZE), after=after))))
             if page.get("behind"):
                 _warn_of_missing_nodes(page["behind"])
             yield from page["jobs"]
@@ -287,7 +287,7 @@ def replace_transport(transport: Optional[Transport]) -> Optional[Transport]:
     return previous
 
 
-def _query(parameters: Dict[str, str]) -> str:
+def query(parameters: Dict[str, str]) -> str:
     """The query of a URL. Empty values are omitted."""
     return "&".join("{}={}".format(name, segment(value)) for name, value in parameters.items() if value)
 

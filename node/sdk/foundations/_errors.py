@@ -10,6 +10,8 @@
      ├── NotAvailableYetError (NotImplementedError) fnode does not have this part of Foundations yet
      ├── TrackError (OSError)                       a metric, tag or file could not be stored
      ├── SubmissionError (RuntimeError)             the node did not accept a job
+     ├── CommandError (RuntimeError)                a dataset, model or service could not be added or changed
+     ├── ServiceError (RuntimeError)                a request to a service failed
      ├── RemoteException (RuntimeError)             a stage of another job failed
      └── DaemonError                                the request to the node's daemon failed
           ├── NoDaemonError (ConnectionError)       no daemon runs on this machine
@@ -57,6 +59,19 @@ class TrackError(FoundationsError, OSError):
 
 class SubmissionError(FoundationsError, RuntimeError):
     """The node did not accept the job. The message is the one of ``fnode submit``."""
+
+
+class CommandError(FoundationsError, RuntimeError):
+    """A command of ``fnode`` failed. The message is that of the program, with the log of a failed replica."""
+
+
+class ServiceError(FoundationsError, RuntimeError):
+    """A request to a service failed. ``status`` and ``body`` are those of the response, or 0 and empty without one."""
+
+    def __init__(self, message: str, status: int = 0, body: str = "") -> None:
+        super().__init__(message)
+        self.status = status
+        self.body = body
 
 
 class RemoteException(FoundationsError, RuntimeError):

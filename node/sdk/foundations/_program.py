@@ -9,7 +9,7 @@ import json
 import subprocess
 
 from . import __version__, _console, _home
-from ._errors import ConfigurationError, NoDaemonError, SubmissionError
+from ._errors import CommandError, ConfigurationError, NoDaemonError, SubmissionError
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -69,6 +69,39 @@ def request(name: str, path: str, body: Optional[Dict[str, Any]] = None) -> Any:
     if "error" in answer:
         raise _ERRORS[answer["error"]](answer["message"])
     return answer["result"]
+
+
+def run(*arguments: str) -> Any:
+    """Runs a command of the program with ``--json``, and returns its result.
+
+    :raises NoDaemonError: no daemon runs on this machine.
+    :raises CommandError: the command failed.
+    """
+    command = [find_program(), "--json", *arguments]
+    try:
+        done = subprocess.run(
+            command, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", errors="replace"
+        )
+    except OSError as error:
+        raise CommandError("cannot run {}: {}; set FNODE_BIN to its path".format(command[0], error.strerror)) from None
+    lines = [line.replace("fnode: ", "", 1) for line in done.stderr.splitlines()]
+    if done.returncode != 0:
+        message = "\n".join(lines) or "fnode ended with code {}".format(done.returncode)
+        message = message.replace("with --to DIR", "with the argument to=")
+        raise (NoDaemonError if message.startswith("no daemon is running") else CommandError)(message)
+    for line in lines:
+        _console.warning_once(line.replace("warning: ", "", 1))
+    return json.loads(done.stdout)
+
+
+def options(**values: Any) -> List[str]:
+    """Options for the program. True is a flag, a list repeats its option, and None and False are left out."""
+    words = []
+    for name, given in values.items():
+        for value in given if isinstance(given, (list, tuple)) else [given]:
+            if value is not None and value is not False:
+                words.append("--" + name.replace("_", "-") + ("" if value is True else "={}".format(value)))
+    return words
 
 
 def _send(process: subprocess.Popen[str], text: str) -> None:

@@ -36,8 +36,3 @@ class Unavailable:
 
     def __repr__(self) -> str:
         return "<{}.{}, not available yet>".format(self._package, self.__name__)
-
-
-track_production_metrics = Unavailable(
-    "track_production_metrics", "Orbit's monitoring of models", "log the values with foundations.log_metric"
-)

@@ -1,7 +1,7 @@
-"""Names of Orbit, the add-on of Foundations for models in production. They are not available yet."""
+"""Orbit, the add-on of Foundations for models in production: production metrics and data contracts."""
 
-from foundations._unavailable import Unavailable, track_production_metrics
+from foundations._tracking.production import track_production_metrics
+
+from ._contract import DataContract
 
 __all__ = ["DataContract", "track_production_metrics"]
-
-DataContract = Unavailable("DataContract", "Orbit's data contracts", "check the data in the job itself", __name__)

@@ -22,7 +22,7 @@ sys.path.insert(0, SDK)
 
 PREFIX = "/api/fnode/v1"
 # Maximum time in seconds for a child process on a busy machine.
-TIMEOUT_S = 180
+TIMEOUT_S = 60
 _OWN_VARIABLES = ("FNODE_", "FOUNDATIONS_")
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:

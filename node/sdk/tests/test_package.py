@@ -27,9 +27,8 @@ PUBLIC = """
     get_metrics_for_all_jobs get_queued_jobs global_state job_parameters load_parameters log_manager log_metric
     log_metrics log_param log_params parameters progress prototype save_artifact set_environment set_job_resources
     set_project_name set_tag set_tensorboard_logdir submit testing track_production_metrics wait_on_deployment_set
-    Sweep Trial checkpoint_dir get_sweep report sweep tune
+    Sweep Trial checkpoint_dir get_sweep report sweep tune CommandError ServiceError datasets models services
 """
-UNAVAILABLE = "track_production_metrics"
 
 
 def modules():
@@ -74,19 +73,9 @@ class Names(support.Case):
     def test_functions_have_type_hints_and_an_example(self):
         for name in foundations.__all__:
             value = getattr(foundations, name)
-            if callable(value) and not isinstance(value, type) and name not in UNAVAILABLE.split():
+            if callable(value) and not isinstance(value, type):
                 self.assertIn("return", value.__annotations__, name)
                 self.assertIn("Example::", value.__doc__, name)
-
-    def test_unavailable_names_raise_an_error_when_they_are_used(self):
-        for name in UNAVAILABLE.split():
-            unavailable = getattr(foundations, name)
-            with self.assertRaisesRegex(foundations.NotAvailableYetError, "foundations." + name) as caught:
-                unavailable(lambda: 1)
-            self.assertNotIn("\n", str(caught.exception))
-            self.assertIsInstance(caught.exception, NotImplementedError)
-        with self.assertRaises(foundations.NotAvailableYetError):
-            foundations.track_production_metrics.anything()
 
     def test_the_tree_of_exceptions_is_documented(self):
         documented = re.findall(r"[├└]── (\w+)(?: \((\w+)\))?", _errors.__doc__)
@@ -178,13 +167,10 @@ class NamesOfFoundations(support.Case):
         import foundations_orbit
         import foundations_production
 
-        for package in (foundations_orbit, foundations_production):
-            for name in package.__all__:
-                if name == "track_production_metrics":
-                    continue
-                text = r"^{}\.{} belongs to .*, which fnode does not have yet; ".format(package.__name__, name)
-                with self.assertRaisesRegex(foundations.NotAvailableYetError, text):
-                    getattr(package, name)("contract")
+        for name in foundations_production.__all__:
+            text = r"^foundations_production\.{} belongs to .*, which fnode does not have yet; ".format(name)
+            with self.assertRaisesRegex(foundations.NotAvailableYetError, text):
+                getattr(foundations_production, name)("job")
         self.assertIs(foundations_orbit.track_production_metrics, foundations.track_production_metrics)
 
     def test_global_state_describes_the_job(self):

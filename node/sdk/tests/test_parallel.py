@@ -11,6 +11,7 @@ import sys
 import textwrap
 import time
 import unittest
+from unittest import mock
 
 import support
 import test_projects
@@ -152,7 +153,10 @@ class Parallel(test_projects.Nodes):
         self.homes = {self.NODES[0]: os.environ["FNODE_HOME"]}
         for name in self.NODES[1:]:
             self.homes[name] = self.path(name)
-            self.fnode(*start, "--home", self.homes[name], "--name", name, "--join", "-", stdin=self.fnode("invite"))
+            ticket = self.fnode("invite")
+            # `kill` finds the processes of a node by this variable, so no other node may inherit it.
+            with mock.patch.dict(os.environ, FNODE_HOME=self.homes[name]):
+                self.fnode(*start, "--name", name, "--join", "-", stdin=ticket)
             self.addCleanup(self.shut_down, name)
         self.place = self.path("place")
         os.mkdir(self.place)

@@ -6,8 +6,10 @@ mod cache;
 mod job;
 mod node;
 mod page;
+mod service;
 mod submit;
 mod sweep;
+mod version;
 
 use std::path::PathBuf;
 
@@ -20,11 +22,17 @@ pub(crate) use job::{
 };
 pub(crate) use node::{LabelArgs, NodeArgs, NodeCommand, RemoveNodeArgs, StartArgs, address};
 pub(crate) use page::{PageArgs, WebhookCommand};
+pub(crate) use service::{
+    PolicyOptions, ReplicaOptions, RevisionOptions, ScalingOptions, ServiceCallArgs, ServiceCommand, ServiceLogsArgs,
+    ServiceOpenArgs, ServicePromoteArgs, ServiceRollbackArgs, ServiceScaleArgs, ServiceStartArgs, ServiceUpdateArgs,
+    WaitOptions,
+};
 pub(crate) use submit::SubmitArgs;
 pub(crate) use sweep::{
     SweepBestArgs, SweepCommand, SweepExportArgs, SweepExtendArgs, SweepFollowArgs, SweepListArgs, SweepReportArgs,
     SweepResumeArgs, SweepStartArgs, SweepTrialsArgs, TrialOptions,
 };
+pub(crate) use version::{AddArgs, GetVersionArgs, Notes, VersionCommand, dataset_input, model_input};
 
 use super::values;
 
@@ -127,6 +135,15 @@ pub(crate) enum Command {
     /// Search for good hyperparameters on all machines
     #[command(subcommand)]
     Sweep(SweepCommand),
+    /// Store data under a name, with versions that jobs can read
+    #[command(subcommand, after_help = version::DATASET_EXAMPLES, mut_subcommands = version::with_dataset_examples)]
+    Dataset(VersionCommand),
+    /// Store trained models under a name, with versions and aliases
+    #[command(subcommand, after_help = version::MODEL_EXAMPLES, mut_subcommands = version::with_model_examples)]
+    Model(VersionCommand),
+    /// Serve models over HTTP from every node
+    #[command(subcommand)]
+    Service(ServiceCommand),
     /// Open the web page of the cluster in a browser
     #[command(after_help = page::EXAMPLES)]
     Page(PageArgs),

@@ -115,13 +115,13 @@ fn add_file(surveyed: &mut Survey, path: &str, text: &str) -> String {
 }
 
 /// Free disk space of the daemon, which runs on this machine. It is checked before a large directory is read.
-fn free_bytes(home: &Path) -> u64 {
+pub(crate) fn free_bytes(home: &Path) -> u64 {
     let stat = rustix::fs::statvfs(home.join("blobs"));
     stat.map_or(u64::MAX, |stat| stat.f_bavail.saturating_mul(stat.f_frsize).saturating_sub(RESERVE_BYTES))
 }
 
 /// Sends the missing files and returns their total size.
-async fn upload(
+pub(crate) async fn upload(
     client: &mut Client,
     surveyed: &Survey,
     response: &BundleResponse,
@@ -232,7 +232,7 @@ fn environments(manifest: &Manifest) -> Vec<EnvironmentInfo> {
 
 /// The file with the known hashes of the files in `dir`. It is in the cache directory of the user and avoids hashing
 /// unchanged files again.
-fn cache_file(dir: &Path) -> PathBuf {
+pub(crate) fn cache_file(dir: &Path) -> PathBuf {
     use std::os::unix::ffi::OsStrExt as _;
     let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let base = set("XDG_CACHE_HOME")

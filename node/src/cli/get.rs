@@ -159,7 +159,7 @@ async fn replace_damaged(
     if write(client, root, file, &ProgressBar::hidden()).await? { Ok(()) } else { Err(client.broken(broken())) }
 }
 
-fn check_free(dest: &Path) -> Result<(), CliError> {
+pub(crate) fn check_free(dest: &Path) -> Result<(), CliError> {
     let is_free = match fs::read_dir(dest) {
         Ok(mut entries) => entries.next().is_none(),
         Err(error) => error.kind() == std::io::ErrorKind::NotFound,

@@ -191,6 +191,15 @@ pub(crate) async fn show(mut client: Client, args: &ExplainArgs, output: Output)
     Ok(Exit::Done)
 }
 
+/// The parent of a replica is its service, whose id no command takes.
+fn parent_text(line: &JobLine) -> String {
+    let is_replica = line.parent.is_some() && line.command == api::replica::COMMAND;
+    match line.name.rsplit_once('@').filter(|_| is_replica) {
+        Some((service, revision)) => format!("service {service}, revision {revision}"),
+        None => line.parent.clone().unwrap_or_default(),
+    }
+}
+
 fn job_text(job: &JobDetails) -> String {
     let line = &job.line;
     let pairs = |map: &std::collections::BTreeMap<String, String>| {
@@ -216,7 +225,7 @@ fn job_text(job: &JobDetails) -> String {
         ("project", line.project.clone()),
         ("name", line.name.clone()),
         ("user", line.user.clone()),
-        ("part of", line.parent.clone().unwrap_or_default()),
+        ("part of", parent_text(line)),
         ("state", state_text(line)),
         ("progress", job.progress.map(progress_text).unwrap_or_default()),
         ("node", line.node.as_ref().map(|node| node.name.clone()).unwrap_or_default()),
@@ -229,6 +238,8 @@ fn job_text(job: &JobDetails) -> String {
         ("labels", pairs(&job.labels)),
         ("nodes", job.nodes.iter().cloned().collect::<Vec<_>>().join("\n")),
         ("data", job.data.iter().cloned().collect::<Vec<_>>().join("\n")),
+        ("read", super::versions::links_text(&job.read)),
+        ("made", super::versions::links_text(&job.made)),
         ("after", after.join("\n")),
         ("env", pairs(&job.env)),
         ("secrets", job.secrets.iter().cloned().collect::<Vec<_>>().join(" ")),

@@ -31,8 +31,10 @@ mod join;
 mod output;
 mod page;
 mod record;
+mod replica;
 mod rerun;
 mod sdk;
+mod service;
 mod settings;
 mod sheet;
 mod start;
@@ -42,6 +44,7 @@ mod time;
 mod track;
 mod values;
 mod verify;
+mod versions;
 mod webhook;
 
 use std::ffi::OsString;
@@ -50,6 +53,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
 
+pub use self::replica::replica;
 pub use atlas::{atlas_server, foundations, sdk_request};
 
 use args::{Cli, Command, ConfigCommand, SdkCommand, StartArgs};
@@ -60,6 +64,7 @@ use output::{Output, say, write_out};
 use settings::{Origin, SOCKET_VARIABLE, Setting, Settings, Variables, home};
 
 use exec::inventory::gpu::{ProbeArgs, probe_main};
+use proto::version::AssetKind;
 use server::SHARED_SOCKET;
 
 /// Runs the command line `args`, which includes the name of the program, and returns the exit status.
@@ -171,6 +176,9 @@ async fn ask(command: Command, client: Client, output: Output) -> Result<Exit, C
         Command::Stop(args) => jobs::stop(client, &args, output).await,
         Command::Logs(args) => follow::logs(client, &args, output).await,
         Command::Sweep(command) => sweep::sweep(client, command, output).await,
+        Command::Service(command) => service::service(client, command, output).await,
+        Command::Dataset(command) => versions::run(client, AssetKind::Dataset, command, output).await,
+        Command::Model(command) => versions::run(client, AssetKind::Model, command, output).await,
         Command::Status(args) => cluster::status(client, &args, output).await,
         Command::Node(args) => cluster::node(client, args.command, output).await,
         Command::Cache(args) => cache::cache(client, args.command, output).await,

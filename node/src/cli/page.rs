@@ -21,11 +21,23 @@ pub(crate) async fn page(mut client: Client, args: &PageArgs, output: Output) ->
         output.print(&done, |done| done.done.clone())?;
         return Ok(Exit::Done);
     }
+    open_screen(client, args, "", output).await
+}
+
+/// Creates a link, and opens it if possible. `screen` is a path such as `/services/digits`. Empty: the first screen.
+pub(crate) async fn open_screen(
+    mut client: Client,
+    args: &PageArgs,
+    screen: &str,
+    output: Output,
+) -> Result<Exit, CliError> {
     let user = args.invite.clone().unwrap_or_else(super::named_user);
     let request = LinkRequest { user, invite: args.invite.as_ref().map(|_| args.may), token: args.token };
-    let link: PageLink = client.post("/page/links", &request).await?;
+    let mut link: PageLink = client.post("/page/links", &request).await?;
+    if !screen.is_empty() {
+        link.url = format!("{}&screen={screen}", link.url);
+    }
     output.print(&link, |link| link.token.clone().unwrap_or_else(|| link.url.clone()))?;
-    let has_variable = |name| std::env::var_os(name).is_some();
     if output.is_json() {
         // The JSON contains everything.
     } else if args.token {
@@ -35,7 +47,7 @@ pub(crate) async fn page(mut client: Client, args: &PageArgs, output: Output) ->
         say(&format!("fnode: if the browser warns, compare the SHA-256 fingerprint of the certificate: {fingerprint}"));
     } else if args.stay || args.print {
         say("fnode: the link works once, within 10 minutes");
-    } else if has_variable("DISPLAY") || has_variable("WAYLAND_DISPLAY") {
+    } else if has_display() {
         // If this fails, the user can still open the printed link.
         let _ = open_browser(client.home(), &link.url);
     } else {
@@ -52,8 +64,12 @@ pub(crate) async fn page(mut client: Client, args: &PageArgs, output: Output) ->
     Ok(Exit::Done)
 }
 
+pub(crate) fn has_display() -> bool {
+    ["DISPLAY", "WAYLAND_DISPLAY"].into_iter().any(|name| std::env::var_os(name).is_some())
+}
+
 /// Other users can read the arguments of the browser, so it gets a private file that leads to the link.
-fn open_browser(home: &Path, url: &str) -> std::io::Result<()> {
+pub(crate) fn open_browser(home: &Path, url: &str) -> std::io::Result<()> {
     let file = home.join("page.html");
     daemon::write_private(
         &file,

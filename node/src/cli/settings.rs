@@ -20,7 +20,7 @@ use super::values;
 use api::node::SettingInfo;
 use daemon::{API_PORT, COPY_RATE, COPY_RATE_MIN, CacheTrust, Config, Home, JobUsers, P2P_PORT, Places, Retention};
 use objects::Place;
-use server::{LabConfig, SHARED_SOCKET, Sharing, Users};
+use server::{LabConfig, SHARED_SOCKET, Sharing, Users, default_gateway};
 
 /// Path of the socket of a node that serves several users of this machine. The daemon opens this socket, and commands
 /// connect to it first.
@@ -54,6 +54,7 @@ pub(crate) struct Settings {
     name: Setting<String>,
     listen: Setting<Vec<SocketAddr>>,
     api: Setting<SocketAddr>,
+    gateway: Setting<SocketAddr>,
     mdns: Setting<bool>,
     cpus: Setting<Option<u32>>,
     memory: Setting<Option<ByteSize>>,
@@ -82,6 +83,7 @@ struct ConfigFile {
     name: Option<String>,
     listen: Option<OneOrMore>,
     api: Option<OneOrMore>,
+    gateway: Option<toml::Value>,
     mdns: Option<bool>,
     cpus: Option<toml::Value>,
     memory: Option<toml::Value>,
@@ -154,7 +156,7 @@ impl Settings {
         let path = Home::new(&home.value).config();
         let file = read_file(&path)?;
         let source = Source { path, variables };
-        let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
+        let (listen, api) = (source.listen(args, file.listen)?, source.api(args, file.api)?);
         let (retention, blobs_max) = source.limits(args, file.retention, file.blobs_max)?;
         let [archive, cache_store] = source.places(args, [file.archive, file.cache_store])?;
         let (users, socket) = source.sharing(args, file.users, file.socket)?;
@@ -167,15 +169,9 @@ impl Settings {
                 file.name.map(|name| check_name(&name)),
                 || last_name(&home.value).unwrap_or_else(host_name),
             )?,
-            listen: source.listen(args, file.listen)?,
-            api: source.pick(
-                "api",
-                args.api.as_ref().map(|text| address(text, loopback)),
-                ("--api", "FNODE_API"),
-                |text| address(text, loopback),
-                file.api.map(|api| address(&api.texts().join(","), loopback)),
-                || SocketAddr::new(loopback, API_PORT),
-            )?,
+            gateway: source.gateway(args, file.gateway, default_gateway(&listen.value, api.value))?,
+            listen,
+            api,
             mdns: source.pick(
                 "mdns",
                 args.no_mdns.then_some(Ok(false)),
@@ -243,7 +239,8 @@ impl Settings {
 
     /// Access for other users of this machine.
     pub(crate) fn sharing(&self) -> Sharing {
-        Sharing { users: self.users.value.clone(), socket: self.socket.value.clone(), lab: self.page.value.clone() }
+        let (lab, gateway) = (self.page.value.clone(), Some(self.gateway.value));
+        Sharing { users: self.users.value.clone(), socket: self.socket.value.clone(), lab, gateway }
     }
 
     /// The first port for connections from other nodes.
@@ -266,6 +263,7 @@ impl Settings {
             shown("name", self.name.value.clone(), &self.name.origin),
             shown("listen", joined(&self.listen.value), &self.listen.origin),
             shown("api", self.api.value.to_string(), &self.api.origin),
+            shown("gateway", self.gateway.value.to_string(), &self.gateway.origin),
             shown("mdns", self.mdns.value.to_string(), &self.mdns.origin),
             shown(
                 "cpus",
@@ -440,6 +438,23 @@ impl Source<'_> {
             })
         };
         self.cap("page", None, ("", "FNODE_PAGE"), parse, addr)
+    }
+
+    fn api(&self, args: &StartArgs, in_file: Option<OneOrMore>) -> Result<Setting<SocketAddr>, CliError> {
+        let parse = |text: &str| address(text, Ipv4Addr::LOCALHOST.into());
+        let (flag, in_file) = (args.api.as_deref().map(parse), in_file.map(|api| parse(&api.texts().join(","))));
+        self.pick("api", flag, ("--api", "FNODE_API"), parse, in_file, || (Ipv4Addr::LOCALHOST, API_PORT).into())
+    }
+
+    fn gateway(
+        &self,
+        args: &StartArgs,
+        in_file: Option<toml::Value>,
+        default: SocketAddr,
+    ) -> Result<Setting<SocketAddr>, CliError> {
+        let parse = |text: &str| address(text, default.ip());
+        let (flag, in_file) = (args.gateway.as_deref().map(parse), in_file.map(|value| parse(&plain(&value))));
+        self.pick("gateway", flag, ("--gateway", "FNODE_GATEWAY"), parse, in_file, || default)
     }
 
     fn cache_max(

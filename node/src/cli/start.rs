@@ -194,6 +194,9 @@ fn respawn_arguments(args: &StartArgs) -> Vec<String> {
     if let Some(api) = &args.api {
         add("--api", api.clone());
     }
+    if let Some(gateway) = &args.gateway {
+        add("--gateway", gateway.clone());
+    }
     if let Some(cpus) = args.cpus {
         add("--cpus", format!("{}.{:03}", cpus / 1_000, cpus % 1_000));
     }
@@ -234,7 +237,9 @@ fn start_logging() {
     let filter = tracing_subscriber::EnvFilter::try_from_env("FNODE_LOG")
         .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(format!("warn,{CLUSTER_LOG_TARGET}=info")));
     let ansi = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(ansi).try_init();
+    // A failed write would be reported with `eprintln!`, which panics if the log is on a full disk.
+    let builder = tracing_subscriber::fmt().log_internal_errors(false);
+    let _ = builder.with_env_filter(filter).with_writer(std::io::stderr).with_ansi(ansi).try_init();
 }
 
 /// Starts this program again in the background and waits until it responds.

@@ -238,6 +238,7 @@ pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
         labels: args.labels.iter().cloned().collect(),
         nodes: args.nodes.iter().cloned().collect(),
         data: args.data.iter().cloned().collect(),
+        inputs: args.datasets.iter().chain(&args.models).cloned().collect(),
         env: env(args, std::env::var(CACHE_MODE).ok()),
         secrets: args.secrets.iter().cloned().collect(),
         array: args.array.clone().unwrap_or_default(),

@@ -296,7 +296,8 @@ async fn invalid_requests_get_an_error_and_keep_the_connection_open() {
     }
     assert!(lab.home("one").join("identity").exists());
     assert!(is_compute(&program.ask(&key(1), 0).await), "the connection is good, and nothing was stored");
-    program.send(&"x".repeat((1 << 20) + 1)).await;
+    // Without a line break: the daemon may have closed the connection before it could be sent.
+    program.write.write_all("x".repeat((1 << 20) + 1).as_bytes()).await.unwrap();
     assert_eq!(program.response().await["error"]["code"], json!("too_long"));
     assert_eq!(program.lines.next_line().await.unwrap_or(None), None, "the daemon closes the connection");
     end([node]).await;

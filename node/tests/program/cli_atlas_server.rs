@@ -97,7 +97,7 @@ fn setup_starts_the_node_unless_it_runs() {
     let running = format!("Atlas server is running: fnode {} at http://", env!("CARGO_PKG_VERSION"));
     assert!(setup(&[]).starts_with(&running));
     let out = setup(&["orbit"]);
-    assert!(out.starts_with("Foundations INFO: Monitors and data contracts of Orbit are not available yet"), "{out}");
+    assert!(out.starts_with("Foundations INFO: Orbit needs no setup of its own"), "{out}");
     assert!(out.contains(&running), "{out}");
     let result = run(&node, "foundations", &["setup", "everything"], &[]);
     assert_eq!(result.code, Some(2), "{}", result.err);

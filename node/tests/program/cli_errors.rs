@@ -2,10 +2,11 @@
 
 use std::ffi::OsString;
 use std::fs::Permissions;
+use std::io::{BufRead as _, BufReader};
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use crate::harness::{Node, START, write};
 use serde_json::json;
@@ -112,6 +113,36 @@ fn a_bundle_larger_than_the_disk_is_refused_before_it_is_written() {
     // The node goes on: without the large file there is room.
     write(&dir.join(".fnodeignore"), "large\n");
     node.ok(&["submit", path, "--wait", "--", "test", "-e", "small"]);
+}
+
+#[test]
+fn writes_are_refused_at_once_while_the_disk_is_full() {
+    let Some(disk) = SmallDisk::mount(256 + 48) else { return };
+    let node = Node::new_in(disk.0.path());
+    node.start(&["--name", "alpha"]);
+    write(&node.file("data"), "x");
+    node.ok(&["dataset", "add", "data", "data"]);
+    let mut filler = std::fs::File::create(node.file("filler")).unwrap();
+    std::io::copy(&mut std::io::repeat(0), &mut filler).unwrap_err();
+    node.refused(&["dataset", "alias", "data@v1", "best"], 1, "the disk of ");
+    node.ok(&["status"]);
+    node.ok(&["gc"]);
+    filler.set_len(0).unwrap();
+    node.ok(&["dataset", "alias", "data@v1", "best"]);
+}
+
+#[test]
+fn a_daemon_runs_although_its_log_cannot_be_written() {
+    let node = Node::new();
+    let args: Vec<&str> = START.into_iter().filter(|&arg| arg != "--detach").collect();
+    let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
+    let mut command = node.command(&args);
+    let mut daemon = command.env("FNODE_LOG", "debug").stdout(Stdio::piped()).stderr(full).spawn().unwrap();
+    let mut lines = BufReader::new(daemon.stdout.take().unwrap()).lines();
+    assert!(lines.next().is_some(), "the daemon has exited");
+    node.completed(&node.submit(&[], &["true"]));
+    node.ok(&["shutdown", "--jobs"]);
+    assert!(daemon.wait().unwrap().success());
 }
 
 #[test]

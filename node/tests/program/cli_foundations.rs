@@ -132,16 +132,9 @@ fn help_and_version_work_and_usage_errors_are_one_line() {
 #[test]
 fn unavailable_commands_fail_in_one_line() {
     let node = Node::new();
-    for args in [
-        &["serve", "start", "0193"][..],
-        &["serve", "stop", "model-1234"],
-        &["serving", "deploy", "rest", "--domain", "h:1", "--model-id", "x", "--slug", "y"],
-        &["orbit", "serve", "start", "--project_name", "p"],
-        &["monitor", "create", "--name", "m", ".", "main.py"],
-        &["monitor", "-h"],
-    ] {
-        refused(&node, args, 1, &format!("`{}` is not available yet; ", args[0]));
-    }
+    let args = ["serving", "deploy", "rest", "--domain", "h:1", "--model-id", "x", "--slug", "y"];
+    refused(&node, &args, 1, "`serving` was replaced by `serve`; ");
+    refused(&node, &["monitor", "pause", "churn", "drift"], 1, "schedules are not available yet");
 }
 
 #[test]

@@ -213,6 +213,12 @@ pub struct JobDetails {
     /// Paths that must exist on the node.
     #[serde(default)]
     pub data: BTreeSet<String>,
+    /// Versions of datasets and models that the job has read.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub read: Vec<super::version::VersionLink>,
+    /// Versions that the job has made.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub made: Vec<super::version::VersionLink>,
     /// Environment variables of the job.
     #[serde(default)]
     pub env: BTreeMap<String, String>,

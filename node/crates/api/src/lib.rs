@@ -18,12 +18,15 @@ pub mod page;
 pub mod part;
 pub mod project;
 pub mod record;
+pub mod replica;
 pub mod runtime_info;
 pub mod search;
+pub mod service;
 pub mod submit;
 pub mod sweep;
 pub mod sweep_definition;
 pub mod track;
+pub mod version;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

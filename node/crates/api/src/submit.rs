@@ -13,6 +13,7 @@ use super::explain::JobExplanation;
 use super::job::JobStatus;
 use super::node::NodeRef;
 use super::record::CheckoutInfo;
+use super::version::InputRequest;
 use objects::{EndPoint, VARIABLES};
 
 /// Maximum number of CPUs, in thousandths. No machine has more, so a larger number is a typing error.
@@ -68,6 +69,9 @@ pub struct SubmitRequest {
     pub nodes: BTreeSet<String>,
     /// Absolute paths that must exist on the node.
     pub data: BTreeSet<String>,
+    /// Datasets and models that the job finds in its directory.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub inputs: Vec<InputRequest>,
     /// Environment variables.
     pub env: BTreeMap<String, String>,
     /// Names of secrets. The node that runs the job adds them to its environment variables.
@@ -258,6 +262,7 @@ impl Default for SubmitRequest {
             labels: BTreeMap::new(),
             nodes: BTreeSet::new(),
             data: BTreeSet::new(),
+            inputs: Vec::new(),
             env: BTreeMap::new(),
             secrets: BTreeSet::new(),
             array: String::new(),

@@ -473,6 +473,10 @@ fn outputs_are_the_files_that_the_job_created_or_changed() {
 
     let scratch = bench.dir("scratch", &[("new", "n")]);
     assert_eq!(paths(&bench.store.collect_outputs(&scratch, None, 10).unwrap().manifest), ["new"]);
+
+    fs::write(work.join("given"), "by the node").unwrap();
+    let others = bench.store.collect_outputs_except(&work, Some(&packed.manifest), u64::MAX, &["given"]).unwrap();
+    assert_eq!((others.manifest, bench.store.has(ContentId::of(b"by the node"))), (outputs.manifest, None));
 }
 
 #[test]

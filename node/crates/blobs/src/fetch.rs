@@ -200,6 +200,8 @@ pub async fn fetch_with<O: OpenStream>(
 /// removed.
 fn absent(store: &BlobStore, mut wanted: Vec<Wanted>) -> Vec<Wanted> {
     wanted.retain(|wanted| match wanted.size {
+        // Readers verify a blob themselves, and can name the damaged file.
+        Some(size) if store.has(wanted.id) == Some(size) => !store.touch(wanted.id),
         Some(size) => !store.renew(wanted.id, size),
         None => !store.touch(wanted.id),
     });

@@ -63,8 +63,21 @@ impl BlobStore {
     pub fn usage(&self) -> Result<Usage, BlobError> {
         let blobs = self.list()?;
         let bytes = blobs.iter().map(|(_, meta)| meta.len()).sum();
-        let partial_bytes = self.partials()?.iter().map(|(_, meta)| meta.blocks() * 512).sum();
-        Ok(Usage { blobs: blobs.len() as u64, bytes, partial_bytes })
+        Ok(Usage { blobs: blobs.len() as u64, bytes, partial_bytes: self.partial_bytes()? })
+    }
+
+    /// Returns the size of the incomplete blobs.
+    ///
+    /// # Errors
+    /// [`BlobError::Io`].
+    pub fn partial_bytes(&self) -> Result<u64, BlobError> {
+        Ok(self.partials()?.iter().map(|(_, meta)| meta.blocks() * 512).sum())
+    }
+
+    /// A directory on the store's file system, for files that will become blobs. It is cleared at each start.
+    #[must_use]
+    pub fn temp_dir(&self) -> std::path::PathBuf {
+        self.dir().join("tmp")
     }
 
     /// Returns the free disk space for this user in bytes.

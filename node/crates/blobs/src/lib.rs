@@ -11,14 +11,18 @@
 //! futures that move their own disk access to such threads.
 
 mod archive;
+mod data;
+mod durable;
 mod error;
 mod fetch;
 mod gc;
+mod linked;
 mod outputs;
 mod pack;
 mod partial;
 mod pipe;
 mod plan;
+mod seal;
 mod serve;
 mod session;
 mod small;
@@ -39,6 +43,7 @@ mod disk_tests;
 mod transfer_tests;
 
 pub use archive::{Archived, archive};
+pub use data::{DATA_FILES_MAX, is_small_enough, survey_data};
 pub use error::{BlobError, PackError, UnpackError};
 pub use fetch::{FetchError, FetchProgress, Fetched, OpenStream, Patience, ProviderFailure, Wanted, fetch, fetch_with};
 pub use gc::{Freed, Sweep, SweepUntil, Usage};

@@ -87,6 +87,20 @@ impl BlobStore {
         original: Option<&Manifest>,
         limit_bytes: u64,
     ) -> Result<Outputs, PackError> {
+        self.collect_outputs_except(dir, original, limit_bytes, &[])
+    }
+
+    /// Like [`Self::collect_outputs`], but the files with the paths in `ignored` are neither stored nor listed.
+    ///
+    /// # Errors
+    /// The same as for [`Self::collect_outputs`].
+    pub fn collect_outputs_except(
+        &self,
+        dir: &Path,
+        original: Option<&Manifest>,
+        limit_bytes: u64,
+        ignored: &[&str],
+    ) -> Result<Outputs, PackError> {
         let made = JobDirectory::open(dir).map_err(|source| match source.kind() {
             ErrorKind::NotFound => PackError::NotFound(dir.to_owned()),
             _ => PackError::Unreadable { path: dir.to_owned(), source },
@@ -105,7 +119,7 @@ impl BlobStore {
         let cache = if original.is_empty() { StatCache::default() } else { StatCache::load(self, &real()) };
         outputs.manifest.removed = removed(&made, &found, &original);
         let mut encoded_len = encoded_len_max(&outputs.manifest);
-        for entry in &found {
+        for entry in found.iter().filter(|entry| !ignored.contains(&entry.path.as_str())) {
             if is_unchanged(&made, entry, original.get(entry.path.as_str()).copied(), &cache) {
                 continue;
             }

@@ -154,7 +154,7 @@ impl BlobStore {
     }
 
     /// Stores a file of another user, which may change meanwhile.
-    fn ingest(&self, path: &Path) -> Result<Ingested, BlobError> {
+    pub(super) fn ingest(&self, path: &Path) -> Result<Ingested, BlobError> {
         // If the file was replaced by a link or a pipe since the directory was listed, the link is not followed, and
         // opening the pipe does not block.
         let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
@@ -314,7 +314,7 @@ pub(super) fn encoded_len_max(manifest: &Manifest) -> usize {
 }
 
 /// If the error concerns the user's own file, converts it to [`PackError::Unreadable`].
-fn unreadable(error: BlobError, file: &Path) -> PackError {
+pub(super) fn unreadable(error: BlobError, file: &Path) -> PackError {
     match error {
         BlobError::Io { path, source, .. } if path == file => PackError::Unreadable { path, source },
         other => PackError::Store(other),

@@ -20,8 +20,8 @@ use super::store::BlobStore;
 
 /// The first byte of a cache file. Another layout needs another number, and files with an old one are ignored.
 const VERSION: u8 = 1;
-/// Maximum size of a cache file in bytes. It is enough for 100,000 files with long names.
-const CACHE_MAX: usize = 64 << 20;
+/// Maximum size of a cache file in bytes. It is enough for a dataset with 1,000,000 files.
+const CACHE_MAX: usize = 256 << 20;
 /// Minimum age of a file before its times are trusted, in nanoseconds. File times advance with the kernel's clock tick,
 /// which takes up to 10 ms (HZ=100). This is twice that time.
 const TICK_NS: i64 = 20_000_000;

@@ -10,12 +10,13 @@
 //! [`BlobStore::open`] detects a new boot id, verifies these blobs and removes the damaged ones. This file does not
 //! decide which blobs to keep.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, BufWriter, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
 use proto::ContentId;
@@ -24,6 +25,8 @@ use tokio::sync::Semaphore;
 
 use super::error::{BlobError, at};
 use super::fetch::Fetches;
+use super::linked::LinkedDirectories;
+use super::seal::seal;
 use super::small::SmallBundles;
 use super::space::{FreeSpace, Space, statvfs_free};
 use super::stat_cache::Stamp;
@@ -40,8 +43,6 @@ const TOUCH_AFTER: Duration = Duration::from_secs(60);
 /// Maximum number of requests that are served at the same time. It is enough to use the full network bandwidth, and
 /// leaves the disk usable for others.
 pub(super) const SERVE_MAX: usize = 32;
-/// Above this number of files, one `syncfs` is used instead of one `fdatasync` per file.
-const SYNC_EACH_MAX: usize = 64;
 /// The file with the kernel's id of the current boot.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
@@ -60,8 +61,11 @@ pub(super) struct Inner {
     pub(super) fetches: Fetches,
     pub(super) whole: CompleteBundles,
     pub(super) small: SmallBundles,
+    pub(super) linked: LinkedDirectories,
     pub(super) verified: VerifiedBlobs,
     pub(super) serving: Semaphore,
+    /// The directories in `blobs/` whose names are known to be durable. There are at most 256.
+    pub(super) durable_prefixes: Mutex<BTreeSet<PathBuf>>,
     names: AtomicU64,
 }
 
@@ -100,8 +104,10 @@ impl BlobStore {
             fetches: Fetches::default(),
             whole: CompleteBundles::default(),
             small: SmallBundles::default(),
+            linked: LinkedDirectories::default(),
             verified: VerifiedBlobs::default(),
             serving: Semaphore::new(SERVE_MAX),
+            durable_prefixes: Mutex::default(),
             names: AtomicU64::new(0),
         };
         let store = Self { inner: Arc::new(inner) };
@@ -225,65 +231,6 @@ impl BlobStore {
         Ok(true)
     }
 
-    /// Makes the blobs durable. When this function returns, their content and names survive a power failure. Blobs that
-    /// are already durable cost only one `stat`.
-    ///
-    /// # Errors
-    /// [`BlobError::Missing`] if one is not stored, or [`BlobError::Io`].
-    pub fn sync(&self, ids: &[ContentId]) -> Result<(), BlobError> {
-        let mut fresh = Vec::new();
-        for &id in ids {
-            let meta = fs::metadata(self.blob_path(id)).map_err(|_| BlobError::Missing(id))?;
-            if meta.mode() & 0o777 != MODE_DURABLE {
-                fresh.push(id);
-            }
-        }
-        fresh.sort_unstable();
-        fresh.dedup();
-        if fresh.is_empty() {
-            return Ok(());
-        }
-        if fresh.len() > SYNC_EACH_MAX {
-            let dir = File::open(&self.inner.dir).map_err(at("open", &self.inner.dir))?;
-            rustix::fs::syncfs(&dir).map_err(|errno| at("sync", &self.inner.dir)(errno.into()))?;
-        } else {
-            self.sync_each(&fresh)?;
-        }
-        for id in fresh {
-            for path in [self.blob_path(id), self.outboard_path(id)] {
-                // The mode itself is not synced. If a crash loses it, the blob is verified once more than necessary.
-                match fs::set_permissions(&path, Permissions::from_mode(MODE_DURABLE)) {
-                    Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(at("mark", &path)(error)),
-                    _ => {}
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Syncs each blob and its hash tree, and then their directories. Several threads are used, because the file system
-    /// combines simultaneous syncs.
-    fn sync_each(&self, fresh: &[ContentId]) -> Result<(), BlobError> {
-        let mut files: Vec<PathBuf> = Vec::new();
-        let mut directories = vec![self.inner.dir.join("outboard"), self.inner.dir.join("blobs")];
-        for &id in fresh {
-            files.push(self.blob_path(id));
-            files.push(self.outboard_path(id));
-            directories.push(self.inner.dir.join("blobs").join(&id.to_string()[..2]));
-        }
-        directories.sort();
-        directories.dedup();
-        let sync = |path: &PathBuf| match File::open(path).and_then(|file| file.sync_all()) {
-            // Most blobs have no hash tree.
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at("sync", path)(error)),
-            _ => Ok(()),
-        };
-        for paths in [files, directories] {
-            in_parallel(&paths, 1, sync, |_, result| result)?;
-        }
-        Ok(())
-    }
-
     /// Records that a blob was used now. [`BlobStore::sweep`] removes the blobs that were not used for the longest time
     /// first. The modification time is not changed, because programs that map a blob use it to detect changes of the
     /// file.
@@ -310,12 +257,13 @@ impl BlobStore {
     }
 
     /// Whether the blob is stored with `size` bytes. If so, updates its access time, so a sweep by age does not remove
-    /// it. A blob with another size was damaged by an unnoticed crash, and is removed.
+    /// it. A blob that was written to, or truncated by an unnoticed crash, is removed.
     pub fn renew(&self, id: ContentId, size: u64) -> bool {
-        match self.has(id) {
+        match self.has_intact(id) {
             Some(have) if have == size => self.touch(id),
             Some(_) => {
-                let _ = self.remove(id);
+                // The caller's size may be the wrong one, so the hash decides.
+                let _ = self.check(id);
                 false
             }
             None => false,
@@ -370,12 +318,14 @@ impl BlobStore {
     /// Renames a complete file to its final name. An existing blob is not replaced, because it may already be durable.
     pub(super) fn commit(&self, from: &Path, id: ContentId) -> Result<(), BlobError> {
         let path = self.blob_path(id);
+        seal(from, id);
         let mut renamed = rename_new(from, &path);
         if let (Err(error), Some(prefix)) = (&renamed, path.parent())
             && error.kind() == io::ErrorKind::NotFound
         {
             // This is the first blob with this prefix. The directory is created on demand, so that new nodes start
             // quickly.
+            self.durable_prefixes().remove(prefix);
             fs::create_dir_all(prefix).map_err(at("create", prefix))?;
             renamed = rename_new(from, &path);
         }
@@ -567,8 +517,11 @@ pub(super) fn in_parallel<T: Sync, R: Send, E>(
     work: impl Fn(&T) -> R + Sync,
     mut done: impl FnMut(usize, R) -> Result<(), E>,
 ) -> Result<(), E> {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let threads = (items.len() / each.max(1)).min(cores.max(2)).min(THREADS_MAX);
+    let mut threads = (items.len() / each.max(1)).min(THREADS_MAX);
+    if threads > 2 {
+        // This call reads several files.
+        threads = threads.min(std::thread::available_parallelism().map_or(1, usize::from).max(2));
+    }
     if threads < 2 {
         return items.iter().enumerate().try_for_each(|(at, item)| done(at, work(item)));
     }

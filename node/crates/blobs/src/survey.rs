@@ -89,7 +89,7 @@ pub fn survey(
 }
 
 /// Hashes a file that may change meanwhile.
-fn hash(path: &Path) -> Result<(Stamp, ContentId), BlobError> {
+pub(super) fn hash(path: &Path) -> Result<(Stamp, ContentId), BlobError> {
     let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
     for _ in 0..READS_MAX {
         let mut file = OpenOptions::new().read(true).custom_flags(flags).open(path).map_err(at("read", path))?;

@@ -213,7 +213,11 @@ fn look_inside(root: &JobDirectory, path: &str) -> Result<Option<WalkedKind>, Pa
     if meta.is_dir() { Ok(None) } else { kind_of(path, &meta, || root.link_target(path)).map(Some) }
 }
 
-fn kind_of(path: &Path, meta: &Metadata, read_link: impl Fn() -> io::Result<PathBuf>) -> Result<WalkedKind, PackError> {
+pub(super) fn kind_of(
+    path: &Path,
+    meta: &Metadata,
+    read_link: impl Fn() -> io::Result<PathBuf>,
+) -> Result<WalkedKind, PackError> {
     let kind = meta.file_type();
     if kind.is_file() {
         let executable = meta.permissions().mode() & 0o100 != 0;

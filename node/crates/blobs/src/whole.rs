@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use proto::ContentId;
@@ -19,18 +20,26 @@ const VALID_FOR: Duration = Duration::from_secs(240);
 /// Maximum number of bundles in the list. The oldest one is removed first.
 const BUNDLES_MAX: usize = 1_024;
 
-/// The manifests of complete and durable bundles, with the time when they were checked.
+/// The manifests of complete and durable bundles, with the time when they were checked, and the number of
+/// removed blobs.
 #[derive(Default)]
-pub(super) struct CompleteBundles(Mutex<BTreeMap<ContentId, Instant>>);
+pub(super) struct CompleteBundles(Mutex<BTreeMap<ContentId, Instant>>, AtomicU64);
 
 impl CompleteBundles {
     /// Clears the list after a blob was removed.
     pub(super) fn forget(&self) {
         lock(&self.0).clear();
+        self.1.fetch_add(1, Ordering::SeqCst);
     }
 }
 
 impl BlobStore {
+    /// Number of blobs that were removed or found missing. While it stays the same, complete bundles stay complete.
+    #[must_use]
+    pub fn removals(&self) -> u64 {
+        self.inner.whole.1.load(Ordering::SeqCst)
+    }
+
     /// Whether `manifest` and all its files were recently checked to be stored and durable.
     #[must_use]
     pub fn is_whole(&self, manifest: ContentId) -> bool {

@@ -734,6 +734,9 @@ impl Actor {
     }
 
     fn on_news(&self, news: &News) {
+        if matches!(news, News::NodeUp(_) | News::NodeDown(_)) {
+            let _ = self.context.changes.all.send(crate::Change::Members);
+        }
         let reported = match news {
             News::NodeUp(node) => {
                 tracing::info!(target: CLUSTER_LOG_TARGET, peer = %node.short(), name = self.name_of(*node), "is up");

@@ -5,8 +5,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use proto::record::{GroupRecord, Record, RecordKey, Tally};
+use proto::service::ReplicaOrigin;
 use proto::view::View;
-use proto::{GroupId, JobId};
+use proto::{DocumentKey, GroupId, JobId};
 use tokio::sync::{broadcast, watch};
 
 use crate::jobs::client_runs::{OpenRuns, RUN_DOCUMENTS};
@@ -14,6 +15,8 @@ use crate::journals::BATCHES_PREFIX;
 
 /// Maximum number of changed jobs that are remembered. With more, the reader must read all records again.
 const CHANGED_MAX: usize = 100_000;
+/// Number of changes by which a reader may fall behind.
+const CHANGES_MAX: usize = 1_024;
 /// Number of transitions by which a reader may fall behind.
 const TRANSITIONS_MAX: usize = 1_024;
 /// Number of transitions that are remembered. Several commits can show the same one before the core learns of it.
@@ -26,7 +29,22 @@ pub enum Transition {
     Ended(GroupId),
 }
 
+/// A change that a feature may want to follow. A receiver that has fallen behind must act as for [`Change::Anything`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// A document was written or deleted.
+    Document(DocumentKey),
+    /// The job of a replica of this service was submitted, started, stopped or has ended.
+    Replica(String, GroupId),
+    /// A node is up or down.
+    Members,
+    /// Any record may have changed.
+    Anything,
+}
+
 pub(crate) struct Changes {
+    /// Sending fails if nobody listens, which is fine.
+    pub(crate) all: broadcast::Sender<Change>,
     /// `None` if nobody reads the changes, or if some were missed.
     jobs: Mutex<Option<BTreeSet<JobId>>>,
     transitions: broadcast::Sender<Transition>,
@@ -41,6 +59,7 @@ pub(crate) struct Changes {
 impl Default for Changes {
     fn default() -> Self {
         Self {
+            all: broadcast::Sender::new(CHANGES_MAX),
             jobs: Mutex::default(),
             transitions: broadcast::Sender::new(TRANSITIONS_MAX),
             recent: Mutex::default(),
@@ -55,6 +74,9 @@ impl Changes {
     /// Notes changed records. `view` is the state from before the change.
     pub(crate) fn note(&self, changed: &[(RecordKey, Record)], view: &View) {
         for (key, record) in changed {
+            if let Some(change) = change_of(key, record) {
+                let _ = self.all.send(change);
+            }
             match (key, record) {
                 (RecordKey::Job(job), Record::Job(record)) => {
                     self.note_job(*job);
@@ -83,6 +105,7 @@ impl Changes {
     /// Notes that any record may have changed, as after the installation of a snapshot.
     pub(crate) fn note_all(&self) {
         *self.jobs() = None;
+        let _ = self.all.send(Change::Anything);
     }
 
     pub(crate) fn take_jobs(&self) -> Option<BTreeSet<JobId>> {
@@ -117,6 +140,17 @@ impl Changes {
 
     fn jobs(&self) -> MutexGuard<'_, Option<BTreeSet<JobId>>> {
         self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn change_of(key: &RecordKey, record: &Record) -> Option<Change> {
+    match (key, record) {
+        (RecordKey::Document(key), _) => Some(Change::Document(key.clone())),
+        (RecordKey::Group(group), Record::Group(record)) => {
+            ReplicaOrigin::of(&record.submitted.as_ref()?.spec).map(|origin| Change::Replica(origin.name, *group))
+        }
+        (RecordKey::Node(_), _) => Some(Change::Members),
+        _ => None,
     }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use proto::event::Event;
+use proto::event::{Event, Mark};
 use proto::explain::Explanation;
 use proto::record::{GroupRecord, JobRecord, NodeRecord};
 use proto::{ClusterId, ContentId, DocumentKey, GroupId, GroupSpec, JobId, Manifest, Member, NodeId};
@@ -12,7 +12,7 @@ use tokio::sync::broadcast;
 
 use crate::archive::Archives;
 use crate::cache::Cache;
-use crate::changes::Transition;
+use crate::changes::{Change, Transition};
 use crate::cleanup::Cleanup;
 use crate::cluster::exclusion::Membership;
 use crate::context::{Context, NodeNews};
@@ -24,6 +24,7 @@ use crate::jobs::requests::Accepted;
 use crate::journals::Journals;
 use crate::replication::Replication;
 use crate::sweeps::Sweeps;
+use crate::versions::Versions;
 use blobs::BlobStore;
 use store::{GroupFilter, ProjectSummary};
 
@@ -94,6 +95,11 @@ impl NodeHandle {
     }
 
     #[must_use]
+    pub fn versions(&self) -> &Arc<Versions> {
+        &self.jobs.versions
+    }
+
+    #[must_use]
     pub fn me(&self) -> NodeId {
         self.context.me
     }
@@ -141,6 +147,7 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError`].
     pub async fn write(&self, event: Event) -> Result<(), NodeError> {
+        self.check_room(std::slice::from_ref(&event))?;
         self.context.event_loop.write(event).await
     }
 
@@ -149,7 +156,19 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError`].
     pub async fn write_all(&self, events: Vec<Event>) -> Result<(), NodeError> {
+        self.check_room(&events)?;
         self.context.event_loop.write_all(events).await
+    }
+
+    /// Refuses a write that would wait for room on a full disk. Stops and deletions of jobs may wait, because they must
+    /// take effect as soon as there is room.
+    fn check_room(&self, events: &[Event]) -> Result<(), NodeError> {
+        let may_wait =
+            |event: &Event| matches!(event, Event::StopRequested { .. } | Event::Marked { mark: Mark::Deleted, .. });
+        if !events.iter().all(may_wait) {
+            self.context.store.check_room()?;
+        }
+        Ok(())
     }
 
     /// The state of the cluster, as this node sees it now.
@@ -285,6 +304,7 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError`].
     pub async fn submit(&self, group: Option<GroupId>, spec: GroupSpec) -> Result<Accepted, NodeError> {
+        self.context.store.check_room()?;
         self.jobs.submit(group, spec).await
     }
 
@@ -349,6 +369,12 @@ impl NodeHandle {
     #[must_use]
     pub fn take_changed_jobs(&self) -> Option<BTreeSet<JobId>> {
         self.context.changes.take_jobs()
+    }
+
+    /// The changes of documents, replicas and members from now on.
+    #[must_use]
+    pub fn changes(&self) -> broadcast::Receiver<Change> {
+        self.context.changes.all.subscribe()
     }
 
     /// The transitions from now on.

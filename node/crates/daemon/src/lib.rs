@@ -2,7 +2,7 @@
 //!
 //! Start reading at [`start()`], then `actor.rs` (the event loop) and `jobs/attempts.rs` (a job from its start to its
 //! end). Each feature has a folder: `jobs`, `cache`, `replication`, `archive`, `cluster`, `cleanup`, `sweeps`,
-//! `journals`. A feature is a struct with its own state, the `Context` (`context.rs`) and the few features that it uses.
+//! `journals`, `versions`. A feature is a struct with its own state, the `Context` (`context.rs`) and the few features that it uses.
 //! `handle.rs` gives the HTTP server access to all of them.
 //!
 //! Decisions about jobs, members and log entries are in `proto`.
@@ -32,11 +32,12 @@ pub(crate) mod replication;
 pub mod sdk;
 mod start;
 mod sweeps;
+pub mod versions;
 
 pub use actor::CLUSTER_LOG_TARGET;
 pub use archive::Places;
 pub use cache::trust::CacheTrust;
-pub use changes::Transition;
+pub use changes::{Change, Transition};
 pub use cleanup::Retention;
 pub use cluster::exclusion::Membership;
 pub use cluster::lineage::LINEAGE_VARIABLE;

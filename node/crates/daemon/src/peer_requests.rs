@@ -1,7 +1,8 @@
 //! Requests from one node to another that do not use the log. Each has its own stream. Only members of the cluster can
 //! send them, because the `net` crate rejects all others. They change nothing on disk, except that
-//! [`PeerRequest::Removed`] is remembered, that [`PeerRequest::Receive`] adds to a job, and that
-//! [`PeerRequest::AppendToJournal`] adds to a journal. `peer_server.rs` answers them.
+//! [`PeerRequest::Removed`] is remembered, that [`PeerRequest::Receive`] adds to a job, that
+//! [`PeerRequest::AppendToJournal`] adds to a journal, and that [`PeerRequest::Version`] can ask for a copy.
+//! `peer_server.rs` answers them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,6 +21,7 @@ use crate::jobs::receive::{Addition, Receipt};
 use crate::journals::ordering::{AppendOutcome, JournalAppend};
 use crate::peer_messages::{read_message, write_message};
 use crate::replication::copies::HeldRequest;
+use crate::versions::{VersionRequest, VersionResponse};
 use metrics::{Names, Page, PointRange, PointSelection};
 use net::BulkProtocol;
 
@@ -31,17 +33,33 @@ pub(crate) enum PeerRequest {
     /// The values of these secrets, for a job that starts on the requesting node.
     Secrets(Vec<String>),
     /// Data points of a metric of an attempt that runs on the receiving node.
-    Series { attempt: AttemptId, metric: String, cut: PointSelection },
+    Series {
+        attempt: AttemptId,
+        metric: String,
+        cut: PointSelection,
+    },
     /// Names of the metrics of an attempt that runs on the receiving node, starting after `after`.
-    SeriesNames { attempt: AttemptId, after: String },
+    SeriesNames {
+        attempt: AttemptId,
+        after: String,
+    },
     /// Whether the receiving node has all these files of a job.
     Held(HeldRequest),
     /// Requests the lease of a key, which the receiving node manages, for a process of the requesting node.
-    Lease { key: CacheKey, number: u64, patience_ms: Option<u64>, wait_ms: u64 },
+    Lease {
+        key: CacheKey,
+        number: u64,
+        patience_ms: Option<u64>,
+        wait_ms: u64,
+    },
     /// These processes of the requesting node still hold their leases.
     Renew(Vec<Renewal>),
     /// A process of the requesting node has stored the result of the key, or has given up.
-    Release { key: CacheKey, number: u64, stored: bool },
+    Release {
+        key: CacheKey,
+        number: u64,
+        stored: bool,
+    },
     /// Which of these blobs the receiving node has.
     Having(Vec<ContentId>),
     /// The statistics of the cache on the receiving node.
@@ -57,19 +75,33 @@ pub(crate) enum PeerRequest {
     /// The entries of its own logs that the receiving node has on disk.
     Written,
     /// Like `Tracked`, but includes the latest lines of the attempt. With `files`, its artifacts are stored first.
-    TrackedNow { attempt: AttemptId, files: bool },
+    TrackedNow {
+        attempt: AttemptId,
+        files: bool,
+    },
     /// The jobs that the receiving node prepares.
     Preparing,
     /// Like `Series`, for a range of steps or times.
-    SeriesRange { attempt: AttemptId, metric: String, range: PointRange },
+    SeriesRange {
+        attempt: AttemptId,
+        metric: String,
+        range: PointRange,
+    },
     /// Data from an MLflow client, for an attempt of the receiving node.
-    Receive { attempt: AttemptId, addition: Addition },
+    Receive {
+        attempt: AttemptId,
+        addition: Addition,
+    },
     /// The next value of a counter that the receiving node manages.
-    NextNumber { counter: [u8; 16], at_least: u64 },
+    NextNumber {
+        counter: [u8; 16],
+        at_least: u64,
+    },
     /// Entries for a journal that the receiving node orders.
     AppendToJournal(JournalAppend),
     /// Number of batches of this journal on the receiving node.
     JournalLength(String),
+    Version(VersionRequest),
 }
 
 /// The response to a [`PeerRequest`]. It does not implement `Debug` outside of tests, because it can contain secrets.
@@ -104,6 +136,7 @@ pub(crate) enum PeerResponse {
     Number(u64),
     Appended(AppendOutcome),
     JournalLength(usize),
+    Version(VersionResponse),
 }
 
 /// Sends a request to `node`. `None` if it does not respond in time.
@@ -180,6 +213,7 @@ mod tests {
             ("NextNumber", &PeerRequest::NextNumber { counter: [1; 16], at_least: 3 }),
             ("AppendToJournal", &append),
             ("JournalLength", &PeerRequest::JournalLength("studies".to_owned())),
+            ("Version", &PeerRequest::Version(VersionRequest::Holds(Vec::new()))),
         ];
         let samples =
             [samples.as_slice(), &[("Lease", &lease), ("Renew", &renew), ("Release", &release)], &more].concat();
@@ -247,6 +281,7 @@ mod tests {
             ("Number", &PeerResponse::Number(3)),
             ("Appended", &PeerResponse::Appended(AppendOutcome::Ordered(3))),
             ("JournalLength", &PeerResponse::JournalLength(3)),
+            ("Version", &PeerResponse::Version(VersionResponse::Held)),
         ];
         let samples = [samples.as_slice(), &[("Lease", &lease), ("Noted", &PeerResponse::Noted)], &more].concat();
         let samples: Vec<Sample> = samples.iter().map(|(name, word)| Sample::new(name, word, written(word))).collect();

@@ -33,19 +33,22 @@ where
     }
 }
 
+/// Runs work that reads the disk on another thread. The result is empty if the node shuts down.
+async fn blocking<T: Default + Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    tokio::task::spawn_blocking(work).await.unwrap_or_default()
+}
+
 /// `None` if the node shuts down.
 async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Option<PeerResponse> {
     Some(match question {
         PeerRequest::Secrets(names) => PeerResponse::Secrets(node.jobs.secrets().known(&names)),
         PeerRequest::Series { attempt, metric, cut } => {
             let jobs = node.jobs.clone();
-            let read = move || jobs.tracks().page(attempt, &metric, reported::bounded(cut));
-            PeerResponse::Series(tokio::task::spawn_blocking(read).await.unwrap_or_default())
+            PeerResponse::Series(blocking(move || jobs.tracks().page(attempt, &metric, reported::bounded(cut))).await)
         }
         PeerRequest::SeriesNames { attempt, after } => {
             let jobs = node.jobs.clone();
-            let read = move || jobs.tracks().names(attempt, &after);
-            PeerResponse::SeriesNames(tokio::task::spawn_blocking(read).await.unwrap_or_default())
+            PeerResponse::SeriesNames(blocking(move || jobs.tracks().names(attempt, &after)).await)
         }
         PeerRequest::SeriesRange { attempt, metric, range } => {
             PeerResponse::Series(reported::live_range(&node.jobs, attempt, metric, range).await)
@@ -66,12 +69,11 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         }
         PeerRequest::Having(contents) => {
             let context = node.context.clone();
-            let look = move || evict::having(&context.blobs, &contents);
-            PeerResponse::Having(tokio::task::spawn_blocking(look).await.unwrap_or_default())
+            PeerResponse::Having(blocking(move || evict::having(&context.blobs, &contents)).await)
         }
         PeerRequest::CacheHits => {
             let cache = node.cache.clone();
-            PeerResponse::CacheHits(tokio::task::spawn_blocking(move || cache.hit_rows()).await.unwrap_or_default())
+            PeerResponse::CacheHits(blocking(move || cache.hit_rows()).await)
         }
         PeerRequest::Archived(job) => PeerResponse::Archived(restore::answer(&node.archives, job).await),
         PeerRequest::Removed => {
@@ -95,11 +97,11 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::JournalLength(name) => {
             PeerResponse::JournalLength(ordering::length(&node.journals, &name).await.ok()?)
         }
+        PeerRequest::Version(request) => PeerResponse::Version(node.versions().respond(request).await),
         PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
         PeerRequest::TrackedNow { attempt, files } => {
             let jobs = node.jobs.clone();
-            let read = move || tracking::current(&jobs, attempt, files);
-            let tracked = tokio::task::spawn_blocking(read).await.unwrap_or_default();
+            let tracked = blocking(move || tracking::current(&jobs, attempt, files)).await;
             PeerResponse::Tracked(tracked.map(|latest| Box::new(Tracked::clone(&latest))))
         }
     })

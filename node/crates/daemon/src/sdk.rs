@@ -21,6 +21,7 @@ use exec::file_stats::{self, FileStats};
 #[include = "foundations_contrib/*"]
 #[include = "foundations_orbit/*"]
 #[include = "foundations_production/*"]
+#[include = "lab_client/*"]
 #[exclude = "*.pyc"]
 struct Package;
 

@@ -313,6 +313,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     }
     crate::jobs::drafts::recover_all(&node.jobs).await;
     tokio::spawn(crate::jobs::drafts::publish_when_due(node.jobs.clone()));
+    tokio::spawn(crate::versions::keep_copies(node.versions().clone()));
     tokio::spawn(archive::deliver(node.archives.clone()));
     tokio::spawn(single_flight::keep_renewing(node.cache.clone()));
     tokio::spawn(cache::adopt(node.cache.clone()));
@@ -531,10 +532,13 @@ pub(crate) fn dialable(context: &Context) -> Vec<Multiaddr> {
 
 /// Serves the streams that peers open, each in a task of its own.
 async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBulk>) {
-    let served = Arc::new(Semaphore::new(SERVED_MAX));
+    let others = Arc::new(Semaphore::new(SERVED_MAX));
+    // A busy service keeps many tunnels open. They must not block the transfers of files.
+    let tunnels = Arc::new(Semaphore::new(crate::jobs::tunnel::served_max()));
     while let Some(net::InboundBulk { from, protocol, stream }) = inbound.recv().await {
+        let served = if protocol == net::BulkProtocol::Tunnel { &tunnels } else { &others };
         let Ok(permit) = served.clone().try_acquire_owned() else {
-            tracing::debug!(peer = %from.short(), max = SERVED_MAX, "rejected a stream because too many are open");
+            tracing::debug!(peer = %from.short(), ?protocol, "rejected a stream because too many are open");
             continue;
         };
         let node = node.clone();

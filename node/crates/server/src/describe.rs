@@ -246,6 +246,7 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
             .env
             .clone()
             .into_iter()
+            .filter(|(name, _)| name != proto::version::INPUTS_VARIABLE)
             .filter(|(name, _)| ![daemon::LINEAGE_VARIABLE, proto::sweep::DEFINITION_VARIABLE].contains(&name.as_str()))
             .collect(),
         after: after(spec),

@@ -16,6 +16,7 @@ mod documents;
 mod error;
 mod estimate;
 mod explain;
+mod gateway_access;
 mod guard;
 mod handlers;
 mod listener;
@@ -28,8 +29,10 @@ mod page;
 mod responder;
 mod routes;
 mod search;
+mod services;
 mod sweeps;
 mod tcp_holder;
+mod versions;
 mod webhooks;
 
 use std::sync::Arc;
@@ -37,6 +40,7 @@ use std::sync::Arc;
 use daemon::NodeHandle;
 
 pub use accounts::Users;
+pub use gateway_access::default_gateway;
 pub use guard::is_proof;
 pub use listener::{ApiFile, ApiListener, ListenError, Sharing};
 pub use openapi::document;

@@ -74,6 +74,8 @@ pub struct Sharing {
     pub socket: PathBuf,
     /// The page for invited people on other machines. `None` by default.
     pub lab: Option<LabConfig>,
+    /// The address at which services answer. `None`: a free port on loopback.
+    pub gateway: Option<SocketAddr>,
 }
 
 /// The open listeners of the API.
@@ -243,8 +245,12 @@ impl ApiListener {
         let mut tasks = tokio::task::JoinSet::new();
         tasks.spawn(index.clone().drop_when_idle());
         tasks.spawn(crate::webhooks::run(node.clone()));
+        tasks.spawn(crate::services::follow::run(node.clone()));
         let users = Arc::new(self.sharing.users);
-        let shared = Shared { api, page, index, trials: Default::default(), closing: closing.clone() };
+        let gateway = crate::gateway_access::config(self.sharing.gateway, users.clone(), node.clone());
+        let serving = serving::Serving::start(node.clone(), gateway);
+        let trials = Default::default();
+        let shared = Shared { api, page, index, trials, serving: serving.clone(), closing: closing.clone() };
         let responder = Arc::new(Responder::new(guard, users.clone(), shared));
         tasks.spawn(responder.mlflow.clone().end_abandoned_runs());
         let server = Server { responder, node, users, connections: TaskTracker::new(), closing };
@@ -262,7 +268,7 @@ impl ApiListener {
         };
         tokio::join!(unix, shared, server.accept_tcp(&self.tcp), server.accept_lab(self.lab.as_ref()));
         server.connections.close();
-        let _ = tokio::time::timeout(CLOSING_MAX, server.connections.wait()).await;
+        let _ = tokio::join!(tokio::time::timeout(CLOSING_MAX, server.connections.wait()), serving.close());
         // The next start also removes stale sockets.
         if self.unix.is_some() {
             let _ = std::fs::remove_file(self.home.api_socket());
@@ -489,7 +495,7 @@ impl Server {
     }
 }
 
-fn is_owner(uid: u32) -> bool {
+pub(crate) fn is_owner(uid: u32) -> bool {
     uid == 0 || uid == rustix::process::getuid().as_raw()
 }
 
@@ -506,7 +512,7 @@ async fn caller(peer: Peer, users: Arc<Users>, node: NodeHandle) -> Caller {
 }
 
 /// Like [`caller`], for a connection on loopback. `None` if the kernel does not report enough.
-async fn local_caller(holder: Option<Holder>, users: Arc<Users>, node: NodeHandle) -> Option<Caller> {
+pub(crate) async fn local_caller(holder: Option<Holder>, users: Arc<Users>, node: NodeHandle) -> Option<Caller> {
     let holder = holder?;
     let process = tokio::task::spawn_blocking(move || holder.process()).await.ok()?;
     // A hidden process with the account of the node could be a job, which must not get the rights of the owner.

@@ -161,6 +161,7 @@ fn response_content(kind: &ResponseKind) -> Value {
         ResponseKind::Json(described) => json!({ "application/json": { "schema": described.reference() } }),
         ResponseKind::Page => json!({ "application/json": { "schema": { "type": "object" } } }),
         ResponseKind::Bytes => bytes(),
+        ResponseKind::Text => json!({ "text/plain": { "schema": { "type": "string" } } }),
         ResponseKind::Events(described) => json!({ "text/event-stream": { "schema": described.reference() } }),
         ResponseKind::Log(described) => json!({
             "application/octet-stream": {},

@@ -13,11 +13,13 @@ use super::handlers::{
     atlas, blobs, cache, cluster, events, explain, jobs, logs, members, nodes, points, projects, record, runs, secrets,
     settings, submit, track,
 };
-use super::handlers::{curves, journals, log_search, overview};
+use super::handlers::{curves, journals, log_search, overview, prometheus};
 use super::openapi::Described;
 use super::page::{Page, assets, login, tools, views};
 use super::search::{self, JobIndex};
+use super::services;
 use super::sweeps::{self, TrialCache, control};
+use super::versions::{change, describe, files};
 use super::webhooks;
 use super::{API_PREFIX, ATLAS_PREFIX, Api};
 use api::atlas::{
@@ -44,6 +46,10 @@ use api::page::{
 use api::part::PartRequest;
 use api::project::{ProjectInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
 use api::search::{Curves, CurvesRequest, LogMatches, LogSearchQuery, SearchRequest, SearchResponse};
+use api::service::{
+    CallRequest, CallResponse, HistoryQuery, RollbackRequest, ServiceDetails, ServiceHistory, ServiceQuery,
+    ServiceSettingsRequest, Services, StartServiceRequest, UpdateServiceRequest,
+};
 use api::submit::{RerunRequest, SubmitRequest, SubmitResponse};
 use api::sweep::{
     ExtendRequest, PreviewRequest, ReportRequest, ReportResponse, ResumeRequest, SweepDetails, SweepPreview,
@@ -51,6 +57,11 @@ use api::sweep::{
 };
 use api::track::{
     Artifacts, FollowQuery, MetricSeries, RunRequest, RunResponse, SeriesNames, SeriesNamesQuery, SeriesQuery,
+};
+use api::version::{
+    AddVersionRequest, AddVersionResponse, AssetDetails, AssetInfo, AssetQuery, Assets, ChangeAssetRequest,
+    CopyResponse, ImportRequest, ImportResponse, LineageJob, RemoveVersionsQuery, UseRequest, UseResponse,
+    VersionFiles, VersionFilesQuery,
 };
 use api::{
     CollectRequest, Collected, Done, EventInfo, EventQuery, Findings, Invitation, InviteRequest, SecretNames,
@@ -68,6 +79,7 @@ pub(crate) struct Shared {
     pub(crate) page: std::sync::Arc<Page>,
     pub(crate) index: JobIndex,
     pub(crate) trials: TrialCache,
+    pub(crate) serving: serving::Serving,
     /// Becomes true when the node shuts down. Streams end then.
     pub(crate) closing: watch::Receiver<bool>,
 }
@@ -108,6 +120,7 @@ pub enum ResponseKind {
     Page,
     /// Raw bytes.
     Bytes,
+    Text,
     /// Server-sent events.
     Events(Described),
     /// A log: raw bytes, or server-sent events if the client asks for them.
@@ -159,6 +172,10 @@ impl Route {
         self
     }
 
+    fn gives_text(self) -> Self {
+        Self { answer: ResponseKind::Text, ..self }
+    }
+
     fn of_atlas(self) -> Self {
         Self { prefix: ATLAS_PREFIX, ..self }
     }
@@ -181,6 +198,8 @@ pub fn described_routes() -> Vec<Route> {
         .chain(page_routes())
         .chain(cache_routes())
         .chain(sweep_routes())
+        .chain(service_routes())
+        .chain(version_routes())
         .chain(atlas_routes())
         .collect()
 }
@@ -203,6 +222,7 @@ fn own_routes() -> Vec<Route> {
         page,
         Route::new(M::GET, "/node", "Get the answering node", cluster::node).gives::<NodeInfo>(),
         Route::new(M::GET, "/status", "Get an overview: nodes, free resources and unfinished jobs", cluster::status).gives::<Status>(),
+        Route::new(M::GET, "/metrics", "Get the metrics of this node for Prometheus, which also finds them at /metrics", prometheus::metrics).gives_text(),
         Route::new(M::GET, "/doctor", "Check this machine for problems", cluster::doctor).gives::<Findings>(),
         Route::new(M::GET, "/storage", "Check the object stores that this node writes to", cluster::storage).gives::<Findings>(),
         Route::new(M::POST, "/invite", "Create a ticket with which a new node can join", cluster::invite).takes::<InviteRequest>().gives::<Invitation>(),
@@ -323,6 +343,44 @@ fn sweep_routes() -> Vec<Route> {
     ]
 }
 
+/// Routes about datasets and models. Both kinds have the same ones.
+#[rustfmt::skip]
+fn version_routes() -> Vec<Route> {
+    use Method as M;
+    macro_rules! below {
+        ($kind:literal) => {[
+            Route::new(M::GET, $kind, "List the names, in sorted order", describe::list).asks::<AssetQuery>().gives::<Assets>(),
+            Route::new(M::GET, concat!($kind, "/{reference}"), "Get a version with its lineage, and the other versions", describe::show).gives::<AssetDetails>(),
+            Route::new(M::PATCH, concat!($kind, "/{reference}"), "Change the description, tags, aliases and metadata", change::change).takes::<ChangeAssetRequest>().gives::<AssetInfo>(),
+            Route::new(M::DELETE, concat!($kind, "/{reference}"), "Remove one version, or the versions of a name", change::remove).asks::<RemoveVersionsQuery>().gives::<Done>(),
+            Route::new(M::POST, concat!($kind, "/{reference}/versions"), "Add a version to a name", change::add).takes::<AddVersionRequest>().gives::<AddVersionResponse>(),
+            Route::new(M::POST, concat!($kind, "/{reference}/imports"), "Store files of this machine for a new version", files::import).takes::<ImportRequest>().gives::<ImportResponse>(),
+            Route::new(M::POST, concat!($kind, "/{reference}/copies"), "Wait until this node and another one have the files", files::copy).gives::<CopyResponse>(),
+            Route::new(M::POST, concat!($kind, "/{reference}/uses"), "Get a read-only directory with the files, and record the use", files::open).may_take::<UseRequest>().gives::<UseResponse>(),
+            Route::new(M::GET, concat!($kind, "/{reference}/files"), "List the files of a version", files::list).asks::<VersionFilesQuery>().gives::<VersionFiles>(),
+            Route::new(M::GET, concat!($kind, "/{reference}/files/{file}"), "Get the content of a file of a version", files::content),
+        ]};
+    }
+    let lineage = Route::new(M::GET, "/jobs/{id}/lineage", "Get the versions that a job has read and made", describe::lineage).gives::<LineageJob>();
+    below!("/datasets").into_iter().chain(below!("/models")).chain([lineage]).collect()
+}
+
+#[rustfmt::skip]
+fn service_routes() -> Vec<Route> {
+    use Method as M;
+    vec![
+        Route::new(M::GET, "/services", "List services", services::list).asks::<ServiceQuery>().gives::<Services>(),
+        Route::new(M::POST, "/services", "Start a service", services::control::start).takes::<StartServiceRequest>().gives::<ServiceDetails>(),
+        Route::new(M::GET, "/services/{name}", "Get a service with its revisions and replicas", services::show).gives::<ServiceDetails>(),
+        Route::new(M::PATCH, "/services/{name}", "Scale, stop or start a service, or change its traffic or access", services::control::change).takes::<ServiceSettingsRequest>().gives::<ServiceDetails>(),
+        Route::new(M::DELETE, "/services/{name}", "Remove a service and stop its replicas", services::control::remove).gives::<Done>(),
+        Route::new(M::POST, "/services/{name}/revisions", "Update a service with a new revision", services::control::update).takes::<UpdateServiceRequest>().gives::<ServiceDetails>(),
+        Route::new(M::POST, "/services/{name}/rollback", "Give all traffic to an earlier revision", services::control::rollback).may_take::<RollbackRequest>().gives::<ServiceDetails>(),
+        Route::new(M::POST, "/services/{name}/calls", "Send one request to a service", services::call).takes::<CallRequest>().gives::<CallResponse>(),
+        Route::new(M::GET, "/services/{name}/history", "Get the traffic and the production metrics of a service over time", services::history::show).asks::<HistoryQuery>().gives::<ServiceHistory>(),
+    ]
+}
+
 /// Routes that are compatible with the Atlas tracker.
 #[rustfmt::skip]
 fn atlas_routes() -> Vec<Route> {
@@ -347,6 +405,7 @@ fn atlas_routes() -> Vec<Route> {
 /// The router of all routes.
 pub(crate) fn router(shared: Shared) -> Router {
     let mut routes = Router::new().route("/", get(assets::index)).route("/ui/{version}/{*name}", get(assets::file));
+    routes = routes.route("/metrics", get(prometheus::metrics));
     for route in described_routes() {
         let limit = match route.body_max {
             // The handler of blobs limits the size itself while it writes them.

@@ -324,6 +324,20 @@ impl Store {
         bases.iter().map(|(number, signed)| (signed.clone(), path(*number))).collect()
     }
 
+    /// Checks that the disk has room for a commit now.
+    ///
+    /// # Errors
+    /// [`StoreError::DiskFull`].
+    pub fn check_room(&self) -> Result<(), StoreError> {
+        match self.shared.medium.free_bytes() {
+            Ok(free_bytes) if free_bytes <= writer::RESERVE_BYTES => {
+                Err(StoreError::DiskFull { dir: self.shared.dir.clone(), free_bytes })
+            }
+            // The commit reports other errors.
+            _ => Ok(()),
+        }
+    }
+
     /// Total size of all segments and bases in bytes.
     ///
     /// # Errors

@@ -89,7 +89,7 @@ def import_pandas(function: str) -> Any:
     try:
         import pandas
     except ImportError:
-        text = "{} returns a pandas data frame, but pandas is not installed: pip install pandas"
+        text = "{} works with pandas data frames, but pandas is not installed: pip install pandas"
         raise MissingPackageError(text.format(function)) from None
     return pandas
 

@@ -14,6 +14,8 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Dict, List, Mapping, Optional, Sequence, Union
 
+    from .._versions.assets import Reference
+
 
 def submit(
     *,
@@ -27,6 +29,8 @@ def submit(
     num_gpus: Optional[int] = None,
     stream_job_logs: Optional[bool] = None,
     command: Union[None, str, Sequence[str]] = None,
+    datasets: Union[None, Reference, Sequence[Reference]] = None,
+    models: Union[None, Reference, Sequence[Reference]] = None,
 ) -> Deployment:
     """Submits a directory as a job. The job gets a copy of the files as they are now.
 
@@ -45,6 +49,8 @@ def submit(
     :param stream_job_logs: whether to print the output of the job until it ends.
     :param command: the command as a list or as one string, for example ``"train.py --epochs 3"``. Python runs a command
         that begins with a ``.py`` file. The default is ``main.py``.
+    :param datasets: references such as ``images@v3``. The job finds their files in ``datasets/NAME``.
+    :param models: the same for ``models/NAME``.
     :returns: the job.
     :raises ConfigurationError: the directory or the configuration does not exist, or a configuration file is invalid.
         This is also a `ValueError`.
@@ -64,7 +70,8 @@ def submit(
         "command": [] if command is None else _words(command),
     }
     directory = job_directory if job_directory is not None else job_dir
-    job = submit_task({"command": task}, directory, _config.job_values(project_name, num_gpus, ram), params)
+    values = _config.job_values(project_name, num_gpus, ram)
+    job = submit_task({"command": task}, directory, values, params, _input_options(datasets, models))
     if stream_job_logs:
         print_log(job)
     return job
@@ -107,15 +114,19 @@ def submit_task(
     directory: Optional[str] = None,
     values: Optional[Dict[str, Any]] = None,
     params: Optional[Mapping[str, Any]] = None,
+    options: Sequence[str] = (),
 ) -> Deployment:
     """Submits a task with the program `fnode`, which also reads the configuration files.
 
     :param task: a ``Task`` of ``node/src/cli/atlas/submission.rs``.
     :param directory: path of the directory. The default is the working directory.
     :param values: the result of `_config.job_values`.
+    :param options: further options of ``fnode submit``.
     :raises ConfigurationError, NoDaemonError, SubmissionError: like `submit`.
     """
     body = dict(submission(task, values), params=None if params is None else _params(params))
+    if options:
+        body["options"] = list(options)
     driver_script = sys.modules.get("foundations._stages.driver_script")
     if driver_script is not None and driver_script.is_loading():
         # A job loads its driver script only for the definitions in it.
@@ -142,6 +153,14 @@ def print_log(job: Deployment) -> None:
         sys.stdout.flush()
     result = "failed" if job.get_true_job_status() == "failed" else "completed"
     _console.info("Job '{}' has {}.".format(job.job_name(), result))
+
+
+def _input_options(datasets: Any, models: Any) -> List[str]:
+    if not datasets and not models:
+        return []
+    from .._versions.assets import reference_texts
+
+    return _program.options(dataset=reference_texts(datasets), model=reference_texts(models))
 
 
 def _words(command: Union[str, Sequence[str]]) -> Union[str, List[str]]:

@@ -35,6 +35,9 @@ pub(crate) struct StartArgs {
     /// Address of the HTTP API on this machine: 127.0.0.1:PORT, or a port; 0 chooses a free port
     #[arg(long, value_name = "ADDR")]
     pub(crate) api: Option<String>,
+    /// Address at which services answer: ADDRESS:PORT, or a port [default: 4683]
+    #[arg(long, value_name = "ADDR")]
+    pub(crate) gateway: Option<String>,
     /// Maximum number of CPUs for jobs
     #[arg(long, value_name = "N", value_parser = values::cpus, allow_hyphen_values = true)]
     pub(crate) cpus: Option<u32>,

@@ -13,7 +13,7 @@ EXAMPLES:
   fnode page --invite ada --may submit --token             a token for her MLflow client
   fnode page --end ada";
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct PageArgs {
     /// Print the link and open no browser
     #[arg(long)]

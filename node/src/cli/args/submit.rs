@@ -66,6 +66,14 @@ pub(crate) struct SubmitArgs {
     #[arg(long = "data", value_name = "PATH", help_heading = "Requirements")]
     pub(crate) data: Vec<String>,
 
+    /// Dataset that the job finds in datasets/NAME or at PATH, for example images@v3; repeatable
+    #[arg(long = "dataset", value_name = "[PATH=]REFERENCE[:PATTERN]", value_parser = super::dataset_input,
+          help_heading = "Environment and files")]
+    pub(crate) datasets: Vec<api::version::InputRequest>,
+    /// Model that the job finds in models/NAME or at PATH, for example digits@champion; repeatable
+    #[arg(long = "model", value_name = "[PATH=]REFERENCE[:PATTERN]", value_parser = super::model_input,
+          help_heading = "Environment and files")]
+    pub(crate) models: Vec<api::version::InputRequest>,
     /// Environment variable for the job; repeatable
     #[arg(long = "env", value_name = "KEY=VALUE", value_parser = values::variable,
           help_heading = "Environment and files")]

@@ -185,6 +185,14 @@ pub(crate) struct TrialOptions {
     #[arg(long = "data", value_name = "PATH", help_heading = "Requirements of each trial")]
     pub(crate) data: Vec<String>,
 
+    /// Dataset that the trials find in datasets/NAME or at PATH, for example images@v3; repeatable
+    #[arg(long = "dataset", value_name = "[PATH=]REFERENCE[:PATTERN]", value_parser = super::dataset_input,
+          help_heading = "Environment and files")]
+    pub(crate) datasets: Vec<api::version::InputRequest>,
+    /// Model that the trials find in models/NAME or at PATH, for example digits@champion; repeatable
+    #[arg(long = "model", value_name = "[PATH=]REFERENCE[:PATTERN]", value_parser = super::model_input,
+          help_heading = "Environment and files")]
+    pub(crate) models: Vec<api::version::InputRequest>,
     /// Environment variable for the trials; repeatable
     #[arg(long = "env", value_name = "KEY=VALUE", value_parser = values::variable,
           help_heading = "Environment and files")]

@@ -54,18 +54,117 @@ pub(crate) enum Command {
     Delete(DeleteArgs),
     /// Not needed with fnode. Only checks whether the node responds
     Login(LoginArgs),
-    /// Serve a model (not available yet)
-    #[command(disable_help_flag = true)]
-    Serve(UnavailableArgs),
-    /// Serve a model package (not available yet)
+    /// Serve the model package of a job over HTTP
+    #[command(subcommand)]
+    Serve(ServeCommand),
+    /// Replaced by serve
     #[command(disable_help_flag = true)]
     Serving(UnavailableArgs),
-    /// Serve a model by name (not available yet)
-    #[command(disable_help_flag = true)]
-    Orbit(UnavailableArgs),
-    /// Run a job at fixed times (not available yet)
-    #[command(disable_help_flag = true)]
-    Monitor(UnavailableArgs),
+    /// Serve a directory as a named model of a project
+    #[command(subcommand)]
+    Orbit(OrbitCommand),
+    /// Run a job that checks a model in production
+    #[command(subcommand)]
+    Monitor(MonitorCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ServeCommand {
+    /// Serve a completed job that has a foundations_package_manifest.yaml, and print the name of the model
+    #[command(after_help = "EXAMPLES:\n  foundations serve start JOB_ID\n  \
+                            MODEL=$(foundations serve start JOB_ID --project_name mnist | tail -n 1)")]
+    Start {
+        /// Id of the job
+        #[arg(value_name = "JOB_ID")]
+        job: String,
+        /// Name of the project [default: that of the job]
+        #[arg(long = "project_name", alias = "project-name", value_name = "NAME")]
+        project_name: Option<String>,
+    },
+    /// Stop serving a model
+    #[command(after_help = "EXAMPLES:\n  foundations serve stop model-1234")]
+    Stop {
+        /// The name that serve start has printed
+        #[arg(value_name = "MODEL_NAME")]
+        model_name: String,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum OrbitCommand {
+    /// Start, stop and remove the models of a project
+    #[command(subcommand)]
+    Serve(OrbitServeCommand),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum OrbitServeCommand {
+    /// Serve a directory that has a foundations_package_manifest.yaml. An existing model is updated and resumed
+    #[command(
+        after_help = "EXAMPLES:\n  foundations orbit serve start --project_name churn --model_name first --project_directory ."
+    )]
+    Start {
+        #[command(flatten)]
+        model: OrbitModelArgs,
+        /// Directory of the package
+        #[arg(long = "project_directory", alias = "project-directory", value_name = "DIR", default_value = ".")]
+        project_directory: PathBuf,
+    },
+    /// Stop a model. It keeps its name and its metrics
+    #[command(after_help = "EXAMPLES:\n  foundations orbit serve stop --project_name churn --model_name first")]
+    Stop(OrbitModelArgs),
+    /// Stop a model and forget it
+    #[command(after_help = "EXAMPLES:\n  foundations orbit serve destroy --project_name churn --model_name first")]
+    Destroy(OrbitModelArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct OrbitModelArgs {
+    /// Name of the project
+    #[arg(long = "project_name", alias = "project-name", value_name = "NAME")]
+    pub(crate) project_name: String,
+    /// Name of the model
+    #[arg(long = "model_name", alias = "model-name", value_name = "NAME")]
+    pub(crate) model_name: String,
+    /// local, scheduler, or NAME of config/NAME.config.yaml. All use this cluster
+    #[arg(long, value_name = "NAME", default_value = "local")]
+    pub(crate) env: String,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum MonitorCommand {
+    /// Run a monitor once, as a job. Its production metrics and validation reports belong to a model
+    #[command(after_help = "EXAMPLES:\n  foundations monitor create --project_name churn . monitor.py\n  \
+                            foundations monitor create --name drift --model_name first . monitor.py --days 7")]
+    Create(MonitorCreateArgs),
+    /// Pause the schedule of a monitor (not available yet)
+    Pause(UnavailableArgs),
+    /// Resume the schedule of a monitor (not available yet)
+    Resume(UnavailableArgs),
+    /// Delete the schedule of a monitor (not available yet)
+    Delete(UnavailableArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct MonitorCreateArgs {
+    /// Name of the monitor and of its job [default: from job.config.yaml, or from the name of the script]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) name: Option<String>,
+    /// Name of the project [default: from job.config.yaml, or the name of the directory]
+    #[arg(long = "project_name", alias = "project-name", value_name = "NAME")]
+    pub(crate) project_name: Option<String>,
+    /// Name of the model that is monitored [default: the first model of the project]
+    #[arg(long = "model_name", alias = "model-name", value_name = "NAME")]
+    pub(crate) model_name: Option<String>,
+    /// scheduler, or the name of a file in config/submission
+    #[arg(long, value_name = "NAME", default_value = "scheduler")]
+    pub(crate) env: String,
+    /// Directory with the files of the monitor
+    #[arg(value_name = "JOB-DIRECTORY")]
+    pub(crate) directory: PathBuf,
+    /// Script and its arguments: all following arguments
+    #[arg(value_name = "COMMAND", required = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    pub(crate) command: Vec<String>,
 }
 
 #[derive(Debug, Args)]
@@ -86,7 +185,7 @@ pub(crate) struct SetupArgs {
 pub(crate) enum Setup {
     /// The node of this machine
     Atlas,
-    /// The same. Monitors and data contracts are not available yet
+    /// The same, because every node also serves models and runs monitors
     Orbit,
 }
 

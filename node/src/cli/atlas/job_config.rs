@@ -64,7 +64,7 @@ const KEYS: [(&str, Kind, &str); 11] = [
     ("params", Kind::Keys, "keys with values"),
     ("worker", Kind::Keys, "keys with values"),
     ("parallel_stages", Kind::Bool, "true or false"),
-    // Keys of monitors, which are not available yet.
+    // Keys of monitors. Schedules are not available yet.
     ("schedule", Kind::Keys, "keys with values"),
     ("monitor_name", Kind::Text, "a text"),
     ("mem_limit", Kind::Size, "a size"),
@@ -77,6 +77,7 @@ pub(crate) struct JobConfig {
     pub(crate) log_level: Option<String>,
     pub(crate) entrypoint: Option<String>,
     pub(crate) params: Option<Map>,
+    pub(crate) monitor_name: Option<String>,
     /// Whether independent stages run at the same time. The Python package uses it.
     pub(crate) parallel_stages: Option<bool>,
     /// Environment variables for the job, in the order of the file.
@@ -137,6 +138,7 @@ fn take(config: &mut JobConfig, entry: &Entry, path: &str, warnings: &mut Vec<St
         ("project_name", _) => config.values.project_name = Some(project(text(), &place)?),
         ("log_level", _) => config.log_level = Some(log_level(&entry.value, &place)?),
         ("entrypoint", _) => config.entrypoint = Some(text()),
+        ("monitor_name", _) => config.monitor_name = Some(text()),
         ("ram", _) => {
             let ram = ram_bytes(number(&entry.value), &shown(&entry.value));
             config.values.ram_bytes = Some(ram.map_err(|what| ConfigError(format!("{place}: {what}")))?);
@@ -151,9 +153,8 @@ fn take(config: &mut JobConfig, entry: &Entry, path: &str, warnings: &mut Vec<St
         ("params", Value::Map(params)) => config.params = Some(params.clone()),
         ("parallel_stages", Value::Bool(is_parallel)) => config.parallel_stages = Some(*is_parallel),
         ("worker", Value::Map(worker)) => config.environment = environment(worker, path, warnings)?,
-        (key, _) => {
-            warnings.push(format!("{place}: `{key}` is for monitors, which are not available yet; it is ignored"))
-        }
+        ("schedule", _) => warnings.push(format!("{place}: `schedule` is not available yet; the job runs only once")),
+        (key, _) => warnings.push(format!("{place}: `{key}` has no effect here; it is ignored")),
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ mod queue;
 mod retrieve;
 mod scaffold;
 mod sdk_request;
+mod serve;
 mod server;
 mod split;
 mod submission;
@@ -29,7 +30,7 @@ use clap::{CommandFactory, Parser};
 
 pub use sdk_request::sdk_request;
 
-use args::{AtlasServerCli, Command, DeleteCommand, FoundationsCli, InfoArgs, ServerCommand};
+use args::{AtlasServerCli, Command, DeleteCommand, FoundationsCli, InfoArgs, OrbitCommand, ServerCommand};
 use config::ConfigDirs;
 use console::Console;
 use error::{AtlasError, Reported, explain};
@@ -92,10 +93,10 @@ fn run_foundations(args: FoundationsCli) -> Result<Exit, AtlasError> {
         Some(Command::Init(args)) => scaffold::init(&args.project_name),
         Some(Command::Info(args)) => info(&args),
         Some(Command::Setup(args)) => server::setup(server::home()?, args.what, console),
-        Some(Command::Serve(_)) => Err(unavailable("serve")),
-        Some(Command::Serving(_)) => Err(unavailable("serving")),
-        Some(Command::Orbit(_)) => Err(unavailable("orbit")),
-        Some(Command::Monitor(_)) => Err(unavailable("monitor")),
+        Some(Command::Serving(_)) => {
+            let remedy = "add a foundations_package_manifest.yaml to the job, and run: foundations serve start JOB_ID";
+            Err(CliError::Start(format!("`serving` was replaced by `serve`; {remedy}")).into())
+        }
         Some(command) => {
             let client = super::client(&server::home()?, &|name| std::env::var(name).ok());
             small_runtime()?.block_on(run_with_daemon(command, client, console))
@@ -126,6 +127,9 @@ async fn run_with_daemon(command: Command, client: Client, console: Console) -> 
             ConfigDirs::of_process().submission(&args.config)?;
             queue::delete(client, &args.config, &args.job).await
         }
+        Command::Serve(command) => serve::serve(client, command, console).await,
+        Command::Orbit(OrbitCommand::Serve(command)) => serve::orbit(client, command, console).await,
+        Command::Monitor(command) => serve::monitor(client, command, console).await,
         Command::Login(_) => server::login(client, console).await,
         // The other commands do not need the daemon and were executed before.
         _ => Ok(Exit::Done),
@@ -169,13 +173,4 @@ fn info(args: &InfoArgs) -> Result<Exit, AtlasError> {
         format!("{}\n{}", listing.title, table.collect::<Vec<_>>().join("\n"))
     });
     queue::print(&sections.collect::<Vec<_>>().join("\n\n"))
-}
-
-/// The error of a command that is not available yet.
-fn unavailable(command: &str) -> AtlasError {
-    let remedy = match command {
-        "monitor" => "submit the job from cron",
-        _ => "run your prediction script as a job with: foundations submit",
-    };
-    CliError::Start(format!("`{command}` is not available yet; {remedy}")).into()
 }

@@ -43,7 +43,7 @@ pub(crate) fn start(home: HomeDir, options: &ServerStartArgs, console: Console) 
 /// `foundations setup`: starts the node, unless it already runs.
 pub(crate) fn setup(home: HomeDir, what: Option<Setup>, console: Console) -> Result<Exit, AtlasError> {
     if what == Some(Setup::Orbit) {
-        console.info("Monitors and data contracts of Orbit are not available yet; jobs are available");
+        console.info("Orbit needs no setup of its own, because every node serves models and runs monitors");
     }
     let response = small_runtime()?.block_on(async { Client::new(&home.value).get::<NodeInfo>("/node").await });
     match response {

@@ -67,6 +67,8 @@ impl SweepFile {
             "timeout" => options.timeout = Some(parsed(entry, values::duration)?),
             "retries" => options.retries = Some(parsed(entry, retries)?),
             "resources" => entries(entry)?.iter().try_for_each(|entry| add_resource(options, entry))?,
+            "datasets" => options.datasets = inputs(entry, crate::cli::args::dataset_input)?,
+            "models" => options.models = inputs(entry, crate::cli::args::model_input)?,
             "env" => options.env = pairs(entry, values::variable)?,
             key => drop(self.definition.insert(key.to_owned(), json(&entry.value, entry)?)),
         }
@@ -246,6 +248,10 @@ fn texts(entry: &Entry) -> Result<Vec<String>, Mistake> {
         if let Value::List(items) = &entry.value { items.as_slice() } else { std::slice::from_ref(&entry.value) };
     let texts: Option<Vec<String>> = items.iter().map(scalar).collect();
     texts.ok_or_else(|| Mistake::new(entry, "write a list of texts; put a text with `: ` or brackets in quotes"))
+}
+
+fn inputs<T>(entry: &Entry, parse: fn(&str) -> Result<T, String>) -> Result<Vec<T>, Mistake> {
+    texts(entry)?.iter().map(|text| parse(text).map_err(|why| Mistake::new(entry, why.as_str()))).collect()
 }
 
 fn scalar(value: &Value) -> Option<String> {

@@ -83,6 +83,8 @@ fn submission(args: &SweepStartArgs, file: TrialOptions, command: Vec<String>) -
         labels: [file.labels, given.labels].concat(),
         nodes: if given.nodes.is_empty() { file.nodes } else { given.nodes },
         data: [file.data, given.data].concat(),
+        datasets: [file.datasets, given.datasets].concat(),
+        models: [file.models, given.models].concat(),
         env: [file.env, given.env].concat(),
         warm: given.warm || file.warm,
         secrets: args.secrets.clone(),

@@ -89,6 +89,9 @@ pub fn collect(cleanup: &Cleanup, retention: Retention, dry_run: bool) -> Result
     let sweep = Sweep { unused_for: UNUSED_FOR, until: SweepUntil::Done, dry_run };
     let mut needed = needed(&cleanup.jobs, oldest_unix_ms)?;
     cache::for_each_content(&cleanup.cache, |content| needed.extend([content]))?;
+    if !dry_run {
+        cleanup.context.blobs.sweep_linked(|id| needed.contains(&id), UNUSED_FOR);
+    }
     let mut removed = Vec::new();
     let mut on_removed = |id, bytes| removed.push((id, bytes));
     let freed = cleanup.context.blobs.sweep_with(|id| needed.contains(&id), sweep, &mut on_removed)?;

@@ -34,4 +34,14 @@ impl Membership {
         }
         Ok(!self.context.store.nodes()?.iter().any(|(node, record)| record.removed && nodes.contains(node)))
     }
+
+    /// Whether `spec` lists a removed member.
+    ///
+    /// # Errors
+    /// [`NodeError::Store`].
+    pub fn is_from_removed(&self, spec: &GroupSpec) -> Result<bool, NodeError> {
+        let listed = spec.env.get(LINEAGE_VARIABLE).into_iter().flat_map(|list| list.split(','));
+        let nodes: Vec<NodeId> = listed.filter_map(|node| node.parse().ok()).collect();
+        Ok(self.context.store.nodes()?.iter().any(|(node, record)| record.removed && nodes.contains(node)))
+    }
 }

@@ -143,15 +143,15 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_completed: bool) -> Op
     let large = if small.is_none() { read() } else { None };
     let original = small.as_ref().map(|bundle| &bundle.manifest).or(large.as_ref());
     let work = prepare::work_dir(&jobs.context.home, run);
-    let mut outputs = match jobs.context.blobs.collect_outputs(&work, original, OUTPUTS_MAX_BYTES) {
+    // The node has written the parameters file, so it is not an output.
+    let ignored = [prepare::PARAMS_FILE];
+    let mut outputs = match jobs.context.blobs.collect_outputs_except(&work, original, OUTPUTS_MAX_BYTES, &ignored) {
         Ok(outputs) => outputs,
         Err(error) => {
             note_in_log(jobs, run, &format!("cannot store the outputs: {error}"));
             return None;
         }
     };
-    // The node has written the parameters file, so it is not an output.
-    outputs.manifest.files.retain(|file| file.path != prepare::PARAMS_FILE);
     // Missing files count as removed by the job only if its directory was filled from its bundle. This is not so if the
     // preparation failed, or for external processes.
     if !has_started || run.spec.external_process.is_some() {
@@ -160,7 +160,9 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_completed: bool) -> Op
     if has_completed && let Err(why) = trials::add_checkpoint(&jobs.context, run, &mut outputs.manifest) {
         note_in_log(jobs, run, &format!("the last checkpoint is not among the outputs: {why}"));
     }
-    for skipped in &outputs.skipped {
+    let linked = jobs.context.blobs.linked_root();
+    let is_input = |path: &str| work.join(path).read_link().is_ok_and(|target| target.starts_with(&linked));
+    for skipped in outputs.skipped.iter().filter(|skipped| !is_input(&skipped.path)) {
         note_in_log(jobs, run, &format!("output not stored: {} ({})", skipped.path, skipped.reason));
     }
     if outputs.manifest.files.is_empty() && outputs.manifest.removed.is_empty() {

@@ -50,6 +50,7 @@ use crate::jobs::secrets::Secrets;
 use crate::jobs::tracking::Tracks;
 use crate::machine::Machine;
 use crate::replication::Replication;
+use crate::versions::Versions;
 use exec::environment::{EnvironmentError, Environments, Listed};
 
 /// The state of the jobs on this node that the event loop, the HTTP API and other nodes can ask for. The attempts
@@ -57,6 +58,7 @@ use exec::environment::{EnvironmentError, Environments, Listed};
 pub struct Jobs {
     context: Arc<Context>,
     replication: Arc<Replication>,
+    pub(crate) versions: Arc<Versions>,
     recent_ends: RecentEnds,
     archives: Arc<Archives>,
     machine: Machine,
@@ -91,6 +93,7 @@ impl Jobs {
     ) -> Self {
         Self {
             secrets: Secrets::new(context.home.secrets()),
+            versions: Arc::new(Versions::new(context.clone(), replication.clone())),
             context,
             replication,
             recent_ends: RecentEnds::default(),

@@ -94,6 +94,7 @@ pub(crate) fn is_simple(spec: &GroupSpec) -> bool {
 fn is_plain(spec: &GroupSpec) -> bool {
     spec.environment.is_none()
         && spec.secrets.is_empty()
+        && !spec.env.contains_key(proto::version::INPUTS_VARIABLE)
         && spec.requirement.data.is_empty()
         && spec.requirement.python.is_empty()
         && spec.requirement.gpus == 0
@@ -215,6 +216,13 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     }
     if !spec.params_json.is_empty() {
         std::fs::write(work.join(PARAMS_FILE), &spec.params_json).map_err(|error| system(&error))?;
+    }
+    for input in proto::version::inputs(spec) {
+        jobs.versions.provide(&input, &work).await.map_err(|error| match error {
+            NodeError::Blob(error) if error.is_disk_full() => StartFailure::DiskFull,
+            NodeError::Invalid(why) => StartFailure::System(why),
+            _ => StartFailure::BundleMissing(input.manifest),
+        })?;
     }
     let environment = match &spec.environment {
         Some(wanted) => build(jobs, run, wanted, &work).await?,
@@ -448,6 +456,9 @@ fn command(jobs: &Jobs, spec: &GroupSpec, env: &BTreeMap<String, String>) -> Vec
         // Debian and Ubuntu have no program `python`, but many projects and all of Foundations use this name.
         None if spec.command.first().is_some_and(|program| program == "python" && !is_on_path(program, env)) => {
             [&["python3".to_owned()], &spec.command[1..]].concat()
+        }
+        None if spec.command == api::replica::COMMAND => {
+            vec![jobs.programs.exe.display().to_string(), spec.command[1].clone()]
         }
         None => spec.command.clone(),
         Some(ExternalProcess { pid, start_time, directory }) => {

@@ -110,7 +110,7 @@ async fn forward(jobs: &Jobs, host: NodeId, attempt: AttemptId, addition: Additi
         if let Some(PeerResponse::Received(receipt)) = ask_within(&jobs.context, host, &request, FORWARD_TIMEOUT).await
         {
             if let Receipt::Stored(Some(tracked)) = &receipt {
-                jobs.tracks.note_latest(attempt, Tracked::clone(tracked), Some(Instant::now()));
+                jobs.tracks.note_latest(attempt, Tracked::clone(tracked), Some(super::tracking::LATEST_KEPT));
             }
             if changes_state {
                 jobs.replication.catch_up().await?;

@@ -46,7 +46,7 @@ pub(crate) fn millis(age: Duration) -> u64 {
 }
 
 /// The blobs that must be kept: those of unfinished jobs, of jobs marked to be kept, and of jobs that ended at
-/// `oldest_unix_ms` or later.
+/// `oldest_unix_ms` or later, and those of datasets and models.
 pub(crate) fn needed(jobs: &Jobs, oldest_unix_ms: u64) -> Result<BTreeSet<ContentId>, NodeError> {
     // Peers fetch snapshots of the log as blobs.
     let mut needed: BTreeSet<ContentId> =
@@ -57,6 +57,11 @@ pub(crate) fn needed(jobs: &Jobs, oldest_unix_ms: u64) -> Result<BTreeSet<Conten
             add_job(&jobs.context.blobs, &record, &mut needed);
         }
     }
+    let mut versions = jobs.versions.pinned()?;
+    for run in jobs.running() {
+        versions.extend(jobs.versions.lineage(run.attempt.job, &run.spec)?.read.iter().map(|link| link.manifest));
+    }
+    versions.into_iter().for_each(|manifest| add_bundle(&jobs.context.blobs, manifest, &mut needed));
     let now_unix_ms = unix_ms();
     let recent_ends = jobs.recent_ends.unix_ms(Instant::now(), now_unix_ms);
     let mut filter = GroupFilter { hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
@@ -110,6 +115,9 @@ fn add_group(
     let Some(submitted) = &group.submitted else { return Ok(()) };
     if group.is_finished() && group.marks.deleted {
         return Ok(());
+    }
+    for input in proto::version::inputs(&submitted.spec).iter().filter(|_| !group.is_finished()) {
+        add_bundle(&jobs.context.blobs, input.manifest, needed);
     }
     let is_kept = is_kept(&group.marks);
     let mut is_wanted = is_kept || !group.is_finished();

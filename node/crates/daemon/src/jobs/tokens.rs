@@ -82,6 +82,14 @@ impl Jobs {
         let user = tokio::task::spawn_blocking(move || jobs.accounts.of(&name)).await;
         user.ok().flatten().is_some_and(|user| user.account.uid == uid)
     }
+
+    /// Whether a job runs under `uid`, which is not the account of the node. This looks at no process.
+    pub async fn has_job_under(self: &Arc<Self>, uid: u32) -> bool {
+        let (jobs, running) = (self.clone(), self.running());
+        let is_under =
+            move |run: &Arc<super::Run>| jobs.accounts.of(&run.spec.user).is_some_and(|user| user.account.uid == uid);
+        tokio::task::spawn_blocking(move || running.iter().any(is_under)).await.unwrap_or(false)
+    }
 }
 
 #[cfg(test)]

@@ -31,8 +31,11 @@ use metrics::{Names, Page, PointRange, PointSelection, Reader, Sealed, TagChange
 
 /// Interval between two reads of the track files.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How long the last summary of an ended attempt is kept in memory. By then it is in the log.
-const LATEST_KEPT: Duration = Duration::from_secs(600);
+/// How long a summary is kept in memory if it may reach the log much later, or never.
+pub(super) const LATEST_KEPT: Duration = Duration::from_secs(600);
+/// How long the summary of a sealed attempt is kept in memory. It is written to the log at once, and a node can end
+/// hundreds of attempts per second.
+const SEALED_KEPT: Duration = Duration::from_secs(20);
 /// Minimum interval between two times at which the artifacts of a running attempt are stored.
 const STORE_EVERY: Duration = Duration::from_secs(5);
 /// Maximum size of an attempt's artifacts. Files beyond it are not stored.
@@ -52,7 +55,8 @@ pub(crate) struct Tracks {
 /// The current summary of one attempt.
 struct Latest {
     tracked: Arc<Tracked>,
-    ended: Option<Instant>,
+    /// `None` while the attempt or its draft can change on this node.
+    expires_at: Option<Instant>,
 }
 
 /// The track file of one running attempt.
@@ -133,7 +137,7 @@ impl Tracks {
     pub(crate) fn end(&self, attempt: AttemptId) -> u32 {
         let live = lock(&self.live).remove(&attempt);
         if let Some(latest) = lock(&self.latest).get_mut(&attempt) {
-            latest.ended = Some(Instant::now());
+            latest.expires_at.get_or_insert(Instant::now() + LATEST_KEPT);
         }
         // If the file is being read at this moment, the lock waits for that.
         live.map_or(0, |live| {
@@ -192,16 +196,18 @@ impl Tracks {
         }
     }
 
-    pub(super) fn note_latest(&self, attempt: AttemptId, tracked: Tracked, ended: Option<Instant>) {
-        lock(&self.latest).insert(attempt, Latest { tracked: Arc::new(tracked), ended });
+    /// Without `kept_for`, the summary is kept until the attempt ends.
+    pub(super) fn note_latest(&self, attempt: AttemptId, tracked: Tracked, kept_for: Option<Duration>) {
+        let expires_at = kept_for.map(|kept_for| Instant::now() + kept_for);
+        lock(&self.latest).insert(attempt, Latest { tracked: Arc::new(tracked), expires_at });
     }
 
     pub(super) fn forget_latest(&self, attempt: AttemptId) {
         lock(&self.latest).remove(&attempt);
     }
 
-    fn forget_ended(&self) {
-        lock(&self.latest).retain(|_, latest| latest.ended.is_none_or(|ended| ended.elapsed() < LATEST_KEPT));
+    fn forget_expired(&self, now: Instant) {
+        lock(&self.latest).retain(|_, latest| latest.expires_at.is_none_or(|at| now < at));
     }
 
     fn all(&self) -> Vec<(AttemptId, Arc<Mutex<Live>>)> {
@@ -213,7 +219,7 @@ impl Tracks {
 pub(crate) async fn watch(jobs: Arc<Jobs>, loop_inbox: mpsc::UnboundedSender<TaskReport>) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        jobs.tracks.forget_ended();
+        jobs.tracks.forget_expired(Instant::now());
         let all = jobs.tracks.all();
         if all.is_empty() {
             continue;
@@ -340,7 +346,7 @@ pub(crate) fn seal(jobs: &Jobs, attempt: AttemptId) -> Option<Update> {
     let files = store_files(jobs, attempt, series.as_deref(), &uploads);
     let revision = last.max(last_revision(jobs, attempt)).saturating_add(1);
     let tracked = Tracked { revision, summary: summary.bounded(), files };
-    jobs.tracks.note_latest(attempt, tracked.clone(), Some(Instant::now()));
+    jobs.tracks.note_latest(attempt, tracked.clone(), Some(SEALED_KEPT));
     Some(Update { attempt, tracked: Some(tracked), tags })
 }
 
@@ -389,4 +395,30 @@ pub(super) fn store_bundle(
 fn is_part(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path);
     name.starts_with('.') && name.ends_with(".part")
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::GroupId;
+    use proto::track::Summary;
+
+    use super::*;
+
+    #[test]
+    fn the_summary_of_a_sealed_attempt_is_forgotten_first() {
+        let attempt = |number| AttemptId { job: JobId::only(GroupId([0; 16])), epoch: 1, number };
+        let (tracks, tracked) = (Tracks::default(), Tracked { revision: 1, summary: Summary::default(), files: None });
+        let [running, unsealed, sealed] = [1, 2, 3].map(attempt);
+        tracks.note_latest(running, tracked.clone(), None);
+        tracks.note_latest(unsealed, tracked.clone(), None);
+        tracks.note_latest(sealed, tracked, Some(SEALED_KEPT));
+        tracks.end(unsealed);
+        tracks.end(sealed);
+        let kept_after = |time| {
+            tracks.forget_expired(Instant::now() + time);
+            [running, unsealed, sealed].map(|attempt| tracks.latest(attempt).is_some())
+        };
+        assert_eq!(kept_after(SEALED_KEPT), [true, true, false]);
+        assert_eq!(kept_after(LATEST_KEPT), [true, false, false]);
+    }
 }

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use job_files::JobDirectory;
 use net::{BulkProtocol, BulkStream};
-use proto::JobId;
+use proto::{JobId, NodeId};
+use rustix::process::{Resource, getrlimit};
 use tokio::net::UnixStream;
 use tokio_util::either::Either;
 
@@ -23,6 +24,7 @@ use crate::peer_messages::{read_message, write_message};
 
 const SOCKET_NAME: &str = "http.sock";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const SERVED_MAX: u64 = 4_096;
 
 /// A connection to a job on this node or on another one.
 pub type Tunnel = Either<UnixStream, BulkStream>;
@@ -34,8 +36,13 @@ impl Jobs {
     /// [`NodeError::Store`].
     pub async fn open_tunnel(&self, job: JobId) -> Result<Option<Tunnel>, NodeError> {
         let running = self.job(job)?.and_then(|record| record.running().next_back().copied());
+        let Some(running) = running else { return Ok(None) };
+        Ok(self.open_tunnel_to(running.worker, job).await)
+    }
+
+    /// Like [`Jobs::open_tunnel`], for a caller that knows the node of the job. It reads no store.
+    pub async fn open_tunnel_to(&self, worker: NodeId, job: JobId) -> Option<Tunnel> {
         let open = async {
-            let worker = running?.worker;
             if worker == self.context.me {
                 return connect(self, job).await.ok().map(Either::Left);
             }
@@ -43,8 +50,14 @@ impl Jobs {
             write_message(&mut stream, &job).await.ok()?;
             read_message::<bool>(&mut stream).await.ok()?.then_some(Either::Right(stream))
         };
-        Ok(tokio::time::timeout(CONNECT_TIMEOUT, open).await.ok().flatten())
+        tokio::time::timeout(CONNECT_TIMEOUT, open).await.ok().flatten()
     }
+}
+
+/// Maximum number of tunnels that this node serves at the same time. Each one needs an open file.
+pub(crate) fn served_max() -> usize {
+    let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    (files / 4).min(SERVED_MAX) as usize
 }
 
 /// Serves a tunnel that another node has opened, until one side closes it.

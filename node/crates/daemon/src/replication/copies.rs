@@ -91,6 +91,11 @@ fn bundles_of(artifacts: &JobArtifacts) -> impl Iterator<Item = &BundleRef> {
 }
 
 impl Replication {
+    /// Fetches files that nobody waits for.
+    pub(crate) fn background_link(&self) -> BlobLink {
+        self.copying.link.clone()
+    }
+
     /// Number of copies that all nodes still have to make, until two nodes have the files of every job. Nodes that do
     /// not respond within [`ASK_MAX`] are not counted.
     ///

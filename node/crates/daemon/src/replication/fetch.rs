@@ -52,7 +52,7 @@ impl BlobLink {
         self.fetch_with_progress(wanted, providers, |_| {}).await
     }
 
-    async fn fetch_with_progress(
+    pub(crate) async fn fetch_with_progress(
         &self,
         wanted: Vec<Wanted>,
         providers: &[NodeId],

@@ -32,12 +32,17 @@ const LIMIT_MAX: usize = 10_000;
 const PURGES_MAX: usize = 64;
 
 pub(crate) async fn stats(State(Shared { api, .. }): State<Shared>) -> ApiResult<CacheStats> {
-    let node = api.node.clone();
-    let all = blocking(move || node.cache().cached(&EntryFilter::default(), usize::MAX)).await?;
+    let sizes = sizes(&api.node).await?;
     let (hits, silent) = api.node.cache().cache_hits().await?;
     let (_, names) = view(&api.node).await?;
     let silent = silent.into_iter().map(|node| names.of(node)).collect();
-    Ok(Json(CacheStats { hits: saved(hits), silent, ..sum(&all) }))
+    Ok(Json(CacheStats { hits: saved(hits), silent, ..sizes }))
+}
+
+/// The statistics without the hits, for which other nodes must be asked.
+pub(crate) async fn sizes(node: &NodeHandle) -> Result<CacheStats, ApiError> {
+    let node = node.clone();
+    Ok(sum(&blocking(move || node.cache().cached(&EntryFilter::default(), usize::MAX)).await?))
 }
 
 /// Sums up the rows of all nodes by project and user. The largest saving comes first.

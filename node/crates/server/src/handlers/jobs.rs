@@ -326,6 +326,10 @@ pub(crate) async fn show(
         artifacts => artifacts.unwrap_or_default(),
     };
     record::add_runtime_info(&api.node, job.as_ref(), &mut details).await?;
+    if let Some(spec) = group.submitted.as_ref().map(|submitted| submitted.spec.clone()) {
+        let node = api.node.clone();
+        [details.read, details.made] = blocking(move || crate::versions::describe::links(&node, id, &spec)).await?;
+    }
     let left = job.as_ref().and_then(|job| JobArtifacts::of(id, job).or_else(|| JobArtifacts::checkpoint_of(id, job)));
     if let Some(left) = left {
         let holders = api.node.replication().holders_of(&left).await?;

@@ -18,6 +18,7 @@ pub(crate) mod nodes;
 pub(crate) mod overview;
 pub(crate) mod points;
 pub(crate) mod projects;
+pub(crate) mod prometheus;
 pub(crate) mod record;
 pub(crate) mod runs;
 pub(crate) mod secrets;

@@ -10,6 +10,7 @@ use super::{ApiResult, To, done, node_id, view};
 use crate::describe;
 use crate::error::{Path, ValidJson, ValidQuery};
 use crate::routes::Shared;
+use crate::services::origin::stop_services_from;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::node::{DrainRequest, LabelRequest, NodeStatus, Nodes, RemoveNodeQuery};
@@ -41,10 +42,12 @@ pub(crate) async fn remove(
         return Err(ErrorBody::new(ErrorCode::Conflict, "a node cannot remove itself", hint).into());
     }
     api.node.membership().remove_member(id, query.keep_jobs).await?;
+    let stopped = if query.keep_jobs { Vec::new() } else { stop_services_from(&api.node, id).await? };
+    let services: String = stopped.iter().map(|name| ["; service ", name.as_str(), " is stopped"].concat()).collect();
     let jobs = if query.keep_jobs { "continue" } else { "are stopped" };
     let text = format!(
         "{} was removed permanently, and the cluster has a new secret; \
-         jobs that were submitted on it {jobs}, other jobs that ran on it restart on other nodes{}",
+         jobs that were submitted on it {jobs}, other jobs that ran on it restart on other nodes{services}{}",
         names.name(id),
         crate::webhooks::reminder(&api.node).unwrap_or_default()
     );

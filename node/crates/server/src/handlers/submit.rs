@@ -20,6 +20,7 @@ use crate::explain;
 use crate::guard::Caller;
 use crate::routes::Shared;
 use crate::sweeps::spec_of_trial;
+use crate::versions;
 use api::error::{ErrorBody, ErrorCode};
 use api::explain::JobExplanation;
 use api::job::JobStatus;
@@ -78,6 +79,11 @@ pub(crate) async fn checked_spec(
     check_secrets(&request.secrets, node, caller)?;
     let user = user(caller, &request.user).await?;
     let mut spec = request.to_spec(Resolved { bundle: bundle.map(|(bundle, _)| bundle), after, user })?;
+    if let Some((&old, _)) = view.nodes.iter().find(|(_, seen)| seen.is_older() && !request.inputs.is_empty()) {
+        let message = format!("{} has a version of fnode that cannot give datasets to jobs", names.name(old));
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, "upgrade or remove that node").into());
+    }
+    versions::add_requested(node, &mut spec, &request.inputs).await?;
     set_lineage(node, &mut spec, caller)?;
     Ok((group, spec))
 }
@@ -117,6 +123,7 @@ pub(crate) async fn rerun(
     }
     change(&api.node, &mut spec, request).await?;
     check_secrets(&spec.secrets, &api.node, &caller)?;
+    versions::check_inputs(&api.node, &spec).await?;
     // The dependencies have ended, or may never succeed.
     let waited = !std::mem::take(&mut spec.after).is_empty();
     set_lineage(&api.node, &mut spec, &caller)?;
@@ -242,7 +249,10 @@ pub(crate) async fn accept(
     let jobs = spec.len();
     let first = spec.members().next().unwrap_or(Member::Only);
     let asks_for_data = !spec.requirement.data.is_empty();
+    // A part has the inputs of its job, which is already recorded.
+    let inputs = if spec.parent.is_none() { proto::version::inputs(&spec) } else { Vec::new() };
     let accepted = node.submit(group, spec).await.map_err(|error| submit_error(node, error))?;
+    versions::record_inputs(node, accepted.group, &inputs).await?;
     let id = JobId { group: accepted.group, member: first };
     let mut reported = node.explain(id).await?;
     let looked_for_until = Instant::now() + DATA_LOOKED_FOR;

@@ -20,7 +20,7 @@ use crate::handlers::track::media_type;
 
 pub(super) const PREFIX: &str = "/api/2.0/mlflow-artifacts/artifacts";
 /// The directory of logged models among the artifacts of a job.
-const MODELS_DIR: &str = "mlflow-models";
+pub(super) const MODELS_DIR: &str = "mlflow-models";
 
 /// The path, the hash and the size.
 type File = (String, ContentId, u64);

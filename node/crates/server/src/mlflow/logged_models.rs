@@ -35,7 +35,7 @@ const PENDING_MAX: usize = 100;
 pub(super) struct LoggedModel {
     id: String,
     experiment: String,
-    name: String,
+    pub(super) name: String,
     user: String,
     kind: String,
     status: String,

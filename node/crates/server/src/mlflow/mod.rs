@@ -13,6 +13,7 @@ mod further_runs;
 pub(crate) mod linked_jobs;
 mod logged_models;
 mod logging;
+mod model_files;
 mod registry;
 mod run;
 mod runs;
@@ -35,6 +36,7 @@ use crate::guard::Caller;
 use crate::search::JobIndex;
 use call::Call;
 use error::{Code, Error, Reply, Result};
+pub(crate) use model_files::model_files;
 pub(crate) use run::{CachedRun, EXPERIMENT_TAG, NAME_TAG, Run};
 pub(crate) use versions::check_unregistered;
 

@@ -205,6 +205,17 @@ pub(super) async fn create(call: &Call) -> Reply {
     versions.reply(call, &version)
 }
 
+/// The number of a version and the address of its files. `which` is a number, a stage or an alias. Blocks.
+pub(super) fn location(node: &NodeHandle, name: &str, which: &str) -> Result<(u64, String)> {
+    let versions = Versions::read(node, registry::find(node, name)?)?;
+    let staged = versions.existing().filter(|version| version.stage.eq_ignore_ascii_case(which)).last();
+    let version = match which.parse() {
+        Ok(number) => versions.numbered(number)?,
+        Err(_) => versions.aliased(which).or_else(|error| staged.ok_or(error))?,
+    };
+    Ok((version.number, version.location.clone()))
+}
+
 /// Fails if a version needs files of this job, or of a job of this array. Blocks.
 pub(crate) fn check_unregistered(node: &NodeHandle, id: JobId) -> Result<(), ApiError> {
     let needs_job = |version: &&Version| {

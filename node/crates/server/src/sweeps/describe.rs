@@ -62,12 +62,13 @@ impl<'a> Described<'a> {
     pub(super) fn recorded(&self) -> impl Iterator<Item = (u32, &Trial)> {
         (0_u16..).zip(&self.trials).flat_map(move |(place, trials)| {
             let is_newest = move |(number, _): &(u32, &Trial)| self.round_of.get(*number as usize) == Some(&place);
-            trials.iter().map(|(&number, trial)| (number, trial)).filter(is_newest)
+            trials.iter().map(|(&number, trial)| (number, &**trial)).filter(is_newest)
         })
     }
 
     fn numbered(&self, number: u32) -> (u32, &Trial) {
-        (number, self.trials[usize::from(self.round_of[number as usize])].get(&number).unwrap_or(&self.unstarted))
+        let trials = &self.trials[usize::from(self.round_of[number as usize])];
+        (number, trials.get(&number).map_or(&self.unstarted, Box::as_ref))
     }
 
     fn total(&self) -> u32 {
@@ -77,7 +78,7 @@ impl<'a> Described<'a> {
     /// A key by which better trials come first: completed ones, then those that came furthest. `None` without a value.
     fn rank(&self, number: u32, trial: &Trial) -> Option<(u8, std::cmp::Reverse<u64>, Float, u32)> {
         let (value, _) = trial.value().filter(|(value, _)| value.is_finite())?;
-        let reached = trial.record.last_report().map_or(0, |(step, _)| step);
+        let reached = trial.record().last_report().map_or(0, |(step, _)| step);
         let (class, reached) = match trial.status() {
             TrialStatus::Completed => (0, 0),
             TrialStatus::Failed => (2, reached),
@@ -120,7 +121,7 @@ impl<'a> Described<'a> {
     /// Assumes that the unstarted trials go as fast as the earlier ones of the running round.
     fn remaining_ms(&self, counts: TrialCounts) -> Option<u64> {
         let place = self.sweep.rounds.iter().position(|round| !round.group.is_finished())?;
-        let trials = || self.trials[place].values();
+        let trials = || self.trials[place].values().map(Box::as_ref);
         let elapsed = unix_ms().saturating_sub(trials().filter_map(|trial| trial.started_unix_ms).min()?);
         let is_done = |trial: &&Trial| !matches!(trial.status(), TrialStatus::Waiting | TrialStatus::Running);
         let (done, running) = (trials().filter(is_done).count() as u64, u64::from(counts.running));
@@ -190,7 +191,7 @@ impl<'a> Described<'a> {
                 "no trial has logged a number for {metric:?}; log it in the trial, or correct the name of the objective (fnode job show {}/0 lists the metrics)",
                 self.sweep.id
             )
-        } else if !line.scheduler.is_empty() && self.recorded().all(|(_, trial)| trial.record.reports.is_empty()) {
+        } else if !line.scheduler.is_empty() && self.recorded().all(|(_, trial)| trial.record().reports.is_empty()) {
             "no trial has reached a milestone, so none was pruned; call foundations.report after each step".to_owned()
         } else {
             String::new()
@@ -244,7 +245,7 @@ impl<'a> Described<'a> {
 
     fn rungs(&self) -> Vec<RungInfo> {
         let mut rungs = BTreeMap::new();
-        for (&step, (_, report)) in self.recorded().flat_map(|(_, trial)| &trial.record.reports) {
+        for (&step, (_, report)) in self.recorded().flat_map(|(_, trial)| &trial.record().reports) {
             let rung = rungs.entry(step).or_insert(RungInfo { step, trials: 0, best: None });
             let (value, loss) = (report.value.get(), |value| self.definition().loss(value));
             rung.trials += 1;
@@ -284,7 +285,7 @@ impl<'a> Described<'a> {
     }
 
     fn params(&self, number: u32, trial: &Trial) -> Params {
-        let (definition, plan) = (&self.round(number).definition, trial.record.plan.as_ref());
+        let (definition, plan) = (&self.round(number).definition, trial.record().plan.as_ref());
         match &trial.params {
             Some(params) => params.clone(),
             None if plan.is_none() && matches!(definition.search, Search::Tpe { .. }) => Params::new(),
@@ -294,7 +295,7 @@ impl<'a> Described<'a> {
 
     fn trial(&self, number: u32, trial: &Trial) -> TrialInfo {
         let finite = |value: f64| Some(value).filter(|value| value.is_finite());
-        let reports = trial.record.reports.iter();
+        let reports = trial.record().reports.iter();
         TrialInfo {
             number,
             job: JobId { group: self.round(number).id, member: Member::Index(number) }.to_string(),
@@ -305,7 +306,7 @@ impl<'a> Described<'a> {
             reports: reports
                 .map(|(&step, (_, report))| ReportInfo { step, value: finite(report.value.get()) })
                 .collect(),
-            copied_from: trial.record.plan.as_ref().and_then(|plan| plan.inherits).map(|inherits| inherits.trial),
+            copied_from: trial.record().plan.as_ref().and_then(|plan| plan.inherits).map(|inherits| inherits.trial),
             node: trial.worker.map(|node| self.names.name(node)).unwrap_or_default(),
             attempts: trial.attempts,
             started_unix_ms: trial.started_unix_ms,

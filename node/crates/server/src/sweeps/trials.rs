@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use proto::record::{JobRecord, Tally};
 use proto::sweep::history::TrialSource as _;
 use proto::sweep::trial::TrialResult;
-use proto::sweep::{Definition, Params, TrialOrder, TrialRecord};
+use proto::sweep::{Definition, Params, Scheduler, Search, TrialOrder, TrialRecord};
 use proto::{GroupId, JobState, Member, NodeId};
 
 use super::rounds::Round;
@@ -22,11 +22,12 @@ const FAST: Duration = Duration::from_millis(50);
 /// A running round is read again after this multiple of the time that it took. So watching costs little.
 const KEPT_TIMES: u32 = 10;
 
-/// What the API shows of a trial that has a record.
+/// What the API shows of a trial that has a record. It must stay small, because there is one for each trial.
 #[derive(Debug, Default)]
 pub(super) struct Trial {
     pub(super) job_state: Option<JobState>,
-    pub(super) record: TrialRecord,
+    /// `None` in sweeps without plans.
+    record: Option<Box<TrialRecord>>,
     /// `None` if they follow from its number, or are not chosen yet.
     pub(super) params: Option<Params>,
     pub(super) objective: Option<(f64, i64)>,
@@ -37,7 +38,8 @@ pub(super) struct Trial {
     pub(super) compute_ms: u64,
 }
 
-pub(super) type Trials = BTreeMap<u32, Trial>;
+/// The trials are boxed, because a map that is filled in order leaves half of its places empty.
+pub(super) type Trials = BTreeMap<u32, Box<Trial>>;
 
 #[derive(Clone, Default)]
 pub(crate) struct TrialCache(Arc<Mutex<VecDeque<Kept>>>);
@@ -62,6 +64,8 @@ impl TrialCache {
         if let Some(kept) = lock().iter().filter(|kept| kept.round == round.id).find(is_current) {
             return Ok(kept.trials.clone());
         }
+        // The old trials are dropped first, so that the round is not in memory twice.
+        lock().retain(|kept| kept.round != round.id);
         let trials = Arc::new(read(node, round)?);
         let (took, mut all) = (began.elapsed(), lock());
         all.retain(|kept| kept.round != round.id);
@@ -81,12 +85,12 @@ fn read(node: &NodeHandle, round: &Round) -> Result<Trials, NodeError> {
     let (source, mut trials) = (node.sweeps().stored(), Trials::new());
     source.visit_jobs(round.id, &mut |member, record| {
         if let Member::Index(number) = member {
-            trials.insert(number, Trial::of(&round.definition, &record));
+            trials.insert(number, Box::new(Trial::of(&round.definition, &record)));
         }
     })?;
     source.visit_trials(round.id, &mut |member, record| {
         if let Member::Index(number) = member {
-            trials.entry(number).or_default().record = record;
+            trials.entry(number).or_default().record = Some(Box::new(record));
         }
     })?;
     Ok(trials)
@@ -101,10 +105,12 @@ impl Trial {
         let ended = |outcome: &proto::record::Outcome| {
             finished().map(|it| it.ended_unix_ms).max().unwrap_or(outcome.hlc.unix_ms)
         };
+        let chooses_params = matches!(definition.search, Search::Tpe { .. })
+            || matches!(definition.scheduler, Some(Scheduler::Population { .. }));
         Self {
             job_state: Some(result.state),
-            record: TrialRecord::default(),
-            params: result.params.filter(|_| definition.needs_plans() && result.state.is_final()),
+            record: None,
+            params: result.params.filter(|_| chooses_params && result.state.is_final()),
             objective: result.objective,
             worker: job.counted().map(|(key, _)| key.worker),
             attempts: u32::try_from(job.attempts.len()).unwrap_or(u32::MAX),
@@ -114,10 +120,15 @@ impl Trial {
         }
     }
 
+    pub(super) fn record(&self) -> &TrialRecord {
+        static EMPTY: TrialRecord = TrialRecord { plan: None, reports: BTreeMap::new() };
+        self.record.as_deref().unwrap_or(&EMPTY)
+    }
+
     pub(super) fn status(&self) -> TrialStatus {
-        let is_paused = self.record.plan.as_ref().is_some_and(|plan| plan.order == TrialOrder::Pause);
+        let is_paused = self.record().plan.as_ref().is_some_and(|plan| plan.order == TrialOrder::Pause);
         match self.job_state {
-            Some(JobState::Completed) if self.record.is_held_back() => TrialStatus::Pruned,
+            Some(JobState::Completed) if self.record().is_held_back() => TrialStatus::Pruned,
             Some(JobState::Completed) => TrialStatus::Completed,
             Some(JobState::Failed) => TrialStatus::Failed,
             Some(JobState::Stopped) => TrialStatus::Stopped,
@@ -129,7 +140,7 @@ impl Trial {
 
     /// The newest value of the objective and its step. Reports reach the log sooner than the metrics of a running job.
     pub(super) fn value(&self) -> Option<(f64, i64)> {
-        let reported = self.record.last_report();
+        let reported = self.record().last_report();
         let reported = reported.map(|(step, report)| (report.value.get(), i64::try_from(step).unwrap_or(i64::MAX)));
         match (self.objective, reported) {
             (Some(logged), Some(reported)) if logged.1 < reported.1 && self.ended_unix_ms.is_none() => Some(reported),

@@ -1,0 +1,84 @@
+//! [`BlobStore::sync`] makes blobs durable with as few syncs as possible. `store.rs` explains the modes of the files.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::{MutexGuard, PoisonError};
+
+use proto::ContentId;
+
+use super::error::{BlobError, at};
+use super::store::{BlobStore, MODE_DURABLE, in_parallel};
+
+/// Above this number of files, one `syncfs` is used instead of one `fdatasync` per file.
+const SYNC_EACH_MAX: usize = 64;
+
+impl BlobStore {
+    /// Makes the blobs durable. When this function returns, their content and names survive a power failure. Blobs that
+    /// are already durable cost only one `stat`.
+    ///
+    /// # Errors
+    /// [`BlobError::Missing`] if one is not stored, or [`BlobError::Io`].
+    pub fn sync(&self, ids: &[ContentId]) -> Result<(), BlobError> {
+        let mut fresh = Vec::new();
+        for &id in ids {
+            let meta = fs::metadata(self.blob_path(id)).map_err(|_| BlobError::Missing(id))?;
+            if meta.mode() & 0o777 != MODE_DURABLE {
+                fresh.push(id);
+            }
+        }
+        fresh.sort_unstable();
+        fresh.dedup();
+        if fresh.is_empty() {
+            return Ok(());
+        }
+        if fresh.len() > SYNC_EACH_MAX {
+            let dir = File::open(self.dir()).map_err(at("open", self.dir()))?;
+            rustix::fs::syncfs(&dir).map_err(|errno| at("sync", self.dir())(errno.into()))?;
+        } else {
+            self.sync_each(&fresh)?;
+        }
+        for id in fresh {
+            for path in [self.blob_path(id), self.outboard_path(id)] {
+                // The mode itself is not synced. If a crash loses it, the blob is verified once more than necessary.
+                match fs::set_permissions(&path, Permissions::from_mode(MODE_DURABLE)) {
+                    Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(at("mark", &path)(error)),
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Syncs each blob and its hash tree, and then their directories. Several threads are used, because the file system
+    /// combines simultaneous syncs.
+    fn sync_each(&self, fresh: &[ContentId]) -> Result<(), BlobError> {
+        let mut files: Vec<PathBuf> = fresh.iter().map(|&id| self.blob_path(id)).collect();
+        let prefixes: BTreeSet<PathBuf> = files.iter().filter_map(|file| file.parent()).map(Path::to_owned).collect();
+        let mut directories: Vec<PathBuf> = prefixes.iter().cloned().collect();
+        if !prefixes.is_subset(&self.durable_prefixes()) {
+            directories.push(self.dir().join("blobs"));
+        }
+        // Most blobs have no hash tree.
+        files.extend(fresh.iter().map(|&id| self.outboard_path(id)).filter(|tree| tree.exists()));
+        if files.len() > fresh.len() {
+            directories.push(self.dir().join("outboard"));
+        }
+        let sync = |path: &PathBuf| match File::open(path).and_then(|file| file.sync_all()) {
+            // The blob was removed in the meantime.
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(at("sync", path)(error)),
+            _ => Ok(()),
+        };
+        for paths in [files, directories] {
+            in_parallel(&paths, 2, sync, |_, result| result)?;
+        }
+        self.durable_prefixes().extend(prefixes);
+        Ok(())
+    }
+
+    pub(super) fn durable_prefixes(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
+        self.inner.durable_prefixes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

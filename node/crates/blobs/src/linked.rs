@@ -1,0 +1,235 @@
+//! Directories of hard links to blobs, in `linked/`. Jobs read datasets and models there, so these need no space. Jobs
+//! see the store on a read-only mount. Where that is not possible, a job can change a file, so each use checks the
+//! directory first. As in `verified.rs`, the change time shows every write, and only changed files are hashed again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::time::Duration;
+
+use proto::blob::FileKind;
+use proto::{ContentId, Manifest, ManifestFile};
+use rustix::fs::{CWD, OFlags, RenameFlags, renameat_with};
+
+use super::error::{BlobError, UnpackError, at};
+use super::fetch::lock;
+use super::stat_cache::now_ns;
+use super::store::{BlobStore, MODE_DURABLE, in_parallel};
+use super::verified::hash_of;
+
+/// File times advance with the kernel's clock tick, which takes up to 10 ms.
+const TICK: Duration = Duration::from_millis(20);
+const TICK_NS: i64 = TICK.as_nanos() as i64;
+const FILES_PER_THREAD: usize = 2;
+
+/// For each directory, a time in nanoseconds since 1970. Files that have not changed since then are verified.
+#[derive(Default)]
+pub(super) struct LinkedDirectories(Mutex<BTreeMap<String, i64>>);
+
+impl BlobStore {
+    /// The directory that contains all linked directories.
+    #[must_use]
+    pub fn linked_root(&self) -> PathBuf {
+        self.dir().join("linked")
+    }
+
+    /// Returns a verified directory with `files`, which are all or some files of the manifest `whole`. `part` tells
+    /// different selections apart. The blobs must be durable. Calls with the same `whole` and `part` must not overlap.
+    ///
+    /// # Errors
+    /// [`UnpackError`]. Damaged blobs are removed, so that they can be fetched again.
+    pub fn link(&self, whole: ContentId, part: &str, files: &Manifest) -> Result<PathBuf, UnpackError> {
+        let name = format!("{whole}-{}", ContentId::of(part.as_bytes()).short());
+        let root = self.linked_root().join(&name);
+        let mut started = now_ns() - TICK_NS;
+        // Garbage collection must see that the directory is in use, so the entry stays.
+        let verified = lock(&self.inner.linked.0).get(&name).copied().filter(|&since| since <= started);
+        if !verified.is_some_and(|since| is_intact(&root, files, since)) {
+            files.check()?;
+            self.build(&root, files)?;
+            std::thread::sleep(TICK + TICK / 4);
+            started = now_ns() - TICK_NS;
+            if let Err(error) = self.verify_linked(&root, files) {
+                lock(&self.inner.linked.0).remove(&name);
+                return Err(error);
+            }
+        }
+        lock(&self.inner.linked.0).insert(name, started);
+        Ok(root)
+    }
+
+    /// Replaces the directory in one step, because running jobs may use it.
+    fn build(&self, root: &Path, files: &Manifest) -> Result<(), UnpackError> {
+        let aside = root.with_extension("new");
+        let _ = job_files::remove_tree(&aside);
+        let fill = || {
+            for dir in directories(files) {
+                let dir = aside.join(dir);
+                fs::create_dir_all(&dir).map_err(at("create", &dir))?;
+            }
+            files.files.iter().try_for_each(|file| self.link_file(&aside, file))?;
+            if renameat_with(CWD, &aside, CWD, root, RenameFlags::EXCHANGE).is_err() {
+                let _ = job_files::remove_tree(root);
+                fs::rename(&aside, root).map_err(at("create", root))?;
+            }
+            Ok(())
+        };
+        let filled = fill();
+        let _ = job_files::remove_tree(&aside);
+        filled
+    }
+
+    fn link_file(&self, root: &Path, file: &ManifestFile) -> Result<(), UnpackError> {
+        let path = root.join(&file.path);
+        let made = match &file.kind {
+            FileKind::EmptyDirectory => Ok(()),
+            FileKind::Link(target) => symlink(target, &path),
+            &FileKind::File { content, .. } => match fs::hard_link(self.blob_path(content), &path) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                    self.remove(content)?;
+                    return Err(UnpackError::Missing { path: file.path.clone(), id: content });
+                }
+                // A file can have only about 65,000 links, and some file systems have none.
+                Err(_) => fs::copy(self.blob_path(content), &path).map(drop),
+                Ok(()) => Ok(()),
+            },
+        };
+        Ok(made.map_err(at("create", &path))?)
+    }
+
+    /// Hashes all files, so that all damaged ones are fetched together.
+    fn verify_linked(&self, root: &Path, files: &Manifest) -> Result<(), UnpackError> {
+        let mut damaged = None;
+        let check = |file: &ManifestFile| match file.kind {
+            FileKind::File { content, size, .. } => {
+                (!has_content(&root.join(&file.path), content, size)).then_some(content)
+            }
+            _ => None,
+        };
+        in_parallel(&files.files, FILES_PER_THREAD, check, |index, suspect| {
+            let Some(id) = suspect else { return Ok(()) };
+            let file = &files.files[index];
+            if self.check(id)? {
+                // Only the permissions were changed, or the manifest has a wrong size.
+                let (path, have) = (root.join(&file.path), self.has(id).unwrap_or(0));
+                if let FileKind::File { size, .. } = file.kind
+                    && size != have
+                {
+                    return Err(UnpackError::Size { path: file.path.clone(), id, have, declared: size });
+                }
+                fs::set_permissions(&path, Permissions::from_mode(MODE_DURABLE)).map_err(at("mark", &path))?;
+                if has_content(&path, id, have) {
+                    return Ok(());
+                }
+            }
+            damaged = Some(UnpackError::Missing { path: file.path.clone(), id });
+            Ok(())
+        })?;
+        damaged.map_or(Ok(()), Err)
+    }
+
+    /// The manifests whose linked directories were used within `time`.
+    #[must_use]
+    pub fn recently_linked(&self, time: Duration) -> BTreeSet<ContentId> {
+        self.linked(time).into_iter().filter(|(.., is_recent)| *is_recent).map(|(id, ..)| id).collect()
+    }
+
+    /// Removes the directories of manifests that are not kept, unless they were used within `time`.
+    pub fn sweep_linked(&self, keep: impl Fn(ContentId) -> bool, time: Duration) {
+        for (_, name, _) in self.linked(time).into_iter().filter(|(id, _, is_recent)| !is_recent && !keep(*id)) {
+            lock(&self.inner.linked.0).remove(&name);
+            // The next sweep tries it again.
+            let _ = job_files::remove_tree(self.linked_root().join(name));
+        }
+    }
+
+    /// The manifest and the name of each directory, and whether it was used within `time`.
+    fn linked(&self, time: Duration) -> Vec<(ContentId, String, bool)> {
+        let oldest_ns = now_ns().saturating_sub(i64::try_from(time.as_nanos()).unwrap_or(i64::MAX));
+        let describe = |entry: fs::DirEntry| {
+            let name = entry.file_name().into_string().ok()?;
+            let made_ns = entry.metadata().ok()?.mtime().saturating_mul(1_000_000_000);
+            let used_ns = lock(&self.inner.linked.0).get(&name).map_or(made_ns, |&used| used.max(made_ns));
+            Some((name.split_once('-')?.0.parse().ok()?, name, used_ns >= oldest_ns))
+        };
+        fs::read_dir(self.linked_root()).into_iter().flatten().flatten().filter_map(describe).collect()
+    }
+}
+
+/// All directories of a manifest, including its root.
+fn directories(files: &Manifest) -> BTreeSet<&str> {
+    let mut all = BTreeSet::from([""]);
+    for file in &files.files {
+        all.extend(file.path.match_indices('/').map(|(at, _)| &file.path[..at]));
+        all.extend(Some(file.path.as_str()).filter(|_| file.kind == FileKind::EmptyDirectory));
+    }
+    all
+}
+
+/// Whether a directory that was correct at `since_ns` is still correct. A directory's change time shows every entry that
+/// was added, removed or replaced.
+fn is_intact(root: &Path, files: &Manifest, since_ns: i64) -> bool {
+    let is_unchanged = |path: &Path| {
+        let changed_ns = |meta: fs::Metadata| meta.ctime().saturating_mul(1_000_000_000) + meta.ctime_nsec();
+        fs::symlink_metadata(path).is_ok_and(|meta| changed_ns(meta) < since_ns)
+    };
+    let check = |file: &ManifestFile| {
+        let (FileKind::File { content, size, .. }, path) = (&file.kind, root.join(&file.path)) else { return true };
+        is_unchanged(&path) || has_content(&path, *content, *size)
+    };
+    directories(files).into_iter().all(|dir| is_unchanged(&root.join(dir)))
+        && in_parallel(&files.files, 64, check, |_, is_good| is_good.then_some(()).ok_or(())).is_ok()
+}
+
+fn has_content(path: &Path, content: ContentId, size: u64) -> bool {
+    let check = |file: File| -> Result<bool, BlobError> {
+        let meta = file.metadata().map_err(at("read", path))?;
+        let is_likely = meta.len() == size && meta.mode() & 0o777 == MODE_DURABLE;
+        Ok(is_likely && hash_of(file).map_err(at("read", path))? == content)
+    };
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    rustix::fs::open(path, flags, rustix::fs::Mode::empty()).is_ok_and(|file| check(file.into()).unwrap_or(false))
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::version::Pattern;
+
+    use super::*;
+
+    #[test]
+    fn changes_of_a_linked_directory_never_reach_its_next_user() {
+        let tmp = tempfile::tempdir().unwrap();
+        let (store, data) = (BlobStore::open(&tmp.path().join("store")).unwrap(), tmp.path().join("data"));
+        fs::create_dir_all(data.join("a/b")).unwrap();
+        fs::write(data.join("a/b/x"), "good").unwrap();
+        let import = || store.import(&data, &Pattern::default(), Default::default, |_| {}).unwrap();
+        let id = import();
+        let files: Manifest = proto::codec::decode(&store.read_small(id, 1 << 20).unwrap()).unwrap();
+        let root = store.link(id, "", &files).unwrap();
+        let file = root.join("a/b/x");
+        assert_eq!(fs::metadata(&file).unwrap().nlink(), 2, "it is not a copy");
+
+        fs::write(root.join("a/extra"), "").unwrap();
+        store.link(id, "", &files).unwrap();
+        assert!(!root.join("a/extra").exists());
+
+        let written = fs::metadata(&file).unwrap().modified().unwrap();
+        fs::set_permissions(&file, Permissions::from_mode(0o644)).unwrap();
+        fs::write(&file, "evil").unwrap();
+        File::open(&file).unwrap().set_modified(written).unwrap();
+        fs::set_permissions(&file, Permissions::from_mode(MODE_DURABLE)).unwrap();
+        assert!(store.link(id, "", &files).unwrap_err().is_repairable());
+        assert_eq!(import(), id);
+        store.link(id, "", &files).unwrap();
+        assert_eq!(fs::read_to_string(&file).unwrap(), "good");
+
+        store.sweep_linked(|_| false, Duration::from_secs(60));
+        assert_eq!(store.recently_linked(Duration::from_secs(60)), BTreeSet::from([id]));
+        store.sweep_linked(|_| false, Duration::ZERO);
+        assert!(!root.exists());
+    }
+}

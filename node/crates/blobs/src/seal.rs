@@ -1,0 +1,73 @@
+//! Shows with one `stat` that nothing has written to a blob since it was stored, also after a restart.
+//!
+//! The nanoseconds of a new blob's modification time are taken from its hash. This is its *seal*, and any write breaks
+//! it. A blob without a seal is hashed instead, for example on a file system with coarse times. A seal does not show
+//! damage by the disk, or by a program that restores the time. Readers therefore do not rely on it (`verified.rs`).
+
+use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use proto::ContentId;
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT};
+
+use super::stat_cache::now_ns;
+use super::store::BlobStore;
+
+const SECOND_NS: i64 = 1_000_000_000;
+
+/// It is never 0, which all files have on a file system that stores whole seconds.
+fn seal_of(id: ContentId) -> i64 {
+    let [a, b, c, d, ..] = id.0;
+    1 + i64::from(u32::from_le_bytes([a, b, c, d])) % (SECOND_NS - 1)
+}
+
+/// Seals a complete file whose hash is `id`.
+pub(super) fn seal(path: &Path, id: ContentId) {
+    let times = Timestamps {
+        last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT },
+        // The previous second, so that the time is not in the future.
+        last_modification: Timespec { tv_sec: now_ns() / SECOND_NS - 1, tv_nsec: seal_of(id) },
+    };
+    // Without its seal, the blob is only hashed more often.
+    let _ = rustix::fs::utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW);
+}
+
+impl BlobStore {
+    /// The length of a blob whose seal is unbroken.
+    pub(super) fn sealed_size(&self, id: ContentId) -> Option<u64> {
+        let meta = fs::symlink_metadata(self.blob_path(id)).ok()?;
+        (meta.is_file() && meta.mtime_nsec() == seal_of(id)).then_some(meta.len())
+    }
+
+    /// Like [`BlobStore::has`], but a blob that may have been written to is hashed. A damaged one is removed.
+    #[must_use]
+    pub fn has_intact(&self, id: ContentId) -> Option<u64> {
+        self.sealed_size(id).or_else(|| self.has(id).filter(|_| self.open_blob(id).is_ok()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_write_breaks_the_seal_and_the_blob_is_stored_again() {
+        let tmp = tempfile::tempdir().unwrap();
+        let store = BlobStore::open(tmp.path()).unwrap();
+        let id = store.put_bytes(b"good").unwrap();
+        let path = store.path_of(id);
+        store.sync(&[id]).unwrap();
+        assert!(!store.renew(id, 5));
+        assert_eq!(store.sealed_size(id), Some(4), "a wrong size in a manifest removes nothing");
+        for damage in ["evil", "longer"] {
+            fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
+            fs::write(&path, damage).unwrap();
+            assert_eq!(store.sealed_size(id), None);
+            store.put_bytes(b"good").unwrap();
+            assert_eq!(fs::read(&path).unwrap(), b"good");
+        }
+    }
+}

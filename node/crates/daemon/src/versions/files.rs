@@ -1,0 +1,254 @@
+//! Brings the files of versions to this node, from a directory of its owner or from other nodes, and gives them to jobs.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
+
+use blobs::{BlobError, PackError, RESERVE_BYTES, UnpackError};
+use proto::version::{AssetKind, History, Input, Pattern, check_paths, collection};
+use proto::{ContentId, Manifest};
+
+use super::tasks::{Polled, Progress, Report};
+use super::{Versions, chunks, lock};
+use crate::error::{NodeError, blocking};
+use crate::replication::bundle::read_manifest;
+use crate::replication::fetch::BlobLink;
+
+/// Maximum number of times that damaged files are fetched again.
+const REPAIRS_MAX: usize = 3;
+/// Number of versions among which an earlier form of a large file is searched.
+const BASES_MAX: usize = 16;
+/// Interval in which a task passes on the progress of another one.
+const PROGRESS_EVERY: Duration = Duration::from_millis(250);
+
+impl Versions {
+    /// The manifests that are known to be complete here. The removal of any blob ends that knowledge.
+    pub(super) fn held(&self) -> MutexGuard<'_, (u64, BTreeSet<ContentId>)> {
+        let (mut held, removals) = (lock(&self.held), self.context.blobs.removals());
+        if held.0 != removals {
+            *held = (removals, BTreeSet::new());
+        }
+        held
+    }
+
+    /// Stores a file or a directory of this machine. Returns the id of its manifest.
+    ///
+    /// # Errors
+    /// It cannot be read, or does not fit on the disk.
+    pub async fn import(
+        self: &Arc<Self>,
+        (kind, name): (AssetKind, String),
+        (path, pattern): (PathBuf, String),
+        wait: Duration,
+    ) -> Result<Polled<ContentId>, NodeError> {
+        let (this, key, pattern) = (self.clone(), (path.clone(), pattern.clone()), Pattern::parse(&pattern)?);
+        let work = move |report: Report| {
+            blocking(move || {
+                let kept = || this.latest_contents(kind, &name).unwrap_or_default();
+                let imported = this.context.blobs.import(&path, &pattern, kept, |so_far| {
+                    report(Progress { bytes_done: so_far.bytes_done, bytes_total: so_far.bytes_total });
+                });
+                imported.map_err(|error| match error {
+                    PackError::Store(error) => error.into(),
+                    error => NodeError::Invalid(error.to_string()),
+                })
+            })
+        };
+        self.imports.poll(key, wait, work).await
+    }
+
+    /// The files of the latest version, if this node has and keeps them.
+    fn latest_contents(&self, kind: AssetKind, name: &str) -> Option<HashSet<ContentId>> {
+        let latest = self.history(kind, name).ok()?.versions().last()?.manifest;
+        let is_held = self.held().1.contains(&latest);
+        if !is_held || lock(&self.released).contains(&latest) {
+            return None;
+        }
+        Some(read_manifest(&self.context.blobs, latest).ok()?.contents().map(|(id, _)| id).collect())
+    }
+
+    /// Makes all files of a manifest durable on this node. `series` is the collection that has its earlier versions.
+    ///
+    /// # Errors
+    /// No reachable node has a file, or the disk is full.
+    pub async fn hold(
+        self: &Arc<Self>,
+        series: &str,
+        manifest: ContentId,
+        wait: Duration,
+    ) -> Result<Polled<()>, NodeError> {
+        self.hold_with(self.context.blob_link.clone(), series, manifest, wait).await
+    }
+
+    /// Like [`Self::hold`], but looks at the disk even if the files were all here before. Use it before a copy is
+    /// promised to a user.
+    ///
+    /// # Errors
+    /// The same as for [`Self::hold`].
+    pub async fn confirm(
+        self: &Arc<Self>,
+        series: &str,
+        manifest: ContentId,
+        wait: Duration,
+    ) -> Result<Polled<()>, NodeError> {
+        self.held().1.remove(&manifest);
+        self.hold(series, manifest, wait).await
+    }
+
+    pub(super) async fn hold_with(
+        self: &Arc<Self>,
+        link: BlobLink,
+        series: &str,
+        manifest: ContentId,
+        wait: Duration,
+    ) -> Result<Polled<()>, NodeError> {
+        if self.held().1.contains(&manifest) {
+            return Ok(Polled::Done(()));
+        }
+        let (this, series) = (self.clone(), series.to_owned());
+        let work = move |report: Report| async move {
+            let removals = this.context.blobs.removals();
+            let files = link.fetch_manifest(manifest, &this.context.event_loop.providers().await?).await?;
+            this.fetch(&link, &series, (manifest, Arc::new(files)), report).await?;
+            let mut held = this.held();
+            if held.0 == removals {
+                held.1.insert(manifest);
+            }
+            Ok(())
+        };
+        self.fetches.poll(manifest, wait, work).await
+    }
+
+    /// Fetches `files`, which are all or some files of `manifest`, and makes them durable.
+    async fn fetch(
+        self: &Arc<Self>,
+        link: &BlobLink,
+        series: &str,
+        (manifest, files): (ContentId, Arc<Manifest>),
+        report: Report,
+    ) -> Result<(), NodeError> {
+        let (this, listed) = (self.clone(), files.clone());
+        let missing = blocking(move || this.missing(&listed)).await?;
+        if !missing.is_empty() {
+            let bytes_total = missing.values().sum();
+            report(Progress { bytes_done: 0, bytes_total });
+            let providers = self.context.event_loop.providers().await?;
+            if missing.values().any(|&size| size >= chunks::FILE_MIN) {
+                let (this, series) = (self.clone(), series.to_owned());
+                let base = blocking(move || this.base(&series, manifest)).await?;
+                let mut bytes_done = 0;
+                for change in chunks::changes(&base, &files).filter(|change| missing.contains_key(&change.new)) {
+                    let report = |done: u64| report(Progress { bytes_done: bytes_done + done, bytes_total });
+                    if chunks::fetch(&self.context, change, &providers, report).await {
+                        bytes_done += change.size;
+                    }
+                }
+            }
+            let wanted = missing.into_iter().map(|(id, size)| blobs::Wanted { id, size: Some(size) }).collect();
+            let progress = |so_far: blobs::FetchProgress| {
+                let left = so_far.bytes_total.saturating_sub(so_far.bytes_done);
+                report(Progress { bytes_done: bytes_total.saturating_sub(left), bytes_total });
+            };
+            link.fetch_with_progress(wanted, &providers, progress).await?;
+        }
+        let blobs = self.context.blobs.clone();
+        blocking(move || Ok(blobs.sync(&files.contents().map(|(id, _)| id).chain([manifest]).collect::<Vec<_>>())?))
+            .await
+    }
+
+    /// The files that are not here, or were damaged. Fails if they would not fit.
+    fn missing(&self, files: &Manifest) -> Result<BTreeMap<ContentId, u64>, NodeError> {
+        let blobs = &self.context.blobs;
+        let missing: BTreeMap<ContentId, u64> =
+            files.contents().filter(|&(id, _)| blobs.has_intact(id).is_none()).collect();
+        let need = missing.values().fold(0_u64, |sum, &size| sum.saturating_add(size));
+        if need > 0 {
+            // An interrupted transfer continues with the space that it has.
+            let (free, partial) = (blobs.free_bytes()?, blobs.partial_bytes()?);
+            if free.saturating_add(partial) < need.saturating_add(RESERVE_BYTES) {
+                return Err(BlobError::DiskFull { dir: self.context.home.blobs(), need, free }.into());
+            }
+        }
+        Ok(missing)
+    }
+
+    /// The large files on this node that belong to the newest other version that has any.
+    fn base(&self, series: &str, manifest: ContentId) -> Result<Manifest, NodeError> {
+        let (history, blobs) = (History::read(self.context.documents(series)?), &self.context.blobs);
+        let others =
+            history.versions().iter().rev().filter(|it| it.manifest != manifest && blobs.has(it.manifest).is_some());
+        let mut bases =
+            others.take(BASES_MAX).filter_map(|it| read_manifest(blobs, it.manifest).ok()).map(|mut base| {
+                base.files.retain(|file| chunks::large(file).is_some_and(|(id, _)| blobs.has(id).is_some()));
+                base
+            });
+        Ok(bases.find(|base| !base.files.is_empty()).unwrap_or_default())
+    }
+
+    /// Fetches and verifies the files of an input. Returns a directory in which jobs can read them.
+    ///
+    /// # Errors
+    /// No reachable node has an undamaged copy of a file, or the disk is full.
+    pub async fn open(self: &Arc<Self>, input: &Input, wait: Duration) -> Result<Polled<PathBuf>, NodeError> {
+        let (this, input) = (self.clone(), input.clone());
+        let key = (input.manifest, input.pattern.clone());
+        self.links.poll(key, wait, move |report| async move { this.link(input, report).await }).await
+    }
+
+    async fn link(self: &Arc<Self>, input: Input, report: Report) -> Result<PathBuf, NodeError> {
+        let (series, pattern) = (collection(input.kind, &input.name), Pattern::parse(&input.pattern)?);
+        let unreachable = || NodeError::Unreachable(format!("an undamaged copy of {}@{}", input.name, input.label));
+        let name_version = |error| if matches!(error, NodeError::Unreachable(_)) { unreachable() } else { error };
+        let mut files = self.replication.fetch_manifest(input.manifest).await.map_err(name_version)?;
+        let files = Arc::new(
+            blocking(move || {
+                files.files.retain(|file| pattern.matches(&file.path));
+                Ok(files)
+            })
+            .await?,
+        );
+        for _ in 0..=REPAIRS_MAX {
+            if input.pattern.is_empty() {
+                while let Polled::Running(progress) =
+                    self.hold(&series, input.manifest, PROGRESS_EVERY).await.map_err(name_version)?
+                {
+                    report(progress);
+                }
+            } else {
+                let part = (input.manifest, files.clone());
+                self.fetch(&self.context.blob_link, &series, part, report.clone()).await.map_err(name_version)?;
+            }
+            let (blobs, files, Input { manifest, pattern, .. }) =
+                (self.context.blobs.clone(), files.clone(), input.clone());
+            match blocking(move || Ok(blobs.link(manifest, &pattern, &files))).await? {
+                Ok(path) => return Ok(path),
+                Err(error) if error.is_repairable() => {}
+                Err(UnpackError::Store(error)) => return Err(error.into()),
+                Err(error) => return Err(NodeError::Invalid(error.to_string())),
+            }
+        }
+        Err(unreachable())
+    }
+
+    /// Puts a link to the files of `input` into the directory of a job that has not started.
+    pub(crate) async fn provide(self: &Arc<Self>, input: &Input, work: &Path) -> Result<(), NodeError> {
+        check_paths(std::slice::from_ref(input))?;
+        let target = loop {
+            if let Polled::Done(target) = self.open(input, Duration::from_secs(3_600)).await? {
+                break target;
+            }
+        };
+        let place = || {
+            for (at, _) in input.path.match_indices('/') {
+                // A link of the bundle could lead into another input, so it does not count as a directory.
+                let dir = work.join(&input.path[..at]);
+                if !dir.symlink_metadata().is_ok_and(|meta| meta.is_dir()) {
+                    std::fs::create_dir(dir)?;
+                }
+            }
+            std::os::unix::fs::symlink(target, work.join(&input.path))
+        };
+        place().map_err(|error| NodeError::Invalid(format!("cannot put {} at {}: {error}", input.name, input.path)))
+    }
+}

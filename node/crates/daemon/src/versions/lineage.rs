@@ -1,0 +1,71 @@
+//! Records which versions a job has read and made. A read is written twice, so that it is found from both sides. Inputs
+//! from the submission are in the specification, and an array is recorded once for all its jobs.
+
+use std::collections::BTreeSet;
+
+use proto::event::Event;
+use proto::version::{Link, from_text, inputs, to_text};
+use proto::{GroupSpec, JobId};
+
+use super::{Versions, written};
+use crate::error::NodeError;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Relation {
+    /// The specification of the job names the version.
+    Submitted,
+    /// The job has asked for it while it ran.
+    Read,
+    Made,
+}
+
+#[derive(Debug, Default)]
+pub struct Lineage {
+    pub read: BTreeSet<Link>,
+    pub made: BTreeSet<Link>,
+}
+
+fn of_job(job: JobId) -> String {
+    format!("lineage/{job}")
+}
+
+fn key(link: &Link) -> String {
+    format!("{}/{}/{}", link.kind.plural(), link.name, link.manifest)
+}
+
+fn of_version(link: &Link) -> String {
+    format!("uses/{}", key(link))
+}
+
+#[must_use]
+pub fn lineage_events(job: JobId, relation: Relation, link: &Link) -> Vec<Event> {
+    let used = written(&of_version(link), &job.to_string(), Some(String::new()));
+    let related = |verb: &str| written(&of_job(job), &format!("{verb}/{}", key(link)), Some(to_text(link)));
+    match relation {
+        Relation::Submitted => vec![used],
+        Relation::Read => vec![used, related("read")],
+        Relation::Made => vec![related("made")],
+    }
+}
+
+impl Versions {
+    /// # Errors
+    /// [`NodeError::Store`].
+    pub fn lineage(&self, job: JobId, spec: &GroupSpec) -> Result<Lineage, NodeError> {
+        let mut lineage =
+            Lineage { read: inputs(spec).iter().map(|input| input.link()).collect(), ..Lineage::default() };
+        for (name, text) in self.context.documents(&of_job(job))? {
+            let links = if name.starts_with("made/") { &mut lineage.made } else { &mut lineage.read };
+            links.extend(from_text::<Link>(&text));
+        }
+        Ok(lineage)
+    }
+
+    /// The jobs that have read a version, the newest first.
+    ///
+    /// # Errors
+    /// [`NodeError::Store`].
+    pub fn uses(&self, link: &Link) -> Result<Vec<JobId>, NodeError> {
+        Ok(self.context.documents(&of_version(link))?.iter().rev().filter_map(|(job, _)| job.parse().ok()).collect())
+    }
+}

@@ -1,0 +1,137 @@
+//! Datasets and models on this node. `proto::version` has the rules, and `docs/design/versions.md` the design.
+//!
+//! This file reads their documents. `files.rs` brings files to this node, `chunks.rs` only the changed parts of large
+//! ones. `copies.rs` keeps two copies, and `lineage.rs` records which jobs read and made a version.
+
+mod chunks;
+mod copies;
+mod files;
+mod lineage;
+mod peers;
+mod tasks;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use proto::event::Event;
+use proto::version::{
+    Asset, AssetKind, History, Input, PINS, Pin, Reference, Selector, Version, VersionError, collection, from_text,
+};
+use proto::{ContentId, DocumentKey};
+
+use crate::context::Context;
+use crate::error::NodeError;
+use crate::replication::Replication;
+pub(crate) use copies::keep_copies;
+pub use lineage::{Lineage, Relation, lineage_events};
+pub(crate) use peers::{VersionRequest, VersionResponse};
+use tasks::Tasks;
+pub use tasks::{Polled, Progress};
+
+pub struct Versions {
+    context: Arc<Context>,
+    replication: Arc<Replication>,
+    /// Manifests whose files are all here and durable, and the number of removed blobs at the time when that was true.
+    held: Mutex<(u64, BTreeSet<ContentId>)>,
+    /// Manifests that this node need not keep, because both of their keepers have confirmed their copies.
+    released: Mutex<BTreeSet<ContentId>>,
+    fetches: Tasks<ContentId, ()>,
+    links: Tasks<(ContentId, String), std::path::PathBuf>,
+    imports: Tasks<(std::path::PathBuf, String), ContentId>,
+}
+
+/// Manifests that the same nodes keep: the versions of a name, or the pins of a service.
+struct Series {
+    collection: String,
+    /// The newest first.
+    manifests: Vec<ContentId>,
+}
+
+impl Versions {
+    pub(crate) fn new(context: Arc<Context>, replication: Arc<Replication>) -> Self {
+        Self {
+            context,
+            replication,
+            held: Mutex::default(),
+            released: Mutex::default(),
+            fetches: Tasks::default(),
+            links: Tasks::default(),
+            imports: Tasks::default(),
+        }
+    }
+
+    /// All names, sorted. This includes those whose versions were all removed.
+    ///
+    /// # Errors
+    /// [`NodeError::Store`]. The same holds for the methods below.
+    pub fn assets(&self, kind: AssetKind) -> Result<Vec<(String, Asset)>, NodeError> {
+        let documents = self.context.documents(kind.plural())?.into_iter();
+        Ok(documents.filter_map(|(name, text)| Some((name, from_text(&text)?))).collect())
+    }
+
+    pub fn asset(&self, kind: AssetKind, name: &str) -> Result<Option<Asset>, NodeError> {
+        Ok(self.context.document(kind.plural(), name)?.and_then(|text| from_text(&text)))
+    }
+
+    pub fn history(&self, kind: AssetKind, name: &str) -> Result<History, NodeError> {
+        Ok(History::read(self.context.documents(&collection(kind, name))?))
+    }
+
+    /// The version that a reference names now.
+    pub fn resolve(&self, kind: AssetKind, reference: &str) -> Result<Input, NodeError> {
+        let reference = Reference::parse(kind, reference)?;
+        let history = self.history(kind, &reference.name)?;
+        Ok(Input::new(kind, &reference.name, select(kind, &reference, &history)?))
+    }
+
+    /// Like [`Self::history`], with the version that `reference` names.
+    pub fn find(&self, kind: AssetKind, reference: &Reference) -> Result<(History, Version), NodeError> {
+        let history = self.history(kind, &reference.name)?;
+        let version = select(kind, reference, &history)?.clone();
+        Ok((history, version))
+    }
+
+    fn series(&self) -> Result<Vec<Series>, NodeError> {
+        let mut all = Vec::new();
+        for pin in self.context.documents(PINS)?.iter().filter_map(|(_, text)| from_text::<Pin>(text)) {
+            all.push(Series { collection: format!("{PINS}/{}", pin.service), manifests: vec![pin.manifest] });
+        }
+        for kind in AssetKind::ALL {
+            for (name, _) in self.assets(kind)? {
+                let manifests = self.history(kind, &name)?.versions().iter().rev().map(|it| it.manifest).collect();
+                all.push(Series { collection: collection(kind, &name), manifests });
+            }
+        }
+        Ok(all)
+    }
+}
+
+fn select<'a>(kind: AssetKind, reference: &Reference, history: &'a History) -> Result<&'a Version, NodeError> {
+    let Reference { name, selector, .. } = reference;
+    history.resolve(selector).map_err(|error| match (error, selector) {
+        _ if history.versions().is_empty() => {
+            NodeError::Unknown(format!("there is no {kind} {name:?}; see fnode {kind} list"))
+        }
+        (VersionError::Missing(_), _) => {
+            let what = if matches!(selector, Selector::Alias(_)) { "alias" } else { "version" };
+            NodeError::Unknown(format!("{kind} {name} has no {what} {selector}; see fnode {kind} show {name}"))
+        }
+        (error, _) => error.into(),
+    })
+}
+
+impl From<VersionError> for NodeError {
+    fn from(error: VersionError) -> Self {
+        Self::Invalid(error.to_string())
+    }
+}
+
+/// The event that writes a document, or deletes it if there is no text.
+#[must_use]
+pub fn written(collection: &str, name: &str, body: Option<String>) -> Event {
+    Event::DocumentWritten { document: Box::new(DocumentKey::new(collection, name)), body }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

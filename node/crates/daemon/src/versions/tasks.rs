@@ -1,0 +1,111 @@
+//! Work that can take longer than a request. It continues when its client is gone, and all who ask for the same work
+//! share one task.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::lock;
+use crate::error::NodeError;
+
+/// Maximum number of tasks of one kind.
+const TASKS_MAX: usize = 256;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    pub bytes_done: u64,
+    pub bytes_total: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Polled<T> {
+    Done(T),
+    Running(Progress),
+}
+
+/// `NodeError` cannot be cloned, so this has what its users distinguish.
+#[derive(Clone)]
+enum Failure {
+    DiskFull { dir: std::path::PathBuf, need: u64, free: u64 },
+    Unreachable(String),
+    Invalid(String),
+}
+
+type State<T> = Result<Polled<T>, Failure>;
+type Running<K, T> = Arc<Mutex<BTreeMap<K, watch::Receiver<State<T>>>>>;
+
+/// Reports the progress of a task.
+pub(super) type Report = Arc<dyn Fn(Progress) + Send + Sync>;
+
+pub(super) struct Tasks<K, T>(Running<K, T>);
+
+impl<K, T> Default for Tasks<K, T> {
+    fn default() -> Self {
+        Self(Arc::default())
+    }
+}
+
+impl<K: Ord + Clone + Send + 'static, T: Clone + Send + Sync + 'static> Tasks<K, T> {
+    /// Starts `work` unless it is running, and waits at most `wait` for its end.
+    pub(super) async fn poll<F>(
+        &self,
+        key: K,
+        wait: Duration,
+        work: impl FnOnce(Report) -> F,
+    ) -> Result<Polled<T>, NodeError>
+    where
+        F: Future<Output = Result<T, NodeError>> + Send + 'static,
+    {
+        let mut state = self.start(key, work)?;
+        let has_ended = async { state.wait_for(|state| !matches!(state, Ok(Polled::Running(_)))).await.is_ok() };
+        if tokio::time::timeout(wait, has_ended).await == Ok(false) {
+            return Err(NodeError::Closing);
+        }
+        let now = state.borrow().clone();
+        now.map_err(|failure| match failure {
+            Failure::DiskFull { dir, need, free } => blobs::BlobError::DiskFull { dir, need, free }.into(),
+            Failure::Unreachable(what) => NodeError::Unreachable(what),
+            Failure::Invalid(text) => NodeError::Invalid(text),
+        })
+    }
+
+    fn start<F>(&self, key: K, work: impl FnOnce(Report) -> F) -> Result<watch::Receiver<State<T>>, NodeError>
+    where
+        F: Future<Output = Result<T, NodeError>> + Send + 'static,
+    {
+        let mut running = lock(&self.0);
+        // A task that has panicked has left its entry.
+        running.retain(|_, state| state.has_changed().is_ok());
+        if let Some(state) = running.get(&key) {
+            return Ok(state.clone());
+        }
+        if running.len() >= TASKS_MAX {
+            return Err(NodeError::Invalid(format!("{TASKS_MAX} transfers are running on this node; try again later")));
+        }
+        let (sender, state) = watch::channel(Ok(Polled::Running(Progress::default())));
+        running.insert(key.clone(), state.clone());
+        let (reporter, all) = (sender.clone(), self.0.clone());
+        // Progress wakes nobody. It is read when the time of a request is over.
+        let work = work(Arc::new(move |progress| {
+            reporter.send_if_modified(|state| {
+                *state = Ok(Polled::Running(progress));
+                false
+            });
+        }));
+        tokio::spawn(async move {
+            let result = work.await.map(Polled::Done).map_err(|error| match error {
+                NodeError::Blob(blobs::BlobError::DiskFull { dir, need, free }) => {
+                    Failure::DiskFull { dir, need, free }
+                }
+                NodeError::Unreachable(what) => Failure::Unreachable(what),
+                error => Failure::Invalid(error.to_string()),
+            });
+            lock(&all).remove(&key);
+            let _ = sender.send(result);
+        });
+        Ok(state)
+    }
+}

@@ -1,0 +1,162 @@
+//! Finds out what a replica serves: a package of Foundations, MLflow models or model files. The texts of errors in a
+//! manifest are those of Foundations.
+
+use std::path::{Path, PathBuf};
+
+use api::replica::{ReplicaKind, ServedModel};
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::{ParseYaml, ReplicaError};
+
+const MANIFEST: &str = "foundations_package_manifest.yaml";
+const MLFLOW_MODEL: &str = "MLmodel";
+/// Maximum size of a manifest.
+const YAML_BYTES_MAX: u64 = 1 << 20;
+/// Maximum number of entries of a directory that are examined.
+const ENTRIES_MAX: usize = 10_000;
+/// The name of the entrypoint that every source has. It is the first one.
+pub(crate) const PREDICT: &str = "predict";
+
+/// A model or a package. Workers get it as JSON.
+#[derive(Serialize)]
+pub(crate) struct Source {
+    pub(crate) name: String,
+    pub(crate) label: String,
+    path: PathBuf,
+    pub(crate) format: Format,
+    pub(crate) entrypoints: Vec<Entrypoint>,
+    /// The content of `MLmodel`.
+    mlmodel: Value,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Format {
+    Package,
+    Mlflow,
+    Pickle,
+    Onnx,
+    Torch,
+    Xgboost,
+}
+
+#[derive(Default, Serialize)]
+pub(crate) struct Entrypoint {
+    pub(crate) name: String,
+    module: String,
+    function: String,
+}
+
+pub(crate) fn find(kind: &ReplicaKind, service: &str, parse_yaml: ParseYaml) -> Result<Vec<Source>, ReplicaError> {
+    let here = std::env::current_dir()?;
+    let models = match kind {
+        ReplicaKind::Models(models) if !models.is_empty() => models,
+        _ => {
+            let missing = |_| ReplicaError::Load(format!("Manifest file, {MANIFEST} not found!"));
+            let (format, path) = locate(&here, 2).map_err(missing)?;
+            let model = ServedModel { name: service.to_owned(), ..ServedModel::default() };
+            return Ok(vec![read(&model, format, path, parse_yaml)?]);
+        }
+    };
+    let mut sources = Vec::new();
+    for model in models {
+        let wrong = |why| ReplicaError::Load(format!("model {}: {why}", model.name));
+        let (format, path) = locate(&here.join(&model.path), 2).map_err(wrong)?;
+        sources.push(read(model, format, path, parse_yaml)?);
+    }
+    if sources.iter().filter(|source| source.format == Format::Package).count() > 1 {
+        let message = "two packages cannot share a replica, because their modules would mix; start a service for each";
+        return Err(ReplicaError::Load(message.to_owned()));
+    }
+    Ok(sources)
+}
+
+/// Finds the one model in `path`, or at most `depth` directories below it.
+fn locate(path: &Path, depth: u32) -> Result<(Format, PathBuf), String> {
+    let mut found = Vec::new();
+    collect(path, depth, &mut found);
+    // Directories often have JSON files and pickled helpers beside the model.
+    let is_named_model = |path: &Path| path.file_stem().is_some_and(|stem| stem == "model");
+    let rank = |(format, path): &(Format, PathBuf)| {
+        let is_json = path.extension().is_some_and(|extension| extension == "json");
+        (*format != Format::Package, *format != Format::Mlflow, !is_named_model(path), is_json)
+    };
+    let best = found.iter().map(rank).min();
+    found.retain(|candidate| Some(rank(candidate)) == best);
+    found.sort_by(|a, b| a.1.cmp(&b.1));
+    let name = |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    match found.as_slice() {
+        [one] => Ok(one.clone()),
+        [] => Err(format!("it has no {MANIFEST}, no {MLFLOW_MODEL}, and no model file (.pkl, .onnx, .pt, .ubj, …)")),
+        [(_, a), (_, b), ..] => Err(format!("it has both {} and {}; keep one, or add a {MANIFEST}", name(a), name(b))),
+    }
+}
+
+fn collect(path: &Path, depth: u32, found: &mut Vec<(Format, PathBuf)>) {
+    let format = if path.join(MANIFEST).is_file() {
+        Some(Format::Package)
+    } else if path.join(MLFLOW_MODEL).is_file() {
+        Some(Format::Mlflow)
+    } else if path.is_file() {
+        format_of_file(path)
+    } else {
+        None
+    };
+    if let Some(format) = format {
+        found.push((format, path.to_owned()));
+    } else if let (Ok(entries), Some(depth)) = (std::fs::read_dir(path), depth.checked_sub(1)) {
+        for entry in entries.take(ENTRIES_MAX).flatten() {
+            if !entry.file_name().as_encoded_bytes().starts_with(b".") {
+                collect(&entry.path(), depth, found);
+            }
+        }
+    }
+}
+
+fn format_of_file(path: &Path) -> Option<Format> {
+    use std::io::Read as _;
+    match path.extension()?.to_str()? {
+        "pkl" | "pickle" | "joblib" | "sav" => Some(Format::Pickle),
+        "onnx" => Some(Format::Onnx),
+        "pt" | "pth" | "pt2" | "torchscript" => Some(Format::Torch),
+        "ubj" | "xgb" | "bst" => Some(Format::Xgboost),
+        "json" => {
+            let mut start = String::new();
+            std::fs::File::open(path).ok()?.take(32).read_to_string(&mut start).ok()?;
+            start.contains("\"learner\"").then_some(Format::Xgboost)
+        }
+        _ => None,
+    }
+}
+
+fn read(model: &ServedModel, format: Format, path: PathBuf, parse_yaml: ParseYaml) -> Result<Source, ReplicaError> {
+    let yaml = |name: &str, invalid: &str| {
+        let file = path.join(name);
+        let is_small = file.metadata().is_ok_and(|metadata| metadata.len() <= YAML_BYTES_MAX);
+        let document = is_small.then(|| parse_yaml(&std::fs::read_to_string(&file).ok()?)).flatten();
+        document.ok_or_else(|| ReplicaError::Load(invalid.to_owned()))
+    };
+    let predict = || vec![Entrypoint { name: PREDICT.to_owned(), ..Entrypoint::default() }];
+    let (entrypoints, mlmodel) = match format {
+        Format::Package => (entrypoints(&yaml(MANIFEST, "Manifest file was not a valid YAML file!")?)?, Value::Null),
+        Format::Mlflow => (predict(), yaml(MLFLOW_MODEL, "the file MLmodel is not valid YAML; save the model again")?),
+        _ => (predict(), Value::Null),
+    };
+    Ok(Source { name: model.name.clone(), label: model.label.clone(), path, format, entrypoints, mlmodel })
+}
+
+fn entrypoints(manifest: &Value) -> Result<Vec<Entrypoint>, ReplicaError> {
+    let missing = |what: &str| ReplicaError::Load(format!("{what} missing from manifest file!"));
+    let section = manifest.get("entrypoints").ok_or_else(|| missing("Entrypoints section"))?;
+    let section = section.as_object().filter(|section| section.contains_key(PREDICT));
+    let mut all = Vec::new();
+    for (name, entry) in section.ok_or_else(|| missing("Prediction entrypoint"))? {
+        let title = if name == PREDICT { "Prediction" } else { name };
+        let text =
+            |key: &str| entry[key].as_str().map(str::to_owned).ok_or_else(|| missing(&format!("{title} {key} name")));
+        all.push(Entrypoint { name: name.clone(), module: text("module")?, function: text("function")? });
+    }
+    all.sort_by_key(|entrypoint| entrypoint.name != PREDICT);
+    Ok(all)
+}

@@ -1,0 +1,77 @@
+//! Finds the files of `models:/…` and `runs:/…`, so that jobs and services can use the models of MLflow.
+
+use api::error::ErrorBody;
+use daemon::NodeHandle;
+use daemon::jobs::reported::with_current;
+use proto::record::JobRecord;
+use proto::{ContentId, JobId};
+
+use super::artifacts::{MODELS_DIR, resolve};
+use super::error::{Error, Result, not_found};
+use super::{logged_models, run, versions};
+use crate::error::{ApiError, blocking};
+
+pub(crate) struct ModelFiles {
+    pub(crate) name: String,
+    /// `mlflow-3` for version 3 of a registered model, else `mlflow`.
+    pub(crate) label: String,
+    pub(crate) job: JobId,
+    /// The path, the hash and the size of each file.
+    pub(crate) files: Vec<(String, ContentId, u64)>,
+}
+
+/// The name, the number if it is registered, the run, and the path in its artifacts.
+fn locate(node: &NodeHandle, reference: &str) -> Result<(String, Option<u64>, String, String)> {
+    if let Some(rest) = reference.strip_prefix("runs:/") {
+        let (run, path) = rest.trim_matches('/').split_once('/').unwrap_or((rest.trim_matches('/'), ""));
+        return Ok((path.rsplit('/').next().unwrap_or(path).to_owned(), None, run.to_owned(), path.to_owned()));
+    }
+    let model = reference.trim_start_matches("models:/");
+    let (name, number, location) = match model.rsplit_once(['/', '@']) {
+        Some((name, which)) => {
+            let (number, location) = versions::location(node, name, which)?;
+            (name.to_owned(), Some(number), location)
+        }
+        None => logged_models::stored(node, model).map(|logged| (logged.name, None, logged.artifact_uri))?,
+    };
+    let path = location.strip_prefix("mlflow-artifacts:");
+    let (run, path) = resolve(node, path.ok_or_else(|| not_found(format!("its files are outside, at {location}")))?)?;
+    Ok((name, number, run, path))
+}
+
+pub(crate) async fn model_files(node: &NodeHandle, reference: &str) -> Result<ModelFiles, ApiError> {
+    let missing = |why: &str| {
+        let hint = "write models:/NAME/NUMBER, models:/NAME@ALIAS or runs:/RUN/PATH";
+        ApiError(ErrorBody::not_found(format!("cannot find {reference}: {why}"), hint))
+    };
+    let (handle, text) = (node.clone(), reference.to_owned());
+    let located = blocking(move || Ok::<_, ApiError>(locate(&handle, &text))).await?;
+    let (name, number, run, path) = located.map_err(|Error(_, why)| missing(&why))?;
+    let id = run::job_id(&run).ok_or_else(|| missing("there is no such run"))?;
+    let known = node.job(id)?.unwrap_or_default();
+    let mut job = with_current(node.jobs(), id, known.clone(), true).await.unwrap_or(known);
+    loop {
+        let all = node.jobs().artifacts(&job).await?;
+        // Since MLflow 3, `runs:/RUN/NAME` can also mean the model that the run has logged under this name.
+        let logged = all
+            .iter()
+            .filter_map(|(file, ..)| file.strip_prefix(MODELS_DIR)?.strip_suffix("/MLmodel")?.strip_prefix('/'));
+        let named = logged.filter(|model| logged_models::stored(node, model).is_ok_and(|model| model.name == path));
+        let below = |directory: String| {
+            let start = if directory.is_empty() { directory } else { format!("{directory}/") };
+            let inside =
+                |(file, id, size): &(String, ContentId, u64)| Some((file.strip_prefix(&start)?.to_owned(), *id, *size));
+            Some(all.iter().filter_map(inside).collect::<Vec<_>>()).filter(|files| !files.is_empty())
+        };
+        let directories: Vec<String> =
+            [path.clone()].into_iter().chain(named.map(|model| format!("{MODELS_DIR}/{model}"))).collect();
+        if let Some(files) = directories.into_iter().find_map(below) {
+            let label = number.map_or_else(|| "mlflow".to_owned(), |number| format!("mlflow-{number}"));
+            return Ok(ModelFiles { name, label, job: id, files });
+        }
+        // An earlier attempt of the job may have logged the model.
+        let key = job.counted().map(|(key, _)| key).ok_or_else(|| missing("the run has no such directory"))?;
+        job.attempts.remove(&key);
+        job = JobRecord { outcome: None, ..job };
+    }
+}

@@ -1,0 +1,294 @@
+//! Handlers that start, change, update, roll back and remove services. They write documents, and the controller does
+//! the rest.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api::Done;
+use api::error::{ErrorBody, ErrorCode};
+use api::service::{
+    RevisionRequest, RollbackRequest, ServiceDetails, ServiceSettingsRequest, StartServiceRequest, UpdateServiceRequest,
+};
+use api::submit::check_project;
+use axum::extract::State;
+use axum::{Extension, Json};
+use daemon::{NodeHandle, unix_ms};
+use proto::event::Event;
+use proto::service::{
+    REVISIONS_MAX, SERVICES, SERVICES_MAX, STATES, Service, ServiceState, Shares, WAKES, main_revision,
+    revision_document, revisions_of,
+};
+use proto::version::{PINS, Pin, from_text, to_text};
+use proto::{DocumentKey, GroupId, JobId};
+use serving::StoredService;
+use tokio::sync::Mutex;
+
+use super::request::{apply_settings, check_name, check_range, inherit, shares};
+use super::revision::Draft;
+use super::{describe, find, origin};
+use crate::error::{ApiError, OptionalJson, Path, ValidJson};
+use crate::guard::Caller;
+use crate::handlers::ApiResult;
+use crate::handlers::submit::user;
+use crate::routes::Shared;
+
+/// Maximum time to wait until the gateway of this node knows a change.
+const ROUTED_MAX: Duration = Duration::from_secs(2);
+
+/// Held from reading the document of a service until it is written, so that requests to one node lose no change.
+pub(super) static EDITING: Mutex<()> = Mutex::const_new(());
+
+pub(crate) async fn start(
+    State(shared): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    ValidJson(request): ValidJson<StartServiceRequest>,
+) -> ApiResult<ServiceDetails> {
+    let node = &shared.api.node;
+    if !request.name.is_empty() {
+        check_name(&request.name)?;
+    }
+    let job = request.revision.job.clone().unwrap_or_default();
+    let mut service =
+        Service::new(GroupId::v7(unix_ms(), rand::random()), String::new(), user(&caller, &job.user).await?);
+    let token = apply_settings(&mut service, &request.settings)?;
+    if request.settings.traffic.is_some() {
+        return Err(ErrorBody::bad_input("a new service has only one revision", "leave out the traffic").into());
+    }
+    node.catch_up().await?;
+    let draft = Draft::new(node, Some(&caller), &service.user, request.revision, None).await?;
+    let project = [&request.project, &draft.project, &job.project].into_iter().find(|project| !project.is_empty());
+    project.map_or("default", String::as_str).clone_into(&mut service.project);
+    check_project(&service.project)?;
+    let editing = EDITING.lock().await;
+    let name = free_name(node, request.name)?;
+    let revisions = BTreeMap::from([(1, draft.finish(&name, &service, 1)?)]);
+    let stored = StoredService { name, service, revisions, state: ServiceState::default(), wake: String::new() };
+    save(node, &stored, Some(1)).await?;
+    drop(editing);
+    respond(&shared, stored, token).await
+}
+
+/// Checks that one more service with this name can exist. Without a name, it chooses one as Foundations did.
+fn free_name(node: &NodeHandle, name: String) -> Result<String, ApiError> {
+    let taken: BTreeMap<String, String> = node.documents(SERVICES)?.into_iter().collect();
+    if taken.contains_key(&name) {
+        return Err(conflict(
+            format!("service {name} already exists"),
+            &format!("change it with: fnode service update {name}"),
+        ));
+    }
+    if taken.len() >= SERVICES_MAX {
+        return Err(conflict(format!("the cluster already has {SERVICES_MAX} services"), "remove one first"));
+    }
+    let mut name = name;
+    while name.is_empty() || taken.contains_key(&name) {
+        name = format!("model-{}", rand::random_range(1_000..10_000));
+    }
+    Ok(name)
+}
+
+pub(crate) async fn change(
+    State(shared): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    ValidJson(request): ValidJson<ServiceSettingsRequest>,
+) -> ApiResult<ServiceDetails> {
+    let node = &shared.api.node;
+    node.catch_up().await?;
+    let editing = EDITING.lock().await;
+    let mut stored = own(node, &caller, &name).await?;
+    let was_stopped = stored.service.stopped;
+    let token = apply_settings(&mut stored.service, &request)?;
+    if let Some(traffic) = &request.traffic {
+        move_traffic(node, &mut stored, shares(traffic)?)?;
+    } else if request.stopped == Some(false) {
+        // It starts at once, also with a minimum of 0 replicas or after failures.
+        let (service, state) = (&mut stored.service, &stored.state);
+        (service.traffic, service.shadow) = (service.target(state), service.current_shadow(state));
+        service.generation = unix_ms().max(service.generation + 1);
+    }
+    if was_stopped && !stored.service.stopped {
+        origin::check(node, &stored, stored.service.traffic.keys().copied().chain(stored.service.shadow))?;
+    }
+    save(node, &stored, None).await?;
+    drop(editing);
+    respond(&shared, stored, token).await
+}
+
+pub(crate) async fn update(
+    State(shared): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    ValidJson(request): ValidJson<UpdateServiceRequest>,
+) -> ApiResult<ServiceDetails> {
+    let node = &shared.api.node;
+    check_range("the percentage of a canary", request.canary_percent.map(u32::from), 1..=100)?;
+    if request.shadow && request.canary_percent.is_some() {
+        return Err(ErrorBody::bad_input("a revision cannot be both a canary and a shadow", "choose one").into());
+    }
+    node.catch_up().await?;
+    let before = own(node, &caller, &name).await?;
+    let stored = add_revision(node, Some(&caller), &before, request).await?;
+    respond(&shared, stored, String::new()).await
+}
+
+/// `caller` is `None` when an alias has moved.
+pub(super) async fn add_revision(
+    node: &NodeHandle,
+    caller: Option<&Caller>,
+    before: &StoredService,
+    request: UpdateServiceRequest,
+) -> Result<StoredService, ApiError> {
+    let newest = before.revisions.values().next_back();
+    let old: RevisionRequest = newest.and_then(|revision| from_text(&revision.request)).unwrap_or_default();
+    let draft = Draft::new(node, caller, &before.service.user, inherit(old, request.revision), newest).await?;
+    let unused = before.revisions.keys().next_back().map_or(1, |&last| u64::from(last) + 1);
+    let number = node.next_number(&format!("revision {}", before.service.id), unused).await?;
+    let number = u32::try_from(number).unwrap_or(u32::MAX);
+
+    let _editing = EDITING.lock().await;
+    let mut stored = find(node, &before.name).await?;
+    if stored.service.id != before.service.id {
+        return Err(conflict(format!("service {} was removed meanwhile", before.name), "try again"));
+    }
+    stored.revisions.insert(number, draft.finish(&stored.name, &stored.service, number)?);
+    let target = stored.service.target(&stored.state);
+    let percent = request.canary_percent.unwrap_or(100);
+    let rest = main_revision(&target).filter(|_| percent < 100).map(|main| (main, 100 - percent));
+    let traffic = if request.shadow { target } else { rest.into_iter().chain([(number, percent)]).collect() };
+    set_traffic(node, &mut stored, traffic, request.shadow.then_some(number))?;
+    save(node, &stored, Some(number)).await?;
+    Ok(stored)
+}
+
+pub(crate) async fn rollback(
+    State(shared): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    OptionalJson(request): OptionalJson<RollbackRequest>,
+) -> ApiResult<ServiceDetails> {
+    let node = &shared.api.node;
+    node.catch_up().await?;
+    let editing = EDITING.lock().await;
+    let mut stored = own(node, &caller, &name).await?;
+    let Some(revision) = request.revision.or(stored.service.previous) else {
+        return Err(conflict(format!("service {name} has no earlier revision that worked"), "name a revision"));
+    };
+    move_traffic(node, &mut stored, Shares::from([(revision, 100)]))?;
+    save(node, &stored, None).await?;
+    drop(editing);
+    respond(&shared, stored, String::new()).await
+}
+
+pub(crate) async fn remove(
+    State(shared): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> ApiResult<Done> {
+    let node = &shared.api.node;
+    node.catch_up().await?;
+    let editing = EDITING.lock().await;
+    let stored = own(node, &caller, &name).await?;
+    let mut events: Vec<Event> = [SERVICES, STATES, WAKES].map(|collection| write(collection, &name, None)).into();
+    let revisions = revisions_of(&name);
+    events.extend(node.documents(&revisions)?.iter().map(|(number, _)| write(&revisions, number, None)));
+    events.extend(pin_changes(node, &name, BTreeMap::new())?);
+    events.extend(stored.state.replicas.iter().map(|replica| Event::StopRequested { job: JobId::only(replica.job) }));
+    node.write_all(events).await?;
+    drop(editing);
+    let mut routes = shared.serving.directory().changed();
+    let _ = tokio::time::timeout(ROUTED_MAX, routes.wait_for(|all| !all.contains_key(&name))).await;
+    Ok(Json(Done { action: "remove".to_owned(), done: format!("service {name} was removed"), ..Done::default() }))
+}
+
+/// A service that the caller may change.
+async fn own(node: &NodeHandle, caller: &Caller, name: &str) -> Result<StoredService, ApiError> {
+    node.check_member()?;
+    let stored = find(node, name).await?;
+    let other = match caller {
+        Caller::User { name } | Caller::Reader { name } => Some(name),
+        Caller::Job(job) => Some(&job.user),
+        _ => None,
+    };
+    if let Some(other) = other.filter(|other| **other != stored.service.user) {
+        let message = format!("service {name} belongs to {}, not to {other}", stored.service.user);
+        return Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask that user, or the owner of this node").into());
+    }
+    Ok(stored)
+}
+
+/// Shares the traffic among revisions that exist already.
+fn move_traffic(node: &NodeHandle, stored: &mut StoredService, traffic: Shares) -> Result<(), ApiError> {
+    let current = stored.service.target(&stored.state);
+    origin::check(node, stored, traffic.keys().copied().filter(|number| !current.contains_key(number)))?;
+    set_traffic(node, stored, traffic, None)
+}
+
+fn set_traffic(
+    node: &NodeHandle,
+    stored: &mut StoredService,
+    traffic: Shares,
+    shadow: Option<u32>,
+) -> Result<(), ApiError> {
+    if let Some(unknown) = traffic.keys().find(|number| !stored.revisions.contains_key(number)) {
+        let hint = format!("see fnode service show {}", stored.name);
+        return Err(ErrorBody::not_found(format!("service {} has no revision {unknown}", stored.name), hint).into());
+    }
+    stored.service.set_traffic(&stored.state, traffic, shadow, unix_ms());
+    if let Some(previous) = stored.service.previous.filter(|_| stored.service.stopped)
+        && origin::is_from_removed(node, stored, previous)?
+    {
+        stored.service.previous = None;
+    }
+    Ok(())
+}
+
+/// Writes the service and its revision `added`. Removes old revisions, and pins the files of those that are in use.
+pub(super) async fn save(node: &NodeHandle, stored: &StoredService, added: Option<u32>) -> Result<(), ApiError> {
+    let StoredService { name, service, revisions, state, .. } = stored;
+    let mut pins = BTreeMap::new();
+    for (_, revision) in revisions.iter().filter(|(number, _)| service.uses(state, **number)) {
+        let models = revision.models.iter().map(|model| model.manifest);
+        for manifest in revision.spec.bundle.map(|bundle| bundle.manifest).into_iter().chain(models) {
+            pins.insert(format!("service/{name}/{manifest}"), Pin { manifest, service: name.clone() }.to_text());
+        }
+    }
+    let mut events = pin_changes(node, name, pins)?;
+    let collection = revisions_of(name);
+    let added = added.and_then(|number| revisions.get_key_value(&number));
+    events.extend(added.map(|(number, revision)| {
+        write(&collection, &revision_document(service.id, *number), Some(to_text(revision)))
+    }));
+    events.push(write(SERVICES, name, Some(to_text(service))));
+    let old = revisions.keys().rev().skip(REVISIONS_MAX).filter(|number| !service.uses(state, **number));
+    events.extend(old.map(|number| write(&collection, &revision_document(service.id, *number), None)));
+    Ok(node.write_all(events).await?)
+}
+
+/// The events that make `wanted` the pins of a service.
+fn pin_changes(node: &NodeHandle, name: &str, mut wanted: BTreeMap<String, String>) -> Result<Vec<Event>, ApiError> {
+    let prefix = format!("service/{name}/");
+    let existing = node.documents(PINS)?.into_iter().filter(|(pin, _)| pin.starts_with(&prefix));
+    let surplus = existing.filter(|(pin, _)| wanted.remove(pin).is_none());
+    let mut events: Vec<Event> = surplus.map(|(pin, _)| write(PINS, &pin, None)).collect();
+    events.extend(wanted.into_iter().map(|(pin, text)| write(PINS, &pin, Some(text))));
+    Ok(events)
+}
+
+fn write(collection: &str, name: &str, body: Option<String>) -> Event {
+    Event::DocumentWritten { document: Box::new(DocumentKey::new(collection, name)), body }
+}
+
+/// Responds when the gateway of this node follows the new settings.
+async fn respond(shared: &Shared, stored: StoredService, token: String) -> ApiResult<ServiceDetails> {
+    let wanted = (stored.service.id, stored.service.stopped, stored.service.token_hash);
+    let mut routes = shared.serving.directory().changed();
+    let routed =
+        routes.wait_for(|all| all.get(&stored.name).is_some_and(|one| (one.id, one.stopped, one.token_hash) == wanted));
+    let _ = tokio::time::timeout(ROUTED_MAX, routed).await;
+    Ok(Json(ServiceDetails { token, ..describe::details(shared, &stored).await? }))
+}
+
+fn conflict(message: String, hint: &str) -> ApiError {
+    ErrorBody::new(ErrorCode::Conflict, message, hint).into()
+}

@@ -1,0 +1,103 @@
+//! The routes about services. `control.rs` changes them, `revision.rs` decides what their replicas run, `describe.rs`
+//! and `history.rs` show them, and `follow.rs` updates them when an alias moves. `origin.rs` stops those that come
+//! from a removed node.
+
+pub(crate) mod control;
+mod describe;
+pub(crate) mod follow;
+pub(crate) mod history;
+pub(crate) mod origin;
+mod package;
+mod request;
+mod revision;
+
+use std::time::Instant;
+
+use api::error::ErrorBody;
+use api::replica::{CONTROL_PREFIX, REVISION_HEADER};
+use api::service::{CallRequest, CallResponse, ServiceDetails, ServiceQuery, Services};
+use axum::Json;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::{Method, Request, header};
+use daemon::NodeHandle;
+use futures::StreamExt as _;
+use proto::service::SERVICES;
+use serving::StoredService;
+
+use crate::error::{ApiError, Path, ValidJson, ValidQuery, blocking};
+use crate::handlers::{ApiResult, view};
+use crate::routes::Shared;
+
+/// A call returns at most this much of a response, and of a stream what arrives within this time.
+const CALL_BODY_MAX: usize = 1 << 20;
+const CALL_BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+
+async fn find(node: &NodeHandle, name: &str) -> Result<StoredService, ApiError> {
+    let (node, wanted) = (node.clone(), name.to_owned());
+    let found = blocking(move || StoredService::read(&node, &wanted)).await?;
+    found.ok_or_else(|| ErrorBody::not_found(format!("there is no service {name:?}"), "see fnode service list").into())
+}
+
+pub(crate) async fn list(
+    State(shared): State<Shared>,
+    ValidQuery(query): ValidQuery<ServiceQuery>,
+) -> ApiResult<Services> {
+    let node = shared.api.node.clone();
+    let (_, names) = view(&node).await?;
+    let all = blocking(move || {
+        let all = node.documents(SERVICES)?.into_iter();
+        all.filter_map(|(name, _)| StoredService::read(&node, &name).transpose()).collect::<Result<Vec<_>, _>>()
+    });
+    let mut services = Vec::new();
+    for stored in all.await? {
+        if query.project.is_empty() || stored.service.project == query.project {
+            services.push(describe::info(&shared, &stored, &names).await?);
+        }
+    }
+    Ok(Json(Services { services }))
+}
+
+pub(crate) async fn show(State(shared): State<Shared>, Path(name): Path<String>) -> ApiResult<ServiceDetails> {
+    describe::details(&shared, &find(&shared.api.node, &name).await?).await.map(Json)
+}
+
+pub(crate) async fn call(
+    State(shared): State<Shared>,
+    Path(name): Path<String>,
+    ValidJson(call): ValidJson<CallRequest>,
+) -> ApiResult<CallResponse> {
+    find(&shared.api.node, &name).await?;
+    let no_path =
+        || ErrorBody::bad_input(format!("{:?} is not a path of a service", call.path), "write it like /predict");
+    if !request::is_path(&call.path) || call.path.starts_with(CONTROL_PREFIX) {
+        return Err(no_path().into());
+    }
+    let mut request = Request::builder().uri(&call.path).header(header::HOST, "localhost");
+    if !call.body.is_empty() {
+        request = request.method(Method::POST).header(header::CONTENT_TYPE, "application/json");
+        request = request.header(header::CONTENT_LENGTH, call.body.len());
+    }
+    if let Some(revision) = call.revision {
+        request = request.header(REVISION_HEADER, revision);
+    }
+    let request = request.body(Body::from(call.body.clone())).map_err(|_| no_path())?;
+    let began = Instant::now();
+    let (head, body) = shared.serving.gateway().forward(&name, request).await.into_parts();
+    let (mut stream, mut bytes) = (body.into_data_stream(), Vec::new());
+    let read = async {
+        while bytes.len() < CALL_BODY_MAX
+            && let Some(Ok(part)) = stream.next().await
+        {
+            bytes.extend_from_slice(&part);
+        }
+    };
+    let _ = tokio::time::timeout(CALL_BODY_TIMEOUT, read).await;
+    bytes.truncate(CALL_BODY_MAX);
+    Ok(Json(CallResponse {
+        status: head.status.as_u16(),
+        body: String::from_utf8_lossy(&bytes).into_owned(),
+        revision: head.headers.get(REVISION_HEADER).and_then(|value| value.to_str().ok()?.parse().ok()),
+        duration_ms: began.elapsed().as_secs_f64() * 1_000.0,
+    }))
+}

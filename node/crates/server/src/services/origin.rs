@@ -1,0 +1,81 @@
+//! Remembers on which nodes a revision was made. When such a node is removed, its code must not go on running in the
+//! replicas that other nodes start.
+
+use api::error::{ErrorBody, ErrorCode};
+use daemon::{LINEAGE_VARIABLE, NodeHandle};
+use proto::service::{Revision, SERVICES};
+use proto::{GroupSpec, NodeId};
+use serving::StoredService;
+
+use super::control::{EDITING, save};
+use crate::error::ApiError;
+use crate::guard::Caller;
+use crate::handlers::submit::set_lineage;
+
+/// Lists this node and the origin of a calling job in `spec`. Without a caller, an alias has moved: the code is then
+/// still that of `before`, and so is the list.
+pub(super) fn record(
+    node: &NodeHandle,
+    caller: Option<&Caller>,
+    before: Option<&Revision>,
+    spec: &mut GroupSpec,
+) -> Result<(), ApiError> {
+    set_lineage(node, spec, caller.unwrap_or(&Caller::Loopback))?;
+    let list = match (caller, spec.env.get(LINEAGE_VARIABLE)) {
+        (None, _) => before.and_then(|before| before.spec.env.get(LINEAGE_VARIABLE).cloned()),
+        (Some(_), Some(ancestors)) => Some(format!("{},{ancestors}", node.me())),
+        (Some(_), None) => Some(node.me().to_string()),
+    };
+    if let Some(list) = list {
+        spec.env.insert(LINEAGE_VARIABLE.to_owned(), list);
+    }
+    Ok(())
+}
+
+/// Stops the services that run a revision from the node `removed`, and returns their names. Other services can no
+/// longer reach such a revision by themselves, through a rejection or by following an alias.
+pub(crate) async fn stop_services_from(node: &NodeHandle, removed: NodeId) -> Result<Vec<String>, ApiError> {
+    let (removed, mut stopped) = (removed.to_string(), Vec::new());
+    let _editing = EDITING.lock().await;
+    for (name, _) in node.documents(SERVICES)? {
+        let Some(mut stored) = StoredService::read(node, &name)? else { continue };
+        let StoredService { service, revisions, state, .. } = &mut stored;
+        let is_foreign = |number: &u32| {
+            let list = revisions.get(number).and_then(|revision| revision.spec.env.get(LINEAGE_VARIABLE));
+            list.is_some_and(|list| list.split(',').any(|listed| listed == removed))
+        };
+        let before = (service.stopped, service.previous, service.follow);
+        let (target, shadow) = (service.target(state), service.current_shadow(state));
+        if target.keys().chain(state.shares.keys()).chain(&shadow).any(is_foreign) {
+            stopped.extend((!service.stopped).then_some(name));
+            service.stopped = true;
+        }
+        service.previous = service.previous.filter(|number| !is_foreign(number));
+        service.follow &= !revisions.keys().next_back().is_some_and(is_foreign);
+        if before != (service.stopped, service.previous, service.follow) {
+            save(node, &stored, None).await?;
+        }
+    }
+    Ok(stopped)
+}
+
+pub(super) fn is_from_removed(node: &NodeHandle, stored: &StoredService, number: u32) -> Result<bool, ApiError> {
+    let Some(revision) = stored.revisions.get(&number) else { return Ok(false) };
+    Ok(node.membership().is_from_removed(&revision.spec)?)
+}
+
+/// Checks revisions that are about to run again.
+pub(super) fn check(
+    node: &NodeHandle,
+    stored: &StoredService,
+    numbers: impl IntoIterator<Item = u32>,
+) -> Result<(), ApiError> {
+    for number in numbers {
+        if is_from_removed(node, stored, number)? {
+            let message = format!("revision {number} of service {} comes from a node that was removed", stored.name);
+            let hint = format!("if you trust its code, make a new revision: fnode service update {}", stored.name);
+            return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,97 @@
+//! Checks the manifest of a Foundations package before a service starts. The messages are those of Foundations. Whether
+//! its modules and functions exist, only a replica can find out.
+
+use std::collections::BTreeSet;
+
+use api::error::ErrorBody;
+use proto::Manifest;
+use proto::blob::FileKind;
+use saphyr_parser::{Event, Parser};
+
+use crate::error::ApiError;
+use daemon::NodeHandle;
+
+pub(super) const PACKAGE_MANIFEST: &str = "foundations_package_manifest.yaml";
+const MANIFEST_MAX: u64 = 1 << 20;
+const HINT: &str = "it must have entrypoints: {predict: {module: MODULE, function: FUNCTION}}";
+/// Ends of the names of files that a replica may be able to serve without a package.
+const MODEL_FILES: [&str; 10] =
+    ["MLmodel", ".pkl", ".pickle", ".joblib", ".onnx", ".pt", ".pt2", ".pth", ".ubj", ".bst"];
+
+/// The content of a file in the root of a directory.
+pub(super) fn file_in(files: &Manifest, path: &str) -> Option<proto::ContentId> {
+    match files.files.iter().find(|file| file.path == path)?.kind {
+        FileKind::File { content, .. } => Some(content),
+        FileKind::Link(_) | FileKind::EmptyDirectory => None,
+    }
+}
+
+/// Checks that a directory on this node has a valid package manifest, or else a model.
+pub(super) fn check(node: &NodeHandle, files: &Manifest) -> Result<(), ApiError> {
+    let Some(content) = file_in(files, PACKAGE_MANIFEST) else {
+        let is_servable = |path: &str| path == PACKAGE_MANIFEST || MODEL_FILES.iter().any(|end| path.ends_with(end));
+        if files.files.iter().any(|file| is_servable(&file.path)) {
+            return Ok(());
+        }
+        return Err(ErrorBody::bad_input(format!("Manifest file, {PACKAGE_MANIFEST} not found!"), HINT).into());
+    };
+    let bytes = node.blobs().read_small(content, MANIFEST_MAX)?;
+    problem(&String::from_utf8_lossy(&bytes)).map_or(Ok(()), |message| Err(ErrorBody::bad_input(message, HINT).into()))
+}
+
+fn problem(text: &str) -> Option<&'static str> {
+    const REQUIRED: [(&str, &str); 4] = [
+        ("entrypoints", "Entrypoints section missing from manifest file!"),
+        ("entrypoints/predict", "Prediction entrypoint missing from manifest file!"),
+        ("entrypoints/predict/module", "Prediction module name missing from manifest file!"),
+        ("entrypoints/predict/function", "Prediction function name missing from manifest file!"),
+    ];
+    let (mut keys, mut parser) = (BTreeSet::new(), Parser::new_from_str(text));
+    // For each open mapping or list, the key whose value is being read.
+    let mut open: Vec<Option<String>> = Vec::new();
+    while let Some(event) = parser.next_event() {
+        match event.map(|(event, _)| event) {
+            Err(_) => return Some("Manifest file was not a valid YAML file!"),
+            // The replica follows references.
+            Ok(Event::Alias(_)) => return None,
+            Ok(Event::StreamEnd) => break,
+            Ok(Event::MappingStart(..) | Event::SequenceStart(..)) => open.push(None),
+            Ok(Event::MappingEnd | Event::SequenceEnd) => {
+                open.pop();
+                open.last_mut().and_then(Option::take);
+            }
+            Ok(Event::Scalar(text, ..)) => {
+                let Some(key) = open.last_mut() else { continue };
+                *key = key.is_none().then(|| text.into_owned());
+                if open.len() < REQUIRED.len() {
+                    keys.extend(open.iter().cloned().collect::<Option<Vec<_>>>().map(|path| path.join("/")));
+                }
+            }
+            Ok(_) => {}
+        }
+    }
+    REQUIRED.into_iter().find(|(key, _)| !keys.contains(*key)).map(|(_, message)| message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_missing_part_of_a_manifest_is_named() {
+        let cases = [
+            ("entrypoints: {evaluate: {module: a}, predict: {module: a, function: f}}", ""),
+            ("a: &a {module: a, function: f}\nentrypoints: {predict: *a}", ""),
+            ("entrypoints: [", "Manifest file was not"),
+            ("", "Entrypoints section"),
+            ("name: entrypoints\nother: {entrypoints: 1}", "Entrypoints section"),
+            ("entrypoints:\n  retrain: {module: a, function: f}", "Prediction entrypoint"),
+            ("entrypoints:\n  predict: {function: module}", "Prediction module"),
+            ("entrypoints:\n  predict: {module: a}\n  function: f", "Prediction function"),
+        ];
+        for (text, start) in cases {
+            let found = problem(text).unwrap_or_default();
+            assert!(found.starts_with(start) && found.is_empty() == start.is_empty(), "{text}: {found}");
+        }
+    }
+}

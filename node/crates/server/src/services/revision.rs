@@ -1,0 +1,293 @@
+//! Turns a request into a revision: finds its files, its models and its environment, and makes the job of its replicas.
+
+use api::error::{ErrorBody, ErrorCode};
+use api::replica::{COMMAND, CONFIG_VARIABLE, ReplicaConfig, ReplicaKind, ReplicaLimits, TIMEOUT_DEFAULT_S};
+use api::service::RevisionRequest;
+use api::submit::SubmitRequest;
+use api::version::{AssetKind, InputRequest};
+use daemon::{NodeHandle, unix_ms};
+use proto::job::{EnvironmentRule, EnvironmentSpec};
+use proto::service::{Revision, ServedModel, Service};
+use proto::version::{from_text, to_text};
+use proto::{DOCUMENT_MAX, GroupSpec, JobId, JobState, Manifest};
+
+use super::package::{self, PACKAGE_MANIFEST, file_in};
+use super::request::check_revision;
+use crate::error::{ApiError, blocking};
+use crate::guard::Caller;
+use crate::handlers::submit::{bundle_of, checked_spec};
+use crate::handlers::{job_id, job_records, view};
+use crate::versions::{ResolvedInput, add_inputs, resolve_input};
+
+const START_TIMEOUT_DEFAULT_S: u32 = 600;
+/// A replica starts before the waiting jobs of its user.
+const PRIORITY_DEFAULT: i32 = 1_000;
+const REQUIREMENTS: &str = "requirements.txt";
+const SOURCE_CHARS_MAX: usize = 200;
+
+/// A revision that has no number yet.
+pub(super) struct Draft {
+    revision: Revision,
+    config: ReplicaConfig,
+    /// The project of its job or model. Empty if it has none.
+    pub(super) project: String,
+}
+
+impl Draft {
+    /// `request` is complete. `caller` is `None` when an alias has moved: the secrets are then those of `before`.
+    pub(super) async fn new(
+        node: &NodeHandle,
+        caller: Option<&Caller>,
+        user: &str,
+        mut request: RevisionRequest,
+        before: Option<&Revision>,
+    ) -> Result<Self, ApiError> {
+        check_revision(&request)?;
+        let job = request.job.clone().unwrap_or_default();
+        let mut spec = base_spec(node, caller, user, &job).await?;
+        let (mut project, mut made_by) = (String::new(), None);
+        if !request.from_job.is_empty() {
+            let (id, of_job) = take_job(node, &request.from_job, before, &mut spec).await?;
+            (request.from_job, project, made_by) = (id.to_string(), of_job, Some(id));
+        }
+        let models = resolve_models(node, &request.models).await?;
+        let kind = kind_and_files(node, &request, &models, &mut spec).await?;
+        if request.no_env {
+            spec.environment = None;
+        }
+        add_inputs(node, &mut spec, &models).await?;
+        super::origin::record(node, caller, before, &mut spec)?;
+        if let Some(first) = models.first().filter(|_| made_by.is_none()) {
+            let asset = node.document(first.input.kind.plural(), &first.input.name)?;
+            let asset: proto::version::Asset = asset.and_then(|text| from_text(&text)).unwrap_or_default();
+            (project, made_by) = (asset.project, first.version.job.parse().ok());
+        }
+        let served = |(reference, model): (&String, &ResolvedInput)| ServedModel {
+            reference: reference.clone(),
+            name: model.input.name.clone(),
+            label: model.input.label.clone(),
+            manifest: model.input.manifest,
+        };
+        let models: Vec<ServedModel> = request.models.iter().zip(&models).map(served).collect();
+        let revision = Revision {
+            service: proto::GroupId([0; 16]),
+            created_unix_ms: unix_ms(),
+            user: user.to_owned(),
+            source: source(&job.command, &models, &request.from_job),
+            job: made_by,
+            models,
+            is_command: !job.command.is_empty(),
+            timeout_s: request.timeout_s.unwrap_or(TIMEOUT_DEFAULT_S),
+            start_timeout_s: request.start_timeout_s.unwrap_or(START_TIMEOUT_DEFAULT_S),
+            near: std::mem::take(&mut spec.near).into_iter().collect(),
+            spec,
+            request: to_text(&request),
+        };
+        Ok(Self {
+            revision,
+            config: ReplicaConfig { kind, limits: limits(&request), ..ReplicaConfig::default() },
+            project,
+        })
+    }
+
+    pub(super) fn finish(self, name: &str, service: &Service, number: u32) -> Result<Revision, ErrorBody> {
+        let mut revision = Revision { service: service.id, ..self.revision };
+        let config = ReplicaConfig { service: name.to_owned(), revision: number, ..self.config };
+        let spec = &mut revision.spec;
+        spec.env.insert(CONFIG_VARIABLE.to_owned(), to_text(&config));
+        (spec.name, spec.project, spec.user) =
+            (format!("{name}@{number}"), service.project.clone(), service.user.clone());
+        if to_text(&revision).len() > DOCUMENT_MAX {
+            return Err(ErrorBody::bad_input(
+                "the command, variables and models are too long",
+                "put long texts into files",
+            ));
+        }
+        Ok(revision)
+    }
+}
+
+fn limits(request: &RevisionRequest) -> ReplicaLimits {
+    ReplicaLimits {
+        workers: request.workers.unwrap_or(0),
+        batch_rows: request.batch_rows.unwrap_or(0),
+        batch_wait_ms: request.batch_wait_ms.unwrap_or(0),
+        max_requests: request.max_requests.unwrap_or(0),
+        timeout_s: request.timeout_s.unwrap_or(0),
+        memory_bytes: request.job.as_ref().map_or(0, |job| job.memory_bytes),
+    }
+}
+
+/// What a revision runs, for people.
+fn source(command: &[String], models: &[ServedModel], job: &str) -> String {
+    let models: Vec<String> = models.iter().map(|model| format!("{}@{}", model.name, model.label)).collect();
+    let sources =
+        [command.join(" "), models.join(", "), if job.is_empty() { String::new() } else { format!("job {job}") }];
+    let first = sources.iter().find(|text| !text.is_empty());
+    first.map_or("a directory", String::as_str).chars().take(SOURCE_CHARS_MAX).collect()
+}
+
+/// The job of a replica, checked like any submission.
+async fn base_spec(
+    node: &NodeHandle,
+    caller: Option<&Caller>,
+    user: &str,
+    job: &SubmitRequest,
+) -> Result<GroupSpec, ApiError> {
+    let request = SubmitRequest {
+        user: user.to_owned(),
+        project: "default".to_owned(),
+        command: COMMAND.map(str::to_owned).to_vec(),
+        cpu_milli: if job.cpu_milli == 0 { SubmitRequest::default().cpu_milli } else { job.cpu_milli },
+        priority: if job.priority == 0 { PRIORITY_DEFAULT } else { job.priority },
+        secrets: caller.map(|_| job.secrets.clone()).unwrap_or_default(),
+        capture: true,
+        keep_outputs: false,
+        ..job.clone()
+    };
+    let (view, names) = view(node).await?;
+    if let Some((&old, _)) = view.nodes.iter().find(|(_, seen)| seen.is_older()) {
+        let message = format!("{} has a version of fnode that cannot run services", names.name(old));
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, "upgrade or remove that node").into());
+    }
+    let (_, spec) = checked_spec(node, caller.unwrap_or(&Caller::Loopback), &request, &view, &names).await?;
+    Ok(GroupSpec { secrets: job.secrets.clone(), ..spec })
+}
+
+/// Gives `spec` the files and the environment of a finished job. Returns its id and its project.
+async fn take_job(
+    node: &NodeHandle,
+    text: &str,
+    before: Option<&Revision>,
+    spec: &mut GroupSpec,
+) -> Result<(JobId, String), ApiError> {
+    // The job may have been deleted since then.
+    let is_same =
+        |before: &&Revision| from_text::<RevisionRequest>(&before.request).is_some_and(|old| old.from_job == text);
+    if let Some((before, id)) = before.filter(is_same).zip(text.parse().ok()) {
+        take_environment(&before.spec, spec);
+        return Ok((id, before.spec.project.clone()));
+    }
+    let id = match job_id(node, text).await {
+        Err(ApiError(error)) if error.code == ErrorCode::NotFound => {
+            return Err(ErrorBody::not_found(format!("Job {text} not found!"), "see fnode jobs --all").into());
+        }
+        found => found?,
+    };
+    let (group, record) = job_records(node, id).await?;
+    let record = record.unwrap_or_default();
+    let refuse = |what: &str, hint: &str| ErrorBody::new(ErrorCode::Conflict, format!("job {id} {what}"), hint);
+    let job = group.submitted.map(|submitted| submitted.spec).filter(|job| job.contains(id.member));
+    let job = job.ok_or_else(|| refuse("is an array", "name one of its jobs, as in ID/3"))?;
+    match record.state() {
+        JobState::Completed | JobState::Stopped => {}
+        JobState::Failed => return Err(refuse("has failed", "serve a job that has completed").into()),
+        _ => return Err(refuse("has not ended", "wait for it with: fnode job wait").into()),
+    }
+    let outputs = record.counted().and_then(|(_, attempt)| attempt.finished.as_ref()?.outputs);
+    let mut files = Manifest::default();
+    for part in job.bundle.into_iter().chain(outputs) {
+        let part = node.fetch_bundle(part.manifest).await?;
+        files = if files.files.is_empty() { Manifest { removed: Vec::new(), ..part } } else { files.overlaid(&part) };
+    }
+    take_environment(&job, spec);
+    // The job may have changed the file from which its environment was built.
+    if let Some(environment) = &mut spec.environment {
+        environment.content = file_in(&files, &environment.path).unwrap_or(environment.content);
+    }
+    spec.bundle = Some(store(node, files).await?);
+    Ok((id, job.project.clone()))
+}
+
+/// Copies what the code of a job needs to run: its bundle, its Python and its parameters.
+fn take_environment(job: &GroupSpec, spec: &mut GroupSpec) {
+    (spec.bundle, spec.environment) = (job.bundle, job.environment.clone());
+    if spec.requirement.python.is_empty() {
+        spec.requirement.python.clone_from(&job.requirement.python);
+    }
+    if spec.params_json.is_empty() {
+        spec.params_json.clone_from(&job.params_json);
+    }
+}
+
+async fn store(node: &NodeHandle, files: Manifest) -> Result<proto::job::BundleRef, ApiError> {
+    files
+        .check()
+        .map_err(|error| ErrorBody::bad_input(format!("the files cannot be served: {error}"), "rename them"))?;
+    let blobs = node.blobs().clone();
+    let id = blocking(move || blobs.put_bytes(&proto::codec::encode(&files))).await?;
+    Ok(bundle_of(node, &id.to_string()).await?.0)
+}
+
+pub(super) async fn resolve_models(node: &NodeHandle, references: &[String]) -> Result<Vec<ResolvedInput>, ApiError> {
+    let mut models = Vec::new();
+    for reference in references {
+        let request = InputRequest { kind: AssetKind::Model, reference: reference.clone(), ..InputRequest::default() };
+        models.push(resolve_input(node, &request).await?);
+    }
+    Ok(models)
+}
+
+/// Decides what a replica serves. Without other files, `spec` gets those that its first model needs.
+async fn kind_and_files(
+    node: &NodeHandle,
+    request: &RevisionRequest,
+    models: &[ResolvedInput],
+    spec: &mut GroupSpec,
+) -> Result<ReplicaKind, ApiError> {
+    if let Some(job) = request.job.as_ref().filter(|job| !job.command.is_empty()) {
+        let health_path = request.health_path.clone().unwrap_or_default();
+        return Ok(ReplicaKind::Command { command: job.command.clone(), health_path });
+    }
+    let is_package = match (spec.bundle, models.first()) {
+        (None, Some(first)) => take_model_files(node, first, models.len() == 1, spec).await?,
+        (Some(bundle), Some(_)) => file_in(&node.fetch_manifest(bundle.manifest).await?, PACKAGE_MANIFEST).is_some(),
+        (_, None) => true,
+    };
+    if let Some(bundle) = spec.bundle.filter(|_| is_package) {
+        package::check(node, &bundle_of(node, &bundle.manifest.to_string()).await?.1)?;
+        return Ok(ReplicaKind::Package);
+    }
+    let served = |ResolvedInput { input, .. }: &ResolvedInput| api::replica::ServedModel {
+        name: input.name.clone(),
+        label: input.label.clone(),
+        path: input.path.clone(),
+    };
+    Ok(ReplicaKind::Models(models.iter().map(served).collect()))
+}
+
+/// Gives `spec` the environment of a model: its own requirements, or else those of the job that made it. Returns
+/// whether the model is a package that becomes the working directory.
+async fn take_model_files(
+    node: &NodeHandle,
+    model: &ResolvedInput,
+    is_alone: bool,
+    spec: &mut GroupSpec,
+) -> Result<bool, ApiError> {
+    let mut files = node.fetch_manifest(model.input.manifest).await?;
+    let is_package = is_alone && file_in(&files, PACKAGE_MANIFEST).is_some();
+    let requirements = file_in(&files, REQUIREMENTS);
+    spec.environment = requirements.map(|content| EnvironmentSpec {
+        path: REQUIREMENTS.to_owned(),
+        content,
+        python: spec.requirement.python.clone(),
+        // MLflow pins the packages of the machine that logged the model. Other versions usually load it, too.
+        rule: if is_package { EnvironmentRule::Exact } else { EnvironmentRule::Lenient },
+    });
+    if is_package || requirements.is_some() {
+        files.files.retain(|file| is_package || file.path == REQUIREMENTS);
+        spec.bundle = Some(store(node, files).await?);
+        return Ok(is_package);
+    }
+    let maker = model.version.job.parse::<JobId>().ok().and_then(|job| node.group(job.group).ok()??.submitted);
+    if let Some(maker) = maker.map(|submitted| submitted.spec).filter(|maker| maker.environment.is_some())
+        && let Some(bundle) = maker.bundle
+        // The files of an old job may be gone. The packages of the node must do then.
+        && let Ok(mut code) = node.fetch_bundle(bundle.manifest).await
+    {
+        code.files.retain(|file| !proto::version::is_within(&file.path, &model.input.path));
+        take_environment(&maker, spec);
+        spec.bundle = Some(store(node, code).await?);
+    }
+    Ok(false)
+}

@@ -1,0 +1,323 @@
+//! Routes that add, change and remove versions. Only the user of a name and the owner of the node may use them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use api::Done;
+use api::error::{ErrorBody, ErrorCode};
+use api::submit::check_project;
+use api::version::{
+    AddVersionRequest, AddVersionResponse, AssetInfo, ChangeAssetRequest, RemoveVersionsQuery, is_mlflow_reference,
+};
+use axum::extract::State;
+use axum::{Extension, Json};
+use daemon::versions::{Polled, Relation, lineage_events, written};
+use daemon::{NodeError, NodeHandle, unix_ms};
+use proto::blob::FileKind;
+use proto::event::Event;
+use proto::version::{
+    Asset, AssetKind, History, Input, Reference, Version, alias_document, check_alias, check_name, collection,
+    is_within, metadata_document, to_text,
+};
+use proto::{ContentId, JobId, Manifest, ManifestFile};
+use tokio::sync::Mutex;
+
+use super::describe::{asset_info, version_info};
+use super::files::{named_job, second_copy};
+use super::{Found, Kind, checked_version, manifest_of, store_manifest};
+use crate::error::{ApiError, Path, ValidJson, ValidQuery, blocking};
+use crate::guard::Caller;
+use crate::handlers::{ApiResult, has_ended, job_records, submit};
+use crate::routes::Shared;
+
+const NAMES_MAX: usize = 100_000;
+const VERSIONS_MAX: usize = 100_000;
+const ALIASES_MAX: usize = 1_000;
+/// Maximum size of the description with the tags, and of the metadata of a version, as JSON.
+const TEXT_MAX: usize = 16 << 10;
+const SOURCE_MAX: usize = 2 << 10;
+/// Maximum time for which a request waits for files from other nodes.
+const FETCH_WAIT: Duration = Duration::from_secs(30);
+/// Number of removals in one write.
+const BATCH: usize = 200;
+
+/// Requests to this node take turns, so that equal content from two jobs becomes one version.
+static CHANGING: Mutex<()> = Mutex::const_new(());
+
+pub(super) fn check_user(caller: &Caller, what: &str, owner: &str) -> Result<(), ApiError> {
+    let user = match caller {
+        Caller::User { name } => name,
+        Caller::Job(job) => &job.user,
+        _ => return Ok(()),
+    };
+    if user == owner {
+        return Ok(());
+    }
+    let message = format!("{what} belongs to {owner}, and you are {user}");
+    Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask that user, or the owner of this node").into())
+}
+
+fn check_limit(count: usize, max: usize, what: &str) -> Result<(), ApiError> {
+    let message = format!("the limit is {max} {what}");
+    if count <= max { Ok(()) } else { Err(ErrorBody::bad_input(message, "see docs/limits.md").into()) }
+}
+
+/// A name that the caller may change.
+struct Editing {
+    kind: AssetKind,
+    name: String,
+    /// `None` if the name has no versions.
+    stored: Option<Asset>,
+    asset: Asset,
+    history: History,
+}
+
+impl Editing {
+    async fn read(node: &NodeHandle, caller: &Caller, kind: AssetKind, name: &str) -> Result<Self, ApiError> {
+        let (versions, wanted) = (node.versions().clone(), name.to_owned());
+        let read = move || Ok::<_, NodeError>((versions.asset(kind, &wanted)?, versions.history(kind, &wanted)?));
+        let (stored, history) = blocking(read).await?;
+        let stored = stored.filter(|_| !history.versions().is_empty());
+        if let Some(asset) = &stored {
+            check_user(caller, &format!("the {kind} {name}"), &asset.owner)?;
+        }
+        Ok(Self { kind, name: name.to_owned(), asset: stored.clone().unwrap_or_default(), stored, history })
+    }
+
+    fn written(&self, (name, text): (String, String)) -> Event {
+        written(&collection(self.kind, &self.name), &name, Some(text))
+    }
+
+    /// The events for a change of this name and of the version `manifest`.
+    fn events(&self, manifest: ContentId, change: ChangeAssetRequest) -> Result<Vec<Event>, ApiError> {
+        let mut events = Vec::new();
+        let mut asset = self.asset.clone();
+        asset.description = change.description.unwrap_or(asset.description);
+        asset.tags = change.tags.unwrap_or(asset.tags);
+        if asset.tags.iter().any(|tag| tag.trim().is_empty() || tag.contains(char::is_control)) {
+            return Err(ErrorBody::bad_input("a tag is empty or not printable", "use words as tags").into());
+        }
+        if self.stored.as_ref() != Some(&asset) {
+            check_limit(to_text(&asset).len(), TEXT_MAX, "bytes for the description and the tags")?;
+            events.push(written(self.kind.plural(), &self.name, Some(to_text(&asset))));
+        }
+        let aliases: BTreeSet<&String> = self.history.aliases().keys().chain(&change.set_aliases).collect();
+        check_limit(aliases.len(), ALIASES_MAX, "aliases for a name")?;
+        for alias in &change.remove_aliases {
+            if !self.history.aliases().contains_key(alias) {
+                let hint = format!("see fnode {} show {}", self.kind, self.name);
+                return Err(ErrorBody::not_found(format!("{} has no alias {alias:?}", self.name), hint).into());
+            }
+            events.push(written(&collection(self.kind, &self.name), &alias_document(alias), None));
+        }
+        for alias in &change.set_aliases {
+            check_alias(alias)?;
+            events.push(self.written((alias_document(alias), manifest.to_string())));
+        }
+        if !change.metadata.is_empty() {
+            let mut metadata = self.history.metadata(manifest);
+            metadata.extend(change.metadata);
+            metadata.retain(|_, value| !value.is_null());
+            check_limit(to_text(&metadata).len(), TEXT_MAX, "bytes for the metadata of a version")?;
+            events.push(self.written((metadata_document(manifest), to_text(&metadata))));
+        }
+        Ok(events)
+    }
+
+    /// Prepares the first version of a name.
+    async fn create(&mut self, node: &NodeHandle, owner: &str, project: &str) -> Result<(), ApiError> {
+        let project = if project.is_empty() { "default" } else { project };
+        check_project(project)?;
+        let (handle, kind) = (node.clone(), self.kind);
+        check_limit(blocking(move || handle.documents(kind.plural())).await?.len() + 1, NAMES_MAX, kind.plural())?;
+        self.asset = Asset { owner: owner.to_owned(), project: project.to_owned(), ..Asset::default() };
+        Ok(())
+    }
+}
+
+async fn write(node: &NodeHandle, events: Vec<Event>) -> Result<(), ApiError> {
+    if !events.is_empty() {
+        node.write_all(events).await?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn add(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    Kind(kind): Kind,
+    Path(name): Path<String>,
+    ValidJson(request): ValidJson<AddVersionRequest>,
+) -> ApiResult<AddVersionResponse> {
+    let (node, series) = (&api.node, collection(kind, &name));
+    check_name(&name)?;
+    node.check_member()?;
+    check_limit(request.source.len(), SOURCE_MAX, "bytes for the source")?;
+    node.catch_up().await?;
+    let mut version = content(node, &caller, &request).await?;
+    if let Polled::Running(_) = node.versions().confirm(&series, version.manifest, FETCH_WAIT).await? {
+        let message = "the files are still on their way to this node";
+        return Err(ErrorBody::new(ErrorCode::Timeout, message, "repeat the request").into());
+    }
+    version.user = submit::user(&caller, &request.user).await?;
+    let (manifest, job) = (version.manifest, version.job.parse::<JobId>().ok());
+    let spec = job.map(|job| node.group(job.group)).transpose()?.flatten().and_then(|group| group.submitted);
+    let project = spec.filter(|_| request.project.is_empty()).map_or(request.project, |it| it.spec.project.clone());
+
+    let turn = CHANGING.lock().await;
+    let mut editing = Editing::read(node, &caller, kind, &name).await?;
+    if editing.stored.is_none() {
+        editing.create(node, &version.user, &project).await?;
+    }
+    let AddVersionRequest { description, tags, aliases: set_aliases, metadata, .. } = request;
+    let tags = Some(&editing.asset.tags | &tags);
+    let change = ChangeAssetRequest { description, tags, set_aliases, metadata, ..ChangeAssetRequest::default() };
+    let mut events = editing.events(manifest, change)?;
+    let known = editing.history.with_content(manifest).cloned();
+    if known.is_none() {
+        check_limit(editing.history.versions().len() + 1, VERSIONS_MAX, "versions for a name")?;
+        version.number = node.next_number(&series, editing.history.next_number()).await?;
+        (version.label, version.added_unix_ms) = (format!("v{}", version.number), unix_ms());
+        // The version comes after its name, and before the aliases that point to it.
+        events.insert(usize::from(editing.stored.is_none()), editing.written(version.document()));
+    }
+    let (is_new, version) = (known.is_none(), known.unwrap_or(version));
+    if let Some(job) = job {
+        events.extend(lineage_events(job, Relation::Made, &Input::new(kind, &name, &version).link()));
+    }
+    write(node, events).await?;
+    let history = Editing::read(node, &caller, kind, &name).await?.history;
+    drop(turn);
+
+    let copy = second_copy(node, &series, manifest).await?;
+    let version = version_info(&history, history.with_content(manifest).unwrap_or(&version));
+    Ok(Json(AddVersionResponse { version, is_new, held_by: copy.held_by, is_copying: !copy.progress.is_ready }))
+}
+
+/// The files of a new version, and where they come from.
+async fn content(node: &NodeHandle, caller: &Caller, request: &AddVersionRequest) -> Result<Version, ApiError> {
+    if request.bundle.is_empty() && is_mlflow_reference(&request.source) {
+        return Ok(Found::of_mlflow(node, AssetKind::Model, &request.source).await?.version);
+    }
+    let job = named_job(node, caller, &request.job).await?;
+    let version = match (request.bundle.parse::<ContentId>(), job) {
+        (Ok(id), _) => {
+            let (files, is_file) = (node.fetch_manifest(id).await?, request.is_file);
+            let is_file = is_file && files.files.len() == 1;
+            Version { is_file, ..blocking(move || checked_version(id, &files)).await? }
+        }
+        (Err(_), Some(job)) if request.bundle.is_empty() => files_of_job(node, job, &request.path).await?,
+        _ => {
+            let hint = "give the manifest from POST /bundles as bundle, or a job";
+            return Err(ErrorBody::bad_input("the request names no files", hint).into());
+        }
+    };
+    Ok(Version { job: job.map(|job| job.to_string()).unwrap_or_default(), source: request.source.clone(), ..version })
+}
+
+/// A file or a directory that a job has left, or else one of its artifacts. No file is read or copied.
+async fn files_of_job(node: &NodeHandle, id: JobId, path: &str) -> Result<Version, ApiError> {
+    let (group, job) = job_records(node, id).await?;
+    let Some(job) = job.filter(|job| has_ended(id, &group, Some(job))) else {
+        let hint = "wait for it with fnode job wait; for an array, name one of its jobs";
+        return Err(ErrorBody::new(ErrorCode::Conflict, format!("job {id} has no stored files yet"), hint).into());
+    };
+    let path: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    let path = path.join("/");
+    let outputs = job.counted().and_then(|(_, attempt)| attempt.finished.as_ref()?.outputs);
+    let mut files = BTreeMap::new();
+    for bundle in group.submitted.and_then(|submitted| submitted.spec.bundle).into_iter().chain(outputs) {
+        let layer = node.fetch_manifest(bundle.manifest).await?;
+        files.retain(|path, _| layer.removed.binary_search(path).is_err());
+        files.extend(layer.files.into_iter().map(|file| (file.path, file.kind)));
+    }
+    let is_filled = |path: &str| {
+        let inside = format!("{path}/");
+        files.range(inside.clone()..).next().is_some_and(|(next, _): (&String, _)| next.starts_with(&inside))
+    };
+    let left = files.iter().filter(|(path, kind)| **kind != FileKind::EmptyDirectory || !is_filled(path));
+    let mut part =
+        part_of(left.map(|(path, kind)| ManifestFile { path: path.clone(), kind: kind.clone() }).collect(), &path);
+    if part.0.is_empty() {
+        part = part_of(manifest_of(node.jobs().artifacts(&job).await?).files, &path);
+    }
+    let (files, is_file) = part;
+    if files.is_empty() {
+        let message = format!("job {id} has left no files at {path:?}");
+        return Err(ErrorBody::not_found(message, format!("see them with fnode job get {id}")).into());
+    }
+    Ok(Version { is_file, ..store_manifest(node, Manifest { files, removed: Vec::new() }).await? })
+}
+
+/// The entries below `path`, relative to it, and whether `path` is a single file.
+fn part_of(mut files: Vec<ManifestFile>, path: &str) -> (Vec<ManifestFile>, bool) {
+    if path.is_empty() {
+        return (files, false);
+    }
+    files.retain(|file| {
+        is_within(&file.path, path) && (file.path != path || matches!(file.kind, FileKind::File { .. }))
+    });
+    let is_file = files.iter().any(|file| file.path == path);
+    let start = if is_file { path.rfind('/').map_or(0, |at| at + 1) } else { path.len() + 1 };
+    files.iter_mut().for_each(|file| file.path = file.path.split_off(start));
+    (files, is_file)
+}
+
+pub(crate) async fn change(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    Kind(kind): Kind,
+    Path(reference): Path<String>,
+    ValidJson(request): ValidJson<ChangeAssetRequest>,
+) -> ApiResult<AssetInfo> {
+    let (node, name) = (&api.node, Reference::parse(kind, &reference)?.name);
+    node.catch_up().await?;
+    let _turn = CHANGING.lock().await;
+    let manifest = Found::here(node, kind, &reference).await?.version.manifest;
+    let events = Editing::read(node, &caller, kind, &name).await?.events(manifest, request)?;
+    write(node, events).await?;
+    let Editing { asset, history, .. } = Editing::read(node, &caller, kind, &name).await?;
+    Ok(Json(asset_info(kind, name, asset, &history)))
+}
+
+pub(crate) async fn remove(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    Kind(kind): Kind,
+    Path(text): Path<String>,
+    ValidQuery(RemoveVersionsQuery { keep }): ValidQuery<RemoveVersionsQuery>,
+) -> ApiResult<Done> {
+    let (node, Reference { name, is_name, .. }) = (&api.node, Reference::parse(kind, &text)?);
+    if keep > 0 && !is_name {
+        return Err(ErrorBody::bad_input("--keep needs a name without a version", format!("write {name}")).into());
+    }
+    node.catch_up().await?;
+    let _turn = CHANGING.lock().await;
+    let named = Found::here(node, kind, &text).await?.version;
+    let editing = Editing::read(node, &caller, kind, &name).await?;
+    let (all, aliases) = (editing.history.versions(), editing.history.aliases());
+    let (older, newest) = all.split_at(all.len().saturating_sub(keep as usize));
+    let spared = newest.iter().map(|version| version.manifest).chain(aliases.values().copied().filter(|_| keep > 0));
+    let spared: BTreeSet<ContentId> = spared.collect();
+    let is_removed =
+        |it: &&Version| if is_name { !spared.contains(&it.manifest) } else { it.manifest == named.manifest };
+    let removed: Vec<&Version> = older.iter().filter(is_removed).collect();
+    let gone: BTreeSet<ContentId> = removed.iter().map(|version| version.manifest).collect();
+    let lost: Vec<&str> = aliases.iter().filter(|(_, id)| gone.contains(id)).map(|(alias, _)| alias.as_str()).collect();
+    let lost = if lost.is_empty() { String::new() } else { format!(", and with it the alias {}", lost.join(" and ")) };
+    // If the same content is added again, it must not get the old aliases and metadata back.
+    let aliases =
+        aliases.iter().filter(|(_, manifest)| gone.contains(manifest)).map(|(alias, _)| alias_document(alias));
+    let described = gone.iter().copied().filter(|&id| !editing.history.metadata(id).is_empty());
+    let deleted =
+        aliases.chain(described.map(metadata_document)).map(|it| written(&collection(kind, &name), &it, None));
+    let events: Vec<Event> = deleted.chain(removed.iter().map(|version| editing.written(version.removal()))).collect();
+    for batch in events.chunks(BATCH) {
+        node.write_all(batch.to_vec()).await?;
+    }
+    let done = match removed.as_slice() {
+        [one] => format!("removed {name}@{}{lost}", one.label),
+        several => format!("removed {} versions of {name}{lost}", several.len()),
+    };
+    Ok(Json(Done { action: "remove".to_owned(), done, ..Done::default() }))
+}

@@ -1,0 +1,192 @@
+//! Routes that describe datasets, models and their lineage.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::version::{AssetDetails, AssetInfo, AssetQuery, Assets, LineageJob, VersionInfo, VersionLink};
+use axum::Json;
+use axum::extract::State;
+use daemon::versions::Lineage;
+use daemon::{NodeError, NodeHandle};
+use proto::record::JobRecord;
+use proto::version::{Asset, AssetKind, History, Link, PINS, Pin, Version, from_text};
+use proto::{ContentId, GroupSpec, JobId};
+use serde_json::Value;
+
+use super::{Found, Kind};
+use crate::error::{ApiError, Path, ValidQuery, blocking};
+use crate::handlers::{ApiResult, job_id, job_records, view};
+use crate::routes::Shared;
+
+const PAGE: u32 = 200;
+const PAGE_MAX: u32 = 1_000;
+const VERSIONS_SHOWN: usize = 200;
+const USES_SHOWN: usize = 100;
+
+pub(super) fn version_info(history: &History, version: &Version) -> VersionInfo {
+    let aliases = history.aliases().iter().filter(|(_, manifest)| **manifest == version.manifest);
+    VersionInfo {
+        label: version.label.clone(),
+        number: version.number,
+        hash: version.manifest.to_string(),
+        files: version.files,
+        total_bytes: version.total_bytes,
+        is_file: version.is_file,
+        user: version.user.clone(),
+        added_unix_ms: version.added_unix_ms,
+        job: version.job.clone(),
+        source: version.source.clone(),
+        aliases: aliases.map(|(alias, _)| alias.clone()).collect(),
+        metadata: history.metadata(version.manifest),
+    }
+}
+
+pub(super) fn asset_info(kind: AssetKind, name: String, asset: Asset, history: &History) -> AssetInfo {
+    let label = |(alias, &manifest): (&String, _)| Some((alias.clone(), history.with_content(manifest)?.label.clone()));
+    AssetInfo {
+        kind: kind.into(),
+        name,
+        project: asset.project,
+        owner: asset.owner,
+        description: asset.description,
+        tags: asset.tags,
+        versions: history.versions().len() as u32,
+        latest: history.versions().last().map(|latest| version_info(history, latest)).unwrap_or_default(),
+        aliases: history.aliases().iter().filter_map(label).collect(),
+    }
+}
+
+pub(crate) async fn list(
+    State(Shared { api, .. }): State<Shared>,
+    Kind(kind): Kind,
+    ValidQuery(query): ValidQuery<AssetQuery>,
+) -> ApiResult<Assets> {
+    let (limit, search) = (query.limit.unwrap_or(PAGE).min(PAGE_MAX) as usize, query.search.to_lowercase());
+    blocking(move || {
+        let mut page = Assets::default();
+        for (name, asset) in api.node.versions().assets(kind)? {
+            let is_found = [&name, &asset.description]
+                .into_iter()
+                .chain(&asset.tags)
+                .any(|text| text.to_lowercase().contains(&search));
+            if !is_found || !(query.project.is_empty() || query.project == asset.project) {
+                continue;
+            }
+            let history = api.node.versions().history(kind, &name)?;
+            if history.versions().is_empty() {
+                continue;
+            }
+            page.total += 1;
+            if name > query.after && page.assets.len() < limit {
+                page.assets.push(asset_info(kind, name, asset, &history));
+            }
+        }
+        Ok::<_, NodeError>(Json(page))
+    })
+    .await
+}
+
+pub(crate) async fn show(
+    State(Shared { api, .. }): State<Shared>,
+    Kind(kind): Kind,
+    Path(reference): Path<String>,
+) -> ApiResult<AssetDetails> {
+    let node = api.node;
+    let found = Found::new(&node, kind, &reference).await?;
+    let held_by = names(&node, node.versions().holders(found.version.manifest).await?).await?;
+    blocking(move || {
+        let (version, uses) = (found.info(), node.versions().uses(&found.input().link())?);
+        let Found { name, history, version: Version { manifest, job, .. }, .. } = found;
+        let mut labels = Labels::default();
+        let mut describe = |id| lineage_job(&node, id, &mut labels).transpose();
+        let made_by = job.parse().ok().and_then(&mut describe).transpose()?;
+        let used_by = uses.iter().copied().filter_map(describe).take(USES_SHOWN).collect::<Result<_, _>>()?;
+        let is_ours = !history.versions().is_empty();
+        let asset = node.versions().asset(kind, &name)?.filter(|_| is_ours).unwrap_or_default();
+        let newest = history.versions().iter().rev().take(VERSIONS_SHOWN);
+        Ok::<_, NodeError>(Json(AssetDetails {
+            asset: asset_info(kind, name, asset, &history),
+            version,
+            versions: newest.map(|version| version_info(&history, version)).collect(),
+            held_by,
+            made_by,
+            used_by,
+            uses: uses.len() as u32,
+            services: services(&node, manifest)?,
+        }))
+    })
+    .await
+}
+
+pub(super) async fn names(node: &NodeHandle, nodes: Vec<proto::NodeId>) -> Result<Vec<String>, ApiError> {
+    let (_, names) = view(node).await?;
+    Ok(nodes.into_iter().map(|node| names.name(node)).collect())
+}
+
+/// The services that have pinned a manifest. Blocks.
+fn services(node: &NodeHandle, manifest: ContentId) -> Result<Vec<String>, NodeError> {
+    let pins = node.documents(PINS)?.into_iter().filter_map(|(_, text)| from_text::<Pin>(&text));
+    let names: BTreeSet<String> = pins.filter(|pin| pin.manifest == manifest).map(|pin| pin.service).collect();
+    Ok(names.into_iter().collect())
+}
+
+pub(crate) async fn lineage(State(Shared { api, .. }): State<Shared>, Path(id): Path<String>) -> ApiResult<LineageJob> {
+    let id = job_id(&api.node, &id).await?;
+    job_records(&api.node, id).await?;
+    let job = blocking(move || lineage_job(&api.node, id, &mut Labels::default())).await?;
+    Ok(Json(job.unwrap_or_default()))
+}
+
+/// The histories that were read for one response. A partition may have changed a label since a job recorded it.
+#[derive(Default)]
+struct Labels(BTreeMap<(AssetKind, String), History>);
+
+impl Labels {
+    fn current(&mut self, node: &NodeHandle, links: BTreeSet<Link>) -> Result<Vec<VersionLink>, NodeError> {
+        let mut current = BTreeSet::new();
+        for mut link in links {
+            let history = match self.0.entry((link.kind, link.name.clone())) {
+                std::collections::btree_map::Entry::Occupied(known) => known.into_mut(),
+                std::collections::btree_map::Entry::Vacant(new) => {
+                    new.insert(node.versions().history(link.kind, &link.name)?)
+                }
+            };
+            if let Some(version) = history.with_content(link.manifest) {
+                link.label.clone_from(&version.label);
+            }
+            current.insert(link);
+        }
+        Ok(current.into_iter().map(VersionLink::from).collect())
+    }
+}
+
+/// The versions that a job has read, and those that it has made. Blocks.
+pub(crate) fn links(node: &NodeHandle, id: JobId, spec: &GroupSpec) -> Result<[Vec<VersionLink>; 2], NodeError> {
+    let (Lineage { read, made }, mut labels) = (node.versions().lineage(id, spec)?, Labels::default());
+    Ok([labels.current(node, read)?, labels.current(node, made)?])
+}
+
+/// `None` if the job is not known, or was deleted. Blocks.
+fn lineage_job(node: &NodeHandle, id: JobId, labels: &mut Labels) -> Result<Option<LineageJob>, NodeError> {
+    let group = node.group(id.group)?.filter(|group| !group.marks.deleted);
+    let Some(submitted) = group.and_then(|group| group.submitted) else { return Ok(None) };
+    // A trial has its own command and parameters.
+    let spec =
+        crate::sweeps::spec_of_trial(node, id, &submitted.spec).unwrap_or_else(|_| GroupSpec::clone(&submitted.spec));
+    let record: Option<JobRecord> = node.job(id)?;
+    let (tracking, Lineage { read, made }) =
+        (crate::describe::tracking(record.as_ref()), node.versions().lineage(id, &spec)?);
+    let mut params: BTreeMap<String, Value> = from_text(&spec.params_json).unwrap_or_default();
+    params.extend(tracking.params);
+    Ok(Some(LineageJob {
+        id: id.to_string(),
+        name: spec.name,
+        project: spec.project,
+        user: spec.user,
+        command: spec.command,
+        commit: spec.checkout.map(|checkout| checkout.commit).unwrap_or_default(),
+        params,
+        metrics: tracking.metrics.into_iter().map(|(name, metric)| (name, metric.last)).collect(),
+        read: labels.current(node, read)?,
+        made: labels.current(node, made)?,
+    }))
+}

@@ -1,0 +1,154 @@
+//! Routes that list, read and move the files of versions.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::time::Duration;
+
+use api::error::{ErrorBody, ErrorCode};
+use api::version::{
+    CopyResponse, ImportRequest, ImportResponse, TransferProgress, UseRequest, UseResponse, VersionFile, VersionFiles,
+    VersionFilesQuery,
+};
+use axum::extract::State;
+use axum::response::Response;
+use axum::{Extension, Json};
+use daemon::NodeHandle;
+use daemon::versions::{Polled, Progress, Relation, lineage_events};
+use proto::blob::FileKind;
+use proto::version::{Input, Pattern, check_name, collection};
+use proto::{ContentId, JobId, ManifestFile};
+
+use super::{Found, Kind, describe, matching};
+use crate::error::{ApiError, OptionalJson, Path, ValidJson, ValidQuery, blocking};
+use crate::guard::Caller;
+use crate::handlers::{ApiResult, blobs, job_id, job_records, track};
+use crate::routes::Shared;
+
+const PAGE: u32 = 200;
+const PAGE_MAX: u32 = 10_000;
+/// Time after which a request returns the progress instead of the result.
+const WAIT: Duration = Duration::from_secs(1);
+
+fn split<T>(polled: Polled<T>) -> (TransferProgress, Option<T>) {
+    match polled {
+        Polled::Done(value) => (TransferProgress { is_ready: true, ..TransferProgress::default() }, Some(value)),
+        Polled::Running(Progress { bytes_done, bytes_total }) => {
+            (TransferProgress { is_ready: false, bytes_done, bytes_total }, None)
+        }
+    }
+}
+
+pub(crate) async fn list(
+    State(Shared { api, .. }): State<Shared>,
+    Kind(kind): Kind,
+    Path(reference): Path<String>,
+    ValidQuery(query): ValidQuery<VersionFilesQuery>,
+) -> ApiResult<VersionFiles> {
+    let (found, pattern) = (Found::new(&api.node, kind, &reference).await?, Pattern::parse(&query.pattern)?);
+    let mut files = api.node.fetch_manifest(found.version.manifest).await?.files;
+    let describe = |ManifestFile { path, kind }| match kind {
+        FileKind::File { content, size, .. } => VersionFile { path, size_bytes: size, hash: content.to_string() },
+        _ => VersionFile { path, ..VersionFile::default() },
+    };
+    blocking(move || {
+        files.retain(|file| pattern.matches(&file.path));
+        let (total, limit) = (files.len() as u32, query.limit.unwrap_or(PAGE).min(PAGE_MAX) as usize);
+        let page = files.into_iter().skip_while(|file| file.path <= query.after).take(limit);
+        Ok::<_, ApiError>(Json(VersionFiles { files: page.map(describe).collect(), total }))
+    })
+    .await
+}
+
+pub(crate) async fn content(
+    State(Shared { api, .. }): State<Shared>,
+    Kind(kind): Kind,
+    Path((reference, path)): Path<(String, String)>,
+) -> Result<Response, ApiError> {
+    let (node, found) = (&api.node, Found::new(&api.node, kind, &reference).await?);
+    let file = node.fetch_manifest(found.version.manifest).await?.files.into_iter().find(|file| file.path == path);
+    let Some(FileKind::File { content, size, .. }) = file.map(|file| file.kind) else {
+        return Err(
+            ErrorBody::not_found(format!("{reference} has no file {path:?}"), "see the list of its files").into()
+        );
+    };
+    if node.blobs().has(content).is_none() {
+        node.fetch_blob(content, size).await?;
+    }
+    blobs::respond(node, content, track::media_type(&path)).await
+}
+
+/// The job that a request names, or else the calling job.
+pub(super) async fn named_job(node: &NodeHandle, caller: &Caller, text: &str) -> Result<Option<JobId>, ApiError> {
+    match caller {
+        _ if !text.is_empty() => job_id(node, text).await.map(Some),
+        Caller::Job(job) => Ok(Some(job.id)),
+        _ => Ok(None),
+    }
+}
+
+pub(crate) async fn open(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    Kind(kind): Kind,
+    Path(reference): Path<String>,
+    OptionalJson(request): OptionalJson<UseRequest>,
+) -> ApiResult<UseResponse> {
+    let (node, found) = (&api.node, Found::new(&api.node, kind, &reference).await?);
+    let input = Input { pattern: request.pattern, ..found.input() };
+    if !input.pattern.is_empty() {
+        matching(node, &input).await?;
+    }
+    if let Some(id) = named_job(node, &caller, &request.job).await?
+        && let Some(submitted) = job_records(node, id).await?.0.submitted
+    {
+        super::change::check_user(&caller, &format!("job {id}"), &submitted.spec.user)?;
+        let versions = node.versions().clone();
+        if !blocking(move || versions.lineage(id, &submitted.spec)).await?.read.contains(&input.link()) {
+            node.write_all(lineage_events(id, Relation::Read, &input.link())).await?;
+        }
+    }
+    let (progress, path) = split(node.versions().open(&input, WAIT).await?);
+    let path = path.unwrap_or_default().display().to_string();
+    Ok(Json(UseResponse { progress, path, version: found.info(), name: found.name }))
+}
+
+pub(crate) async fn copy(
+    State(Shared { api, .. }): State<Shared>,
+    Kind(kind): Kind,
+    Path(reference): Path<String>,
+) -> ApiResult<CopyResponse> {
+    let Found { name, version, .. } = Found::new(&api.node, kind, &reference).await?;
+    let series = collection(kind, &name);
+    match split(api.node.versions().hold(&series, version.manifest, WAIT).await?) {
+        (progress, None) => Ok(Json(CopyResponse { progress, held_by: Vec::new() })),
+        _ => second_copy(&api.node, &series, version.manifest).await.map(Json),
+    }
+}
+
+/// Starts or continues the second copy of a manifest that this node has.
+pub(super) async fn second_copy(
+    node: &NodeHandle,
+    series: &str,
+    manifest: ContentId,
+) -> Result<CopyResponse, ApiError> {
+    let (progress, other) = split(node.versions().copy(series, manifest).await?);
+    let holders = [node.me()].into_iter().chain(other.flatten()).collect();
+    Ok(CopyResponse { progress, held_by: describe::names(node, holders).await? })
+}
+
+pub(crate) async fn import(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    Kind(kind): Kind,
+    Path(name): Path<String>,
+    ValidJson(ImportRequest { path, device, inode, pattern }): ValidJson<ImportRequest>,
+) -> ApiResult<ImportResponse> {
+    check_name(&name)?;
+    let is_same = |meta: std::fs::Metadata| (meta.dev(), meta.ino()) == (device, inode);
+    // Only on the Unix socket is it certain that the caller could read everything that the node can.
+    if !matches!(caller, Caller::Owner { .. }) || !tokio::fs::metadata(&path).await.is_ok_and(is_same) {
+        let message = format!("the node does not read {path:?} for this client");
+        return Err(ErrorBody::new(ErrorCode::Forbidden, message, "send the files with POST /bundles").into());
+    }
+    let (progress, bundle) = split(api.node.versions().import((kind, name), (path.into(), pattern), WAIT).await?);
+    Ok(Json(ImportResponse { progress, bundle: bundle.map(|id| id.to_string()).unwrap_or_default() }))
+}

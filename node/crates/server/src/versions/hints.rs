@@ -1,0 +1,36 @@
+//! Says what a user may have meant by a reference that leads nowhere.
+
+use api::error::ErrorCode;
+use daemon::NodeHandle;
+use proto::version::{AssetKind, Reference};
+
+use crate::error::{ApiError, blocking};
+
+/// Adds to the hint of an error about the reference `text`.
+pub(super) async fn with_hint(node: &NodeHandle, kind: AssetKind, text: &str, mut error: ApiError) -> ApiError {
+    let is_unknown = error.0.code == ErrorCode::NotFound && error.0.message.starts_with("there is no");
+    let hint = if is_unknown { for_unknown(node, kind, text).await } else { for_invalid(kind, text) };
+    if let Some(hint) = hint {
+        error.0.hint = if error.0.hint.is_empty() { hint } else { format!("{}; {hint}", error.0.hint) };
+    }
+    error
+}
+
+async fn for_unknown(node: &NodeHandle, kind: AssetKind, text: &str) -> Option<String> {
+    let other = AssetKind::ALL.into_iter().find(|other| *other != kind)?;
+    let name = Reference::parse(kind, text).ok()?.name;
+    let (newest, versions) = (Reference::parse(other, &name).ok()?, node.versions().clone());
+    if blocking(move || versions.find(other, &newest)).await.is_ok() {
+        return Some(format!("{name} is a {other}"));
+    }
+    (kind == AssetKind::Model).then(|| format!("in the registry of MLflow, it is models:/{name}@ALIAS"))
+}
+
+fn for_invalid(kind: AssetKind, text: &str) -> Option<String> {
+    let with_at = text.replacen(':', "@", 1);
+    match (Reference::parse(kind, text), Reference::parse(kind, &with_at)) {
+        (Ok(_), _) => None,
+        (Err(_), Ok(_)) => Some(format!("write {with_at}")),
+        (Err(_), Err(_)) => text.contains('/').then(|| format!("add files first with: fnode {kind} add NAME PATH")),
+    }
+}

@@ -1,0 +1,247 @@
+//! The routes about datasets and models. This file finds versions and makes them inputs of jobs. `describe.rs` has the
+//! routes that read, `change.rs` those that write, and `files.rs` those that move files.
+
+pub(crate) mod change;
+pub(crate) mod describe;
+pub(crate) mod files;
+mod hints;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use api::error::{ErrorBody, ErrorCode};
+use api::version::{InputRequest, VersionInfo, is_mlflow_reference};
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use daemon::versions::{Polled, Relation, lineage_events};
+use daemon::{NodeError, NodeHandle};
+use proto::blob::FileKind;
+use proto::version::{
+    AssetKind, History, Input, Pattern, Reference, Version, VersionError, check_paths, collection, inputs, is_within,
+    set_inputs,
+};
+use proto::{GroupId, GroupSpec, JobId, Manifest, ManifestFile, codec};
+
+use crate::API_PREFIX;
+use crate::error::{ApiError, blocking};
+
+/// Maximum number of inputs of a job.
+const INPUTS_MAX: usize = 64;
+/// Maximum time for which a submission waits for the copies of a model of MLflow.
+const COPY_WAIT: Duration = Duration::from_secs(5);
+
+/// Extracts whether a route is about datasets or about models.
+pub(crate) struct Kind(AssetKind);
+
+impl<S: Send + Sync> FromRequestParts<S> for Kind {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        let is_model = parts.uri.path().strip_prefix(API_PREFIX).is_some_and(|path| path.starts_with("/models"));
+        Ok(Self(if is_model { AssetKind::Model } else { AssetKind::Dataset }))
+    }
+}
+
+impl From<VersionError> for ApiError {
+    fn from(error: VersionError) -> Self {
+        NodeError::from(error).into()
+    }
+}
+
+/// The version that a reference names.
+struct Found {
+    kind: AssetKind,
+    name: String,
+    /// Empty for models of MLflow.
+    history: History,
+    version: Version,
+}
+
+impl Found {
+    async fn new(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
+        // The version may have been added on another node a moment ago.
+        match Self::here(node, kind, text).await {
+            Err(ApiError(body)) if body.code == ErrorCode::NotFound => {
+                node.catch_up().await?;
+                Self::here(node, kind, text).await
+            }
+            found => found,
+        }
+    }
+
+    async fn here(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
+        if is_mlflow_reference(text) {
+            return Self::of_mlflow(node, kind, text).await;
+        }
+        match Self::of_cluster(node, kind, text).await {
+            Err(error) => Err(hints::with_hint(node, kind, text, error).await),
+            found => found,
+        }
+    }
+
+    async fn of_cluster(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
+        let (reference, versions) = (Reference::parse(kind, text)?, node.versions().clone());
+        let name = reference.name.clone();
+        let (history, version) = blocking(move || versions.find(kind, &reference)).await?;
+        Ok(Self { kind, name, history, version })
+    }
+
+    async fn of_mlflow(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
+        let model = crate::mlflow::model_files(node, text).await?;
+        let version = store_manifest(node, manifest_of(model.files)).await?;
+        let version = Version { label: model.label, job: model.job.to_string(), source: text.to_owned(), ..version };
+        // Names of MLflow may have any characters.
+        let name: String = model.name.chars().map(|c| if c.is_alphanumeric() || c == '_' { c } else { '-' }).collect();
+        let name = if proto::version::check_name(&name).is_ok() { name } else { "model".to_owned() };
+        Ok(Self { kind, name, history: History::default(), version })
+    }
+
+    fn input(&self) -> Input {
+        Input::new(self.kind, &self.name, &self.version)
+    }
+
+    fn info(&self) -> VersionInfo {
+        describe::version_info(&self.history, &self.version)
+    }
+}
+
+fn manifest_of(files: Vec<(String, proto::ContentId, u64)>) -> Manifest {
+    let file = |(path, content, size)| ManifestFile { path, kind: FileKind::File { content, size, executable: false } };
+    let mut files: Vec<ManifestFile> = files.into_iter().map(file).collect();
+    files.sort_by(|a, b| a.path.cmp(&b.path));
+    Manifest { files, removed: Vec::new() }
+}
+
+/// The part of a version that follows from its files. Fails if they cannot be a version.
+fn checked_version(manifest: proto::ContentId, files: &Manifest) -> Result<Version, ApiError> {
+    let refuse = |why: String| ApiError(ErrorBody::bad_input(format!("the files cannot be a version: {why}"), ""));
+    files.check().map_err(|error| refuse(error.to_string()))?;
+    if files.files.is_empty() || !files.removed.is_empty() || !blobs::is_small_enough(files) {
+        return Err(refuse(format!("it must have 1 to {} files", blobs::DATA_FILES_MAX)));
+    }
+    let total_bytes = files.contents().try_fold(0_u64, |sum, (_, size)| sum.checked_add(size));
+    let total_bytes = total_bytes.ok_or_else(|| refuse("their sizes are wrong".to_owned()))?;
+    Ok(Version { manifest, files: files.files.len() as u32, total_bytes, ..Version::default() })
+}
+
+async fn store_manifest(node: &NodeHandle, files: Manifest) -> Result<Version, ApiError> {
+    let blobs = node.blobs().clone();
+    blocking(move || {
+        let version = checked_version(Version::default().manifest, &files)?;
+        Ok::<_, ApiError>(Version { manifest: blobs.put_bytes(&codec::encode(&files))?, ..version })
+    })
+    .await
+}
+
+/// An input of a job, with the version that its reference named at the time of the submission.
+#[derive(Clone, Debug)]
+pub(crate) struct ResolvedInput {
+    pub(crate) input: Input,
+    pub(crate) version: VersionInfo,
+}
+
+pub(crate) async fn resolve_input(node: &NodeHandle, request: &InputRequest) -> Result<ResolvedInput, ApiError> {
+    // An alias that was just moved on another node must have its new meaning.
+    node.catch_up().await?;
+    let found = Found::here(node, request.kind.into(), &request.reference).await?;
+    let (mut input, mut version) = (Input { pattern: request.pattern.clone(), ..found.input() }, found.info());
+    if !request.path.is_empty() {
+        input.path.clone_from(&request.path);
+    }
+    if !input.pattern.is_empty() {
+        let part = matching(node, &input).await?;
+        (version.files, version.total_bytes) = (part.files.len() as u32, part.total_bytes());
+    }
+    if is_mlflow_reference(&request.reference) {
+        // Only this node has the manifest so far.
+        let (series, deadline) = (collection(input.kind, &input.name), Instant::now() + COPY_WAIT);
+        node.versions().hold(&series, input.manifest, COPY_WAIT).await?;
+        while matches!(node.versions().copy(&series, input.manifest).await?, Polled::Running(_))
+            && Instant::now() < deadline
+        {}
+    }
+    Ok(ResolvedInput { input, version })
+}
+
+/// The files of an input. Fails if its pattern matches none.
+async fn matching(node: &NodeHandle, input: &Input) -> Result<Manifest, ApiError> {
+    let (pattern, mut files) = (Pattern::parse(&input.pattern)?, node.fetch_manifest(input.manifest).await?);
+    let Input { kind, name, label, pattern: text, .. } = input.clone();
+    blocking(move || {
+        files.files.retain(|file| pattern.matches(&file.path));
+        let message = format!("no file of {name}@{label} matches {text:?}");
+        let hint = format!("see fnode {kind} show {name}@{label} --files");
+        if files.files.is_empty() { Err(ErrorBody::not_found(message, hint)) } else { Ok(files) }
+    })
+    .await
+}
+
+/// Adds inputs to a specification, and prefers the nodes that have their files.
+pub(crate) async fn add_inputs(
+    node: &NodeHandle,
+    spec: &mut GroupSpec,
+    added: &[ResolvedInput],
+) -> Result<(), ApiError> {
+    if added.is_empty() {
+        return Ok(());
+    }
+    let all: Vec<Input> = inputs(spec).into_iter().chain(added.iter().map(|it| it.input.clone())).collect();
+    set_inputs(spec, &all);
+    check_inputs(node, spec).await?;
+    let sizes: BTreeMap<_, _> = added.iter().map(|it| (it.input.manifest, it.version.total_bytes)).collect();
+    for (manifest, bytes) in sizes {
+        for holder in node.versions().holders(manifest).await? {
+            let near = spec.near.entry(holder).or_default();
+            near.0 = near.0.saturating_add(bytes);
+        }
+    }
+    Ok(())
+}
+
+/// Resolves and adds the inputs of a submission.
+pub(crate) async fn add_requested(
+    node: &NodeHandle,
+    spec: &mut GroupSpec,
+    requests: &[InputRequest],
+) -> Result<(), ApiError> {
+    if requests.len() > INPUTS_MAX {
+        let message = format!("a job can have at most {INPUTS_MAX} datasets and models");
+        return Err(ErrorBody::bad_input(message, "read the others in its code").into());
+    }
+    let resolved = futures::future::try_join_all(requests.iter().map(|request| resolve_input(node, request))).await?;
+    add_inputs(node, spec, &resolved).await
+}
+
+/// Checks that the inputs of a job still exist, and that its files are not in their way.
+pub(crate) async fn check_inputs(node: &NodeHandle, spec: &GroupSpec) -> Result<(), ApiError> {
+    let all = inputs(spec);
+    check_paths(&all)?;
+    let bundle = match spec.bundle {
+        Some(bundle) if !all.is_empty() => node.fetch_manifest(bundle.manifest).await?,
+        _ => Manifest::default(),
+    };
+    for Input { kind, name, label, manifest, path, .. } in all {
+        let is_in_the_way = |file: &&ManifestFile| {
+            is_within(&file.path, &path) || is_within(&path, &file.path) && file.kind != FileKind::EmptyDirectory
+        };
+        if let Some(file) = bundle.files.iter().find(is_in_the_way) {
+            let message = format!("the {kind} {name} would be at {path}, but the job's directory has {}", file.path);
+            let hint = format!("leave that out with .fnodeignore, or choose another path: --{kind} PATH={name}");
+            return Err(ErrorBody::bad_input(message, hint).into());
+        }
+        if node.blobs().has(manifest).is_none() && node.fetch_manifest(manifest).await.is_err() {
+            let message = format!("no node that can be reached has the {kind} {name}@{label}");
+            return Err(ErrorBody::new(ErrorCode::Unreachable, message, "was it removed? See fnode status").into());
+        }
+    }
+    Ok(())
+}
+
+/// Lets the versions know about a job that was submitted with them.
+pub(crate) async fn record_inputs(node: &NodeHandle, group: GroupId, inputs: &[Input]) -> Result<(), ApiError> {
+    let events = |input: &Input| lineage_events(JobId::only(group), Relation::Submitted, &input.link());
+    if !inputs.is_empty() {
+        node.write_all(inputs.iter().flat_map(events).collect()).await?;
+    }
+    Ok(())
+}

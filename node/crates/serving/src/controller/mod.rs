@@ -1,0 +1,167 @@
+//! Follows all services on every node. It keeps the [`Directory`] current, and runs a task (`task.rs`) for each service
+//! that this node controls. Without services, it only waits for changes.
+
+mod give_back;
+mod probe;
+mod task;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use daemon::{Change, NodeError, NodeHandle};
+use proto::GroupId;
+use proto::service::{Nodes, REVISIONS_PREFIX, ReplicaOrigin, SERVICES, STATES, WAKES};
+use proto::view::Presence;
+use store::{GroupFilter, Parts};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
+
+use crate::directory::{Directory, Routes};
+use crate::stored::StoredService;
+pub use probe::replica_status;
+
+/// Interval for looking at the members. No change announces a daemon that refuses connections.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Number of unfinished groups that are searched for replicas at a time.
+const GROUPS_AT_ONCE: usize = 1_000;
+
+/// A name that has a service or unfinished replicas.
+#[derive(Default)]
+struct Followed {
+    stored: Option<StoredService>,
+    /// Its unfinished replicas, and whether their stop was requested.
+    jobs: BTreeMap<GroupId, bool>,
+    /// Set if this node controls it. The task ends when this is dropped.
+    control: Option<watch::Sender<BTreeSet<GroupId>>>,
+}
+
+struct Follower {
+    node: NodeHandle,
+    directory: Directory,
+    names: BTreeMap<String, Followed>,
+    tasks: JoinSet<()>,
+}
+
+/// Runs until it is dropped or the node shuts down.
+pub(crate) async fn run(node: NodeHandle, directory: Directory) {
+    let mut changes = node.changes();
+    let mut follower = Follower { node, directory, names: BTreeMap::new(), tasks: JoinSet::new() };
+    let mut looks = tokio::time::interval(LOOK_EVERY);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut change = Change::Anything;
+    loop {
+        if let Err(error) = follower.on_change(change).await {
+            tracing::debug!(%error, "cannot read the services");
+            tokio::time::sleep(LOOK_EVERY).await;
+            change = Change::Anything;
+            continue;
+        }
+        change = tokio::select! {
+            received = changes.recv() => match received {
+                Ok(change) => change,
+                Err(RecvError::Lagged(_)) => Change::Anything,
+                Err(RecvError::Closed) => return,
+            },
+            _ = looks.tick(), if !follower.names.is_empty() => Change::Members,
+        };
+    }
+}
+
+impl Follower {
+    async fn on_change(&mut self, change: Change) -> Result<(), NodeError> {
+        let changed = match change {
+            Change::Document(key) => match key.collection.as_str() {
+                SERVICES | STATES | WAKES => vec![key.name],
+                other => match other.strip_prefix(REVISIONS_PREFIX) {
+                    Some(name) => vec![name.to_owned()],
+                    None => return Ok(()),
+                },
+            },
+            Change::Replica(name, job) => {
+                let unfinished = self.node.group(job)?.filter(|group| !group.is_finished());
+                let jobs = &mut self.names.entry(name.clone()).or_default().jobs;
+                jobs.remove(&job);
+                jobs.extend(unfinished.map(|group| (job, group.stop.is_some())));
+                vec![name]
+            }
+            Change::Members => Vec::new(),
+            Change::Anything => self.read_all().await?,
+        };
+        for name in &changed {
+            let followed = self.names.entry(name.clone()).or_default();
+            followed.stored = StoredService::read(&self.node, name)?;
+            if let Some(control) = &followed.control {
+                control.send_replace(followed.jobs.keys().copied().collect());
+            }
+        }
+        if self.names.is_empty() { Ok(()) } else { self.publish(&changed).await }
+    }
+
+    /// Finds all services and their unfinished replicas. Returns all names.
+    async fn read_all(&mut self) -> Result<Vec<String>, NodeError> {
+        for (name, _) in self.node.documents(SERVICES)? {
+            self.names.entry(name).or_default();
+        }
+        if self.names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let node = self.node.clone();
+        let replicas = tokio::task::spawn_blocking(move || unfinished_replicas(&node));
+        let replicas = replicas.await.map_err(|_| NodeError::Closing)??;
+        self.names.values_mut().for_each(|followed| followed.jobs.clear());
+        for (name, job, is_stopping) in replicas {
+            self.names.entry(name).or_default().jobs.insert(job, is_stopping);
+        }
+        Ok(self.names.keys().cloned().collect())
+    }
+
+    /// Updates the routes and the tasks of the `changed` names. If there are none, the members may have changed.
+    async fn publish(&mut self, changed: &[String]) -> Result<(), NodeError> {
+        let view = self.node.view().await?;
+        let nodes = Nodes { me: view.me, all: &view.nodes };
+        while self.tasks.try_join_next().is_some() {}
+        for (name, followed) in self.names.iter_mut().filter(|(name, _)| changed.is_empty() || changed.contains(name)) {
+            let routes = followed.stored.as_ref().map(|stored| {
+                Routes::of(stored, |endpoint| {
+                    followed.jobs.get(&endpoint.job.group) == Some(&false)
+                        && nodes.presence(endpoint.node) != Presence::Down
+                })
+            });
+            self.directory.set(name, routes);
+            if nodes.controller(name) != view.me || followed.is_gone() {
+                followed.control = None;
+            } else if followed.control.as_ref().is_none_or(watch::Sender::is_closed) {
+                let (sender, unfinished) = watch::channel(followed.jobs.keys().copied().collect());
+                self.tasks.spawn(task::run(self.node.clone(), name.clone(), unfinished));
+                followed.control = Some(sender);
+            }
+        }
+        self.names.retain(|_, followed| !followed.is_gone());
+        Ok(())
+    }
+}
+
+impl Followed {
+    fn is_gone(&self) -> bool {
+        self.stored.is_none() && self.jobs.is_empty()
+    }
+}
+
+/// The name of the service, the job, and whether its stop was requested.
+fn unfinished_replicas(node: &NodeHandle) -> Result<Vec<(String, GroupId, bool)>, NodeError> {
+    let mut filter = GroupFilter { unfinished: true, hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
+    let mut replicas = Vec::new();
+    loop {
+        let groups = node.groups(&filter, GROUPS_AT_ONCE)?;
+        for (id, group) in &groups {
+            let origin = group.submitted.as_ref().and_then(|submitted| ReplicaOrigin::of(&submitted.spec));
+            replicas.extend(origin.map(|origin| (origin.name, *id, group.stop.is_some())));
+        }
+        if groups.len() < GROUPS_AT_ONCE {
+            return Ok(replicas);
+        }
+        filter.before = groups.last().map(|(id, _)| *id);
+    }
+}

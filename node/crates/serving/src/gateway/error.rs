@@ -1,0 +1,84 @@
+//! The responses that the gateway makes itself. Errors have the form of the Open Inference Protocol.
+
+use axum::body::Body;
+use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use hyper::{Response, StatusCode};
+use serde_json::{Value, json};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum GatewayError {
+    UnknownPath,
+    UnknownService,
+    UnknownRevision,
+    NoToken,
+    ForeignSite,
+    BrokenBody,
+    SlowBody,
+    Full,
+    TooManyWaiting,
+    TooManyUploads,
+    Stopped,
+    NoReplica,
+    Lost,
+    Timeout,
+}
+
+impl GatewayError {
+    fn describe(self) -> (StatusCode, &'static str) {
+        use StatusCode as S;
+        match self {
+            Self::UnknownPath => (S::NOT_FOUND, "this path does not exist; services are at /services/NAME/"),
+            Self::UnknownService => (S::NOT_FOUND, "there is no such service; see fnode service list"),
+            Self::UnknownRevision => {
+                (S::NOT_FOUND, "the revision in the header fnode-revision has no traffic; see fnode service show")
+            }
+            Self::NoToken => (
+                S::UNAUTHORIZED,
+                "only the users of this node may call without a token; \
+                 make the service public, and send its token as Authorization: Bearer TOKEN",
+            ),
+            Self::ForeignSite => (
+                S::FORBIDDEN,
+                "the Host or Origin header does not belong to this node; \
+                 use 127.0.0.1, or make the service public and send its token",
+            ),
+            Self::BrokenBody => (S::BAD_REQUEST, "the body of the request is incomplete; send it again"),
+            Self::SlowBody => (S::REQUEST_TIMEOUT, "the body of the request did not arrive in time; send it again"),
+            Self::Full => (S::TOO_MANY_REQUESTS, "all replicas are full; try again later, or add replicas"),
+            Self::TooManyWaiting => (S::TOO_MANY_REQUESTS, "too many requests wait for a replica; try again later"),
+            Self::TooManyUploads => (S::TOO_MANY_REQUESTS, "too many uploads are unfinished; try again later"),
+            Self::Stopped => (S::SERVICE_UNAVAILABLE, "the service is stopped; see fnode service show"),
+            Self::NoReplica => (S::SERVICE_UNAVAILABLE, "the service has no ready replica; see fnode service show"),
+            Self::Lost => (
+                S::BAD_GATEWAY,
+                "the replica was lost, and may have executed the request; send it again if that is safe",
+            ),
+            Self::Timeout => (S::GATEWAY_TIMEOUT, "the replica did not respond in time; see fnode service logs"),
+        }
+    }
+
+    pub(super) fn response(self) -> Response<Body> {
+        let (status, message) = self.describe();
+        let mut response = json_response(&json!({ "error": message }));
+        *response.status_mut() = status;
+        let headers = response.headers_mut();
+        match self {
+            Self::Full | Self::TooManyWaiting | Self::TooManyUploads => {
+                headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
+            }
+            Self::NoReplica => drop(headers.insert(RETRY_AFTER, HeaderValue::from_static("5"))),
+            Self::NoToken => {
+                headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+                headers.insert(CONNECTION, HeaderValue::from_static("close"));
+            }
+            _ => {}
+        }
+        response
+    }
+}
+
+pub(super) fn json_response(value: &Value) -> Response<Body> {
+    let mut response = Response::new(Body::from(value.to_string()));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}

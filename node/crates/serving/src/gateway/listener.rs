@@ -1,0 +1,272 @@
+//! The port of the gateway. It is open only while the cluster has services.
+//!
+//! Clients that are not users of the node share a part of the connections, so they cannot lock the users out.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::pin::{Pin, pin};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::body::Body;
+use hyper::Request;
+use hyper::body::Incoming;
+use hyper::header::HeaderValue;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use rustix::net::sockopt;
+use rustix::process::{Resource, getrlimit};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
+
+use super::upstream::BUFFER_MAX;
+use super::{Shared, entry};
+
+/// The default port of the gateway.
+pub const GATEWAY_PORT: u16 = 4683;
+/// Further connections wait in the queue of the kernel.
+const CONNECTIONS_MAX: u64 = 4_096;
+const BACKLOG: u32 = 1_024;
+/// Maximum time until the headers of the next request are complete, for users of the node and for others.
+const USER_HEAD_MAX: Duration = Duration::from_secs(75);
+const OTHER_HEAD_MAX: Duration = Duration::from_secs(20);
+/// The kernel closes a connection whose client reads nothing or is gone for this time.
+const STALL_MAX: Duration = Duration::from_secs(60);
+/// Time after which a connection that has sent nothing is closed, if no connection is free.
+const CROWDED_SILENCE_MAX: Duration = Duration::from_secs(2);
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Says whether a connection on loopback belongs to a user of the node. The arguments are its two ends, the client first.
+pub type IsUser = dyn Fn(SocketAddr, SocketAddr) -> Pin<Box<dyn Future<Output = bool> + Send>> + Send + Sync;
+
+#[derive(Clone)]
+pub struct GatewayConfig {
+    /// If its port is 0 or in use, the gateway takes any free port.
+    pub addr: SocketAddr,
+    pub is_user: Arc<IsUser>,
+}
+
+/// The other end of a connection.
+pub(super) struct Client {
+    pub(super) is_user: bool,
+    /// Its IP address, for `X-Forwarded-For`.
+    pub(super) address: HeaderValue,
+    _places: Option<(OwnedSemaphorePermit, Option<OtherPlace>)>,
+}
+
+pub(super) struct Listener {
+    is_user: Arc<IsUser>,
+    port: Mutex<Port>,
+    connections_max: usize,
+    connections: Arc<Semaphore>,
+    others: Arc<Others>,
+}
+
+struct Port {
+    /// It keeps its number when it is closed and opened again.
+    addr: SocketAddr,
+    /// Closes the port and its connections. `None` if it is not open.
+    close: Option<CancellationToken>,
+    has_warned: bool,
+}
+
+/// The number of connections from each address, without those of users.
+#[derive(Default)]
+struct Others(Mutex<HashMap<IpAddr, usize>>);
+
+struct OtherPlace(Arc<Others>, IpAddr);
+
+impl Client {
+    /// A caller inside of the daemon.
+    pub(super) fn internal() -> Arc<Self> {
+        Arc::new(Self { is_user: true, address: HeaderValue::from_static("127.0.0.1"), _places: None })
+    }
+}
+
+impl Listener {
+    pub(super) fn new(config: GatewayConfig) -> Self {
+        // A connection may need a second file for its replica. Half of the files stay for the rest of the node.
+        let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let connections_max = (files / 4).clamp(16, CONNECTIONS_MAX) as usize;
+        Self {
+            is_user: config.is_user,
+            port: Mutex::new(Port { addr: config.addr, close: None, has_warned: false }),
+            connections_max,
+            connections: Arc::new(Semaphore::new(connections_max)),
+            others: Arc::default(),
+        }
+    }
+
+    /// Closes the port. Requests that have begun are finished.
+    pub(super) fn close(&self) {
+        if let Some(close) = self.port().close.take() {
+            close.cancel();
+        }
+    }
+
+    fn port(&self) -> MutexGuard<'_, Port> {
+        self.port.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Opens the port unless it is open, and returns its address on loopback.
+pub(super) fn open(shared: &Arc<Shared>) -> SocketAddr {
+    let mut port = shared.listener.port();
+    if port.close.is_none() && !shared.closing.is_cancelled() {
+        let _runtime = shared.runtime.enter();
+        let wanted = port.addr;
+        match bind(wanted).or_else(|_| bind(SocketAddr::new(wanted.ip(), 0))) {
+            Ok((addr, listeners)) => {
+                if wanted.port() != 0 && addr != wanted {
+                    tracing::warn!("cannot use {wanted} for services, so they are at {addr}; see the setting gateway");
+                }
+                let close = shared.closing.child_token();
+                for listener in listeners {
+                    shared.tasks.spawn(accept(shared.clone(), listener, close.clone()));
+                }
+                *port = Port { addr, close: Some(close), has_warned: false };
+            }
+            Err(error) if !port.has_warned => {
+                port.has_warned = true;
+                tracing::error!("cannot listen on {wanted} for services: {error}; change the setting gateway");
+            }
+            Err(_) => {}
+        }
+    }
+    if port.addr.ip().is_loopback() { port.addr } else { SocketAddr::new(Ipv4Addr::LOCALHOST.into(), port.addr.port()) }
+}
+
+/// Listens on `addr`, and on loopback if `addr` does not include it.
+fn bind(addr: SocketAddr) -> io::Result<(SocketAddr, Vec<TcpListener>)> {
+    let listen = |addr: SocketAddr| {
+        let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(addr)?;
+        socket.listen(BACKLOG)
+    };
+    let mut listeners = vec![listen(addr)?];
+    let addr = listeners[0].local_addr()?;
+    if !addr.ip().is_loopback() && !addr.ip().is_unspecified() {
+        listeners.push(listen(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), addr.port()))?);
+    }
+    Ok((addr, listeners))
+}
+
+async fn accept(shared: Arc<Shared>, listener: TcpListener, close: CancellationToken) {
+    let accepting = async {
+        while let Ok(permit) = shared.listener.connections.clone().acquire_owned().await {
+            match listener.accept().await {
+                Ok((stream, from)) => {
+                    drop(shared.tasks.spawn(serve(shared.clone(), stream, from, permit, close.child_token())))
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "cannot accept a connection to the gateway");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    };
+    close.run_until_cancelled(accepting).await;
+}
+
+async fn serve(
+    shared: Arc<Shared>,
+    stream: TcpStream,
+    from: SocketAddr,
+    permit: OwnedSemaphorePermit,
+    close: CancellationToken,
+) {
+    let Some(client) = identify(&shared.listener, &stream, from, permit).await else { return };
+    let head_max = if client.is_user { USER_HEAD_MAX } else { OTHER_HEAD_MAX };
+    if close.run_until_cancelled(begins(&shared.listener, &stream, head_max)).await != Some(true) {
+        return;
+    }
+    let _ = stream.set_nodelay(true);
+    let _ = sockopt::set_socket_keepalive(&stream, true)
+        .and_then(|()| sockopt::set_tcp_keepidle(&stream, STALL_MAX))
+        .and_then(|()| sockopt::set_tcp_user_timeout(&stream, STALL_MAX.as_millis() as u32));
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(head_max);
+    http.max_buf_size(BUFFER_MAX);
+    let service = service_fn(move |request: Request<Incoming>| {
+        let (shared, client) = (shared.clone(), client.clone());
+        async move { Ok::<_, Infallible>(entry::respond(&shared, &client, request.map(Body::new)).await) }
+    });
+    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service).with_upgrades());
+    if close.run_until_cancelled(connection.as_mut()).await.is_none() {
+        connection.as_mut().graceful_shutdown();
+        let _ = connection.await;
+    }
+}
+
+/// Waits for the first byte. Returns false if it takes `max`, or if other clients need the connection.
+async fn begins(listener: &Listener, stream: &TcpStream, max: Duration) -> bool {
+    let (since, mut byte) = (Instant::now(), [0_u8]);
+    while tokio::time::timeout(CROWDED_SILENCE_MAX, stream.peek(&mut byte)).await.is_err() {
+        if since.elapsed() >= max || listener.connections.available_permits() == 0 {
+            return false;
+        }
+    }
+    true
+}
+
+/// `None` if the client has too many connections.
+async fn identify(
+    listener: &Listener,
+    stream: &TcpStream,
+    from: SocketAddr,
+    permit: OwnedSemaphorePermit,
+) -> Option<Arc<Client>> {
+    let canonical = |addr: SocketAddr| SocketAddr::new(addr.ip().to_canonical(), addr.port());
+    let (from, to) = (canonical(from), canonical(stream.local_addr().ok()?));
+    let is_user = from.ip().is_loopback() && (listener.is_user)(from, to).await;
+    let place = if is_user { None } else { Some(listener.others.take(from.ip(), listener.connections_max)?) };
+    let address = HeaderValue::from_str(&from.ip().to_string()).ok()?;
+    Some(Arc::new(Client { is_user, address, _places: Some((permit, place)) }))
+}
+
+impl Others {
+    /// One address may have a quarter of the `max` connections, and all together three quarters.
+    fn take(self: &Arc<Self>, ip: IpAddr, max: usize) -> Option<OtherPlace> {
+        let mut counts = self.counts();
+        if counts.values().sum::<usize>() >= max / 4 * 3 || counts.get(&ip).is_some_and(|&count| count >= max / 4) {
+            return None;
+        }
+        *counts.entry(ip).or_default() += 1;
+        Some(OtherPlace(self.clone(), ip))
+    }
+
+    fn counts(&self) -> MutexGuard<'_, HashMap<IpAddr, usize>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for OtherPlace {
+    fn drop(&mut self) {
+        let mut counts = self.0.counts();
+        if let Some(count) = counts.remove(&self.1).filter(|&count| count > 1) {
+            counts.insert(self.1, count - 1);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn strangers_cannot_take_all_connections() {
+        let others = Arc::new(Others::default());
+        let take = |host: u8| others.take(Ipv4Addr::new(192, 0, 2, host).into(), 8);
+        let mut places: Vec<_> = [1, 1, 1, 2, 2, 3, 3, 4].into_iter().filter_map(take).collect();
+        assert_eq!(places.len(), 6);
+        places.pop();
+        assert!(take(1).is_none() && take(4).is_some());
+        places.clear();
+        assert!(others.counts().is_empty());
+    }
+}

@@ -1,0 +1,116 @@
+//! The gateway: every node accepts requests for every service, and forwards them to a replica.
+//!
+//! A request passes `listener.rs`, `entry.rs` (path and caller), `dispatch.rs` (choice and repetition) and
+//! `upstream.rs` (connections). It reads no store and does not wait for the event loop of the node.
+
+mod access;
+mod dispatch;
+mod entry;
+mod error;
+mod headers;
+mod listener;
+mod metrics;
+mod targets;
+mod upload;
+mod upstream;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use daemon::NodeHandle;
+use hyper::{Request, Response};
+use proto::NodeId;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::directory::Directory;
+use error::GatewayError;
+use listener::{Client, Listener};
+pub use listener::{GATEWAY_PORT, GatewayConfig, IsUser};
+pub use metrics::Exposition;
+use targets::Targets;
+
+/// Memory for the bodies of requests that may have to be repeated.
+const KEPT_BYTES_MAX: usize = 128 << 20;
+/// Maximum number of requests that wait for a ready replica.
+const WAITING_MAX: usize = 1_024;
+const TIDY_EVERY: Duration = Duration::from_secs(5);
+/// Time for unfinished requests when the node shuts down.
+const CLOSING_MAX: Duration = Duration::from_secs(2);
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Gateway(Arc<Shared>);
+
+struct Shared {
+    me: NodeId,
+    targets: Targets,
+    listener: Listener,
+    kept_bytes: Arc<Semaphore>,
+    waiting: Semaphore,
+    runtime: Handle,
+    tasks: TaskTracker,
+    closing: CancellationToken,
+}
+
+impl Gateway {
+    /// Must be called inside a Tokio runtime.
+    #[must_use]
+    pub fn start(node: NodeHandle, directory: Directory, config: GatewayConfig) -> Self {
+        let shared = Arc::new(Shared {
+            me: node.me(),
+            targets: Targets::new(node, directory.clone()),
+            listener: Listener::new(config),
+            kept_bytes: Arc::new(Semaphore::new(KEPT_BYTES_MAX)),
+            waiting: Semaphore::new(WAITING_MAX),
+            runtime: Handle::current(),
+            tasks: TaskTracker::new(),
+            closing: CancellationToken::new(),
+        });
+        tokio::spawn(shared.closing.clone().run_until_cancelled_owned(follow(shared.clone(), directory)));
+        Self(shared)
+    }
+
+    /// The address of a service on this node. The port is open afterwards.
+    #[must_use]
+    pub fn url(&self, name: &str) -> String {
+        format!("http://{}/services/{name}", listener::open(&self.0))
+    }
+
+    /// Sends a request whose path is below the service `name`. The caller must have checked who has sent it.
+    pub async fn forward(&self, name: &str, request: Request<Body>) -> Response<Body> {
+        match self.0.targets.get(name) {
+            Some(target) => dispatch::dispatch(&self.0, target, &Client::internal(), None, request).await,
+            None => GatewayError::UnknownService.response(),
+        }
+    }
+
+    pub async fn write_metrics(&self, page: &mut Exposition) {
+        metrics::write(page, &self.0.targets.all(), self.0.me).await;
+    }
+
+    /// Closes the port, and waits a short time for the requests that have begun.
+    pub async fn close(&self) {
+        self.0.closing.cancel();
+        self.0.tasks.close();
+        let _ = tokio::time::timeout(CLOSING_MAX, self.0.tasks.wait()).await;
+    }
+}
+
+/// Keeps the port open while there are services. Without any, this task does not wake up.
+async fn follow(shared: Arc<Shared>, directory: Directory) {
+    let mut changed = directory.changed();
+    loop {
+        if shared.targets.tidy() {
+            listener::open(&shared);
+            let _ = tokio::time::timeout(TIDY_EVERY, changed.changed()).await;
+        } else {
+            shared.listener.close();
+            // This cannot fail, because `directory` is a sender.
+            let _ = changed.changed().await;
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Reads the documents of a service.
+
+use std::collections::BTreeMap;
+
+use daemon::{NodeError, NodeHandle};
+use proto::service::{Revision, SERVICES, STATES, Service, ServiceState, WAKES, read_revisions, revisions_of};
+use proto::version::from_text;
+
+/// All documents of a service, as this node has them.
+#[derive(Clone, Debug)]
+pub struct StoredService {
+    pub name: String,
+    pub service: Service,
+    pub revisions: BTreeMap<u32, Revision>,
+    /// Empty until the controller has seen the service.
+    pub state: ServiceState,
+    pub wake: String,
+}
+
+impl StoredService {
+    /// `None` if there is no such service, or if a newer program has written it in another format.
+    ///
+    /// # Errors
+    /// [`NodeError::Store`].
+    pub fn read(node: &NodeHandle, name: &str) -> Result<Option<Self>, NodeError> {
+        let Some(service) = node.document(SERVICES, name)?.and_then(|text| from_text::<Service>(&text)) else {
+            return Ok(None);
+        };
+        let state = node.document(STATES, name)?.and_then(|text| from_text::<ServiceState>(&text));
+        let state = state.filter(|state| state.service == Some(service.id)).unwrap_or_default();
+        let revisions = read_revisions(service.id, node.documents(&revisions_of(name))?);
+        let wake = node.document(WAKES, name)?.unwrap_or_default();
+        Ok(Some(Self { name: name.to_owned(), service, revisions, state, wake }))
+    }
+
+    /// Whether the controller has seen the last change of the traffic.
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        self.state.generation == self.service.generation
+    }
+
+    /// Whether it starts a replica only when a request arrives.
+    #[must_use]
+    pub fn is_asleep(&self) -> bool {
+        let is_unneeded = self.state.scale == 0 && self.service.min_replicas == 0 && self.state.wake == self.wake;
+        is_unneeded && self.is_current() && !self.service.stopped
+    }
+
+    /// Why it has no ready replica, if its replicas fail again and again.
+    #[must_use]
+    pub fn failure(&self) -> Option<&str> {
+        let state = &self.state;
+        let is_serving = state.shares.keys().any(|&revision| state.ready(revision) > 0);
+        state.target.keys().find_map(|&revision| state.failure(revision)).filter(|_| !is_serving && self.is_current())
+    }
+}

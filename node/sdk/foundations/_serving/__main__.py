@@ -1,0 +1,6 @@
+"""Runs a worker of ``fnode replica``."""
+
+from .worker import main
+
+if __name__ == "__main__":
+    main()

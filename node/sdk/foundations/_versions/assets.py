@@ -1,0 +1,267 @@
+"""The functions of `foundations.datasets` and `foundations.models`, which differ only in their kind.
+
+Files are added by the program ``fnode``. Everything else is a request to the daemon.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from dataclasses import dataclass, field
+from datetime import datetime, timezone
+from pathlib import Path
+from typing import Any, Dict, Iterable, List, Mapping, Optional, Union
+
+from .. import _client, _context, _program
+from .._client import segment
+from .._json_values import json_text
+
+Names = Union[str, Iterable[str]]
+
+
+@dataclass(frozen=True)
+class Version:
+    """A version of a dataset or model. Its text is a reference such as ``images@v3``."""
+
+    name: str
+    #: ``v3``. If both sides of a partition used the number, the newer version is called ``v3-1a2b``.
+    label: str
+    #: Identifies the content.
+    hash: str = field(repr=False)
+    number: int = field(repr=False, compare=False)
+    files: int = field(compare=False)
+    total_bytes: int = field(compare=False)
+    #: Whether a single file was added, and not a directory.
+    is_file: bool = field(repr=False, compare=False)
+    user: str = field(repr=False, compare=False)
+    added: datetime = field(repr=False, compare=False)
+    #: Id of the job that made it.
+    job: Optional[str] = field(repr=False, compare=False)
+    aliases: List[str] = field(compare=False)
+    metadata: Dict[str, Any] = field(repr=False, compare=False)
+
+    def __str__(self) -> str:
+        return "{}@{}".format(self.name, self.label)
+
+
+@dataclass(frozen=True)
+class Asset:
+    """A dataset or a model: a name for a series of versions."""
+
+    name: str
+    project: str
+    owner: str
+    description: str
+    tags: List[str]
+    latest: Version
+    #: The label of the version that each alias points to.
+    aliases: Dict[str, str]
+
+
+@dataclass(frozen=True)
+class Lineage:
+    """The jobs around a version. Each is a dict with ``id``, ``params``, ``metrics``, ``read``, ``made`` and more."""
+
+    made_by: Optional[Dict[str, Any]]
+    #: The newest 100 jobs that read the version.
+    used_by: List[Dict[str, Any]]
+    #: Names of the services that run the version.
+    services: List[str]
+
+
+Reference = Union[str, Version]
+
+
+class Assets:
+    """All datasets, or all models. A reference is ``NAME``, ``NAME@v3``, ``NAME@ALIAS``, ``NAME@HASH`` or a `Version`.
+
+    All methods raise `NotFoundError` for an unknown reference, and `NoDaemonError` if no daemon runs.
+    """
+
+    def __init__(self, kind: str) -> None:
+        self._kind = kind
+
+    def add(
+        self,
+        name: str,
+        source: Union[str, os.PathLike[str]],
+        *,
+        description: Optional[str] = None,
+        tags: Names = (),
+        aliases: Names = (),
+        metadata: Optional[Mapping[str, Any]] = None,
+        project: Optional[str] = None,
+    ) -> Version:
+        """Adds a file, a directory or a URL as a version. If a version has the same content, that one is returned.
+
+        In a job, the version records the job as its maker.
+
+        :param aliases: names such as ``champion`` that then point to the version.
+        :param metadata: JSON values that describe the version.
+        :param project: the project of a new name. The default is that of the job.
+        :raises CommandError: the source cannot be read, or the node refused the version.
+        """
+        options = _program.options(
+            description=description,
+            tag=_names(tags),
+            alias=_names(aliases),
+            metadata=json_text(dict(metadata), "metadata") if metadata else None,
+            project=project or _context.project_name(),
+        )
+        added = _program.run(self._kind, "add", *options, "--", name, os.fspath(source))
+        return _version(name, added["version"])
+
+    def get(self, reference: Reference, *, pattern: str = "", to: Union[None, str, os.PathLike[str]] = None) -> Path:
+        """Brings a version to this machine. Returns the path of its directory, or of its file if it is a single file.
+
+        The files are read-only and need no further space. In a job, the use is recorded as lineage. If the job was
+        submitted with this name as an input, a name without ``@`` means the version of that input.
+
+        :param pattern: only files that match, such as ``train/**/*.png``.
+        :param to: a directory that gets a copy, which may be changed. It must not have files yet.
+        """
+        reference = self._submitted_input(_text(reference))
+        if to is None:
+            use = self._use(reference, pattern)
+            if os.access(use["path"], os.R_OK | os.X_OK):
+                return self._file_or_directory(Path(use["path"]), use["version"], reference, pattern)
+            # The node belongs to another user of this machine.
+            to = _private_copy(use["version"]["hash"], pattern)
+        details = self._details(reference)
+        reference = "{}@{}".format(details["asset"]["name"], details["version"]["hash"])
+        _program.run(self._kind, "get", *_program.options(to=os.fspath(to), pattern=pattern or None), "--", reference)
+        return self._file_or_directory(Path(to), details["version"], reference, pattern)
+
+    def list(self, project: Optional[str] = None, search: str = "") -> List[Asset]:
+        """All names, sorted.
+
+        :param search: only those with this text in their name, description or tags.
+        """
+        found: List[Asset] = []
+        while True:
+            filters = {"project": project or "", "search": search, "after": found[-1].name if found else ""}
+            query = _client.query(dict(filters, limit=str(_client.PAGE_SIZE)))
+            page = _client.default().request("GET", "/{}s?{}".format(self._kind, query))["assets"]
+            found.extend(_asset(asset) for asset in page)
+            if len(page) < _client.PAGE_SIZE:
+                return found
+
+    def version(self, reference: Reference) -> Version:
+        """The version that a reference names now. No files are fetched."""
+        details = self._details(reference)
+        return _version(details["asset"]["name"], details["version"])
+
+    def versions(self, name: str) -> List[Version]:
+        """The newest 200 versions of a name, the newest first."""
+        details = self._details(name)
+        return [_version(details["asset"]["name"], version) for version in details["versions"]]
+
+    def files(self, reference: Reference, pattern: str = "") -> Dict[str, int]:
+        """The size in bytes of each file of a version, by its path. No files are fetched."""
+        route = self._route(self.version(reference)) + "/files?"
+        sizes: Dict[str, int] = {}
+        after = ""
+        while True:
+            query = _client.query({"pattern": pattern, "after": after, "limit": str(_client.PAGE_SIZE)})
+            page = _client.default().request("GET", route + query)["files"]
+            sizes.update((file["path"], file["size_bytes"]) for file in page)
+            if len(page) < _client.PAGE_SIZE:
+                return sizes
+            after = page[-1]["path"]
+
+    def lineage(self, reference: Reference) -> Lineage:
+        """The job that made a version, and the jobs and services that use it."""
+        details = self._details(reference)
+        return Lineage(details.get("made_by"), details["used_by"], details["services"])
+
+    def set_alias(self, reference: Reference, alias: str) -> None:
+        """Points an alias such as ``champion`` to a version."""
+        self._change(reference, {"set_aliases": [alias]})
+
+    def remove_alias(self, name: str, alias: str) -> None:
+        """Removes an alias. Its version stays."""
+        self._change(name, {"remove_aliases": [alias]})
+
+    def describe(
+        self,
+        reference: Reference,
+        *,
+        description: Optional[str] = None,
+        tags: Optional[Names] = None,
+        metadata: Optional[Mapping[str, Any]] = None,
+    ) -> None:
+        """Replaces the description or the tags of a name, or sets metadata of a version. None removes a key."""
+        values = json.loads(json_text(dict(metadata or {}), "metadata"))
+        change = {"description": description, "tags": None if tags is None else _names(tags), "metadata": values}
+        self._change(reference, change)
+
+    def remove(self, reference: Reference, keep: int = 0) -> None:
+        """Removes a version. A name without ``@`` means all its versions, except for the newest `keep` ones."""
+        _client.default().request("DELETE", self._route(reference) + ("?keep={}".format(keep) if keep else ""))
+
+    def _route(self, reference: Reference) -> str:
+        return "/{}s/{}".format(self._kind, segment(_text(reference)))
+
+    def _details(self, reference: Reference) -> Dict[str, Any]:
+        return _client.default().request("GET", self._route(reference))
+
+    def _change(self, reference: Reference, change: Dict[str, Any]) -> None:
+        _client.default().request("PATCH", self._route(reference), change)
+
+    def _submitted_input(self, reference: str) -> str:
+        for given in json.loads(os.environ.get("FNODE_INPUTS") or "[]"):
+            if (given["kind"], given["name"]) == (self._kind, reference):
+                return "{}@{}".format(reference, given["manifest"])
+        return reference
+
+    def _use(self, reference: str, pattern: str) -> Dict[str, Any]:
+        """Waits until the node has the files. Each request waits for a few seconds."""
+        request = {"pattern": pattern, "job": _context.job_id() or ""}
+        while True:
+            use = _client.default().request("POST", self._route(reference) + "/uses", request)
+            if use["is_ready"]:
+                return use
+            if ":/" not in reference:
+                # An alias can move in the meantime.
+                reference = "{}@{}".format(use["name"], use["version"]["hash"])
+
+    def _file_or_directory(self, directory: Path, version: Dict[str, Any], reference: str, pattern: str) -> Path:
+        if not version["is_file"]:
+            return directory
+        names = os.listdir(directory)
+        if len(names) != 1:
+            # The directory of the user has other files, too.
+            names = list(self.files(reference, pattern))
+        return directory / names[0] if names else directory
+
+
+def reference_texts(references: Union[None, Reference, Iterable[Reference]]) -> List[str]:
+    """One or several references as texts for the command line."""
+    if isinstance(references, (str, Version)):
+        references = [references]
+    return [_text(reference) for reference in references or ()]
+
+
+def _text(reference: Reference) -> str:
+    """A `Version` is named by its hash, because its label can change after a partition."""
+    return "{}@{}".format(reference.name, reference.hash) if isinstance(reference, Version) else reference
+
+
+def _names(names: Names) -> List[str]:
+    return [names] if isinstance(names, str) else list(names)
+
+
+def _private_copy(content: str, pattern: str) -> str:
+    cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
+    return os.path.join(cache, "fnode", "versions", content + segment(pattern))
+
+
+def _version(name: str, info: Dict[str, Any]) -> Version:
+    same = ("label", "hash", "number", "files", "total_bytes", "is_file", "user", "aliases", "metadata")
+    added = datetime.fromtimestamp(info["added_unix_ms"] / 1000, timezone.utc)
+    return Version(name=name, added=added, job=info["job"] or None, **{key: info[key] for key in same})
+
+
+def _asset(info: Dict[str, Any]) -> Asset:
+    same = ("name", "project", "owner", "description", "tags", "aliases")
+    return Asset(latest=_version(info["name"], info["latest"]), **{key: info[key] for key in same})

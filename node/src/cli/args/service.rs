@@ -1,0 +1,337 @@
+//! Arguments and help texts of `fnode service …`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use proto::ByteSize;
+
+use crate::cli::values::{self, Pair};
+
+const START_EXAMPLES: &str = "\
+A service runs a package (foundations_package_manifest.yaml), models, or a command that listens on $PORT.
+With only a NAME, a stopped service starts again.
+
+EXAMPLES:
+  fnode service start digits --job train
+  fnode service start digits ~/mnist --min 2 --max 8
+  fnode service start vision --model cats@champion --model dogs@v3 --gpus 1 --min 0 --follow-alias
+  fnode service start chat --gpus 1 --health /health --public -- sh -c 'vllm serve my-model --port $PORT'";
+
+const UPDATE_EXAMPLES: &str = "\
+The new revision starts beside the old one, and gets requests when it is ready. What is not given stays as
+it is. --public, --private and the options about aliases and rollbacks alone make no new revision.
+
+EXAMPLES:
+  fnode service update digits --job train
+  fnode service update digits --model digits@v4 --canary 10
+  fnode service update digits ~/mnist --shadow
+  fnode service update digits --public      a new token; the old one becomes invalid";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ServiceCommand {
+    /// Serve a job, models, a directory or a command over HTTP
+    #[command(after_help = START_EXAMPLES)]
+    Start(Box<ServiceStartArgs>),
+    /// List services
+    #[command(after_help = "EXAMPLES:\n  fnode service list\n  fnode service list --project mnist --json")]
+    List {
+        /// Only services of this project
+        #[arg(long, value_name = "NAME", value_parser = values::project)]
+        project: Option<String>,
+    },
+    /// Show the revisions, replicas and traffic of a service
+    #[command(
+        after_help = "EXAMPLES:\n  fnode service show digits\n  fnode service show digits --json | jq -r .service.url"
+    )]
+    Show(ServiceNameArgs),
+    /// Send one request to a service. The exit code is 1 if the status is 400 or more
+    #[command(after_help = "\
+            The response is printed when it has ended. For a stream, use curl -N.\n\n\
+            EXAMPLES:\n  \
+            fnode service call digits predict '{\"rows\": [[0, 1]]}'\n  \
+            fnode service call digits predict @request.json --revision 2\n  \
+            fnode service call chat v1/models      without a body, the request is a GET")]
+    Call(ServiceCallArgs),
+    /// Change the number of replicas
+    #[command(after_help = "\
+            EXAMPLES:\n  \
+            fnode service scale digits --replicas 3\n  \
+            fnode service scale digits --min 0 --max 4 --idle 10m")]
+    Scale(ServiceScaleArgs),
+    /// Start a new revision without losing a request, or change who may use the service
+    #[command(after_help = UPDATE_EXAMPLES)]
+    Update(Box<ServiceUpdateArgs>),
+    /// Give a canary or a shadow more of the traffic, by default all of it
+    #[command(after_help = "EXAMPLES:\n  fnode service promote digits --percent 50\n  fnode service promote digits")]
+    Promote(ServicePromoteArgs),
+    /// Give all traffic to an earlier revision
+    #[command(after_help = "EXAMPLES:\n  fnode service rollback digits\n  fnode service rollback digits --revision 2")]
+    Rollback(ServiceRollbackArgs),
+    /// Print the output of a replica
+    #[command(after_help = "EXAMPLES:\n  fnode service logs digits\n  fnode service logs digits --revision 2 --follow")]
+    Logs(ServiceLogsArgs),
+    /// Open the screen of a service in a browser
+    #[command(after_help = "EXAMPLES:\n  fnode service open digits\n  fnode service open dashboard --app")]
+    Open(ServiceOpenArgs),
+    /// Stop all replicas. The service keeps its name and its revisions
+    #[command(after_help = "EXAMPLES:\n  fnode service stop digits\n  fnode service start digits")]
+    Stop(ServiceNameArgs),
+    /// Stop a service and forget it. Its jobs and models stay
+    #[command(after_help = "EXAMPLES:\n  fnode service remove digits\n  fnode service list")]
+    Remove(ServiceNameArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ServiceNameArgs {
+    /// Name of the service
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ServiceStartArgs {
+    /// Name of the service. It is part of its URL
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    /// Name of the project [default: that of the job or model, or the name of the directory]
+    #[arg(long, value_name = "NAME", value_parser = values::project)]
+    pub(crate) project: Option<String>,
+    #[command(flatten)]
+    pub(crate) wait: WaitOptions,
+    #[command(flatten)]
+    pub(crate) revision: RevisionOptions,
+    #[command(flatten)]
+    pub(crate) scaling: ScalingOptions,
+    #[command(flatten)]
+    pub(crate) policy: PolicyOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ServiceUpdateArgs {
+    /// Name of the service
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    /// Give the new revision only this share of the traffic, until fnode service promote
+    #[arg(long, value_name = "PERCENT", value_parser = percent)]
+    pub(crate) canary: Option<u8>,
+    /// Give the new revision only copies of requests, and drop its responses
+    #[arg(long, conflicts_with = "canary")]
+    pub(crate) shadow: bool,
+    #[command(flatten)]
+    pub(crate) wait: WaitOptions,
+    #[command(flatten)]
+    pub(crate) revision: RevisionOptions,
+    #[command(flatten)]
+    pub(crate) policy: PolicyOptions,
+}
+
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub(crate) struct WaitOptions {
+    /// Do not wait until the revision gets its requests
+    #[arg(long)]
+    pub(crate) no_wait: bool,
+}
+
+/// What replicas run. Everything is optional, because an update keeps what is not given.
+#[derive(Debug, Default, PartialEq, Args)]
+pub(crate) struct RevisionOptions {
+    /// Directory with a package, or with the files of the command. Each replica gets its own copy
+    #[arg(value_name = "DIR", conflicts_with = "job")]
+    pub(crate) dir: Option<PathBuf>,
+    /// Server that listens on $PORT, and its arguments
+    #[arg(value_name = "COMMAND", last = true, num_args = 1.., allow_hyphen_values = true)]
+    pub(crate) command: Vec<String>,
+    /// Id or name of a completed job. Replicas get its files, its outputs and its Python environment
+    #[arg(long, value_name = "JOB", help_heading = "Source")]
+    pub(crate) job: Option<String>,
+    /// Model such as digits, digits@v3, digits@champion or models:/digits/3; repeatable
+    #[arg(long = "model", value_name = "MODEL", help_heading = "Source")]
+    pub(crate) models: Vec<String>,
+    #[command(flatten)]
+    pub(crate) replica: ReplicaOptions,
+
+    /// For a command: path that returns 200 when it is ready [default: when it accepts connections]
+    #[arg(long, value_name = "PATH", help_heading = "Requests")]
+    pub(crate) health: Option<String>,
+    /// Number of Python processes in each replica
+    #[arg(long, value_name = "N", help_heading = "Requests")]
+    pub(crate) workers: Option<u32>,
+    /// Maximum number of rows in a batch. 1 turns batching off
+    #[arg(long, value_name = "N", help_heading = "Requests")]
+    pub(crate) batch_rows: Option<u32>,
+    /// Maximum time in milliseconds that a request waits for others to fill its batch
+    #[arg(long, value_name = "MS", help_heading = "Requests")]
+    pub(crate) batch_wait_ms: Option<u32>,
+    /// Maximum number of requests in each replica. Further ones get the status 429
+    #[arg(long, value_name = "N", help_heading = "Requests")]
+    pub(crate) max_requests: Option<u32>,
+    /// Maximum time until a response starts. After it, the request gets the status 504
+    #[arg(long, value_name = "DURATION", value_parser = values::duration, help_heading = "Requests")]
+    pub(crate) request_timeout: Option<Duration>,
+    /// Maximum time from the start of a replica's process until it is ready
+    #[arg(long, value_name = "DURATION", value_parser = values::duration, help_heading = "Requests")]
+    pub(crate) start_timeout: Option<Duration>,
+}
+
+/// The options that replicas have in common with other jobs.
+#[derive(Debug, Default, PartialEq, Args)]
+#[command(next_help_heading = "Each replica")]
+pub(crate) struct ReplicaOptions {
+    /// Number of CPUs, for example 0.5 or 4
+    #[arg(long, value_name = "N", value_parser = values::cpus)]
+    pub(crate) cpus: Option<u32>,
+    /// Memory, for example 16GiB
+    #[arg(long, value_name = "SIZE", value_parser = values::memory)]
+    pub(crate) memory: Option<ByteSize>,
+    /// Number of GPUs. The models of a service share them
+    #[arg(long, value_name = "N", value_parser = values::gpus)]
+    pub(crate) gpus: Option<u32>,
+    /// Free memory on each GPU. Without --gpus, the replica gets one GPU
+    #[arg(long, value_name = "SIZE", value_parser = values::gpu_memory)]
+    pub(crate) gpu_memory: Option<ByteSize>,
+    /// Python version, for example 3.11
+    #[arg(long, value_name = "VERSION", value_parser = values::python)]
+    pub(crate) python: Option<String>,
+    /// Label that the node must have; repeatable
+    #[arg(long = "label", value_name = "KEY[=VALUE]", value_parser = values::required_label)]
+    pub(crate) labels: Vec<Pair>,
+    /// Name or id of a node that may run replicas; repeatable
+    #[arg(long = "node", value_name = "NODE")]
+    pub(crate) nodes: Vec<String>,
+    /// Environment variable; repeatable
+    #[arg(long = "env", value_name = "KEY=VALUE", value_parser = values::variable)]
+    pub(crate) env: Vec<Pair>,
+    /// Secret that replicas receive as an environment variable (see fnode secret set); repeatable
+    #[arg(long = "secret", value_name = "NAME", value_parser = values::secret_name)]
+    pub(crate) secrets: Vec<String>,
+    /// Use the Python of the node, even if the directory, the job or the model has requirements
+    #[arg(long)]
+    pub(crate) no_env: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Args)]
+#[command(next_help_heading = "Scaling")]
+pub(crate) struct ScalingOptions {
+    /// Fixed number of replicas
+    #[arg(long, value_name = "N", conflicts_with_all = ["min", "max"])]
+    pub(crate) replicas: Option<u32>,
+    /// Minimum number of replicas. With 0, the first request waits for one
+    #[arg(long, value_name = "N")]
+    pub(crate) min: Option<u32>,
+    /// Maximum number of replicas
+    #[arg(long, value_name = "N")]
+    pub(crate) max: Option<u32>,
+    /// Number of requests in each replica above which more replicas start
+    #[arg(long, value_name = "N")]
+    pub(crate) target_requests: Option<u32>,
+    /// Time with less load after which replicas stop
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    pub(crate) idle: Option<Duration>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Args)]
+#[command(next_help_heading = "Access and updates")]
+pub(crate) struct PolicyOptions {
+    /// Accept requests from other machines that have a token. The token is printed once
+    #[arg(long)]
+    pub(crate) public: bool,
+    /// Accept requests only from users of the cluster's machines. This is the default
+    #[arg(long, conflicts_with = "public")]
+    pub(crate) private: bool,
+    /// Update the service when an alias of its models moves
+    #[arg(long, alias = "follow")]
+    pub(crate) follow_alias: bool,
+    /// Keep the versions when an alias moves. This is the default
+    #[arg(long, alias = "no-follow", conflicts_with = "follow_alias")]
+    pub(crate) no_follow_alias: bool,
+    /// Reject a new revision that has clearly more errors than the one before. This is the default
+    #[arg(long)]
+    pub(crate) auto_rollback: bool,
+    /// Keep a new revision in spite of its errors
+    #[arg(long, conflicts_with = "auto_rollback")]
+    pub(crate) no_auto_rollback: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ServiceScaleArgs {
+    /// Name of the service
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    #[command(flatten)]
+    pub(crate) scaling: ScalingOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ServicePromoteArgs {
+    /// Name of the service
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    /// Share of the traffic for the newest revision
+    #[arg(long, value_name = "PERCENT", default_value = "100", value_parser = percent)]
+    pub(crate) percent: u8,
+    #[command(flatten)]
+    pub(crate) wait: WaitOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ServiceRollbackArgs {
+    /// Name of the service
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    /// Number of the revision [default: the one that had the traffic before the last update]
+    #[arg(long, value_name = "N")]
+    pub(crate) revision: Option<u32>,
+    #[command(flatten)]
+    pub(crate) wait: WaitOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ServiceCallArgs {
+    /// Name of the service
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    /// Entrypoint, or any path below the service
+    #[arg(value_name = "PATH")]
+    pub(crate) path: String,
+    /// Body of the request: JSON text, @FILE, or - for standard input
+    #[arg(value_name = "JSON")]
+    pub(crate) body: Option<String>,
+    /// Number of the revision that answers [default: chosen by the shares]
+    #[arg(long, value_name = "N")]
+    pub(crate) revision: Option<u32>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ServiceLogsArgs {
+    /// Name of the service
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    /// Use the newest replica of this revision [default: the newest replica that has started]
+    #[arg(long, value_name = "N")]
+    pub(crate) revision: Option<u32>,
+    /// Print new output until the replica ends. Ctrl-C does not stop it
+    #[arg(long, short)]
+    pub(crate) follow: bool,
+    /// Number of lines to print from the end of the log
+    #[arg(long, short = 'n', value_name = "LINES", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
+    pub(crate) tail: Option<u64>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ServiceOpenArgs {
+    /// Name of the service
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    /// Open the service itself, for commands that have a web interface
+    #[arg(long)]
+    pub(crate) app: bool,
+    /// Only print the link
+    #[arg(long)]
+    pub(crate) print: bool,
+}
+
+fn percent(text: &str) -> Result<u8, String> {
+    let percent = text.trim_end_matches('%').parse().ok().filter(|percent| (1..=100).contains(percent));
+    percent.ok_or_else(|| "write a whole number from 1 to 100".to_owned())
+}

@@ -1,0 +1,198 @@
+//! `foundations serve`, `foundations orbit serve` and `foundations monitor`. A model of Foundations is a service, and a
+//! run of a monitor is a job.
+
+use std::path::Path;
+
+use super::args::{MonitorCommand, MonitorCreateArgs, OrbitModelArgs, OrbitServeCommand, ServeCommand};
+use super::config::ConfigDirs;
+use super::console::Console;
+use super::error::AtlasError;
+use super::job_config;
+use super::job_values::JobValues;
+use super::queue::print;
+use super::submission::{CommandLine, Submission, Task};
+use crate::cli::args::RevisionOptions;
+use crate::cli::client::{Client, segment};
+use crate::cli::error::CliError;
+use crate::cli::exit::Exit;
+use crate::cli::find_job::find_job;
+use crate::cli::service::describe::curl_line;
+use crate::cli::service::wait::{Waited, wait_for_revision};
+use crate::cli::service::{self, requests};
+use api::error::ErrorCode;
+use api::job::JobDetails;
+use api::service::{RevisionRequest, ServiceDetails, StartServiceRequest, UpdateServiceRequest};
+use api::submit::EnvironmentRuleOption;
+
+pub(super) async fn serve(mut client: Client, command: ServeCommand, console: Console) -> Result<Exit, AtlasError> {
+    match command {
+        ServeCommand::Start { job, project_name } => {
+            let from_job = find_job(&mut client, &job).await?;
+            match client.get::<JobDetails>(&format!("/jobs/{}", segment(&from_job))).await {
+                Err(error) if error.is_refusal(ErrorCode::NotFound) => {
+                    return Err(AtlasError::Foundations(format!("Job {job} not found!")));
+                }
+                found => found?,
+            };
+            let revision = RevisionRequest { from_job, ..RevisionRequest::default() };
+            let project = project_name.unwrap_or_default();
+            start(&mut client, &StartServiceRequest { project, revision, ..Default::default() }, console).await
+        }
+        ServeCommand::Stop { model_name } => {
+            service::set_stopped(&mut client, &model_name, true).await?;
+            console.info(&format!("Model {model_name} stopped."));
+            Ok(Exit::Done)
+        }
+    }
+}
+
+pub(super) async fn orbit(
+    mut client: Client,
+    command: OrbitServeCommand,
+    console: Console,
+) -> Result<Exit, AtlasError> {
+    match command {
+        OrbitServeCommand::Start { model, project_directory } => {
+            start_directory(&mut client, &model, &project_directory, console).await
+        }
+        OrbitServeCommand::Stop(model) => {
+            let name = existing_model(&mut client, &model).await?;
+            service::set_stopped(&mut client, &name, true).await?;
+            console.info(&format!("Model {} stopped.", model.model_name));
+            Ok(Exit::Done)
+        }
+        OrbitServeCommand::Destroy(model) => {
+            let name = existing_model(&mut client, &model).await?;
+            service::remove(&mut client, &name).await?;
+            console.info(&format!("Model {} destroyed.", model.model_name));
+            Ok(Exit::Done)
+        }
+    }
+}
+
+/// Starts a new service. If it fails, it is removed, so that the user can simply repeat the command.
+async fn start(client: &mut Client, request: &StartServiceRequest, console: Console) -> Result<Exit, AtlasError> {
+    let started: ServiceDetails = client.post("/services", request).await?;
+    let name = started.service.name.clone();
+    let exit = announce(client, started, console).await?;
+    if exit == Exit::Failed {
+        service::remove(client, &name).await?;
+    }
+    Ok(exit)
+}
+
+/// Waits for the newest revision. The last line of the output is the name of the model, for scripts.
+async fn announce(client: &mut Client, changed: ServiceDetails, console: Console) -> Result<Exit, AtlasError> {
+    let revision = service::newest_revision(&changed);
+    let details = match wait_for_revision(client, changed, revision, false).await? {
+        Waited::Ready(details) => details,
+        Waited::Failed => return Ok(Exit::Failed),
+        Waited::Interrupted => return Ok(Exit::Interrupted),
+    };
+    let name = &details.service.name;
+    console.info(&format!("Model server running successfully at {}", details.service.url));
+    console.info(&format!("To try it: {}", curl_line(&details)));
+    console.info(&format!("To stop it: foundations serve stop {name}"));
+    print(name)
+}
+
+async fn start_directory(
+    client: &mut Client,
+    model: &OrbitModelArgs,
+    directory: &Path,
+    console: Console,
+) -> Result<Exit, AtlasError> {
+    requests::check_package(directory)?;
+    ConfigDirs::of_process().environment(&model.env)?;
+    let (name, exists) = service_name(client, &model.project_name, &model.model_name).await?;
+    let options = RevisionOptions { dir: Some(directory.to_owned()), ..RevisionOptions::default() };
+    let revision = requests::revision(client, &options, EnvironmentRuleOption::Lenient, false).await?;
+    if !exists {
+        let project = model.project_name.clone();
+        return start(client, &StartServiceRequest { name, project, revision, ..Default::default() }, console).await;
+    }
+    let request = UpdateServiceRequest { revision, ..UpdateServiceRequest::default() };
+    let _: ServiceDetails = client.post(&format!("{}/revisions", service::route(&name)), &request).await?;
+    let resumed = service::set_stopped(client, &name, false).await?;
+    announce(client, resumed, console).await
+}
+
+/// The name of a model's service, and whether that service exists. All projects share the names of services, so it is
+/// `PROJECT-MODEL` if another project already uses the name of the model. The gateway knows both names.
+async fn service_name(client: &mut Client, project: &str, model: &str) -> Result<(String, bool), CliError> {
+    let long = format!("{project}-{model}");
+    let services = service::list(client, String::new()).await?.services;
+    let own =
+        services.iter().find(|service| service.project == project && (service.name == model || service.name == long));
+    Ok(match own {
+        Some(service) => (service.name.clone(), true),
+        None if services.iter().any(|service| service.name == model) => (long, false),
+        None => (model.to_owned(), false),
+    })
+}
+
+async fn existing_model(client: &mut Client, model: &OrbitModelArgs) -> Result<String, AtlasError> {
+    ConfigDirs::of_process().environment(&model.env)?;
+    match service_name(client, &model.project_name, &model.model_name).await? {
+        (name, true) => Ok(name),
+        (_, false) => {
+            let what = format!("project {} has no model {}", model.project_name, model.model_name);
+            Err(CliError::Start(format!("{what}; see the names with: fnode service list")).into())
+        }
+    }
+}
+
+pub(super) async fn monitor(mut client: Client, command: MonitorCommand, console: Console) -> Result<Exit, AtlasError> {
+    let MonitorCommand::Create(args) = command else {
+        let what = "schedules are not available yet, so a monitor runs only once";
+        return Err(CliError::Start(format!("{what}; stop its job with: fnode stop NAME")).into());
+    };
+    let monitor = Monitor::read(&mut client, &args).await?;
+    let text = format!("Successfully created monitor '{}' in project '{}'", monitor.name, monitor.project);
+    monitor.submission(&args).submit(&mut client, &args.directory, console).await?;
+    print(&text)
+}
+
+/// What each run of a monitor needs to know. A schedule would repeat [`Monitor::submission`].
+struct Monitor {
+    name: String,
+    project: String,
+    /// The service that gets the production metrics. `None` if the project has no service.
+    model: Option<String>,
+}
+
+impl Monitor {
+    async fn read(client: &mut Client, args: &MonitorCreateArgs) -> Result<Self, AtlasError> {
+        // The submission prints the warnings.
+        let config = job_config::read(&args.directory, &mut Vec::new())?;
+        let script = args.command.first().map(|script| script.replace(['.', '/'], "-")).unwrap_or_default();
+        let project = args.project_name.clone().or(config.values.project_name);
+        let project = project.unwrap_or_else(|| requests::project_of(&args.directory));
+        let model = match &args.model_name {
+            Some(model) => {
+                let (name, exists) = service_name(client, &project, model).await?;
+                Some(service::details(client, if exists { &name } else { model }).await?.service)
+            }
+            // As in Orbit, the first model of a project is its default.
+            None => {
+                let services = service::list(client, project.clone()).await?.services.into_iter();
+                services.filter(|service| service.project == project).min_by_key(|service| service.created_unix_ms)
+            }
+        };
+        let name = args.name.clone().or(config.monitor_name).unwrap_or(script);
+        Ok(Self { name, project, model: model.map(|service| service.name) })
+    }
+
+    fn submission(&self, args: &MonitorCreateArgs) -> Submission {
+        let command = CommandLine::List(args.command.clone());
+        let task = Task::Command { config: args.env.clone(), entrypoint: None, command };
+        let values = JobValues { project_name: Some(self.project.clone()), ..JobValues::default() };
+        let mut options = vec![
+            format!("--name={}", self.name),
+            format!("--env=MONITOR_NAME={}", self.name),
+            format!("--env=PROJECT_NAME={}", self.project),
+        ];
+        options.extend(self.model.iter().map(|model| format!("--env=MODEL_NAME={model}")));
+        Submission { options, ..Submission::new(task, values) }
+    }
+}

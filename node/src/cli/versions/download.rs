@@ -1,0 +1,149 @@
+//! Downloads a URL into the cache directory of the user. The command line does this and not the node, so a URL reaches
+//! only what its user can reach. An interrupted download continues if the server says that the file is unchanged.
+
+use std::fs;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Empty};
+use hyper::body::Incoming;
+use hyper::header::{
+    CONTENT_LENGTH, CONTENT_RANGE, ETAG, HeaderName, IF_RANGE, LAST_MODIFIED, LOCATION, RANGE, USER_AGENT,
+};
+use hyper::{Request, Response, StatusCode, Uri};
+use hyper_rustls::HttpsConnectorBuilder;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+use proto::ContentId;
+use tokio::time::timeout;
+
+use crate::cli::bundle::{bar, cache_file};
+use crate::cli::error::CliError;
+use api::error::{ErrorBody, ErrorCode};
+
+const REDIRECTS_MAX: usize = 10;
+/// Maximum time without any data from the server.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The file beside a download that identifies the version of its content.
+const VALIDATOR: &str = ".validator";
+
+/// A URL without password and query, because all members of the cluster can read it.
+pub(super) fn without_secrets(url: &str) -> String {
+    let url = url.split(['?', '#']).next().unwrap_or(url);
+    let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
+    let user_end = rest.split('/').next().and_then(|authority| authority.rfind('@'));
+    format!("{scheme}://{}", &rest[user_end.map_or(0, |at| at + 1)..])
+}
+
+/// Returns the path of the downloaded file.
+pub(super) async fn download(url: &str, is_quiet: bool) -> Result<PathBuf, CliError> {
+    let failed = |why: String| {
+        let message = format!("cannot download {}: {why}", without_secrets(url));
+        CliError::Refused(ErrorBody::new(ErrorCode::Unreachable, message, "check the URL, or repeat the command"))
+    };
+    let uri = url.parse::<Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
+    let uri = uri.ok_or_else(|| CliError::usage("the source is not an http or https URL", "download it first"))?;
+    let dir = cache_file(Path::new(&ContentId::of(url.as_bytes()).to_string())).with_extension("download");
+    let path = dir.join(file_name(uri.path()).unwrap_or_else(|| "data".to_owned()));
+    let remedy = "free some space, or set XDG_CACHE_HOME to another disk";
+    let unwritable = |source| CliError::File { verb: "write", path: path.clone(), source, remedy };
+    let have = path.metadata().map_or(0, |meta| meta.len());
+    let validator = fs::read_to_string(dir.join(VALIDATOR)).ok().filter(|text| have > 0 && !text.is_empty());
+    let mut response = follow(uri.clone(), validator.as_deref().map(|text| (have, text))).await.map_err(failed)?;
+    let is_resumed = response.status() == StatusCode::PARTIAL_CONTENT
+        && header(&response, CONTENT_RANGE).is_some_and(|range| range.starts_with(&format!("bytes {have}-")));
+    if !is_resumed && validator.is_some() && response.status() != StatusCode::OK {
+        response = follow(uri, None).await.map_err(failed)?;
+    }
+    if !is_resumed && response.status() != StatusCode::OK {
+        return Err(failed(format!("the server returned {}", response.status())));
+    }
+    fs::create_dir_all(&dir).map_err(unwritable)?;
+    let mut file = fs::OpenOptions::new().create(true).append(true).open(&path).map_err(unwritable)?;
+    let start = if is_resumed { have } else { 0 };
+    if !is_resumed {
+        let tag = header(&response, ETAG).filter(|tag| !tag.starts_with("W/")).or(header(&response, LAST_MODIFIED));
+        file.set_len(0).and_then(|()| fs::write(dir.join(VALIDATOR), tag.unwrap_or_default())).map_err(unwritable)?;
+    }
+    let bar = bar("downloading", is_quiet).with_position(start);
+    let length = header(&response, CONTENT_LENGTH).and_then(|length| length.parse().ok());
+    bar.set_length(start.saturating_add(length.unwrap_or(0)));
+    let mut body = response.into_body();
+    while let Some(frame) =
+        timeout(SILENCE_MAX, body.frame()).await.map_err(|_| failed("the server is silent".to_owned()))?
+    {
+        let Ok(data) = frame.map_err(|_| failed("the connection ended early".to_owned()))?.into_data() else {
+            continue;
+        };
+        file.write_all(&data).map_err(unwritable)?;
+        bar.inc(data.len() as u64);
+    }
+    bar.finish_and_clear();
+    Ok(path)
+}
+
+/// The last part of the path of a URL, decoded. `None` if it is no good name for a file.
+fn file_name(path: &str) -> Option<String> {
+    let mut parts = path.rsplit('/').next()?.split('%');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let byte = part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        bytes.push(byte.unwrap_or(b'%'));
+        bytes.extend(part.bytes().skip(if byte.is_some() { 2 } else { 0 }));
+    }
+    let name = String::from_utf8(bytes).ok()?;
+    let is_plain = !name.starts_with('.') && !name.contains(|c: char| c == '/' || c == '\\' || c.is_control());
+    (is_plain && (1..256).contains(&name.len())).then_some(name)
+}
+
+/// Removes a download that is no longer needed.
+pub(super) fn forget(file: &Path) {
+    let _ = file.parent().map(fs::remove_dir_all);
+}
+
+fn header(response: &Response<Incoming>, name: HeaderName) -> Option<&str> {
+    response.headers().get(name)?.to_str().ok()
+}
+
+/// Follows redirects. `rest` is the number of bytes that are already here, and their validator.
+async fn follow(mut uri: Uri, rest: Option<(u64, &str)>) -> Result<Response<Incoming>, String> {
+    for _ in 0..REDIRECTS_MAX {
+        let mut request = Request::get(uri.clone()).header(USER_AGENT, concat!("fnode/", env!("CARGO_PKG_VERSION")));
+        if let Some((have, validator)) = rest {
+            request = request.header(RANGE, format!("bytes={have}-")).header(IF_RANGE, validator);
+        }
+        let request = request.body(Empty::<Bytes>::new()).map_err(|error| error.to_string())?;
+        let client = Client::builder(TokioExecutor::new());
+        let sent = if uri.scheme_str() == Some("http") {
+            client.build_http().request(request)
+        } else {
+            let connector = HttpsConnectorBuilder::new().with_native_roots().map_err(|error| error.to_string())?;
+            client.build(connector.https_only().enable_http1().build()).request(request)
+        };
+        let response = timeout(SILENCE_MAX, sent).await.map_err(|_| "the server is silent")?.map_err(|error| {
+            let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| error.source());
+            causes.last().map(ToString::to_string).unwrap_or_default()
+        })?;
+        let Some(location) = header(&response, LOCATION).filter(|_| response.status().is_redirection()) else {
+            return Ok(response);
+        };
+        let next: Uri = joined(&uri, location).parse().map_err(|_| "the server redirects to an invalid URL")?;
+        if uri.scheme_str() == Some("https") && next.scheme_str() != Some("https") {
+            return Err("the server redirects to a URL without encryption".to_owned());
+        }
+        uri = next;
+    }
+    Err("the server redirects too often".to_owned())
+}
+
+fn joined(base: &Uri, location: &str) -> String {
+    let (scheme, host) = (base.scheme_str().unwrap_or_default(), base.authority().map_or("", |host| host.as_str()));
+    match location {
+        _ if location.starts_with("http://") || location.starts_with("https://") => location.to_owned(),
+        _ if location.starts_with("//") => format!("{scheme}:{location}"),
+        _ if location.starts_with('/') => format!("{scheme}://{host}{location}"),
+        _ => format!("{scheme}://{host}{}/{location}", base.path().rsplit_once('/').map_or("", |(dir, _)| dir)),
+    }
+}

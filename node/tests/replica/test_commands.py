@@ -1,0 +1,75 @@
+"""Replicas whose server is a command."""
+
+from support import DEADLINE_S, Case, until
+
+SERVER = """
+import http.server, json, os, socketserver, sys, time
+
+class Handler(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def log_message(self, *_):
+        pass
+
+    def do_GET(self):
+        if self.path.endswith("/exit"):
+            os._exit(0)
+        if self.headers["Upgrade"]:
+            self.wfile.write(b"HTTP/1.1 101 Switching Protocols\\r\\nConnection: upgrade\\r\\nUpgrade: websocket\\r\\n\\r\\n")
+            for line in self.rfile:
+                self.wfile.write(line.upper())
+        elif self.path == "/stream":
+            self.wfile.write(b"HTTP/1.1 200 OK\\r\\nTransfer-Encoding: chunked\\r\\n\\r\\n2\\r\\na\\n\\r\\n")
+            while not os.path.exists("go"):
+                time.sleep(0.01)
+            self.wfile.write(b"2\\r\\nb\\n\\r\\n0\\r\\n\\r\\n")
+        else:
+            open("asked", "w").close()
+            body = json.dumps({"path": self.path, **{name.lower(): value for name, value in self.headers.items()}})
+            status = 503 if self.path == "/health" and not os.path.exists("healthy") else 200
+            self.wfile.write(f"HTTP/1.1 {status} X\\r\\nContent-Length: {len(body)}\\r\\n\\r\\n{body}".encode())
+
+if sys.argv[1].isdigit():
+    socketserver.ThreadingTCPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
+socketserver.ThreadingUnixStreamServer(sys.argv[1], Handler).serve_forever()
+"""
+
+
+class Commands(Case):
+    def command(self, *arguments, health_path=""):
+        kind = {"command": {"command": ["python", "server.py", *arguments], "health_path": health_path}}
+        return self.start({"server.py": SERVER}, kind)
+
+    def test_requests_streams_and_upgrades_are_passed_through(self):
+        replica = self.command("$PORT", health_path="/health")
+        until("the health path is asked", (replica.work / "asked").exists)
+        self.assertEqual(replica.call("/")[0], 503)
+        (replica.work / "healthy").touch()
+        seen = replica.ready().call("/a?b=1", headers={"Host": "lab:1", "Origin": "http://lab:1"})[1]
+        self.assertRegex(seen["host"], r"^127\.0\.0\.1:\d+$")
+        self.assertEqual(
+            [seen["path"], seen["origin"], seen["x-forwarded-host"]], ["/a?b=1", "http://" + seen["host"], "lab:1"]
+        )
+        with replica.connect() as stream, stream.makefile("rb") as reader:
+            stream.sendall(b"GET /ws HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+            self.assertIn(b" 101 ", list(iter(reader.readline, b"\r\n"))[0])
+            stream.sendall(b"echo\n")
+            self.assertEqual((reader.readline(), replica.status()["requests"]), (b"ECHO\n", 1))
+        with replica.open("/stream") as response:
+            self.assertEqual(response.readline(), b"a\n")
+            replica.process.terminate()
+            until("it drains", lambda: replica.status()["draining"])
+            (replica.work / "go").touch()
+            self.assertEqual(response.read(), b"b\n")
+        self.assertEqual(replica.process.wait(DEADLINE_S), 0)
+
+    def test_a_root_path_is_not_added_twice(self):
+        replica = self.command("$PORT", "--root-path", "$FNODE_PREFIX").ready()
+        self.assertEqual(replica.call("/docs")[1]["path"], "/docs")
+        self.assertIn("waiting until the command listens on $PORT", replica.log())
+
+    def test_a_socket_a_prefix_and_the_end_of_the_command(self):
+        replica = self.command("$FNODE_SOCKET", "--base-url=$FNODE_PREFIX").ready()
+        self.assertEqual(replica.call("/lab")[1]["path"], "/services/demo/lab")
+        replica.threads.submit(replica.call, "/exit")
+        self.assertIn("the command has ended (exit status: 0)", replica.failure())
