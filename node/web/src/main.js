@@ -8,8 +8,8 @@ import { App } from './shell/app.js';
 
 /** Removes the one-time code from the address, so that it stays out of the history, and returns it. */
 function takeCode() {
-  const code = location.hash.match(/^#code=(.+)/)?.[1];
-  if (code) go('#/', { replace: true });
+  const [, code, screen = '/'] = location.hash.match(/^#code=([^&]+)(?:&screen=(\/.*))?/) ?? [];
+  if (code) go(`#${screen}`, { replace: true });
   return code;
 }
 

@@ -1,59 +1,17 @@
-// Takes pictures of every screen in light, dark and narrow, and writes them to screenshots/. Those of the tour also go
-// to docs/images, reduced by pngquant. An argument is a regular expression that selects pictures by name.
+// Takes pictures of every screen, except those of screenshots-serving.js.
 
-import { execFileSync } from 'node:child_process';
-import { join } from 'node:path';
 import { launch, logIn, newPage, visit } from '../tests/support/browser.js';
-import { eventually, Lab, ROOT } from '../tests/support/lab.js';
+import { Lab } from '../tests/support/lab.js';
+import { setUpCamera } from './camera.js';
 import { enlarge, populate, startNode } from './example-lab.js';
 
-const TOUR = ['now', 'jobs', 'job-dark', 'compare', 'stages', 'sweep'];
-const HEIGHTS = { stages: 430, sweep: 1500 };
-const LOOKS = { '': [1440, 'light'], '-dark': [1440, 'dark'], '-narrow': [400, 'light'] };
-/** A picture is taken when no request has been open for this time. */
-const QUIET_MS = 400;
+const ENLARGED = /v1\/(overview|search|curves|cache|sweeps|jobs(?!.*\/(log|diff|bundle\/|artifacts\/c)))/;
 
-const wanted = new RegExp(process.argv[2] ?? '');
 const [lab, browser] = [new Lab(), await launch()];
 const node = await startNode(lab, 'heron');
 const { page, messages } = await newPage(browser);
 const press = (name) => page.getByRole('button', { name, exact: true }).click();
-
-let [open, lastActivity] = [0, 0];
-await page.route(
-  /v1\/(overview|search|curves|cache|sweeps|jobs(?!.*\/(log|diff|bundle\/|artifacts\/c)))/,
-  async (route) => {
-    open++;
-    const rewrite = async (response) =>
-      route.fulfill({ status: response.status(), json: JSON.parse(await response.text(), enlarge) });
-    await route
-      .fetch()
-      .then(rewrite)
-      .catch(() => route.abort().catch(() => {}));
-    [open, lastActivity] = [open - 1, Date.now()];
-  },
-);
-
-async function shoot(title, route, prepare) {
-  const looks = Object.entries(LOOKS).filter(([suffix]) => wanted.test(title + suffix));
-  for (const [suffix, [width, colorScheme]] of looks) {
-    await page.setViewportSize({ width, height: HEIGHTS[title] ?? 900 });
-    await page.emulateMedia({ colorScheme });
-    if (route) await visit(page, route);
-    await page.mouse.move(0, 0);
-    await prepare?.();
-    lastActivity = Date.now();
-    await eventually(async () => {
-      if (open || Date.now() - lastActivity < QUIET_MS || (await page.locator('.skeleton').count()))
-        throw new Error(`${title} still loads`);
-    });
-    const [name, path] = [title + suffix, `screenshots/${title}${suffix}.png`];
-    await page.screenshot({ path });
-    if (TOUR.includes(name))
-      execFileSync('pngquant', ['-f', '--nofs', '-o', join(ROOT, `docs/images/page-${name}.png`), '128', path]);
-    await page.keyboard.press('Escape');
-  }
-}
+const shoot = await setUpCamera(page, ENLARGED, enlarge);
 
 await page.goto(node.url);
 await shoot('login');

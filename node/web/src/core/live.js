@@ -35,6 +35,9 @@ export function useQuery(key, load, { every, delay } = {}) {
   return { data: state.data, error: state.id === id ? state.error : undefined, isStale: state.id !== id };
 }
 
+/** Loads the response of a `GET` request. */
+export const useGet = (url, every) => useQuery(url, (signal) => get(url, signal), { every });
+
 /** Runs one query, with at most one request at a time. Returns a function that ends it. */
 function poll(latest, delay, report) {
   const abort = new AbortController();

@@ -34,6 +34,9 @@ export function href(path, values = {}, start = '') {
 export const jobHref = (id, values) => href(`/job/${id}`, values);
 export const sweepHref = (id) => href(`/sweep/${id}`);
 export const projectHref = (name, values) => href(`/projects/${encodeURIComponent(name)}`, values);
+/** `kind` is `dataset` or `model`. Without a label, the address shows the newest version. */
+export const assetHref = (kind, name, label) => href(`/${kind}s/${encodeURIComponent(name)}`, { version: label });
+export const serviceHref = (name) => href(`/services/${encodeURIComponent(name)}`);
 export const compareHref = (ids) => href('/compare', { jobs: ids.join() });
 /** The current address with some changed parameters. */
 export const hrefWith = (values) => href(route.value.path, values, route.value.params);

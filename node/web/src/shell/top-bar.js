@@ -10,18 +10,26 @@ import { Finder } from '../ui/finder.js';
 import { Icon } from '../ui/icons.js';
 import { act, Menu, openDialog } from '../ui/overlays.js';
 
-/** Address, title, and the key after `g`. */
-const PLACES = [
-  ['', 'Now', 'n'],
-  ['jobs', 'Jobs', 'j'],
-  ['sweeps', 'Sweeps', 's'],
-  ['projects', 'Projects', 'p'],
-  ['nodes', 'Nodes', 'm'],
-  ['cache', 'Cache', 'c'],
-];
+/** The entries of the bar with their screens. A screen has an address, a title, and the key after `g`. */
+const SECTIONS = {
+  Now: [['', 'Now', 'n']],
+  Jobs: [
+    ['jobs', 'All jobs', 'j'],
+    ['sweeps', 'Sweeps', 's'],
+  ],
+  Projects: [['projects', 'Projects', 'p']],
+  Data: [
+    ['datasets', 'Datasets', 'd'],
+    ['models', 'Models', 'o'],
+    ['cache', 'Cache', 'c'],
+  ],
+  Services: [['services', 'Services', 'v']],
+  Nodes: [['nodes', 'Nodes', 'm']],
+};
+const PLACES = Object.values(SECTIONS).flat();
 const THEMES = Object.entries({ system: 'System', light: 'Light', dark: 'Dark' });
 const KEYS = [
-  ['Find a job, sweep, project or node', '/'],
+  ['Find anything by its name', '/'],
   ...PLACES.map(([, title, key]) => [`Go to ${title}`, `g ${key}`]),
   ['Next and previous row', 'j k'],
   ['Select the row', 'x'],
@@ -39,9 +47,20 @@ function showKeys() {
   openDialog('Keyboard shortcuts', html`<${Facts} facts=${facts} />`);
 }
 
+function Navigation() {
+  const place = (route.value.parts[0] ?? '').replace(/^(job|compare)$/, 'jobs').replace(/^sweep$/, 'sweeps');
+  const [section, screens = []] =
+    Object.entries(SECTIONS).find(([, all]) => all.some(([name]) => name === place)) ?? [];
+  const tabs = Object.keys(SECTIONS).map((title) => [title, title]);
+  const link = ([name, title]) => html`<a href="#/${name}" aria-current=${name === place && 'page'}>${title}</a>`;
+  return html`
+    <${Tabs} label="Main" tabs=${tabs} current=${section} hrefOf=${(title) => `#/${SECTIONS[title][0][0]}`} />
+    ${screens.length > 1 && html`<nav class="segments" aria-label=${section}>${screens.map(link)}</nav>`}
+  `;
+}
+
 export function TopBar() {
   const { user, node, cluster } = session.value;
-  const place = (route.value.parts[0] ?? '').replace(/^(job|compare)$/, 'jobs').replace(/^sweep$/, 'sweeps');
   const jumps = PLACES.map(([name, , key]) => [`g ${key}`, () => go(`#/${name}`)]);
   useKeys({ '/': find, '?': showKeys, ...Object.fromEntries(jumps) });
   return html`
@@ -55,10 +74,10 @@ export function TopBar() {
         </span>
         <span class="cut">${cluster}</span>
       </a>
-      <${Tabs} label="Main" tabs=${PLACES} current=${place} hrefOf=${(name) => `#/${name}`} />
+      <${Navigation} />
       <button class="find row push" aria-label="Find" onClick=${find}>
         <${Icon} name="search" />
-        <span class="wide">Find a job or sweep</span>
+        <span class="wide">Find anything</span>
         <kbd class="wide">/</kbd>
       </button>
       ${!maySubmit() && html`<span class="tag">Read only</span>`}

@@ -1,20 +1,27 @@
-// The content of the dialog that finds jobs, sweeps, projects and nodes. With `onJob`, it only chooses a job.
+// The content of the dialog that finds jobs and everything else that has a name. With `onJob`, it only chooses a job.
 
 import { html, useLayoutEffect, useState } from '../vendor/preact.js';
 import { get, search } from '../core/api.js';
-import { time } from '../core/format.js';
+import { capitalized, time } from '../core/format.js';
 import { jobName, quote } from '../core/job.js';
 import { useQuery } from '../core/live.js';
-import { go, href, jobHref, projectHref, sweepHref } from '../core/route.js';
+import { assetHref, go, href, jobHref, projectHref, serviceHref, sweepHref } from '../core/route.js';
 import { Button, ErrorNotice, SearchInput } from './basics.js';
 import { StateIcon } from './icons.js';
 import { closeDialog } from './overlays.js';
 
 async function loadPlaces(signal) {
-  const lists = ['/projects', '/nodes', '/sweeps'].map((url) => get(url, signal));
-  const [{ projects }, { nodes }, { sweeps }] = await Promise.all(lists);
+  const urls = ['/projects', '/nodes', '/sweeps', '/services', '/models?limit=1000', '/datasets?limit=1000'];
+  const lists = await Promise.all(urls.map((url) => get(url, signal)));
+  const [{ projects }, { nodes }, { sweeps }, { services }, models, datasets] = lists;
   return [
     ...projects.map(({ name }) => ({ name, note: 'Project', open: () => go(projectHref(name)) })),
+    ...services.map(({ name }) => ({ name, note: 'Service', open: () => go(serviceHref(name)) })),
+    ...[...models.assets, ...datasets.assets].map(({ kind, name }) => ({
+      name,
+      note: capitalized(kind),
+      open: () => go(assetHref(kind, name)),
+    })),
     ...sweeps.map(({ name, id, state, project }) => ({
       name,
       state,
@@ -36,7 +43,7 @@ function useResults(text, onJob) {
     note: `${job.project} · ${time(job.submitted)}`,
     open: () => (onJob ? onJob(job) : go(jobHref(job.id))),
   }));
-  return { results: [...named.slice(0, 4), ...found], error: jobs.error, isStale: jobs.isStale || places.isStale };
+  return { results: [...named.slice(0, 6), ...found], error: jobs.error, isStale: jobs.isStale || places.isStale };
 }
 
 function choose(result) {

@@ -9,6 +9,7 @@ import { Button } from '../../ui/basics.js';
 import { Finder } from '../../ui/finder.js';
 import { archiveJobs, mark, openTensorBoard, rerun, rerunJobs, stopJobs } from '../../ui/job-actions.js';
 import { act, ask, copy, Field, Menu, openDialog } from '../../ui/overlays.js';
+import { askToServe } from '../services/deploy.js';
 import { exactSize, indentJson, joinWords, parseSize, splitWords, submitCommand } from './command.js';
 
 export function Actions({ job }) {
@@ -28,6 +29,12 @@ export function Actions({ job }) {
         !job.array &&
         location.protocol === 'http:' &&
         html`<${Button} icon="chart" onClick=${() => openTensorBoard([job])}>TensorBoard<//>`
+      }
+      ${
+        mayRerun &&
+        !job.array &&
+        job.state === 'completed' &&
+        html`<${Button} icon="service" onClick=${() => askToServe(job)}>Serve its package<//>`
       }
       ${
         mayChange(job) &&

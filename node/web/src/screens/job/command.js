@@ -3,7 +3,7 @@
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
 const PART = /'([^']*)'|"((?:[^"\\]|\\.)*)"|\\(.)|([^\s'"\\]+)|(\s+)|./gs;
 
-const shellQuote = (word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);
+export const shellQuote = (word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);
 export const joinWords = (words) => words.map(shellQuote).join(' ');
 
 /** Splits a command into words. It understands quotes and backslashes, and expands nothing. */

@@ -78,7 +78,7 @@ function Summary({ job }) {
   const until = hasEnded(job) ? job.ended_unix_ms : Date.now();
   const link = (id, tab, text) => html`<a class="link" href=${jobHref(id, { tab })}>${text}</a>`;
   return html`
-    <span class="job-summary row wrap">
+    <span class="summary row wrap">
       <span>by ${job.user}</span>
       ${node && html`<a href="#/nodes/${node.id}">on ${node.name}${job.gpus > 0 && `, ${plural(job.gpus, 'GPU')}`}</a>`}
       <${Time} at=${started ?? job.submitted_unix_ms} />

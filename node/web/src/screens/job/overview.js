@@ -9,6 +9,7 @@ import { jobHref, projectHref } from '../../core/route.js';
 import { Button, Facts, JobLink, Pending, Section, Table } from '../../ui/basics.js';
 import { mark, tagJobs } from '../../ui/job-actions.js';
 import { act, ask, copy, Field } from '../../ui/overlays.js';
+import { JobLineage } from '../versions/lineage.js';
 import { Log } from './log.js';
 import { Metrics } from './metrics.js';
 import { ResourceSummary } from './resources.js';
@@ -26,6 +27,7 @@ export function Overview({ job }) {
   return html`
     <div class="sections">
       <${Stages} job=${job} />
+      ${!job.array && html`<${JobLineage} job=${job} />`}
       <div class="columns">
         <div class="sections">
           ${job.array ? html`<${Members} job=${job} />` : html`<${Metrics} job=${job} />`}

@@ -6,12 +6,12 @@ import { duration, plural, sum } from '../../core/format.js';
 import { hasEnded } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { href, jobHref } from '../../core/route.js';
-import { ErrorNotice, Section, Select, useSize } from '../../ui/basics.js';
+import { ErrorNotice, Section, Select } from '../../ui/basics.js';
+import { Graph } from '../../ui/graph.js';
 import { StateIcon } from '../../ui/icons.js';
 import { placeStages, stageState } from './stage-layout.js';
 
 export const STAGES_FILE = 'foundations_stages.json';
-const [WIDTH, HEIGHT, ROW_HEIGHT, GAP_MIN, GAP_MAX] = [212, 48, 60, 40, 200];
 
 export function Stages({ job }) {
   const file = job.artifacts?.find((artifact) => artifact.key === STAGES_FILE);
@@ -38,7 +38,7 @@ export function Stages({ job }) {
       />
     `;
   return html`
-    <${Section} title="Stages" note=${note} actions=${actions}><${Graph} ...${graphs[index]} job=${job} /><//>
+    <${Section} title="Stages" note=${note} actions=${actions}><${StageGraph} ...${graphs[index]} job=${job} /><//>
   `;
 }
 
@@ -53,31 +53,11 @@ function linkOf(stage) {
   return stage.job ? jobHref(stage.job) : undefined;
 }
 
-function Graph({ stages, columns, rows, job }) {
-  const [ref, { width }] = useSize();
-  const gap = Math.max(GAP_MIN, Math.min(GAP_MAX, Math.floor((width - columns * WIDTH) / (columns - 1 || 1))));
-  const [left, top] = [(stage) => stage.column * (WIDTH + gap), (stage) => stage.row * ROW_HEIGHT];
-  function edge(from, to) {
-    const [x, start, end] = [left(to), top(from) + HEIGHT / 2, top(to) + HEIGHT / 2];
-    return `M${left(from) + WIDTH} ${start}H${x - gap}C${x - gap / 2} ${start} ${x - gap / 2} ${end} ${x} ${end}`;
-  }
-  function box(stage) {
+function StageGraph({ job, ...graph }) {
+  function describe(stage) {
     const state = stageState(stage, hasEnded(job));
-    const style = { left: `${left(stage)}px`, top: `${top(stage)}px`, width: `${WIDTH}px`, height: `${HEIGHT}px` };
-    return html`
-      <a class="stage ${state}" style=${style} href=${linkOf(stage)} title=${stage.function}>
-        <${StateIcon} state=${state} />
-        <b class="cut">${stage.name}</b>
-        <small class="cut">${caption(stage, job)}</small>
-      </a>
-    `;
+    const icon = html`<${StateIcon} state=${state} />`;
+    return { icon, kind: state, href: linkOf(stage), title: stage.function, caption: caption(stage, job) };
   }
-  return html`
-    <div class="stages" ref=${ref}>
-      <svg width=${columns * (WIDTH + gap) - gap} height=${(rows - 1) * ROW_HEIGHT + HEIGHT} aria-hidden="true">
-        <path d=${stages.flatMap((stage) => stage.inputs.map((input) => edge(input, stage))).join('')} />
-      </svg>
-      ${stages.map(box)}
-    </div>
-  `;
+  return html`<${Graph} ...${graph} describe=${describe} />`;
 }

@@ -94,7 +94,7 @@ export default function Sweep({ parts: [id] }) {
 function Summary({ user, objective, max_concurrent: atOnce, submitted_unix_ms: submitted, ...sweep }) {
   const target = objective?.target != null ? ` until ${value(objective.target)}` : '';
   return html`
-    <span class="sweep-summary row wrap">
+    <span class="summary row wrap">
       <span>by ${user}</span>
       ${objective && html`<span>${objective.goal}s ${objective.metric}${target}</span>`}
       <span>${method(sweep)}</span>

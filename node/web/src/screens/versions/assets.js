@@ -1,0 +1,87 @@
+// The list of datasets or of models. With a name in the address, it shows one of them.
+
+import { html } from '../../vendor/preact.js';
+import { path } from '../../core/api.js';
+import { bytes, capitalized, count, plural } from '../../core/format.js';
+import { useGet } from '../../core/live.js';
+import { assetHref, hrefWith, param, projectHref, route, setParams, useTitle } from '../../core/route.js';
+import { Button, Empty, ErrorNotice, PageHead, Pending, SearchInput, Table, Time } from '../../ui/basics.js';
+import { Command } from '../../ui/overlays.js';
+import { Asset } from './asset.js';
+
+const PAGE = 200;
+const FIRST_STEPS = {
+  dataset: [
+    'A dataset is a file or a directory with a name and versions. Jobs get it on any node.',
+    'fnode dataset add images ./images',
+    'fnode submit --dataset images . -- python3 train.py',
+  ],
+  model: [
+    'A model has versions and aliases, and knows the job and the data that made it. Add one in a job, or from a file:',
+    'foundations.models.add("digits", "model.pkl")',
+    'fnode model add digits model.pkl',
+  ],
+};
+
+const name = (asset) => html`
+  <span class="job-link">
+    <a class="cut" href=${assetHref(asset.kind, asset.name)}>${asset.name}</a>
+    <span class="faint cut wide" title=${asset.description}>${asset.description}</span>
+  </span>
+`;
+const aliases = (asset) => html`
+  <span class="row">
+    ${Object.entries(asset.aliases).map(
+      ([alias, label]) => html`<a class="tag" href=${assetHref(asset.kind, asset.name, label)}>@${alias} ${label}</a>`,
+    )}
+  </span>
+`;
+
+const COLUMNS = [
+  ['Name', name, 'grow'],
+  ['Aliases', aliases, 'aliases wide'],
+  ['Project', ({ project }) => html`<a href=${projectHref(project)}>${project}</a>`, 'muted wide'],
+  ['Owner', (asset) => asset.owner, 'muted wide'],
+  ['Newest', ({ latest }) => latest.label, 'number'],
+  ['Files', ({ latest }) => count(latest.files), 'number wide'],
+  ['Size', ({ latest }) => bytes(latest.total_bytes), 'number'],
+  ['Added', ({ latest }) => html`<${Time} at=${latest.added_unix_ms} />`, 'number muted'],
+];
+
+export default function Assets({ parts }) {
+  const kind = route.value.parts[0] === 'models' ? 'model' : 'dataset';
+  return parts.length ? html`<${Asset} kind=${kind} name=${parts.join('/')} />` : html`<${List} kind=${kind} />`;
+}
+
+function List({ kind }) {
+  const [title, text, after] = [`${capitalized(kind)}s`, param('q'), param('after')];
+  useTitle(title);
+  const { data, error, isStale } = useGet(path`/${kind}s?limit=${PAGE}&search=${text}&after=${after}`, 30_000);
+  if (!data) return html`<${Pending} error=${error} />`;
+  const { assets, total } = data;
+  const isEmpty = !total && !text && !isStale;
+  const find = (q) => setParams({ q, after: '' }, { replace: true });
+  const input = html`<${SearchInput} label="Name, description or tag" value=${text} delay=${150} onChange=${find} />`;
+  const next = assets.length === PAGE && total > PAGE && hrefWith({ after: assets.at(-1).name });
+  return html`
+    <${PageHead} title=${title} lead=${total > PAGE && `There are ${plural(total, kind)}.`}> ${!isEmpty && input} <//>
+    <${ErrorNotice} error=${error} />
+    ${assets.length > 0 && html`<${Table} columns=${COLUMNS} rows=${assets} keyOf=${(asset) => asset.name} />`}
+    ${next && html`<a class="link" href=${next}>Show the next ones</a>`} ${isEmpty && html`<${None} kind=${kind} />`}
+    ${
+      !total &&
+      text &&
+      html`<${Empty} title="No ${kind} matches “${text}”"><${Button} onClick=${() => find('')}>Show all<//><//>`
+    }
+  `;
+}
+
+function None({ kind }) {
+  const [text, ...commands] = FIRST_STEPS[kind];
+  return html`
+    <${Empty} title="There are no ${kind}s yet">
+      <p>${text}</p>
+      ${commands.map((command) => html`<${Command} text=${command} />`)}
+    <//>
+  `;
+}

@@ -1,0 +1,2 @@
+entrypoints:
+  predict: { module: calls, function: predict }
