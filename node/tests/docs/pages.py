@@ -73,7 +73,8 @@ class Block:
         return self.commands()
 
     def _write(self, name):
-        return Step(self.line, f"cat > {shlex.quote(name)} <<'END_OF_FILE'\n{self.text}\nEND_OF_FILE")
+        write = f"install -D -m 644 /dev/stdin {shlex.quote(name)}"
+        return Step(self.line, f"{write} <<'END_OF_FILE'\n{self.text}\nEND_OF_FILE")
 
 
 class Page:
