@@ -51,6 +51,7 @@ def preparations():
     yield tool("jupyter", "it cannot be installed, so notebooks are only tested in an imitation of IPython")
     yield tool("science")
     yield tool("schemathesis")
+    yield tool("serving")
     for version in MLFLOW_VERSIONS:
         yield tool(f"mlflow-{version}", needs=("install science",))
 
@@ -63,7 +64,7 @@ def rust_tests():
     else:
         plain = cargo("test", "--lib", "--bins", "--tests", "--no-fail-fast", "--")
         most, upgrades = [*plain, "--skip", "upgrade::"], [*plain, "upgrade::"]
-    variables = {"FNODE_TEST_MOTO": TARGET / "moto" / "bin" / "moto_server"}
+    variables = {"FNODE_TEST_MOTO": TARGET / "moto" / "bin" / "moto_server", "FNODE_TEST_IS_BUILT": "1"}
     long = {"needs": ("build",), "cpus": CPUS, "timeout_s": BUILD_TIMEOUT_S}
     yield Step("Rust tests", most, wants=("install moto",), variables=variables, **long)
     # Cargo locks the target directory while it compiles. `after` keeps the tests from waiting for the slow checks.
@@ -78,7 +79,8 @@ def rust_tests():
     )
     missing = "" if succeeds("scripts/build-older", "--is-there") else "its commit is not in this checkout"
     yield background("an earlier version", ["scripts/build-older"], needs=("build",), skip=missing)
-    yield Step("Rust tests of upgrades", upgrades, needs=("an earlier version",), after=("doc links",))
+    last = {"needs": ("an earlier version",), "after": ("doc links",), "variables": variables}
+    yield Step("Rust tests of upgrades", upgrades, **last)
     if seeds := os.environ.get("FNODE_SIM_SEEDS"):
         sim = ["cargo", "run", "--locked", "--quiet", "-p", "cluster-tests", "--bin", "sim", "--", "--seeds", seeds]
         yield Step(f"simulator, seeds {seeds}", sim, needs=("build",), after=("doc links",), timeout_s=24 * 3600)
@@ -151,13 +153,22 @@ def client_tests(is_thorough):
     needs, variables = [f"install {newest}"], {"PYTHONPATH": TARGET / newest}
     yield with_nodes("examples of the documentation", pages, needs, variables, after=("Rust tests",), cpus=2)
     yield sdk_tests("Optuna studies", SCIENCE, ["test_optuna"], needs=(*BUILT, "install science"), strict=False)
-    fuzz = ["scripts/fuzz-http", "--cases", "30" if is_thorough else "3"]
+    for module in ("requests", "faults", "abuse"):
+        command = [sys.executable, "-B", "-m", "unittest", "-v", f"test_{module}"]
+        yield with_nodes(f"gateway of services, {module}", command, directory="node/tests/gateway")
+    modules, needs = ["test_services.ModelPackage", "test_orbit"], (*BUILT, "install science")
+    yield sdk_tests("the MNIST package and data contracts", SCIENCE, modules, needs=needs, strict=False)
+    # The clients are installed without compiled files. Python writes those that it needs.
+    replicas = [TARGET / "serving" / "bin" / "python", "-m", "unittest", "discover", "-v", "-s", "node/tests/replica"]
+    yield with_nodes("replicas, model files and clients of model servers", replicas, ["install serving"])
+    yield with_nodes("demonstration of a service", [SCIENCE, "scripts/demo", "--serve"], ["install science"])
+    fuzz = ["scripts/fuzz-http", "--cases", "100" if is_thorough else "30"]
     yield with_nodes("HTTP API, random requests", fuzz, ["install schemathesis"])
 
 
 def random_faults(is_thorough):
     # It has five busy nodes, which would slow down the nodes of the Rust tests.
-    command = ["scripts/torture", "--minutes", "2" if is_thorough else "1", "--seed", "1"]
+    command = ["scripts/torture", "--minutes", "10" if is_thorough else "2", "--seed", "1"]
     yield with_nodes("random faults", command, after=("Rust tests",), cpus=2)
 
 

@@ -12,7 +12,8 @@ pub(crate) fn fnode() -> &'static Path {
         let test = std::env::current_exe().expect("a test knows its path");
         let profile = test.parent().and_then(Path::parent).expect("tests are in target/PROFILE/deps");
         let binary = profile.join("fnode");
-        if !is_fresh(&binary) {
+        // After an edit of a unit test, a current program is older than its sources. scripts/test has just built it.
+        if std::env::var_os("FNODE_TEST_IS_BUILT").is_none() && !is_fresh(&binary) {
             build(profile);
         }
         assert!(binary.exists(), "{} is missing; build it with: cargo build -p node --bin fnode", binary.display());
