@@ -65,6 +65,7 @@ class Lab:
         own = {"FNODE_RESPAWN": "0", "NO_COLOR": "1", "XDG_CACHE_HOME": str(self.base / "cache")}
         # Jobs of all users must be able to write to the temporary directory.
         own["FNODE_JOBS_AS"] = "node"
+        own["FNODE_CONTAINERS"] = "off"
         self.environment = {**environment, **own}
 
     def home(self, node):

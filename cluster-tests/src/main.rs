@@ -27,10 +27,13 @@ struct Args {
     /// Run a service, and add versions of a model
     #[arg(long, conflicts_with_all = ["large", "sweeps"])]
     services: bool,
+    /// Run a schedule
+    #[arg(long, conflicts_with_all = ["large", "sweeps", "services"])]
+    schedules: bool,
     /// Run without any faults
     #[arg(long)]
     without_faults: bool,
-    /// Succeed only if a seed violates this invariant (`I1` … `I12`). Use it with `--inject`
+    /// Succeed only if a seed violates this invariant (`I1` … `I13`). Use it with `--inject`
     #[arg(long, value_name = "INVARIANT")]
     expect_violation: Option<String>,
     /// Activate this known bug first. Needs a build with debug assertions
@@ -96,6 +99,7 @@ fn main() -> ExitCode {
             Some(large) => Plan::large(large),
             None if args.sweeps => Plan::sweeps(seed),
             None if args.services => Plan::services(seed),
+            None if args.schedules => Plan::schedules(seed),
             None => Plan::of(seed),
         };
         let plan = if args.without_faults { plan.without_faults() } else { plan };
@@ -200,7 +204,8 @@ fn print_failure(plan: &Plan, args: &Args) -> ExitCode {
     let faults = if args.without_faults { " --without-faults" } else { "" };
     let name = Large::ALL.iter().find(|(large, _)| Some(*large) == args.large).map(|(_, name)| name);
     let what = name.map_or_else(|| format!("--seed {}", plan.seed), |name| format!("--large {name}"));
-    let sweeps = if args.sweeps { " --sweeps" } else { "" };
-    println!("reproduce: cargo run -p cluster-tests --bin sim -- {what}{sweeps}{faults}");
+    let kinds = [(args.sweeps, " --sweeps"), (args.services, " --services"), (args.schedules, " --schedules")];
+    let kind = kinds.into_iter().find(|(is_chosen, _)| *is_chosen).map_or("", |(_, flag)| flag);
+    println!("reproduce: cargo run -p cluster-tests --bin sim -- {what}{kind}{faults}");
     ExitCode::FAILURE
 }

@@ -97,6 +97,23 @@ fn every_invariant_holds_for_services_and_versions() {
 }
 
 #[test]
+fn every_invariant_holds_for_schedules() {
+    let mut coverage = Coverage::default();
+    // In seed 31, a clock is a year ahead.
+    for seed in (0..16).chain([31]) {
+        match run(&Plan::schedules(seed), 0) {
+            Ok(report) => coverage.add(&report.coverage),
+            Err(failure) => panic!(
+                "seed {seed} broke {}\nreproduce: cargo run -p cluster-tests --bin sim -- --schedules --seed {seed}",
+                failure.violation
+            ),
+        }
+    }
+    let situations = ["run replaced", "tick fired by two nodes", "tick skipped"];
+    situations.iter().for_each(|situation| assert!(coverage.of(situation) > 0, "no seed reached: {situation}"));
+}
+
+#[test]
 fn a_seed_repeats_byte_for_byte() {
     for seed in [3, 17, 50] {
         let once = run(&Plan::of(seed), 0).map_err(|failure| failure.violation);
@@ -162,6 +179,7 @@ fn expect_found(name: &str, invariant: &str) {
         "limits" => &["--large", "starts"],
         "I10" => &["--sweeps", "--seeds", SEEDS_TO_FIND],
         "I11" | "I12" => &["--services", "--seeds", SEEDS_TO_FIND],
+        "I13" => &["--schedules", "--seeds", SEEDS_TO_FIND],
         _ => &["--seeds", SEEDS_TO_FIND],
     };
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))

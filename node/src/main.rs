@@ -11,6 +11,7 @@ fn main() -> ExitCode {
     match args.next() {
         Some(arg) if arg == "runner" => exec::runner::main(args),
         Some(arg) if arg == exec::runner::INSTALL_COMMAND => exec::runner::install_main(args),
+        Some(arg) if arg == exec::container::COMMAND => exec::container::main(args),
         Some(arg) if arg == "wait-for-process" => daemon::external_process_main(args),
         Some(arg) if arg == "replica" => node::cli::replica(),
         Some(arg) if arg == "gpu-probe" => node::cli::gpu_probe(args),

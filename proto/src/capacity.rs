@@ -27,7 +27,8 @@ pub struct Capacity {
     pub pythons: BTreeSet<String>,
     /// Those paths of [`Requirement::data`] of unfinished jobs that exist on this node.
     pub data: BTreeSet<String>,
-    /// Information for users, for example the operating system, the kernel and the processor. No rule reads it.
+    /// Information for users, for example the operating system, the kernel and the processor. The only rule that reads
+    /// it is in [`crate::owner`].
     pub facts: BTreeMap<String, String>,
 }
 

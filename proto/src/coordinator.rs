@@ -6,10 +6,11 @@
 //!
 //! The cost of a step depends on what changed, not on the number of waiting jobs. A group without an active attempt is
 //! only an entry in the [`Backlog`]. `placing.rs` decides where jobs run, `recount.rs` asks workers which jobs they
-//! have, and `sweeps.rs` holds trials back until their sweep starts them.
+//! have, `sharing.rs` applies shares and quotas, and `sweeps.rs` holds trials back until their sweep starts them.
 
 mod placing;
 mod recount;
+mod sharing;
 mod sweeps;
 
 use std::collections::{BTreeMap, BTreeSet};

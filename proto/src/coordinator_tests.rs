@@ -159,7 +159,11 @@ fn a_reply_from_another_epoch_or_worker_is_ignored() {
 #[test]
 fn nodes_that_take_no_work_are_not_offered_any() {
     type Edit = fn(&mut View);
-    let unfit: [(&str, Edit); 6] = [
+    let unfit: [(&str, Edit); 7] = [
+        ("its owner is present", |view| {
+            let facts = &mut view.nodes.get_mut(&TWO).expect("a peer").capacity.facts;
+            facts.insert(crate::owner::ACTIVE_FACT.to_owned(), "eve".to_owned());
+        }),
         ("paused", |view| assert!(view.on_advert(TWO, advert(2, &capacity(4_000), Accepting::Paused)))),
         ("draining", |view| assert!(view.on_advert(TWO, advert(2, &capacity(4_000), Accepting::Draining)))),
         ("starting", |view| assert!(view.on_advert(TWO, advert(2, &capacity(4_000), Accepting::Starting)))),

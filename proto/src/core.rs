@@ -90,7 +90,7 @@ pub struct Boot {
     pub snapshot_rules: SnapshotRules,
     /// Unfinished groups that are already loaded. Those in `records` are added to them.
     pub groups: BTreeMap<GroupId, LiveGroup>,
-    /// All members, and unfinished groups with their jobs.
+    /// All members, the documents about people, and unfinished groups with their jobs.
     pub records: Vec<(RecordKey, Record)>,
     /// The CPUs, memory and GPUs of this node.
     pub capacity: Capacity,
@@ -154,6 +154,7 @@ impl Core {
         let durable = VersionVector(boot.heads.iter().map(|(&log, head)| (log, head.seq)).collect());
         let mut view = View::new(me);
         view.groups = boot.groups;
+        view.groups.values().for_each(|live| view.ledger.count(&live.record, 1));
         let mut records = boot.records;
         // Groups come first, because the view ignores jobs of unknown groups.
         records.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -377,6 +378,7 @@ impl Core {
             Input::Unprepared { attempt, why } => self.worker.on_unprepared(now, attempt, *why, &self.view, out),
             Input::Capacity(capacity) => {
                 self.worker.set_capacity(*capacity);
+                self.worker.return_foreign(now, out);
                 self.coordinator.mark_dirty();
             }
             Input::Accepting(accepting) => {

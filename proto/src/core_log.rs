@@ -135,6 +135,8 @@ impl Core {
                     out.effects.push(Effect::News(News::Quarantined(author)));
                 }
                 self.replication.on_installed(&logs, &self.view, out);
+                // `changed` has all documents about people that still exist.
+                self.view.policy = crate::people::Policy::default();
                 self.on_changed(now, changed, out);
                 self.coordinator.reload_sweeps(now);
                 if let Some(from) = self.snapshotting.on_installed(now, signed, floors, out) {
@@ -153,6 +155,8 @@ impl Core {
         let mut groups = Vec::new();
         let mut finished = Vec::new();
         let mut ids = Vec::new();
+        // The end of any job, or a higher quota, can let waiting jobs start.
+        let had_quotas = self.view.policy.limits_running();
         for (key, record) in changed {
             match (&key, &record) {
                 (RecordKey::Job(job), _) => jobs.push((*job, record)),
@@ -197,7 +201,7 @@ impl Core {
         for group in groups {
             self.on_group_changed(now, group, out);
         }
-        if self.coordinator.has_dependents() {
+        if had_quotas || self.coordinator.has_dependents() {
             self.coordinator.mark_dirty();
         }
     }

@@ -4,6 +4,7 @@ use crate::capacity::{Reservation, UnmetRequirement};
 use crate::coordinator::Coordinator;
 use crate::id::{AttemptId, JobId, NodeId};
 use crate::job::{GroupSpec, JobState};
+use crate::people::QuotaReached;
 use crate::view::{NodeView, View};
 
 /// The state of an unfinished job, as this node sees it.
@@ -25,6 +26,8 @@ pub struct Explanation {
     pub nodes: Vec<(NodeId, Vec<UnmetRequirement>)>,
     /// Unreachable nodes that have the job's files, if no reachable node has them. Only the coordinator knows them.
     pub unreachable_files: Option<Vec<AwayNode>>,
+    /// The quota that lets no further job of the group start.
+    pub quota: Option<QuotaReached>,
 }
 
 /// An unreachable node that has the files of a job.
@@ -69,6 +72,10 @@ pub(crate) fn explain(
         .map(|(&node, seen)| {
             let used = if node == view.me { own_used.clone() } else { seen.used() };
             let mut lacks = requirement.map(|requirement| view.lacks(node, requirement, &used)).unwrap_or_default();
+            let is_kept_out = view.spec(job.group).is_some_and(|it| !view.admits(node, &it.user, &it.requirement));
+            if is_kept_out && !lacks.contains(&UnmetRequirement::NotAccepting) {
+                lacks.push(UnmetRequirement::NotAccepting);
+            }
             lacks.extend(unfit.get(&node).filter(|why| !lacks.contains(why)).cloned());
             (node, lacks)
         })
@@ -87,6 +94,7 @@ pub(crate) fn explain(
         waits_for: coordinator.waits_for(job.group),
         nodes,
         unreachable_files,
+        quota: coordinator.quota_room(job.group, view).err(),
     })
 }
 
@@ -117,6 +125,7 @@ mod tests {
             waits_for: Vec::new(),
             nodes: vec![(THREE, Vec::new()), busy, (TWO, vec![UnmetRequirement::Cpu { total: 500 }])],
             unreachable_files: None,
+            quota: None,
         };
         assert_eq!(explained(&view), waits);
         assert_eq!(explain(job(8), &view, &Coordinator::default(), &used), None);

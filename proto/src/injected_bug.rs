@@ -47,10 +47,12 @@ pub enum InjectedBug {
     ForgetReplicas = 17,
     /// I12: gives the same label to versions with the same number.
     SameLabels = 18,
+    /// I13: makes the id of a run from the clock of the node, and not from the tick.
+    IdFromClock = 19,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 18] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 19] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -69,6 +71,7 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 18] = [
     (InjectedBug::SkipRung, "skip-rung", "I10"),
     (InjectedBug::ForgetReplicas, "forget-replicas", "I11"),
     (InjectedBug::SameLabels, "same-labels", "I12"),
+    (InjectedBug::IdFromClock, "id-from-clock", "I13"),
 ];
 
 #[cfg(debug_assertions)]

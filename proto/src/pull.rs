@@ -12,6 +12,7 @@ use crate::id::{GroupId, NodeId};
 use crate::job::GroupSpec;
 use crate::message::{Demand, Message};
 use crate::outbox::Out;
+use crate::people::cost;
 use crate::record::rank;
 use crate::time::Timestamp;
 use crate::view::View;
@@ -105,6 +106,9 @@ impl Pull {
 
     /// Remembers that jobs like those of `spec` were refused.
     pub(crate) fn on_refused(&mut self, now: Now, from: NodeId, spec: &GroupSpec) {
+        if self.has_asked_for_another_user(spec) {
+            return; // The next turn may be theirs.
+        }
         let of_coordinator = self.demands.range_mut((from, GroupId([0; 16]))..=(from, GroupId([255; 16])));
         for (_, heard) in of_coordinator.filter(|(_, heard)| heard.demand.is_of(spec)) {
             heard.not_before = now.at + REFUSED_FOR;
@@ -113,8 +117,9 @@ impl Pull {
 
     /// Records the duration of a job of `group`.
     pub(crate) fn record_duration(&mut self, group: GroupId, spec: &GroupSpec, took: Duration) {
-        let spent_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
-        let spent = spent_ms.saturating_mul(u64::from(spec.requirement.cpu_milli));
+        // Only the end of a long job is recent.
+        let spent_ms = u64::try_from(took.min(SPENT_HALF_LIFE).as_millis()).unwrap_or(u64::MAX);
+        let spent = spent_ms.saturating_mul(u64::from(cost(&spec.requirement)));
         let projects = match self.spent.get_mut(&spec.user) {
             Some(projects) => projects,
             None => self.spent.entry(spec.user.clone()).or_default(),
@@ -154,7 +159,13 @@ impl Pull {
     /// Whether resources are kept free for other jobs than those of `spec`.
     pub(crate) fn keeps_room_for_others(&self, spec: &GroupSpec) -> bool {
         let held = self.held_back_for.and_then(|key| self.demands.get(&key));
-        held.is_some_and(|heard| !heard.demand.is_of(spec))
+        held.is_some_and(|heard| !heard.demand.is_of(spec)) || self.has_asked_for_another_user(spec)
+    }
+
+    /// Whether it is the turn of another user. Otherwise the coordinator with the fastest offers would get all room.
+    fn has_asked_for_another_user(&self, spec: &GroupSpec) -> bool {
+        let asked = self.asked.as_ref().and_then(|asked| self.demands.get(&(asked.coordinator, asked.group)));
+        asked.is_some_and(|heard| heard.demand.user != spec.user)
     }
 
     pub(crate) fn may_ask(&self, now: Now) -> bool {
@@ -166,7 +177,7 @@ impl Pull {
         self.asked.is_some()
     }
 
-    /// Asks a coordinator for jobs if there are free resources. Users who use the least of this node come first.
+    /// Asks a coordinator for jobs if there are free resources. Users with the lowest share come first.
     pub(crate) fn ask(&mut self, now: Now, worker: &Worker, view: &View, out: &mut Out) {
         let planned = worker.planned();
         if self.nothing_fits_beside.as_ref() == Some(&planned) {
@@ -177,16 +188,20 @@ impl Pull {
         self.nothing_fits_beside = None;
         let mut is_same_later = true;
         let mut order: Vec<&(NodeId, GroupId)> = self.demands.keys().collect();
-        order.sort_by_cached_key(|key| turn(&self.demands[*key].demand, self, worker));
+        order.sort_by_cached_key(|key| turn(&self.demands[*key].demand, self, worker, view));
+        // The first user whose job waits for CPUs or memory. Jobs that others get in advance would always precede it.
+        let mut first_waiting: Option<&str> = None;
         for &(coordinator, group) in order {
             let Heard { demand, not_before, .. } = &self.demands[&(coordinator, group)];
-            if now.at < *not_before || !view.is_up(coordinator) {
+            let is_admitted = crate::owner::admits(worker.offered(), &demand.user, &demand.requirement);
+            if now.at < *not_before || !view.is_up(coordinator) || !is_admitted {
                 is_same_later = false;
                 continue;
             }
             let requirement = &demand.requirement;
             let lacks = view.lacks(view.me, requirement, &planned);
-            let ahead = self.ahead(group, requirement, worker.offered());
+            let may_be_ahead = first_waiting.is_none_or(|user| user == demand.user);
+            let ahead = if may_be_ahead { self.ahead(group, requirement, worker.offered()) } else { 0 };
             let waiting = worker.waiting_of(group);
             let low = waiting < ahead.div_ceil(2);
             let only_busy = lacks.iter().all(is_busy);
@@ -198,6 +213,9 @@ impl Pull {
                 self.asked = Some(Asked { coordinator, group, until, is_being_answered: false });
                 out.send(coordinator, Message::Claim { group, count });
                 return;
+            }
+            if only_busy && ahead == 0 && !lacks.iter().any(|unmet| matches!(unmet, UnmetRequirement::GpuBusy { .. })) {
+                first_waiting.get_or_insert(&demand.user);
             }
             let waited = Duration::from_millis(now.unix_ms.saturating_sub(demand.submitted_unix_ms));
             if only_busy && ahead == 0 && waited > HOLD_BACK_AFTER && keeps_room(demand, worker, view) {
@@ -219,7 +237,8 @@ impl Pull {
 /// free for a job that does not fit beside them.
 fn keeps_room(demand: &Demand, worker: &Worker, view: &View) -> bool {
     let can_run = |node: &NodeId| view.lacks(*node, &demand.requirement, &Reservation::default()).is_empty();
-    let first = view.nodes.keys().copied().filter(can_run).max_by_key(|&node| rank(demand.ranking_key(), node));
+    let admitting = view.nodes.keys().copied().filter(|&node| view.admits(node, &demand.user, &demand.requirement));
+    let first = admitting.filter(can_run).max_by_key(|&node| rank(demand.ranking_key(), node));
     first == Some(view.me) && view.lacks(view.me, &demand.requirement, &worker.used_by_replicas()).is_empty()
 }
 
@@ -240,15 +259,17 @@ fn abreast(requirement: &Requirement, planned: &Reservation, capacity: &Capacity
     u64::from(cpus).min(memory.unwrap_or(u64::MAX))
 }
 
-/// Sort key of a demand. The jobs of users and projects that used the least of this node come first.
-fn turn(demand: &Demand, pull: &Pull, worker: &Worker) -> (u64, u64, i64, u64, GroupId) {
+/// Sort key of a demand. The jobs of users and projects that use the least come first. For a user, the jobs that run
+/// anywhere count, together with the recent ones of this node.
+fn turn(demand: &Demand, pull: &Pull, worker: &Worker, view: &View) -> (u64, u64, i64, u64, GroupId) {
     let (held_by_user, held_by_project) = worker.held_by(&demand.user, &demand.project);
+    let held_by_user = held_by_user.max(view.ledger.users.get(&demand.user).map_or(0, |usage| usage.cost()));
     let spent = pull.spent.get(&demand.user);
     let spent_by_user: u64 = spent.map_or(0, |projects| projects.values().sum());
     let spent_by_project = spent.and_then(|projects| projects.get(&demand.project)).copied().unwrap_or(0);
     let weight = |held: u64, spent: u64| spent.saturating_add(held.saturating_mul(HELD_COUNTS_MS));
     (
-        weight(held_by_user, spent_by_user),
+        view.policy.share(&demand.user, weight(held_by_user, spent_by_user)),
         weight(held_by_project, spent_by_project),
         -i64::from(demand.priority),
         demand.submitted_unix_ms,

@@ -84,6 +84,17 @@ fn a_full_worker_asks_for_nothing() {
 }
 
 #[test]
+fn a_desktop_whose_owner_is_present_asks_only_for_the_jobs_of_that_owner() {
+    let view = view(&[TWO]);
+    let mut worker = open(&view);
+    let facts = [(crate::owner::ACTIVE_FACT.to_owned(), "eve".to_owned())].into();
+    worker.set_capacity(Capacity { facts, ..capacity(4_000) });
+    let own = Demand { user: "eve".to_owned(), ..demand(2, 1, 1_000) };
+    worker.pull_mut().on_demands(at(0), TWO, vec![demand(1, 1, 1_000), own]);
+    assert_eq!(asks(&mut worker, at(0), &view), claims(TWO, 2, 1));
+}
+
+#[test]
 fn a_paused_or_drained_worker_asks_for_nothing() {
     let mut view = view(&[TWO]);
     let mut worker = open(&view);
@@ -333,4 +344,44 @@ fn the_average_duration_is_removed_with_its_group() {
     pull.on_tick(at(0), |&alive| alive == group(2));
     let ahead = |number| pull.ahead(group(number), &Requirement::default(), &capacity(4_000));
     assert_eq!((ahead(1), ahead(2)), (0, 8));
+}
+
+#[test]
+fn short_jobs_in_advance_do_not_starve_another_user() {
+    let view = view(&[TWO]);
+    let mut worker = open(&view);
+    occupy(&mut worker, &view, at(0), 9, 4_000);
+    worker.pull_mut().record_duration(group(1), &spec(1_000), Duration::from_millis(10));
+    let (many, late) = (demand(1, 10_000, 1_000), Demand { user: "bob".to_owned(), ..demand(2, 1, 1_000) });
+    worker.pull_mut().on_demands(at(0), TWO, vec![many.clone(), late]);
+    assert_eq!(asks(&mut worker, at(0), &view), Did::NOTHING, "the next free CPU is for bob");
+    worker.pull_mut().on_demands(at(0), TWO, vec![many]);
+    assert_eq!(asks(&mut worker, at(0), &view), claims(TWO, 1, 80));
+}
+
+#[test]
+fn weights_and_jobs_on_other_nodes_count_in_the_share() {
+    let mut view = view(&[TWO]);
+    let bob = GroupSpec { user: "bob".to_owned(), ..spec(1_000) };
+    view.ledger.change(&spec(1_000), 30, 0);
+    view.ledger.change(&bob, 20, 0);
+    for (weight, first) in [(1, 2), (2, 1)] {
+        view.policy.apply("user/ada", Some(&format!(r#"{{"weight":{weight}}}"#)));
+        let mut worker = open(&view);
+        let both = vec![demand(1, 1, 1_000), Demand { user: "bob".to_owned(), ..demand(2, 1, 1_000) }];
+        worker.pull_mut().on_demands(at(0), TWO, both);
+        assert_eq!(asks(&mut worker, at(0), &view), claims(TWO, first, 1));
+    }
+}
+
+#[test]
+fn an_offer_cannot_take_the_room_that_was_asked_for_another_user() {
+    let view = view(&[TWO, THREE]);
+    let mut worker = open(&view);
+    let bob = GroupSpec { user: "bob".to_owned(), ..spec(1_000) };
+    worker.pull_mut().on_demands(at(0), TWO, vec![demand(1, 9, 1_000)]);
+    assert_eq!(asks(&mut worker, at(0), &view), claims(TWO, 1, 4));
+    assert!(worker.pull().keeps_room_for_others(&bob) && !worker.pull().keeps_room_for_others(&spec(2_000)));
+    worker.pull_mut().on_answered(TWO, group(1));
+    assert!(!worker.pull().keeps_room_for_others(&bob));
 }

@@ -12,6 +12,7 @@ use crate::log::VersionVector;
 use crate::members::EndedMembers;
 use crate::membership::Liveness;
 use crate::message::{Accepting, Advert};
+use crate::people::{Ledger, PEOPLE, Policy};
 use crate::record::{GroupRecord, JobRecord, NodeRecord, Record, RecordKey, rank};
 use crate::time::Timestamp;
 
@@ -35,6 +36,10 @@ pub struct View {
     pub groups: BTreeMap<GroupId, LiveGroup>,
     /// For each log that this node has written, also before restarts, the last entry that another node has on disk.
     pub held: VersionVector,
+    /// The weights and quotas of users and projects.
+    pub policy: Policy,
+    /// What the jobs of `groups` use, according to the log.
+    pub ledger: Ledger,
 }
 
 /// What this node knows about a node.
@@ -94,7 +99,8 @@ impl View {
     pub fn new(me: NodeId) -> Self {
         let own = NodeView { liveness: Some(Liveness::Alive), connected: true, ..NodeView::default() };
         let held = VersionVector::default();
-        Self { me, nodes: BTreeMap::from([(me, own)]), removed: BTreeSet::new(), groups: BTreeMap::new(), held }
+        let (nodes, policy, ledger) = (BTreeMap::from([(me, own)]), Policy::default(), Ledger::default());
+        Self { me, nodes, removed: BTreeSet::new(), groups: BTreeMap::new(), held, policy, ledger }
     }
 
     /// Whether `node` is available.
@@ -135,9 +141,13 @@ impl View {
     pub fn on_record(&mut self, key: &RecordKey, record: Record) {
         match (key, record) {
             (RecordKey::Group(group), Record::Group(record)) => {
+                if let Some(before) = self.groups.get(group) {
+                    self.ledger.count(&before.record, -1);
+                }
                 if record.is_finished() {
                     self.groups.remove(group);
                 } else {
+                    self.ledger.count(&record, 1);
                     self.groups.entry(*group).or_default().record = record;
                 }
             }
@@ -146,6 +156,9 @@ impl View {
                 if let Some(group) = self.groups.get_mut(&job.group) {
                     group.on_job(job.member, record);
                 }
+            }
+            (RecordKey::Document(key), Record::Document(record)) if key.collection == PEOPLE => {
+                self.policy.apply(&key.name, record.text());
             }
             (RecordKey::Node(node), Record::Node(record)) => {
                 if record.removed && *node != self.me {
@@ -173,6 +186,11 @@ impl View {
         view.advert = Some(advert);
         view.merge_labels();
         true
+    }
+
+    /// Whether the owner of `node` lets it start such a job of `user` now.
+    pub(crate) fn admits(&self, node: NodeId, user: &str, requirement: &Requirement) -> bool {
+        self.nodes.get(&node).is_none_or(|seen| crate::owner::admits(&seen.capacity, user, requirement))
     }
 
     /// Whether the entry at `position`, which this node has, is also on another node's disk. An outcome is shown as

@@ -186,6 +186,7 @@ impl Worker {
             && self.accepting_with(view).takes(&spec.requirement)
             && never.iter().all(UnmetRequirement::is_passing)
             && self.has_disk_for(now, &spec)
+            && crate::owner::admits(&self.capacity, &spec.user, &spec.requirement)
             && !self.pull.keeps_room_for_others(&spec);
         let spec = Arc::new(spec);
         for (member, number) in members {
@@ -218,7 +219,7 @@ impl Worker {
 
     fn claim(&mut self, attempt: AttemptId, spec: &Arc<GroupSpec>, position: Position, checkpoints: CheckpointMap) {
         self.waiting.add(attempt, &spec.requirement);
-        self.share(spec, i64::from(spec.requirement.cpu_milli));
+        self.share(spec, 1);
         let slot = Slot { spec: spec.clone(), position: Some(position), checkpoints, phase: Phase::Waiting };
         self.slots.insert(attempt, slot);
     }
@@ -393,7 +394,7 @@ impl Worker {
     fn release(&mut self, attempt: AttemptId) -> Option<Slot> {
         self.unreported.remove(&attempt);
         let slot = self.slots.remove(&attempt)?;
-        self.share(&slot.spec, -i64::from(slot.spec.requirement.cpu_milli));
+        self.share(&slot.spec, -1);
         match &slot.phase {
             Phase::Running { reservation, .. } | Phase::Announced { reservation, .. } => {
                 self.used.remove(reservation);
@@ -403,10 +404,10 @@ impl Worker {
         Some(slot)
     }
 
-    fn share(&mut self, spec: &GroupSpec, change: i64) {
+    fn share(&mut self, spec: &GroupSpec, sign: i64) {
         let projects = self.shares.entry(spec.user.clone()).or_default();
         let held = projects.entry(spec.project.clone()).or_default();
-        *held = held.saturating_add_signed(change);
+        *held = held.saturating_add_signed(sign * i64::from(crate::people::cost(&spec.requirement)));
         if *held == 0 {
             projects.remove(&spec.project);
         }
@@ -415,7 +416,7 @@ impl Worker {
         }
     }
 
-    /// CPUs in thousandths that the user has accepted jobs for on this node, and the part that belongs to this project.
+    /// The cost of the user's jobs that this node has accepted, and the part that belongs to this project.
     pub(crate) fn held_by(&self, user: &str, project: &str) -> (u64, u64) {
         let Some(projects) = self.shares.get(user) else { return (0, 0) };
         (projects.values().sum(), projects.get(project).copied().unwrap_or(0))

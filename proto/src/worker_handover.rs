@@ -12,6 +12,7 @@ use crate::id::{AttemptId, GroupId, JobId, NodeId};
 use crate::job::{Ending, StartFailure};
 use crate::message::{Accepting, HELD_MAX, Message, OfferReply};
 use crate::outbox::Out;
+use crate::owner;
 use crate::record::{AttemptKey, CheckpointMap, Claim, GroupRecord, JobRecord};
 use crate::service::ReplicaOrigin;
 use crate::view::View;
@@ -32,12 +33,23 @@ impl Worker {
         used
     }
 
+    /// Gives back the jobs that were accepted in advance and are no longer admitted. They would wait behind paused ones.
+    pub(crate) fn return_foreign(&mut self, now: Now, out: &mut Out) {
+        let is_foreign = |slot: &Slot| !owner::admits(&self.capacity, &slot.spec.user, &slot.spec.requirement);
+        let waiting = self.waiting.order.iter().copied();
+        let foreign: Vec<AttemptId> = waiting.filter(|id| self.slots.get(id).is_some_and(is_foreign)).collect();
+        for attempt in foreign {
+            self.halt(now, attempt, out);
+        }
+        self.waiting.order.retain(|attempt| self.slots.contains_key(attempt));
+    }
+
     /// Takes over the attempts that the runner kept while the daemon was not running. Attempts that should run here
     /// according to the log, but are unknown to the runner, are reported as lost.
     pub(crate) fn on_adopted(&mut self, now: Now, adopted: Vec<Adopted>, view: &View, out: &mut Out) {
         for Adopted { attempt, spec, reservation, started_unix_ms } in adopted {
             self.used.add(&reservation);
-            self.share(&spec, i64::from(spec.requirement.cpu_milli));
+            self.share(&spec, 1);
             let phase = Phase::Running { reservation, since: now.at, halted: false };
             let checkpoints = CheckpointMap::new();
             self.slots.insert(attempt, Slot { spec: Arc::from(spec), position: None, checkpoints, phase });

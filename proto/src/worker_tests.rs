@@ -532,6 +532,20 @@ fn short_jobs_are_accepted_in_advance_depending_on_their_duration() {
 }
 
 #[test]
+fn when_the_owner_arrives_foreign_jobs_that_wait_are_given_back_and_new_ones_refused() {
+    let view = view(&[TWO]);
+    let mut worker = busy(&view, &spec(4_000));
+    is_used_to(&mut worker, [8], 100);
+    did(|out| worker.on_offer(at(0), TWO, offer(8, 1, &[1], &spec(1_000)), &view, out));
+    let facts = [(crate::owner::ACTIVE_FACT.to_owned(), "eve".to_owned())].into();
+    worker.set_capacity(Capacity { facts, ..capacity(4_000) });
+    assert_eq!(did(|out| worker.return_foreign(at(1), out)).events, [stopped(attempt(8, 1, 1), at(1))]);
+    did(|out| worker.on_offer(at(2), TWO, offer(8, 1, &[2], &spec(1_000)), &view, out));
+    assert_eq!(worker.holding().collect::<Vec<_>>(), [(attempt(7, 1, 1), true)]);
+    worker.check_invariants();
+}
+
+#[test]
 fn a_job_can_overtake_up_to_fifteen_others() {
     let view = view(&[TWO]);
     for (stuck, overtakes) in [(1, true), (15, true), (16, false)] {

@@ -21,6 +21,7 @@ mod network;
 mod outages;
 mod plan;
 mod runner;
+mod schedules;
 mod services;
 mod shell;
 mod snapshots;

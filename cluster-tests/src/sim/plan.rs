@@ -83,6 +83,8 @@ pub struct Plan {
     pub sweeps: bool,
     /// Whether users run a service and add versions of a model.
     pub services: bool,
+    /// Whether a schedule submits jobs.
+    pub schedules: bool,
 }
 
 /// Number of crashes of a daemon in a crash loop.
@@ -152,6 +154,7 @@ impl Plan {
             churn: false,
             sweeps: false,
             services: false,
+            schedules: false,
         }
     }
 

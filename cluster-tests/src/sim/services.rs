@@ -32,7 +32,7 @@ pub(crate) struct Services {
     /// By host and life. A controller takes no step while it waits for its last write.
     controllers: BTreeMap<(usize, u64), (Controller, Option<RequestId>)>,
     draining: BTreeSet<GroupId>,
-    /// When the service was removed, after it had its replicas back.
+    /// When the service or the schedule was removed, after it had recovered.
     pub(crate) removed_us: Option<u64>,
     /// The number of each version that a user has added.
     added: BTreeMap<ContentId, u64>,
@@ -220,7 +220,7 @@ fn revision(service: GroupId, created_unix_ms: u64) -> Revision {
 }
 
 impl Disk {
-    fn documents(&self, collection: &str) -> Vec<(String, String)> {
+    pub(crate) fn documents(&self, collection: &str) -> Vec<(String, String)> {
         let from = self.records.range(RecordKey::Document(DocumentKey::new(collection, ""))..);
         let documents = from.map_while(|found| match found {
             (RecordKey::Document(key), Record::Document(record)) if key.collection == collection => Some((key, record)),

@@ -80,6 +80,7 @@ impl World {
     fn on_reply(&mut self, host: usize, request: proto::core_io::RequestId, answer: Reply) -> Result<(), Violation> {
         self.trace.mix(&[request.0]);
         self.services.on_reply(request);
+        self.schedules.iter_mut().for_each(|schedules| schedules.on_reply(request));
         let Reply::Accepted { held_by } = answer else { return Ok(()) };
         let group = self.requests[&request];
         let holders: Vec<usize> = held_by.iter().map(|node| self.index[node]).collect();

@@ -85,6 +85,9 @@ impl World {
         if self.plan.services {
             self.plan_services();
         }
+        if self.plan.schedules {
+            self.plan_schedules();
+        }
         for _ in 0..self.plan.groups {
             let until_us = if self.plan.churn { self.plan.phase_one_us } else { self.plan.phase_one_us * 3 / 4 };
             let at = self.rng.random_range(self.plan.quiet_us..until_us);

@@ -22,6 +22,7 @@ use super::large::Large;
 use super::meter::{Meter, kind_of_input};
 use super::network::Network;
 use super::plan::Plan;
+use super::schedules::Schedules;
 use super::services::Services;
 use super::sweeps::TrialProgress;
 use super::trace::Trace;
@@ -78,6 +79,7 @@ pub(crate) enum SimEvent {
     UserWrites,
     ServiceUser,
     Control,
+    Fire,
     WritesAgain { host: usize },
     Fault(Fault),
     PhaseTwo,
@@ -110,6 +112,7 @@ pub(crate) struct World {
     /// Entries whose signature was already verified. The result never changes, so each is verified only once.
     pub(crate) verified: BTreeMap<ContentId, VerifiedEntry>,
     pub(crate) services: Services,
+    pub(crate) schedules: Option<Schedules>,
     pub(crate) checks: Checks,
     pub(crate) coverage: Coverage,
     pub(crate) trace: Trace,
@@ -169,6 +172,7 @@ impl World {
             requests_made: 0,
             verified: BTreeMap::new(),
             services: Services::default(),
+            schedules: None,
             checks: Checks::new(&plan),
             coverage: Coverage::default(),
             trace: Trace::new(lines_max),
@@ -276,6 +280,7 @@ impl World {
             SimEvent::UserWrites => self.user_writes(),
             SimEvent::ServiceUser => self.on_service_user(),
             SimEvent::Control => self.on_control(),
+            SimEvent::Fire => self.on_fire(),
             SimEvent::WritesAgain { host } => self.write_again(host),
             SimEvent::Fault(fault) => self.on_fault(fault),
             SimEvent::PhaseTwo => self.on_phase_two(),
@@ -345,7 +350,8 @@ impl World {
 
     fn on_look(&mut self) -> Result<(), Violation> {
         self.resume_sweeps()?;
-        if self.plan.services && !self.settle_services(self.phase_two_ends_us())? {
+        let deadline_us = self.phase_two_ends_us();
+        if (self.plan.services && !self.settle_services(deadline_us)?) || !self.settle_schedules(deadline_us)? {
             self.after(LOOK_EVERY_US, SimEvent::Look);
             return Ok(());
         }

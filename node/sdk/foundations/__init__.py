@@ -19,7 +19,7 @@ Example::
 # - `_jobs`: submits jobs, and reads their state and results.
 # - `_stages`: graphs of functions that run as one job.
 # - `_sweeps`: searches for hyperparameters. `tune` has their public helpers.
-# - `_versions`: the functions of `datasets` and `models`, and the client of ML Lab.
+# - `_versions`: the functions of `datasets` and `models`.
 # - `_cache`: cached results of functions.
 # - `_process`: makes a script or notebook a job, and records how a job ends.
 # - `_client`, `_http` and `_home`: the connection to the daemon.
@@ -39,7 +39,7 @@ from ._stages import import_hook as _import_hook
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from . import artifacts, datasets, global_state, job_parameters, models, parameters, prototype, services
-    from . import testing, tune
+    from . import pipelines, schedules, testing, tune
     from ._cache.cached import cache
     from ._cache.files import Directory, File
     from ._config import config_manager, set_environment, set_job_resources, set_project_name
@@ -135,7 +135,9 @@ _PUBLIC_MODULES = (
     "job_parameters",
     "models",
     "parameters",
+    "pipelines",
     "prototype",
+    "schedules",
     "services",
     "testing",
     "tune",

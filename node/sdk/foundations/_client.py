@@ -59,7 +59,7 @@ class Transport(ABC):
     def send(self, method: str, path: str, body: Optional[bytes], timeout_s: float, stream: bool) -> Response:
         """Sends a request and returns the response, whatever its status is.
 
-        :param path: path and query, without the prefix of the API.
+        :param path: path and query, without the prefix of the API. Paths of other APIs begin with ``/api/``.
         :param body: JSON, or None.
         :param timeout_s: maximum time in seconds for the whole response.
         :param stream: whether the body has no end in sight. Then there is a time limit only for each piece.
@@ -81,11 +81,14 @@ class SocketTransport(Transport):
 
         # Read for each request, because a daemon that was started again has a new token.
         address = self._address or _home.find()
+        token = _personal_token()
         connection, headers = self._connect(address, timeout_s)
+        if token:
+            headers["Authorization"] = "Bearer " + token
         if body is not None:
             headers["Content-Type"] = "application/json"
         try:
-            connection.send(method, API_PREFIX + path, headers, body or b"")
+            connection.send(method, path if path.startswith("/api/") else API_PREFIX + path, headers, body or b"")
         except (OSError, _http.ProtocolError) as error:
             connection.close()
             raise _daemon_error(error, address, timeout_s) from error
@@ -290,6 +293,14 @@ def replace_transport(transport: Optional[Transport]) -> Optional[Transport]:
 def query(parameters: Dict[str, str]) -> str:
     """The query of a URL. Empty values are omitted."""
     return "&".join("{}={}".format(name, segment(value)) for name, value in parameters.items() if value)
+
+
+def _personal_token() -> str:
+    """The value of ``FNODE_TOKEN``. A damaged one is an error, or the program would get the rights of its account."""
+    token = os.environ.get("FNODE_TOKEN", "").strip()
+    if token and not (token.startswith("fnt_") and token.isascii() and token[4:].isalnum()):
+        raise DaemonError("FNODE_TOKEN is not a token; get one with: fnode token create")
+    return token
 
 
 def _read_body(connection: Connection, address: _home.Address, timeout_s: float) -> Iterator[bytes]:

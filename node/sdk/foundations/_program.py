@@ -6,6 +6,7 @@ The program documents its requests in ``node/src/cli/atlas/sdk_request.rs``.
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 
 from . import __version__, _console, _home
@@ -71,16 +72,18 @@ def request(name: str, path: str, body: Optional[Dict[str, Any]] = None) -> Any:
     return answer["result"]
 
 
-def run(*arguments: str) -> Any:
+def run(*arguments: str, variables: Optional[Dict[str, str]] = None) -> Any:
     """Runs a command of the program with ``--json``, and returns its result.
 
+    :param variables: further environment variables of the program.
     :raises NoDaemonError: no daemon runs on this machine.
     :raises CommandError: the command failed.
     """
     command = [find_program(), "--json", *arguments]
+    env = dict(os.environ, **variables) if variables else None
     try:
         done = subprocess.run(
-            command, stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8", errors="replace"
+            command, stdin=subprocess.DEVNULL, env=env, capture_output=True, encoding="utf-8", errors="replace"
         )
     except OSError as error:
         raise CommandError("cannot run {}: {}; set FNODE_BIN to its path".format(command[0], error.strerror)) from None

@@ -1,5 +1,25 @@
-"""The file functions of ML Lab's client, for the datasets and models of an fnode cluster."""
+"""The Python client of ML Lab, for an fnode cluster. ``docs/ml-lab.md`` in the repository says what differs."""
 
-from foundations._versions.lab import Environment, FileHandler, FileInfo
+from . import _import  # noqa: F401
+from .environment import Environment, FileHandler, FileInfo
+from .handler.experiment_handler import Experiment, ExperimentGroup
+from .handler.job_handler import Job, JobHandler, LabJobConfig
+from .handler.service_handler import Service, ServiceHandler
+from .schema import DeploymentCompute, JobInput, ServiceInput, ServiceUpdate
 
-__all__ = ["Environment", "FileHandler", "FileInfo"]
+__all__ = [
+    "DeploymentCompute",
+    "Environment",
+    "Experiment",
+    "ExperimentGroup",
+    "FileHandler",
+    "FileInfo",
+    "Job",
+    "JobHandler",
+    "JobInput",
+    "LabJobConfig",
+    "Service",
+    "ServiceHandler",
+    "ServiceInput",
+    "ServiceUpdate",
+]

@@ -48,6 +48,7 @@ class Case(unittest.TestCase):
         # The tests must not find the daemon and the configuration of the user who runs them.
         os.environ["HOME"] = self.path("home")
         os.environ["FNODE_HOME"] = self.path("home", ".fnode")
+        os.environ["FNODE_CONTAINERS"] = "off"
         start_anew()
         self.addCleanup(start_anew)
 

@@ -26,8 +26,9 @@ PUBLIC = """
     create_syncable_directory deploy end_job flatten_parameter_dictionary generate_random_parameters
     get_metrics_for_all_jobs get_queued_jobs global_state job_parameters load_parameters log_manager log_metric
     log_metrics log_param log_params parameters progress prototype save_artifact set_environment set_job_resources
+    pipelines
     set_project_name set_tag set_tensorboard_logdir submit testing track_production_metrics wait_on_deployment_set
-    Sweep Trial checkpoint_dir get_sweep report sweep tune CommandError ServiceError datasets models services
+    Sweep Trial checkpoint_dir get_sweep report sweep tune CommandError ServiceError datasets models services schedules
 """
 
 

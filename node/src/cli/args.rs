@@ -3,25 +3,38 @@
 //! and `--home`. An option has the same meaning in all commands.
 
 mod cache;
+mod environment;
+mod image;
 mod job;
 mod node;
 mod page;
+mod people;
+mod pipeline;
+mod schedule;
 mod service;
 mod submit;
 mod sweep;
 mod version;
+mod workspace;
 
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
 pub(crate) use cache::{CacheArgs, CacheCommand, CacheGcArgs, CacheListArgs, CachePurgeArgs, CacheVerifyArgs};
+pub(crate) use environment::{EnvCommand, EnvGcArgs};
+pub(crate) use image::{ImageCommand, image_name};
 pub(crate) use job::{
     CompareArgs, ExplainArgs, ExportArgs, ExportFormat, FilterArgs, GetArgs, GraphArgs, JobArgs, JobCommand, ListArgs,
     LogsArgs, MarkArgs, NoteArgs, RerunArgs, StopArgs, TagArgs,
 };
 pub(crate) use node::{LabelArgs, NodeArgs, NodeCommand, RemoveNodeArgs, StartArgs, address};
 pub(crate) use page::{PageArgs, WebhookCommand};
+pub(crate) use people::{
+    AuditArgs, Limit, MemberCommand, ProjectQuotaArgs, QuotaOptions, TokenCommand, UserArgs, UserCommand,
+};
+pub(crate) use pipeline::{PipelineCommand, PipelineFollowArgs, PipelineRetryArgs, PipelineRunArgs};
+pub(crate) use schedule::{ScheduleAddArgs, ScheduleCommand, ScheduleEditArgs, ScheduleOptions};
 pub(crate) use service::{
     PolicyOptions, ReplicaOptions, RevisionOptions, ScalingOptions, ServiceCallArgs, ServiceCommand, ServiceLogsArgs,
     ServiceOpenArgs, ServicePromoteArgs, ServiceRollbackArgs, ServiceScaleArgs, ServiceStartArgs, ServiceUpdateArgs,
@@ -33,6 +46,7 @@ pub(crate) use sweep::{
     SweepResumeArgs, SweepStartArgs, SweepTrialsArgs, TrialOptions,
 };
 pub(crate) use version::{AddArgs, GetVersionArgs, Notes, VersionCommand, dataset_input, model_input};
+pub(crate) use workspace::{WorkspaceCommand, WorkspaceStartArgs};
 
 use super::values;
 
@@ -135,21 +149,33 @@ pub(crate) enum Command {
     /// Search for good hyperparameters on all machines
     #[command(subcommand)]
     Sweep(SweepCommand),
+    /// Run jobs that wait for other jobs and read their outputs
+    #[command(subcommand)]
+    Pipeline(PipelineCommand),
     /// Store data under a name, with versions that jobs can read
     #[command(subcommand, after_help = version::DATASET_EXAMPLES, mut_subcommands = version::with_dataset_examples)]
     Dataset(VersionCommand),
     /// Store trained models under a name, with versions and aliases
     #[command(subcommand, after_help = version::MODEL_EXAMPLES, mut_subcommands = version::with_model_examples)]
     Model(VersionCommand),
+    /// Run jobs at fixed times, like cron
+    #[command(subcommand)]
+    Schedule(ScheduleCommand),
     /// Serve models over HTTP from every node
     #[command(subcommand)]
     Service(ServiceCommand),
+    /// Work in JupyterLab or another tool on any node, in the browser
+    #[command(subcommand)]
+    Workspace(WorkspaceCommand),
     /// Open the web page of the cluster in a browser
     #[command(after_help = page::EXAMPLES)]
     Page(PageArgs),
     /// Send a message to Slack, Teams or any URL when jobs start or end
     #[command(subcommand)]
     Webhook(WebhookCommand),
+    /// Show and remove the Python environments of jobs
+    #[command(subcommand)]
+    Env(EnvCommand),
     /// Free disk space on this node, and show what takes the rest
     #[command(after_help = "\
             Files that no job needs and Python environments that no job has used for 30 days are removed.\n\n\
@@ -161,12 +187,27 @@ pub(crate) enum Command {
     /// Show and remove cached results of function calls
     #[command(subcommand_required = true)]
     Cache(CacheArgs),
+    /// Store, list and remove container images
+    #[command(subcommand)]
+    Image(ImageCommand),
     /// Manage secret values for jobs, such as access tokens
     #[command(subcommand_required = true)]
     Secret(SecretArgs),
-    /// Show and describe projects
+    /// Show and describe projects, and set their members and quotas
     #[command(subcommand_required = true)]
     Project(ProjectArgs),
+    /// Show as whom you act, with your rights and your quota
+    #[command(after_help = "EXAMPLES:\n  fnode whoami\n  fnode whoami --json")]
+    Whoami,
+    /// Manage users, their shares and their quotas
+    #[command(subcommand)]
+    User(UserCommand),
+    /// Manage tokens for people and programs
+    #[command(subcommand)]
+    Token(TokenCommand),
+    /// Show who has changed what, when and from where, and who was refused
+    #[command(after_help = people::AUDIT_EXAMPLES)]
+    Audit(AuditArgs),
     /// Install the Python package that tracks jobs
     #[command(subcommand_required = true)]
     Sdk(SdkArgs),
@@ -330,11 +371,22 @@ pub(crate) enum ProjectCommand {
             fnode project describe mnist \"digits, baseline for the course\"\n  \
             fnode project show mnist")]
     Describe(DescribeArgs),
-    /// Add a note to a project. All users can read it
+    /// Add a note to a project
     #[command(
         after_help = "EXAMPLES:\n  fnode project note mnist \"dropout 0.5 was too much\"\n  fnode project show mnist"
     )]
     Note(ProjectNoteArgs),
+    /// Manage the members of a project. It is open to all users until it has one
+    #[command(subcommand)]
+    Member(MemberCommand),
+    /// Open a closed project to all users again, and remove its members
+    #[command(after_help = "EXAMPLES:\n  fnode project open vision\n  fnode project member list vision")]
+    Open(ProjectNameArgs),
+    /// Show or change the quota of a project
+    #[command(
+        after_help = "EXAMPLES:\n  fnode project quota vision\n  fnode project quota vision --gpus 4 --storage 1TiB"
+    )]
+    Quota(ProjectQuotaArgs),
 }
 
 #[derive(Debug, Args)]

@@ -163,7 +163,7 @@ fn changed(error: CliError, path: &Path) -> CliError {
     }
 }
 
-async fn put(
+pub(crate) async fn put(
     client: &mut Client,
     id: &str,
     path: &Path,

@@ -39,6 +39,8 @@ pub(crate) struct Client {
     sender: Option<SendRequest<Body>>,
     host: HeaderValue,
     token: Option<HeaderValue>,
+    /// The value of `FNODE_TOKEN`. It replaces the rights of the account.
+    personal_token: Option<String>,
     any_version: bool,
     shared: Option<SharedSocket>,
 }
@@ -67,6 +69,7 @@ impl Client {
             sender: None,
             host: HeaderValue::from_static("localhost"),
             token: None,
+            personal_token: None,
             any_version: false,
             shared: None,
         }
@@ -83,9 +86,14 @@ impl Client {
         Self { shared, ..self }
     }
 
+    pub(crate) fn with_token(self, token: Option<String>) -> Self {
+        Self { personal_token: token.filter(|token| !token.is_empty()), ..self }
+    }
+
     /// Creates another client for the same daemon, with its own connection.
     pub(crate) fn another(&self) -> Self {
-        Self { any_version: self.any_version, ..Self::new(&self.home) }.with_shared(self.shared.clone())
+        let another = Self { any_version: self.any_version, ..Self::new(&self.home) };
+        another.with_shared(self.shared.clone()).with_token(self.personal_token.clone())
     }
 
     pub(crate) fn home(&self) -> &Path {
@@ -162,8 +170,8 @@ impl Client {
         let headers = request.headers_mut();
         headers.insert(HOST, self.host.clone());
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-        if let Some(token) = &self.token {
-            headers.insert(AUTHORIZATION, token.clone());
+        if let Some(token) = self.authorization()? {
+            headers.insert(AUTHORIZATION, token);
         }
         let sent = async {
             sender.ready().await?;
@@ -177,6 +185,16 @@ impl Client {
         self.sender = Some(sender);
         self.check_version(&response)?;
         if response.status().is_success() { Ok(response) } else { Err(self.refused(response).await) }
+    }
+
+    /// A damaged token is an error. The node would ignore it, and the program would get the rights of its account.
+    fn authorization(&self) -> Result<Option<HeaderValue>, CliError> {
+        let Some(token) = self.personal_token.as_deref().map(str::trim) else { return Ok(self.token.clone()) };
+        let header = HeaderValue::from_str(&format!("Bearer {token}")).ok();
+        let header = header.filter(|_| token.is_ascii() && token.starts_with(proto::people::TOKEN_PREFIX));
+        header
+            .map(Some)
+            .ok_or_else(|| CliError::usage("FNODE_TOKEN is not a token", "get one with: fnode token create"))
     }
 
     /// Reads the JSON of a response.

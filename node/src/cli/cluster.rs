@@ -87,6 +87,8 @@ pub(crate) async fn doctor(client: Client, port: u16, output: Output) -> Result<
         // The daemon makes these checks, because it uses its own credentials.
         let storage: Findings = client.get("/storage").await?;
         findings.findings.extend(storage.findings);
+        let nodes: Nodes = client.get("/nodes").await?;
+        findings.findings.extend(nodes.nodes.iter().find(|node| node.is_me).and_then(crate::doctor::owner::finding));
     }
     let is_bad = findings.findings.iter().any(|finding| finding.verdict == Verdict::Bad);
     output.print(&findings, |findings| {
@@ -153,6 +155,9 @@ fn status_text(status: &Status, output: Output) -> String {
         text = format!("{notice}\n{text}");
     }
     text.push_str(&nodes_table(&status.nodes, output));
+    if let Some(finding) = status.nodes.iter().find(|node| node.is_me).and_then(crate::doctor::owner::finding) {
+        text.push_str(&format!("\n\nowner first: {}", finding.text));
+    }
     if status.copies_pending > 0 {
         text.push_str(&format!(
             "\n\nfiles that only one node has, and that are still being copied: {}",
@@ -191,6 +196,9 @@ fn state(node: &NodeStatus, output: Output) -> Cell {
         (PresenceState::DaemonDown, _) => output.cell("daemon down", Color::Yellow),
         (PresenceState::Down, _) => output.cell("down", Color::Red),
         (PresenceState::Unknown, _) => output.cell("unknown", Color::Yellow),
+        (PresenceState::Alive, AcceptingState::Yes) if node.facts.contains_key(proto::owner::ACTIVE_FACT) => {
+            output.cell("owner active", Color::Yellow)
+        }
         (PresenceState::Alive, AcceptingState::Yes) => output.cell("alive", Color::Green),
         (PresenceState::Alive, AcceptingState::Starting) => output.cell("starting", Color::Yellow),
         (PresenceState::Alive, AcceptingState::Paused) => output.cell("paused", Color::Yellow),
@@ -374,6 +382,9 @@ pub(crate) async fn project(mut client: Client, command: ProjectCommand, output:
             })?;
             Ok(Exit::Done)
         }
+        ProjectCommand::Member(command) => super::people::member(client, command, output).await,
+        ProjectCommand::Open(args) => super::people::open_project(client, &args.project, output).await,
+        ProjectCommand::Quota(args) => super::people::project_quota(client, &args, output).await,
         ProjectCommand::Show(args) => show_project(client, &args.project, output).await,
         ProjectCommand::Note(ProjectNoteArgs { project, text }) => {
             let user = super::named_user();
@@ -428,7 +439,7 @@ fn project_row(project: &ProjectInfo, now: u64) -> Vec<Cell> {
         format!("{} ago", ago(project.last_submitted_unix_ms, now))
     };
     vec![
-        Cell::new(&project.name),
+        Cell::new(if project.is_closed { format!("{} (closed)", project.name) } else { project.name.clone() }),
         Cell::new(project.jobs),
         Cell::new(project.queued),
         Cell::new(project.running),
@@ -441,9 +452,23 @@ fn project_row(project: &ProjectInfo, now: u64) -> Vec<Cell> {
 }
 
 fn project_text(project: &ProjectInfo) -> String {
+    let contents = project.counts.iter().flat_map(|counts| {
+        [
+            (counts.datasets, "dataset"),
+            (counts.experiments, "experiment"),
+            (counts.models, "model"),
+            (counts.services, "service"),
+            (counts.schedules, "schedule"),
+            (counts.pipelines, "pipeline"),
+            (counts.workspaces, "workspace"),
+        ]
+    });
+    let contents: Vec<String> =
+        contents.filter(|(count, _)| *count > 0).map(|(count, what)| super::time::counted(count, what)).collect();
     fields(&[
         ("project", project.name.clone()),
         ("about", project.description.clone()),
+        ("contains", contents.join(", ")),
         (
             "jobs",
             format!(

@@ -96,7 +96,10 @@ pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Output) ->
         attempt: args.attempt.clone().unwrap_or_default(),
     };
     let id = find_job(&mut client, &args.job).await?;
-    let job: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
+    let job: JobDetails = match client.get(&format!("/jobs/{}", segment(&id))).await {
+        Ok(job) => job,
+        Err(error) => return Err(super::pipeline::suggest_step(&mut client, &id, error).await),
+    };
     if args.follow {
         return match interruptible(follow(&mut client, &job.line.id, &start, output, &mut || Ok(()))).await {
             Some(followed) => {

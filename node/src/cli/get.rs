@@ -170,7 +170,7 @@ pub(crate) fn check_free(dest: &Path) -> Result<(), CliError> {
     Err(CliError::usage(format!("{} already exists", dest.display()), "choose another directory with --to DIR"))
 }
 
-fn check_paths(outputs: &Outputs) -> Result<(), proto::blob::ManifestError> {
+pub(crate) fn check_paths(outputs: &Outputs) -> Result<(), proto::blob::ManifestError> {
     let kind = |file: &OutputFile| match file.kind {
         OutputKind::File => {
             FileKind::File { content: proto::ContentId([0; 32]), size: file.size_bytes, executable: file.executable }

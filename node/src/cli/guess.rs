@@ -8,7 +8,7 @@ use super::args::Cli;
 /// Words that are no commands, and the command for the same purpose.
 const COMMANDS: [(&[&str], &str); 14] = [
     (&["ui", "gui", "web", "dashboard"], "fnode page"),
-    (&["env", "venv", "conda", "python", "pip"], "fnode submit --active-env"),
+    (&["venv", "conda", "python", "pip"], "fnode submit --active-env"),
     (&["cancel", "kill", "abort", "scancel", "terminate"], "fnode stop JOB"),
     (&["ps", "list", "ls", "queue", "squeue", "qstat", "history", "runs"], "fnode jobs"),
     (&["top", "htop", "watch", "monitor"], "fnode status --watch"),

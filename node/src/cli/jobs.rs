@@ -99,7 +99,7 @@ pub(crate) fn lines_table(jobs: &[JobLine], output: Output) -> String {
     let now = now_unix_ms();
     let short: Vec<String> = shown_ids(jobs);
     let rows = jobs.iter().zip(short).map(|(job, id)| {
-        let state = output.state(job.state);
+        let state = state_cell(job, output);
         let duration = job.duration_ms(now).map(length).unwrap_or_default();
         vec![
             Cell::new(id),
@@ -120,7 +120,7 @@ pub(crate) fn lines_table(jobs: &[JobLine], output: Output) -> String {
 fn tracking_table(jobs: &[JobLine], params: bool, metrics: bool, output: Output) -> String {
     let (names, cells) = track::columns(jobs, params, metrics);
     let rows = jobs.iter().zip(shown_ids(jobs)).zip(cells).map(|((job, id), cells)| {
-        let first = [Cell::new(id), Cell::new(&job.project), Cell::new(&job.name), output.state(job.state)];
+        let first = [Cell::new(id), Cell::new(&job.project), Cell::new(&job.name), state_cell(job, output)];
         first.into_iter().chain(cells).collect::<Vec<_>>()
     });
     let titles: Vec<&str> =
@@ -141,6 +141,10 @@ pub(super) fn shown_ids(jobs: &[JobLine]) -> Vec<String> {
         return jobs.iter().map(|job| job.id.clone()).collect();
     }
     jobs.iter().map(|job| cut(&job.id)).collect()
+}
+
+fn state_cell(job: &JobLine, output: Output) -> Cell {
+    if job.paused.is_empty() { output.state(job.state) } else { output.cell("paused", comfy_table::Color::Yellow) }
 }
 
 fn detail(job: &JobLine) -> String {
@@ -255,6 +259,7 @@ fn job_text(job: &JobDetails) -> String {
         ("priority", if job.priority == 0 { String::new() } else { job.priority.to_string() }),
         ("code", job.checkout.as_ref().map(|checkout| record::checkout(&line.id, checkout)).unwrap_or_default()),
         ("bundle", job.bundle.as_ref().map(bundle).unwrap_or_default()),
+        ("image", job.image.clone().unwrap_or_default()),
         ("environment", job.environment.as_ref().map(|environment| environment.path.clone()).unwrap_or_default()),
         ("ran with", runtime_info.map(record::runtime_info).unwrap_or_default()),
         ("outputs", job.outputs.as_ref().map(bundle).unwrap_or_default()),

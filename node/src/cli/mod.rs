@@ -16,6 +16,7 @@ mod cluster;
 mod columns;
 mod compare;
 mod config;
+mod environment;
 mod error;
 pub mod exit;
 mod export;
@@ -25,14 +26,18 @@ mod gc;
 mod get;
 mod graph;
 mod guess;
+mod image;
 mod job_command;
 mod jobs;
 mod join;
 mod output;
 mod page;
+mod people;
+mod pipeline;
 mod record;
 mod replica;
 mod rerun;
+mod schedule;
 mod sdk;
 mod service;
 mod settings;
@@ -46,6 +51,7 @@ mod values;
 mod verify;
 mod versions;
 mod webhook;
+mod workspace;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -156,7 +162,7 @@ fn client(home: &Setting<PathBuf>, variables: Variables<'_>) -> Client {
         (Origin::Default, None) => Some(SharedSocket { path: SHARED_SOCKET.into(), when: When::NoDaemon }),
         (_, None) => None,
     };
-    Client::new(&home.value).with_shared(shared)
+    Client::new(&home.value).with_shared(shared).with_token(variables("FNODE_TOKEN"))
 }
 
 /// The user for jobs and notes from the environment. Inside a job, this is the user of the job. Empty: the calling
@@ -164,6 +170,13 @@ fn client(home: &Setting<PathBuf>, variables: Variables<'_>) -> Client {
 fn named_user() -> String {
     let named = |name| std::env::var(name).ok().filter(|user| !user.is_empty());
     named("FNODE_USER").or_else(|| named("FOUNDATIONS_USER")).unwrap_or_default()
+}
+
+/// The project of the job in which this command runs. It is the default for everything that the command creates,
+/// because the work of a closed project must stay in it.
+fn project_of_job() -> Option<String> {
+    let set = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    set("FNODE_JOB_ID").and(set("FNODE_PROJECT"))
 }
 
 /// Executes the commands that need the daemon.
@@ -175,14 +188,22 @@ async fn ask(command: Command, client: Client, output: Output) -> Result<Exit, C
         Command::Job(args) => job_command::job(client, args.command, output).await,
         Command::Stop(args) => jobs::stop(client, &args, output).await,
         Command::Logs(args) => follow::logs(client, &args, output).await,
+        Command::Pipeline(command) => pipeline::pipeline(client, command, output).await,
         Command::Sweep(command) => sweep::sweep(client, command, output).await,
+        Command::Schedule(command) => schedule::schedule(client, command, output).await,
         Command::Service(command) => service::service(client, command, output).await,
+        Command::Workspace(command) => workspace::workspace(client, command, output).await,
         Command::Dataset(command) => versions::run(client, AssetKind::Dataset, command, output).await,
         Command::Model(command) => versions::run(client, AssetKind::Model, command, output).await,
         Command::Status(args) => cluster::status(client, &args, output).await,
         Command::Node(args) => cluster::node(client, args.command, output).await,
         Command::Cache(args) => cache::cache(client, args.command, output).await,
         Command::Project(args) => cluster::project(client, args.command, output).await,
+        Command::Image(command) => image::image(client, command, output).await,
+        Command::Whoami => people::whoami(client, output).await,
+        Command::User(command) => people::user(client, command, output).await,
+        Command::Token(command) => people::token(client, command, output).await,
+        Command::Audit(args) => people::audit(client, args, output).await,
         Command::Secret(args) => cluster::secret(client, args.command, output).await,
         Command::Invite(args) => cluster::invite(client, &args, output).await,
         Command::Pause => cluster::pause(client, "/pause", output).await,
@@ -190,6 +211,7 @@ async fn ask(command: Command, client: Client, output: Output) -> Result<Exit, C
         Command::Limit(args) => config::limit(client, &args, output).await,
         Command::Page(args) => page::page(client, &args, output).await,
         Command::Webhook(command) => webhook::webhook(client, command, output).await,
+        Command::Env(command) => environment::env(client, command, output).await,
         Command::Gc(args) => gc::gc(client, &args, output).await,
         Command::Version => cluster::version(client, output).await,
         // The other commands do not need the daemon and were executed before.

@@ -3,6 +3,11 @@
 //! their sources. [`Settings::into_config`] creates the configuration of the daemon. The path of the data directory
 //! is determined first.
 
+mod desktop;
+mod sharing;
+
+mod containers;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -18,9 +23,11 @@ use super::args::{StartArgs, address};
 use super::error::CliError;
 use super::values;
 use api::node::SettingInfo;
+use daemon::jobs::containers::ContainerConfig;
 use daemon::{API_PORT, COPY_RATE, COPY_RATE_MIN, CacheTrust, Config, Home, JobUsers, P2P_PORT, Places, Retention};
+use exec::container::EngineKind;
 use objects::Place;
-use server::{LabConfig, SHARED_SOCKET, Sharing, Users, default_gateway};
+use server::{LabConfig, Sharing, Users, default_gateway};
 
 /// Path of the socket of a node that serves several users of this machine. The daemon opens this socket, and commands
 /// connect to it first.
@@ -71,9 +78,12 @@ pub(crate) struct Settings {
     log_snapshot_every: Setting<u64>,
     log_horizon: Setting<Duration>,
     jobs_as: Setting<JobUsers>,
+    containers: Setting<Vec<EngineKind>>,
+    container_mounts: Setting<Vec<PathBuf>>,
     cache_trust: Setting<CacheTrust>,
     users: Setting<Users>,
     socket: Setting<PathBuf>,
+    desktop: desktop::DesktopSettings,
 }
 
 /// The content of `config.toml`.
@@ -102,9 +112,14 @@ struct ConfigFile {
     log_snapshot_every: Option<u64>,
     log_horizon: Option<toml::Value>,
     jobs_as: Option<String>,
+    containers: Option<String>,
+    container_mounts: Option<Vec<String>>,
     cache_trust: Option<OneOrMore>,
     users: Option<Vec<String>>,
     socket: Option<PathBuf>,
+    when_idle: Option<toml::Value>,
+    move_after: Option<toml::Value>,
+    owner: Option<OneOrMore>,
 }
 
 /// `4680`, `"0.0.0.0:4680"` or a list of them.
@@ -154,8 +169,9 @@ impl Settings {
     /// Reads all settings. `args` are the options of `fnode start`. They are empty for `fnode config show`.
     pub(crate) fn read(home: Setting<PathBuf>, args: &StartArgs, variables: Variables<'_>) -> Result<Self, CliError> {
         let path = Home::new(&home.value).config();
-        let file = read_file(&path)?;
+        let mut file = read_file(&path)?;
         let source = Source { path, variables };
+        let desktop = desktop::DesktopSettings::read(&source, args, &mut file)?;
         let (listen, api) = (source.listen(args, file.listen)?, source.api(args, file.api)?);
         let (retention, blobs_max) = source.limits(args, file.retention, file.blobs_max)?;
         let [archive, cache_store] = source.places(args, [file.archive, file.cache_store])?;
@@ -201,9 +217,12 @@ impl Settings {
             log_snapshot_every: source.log_snapshot_every(file.log_snapshot_every)?,
             log_horizon: source.log_horizon(file.log_horizon)?,
             jobs_as: source.jobs_as(file.jobs_as)?,
+            containers: source.containers(file.containers)?,
+            container_mounts: source.container_mounts(file.container_mounts)?,
             cache_trust: source.cache_trust(file.cache_trust, &users.value)?,
             users,
             socket,
+            desktop,
             home,
         })
     }
@@ -230,8 +249,10 @@ impl Settings {
             copy_rate: self.copy_rate.value,
             places: Places { archive: self.archive.value, cache: self.cache_store.value },
             job_users: self.jobs_as.value,
+            containers: ContainerConfig { engines: self.containers.value, mounts: self.container_mounts.value },
             cache_trust: self.cache_trust.value,
             snapshot_rules: SnapshotRules { every: self.log_snapshot_every.value, horizon: self.log_horizon.value },
+            when_idle: self.desktop.into_config(),
             exe,
             respawn_args: respawn,
         }
@@ -258,7 +279,7 @@ impl Settings {
             users if users.is_empty() => "the owner".to_owned(),
             users => users.to_string(),
         };
-        vec![
+        let settings = [
             shown("home", self.home.value.display().to_string(), &self.home.origin),
             shown("name", self.name.value.clone(), &self.name.origin),
             shown("listen", joined(&self.listen.value), &self.listen.origin),
@@ -291,11 +312,14 @@ impl Settings {
             shown("cache_store", place(&self.cache_store.value), &self.cache_store.origin),
             shown("log_snapshot_every", self.log_snapshot_every.value.to_string(), &self.log_snapshot_every.origin),
             shown("jobs_as", job_users_name(self.jobs_as.value).to_owned(), &self.jobs_as.origin),
+            shown("containers", containers::name(&self.containers.value), &self.containers.origin),
+            shown("container_mounts", containers::list(&self.container_mounts.value), &self.container_mounts.origin),
             shown("cache_trust", self.cache_trust.value.to_string(), &self.cache_trust.origin),
             shown("log_horizon", super::time::exact(self.log_horizon.value), &self.log_horizon.origin),
             shown("users", users, &self.users.origin),
             shown("socket", self.socket.value.display().to_string(), &self.socket.origin),
-        ]
+        ];
+        settings.into_iter().chain(self.desktop.shown()).collect()
     }
 }
 
@@ -421,25 +445,6 @@ impl Source<'_> {
         )
     }
 
-    /// The address and the certificate of the page for the lab.
-    fn page(
-        &self,
-        addr: Option<toml::Value>,
-        cert: Option<PathBuf>,
-        key: Option<PathBuf>,
-    ) -> Result<Setting<Option<LabConfig>>, CliError> {
-        let parse = |text: &str| {
-            if cert.is_some() != key.is_some() {
-                return Err("set both page_cert and page_key, or neither".to_owned());
-            }
-            Ok(LabConfig {
-                addr: address(text, Ipv4Addr::UNSPECIFIED.into())?,
-                certificate: cert.clone().zip(key.clone()),
-            })
-        };
-        self.cap("page", None, ("", "FNODE_PAGE"), parse, addr)
-    }
-
     fn api(&self, args: &StartArgs, in_file: Option<OneOrMore>) -> Result<Setting<SocketAddr>, CliError> {
         let parse = |text: &str| address(text, Ipv4Addr::LOCALHOST.into());
         let (flag, in_file) = (args.api.as_deref().map(parse), in_file.map(|api| parse(&api.texts().join(","))));
@@ -477,27 +482,6 @@ impl Source<'_> {
             pick("archive", &args.archive, ("--archive", "FNODE_ARCHIVE"), archive)?,
             pick("cache_store", &args.cache_store, ("--cache-store", "FNODE_CACHE_STORE"), cache_store)?,
         ])
-    }
-
-    /// The other users of this machine with access to the node, and the path of their socket.
-    fn sharing(
-        &self,
-        args: &StartArgs,
-        users: Option<Vec<String>>,
-        socket: Option<PathBuf>,
-    ) -> Result<(Setting<Users>, Setting<PathBuf>), CliError> {
-        let names = ("--users", "FNODE_USERS");
-        let in_file = users.map(|users| users.join(",").parse());
-        let users = self.pick("users", args.users.clone().map(Ok), names, str::parse, in_file, Users::default)?;
-        let whole = |path: &Path| match path.is_absolute() {
-            true => Ok(path.to_owned()),
-            false => Err("write the absolute path of a socket".to_owned()),
-        };
-        let parse = |text: &str| whole(Path::new(text));
-        let in_file = socket.map(|path| whole(&path));
-        let socket =
-            self.pick("socket", None, ("", SOCKET_VARIABLE), parse, in_file, || PathBuf::from(SHARED_SOCKET))?;
-        Ok((users, socket))
     }
 
     /// Returns the first value that exists, in the order of precedence.

@@ -87,6 +87,7 @@ async fn run(config: Config, sharing: Sharing, settings: Vec<SettingInfo>, outpu
         api: listener.addr().to_string(),
         socket: listener.socket().map(|path| path.display().to_string()).unwrap_or_default(),
         settings,
+        is_new_cluster,
     };
     let api = Api { node: handle.clone(), facts: Arc::new(facts) };
     let (close, closing) = watch::channel(false);
@@ -206,6 +207,10 @@ fn respawn_arguments(args: &StartArgs) -> Vec<String> {
     if let Some(gpus) = args.gpus {
         add("--gpus", gpus.to_string());
     }
+    for (flag, time) in [("--when-idle", args.when_idle), ("--move-after", args.move_after)] {
+        time.into_iter().for_each(|time| add(flag, time.as_secs().max(1).to_string()));
+    }
+    args.owner.iter().for_each(|owner| add("--owner", owner.clone()));
     if let Some(age) = args.retention {
         add("--retention", age.as_secs().to_string());
     }

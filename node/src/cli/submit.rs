@@ -99,6 +99,9 @@ pub(crate) async fn prepare_job(
     for dependency in &mut request.after {
         dependency.job = find_job(client, &dependency.job).await?;
     }
+    if let Some(image) = &request.image {
+        super::image::make_ready(client, image, &request.project, is_quiet).await?;
+    }
     let mut sent = None;
     if !args.no_bundle {
         check_directory(&args.dir)?;
@@ -252,6 +255,8 @@ pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
         params: args.params.as_deref().map(params).transpose()?.unwrap_or_default(),
         environment: None,
         checkout: None,
+        image: args.image.clone(),
+        no_entrypoint: args.no_entrypoint,
     })
 }
 
@@ -265,10 +270,10 @@ fn env(args: &SubmitArgs, cache_mode: Option<String>) -> BTreeMap<String, String
     mode.into_iter().chain(warm).chain(args.env.iter().cloned()).chain(places).collect()
 }
 
-/// The project from `--project`, or else the name of the directory.
+/// The project from `--project`, or that of the calling job, or else the name of the directory.
 fn project(args: &SubmitArgs) -> Result<String, CliError> {
-    if let Some(project) = &args.project {
-        return Ok(project.clone());
+    if let Some(project) = args.project.clone().or_else(super::project_of_job) {
+        return Ok(project);
     }
     let dir = if args.no_bundle { Path::new(".") } else { args.dir.as_path() };
     if !args.no_bundle {

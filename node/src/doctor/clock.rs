@@ -40,8 +40,7 @@ pub(super) fn synchronised(_: &Context) -> CheckResult {
             "wait a minute; if this does not help, check whether time servers are reachable (UDP 123)",
         ),
         (Some("no"), None) => {
-            let finding =
-                "the clock is not synchronised; if it is wrong by more than 5 s, this node does not start schedules";
+            let finding = "the clock is not synchronised; if it is wrong, this node starts schedules at the wrong time";
             CheckResult::warn(finding, REMEDY)
         }
         (_, Some(daemon)) => CheckResult::ok(format!("synchronised by {daemon}")),

@@ -6,6 +6,7 @@ mod clock;
 mod gpu;
 mod machine;
 mod network;
+pub(crate) mod owner;
 mod python;
 mod storage;
 

@@ -25,6 +25,7 @@ SETTINGS = {
     "FNODE_LISTEN": "127.0.0.1:0",
     "FNODE_API": "0",
     "FNODE_MDNS": "false",
+    "FNODE_CONTAINERS": "off",
     "FNODE_RESPAWN": "0",
     "MLFLOW_DISABLE_TELEMETRY": "true",
 }

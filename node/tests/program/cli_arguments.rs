@@ -25,7 +25,7 @@ fn usage_errors_are_one_line_with_exit_code_2() {
     run(&["job"], "a command is missing; see fnode job --help");
     run(
         &["sumbit"],
-        "unrecognized subcommand 'sumbit'; some similar subcommands exist: 'limit', 'submit'; see fnode --help",
+        "unrecognized subcommand 'sumbit'; some similar subcommands exist: 'limit', 'audit', 'submit'; see fnode --help",
     );
     run(&["cancel", "0193"], "there is no command \"cancel\"; use: fnode stop JOB; see fnode --help");
     run(&["kill", "0193"], "there is no command \"kill\"; use: fnode stop JOB");

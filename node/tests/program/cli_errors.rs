@@ -358,7 +358,7 @@ fn an_invalid_value_is_reported_with_its_name() {
         let response = node.http(&format!("GET {path}"), b"");
         let error = &response.json()["error"];
         assert_eq!((response.status, &error["code"]), (400, &json!("bad_input")), "{path}: {response:?}");
-        assert!(error["message"].as_str().unwrap().contains("Invalid UTF-8"), "{error}");
+        assert!(error["message"].as_str().unwrap().contains("the path is not UTF-8 text"), "{error}");
     }
 }
 

@@ -134,7 +134,6 @@ fn unavailable_commands_fail_in_one_line() {
     let node = Node::new();
     let args = ["serving", "deploy", "rest", "--domain", "h:1", "--model-id", "x", "--slug", "y"];
     refused(&node, &args, 1, "`serving` was replaced by `serve`; ");
-    refused(&node, &["monitor", "pause", "churn", "drift"], 1, "schedules are not available yet");
 }
 
 #[test]

@@ -81,7 +81,7 @@ impl Node {
         command.args(args).env_clear().current_dir(self.dir.path());
         command.env("FNODE_HOME", self.home()).env("HOME", self.dir.path()).env("FNODE_USER", "tester");
         // Jobs of all users must be able to write to the directory of the test.
-        command.env("FNODE_JOBS_AS", "node");
+        command.env("FNODE_JOBS_AS", "node").env("FNODE_CONTAINERS", "off");
         command.env("PATH", std::env::var_os("PATH").unwrap_or_default()).stdin(Stdio::null());
         if let Some(user) = self.user {
             command.uid(user).gid(user);

@@ -187,6 +187,12 @@ fn a_webhook_gets_each_chosen_event_once_and_again_after_an_error() {
     let text = receive(503);
     assert!(text.starts_with("Job \"&lt;!all&gt;\" of tester in project test has failed"), "{text}");
     assert_eq!(receive(200), text);
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("good.yaml");
+    let steps = "steps: {a: {command: 'true'}, b: {command: 'true', needs: a, when: one_failed, array: 1-2}}";
+    std::fs::write(&file, steps).unwrap();
+    // A skipped step sends nothing, so the next message is about the array.
+    beta.ok(&["pipeline", "run", file.to_str().unwrap(), "--project", "test", "--wait"]);
     beta.submit(&["--array", "1-3"], &["false"]);
     assert!(receive(200).contains("has ended: 0 completed, 3 failed"));
     assert!(beta.ok(&["node", "remove", "alpha", "--yes"]).contains("fnode webhook list"));

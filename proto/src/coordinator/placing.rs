@@ -1,11 +1,12 @@
 //! Placement of waiting jobs. They are offered to nodes with free resources. The remaining ones are announced to all
 //! nodes, which ask for jobs when they have room.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::sharing::Turns;
 use super::{Coordinator, UNSURE_FOR};
 use crate::assignment::Assignment;
 use crate::backlog::{Class, ClassQueue};
@@ -15,6 +16,7 @@ use crate::core_io::Now;
 use crate::id::{GroupId, JobId, Member, NodeId};
 use crate::message::{Demand, Message, Offer};
 use crate::outbox::Out;
+use crate::people::Ledger;
 use crate::placement::Rooms;
 use crate::time::Timestamp;
 use crate::view::View;
@@ -41,7 +43,7 @@ const PARKED_FOR: Duration = Duration::from_secs(2);
 const USELESS_FOR: Duration = Duration::from_secs(1);
 
 impl Coordinator {
-    /// Offers queued jobs to nodes where they fit now, sorted by priority and then by age.
+    /// Offers queued jobs to nodes where they fit now, sorted by the share of their user, by priority and by age.
     pub(super) fn place(&mut self, now: Now, planned: impl Fn() -> Reservation, view: &View, out: &mut Out) {
         if self.backlog.is_empty() {
             return;
@@ -53,17 +55,21 @@ impl Coordinator {
                 rooms.promise(assignment.worker, assignment.version, &spec.requirement);
             }
         }
-        let first = |(class, queue): (&Arc<Class>, &ClassQueue)| {
-            Some((class.priority, *queue.groups.first_key_value()?.0, class.clone()))
-        };
-        let may_fit = |(class, _): &(&Arc<Class>, &ClassQueue)| rooms.may_fit(&class.requirement);
-        let mut turns: BTreeSet<_> = self.backlog.classes().filter(may_fit).filter_map(first).collect();
-        while let Some((priority, group, class)) = turns.pop_first() {
+        let mut turns = Turns::default();
+        for (class, queue) in self.backlog.classes().filter(|(class, _)| rooms.may_fit(&class.requirement)) {
+            queue.groups.keys().take(1).for_each(|&first| turns.add(first, class.clone()));
+        }
+        let is_shared = turns.has_several_users() || view.policy.limits_running();
+        let mut ledger = if is_shared { self.ledger(view) } else { Ledger::default() };
+        while let Some((group, class, turn_max)) = turns.next(&ledger, view) {
             let (Some(queue), Some(spec)) = (self.backlog.queue(&class), view.spec(group)) else { continue };
+            let Ok(allowed) = view.policy.room(&ledger, &class.user, &class.project, &class.requirement) else {
+                continue;
+            };
             let after = (Bound::Excluded(group), Bound::Unbounded);
             let next = queue.groups.range(after).next().map(|(&next, _)| next);
             let state = &self.groups[&group];
-            let is_busy = |node| queue.is_busy(node, now.at);
+            let is_busy = |node| queue.is_busy(node, now.at) || !view.admits(node, &spec.user, &spec.requirement);
             let is_unfit = |node| is_busy(node) || state.is_unfit(node, now, self.node_came_at);
             let mut candidates = rooms.candidates(group, spec, &is_unfit);
             if candidates.is_empty() && !rooms.has_room(&class.requirement, &is_busy) {
@@ -71,9 +77,16 @@ impl Coordinator {
                 continue;
             }
             let mut chosen: BTreeMap<NodeId, Vec<Member>> = BTreeMap::new();
-            for member in state.jobs.queued().iter() {
+            for member in state.jobs.queued().iter().take(usize::try_from(allowed.min(turn_max)).unwrap_or(usize::MAX))
+            {
                 let Some(node) = rooms.choose(&mut candidates) else { break };
                 chosen.entry(node).or_default().push(member);
+            }
+            let count = chosen.values().map(Vec::len).sum::<usize>() as u64;
+            // The group gets another turn if only the share of its user has ended this one.
+            let next = if count == turn_max && count < state.jobs.queued().len() { Some(group) } else { next };
+            if is_shared {
+                ledger.change(spec, count.cast_signed(), 0);
             }
             if chosen.is_empty() {
                 self.park(now, group, view);
@@ -83,7 +96,9 @@ impl Coordinator {
                     self.assign(now, group, node, batch, view, out);
                 }
             }
-            turns.extend(next.map(|next| (priority, next, class)));
+            if let Some(next) = next {
+                turns.add(next, class);
+            }
         }
     }
 
@@ -113,7 +128,8 @@ impl Coordinator {
         let queue = self.backlog.class_of(group).and_then(|class| self.backlog.queue(class));
         let looked_at: Vec<GroupId> =
             queue.into_iter().flat_map(|queue| queue.groups.keys().take(CLAIM_LOOKS_MAX)).copied().collect();
-        let mut left = (count as usize).min(OFFER_MAX);
+        let allowed = self.quota_room(group, view).unwrap_or(0);
+        let mut left = (allowed.min(count.into()) as usize).min(OFFER_MAX);
         let mut offered_groups = Vec::new();
         for &waiting in &looked_at {
             if left == 0 || offered_groups.len() == CLAIMED_GROUPS_MAX {
@@ -209,8 +225,9 @@ impl Coordinator {
         if !is_due {
             return;
         }
+        let ledger = self.ledger_for_quotas(view);
         for node in view.peers().chain([view.me]) {
-            out.send(node, Message::Demands(self.demands(now, node, view)));
+            out.send(node, Message::Demands(self.demands_within(&ledger, now, node, view)));
         }
         self.backlog.note_announced();
         self.announced_at = Some(now.at).filter(|_| !self.backlog.is_empty());
@@ -219,9 +236,17 @@ impl Coordinator {
 
     /// The waiting jobs that `node` could run, limited to one message.
     pub(super) fn demands(&self, now: Now, node: NodeId, view: &View) -> Vec<Demand> {
+        self.demands_within(&self.ledger_for_quotas(view), now, node, view)
+    }
+
+    fn demands_within(&self, ledger: &Ledger, now: Now, node: NodeId, view: &View) -> Vec<Demand> {
         let classes = self.backlog.classes().count();
         let from = if classes > DEMANDS_MAX { self.announced_from % classes } else { 0 };
-        let useful = |(_, queue): &(&Arc<Class>, &ClassQueue)| !self.is_useless(now, node, queue);
+        // Jobs that wait for a quota are left out. A worker would keep resources free for them.
+        let useful = |(class, queue): &(&Arc<Class>, &ClassQueue)| {
+            !self.is_useless(now, node, queue)
+                && view.policy.room(ledger, &class.user, &class.project, &class.requirement).is_ok()
+        };
         let demands = self.backlog.classes().cycle().skip(from).take(classes).filter(useful).filter_map(demand);
         let mut bytes = 0;
         let fits = |demand: &Demand| {

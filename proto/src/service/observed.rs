@@ -143,7 +143,8 @@ impl Nodes<'_> {
     }
 
     /// The node with room for a job that occurs least often in `taken`.
-    pub(super) fn emptiest(&self, job: GroupId, requirement: &Requirement, taken: &[NodeId]) -> Option<NodeId> {
+    #[must_use]
+    pub fn emptiest(&self, job: GroupId, requirement: &Requirement, taken: &[NodeId]) -> Option<NodeId> {
         let with_room = self.all.iter().filter(|&(&node, _)| self.lacks(node, requirement) == Some(Vec::new()));
         let order = |&(&node, seen): &(&NodeId, &NodeView)| {
             let wastes_gpu = requirement.gpus == 0 && !seen.capacity.gpus.is_empty();

@@ -3,6 +3,7 @@
 mod i10_sweeps;
 pub(crate) mod i11_services;
 pub(crate) mod i12_versions;
+pub(crate) mod i13_schedules;
 mod i1_accepted;
 mod i2_outcome;
 mod i3_capacity;
@@ -26,7 +27,7 @@ use super::plan::Plan;
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// `I1` to `I12`, `once`, `limits`, or `core` if a check in the core itself panicked.
+    /// `I1` to `I13`, `once`, `limits`, or `core` if a check in the core itself panicked.
     pub invariant: &'static str,
     /// A description of the violation.
     pub what: String,

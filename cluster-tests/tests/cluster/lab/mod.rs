@@ -446,7 +446,7 @@ impl Lab {
         };
         // A respawned daemon must find its directory without `FNODE_HOME`. The marker is only for the test.
         command.env(processes::MARK, self.home(node)).env_remove("FNODE_HOME");
-        command.env("HOME", self.dir.path()).current_dir(self.dir.path());
+        command.env("HOME", self.dir.path()).env("FNODE_CONTAINERS", "off").current_dir(self.dir.path());
         command
     }
 

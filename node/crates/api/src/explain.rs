@@ -31,6 +31,9 @@ pub struct JobExplanation {
     pub nodes: Vec<NodeLacks>,
     /// Unreachable nodes that have files which the job waits for. Empty if the job does not wait for files.
     pub files_on: Vec<AbsentNode>,
+    /// The quota that the job waits for. Absent if there is none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub quota: String,
 }
 
 /// A node that cannot be reached.

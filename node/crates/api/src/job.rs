@@ -93,6 +93,9 @@ pub struct JobLine {
     /// only if the query has `reasons=1`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// Why a running job is paused for the owner of its node. Empty if it is not.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub paused: String,
     /// Whether only the answering node is known to have stored the end of the job. The end cannot change any more once
     /// a second node has stored it.
     #[serde(default)]
@@ -248,6 +251,9 @@ pub struct JobDetails {
     /// The git checkout that the job was submitted from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkout: Option<CheckoutInfo>,
+    /// The container image, as `NAME@ID` if the cluster stores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
     /// The Python environment that is built for the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environment: Option<EnvironmentInfo>,

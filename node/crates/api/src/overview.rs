@@ -47,6 +47,9 @@ pub struct ActiveJob {
     pub progress: Option<Progress>,
     /// How busy the job's GPUs were at the last measurement, 0 to 100.
     pub gpu_percent: Option<f64>,
+    /// Why the job is paused for the owner of its node. Empty if it is not.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub paused: String,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]

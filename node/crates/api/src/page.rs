@@ -44,7 +44,11 @@ pub struct PageLink {
 #[serde(deny_unknown_fields)]
 pub struct LoginRequest {
     /// The text after `#code=` in a link.
+    #[serde(default)]
     pub code: String,
+    /// A token from `fnode token create`, instead of a code.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub token: String,
 }
 
 /// The response also sets a cookie, which is enough for reading.
@@ -59,6 +63,9 @@ pub struct LoginResponse {
 pub struct SessionInfo {
     pub user: String,
     pub role: Role,
+    /// Whether the session has the rights of an admin of the cluster.
+    #[serde(default)]
+    pub is_admin: bool,
     /// Name of the answering node.
     pub node: String,
     /// Name of the cluster.

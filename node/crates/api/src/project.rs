@@ -10,9 +10,12 @@ pub struct ProjectInfo {
     /// Description that a user wrote. Empty if there is none.
     #[serde(default)]
     pub description: String,
+    /// Whether only its members can use the project.
+    #[serde(default)]
+    pub is_closed: bool,
     /// Number of submissions. An array counts once. Submissions that the cluster has forgotten are not included.
     pub submissions: u64,
-    /// Number of jobs. Each job of an array counts.
+    /// Number of jobs, with deleted and archived ones. Each job of an array counts.
     pub jobs: u64,
     /// Number of jobs that have not started.
     pub queued: u64,
@@ -26,6 +29,25 @@ pub struct ProjectInfo {
     pub stopped: u64,
     /// Time of the latest submission, in milliseconds since 1970. 0: none.
     pub last_submitted_unix_ms: u64,
+    /// Missing in lists of projects.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub counts: Option<ProjectCounts>,
+}
+
+/// The numbers of the things in a project.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProjectCounts {
+    /// Names, not versions. The same holds for `models`.
+    pub datasets: u64,
+    /// Jobs and runs that have parameters or metrics, and are not archived.
+    pub experiments: u64,
+    pub models: u64,
+    pub services: u64,
+    /// Without deleted and archived jobs.
+    pub jobs: u64,
+    pub schedules: u64,
+    pub pipelines: u64,
+    pub workspaces: u64,
 }
 
 /// A list of projects.

@@ -8,6 +8,8 @@ use super::service::{EntrypointInfo, TrafficInfo};
 pub const COMMAND: [&str; 2] = ["fnode", "replica"];
 /// The variable of the job that contains the [`ReplicaConfig`] as JSON.
 pub const CONFIG_VARIABLE: &str = "FNODE_REPLICA";
+/// With this variable, the command runs in a container beside the replica, and is reached at this port on loopback.
+pub const CONTAINER_PORT_VARIABLE: &str = "FNODE_CONTAINER_PORT";
 /// The socket on which a replica listens, in the job's `$TMPDIR`.
 pub const SOCKET_NAME: &str = "http.sock";
 
@@ -46,6 +48,19 @@ pub const LATENCY_BOUNDS_MS: [f64; 18] =
     [0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0, 1e3, 2.5e3, 5e3, 1e4, 3e4, 6e4];
 /// Upper bounds of the buckets of [`ReplicaStatus::batch_rows`]. One more bucket has the rest.
 pub const BATCH_BOUNDS: [f64; 9] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0];
+
+/// Replaces `$NAME` and `${NAME}`, but not `$NAME_2`.
+#[must_use]
+pub fn expand(word: &str, name: &str, value: &str) -> String {
+    let (word, plain) = (word.replace(&format!("${{{name}}}"), value), format!("${name}"));
+    let mut parts = word.split(plain.as_str());
+    let mut expanded = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let is_longer_name = part.starts_with(|next: char| next.is_ascii_alphanumeric() || next == '_');
+        expanded.extend([if is_longer_name { plain.as_str() } else { value }, part]);
+    }
+    expanded
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

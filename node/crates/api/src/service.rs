@@ -35,6 +35,9 @@ pub struct RevisionRequest {
     pub no_env: bool,
     /// For a command: the path that returns 200 when it is ready. Empty: it is ready when it accepts connections.
     pub health_path: Option<String>,
+    /// With `job.image`: the port on which the server listens in its container. Without it, it must listen on `$PORT`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
     /// Number of Python processes in each replica.
     pub workers: Option<u32>,
     /// Maximum number of rows in a batch. 1 turns batching off.
@@ -170,6 +173,9 @@ pub struct RevisionInfo {
     pub number: u32,
     /// What it runs, for people: `digits@v3`, `job 0199…` or a command.
     pub source: String,
+    /// The container image of its replicas, as `NAME@ID`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
     /// Id of the job that made its files. Empty if none.
     pub job: String,
     /// References of its models, with their labels.

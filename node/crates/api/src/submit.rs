@@ -1,9 +1,11 @@
 //! The request and the response of a submission. [`SubmitRequest::to_spec`] is the only place that creates a
 //! [`GroupSpec`] from a request. Everything in the log has therefore passed its checks, whichever client sent it.
 
+mod fields;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use proto::job::{BundleRef, Dependency, EnvironmentRule, EnvironmentSpec, GroupSpec, IndexRanges, OnLost, Trigger};
+use proto::job::{BundleRef, Dependency, EnvironmentRule, EnvironmentSpec, GroupSpec, OnLost, Trigger};
 use proto::{ByteSize, ContentId, JobId, Requirement};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -14,7 +16,10 @@ use super::job::JobStatus;
 use super::node::NodeRef;
 use super::record::CheckoutInfo;
 use super::version::InputRequest;
-use objects::{EndPoint, VARIABLES};
+use fields::check_python;
+pub use fields::{CACHE_MODE, WARM_START, check_label, check_places, check_project, check_variable, parse_array};
+pub(crate) use fields::{check_command, check_text};
+use objects::VARIABLES;
 
 /// Maximum number of CPUs, in thousandths. No machine has more, so a larger number is a typing error.
 pub const CPU_MILLI_MAX: u32 = 16_384 * 1_000;
@@ -98,6 +103,12 @@ pub struct SubmitRequest {
     pub environment: Option<EnvironmentInfo>,
     /// The git checkout that the bundle was created from. Its diff is a file of the bundle.
     pub checkout: Option<CheckoutInfo>,
+    /// Container image in which the job runs, such as `python:3.12`. With it, the command may be empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+    /// Whether the command replaces the entry point of the image. By default, it is passed to the entry point.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_entrypoint: bool,
 }
 
 /// What to change when a job is submitted again. Fields that are absent do not change.
@@ -276,6 +287,8 @@ impl Default for SubmitRequest {
             params: String::new(),
             environment: None,
             checkout: None,
+            image: None,
+            no_entrypoint: false,
         }
     }
 }
@@ -286,7 +299,10 @@ impl SubmitRequest {
     /// # Errors
     /// The first problem, with a hint.
     pub fn check(&self) -> Result<(), ErrorBody> {
-        check_command(&self.command)?;
+        self.check_image()?;
+        if self.image.is_none() || !self.command.is_empty() {
+            check_command(&self.command)?;
+        }
         check_project(&self.project)?;
         check_text("the job's name", &self.name)?;
         self.check_amounts()?;
@@ -311,6 +327,23 @@ impl SubmitRequest {
             return Err(ErrorBody::bad_input("the parameters are not JSON", "give a file with JSON, or JSON text"));
         }
         self.check_size()
+    }
+
+    fn check_image(&self) -> Result<(), ErrorBody> {
+        self.image.as_deref().map(super::image::parse_name).transpose()?;
+        if self.no_entrypoint && (self.image.is_none() || self.command.is_empty()) {
+            return Err(ErrorBody::bad_input(
+                "--no-entrypoint needs an image and a command",
+                "give both, or leave it out",
+            ));
+        }
+        if self.image.is_some() && !self.python.is_empty() {
+            return Err(ErrorBody::bad_input(
+                "a job in a container uses the Python of its image",
+                "leave out --python",
+            ));
+        }
+        Ok(())
     }
 
     fn check_amounts(&self) -> Result<(), ErrorBody> {
@@ -435,122 +468,6 @@ impl EnvironmentInfo {
         check_python(&self.python)?;
         Ok(EnvironmentSpec { path: self.path.clone(), content, python: self.python.clone(), rule: self.rule.into() })
     }
-}
-
-/// Parses the indices of an array. The result is empty if the text is empty.
-///
-/// # Errors
-/// The text is not a list of indices, or the list is too long.
-pub fn parse_array(text: &str) -> Result<IndexRanges, ErrorBody> {
-    if text.is_empty() {
-        return Ok(IndexRanges::default());
-    }
-    text.parse::<IndexRanges>().map_err(|error| ErrorBody::bad_input(error.to_string(), ""))
-}
-
-/// Checks that there is a program, and that no argument contains a NUL byte, because the operating system cannot
-/// start it.
-pub(super) fn check_command(command: &[String]) -> Result<(), ErrorBody> {
-    if command.first().is_none_or(String::is_empty) {
-        return Err(ErrorBody::bad_input(
-            "no command is given",
-            "write it after --, as in: fnode submit -- python train.py",
-        ));
-    }
-    if command.iter().any(|argument| argument.contains('\0')) {
-        return Err(ErrorBody::bad_input("the command holds a NUL byte", "remove the NUL byte"));
-    }
-    Ok(())
-}
-
-/// Checks the name of a project.
-///
-/// # Errors
-/// The name is empty, too long, or has characters that break paths or tables.
-pub fn check_project(name: &str) -> Result<(), ErrorBody> {
-    if name.trim().is_empty() {
-        return Err(ErrorBody::bad_input("the project has no name", "give one with --project NAME"));
-    }
-    check_text("the project's name", name)?;
-    if name.contains('/') || name == "." || name == ".." {
-        return Err(ErrorBody::bad_input(
-            format!("{name:?} cannot name a project"),
-            "leave out slashes and dots alone",
-        ));
-    }
-    Ok(())
-}
-
-/// Checks that a text is short enough for a name and has no control characters.
-pub(super) fn check_text(what: &str, text: &str) -> Result<(), ErrorBody> {
-    if text.len() > NAME_MAX {
-        let message = format!("{what} has {} bytes, more than {NAME_MAX}", text.len());
-        return Err(ErrorBody::bad_input(message, "give a shorter one"));
-    }
-    if text.chars().any(char::is_control) {
-        return Err(ErrorBody::bad_input(format!("{what} holds a control character"), "give printable text"));
-    }
-    Ok(())
-}
-
-/// Checks a label or a tag.
-///
-/// # Errors
-/// The key is empty or has a `=`, or the key or the value is too long or has control characters.
-pub fn check_label(key: &str, value: &str) -> Result<(), ErrorBody> {
-    if key.is_empty() || key.contains('=') {
-        return Err(ErrorBody::bad_input(format!("{key:?} is not a label's key"), "write KEY=VALUE"));
-    }
-    check_text("a label's key", key)?;
-    check_text("a label's value", value)
-}
-
-/// Checks the URLs of object stores in the variables of a job.
-///
-/// # Errors
-/// The name of the variable with an invalid URL, and what to write.
-pub fn check_places(env: &BTreeMap<String, String>) -> Result<(), ErrorBody> {
-    for (name, text) in VARIABLES.iter().filter_map(|&name| Some((name, env.get(name)?))) {
-        EndPoint::parse(text).map_err(|why| ErrorBody::bad_input(format!("{name} cannot be used"), why))?;
-    }
-    Ok(())
-}
-
-/// Variable with the cache mode of a job. Jobs that a job submits inherit it.
-pub const CACHE_MODE: &str = "FNODE_CACHE";
-/// The variable that requests a warm start, with the value `1`.
-pub const WARM_START: &str = "FNODE_WARM";
-/// Variables that users may set although their names begin with `FNODE_`. The Python package or the runner reads them.
-const PACKAGE_VARIABLES: [&str; 3] = [CACHE_MODE, WARM_START, "FNODE_PARALLEL_STAGES"];
-
-/// Checks the name of an environment variable.
-///
-/// # Errors
-/// The name is not valid in a shell, or it begins with `FNODE_` and is not one of `PACKAGE_VARIABLES`.
-pub fn check_variable(name: &str) -> Result<(), ErrorBody> {
-    let mut chars = name.chars();
-    let fits = chars.next().is_some_and(|first| first.is_ascii_alphabetic() || first == '_')
-        && chars.all(|c| c.is_ascii_alphanumeric() || c == '_')
-        && name.len() <= NAME_MAX;
-    if !fits {
-        let hint = "use letters, digits and _, not beginning with a digit";
-        return Err(ErrorBody::bad_input(format!("{name:?} cannot name a variable"), hint));
-    }
-    if name.starts_with("FNODE_") && !PACKAGE_VARIABLES.contains(&name) {
-        return Err(ErrorBody::bad_input(format!("{name} is set by the node"), "choose a name without FNODE_"));
-    }
-    Ok(())
-}
-
-/// Checks a Python version. Only major and minor version are allowed, such as `3.11`, because nodes report their
-/// versions in this form.
-fn check_python(version: &str) -> Result<(), ErrorBody> {
-    let fits = |part: &str| !part.is_empty() && part.len() <= 3 && part.bytes().all(|b| b.is_ascii_digit());
-    let good = version.is_empty() || version.split_once('.').is_some_and(|(major, minor)| fits(major) && fits(minor));
-    if good {
-        return Ok(());
-    }
-    Err(ErrorBody::bad_input(format!("{version:?} is not a Python version"), "write major and minor, as 3.11"))
 }
 
 impl From<TriggerOption> for Trigger {

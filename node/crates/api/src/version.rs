@@ -121,6 +121,7 @@ pub struct VersionLink {
     pub kind: AssetKind,
     pub name: String,
     pub label: String,
+    /// Empty if the version may be in a project that the caller cannot read.
     pub hash: String,
 }
 
@@ -140,7 +141,8 @@ pub struct AddVersionRequest {
     pub source: String,
     /// The user who adds the version. Only the owner of the node may name another one. Empty: the calling user.
     pub user: String,
-    /// The project of a new dataset. The default is that of the job.
+    /// The project of the name. The default is that of the job. If the name belongs to another project, the request is
+    /// refused, unless this is empty and the job's project is open.
     pub project: String,
     pub description: Option<String>,
     pub tags: BTreeSet<String>,

@@ -22,6 +22,7 @@ mod pack;
 mod partial;
 mod pipe;
 mod plan;
+mod saves;
 mod seal;
 mod serve;
 mod session;
@@ -36,6 +37,7 @@ mod verified;
 mod walk;
 mod whole;
 mod wire;
+mod working;
 
 #[cfg(test)]
 mod disk_tests;

@@ -25,6 +25,16 @@ const TICK: Duration = Duration::from_millis(20);
 const TICK_NS: i64 = TICK.as_nanos() as i64;
 const FILES_PER_THREAD: usize = 2;
 
+/// Name of the directory that contains all linked directories.
+const LINKED: &str = "linked";
+
+/// Whether `path` has the form of a result of [`BlobStore::link`], of any store.
+pub(super) fn is_linked_directory(path: &Path) -> bool {
+    let parts = path.file_name().and_then(|name| name.to_str()?.split_once('-'));
+    let has_manifest = parts.is_some_and(|(whole, _)| whole.parse::<ContentId>().is_ok());
+    has_manifest && path.is_absolute() && path.parent().is_some_and(|parent| parent.ends_with(LINKED))
+}
+
 /// For each directory, a time in nanoseconds since 1970. Files that have not changed since then are verified.
 #[derive(Default)]
 pub(super) struct LinkedDirectories(Mutex<BTreeMap<String, i64>>);
@@ -33,7 +43,7 @@ impl BlobStore {
     /// The directory that contains all linked directories.
     #[must_use]
     pub fn linked_root(&self) -> PathBuf {
-        self.dir().join("linked")
+        self.dir().join(LINKED)
     }
 
     /// Returns a verified directory with `files`, which are all or some files of the manifest `whole`. `part` tells
@@ -129,6 +139,27 @@ impl BlobStore {
             Ok(())
         })?;
         damaged.map_or(Ok(()), Err)
+    }
+
+    /// The entries that a job has added to `root`, if that is a linked directory of this store.
+    pub(super) fn added_to_linked(&self, root: &Path) -> Vec<String> {
+        let read = || {
+            let whole = root.file_name()?.to_str()?.split_once('-')?.0.parse().ok()?;
+            let own = self.linked_root().join(root.file_name()?);
+            let bytes = self.read_small(whole, 2 * proto::codec::BODY_MAX as u64).ok()?;
+            Some((job_files::JobDirectory::open(&own).ok()?, proto::codec::decode::<Manifest>(&bytes).ok()?))
+        };
+        let Some((opened, files)) = is_linked_directory(root).then(read).flatten() else { return Vec::new() };
+        let (all, mut added) = (directories(&files), Vec::new());
+        for dir in &all {
+            for name in opened.names(Path::new(dir)).unwrap_or_default() {
+                let path = Path::new(dir).join(name).to_string_lossy().into_owned();
+                if !all.contains(path.as_str()) && files.files.binary_search_by(|it| it.path.cmp(&path)).is_err() {
+                    added.push(path);
+                }
+            }
+        }
+        added
     }
 
     /// The manifests whose linked directories were used within `time`.

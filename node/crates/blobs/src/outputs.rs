@@ -68,6 +68,12 @@ pub enum SkipReason {
     /// A process that outlived the job still writes to the file.
     #[error("still being written to")]
     Changing,
+    /// Some systems cannot unpack both names.
+    #[error("another name differs only in case")]
+    CaseTwin,
+    /// The file was written into a linked directory, which is made again for the next job.
+    #[error("inside a dataset or model, where the next start deletes it")]
+    InInput,
 }
 
 impl BlobStore {
@@ -176,7 +182,7 @@ impl BlobStore {
 }
 
 impl Outputs {
-    fn skip(&mut self, path: String, size: u64, reason: SkipReason) {
+    pub(super) fn skip(&mut self, path: String, size: u64, reason: SkipReason) {
         if self.skipped.len() < SKIPPED_MAX {
             self.skipped.push(Skipped { path, size, reason });
         } else {
@@ -186,7 +192,7 @@ impl Outputs {
 
     /// Whether another entry can be added. Checks its name, and whether the manifest has space. `one` contains only
     /// this entry.
-    fn admits(&self, one: &mut Manifest, encoded_len: usize) -> Result<(), SkipReason> {
+    pub(super) fn admits(&self, one: &mut Manifest, encoded_len: usize) -> Result<(), SkipReason> {
         use proto::blob::ManifestError;
         match one.check() {
             Ok(()) => {}
@@ -199,7 +205,7 @@ impl Outputs {
 
     /// Removes entries whose names differ only in upper and lower case, because not all systems can unpack them. The
     /// first one is kept.
-    fn drop_clashes(&mut self) {
+    pub(super) fn drop_clashes(&mut self) {
         if self.manifest.check().is_ok() {
             return;
         }
@@ -221,7 +227,7 @@ impl Outputs {
     }
 }
 
-fn size_of(file: &ManifestFile) -> u64 {
+pub(super) fn size_of(file: &ManifestFile) -> u64 {
     match file.kind {
         FileKind::File { size, .. } => size,
         FileKind::Link(_) | FileKind::EmptyDirectory => 0,
@@ -270,7 +276,7 @@ fn is_unchanged(made: &JobDirectory, entry: &WalkedEntry, was: Option<&FileKind>
 
 /// Returns the path of a file that cannot be collected, and the reason. Errors that affect the whole directory are
 /// returned as errors.
-fn skip_reason(odd: PackError) -> Result<(std::path::PathBuf, SkipReason), PackError> {
+pub(super) fn skip_reason(odd: PackError) -> Result<(std::path::PathBuf, SkipReason), PackError> {
     match odd {
         PackError::NotUtf8(path) | PackError::Special { path, .. } => Ok((path, SkipReason::CannotTravel)),
         PackError::Unreadable { path, .. } => Ok((path, SkipReason::Unreadable)),

@@ -448,7 +448,7 @@ impl BlobStore {
         let tmp = dir.join("tmp");
         for entry in fs::read_dir(&tmp).map_err(at("list", &tmp))? {
             let path = entry.map_err(at("list", &tmp))?.path();
-            fs::remove_file(&path).map_err(at("remove", &path))?;
+            job_files::remove_tree(&path).map_err(at("remove", &path))?;
         }
         Ok(())
     }

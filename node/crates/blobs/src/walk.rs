@@ -11,6 +11,7 @@ use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use ignore::{DirEntry, WalkBuilder};
 
 use super::error::PackError;
+use super::linked::is_linked_directory;
 use super::stat_cache::Stamp;
 use job_files::JobDirectory;
 
@@ -113,6 +114,29 @@ pub(super) fn walk(
 /// also relative.
 pub(super) fn walk_job(
     root: &JobDirectory,
+    odd: impl FnMut(PackError) -> Result<(), PackError>,
+) -> Result<Vec<WalkedEntry>, PackError> {
+    walk_inside(root, &DEFAULTS, Some(VENV_MARK), |_, name| is_left_out_file(name.as_bytes()), odd)
+}
+
+/// Like [`walk_job`], but excludes only the byte code that Python makes again.
+pub(super) fn walk_all_of_job(
+    root: &JobDirectory,
+    odd: impl FnMut(PackError) -> Result<(), PackError>,
+) -> Result<Vec<WalkedEntry>, PackError> {
+    let is_cache = |directory: &str| directory.rsplit('/').next() == Some("__pycache__");
+    let mut found = walk_inside(root, &[], None, |directory, name| is_cache(directory) && name.ends_with(".pyc"), odd)?;
+    found.retain(|entry| !(matches!(entry.kind, WalkedKind::EmptyDirectory) && is_cache(&entry.path)));
+    Ok(found)
+}
+
+/// Leaves out the directories that have one of the `excluded` names, or that contain the file `mark`.
+/// `is_excluded_file` gets the directory and the name of each file.
+fn walk_inside(
+    root: &JobDirectory,
+    excluded: &[&str],
+    mark: Option<&str>,
+    is_excluded_file: impl Fn(&str, &str) -> bool,
     mut odd: impl FnMut(PackError) -> Result<(), PackError>,
 ) -> Result<Vec<WalkedEntry>, PackError> {
     let mut found = Vec::new();
@@ -128,7 +152,7 @@ pub(super) fn walk_job(
             }
         };
         if !directory.is_empty() {
-            if names.iter().any(|name| name == VENV_MARK) {
+            if mark.is_some_and(|mark| names.iter().any(|name| name == mark)) {
                 continue;
             }
             inhabited.extend(directory.rsplit_once('/').map(|(parent, _)| parent.to_owned()));
@@ -141,10 +165,10 @@ pub(super) fn walk_job(
             };
             let path = if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") };
             match look_inside(root, &path) {
-                Ok(None) if DEFAULTS.contains(&name) => {}
+                Ok(None) if excluded.contains(&name) => {}
                 Ok(None) if path.len() < PATH_LEN_MAX => pending.push(path),
                 Ok(None) => odd(PackError::Special { path: path.into(), kind: "directory with a long path" })?,
-                Ok(Some(_)) if is_left_out_file(name.as_bytes()) => {}
+                Ok(Some(_)) if is_excluded_file(&directory, name) => {}
                 Ok(Some(kind)) => {
                     inhabited.insert(directory.clone());
                     found.push(WalkedEntry { path, kind });
@@ -189,9 +213,14 @@ fn is_left_out(entry: &DirEntry, included: &Gitignore) -> bool {
     let by_default = if is_dir {
         DEFAULTS.iter().any(|&default| name == default) || entry.path().join(VENV_MARK).is_file()
     } else {
-        is_left_out_file(name.as_encoded_bytes())
+        is_left_out_file(name.as_encoded_bytes()) || is_link_to_input(entry)
     };
     by_default && !included.matched(entry.path(), is_dir).is_whitelist()
+}
+
+/// Whether this is a link that a node has made to a dataset, a model or the outputs of a step.
+fn is_link_to_input(entry: &DirEntry) -> bool {
+    entry.path_is_symlink() && fs::read_link(entry.path()).is_ok_and(|target| is_linked_directory(&target))
 }
 
 fn is_left_out_file(name: &[u8]) -> bool {

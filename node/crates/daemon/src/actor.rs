@@ -456,6 +456,7 @@ impl Actor {
             Command::View(answer) => drop(answer.send(self.snapshot())),
             Command::Explain { job, answer } => drop(answer.send(self.core.explain(job))),
             Command::Unfinished(answer) => drop(answer.send(Unfinished::of(self.core.view()))),
+            Command::Ledger(answer) => drop(answer.send(self.core.view().ledger.clone())),
             Command::RefreshCapacity(answer) => {
                 self.refresh_capacity();
                 let _ = answer.send(());
@@ -657,7 +658,11 @@ impl Actor {
 
     fn on_report(&mut self, report: TaskReport) {
         match report {
-            TaskReport::Input(input) => {
+            TaskReport::Input(mut input) => {
+                // A snapshot does not report which documents it has changed.
+                if let Input::Snapshot(SnapshotInput::Installed(installed)) = &mut input {
+                    installed.changed.extend(self.context.people_records());
+                }
                 self.before_input(&input);
                 self.state.inputs.push(input);
             }

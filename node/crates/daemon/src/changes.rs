@@ -54,6 +54,10 @@ pub(crate) struct Changes {
     pub(crate) trials: watch::Sender<()>,
     /// Wakes the requests that wait for batches of a journal.
     pub(crate) journals: watch::Sender<()>,
+    /// Counts the changes of the documents about people.
+    pub(crate) people: watch::Sender<u64>,
+    /// The names of those that have changed. `None` if all must be read again.
+    people_names: Mutex<Option<BTreeSet<String>>>,
 }
 
 impl Default for Changes {
@@ -66,6 +70,8 @@ impl Default for Changes {
             open_runs: OpenRuns::default(),
             trials: watch::Sender::new(()),
             journals: watch::Sender::new(()),
+            people: watch::Sender::new(0),
+            people_names: Mutex::default(),
         }
     }
 }
@@ -86,6 +92,10 @@ impl Changes {
                 (RecordKey::Document(key), _) if key.collection.starts_with(BATCHES_PREFIX) => {
                     self.journals.send_replace(());
                 }
+                (RecordKey::Document(key), _) if key.collection == proto::people::PEOPLE => {
+                    self.people_names().take_if(|names| names.insert(key.name.clone()) && names.len() > CHANGES_MAX);
+                    self.people.send_modify(|count| *count += 1);
+                }
                 (RecordKey::Document(key), _) if key.collection == RUN_DOCUMENTS => {
                     key.name.parse().into_iter().for_each(|job| self.note_job(job));
                 }
@@ -105,11 +115,17 @@ impl Changes {
     /// Notes that any record may have changed, as after the installation of a snapshot.
     pub(crate) fn note_all(&self) {
         *self.jobs() = None;
+        *self.people_names() = None;
+        self.people.send_modify(|count| *count += 1);
         let _ = self.all.send(Change::Anything);
     }
 
     pub(crate) fn take_jobs(&self) -> Option<BTreeSet<JobId>> {
         self.jobs().replace(BTreeSet::new())
+    }
+
+    pub(crate) fn take_people(&self) -> Option<BTreeSet<String>> {
+        self.people_names().replace(BTreeSet::new())
     }
 
     pub(crate) fn transitions(&self) -> broadcast::Receiver<Transition> {
@@ -136,6 +152,10 @@ impl Changes {
             // Sending fails if nobody listens.
             let _ = self.transitions.send(transition);
         }
+    }
+
+    fn people_names(&self) -> MutexGuard<'_, Option<BTreeSet<String>>> {
+        self.people_names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn jobs(&self) -> MutexGuard<'_, Option<BTreeSet<JobId>>> {

@@ -13,6 +13,7 @@ use crate::cache::trust::CacheTrust;
 use crate::cleanup::Retention;
 use crate::home::Home;
 use crate::jobs::accounts::JobUsers;
+use crate::jobs::containers::ContainerConfig;
 use crate::replication::rate::COPY_RATE;
 
 /// Default port for connections between nodes.
@@ -58,6 +59,10 @@ pub struct Config {
     pub job_users: JobUsers,
     /// Which users' cached results the programs on this node may load.
     pub cache_trust: CacheTrust,
+    /// If set, the owner of this machine comes first.
+    pub when_idle: Option<crate::WhenIdle>,
+    /// Which container engines may be used.
+    pub containers: ContainerConfig,
     /// Path of this program, which is also used to start the runner.
     pub exe: PathBuf,
     /// Arguments with which the runner restarts this daemon after a crash.
@@ -88,6 +93,8 @@ impl Config {
             snapshot_rules: SnapshotRules::default(),
             job_users: JobUsers::Node,
             cache_trust: CacheTrust::default(),
+            when_idle: None,
+            containers: ContainerConfig::default(),
             exe,
             respawn_args: Vec::new(),
         }

@@ -23,6 +23,7 @@ impl Counters {
         let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let last = recent.iter().find(|(other, _)| *other == counter).map_or(0, |(_, last)| *last);
         let number = at_least.max(last.saturating_add(1));
+        recent.retain(|(other, _)| *other != counter);
         recent.push_front((counter, number));
         recent.truncate(REMEMBERED_MAX);
         number

@@ -46,6 +46,7 @@ pub(crate) enum Command {
         answer: oneshot::Sender<Option<Explanation>>,
     },
     Unfinished(oneshot::Sender<crate::jobs::unfinished::Unfinished>),
+    Ledger(oneshot::Sender<proto::people::Ledger>),
     Pause(bool, oneshot::Sender<()>),
     /// Reads the capacity of this machine again now.
     RefreshCapacity(oneshot::Sender<()>),

@@ -38,6 +38,7 @@ pub struct NodeHandle {
     pub(crate) jobs: Arc<Jobs>,
     pub(crate) journals: Arc<Journals>,
     pub(crate) membership: Arc<Membership>,
+    pub(crate) policy: crate::people::CachedPolicy,
     pub(crate) replication: Arc<Replication>,
     pub(crate) sweeps: Arc<Sweeps>,
 }
@@ -49,7 +50,7 @@ pub enum Resolved {
     Job(JobId),
     /// No job has this ID.
     Unknown,
-    /// The prefix matches several groups. Contains some of them.
+    /// The prefix matches several groups. Contains them, up to the limit of the lookup.
     Ambiguous(Vec<GroupId>),
 }
 
@@ -268,7 +269,7 @@ impl NodeHandle {
     ///
     /// # Errors
     /// [`NodeError::Store`].
-    pub fn resolve(&self, text: &str) -> Result<Resolved, NodeError> {
+    pub fn resolve(&self, text: &str, limit: usize) -> Result<Resolved, NodeError> {
         let (prefix, index) = match text.split_once('/') {
             Some((prefix, index)) => (prefix, Some(index)),
             None => (text, None),
@@ -278,8 +279,7 @@ impl NodeHandle {
             Some(Ok(index)) => Member::Index(index),
             Some(Err(_)) => return Ok(Resolved::Unknown),
         };
-        // The error message names only a few of them.
-        let groups = self.context.store.group_ids_with_prefix(prefix, 5)?;
+        let groups = self.context.store.group_ids_with_prefix(prefix, limit)?;
         Ok(match groups.as_slice() {
             [] => Resolved::Unknown,
             [group] => {

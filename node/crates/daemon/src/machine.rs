@@ -14,6 +14,8 @@ use exec::inventory::{Caps, Inventory};
 pub(crate) struct Machine {
     inventory: Arc<Inventory>,
     labels: BTreeMap<String, String>,
+    /// The labels that describe the container engine.
+    engine_labels: Arc<Mutex<BTreeMap<String, String>>>,
     last: Arc<Mutex<Capacity>>,
     python: Arc<OnceLock<String>>,
     limits: Arc<Mutex<Limits>>,
@@ -35,7 +37,14 @@ impl Machine {
         capacity.labels.clone_from(&labels);
         let limits = Arc::new(Mutex::new(Limits { at_start: caps, now: caps, unreported: None }));
         let last = Arc::new(Mutex::new(capacity));
-        Self { inventory: Arc::new(inventory), labels, last, python: Arc::default(), limits }
+        Self {
+            inventory: Arc::new(inventory),
+            labels,
+            engine_labels: Arc::default(),
+            last,
+            python: Arc::default(),
+            limits,
+        }
     }
 
     fn limits(&self) -> MutexGuard<'_, Limits> {
@@ -58,9 +67,28 @@ impl Machine {
         capacity
     }
 
+    /// [`Self::refresh`] reports them.
+    pub(crate) fn set_engine_labels(&self, labels: BTreeMap<String, String>) {
+        *self.engine_labels.lock().unwrap_or_else(PoisonError::into_inner) = labels;
+    }
+
     /// The capacity as it was read last.
     pub(crate) fn capacity(&self) -> Capacity {
         self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Sets or removes facts. Returns whether any has changed. Does nothing while another thread waits for a driver.
+    pub(crate) fn set_facts<const N: usize>(&self, facts: [(&str, Option<String>); N]) -> bool {
+        let Ok(mut last) = self.last.try_lock() else { return false };
+        let mut has_changed = false;
+        for (name, value) in facts {
+            has_changed |= last.facts.get(name) != value.as_ref();
+            match value {
+                Some(value) => last.facts.insert(name.to_owned(), value),
+                None => last.facts.remove(name),
+            };
+        }
+        has_changed
     }
 
     /// The full version of `python3` on this machine, or an empty text if there is none. The first call blocks.
@@ -100,6 +128,7 @@ impl Machine {
         }
         self.inventory.refresh(&mut now);
         now.labels.clone_from(&self.labels);
+        now.labels.extend(self.engine_labels.lock().unwrap_or_else(PoisonError::into_inner).clone());
         now.data = data;
         // The free disk space changes all the time. Only changes by more than an eighth are reported.
         let disk_moved = now.disk_free.0.abs_diff(last.disk_free.0) > last.disk_free.0 / 8;

@@ -2,6 +2,7 @@
 //! send them, because the `net` crate rejects all others. They change nothing on disk, except that
 //! [`PeerRequest::Removed`] is remembered, that [`PeerRequest::Receive`] adds to a job, that
 //! [`PeerRequest::AppendToJournal`] adds to a journal, and that [`PeerRequest::Version`] can ask for a copy.
+//! [`PeerRequest::Environment`] can ask to build or to pack a Python environment.
 //! `peer_server.rs` answers them.
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use crate::archive::Archived;
 use crate::cache::hits::HitRow;
 use crate::cache::single_flight::Renewal;
 use crate::context::Context;
+use crate::jobs::environments::{EnvironmentAnswer, EnvironmentQuestion};
 use crate::jobs::receive::{Addition, Receipt};
 use crate::journals::ordering::{AppendOutcome, JournalAppend};
 use crate::peer_messages::{read_message, write_message};
@@ -102,6 +104,7 @@ pub(crate) enum PeerRequest {
     /// Number of batches of this journal on the receiving node.
     JournalLength(String),
     Version(VersionRequest),
+    Environment(EnvironmentQuestion),
 }
 
 /// The response to a [`PeerRequest`]. It does not implement `Debug` outside of tests, because it can contain secrets.
@@ -137,6 +140,7 @@ pub(crate) enum PeerResponse {
     Appended(AppendOutcome),
     JournalLength(usize),
     Version(VersionResponse),
+    Environment(EnvironmentAnswer),
 }
 
 /// Sends a request to `node`. `None` if it does not respond in time.
@@ -214,6 +218,7 @@ mod tests {
             ("AppendToJournal", &append),
             ("JournalLength", &PeerRequest::JournalLength("studies".to_owned())),
             ("Version", &PeerRequest::Version(VersionRequest::Holds(Vec::new()))),
+            ("Environment", &PeerRequest::Environment(EnvironmentQuestion::List)),
         ];
         let samples =
             [samples.as_slice(), &[("Lease", &lease), ("Renew", &renew), ("Release", &release)], &more].concat();
@@ -282,6 +287,7 @@ mod tests {
             ("Appended", &PeerResponse::Appended(AppendOutcome::Ordered(3))),
             ("JournalLength", &PeerResponse::JournalLength(3)),
             ("Version", &PeerResponse::Version(VersionResponse::Held)),
+            ("Environment", &PeerResponse::Environment(EnvironmentAnswer::Busy)),
         ];
         let samples = [samples.as_slice(), &[("Lease", &lease), ("Noted", &PeerResponse::Noted)], &more].concat();
         let samples: Vec<Sample> = samples.iter().map(|(name, word)| Sample::new(name, word, written(word))).collect();

@@ -98,6 +98,9 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
             PeerResponse::JournalLength(ordering::length(&node.journals, &name).await.ok()?)
         }
         PeerRequest::Version(request) => PeerResponse::Version(node.versions().respond(request).await),
+        PeerRequest::Environment(question) => {
+            PeerResponse::Environment(crate::jobs::environments::respond(&node.jobs, question).await)
+        }
         PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
         PeerRequest::TrackedNow { attempt, files } => {
             let jobs = node.jobs.clone();

@@ -218,7 +218,8 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let sdk = crate::sdk::Unpacked::open(&config.home.sdk());
     let sdk =
         sdk.map_err(|error| notices.push(format!("jobs cannot import the Python package foundations: {error}"))).ok();
-    let programs = Programs { exe: config.exe.clone(), sdk, tokens: JobTokens::new(config.api, &seed) };
+    let containers = crate::jobs::containers::Containers::new(config.containers.clone());
+    let programs = Programs { exe: config.exe.clone(), sdk, tokens: JobTokens::new(config.api, &seed), containers };
     let replication = Arc::new(Replication::new(context.clone(), config.copy_rate));
     let archives = Arc::new(open_archives(&config, &context, &replication, Signer::from_seed(seed))?);
     let environments = Environments::open(&config.home.environments(), &config.exe)?;
@@ -238,6 +239,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         cleanup: Arc::new(Cleanup::new(context.clone(), jobs.clone(), cache.clone())),
         journals: Arc::new(Journals::new(context.clone())),
         sweeps: Arc::new(Sweeps::new(context.clone(), jobs.clone())),
+        policy: Arc::default(),
         replication,
         archives,
         jobs,
@@ -267,7 +269,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         snapshots: recovered.snapshots,
         floors: recovered.floors,
         snapshot_rules: config.snapshot_rules,
-        records: recovered.live,
+        records: recovered.live.into_iter().chain(node.context.people_records()).collect(),
         groups: recovered.groups,
         capacity: machine.capacity(),
         addrs: addrs.iter().map(ToString::to_string).collect(),
@@ -295,11 +297,16 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         cache: node.cache.clone(),
         jobs: node.jobs.clone(),
     };
+    if let Some(when_idle) = config.when_idle.clone() {
+        let runner = actor.attempts.runner().clone();
+        crate::jobs::owner::watch(when_idle, node.jobs.clone(), runner, actor.reports.0.clone());
+    }
     tokio::spawn(tracking::watch(node.jobs.clone(), actor.reports.0.clone()));
     let jobs = node.jobs.clone();
     tokio::task::spawn_blocking(move || jobs.warm_runtime_info());
     let ended = tokio::spawn(actor.run());
     tokio::spawn(crate::cleanup::run_garbage_collection(node.cleanup.clone(), config.retention));
+    tokio::spawn(crate::cleanup::saves::free_dropped_saves(node.cleanup.clone()));
     tokio::spawn(crate::cleanup::memory::release_program_pages());
     tokio::spawn(crate::cleanup::memory::release_free_memory());
     let listener = socket::open(&config.home.cache_socket(), node.jobs.accounts().are_used());
@@ -314,6 +321,8 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     crate::jobs::drafts::recover_all(&node.jobs).await;
     tokio::spawn(crate::jobs::drafts::publish_when_due(node.jobs.clone()));
     tokio::spawn(crate::versions::keep_copies(node.versions().clone()));
+    tokio::spawn(crate::jobs::workspaces::upkeep::keep_up(node.jobs.clone()));
+    tokio::spawn(node.jobs.clone().manage_containers());
     tokio::spawn(archive::deliver(node.archives.clone()));
     tokio::spawn(single_flight::keep_renewing(node.cache.clone()));
     tokio::spawn(cache::adopt(node.cache.clone()));

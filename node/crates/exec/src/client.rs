@@ -24,8 +24,8 @@ use tokio::time::sleep;
 use super::link::Link;
 pub use super::link::{RunnerError, RunnerLaunch};
 use super::protocol::{
-    AttemptStatus, BATCH_MAX, Event, ITEMS_MAX, JobOrder, ShutdownWhen, ToDaemon, ToRunner, VERSION_WITH_RIGHTS,
-    Welcome, put_frame,
+    AttemptStatus, BATCH_MAX, Event, ITEMS_MAX, JobOrder, ShutdownWhen, ToDaemon, ToRunner, VERSION_WITH_PAUSES,
+    VERSION_WITH_RIGHTS, Welcome, put_frame,
 };
 
 /// Maximum number of unsent bytes. The runner always reads, so the limit is only reached if its process is suspended.
@@ -144,6 +144,26 @@ impl RunnerHandle {
     #[must_use]
     pub fn has_rights(&self) -> bool {
         lock(&self.outgoing).version >= VERSION_WITH_RIGHTS
+    }
+
+    /// Whether the runner can pause jobs. Runners of earlier versions cannot.
+    #[must_use]
+    pub fn can_pause(&self) -> bool {
+        lock(&self.outgoing).version >= VERSION_WITH_PAUSES
+    }
+
+    /// Pauses exactly `attempts`, for at most `lease`. All others continue.
+    ///
+    /// # Errors
+    /// [`RunnerError::TooOld`], [`RunnerError::Gone`], [`RunnerError::Full`].
+    pub fn pause(&self, attempts: &[AttemptId], lease: Duration) -> Result<(), RunnerError> {
+        let lease_ms = u64::try_from(lease.as_millis()).unwrap_or(u64::MAX);
+        let mut outgoing = lock(&self.outgoing);
+        if outgoing.version < VERSION_WITH_PAUSES {
+            return Err(RunnerError::TooOld);
+        }
+        outgoing.queue(&ToRunner::Pause { attempts: attempts.to_vec(), lease_ms })?;
+        outgoing.flush()
     }
 
     /// Stops an attempt: sends SIGTERM to its process tree, and SIGKILL after `grace`. If the attempt has ended or is

@@ -4,11 +4,13 @@
 //! This crate makes no decisions about jobs. It starts what the daemon orders, and reports how each process ended.
 
 pub mod client;
+pub mod container;
 pub mod environment;
 pub mod file_stats;
 pub mod footprint;
 pub mod inventory;
 mod link;
+pub mod presence;
 pub mod process;
 pub mod protocol;
 pub mod runner;
@@ -17,6 +19,9 @@ pub mod runner;
 mod golden_tests {
     #[test]
     fn golden_files_are_complete() {
-        fixtures::golden::check_coverage(&[], &[("InstallOrder", "passed to a process of the same program")]);
+        fixtures::golden::check_coverage(
+            &["container"],
+            &[("InstallOrder", "passed to a process of the same program")],
+        );
     }
 }

@@ -25,9 +25,11 @@ pub const HANDSHAKE: u16 = 0;
 /// Oldest version of all other messages that this build supports.
 pub const VERSION_MIN: u16 = 1;
 /// Newest version of all other messages that this build supports.
-pub const VERSION_MAX: u16 = 2;
+pub const VERSION_MAX: u16 = 3;
 /// First version in which the runner can start jobs as other users ([`ToRunner::StartAs`]).
 pub const VERSION_WITH_RIGHTS: u16 = 2;
+/// First version in which the runner can pause jobs ([`ToRunner::Pause`]).
+pub const VERSION_WITH_PAUSES: u16 = 3;
 /// Maximum size of a frame in bytes, without its length field. Three commands with the largest environment that Linux
 /// allows fit in it.
 pub const FRAME_MAX: usize = 8 << 20;
@@ -48,6 +50,9 @@ pub const MARKER: &str = "FNODE_ATTEMPT_ID";
 pub const WARM_VARIABLE: &str = "FNODE_WARM";
 /// The daemon sets this variable to the Python program that serves warm starts.
 pub const WARM_SERVER_VARIABLE: &str = "FNODE_WARM_SERVER";
+/// If a job has this variable, only its main process is told to pause, with SIGTSTP. It may run a container, whose
+/// processes are out of the runner's reach.
+pub const PAUSES_ITSELF: &str = "FNODE_PAUSES_ITSELF";
 /// The directory next to the runner's directory that contains one directory per attempt. [`AttemptId::file_name`] is
 /// the name.
 pub const JOBS_DIR: &str = "jobs";
@@ -116,6 +121,12 @@ pub enum ToRunner {
     /// Like [`ToRunner::Start`], with the rights of each attempt. Available since version 2, which has no other
     /// changes.
     StartAs(Vec<JobOrder>),
+    /// Pauses exactly these attempts, and continues all others. Available since version 3, which has no other changes.
+    Pause {
+        attempts: Vec<AttemptId>,
+        /// They continue after this time, unless the order is repeated.
+        lease_ms: u64,
+    },
 }
 
 /// A start order together with the rights of the attempt on this machine.
@@ -420,7 +431,7 @@ pub fn decode_handshake<T: DeserializeOwned>(frame: Frame<'_>) -> Result<T, Prot
 pub fn decode_to_runner(frame: Frame<'_>, agreed: u16) -> Result<ToRunner, ProtocolError> {
     check_version(frame, agreed)?;
     match frame.version {
-        1 | 2 => decode(frame.body),
+        1..=3 => decode(frame.body),
         found => Err(ProtocolError::Version { found, wanted: VERSION_MAX }),
     }
 }
@@ -432,7 +443,7 @@ pub fn decode_to_runner(frame: Frame<'_>, agreed: u16) -> Result<ToRunner, Proto
 pub fn decode_to_daemon(frame: Frame<'_>, agreed: u16) -> Result<ToDaemon, ProtocolError> {
     check_version(frame, agreed)?;
     match frame.version {
-        1 | 2 => decode(frame.body),
+        1..=3 => decode(frame.body),
         found => Err(ProtocolError::Version { found, wanted: VERSION_MAX }),
     }
 }
@@ -624,6 +635,8 @@ mod tests {
         let account = Account { uid: 1_000, gid: 1_000, groups: vec![1_000, 44] };
         let order = JobOrder { start: order(), rights: Rights { account: Some(account), may_signal: true } };
         check("runner.ToRunner.StartAs", &sections(&[ToRunner::StartAs(vec![order])], framed));
+        let pause = ToRunner::Pause { attempts: vec![attempt()], lease_ms: 60_000 };
+        check("runner.ToRunner.Pause", &sections(&[pause], framed));
         check("runner.Handshake", &[first, Sample::new("Welcome", &welcome, bytes)]);
     }
 

@@ -7,6 +7,7 @@ use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use api::replica::{CONTAINER_PORT_VARIABLE, expand};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Either, Empty};
 use hyper::StatusCode;
@@ -34,6 +35,8 @@ type Sender = SendRequest<Either<Upload, Empty<Bytes>>>;
 
 pub(crate) struct Proxy {
     port: u16,
+    /// An engine accepts connections to the port before the server does. So only a response shows that it is ready.
+    is_container: bool,
     /// The command listens here instead of on the port, if this file exists.
     socket: PathBuf,
     /// The path of the service at a gateway.
@@ -50,13 +53,25 @@ pub(crate) async fn run(
     health_path: &str,
     sockets: &SocketDirectory,
 ) -> Result<(), ReplicaError> {
+    let container_port = std::env::var(CONTAINER_PORT_VARIABLE).ok().and_then(|port| port.parse().ok());
     let proxy = Arc::new(Proxy {
-        port: std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port(),
+        port: match container_port {
+            Some(port) => port,
+            None => std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port(),
+        },
+        is_container: container_port.is_some(),
         socket: sockets.short_path.join("command.sock"),
         public_prefix: format!("/services/{}", replica.config.service),
         keeps_prefix: keeps_prefix(command),
         idle: Mutex::default(),
     });
+    if proxy.is_container {
+        // The supervisor of the container starts the command, and stops it when this process has ended.
+        return tokio::select! {
+            result = emptied_after_signal(replica) => Ok(result?),
+            () = proxy.watch_health(replica, health_path) => Err(ReplicaError::Unhealthy(health_path.to_owned())),
+        };
+    }
     let (port, socket) = (proxy.port.to_string(), proxy.socket.display().to_string());
     let variables = [("PORT", &port), ("FNODE_SERVICE_SOCKET", &socket), ("FNODE_PREFIX", &proxy.public_prefix)];
     // As a variable, `FNODE_SOCKET` names the socket of the node. So it is replaced only in the arguments.
@@ -70,9 +85,7 @@ pub(crate) async fn run(
     let mut child = child.map_err(|source| ReplicaError::Start { program: program.to_owned(), source })?;
     let pid = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
     let stop = async {
-        let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
-        terminate.recv().await;
-        replica.emptied().await;
+        emptied_after_signal(replica).await?;
         if let Some(pid) = pid {
             rustix::process::kill_process(pid, Signal::TERM)?;
         }
@@ -86,22 +99,16 @@ pub(crate) async fn run(
     }
 }
 
+async fn emptied_after_signal(replica: &Replica) -> io::Result<()> {
+    tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?.recv().await;
+    replica.emptied().await;
+    Ok(())
+}
+
 /// Whether the command is told its prefix. With `--root-path`, uvicorn and its relatives add it to each path.
 fn keeps_prefix(command: &[String]) -> bool {
     let line = expand(&command.join(" "), "FNODE_PREFIX", "\0");
     line.rsplit('\0').skip(1).any(|before| !before.trim_end_matches([' ', '=', '"', '\'']).ends_with("--root-path"))
-}
-
-/// Replaces `$NAME` and `${NAME}`, but not `$NAME_2`.
-fn expand(word: &str, name: &str, value: &str) -> String {
-    let (word, plain) = (word.replace(&format!("${{{name}}}"), value), format!("${name}"));
-    let mut parts = word.split(plain.as_str());
-    let mut expanded = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let is_longer_name = part.starts_with(|next: char| next.is_ascii_alphanumeric() || next == '_');
-        expanded.extend([if is_longer_name { plain.as_str() } else { value }, part]);
-    }
-    expanded
 }
 
 async fn open(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> io::Result<Sender> {
@@ -132,12 +139,13 @@ impl Proxy {
     async fn is_healthy(&self, path: &str) -> bool {
         let check = async {
             let mut sender = self.connect().await.ok()?;
-            if path.is_empty() {
+            if path.is_empty() && !self.is_container {
                 return Some(true);
             }
-            let request = hyper::Request::get(format!("{}{path}", self.prefix())).header(names::HOST, self.host());
+            let asked = if path.is_empty() { "/" } else { path };
+            let request = hyper::Request::get(format!("{}{asked}", self.prefix())).header(names::HOST, self.host());
             let response = sender.send_request(request.body(Either::Right(Empty::new())).ok()?).await.ok()?;
-            let is_healthy = response.status().is_success();
+            let is_healthy = path.is_empty() || response.status().is_success();
             // A server may log an error if its client leaves early.
             let _ = http_body_util::Limited::new(response.into_body(), 1 << 20).collect().await;
             Some(is_healthy)
@@ -148,7 +156,8 @@ impl Proxy {
     /// Makes the replica ready when the command is. Returns when the command has become unhealthy.
     async fn watch_health(self: &Arc<Self>, replica: &Replica, path: &str) {
         let answer = if path.is_empty() { String::new() } else { format!(" and answers {}{path}", self.prefix()) };
-        eprintln!("fnode replica: waiting until the command listens on $PORT ({}){answer}", self.port);
+        let port = if self.is_container { "its port".to_owned() } else { format!("$PORT ({})", self.port) };
+        eprintln!("fnode replica: waiting until the command listens on {port}{answer}");
         let started = Instant::now();
         while !self.is_healthy(path).await {
             tokio::time::sleep((started.elapsed() / 20).clamp(POLL_INTERVAL, Duration::from_secs(1))).await;

@@ -1,44 +1,74 @@
-//! The access rights of every route, in one table. The owner of the node may use all routes. The table says which of
-//! them jobs and other users of the machine may use. A job has the rights of the user who submitted it. A route that
-//! is missing in the table is for the owner only, and a test fails until it is listed.
+//! The access rights of every route, in two tables. [`RIGHTS`] says which callers may use a route. A job has the rights
+//! of the user who submitted it. A route that is missing there is for the owner of the node only. [`area`] says how the
+//! project of the object in a path is found. In a closed project, reading needs the level `read`, and all else `write`.
+//! Tests fail until a new route is in both tables.
 //!
-//! `responder.rs` checks the rights before each request. The route of a request is found with the same kind of router
-//! that calls the handlers, so both always agree.
+//! `responder.rs` calls `access/check.rs` before each request. Handlers of lists filter them with `people::visible`, and
+//! handlers that create something call `people::require`.
 
-use axum::Router;
-use axum::body::Body;
-use axum::extract::RawPathParams;
-use axum::http::{Request, StatusCode, Uri};
-use axum::response::Response;
-use axum::routing::{MethodFilter, on};
-use hyper::service::Service as _;
-use hyper_util::service::TowerToHyperService;
-use proto::JobId;
+mod check;
 
-use super::error::ApiError;
-use super::guard::Caller;
-use super::handlers::{job_id, job_records};
-use super::routes::{Route, described_routes};
-use api::error::{ErrorBody, ErrorCode};
-use daemon::NodeHandle;
+use proto::version::AssetKind;
+
+pub(crate) use check::{Access, Found};
 
 /// The callers that may use a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Right {
     /// Everybody with access to the node, also people who may only read.
     Reader,
+    /// Like `AnyUser`, but the level `read` is enough.
+    Visitor,
     /// All users with access to the node, and all jobs.
     AnyUser,
-    /// The user who submitted the job `{id}` in the path, and the jobs of that user.
+    /// The user who submitted the job `{id}` in the path, the jobs of that user, and admins.
     JobUser,
+    /// The admins of the project in the path. For an open project, also the owner of the node.
+    ProjectAdmin,
+    /// The admins of the cluster.
+    Admin,
     /// Only the owner of the node.
     Owner,
+}
+
+/// What the first parameter of a path names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Area {
+    Project,
+    Job,
+    Asset(AssetKind),
+    Service,
+    Schedule,
+    Pipeline,
+    Workspace,
+    /// Something that belongs to no project.
+    Shared,
+}
+
+/// The area of a path without its prefix.
+fn area(path: &str) -> Option<Area> {
+    Some(match path.split('/').nth(1)? {
+        "projects" => Area::Project,
+        "jobs" | "sweeps" => Area::Job,
+        "datasets" => Area::Asset(AssetKind::Dataset),
+        "models" => Area::Asset(AssetKind::Model),
+        "services" => Area::Service,
+        "schedules" => Area::Schedule,
+        "pipelines" => Area::Pipeline,
+        "workspaces" => Area::Workspace,
+        // The hash of a blob is its secret. The handlers of the cache and of images check the project of each entry.
+        "blobs" | "cache" | "images" => Area::Shared,
+        "nodes" | "secrets" | "views" | "webhooks" | "journals" | "users" | "tokens" => Area::Shared,
+        "environments" => Area::Shared,
+        _ if !path.contains('{') => Area::Shared,
+        _ => return None,
+    })
 }
 
 /// Method, path and required right of every route.
 #[rustfmt::skip]
 const RIGHTS: &[(&str, &str, Right)] = {
-    use Right::{AnyUser, JobUser, Owner, Reader};
+    use Right::{Admin, AnyUser, JobUser, Owner, ProjectAdmin, Reader, Visitor};
     &[
         ("GET", "/api/fnode/v1/openapi.json", Reader),
         ("GET", "/api/fnode/v1/node", Reader),
@@ -57,6 +87,9 @@ const RIGHTS: &[(&str, &str, Right)] = {
         ("POST", "/api/fnode/v1/resume", Owner),
         ("POST", "/api/fnode/v1/shutdown", Owner),
         ("POST", "/api/fnode/v1/gc", Owner),
+        ("GET", "/api/fnode/v1/environments", Reader),
+        ("GET", "/api/fnode/v1/environments/{environment}", Reader),
+        ("POST", "/api/fnode/v1/environments/gc", Owner),
         ("DELETE", "/api/fnode/v1/nodes/{node}", Owner),
         ("PUT", "/api/fnode/v1/nodes/{node}/drained", Owner),
         ("PATCH", "/api/fnode/v1/nodes/{node}/labels", Owner),
@@ -65,6 +98,9 @@ const RIGHTS: &[(&str, &str, Right)] = {
         ("DELETE", "/api/fnode/v1/secrets/{name}", Owner),
         // Jobs and their files.
         ("POST", "/api/fnode/v1/bundles", AnyUser),
+        ("GET", "/api/fnode/v1/images", Reader),
+        ("POST", "/api/fnode/v1/images", AnyUser),
+        ("DELETE", "/api/fnode/v1/images/{name}", AnyUser),
         ("GET", "/api/fnode/v1/blobs/{id}", Reader),
         ("PUT", "/api/fnode/v1/blobs/{id}", AnyUser),
         ("POST", "/api/fnode/v1/blobs/{id}/check", AnyUser),
@@ -93,9 +129,26 @@ const RIGHTS: &[(&str, &str, Right)] = {
         ("POST", "/api/fnode/v1/runs", Owner),
         ("GET", "/api/fnode/v1/projects", Reader),
         ("GET", "/api/fnode/v1/projects/{name}", Reader),
-        ("PUT", "/api/fnode/v1/projects/{name}", Owner),
+        ("PUT", "/api/fnode/v1/projects/{name}", ProjectAdmin),
         ("GET", "/api/fnode/v1/projects/{name}/notes", Reader),
         ("POST", "/api/fnode/v1/projects/{name}/notes", AnyUser),
+        // People. The handlers check who may close a project, and whose tokens and entries the caller sees.
+        ("GET", "/api/fnode/v1/whoami", Reader),
+        ("GET", "/api/fnode/v1/users", Reader),
+        ("POST", "/api/fnode/v1/users", Admin),
+        ("GET", "/api/fnode/v1/users/{name}", Reader),
+        ("PATCH", "/api/fnode/v1/users/{name}", Admin),
+        ("DELETE", "/api/fnode/v1/users/{name}", Admin),
+        ("POST", "/api/fnode/v1/recovery", Owner),
+        ("GET", "/api/fnode/v1/projects/{name}/members", Reader),
+        ("DELETE", "/api/fnode/v1/projects/{name}/members", ProjectAdmin),
+        ("PUT", "/api/fnode/v1/projects/{name}/members/{user}", AnyUser),
+        ("DELETE", "/api/fnode/v1/projects/{name}/members/{user}", ProjectAdmin),
+        ("PUT", "/api/fnode/v1/projects/{name}/quota", Admin),
+        ("GET", "/api/fnode/v1/tokens", Visitor),
+        ("POST", "/api/fnode/v1/tokens", AnyUser),
+        ("DELETE", "/api/fnode/v1/tokens/{id}", AnyUser),
+        ("GET", "/api/fnode/v1/audit", Visitor),
         // The web page.
         ("GET", "/api/fnode/v1/overview", Reader),
         ("POST", "/api/fnode/v1/search", Reader),
@@ -113,7 +166,7 @@ const RIGHTS: &[(&str, &str, Right)] = {
         ("PUT", "/api/fnode/v1/webhooks/{name}", Owner),
         ("DELETE", "/api/fnode/v1/webhooks/{name}", Owner),
         ("POST", "/api/fnode/v1/webhooks/{name}/test", Owner),
-        ("POST", "/api/fnode/v1/page/links", AnyUser),
+        ("POST", "/api/fnode/v1/page/links", Visitor),
         ("POST", "/api/fnode/v1/page/login", Reader),
         ("GET", "/api/fnode/v1/page/session", Reader),
         ("DELETE", "/api/fnode/v1/page/session", Reader),
@@ -138,6 +191,12 @@ const RIGHTS: &[(&str, &str, Right)] = {
         ("POST", "/api/fnode/v1/sweeps/{id}/resume", JobUser),
         ("POST", "/api/fnode/v1/sweeps/{id}/stop", JobUser),
         ("POST", "/api/fnode/v1/sweeps/{id}/extend", JobUser),
+        ("GET", "/api/fnode/v1/pipelines", Reader),
+        ("POST", "/api/fnode/v1/pipelines", AnyUser),
+        ("GET", "/api/fnode/v1/pipelines/{id}", Reader),
+        ("DELETE", "/api/fnode/v1/pipelines/{id}", AnyUser),
+        ("POST", "/api/fnode/v1/pipelines/{id}/stop", AnyUser),
+        ("POST", "/api/fnode/v1/pipelines/{id}/retry", AnyUser),
         ("POST", "/api/fnode/v1/jobs/{id}/reports", JobUser),
         ("GET", "/api/fnode/v1/journals", Reader),
         ("GET", "/api/fnode/v1/journals/{name}", Reader),
@@ -151,8 +210,8 @@ const RIGHTS: &[(&str, &str, Right)] = {
         ("DELETE", "/api/fnode/v1/datasets/{reference}", AnyUser),
         ("POST", "/api/fnode/v1/datasets/{reference}/versions", AnyUser),
         ("POST", "/api/fnode/v1/datasets/{reference}/imports", Owner),
-        ("POST", "/api/fnode/v1/datasets/{reference}/copies", AnyUser),
-        ("POST", "/api/fnode/v1/datasets/{reference}/uses", AnyUser),
+        ("POST", "/api/fnode/v1/datasets/{reference}/copies", Visitor),
+        ("POST", "/api/fnode/v1/datasets/{reference}/uses", Visitor),
         ("GET", "/api/fnode/v1/datasets/{reference}/files", Reader),
         ("GET", "/api/fnode/v1/datasets/{reference}/files/{file}", Reader),
         ("GET", "/api/fnode/v1/models", Reader),
@@ -161,21 +220,39 @@ const RIGHTS: &[(&str, &str, Right)] = {
         ("DELETE", "/api/fnode/v1/models/{reference}", AnyUser),
         ("POST", "/api/fnode/v1/models/{reference}/versions", AnyUser),
         ("POST", "/api/fnode/v1/models/{reference}/imports", Owner),
-        ("POST", "/api/fnode/v1/models/{reference}/copies", AnyUser),
-        ("POST", "/api/fnode/v1/models/{reference}/uses", AnyUser),
+        ("POST", "/api/fnode/v1/models/{reference}/copies", Visitor),
+        ("POST", "/api/fnode/v1/models/{reference}/uses", Visitor),
         ("GET", "/api/fnode/v1/models/{reference}/files", Reader),
         ("GET", "/api/fnode/v1/models/{reference}/files/{file}", Reader),
         ("GET", "/api/fnode/v1/jobs/{id}/lineage", Reader),
         // The handlers that change a service check whose it is.
+        ("GET", "/api/fnode/v1/schedules", Reader),
+        ("POST", "/api/fnode/v1/schedules", AnyUser),
+        ("GET", "/api/fnode/v1/schedules/{name}", Reader),
+        ("PATCH", "/api/fnode/v1/schedules/{name}", AnyUser),
+        ("DELETE", "/api/fnode/v1/schedules/{name}", AnyUser),
+        ("POST", "/api/fnode/v1/schedules/{name}/run", AnyUser),
+        ("GET", "/api/fnode/v1/schedule-preview", Reader),
         ("GET", "/api/fnode/v1/services", Reader),
         ("POST", "/api/fnode/v1/services", AnyUser),
         ("GET", "/api/fnode/v1/services/{name}", Reader),
         ("GET", "/api/fnode/v1/services/{name}/history", Reader),
-        ("POST", "/api/fnode/v1/services/{name}/calls", AnyUser),
+        ("POST", "/api/fnode/v1/services/{name}/calls", Visitor),
         ("PATCH", "/api/fnode/v1/services/{name}", AnyUser),
         ("DELETE", "/api/fnode/v1/services/{name}", AnyUser),
         ("POST", "/api/fnode/v1/services/{name}/revisions", AnyUser),
         ("POST", "/api/fnode/v1/services/{name}/rollback", AnyUser),
+        // The handlers check whose workspace it is.
+        ("GET", "/api/fnode/v1/workspaces", Reader),
+        ("POST", "/api/fnode/v1/workspaces", AnyUser),
+        ("GET", "/api/fnode/v1/workspaces/{name}", Reader),
+        ("DELETE", "/api/fnode/v1/workspaces/{name}", AnyUser),
+        ("POST", "/api/fnode/v1/workspaces/{name}/stop", AnyUser),
+        ("POST", "/api/fnode/v1/workspaces/{name}/saves", AnyUser),
+        ("POST", "/api/fnode/v1/workspaces/{name}/keep", AnyUser),
+        ("POST", "/api/fnode/v1/workspaces/{name}/move", AnyUser),
+        ("POST", "/api/fnode/v1/workspaces/{name}/links", AnyUser),
+        ("GET", "/api/fnode/v1/workspaces/{name}/files", AnyUser),
         // The Atlas tracker.
         ("GET", "/api/v2beta/projects", Reader),
         ("GET", "/api/v2beta/projects/{project}/job_listing", Reader),
@@ -185,137 +262,32 @@ const RIGHTS: &[(&str, &str, Right)] = {
         ("GET", "/api/v2beta/projects/{project}/note_listing", Reader),
         ("GET", "/api/v2beta/projects/{project}/overview_metrics", Reader),
         ("POST", "/api/v2beta/projects/{project}/note_listing", AnyUser),
-        ("PUT", "/api/v2beta/projects/{project}/description", Owner),
+        ("PUT", "/api/v2beta/projects/{project}/description", ProjectAdmin),
         ("DELETE", "/api/v2beta/projects/{project}/job_listing/{job}", Owner),
         ("POST", "/api/v2beta/projects/{project}/job_listing/{job}/tags", Owner),
         ("DELETE", "/api/v2beta/projects/{project}/job_listing/{job}/tags/{key}", Owner),
     ]
 };
 
-/// Checks whether a caller may use a route. Cheap to clone.
-#[derive(Clone)]
-pub(crate) struct Access {
-    node: NodeHandle,
-    routes: Router,
-}
-
-/// The route of a request.
-#[derive(Clone, Debug)]
-struct Found {
-    right: Right,
-    /// Path of the route, with parameters in braces.
-    path: String,
-    /// Value of `{id}` in the request.
-    id: String,
-}
-
-impl Access {
-    pub(crate) fn new(node: NodeHandle) -> Self {
-        Self { node, routes: finder() }
-    }
-
-    /// Returns an error if `caller` may not make this request. If the right depends on a job, the path is changed to
-    /// contain the full id of that job. A name or a prefix could mean another job when the handler resolves it.
-    pub(crate) async fn check<B>(&self, caller: &Caller, request: &mut Request<B>) -> Result<(), ApiError> {
-        let (name, owner_only): (_, fn() -> ApiError) = match caller {
-            Caller::User { name } => (name, owner_only),
-            Caller::Job(job) => (&job.user, not_for_jobs),
-            Caller::Reader { name } => (name, read_only),
-            // The guard lets the others through only where no right is needed.
-            _ => return Ok(()),
-        };
-        let found = match find(&self.routes, request).await {
-            Ok(found) => found,
-            // The router of the handlers returns a better error for these cases.
-            Err(StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED) => return Ok(()),
-            Err(_) => return Err(owner_only()),
-        };
-        match found.right {
-            Right::Reader => Ok(()),
-            _ if matches!(caller, Caller::Reader { .. }) => Err(read_only()),
-            Right::AnyUser => Ok(()),
-            Right::Owner => Err(owner_only()),
-            Right::JobUser => {
-                let id = job_id(&self.node, &found.id).await?;
-                let (group, _) = job_records(&self.node, id).await?;
-                let user = group.submitted.map(|submitted| submitted.spec.user.clone()).unwrap_or_default();
-                if user != *name {
-                    let who = if matches!(caller, Caller::Job(_)) { "this is a job of" } else { "you are" };
-                    let message = format!("job {id} belongs to {user}, and {who} {name}");
-                    let hint = "ask that user, or the owner of this node";
-                    return Err(ErrorBody::new(ErrorCode::Forbidden, message, hint).into());
-                }
-                *request.uri_mut() = with_id(request.uri(), &found.path, id).ok_or_else(owner_only)?;
-                Ok(())
-            }
-        }
-    }
-}
-
-fn owner_only() -> ApiError {
-    ApiError(ErrorBody::new(ErrorCode::Forbidden, "only the owner of this node may do that", "ask the owner, or root"))
-}
-
-fn read_only() -> ApiError {
-    let hint = "open the page again with fnode page, or ask the owner for an invitation with --may submit";
-    ApiError(ErrorBody::new(ErrorCode::Forbidden, "you may only read", hint))
-}
-
-fn not_for_jobs() -> ApiError {
-    let hint = "use a terminal; docs/access.md lists what jobs may do";
-    ApiError(ErrorBody::new(ErrorCode::Forbidden, "a job may not do that", hint))
-}
-
 fn right(method: &str, path: &str) -> Right {
     let known = RIGHTS.iter().find(|(of_method, of_path, _)| (*of_method, *of_path) == (method, path));
     known.map_or(Right::Owner, |(_, _, right)| *right)
-}
-
-/// A router that does not call handlers, but returns the route that it found.
-fn finder() -> Router {
-    let mut routes = Router::new();
-    for Route { method, prefix, path, .. } in described_routes() {
-        let path = format!("{prefix}{path}");
-        let found = Found { right: right(method.as_str(), &path), path: path.clone(), id: String::new() };
-        let handler = move |params: RawPathParams| async move {
-            let id = params.iter().find(|(name, _)| *name == "id").map(|(_, value)| value.to_owned());
-            let mut response = Response::new(Body::empty());
-            response.extensions_mut().insert(Found { id: id.unwrap_or_default(), ..found });
-            response
-        };
-        let filter = MethodFilter::try_from(method).expect("the table contains only standard methods");
-        routes = routes.route(&path, on(filter, handler));
-    }
-    routes
-}
-
-/// Finds the route of a request. If there is none, returns the status code of the router.
-async fn find<B>(routes: &Router, request: &Request<B>) -> Result<Found, StatusCode> {
-    let mut probe = Request::new(Body::empty());
-    probe.method_mut().clone_from(request.method());
-    probe.uri_mut().clone_from(request.uri());
-    let Ok(response) = TowerToHyperService::new(routes.clone()).call(probe).await;
-    response.extensions().get::<Found>().cloned().ok_or(response.status())
-}
-
-/// Replaces the parameter `{id}` of the route `path` in `uri` by `id`.
-fn with_id(uri: &Uri, path: &str, id: JobId) -> Option<Uri> {
-    let place = path.split('/').position(|part| part == "{id}")?;
-    // The id of a member of an array contains a slash.
-    let id = id.to_string().replace('/', "%2F");
-    let mut parts: Vec<&str> = uri.path().split('/').collect();
-    *parts.get_mut(place)? = &id;
-    let path = parts.join("/");
-    uri.query().map_or_else(|| path.clone(), |query| format!("{path}?{query}")).parse().ok()
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
 
-    use proto::{GroupId, Member};
-
     use super::*;
+    use crate::routes::described_routes;
+
+    #[test]
+    fn every_route_has_an_area() {
+        for route in described_routes() {
+            assert!(area(route.path).is_some(), "say in `area` how the project of {} is found", route.path);
+        }
+        assert_eq!(area("/new/{name}"), None);
+    }
 
     #[test]
     fn every_route_is_in_the_table_of_rights() {
@@ -332,28 +304,5 @@ mod tests {
         let lacks_id = RIGHTS.iter().find(|(_, path, right)| *right == Right::JobUser && !path.contains("{id}"));
         assert_eq!(lacks_id, None, "JobUser needs a job id in the path");
         assert_eq!(right("GET", "/api/fnode/v1/new"), Right::Owner);
-    }
-
-    #[tokio::test]
-    async fn the_route_of_a_request_is_found() {
-        let routes = finder();
-        let find = async |method: &str, uri: &str| {
-            let request = Request::builder().method(method).uri(uri).body(()).unwrap();
-            find(&routes, &request).await.map(|found| (found.right, found.id))
-        };
-        let stop = find("POST", "/api/fnode/v1/jobs/train%2F7/stop?x=1").await;
-        assert_eq!(stop, Ok((Right::JobUser, "train/7".to_owned())));
-        assert_eq!(find("POST", "/api/fnode/v1/shutdown").await, Ok((Right::Owner, String::new())));
-        assert_eq!(find("HEAD", "/api/fnode/v1/doctor").await, Ok((Right::Owner, String::new())));
-        assert_eq!(find("DELETE", "/api/fnode/v1/shutdown").await, Err(StatusCode::METHOD_NOT_ALLOWED));
-        assert_eq!(find("POST", "/api/fnode/v1//shutdown").await, Err(StatusCode::NOT_FOUND));
-    }
-
-    #[test]
-    fn the_path_receives_the_full_id_of_the_checked_job() {
-        let id = JobId { group: GroupId::v7(1_700_000_000_000, [3; 10]), member: Member::Index(7) };
-        let uri = Uri::from_static("/api/fnode/v1/jobs/train/marks?x=1");
-        let changed = with_id(&uri, "/api/fnode/v1/jobs/{id}/marks", id).unwrap();
-        assert_eq!(changed.to_string(), format!("/api/fnode/v1/jobs/{}%2F7/marks?x=1", id.group));
     }
 }

@@ -83,8 +83,14 @@ impl Users {
 }
 
 /// The name of the user `uid`, or the number if there is no such account.
-pub(crate) fn name_of(uid: u32) -> String {
+pub fn name_of(uid: u32) -> String {
     User::from_uid(Uid::from_raw(uid)).ok().flatten().map_or_else(|| uid.to_string(), |user| user.name)
+}
+
+/// The name of the account under which the node runs. Only the first call asks the system.
+pub(crate) fn own_name() -> &'static str {
+    static NAME: std::sync::LazyLock<String> = std::sync::LazyLock::new(|| name_of(Uid::current().as_raw()));
+    &NAME
 }
 
 #[cfg(test)]

@@ -12,6 +12,8 @@ use proto::verdict::visible_state;
 use proto::view::NodeView;
 use proto::{ContentId, GroupId, JobId, Member, NodeId};
 
+use crate::owner::Present;
+use crate::people::foreign;
 use api::blob::BundleInfo;
 use api::ending::EndingInfo;
 use api::job::{AttemptInfo, CheckpointInfo, Counts, JobDetails, JobLine, JobStatus};
@@ -22,9 +24,9 @@ use api::submit::{DependencyInfo, EnvironmentInfo};
 use api::track::TrackingInfo;
 use daemon::ViewSnapshot;
 
-/// Names of all nodes, including removed ones.
+/// Names of all nodes, including removed ones, and the owners who are at their desktops.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Names(BTreeMap<NodeId, String>);
+pub(crate) struct Names(BTreeMap<NodeId, String>, BTreeMap<NodeId, Present>);
 
 impl Names {
     /// Takes the names from the records of the log, and newer ones from what the nodes report about themselves.
@@ -35,7 +37,21 @@ impl Names {
         let reported = view.nodes.iter().filter_map(|(node, seen)| {
             seen.advert.as_ref().filter(|advert| !advert.name.is_empty()).map(|advert| (*node, advert.name.clone()))
         });
-        Self(recorded.chain(reported).collect())
+        let present = view.nodes.iter().filter_map(|(node, seen)| Some((*node, Present::of(&seen.capacity)?)));
+        Self(recorded.chain(reported).collect(), present.collect())
+    }
+
+    pub(crate) fn has_present_owners(&self) -> bool {
+        !self.1.is_empty()
+    }
+
+    pub(crate) fn present_at(&self, node: NodeId) -> Option<&Present> {
+        self.1.get(&node)
+    }
+
+    /// Why a job that runs on `node` is paused. Empty if it is not.
+    pub(crate) fn pause(&self, node: NodeId, spec: &GroupSpec) -> String {
+        self.present_at(node).and_then(|present| present.pause(&self.name(node), spec)).unwrap_or_default()
     }
 
     pub(crate) fn of(&self, node: NodeId) -> NodeRef {
@@ -201,6 +217,9 @@ pub(crate) fn bare_line(
     }
     if let Some((key, attempt)) = job.counted() {
         line.node = Some(names.of(key.worker));
+        if attempt.is_running() && job.outcome.is_none() {
+            line.paused = names.pause(key.worker, spec);
+        }
         let finished = attempt.finished.as_deref();
         line.started_unix_ms = started(attempt);
         line.ended_unix_ms = finished.map(|finished| finished.ended_unix_ms);
@@ -246,13 +265,15 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
             .env
             .clone()
             .into_iter()
-            .filter(|(name, _)| name != proto::version::INPUTS_VARIABLE)
+            .filter(|(name, _)| name != proto::pipeline::PLAN_VARIABLE && name != foreign::BUNDLE_FROM_VARIABLE)
+            .filter(|(name, _)| name != proto::version::INPUTS_VARIABLE && name != proto::image::IMAGE_VARIABLE)
             .filter(|(name, _)| ![daemon::LINEAGE_VARIABLE, proto::sweep::DEFINITION_VARIABLE].contains(&name.as_str()))
             .collect(),
         after: after(spec),
         artifacts: Vec::new(),
         bundle: spec.bundle.map(bundle),
         checkout: checkout(spec, &line),
+        image: proto::image::of(spec).map(|image| image.reference()),
         environment: spec.environment.as_ref().map(|environment| EnvironmentInfo {
             path: environment.path.clone(),
             content: environment.content.to_string(),
@@ -291,13 +312,14 @@ pub(crate) fn recorded(
     let Some(submitted) = &group.submitted else { return RecordInfo::default() };
     let finished = job.and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_deref());
     let note = |marks: &Marks| marks.note.as_ref().map(|(_, note)| note.clone()).filter(|note| !note.is_empty());
+    let bundle = submitted.spec.bundle.filter(|_| foreign::may_see_bundle(&submitted.spec));
     RecordInfo {
         checkout: checkout(&submitted.spec, line),
         runtime_info: finished.and_then(|finished| finished.runtime_info).and_then(runtime_info),
         cpu_ms: finished.map_or(0, |finished| finished.usage.cpu_ms),
         memory_max_bytes: finished.map_or(0, |finished| finished.usage.memory_max_bytes),
         params_json: submitted.spec.params_json.clone(),
-        bundle: submitted.spec.bundle.map(|bundle| bundle.manifest.to_string()).unwrap_or_default(),
+        bundle: bundle.map(|bundle| bundle.manifest.to_string()).unwrap_or_default(),
         note: job.and_then(|job| note(&job.marks)).or_else(|| note(&group.marks)).unwrap_or_default(),
     }
 }

@@ -13,6 +13,10 @@ use blobs::BlobError;
 use daemon::{NodeError, SecretError};
 use store::StoreError;
 
+/// Of a message with more bytes than this, only both ends are sent.
+const MESSAGE_MAX: usize = 4_096;
+const ENDS_KEPT: usize = 300;
+
 /// An error response.
 #[derive(Debug)]
 pub(crate) struct ApiError(pub(crate) ErrorBody);
@@ -33,9 +37,21 @@ pub(crate) struct Path<T>(pub(crate) T);
 pub(crate) struct Raw(pub(crate) Bytes);
 
 impl IntoResponse for ApiError {
-    fn into_response(self) -> Response {
+    fn into_response(mut self) -> Response {
+        shorten(&mut self.0.message);
+        shorten(&mut self.0.hint);
         let status = StatusCode::from_u16(self.0.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        (status, axum::Json(ErrorResponse { error: self.0 })).into_response()
+        let refused = matches!(self.0.code, ErrorCode::Forbidden | ErrorCode::Unauthorized);
+        let refused = refused.then(|| axum::Extension(crate::people::audit::Refused(self.0.message.clone())));
+        (status, refused, axum::Json(ErrorResponse { error: self.0 })).into_response()
+    }
+}
+
+/// Messages quote what a request contained, which may be huge. The reason is at their beginning or their end.
+fn shorten(text: &mut String) {
+    if text.len() > MESSAGE_MAX {
+        let middle = text.floor_char_boundary(ENDS_KEPT)..text.ceil_char_boundary(text.len() - ENDS_KEPT);
+        text.replace_range(middle, "…");
     }
 }
 
@@ -169,7 +185,7 @@ where
     T: Send + 'static,
     E: Into<ApiError> + Send + 'static,
 {
-    match tokio::task::spawn_blocking(work).await {
+    match tokio::task::spawn_blocking(crate::people::keeping_rights(work)).await {
         Ok(result) => result.map_err(Into::into),
         // A panic in the task has already been reported. A cancelled task means that the runtime shuts down.
         Err(_) => Err(NodeError::Closing.into()),

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use proto::capacity::{Requirement, UnmetRequirement};
 use proto::explain::{AwayNode, Explanation};
+use proto::image::{ARCHITECTURE_LABEL, ENGINE_LABEL, GPUS_LABEL};
 use proto::record::GroupRecord;
 use proto::view::Presence;
 use proto::{ByteSize, JobId, NodeId};
@@ -22,16 +23,21 @@ fn fits_somewhere(explanation: &Explanation) -> bool {
 pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRecord, names: &Names) -> JobExplanation {
     let spec = group.submitted.as_ref().map(|submitted| &*submitted.spec);
     let requirement = spec.map(|spec| spec.requirement.clone()).unwrap_or_default();
+    let text = |node: NodeId, unmet: &UnmetRequirement| match (unmet, names.present_at(node)) {
+        (UnmetRequirement::NotAccepting, Some(present)) => present.refusal(),
+        _ => unmet_text(unmet, &requirement),
+    };
     let nodes: Vec<NodeLacks> = explanation
         .nodes
         .iter()
         .map(|(node, lacks)| NodeLacks {
             node: names.of(*node),
             is_passing: lacks.iter().all(UnmetRequirement::is_passing),
-            lacks: lacks.iter().map(|unmet| unmet_text(unmet, &requirement)).collect(),
+            lacks: lacks.iter().filter(|unmet| !is_implied(unmet, lacks)).map(|unmet| text(*node, unmet)).collect(),
         })
         .collect();
     let (summary, help) = sentences(explanation, &nodes, names);
+    let quota = explanation.quota.as_ref().filter(|_| explanation.state == proto::JobState::Queued);
     let files_on = explanation.unreachable_files.iter().flatten();
     let files_on =
         files_on.map(|away| AbsentNode { node: names.of(away.node), away_since_unix_ms: away.since_unix_ms });
@@ -47,6 +53,7 @@ pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRec
         fits_somewhere: fits_somewhere(explanation),
         nodes,
         files_on: files_on.collect(),
+        quota: quota.map(ToString::to_string).unwrap_or_default(),
     }
 }
 
@@ -61,6 +68,9 @@ pub(crate) fn short_reason(explanation: &JobExplanation) -> String {
         [] => {}
         [job] => return format!("waits for job {job}"),
         several => return format!("waits for {} jobs", several.len()),
+    }
+    if !explanation.quota.is_empty() {
+        return format!("waits: {}", explanation.quota);
     }
     if let Some(away) = files_on.first() {
         return format!("its files are on {}, which cannot be reached", away.node.name);
@@ -138,6 +148,12 @@ fn sentences(explanation: &Explanation, nodes: &[NodeLacks], names: &Names) -> (
         };
         return (format!("it waits for {}{more} to end", jobs.join(", ")), String::new());
     }
+    if let Some(quota) = &explanation.quota {
+        return (
+            format!("it waits because {quota}"),
+            "it starts when other jobs have ended; see fnode whoami".to_owned(),
+        );
+    }
     if let Some(away) = &explanation.unreachable_files {
         return missing_files(away, names);
     }
@@ -179,6 +195,14 @@ fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> String {
             format!("has {total} GPUs{}, {} required", with_memory(required), required.gpus)
         }
         UnmetRequirement::Python => format!("has no Python {}", required.python),
+        UnmetRequirement::Label(key) | UnmetRequirement::Data(key) if key == ENGINE_LABEL => {
+            let engine = required.labels.get(key).filter(|value| !value.is_empty());
+            format!("has no container engine that works ({})", engine.map_or("Podman or Docker", String::as_str))
+        }
+        UnmetRequirement::Label(key) if key == GPUS_LABEL => "cannot give GPUs to containers".to_owned(),
+        UnmetRequirement::Label(key) if key == ARCHITECTURE_LABEL => {
+            format!("cannot run images for {}", required.labels.get(key).map_or("", String::as_str))
+        }
         UnmetRequirement::Label(key) => match required.labels.get(key).filter(|value| !value.is_empty()) {
             Some(value) => format!("lacks label {key}={value}"),
             None => format!("lacks label {key}"),
@@ -190,6 +214,16 @@ fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> String {
         UnmetRequirement::Disk => "has too little free disk".to_owned(),
         UnmetRequirement::Secret(name) => format!("has no secret {name:?}; set it with: fnode secret set {name}"),
     }
+}
+
+/// Whether `unmet` only follows from the lack of a container engine.
+fn is_implied(unmet: &UnmetRequirement, all: &[UnmetRequirement]) -> bool {
+    let is_about_engine = match unmet {
+        UnmetRequirement::Label(key) => key == ARCHITECTURE_LABEL || key == GPUS_LABEL,
+        UnmetRequirement::Data(path) => path == ENGINE_LABEL,
+        _ => false,
+    };
+    is_about_engine && all.contains(&UnmetRequirement::Label(ENGINE_LABEL.to_owned()))
 }
 
 fn with_memory(required: &Requirement) -> String {
@@ -223,6 +257,7 @@ mod tests {
             waits_for: Vec::new(),
             nodes,
             unreachable_files: None,
+            quota: None,
         }
     }
 

@@ -19,27 +19,34 @@ mod explain;
 mod gateway_access;
 mod guard;
 mod handlers;
+mod images;
 mod listener;
 mod listing;
 mod mlflow;
 pub mod near;
 mod openapi;
 mod order;
+mod owner;
 mod page;
+mod people;
+mod pipelines;
 mod responder;
 mod routes;
+mod schedules;
 mod search;
 mod services;
 mod sweeps;
 mod tcp_holder;
+mod turns;
 mod versions;
 mod webhooks;
+mod workspaces;
 
 use std::sync::Arc;
 
 use daemon::NodeHandle;
 
-pub use accounts::Users;
+pub use accounts::{Users, name_of};
 pub use gateway_access::default_gateway;
 pub use guard::is_proof;
 pub use listener::{ApiFile, ApiListener, ListenError, Sharing};
@@ -85,4 +92,6 @@ pub struct Facts {
     pub socket: String,
     /// The settings with which the daemon was started.
     pub settings: Vec<api::node::SettingInfo>,
+    /// Whether this start has created the cluster.
+    pub is_new_cluster: bool,
 }

@@ -21,11 +21,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::task::TaskTracker;
 
 use super::Api;
-use super::accounts::Users;
+use super::accounts::{Users, own_name};
 use super::guard::{Caller, Guard};
 use super::page::Page;
 use super::page::sessions::Sessions;
 use super::page::tls::{LabConfig, LabListener};
+use super::people::audit::Audit;
 use super::responder::{LocalCaller, Responder, STRANGER_HEAD_MAX};
 use super::routes::Shared;
 use super::search::JobIndex;
@@ -245,12 +246,25 @@ impl ApiListener {
         let mut tasks = tokio::task::JoinSet::new();
         tasks.spawn(index.clone().drop_when_idle());
         tasks.spawn(crate::webhooks::run(node.clone()));
+        tasks.spawn(crate::schedules::clock::run(node.clone()));
         tasks.spawn(crate::services::follow::run(node.clone()));
         let users = Arc::new(self.sharing.users);
         let gateway = crate::gateway_access::config(self.sharing.gateway, users.clone(), node.clone());
         let serving = serving::Serving::start(node.clone(), gateway);
-        let trials = Default::default();
-        let shared = Shared { api, page, index, trials, serving: serving.clone(), closing: closing.clone() };
+        let (trials, audit) = (Default::default(), Audit::new(node.clone()));
+        tasks.spawn(audit.clone().run());
+        if api.facts.is_new_cluster {
+            crate::people::record_founder(&node, own_name()).await;
+        }
+        let shared = Shared {
+            api,
+            page,
+            index,
+            audit: audit.clone(),
+            trials,
+            serving: serving.clone(),
+            closing: closing.clone(),
+        };
         let responder = Arc::new(Responder::new(guard, users.clone(), shared));
         tasks.spawn(responder.mlflow.clone().end_abandoned_runs());
         let server = Server { responder, node, users, connections: TaskTracker::new(), closing };
@@ -269,6 +283,7 @@ impl ApiListener {
         tokio::join!(unix, shared, server.accept_tcp(&self.tcp), server.accept_lab(self.lab.as_ref()));
         server.connections.close();
         let _ = tokio::join!(tokio::time::timeout(CLOSING_MAX, server.connections.wait()), serving.close());
+        audit.close();
         // The next start also removes stale sockets.
         if self.unix.is_some() {
             let _ = std::fs::remove_file(self.home.api_socket());
@@ -459,7 +474,7 @@ impl Server {
                     let (handshake, responder) = (tls.accept(stream), self.responder.clone());
                     self.connections.spawn(async move {
                         if let Ok(Ok(stream)) = tokio::time::timeout(STRANGER_HEAD_MAX, handshake).await {
-                            responder.serve(stream, Caller::Anonymous { is_tls: true }, None).await;
+                            responder.serve(stream, Caller::Anonymous { is_tls: true }, None, Some(from.ip())).await;
                         }
                         drop(place);
                     });
@@ -489,7 +504,7 @@ impl Server {
     {
         let responder = self.responder.clone();
         self.connections.spawn(async move {
-            responder.serve(stream, caller.await, local).await;
+            responder.serve(stream, caller.await, local, None).await;
             drop(place);
         });
     }

@@ -2,6 +2,7 @@
 //! headers that every response has.
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,21 +13,24 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Request, Uri};
 use axum::response::{IntoResponse as _, Response};
 use daemon::jobs::processes::{Origin, RunningJob};
-use futures::StreamExt as _;
+use futures::{FutureExt as _, StreamExt as _};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use proto::people::TOKEN_PREFIX;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::access::Access;
+use crate::access::{Access, Found};
 use crate::accounts::Users;
 use crate::error::{ApiError, blocking};
 use crate::guard::{Caller, Guard, not_admitted};
 use crate::mlflow::{self, Mlflow};
 use crate::page::assets;
 use crate::page::sessions::Person;
+use crate::people::audit::Visit;
+use crate::people::{self, Rights, tokens};
 use crate::routes::{Shared, router};
 use crate::{CHALLENGE_HEADER, PROOF_HEADER, VERSION_HEADER};
 
@@ -68,14 +72,23 @@ impl Responder {
         }
     }
 
-    /// Returns when the client has closed the connection, or when the node shuts down.
-    pub(crate) async fn serve<S>(self: Arc<Self>, stream: S, caller: Caller, local: Option<LocalCaller>)
-    where
+    /// Returns when the client has closed the connection, or when the node shuts down. `ip` is the address of another
+    /// machine.
+    pub(crate) async fn serve<S>(
+        self: Arc<Self>,
+        stream: S,
+        caller: Caller,
+        local: Option<LocalCaller>,
+        ip: Option<IpAddr>,
+    ) where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let is_known = matches!(caller, Caller::Owner { .. } | Caller::User { .. } | Caller::Job(_));
         let mut closing = self.shared.closing.clone();
-        let service = service_fn(move |request| self.clone().respond(caller.clone(), local.clone(), request));
+        let near = if matches!(caller, Caller::Anonymous { .. }) { "loopback" } else { "socket" };
+        let from: Arc<str> = ip.map_or_else(|| near.into(), |ip| ip.to_string().into());
+        let service =
+            service_fn(move |request| self.clone().respond(caller.clone(), local.clone(), from.clone(), request));
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(if is_known { HEAD_MAX } else { STRANGER_HEAD_MAX });
         http.max_buf_size(BUFFER_MAX);
@@ -96,6 +109,7 @@ impl Responder {
         self: Arc<Self>,
         caller: Caller,
         local: Option<LocalCaller>,
+        from: Arc<str>,
         request: Request<Incoming>,
     ) -> Result<Response, Infallible> {
         let headers = request.headers();
@@ -103,18 +117,23 @@ impl Responder {
         if let Some(job) = self.shared.page.tools.find(headers).filter(|_| is_loopback) {
             return Ok(self.shared.page.tools.forward(&self.shared.api.node, job, request).await.into_response());
         }
+        if let Some(label) = crate::workspaces::browser::label(headers).filter(|_| is_loopback) {
+            return Ok(crate::workspaces::browser::respond(&self.shared, &self.users, &label, request).await);
+        }
         let challenge = headers.get(CHALLENGE_HEADER).filter(|_| is_loopback);
         let proof = challenge.and_then(|challenge| self.guard.answer_challenge(challenge.as_bytes()));
         // Only browsers send `Sec-Fetch-Site`. For programs on this machine, compression would only cost time.
         let encodings = headers.get("accept-encoding").and_then(|value| value.to_str().ok()).unwrap_or_default();
         let wants_gzip = encodings.contains("gzip") && headers.contains_key("sec-fetch-site");
+        let has_tried = headers.contains_key("authorization") || !matches!(caller, Caller::Anonymous { .. });
+        let action = format!("{} {}", request.method(), request.uri().path());
+        let mut visit = Visit::new(&self.shared.audit, &from, action, has_tried);
         let mut response = if mlflow::serves(request.uri().path()) {
-            let (head, body) = request.into_parts();
-            let caller = self.mlflow_caller(caller, local, &head).await;
-            self.mlflow.clone().respond(caller, head, Body::new(body)).await
+            self.call_mlflow(caller, local, request, &mut visit).await
         } else {
-            self.call_handler(caller, request).await.into_response()
+            self.call_handler(caller, request, &mut visit).await.into_response()
         };
+        visit.end(&response);
         for (name, value) in [
             (VERSION_HEADER, env!("CARGO_PKG_VERSION")),
             ("x-content-type-options", "nosniff"),
@@ -131,13 +150,35 @@ impl Responder {
         Ok(if wants_gzip { assets::compress(response).await } else { response })
     }
 
+    async fn call_mlflow(
+        &self,
+        caller: Caller,
+        local: Option<LocalCaller>,
+        request: Request<Incoming>,
+        visit: &mut Visit<'_>,
+    ) -> Response {
+        let (head, body) = request.into_parts();
+        let (mlflow, body) = (self.mlflow.clone(), Body::new(body));
+        let known = self.mlflow_caller(caller, local, &head).await.and_then(|(caller, person)| {
+            Ok((Arc::new(Rights::new(&self.shared.api.node, &caller, person.as_ref())?), caller))
+        });
+        match known {
+            Ok((rights, caller)) => {
+                visit.action = visit.action.replacen("/api/2.0/", "", 1);
+                (visit.is_change, visit.rights) = (mlflow::is_audited(&head), Some(rights.clone()));
+                people::with_rights(rights, mlflow.respond(Ok(caller), head, body)).await
+            }
+            Err(error) => mlflow.respond(Err(error), head, body).await,
+        }
+    }
+
     /// MLflow clients cannot use a Unix socket. On loopback, they get the same rights without a token.
     async fn mlflow_caller(
         &self,
         mut caller: Caller,
         local: Option<LocalCaller>,
         head: &Parts,
-    ) -> Result<Caller, ApiError> {
+    ) -> Result<(Caller, Option<Person>), ApiError> {
         let Parts { uri, headers, .. } = head;
         if caller == (Caller::Anonymous { is_tls: false }) {
             self.guard.check_names(false, uri, headers)?;
@@ -152,7 +193,7 @@ impl Responder {
                 _ => caller,
             };
         }
-        Ok(self.authenticate(caller, uri, headers).await?.0)
+        self.authenticate(caller, uri, headers).await
     }
 
     /// The caller that has sent the token of `job`.
@@ -169,13 +210,24 @@ impl Responder {
         Err(ErrorBody::new(ErrorCode::Forbidden, message, "unset MLFLOW_TRACKING_TOKEN").into())
     }
 
-    /// Like [`Guard::check`]. Also refuses the sessions and tokens of an account that has lost its access.
+    /// Like [`Guard::check`]. Also knows the tokens of the cluster, and refuses the sessions and tokens of an account
+    /// that has lost its access.
     async fn authenticate(
         &self,
         caller: Caller,
         uri: &Uri,
         headers: &HeaderMap,
     ) -> Result<(Caller, Option<Person>), ApiError> {
+        let token = headers.get("authorization").and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+        // A job always acts as itself, also if it has inherited `FNODE_TOKEN`.
+        let is_job = matches!(caller, Caller::Job(_) | Caller::UnknownJob);
+        if let Some(token) = token.filter(|token| token.starts_with(TOKEN_PREFIX) && !is_job) {
+            if let Caller::Anonymous { is_tls } = caller {
+                self.guard.check_names(is_tls, uri, headers)?;
+            }
+            let person = tokens::person(&self.shared.api.node, token).await?;
+            return Ok((Caller::User { name: person.user.clone() }, Some(person)));
+        }
         let (caller, person) = self.guard.check(caller, uri, headers)?;
         if let Some(person) = person.as_ref().filter(|person| person.is_local_user) {
             let (users, name) = (self.users.clone(), person.user.clone());
@@ -184,25 +236,58 @@ impl Responder {
         Ok((caller, person))
     }
 
-    async fn call_handler(&self, caller: Caller, mut request: Request<Incoming>) -> Result<Response, ApiError> {
-        let (caller, person) = self.authenticate(caller, request.uri(), request.headers()).await?;
+    /// Checks the rights for a request, and returns its route.
+    async fn authorize(
+        &self,
+        (caller, rights): (&Caller, &Arc<Rights>),
+        head: &mut Parts,
+        visit: &mut Visit<'_>,
+    ) -> Result<Option<Found>, ApiError> {
+        visit.rights = Some(rights.clone());
+        // The guard lets unknown callers through only where no right is needed.
+        if matches!(caller, Caller::Anonymous { .. }) {
+            return Ok(None);
+        }
+        let Some(found) = self.access.find(&head.method, &head.uri).await? else {
+            return Ok(rights.policy.check_enabled(&rights.actor.user).map(|()| None)?);
+        };
+        (visit.action, visit.is_change) = (found.action(), found.is_change());
+        rights.note_target(found.target());
+        people::with_rights(rights.clone(), self.access.check(caller, rights, &found, &mut head.uri)).await?;
+        Ok(Some(found))
+    }
+
+    async fn call_handler(
+        &self,
+        caller: Caller,
+        request: Request<Incoming>,
+        visit: &mut Visit<'_>,
+    ) -> Result<Response, ApiError> {
+        let (mut head, body) = request.into_parts();
+        let (caller, person) = self.authenticate(caller, &head.uri, &head.headers).await?;
         let ended = person.as_ref().map(|person| self.guard.sessions.ended(person.user.clone()));
-        self.access.check(&caller, &mut request).await?;
+        let rights = Arc::new(Rights::new(&self.shared.api.node, &caller, person.as_ref())?);
+        let found = self.authorize((&caller, &rights), &mut head, visit).await?;
         let is_anonymous = matches!(caller, Caller::Anonymous { .. });
+        let mut request = Request::from_parts(head, body);
         request.extensions_mut().insert(caller);
+        request.extensions_mut().insert(rights.clone());
         if let Some(person) = person {
             request.extensions_mut().insert(person);
         }
-        let response = TowerToHyperService::new(self.router.clone()).call(request);
+        let response = people::with_rights(rights.clone(), TowerToHyperService::new(self.router.clone()).call(request));
         // A stranger must not occupy a connection with a body that never ends.
         let Ok(response) = match is_anonymous {
             true => tokio::time::timeout(HEAD_MAX, response).await.map_err(|_| daemon::NodeError::Timeout)?,
             false => response.await,
         };
-        // A stream, such as the log of a running job, must not outlive the session that has opened it.
-        Ok(match ended.filter(|_| response.body().size_hint().exact().is_none()) {
-            Some(ended) => response.map(|body| Body::from_stream(body.into_data_stream().take_until(ended))),
-            None => response,
-        })
+        // A stream, such as the log of a running job, must not outlive the session or the right that has opened it.
+        let is_admin_owner = rights.actor.node_account.is_some() && rights.is_admin();
+        if response.body().size_hint().exact().is_some() || (is_admin_owner && ended.is_none()) {
+            return Ok(response);
+        }
+        let ended = ended.map_or_else(|| std::future::pending().boxed(), |ended| ended.boxed());
+        let end = futures::future::select(ended, self.access.clone().lost(rights, found).boxed());
+        Ok(response.map(|body| Body::from_stream(body.into_data_stream().take_until(end))))
     }
 }

@@ -16,6 +16,7 @@ use super::handlers::{
 use super::handlers::{curves, journals, log_search, overview, prometheus};
 use super::openapi::Described;
 use super::page::{Page, assets, login, tools, views};
+use super::people::{self, audit, tokens, users};
 use super::search::{self, JobIndex};
 use super::services;
 use super::sweeps::{self, TrialCache, control};
@@ -33,6 +34,7 @@ use api::cache::{
 };
 use api::error::{ErrorBody, ErrorCode};
 use api::explain::JobExplanation;
+use api::image::{AddImageRequest, AddImageResponse, Images, RemoveImageQuery};
 use api::job::{JobDetails, JobPage, JobQuery, LogEvent, LogQuery, MarkRequest, MemberQuery, OneJobQuery, WaitQuery};
 use api::journal::{AppendRequest, JournalPage, JournalQuery, Journals};
 use api::node::{
@@ -44,6 +46,10 @@ use api::page::{
     TensorBoardRequest, ToolLink, Webhook, Webhooks,
 };
 use api::part::PartRequest;
+use api::people::{
+    AddUserRequest, AuditPage, AuditQuery, Identity, MemberRequest, NewToken, ProjectMembers, QuotaInfo, TokenList,
+    TokenRequest, UserChange, UserInfo, UserList,
+};
 use api::project::{ProjectInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
 use api::search::{Curves, CurvesRequest, LogMatches, LogSearchQuery, SearchRequest, SearchResponse};
 use api::service::{
@@ -78,6 +84,7 @@ pub(crate) struct Shared {
     pub(crate) api: Api,
     pub(crate) page: std::sync::Arc<Page>,
     pub(crate) index: JobIndex,
+    pub(crate) audit: std::sync::Arc<audit::Audit>,
     pub(crate) trials: TrialCache,
     pub(crate) serving: serving::Serving,
     /// Becomes true when the node shuts down. Streams end then.
@@ -196,12 +203,28 @@ pub fn described_routes() -> Vec<Route> {
     own_routes()
         .into_iter()
         .chain(page_routes())
+        .chain(people_routes())
         .chain(cache_routes())
         .chain(sweep_routes())
+        .chain(pipeline_routes())
         .chain(service_routes())
+        .chain(schedule_routes())
         .chain(version_routes())
+        .chain(workspace_routes())
+        .chain(environment_routes())
+        .chain(image_routes())
         .chain(atlas_routes())
         .collect()
+}
+
+#[rustfmt::skip]
+fn image_routes() -> Vec<Route> {
+    use {Method as M, super::images};
+    vec![
+        Route::new(M::GET, "/images", "List the stored container images", images::list).gives::<Images>(),
+        Route::new(M::POST, "/images", "Store a container image in the cluster", images::add).takes::<AddImageRequest>().gives::<AddImageResponse>(),
+        Route::new(M::DELETE, "/images/{name}", "Remove a container image", images::remove).asks::<RemoveImageQuery>().gives::<Done>(),
+    ]
 }
 
 /// Routes of this API, without those of the cache.
@@ -304,6 +327,29 @@ fn page_routes() -> Vec<Route> {
     ]
 }
 
+#[rustfmt::skip]
+fn people_routes() -> Vec<Route> {
+    use Method as M;
+    vec![
+        Route::new(M::GET, "/whoami", "Get the user and the rights of this request", users::whoami).gives::<Identity>(),
+        Route::new(M::GET, "/users", "List the users with their quotas and what they use", users::list).gives::<UserList>(),
+        Route::new(M::POST, "/users", "Add a user", users::add).takes::<AddUserRequest>().gives::<Done>(),
+        Route::new(M::GET, "/users/{name}", "Get a user", users::show).gives::<UserInfo>(),
+        Route::new(M::PATCH, "/users/{name}", "Change the settings of a user", users::change).takes::<UserChange>().gives::<Done>(),
+        Route::new(M::DELETE, "/users/{name}", "Remove a user with all tokens and memberships", users::remove).gives::<Done>(),
+        Route::new(M::POST, "/recovery", "Make the owner of this node an admin", users::recover).gives::<Done>(),
+        Route::new(M::GET, "/projects/{name}/members", "Get the members and the quota of a project", people::members::list).gives::<ProjectMembers>(),
+        Route::new(M::DELETE, "/projects/{name}/members", "Remove all members, and open the project to all users", people::members::open).gives::<Done>(),
+        Route::new(M::PUT, "/projects/{name}/members/{user}", "Set the level of a member. The first one closes the project", people::members::put).takes::<MemberRequest>().gives::<Done>(),
+        Route::new(M::DELETE, "/projects/{name}/members/{user}", "Remove a member", people::members::remove).gives::<Done>(),
+        Route::new(M::PUT, "/projects/{name}/quota", "Replace the quota of a project", people::members::set_quota).takes::<QuotaInfo>().gives::<Done>(),
+        Route::new(M::GET, "/tokens", "List the tokens that the caller manages", tokens::list).gives::<TokenList>(),
+        Route::new(M::POST, "/tokens", "Create a token", tokens::create).takes::<TokenRequest>().gives::<NewToken>(),
+        Route::new(M::DELETE, "/tokens/{id}", "Revoke a token", tokens::revoke).gives::<Done>(),
+        Route::new(M::GET, "/audit", "List changes and refusals, the newest first", audit::list).asks::<AuditQuery>().gives::<AuditPage>(),
+    ]
+}
+
 /// Routes about cached results.
 #[rustfmt::skip]
 fn cache_routes() -> Vec<Route> {
@@ -318,6 +364,18 @@ fn cache_routes() -> Vec<Route> {
         Route::new(M::POST, "/cache/values/{key}/keep", "Protect a cached result from eviction, or end the protection", cache::keep).takes::<CacheKeepRequest>().gives::<Done>(),
         Route::new(M::POST, "/cache/purge", "Remove the cached results of a function, project or user from every node", cache::purge_many).takes::<CachePurgeRequest>().gives::<CachePurged>(),
         Route::new(M::GET, "/cache/values/{key}/why", "Explain why a result was computed again", cache::why).gives::<CacheWhy>(),
+    ]
+}
+
+/// Routes about the Python environments of jobs.
+#[rustfmt::skip]
+fn environment_routes() -> Vec<Route> {
+    use super::handlers::environments;
+    use api::environment::{EnvironmentDetails, EnvironmentGcRequest, EnvironmentList, EnvironmentsRemoved};
+    vec![
+        Route::new(Method::GET, "/environments", "List the Python environments of all nodes", environments::list).gives::<EnvironmentList>(),
+        Route::new(Method::GET, "/environments/{environment}", "Get an environment with its packages, by id or unique prefix", environments::show).gives::<EnvironmentDetails>(),
+        Route::new(Method::POST, "/environments/gc", "Remove unused environments from this node", environments::gc).takes::<EnvironmentGcRequest>().gives::<EnvironmentsRemoved>(),
     ]
 }
 
@@ -340,6 +398,21 @@ fn sweep_routes() -> Vec<Route> {
         Route::new(M::GET, "/journals/{name}", "Get the entries of a journal after a cursor", journals::read).asks::<JournalQuery>().gives::<JournalPage>(),
         Route::new(M::POST, "/journals/{name}", "Append to a journal and get the entries after a cursor", journals::append).takes::<AppendRequest>().gives::<JournalPage>(),
         Route::new(M::DELETE, "/journals/{name}", "Delete a journal", journals::remove).gives::<Done>(),
+    ]
+}
+
+#[rustfmt::skip]
+fn pipeline_routes() -> Vec<Route> {
+    use Method as M;
+    use api::pipeline::{PipelineDetails, PipelineQuery, PipelineRequest, Pipelines, RetryRequest};
+    use super::pipelines;
+    vec![
+        Route::new(M::GET, "/pipelines", "List pipelines, the newest first", pipelines::describe::list).asks::<PipelineQuery>().gives::<Pipelines>(),
+        Route::new(M::POST, "/pipelines", "Submit the steps of a pipeline", pipelines::submit::run).takes::<PipelineRequest>().gives::<PipelineDetails>(),
+        Route::new(M::GET, "/pipelines/{id}", "Get a pipeline with its steps, by id, unique prefix or name", pipelines::describe::show).gives::<PipelineDetails>(),
+        Route::new(M::DELETE, "/pipelines/{id}", "Remove a pipeline that has ended, but not its jobs", pipelines::remove).gives::<Done>(),
+        Route::new(M::POST, "/pipelines/{id}/stop", "Stop all steps that run or wait", pipelines::stop).gives::<Done>(),
+        Route::new(M::POST, "/pipelines/{id}/retry", "Run the failed steps again, and those after them", pipelines::submit::retry).may_take::<RetryRequest>().gives::<PipelineDetails>(),
     ]
 }
 
@@ -381,6 +454,23 @@ fn service_routes() -> Vec<Route> {
     ]
 }
 
+#[rustfmt::skip]
+fn workspace_routes() -> Vec<Route> {
+    use {Method as M, super::workspaces as of, api::workspace as types, api::workspace::WorkspaceDetails as Details};
+    vec![
+        Route::new(M::GET, "/workspaces", "List workspaces", of::list).asks::<types::WorkspaceQuery>().gives::<types::Workspaces>(),
+        Route::new(M::POST, "/workspaces", "Create a workspace, or start one again", of::start::start).takes::<types::StartWorkspaceRequest>().gives::<Details>(),
+        Route::new(M::GET, "/workspaces/{name}", "Get a workspace with its saves", of::show).gives::<Details>(),
+        Route::new(M::DELETE, "/workspaces/{name}", "Stop a workspace and delete its saves", of::remove).gives::<Done>(),
+        Route::new(M::POST, "/workspaces/{name}/stop", "Save a workspace and stop it", of::stop).gives::<Details>(),
+        Route::new(M::POST, "/workspaces/{name}/saves", "Ask a running workspace to save its files now", of::save).gives::<Details>(),
+        Route::new(M::POST, "/workspaces/{name}/keep", "Keep an idle workspace running for some time", of::keep).takes::<types::KeepWorkspaceRequest>().gives::<Details>(),
+        Route::new(M::POST, "/workspaces/{name}/move", "Stop a workspace and start it on another node", of::start::relocate).may_take::<types::MoveWorkspaceRequest>().gives::<Details>(),
+        Route::new(M::POST, "/workspaces/{name}/links", "Create a link that lets one browser into a workspace", of::browser::link).may_take::<types::WorkspaceLinkRequest>().gives::<types::WorkspaceLink>(),
+        Route::new(M::GET, "/workspaces/{name}/files", "Fetch the files of a save to this node and list them", of::files).asks::<types::WorkspaceFilesQuery>().gives::<Outputs>(),
+    ]
+}
+
 /// Routes that are compatible with the Atlas tracker.
 #[rustfmt::skip]
 fn atlas_routes() -> Vec<Route> {
@@ -400,6 +490,20 @@ fn atlas_routes() -> Vec<Route> {
         Route::new(M::GET, "/projects/{project}/overview_metrics", "Get the metrics of all jobs of a project", atlas::overview).asks::<AtlasOverviewQuery>().gives::<AtlasOverview>(),
     ];
     routes.into_iter().map(Route::of_atlas).collect()
+}
+
+#[rustfmt::skip]
+fn schedule_routes() -> Vec<Route> {
+    use {Method as M, super::schedules::{control, describe}, api::schedule as types, api::schedule::ScheduleDetails as Details};
+    vec![
+        Route::new(M::GET, "/schedules", "List schedules", describe::list).asks::<types::ScheduleQuery>().gives::<types::Schedules>(),
+        Route::new(M::POST, "/schedules", "Add a schedule", control::add).takes::<types::AddScheduleRequest>().gives::<Details>(),
+        Route::new(M::GET, "/schedules/{name}", "Get a schedule with its history", describe::show).gives::<Details>(),
+        Route::new(M::PATCH, "/schedules/{name}", "Change, pause or resume a schedule", control::change).takes::<types::ScheduleSettings>().gives::<Details>(),
+        Route::new(M::DELETE, "/schedules/{name}", "Remove a schedule", control::remove).gives::<Done>(),
+        Route::new(M::POST, "/schedules/{name}/run", "Start a run of a schedule now", control::run).gives::<types::TickInfo>(),
+        Route::new(M::GET, "/schedule-preview", "Get a cron pattern in words, and its next ticks", describe::preview).asks::<types::PreviewQuery>().gives::<types::SchedulePreview>(),
+    ]
 }
 
 /// The router of all routes.

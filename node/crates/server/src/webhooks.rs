@@ -65,6 +65,9 @@ pub(crate) async fn put(
     if webhook.events.is_empty() {
         return Err(ErrorBody::bad_input("the webhook has no events", "choose at least one").into());
     }
+    if !webhook.project.is_empty() {
+        crate::people::require(&webhook.project, crate::people::Level::Read)?;
+    }
     WEBHOOKS.put(&api.node, &name, &webhook).await
 }
 
@@ -124,11 +127,14 @@ async fn enqueue(node: &NodeHandle, transition: Transition, queues: &mut Queues)
         (Transition::Started(_), _) => WebhookEvent::Started,
         (_, JobStatus::Completed) => WebhookEvent::Completed,
         (_, JobStatus::Stopped) => WebhookEvent::Stopped,
+        _ if crate::pipelines::describe::is_skipped(node, id.group, &submitted.spec)? => return Ok(()),
         _ => WebhookEvent::Failed,
     };
     let text = sentence(event, &overview::brief(id, &submitted.spec).name, &job);
     let fits = |wanted: &str, value: &str| wanted.is_empty() || wanted == value;
-    for (name, webhook) in webhooks {
+    // Anybody with a node can add a webhook, so a closed project is reported only to one that names it.
+    let is_closed = node.policy()?.closed.contains(&job.project);
+    for (name, webhook) in webhooks.into_iter().filter(|(_, webhook)| !(is_closed && webhook.project.is_empty())) {
         if webhook.events.contains(&event) && fits(&webhook.project, &job.project) && fits(&webhook.user, &job.user) {
             let body = body(webhook.format, &text, json!({ "event": event, "job": job }));
             if queues

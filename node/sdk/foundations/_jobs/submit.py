@@ -31,6 +31,7 @@ def submit(
     command: Union[None, str, Sequence[str]] = None,
     datasets: Union[None, Reference, Sequence[Reference]] = None,
     models: Union[None, Reference, Sequence[Reference]] = None,
+    image: Optional[str] = None,
 ) -> Deployment:
     """Submits a directory as a job. The job gets a copy of the files as they are now.
 
@@ -41,7 +42,8 @@ def submit(
         default is ``scheduler``, which needs no file.
     :param job_directory: path of the directory. The default is the working directory.
     :param job_dir: an older name of `job_directory`.
-    :param project_name: name of the project. The default is the name of the directory.
+    :param project_name: name of the project. The default is the name of the directory, and in a submitted job or a
+        workspace its project.
     :param entrypoint: program that runs `command`. The default is Python.
     :param params: parameters of the job. They are written to ``foundations_job_parameters.json`` in the directory.
     :param ram: required memory in gigabytes (10**9 bytes).
@@ -51,6 +53,7 @@ def submit(
         that begins with a ``.py`` file. The default is ``main.py``.
     :param datasets: references such as ``images@v3``. The job finds their files in ``datasets/NAME``.
     :param models: the same for ``models/NAME``.
+    :param image: container image in which the job runs, such as ``python:3.12``. It replaces ``worker.image``.
     :returns: the job.
     :raises ConfigurationError: the directory or the configuration does not exist, or a configuration file is invalid.
         This is also a `ValueError`.
@@ -71,7 +74,8 @@ def submit(
     }
     directory = job_directory if job_directory is not None else job_dir
     values = _config.job_values(project_name, num_gpus, ram)
-    job = submit_task({"command": task}, directory, values, params, _input_options(datasets, models))
+    options = _input_options(datasets, models) + _program.options(image=image)
+    job = submit_task({"command": task}, directory, values, params, options)
     if stream_job_logs:
         print_log(job)
     return job

@@ -12,7 +12,7 @@ from .._errors import FoundationsError
 from . import LoadError, RequestError
 
 # What the job for training takes over from the job of the replica.
-_INHERITED = "project cpu_milli memory_bytes gpus gpu_memory_bytes python labels data secrets environment".split()
+_INHERITED = "project cpu_milli memory_bytes gpus gpu_memory_bytes python labels data secrets environment image".split()
 _COMMAND = ["python", "-m", "foundations._serving.retrain"]
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 
-from .. import _client, _config, _console, _context
+from .. import _client, _config, _console
 from .._errors import ConfigurationError, DaemonError, RefusedError, SubmissionError
 from .._jobs.deployment import _retry
 from .._json_values import is_single, scalar
@@ -48,6 +48,7 @@ def sweep(
     memory: Optional[str] = None,
     gpus: Optional[int] = None,
     gpu_memory: Optional[str] = None,
+    image: Optional[str] = None,
     env: Optional[Mapping[str, str]] = None,
     secrets: Iterable[str] = (),
     retries: Optional[int] = None,
@@ -81,6 +82,7 @@ def sweep(
     :param stop_at: the sweep ends when a trial reaches this value of the objective.
     :param name: a name for `get_sweep` and the command line.
     :param cpus: what each trial needs, with `memory`, `gpus` and `gpu_memory`. Sizes are texts such as ``"8GiB"``.
+    :param image: container image in which the trials run. It needs the same Python version as this process.
     :param env: environment variables of the trials. `secrets` are names from ``fnode secret set``.
     :param warm: whether trials start from a process that has already imported their modules.
     :param cache: whether a function gets the result of an identical earlier trial. By default it does, unless the
@@ -156,17 +158,13 @@ def preview(definition: Dict[str, Any], samples: int) -> Dict[str, Any]:
 def prepare(task: Dict[str, Any], value: Any, given: Mapping[str, Any]) -> Dict[str, Any]:
     """Sends the directory and returns the job of the trials. `given` has arguments of `sweep`."""
     options = ["--env=FNODE_WARM=1"] if given.get("warm") else []
-    for key in ("name", "cpus", "memory", "gpu_memory", "retries", "timeout"):
+    for key in ("name", "cpus", "memory", "gpu_memory", "image", "retries", "timeout"):
         if given.get(key) is not None:
             shown = _duration(given[key]) if key == "timeout" else given[key]
             options.append("--{}={}".format(key.replace("_", "-"), shown))
     options += ["--env={}={}".format(*variable) for variable in (given.get("env") or {}).items()]
     options += ["--secret={}".format(secret) for secret in _as_list(given.get("secrets", ()))]
-    project = given.get("project")
-    if project is None and _config.project_name() is None and "FNODE_ATTEMPT" in os.environ:
-        # The directory of a submitted job is not named like its project.
-        project = _context.project_name()
-    return shipping.prepare(task, value, options, _config.job_values(project, given.get("gpus"), None))
+    return shipping.prepare(task, value, options, _config.job_values(given.get("project"), given.get("gpus"), None))
 
 
 def submit(job: Dict[str, Any], definition: Dict[str, Any]) -> Sweep:

@@ -78,8 +78,10 @@ class Assets:
     All methods raise `NotFoundError` for an unknown reference, and `NoDaemonError` if no daemon runs.
     """
 
-    def __init__(self, kind: str) -> None:
+    def __init__(self, kind: str, job: Optional[str] = None) -> None:
         self._kind = kind
+        # The job for the lineage, if it is not that of this process.
+        self._job = job
 
     def add(
         self,
@@ -98,7 +100,8 @@ class Assets:
 
         :param aliases: names such as ``champion`` that then point to the version.
         :param metadata: JSON values that describe the version.
-        :param project: the project of a new name. The default is that of the job.
+        :param project: the project of the name. The default is that of the job. A name of another project is refused,
+            unless this is left out and the job's project is open.
         :raises CommandError: the source cannot be read, or the node refused the version.
         """
         options = _program.options(
@@ -106,9 +109,10 @@ class Assets:
             tag=_names(tags),
             alias=_names(aliases),
             metadata=json_text(dict(metadata), "metadata") if metadata else None,
-            project=project or _context.project_name(),
+            project=project or (None if self._job or _context.job_id() else _context.project_name()),
         )
-        added = _program.run(self._kind, "add", *options, "--", name, os.fspath(source))
+        variables = {"FNODE_JOB_ID": self._job} if self._job else None
+        added = _program.run(self._kind, "add", *options, "--", name, os.fspath(source), variables=variables)
         return _version(name, added["version"])
 
     def get(self, reference: Reference, *, pattern: str = "", to: Union[None, str, os.PathLike[str]] = None) -> Path:
@@ -216,7 +220,7 @@ class Assets:
 
     def _use(self, reference: str, pattern: str) -> Dict[str, Any]:
         """Waits until the node has the files. Each request waits for a few seconds."""
-        request = {"pattern": pattern, "job": _context.job_id() or ""}
+        request = {"pattern": pattern, "job": self._job or _context.job_id() or ""}
         while True:
             use = _client.default().request("POST", self._route(reference) + "/uses", request)
             if use["is_ready"]:

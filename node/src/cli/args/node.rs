@@ -65,6 +65,15 @@ pub(crate) struct StartArgs {
     /// Other users of this machine who may use the node, separated by commas. @ stands before a group: ada,@lab
     #[arg(long, value_name = "NAMES")]
     pub(crate) users: Option<Users>,
+    /// For a desktop: run jobs of others only when its owner has been idle for this time. Pause them otherwise
+    #[arg(long, value_name = "DURATION", value_parser = values::duration, num_args = 0..=1, default_missing_value = "5m")]
+    pub(crate) when_idle: Option<std::time::Duration>,
+    /// Move a job that has been paused for this time, if another node has room [default: 10m]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    pub(crate) move_after: Option<std::time::Duration>,
+    /// The users who come first with --when-idle, separated by commas [default: you]
+    #[arg(long, value_name = "NAMES")]
+    pub(crate) owner: Option<String>,
     /// Label of this node; repeatable
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = values::label)]
     pub(crate) labels: Vec<Pair>,

@@ -94,7 +94,7 @@ pub(crate) struct ServiceStartArgs {
     /// Name of the service. It is part of its URL
     #[arg(value_name = "NAME")]
     pub(crate) name: String,
-    /// Name of the project [default: that of the job or model, or the name of the directory]
+    /// Name of the project [default: in a job its project, else the name of DIR, or that of --job or --model]
     #[arg(long, value_name = "NAME", value_parser = values::project)]
     pub(crate) project: Option<String>,
     #[command(flatten)]
@@ -148,6 +148,15 @@ pub(crate) struct RevisionOptions {
     /// Model such as digits, digits@v3, digits@champion or models:/digits/3; repeatable
     #[arg(long = "model", value_name = "MODEL", help_heading = "Source")]
     pub(crate) models: Vec<String>,
+    /// Run the replicas in containers of this image. Without a command, that of the image is the server
+    #[arg(long, value_name = "IMAGE", value_parser = super::image_name, help_heading = "Source")]
+    pub(crate) image: Option<String>,
+    /// Port on which the server listens in its container [default: $PORT]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..), help_heading = "Source")]
+    pub(crate) port: Option<u16>,
+    /// Run the command instead of the entry point of the image
+    #[arg(long, requires = "command", help_heading = "Source")]
+    pub(crate) no_entrypoint: bool,
     #[command(flatten)]
     pub(crate) replica: ReplicaOptions,
 

@@ -17,6 +17,7 @@ pyproject.toml, the job gets a Python environment, which each node builds only o
 EXAMPLES:
   fnode submit -- python train.py --epochs 10
   fnode submit --gpus 1 --memory 16GiB --follow ~/mnist -- python train.py
+  fnode submit --image pytorch/pytorch --gpus 1 -- python train.py
   fnode submit --array 1-100 --name sweep -- sh -c 'python train.py --seed $FNODE_ARRAY_INDEX'
   fnode submit --no-bundle --wait --propagate -- nvidia-smi";
 
@@ -26,10 +27,10 @@ pub(crate) struct SubmitArgs {
     #[arg(value_name = "DIR", default_value = ".")]
     pub(crate) dir: PathBuf,
     /// Program and arguments
-    #[arg(value_name = "COMMAND", last = true, required = true, num_args = 1.., allow_hyphen_values = true)]
+    #[arg(value_name = "COMMAND", last = true, required_unless_present = "image", num_args = 1.., allow_hyphen_values = true)]
     pub(crate) command: Vec<String>,
 
-    /// Name of the project [default: the name of the directory]
+    /// Name of the project [default: in a job its project, else the name of the directory]
     #[arg(long, value_name = "NAME", value_parser = values::project)]
     pub(crate) project: Option<String>,
     /// Name of the job
@@ -66,6 +67,13 @@ pub(crate) struct SubmitArgs {
     #[arg(long = "data", value_name = "PATH", help_heading = "Requirements")]
     pub(crate) data: Vec<String>,
 
+    /// Run in a container of this image, for example python:3.12. Without a command, that of the image runs
+    #[arg(long, value_name = "IMAGE", value_parser = super::image_name, conflicts_with_all = ["python", "active_env"],
+          help_heading = "Environment and files")]
+    pub(crate) image: Option<String>,
+    /// Run the command instead of the entry point of the image. By default, it is passed to the entry point
+    #[arg(long, requires = "image", help_heading = "Environment and files")]
+    pub(crate) no_entrypoint: bool,
     /// Dataset that the job finds in datasets/NAME or at PATH, for example images@v3; repeatable
     #[arg(long = "dataset", value_name = "[PATH=]REFERENCE[:PATTERN]", value_parser = super::dataset_input,
           help_heading = "Environment and files")]

@@ -148,7 +148,10 @@ pub(crate) struct SweepStartArgs {
 /// The options of trials that can also be written in the file.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct TrialOptions {
-    /// Name of the project [default: the name of the directory]
+    /// Run the trials in containers of this image, for example python:3.12
+    #[arg(long, value_name = "IMAGE", value_parser = super::image_name, help_heading = "Environment and files")]
+    pub(crate) image: Option<String>,
+    /// Name of the project [default: in a job its project, else the name of the directory]
     #[arg(long, value_name = "NAME", value_parser = values::project)]
     pub(crate) project: Option<String>,
     /// Name of the sweep

@@ -63,7 +63,7 @@ pub(crate) enum Command {
     /// Serve a directory as a named model of a project
     #[command(subcommand)]
     Orbit(OrbitCommand),
-    /// Run a job that checks a model in production
+    /// Run a job regularly that checks a model in production
     #[command(subcommand)]
     Monitor(MonitorCommand),
 }
@@ -133,16 +133,32 @@ pub(crate) struct OrbitModelArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MonitorCommand {
-    /// Run a monitor once, as a job. Its production metrics and validation reports belong to a model
+    /// Run a monitor at the times of `schedule` in job.config.yaml, or once. Its results belong to a model
     #[command(after_help = "EXAMPLES:\n  foundations monitor create --project_name churn . monitor.py\n  \
                             foundations monitor create --name drift --model_name first . monitor.py --days 7")]
     Create(MonitorCreateArgs),
-    /// Pause the schedule of a monitor (not available yet)
-    Pause(UnavailableArgs),
-    /// Resume the schedule of a monitor (not available yet)
-    Resume(UnavailableArgs),
-    /// Delete the schedule of a monitor (not available yet)
-    Delete(UnavailableArgs),
+    /// Pause the schedule of a monitor
+    #[command(after_help = "EXAMPLES:\n  foundations monitor pause churn drift")]
+    Pause(MonitorArgs),
+    /// Resume the schedule of a monitor
+    #[command(after_help = "EXAMPLES:\n  foundations monitor resume churn drift")]
+    Resume(MonitorArgs),
+    /// Delete the schedule of a monitor
+    #[command(after_help = "EXAMPLES:\n  foundations monitor delete churn drift")]
+    Delete(MonitorArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct MonitorArgs {
+    /// Name of the project
+    #[arg(value_name = "PROJECT_NAME")]
+    pub(crate) project_name: String,
+    /// Name of the monitor
+    #[arg(value_name = "NAME")]
+    pub(crate) name: String,
+    /// scheduler, or the name of a file in config/submission
+    #[arg(long, value_name = "NAME", default_value = "scheduler")]
+    pub(crate) env: String,
 }
 
 #[derive(Debug, Args)]

@@ -15,7 +15,7 @@ pub(crate) const FILE: &str = "job.config.yaml";
 const LOG_LEVELS: [&str; 7] = ["DEBUG", "INFO", "ERROR", "WARNING", "WARN", "CRITICAL", "FATAL"];
 /// Maximum length of the name of a project, in bytes.
 const PROJECT_MAX: usize = 256;
-/// Keys of `worker` that Foundations and its users used, with their types. Only the first one has an effect with
+/// Keys of `worker` that Foundations and its users used, with their types. Only the first two have an effect with
 /// `fnode`.
 const WORKER_KEYS: [(&str, Kind, &str); 11] = [
     ("environment", Kind::KeysOrList, "keys with values"),
@@ -64,7 +64,7 @@ const KEYS: [(&str, Kind, &str); 11] = [
     ("params", Kind::Keys, "keys with values"),
     ("worker", Kind::Keys, "keys with values"),
     ("parallel_stages", Kind::Bool, "true or false"),
-    // Keys of monitors. Schedules are not available yet.
+    // Keys of monitors.
     ("schedule", Kind::Keys, "keys with values"),
     ("monitor_name", Kind::Text, "a text"),
     ("mem_limit", Kind::Size, "a size"),
@@ -78,10 +78,14 @@ pub(crate) struct JobConfig {
     pub(crate) entrypoint: Option<String>,
     pub(crate) params: Option<Map>,
     pub(crate) monitor_name: Option<String>,
+    /// When a monitor runs.
+    pub(crate) schedule: Option<Map>,
     /// Whether independent stages run at the same time. The Python package uses it.
     pub(crate) parallel_stages: Option<bool>,
     /// Environment variables for the job, in the order of the file.
     pub(crate) environment: Vec<(String, String)>,
+    /// The container image in `worker`.
+    pub(crate) image: Option<String>,
 }
 
 /// Reads the configuration in the directory of a job. Without a file, all fields are `None`. Messages about ignored
@@ -152,8 +156,11 @@ fn take(config: &mut JobConfig, entry: &Entry, path: &str, warnings: &mut Vec<St
         },
         ("params", Value::Map(params)) => config.params = Some(params.clone()),
         ("parallel_stages", Value::Bool(is_parallel)) => config.parallel_stages = Some(*is_parallel),
-        ("worker", Value::Map(worker)) => config.environment = environment(worker, path, warnings)?,
-        ("schedule", _) => warnings.push(format!("{place}: `schedule` is not available yet; the job runs only once")),
+        ("worker", Value::Map(worker)) => {
+            config.environment = environment(worker, path, warnings)?;
+            config.image = worker.get("image").map(|entry| plain(&entry.value)).filter(|name| !name.is_empty());
+        }
+        ("schedule", Value::Map(schedule)) => config.schedule = Some(schedule.clone()),
         (key, _) => warnings.push(format!("{place}: `{key}` has no effect here; it is ignored")),
     }
     Ok(())
@@ -192,7 +199,7 @@ fn number(value: &Value) -> f64 {
     }
 }
 
-/// The environment variables in `worker`. All other keys are for containers and are ignored with a warning.
+/// The environment variables in `worker`. All other keys except `image` are ignored with a warning.
 fn environment(worker: &Map, path: &str, warnings: &mut Vec<String>) -> Result<Vec<(String, String)>, ConfigError> {
     let mut variables = Vec::new();
     for Entry { key, line, value } in &worker.entries {
@@ -202,7 +209,7 @@ fn environment(worker: &Map, path: &str, warnings: &mut Vec<String>) -> Result<V
             check(value, *kind, expected, &place, &format!("worker's `{key}`"))?;
         }
         match (key.as_str(), value) {
-            ("environment", Value::Null) => {}
+            ("environment", Value::Null) | ("image", _) => {}
             // The format of Docker: a list of KEY=VALUE.
             ("environment", Value::List(items)) => {
                 for item in items {
@@ -223,9 +230,8 @@ fn environment(worker: &Map, path: &str, warnings: &mut Vec<String>) -> Result<V
                     variables.push((key.clone(), value));
                 }
             }
-            _ if known.is_some() || WORKER_MORE.split_whitespace().any(|more| more == key) => warnings.push(format!(
-                "{place}: worker's `{key}` is ignored: jobs run as processes of their node, without a container"
-            )),
+            _ if known.is_some() || WORKER_MORE.split_whitespace().any(|more| more == key) => warnings
+                .push(format!("{place}: worker's `{key}` is ignored: jobs cannot set options of the container engine")),
             _ => {
                 let names = WORKER_KEYS.map(|(name, ..)| name);
                 warnings

@@ -11,6 +11,7 @@ mod console;
 mod error;
 mod job_config;
 mod job_values;
+mod monitor_times;
 mod params;
 mod queue;
 mod retrieve;
@@ -21,6 +22,7 @@ mod server;
 mod split;
 mod submission;
 mod submit;
+mod worker_image;
 pub(super) mod yaml;
 
 use std::ffi::OsString;

@@ -1,5 +1,5 @@
 //! `foundations serve`, `foundations orbit serve` and `foundations monitor`. A model of Foundations is a service, and a
-//! run of a monitor is a job.
+//! monitor is a schedule.
 
 use std::path::Path;
 
@@ -7,20 +7,25 @@ use super::args::{MonitorCommand, MonitorCreateArgs, OrbitModelArgs, OrbitServeC
 use super::config::ConfigDirs;
 use super::console::Console;
 use super::error::AtlasError;
-use super::job_config;
+use super::job_config::{self, JobConfig};
 use super::job_values::JobValues;
+use super::monitor_times;
+use super::params::Params;
 use super::queue::print;
 use super::submission::{CommandLine, Submission, Task};
+use super::yaml::ConfigError;
 use crate::cli::args::RevisionOptions;
 use crate::cli::client::{Client, segment};
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::find_job::find_job;
+use crate::cli::schedule;
 use crate::cli::service::describe::curl_line;
 use crate::cli::service::wait::{Waited, wait_for_revision};
 use crate::cli::service::{self, requests};
 use api::error::ErrorCode;
 use api::job::JobDetails;
+use api::schedule::{AddScheduleRequest, ScheduleDetails, ScheduleSettings, name_from};
 use api::service::{RevisionRequest, ServiceDetails, StartServiceRequest, UpdateServiceRequest};
 use api::submit::EnvironmentRuleOption;
 
@@ -35,7 +40,7 @@ pub(super) async fn serve(mut client: Client, command: ServeCommand, console: Co
                 found => found?,
             };
             let revision = RevisionRequest { from_job, ..RevisionRequest::default() };
-            let project = project_name.unwrap_or_default();
+            let project = project_name.or_else(crate::cli::project_of_job).unwrap_or_default();
             start(&mut client, &StartServiceRequest { project, revision, ..Default::default() }, console).await
         }
         ServeCommand::Stop { model_name } => {
@@ -143,17 +148,61 @@ async fn existing_model(client: &mut Client, model: &OrbitModelArgs) -> Result<S
 }
 
 pub(super) async fn monitor(mut client: Client, command: MonitorCommand, console: Console) -> Result<Exit, AtlasError> {
-    let MonitorCommand::Create(args) = command else {
-        let what = "schedules are not available yet, so a monitor runs only once";
-        return Err(CliError::Start(format!("{what}; stop its job with: fnode stop NAME")).into());
+    let (args, done, paused) = match command {
+        MonitorCommand::Create(args) => return create_monitor(&mut client, &args, console).await,
+        MonitorCommand::Pause(args) => (args, "paused", Some(true)),
+        MonitorCommand::Resume(args) => (args, "resumed", Some(false)),
+        MonitorCommand::Delete(args) => (args, "deleted", None),
     };
-    let monitor = Monitor::read(&mut client, &args).await?;
-    let text = format!("Successfully created monitor '{}' in project '{}'", monitor.name, monitor.project);
-    monitor.submission(&args).submit(&mut client, &args.directory, console).await?;
-    print(&text)
+    ConfigDirs::of_process().submission(&args.env)?;
+    let (project, monitor) = (&args.project_name, &args.name);
+    let name = schedule_name(project, monitor);
+    let exists = match schedule::details(&mut client, &name).await {
+        Err(error) if error.is_refusal(ErrorCode::NotFound) => false,
+        found => found?.schedule.project == *project,
+    };
+    if !exists {
+        let what = format!("project {project} has no monitor {monitor} with a schedule");
+        return Err(CliError::Start(format!("{what}; see the names with: fnode schedule list")).into());
+    }
+    match paused {
+        Some(paused) => drop(schedule::set_paused(&mut client, &name, paused).await?),
+        None => drop(schedule::remove(&mut client, &name).await?),
+    }
+    print(&format!("Successfully {done} monitor {monitor} from project {project}"))
 }
 
-/// What each run of a monitor needs to know. A schedule would repeat [`Monitor::submission`].
+fn schedule_name(project: &str, monitor: &str) -> String {
+    name_from(&format!("{project}-{monitor}"))
+}
+
+async fn create_monitor(client: &mut Client, args: &MonitorCreateArgs, console: Console) -> Result<Exit, AtlasError> {
+    // The submission prints the warnings.
+    let config = job_config::read(&args.directory, &mut Vec::new())?;
+    let times = config.schedule.as_ref().map(monitor_times::settings).transpose();
+    let times = times.map_err(|what| ConfigError(format!("`schedule` in {}: {what}", job_config::FILE)))?;
+    let params = config.params.as_ref().and_then(|params| Params::from(params).record);
+    let monitor = Monitor::read(client, args, config).await?;
+    let mut submission = monitor.submission(args);
+    if let Some(times) = times {
+        submission.options.extend(params.map(|params| format!("--params={params}")));
+        let job = Some(submission.prepare(client, &args.directory, console).await?);
+        let name = schedule_name(&monitor.project, &monitor.name);
+        let request = AddScheduleRequest { name, settings: ScheduleSettings { job, ..times } };
+        let ScheduleDetails { schedule, warning, .. } = client.post("/schedules", &request).await?;
+        if !warning.is_empty() {
+            console.warning(&warning);
+        }
+        let (words, zone, name) = (schedule.words, schedule.timezone, schedule.name);
+        console.info(&format!("{words}, {zone}. To see its runs: fnode schedule show {name}"));
+    } else {
+        console.info(&format!("{} has no `schedule`, so the monitor runs only once.", job_config::FILE));
+        submission.submit(client, &args.directory, console).await?;
+    }
+    print(&format!("Successfully created monitor '{}' in project '{}'", monitor.name, monitor.project))
+}
+
+/// What each run of a monitor needs to know.
 struct Monitor {
     name: String,
     project: String,
@@ -162,11 +211,9 @@ struct Monitor {
 }
 
 impl Monitor {
-    async fn read(client: &mut Client, args: &MonitorCreateArgs) -> Result<Self, AtlasError> {
-        // The submission prints the warnings.
-        let config = job_config::read(&args.directory, &mut Vec::new())?;
+    async fn read(client: &mut Client, args: &MonitorCreateArgs, config: JobConfig) -> Result<Self, AtlasError> {
         let script = args.command.first().map(|script| script.replace(['.', '/'], "-")).unwrap_or_default();
-        let project = args.project_name.clone().or(config.values.project_name);
+        let project = args.project_name.clone().or(config.values.project_name).or_else(crate::cli::project_of_job);
         let project = project.unwrap_or_else(|| requests::project_of(&args.directory));
         let model = match &args.model_name {
             Some(model) => {

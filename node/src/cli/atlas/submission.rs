@@ -99,6 +99,20 @@ struct JobRequest {
     stores: ObjectStores,
     options: Vec<String>,
     command: Vec<String>,
+    /// The image in `job.config.yaml`.
+    image: Option<String>,
+}
+
+impl JobRequest {
+    /// Adds the options for the configured image, unless the caller has chosen one.
+    async fn with_image(mut self, client: &mut Client, console: Console) -> Result<Self, CliError> {
+        if self.options.iter().any(|option| option.starts_with("--image=")) {
+            self.options.push("--no-entrypoint".to_owned());
+        } else if let Some(image) = &self.image {
+            self.options.extend(super::worker_image::options(client, image, console).await?);
+        }
+        Ok(self)
+    }
 }
 
 impl Submission {
@@ -126,6 +140,7 @@ impl Submission {
         let stores = self.stores(&places, config.as_deref(), console)?;
         // Each trial has its own parameters.
         let request = JobRequest { params: None, ..self.into_request(directory, stores, console)? };
+        let request = request.with_image(client, console).await?;
         let (prepared, sent) = prepare_job(client, &arguments(&request)?, false).await?;
         warn_of_size(sent.map_or(0, |sent| sent.answer.total_bytes), console);
         Ok(prepared)
@@ -146,7 +161,7 @@ impl Submission {
         };
         let stores = self.stores(&places, config.as_deref(), console)?;
         let task = self.task.clone();
-        let request = self.into_request(directory, stores, console)?;
+        let request = self.into_request(directory, stores, console)?.with_image(client, console).await?;
         let id = launch(client, &request, console).await?.answer.id;
         let project = request.project;
         console.info(&match task {
@@ -184,7 +199,9 @@ impl Submission {
         let config = read_config(&directory, console)?;
         let values = self.values.or(config.values.clone()).or(self.process_values);
         let is_stages = matches!(self.task, Task::Stages { .. });
-        let project = values.project_name.unwrap_or_else(|| match directory.file_name() {
+        // A script that a user has started is a job, too. As in Foundations, it submits to the directory's project.
+        let of_job = crate::cli::project_of_job().filter(|_| std::env::var_os("FNODE_ATTEMPT").is_some());
+        let project = values.project_name.or(of_job).unwrap_or_else(|| match directory.file_name() {
             Some(name) if !is_stages => name.to_string_lossy().into_owned(),
             _ => STAGES_PROJECT.to_owned(),
         });
@@ -196,6 +213,7 @@ impl Submission {
             params,
             memory_bytes: values.ram_bytes.unwrap_or(0),
             gpus: values.num_gpus.unwrap_or(0),
+            image: config.image.clone(),
             environment: environment(config, std::env::var(CACHE_MODE).is_ok_and(|mode| !mode.is_empty())),
             stores,
             options: self.options,
@@ -565,6 +583,7 @@ mod tests {
             gpus: 1,
             environment: vec![("A".to_owned(), "b=c".to_owned())],
             options: Vec::new(),
+            image: None,
             command: strings(&["python", "main.py", "--json"]),
         };
         let with_options = JobRequest { options: strings(&["--memory=1KiB", "--cpus=2"]), ..request("p") };

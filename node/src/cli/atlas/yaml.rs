@@ -65,6 +65,16 @@ pub(crate) struct Entry {
     pub(crate) value: Value,
 }
 
+/// What becomes of numbers, and of words such as `yes`, that have no quotes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scalars {
+    Typed,
+    /// They stay texts, so that `1.10` is not `1.1`. They have types only below this key of an inner mapping.
+    AsWritten {
+        except: &'static str,
+    },
+}
+
 /// Why a configuration file is invalid: one line that names the file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -113,6 +123,10 @@ impl Value {
 
 /// Reads the mapping in a file. An empty file is an empty mapping.
 pub(crate) fn read_map(path: &Path) -> Result<Map, ConfigError> {
+    read_map_with(path, Scalars::Typed)
+}
+
+pub(crate) fn read_map_with(path: &Path, scalars: Scalars) -> Result<Map, ConfigError> {
     let name = path.display();
     let refuse = |what: String| ConfigError(what);
     let unreadable = |error: std::io::Error| refuse(format!("cannot read {name}: {}", plain(&error)));
@@ -123,7 +137,7 @@ pub(crate) fn read_map(path: &Path) -> Result<Map, ConfigError> {
         return Err(refuse(format!("{name} is larger than 1 MiB, the maximum for a configuration")));
     }
     let text = String::from_utf8(bytes).map_err(|_| refuse(format!("{name} is not UTF-8 text")))?;
-    match parse(text.strip_prefix('\u{feff}').unwrap_or(&text), &name)? {
+    match parse_with(text.strip_prefix('\u{feff}').unwrap_or(&text), &name, scalars)? {
         Value::Null => Ok(Map::default()),
         Value::Map(map) => Ok(map),
         other => Err(refuse(format!("{name} contains {}; write keys with values", other.kind()))),
@@ -132,8 +146,12 @@ pub(crate) fn read_map(path: &Path) -> Result<Map, ConfigError> {
 
 /// Parses a document. Errors begin with `name`.
 pub(crate) fn parse(text: &str, name: &dyn fmt::Display) -> Result<Value, ConfigError> {
-    let mut reader =
-        Reader { parser: Parser::new_from_str(text), text, name, anchors: BTreeMap::new(), expanded: Size::default() };
+    parse_with(text, name, Scalars::Typed)
+}
+
+pub(crate) fn parse_with(text: &str, name: &dyn fmt::Display, scalars: Scalars) -> Result<Value, ConfigError> {
+    let parser = Parser::new_from_str(text);
+    let mut reader = Reader { parser, text, name, scalars, anchors: BTreeMap::new(), expanded: Size::default() };
     let mut root = None;
     loop {
         let (event, span) = reader.next()?;
@@ -152,6 +170,7 @@ struct Reader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     text: &'a str,
     name: &'a dyn fmt::Display,
+    scalars: Scalars,
     /// Anchors by their number in the parser. `None` while the value of the anchor is being read.
     anchors: BTreeMap<usize, Option<Anchored>>,
     /// Size of everything that aliases have repeated so far.
@@ -260,7 +279,12 @@ impl<'a> Reader<'a> {
                 return Err(self.refuse(&span, &format!("the key `{key}` exists twice; keep one")));
             }
             let (event, at) = self.next()?;
+            let outer = self.scalars;
+            if matches!((outer, &key), (Scalars::AsWritten { except }, Key::Text(key)) if depth > 0 && key == except) {
+                self.scalars = Scalars::Typed;
+            }
             let value = self.value(event, &at, depth + 1)?;
+            self.scalars = outer;
             match key {
                 Key::Text(key) => map.entries.push(Entry { key, line: span.start.line(), value }),
                 Key::Merge => merged.extend(self.mergeable(value, &span)?),
@@ -328,7 +352,7 @@ impl<'a> Reader<'a> {
         match self.known(tag, span)? {
             Some(tag) => as_tagged(text, tag)
                 .ok_or_else(|| self.refuse(span, &format!("the value does not match the tag !!{tag}"))),
-            None if style == ScalarStyle::Plain => {
+            None if style == ScalarStyle::Plain && (self.scalars == Scalars::Typed || is_null(text)) => {
                 scalar(text).ok_or_else(|| self.refuse(span, "the number is too large"))
             }
             None => Ok(Value::Text(text.to_owned())),
@@ -416,6 +440,15 @@ fn as_tagged(text: &str, tag: &str) -> Option<Value> {
         | ("bool", Some(value @ Value::Bool(_))) => Some(value),
         _ => None,
     }
+}
+
+fn is_null(text: &str) -> bool {
+    scalar(text) == Some(Value::Null)
+}
+
+/// The meaning of `true`, `False`, `yes`, `off` and the like.
+pub(crate) fn truth(text: &str) -> Option<bool> {
+    if let Some(Value::Bool(truth)) = scalar(text) { Some(truth) } else { None }
 }
 
 /// The value of a text without quotes: null, a boolean, a number, or the text. `None` if a number is too large.

@@ -104,19 +104,25 @@ fn main_revision(service: &ServiceDetails) -> u32 {
 async fn start(mut client: Client, args: &ServiceStartArgs, output: Output) -> Result<Exit, CliError> {
     let options = &args.revision;
     let settings = requests::settings(args.scaling, args.policy);
-    let is_package = options.models.is_empty() && options.command.is_empty();
-    let changed: ServiceDetails = if is_package && options.job.is_none() && options.dir.is_none() {
+    let is_package = options.models.is_empty() && options.command.is_empty() && options.port.is_none();
+    let has_source = !is_package || options.job.is_some() || options.dir.is_some() || options.image.is_some();
+    let changed: ServiceDetails = if !has_source {
         if *options != RevisionOptions::default() || find(&mut client, &args.name).await?.is_none() {
-            let remedy = "give a directory, --job JOB, --model MODEL, or a command after --";
+            let remedy = "give a directory, --job JOB, --model MODEL, --image IMAGE, or a command after --";
             return Err(CliError::usage(format!("service {} has nothing to run", args.name), remedy));
         }
         change(&mut client, &args.name, &ServiceSettingsRequest { stopped: Some(false), ..settings }).await?
     } else {
         let dir = options.dir.as_deref();
         dir.filter(|dir| is_package && !dir.join("MLmodel").is_file()).map(requests::check_package).transpose()?;
+        let project = args.project.clone().or_else(super::project_of_job);
+        let project = project.or_else(|| dir.map(requests::project_of)).unwrap_or_default();
+        if let Some(image) = &options.image {
+            super::image::make_ready(&mut client, image, &project, output.is_json()).await?;
+        }
         let request = StartServiceRequest {
             name: args.name.clone(),
-            project: args.project.clone().or_else(|| dir.map(requests::project_of)).unwrap_or_default(),
+            project,
             revision: requests::revision(&mut client, options, EnvironmentRuleOption::Exact, output.is_json()).await?,
             settings,
         };
@@ -139,7 +145,11 @@ async fn update(mut client: Client, args: &ServiceUpdateArgs, output: Output) ->
         return print_summary(&change(&mut client, &args.name, &settings).await?, output);
     }
     // A wrong name is noticed before a large directory is sent.
-    let is_stopped = details(&mut client, &args.name).await?.service.state == ServiceStatus::Stopped;
+    let service = details(&mut client, &args.name).await?.service;
+    let is_stopped = service.state == ServiceStatus::Stopped;
+    if let Some(image) = &args.revision.image {
+        super::image::make_ready(&mut client, image, &service.project, output.is_json()).await?;
+    }
     let revision =
         requests::revision(&mut client, &args.revision, EnvironmentRuleOption::Exact, output.is_json()).await?;
     let request = UpdateServiceRequest { revision, canary_percent: args.canary, shadow: args.shadow };

@@ -27,10 +27,11 @@ pub(crate) async fn revision(
         None => String::new(),
     };
     let names_address = options.command.iter().any(|word| word.contains("PORT") || word.contains("_SOCKET"));
-    if !is_quiet && !options.command.is_empty() && !names_address {
+    if !is_quiet && !options.command.is_empty() && !names_address && options.port.is_none() {
         say("fnode: the command must listen on $PORT, but does not mention it; in a shell, write '$PORT' in quotes");
     }
     let has_job = options.dir.is_some() || !options.command.is_empty() || options.replica != ReplicaOptions::default();
+    let has_job = has_job || options.image.is_some() || options.port.is_some();
     let mut job = replica_job(options);
     if let Some(dir) = &options.dir {
         // Check that the daemon runs before a large directory is read.
@@ -49,6 +50,7 @@ pub(crate) async fn revision(
         job: has_job.then_some(job),
         no_env: options.replica.no_env,
         health_path: options.health.as_ref().map(|path| format!("/{}", path.trim_start_matches('/'))),
+        port: options.port,
         workers: options.workers,
         batch_rows: options.batch_rows,
         batch_wait_ms: options.batch_wait_ms,
@@ -66,6 +68,8 @@ fn replica_job(options: &RevisionOptions) -> SubmitRequest {
         user: crate::cli::named_user(),
         project: options.dir.as_deref().map(project_of).unwrap_or_default(),
         command: options.command.clone(),
+        image: options.image.clone(),
+        no_entrypoint: options.no_entrypoint,
         cpu_milli: replica.cpus.unwrap_or(0),
         memory_bytes: replica.memory.unwrap_or_default().0,
         gpus: replica.gpus.unwrap_or(u32::from(gpu_memory_bytes > 0)),

@@ -86,6 +86,7 @@ fn submission(args: &SweepStartArgs, file: TrialOptions, command: Vec<String>) -
         datasets: [file.datasets, given.datasets].concat(),
         models: [file.models, given.models].concat(),
         env: [file.env, given.env].concat(),
+        image: given.image.or(file.image),
         warm: given.warm || file.warm,
         secrets: args.secrets.clone(),
         no_bundle: args.no_bundle,

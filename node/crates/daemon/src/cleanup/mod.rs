@@ -12,6 +12,7 @@
 pub mod disk_usage;
 pub(crate) mod job_disk;
 pub(crate) mod memory;
+pub(crate) mod saves;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,7 @@ use crate::jobs::references::{millis, needed};
 /// submitted.
 const UNUSED_FOR: Duration = Duration::from_secs(600);
 /// Environments that no job has used for this time are removed, if the retention time does not say something else.
-const ENVIRONMENT_UNUSED: Duration = Duration::from_secs(30 * 24 * 3_600);
+pub const ENVIRONMENT_UNUSED: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// Interval between two automatic collections, and time from the start to the first one.
 const EVERY: Duration = Duration::from_secs(3_600);
 const FIRST: Duration = Duration::from_secs(60);
@@ -129,6 +130,18 @@ pub fn collect(cleanup: &Cleanup, retention: Retention, dry_run: bool) -> Result
     Ok(collection)
 }
 
+/// Removes the blobs that nothing refers to, if some of them carried an environment from one node to another. Blocks.
+fn remove_transferred(cleanup: &Cleanup) -> Result<(), NodeError> {
+    // Blobs that are too new for one collection are removed by the next.
+    if cleanup.jobs.has_moved_environment(EVERY * 3) {
+        let mut needed = needed(&cleanup.jobs, 0)?;
+        cache::for_each_content(&cleanup.cache, |content| needed.extend([content]))?;
+        let sweep = Sweep { unused_for: UNUSED_FOR, until: SweepUntil::Done, dry_run: false };
+        cleanup.context.blobs.sweep(|id| needed.contains(&id), sweep)?;
+    }
+    Ok(())
+}
+
 /// Those of the blobs that a job refers to and that no other reachable node has. Blobs of deleted jobs do not count.
 pub async fn last_copies(cleanup: &Arc<Cleanup>, blobs: Vec<(ContentId, u64)>) -> Result<Freed, NodeError> {
     let shared = cleanup.clone();
@@ -161,6 +174,9 @@ pub async fn last_copies(cleanup: &Arc<Cleanup>, blobs: Vec<(ContentId, u64)>) -
 fn forget_checkpoints(cleanup: &Cleanup) -> Result<(), NodeError> {
     let Ok(dirs) = std::fs::read_dir(cleanup.context.home.checkpoints()) else { return Ok(()) };
     for dir in dirs.flatten() {
+        if crate::jobs::workspaces::is_abandoned(&cleanup.jobs, &dir.file_name().to_string_lossy())? {
+            let _ = job_files::remove_tree(dir.path());
+        }
         let Some(group) = dir.file_name().to_str().and_then(|name| name.parse::<GroupId>().ok()) else { continue };
         if cleanup.jobs.group(group)?.is_some_and(|record| record.is_finished()) {
             let _ = job_files::remove_tree(dir.path());
@@ -187,6 +203,7 @@ pub(crate) async fn run_garbage_collection(cleanup: Arc<Cleanup>, retention: Ret
             if is_low || retention != Retention::default() {
                 collect(&cleanup, retention, false)
             } else {
+                remove_transferred(&cleanup)?;
                 forget_checkpoints(&cleanup).map(|()| Collection::default())
             }
         };

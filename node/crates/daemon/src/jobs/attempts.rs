@@ -313,6 +313,8 @@ impl Attempts {
             .map_or(started.process, |external| ProcessId { pid: external.pid, start_time: external.start_time });
         let is_new = is_new && external.is_none();
         let meter = Meter::new(process, live.run.reservation.gpus.clone(), is_new, Instant::now());
+        let home = proto::image::has_image(&live.run.spec).then(|| self.jobs.context.home.dir().to_owned());
+        let meter = meter.with_container(home.map(|home| (home, started.attempt)));
         self.jobs.tracks.measure(started.attempt, meter);
     }
 
@@ -410,6 +412,8 @@ impl Attempts {
                 self.on_ended(ended, reports);
             }
         }
+        tokio::spawn(super::workspaces::recover(self.jobs.clone(), adopted.iter().map(|it| it.attempt).collect()));
+        self.jobs.remove_other_containers(|attempt| self.table.contains_key(&attempt));
         adopted
     }
 

@@ -58,7 +58,8 @@ pub fn is_client_run(record: &JobRecord) -> bool {
 /// Whether a job with a process can receive data from a client, and is shown in lists.
 #[must_use]
 pub fn can_be_run(spec: &GroupSpec) -> bool {
-    spec.parent.is_none() && !super::prepare::is_bare(spec)
+    // A workspace outlives the runs that are started in it.
+    spec.parent.is_none() && !super::prepare::is_bare(spec) && !spec.env.contains_key("FNODE_WORKSPACE")
 }
 
 fn is_open(record: &JobRecord) -> bool {

@@ -78,7 +78,10 @@ pub(crate) fn collect_log_alone(jobs: &Jobs, run: &Run, ended: &Ended) -> Option
 }
 
 /// Stores all files of an ended attempt.
-pub(crate) async fn collect(jobs: &Arc<Jobs>, run: &Run, ended: Ended) -> Collected {
+pub(crate) async fn collect(jobs: &Arc<Jobs>, run: &Run, mut ended: Ended) -> Collected {
+    if proto::image::has_image(&run.spec) {
+        jobs.end_container(&mut ended).await;
+    }
     let (jobs, run) = (jobs.clone(), run.clone());
     let mut collected = Collected::from(finished(ended));
     if run.spec.external_process.is_some() {
@@ -87,12 +90,14 @@ pub(crate) async fn collect(jobs: &Arc<Jobs>, run: &Run, ended: Ended) -> Collec
         collected.finished.usage = Usage::default();
     }
     let has_paused = trials::has_paused(&jobs.context.home, &run, &collected.finished.ending);
-    if has_paused {
+    let is_replaced = super::workspaces::finish(&jobs, &run).await;
+    if has_paused || is_replaced {
         // A stopped attempt leaves its job unfinished, and does not count as a failure.
         collected.finished.ending = Ending::Stopped;
     }
     let has_failed = collected.finished.ending.state() == JobState::Failed;
-    let goes_on = (has_failed || has_paused) && !prepare::is_bare(&run.spec);
+    let may_move = collected.finished.ending == Ending::Stopped && jobs.yields_to_owner(&run);
+    let goes_on = (has_failed || has_paused || may_move) && !prepare::is_bare(&run.spec);
     let has_completed = collected.finished.ending.state() == JobState::Completed;
     let has_started = collected.finished.started_unix_ms > 0;
     if has_completed && run.spec.keep_outputs {

@@ -10,11 +10,14 @@ pub(crate) mod attempts;
 pub(crate) mod checkpoints;
 pub mod client_runs;
 pub(crate) mod collect;
+pub mod containers;
 pub(crate) mod directories;
 pub(crate) mod drafts;
+pub mod environments;
 pub mod external_process;
 pub(crate) mod log_times;
 pub(crate) mod logs;
+pub(crate) mod owner;
 pub(crate) mod prepare;
 pub mod processes;
 pub mod receive;
@@ -24,6 +27,7 @@ pub mod reported;
 pub(crate) mod requests;
 pub(crate) mod runtime_info;
 pub(crate) mod secrets;
+mod steps;
 pub(crate) mod tokens;
 pub mod tracking;
 pub(crate) mod trials;
@@ -32,6 +36,7 @@ pub mod unfinished;
 pub(crate) mod usage;
 mod warm;
 pub(crate) mod watch;
+pub(crate) mod workspaces;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -63,11 +68,13 @@ pub struct Jobs {
     archives: Arc<Archives>,
     machine: Machine,
     environments: Environments,
+    transfers: environments::Transfers,
     secrets: Secrets,
     accounts: Accounts,
     processes: JobProcesses,
     tracks: Tracks,
     runtime_infos: RuntimeInfos,
+    workspaces: workspaces::Workspaces,
     programs: Programs,
 }
 
@@ -79,6 +86,7 @@ pub(crate) struct Programs {
     /// unpacked.
     pub(crate) sdk: Option<crate::sdk::Unpacked>,
     pub(crate) tokens: tokens::JobTokens,
+    pub(crate) containers: containers::Containers,
 }
 
 impl Jobs {
@@ -100,10 +108,12 @@ impl Jobs {
             archives,
             machine,
             environments,
+            transfers: Default::default(),
             accounts,
             processes: JobProcesses::default(),
             tracks: Tracks::default(),
             runtime_infos: RuntimeInfos::default(),
+            workspaces: workspaces::Workspaces::default(),
             programs,
         }
     }

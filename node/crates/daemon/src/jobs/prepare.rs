@@ -11,7 +11,7 @@ use proto::capacity::{Requirement, Reservation};
 use proto::codec::Enveloped;
 use proto::core_io::Run;
 use proto::entry::Position;
-use proto::job::{EnvironmentRule, EnvironmentSpec, ExternalProcess, StartFailure};
+use proto::job::{ExternalProcess, StartFailure};
 use proto::record::{AttemptKey, Record, RecordKey, Submitted};
 use proto::{AttemptId, GroupId, GroupSpec, Member, NodeId, codec};
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ use crate::jobs::runtime_info;
 use crate::jobs::tracking;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use blobs::UnpackError;
-use exec::environment::{Environment, EnvironmentError, EnvironmentRequest, Kind};
+use exec::environment::Environment;
 use exec::protocol::{JobOrder, LOG_MODE, Output, Rights, StartOrder};
 
 /// The parameters file of Foundations, which existing projects read.
@@ -93,8 +93,11 @@ pub(crate) fn is_simple(spec: &GroupSpec) -> bool {
 /// Whether nothing except the bundle must be fetched, built or looked up for the job.
 fn is_plain(spec: &GroupSpec) -> bool {
     spec.environment.is_none()
+        && !spec.env.contains_key(proto::workspace::WORKSPACE_VARIABLE)
         && spec.secrets.is_empty()
+        && !proto::image::has_image(spec)
         && !spec.env.contains_key(proto::version::INPUTS_VARIABLE)
+        && !spec.env.contains_key(proto::pipeline::PLAN_VARIABLE)
         && spec.requirement.data.is_empty()
         && spec.requirement.python.is_empty()
         && spec.requirement.gpus == 0
@@ -207,6 +210,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     }
     let mut env = secrets(jobs, run).await?;
     make_dirs(jobs, run)?;
+    super::steps::check(jobs, run).await?;
     if let Some(checkpoint) = &run.checkpoint {
         checkpoints::restore(jobs, run, checkpoint).await?;
     }
@@ -217,15 +221,9 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     if !spec.params_json.is_empty() {
         std::fs::write(work.join(PARAMS_FILE), &spec.params_json).map_err(|error| system(&error))?;
     }
-    for input in proto::version::inputs(spec) {
-        jobs.versions.provide(&input, &work).await.map_err(|error| match error {
-            NodeError::Blob(error) if error.is_disk_full() => StartFailure::DiskFull,
-            NodeError::Invalid(why) => StartFailure::System(why),
-            _ => StartFailure::BundleMissing(input.manifest),
-        })?;
-    }
-    let environment = match &spec.environment {
-        Some(wanted) => build(jobs, run, wanted, &work).await?,
+    super::steps::provide_inputs(jobs, spec, &work).await?;
+    let environment = match spec.environment.as_ref().filter(|_| !proto::image::has_image(spec)) {
+        Some(wanted) => super::environments::build(jobs, run, wanted, &work).await?,
         None => None,
     };
     match &environment {
@@ -233,6 +231,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
         None if !spec.requirement.python.is_empty() => env.extend(python_alone(jobs, run).await?),
         None => {}
     }
+    super::workspaces::begin(jobs, run).await?;
     let (shared_jobs, noted) = (jobs.clone(), run.clone());
     let note = move || runtime_info::note(&shared_jobs, &noted, environment.as_deref());
     // If this fails, only the runtime information is missing in the job's record.
@@ -240,7 +239,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     let (shared_jobs, given) = (jobs.clone(), run.clone());
     let give = tokio::task::spawn_blocking(move || give_to_user(&shared_jobs, &given)).await;
     give.map_err(|_| StartFailure::System("an internal error occurred while the job was prepared".to_owned()))??;
-    Ok(order(jobs, run, env))
+    super::containers::wrap(jobs, run, order(jobs, run, env)).await
 }
 
 /// The values of the job's secrets. They come from this node, from the node where the job was submitted, or from any
@@ -299,61 +298,6 @@ fn variables_of(built: &Environment) -> BTreeMap<String, String> {
     let path = std::env::var_os("PATH").unwrap_or_else(|| PATH_DEFAULT.into());
     env.insert("PATH".to_owned(), built.path(&path).to_string_lossy().into_owned());
     env
-}
-
-/// Builds the Python environment of the job. `None` if the job must use the node's own Python.
-async fn build(
-    jobs: &Arc<Jobs>,
-    run: &Run,
-    wanted: &EnvironmentSpec,
-    work: &Path,
-) -> Result<Option<Arc<Environment>>, StartFailure> {
-    let bytes = std::fs::read(work.join(&wanted.path)).map_err(|error| system(&error))?;
-    let file_name = Path::new(&wanted.path).file_name().and_then(|name| name.to_str()).unwrap_or("requirements.txt");
-    let kind = match file_name {
-        "pyproject.toml" => Kind::PyProject,
-        name if name.ends_with(".lock") || name.starts_with("pylock.") => Kind::Lock,
-        _ => Kind::Requirements,
-    };
-    let rule = wanted.rule;
-    let wanted = EnvironmentRequest {
-        kind,
-        bytes,
-        file_name: wanted.path.clone(),
-        project_files: Some(work.to_owned()),
-        python: wanted.python.clone(),
-        is_layered: rule != EnvironmentRule::Exact,
-        account: jobs.accounts.of(&run.spec.user).map(|user| user.account),
-    };
-    let log = crate::jobs::logs::log_path(&jobs.context.home, run.attempt);
-    let built = match rule {
-        EnvironmentRule::Lenient => jobs.environments.ensure_unless_failed(&wanted, &log).await,
-        _ => jobs.environments.ensure(&wanted, &log).await,
-    };
-    match built {
-        Ok(built) => Ok(built),
-        Err(error) if rule == EnvironmentRule::Lenient => {
-            let why = match &error {
-                EnvironmentError::Build { tail, .. } => {
-                    let says_error = |line: &&str| line.trim_start().to_lowercase().starts_with("error:");
-                    let line = tail.lines().rfind(says_error).or(tail.lines().last());
-                    line.unwrap_or_default().trim().to_owned()
-                }
-                error => error.to_string(),
-            };
-            log_missing_packages(&log, &wanted.file_name, &why);
-            Ok(None)
-        }
-        Err(EnvironmentError::Build { tail, .. }) => Err(StartFailure::Environment(tail)),
-        Err(error) => Err(StartFailure::Environment(error.to_string())),
-    }
-}
-
-/// Writes into the job's log why packages are missing, because users look there first.
-fn log_missing_packages(log: &Path, file: &str, why: &str) {
-    let line = format!("fnode: {file} could not be installed ({why}); the job goes on with the node's own packages\n");
-    // The job can run without this line.
-    let _ = job_files::append_to(log, LOG_MODE).and_then(|mut file| file.write_all(line.as_bytes()));
 }
 
 /// Makes the requested Python version the first one on the job's `PATH`. This uses scripts instead of links, because
@@ -416,6 +360,9 @@ fn make_dirs(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
 
 /// The checkpoint directory of a job. It outlives the attempt, so the next attempt of the job on this node finds it.
 pub(crate) fn checkpoint_dir(home: &Home, run: &Run) -> PathBuf {
+    if let Some(workspace) = proto::workspace::WorkspaceOrigin::of(&run.spec) {
+        return home.checkpoints().join(workspace.directory(run.attempt));
+    }
     let job = run.attempt.job;
     let dir = home.checkpoints().join(job.group.to_string());
     match job.member {
@@ -516,6 +463,7 @@ fn variables(jobs: &Jobs, run: &Run, user: Option<&User>, extra: BTreeMap<String
     env.extend(extra);
     env.extend(spec.env.clone());
     jobs.programs.tokens.add_variables(run.attempt.job, &mut env);
+    jobs.programs.tokens.add_lab_variables(run.attempt.job, &spec.project, &mut env);
     let given = env.remove("PYTHONPATH").unwrap_or_default();
     let sdk = jobs.programs.sdk.as_ref().map(|sdk| sdk.path());
     super::warm::add_variables(spec, sdk, &mut env);

@@ -11,6 +11,7 @@ use std::fs;
 use std::io;
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -27,6 +28,8 @@ use exec::protocol::ProcessId;
 
 /// Maximum time to wait until the runner has reported a job whose process already connects.
 const REPORTED_MAX: Duration = Duration::from_secs(2);
+const CONTAINER_REPORTED_MAX: Duration = Duration::from_secs(10);
+const CONTAINER_LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Maximum number of ancestors of a process that are checked.
 const ANCESTORS_MAX: usize = 1_000;
 /// Socket option that returns a descriptor of the peer's process. `libc` does not have it for all targets yet.
@@ -156,9 +159,27 @@ impl JobProcesses {
         peer.has_ended() || tag_of(pid).is_some() || ancestors(pid).any(|process| Some(process) == runner)
     }
 
+    /// Whether any job on this machine has started the process. The processes of a container may have other ancestors
+    /// and limits, but they have the variables of their job.
+    pub(super) fn is_of_any_job(&self, pid: u32) -> bool {
+        let runner = self.known().runner;
+        let is_marked = |all: Vec<u8>| all.split(|&byte| byte == 0).any(|one| one.starts_with(b"FNODE_JOB_ID="));
+        ancestors(pid).any(|process| Some(process) == runner)
+            || fs::read(format!("/proc/{pid}/environ")).is_ok_and(is_marked)
+    }
+
     /// The job of a process for which [`Self::is_from_job`] returns true.
-    fn job_of(&self, peer: &Peer) -> Option<Arc<Run>> {
+    fn job_of(&self, peer: &Peer, home: &Path) -> Option<Arc<Run>> {
         let pid = peer.pid?;
+        if exec::container::is_inside(pid) {
+            // The parent of a container is a process of its engine.
+            let above: BTreeSet<ProcessId> = ancestors(pid).collect();
+            let is_above = |run: &Arc<Run>| {
+                proto::image::has_image(&run.spec)
+                    && exec::container::first_process(home, run.attempt).is_some_and(|first| above.contains(&first))
+            };
+            return self.all().into_iter().find(is_above).filter(|_| !peer.has_ended());
+        }
         let known = self.known();
         let by_descent = ancestors(pid).find_map(|process| known.main.get(&process).cloned());
         let by_tag = || {
@@ -182,7 +203,15 @@ impl Jobs {
         if !processes.is_from_job(peer) {
             return Origin::External;
         }
-        processes.wait_for(|| processes.job_of(peer)).await
+        let find = || processes.job_of(peer, self.context.home.dir());
+        // The supervisor of a new container has to ask its engine for the processes.
+        if peer.pid.is_some_and(exec::container::is_inside) {
+            let began = std::time::Instant::now();
+            while find().is_none() && !peer.has_ended() && began.elapsed() < CONTAINER_REPORTED_MAX {
+                tokio::time::sleep(CONTAINER_LOOK_EVERY).await;
+            }
+        }
+        processes.wait_for(find).await
     }
 }
 

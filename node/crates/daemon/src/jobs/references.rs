@@ -119,6 +119,9 @@ fn add_group(
     for input in proto::version::inputs(&submitted.spec).iter().filter(|_| !group.is_finished()) {
         add_bundle(&jobs.context.blobs, input.manifest, needed);
     }
+    for outputs in super::steps::needed_outputs(jobs, group)? {
+        add_bundle(&jobs.context.blobs, outputs, needed);
+    }
     let is_kept = is_kept(&group.marks);
     let mut is_wanted = is_kept || !group.is_finished();
     let mut after = None;

@@ -37,6 +37,18 @@ impl JobTokens {
         }
     }
 
+    /// Adds the variables that programs for ML Lab read, unless the user has set them.
+    pub(super) fn add_lab_variables(&self, job: JobId, project: &str, env: &mut BTreeMap<String, String>) {
+        let token = format!("{job}.{}", self.sign(&job.to_string()));
+        let uri = self.uri.as_str();
+        let values = [project, uri, uri, token.as_str()];
+        for (name, value) in
+            ["LAB_PROJECT", "LAB_ENDPOINT", "LAB_API_ENDPOINT", "LAB_API_TOKEN"].into_iter().zip(values)
+        {
+            env.entry(name.to_owned()).or_insert_with(|| value.to_owned());
+        }
+    }
+
     fn sign(&self, job: &str) -> blake3::Hash {
         blake3::keyed_hash(&self.key, job.as_bytes())
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use job_files::JobDirectory;
 use net::{BulkProtocol, BulkStream};
-use proto::{JobId, NodeId};
+use proto::{AttemptId, JobId, NodeId};
 use rustix::process::{Resource, getrlimit};
 use tokio::net::UnixStream;
 use tokio_util::either::Either;
@@ -69,8 +69,13 @@ pub(crate) async fn serve(jobs: Arc<Jobs>, mut stream: BulkStream) -> io::Result
 }
 
 async fn connect(jobs: &Jobs, job: JobId) -> io::Result<UnixStream> {
-    let run = jobs.running().into_iter().find(|run| run.attempt.job == job).ok_or(io::ErrorKind::NotFound)?;
-    let directory = JobDirectory::open(&attempt_dir(&jobs.context.home, run.attempt).join("tmp"))?;
+    let attempts = jobs.running().into_iter().map(|run| run.attempt).filter(|attempt| attempt.job == job);
+    let newest = attempts.max().ok_or(io::ErrorKind::NotFound)?;
+    connect_to_attempt(jobs, newest).await
+}
+
+pub(super) async fn connect_to_attempt(jobs: &Jobs, attempt: AttemptId) -> io::Result<UnixStream> {
+    let directory = JobDirectory::open(&attempt_dir(&jobs.context.home, attempt).join("tmp"))?;
     // The real path may be too long for a socket, and the job could make it a link to a socket of the node.
     let socket = directory.socket(Path::new(SOCKET_NAME))?;
     let stream = UnixStream::connect(format!("/proc/self/fd/{}", socket.as_raw_fd())).await?;

@@ -4,12 +4,13 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use exec::inventory::gpu::GpuUsage;
 use exec::process::{ProcessRow, ProcessTable, TICKS_PER_SECOND};
 use exec::protocol::{LOG_MODE, ProcessId};
+use proto::AttemptId;
 
 /// Time until the first measurement. Shorter jobs have none, but the runner reports their maximum memory.
 const FIRST: Duration = Duration::from_secs(2);
@@ -23,6 +24,8 @@ pub(crate) struct Meter {
     /// The main process of the attempt. For a script that was started by hand, this is the script.
     process: ProcessId,
     gpus: BTreeSet<String>,
+    /// The data directory and the attempt, if it runs in a container. Then only the processes inside count.
+    container: Option<(PathBuf, AttemptId)>,
     next: Instant,
     /// Time of the last measurement, and the CPU time that was used until then. `None` if it is unknown, because the
     /// process was started earlier.
@@ -32,7 +35,11 @@ pub(crate) struct Meter {
 impl Meter {
     /// Creates a meter for a process. `is_new` says whether the process has just started.
     pub(crate) fn new(process: ProcessId, gpus: BTreeSet<String>, is_new: bool, now: Instant) -> Self {
-        Self { process, gpus, next: now + FIRST, last: is_new.then_some((now, 0)) }
+        Self { process, gpus, container: None, next: now + FIRST, last: is_new.then_some((now, 0)) }
+    }
+
+    pub(crate) fn with_container(self, container: Option<(PathBuf, AttemptId)>) -> Self {
+        Self { container, ..self }
     }
 
     pub(crate) fn is_due(&self, now: Instant) -> bool {
@@ -74,6 +81,10 @@ impl Meter {
 
     /// The main process, its process group, and all their descendants.
     fn tree(&self, table: &ProcessTable) -> Vec<ProcessRow> {
+        if let Some((home, attempt)) = &self.container {
+            let first = exec::container::first_process(home, *attempt).filter(|&first| exec::process::exists(first));
+            return table.below(&first.iter().map(|first| first.pid).collect());
+        }
         let all = table.all();
         if !all.iter().any(|row| row.id == self.process) {
             return Vec::new();

@@ -71,6 +71,10 @@ impl Pace {
 
 /// Records the growth of the log and stores checkpoints, until the task is aborted.
 pub(crate) async fn watch(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::UnboundedSender<Done>) {
+    tokio::join!(Box::pin(super::workspaces::keeper::keep(jobs.clone(), run.clone())), watch_files(jobs, run, done));
+}
+
+async fn watch_files(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::UnboundedSender<Done>) {
     let mut looks = tokio::time::interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     looks.tick().await;
@@ -106,7 +110,7 @@ fn note_log(jobs: &Jobs, run: &Run, known: u64) -> u64 {
 }
 
 fn look(jobs: &Jobs, run: &Run, pace: &mut Pace) -> Option<BundleRef> {
-    let dir = checkpoint_dir(&jobs.context.home, run);
+    let dir = stored_dir(jobs, run)?;
     let began = Instant::now();
     let print = print_of(&dir);
     if !pace.is_due(began, print) {
@@ -121,13 +125,18 @@ fn look(jobs: &Jobs, run: &Run, pace: &mut Pace) -> Option<BundleRef> {
 
 /// Stores the checkpoint directory durably. `None` if it is empty, too large, or if some of its files cannot be read.
 pub(crate) fn store(jobs: &Jobs, run: &Run) -> Option<BundleRef> {
-    let dir = checkpoint_dir(&jobs.context.home, run);
+    let dir = stored_dir(jobs, run)?;
     let outputs = jobs.context.blobs.collect_outputs(&dir, None, CHECKPOINT_MAX_BYTES).ok()?;
     if let Some(skipped) = outputs.skipped.first() {
         tracing::warn!(attempt = %run.attempt, path = %skipped.path, reason = %skipped.reason, "a checkpoint was not stored because of this file");
         return None;
     }
     (!outputs.manifest.files.is_empty()).then(|| store_manifest(&jobs.context.blobs, &outputs.manifest))?
+}
+
+/// `None` for a workspace, whose directory is saved in another way.
+fn stored_dir(jobs: &Jobs, run: &Run) -> Option<std::path::PathBuf> {
+    proto::workspace::WorkspaceOrigin::of(&run.spec).is_none().then(|| checkpoint_dir(&jobs.context.home, run))
 }
 
 /// `None` if the directory is empty, missing, or has too many entries.

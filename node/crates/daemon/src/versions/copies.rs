@@ -45,6 +45,7 @@ impl Versions {
     /// # Errors
     /// [`NodeError::Closing`].
     pub async fn copy(&self, series: &str, manifest: ContentId) -> Result<Polled<Option<NodeId>>, NodeError> {
+        self.note_if_save(series, manifest);
         let others = ranked(series, self.candidates().await?).into_iter().filter(|&node| node != self.context.me);
         // More attempts would take longer than a client waits.
         for node in others.take(8).collect::<Vec<_>>() {
@@ -131,7 +132,13 @@ impl Versions {
 
 /// Waits for a change that may need a copy.
 async fn next_change(versions: &Versions, changes: &mut Receiver<Change>) {
-    let collections = [PINS, AssetKind::Dataset.plural(), AssetKind::Model.plural()];
+    let collections = [
+        PINS,
+        proto::image::IMAGES,
+        proto::workspace::WORKSPACES,
+        AssetKind::Dataset.plural(),
+        AssetKind::Model.plural(),
+    ];
     loop {
         match changes.recv().await {
             Ok(Change::Document(key)) if collections.iter().any(|name| is_within(&key.collection, name)) => return,

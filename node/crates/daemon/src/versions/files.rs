@@ -106,10 +106,12 @@ impl Versions {
         if self.held().1.contains(&manifest) {
             return Ok(Polled::Done(()));
         }
+        self.note_if_save(series, manifest);
         let (this, series) = (self.clone(), series.to_owned());
         let work = move |report: Report| async move {
             let removals = this.context.blobs.removals();
             let files = link.fetch_manifest(manifest, &this.context.event_loop.providers().await?).await?;
+            this.note_if_save(&series, manifest);
             this.fetch(&link, &series, (manifest, Arc::new(files)), report).await?;
             let mut held = this.held();
             if held.0 == removals {
@@ -176,13 +178,12 @@ impl Versions {
     /// The large files on this node that belong to the newest other version that has any.
     fn base(&self, series: &str, manifest: ContentId) -> Result<Manifest, NodeError> {
         let (history, blobs) = (History::read(self.context.documents(series)?), &self.context.blobs);
-        let others =
-            history.versions().iter().rev().filter(|it| it.manifest != manifest && blobs.has(it.manifest).is_some());
-        let mut bases =
-            others.take(BASES_MAX).filter_map(|it| read_manifest(blobs, it.manifest).ok()).map(|mut base| {
-                base.files.retain(|file| chunks::large(file).is_some_and(|(id, _)| blobs.has(id).is_some()));
-                base
-            });
+        let all = history.versions().iter().rev().map(|it| it.manifest).chain(self.saves_in(series)?);
+        let others = all.filter(|&id| id != manifest && blobs.has(id).is_some());
+        let mut bases = others.take(BASES_MAX).filter_map(|id| read_manifest(blobs, id).ok()).map(|mut base| {
+            base.files.retain(|file| chunks::large(file).is_some_and(|(id, _)| blobs.has(id).is_some()));
+            base
+        });
         Ok(bases.find(|base| !base.files.is_empty()).unwrap_or_default())
     }
 

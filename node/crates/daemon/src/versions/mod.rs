@@ -9,11 +9,13 @@ mod files;
 mod lineage;
 mod peers;
 mod tasks;
+mod workspaces;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use proto::event::Event;
+use proto::image::{IMAGES, StoredImage};
 use proto::version::{
     Asset, AssetKind, History, Input, PINS, Pin, Reference, Selector, Version, VersionError, collection, from_text,
 };
@@ -25,8 +27,8 @@ use crate::replication::Replication;
 pub(crate) use copies::keep_copies;
 pub use lineage::{Lineage, Relation, lineage_events};
 pub(crate) use peers::{VersionRequest, VersionResponse};
-use tasks::Tasks;
 pub use tasks::{Polled, Progress};
+pub(crate) use tasks::{Report, Tasks};
 
 pub struct Versions {
     context: Arc<Context>,
@@ -96,6 +98,16 @@ impl Versions {
         for pin in self.context.documents(PINS)?.iter().filter_map(|(_, text)| from_text::<Pin>(text)) {
             all.push(Series { collection: format!("{PINS}/{}", pin.service), manifests: vec![pin.manifest] });
         }
+        for stored in self.workspaces()? {
+            all.push(Series {
+                collection: proto::workspace::collection(stored.workspace.id),
+                manifests: stored.manifests(),
+            });
+        }
+        // All images have the same keepers, so that layers which they share are kept once.
+        let images = self.context.documents(IMAGES)?;
+        let images = images.iter().filter_map(|(_, text)| from_text::<StoredImage>(text)?.manifest.parse().ok());
+        all.push(Series { collection: IMAGES.to_owned(), manifests: images.collect() });
         for kind in AssetKind::ALL {
             for (name, _) in self.assets(kind)? {
                 let manifests = self.history(kind, &name)?.versions().iter().rev().map(|it| it.manifest).collect();

@@ -38,9 +38,9 @@ type State<T> = Result<Polled<T>, Failure>;
 type Running<K, T> = Arc<Mutex<BTreeMap<K, watch::Receiver<State<T>>>>>;
 
 /// Reports the progress of a task.
-pub(super) type Report = Arc<dyn Fn(Progress) + Send + Sync>;
+pub(crate) type Report = Arc<dyn Fn(Progress) + Send + Sync>;
 
-pub(super) struct Tasks<K, T>(Running<K, T>);
+pub(crate) struct Tasks<K, T>(Running<K, T>);
 
 impl<K, T> Default for Tasks<K, T> {
     fn default() -> Self {
@@ -50,7 +50,7 @@ impl<K, T> Default for Tasks<K, T> {
 
 impl<K: Ord + Clone + Send + 'static, T: Clone + Send + Sync + 'static> Tasks<K, T> {
     /// Starts `work` unless it is running, and waits at most `wait` for its end.
-    pub(super) async fn poll<F>(
+    pub(crate) async fn poll<F>(
         &self,
         key: K,
         wait: Duration,

@@ -18,7 +18,7 @@ const ASK_LIMIT: Duration = Duration::from_secs(20);
 const ASK: &str = "import site\nprint('\\n'.join(site.getsitepackages() + \
                    ([site.getusersitepackages()] if site.ENABLE_USER_SITE else [])))";
 /// Each interpreter of the environment reads this file at startup. Packages in the environment itself have priority.
-const PATH_FILE: &str = "fnode_node.pth";
+pub(super) const PATH_FILE: &str = "fnode_node.pth";
 /// Permissions of the file. Jobs of all users must be able to read it.
 const FILE_MODE: u32 = 0o644;
 
@@ -58,6 +58,11 @@ impl Below {
         for package in &self.packages {
             recipe::frame(hasher, package.as_bytes());
         }
+    }
+
+    /// A hash of the names and versions. It is the same on machines that have the same packages in other directories.
+    pub(super) fn digest(&self) -> String {
+        super::travel::digest(|hasher| self.packages.iter().for_each(|name| recipe::frame(hasher, name.as_bytes())))
     }
 
     /// Makes the packages available in the virtual environment `venv`, which may belong to another user.

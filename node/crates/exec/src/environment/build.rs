@@ -3,6 +3,7 @@
 //! [`super::Environments`] runs this in a task, and dropping the future kills the tools. This file does not decide
 //! which environments are built or kept.
 
+use std::collections::BTreeMap;
 use std::env;
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions};
@@ -20,6 +21,7 @@ use super::EnvironmentError;
 use super::below::Below;
 use super::recipe::{Install, Recipe, tree_files};
 use super::store::{EnvironmentStore, PROJECT};
+use super::travel::Sharing;
 use crate::inventory::command;
 use crate::protocol::Account;
 use crate::runner::{INSTALL_COMMAND, InstallOrder};
@@ -30,6 +32,11 @@ const STEP_MAX: Duration = Duration::from_secs(60 * 60);
 /// Maximum length of the end of the log that an error contains.
 const TAIL_BYTES: u64 = 8 * 1024;
 const TAIL_LINES: usize = 20;
+/// Time in seconds that a probe waits for an index, and its maximum duration. The tools do not limit name lookups.
+const PROBE_TIMEOUT_S: &str = "3";
+const PROBE_MAX: Duration = Duration::from_secs(10);
+/// Those of [`INDEX_VARIABLES`] that choose between versions. A copy from a node with other values is never used.
+const CHOICE_VARIABLES: [&str; 5] = ["PIP_PRE", "PIP_CONSTRAINT", "UV_PRERELEASE", "UV_CONSTRAINT", "UV_TORCH_BACKEND"];
 
 /// Settings of pip, uv and the network that select the packages. They are passed to the tools, and are part of the
 /// environment's key.
@@ -100,6 +107,9 @@ impl Settings {
         let variables = env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
             .filter(|(name, _)| is_passed_on(name))
+            // Sorted, so that nodes with the same settings have the same hash.
+            .collect::<BTreeMap<_, _>>()
+            .into_iter()
             .collect();
         let home = env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
         let config = env::var_os("XDG_CONFIG_HOME").map_or_else(|| home.join(".config"), PathBuf::from);
@@ -114,6 +124,14 @@ impl Settings {
     #[cfg(test)]
     pub(super) fn with_path(path: &str, fnode: &Path) -> Self {
         Self { variables: vec![("PATH".to_owned(), path.into())], configs: Vec::new(), fnode: fnode.to_owned() }
+    }
+
+    /// Adds the settings that choose between versions to a hash.
+    pub(super) fn hash_choices_into(&self, hasher: &mut blake3::Hasher) {
+        for choice in CHOICE_VARIABLES {
+            let value = self.variables.iter().find(|(name, _)| name == choice);
+            super::recipe::frame(hasher, value.map_or(&[][..], |(_, value)| value.as_encoded_bytes()));
+        }
     }
 
     /// Adds all settings that select the packages to the key.
@@ -145,7 +163,6 @@ fn is_passed_on(name: &str) -> bool {
 }
 
 /// The input of one build.
-#[derive(Clone, Debug)]
 pub(super) struct Build {
     pub(super) store: EnvironmentStore,
     pub(super) key: String,
@@ -158,6 +175,9 @@ pub(super) struct Build {
     pub(super) uv: Option<PathBuf>,
     /// The user who builds the environment, and is the only one who uses it. `None` means the node's user.
     pub(super) account: Option<Account>,
+    /// The path of the requirements in the project, for people.
+    pub(super) requirements: String,
+    pub(super) sharing: Sharing,
 }
 
 impl Build {
@@ -210,19 +230,62 @@ impl Build {
         self.account.as_ref().map_or(cache.clone(), |account| cache.join(format!("user-{}", account.uid)))
     }
 
-    /// Runs the tools. Their output is written to the log immediately.
-    pub(super) async fn run(&self) -> Result<(), EnvironmentError> {
+    /// Creates the empty environment. The output of the tools is written to the log immediately.
+    pub(super) async fn create(&self) -> Result<(), EnvironmentError> {
+        let venv = self.store.venv(&self.key);
+        if let Some(uv) = &self.uv {
+            let mut create = self.command(uv);
+            create.args(["venv", "--no-project", "--python"]).arg(&self.interpreter).arg(&venv);
+            self.step("uv venv", create).await?;
+        } else if self.recipe.install == Install::Requirements {
+            let mut create = self.command(&self.interpreter);
+            create.args(["-m", "venv"]).arg(&venv);
+            self.step("python -m venv", create).await?;
+        } else {
+            return Err(EnvironmentError::NeedsUv { file: self.recipe.file.display().to_string() });
+        }
+        self.add_base_packages(&venv)
+    }
+
+    /// Completes a copy from another node with the interpreter of this node. It needs neither pip nor uv.
+    pub(super) async fn add_interpreter(&self) -> Result<(), EnvironmentError> {
+        let venv = self.store.venv(&self.key);
+        let mut create = self.command(&self.interpreter);
+        create.args(["-I", "-m", "venv", "--without-pip"]).arg(&venv);
+        self.step("python -m venv", create).await?;
+        self.add_base_packages(&venv)
+    }
+
+    /// Asks the indexes for a version that does not exist, with a short timeout. Only the tools know all places of
+    /// their settings, so they do it. Returns their output, or `None` if they take too long.
+    pub(super) async fn probe(&self) -> Option<String> {
+        let python = self.store.venv(&self.key).join("bin/python");
+        let mut probe = self.command(self.uv.as_ref().unwrap_or(&python));
+        if self.uv.is_some() {
+            probe.args(["pip", "install", "--dry-run", "--no-cache", "--python"]).arg(&python);
+            // uv locks the directory into which it installs, and the real installation has that of the environment.
+            probe.arg("--target").arg(self.store.place(&self.key).join("tmp/probe"));
+            probe.env("UV_HTTP_TIMEOUT", PROBE_TIMEOUT_S).env("UV_HTTP_RETRIES", "0");
+        } else {
+            probe.args(["-m", "pip", "download", "-vv", "--no-cache-dir", "--disable-pip-version-check", "--no-input"]);
+            probe.args(["--retries", "0", "--timeout", PROBE_TIMEOUT_S]);
+        }
+        probe.args(self.recipe.index_options()).arg("pip==0");
+        probe.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let Ok(mut child) = probe.process_group(0).spawn() else { return Some(String::new()) };
+        // The tool is stopped when this pipe is closed.
+        let _open = child.stdin.take();
+        let output = tokio::time::timeout(PROBE_MAX, child.wait_with_output()).await.ok()?;
+        let bytes = output.map(|output| [output.stdout, output.stderr].concat()).unwrap_or_default();
+        Some(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    /// Installs the packages into the created environment.
+    pub(super) async fn install(&self) -> Result<(), EnvironmentError> {
         let venv = self.store.venv(&self.key);
         let file = &self.recipe.file;
         let python = venv.join("bin/python");
         let Some(uv) = &self.uv else {
-            if self.recipe.install != Install::Requirements {
-                return Err(EnvironmentError::NeedsUv { file: file.display().to_string() });
-            }
-            let mut create = self.command(&self.interpreter);
-            create.args(["-m", "venv"]).arg(&venv);
-            self.step("python -m venv", create).await?;
-            self.add_base_packages(&venv)?;
             let mut install = self.command(&python);
             install.args([
                 "-m",
@@ -236,10 +299,6 @@ impl Build {
             install.arg("-r").arg(file);
             return self.step("pip install", install).await;
         };
-        let mut create = self.command(uv);
-        create.args(["venv", "--no-project", "--python"]).arg(&self.interpreter).arg(&venv);
-        self.step("uv venv", create).await?;
-        self.add_base_packages(&venv)?;
         let mut install = self.command(uv);
         match self.recipe.install {
             Install::Requirements | Install::PyLock => {

@@ -158,7 +158,8 @@ async fn a_failure_is_remembered_for_a_short_time_and_then_the_build_is_tried_ag
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn optional_packages_that_cannot_be_installed_are_tried_only_once() {
     let lab = Lab::new("[ -e $LAB/index ] || { echo 'no such package: a' >&2; exit 2; }");
-    let optional = async || lab.environments.ensure_unless_failed(&wanted("a"), &lab.path("job.log")).await;
+    let (a, log) = (wanted("a"), lab.path("job.log"));
+    let optional = async || lab.environments.ensure_shared(&a, &log, OPTIONAL_FAILURE_KEPT, Sharing::default()).await;
     let failed = optional().await.unwrap_err();
     fs::write(lab.path("index"), "").unwrap();
     // The failure is older than other jobs remember it.

@@ -110,6 +110,12 @@ impl EnvironmentError {
         Self::Io { path: path.display().to_string(), reason: error.to_string() }
     }
 
+    /// Whether the installer could not reach an index or another server.
+    #[must_use]
+    pub fn is_offline(&self) -> bool {
+        matches!(self, Self::Build { tail, .. } if super::origin::says_offline(tail))
+    }
+
     /// Whether the same job can succeed later or on another node without changes by its user.
     #[must_use]
     pub fn is_transient(&self) -> bool {

@@ -12,7 +12,7 @@
 //!
 //! **Builds** run in a copy of the files that they need. They use `uv` if it is installed, and otherwise `venv` and
 //! `pip`. All jobs that need the same environment wait for the same build. When the last of them is dropped, the build
-//! is killed.
+//! is killed. A build may take a copy from another node instead of downloading (`travel.rs`).
 //!
 //! A failure is remembered for [`FAILURE_KEPT`], and returned to all jobs that need the environment in this time. The
 //! thousand jobs of an array therefore do not start a thousand failing builds. After that, the next job tries again.
@@ -20,16 +20,19 @@
 
 mod below;
 mod build;
+mod copy;
 mod error;
+mod follow;
 mod intact;
+mod origin;
 pub mod packages;
 mod recipe;
 mod store;
+mod travel;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
-use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
@@ -39,14 +42,17 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::AbortHandle;
 
 use self::build::{Build, Settings};
+use self::follow::follow;
 use self::recipe::Recipe;
 use self::store::EnvironmentStore;
 use super::inventory::machine::disk_free;
 use super::inventory::python::{Interpreter, Pythons, Search, full_version};
-use super::protocol::{Account, LOG_MODE};
+use super::protocol::Account;
 
 pub use self::error::EnvironmentError;
+pub use self::origin::{Glibc, Origin, Wish, platform};
 pub use self::store::Listed;
+pub use self::travel::{Fetched, Fetching, IndexState, Peers, Sharing, Unpack, say};
 
 /// Time after a failed build in which it is not tried again.
 pub const FAILURE_KEPT: Duration = Duration::from_secs(30);
@@ -55,11 +61,6 @@ pub const FAILURE_KEPT: Duration = Duration::from_secs(30);
 pub const OPTIONAL_FAILURE_KEPT: Duration = Duration::from_secs(60 * 60);
 /// Maximum number of simultaneous builds. They share the network and the disk with each other and with running jobs.
 const BUILDS_MAX: usize = 2;
-/// Time between two updates of a waiting job's log from the log of the build.
-const FOLLOW_EVERY: Duration = Duration::from_millis(100);
-/// Maximum number of bytes that are copied from the log of a build to the log of a job. pip writes much less, but a
-/// compiler may write more.
-const LOG_COPIED_MAX: u64 = 4 << 20;
 /// Free disk space that a build needs. It is enough for a small environment and its downloads.
 const DISK_MIN: ByteSize = ByteSize(256 << 20);
 
@@ -145,6 +146,7 @@ struct Inner {
     settings: Settings,
     table: Mutex<BuildTable>,
     builds: Semaphore,
+    travel: travel::Travel,
 }
 
 /// The current builds and used environments. The lock is held only for short times.
@@ -201,8 +203,8 @@ impl Environments {
         fs::create_dir_all(dir.join("logs"))
             .and_then(|()| store.sweep())
             .map_err(|error| EnvironmentError::io(dir, &error))?;
-        let table = Mutex::default();
-        Ok(Self { inner: Arc::new(Inner { store, search, settings, table, builds: Semaphore::new(BUILDS_MAX) }) })
+        let (table, builds, travel) = (Mutex::default(), Semaphore::new(BUILDS_MAX), travel::Travel::default());
+        Ok(Self { inner: Arc::new(Inner { store, search, settings, table, builds, travel }) })
     }
 
     /// Returns the environment for `wanted`, and builds it if it does not exist yet. Returns `None` if there is nothing
@@ -219,30 +221,23 @@ impl Environments {
         wanted: &EnvironmentRequest,
         log: &Path,
     ) -> Result<Option<Arc<Environment>>, EnvironmentError> {
-        self.ensure_within(wanted, log, Duration::ZERO).await
+        self.ensure_shared(wanted, log, Duration::ZERO, Sharing::default()).await
     }
 
-    /// Like [`Self::ensure`], for a job that can run without the environment. If the packages could not be installed,
-    /// the build is not tried again for [`OPTIONAL_FAILURE_KEPT`].
+    /// Like [`Self::ensure`], with the help of other nodes. If the packages could not be installed, the build is not
+    /// tried again for `failure_kept`. That is [`OPTIONAL_FAILURE_KEPT`] for a job that can run without them.
     ///
     /// # Errors
     /// The same as for [`Self::ensure`].
-    pub async fn ensure_unless_failed(
-        &self,
-        wanted: &EnvironmentRequest,
-        log: &Path,
-    ) -> Result<Option<Arc<Environment>>, EnvironmentError> {
-        self.ensure_within(wanted, log, OPTIONAL_FAILURE_KEPT).await
-    }
-
-    async fn ensure_within(
+    pub async fn ensure_shared(
         &self,
         wanted: &EnvironmentRequest,
         log: &Path,
         failure_kept: Duration,
+        sharing: Sharing,
     ) -> Result<Option<Arc<Environment>>, EnvironmentError> {
         let (inner, wanted) = (Arc::clone(&self.inner), wanted.clone());
-        let Some(build) = blocking(move || inner.plan(&wanted)).await?? else { return Ok(None) };
+        let Some(build) = blocking(move || inner.plan(&wanted, sharing)).await?? else { return Ok(None) };
         let (inner, key) = (Arc::clone(&self.inner), build.key.clone());
         if let Some(ready) = blocking(move || inner.ready(&key)).await? {
             return Ok(Some(ready));
@@ -361,7 +356,7 @@ impl Inner {
     }
 
     /// Reads the requirements and calculates the key. Returns `None` if there is nothing to install.
-    fn plan(&self, wanted: &EnvironmentRequest) -> Result<Option<Build>, EnvironmentError> {
+    fn plan(&self, wanted: &EnvironmentRequest, sharing: Sharing) -> Result<Option<Build>, EnvironmentError> {
         let Some(recipe) = Recipe::read(wanted)? else { return Ok(None) };
         let interpreter = self.interpreter(&wanted.python, wanted.account.is_some())?;
         let python = full_version(&interpreter.path, self.search.cache.as_deref())
@@ -369,9 +364,11 @@ impl Inner {
         let mut hasher = blake3::Hasher::new();
         recipe::frame(&mut hasher, b"fnode environment 1");
         recipe::frame(&mut hasher, python.as_bytes());
-        recipe::frame(&mut hasher, format!("{}-{}", std::env::consts::OS, std::env::consts::ARCH).as_bytes());
+        recipe::frame(&mut hasher, platform().as_bytes());
         recipe.hash_into(&mut hasher);
         let below = if wanted.is_layered { below::look(&interpreter.path)? } else { None };
+        // A node that has other packages below needs a complete environment.
+        let below = below.filter(|below| sharing.below.as_ref().is_none_or(|theirs| *theirs == below.digest()));
         if let Some(below) = &below {
             below.hash_into(&mut hasher);
         }
@@ -390,6 +387,8 @@ impl Inner {
             settings: self.settings.clone(),
             uv: self.settings.uv(wanted.account.is_some()),
             account: wanted.account.clone(),
+            requirements: wanted.file_name.clone(),
+            sharing,
         }))
     }
 
@@ -457,22 +456,18 @@ impl Inner {
             started.lay_out()
         })
         .await??;
-        if let Err(error) = build.run().await {
-            // The log is kept. The installed files are removed, because they only use disk space.
-            blocking(move || {
-                let _held = place;
-                build.store.remove(&build.key)
-            })
-            .await?
-            .map_err(|error| EnvironmentError::io(&self.store.dir, &error))?;
-            return Err(error);
-        }
+        let filled = self.fill(&build, &place).await;
         let inner = Arc::clone(self);
         blocking(move || {
             let _held = place;
             let failed = |error: std::io::Error| EnvironmentError::io(&build.store.place(&build.key), &error);
+            if filled.is_err() {
+                // The log is kept. The installed files are removed, because they only use disk space.
+                build.store.remove(&build.key).map_err(failed)?;
+            }
+            let tool = filled?;
             let _ = job_files::remove_tree(build.store.place(&build.key).join("tmp"));
-            build.store.finish(&build.key, &build.python, build.tool()).map_err(failed)?;
+            build.store.finish(&build.key, &build.python, &tool).map_err(failed)?;
             inner.ready(&build.key).ok_or(EnvironmentError::Interrupted)
         })
         .await?
@@ -538,49 +533,6 @@ impl BuildTable {
             BuildState::Building { interest, .. } => interest.strong_count() > 0 || Arc::strong_count(&entry.place) > 1,
         });
     }
-}
-
-/// Waits for the result of a build. Meanwhile copies the new output of the build to `to`.
-async fn follow(mut outcome: watch::Receiver<Option<Outcome>>, from: &Path, to: &Path) -> Outcome {
-    let mut copied = 0;
-    let mut tick = tokio::time::interval(FOLLOW_EVERY);
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    loop {
-        let result = tokio::select! {
-            biased;
-            result = outcome.wait_for(Option::is_some) => {
-                Some(result.map_or(Err(EnvironmentError::Interrupted), |found| {
-                    found.clone().unwrap_or(Err(EnvironmentError::Interrupted))
-                }))
-            }
-            _ = tick.tick() => None,
-        };
-        let (source, target) = (from.to_path_buf(), to.to_path_buf());
-        copied = blocking(move || copy_new(&source, &target, copied)).await?;
-        if let Some(result) = result {
-            return result;
-        }
-    }
-}
-
-/// Appends the new part of `from` to `to`. Returns the number of bytes that are copied in total. Errors are ignored,
-/// because an unwritable log must not stop a build.
-fn copy_new(from: &Path, to: &Path, copied: u64) -> u64 {
-    let copy = || -> std::io::Result<u64> {
-        let mut source = File::open(from)?;
-        let end = source.seek(SeekFrom::End(0))?.min(LOG_COPIED_MAX);
-        if end <= copied {
-            return Ok(0);
-        }
-        source.seek(SeekFrom::Start(copied))?;
-        let mut target = job_files::append_to(to, LOG_MODE)?;
-        let new = std::io::copy(&mut source.take(end - copied), &mut target)?;
-        if copied + new >= LOG_COPIED_MAX {
-            writeln!(target, "\nfnode: the remaining log is in {}", from.display())?;
-        }
-        Ok(new)
-    };
-    copied + copy().unwrap_or(0)
 }
 
 fn check_disk(dir: &Path) -> Result<(), EnvironmentError> {

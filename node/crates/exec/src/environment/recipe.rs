@@ -81,6 +81,16 @@ impl Recipe {
         }
     }
 
+    /// The options in the requirements that name indexes, as arguments for pip and uv.
+    pub(super) fn index_options(&self) -> Vec<String> {
+        let lines = self.normal.values().flat_map(|bytes| std::str::from_utf8(bytes).unwrap_or_default().lines());
+        let argument = |line: &str| {
+            let main = option_value(line, &["-i"], &["--index-url"]).map(|url| format!("--index-url={url}"));
+            main.or_else(|| Some(format!("--extra-index-url={}", option_value(line, &[], &["--extra-index-url"])?)))
+        };
+        lines.filter_map(argument).collect()
+    }
+
     fn of_one_file(install: Install, file: PathBuf, bytes: &[u8]) -> Self {
         let files = BTreeMap::from([(file.clone(), bytes.to_vec())]);
         Self { install, file, normal: files.clone(), files, tree: None }

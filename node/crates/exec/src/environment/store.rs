@@ -14,16 +14,19 @@ use serde::{Deserialize, Serialize};
 
 use super::Environment;
 use super::intact::{InstalledFiles, fingerprint};
+use super::origin::Origin;
 use crate::file_stats;
 
 /// The directory of the virtual environment inside the directory of its key.
-const VENV: &str = "venv";
+pub(super) const VENV: &str = "venv";
 /// A copy of the project files that the requirements refer to, next to it.
 pub(super) const PROJECT: &str = "project";
 /// This file is written last, and synced. Without it, the environment is incomplete.
 const COMPLETE_FILE: &str = "complete.json";
 /// All files of the environment with their hashes.
 const FILES_FILE: &str = "files.json";
+/// How the environment was made.
+const ORIGIN_FILE: &str = "origin.json";
 /// The process that is currently building the environment.
 const BUILDING_FILE: &str = "building.json";
 /// The modification time of this file is the time of the last use.
@@ -170,6 +173,19 @@ impl EnvironmentStore {
         serde_json::from_slice(&fs::read(self.place(key).join(COMPLETE_FILE)).ok()?).ok()
     }
 
+    /// `key` may be any text, because other nodes send it.
+    pub(super) fn origin(&self, key: &str) -> Option<Origin> {
+        let path = is_key(key).then(|| self.place(key).join(ORIGIN_FILE))?;
+        serde_json::from_slice(&job_files::read(&path).ok()?).ok()
+    }
+
+    pub(super) fn write_origin(&self, key: &str, origin: &Origin) -> io::Result<()> {
+        let mut file = tempfile::NamedTempFile::new_in(self.place(key))?;
+        file.write_all(&serde_json::to_vec(origin)?)?;
+        file.persist(self.place(key).join(ORIGIN_FILE))?;
+        Ok(())
+    }
+
     /// Creates an empty directory for a build. Removes the files of an earlier build.
     pub(super) fn clear(&self, key: &str) -> io::Result<PathBuf> {
         let place = self.place(key);
@@ -278,8 +294,12 @@ impl EnvironmentStore {
     fn keys(&self) -> Vec<String> {
         let Ok(entries) = fs::read_dir(&self.dir) else { return Vec::new() };
         let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-        names.filter(|name| name.len() == KEY_CHARS && name.bytes().all(|byte| byte.is_ascii_hexdigit())).collect()
+        names.filter(|name| is_key(name)).collect()
     }
+}
+
+fn is_key(name: &str) -> bool {
+    name.len() == KEY_CHARS && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// Stops the build of a killed daemon, if the process group still belongs to it.

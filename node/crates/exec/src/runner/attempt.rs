@@ -19,6 +19,8 @@ const ROUND_MAX: Duration = Duration::from_secs(1);
 /// Time after which an attempt counts as ended although some processes survived SIGKILL. Such processes are in an
 /// uninterruptible wait.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// Time after the grace period in which a supervisor kills and removes its container.
+const REMOVAL_TIME: Duration = Duration::from_secs(5);
 
 /// An attempt that may still have processes.
 #[derive(Debug)]
@@ -42,6 +44,10 @@ pub(super) struct Attempt {
     /// The kernel's number of out-of-memory kills at the start of the attempt.
     pub(super) oom_count: u64,
     pub(super) cleanup_dir: Option<PathBuf>,
+    /// Whether the main process supervises a container. It passes SIGTERM on, and needs time to remove the container.
+    pub(super) is_supervisor: bool,
+    /// See [`crate::protocol::PAUSES_ITSELF`].
+    pub(super) pauses_itself: bool,
 }
 
 /// The stages of stopping an attempt.
@@ -89,6 +95,8 @@ impl Attempt {
             tag,
             oom_count,
             cleanup_dir: order.cleanup_dir.clone(),
+            is_supervisor: false,
+            pauses_itself: order.env.contains_key(crate::protocol::PAUSES_ITSELF),
         }
     }
 
@@ -106,7 +114,7 @@ impl Attempt {
     /// Begins to stop it for the reason `cause`. Returns whether to send SIGTERM now. Repeated calls can only shorten
     /// the grace period.
     pub(super) fn stop(&mut self, cause: Cause, grace: Duration, now: Instant) -> bool {
-        let end = now.checked_add(grace);
+        let end = now.checked_add(if self.is_supervisor { grace.saturating_add(REMOVAL_TIME) } else { grace });
         match self.phase {
             Phase::Killing { .. } => false,
             Phase::Stopping => {
@@ -212,6 +220,8 @@ mod tests {
             tag: None,
             oom_count: 7,
             cleanup_dir: None,
+            pauses_itself: false,
+            is_supervisor: false,
         }
     }
 

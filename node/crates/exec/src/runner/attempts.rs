@@ -28,6 +28,9 @@ use super::warm::{Start, WarmStarts};
 use crate::process::{ProcessRow, ProcessTable, raw_pid, signal};
 use crate::protocol::{AttemptStatus, Ended, Event, JobOrder, StartOrder, Started};
 
+#[path = "pauses.rs"]
+mod pauses;
+
 /// Maximum number of attempts that run at the same time. More processes would only slow each other down.
 const LIVE_MAX: usize = 4096;
 /// Maximum number of orders that wait for another attempt: one for each attempt that can run.
@@ -52,6 +55,7 @@ pub(super) struct Attempts {
     /// Attempts to stop in the next [`Attempts::settle`]. They are signalled together, so one walk through `/proc` is
     /// enough.
     stopping: BTreeSet<AttemptId>,
+    pauses: pauses::Pauses,
     orphans: Orphans,
     tags: Tags,
     watchdog: Watchdog,
@@ -77,6 +81,7 @@ impl Attempts {
             ended: ended.into_iter().map(|ended| (ended.attempt, ended)).collect(),
             timers: BTreeSet::new(),
             stopping: BTreeSet::new(),
+            pauses: pauses::Pauses::default(),
             orphans: Orphans::new(),
             tags,
             watchdog: Watchdog::default(),
@@ -95,7 +100,8 @@ impl Attempts {
     /// Whether the process `pid` may belong to a job. Jobs must not send commands to the runner. A process that has
     /// exited counts, too: it has no tag any more, and its parent can still use its connection.
     pub(super) fn may_belong_to_job(&self, pid: Pid) -> bool {
-        let has_tag = self.tags.of(pid.as_raw_nonzero().get().unsigned_abs()).is_some();
+        let number = pid.as_raw_nonzero().get().unsigned_abs();
+        let has_tag = self.tags.of(number).is_some() || crate::container::is_inside(number);
         has_tag || test_kill_process(pid) == Err(rustix::io::Errno::SRCH)
     }
 
@@ -128,7 +134,7 @@ impl Attempts {
     /// The time of the next call of [`Attempts::on_time`].
     pub(super) fn next_due(&self) -> Option<Instant> {
         let timer = self.timers.first().map(|&(at, _)| at);
-        [timer, self.watchdog.due(), self.warm.next_due()].into_iter().flatten().min()
+        [timer, self.watchdog.due(), self.warm.next_due(), self.pauses.until].into_iter().flatten().min()
     }
 
     /// Starts an attempt, or queues it until its predecessor has ended. If the attempt is already known, repeats its
@@ -223,6 +229,9 @@ impl Attempts {
     /// Handles all expired timers: timeouts, grace periods, repeated SIGKILLs and memory checks.
     pub(super) fn on_time(&mut self, now: Instant) {
         self.warm.on_time(now);
+        if self.pauses.until.take_if(|until| *until <= now).is_some() {
+            self.resume(|_| true, now);
+        }
         let mut killing = Vec::new();
         while let Some(&(at, id)) = self.timers.first() {
             if at > now {
@@ -245,6 +254,7 @@ impl Attempts {
     pub(super) fn settle(&mut self, now: Instant) {
         let stopping = std::mem::take(&mut self.stopping);
         if !stopping.is_empty() {
+            self.resume(|id| stopping.contains(id), now);
             self.terminate(&stopping, now);
         }
         self.start_ready(now);
@@ -258,6 +268,9 @@ impl Attempts {
             // Groups are signalled first. The kernel signals a whole group at once, but a process tree must be walked.
             if attempt.exit.is_none() {
                 signal_group(attempt.pid(), Signal::TERM);
+                if attempt.is_supervisor {
+                    continue;
+                }
             }
             for row in self.tree(*id, attempt, &table) {
                 if row.group != attempt.pid() {
@@ -320,7 +333,8 @@ impl Attempts {
         }
         let process = spawned?.process;
         let started = Started { attempt: order.attempt, process, started_unix_ms: unix_ms() };
-        let attempt = Attempt::new(order, started, (cgroup, tag), oom_count, now);
+        let mut attempt = Attempt::new(order, started, (cgroup, tag), oom_count, now);
+        attempt.is_supervisor = crate::container::is_supervisor(order, rights);
         if attempt.is_watched() {
             self.watchdog.wake(now);
         }

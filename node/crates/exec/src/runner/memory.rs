@@ -21,7 +21,7 @@ pub(super) struct Watchdog {
 
 /// The kernel's number of processes that it killed for lack of memory, and when it was read.
 #[derive(Debug, Default)]
-pub(super) struct OomCount {
+pub(crate) struct OomCount {
     read: Option<(Instant, u64)>,
 }
 
@@ -53,7 +53,7 @@ impl OomCount {
     }
 
     /// Reads the current number.
-    pub(super) fn now(&mut self, now: Instant) -> u64 {
+    pub(crate) fn now(&mut self, now: Instant) -> u64 {
         let text = fs::read_to_string("/proc/vmstat").unwrap_or_default();
         let count = text.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok()).unwrap_or(0);
         self.read = Some((now, count));
@@ -64,7 +64,7 @@ impl OomCount {
 /// Returns the memory of a process tree in bytes if it exceeds `limit`. Resident sizes count shared pages once per
 /// process, which is far too much for forked data loaders. If the resident size exceeds the limit, the proportional
 /// size is used instead. It counts each page once, but is more expensive to read.
-pub(super) fn beyond(limit: u64, tree: &[ProcessRow], proportional: impl Fn(u32) -> Option<u64>) -> Option<u64> {
+pub(crate) fn beyond(limit: u64, tree: &[ProcessRow], proportional: impl Fn(u32) -> Option<u64>) -> Option<u64> {
     let resident = resident_bytes(tree);
     if resident <= limit {
         return None;
@@ -75,12 +75,12 @@ pub(super) fn beyond(limit: u64, tree: &[ProcessRow], proportional: impl Fn(u32)
 }
 
 /// Sum of the resident sizes of a process tree in bytes.
-pub(super) fn resident_bytes(tree: &[ProcessRow]) -> u64 {
+pub(crate) fn resident_bytes(tree: &[ProcessRow]) -> u64 {
     tree.iter().map(|row| row.resident_pages).sum::<u64>() * page_bytes()
 }
 
 /// The memory of a process in bytes, in which each shared page is divided by the number of processes that share it.
-pub(super) fn proportional_bytes(pid: u32) -> Option<u64> {
+pub(crate) fn proportional_bytes(pid: u32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("Pss:"))?;
     line.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok().map(|kib| kib * 1024)

@@ -245,6 +245,9 @@ impl Server {
             ToRunner::Start(orders) => orders.into_iter().for_each(|order| self.attempts.start(order.into(), now)),
             ToRunner::StartAs(orders) => orders.into_iter().for_each(|order| self.attempts.start(order, now)),
             ToRunner::Stop { attempt, grace_ms } => self.attempts.stop(attempt, Duration::from_millis(grace_ms), now),
+            ToRunner::Pause { attempts, lease_ms } => {
+                self.attempts.pause(&attempts, Duration::from_millis(lease_ms), now);
+            }
             ToRunner::List => return self.send_list(),
             ToRunner::Forget(attempts) => {
                 self.attempts.forget(&attempts);

@@ -94,6 +94,9 @@ impl Spawner {
         let marker = if place.server_socket.is_some() { "-".repeat(MARKER_ROOM) } else { order.attempt.to_string() };
         let texts = Texts::of(order, &programs, &marker)
             .map_err(|_| system("the command or environment contains a zero byte"))?;
+        // The engine of a container needs the real file system, and programs that gain privileges.
+        let none = Confinement::default();
+        let confinement = if crate::container::is_supervisor(order, rights) { &none } else { &self.confinement };
         let before = now_ticks();
         self.oom_score.raise();
         let launched = launch(
@@ -107,7 +110,7 @@ impl Spawner {
                 stderr: stderr.as_ref().map_or(if order.stderr == order.stdout { stdout } else { null }, File::as_fd),
                 tag: place.tag,
                 cgroup: place.cgroup,
-                confinement: &self.confinement,
+                confinement,
                 may_signal: rights.may_signal,
                 account: rights.account.as_ref(),
             },

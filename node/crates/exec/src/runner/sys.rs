@@ -139,7 +139,7 @@ pub(super) fn reap(pid: u32) -> Option<Reaped> {
 
 /// The limit on the number of file locks of the process `pid`. `None` if the process has exited, or if it belongs to
 /// another user and the runner is not root.
-pub(super) fn lock_limit(pid: u32) -> Option<u64> {
+pub(crate) fn lock_limit(pid: u32) -> Option<u64> {
     let pid = i32::try_from(pid).ok().filter(|&pid| pid > 0)?;
     // SAFETY: `rlimit` is a plain struct, and zeros are valid for it. With a null pointer as the new limit, prlimit
     // only reads.

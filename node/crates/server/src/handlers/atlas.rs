@@ -52,7 +52,9 @@ const CHUNK: usize = 1 << 20;
 pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<Vec<AtlasProject>> {
     let handle = api.node.clone();
     let projects = blocking(move || {
-        handle.projects()?.into_iter().map(|summary| project(&handle, &summary)).collect::<Result<Vec<_>, NodeError>>()
+        let visible = crate::people::visible();
+        let summaries = handle.projects()?.into_iter().filter(|summary| visible.allows(&summary.name));
+        summaries.map(|summary| project(&handle, &summary)).collect::<Result<Vec<_>, NodeError>>()
     });
     Ok(Json(projects.await?))
 }

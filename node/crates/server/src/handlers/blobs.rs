@@ -362,7 +362,7 @@ async fn kept(node: &NodeHandle, id: &str, whole: bool) -> Result<Kept, ApiError
     Err(ErrorBody::new(code, message, hint).into())
 }
 
-fn output_file(file: &proto::ManifestFile) -> OutputFile {
+pub(crate) fn output_file(file: &proto::ManifestFile) -> OutputFile {
     let empty = OutputFile {
         path: file.path.clone(),
         kind: OutputKind::EmptyDirectory,

@@ -32,8 +32,10 @@ const LIMIT_MAX: usize = 10_000;
 const PURGES_MAX: usize = 64;
 
 pub(crate) async fn stats(State(Shared { api, .. }): State<Shared>) -> ApiResult<CacheStats> {
-    let sizes = sizes(&api.node).await?;
-    let (hits, silent) = api.node.cache().cache_hits().await?;
+    let mut sizes = sizes(&api.node).await?;
+    let ((mut hits, silent), visible) = (api.node.cache().cache_hits().await?, crate::people::visible());
+    hits.retain(|row| visible.allows(&row.project));
+    sizes.uses.retain(|used| visible.allows(&used.project));
     let (_, names) = view(&api.node).await?;
     let silent = silent.into_iter().map(|node| names.of(node)).collect();
     Ok(Json(CacheStats { hits: saved(hits), silent, ..sizes }))
@@ -87,7 +89,11 @@ pub(crate) async fn list(
     let CacheQuery { function, project, user, limit } = query;
     let limit = if limit == 0 { LIMIT } else { (limit as usize).min(LIMIT_MAX) };
     let (node, wanted) = (api.node.clone(), EntryFilter { function, project, user });
-    let found = blocking(move || node.cache().cached(&wanted, limit)).await?;
+    let visible = crate::people::visible();
+    let searched = if visible.is_everything() { limit } else { usize::MAX };
+    let mut found = blocking(move || node.cache().cached(&wanted, searched)).await?;
+    found.retain(|value| visible.allows(&value.note.project));
+    found.truncate(limit);
     let (_, names) = view(&api.node).await?;
     Ok(Json(CacheValues { values: found.iter().map(|value| cache_value(value, &names)).collect() }))
 }
@@ -100,7 +106,8 @@ pub(crate) async fn show(State(Shared { api, .. }): State<Shared>, Path(key): Pa
 
 pub(crate) async fn why(State(Shared { api, .. }): State<Shared>, Path(key): Path<String>) -> ApiResult<CacheWhy> {
     let found = find(&api.node, key).await?;
-    let why = api.node.cache().why_cached(found).await?;
+    let mut why = api.node.cache().why_cached(found).await?;
+    why.earlier.take_if(|(earlier, _)| !crate::people::visible().allows(&earlier.note.project));
     let (_, names) = view(&api.node).await?;
     let differs = why.earlier.as_ref().map(|(_, then)| differences(&why.parts, then)).unwrap_or_default();
     let earlier = why.earlier.map(|(earlier, _)| cache_value(&earlier, &names));
@@ -228,7 +235,7 @@ async fn find(node: &NodeHandle, key: String) -> Result<Cached, ApiError> {
     let (handle, prefix) = (node.clone(), key.to_lowercase());
     let mut found = blocking(move || handle.cache().cached_with_prefix(&prefix, 3)).await?;
     match (found.pop(), found.pop()) {
-        (Some(value), None) => Ok(value),
+        (Some(value), None) => crate::people::require(&value.note.project, crate::people::Level::Read).map(|()| value),
         (Some(one), Some(other)) => {
             let message = format!("{key} is the beginning of several keys, such as {} and {}", other.key, one.key);
             Err(ErrorBody::new(ErrorCode::Ambiguous, message, "write more characters of the key").into())

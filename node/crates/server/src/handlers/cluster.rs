@@ -70,10 +70,10 @@ pub(crate) async fn status(State(Shared { api, .. }): State<Shared>) -> ApiResul
     let counts = api.node.jobs().unfinished().await?;
     let preparing_count = counts.waiting_count.min(view.preparing.len() as u64);
     let (mut unfinished, log) = blocking(move || {
-        let preparing = describe::preparing(&view);
+        let (preparing, visible) = (describe::preparing(&view), crate::people::visible());
         let mut lines: Vec<JobLine> = Vec::new();
         for (group, record) in handle.groups(&filter, UNFINISHED_MAX)? {
-            let Some(submitted) = &record.submitted else { continue };
+            let Some(submitted) = record.submitted.as_ref().filter(|_| visible.allows_group(&record)) else { continue };
             let (id, preparing) = (JobId::only(group), preparing.get(&group).map_or(0, Vec::len) as u64);
             let job = if submitted.spec.array.is_empty() { handle.job(id)? } else { None };
             lines.extend(describe::job_line(id, &record, job.as_ref(), preparing, &names));

@@ -2,8 +2,10 @@
 //! it missed.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::response::Sse;
 use axum::response::sse::{Event, KeepAlive};
@@ -11,42 +13,55 @@ use futures::Stream;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::error::ValidQuery;
+use crate::people::{Level, Rights};
 use crate::routes::Shared;
 use api::job::JobStatus;
 use api::{EventInfo, EventQuery};
-use daemon::NodeNews;
+use daemon::{NodeHandle, NodeNews};
 
 /// Interval of comments in the stream. They show proxies and clients that the connection is alive.
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 pub(crate) async fn events(
     State(shared): State<Shared>,
+    Extension(rights): Extension<Arc<Rights>>,
     ValidQuery(query): ValidQuery<EventQuery>,
 ) -> Sse<impl Stream<Item = Result<Event, Infallible>>> {
     let news = shared.api.node.news();
-    let stream = futures::stream::unfold((news, shared.closing, query), async |(mut news, mut closing, query)| {
-        loop {
-            let received = tokio::select! {
-                _ = closing.wait_for(|&closing| closing) => return None,
-                received = news.recv() => received,
-            };
-            let event = match received {
-                Ok(news) => event_info(news),
-                Err(RecvError::Lagged(missed)) => EventInfo {
-                    kind: "missed".to_owned(),
-                    text: format!("{missed} events were skipped because the client reads too slowly"),
-                    ..EventInfo::default()
-                },
-                Err(RecvError::Closed) => return None,
-            };
-            if !query.job.is_empty() && !event.job.starts_with(&query.job) {
-                continue;
+    let node = shared.api.node;
+    let is_wanted = move |job: &str| job.starts_with(&query.job) && (job.is_empty() || is_visible(&node, &rights, job));
+    let stream =
+        futures::stream::unfold((news, shared.closing, is_wanted), async |(mut news, mut closing, is_wanted)| {
+            loop {
+                let received = tokio::select! {
+                    _ = closing.wait_for(|&closing| closing) => return None,
+                    received = news.recv() => received,
+                };
+                let event = match received {
+                    Ok(news) => event_info(news),
+                    Err(RecvError::Lagged(missed)) => EventInfo {
+                        kind: "missed".to_owned(),
+                        text: format!("{missed} events were skipped because the client reads too slowly"),
+                        ..EventInfo::default()
+                    },
+                    Err(RecvError::Closed) => return None,
+                };
+                if !is_wanted(&event.job) {
+                    continue;
+                }
+                let sse_event = Event::default().event(event.kind.clone()).json_data(&event).unwrap_or_default();
+                return Some((Ok(sse_event), (news, closing, is_wanted)));
             }
-            let sse_event = Event::default().event(event.kind.clone()).json_data(&event).unwrap_or_default();
-            return Some((Ok(sse_event), (news, closing, query)));
-        }
-    });
+        });
     Sse::new(stream).keep_alive(KeepAlive::new().interval(KEEP_ALIVE))
+}
+
+/// Whether the caller can read a job now. Its project may have been closed since the stream began.
+fn is_visible(node: &NodeHandle, rights: &Rights, job: &str) -> bool {
+    let Ok(policy) = node.policy() else { return false };
+    let submitted = || node.group(job.parse::<proto::JobId>().ok()?.group).ok()??.submitted;
+    policy.reads_all(&rights.actor)
+        || submitted().is_some_and(|it| policy.check(&rights.actor, &it.spec.project, Level::Read).is_ok())
 }
 
 fn event_info(news: NodeNews) -> EventInfo {

@@ -35,6 +35,9 @@ pub(crate) async fn show(
         Some(explanation) if !has_ended(id, &group, job.as_ref()) => {
             let mut explanation = explain::explanation(id, &explanation, &group, &names);
             let line = describe::job_line(id, &group, job.as_ref(), 0, &names).unwrap_or_default();
+            if !line.paused.is_empty() {
+                "it continues when the owner is idle, or moves to a node with room".clone_into(&mut explanation.help);
+            }
             let away = away(&api.node, id, &JobLine { node: explanation.worker.clone(), ..line }, &view)?;
             if explanation.state != JobStatus::Queued && !away.is_empty() {
                 explanation.summary = away;
@@ -86,6 +89,7 @@ fn ended_explanation(id: JobId, group: &GroupRecord, job: Option<&JobRecord>, na
         fits_somewhere: true,
         nodes: Vec::new(),
         files_on: Vec::new(),
+        quota: String::new(),
     }
 }
 
@@ -132,11 +136,25 @@ pub(crate) async fn add_reasons(
                 "fetches files or installs packages".to_owned()
             }
             JobStatus::Queued => waiting(node, id, names).await?,
+            JobStatus::Running if line.array.is_some() => paused_members(node, id, names).await?,
             JobStatus::Running | JobStatus::Preparing => away(node, id, line, view)?,
             _ => String::new(),
         };
     }
     Ok(())
+}
+
+/// How many jobs of an array are paused. Empty if none is.
+async fn paused_members(node: &NodeHandle, id: JobId, names: &Names) -> Result<String, ApiError> {
+    if !names.has_present_owners() {
+        return Ok(String::new());
+    }
+    let mut paused = 0;
+    for (member, spec) in node.jobs().unfinished().await?.running.iter().filter(|(job, _)| job.group == id.group) {
+        let job = node.job(*member)?.unwrap_or_default();
+        paused += usize::from(job.running().any(|attempt| !names.pause(attempt.worker, spec).is_empty()));
+    }
+    Ok(if paused == 0 { String::new() } else { format!("{paused} paused for the owner of their node") })
 }
 
 async fn waiting(node: &NodeHandle, id: JobId, names: &Names) -> Result<String, ApiError> {
@@ -151,11 +169,11 @@ async fn waiting(node: &NodeHandle, id: JobId, names: &Names) -> Result<String, 
     Ok(explain::short_reason(&explain::explanation(id, &explanation, &group, names)))
 }
 
-/// What happens to a job whose node cannot be reached. Empty if it can be reached.
+/// What happens to a job whose node cannot be reached, or else why it is paused. Usually empty.
 fn away(node: &NodeHandle, id: JobId, line: &JobLine, view: &ViewSnapshot) -> Result<String, ApiError> {
     let Some(worker) = &line.node else { return Ok(String::new()) };
     let Some(text) = worker.id.parse::<NodeId>().ok().and_then(|id| explain::away(id, &worker.name, view)) else {
-        return Ok(String::new());
+        return Ok(line.paused.clone());
     };
     let submitted = node.group(id.group)?.and_then(|group| group.submitted);
     let next = match submitted.map(|submitted| submitted.spec.on_lost) {

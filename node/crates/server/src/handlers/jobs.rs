@@ -233,6 +233,7 @@ pub(super) fn fits(seen: &Seen, group: GroupId, record: &GroupRecord, wanted: &W
     (wanted.states.is_empty() || matches(&seen.line, &wanted.states))
         && (wanted.name.is_empty() || seen.line.name == wanted.name || submitted_name == Some(&wanted.name))
         && !record.marks.deleted
+        && crate::people::visible().allows_group(record)
         && wanted.node.is_none_or(|wanted| seen.nodes.contains(&wanted) || is_here(wanted))
 }
 

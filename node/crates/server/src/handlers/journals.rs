@@ -50,8 +50,7 @@ pub(crate) async fn remove(
     let Some(journal) = all(&api.node).await?.into_iter().find(|journal| journal.name == name) else {
         return Err(ErrorBody::not_found(format!("there is no journal {name:?}"), "see the list").into());
     };
-    let is_owner = matches!(caller, Caller::Owner { .. } | Caller::Loopback);
-    if !is_owner && submit::user(&caller, "").await? != journal.user {
+    if !crate::people::acts_for_all() && submit::user(&caller, "").await? != journal.user {
         let message = format!("journal {name:?} belongs to {}", journal.user);
         return Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask that user, or the owner of this node").into());
     }

@@ -7,6 +7,7 @@ pub(crate) mod cache;
 pub(crate) mod cluster;
 mod current;
 pub(crate) mod curves;
+pub(crate) mod environments;
 pub(crate) mod events;
 pub(crate) mod explain;
 pub(crate) mod jobs;
@@ -17,6 +18,7 @@ pub(crate) mod members;
 pub(crate) mod nodes;
 pub(crate) mod overview;
 pub(crate) mod points;
+mod project_counts;
 pub(crate) mod projects;
 pub(crate) mod prometheus;
 pub(crate) mod record;
@@ -33,6 +35,7 @@ use proto::{CacheKey, GroupId, JobId, Member, NodeId};
 use super::describe::{self, Names};
 use super::error::{ApiError, blocking};
 use super::explain::clock_time;
+use crate::people::{self, Level};
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::submit::NAME_MAX;
@@ -88,13 +91,52 @@ pub(crate) async fn job_id(node: &NodeHandle, text: &str) -> Result<JobId, ApiEr
         return Err(no_job(text));
     }
     let (handle, wanted) = (node.clone(), text.to_owned());
-    match blocking(move || handle.resolve(&wanted)).await? {
-        Resolved::Job(id) => return Ok(id),
+    match blocking(move || resolve_visible(&handle, &wanted)).await? {
+        Resolved::Job(id) => return check_readable(node, id.group).map(|()| id),
         Resolved::Ambiguous(groups) => return Err(ambiguous(node, text, groups).await),
         Resolved::Unknown => {}
     }
     let (handle, wanted) = (node.clone(), text.to_owned());
     blocking(move || named_with_index(&handle, &wanted)).await?.ok_or_else(|| no_job(text))
+}
+
+/// Looks up the start of an id among the jobs that the caller can read. Otherwise an outsider could find the ids of a
+/// closed project digit by digit. Blocks.
+fn resolve_visible(node: &NodeHandle, text: &str) -> Result<Resolved, NodeError> {
+    /// Number of jobs that an error names, and of those that are looked at.
+    const SHOWN: usize = 5;
+    const SEARCHED: usize = 1_000;
+    /// So many digits of an id cannot be guessed. Whoever has them learns that the project is closed.
+    const KNOWN: usize = 26;
+    let (visible, (start, index)) = (people::visible(), text.split_at(text.find('/').unwrap_or(text.len())));
+    if visible.is_everything() || start.chars().filter(char::is_ascii_hexdigit).count() >= KNOWN {
+        return node.resolve(text, SHOWN);
+    }
+    let groups = match node.resolve(text, SEARCHED)? {
+        Resolved::Job(id) => vec![id.group],
+        Resolved::Ambiguous(groups) => groups,
+        Resolved::Unknown => Vec::new(),
+    };
+    let mut shown = Vec::new();
+    for &group in &groups {
+        if shown.len() < SHOWN && node.group(group)?.is_some_and(|record| visible.allows_group(&record)) {
+            shown.push(group);
+        }
+    }
+    match shown.as_slice() {
+        [] if groups.len() < SEARCHED => Ok(Resolved::Unknown),
+        [group] if groups.len() < SEARCHED => node.resolve(&format!("{group}{index}"), SHOWN),
+        _ => Ok(Resolved::Ambiguous(shown)),
+    }
+}
+
+/// Fails if the group is in a project that the caller cannot read.
+pub(crate) fn check_readable(node: &NodeHandle, group: GroupId) -> Result<(), ApiError> {
+    if people::visible().is_everything() {
+        return Ok(());
+    }
+    let submitted = node.group(group)?.and_then(|record| record.submitted).ok_or_else(|| no_job(&group.to_string()))?;
+    people::require(&submitted.spec.project, Level::Read)
 }
 
 /// An error that describes the jobs whose ids begin with `text`, so that the user recognizes the right one.
@@ -104,6 +146,9 @@ async fn ambiguous(node: &NodeHandle, text: &str, groups: Vec<GroupId>) -> ApiEr
         let describe = |group: GroupId| {
             let id = JobId::only(group);
             let (record, job) = (handle.group(group)?.unwrap_or_default(), handle.job(id)?);
+            if !people::visible().allows_group(&record) {
+                return Ok("a job in a closed project".to_owned());
+            }
             let line = describe::job_line(id, &record, job.as_ref(), 0, &Names::default()).unwrap_or_default();
             let name = if line.name.is_empty() { line.command.join(" ") } else { line.name };
             let name: String = name.chars().take(DESCRIBED_MAX).collect();
@@ -114,7 +159,8 @@ async fn ambiguous(node: &NodeHandle, text: &str, groups: Vec<GroupId>) -> ApiEr
     };
     match blocking(describe_all).await {
         Ok(described) => {
-            let message = format!("{text:?} is the beginning of several job ids: {}", described.join(", "));
+            let list = if described.is_empty() { String::new() } else { format!(": {}", described.join(", ")) };
+            let message = format!("{text:?} is the beginning of several job ids{list}");
             ApiError(ErrorBody::new(ErrorCode::Ambiguous, message, "write more characters of the id"))
         }
         Err(error) => error,
@@ -135,13 +181,14 @@ fn named_with_index(node: &NodeHandle, text: &str) -> Result<Option<JobId>, Node
 /// The newest job with this name. The name of a job can come from `FOUNDATIONS_JOB_ID`.
 fn named(node: &NodeHandle, name: &str, member: Member) -> Result<Option<GroupId>, NodeError> {
     let mut filter = GroupFilter { hidden: true, ..GroupFilter::default() };
+    let visible = people::visible();
     for _ in 0..NAMED_MAX / NAMED_BATCH {
         let groups = node.groups(&filter, NAMED_BATCH)?;
         let is_it = |record: &GroupRecord| {
             let spec = record.submitted.as_ref().filter(|_| !record.marks.deleted).map(|submitted| &submitted.spec);
             spec.is_some_and(|spec| spec.name == name && (member == Member::Only || spec.contains(member)))
         };
-        if let Some((group, _)) = groups.iter().find(|(_, record)| is_it(record)) {
+        if let Some((group, _)) = groups.iter().find(|(_, record)| is_it(record) && visible.allows_group(record)) {
             return Ok(Some(*group));
         }
         if groups.len() < NAMED_BATCH {
@@ -163,7 +210,9 @@ pub(crate) async fn job_records(node: &NodeHandle, id: JobId) -> Result<(GroupRe
     let records = blocking(move || Ok::<_, daemon::NodeError>((handle.group(id.group)?, handle.job(id)?)));
     let is_deleted = |job: &Option<JobRecord>| job.as_ref().is_some_and(|job| job.marks.deleted);
     match records.await? {
-        (Some(group), job) if group.submitted.is_some() && !group.marks.deleted && !is_deleted(&job) => {
+        (Some(mut group), job) if group.submitted.is_some() && !group.marks.deleted && !is_deleted(&job) => {
+            group.submitted.iter().try_for_each(|it| people::require(&it.spec.project, Level::Read))?;
+            people::foreign::hide_bundle(&mut group);
             Ok((group, job))
         }
         _ => Err(no_job(&id.to_string())),

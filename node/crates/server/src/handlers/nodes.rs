@@ -44,10 +44,13 @@ pub(crate) async fn remove(
     api.node.membership().remove_member(id, query.keep_jobs).await?;
     let stopped = if query.keep_jobs { Vec::new() } else { stop_services_from(&api.node, id).await? };
     let services: String = stopped.iter().map(|name| ["; service ", name.as_str(), " is stopped"].concat()).collect();
+    let paused =
+        if query.keep_jobs { Vec::new() } else { crate::schedules::control::pause_from(&api.node, id).await? };
+    let schedules: String = paused.iter().map(|name| ["; schedule ", name.as_str(), " is paused"].concat()).collect();
     let jobs = if query.keep_jobs { "continue" } else { "are stopped" };
     let text = format!(
         "{} was removed permanently, and the cluster has a new secret; \
-         jobs that were submitted on it {jobs}, other jobs that ran on it restart on other nodes{services}{}",
+         jobs that were submitted on it {jobs}, other jobs that ran on it restart on other nodes{services}{schedules}{}",
         names.name(id),
         crate::webhooks::reminder(&api.node).unwrap_or_default()
     );

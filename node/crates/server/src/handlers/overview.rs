@@ -36,7 +36,8 @@ pub(crate) async fn show(State(Shared { api, .. }): State<Shared>) -> ApiResult<
         node.jobs().add_preparing(&mut view).await;
     }
     let deadline = Instant::now() + LATEST_TIMEOUT;
-    let running = futures::stream::iter(unfinished.running).map(|(id, spec)| running_job(node, id, spec, deadline));
+    let running =
+        futures::stream::iter(unfinished.running).map(|(id, spec)| running_job(node, id, spec, &names, deadline));
     let preparing = view.preparing.len() as u64;
     let mut overview = Overview {
         now_unix_ms: unix_ms(),
@@ -58,10 +59,20 @@ pub(crate) async fn show(State(Shared { api, .. }): State<Shared>) -> ApiResult<
             overview.waiting.extend(waiting_job(node, JobId::only(group), &spec, count, &names, &mut forecast).await?);
         }
     }
+    // The forecast and the counts include the jobs of closed projects.
+    let visible = crate::people::visible();
+    overview.running.retain(|running| visible.allows(&running.job.project));
+    overview.waiting.retain(|waiting| visible.allows(&waiting.job.project));
     Ok(Json(overview))
 }
 
-async fn running_job(node: &NodeHandle, id: JobId, spec: Arc<GroupSpec>, deadline: Instant) -> Option<ActiveJob> {
+async fn running_job(
+    node: &NodeHandle,
+    id: JobId,
+    spec: Arc<GroupSpec>,
+    names: &Names,
+    deadline: Instant,
+) -> Option<ActiveJob> {
     let logged = node.job(id).ok()??;
     let record = timeout_at(deadline, reported::with_latest(node.jobs(), id, logged.clone())).await.unwrap_or(logged);
     let (key, attempt) = record.counted()?;
@@ -84,6 +95,7 @@ async fn running_job(node: &NodeHandle, id: JobId, spec: Arc<GroupSpec>, deadlin
         started_unix_ms: attempt.started_unix_ms,
         progress: describe::progress(&spec, &record),
         gpu_percent: gpu_percent.await,
+        paused: names.pause(key.worker, &spec),
     })
 }
 
@@ -104,6 +116,7 @@ async fn waiting_job(
     let job = brief(id, spec);
     let needs_only_room =
         explanation.coordinator_up && explanation.waits_for.is_empty() && explanation.files_on.is_empty();
+    let needs_only_room = needs_only_room && explanation.quota.is_empty();
     let nodes = explanation.nodes.iter().filter(|node| needs_only_room && node.is_passing);
     let nodes: Vec<&str> = nodes.map(|node| node.node.id.as_str()).collect();
     Ok(Some(WaitingJob {

@@ -6,7 +6,7 @@ use proto::event::Event;
 use proto::record::Stamp;
 use proto::{NOTE_MAX, NOTES_MAX, ProjectNote};
 
-use super::{ApiResult, To, done, submit};
+use super::{ApiResult, To, done, project_counts, submit};
 use crate::error::{ApiError, Path, ValidJson, blocking};
 use crate::guard::Caller;
 use crate::mlflow::linked_jobs;
@@ -32,17 +32,24 @@ pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<
     Ok(Json(Projects { projects: projects.await? }))
 }
 
-pub(crate) async fn show(State(Shared { api, .. }): State<Shared>, Path(name): Path<String>) -> ApiResult<ProjectInfo> {
-    let summary = find(&api.node, &name).await?;
-    let handle = api.node.clone();
-    Ok(Json(blocking(move || count(&handle, summary)).await?))
+pub(crate) async fn show(State(shared): State<Shared>, Path(name): Path<String>) -> ApiResult<ProjectInfo> {
+    let summary = find(&shared.api.node, &name).await?;
+    let counts = project_counts::counts(&shared, &name, summary.jobs).await?;
+    let handle = shared.api.node.clone();
+    Ok(Json(ProjectInfo { counts: Some(counts), ..blocking(move || count(&handle, summary)).await? }))
 }
 
 /// Finds a project by name.
 pub(crate) async fn find(node: &NodeHandle, name: &str) -> Result<ProjectSummary, ApiError> {
-    let handle = node.clone();
-    let projects = blocking(move || linked_jobs::projects(&handle)).await?;
-    projects.into_iter().find(|project| project.name == name).ok_or_else(|| {
+    crate::people::require(name, crate::people::Level::Read)?;
+    let (handle, wanted) = (node.clone(), name.to_owned());
+    let found = blocking(move || {
+        let known = linked_jobs::projects(&handle)?.into_iter().find(|project| project.name == wanted);
+        // A project can begin with a dataset or a schedule, before its first job.
+        let has_begun = known.is_none() && project_counts::without_jobs(&handle, &wanted)? != Default::default();
+        Ok::<_, NodeError>(if has_begun { Some(ProjectSummary { name: wanted, ..Default::default() }) } else { known })
+    });
+    found.await?.ok_or_else(|| {
         ApiError(ErrorBody::not_found(format!("there is no project {name:?}"), "see fnode project list"))
     })
 }
@@ -106,6 +113,7 @@ fn count(node: &NodeHandle, summary: ProjectSummary) -> Result<ProjectInfo, Node
         submissions: summary.groups,
         jobs: summary.jobs,
         last_submitted_unix_ms: summary.last_used.map_or(0, |group| group.unix_ms()),
+        is_closed: node.policy()?.closed.contains(&summary.name),
         name: summary.name.clone(),
         ..ProjectInfo::default()
     };

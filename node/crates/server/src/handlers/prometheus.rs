@@ -50,7 +50,8 @@ pub(crate) async fn metrics(State(shared): State<Shared>) -> Result<impl IntoRes
     let cached = cache::sizes(node).await?;
     page.gauge("fnode_cache_entries", "Cached results on this node.", &[], cached.here_values);
     page.gauge("fnode_cache_bytes", "Size of the cached results on this node.", &[], cached.here_bytes);
-    shared.serving.gateway().write_metrics(&mut page).await;
+    let visible = crate::people::visible();
+    shared.serving.gateway().write_metrics(&mut page, |project| visible.allows(project)).await;
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], page.into_text()))
 }
 

@@ -41,6 +41,8 @@ pub(crate) async fn begin(
         ExternalProcess { pid: row.id.pid, start_time: row.id.start_time, directory: request.directory.clone() };
     let group = GroupId::v7(unix_ms(), rand::random());
     let spec = spec(&api.node, &request, user.clone(), process_info);
+    crate::people::require(&spec.project, crate::people::Level::Write)?;
+    crate::people::note_target(group);
     // The request does not wait until a second node has stored the job. The script already runs, and cannot run
     // anywhere else.
     let node = api.node.clone();

@@ -18,6 +18,7 @@ use crate::describe::Names;
 use crate::error::{ApiError, OptionalJson, Path, ValidJson, blocking};
 use crate::explain;
 use crate::guard::Caller;
+use crate::people;
 use crate::routes::Shared;
 use crate::sweeps::spec_of_trial;
 use crate::versions;
@@ -56,6 +57,19 @@ pub(crate) async fn checked_spec(
     view: &ViewSnapshot,
     names: &Names,
 ) -> Result<(Option<GroupId>, GroupSpec), ApiError> {
+    let (group, spec) = spec_for_any_project(node, caller, request, view, names).await?;
+    people::check_submission(node, &spec).await?;
+    Ok((group, spec))
+}
+
+/// Like [`checked_spec`], without the rights and the quotas in the project.
+pub(crate) async fn spec_for_any_project(
+    node: &NodeHandle,
+    caller: &Caller,
+    request: &SubmitRequest,
+    view: &ViewSnapshot,
+    names: &Names,
+) -> Result<(Option<GroupId>, GroupSpec), ApiError> {
     request.check()?;
     node.check_member()?;
     check_places(request, view, names)?;
@@ -84,6 +98,7 @@ pub(crate) async fn checked_spec(
         return Err(ErrorBody::new(ErrorCode::Conflict, message, "upgrade or remove that node").into());
     }
     versions::add_requested(node, &mut spec, &request.inputs).await?;
+    crate::images::add_requested(node, &mut spec, request).await?;
     set_lineage(node, &mut spec, caller)?;
     Ok((group, spec))
 }
@@ -124,14 +139,14 @@ pub(crate) async fn rerun(
     change(&api.node, &mut spec, request).await?;
     check_secrets(&spec.secrets, &api.node, &caller)?;
     versions::check_inputs(&api.node, &spec).await?;
+    versions::check_repeatable(&api.node, &spec).await?;
     // The dependencies have ended, or may never succeed.
     let waited = !std::mem::take(&mut spec.after).is_empty();
-    set_lineage(&api.node, &mut spec, &caller)?;
-    spec.user = match caller {
-        Caller::User { name } => name,
-        Caller::Job(job) => job.user.clone(),
-        owner => user(&owner, &spec.user).await?,
-    };
+    people::work::adopt(&api.node, &caller, &mut spec).await?;
+    // Only the owner of the node repeats a job in the name of its user.
+    if let Caller::User { name } = caller {
+        spec.user = name;
+    }
     if let Some(bundle) = spec.bundle {
         bundle_of(&api.node, &bundle.manifest.to_string()).await?;
     }
@@ -147,6 +162,7 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: Rer
     if request == RerunRequest::default() {
         return Ok(());
     }
+    let image = proto::image::of(spec).map(|image| image.name);
     let required = &mut spec.requirement;
     let gpus = request.gpus.unwrap_or(required.gpus);
     let gpu_memory_bytes = request.gpu_memory_bytes.unwrap_or(if gpus == 0 { 0 } else { required.gpu_memory.0 });
@@ -154,6 +170,7 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: Rer
         project: spec.project.clone(),
         name: request.name.unwrap_or_else(|| spec.name.clone()),
         command: request.command.unwrap_or_else(|| spec.command.clone()),
+        image,
         params: request.params.unwrap_or_else(|| spec.params_json.clone()),
         cpu_milli: request.cpu_milli.unwrap_or(required.cpu_milli),
         memory_bytes: request.memory_bytes.unwrap_or(required.memory.0),
@@ -178,6 +195,9 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: Rer
     spec.timeout_s = new.timeout_s;
     if new.bundle.is_some() {
         (spec.bundle, spec.environment, spec.checkout) = (new.bundle, new.environment, new.checkout);
+    }
+    if let Some(image) = proto::image::of(spec) {
+        crate::images::set(spec, &image);
     }
     Ok(())
 }
@@ -206,11 +226,9 @@ pub(crate) async fn part(
         let message = format!("job {id} is a script that fnode did not start, so it has no directory for other jobs");
         return Err(ErrorBody::new(ErrorCode::Conflict, message, "submit its directory with: fnode submit").into());
     }
-    // A part receives the secrets of its job.
-    may_use_secrets(&submitted.spec.secrets, &caller)?;
     let near = node.cache().near(request.reads()?).await?;
     let mut spec = request.to_spec(id, &spec_of_trial(node, id, &submitted.spec)?, near)?;
-    set_lineage(node, &mut spec, &caller)?;
+    people::work::adopt(node, &caller, &mut spec).await?;
     if let Some(bundle) = spec.bundle {
         bundle_of(node, &bundle.manifest.to_string()).await?;
     }
@@ -218,9 +236,19 @@ pub(crate) async fn part(
     accept(node, None, spec, &view, &names).await
 }
 
-/// Notes where the submitting job comes from, so that the removal of that node also stops the new job.
+/// Notes where the submitting job comes from, so that the removal of that node also stops the new job. The new job
+/// also inherits a restriction to one project.
 pub(crate) fn set_lineage(node: &NodeHandle, spec: &mut GroupSpec, caller: &Caller) -> Result<(), ApiError> {
     spec.env.remove(daemon::LINEAGE_VARIABLE);
+    people::work::restrict(spec);
+    // A replica submits its own bundle to retrain its model.
+    if let Caller::Job(job) = caller
+        && let Some(parent) = node.group(job.id.group)?.and_then(|group| group.submitted).map(|it| it.spec)
+        && parent.env.contains_key(people::foreign::BUNDLE_FROM_VARIABLE)
+        && parent.bundle.map(|bundle| bundle.manifest) == spec.bundle.map(|bundle| bundle.manifest)
+    {
+        people::foreign::inherit_sources(&parent, spec);
+    }
     match caller {
         Caller::Job(job) if !node.membership().inherit_lineage(spec, job.id)? => {
             let message = "this job comes from a node that was removed, so it cannot submit jobs";
@@ -246,12 +274,14 @@ pub(crate) async fn accept(
     view: &ViewSnapshot,
     names: &Names,
 ) -> ApiResult<SubmitResponse> {
+    people::check_submission(node, &spec).await?;
     let jobs = spec.len();
     let first = spec.members().next().unwrap_or(Member::Only);
     let asks_for_data = !spec.requirement.data.is_empty();
     // A part has the inputs of its job, which is already recorded.
     let inputs = if spec.parent.is_none() { proto::version::inputs(&spec) } else { Vec::new() };
     let accepted = node.submit(group, spec).await.map_err(|error| submit_error(node, error))?;
+    people::note_target(accepted.group);
     versions::record_inputs(node, accepted.group, &inputs).await?;
     let id = JobId { group: accepted.group, member: first };
     let mut reported = node.explain(id).await?;
@@ -337,7 +367,7 @@ fn check_places(request: &SubmitRequest, view: &ViewSnapshot, names: &Names) -> 
 
 /// Checks whether the caller may use the secrets. Whoever submits a job with a secret can read it. A job may
 /// therefore only pass on the secrets that it received itself.
-fn may_use_secrets(secrets: &BTreeSet<String>, caller: &Caller) -> Result<(), ApiError> {
+pub(crate) fn may_use_secrets(secrets: &BTreeSet<String>, caller: &Caller) -> Result<(), ApiError> {
     let (forbidden, why, hint) = match caller {
         Caller::User { .. } => {
             let why = "belongs to the owner of this node, and its jobs could read it";
@@ -469,7 +499,15 @@ pub(crate) async fn user(caller: &Caller, named: &str) -> Result<String, ApiErro
             let hint = "do not change FNODE_USER and FOUNDATIONS_USER in a job";
             return Err(ErrorBody::new(ErrorCode::Forbidden, message, hint).into());
         }
-        _ if !named.is_empty() => return Ok(named.chars().filter(|c| !c.is_control()).take(USER_MAX).collect()),
+        _ if !named.is_empty() && !people::may_name(named) => {
+            let message = format!("only an admin may act for {named:?}");
+            return Err(ErrorBody::new(ErrorCode::Forbidden, message, "unset FNODE_USER and FOUNDATIONS_USER").into());
+        }
+        _ if named.chars().count() > USER_MAX => {
+            let message = format!("the name of a user may have at most {USER_MAX} characters");
+            return Err(ErrorBody::bad_input(message, "check FNODE_USER and FOUNDATIONS_USER").into());
+        }
+        _ if !named.is_empty() => return Ok(named.chars().filter(|c| !c.is_control()).collect()),
         Caller::Owner { uid } => *uid,
         _ => rustix::process::getuid().as_raw(),
     };

@@ -82,6 +82,11 @@ fn below<'a>(path: &'a str, directory: &str) -> Option<&'a str> {
     if directory.is_empty() { Some(path) } else { path.strip_prefix(directory)?.strip_prefix('/') }
 }
 
+/// The size of the file `path`, or of the files below it.
+pub(super) async fn total_bytes(call: &Call, run: Records, path: &str) -> Result<u64> {
+    Ok(files(call, run, path).await?.iter().fold(0, |sum: u64, (.., size)| sum.saturating_add(*size)))
+}
+
 /// The file `path`, or the files below it.
 async fn files(call: &Call, run: Records, path: &str) -> Result<Vec<File>> {
     let is_model = below(path, MODELS_DIR).is_some();

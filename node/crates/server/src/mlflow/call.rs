@@ -18,6 +18,7 @@ use super::Mlflow;
 use super::error::{Code, Error, Result, invalid};
 use super::fields::Fields;
 use crate::guard::Caller;
+use crate::people::{self, Level};
 
 /// Clients split batches at 1 MB, but indent them and escape their characters.
 const BODY_MAX: usize = 4 << 20;
@@ -74,20 +75,20 @@ impl Call {
         Ok(crate::handlers::submit::user(&self.caller, "").await?)
     }
 
-    /// Fails unless the caller may change an object of `user`. An object without a user belongs to the node's owner.
+    /// Fails unless the caller may change an object of `user`. An object without a user belongs to the admins.
     pub(super) fn check_right(&self, user: &str, what: &str) -> Result<()> {
-        match &self.caller {
-            Caller::Owner { .. } | Caller::Loopback => Ok(()),
-            Caller::User { name } if name == user => Ok(()),
-            Caller::Job(job) if job.user == user => Ok(()),
-            _ if user.is_empty() => {
-                Err(Error(Code::Forbidden, format!("only the owner of this node may change this {what}")))
-            }
-            _ => Err(Error(
-                Code::Forbidden,
-                format!("this {what} belongs to {user}; ask that user, or the owner of this node"),
-            )),
-        }
+        let message = match user {
+            _ if people::may_name(user) => return Ok(()),
+            "" => format!("only the owner of this node may change this {what}"),
+            _ => format!("this {what} belongs to {user}; ask that user, or an admin"),
+        };
+        Err(Error(Code::Forbidden, message))
+    }
+
+    /// Like [`Self::check_right`], for an object in a project. The admins of the project may change it, too.
+    pub(super) fn check_right_in(&self, project: &str, user: &str, what: &str) -> Result<()> {
+        people::require(project, Level::Write)?;
+        people::require_owner(what, user, project).or_else(|_| self.check_right(user, what))
     }
 
     pub(super) async fn lock(&self) -> tokio::sync::MutexGuard<'_, ()> {
@@ -100,7 +101,9 @@ impl Call {
         work: impl FnOnce(&NodeHandle) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let node = self.node().clone();
-        tokio::task::spawn_blocking(move || work(&node)).await.map_err(|_| NodeError::Closing)?
+        tokio::task::spawn_blocking(people::keeping_rights(move || work(&node)))
+            .await
+            .map_err(|_| NodeError::Closing)?
     }
 }
 

@@ -85,6 +85,8 @@ impl IntoResponse for Error {
             Code::Internal => (StatusCode::INTERNAL_SERVER_ERROR, "INTERNAL_ERROR"),
         };
         let message = &self.1[..self.1.floor_char_boundary(MESSAGE_MAX)];
-        (status, axum::Json(json!({"error_code": code, "message": message}))).into_response()
+        let is_refused = matches!(self.0, Code::Forbidden | Code::Unauthenticated);
+        let refused = is_refused.then(|| axum::Extension(crate::people::audit::Refused(message.to_owned())));
+        (status, refused, axum::Json(json!({"error_code": code, "message": message}))).into_response()
     }
 }

@@ -11,8 +11,9 @@ use super::error::{Code, Error, Reply, Result, empty, invalid, not_found};
 use super::fields::{Fields, Pairs, pairs_json};
 use super::filter::{Cell, Field, Schema};
 use super::search::{Search, Searchable, wants_deleted};
+use crate::people::{self, Level};
 
-const COLLECTION: &str = "mlflow-experiment";
+pub(crate) const COLLECTION: &str = "mlflow-experiment";
 pub(super) const DEFAULT_ID: &str = "0";
 const DEFAULT_PROJECT: &str = "default";
 const NAME_MAX: usize = 500;
@@ -95,8 +96,17 @@ pub(super) fn id_of_project(project: &str) -> String {
 /// All experiments by their id. Blocks.
 pub(super) fn all(node: &NodeHandle) -> Result<BTreeMap<String, Experiment>> {
     let projects = node.projects()?.into_iter().map(|project| Experiment::new(&project.name));
+    let policy = node.policy()?;
+    let projects = projects.chain(policy.closed.iter().map(|project| Experiment::new(project)));
     let all = projects.chain([Experiment::new(DEFAULT_PROJECT)]).chain(read_all(node, COLLECTION)?);
     Ok(all.map(|experiment| (experiment.id.clone(), experiment)).collect())
+}
+
+/// Like [`all`], without those that the caller cannot read.
+pub(super) fn visible(node: &NodeHandle) -> Result<BTreeMap<String, Experiment>> {
+    let (mut all, visible) = (all(node)?, people::visible());
+    all.retain(|_, experiment| visible.allows(&experiment.project));
+    Ok(all)
 }
 
 /// The projects of the experiments that have a document. Blocks.
@@ -105,12 +115,16 @@ pub(super) fn stored_projects(node: &NodeHandle) -> Result<Vec<String>, NodeErro
 }
 
 pub(super) async fn find(call: &Call, id: &str) -> Result<Experiment> {
-    match read(call.node(), COLLECTION, id)? {
-        Some(experiment) => Ok(experiment),
-        None => {
-            call.blocking(all).await?.remove(id).ok_or_else(|| not_found(format!("No Experiment with id={id} exists")))
-        }
-    }
+    let experiment: Experiment = match read(call.node(), COLLECTION, id)? {
+        Some(experiment) => experiment,
+        None => call
+            .blocking(all)
+            .await?
+            .remove(id)
+            .ok_or_else(|| not_found(format!("No Experiment with id={id} exists")))?,
+    };
+    people::require(&experiment.project, Level::Read)?;
+    Ok(experiment)
 }
 
 fn check_unused(all: &BTreeMap<String, Experiment>, name: &str, own_id: &str) -> Result<()> {
@@ -133,6 +147,7 @@ pub(super) async fn create(call: &Call) -> Reply {
     let is_free =
         |project: &String| api::submit::check_project(project).is_ok() && !all.contains_key(&id_of_project(project));
     let project = projects.find(is_free).ok_or_else(|| fields.wrong("name"))?;
+    people::require(&project, Level::Write)?;
     let (user, now) = (call.user().await?, unix_ms());
     let experiment = Experiment {
         name: name.to_owned(),
@@ -159,13 +174,14 @@ pub(super) async fn get_by_name(call: &Call) -> Reply {
     let found =
         call.blocking(all).await?.into_values().filter(|it| it.has_name(name)).max_by_key(|it| it.updated_unix_ms);
     let experiment = found.ok_or_else(|| not_found(format!("Could not find experiment with name '{name}'")))?;
+    people::require(&experiment.project, Level::Read)?;
     Ok(json!({"experiment": experiment.to_json()}).to_string())
 }
 
 pub(super) async fn search(call: &Call) -> Reply {
     let (search, deleted) = (Search::new::<Experiment>(call.fields())?, wants_deleted(call.fields(), "view_type")?);
     let reply = move |node: &NodeHandle| {
-        let all = all(node)?;
+        let all = visible(node)?;
         let shown = all.values().filter(|it| deleted.is_none_or(|deleted| deleted == it.is_deleted));
         search.reply("experiments", shown, |it| Ok(it.to_json().to_string()))
     };
@@ -175,6 +191,7 @@ pub(super) async fn search(call: &Call) -> Reply {
 async fn edit(call: &Call, change: impl FnOnce(&mut Experiment) -> Result<()>) -> Reply {
     let _editing = call.lock().await;
     let mut experiment = find(call, call.fields().required("experiment_id")?).await?;
+    people::require(&experiment.project, Level::Write)?;
     change(&mut experiment)?;
     experiment.updated_unix_ms = unix_ms();
     call.node().write(written(COLLECTION, &experiment.id, &experiment)?).await?;
@@ -183,7 +200,7 @@ async fn edit(call: &Call, change: impl FnOnce(&mut Experiment) -> Result<()>) -
 
 pub(super) async fn rename(call: &Call) -> Reply {
     edit(call, |experiment| {
-        call.check_right(&experiment.user, "experiment")?;
+        call.check_right_in(&experiment.project, &experiment.user, "experiment")?;
         experiment.check_active()?;
         experiment.name = call.fields().name("new_name", NAME_MAX)?.to_owned();
         check_unused(&all(call.node())?, &experiment.name, &experiment.id)
@@ -197,7 +214,7 @@ pub(super) async fn set_deleted(call: &Call, is_deleted: bool) -> Reply {
             return Err(invalid("Cannot delete the default experiment"));
         }
         experiment.is_deleted = is_deleted;
-        call.check_right(&experiment.user, "experiment")
+        call.check_right_in(&experiment.project, &experiment.user, "experiment")
     })
     .await
 }
@@ -207,7 +224,7 @@ pub(super) async fn set_tag(call: &Call) -> Reply {
     let (key, value) = call.fields().tag()?;
     edit(call, |experiment| {
         if experiment.tags.insert(key, value.clone()).is_some_and(|old| old != value) && !experiment.user.is_empty() {
-            call.check_right(&experiment.user, "experiment")?;
+            call.check_right_in(&experiment.project, &experiment.user, "experiment")?;
         }
         experiment.check_active()
     })
@@ -217,7 +234,7 @@ pub(super) async fn set_tag(call: &Call) -> Reply {
 pub(super) async fn delete_tag(call: &Call) -> Reply {
     let key = call.fields().required("key")?;
     edit(call, |experiment| {
-        call.check_right(&experiment.user, "experiment")?;
+        call.check_right_in(&experiment.project, &experiment.user, "experiment")?;
         experiment.tags.remove(key).map(drop).ok_or_else(|| not_found(format!("No tag with name: {key}")))
     })
     .await

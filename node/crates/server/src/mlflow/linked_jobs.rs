@@ -28,7 +28,7 @@ fn links(node: &NodeHandle, project: &str) -> Result<Vec<(GroupId, u64)>, NodeEr
     Ok(documents.filter_map(|(group, jobs)| group.parse().ok().zip(jobs.parse().ok())).collect())
 }
 
-/// Like [`NodeHandle::projects`], with linked groups. Blocks.
+/// Like [`NodeHandle::projects`], with linked groups, and only those that the caller can read. Blocks.
 pub(crate) fn projects(node: &NodeHandle) -> Result<Vec<ProjectSummary>, NodeError> {
     let mut projects = node.projects()?;
     for name in experiments::stored_projects(node)? {
@@ -45,6 +45,14 @@ pub(crate) fn projects(node: &NodeHandle) -> Result<Vec<ProjectSummary>, NodeErr
             project.last_used = project.last_used.max(Some(group));
         }
     }
+    // A project can be closed before its first job.
+    for name in node.policy()?.closed.iter().cloned() {
+        if let Err(at) = projects.binary_search_by(|project| project.name.cmp(&name)) {
+            projects.insert(at, ProjectSummary { name, ..ProjectSummary::default() });
+        }
+    }
+    let visible = crate::people::visible();
+    projects.retain(|project| visible.allows(&project.name));
     Ok(projects)
 }
 

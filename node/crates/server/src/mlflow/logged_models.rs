@@ -20,6 +20,7 @@ use super::filter::{Cell, Clause, Field, Schema};
 use super::run::{NAME_TAG, metric_json, run_id};
 use super::search::{Search, Searchable};
 use super::{Mlflow, runs};
+use crate::people::{self, Level};
 
 /// The experiment of each model. The models themselves are in a collection for each experiment.
 const EXPERIMENTS: &str = "mlflow-model";
@@ -129,6 +130,15 @@ impl LoggedModel {
         json!({"info": info, "data": self.data_json()})
     }
 
+    /// Checks the level of the caller in the project of the experiment.
+    fn require(&self, node: &NodeHandle, level: Level) -> Result<()> {
+        if !node.policy()?.is_set_up() {
+            return Ok(());
+        }
+        let experiment = super::experiments::all(node)?.remove(&self.experiment);
+        Ok(people::require(experiment.as_ref().map_or("", |it| &it.project), level)?)
+    }
+
     fn reply(&self) -> Reply {
         Ok(json!({"model": self.to_json()}).to_string())
     }
@@ -142,6 +152,7 @@ pub(super) fn stored(node: &NodeHandle, id: &str) -> Result<LoggedModel> {
 
 pub(super) fn find(call: &Call, id: &str) -> Result<LoggedModel> {
     let mut model = stored(call.node(), id)?;
+    model.require(call.node(), Level::Read)?;
     if model.is_deleted && !call.fields().flag("allow_deleted") {
         return Err(not_found(format!("Logged model with ID '{id}' not found; it was deleted")));
     }
@@ -180,6 +191,8 @@ pub(super) async fn create(call: &Call) -> Reply {
             run_id(job)
         }
     };
+    // The audit names the project of the last check, and the source run may be in another one.
+    people::require(&experiment.project, Level::Write)?;
     call.node().write_all(vec![written(EXPERIMENTS, &model.id, &model.experiment)?, model.written()?]).await?;
     model.reply()
 }
@@ -192,6 +205,7 @@ pub(super) async fn get(call: &Call, id: &str) -> Reply {
 async fn edit(call: &Call, id: &str, change: impl FnOnce(&mut LoggedModel) -> Result<()>) -> Reply {
     let _editing = call.lock().await;
     let mut model = find(call, id)?;
+    model.require(call.node(), Level::Write)?;
     call.check_right(&model.user, "model")?;
     change(&mut model)?;
     model.updated_unix_ms = unix_ms();
@@ -207,7 +221,7 @@ pub(super) async fn finalize(call: &Call, id: &str) -> Reply {
     };
     // Other nodes must find the files as soon as the model is ready.
     let run = runs::find(call, &find(call, id)?.files_run)?;
-    call.check_right(&run.spec.user, "model")?;
+    call.check_right_in(&run.spec.project, &run.spec.user, "model")?;
     call.node().jobs().add_to_job(run.id, Addition::Publish).await?;
     edit(call, id, |model| {
         status.clone_into(&mut model.status);
@@ -362,7 +376,8 @@ pub(super) async fn search(call: &Call) -> Reply {
     drop(call.lock().await);
     call.blocking(move |node| {
         let mut all = Vec::new();
-        for experiment in &experiments {
+        let visible = super::experiments::visible(node)?;
+        for experiment in experiments.iter().filter(|id| visible.contains_key(*id)) {
             for mut model in read_all(node, &collection(experiment))? {
                 mlflow.model_metrics.add_to(&mut model);
                 all.push(Candidate { model, for_filter: &for_filter, for_order: &for_order });

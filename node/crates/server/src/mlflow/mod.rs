@@ -33,12 +33,14 @@ use futures::future::BoxFuture;
 
 use crate::error::ApiError;
 use crate::guard::Caller;
+use crate::people::{self, Level};
 use crate::search::JobIndex;
 use call::Call;
 use error::{Code, Error, Reply, Result};
+pub(crate) use experiments::COLLECTION as EXPERIMENTS;
 pub(crate) use model_files::model_files;
 pub(crate) use run::{CachedRun, EXPERIMENT_TAG, NAME_TAG, Run};
-pub(crate) use versions::check_unregistered;
+pub(crate) use versions::{check_unregistered, registered_sizes};
 
 const PREFIXES: [&str; 2] = ["/api/2.0/mlflow/", "/ajax-api/2.0/mlflow/"];
 /// From 3.4 on, clients would send traces with OpenTelemetry.
@@ -61,6 +63,18 @@ pub(crate) struct Mlflow {
 pub(crate) fn serves(path: &str) -> bool {
     ["/api/2.0/", "/api/3.0/", "/ajax-api/"].iter().any(|prefix| path.starts_with(prefix))
         || matches!(path, "/health" | "/version")
+}
+
+fn is_change(method: &str, path: &str) -> bool {
+    let is_search = method == "POST" && (path.ends_with("/search") || path.ends_with("/get-latest-versions"));
+    method != "GET" && !is_search
+}
+
+/// Whether the audit records a request. It leaves out what runs log all the time.
+pub(crate) fn is_audited(head: &Parts) -> bool {
+    let (method, path) = (head.method.as_str(), head.uri.path());
+    let is_logging = path.contains("/runs/log-") || path.ends_with("/runs/set-tag") || path.ends_with("/runs/outputs");
+    is_change(method, path) && !is_logging && method != "PUT" && !path.starts_with("/api/3.0/")
 }
 
 impl Mlflow {
@@ -95,13 +109,15 @@ impl Mlflow {
 
     async fn handle(self: Arc<Self>, caller: Caller, head: &Parts, body: &mut Body) -> Result<Response> {
         let (method, path) = (head.method.as_str(), head.uri.path());
-        let is_search = method == "POST" && (path.ends_with("/search") || path.ends_with("/get-latest-versions"));
-        if method != "GET" && !is_search && matches!(caller, Caller::Reader { .. }) {
+        let is_change = is_change(method, path);
+        if is_change && matches!(caller, Caller::Reader { .. }) {
             return Err(Error(
                 Code::Forbidden,
                 "you may only read; ask for an invitation with --may submit".to_owned(),
             ));
         }
+        let level = if is_change { Level::Write } else { Level::Read };
+        people::require_scope(level)?;
         let mut call = Call::new(self, caller, &head.uri)?;
         if let Some(file) = path.strip_prefix(artifacts::PREFIX) {
             return artifacts::handle(&call, method, file, body).await;
@@ -113,14 +129,23 @@ impl Mlflow {
         // These routes write a whole document. It must contain what the client has just changed on another node.
         let is_edit =
             ["registered-models/", "model-versions/", "experiments/"].iter().any(|kind| route.starts_with(kind));
-        if is_edit && method != "GET" && !is_search && !route.ends_with("/create") {
+        if let Some(name) = ["run_id", "name", "experiment_id"].iter().find_map(|key| call.fields().0[*key].as_str()) {
+            people::note_target(name);
+        }
+        if is_edit && is_change && !route.ends_with("/create") {
             call.node().catch_up().await?;
+        }
+        if is_edit && !route.starts_with("experiments/") {
+            versions::check_level(&call, level).await?;
         }
         let handler = || find_handler(&call, method, route).ok_or_else(|| Error::no_endpoint(method, path));
         let mut reply = handler()?.await;
         // The client may have just created the object on another node.
         if matches!(reply, Err(Error(Code::NotFound, _))) {
             call.node().catch_up().await?;
+            if is_edit && !route.starts_with("experiments/") {
+                versions::check_level(&call, level).await?;
+            }
             reply = handler()?.await;
         }
         Ok(([(CONTENT_TYPE, "application/json")], reply?).into_response())

@@ -129,7 +129,7 @@ pub(super) async fn get(call: &Call) -> Reply {
 pub(super) async fn search(call: &Call) -> Reply {
     let search = Search::new::<Model>(call.fields())?;
     call.blocking(move |node| {
-        let mut all = all(node)?;
+        let mut all = super::versions::readable(node, all(node)?)?;
         if search.uses(&Field::Number("last_updated_timestamp")) {
             for model in &mut all {
                 model.updated_unix_ms =

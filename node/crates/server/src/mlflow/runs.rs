@@ -21,10 +21,13 @@ use super::search::{Search, wants_deleted};
 use super::{linked_jobs, logged_models};
 use crate::describe::attempt_id;
 use crate::guard::Caller;
+use crate::people::{self, Level};
 
 pub(super) fn find(call: &Call, run: &str) -> Result<Records> {
     let records = job_id(run).map(|id| Records::read(call.node(), id)).transpose()?.flatten();
-    records.ok_or_else(|| not_found(format!("Run with id={run} not found")))
+    let records = records.ok_or_else(|| not_found(format!("Run with id={run} not found")))?;
+    people::require(&records.spec.project, Level::Read)?;
+    Ok(records)
 }
 
 /// The run that the request names.
@@ -47,7 +50,7 @@ pub(super) fn writable(call: &Call) -> Result<Records> {
 }
 
 pub(super) fn check_writable(call: &Call, run: &Records) -> Result<()> {
-    call.check_right(&run.spec.user, "run")?;
+    call.check_right_in(&run.spec.project, &run.spec.user, "run")?;
     if run.line.archived {
         return Err(invalid(format!("The run {} must be in the 'active' state; restore it first", run_id(run.id))));
     }
@@ -96,6 +99,7 @@ pub(super) async fn chosen_experiment(call: &Call) -> Result<Experiment> {
         ("" | DEFAULT_ID, Some(job)) => Experiment::of_project(call.node(), &job.spec.project)?,
         (id, _) => experiments::find(call, if id.is_empty() { DEFAULT_ID } else { id }).await?,
     };
+    people::require(&experiment.project, Level::Write)?;
     experiment.check_active().map(|()| experiment)
 }
 
@@ -177,6 +181,7 @@ pub(super) async fn create_client_run(
         tags.insert(JOB_TAG.to_owned(), job.id.to_string());
     }
     let spec = GroupSpec { name, ..GroupSpec::new(call.user().await?, &experiment.project, vec![command]) };
+    people::note_target(id);
     let started = call.fields().unsigned("start_time")?.filter(|&time| time > 0).unwrap_or_else(unix_ms);
     let mut details = Details { is_model_only, ..new_details(call, experiment, id)? };
     let marks = tag_events(id, &mut details, tags);
@@ -236,7 +241,7 @@ pub(super) async fn update(call: &Call) -> Reply {
 /// A deleted run can be restored, so it is an archived job.
 pub(super) async fn set_deleted(call: &Call, is_deleted: bool) -> Reply {
     let run = requested(call)?;
-    call.check_right(&run.spec.user, "run")?;
+    call.check_right_in(&run.spec.project, &run.spec.user, "run")?;
     if is_deleted && run.job.outcome.is_none() && !client_runs::is_client_run(&run.job) {
         return Err(invalid(format!("this run is a job that has not ended; stop it first: fnode stop {}", run.id)));
     }
@@ -246,7 +251,7 @@ pub(super) async fn set_deleted(call: &Call, is_deleted: bool) -> Reply {
 
 pub(super) async fn search(call: &Call) -> Reply {
     let (search, deleted) = (Search::new::<Run>(call.fields())?, wants_deleted(call.fields(), "run_view_type")?);
-    let (ids, mut experiments) = (searched_experiments(call)?, call.blocking(experiments::all).await?);
+    let (ids, mut experiments) = (searched_experiments(call)?, call.blocking(experiments::visible).await?);
     experiments.retain(|id, _| ids.contains(id));
     if let Some(job) = calling_job(call)? {
         // A job finds what it has just logged.

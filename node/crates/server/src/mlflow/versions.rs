@@ -5,20 +5,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::error::{ErrorBody, ErrorCode};
 use daemon::jobs::receive::Addition;
-use daemon::{NodeHandle, unix_ms};
+use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::JobId;
 use proto::event::{Event, Mark};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::call::{Call, check_count, decode_path, read_all, written};
-use super::error::{Reply, Result, empty, invalid, not_found};
+use super::error::{Code, Error, Reply, Result, empty, invalid, not_found};
 use super::fields::{Fields, Pairs, missing, pairs_json};
 use super::filter::{Cell, Field, Schema};
 use super::registry::{self, Model};
 use super::search::{Search, Searchable};
 use super::{logged_models, runs};
 use crate::error::ApiError;
+use crate::people::{self, Level};
 
 const STAGES: [&str; 4] = ["None", "Staging", "Production", "Archived"];
 const VERSIONS_MAX: usize = 10_000;
@@ -35,6 +36,9 @@ struct Version {
     source: String,
     /// The address of the files.
     location: String,
+    /// The project and the size of the files when they were registered. `None` if they are outside of the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stored: Option<(String, u64)>,
     run: String,
     run_link: String,
     logged_model: String,
@@ -171,6 +175,59 @@ impl Versions {
     }
 }
 
+/// The project of the run that has the files of a version, or else of the run that it names. Blocks.
+fn project(node: &NodeHandle, version: &Version) -> Result<Option<String>> {
+    let path = version.location.strip_prefix("mlflow-artifacts:");
+    let files_run = path.and_then(|path| super::artifacts::resolve(node, path).ok()).map(|(run, _)| run);
+    let Some(id) = super::run::job_id(files_run.as_ref().unwrap_or(&version.run)) else { return Ok(None) };
+    Ok(node.group(id.group)?.and_then(|group| Some(group.submitted?.spec.project.clone())))
+}
+
+/// The user, the project and the size of each version whose files the cluster keeps. Blocks.
+pub(crate) fn registered_sizes(node: &NodeHandle) -> Result<Vec<(String, String, u64)>, NodeError> {
+    let mut sizes = Vec::new();
+    for model in registry::all(node)? {
+        let versions: Vec<Version> = read_all(node, &version_collection(&model))?;
+        for version in versions.into_iter().filter(|version| !version.is_deleted) {
+            sizes.extend(version.stored.map(|(project, bytes)| (version.user, project, bytes)));
+        }
+    }
+    Ok(sizes)
+}
+
+/// A registered model belongs to the projects of all runs that have its files. Blocks.
+fn projects(node: &NodeHandle, model: Model) -> Result<BTreeSet<String>> {
+    let mut projects = BTreeSet::new();
+    for version in Versions::read(node, model)?.existing() {
+        projects.extend(project(node, version)?);
+    }
+    Ok(projects)
+}
+
+/// Checks the level of the caller for the registered model that the request names, if there is one.
+pub(super) async fn check_level(call: &Call, level: Level) -> Result<()> {
+    let name = call.fields().0["name"].as_str().filter(|_| !people::acts_for_all()).map(str::to_owned);
+    let Some(name) = name.filter(|_| call.node().policy().is_ok_and(|policy| policy.is_set_up())) else {
+        return Ok(());
+    };
+    call.blocking(move |node| {
+        let Ok(model) = registry::find(node, &name) else { return Ok(()) };
+        Ok(projects(node, model)?.iter().try_for_each(|project| people::require(project, level))?)
+    })
+    .await
+}
+
+/// The models that the caller can read. Blocks.
+pub(super) fn readable(node: &NodeHandle, models: Vec<Model>) -> Result<Vec<Model>> {
+    let (visible, mut readable) = (people::visible(), Vec::new());
+    for model in models {
+        if visible.is_everything() || projects(node, model.clone())?.iter().all(|project| visible.allows(project)) {
+            readable.push(model);
+        }
+    }
+    Ok(readable)
+}
+
 pub(super) async fn create(call: &Call) -> Reply {
     let (fields, versions, now) = (call.fields(), Versions::requested(call).await?, unix_ms());
     check_count(versions.all.len(), VERSIONS_MAX, "versions of a model")?;
@@ -189,13 +246,26 @@ pub(super) async fn create(call: &Call) -> Reply {
         ..Version::default()
     };
     version.location = locate(call, &mut version).await?;
+    if call.node().policy()?.is_set_up() && project(call.node(), &version)?.is_none() {
+        call.node().catch_up().await?;
+    }
+    // A version keeps its run from being deleted, and puts the model into the project of the run.
+    project(call.node(), &version)?.iter().try_for_each(|project| people::require(project, Level::Write))?;
     if let Some(path) = version.location.strip_prefix("mlflow-artifacts:")
-        && let Ok((run, _)) = super::artifacts::locate(call, path)
+        && let Ok((run, path)) = super::artifacts::locate(call, path)
     {
+        let (id, project) = (run.id, run.spec.project.clone());
         // Every node must find the files, and garbage collection must not remove them. If the host of the run is away,
         // the version uses what it has published.
-        let _ = call.node().jobs().add_to_job(run.id, Addition::Publish).await;
-        call.node().write(Event::Marked { job: run.id, mark: Mark::Kept(true) }).await?;
+        let _ = call.node().jobs().add_to_job(id, Addition::Publish).await;
+        let quotas = call.node().policy()?.quotas_of(&version.user, &project);
+        let bytes = match super::artifacts::total_bytes(call, run, &path).await {
+            Err(_) if quotas.iter().all(|(_, quota)| quota.stored_bytes.is_none()) => 0,
+            bytes => bytes?,
+        };
+        people::check_storage(call.node(), &version.user, &project, bytes).await?;
+        version.stored = Some((project, bytes));
+        call.node().write(Event::Marked { job: id, mark: Mark::Kept(true) }).await?;
     }
     let unused = versions.all.last().map_or(1, |last| last.number.saturating_add(1));
     version.number = call.node().next_number(&versions.model.id, unused).await?;
@@ -243,13 +313,18 @@ async fn locate(call: &Call, version: &mut Version) -> Result<String> {
         return Err(invalid(format!("Invalid model version source: '{source}'; it must not contain '..'")));
     }
     if let Some((run, path)) = source.strip_prefix("runs:/").and_then(|rest| rest.split_once('/')) {
-        return Ok(
-            runs::find(call, run).map_or_else(|_| source.to_owned(), |run| format!("{}/{path}", run.artifact_uri()))
-        );
+        return match runs::find(call, run) {
+            Ok(run) => Ok(format!("{}/{path}", run.artifact_uri())),
+            Err(refusal @ Error(Code::Forbidden, _)) => Err(refusal),
+            Err(_) => Ok(source.to_owned()),
+        };
     }
     let Some(model) = source.strip_prefix("models:/") else { return Ok(source.to_owned()) };
     if let Some((name, which)) = model.rsplit_once(['/', '@']) {
         let others = Versions::of_name(call, name).await?;
+        let model = others.model.clone();
+        let of_others = call.blocking(move |node| projects(node, model)).await?;
+        of_others.iter().try_for_each(|project| people::require(project, Level::Read))?;
         return Ok(which
             .parse()
             .map_or_else(|_| others.aliased(which), |number| others.numbered(number))?
@@ -411,7 +486,7 @@ pub(super) async fn search(call: &Call) -> Reply {
     let order = if order.is_empty() { vec!["last_updated_timestamp DESC"] } else { order };
     let search = Search::with_order::<Candidate<'_>>(call.fields(), &order)?;
     call.blocking(move |node| {
-        let mut models = registry::all(node)?;
+        let mut models = readable(node, registry::all(node)?)?;
         models.retain(|model| {
             search.clauses.iter().all(|clause| clause.field != Field::Text("name") || model.matches(clause))
         });

@@ -15,6 +15,7 @@ use super::sessions::{Person, Purpose, SESSION_LIFETIME};
 use crate::error::{ApiError, OptionalJson, ValidJson, ValidQuery, blocking};
 use crate::guard::Caller;
 use crate::handlers::{ApiResult, To, done, submit};
+use crate::people::{Level, Rights};
 use crate::routes::Shared;
 
 const CODE_LIFETIME: Duration = Duration::from_secs(600);
@@ -47,7 +48,7 @@ pub(crate) async fn link(
         }
     };
     let is_local_user = matches!(caller, Caller::User { .. });
-    let person = Person { user: submit::user(&caller, &request.user).await?, role, is_local_user };
+    let person = Person { user: submit::user(&caller, &request.user).await?, role, is_local_user, token: None };
     let (purpose, lifetime) = if request.token { (Purpose::Token, TOKEN_LIFETIME) } else { (Purpose::Code, lifetime) };
     let secret = blocking(move || page.sessions.grant(person, purpose, lifetime)).await?;
     index.warm_up();
@@ -60,12 +61,19 @@ pub(crate) async fn link(
 }
 
 pub(crate) async fn log_in(
-    State(Shared { page, .. }): State<Shared>,
+    State(Shared { api, page, .. }): State<Shared>,
     Extension(caller): Extension<Caller>,
     ValidJson(request): ValidJson<LoginRequest>,
 ) -> Result<impl IntoResponse, ApiError> {
     let name = page.sessions.cookie_name.clone();
-    let (cookie, key) = blocking(move || page.sessions.log_in(&request.code)).await?;
+    let (cookie, key) = match request.token.trim() {
+        "" => blocking(move || page.sessions.log_in(&request.code)).await?,
+        token => {
+            let person = crate::people::tokens::person(&api.node, token).await?;
+            api.node.policy()?.check_enabled(&person.user)?;
+            blocking(move || page.sessions.begin(person)).await?
+        }
+    };
     let secure = if caller == (Caller::Anonymous { is_tls: true }) { "; Secure" } else { "" };
     let seconds = SESSION_LIFETIME.as_secs();
     let cookie = format!("{name}={cookie}; Path=/api; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
@@ -74,13 +82,16 @@ pub(crate) async fn log_in(
 
 pub(crate) async fn show(
     State(Shared { api, index, .. }): State<Shared>,
+    Extension(rights): Extension<std::sync::Arc<Rights>>,
     session: Option<Extension<Person>>,
 ) -> ApiResult<SessionInfo> {
     let Some(Extension(Person { user, role, .. })) = session else {
         return Err(ErrorBody::not_found("this request belongs to no session", "start one with: fnode page").into());
     };
     index.warm_up();
-    Ok(Json(SessionInfo { user, role, node: api.node.name().to_owned(), cluster: api.node.cluster().1.to_owned() }))
+    let role = if rights.actor.scope == Level::Read { Role::Read } else { role };
+    let (node, cluster) = (api.node.name().to_owned(), api.node.cluster().1.to_owned());
+    Ok(Json(SessionInfo { user, role, is_admin: rights.is_admin(), node, cluster }))
 }
 
 pub(crate) async fn log_out(State(Shared { api, page, .. }): State<Shared>, headers: HeaderMap) -> ApiResult<Done> {

@@ -33,14 +33,22 @@ pub(crate) struct Person {
     /// account may use the node.
     #[serde(default)]
     pub(crate) is_local_user: bool,
+    /// The hash of the token with which the person has logged in. The session has its rights, and ends with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) token: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Purpose {
+pub(crate) enum Purpose {
     Code,
     Token,
-    Session { key_hash: String },
+    Session {
+        key_hash: String,
+    },
+    /// The link to the workspace with this id, and the cookie that it sets.
+    WorkspaceCode(proto::GroupId),
+    Workspace(proto::GroupId),
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -73,7 +81,7 @@ impl Sessions {
     }
 
     /// Creates a secret. Blocks.
-    pub(super) fn grant(&self, person: Person, purpose: Purpose, lifetime: Duration) -> Result<String, ErrorBody> {
+    pub(crate) fn grant(&self, person: Person, purpose: Purpose, lifetime: Duration) -> Result<String, ErrorBody> {
         let (mut grants, now) = (self.grants(), unix_ms());
         grants.retain(|_, grant| grant.expires_unix_ms > now);
         let own: Vec<_> = grants.iter().filter(|(_, grant)| grant.person.user == person.user).collect();
@@ -104,8 +112,13 @@ impl Sessions {
             let message = "this link has expired or was already used";
             return Err(ErrorBody::new(ErrorCode::Unauthorized, message, "get a new one with: fnode page"));
         };
+        self.begin(grant.person)
+    }
+
+    /// Creates the cookie and the key of a new session. Blocks.
+    pub(super) fn begin(&self, person: Person) -> Result<(String, String), ErrorBody> {
         let key = new_secret();
-        Ok((self.grant(grant.person, Purpose::Session { key_hash: hash(&key) }, SESSION_LIFETIME)?, key))
+        Ok((self.grant(person, Purpose::Session { key_hash: hash(&key) }, SESSION_LIFETIME)?, key))
     }
 
     /// The person of a browser's request. Without the key of the session, the person may only read.
@@ -119,6 +132,15 @@ impl Sessions {
 
     pub(crate) fn of_token(&self, token: &str) -> Option<Person> {
         self.find(token).filter(|grant| grant.purpose == Purpose::Token).map(|grant| grant.person)
+    }
+
+    pub(crate) fn person(&self, secret: &str, purpose: &Purpose) -> Option<Person> {
+        self.find(secret).filter(|grant| grant.purpose == *purpose).map(|grant| grant.person)
+    }
+
+    /// Like [`Self::person`], for a secret that works only once.
+    pub(crate) fn take(&self, secret: &str, purpose: &Purpose) -> Option<Person> {
+        self.person(secret, purpose).filter(|_| self.grants().remove(&hash(secret)).is_some())
     }
 
     /// Ends the session of a browser's request. Blocks.
@@ -177,7 +199,7 @@ mod tests {
     fn each_secret_works_only_for_its_purpose_and_until_it_expires() {
         let dir = tempfile::tempdir().unwrap();
         let sessions = Sessions::open(dir.path().join("sessions.json"), "n");
-        let ada = Person { user: "ada".to_owned(), role: Role::Submit, is_local_user: false };
+        let ada = Person { user: "ada".to_owned(), role: Role::Submit, is_local_user: false, token: None };
         let grant = |purpose, lifetime| sessions.grant(ada.clone(), purpose, lifetime).unwrap();
         assert!(sessions.log_in(&grant(Purpose::Code, Duration::ZERO)).is_err());
         let (code, token) = (grant(Purpose::Code, SESSION_LIFETIME), grant(Purpose::Token, SESSION_LIFETIME));

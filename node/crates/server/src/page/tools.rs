@@ -67,6 +67,19 @@ impl Tools {
         job: JobId,
         mut request: Request<Incoming>,
     ) -> Result<Response, ApiError> {
+        for secret in [AUTHORIZATION, COOKIE] {
+            request.headers_mut().remove(secret);
+        }
+        self.pass_on(node, job, request).await
+    }
+
+    /// Like [`Self::forward`]. The caller has removed the secrets from the request.
+    pub(crate) async fn pass_on(
+        &self,
+        node: &NodeHandle,
+        job: JobId,
+        mut request: Request<Incoming>,
+    ) -> Result<Response, ApiError> {
         let cleared = self.cleared.clone().notified_owned();
         let gone =
             || ErrorBody::new(ErrorCode::Unreachable, format!("job {job} does not respond"), "start the tool again");
@@ -74,9 +87,6 @@ impl Tools {
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(tunnel)).await.map_err(|_| gone())?;
         tokio::spawn(connection.with_upgrades());
-        for secret in [AUTHORIZATION, COOKIE] {
-            request.headers_mut().remove(secret);
-        }
         let browser = hyper::upgrade::on(&mut request);
         let mut response = sender.send_request(request).await.map_err(|_| gone())?;
         // Links to other sites must not reveal the host name.
@@ -130,7 +140,17 @@ pub(crate) async fn link(
     Path(id): Path<String>,
 ) -> ApiResult<ToolLink> {
     let job = job_id(&api.node, &id).await?;
-    Ok(Json(ToolLink { host: api.node.jobs().open_tunnel(job).await?.map(|_| page.tools.host_of(job)) }))
+    let submitted = api.node.group(job.group)?.and_then(|group| group.submitted);
+    // A workspace has links of its own, which only its user gets.
+    if submitted.as_ref().is_some_and(|submitted| proto::workspace::WorkspaceOrigin::of(&submitted.spec).is_some()) {
+        return Ok(Json(ToolLink { host: None }));
+    }
+    let (Some(submitted), Some(_)) = (submitted, api.node.jobs().open_tunnel(job).await?) else {
+        return Ok(Json(ToolLink { host: None }));
+    };
+    // A tool such as a notebook runs any code of its visitor.
+    crate::people::work::require_rights_of(&api.node, &format!("job {job}"), &submitted.spec)?;
+    Ok(Json(ToolLink { host: Some(page.tools.host_of(job)) }))
 }
 
 /// Submits a job that shows the metrics and event files of other jobs in TensorBoard.

@@ -41,9 +41,25 @@ pub(crate) async fn runs(
             Some(crate::cell::Cell::Text(project)) => projects.contains(&*project),
             _ => projects.contains(&*row.project),
         });
+        let visible = crate::people::visible();
+        let rows = rows.filter(|row| visible.allows(&row.project));
         Ok(rows.filter_map(|row| row.run.get(&node, row.id).transpose()).collect::<Result<_, _>>()?)
     };
     index.read(read).await
+}
+
+/// The number of jobs that a search in a project finds, and how many of them have parameters or metrics. The first is
+/// `None` if old jobs are missing in the index.
+pub(crate) async fn jobs_and_experiments(index: &JobIndex, project: String) -> Result<(Option<u64>, u64), ApiError> {
+    let count = move |table: &index::Table| {
+        let rows = query::select(table, &SearchRequest { project, ..SearchRequest::default() })?;
+        let is_tag: Vec<bool> = table.keys.names.iter().map(|name| name.starts_with("tag:")).collect();
+        let experiments =
+            rows.iter().filter(|row| row.waiting.is_none() && row.logged.iter().any(|(key, _)| !is_tag[*key as usize]));
+        let jobs: u64 = rows.iter().map(|row| row.waiting.unwrap_or(1)).sum();
+        Ok(((!table.is_partial).then_some(jobs), experiments.count() as u64))
+    };
+    index.read(count).await
 }
 
 /// The ids of all jobs that match a filter.

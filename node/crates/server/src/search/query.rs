@@ -55,8 +55,10 @@ pub(super) fn select<'a>(table: &'a Table, request: &SearchRequest) -> Result<Ve
     let filter = Filter::parse(&request.filter, &table.keys)?;
     let experiment = table.keys.column(&format!("tag:{}", crate::mlflow::EXPERIMENT_TAG))?;
     let project = Some(Cell::Text(request.project.as_str().into()));
+    let visible = crate::people::visible();
     let is_wanted = |row: &&Row| {
         (request.archived || !row.is_archived)
+            && visible.allows(&row.project)
             && (request.project.is_empty() || *row.project == request.project || row.get(experiment) == project)
             && filter.matches(row, &table.keys)
     };

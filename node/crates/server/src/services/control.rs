@@ -28,8 +28,8 @@ use super::revision::Draft;
 use super::{describe, find, origin};
 use crate::error::{ApiError, OptionalJson, Path, ValidJson};
 use crate::guard::Caller;
-use crate::handlers::ApiResult;
-use crate::handlers::submit::user;
+use crate::handlers::{ApiResult, submit};
+use crate::people::{self, Level};
 use crate::routes::Shared;
 
 /// Maximum time to wait until the gateway of this node knows a change.
@@ -49,7 +49,7 @@ pub(crate) async fn start(
     }
     let job = request.revision.job.clone().unwrap_or_default();
     let mut service =
-        Service::new(GroupId::v7(unix_ms(), rand::random()), String::new(), user(&caller, &job.user).await?);
+        Service::new(GroupId::v7(unix_ms(), rand::random()), String::new(), submit::user(&caller, &job.user).await?);
     let token = apply_settings(&mut service, &request.settings)?;
     if request.settings.traffic.is_some() {
         return Err(ErrorBody::bad_input("a new service has only one revision", "leave out the traffic").into());
@@ -62,6 +62,8 @@ pub(crate) async fn start(
     let editing = EDITING.lock().await;
     let name = free_name(node, request.name)?;
     let revisions = BTreeMap::from([(1, draft.finish(&name, &service, 1)?)]);
+    people::check_submission(node, &revisions[&1].spec).await?;
+    people::note_target(&name);
     let stored = StoredService { name, service, revisions, state: ServiceState::default(), wake: String::new() };
     save(node, &stored, Some(1)).await?;
     drop(editing);
@@ -97,8 +99,11 @@ pub(crate) async fn change(
     node.catch_up().await?;
     let editing = EDITING.lock().await;
     let mut stored = own(node, &caller, &name).await?;
-    let was_stopped = stored.service.stopped;
+    let (was_stopped, was_following) = (stored.service.stopped, stored.service.follow);
     let token = apply_settings(&mut stored.service, &request)?;
+    if stored.service.follow && !was_following {
+        stored.revisions.keys().next_back().map_or(Ok(()), |&newest| origin::require_rights(node, &stored, newest))?;
+    }
     if let Some(traffic) = &request.traffic {
         move_traffic(node, &mut stored, shares(traffic)?)?;
     } else if request.stopped == Some(false) {
@@ -141,7 +146,12 @@ pub(super) async fn add_revision(
 ) -> Result<StoredService, ApiError> {
     let newest = before.revisions.values().next_back();
     let old: RevisionRequest = newest.and_then(|revision| from_text(&revision.request)).unwrap_or_default();
-    let draft = Draft::new(node, caller, &before.service.user, inherit(old, request.revision), newest).await?;
+    // Later revisions build on this one, so whoever cannot act for the user of the service takes it over.
+    let user = match caller {
+        Some(caller) => people::work::user_for(caller, &before.service.user).await?,
+        None => before.service.user.clone(),
+    };
+    let draft = Draft::new(node, caller, &user, inherit(old, request.revision), newest).await?;
     let unused = before.revisions.keys().next_back().map_or(1, |&last| u64::from(last) + 1);
     let number = node.next_number(&format!("revision {}", before.service.id), unused).await?;
     let number = u32::try_from(number).unwrap_or(u32::MAX);
@@ -151,7 +161,9 @@ pub(super) async fn add_revision(
     if stored.service.id != before.service.id {
         return Err(conflict(format!("service {} was removed meanwhile", before.name), "try again"));
     }
+    stored.service.user = user;
     stored.revisions.insert(number, draft.finish(&stored.name, &stored.service, number)?);
+    people::check_submission(node, &stored.revisions[&number].spec).await?;
     let target = stored.service.target(&stored.state);
     let percent = request.canary_percent.unwrap_or(100);
     let rest = main_revision(&target).filter(|_| percent < 100).map(|main| (main, 100 - percent));
@@ -205,14 +217,11 @@ pub(crate) async fn remove(
 async fn own(node: &NodeHandle, caller: &Caller, name: &str) -> Result<StoredService, ApiError> {
     node.check_member()?;
     let stored = find(node, name).await?;
-    let other = match caller {
-        Caller::User { name } | Caller::Reader { name } => Some(name),
-        Caller::Job(job) => Some(&job.user),
-        _ => None,
-    };
-    if let Some(other) = other.filter(|other| **other != stored.service.user) {
-        let message = format!("service {name} belongs to {}, not to {other}", stored.service.user);
-        return Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask that user, or the owner of this node").into());
+    let Service { user, project, .. } = &stored.service;
+    people::require(project, Level::Write)?;
+    if people::require_owner("", user, project).is_err() {
+        let message = format!("service {name} belongs to {user}, not to {}", submit::user(caller, "").await?);
+        return Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask that user, or an admin").into());
     }
     Ok(stored)
 }
@@ -236,7 +245,7 @@ fn set_traffic(
     }
     stored.service.set_traffic(&stored.state, traffic, shadow, unix_ms());
     if let Some(previous) = stored.service.previous.filter(|_| stored.service.stopped)
-        && origin::is_from_removed(node, stored, previous)?
+        && origin::check(node, stored, [previous]).is_err()
     {
         stored.service.previous = None;
     }

@@ -152,6 +152,7 @@ fn revision_info(stored: &StoredService, number: u32, revision: &Revision, repli
         number,
         source: revision.source.clone(),
         job: revision.job.map(|job| job.to_string()).unwrap_or_default(),
+        image: proto::image::of(&revision.spec).map(|image| image.reference()),
         models: revision.models.iter().map(|model| format!("{}@{}", model.name, model.label)).collect(),
         user: revision.user.clone(),
         created_unix_ms: revision.created_unix_ms,

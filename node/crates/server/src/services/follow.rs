@@ -14,6 +14,7 @@ use super::control::add_revision;
 use super::find;
 use super::revision::resolve_models;
 use crate::error::ApiError;
+use crate::people;
 
 /// Interval for looking again while a service follows. It repeats failed updates, and finds MLflow's aliases.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -61,8 +62,11 @@ async fn follow(node: &NodeHandle, name: &str) -> Result<(), ApiError> {
     // The previous controller may have made the revision.
     node.catch_up().await?;
     let stored = find(node, name).await?;
-    if has_moved(node, &stored).await? {
-        add_revision(node, None, &stored, UpdateServiceRequest::default()).await?;
+    if let Some(newest) = stored.revisions.values().next_back()
+        && has_moved(node, &stored).await?
+    {
+        let update = add_revision(node, None, &stored, UpdateServiceRequest::default());
+        people::with_rights(people::work::rights_of(node, &newest.spec)?, update).await?;
     }
     Ok(())
 }

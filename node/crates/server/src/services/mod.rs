@@ -27,6 +27,7 @@ use serving::StoredService;
 
 use crate::error::{ApiError, Path, ValidJson, ValidQuery, blocking};
 use crate::handlers::{ApiResult, view};
+use crate::people::{self, Level};
 use crate::routes::Shared;
 
 /// A call returns at most this much of a response, and of a stream what arrives within this time.
@@ -36,7 +37,13 @@ const CALL_BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30
 async fn find(node: &NodeHandle, name: &str) -> Result<StoredService, ApiError> {
     let (node, wanted) = (node.clone(), name.to_owned());
     let found = blocking(move || StoredService::read(&node, &wanted)).await?;
-    found.ok_or_else(|| ErrorBody::not_found(format!("there is no service {name:?}"), "see fnode service list").into())
+    let found =
+        found.ok_or_else(|| ErrorBody::not_found(format!("there is no service {name:?}"), "see fnode service list"))?;
+    people::require(&found.service.project, Level::Read).map(|()| found)
+}
+
+pub(crate) async fn project_of(node: &NodeHandle, name: &str) -> Result<String, ApiError> {
+    Ok(find(node, name).await?.service.project)
 }
 
 pub(crate) async fn list(
@@ -51,7 +58,8 @@ pub(crate) async fn list(
     });
     let mut services = Vec::new();
     for stored in all.await? {
-        if query.project.is_empty() || stored.service.project == query.project {
+        let project = &stored.service.project;
+        if (query.project.is_empty() || *project == query.project) && people::visible().allows(project) {
             services.push(describe::info(&shared, &stored, &names).await?);
         }
     }

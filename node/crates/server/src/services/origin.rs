@@ -2,7 +2,7 @@
 //! replicas that other nodes start.
 
 use api::error::{ErrorBody, ErrorCode};
-use daemon::{LINEAGE_VARIABLE, NodeHandle};
+use daemon::{LINEAGE_VARIABLE, NodeError, NodeHandle};
 use proto::service::{Revision, SERVICES};
 use proto::{GroupSpec, NodeId};
 use serving::StoredService;
@@ -11,6 +11,7 @@ use super::control::{EDITING, save};
 use crate::error::ApiError;
 use crate::guard::Caller;
 use crate::handlers::submit::set_lineage;
+use crate::people;
 
 /// Lists this node and the origin of a calling job in `spec`. Without a caller, an alias has moved: the code is then
 /// still that of `before`, and so is the list.
@@ -21,6 +22,9 @@ pub(super) fn record(
     spec: &mut GroupSpec,
 ) -> Result<(), ApiError> {
     set_lineage(node, spec, caller.unwrap_or(&Caller::Loopback))?;
+    if let Some(before) = before {
+        people::work::keep_limit(&before.spec, spec);
+    }
     let list = match (caller, spec.env.get(LINEAGE_VARIABLE)) {
         (None, _) => before.and_then(|before| before.spec.env.get(LINEAGE_VARIABLE).cloned()),
         (Some(_), Some(ancestors)) => Some(format!("{},{ancestors}", node.me())),
@@ -59,9 +63,27 @@ pub(crate) async fn stop_services_from(node: &NodeHandle, removed: NodeId) -> Re
     Ok(stopped)
 }
 
-pub(super) fn is_from_removed(node: &NodeHandle, stored: &StoredService, number: u32) -> Result<bool, ApiError> {
+fn is_from_removed(node: &NodeHandle, stored: &StoredService, number: u32) -> Result<bool, ApiError> {
     let Some(revision) = stored.revisions.get(&number) else { return Ok(false) };
     Ok(node.membership().is_from_removed(&revision.spec)?)
+}
+
+/// Fails unless the caller has all rights of a revision.
+pub(super) fn require_rights(node: &NodeHandle, stored: &StoredService, number: u32) -> Result<(), ApiError> {
+    let Some(revision) = stored.revisions.get(&number) else { return Ok(()) };
+    people::work::require_rights_of(node, &format!("revision {number} of service {}", stored.name), &revision.spec)
+}
+
+/// The services that have a revision from the token with this id. Blocks.
+pub(crate) fn made_with(node: &NodeHandle, token: &str) -> Result<Vec<String>, NodeError> {
+    let mut names = Vec::new();
+    for (name, _) in node.documents(SERVICES)? {
+        let revisions = StoredService::read(node, &name)?.map(|stored| stored.revisions).unwrap_or_default();
+        if revisions.values().any(|revision| people::work::token_of(&revision.spec) == Some(token)) {
+            names.push(name);
+        }
+    }
+    Ok(names)
 }
 
 /// Checks revisions that are about to run again.
@@ -71,6 +93,7 @@ pub(super) fn check(
     numbers: impl IntoIterator<Item = u32>,
 ) -> Result<(), ApiError> {
     for number in numbers {
+        require_rights(node, stored, number)?;
         if is_from_removed(node, stored, number)? {
             let message = format!("revision {number} of service {} comes from a node that was removed", stored.name);
             let hint = format!("if you trust its code, make a new revision: fnode service update {}", stored.name);

@@ -33,6 +33,7 @@ pub(super) fn check_range(what: &str, value: Option<u32>, range: RangeInclusive<
 
 pub(super) fn check_revision(request: &RevisionRequest) -> Result<(), ErrorBody> {
     check_range("the number of workers", request.workers, 1..=256)?;
+    check_range("the port", request.port.map(u32::from), 1..=65_535)?;
     check_range("the number of rows in a batch", request.batch_rows, 1..=1_000_000)?;
     check_range("the wait for a batch in ms", request.batch_wait_ms, 0..=60_000)?;
     check_range("the maximum number of requests", request.max_requests, 1..=100_000)?;
@@ -52,8 +53,9 @@ pub(super) fn check_revision(request: &RevisionRequest) -> Result<(), ErrorBody>
     if !request.from_job.is_empty() && !job.bundle.is_empty() {
         return Err(ErrorBody::bad_input("both a job and a directory are given", "give only one of them"));
     }
-    if !has_files(request) && request.models.is_empty() && job.command.is_empty() {
-        return Err(ErrorBody::bad_input("there is nothing to serve", "give a job, a model, a directory or a command"));
+    if !has_files(request) && request.models.is_empty() && job.command.is_empty() && job.image.is_none() {
+        let hint = "give a job, a model, a directory, an image or a command";
+        return Err(ErrorBody::bad_input("there is nothing to serve", hint));
     }
     Ok(())
 }
@@ -71,7 +73,7 @@ pub(super) fn inherit(mut old: RevisionRequest, new: RevisionRequest) -> Revisio
     let (had_files, gives_files, gives_models) = (has_files(&old), has_files(&new), !new.models.is_empty());
     let mut job = old.job.take().unwrap_or_default();
     // Files and models replace each other, unless they were used together.
-    let is_combined = !job.command.is_empty() || (had_files && !old.models.is_empty());
+    let is_combined = !job.command.is_empty() || old.port.is_some() || (had_files && !old.models.is_empty());
     let given = new.job.unwrap_or(SubmitRequest { cpu_milli: 0, ..SubmitRequest::default() });
     if gives_files || (gives_models && !is_combined) {
         old.from_job = new.from_job;
@@ -95,6 +97,8 @@ pub(super) fn inherit(mut old: RevisionRequest, new: RevisionRequest) -> Revisio
         priority: or_old(given.priority, job.priority),
         params: or_old(given.params, job.params),
         inputs: or_old(given.inputs, job.inputs),
+        image: given.image.or(job.image),
+        no_entrypoint: given.no_entrypoint || job.no_entrypoint,
         bundle: job.bundle,
         environment: job.environment,
         checkout: job.checkout,
@@ -106,6 +110,7 @@ pub(super) fn inherit(mut old: RevisionRequest, new: RevisionRequest) -> Revisio
         job: Some(job),
         no_env: new.no_env || (old.no_env && !gives_files),
         health_path: new.health_path.or(old.health_path),
+        port: new.port.or(old.port),
         workers: new.workers.or(old.workers),
         batch_rows: new.batch_rows.or(old.batch_rows),
         batch_wait_ms: new.batch_wait_ms.or(old.batch_wait_ms),

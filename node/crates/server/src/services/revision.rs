@@ -15,8 +15,9 @@ use super::package::{self, PACKAGE_MANIFEST, file_in};
 use super::request::check_revision;
 use crate::error::{ApiError, blocking};
 use crate::guard::Caller;
-use crate::handlers::submit::{bundle_of, checked_spec};
-use crate::handlers::{job_id, job_records, view};
+use crate::handlers::submit::{bundle_of, spec_for_any_project};
+use crate::handlers::{check_readable, job_id, job_records, view};
+use crate::people::foreign;
 use crate::versions::{ResolvedInput, add_inputs, resolve_input};
 
 const START_TIMEOUT_DEFAULT_S: u32 = 600;
@@ -55,6 +56,8 @@ impl Draft {
         if request.no_env {
             spec.environment = None;
         }
+        let is_command = matches!(kind, ReplicaKind::Command { .. });
+        fix_image(&mut request, &mut spec)?;
         add_inputs(node, &mut spec, &models).await?;
         super::origin::record(node, caller, before, &mut spec)?;
         if let Some(first) = models.first().filter(|_| made_by.is_none()) {
@@ -73,10 +76,10 @@ impl Draft {
             service: proto::GroupId([0; 16]),
             created_unix_ms: unix_ms(),
             user: user.to_owned(),
-            source: source(&job.command, &models, &request.from_job),
+            source: source(&job, &models, &request.from_job),
             job: made_by,
             models,
-            is_command: !job.command.is_empty(),
+            is_command,
             timeout_s: request.timeout_s.unwrap_or(TIMEOUT_DEFAULT_S),
             start_timeout_s: request.start_timeout_s.unwrap_or(START_TIMEOUT_DEFAULT_S),
             near: std::mem::take(&mut spec.near).into_iter().collect(),
@@ -107,6 +110,19 @@ impl Draft {
     }
 }
 
+/// Gives the image its port. Later revisions get the same content, unless their request names the image again.
+fn fix_image(request: &mut RevisionRequest, spec: &mut GroupSpec) -> Result<(), ErrorBody> {
+    let Some(image) = proto::image::of(spec) else {
+        let error = ErrorBody::bad_input("only a service with an image has a port of its own", "listen on $PORT");
+        return request.port.map_or(Ok(()), |_| Err(error));
+    };
+    if let Some(name) = request.job.as_mut().and_then(|job| job.image.as_mut()) {
+        *name = image.reference();
+    }
+    crate::images::set(spec, &proto::image::Image { port: request.port, ..image });
+    Ok(())
+}
+
 fn limits(request: &RevisionRequest) -> ReplicaLimits {
     ReplicaLimits {
         workers: request.workers.unwrap_or(0),
@@ -119,8 +135,9 @@ fn limits(request: &RevisionRequest) -> ReplicaLimits {
 }
 
 /// What a revision runs, for people.
-fn source(command: &[String], models: &[ServedModel], job: &str) -> String {
+fn source(request: &SubmitRequest, models: &[ServedModel], job: &str) -> String {
     let models: Vec<String> = models.iter().map(|model| format!("{}@{}", model.name, model.label)).collect();
+    let command: Vec<&str> = request.image.iter().chain(&request.command).map(String::as_str).collect();
     let sources =
         [command.join(" "), models.join(", "), if job.is_empty() { String::new() } else { format!("job {job}") }];
     let first = sources.iter().find(|text| !text.is_empty());
@@ -135,7 +152,7 @@ async fn base_spec(
     job: &SubmitRequest,
 ) -> Result<GroupSpec, ApiError> {
     let request = SubmitRequest {
-        user: user.to_owned(),
+        user: crate::handlers::submit::user(caller.unwrap_or(&Caller::Loopback), user).await.unwrap_or_default(),
         project: "default".to_owned(),
         command: COMMAND.map(str::to_owned).to_vec(),
         cpu_milli: if job.cpu_milli == 0 { SubmitRequest::default().cpu_milli } else { job.cpu_milli },
@@ -150,7 +167,7 @@ async fn base_spec(
         let message = format!("{} has a version of fnode that cannot run services", names.name(old));
         return Err(ErrorBody::new(ErrorCode::Conflict, message, "upgrade or remove that node").into());
     }
-    let (_, spec) = checked_spec(node, caller.unwrap_or(&Caller::Loopback), &request, &view, &names).await?;
+    let (_, spec) = spec_for_any_project(node, caller.unwrap_or(&Caller::Loopback), &request, &view, &names).await?;
     Ok(GroupSpec { secrets: job.secrets.clone(), ..spec })
 }
 
@@ -164,7 +181,8 @@ async fn take_job(
     // The job may have been deleted since then.
     let is_same =
         |before: &&Revision| from_text::<RevisionRequest>(&before.request).is_some_and(|old| old.from_job == text);
-    if let Some((before, id)) = before.filter(is_same).zip(text.parse().ok()) {
+    if let Some((before, id)) = before.filter(is_same).zip(text.parse::<JobId>().ok()) {
+        check_readable(node, id.group)?;
         take_environment(&before.spec, spec);
         return Ok((id, before.spec.project.clone()));
     }
@@ -202,6 +220,10 @@ async fn take_job(
 /// Copies what the code of a job needs to run: its bundle, its Python and its parameters.
 fn take_environment(job: &GroupSpec, spec: &mut GroupSpec) {
     (spec.bundle, spec.environment) = (job.bundle, job.environment.clone());
+    foreign::inherit_sources(job, spec);
+    if let Some(image) = proto::image::of(job).filter(|_| !proto::image::has_image(spec)) {
+        proto::image::set(spec, &image);
+    }
     if spec.requirement.python.is_empty() {
         spec.requirement.python.clone_from(&job.requirement.python);
     }
@@ -235,7 +257,10 @@ async fn kind_and_files(
     models: &[ResolvedInput],
     spec: &mut GroupSpec,
 ) -> Result<ReplicaKind, ApiError> {
-    if let Some(job) = request.job.as_ref().filter(|job| !job.command.is_empty()) {
+    // An image is the server, unless it only provides the Python for a package or for models.
+    let has_only_image = spec.bundle.is_none() && models.is_empty();
+    let is_server = |job: &&SubmitRequest| !job.command.is_empty() || request.port.is_some() || has_only_image;
+    if let Some(job) = request.job.as_ref().filter(is_server) {
         let health_path = request.health_path.clone().unwrap_or_default();
         return Ok(ReplicaKind::Command { command: job.command.clone(), health_path });
     }
@@ -274,13 +299,22 @@ async fn take_model_files(
         // MLflow pins the packages of the machine that logged the model. Other versions usually load it, too.
         rule: if is_package { EnvironmentRule::Exact } else { EnvironmentRule::Lenient },
     });
+    let maker = model.version.job.parse::<JobId>().ok().and_then(|job| node.group(job.group).ok()??.submitted);
+    let maker = maker.map(|submitted| submitted.spec);
     if is_package || requirements.is_some() {
+        let project = match &maker {
+            Some(maker) if model.input.label.starts_with("mlflow") => Some(maker.project.clone()),
+            _ => crate::versions::project_of(node, model.input.kind, &model.input.name)?,
+        };
+        foreign::add_sources(spec, project);
         files.files.retain(|file| is_package || file.path == REQUIREMENTS);
         spec.bundle = Some(store(node, files).await?);
         return Ok(is_package);
     }
-    let maker = model.version.job.parse::<JobId>().ok().and_then(|job| node.group(job.group).ok()??.submitted);
-    if let Some(maker) = maker.map(|submitted| submitted.spec).filter(|maker| maker.environment.is_some())
+    // A model can be in another project than the code that has made it.
+    if let Some(maker) = maker.filter(|maker| maker.environment.is_some())
+        && crate::people::visible().allows(&maker.project)
+        && foreign::may_see_bundle(&maker)
         && let Some(bundle) = maker.bundle
         // The files of an old job may be gone. The packages of the node must do then.
         && let Ok(mut code) = node.fetch_bundle(bundle.manifest).await

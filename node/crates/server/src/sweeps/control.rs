@@ -13,8 +13,9 @@ use super::describe::Described;
 use super::rounds::{Round, SWEEP_DOCUMENTS, Sweep};
 use crate::error::{ApiError, OptionalJson, Path, ValidJson, blocking};
 use crate::guard::Caller;
-use crate::handlers::submit::{accept, change, check_secrets, checked_spec, set_lineage};
+use crate::handlers::submit::{accept, change, check_secrets, checked_spec};
 use crate::handlers::{ApiResult, To, done, view};
+use crate::people;
 use crate::routes::Shared;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
@@ -215,7 +216,10 @@ async fn add_round(
     spec.after =
         last.map(|last| Dependency { on: JobId::only(last.id), trigger: Trigger::AllDone }).into_iter().collect();
     check_secrets(&spec.secrets, node, caller)?;
-    set_lineage(node, &mut spec, caller)?;
+    // Later rounds run the code of this one, so it must not come from another user.
+    people::work::require_user(&format!("sweep {}", sweep.label()), &spec.user)?;
+    people::work::adopt(node, caller, &mut spec).await?;
+    people::check_submission(node, &spec).await?;
     if let Some(bundle) = spec.bundle {
         crate::handlers::submit::bundle_of(node, &bundle.manifest.to_string()).await?;
     }

@@ -95,7 +95,8 @@ impl Sweep {
 
     /// The newest sweeps of a project, or of all if `project` is empty. Archived ones are left out.
     pub(super) fn newest(node: &NodeHandle, project: &str, limit: usize) -> Result<Vec<Self>, NodeError> {
-        let listed = node.documents(SWEEP_DOCUMENTS)?.into_iter().rev();
+        let visible = crate::people::visible();
+        let listed = node.documents(SWEEP_DOCUMENTS)?.into_iter().rev().filter(|(_, of)| visible.allows(of));
         let ids = listed.filter(|(_, of)| project.is_empty() || of == project).filter_map(|(id, _)| id.parse().ok());
         let sweeps = ids.filter_map(|id| Self::read(node, id).transpose());
         sweeps

@@ -1,4 +1,4 @@
-//! Routes that add, change and remove versions. Only the user of a name and the owner of the node may use them.
+//! Routes that add, change and remove versions. Only the user of a name and admins may use them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,6 +28,7 @@ use super::{Found, Kind, checked_version, manifest_of, store_manifest};
 use crate::error::{ApiError, Path, ValidJson, ValidQuery, blocking};
 use crate::guard::Caller;
 use crate::handlers::{ApiResult, has_ended, job_records, submit};
+use crate::people::{self, Level};
 use crate::routes::Shared;
 
 const NAMES_MAX: usize = 100_000;
@@ -43,19 +44,6 @@ const BATCH: usize = 200;
 
 /// Requests to this node take turns, so that equal content from two jobs becomes one version.
 static CHANGING: Mutex<()> = Mutex::const_new(());
-
-pub(super) fn check_user(caller: &Caller, what: &str, owner: &str) -> Result<(), ApiError> {
-    let user = match caller {
-        Caller::User { name } => name,
-        Caller::Job(job) => &job.user,
-        _ => return Ok(()),
-    };
-    if user == owner {
-        return Ok(());
-    }
-    let message = format!("{what} belongs to {owner}, and you are {user}");
-    Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask that user, or the owner of this node").into())
-}
 
 fn check_limit(count: usize, max: usize, what: &str) -> Result<(), ApiError> {
     let message = format!("the limit is {max} {what}");
@@ -73,13 +61,13 @@ struct Editing {
 }
 
 impl Editing {
-    async fn read(node: &NodeHandle, caller: &Caller, kind: AssetKind, name: &str) -> Result<Self, ApiError> {
+    async fn read(node: &NodeHandle, kind: AssetKind, name: &str) -> Result<Self, ApiError> {
         let (versions, wanted) = (node.versions().clone(), name.to_owned());
         let read = move || Ok::<_, NodeError>((versions.asset(kind, &wanted)?, versions.history(kind, &wanted)?));
         let (stored, history) = blocking(read).await?;
         let stored = stored.filter(|_| !history.versions().is_empty());
         if let Some(asset) = &stored {
-            check_user(caller, &format!("the {kind} {name}"), &asset.owner)?;
+            people::require_owner(&format!("the {kind} {name}"), &asset.owner, &asset.project)?;
         }
         Ok(Self { kind, name: name.to_owned(), asset: stored.clone().unwrap_or_default(), stored, history })
     }
@@ -128,10 +116,22 @@ impl Editing {
     async fn create(&mut self, node: &NodeHandle, owner: &str, project: &str) -> Result<(), ApiError> {
         let project = if project.is_empty() { "default" } else { project };
         check_project(project)?;
+        people::require(project, Level::Write)?;
         let (handle, kind) = (node.clone(), self.kind);
         check_limit(blocking(move || handle.documents(kind.plural())).await?.len() + 1, NAMES_MAX, kind.plural())?;
         self.asset = Asset { owner: owner.to_owned(), project: project.to_owned(), ..Asset::default() };
         Ok(())
+    }
+
+    /// Refuses a version for `project` if the name belongs to another one, whose readers would get the files.
+    fn check_is_in(&self, project: &str) -> Result<(), ApiError> {
+        let (kind, name, actual) = (self.kind, &self.name, &self.asset.project);
+        if actual == project {
+            return Ok(());
+        }
+        let message = format!("the {kind} {name} belongs to project {actual}, not to {project}");
+        let hint = format!("choose another name, or give the files to that project with --project {actual}");
+        Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into())
     }
 }
 
@@ -162,12 +162,15 @@ pub(crate) async fn add(
     version.user = submit::user(&caller, &request.user).await?;
     let (manifest, job) = (version.manifest, version.job.parse::<JobId>().ok());
     let spec = job.map(|job| node.group(job.group)).transpose()?.flatten().and_then(|group| group.submitted);
-    let project = spec.filter(|_| request.project.is_empty()).map_or(request.project, |it| it.spec.project.clone());
+    let is_named = !request.project.is_empty();
+    let project = spec.filter(|_| !is_named).map_or(request.project, |it| it.spec.project.clone());
 
     let turn = CHANGING.lock().await;
-    let mut editing = Editing::read(node, &caller, kind, &name).await?;
+    let mut editing = Editing::read(node, kind, &name).await?;
     if editing.stored.is_none() {
         editing.create(node, &version.user, &project).await?;
+    } else if is_named || node.policy()?.closed.contains(&project) {
+        editing.check_is_in(&project)?;
     }
     let AddVersionRequest { description, tags, aliases: set_aliases, metadata, .. } = request;
     let tags = Some(&editing.asset.tags | &tags);
@@ -176,6 +179,7 @@ pub(crate) async fn add(
     let known = editing.history.with_content(manifest).cloned();
     if known.is_none() {
         check_limit(editing.history.versions().len() + 1, VERSIONS_MAX, "versions for a name")?;
+        people::check_storage(node, &version.user, &editing.asset.project, version.total_bytes).await?;
         version.number = node.next_number(&series, editing.history.next_number()).await?;
         (version.label, version.added_unix_ms) = (format!("v{}", version.number), unix_ms());
         // The version comes after its name, and before the aliases that point to it.
@@ -186,7 +190,7 @@ pub(crate) async fn add(
         events.extend(lineage_events(job, Relation::Made, &Input::new(kind, &name, &version).link()));
     }
     write(node, events).await?;
-    let history = Editing::read(node, &caller, kind, &name).await?.history;
+    let history = Editing::read(node, kind, &name).await?.history;
     drop(turn);
 
     let copy = second_copy(node, &series, manifest).await?;
@@ -265,7 +269,6 @@ fn part_of(mut files: Vec<ManifestFile>, path: &str) -> (Vec<ManifestFile>, bool
 
 pub(crate) async fn change(
     State(Shared { api, .. }): State<Shared>,
-    Extension(caller): Extension<Caller>,
     Kind(kind): Kind,
     Path(reference): Path<String>,
     ValidJson(request): ValidJson<ChangeAssetRequest>,
@@ -274,15 +277,14 @@ pub(crate) async fn change(
     node.catch_up().await?;
     let _turn = CHANGING.lock().await;
     let manifest = Found::here(node, kind, &reference).await?.version.manifest;
-    let events = Editing::read(node, &caller, kind, &name).await?.events(manifest, request)?;
+    let events = Editing::read(node, kind, &name).await?.events(manifest, request)?;
     write(node, events).await?;
-    let Editing { asset, history, .. } = Editing::read(node, &caller, kind, &name).await?;
+    let Editing { asset, history, .. } = Editing::read(node, kind, &name).await?;
     Ok(Json(asset_info(kind, name, asset, &history)))
 }
 
 pub(crate) async fn remove(
     State(Shared { api, .. }): State<Shared>,
-    Extension(caller): Extension<Caller>,
     Kind(kind): Kind,
     Path(text): Path<String>,
     ValidQuery(RemoveVersionsQuery { keep }): ValidQuery<RemoveVersionsQuery>,
@@ -294,7 +296,7 @@ pub(crate) async fn remove(
     node.catch_up().await?;
     let _turn = CHANGING.lock().await;
     let named = Found::here(node, kind, &text).await?.version;
-    let editing = Editing::read(node, &caller, kind, &name).await?;
+    let editing = Editing::read(node, kind, &name).await?;
     let (all, aliases) = (editing.history.versions(), editing.history.aliases());
     let (older, newest) = all.split_at(all.len().saturating_sub(keep as usize));
     let spared = newest.iter().map(|version| version.manifest).chain(aliases.values().copied().filter(|_| keep > 0));

@@ -62,13 +62,16 @@ pub(crate) async fn list(
 ) -> ApiResult<Assets> {
     let (limit, search) = (query.limit.unwrap_or(PAGE).min(PAGE_MAX) as usize, query.search.to_lowercase());
     blocking(move || {
-        let mut page = Assets::default();
+        let (mut page, visible) = (Assets::default(), crate::people::visible());
         for (name, asset) in api.node.versions().assets(kind)? {
             let is_found = [&name, &asset.description]
                 .into_iter()
                 .chain(&asset.tags)
                 .any(|text| text.to_lowercase().contains(&search));
-            if !is_found || !(query.project.is_empty() || query.project == asset.project) {
+            if !is_found
+                || !visible.allows(&asset.project)
+                || !(query.project.is_empty() || query.project == asset.project)
+            {
                 continue;
             }
             let history = api.node.versions().history(kind, &name)?;
@@ -153,9 +156,15 @@ impl Labels {
             if let Some(version) = history.with_content(link.manifest) {
                 link.label.clone_from(&version.label);
             }
-            current.insert(link);
+            let is_readable = super::is_readable(node, &link, history)?;
+            current.insert((link, is_readable));
         }
-        Ok(current.into_iter().map(VersionLink::from).collect())
+        // The hash is enough to get the files.
+        let shown = |(link, is_readable): (Link, bool)| {
+            let link = VersionLink::from(link);
+            if is_readable { link } else { VersionLink { hash: String::new(), ..link } }
+        };
+        Ok(current.into_iter().map(shown).collect())
     }
 }
 
@@ -165,9 +174,10 @@ pub(crate) fn links(node: &NodeHandle, id: JobId, spec: &GroupSpec) -> Result<[V
     Ok([labels.current(node, read)?, labels.current(node, made)?])
 }
 
-/// `None` if the job is not known, or was deleted. Blocks.
+/// `None` if the job is not known, was deleted, or is in a project that the caller cannot read. Blocks.
 fn lineage_job(node: &NodeHandle, id: JobId, labels: &mut Labels) -> Result<Option<LineageJob>, NodeError> {
-    let group = node.group(id.group)?.filter(|group| !group.marks.deleted);
+    let group =
+        node.group(id.group)?.filter(|group| !group.marks.deleted && crate::people::visible().allows_group(group));
     let Some(submitted) = group.and_then(|group| group.submitted) else { return Ok(None) };
     // A trial has its own command and parameters.
     let spec =

@@ -100,7 +100,7 @@ pub(crate) async fn open(
     if let Some(id) = named_job(node, &caller, &request.job).await?
         && let Some(submitted) = job_records(node, id).await?.0.submitted
     {
-        super::change::check_user(&caller, &format!("job {id}"), &submitted.spec.user)?;
+        crate::people::require_owner(&format!("job {id}"), &submitted.spec.user, &submitted.spec.project)?;
         let versions = node.versions().clone();
         if !blocking(move || versions.lineage(id, &submitted.spec)).await?.read.contains(&input.link()) {
             node.write_all(lineage_events(id, Relation::Read, &input.link())).await?;

@@ -24,6 +24,7 @@ use proto::{GroupId, GroupSpec, JobId, Manifest, ManifestFile, codec};
 
 use crate::API_PREFIX;
 use crate::error::{ApiError, blocking};
+use crate::people::{self, Level};
 
 /// Maximum number of inputs of a job.
 const INPUTS_MAX: usize = 64;
@@ -82,12 +83,14 @@ impl Found {
     async fn of_cluster(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
         let (reference, versions) = (Reference::parse(kind, text)?, node.versions().clone());
         let name = reference.name.clone();
+        check_readable(node, kind, &name)?;
         let (history, version) = blocking(move || versions.find(kind, &reference)).await?;
         Ok(Self { kind, name, history, version })
     }
 
     async fn of_mlflow(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
         let model = crate::mlflow::model_files(node, text).await?;
+        crate::handlers::check_readable(node, model.job.group)?;
         let version = store_manifest(node, manifest_of(model.files)).await?;
         let version = Version { label: model.label, job: model.job.to_string(), source: text.to_owned(), ..version };
         // Names of MLflow may have any characters.
@@ -103,6 +106,55 @@ impl Found {
     fn info(&self) -> VersionInfo {
         describe::version_info(&self.history, &self.version)
     }
+}
+
+/// The project of the dataset or model that a reference names. `None` if there is no such name.
+pub(crate) fn project_of(node: &NodeHandle, kind: AssetKind, reference: &str) -> Result<Option<String>, ApiError> {
+    let Ok(Reference { name, .. }) = Reference::parse(kind, reference) else { return Ok(None) };
+    Ok(node.versions().asset(kind, &name)?.map(|asset| asset.project))
+}
+
+fn check_readable(node: &NodeHandle, kind: AssetKind, name: &str) -> Result<(), ApiError> {
+    let project = if people::visible().is_everything() { None } else { project_of(node, kind, name)? };
+    project.map_or(Ok(()), |project| people::require(&project, Level::Read))
+}
+
+/// Whether the caller can surely read a version that a job has used or made. The project of a removed version is not
+/// known any more, and neither is that of a model of MLflow. `history` is that of its name. Blocks.
+fn is_readable(node: &NodeHandle, link: &proto::version::Link, history: &History) -> Result<bool, NodeError> {
+    let visible = people::visible();
+    Ok(visible.is_everything()
+        || history.with_content(link.manifest).is_some()
+            && node.versions().asset(link.kind, &link.name)?.is_some_and(|asset| visible.allows(&asset.project)))
+}
+
+/// Fails unless the caller may have the bundle, the inputs and the image of an earlier job in a job of its own.
+pub(crate) async fn check_repeatable(node: &NodeHandle, spec: &GroupSpec) -> Result<(), ApiError> {
+    if !people::foreign::may_see_bundle(spec) {
+        let message = "the files of this job come from a project that you cannot read";
+        return Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask an admin of that project").into());
+    }
+    let only = spec.env.get(proto::people::ONLY_PROJECT_VARIABLE);
+    let has_had_them = people::current().is_none_or(|rights| {
+        rights.actor.user == spec.user && rights.actor.project.as_ref().is_none_or(|project| only == Some(project))
+    });
+    if has_had_them || people::visible().is_everything() {
+        return Ok(());
+    }
+    crate::images::check_readable(node, spec).await?;
+    let (node, all) = (node.clone(), inputs(spec));
+    blocking(move || {
+        for input in all {
+            let Input { kind, name, label, .. } = &input;
+            if !is_readable(&node, &input.link(), &node.versions().history(*kind, name)?)? {
+                let message = format!("the {kind} {name}@{label} of this job may come from a closed project");
+                let hint = format!("submit a new job, and name it with --{kind}");
+                return Err(ApiError(ErrorBody::new(ErrorCode::Forbidden, message, hint)));
+            }
+        }
+        Ok(())
+    })
+    .await
 }
 
 fn manifest_of(files: Vec<(String, proto::ContentId, u64)>) -> Manifest {
@@ -212,10 +264,17 @@ pub(crate) async fn add_requested(
     add_inputs(node, spec, &resolved).await
 }
 
+/// Checks that the caller can read the datasets and models of a job, except those of MLflow.
+pub(crate) fn check_inputs_readable(node: &NodeHandle, spec: &GroupSpec) -> Result<(), ApiError> {
+    let mut named = inputs(spec).into_iter().filter(|input| !input.label.starts_with("mlflow"));
+    named.try_for_each(|input| check_readable(node, input.kind, &input.name))
+}
+
 /// Checks that the inputs of a job still exist, and that its files are not in their way.
 pub(crate) async fn check_inputs(node: &NodeHandle, spec: &GroupSpec) -> Result<(), ApiError> {
     let all = inputs(spec);
     check_paths(&all)?;
+    check_inputs_readable(node, spec)?;
     let bundle = match spec.bundle {
         Some(bundle) if !all.is_empty() => node.fetch_manifest(bundle.manifest).await?,
         _ => Manifest::default(),

@@ -85,7 +85,9 @@ fn check(target: &Target, client: &Client, request: &Request<Body>) -> Result<()
     if headers::bearer_token(request.headers()).is_some_and(|token| target.accepts(token)) {
         return Ok(());
     }
-    access::check_without_token(client.is_user, request.method(), request.headers())
+    access::check_without_token(client.is_user, request.method(), request.headers())?;
+    let may_read = client.may_read.as_ref().is_none_or(|may_read| may_read(target.project()));
+    if may_read { Ok(()) } else { Err(GatewayError::ClosedProject) }
 }
 
 /// The service of `/projects/PROJECT/MODEL/ENTRYPOINT` or `/projects/PROJECT/ENTRYPOINT`, and the path below it.

@@ -12,6 +12,7 @@ pub(super) enum GatewayError {
     UnknownRevision,
     NoToken,
     ForeignSite,
+    ClosedProject,
     BrokenBody,
     SlowBody,
     Full,
@@ -42,6 +43,9 @@ impl GatewayError {
                 "the Host or Origin header does not belong to this node; \
                  use 127.0.0.1, or make the service public and send its token",
             ),
+            Self::ClosedProject => {
+                (S::FORBIDDEN, "the service belongs to a closed project; ask an admin of the project to add you")
+            }
             Self::BrokenBody => (S::BAD_REQUEST, "the body of the request is incomplete; send it again"),
             Self::SlowBody => (S::REQUEST_TIMEOUT, "the body of the request did not arrive in time; send it again"),
             Self::Full => (S::TOO_MANY_REQUESTS, "all replicas are full; try again later, or add replicas"),

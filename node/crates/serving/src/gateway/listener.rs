@@ -40,8 +40,12 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 const CROWDED_SILENCE_MAX: Duration = Duration::from_secs(2);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Says whether a connection on loopback belongs to a user of the node. The arguments are its two ends, the client first.
-pub type IsUser = dyn Fn(SocketAddr, SocketAddr) -> Pin<Box<dyn Future<Output = bool> + Send>> + Send + Sync;
+/// Says whether a user can read a project.
+pub type MayRead = dyn Fn(&str) -> bool + Send + Sync;
+/// Returns `None` unless a connection on loopback belongs to a user of the node. The arguments are its two ends, the
+/// client first.
+pub type IsUser =
+    dyn Fn(SocketAddr, SocketAddr) -> Pin<Box<dyn Future<Output = Option<Box<MayRead>>> + Send>> + Send + Sync;
 
 #[derive(Clone)]
 pub struct GatewayConfig {
@@ -53,6 +57,8 @@ pub struct GatewayConfig {
 /// The other end of a connection.
 pub(super) struct Client {
     pub(super) is_user: bool,
+    /// `None` for strangers and for callers inside of the daemon.
+    pub(super) may_read: Option<Box<MayRead>>,
     /// Its IP address, for `X-Forwarded-For`.
     pub(super) address: HeaderValue,
     _places: Option<(OwnedSemaphorePermit, Option<OtherPlace>)>,
@@ -83,7 +89,7 @@ struct OtherPlace(Arc<Others>, IpAddr);
 impl Client {
     /// A caller inside of the daemon.
     pub(super) fn internal() -> Arc<Self> {
-        Arc::new(Self { is_user: true, address: HeaderValue::from_static("127.0.0.1"), _places: None })
+        Arc::new(Self { is_user: true, may_read: None, address: HeaderValue::from_static("127.0.0.1"), _places: None })
     }
 }
 
@@ -223,10 +229,11 @@ async fn identify(
 ) -> Option<Arc<Client>> {
     let canonical = |addr: SocketAddr| SocketAddr::new(addr.ip().to_canonical(), addr.port());
     let (from, to) = (canonical(from), canonical(stream.local_addr().ok()?));
-    let is_user = from.ip().is_loopback() && (listener.is_user)(from, to).await;
+    let may_read = if from.ip().is_loopback() { (listener.is_user)(from, to).await } else { None };
+    let is_user = may_read.is_some();
     let place = if is_user { None } else { Some(listener.others.take(from.ip(), listener.connections_max)?) };
     let address = HeaderValue::from_str(&from.ip().to_string()).ok()?;
-    Some(Arc::new(Client { is_user, address, _places: Some((permit, place)) }))
+    Some(Arc::new(Client { is_user, may_read, address, _places: Some((permit, place)) }))
 }
 
 impl Others {

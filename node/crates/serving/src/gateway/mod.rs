@@ -29,7 +29,7 @@ use tokio_util::task::TaskTracker;
 use crate::directory::Directory;
 use error::GatewayError;
 use listener::{Client, Listener};
-pub use listener::{GATEWAY_PORT, GatewayConfig, IsUser};
+pub use listener::{GATEWAY_PORT, GatewayConfig, IsUser, MayRead};
 pub use metrics::Exposition;
 use targets::Targets;
 
@@ -88,8 +88,11 @@ impl Gateway {
         }
     }
 
-    pub async fn write_metrics(&self, page: &mut Exposition) {
-        metrics::write(page, &self.0.targets.all(), self.0.me).await;
+    /// Writes the metrics of the services in the projects for which `is_shown` is true.
+    pub async fn write_metrics(&self, page: &mut Exposition, is_shown: impl Fn(&str) -> bool) {
+        let mut targets = self.0.targets.all();
+        targets.retain(|target| is_shown(target.project()));
+        metrics::write(page, &targets, self.0.me).await;
     }
 
     /// Closes the port, and waits a short time for the requests that have begun.

@@ -141,7 +141,9 @@ def connection() -> Connection:
     """
     global _connection, _connection_path
     try:
-        path = os.path.join(os.path.dirname(entry_files.directory()), "cache.sock")
+        home = os.path.dirname(entry_files.directory())
+        # A container has only the directory to which the link leads.
+        path = os.path.join(home, "run/cache.sock" if "FNODE_IMAGE" in os.environ else "cache.sock")
     except OSError as error:
         raise DaemonUnavailableError(str(error)) from None
     with _lock:

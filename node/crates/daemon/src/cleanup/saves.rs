@@ -1,0 +1,107 @@
+//! Frees the files of saves that have left the history of their workspace, whatever limits are configured. Only blobs
+//! of such saves are removed, and only if garbage collection would remove them too.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use blobs::Freed;
+use proto::ContentId;
+use proto::workspace::{StoredWorkspace, WORKSPACES};
+use tokio::sync::broadcast::Receiver;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{Cleanup, UNUSED_FOR};
+use crate::cache;
+use crate::changes::Change;
+use crate::error::{NodeError, blocking};
+use crate::jobs::references::needed;
+
+const EVERY: Duration = Duration::from_secs(300);
+/// Changes within this time cause only one look.
+const SETTLE: Duration = Duration::from_secs(1);
+/// A removal reads the records of all jobs. The pause after it is this many times as long as it took.
+const PAUSE_FACTOR: u32 = 20;
+
+/// The saves on this node.
+#[derive(Default)]
+struct Saves {
+    /// They are in a history, or were used so recently that they may be on their way into one.
+    kept: BTreeSet<ContentId>,
+    dropped: BTreeSet<ContentId>,
+}
+
+/// Blocks.
+fn sort_saves(cleanup: &Cleanup, since: SystemTime) -> Result<Saves, NodeError> {
+    let (blobs, workspaces) = (&cleanup.context.blobs, cleanup.jobs.versions.workspaces()?);
+    if workspaces.len() != cleanup.context.documents(WORKSPACES)?.len() {
+        // The saves of a workspace that this version cannot read would look dropped.
+        return Ok(Saves::default());
+    }
+    let mut kept: BTreeSet<ContentId> = workspaces.iter().flat_map(StoredWorkspace::manifests).collect();
+    let noted = blobs.noted_saves();
+    // A user may have fetched them through this node.
+    kept.difference(&noted).for_each(|&manifest| blobs.note_save(manifest));
+    kept.extend(noted.iter().filter(|&&manifest| blobs.was_used_since(manifest, since)));
+    Ok(Saves { dropped: &noted - &kept, kept })
+}
+
+/// Blocks.
+fn remove_dropped(cleanup: &Cleanup, since: SystemTime) -> Result<Freed, NodeError> {
+    let (blobs, Saves { kept, dropped }) = (&cleanup.context.blobs, sort_saves(cleanup, since)?);
+    let mut needed = needed(&cleanup.jobs, 0)?;
+    cache::for_each_content(&cleanup.cache, |content| needed.extend([content]))?;
+    // This includes saves that two other nodes keep. The next save would have to store their files again.
+    for manifest in kept {
+        needed.extend(blobs.files_of_save(manifest)?.into_iter().chain([manifest]));
+    }
+    let mut freed = Freed::default();
+    dropped.into_iter().try_for_each(|manifest| blobs.remove_save(manifest, &needed, since, &mut freed))?;
+    Ok(freed)
+}
+
+/// Returns how long the removal took.
+async fn look(cleanup: &Arc<Cleanup>) -> Result<Duration, NodeError> {
+    let (shared, since) = (cleanup.clone(), SystemTime::now() - UNUSED_FOR);
+    if blocking(move || sort_saves(&shared, since)).await?.dropped.is_empty() {
+        return Ok(Duration::ZERO);
+    }
+    // A save that has begun earlier is in its history afterwards. One that begins later marks its new files as used.
+    crate::jobs::workspaces::wait_for_saves(&cleanup.jobs).await;
+    // A log that is still arriving may lack a workspace.
+    if !cleanup.jobs.versions.catch_up().await? {
+        return Ok(Duration::ZERO);
+    }
+    let (shared, began) = (cleanup.clone(), Instant::now());
+    let Freed { blobs, bytes } = blocking(move || remove_dropped(&shared, since)).await?;
+    if blobs > 0 {
+        tracing::info!(blobs, bytes, "removed files of dropped saves");
+    }
+    Ok(began.elapsed())
+}
+
+/// Waits until a user changes or removes a workspace.
+async fn next_change(changes: &mut Receiver<Change>) {
+    loop {
+        match changes.recv().await {
+            Ok(Change::Document(key)) if key.collection == WORKSPACES => return,
+            Ok(_) => {}
+            Err(_) => return,
+        }
+    }
+}
+
+/// Runs until the node shuts down.
+pub(crate) async fn free_dropped_saves(cleanup: Arc<Cleanup>) {
+    let mut changes = cleanup.context.changes.all.subscribe();
+    loop {
+        let _ = timeout(EVERY, next_change(&mut changes)).await;
+        sleep(SETTLE).await;
+        changes = changes.resubscribe();
+        match look(&cleanup).await {
+            Ok(took) => sleep(took * PAUSE_FACTOR).await,
+            Err(NodeError::Closing) => return,
+            Err(error) => tracing::warn!(%error, "cannot remove the files of dropped saves"),
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! Moves images from the engine of this node into the cluster, and from the cluster into the engine. `versions` keeps
+//! two copies of their files.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::ContentId;
+use proto::image::{ENGINE_LABEL, IMAGES, IMAGES_MAX, Image, Reference, StoredImage, is_hex};
+use proto::job::StartFailure;
+use proto::version::{from_text, to_text};
+
+use super::archive;
+use crate::context::unix_ms;
+use crate::error::{NodeError, blocking};
+use crate::jobs::Jobs;
+use crate::replication::bundle::read_manifest;
+use crate::versions::{Polled, Progress, Report, written};
+use exec::container::{Engine, EngineError, LocalImage};
+
+const LONG: Duration = Duration::from_secs(3_600);
+
+/// An image that a user wants to store.
+#[derive(Clone, Debug)]
+pub struct NewImage {
+    pub reference: Reference,
+    /// A blob from `docker save`. Without it, the image comes from the engine.
+    pub archive: Option<ContentId>,
+    /// Whether a version that the cluster has already may be used instead.
+    pub may_use_stored: bool,
+    pub project: String,
+    pub user: String,
+}
+
+impl From<EngineError> for NodeError {
+    fn from(error: EngineError) -> Self {
+        Self::Invalid(error.to_string())
+    }
+}
+
+/// The name under which an image of the cluster is loaded. It never replaces an image of the machine's owner.
+fn loaded_tag(manifest: &str) -> String {
+    format!("localhost/fnode/image:{manifest}")
+}
+
+impl Jobs {
+    /// All stored versions of all images.
+    ///
+    /// # Errors
+    /// [`NodeError::Store`].
+    pub fn images(&self) -> Result<Vec<StoredImage>, NodeError> {
+        Ok(self.context.documents(IMAGES)?.iter().filter_map(|(_, text)| from_text(text)).collect())
+    }
+
+    /// It has an empty file for each image that this node has loaded, and the layer that is being stored.
+    fn images_dir(&self) -> PathBuf {
+        self.context.home.dir().join("images")
+    }
+
+    /// Stores an image, unless the cluster has it. The work continues after `wait`.
+    ///
+    /// # Errors
+    /// The image cannot be found or read, or does not fit on the disk.
+    pub async fn add_image(self: &Arc<Self>, new: NewImage, wait: Duration) -> Result<Polled<StoredImage>, NodeError> {
+        let key = format!("{:?}", (&new.reference, new.archive, new.may_use_stored));
+        let this = self.clone();
+        self.programs.containers.adds.poll(key, wait, move |report| this.add(new, report)).await
+    }
+
+    async fn add(self: Arc<Self>, new: NewImage, report: Report) -> Result<StoredImage, NodeError> {
+        let engine = if new.archive.is_none() { self.engine().await } else { Err(String::new()) };
+        let (this, wanted) = (self.clone(), new.clone());
+        let (all, image) = blocking(move || {
+            let all = this.images()?;
+            let image = this.read_image(engine, &wanted, &all, &|bytes_done| {
+                report(Progress { bytes_done, bytes_total: 0 });
+            })?;
+            Ok((all, image))
+        })
+        .await?;
+        let current = new.reference.find(&all);
+        let is_known =
+            |known: &&StoredImage| (&known.manifest, &known.engine_id) == (&image.manifest, &image.engine_id);
+        if let Some(current) = current.filter(is_known) {
+            return Ok(current.clone());
+        }
+        if all.len() >= IMAGES_MAX {
+            let text = format!("the cluster has {IMAGES_MAX} images; remove some with: fnode image remove NAME --old");
+            return Err(NodeError::Invalid(text));
+        }
+        let added_unix_ms = unix_ms().max(current.map_or(0, |current| current.added_unix_ms.saturating_add(1)));
+        let NewImage { reference, project, user, .. } = new;
+        let image = StoredImage { name: reference.name, project, user, added_unix_ms, ..image };
+        self.hold_image(&image.manifest).await?;
+        self.context.event_loop.write(written(IMAGES, &image.key(), Some(to_text(&image)))).await?;
+        Ok(image)
+    }
+
+    /// Finds the content that `new` means, and stores its files if they are new. Blocks.
+    fn read_image(
+        &self,
+        engine: Result<Engine, String>,
+        new: &NewImage,
+        all: &[StoredImage],
+        report: &dyn Fn(u64),
+    ) -> Result<StoredImage, NodeError> {
+        let (blobs, dir, name) = (&self.context.blobs, self.images_dir(), &new.reference.name);
+        std::fs::create_dir_all(&dir).map_err(|error| NodeError::Invalid(format!("{}: {error}", dir.display())))?;
+        if let Some(archive) = new.archive {
+            return archive::store(blobs, &dir, &mut blobs.open_blob(archive)?, report);
+        }
+        let engine = engine.map_err(|why| {
+            let remedy = "use a node with an engine, or add a file from docker save with --file";
+            NodeError::Invalid(format!("{} cannot read images ({why}); {remedy}", self.context.name))
+        })?;
+        let (me, stored) = (self.context.me.to_string(), new.reference.find(all).filter(|_| new.may_use_stored));
+        let local = match (engine.image(name), stored) {
+            (Ok(Some(local)), Some(stored)) if stored.is_replaced_by(&local.id, &local.built, &me) => local,
+            (_, Some(stored)) => return Ok(stored.clone()),
+            (local, None) => local?.map_or_else(|| pull(&engine, &new.reference), Ok)?,
+        };
+        // Other nodes may have the files, but they may also be gone.
+        let is_here = |image: &StoredImage| {
+            let files = image.manifest.parse().ok().and_then(|id| read_manifest(blobs, id).ok());
+            files.is_some_and(|files| files.contents().all(|(id, _)| blobs.has(id).is_some()))
+        };
+        let content = match all.iter().find(|image| image.engine_id == local.id && is_here(image)) {
+            Some(same) => same.clone(),
+            None => engine.save(&local.id, |archive| archive::store(blobs, &dir, archive, report))??,
+        };
+        Ok(StoredImage { engine_id: local.id, node: me, ..content })
+    }
+
+    /// Makes all files of an image durable on this node.
+    async fn hold_image(&self, manifest: &str) -> Result<ContentId, NodeError> {
+        let id = manifest.parse().map_err(|_| NodeError::Invalid("the image has an invalid id".to_owned()))?;
+        while let Polled::Running(_) = self.versions.hold(IMAGES, id, LONG).await? {}
+        Ok(id)
+    }
+
+    /// Brings the image of a job into the engine.
+    pub(super) async fn load_image(self: &Arc<Self>, image: &Image) -> Result<(Engine, LocalImage), StartFailure> {
+        // With this failure, the job goes to another node.
+        let no_engine = |_| StartFailure::DataMissing(ENGINE_LABEL.to_owned());
+        let engine = self.engine().await.map_err(no_engine)?;
+        let error = loop {
+            let work = |_| self.clone().load(engine.clone(), image.clone());
+            match self.programs.containers.loads.poll(image.reference(), LONG, work).await {
+                Ok(Polled::Done(local)) => return Ok((engine, local)),
+                Ok(Polled::Running(_)) => {}
+                Err(error) => break error,
+            }
+        };
+        let is_stored = self.images().is_ok_and(|all| all.iter().any(|stored| stored.manifest == image.manifest));
+        Err(match (error, image.manifest()) {
+            (NodeError::Blob(error), _) if error.is_disk_full() => StartFailure::DiskFull,
+            (NodeError::Invalid(why), _) if why.contains("no space left") => StartFailure::DiskFull,
+            (NodeError::Unreachable(_), Some(manifest)) if is_stored => StartFailure::BundleMissing(manifest),
+            (NodeError::Unreachable(_), _) => StartFailure::System(format!("image {} was removed", image.reference())),
+            (error, _) => match self.find_engine(true).await {
+                Ok(_) => StartFailure::System(error.to_string()),
+                Err(why) => {
+                    tokio::spawn(self.clone().wait_for_engine());
+                    no_engine(why)
+                }
+            },
+        })
+    }
+
+    async fn load(self: Arc<Self>, engine: Engine, image: Image) -> Result<LocalImage, NodeError> {
+        // The job may come from any node, and these texts become arguments of the engine.
+        let reference = Reference::parse(&image.name).map_err(|error| NodeError::Invalid(error.to_string()))?;
+        let Some(manifest) = image.manifest().map(|id| id.to_string()) else {
+            return blocking(move || engine.image(&reference.name)?.map_or_else(|| pull(&engine, &reference), Ok))
+                .await;
+        };
+        let (tag, marker) = (loaded_tag(&manifest), self.images_dir().join(&manifest));
+        let names = [Some(image.engine_id).filter(|id| id.len() == 64 && is_hex(id)), Some(tag.clone())];
+        for name in names.into_iter().flatten() {
+            let engine = engine.clone();
+            if let Some(local) = blocking(move || Ok(engine.image(&name)?)).await? {
+                return Ok(local);
+            }
+        }
+        let id = self.hold_image(&manifest).await?;
+        blocking(move || {
+            let (blobs, files) = (&self.context.blobs, read_manifest(&self.context.blobs, id)?);
+            // Without the marker, the image only stays in the engine when it is removed from the cluster.
+            let _ = std::fs::create_dir_all(self.images_dir()).and_then(|()| std::fs::write(marker, ""));
+            engine.load(&["load", "--quiet"], |to| archive::write(blobs, &files, &tag, to))?;
+            engine.image(&tag)?.ok_or_else(|| NodeError::Invalid("the engine has not loaded the image".to_owned()))
+        })
+        .await
+    }
+
+    /// Removes the images that this node has loaded and that the cluster no longer stores. An image that a container
+    /// uses stays until the next call. Also removes layers whose transfer was interrupted long ago.
+    pub(super) async fn unload_removed_images(self: &Arc<Self>) {
+        let entries: Vec<_> = std::fs::read_dir(self.images_dir()).into_iter().flatten().flatten().collect();
+        let Some(Ok(all)) = (!entries.is_empty()).then(|| self.images()) else { return };
+        for entry in entries {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let is_unneeded = if !is_hex(&name) {
+                entry
+                    .metadata()
+                    .and_then(|meta| meta.modified())
+                    .is_ok_and(|at| at.elapsed().is_ok_and(|age| age > LONG))
+            } else if all.iter().any(|image| image.manifest == name) {
+                false
+            } else {
+                let Ok(engine) = self.engine().await else { return };
+                blocking(move || Ok(engine.remove_image(&loaded_tag(&name))?)).await.is_ok()
+            };
+            if is_unneeded {
+                let _ = std::fs::remove_file(entry.path());
+            }
+        }
+    }
+}
+
+fn pull(engine: &Engine, reference: &Reference) -> Result<LocalImage, NodeError> {
+    engine.pull(reference).map_err(|error| {
+        let remedy = "check the name, or add the image on a node that has it with: fnode image add";
+        NodeError::Invalid(format!("there is no image {}, and it cannot be pulled ({error}); {remedy}", reference.name))
+    })
+}

@@ -1,0 +1,151 @@
+//! Puts a prepared job into a container. It sees its directories at their usual paths, so all variables, links to
+//! datasets and paths in the responses of the node stay valid.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use api::replica::{CONFIG_VARIABLE, CONTAINER_PORT_VARIABLE, ReplicaConfig, ReplicaKind, expand};
+use proto::core_io::Run;
+use proto::image::Image;
+use proto::job::StartFailure;
+use proto::version::from_text;
+use rustix::process::{getegid, geteuid, getgroups};
+
+use crate::jobs::prepare::{attempt_dir, checkpoint_dir, system, work_dir};
+use crate::jobs::{Jobs, tracking};
+use exec::container::{Engine, LocalImage, Mount, Plan};
+use exec::protocol::{Account, JobOrder, LOG_MODE, PAUSES_ITSELF, StartOrder};
+
+/// Variables of this machine that would be wrong in an image, unless the job sets them itself.
+const OF_MACHINE: [&str; 9] =
+    ["PATH", "HOME", "SHELL", "LANG", "LC_ALL", "SSL_CERT_FILE", "SSL_CERT_DIR", "LD_LIBRARY_PATH", "CUDA_HOME"];
+/// The variables that a replica needs to pass requests on.
+const OF_PROXY: [&str; 4] = [CONFIG_VARIABLE, "TMPDIR", "FNODE_TRACK", "FNODE_PROJECT"];
+/// Installs the requirements in `$0`, as the workers of Foundations did, and runs the command in any case.
+const INSTALL: &str = r#"python -m pip install --quiet -r "$0" ||
+echo "fnode: $0 could not be installed; the job goes on with the packages of its image" >&2; exec "$@""#;
+
+/// The ports outside and inside of a container that has a network of its own.
+type Ports = Option<(u16, u16)>;
+
+/// Returns `order` unchanged if the job has no image.
+pub(in crate::jobs) async fn wrap(jobs: &Arc<Jobs>, run: &Run, order: JobOrder) -> Result<JobOrder, StartFailure> {
+    if !proto::image::has_image(&run.spec) {
+        return Ok(order);
+    }
+    let image = proto::image::of(&run.spec).ok_or_else(|| StartFailure::System("the image is invalid".to_owned()))?;
+    let (engine, local) = jobs.load_image(&image).await?;
+    let user = user(&engine, order.rights.account.clone());
+    let mut start = StartOrder { env: variables(run, &order, &local, &user), ..order.start.clone() };
+    let (exe, spec) = (jobs.programs.exe.display().to_string(), &run.spec);
+    let is_own_program = start.command.first() == Some(&exe);
+    if !is_own_program {
+        // The command of the order was adapted to the programs of this machine.
+        start.command.clone_from(&spec.command);
+    }
+    let (proxy, ports) = serve(&image, &order, &mut start).map_err(|error| system(&error))?.unzip();
+    // The command of an image, and a server without files, expect the working directory of the image.
+    let keeps_directory = start.command.is_empty() || (proxy.is_some() && spec.bundle.is_none());
+    if let Some(environment) = spec.environment.as_ref().filter(|_| !keeps_directory) {
+        start.command.splice(..0, ["sh", "-c", INSTALL, &environment.path].map(str::to_owned));
+    }
+    let plan = Plan {
+        engine,
+        home: jobs.context.home.dir().to_owned(),
+        attempt: run.attempt,
+        name: format!("fnode-{}-{}", jobs.context.me.short(), run.attempt.file_name()),
+        image: local.id,
+        no_entrypoint: image.no_entrypoint || (is_own_program && proxy.is_none()),
+        user,
+        directory: (!keeps_directory).then(|| start.cwd.clone()),
+        mounts: mounts(jobs, run).map_err(|error| system(&error))?,
+        cpu_milli: start.cpu_milli,
+        memory_bytes: start.memory_limit_bytes,
+        gpus: run.reservation.gpus.iter().cloned().collect(),
+        ports: ports.flatten(),
+        secrets: spec.secrets.iter().cloned().collect(),
+        grace_ms: start.grace_ms,
+        proxy,
+    };
+    let own = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    let mut own: BTreeMap<String, String> = own.filter(|(name, _)| !name.starts_with("FNODE_WARM")).collect();
+    own.insert(PAUSES_ITSELF.to_owned(), "1".to_owned());
+    Ok(plan.into_order(&exe, start, own))
+}
+
+fn user(engine: &Engine, account: Option<Account>) -> Account {
+    match account {
+        Some(account) => account,
+        None if engine.is_rootless => Account { uid: 0, gid: 0, groups: Vec::new() },
+        None => {
+            let groups = getgroups().unwrap_or_default().iter().map(|group| group.as_raw()).collect();
+            Account { uid: geteuid().as_raw(), gid: getegid().as_raw(), groups }
+        }
+    }
+}
+
+fn variables(run: &Run, order: &JobOrder, image: &LocalImage, user: &Account) -> BTreeMap<String, String> {
+    let (spec, mut env) = (&run.spec, order.start.env.clone());
+    env.retain(|name, _| {
+        !OF_MACHINE.contains(&name.as_str()) || spec.env.contains_key(name) || spec.secrets.contains(name)
+    });
+    // The image does not know the user. Many packages need a name, and a home in which they can write.
+    env.entry("USER".to_owned()).or_insert_with(|| spec.user.clone());
+    if let Some(temporary) = env.get("TMPDIR").cloned().filter(|_| user.uid != 0) {
+        env.entry("HOME".to_owned()).or_insert(temporary);
+    }
+    if let Some(path) = env.get_mut("PYTHONPATH").filter(|_| !image.python_path.is_empty()) {
+        path.extend([":", &image.python_path]);
+    }
+    // CUDA images ask for all GPUs in this variable. The engine's option gives the reserved ones.
+    let gpus: Vec<&str> = run.reservation.gpus.iter().map(String::as_str).collect();
+    env.insert("NVIDIA_VISIBLE_DEVICES".to_owned(), if gpus.is_empty() { "void".to_owned() } else { gpus.join(",") });
+    // These would give a job the right to reconfigure the GPUs, or access to those of others.
+    env.retain(|name, _| !name.starts_with("NVIDIA_MIG_") && name != "NVIDIA_IMEX_CHANNELS");
+    env
+}
+
+/// For a service whose server is a command: returns the order of the replica, and the ports to connect. `start`
+/// becomes the order of the server.
+fn serve(image: &Image, order: &JobOrder, start: &mut StartOrder) -> std::io::Result<Option<(JobOrder, Ports)>> {
+    let config: Option<ReplicaConfig> = start.env.get(CONFIG_VARIABLE).and_then(|text| from_text(text));
+    let Some(ReplicaConfig { service, revision, kind: ReplicaKind::Command { command, .. }, .. }) = config else {
+        return Ok(None);
+    };
+    let outside = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
+    let temporary = start.env.get("TMPDIR").cloned().unwrap_or_default();
+    let variables = [
+        ("PORT", image.port.unwrap_or(outside).to_string()),
+        ("FNODE_SERVICE_SOCKET", format!("{temporary}/command.sock")),
+        ("FNODE_PREFIX", format!("/services/{service}")),
+        ("FNODE_SERVICE", service),
+        ("FNODE_REVISION", revision.to_string()),
+    ];
+    let expand_all = |word: &String| {
+        let word = expand(word, "FNODE_SOCKET", &variables[1].1);
+        variables[..3].iter().fold(word, |word, (name, value)| expand(&word, name, value))
+    };
+    start.command = command.iter().map(expand_all).collect();
+    start.env.extend(variables.map(|(name, value)| (name.to_owned(), value)));
+    let mut proxy = order.clone();
+    proxy.start.env.retain(|name, _| OF_PROXY.contains(&name.as_str()));
+    proxy.start.env.insert(CONTAINER_PORT_VARIABLE.to_owned(), outside.to_string());
+    Ok(Some((proxy, image.port.map(|inside| (outside, inside)))))
+}
+
+/// What an ordinary job sees of the data directory, but not the directories of other jobs.
+fn mounts(jobs: &Jobs, run: &Run) -> std::io::Result<Vec<Mount>> {
+    let home = &jobs.context.home;
+    let (dir, work) = (attempt_dir(home, run.attempt), work_dir(home, run));
+    let (track, artifacts) = (tracking::track_path(home, run.attempt), tracking::artifacts_dir(home, run.attempt));
+    job_files::append_to(&track, LOG_MODE)?;
+    std::fs::create_dir_all(&artifacts)?;
+    let mut readable = vec![dir.clone(), home.run(), home.sdk(), home.blobs(), jobs.programs.exe.clone()];
+    readable.extend(jobs.programs.containers.config.mounts.iter().cloned());
+    let writable = [work.clone(), dir.join("tmp"), track, artifacts, checkpoint_dir(home, run), home.cache()];
+    let same = |is_writable| move |path: PathBuf| Mount { source: path.clone(), target: path, is_writable };
+    let mounts = readable.into_iter().filter(|path| path.exists()).map(same(false)).chain(writable.map(same(true)));
+    // Images that keep their own working directory find the files of the job here.
+    Ok(mounts.chain([Mount { source: work, target: PathBuf::from("/job"), is_writable: true }]).collect())
+}

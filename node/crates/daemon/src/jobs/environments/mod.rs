@@ -1,0 +1,209 @@
+//! The Python environments of jobs. `exec::environment` builds them. `fetch.rs` gets them from other nodes, `serve.rs`
+//! gives them to other nodes, and `messages.rs` has what nodes say to each other about them. The log contains nothing
+//! about environments: who wants to know asks the nodes.
+
+mod fetch;
+mod messages;
+mod serve;
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use exec::environment::{
+    Environment, EnvironmentError, EnvironmentRequest, Kind, Listed, OPTIONAL_FAILURE_KEPT, Sharing, say,
+};
+use futures::future::join_all;
+use proto::core_io::Run;
+use proto::job::{EnvironmentRule, EnvironmentSpec, StartFailure};
+use proto::{ContentId, NodeId};
+use tokio::sync::Semaphore;
+
+use crate::error::{NodeError, blocking};
+use crate::jobs::Jobs;
+use crate::jobs::prepare::system;
+use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
+use messages::BuildOrder;
+pub use messages::StoredEnvironment;
+pub(crate) use messages::{EnvironmentAnswer, EnvironmentQuestion};
+pub(crate) use serve::respond;
+
+/// With the value `0`, a node neither gives environments to others nor takes theirs.
+const SWITCH: &str = "FNODE_SHARE_ENVIRONMENTS";
+/// Maximum time for the answer to a question that all nodes get.
+const SURVEY_MAX: Duration = Duration::from_secs(3);
+/// Maximum number of nodes for which this node packs or builds at the same time. The others ask again.
+const SERVED_MAX: usize = 32;
+
+/// What this node remembers about environments that travel.
+pub(crate) struct Transfers {
+    is_enabled: bool,
+    served: Semaphore,
+    /// The manifest of each packed environment, by its key and the time of its build. Locked while one is packed.
+    packed: tokio::sync::Mutex<BTreeMap<(String, u64), ContentId>>,
+    latest: Mutex<Option<Instant>>,
+}
+
+impl Default for Transfers {
+    fn default() -> Self {
+        Self {
+            is_enabled: std::env::var_os(SWITCH).is_none_or(|value| value != "0"),
+            served: Semaphore::new(SERVED_MAX),
+            packed: Default::default(),
+            latest: Mutex::default(),
+        }
+    }
+}
+
+impl Transfers {
+    fn note(&self) {
+        *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+}
+
+/// The environments of each node, the most recently used first. `None` if the node has not answered.
+pub type EnvironmentSurvey = Vec<(NodeId, Option<Vec<StoredEnvironment>>)>;
+
+impl Jobs {
+    /// Asks this node and all connected ones for their environments.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn survey_environments(self: &Arc<Self>) -> Result<EnvironmentSurvey, NodeError> {
+        let nodes = [vec![self.context.me], self.context.event_loop.providers().await?].concat();
+        let list = |node| async move {
+            match ask(self, node, EnvironmentQuestion::List, SURVEY_MAX).await {
+                Some(EnvironmentAnswer::List(stored)) => (node, Some(stored)),
+                _ => (node, None),
+            }
+        };
+        Ok(join_all(nodes.into_iter().map(list)).await)
+    }
+
+    /// `name==version` of the packages in an environment of `node`. `None` if the node does not answer.
+    pub async fn packages_of_environment(self: &Arc<Self>, node: NodeId, key: &str) -> Option<Vec<String>> {
+        match ask(self, node, EnvironmentQuestion::Packages(key.to_owned()), SURVEY_MAX).await? {
+            EnvironmentAnswer::Packages(packages) => Some(packages),
+            _ => None,
+        }
+    }
+
+    /// Removes the environments of this node that no job has used for this time. With `dry_run`, only lists them.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn remove_environments(
+        self: &Arc<Self>,
+        unused_for: Duration,
+        dry_run: bool,
+    ) -> Result<Vec<Listed>, NodeError> {
+        let jobs = self.clone();
+        let remove = move || jobs.remove_unused_environments(unused_for, dry_run);
+        blocking(move || remove().map_err(|error| NodeError::Invalid(error.to_string()))).await
+    }
+
+    /// Whether an environment came or went within this time. Its blobs are a second copy that nothing refers to.
+    pub(crate) fn has_moved_environment(&self, within: Duration) -> bool {
+        self.transfers.latest.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at.elapsed() < within)
+    }
+
+    /// The user to whom an environment for jobs of `user` belongs. `None` if all jobs share one account.
+    fn owner(&self, user: &str) -> Option<String> {
+        self.accounts.are_used().then(|| user.to_owned())
+    }
+}
+
+/// `node` may be this node.
+async fn ask(
+    jobs: &Arc<Jobs>,
+    node: NodeId,
+    question: EnvironmentQuestion,
+    limit: Duration,
+) -> Option<EnvironmentAnswer> {
+    if node == jobs.context.me {
+        return Some(serve::describe(jobs, question).await);
+    }
+    match ask_within(&jobs.context, node, &PeerRequest::Environment(question), limit).await? {
+        PeerResponse::Environment(answer) => Some(answer),
+        _ => None,
+    }
+}
+
+/// Builds the Python environment of the job. `None` if the job must use the node's own Python.
+pub(super) async fn build(
+    jobs: &Arc<Jobs>,
+    run: &Run,
+    wanted: &EnvironmentSpec,
+    work: &Path,
+) -> Result<Option<Arc<Environment>>, StartFailure> {
+    let (rule, user) = (wanted.rule, &run.spec.user);
+    let bytes = std::fs::read(work.join(&wanted.path)).map_err(|error| system(&error))?;
+    let is_layered = rule != EnvironmentRule::Exact;
+    let order =
+        run.spec.bundle.map(|bundle| BuildOrder { bundle: bundle.manifest, path: wanted.path.clone(), is_layered });
+    let request = EnvironmentRequest {
+        python: wanted.python.clone(),
+        is_layered,
+        ..request(jobs, user, &wanted.path, bytes, work)
+    };
+    let sharing = sharing(jobs, user, order).await;
+    let log = crate::jobs::logs::log_path(&jobs.context.home, run.attempt);
+    let failure_kept = if rule == EnvironmentRule::Lenient { OPTIONAL_FAILURE_KEPT } else { Duration::ZERO };
+    match jobs.environments.ensure_shared(&request, &log, failure_kept, sharing).await {
+        Ok(built) => Ok(built),
+        Err(error) if rule == EnvironmentRule::Lenient => {
+            let why = match &error {
+                EnvironmentError::Build { tail, .. } => {
+                    let says_error = |line: &&str| line.trim_start().to_lowercase().starts_with("error:");
+                    let line = tail.lines().rfind(says_error).or(tail.lines().last());
+                    line.unwrap_or_default().trim().to_owned()
+                }
+                error => error.to_string(),
+            };
+            // Users look into the job's log first.
+            let file = &wanted.path;
+            say(&log, &format!("{file} could not be installed ({why}); the job goes on with the node's own packages"));
+            Ok(None)
+        }
+        Err(EnvironmentError::Build { tail, .. }) => Err(StartFailure::Environment(tail)),
+        Err(error) => Err(StartFailure::Environment(error.to_string())),
+    }
+}
+
+/// The request for the requirements at `path` in the directory `project`, with the default Python.
+fn request(jobs: &Jobs, user: &str, path: &str, bytes: Vec<u8>, project: &Path) -> EnvironmentRequest {
+    let kind = match Path::new(path).file_name().and_then(|name| name.to_str()).unwrap_or_default() {
+        "pyproject.toml" => Kind::PyProject,
+        name if name.ends_with(".lock") || name.starts_with("pylock.") => Kind::Lock,
+        _ => Kind::Requirements,
+    };
+    EnvironmentRequest {
+        kind,
+        bytes,
+        file_name: path.to_owned(),
+        project_files: Some(project.to_owned()),
+        python: String::new(),
+        is_layered: false,
+        account: jobs.accounts.of(user).map(|user| user.account),
+    }
+}
+
+/// Reads the requirements that another node has named. The path must not lead out of the project.
+fn read_requirements(project: &Path, path: &str) -> std::io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    job_files::JobDirectory::open(project)?.read(Path::new(path))?.take(32 << 20).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+async fn sharing(jobs: &Arc<Jobs>, user: &str, order: Option<BuildOrder>) -> Sharing {
+    let mut sharing = Sharing { user: user.to_owned(), owner: jobs.owner(user), ..Sharing::default() };
+    if let Some(order) = order
+        && jobs.transfers.is_enabled
+        && jobs.context.event_loop.providers().await.is_ok_and(|nodes| !nodes.is_empty())
+    {
+        sharing.peers = Some(Arc::new(fetch::OtherNodes { jobs: jobs.clone(), order }));
+    }
+    sharing
+}

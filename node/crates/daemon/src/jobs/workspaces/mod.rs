@@ -1,0 +1,273 @@
+//! The workspaces that run on this node. This file begins and closes their sessions, `saves.rs` stores their files,
+//! `keeper.rs` observes them while they run, and `upkeep.rs` afterwards. `proto::workspace` has the rules.
+
+pub(super) mod keeper;
+mod saves;
+pub(crate) mod upkeep;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, Weak};
+
+use proto::core_io::Run;
+use proto::job::StartFailure;
+use proto::version::to_text;
+use proto::workspace::{Fence, Save, Session, StoredWorkspace, WorkspaceOrigin, collection};
+use proto::{AttemptId, ContentId, GroupId, Manifest};
+
+use crate::context::unix_ms;
+use crate::error::{NodeError, blocking};
+use crate::jobs::Jobs;
+use crate::jobs::collect::store_manifest;
+use crate::jobs::prepare::{system, unpack_failure};
+use crate::jobs::tracking::lock;
+use crate::replication::bundle::read_manifest;
+use crate::versions::written;
+
+#[derive(Default)]
+pub(super) struct Workspaces {
+    /// Held while a session is read, changed and written.
+    edits: tokio::sync::Mutex<()>,
+    /// For each workspace, held while its files are saved or restored.
+    files: Mutex<BTreeMap<GroupId, Weak<tokio::sync::Mutex<()>>>>,
+    /// The ended attempts whose last save has failed. It is tried again.
+    unsaved: Mutex<BTreeMap<AttemptId, WorkspaceOrigin>>,
+}
+
+/// An attempt of a workspace on this node.
+#[derive(Clone)]
+struct Hosted {
+    jobs: Arc<Jobs>,
+    origin: WorkspaceOrigin,
+    attempt: AttemptId,
+}
+
+impl Hosted {
+    fn of(jobs: &Arc<Jobs>, run: &Run) -> Option<Self> {
+        Some(Self { origin: WorkspaceOrigin::of(&run.spec)?, jobs: jobs.clone(), attempt: run.attempt })
+    }
+
+    fn directory(&self) -> PathBuf {
+        let (all, name) = (self.jobs.context.home.checkpoints(), self.origin.directory(self.attempt));
+        let usual = all.join(&name);
+        if usual.exists() {
+            return usual;
+        }
+        // It begins with another name if the workspace has lost that one.
+        let ids = &name[self.origin.name.len()..];
+        let mut others = std::fs::read_dir(all).into_iter().flatten().flatten();
+        others.find(|dir| dir.file_name().to_string_lossy().ends_with(ids)).map_or(usual, |dir| dir.path())
+    }
+
+    /// `None` if the workspace was removed.
+    fn workspace(&self) -> Result<Option<StoredWorkspace>, NodeError> {
+        self.jobs.versions.workspace_of(&self.origin)
+    }
+
+    /// `None` also if this attempt has no session.
+    fn read(&self) -> Result<Option<(StoredWorkspace, Session)>, NodeError> {
+        let Some(stored) = self.workspace()? else { return Ok(None) };
+        let session = stored.history.session(self.attempt, self.jobs.context.me).cloned();
+        Ok(session.map(|session| (stored, session)))
+    }
+
+    /// Writes the session if `change` changes it.
+    async fn edit(&self, change: impl FnOnce(&mut Session)) -> Result<(), NodeError> {
+        let _turn = self.jobs.workspaces.edits.lock().await;
+        let Some((stored, before)) = self.read()? else { return Ok(()) };
+        let mut session = before.clone();
+        change(&mut session);
+        if session == before { Ok(()) } else { self.write(&stored, session).await }
+    }
+
+    async fn write(&self, stored: &StoredWorkspace, session: Session) -> Result<(), NodeError> {
+        self.jobs.context.store.check_room()?;
+        let (collection, changes) = (collection(self.origin.id), stored.history.changes(session));
+        let events = changes.iter().map(|(key, session)| written(&collection, key, session.as_ref().map(to_text)));
+        let events: Vec<_> = events.collect();
+        self.jobs.context.event_loop.write_all(events).await
+    }
+
+    async fn lock_files(&self) -> tokio::sync::OwnedMutexGuard<()> {
+        let mutex = {
+            let mut all = lock(&self.jobs.workspaces.files);
+            all.retain(|_, mutex| mutex.strong_count() > 0);
+            let mutex = all.get(&self.origin.id).and_then(Weak::upgrade).unwrap_or_default();
+            all.insert(self.origin.id, Arc::downgrade(&mutex));
+            mutex
+        };
+        mutex.lock_owned().await
+    }
+
+    /// Saves the files for the last time. The directory is removed only if the save has everything.
+    async fn close(&self) -> Result<(), NodeError> {
+        let (directory, mut is_unneeded) = (self.directory(), self.workspace()?.is_none());
+        if self.read()?.is_some_and(|(_, session)| !session.is_closed) {
+            is_unneeded = !directory.exists() || self.save(None).await?;
+            self.edit(|session| (session.is_closed, session.stops_unix_ms) = (true, None)).await?;
+        }
+        blocking(move || {
+            // An empty directory remains if the attempt could not be prepared.
+            let _ = if is_unneeded { job_files::remove_tree(directory) } else { std::fs::remove_dir(directory) };
+            Ok(())
+        })
+        .await
+    }
+
+    /// Like [`Self::close`], and has it tried again after a failure.
+    async fn close_or_retry(&self) -> Result<(), NodeError> {
+        let closed = self.close().await;
+        if closed.is_err() {
+            lock(&self.jobs.workspaces.unsaved).insert(self.attempt, self.origin.clone());
+        }
+        closed
+    }
+
+    /// Moves the files that an earlier session could not save into the directory, which has those of `current`.
+    async fn bring_back(&self, session: &Session, current: Manifest) -> Result<(), NodeError> {
+        let (earlier, context) = (Self { attempt: session.attempt_id(), ..self.clone() }, self.jobs.context.clone());
+        let (left, directory) = (earlier.directory(), self.directory());
+        if let Some(last) = session.saves.last().filter(|_| left.exists()) {
+            let saved = self.jobs.replication.fetch_manifest(last.manifest).await?;
+            let work = move || {
+                let moved = context.blobs.bring_back((&left, &saved), (&directory, &current), context.home.dir());
+                moved.map_err(|error| NodeError::Invalid(error.to_string()))?;
+                let _ = job_files::remove_tree(left);
+                Ok(())
+            };
+            blocking(work).await?;
+            // The warning passes to this session before the earlier one loses it.
+            self.save(None).await?;
+        }
+        earlier.edit(|session| session.problem.clear()).await
+    }
+
+    /// Saves what earlier attempts have left on this node, so that the new one begins with it.
+    async fn save_earlier(&self, stored: &StoredWorkspace) -> Result<(), NodeError> {
+        let is_open_here = |session: &&Session| session.node == self.jobs.context.me && !session.is_closed;
+        for session in stored.history.sessions().iter().filter(is_open_here) {
+            let earlier = Self { attempt: session.attempt_id(), ..self.clone() };
+            if self.jobs.running().iter().any(|run| run.attempt == earlier.attempt) {
+                earlier.save(None).await?;
+            } else if earlier.attempt != self.attempt {
+                earlier.close().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fills the directory.
+    async fn restore(&self, files: ContentId) -> Result<Manifest, StartFailure> {
+        let (context, directory) = (&self.jobs.context, self.directory());
+        let failure = |error: NodeError| match error {
+            NodeError::Blob(error) if error.is_disk_full() => StartFailure::DiskFull,
+            _ => StartFailure::BundleMissing(files),
+        };
+        let providers = context.event_loop.providers().await.map_err(failure)?;
+        job_files::remove_tree(&directory).map_err(|error| system(&error))?;
+        let manifest = context.blob_link.fetch_manifest(files, &providers).await.map_err(failure)?;
+        let unpacked = context.blob_link.unpack_bundle(files, &providers, &directory).await;
+        unpacked.map_err(failure)?.map_err(unpack_failure)?;
+        let blobs = context.blobs.clone();
+        blocking(move || {
+            blobs.restore_links(&manifest, &directory);
+            Ok(manifest)
+        })
+        .await
+        .map_err(failure)
+    }
+
+    async fn begin(&self) -> Result<(), StartFailure> {
+        let failure = |error: NodeError| match self.jobs.context.blobs.is_full() {
+            true => StartFailure::DiskFull,
+            false => StartFailure::System(error.to_string()),
+        };
+        let current = || {
+            let stored = self.workspace().map_err(failure)?;
+            let why = "this job does not belong to the workspace any more; use fnode workspace start";
+            let stored = stored.filter(|stored| stored.workspace.job == self.attempt.job.group);
+            stored.ok_or_else(|| StartFailure::System(why.to_owned()))
+        };
+        // The offer of a job can arrive before the last save of another node.
+        self.jobs.replication.catch_up().await.map_err(failure)?;
+        let _files = self.lock_files().await;
+        self.save_earlier(&current()?).await.map_err(failure)?;
+        let (stored, context) = (current()?, &self.jobs.context);
+        let empty = || store_manifest(&context.blobs, &Manifest::default()).map(|bundle| bundle.manifest);
+        let files = stored.next_files().or_else(empty).ok_or(StartFailure::DiskFull)?;
+        let manifest = self.restore(files).await?;
+        let mut session = stored.history.successor(self.attempt, context.me, unix_ms());
+        let copies = self.copy(files).await.map_err(failure)?;
+        let last = stored.history.last_save().filter(|last| last.manifest == files);
+        let unix_ms = last.map_or(session.began_unix_ms, |last| last.unix_ms);
+        session.add(Save { unix_ms, ..saves::describe(files, &manifest, copies) });
+        session.served = stored.requests.saves;
+        let turn = self.jobs.workspaces.edits.lock().await;
+        self.write(&current()?, session).await.map_err(failure)?;
+        drop(turn);
+        // This comes last, because only the directory of a recorded session is saved after a crash.
+        for earlier in stored.history.sessions().iter().filter(|it| it.node == context.me && it.has_left_files()) {
+            if let Err(error) = self.bring_back(earlier, manifest.clone()).await {
+                context.notice(format!("cannot bring back the unsaved files of workspace {}: {error}", stored.name));
+            }
+        }
+        Ok(())
+    }
+
+    fn manifest(&self, id: ContentId) -> Manifest {
+        read_manifest(&self.jobs.context.blobs, id).unwrap_or_default()
+    }
+}
+
+/// Restores the files of a workspace before its attempt starts. Does nothing for other jobs.
+pub(super) async fn begin(jobs: &Arc<Jobs>, run: &Run) -> Result<(), StartFailure> {
+    match Hosted::of(jobs, run) {
+        Some(hosted) => hosted.begin().await,
+        None => Ok(()),
+    }
+}
+
+/// Saves the files of a workspace whose attempt has ended. Returns whether a later session has replaced it.
+pub(super) async fn finish(jobs: &Arc<Jobs>, run: &Run) -> bool {
+    let Some(hosted) = Hosted::of(jobs, run) else { return false };
+    let _files = hosted.lock_files().await;
+    if let Err(error) = hosted.close_or_retry().await {
+        let (name, directory) = (&hosted.origin.name, hosted.directory());
+        jobs.context.notice(format!("cannot save workspace {name}, so it stays in {}: {error}", directory.display()));
+    }
+    matches!(hosted.read(), Ok(Some((stored, session))) if stored.fence(&session) != Fence::Open)
+}
+
+/// Saves the files of the sessions that were lost when this machine went down. `held` are the attempts that survived.
+pub(crate) async fn recover(jobs: Arc<Jobs>, held: Vec<AttemptId>) {
+    let (now, me) = (unix_ms(), jobs.context.me);
+    let is_lost = |session: &&Session| {
+        session.node == me && !session.is_closed && session.began_unix_ms < now && !held.contains(&session.attempt_id())
+    };
+    for stored in jobs.versions.workspaces().unwrap_or_default() {
+        for session in stored.history.sessions().iter().filter(is_lost) {
+            let hosted = Hosted { jobs: jobs.clone(), origin: stored.origin(), attempt: session.attempt_id() };
+            let _files = hosted.lock_files().await;
+            if let Err(error) = hosted.close_or_retry().await {
+                tracing::warn!(workspace = stored.name, %error, "cannot save the files of a lost workspace");
+            }
+        }
+    }
+}
+
+/// Waits for the end of all saves and restores that have begun.
+pub(crate) async fn wait_for_saves(jobs: &Jobs) {
+    let all: Vec<_> = lock(&jobs.workspaces.files).values().filter_map(Weak::upgrade).collect();
+    for files in all {
+        drop(files.lock().await);
+    }
+}
+
+/// Whether `name` is a directory of a workspace that was removed.
+pub(crate) fn is_abandoned(jobs: &Jobs, name: &str) -> Result<bool, NodeError> {
+    let parts: Vec<&str> = name.split('.').collect();
+    let [workspace, _, _] = parts[..] else { return Ok(false) };
+    // Only the id counts, because the workspace may have lost its name.
+    let label = |id| WorkspaceOrigin { name: workspace.to_owned(), id }.label();
+    Ok(!jobs.versions.workspace_names()?.iter().any(|it| name.starts_with(&label(it.workspace.id))))
+}

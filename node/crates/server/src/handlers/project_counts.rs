@@ -1,0 +1,49 @@
+//! Counts what a project contains, for its home on the page. No record of a job is read: jobs and experiments are
+//! counted in the search index, and the rest are documents.
+
+use api::project::ProjectCounts;
+use daemon::{NodeError, NodeHandle};
+use proto::service::SERVICES;
+use proto::version::AssetKind;
+use serde_json::Value;
+
+use crate::error::{ApiError, blocking};
+use crate::routes::Shared;
+
+/// `submitted` is the number of jobs in the project, with the deleted and archived ones.
+pub(super) async fn counts(shared: &Shared, project: &str, submitted: u64) -> Result<ProjectCounts, ApiError> {
+    let (found, experiments) = match submitted {
+        0 => (None, 0),
+        _ => crate::search::jobs_and_experiments(&shared.index, project.to_owned()).await?,
+    };
+    let jobs = found.unwrap_or(submitted);
+    let (node, project) = (shared.api.node.clone(), project.to_owned());
+    Ok(ProjectCounts { jobs, experiments, ..blocking(move || without_jobs(&node, &project)).await? })
+}
+
+/// Counts everything except jobs and experiments. Blocks.
+pub(super) fn without_jobs(node: &NodeHandle, project: &str) -> Result<ProjectCounts, NodeError> {
+    Ok(ProjectCounts {
+        datasets: assets(node, AssetKind::Dataset, project)?,
+        models: assets(node, AssetKind::Model, project)?,
+        services: documents(node, SERVICES, project)?,
+        schedules: crate::schedules::count(node, project)? as u64,
+        pipelines: documents(node, "pipelines", project)?,
+        workspaces: crate::workspaces::count(node, project)? as u64,
+        ..ProjectCounts::default()
+    })
+}
+
+/// A name whose versions were all removed does not count.
+fn assets(node: &NodeHandle, kind: AssetKind, project: &str) -> Result<u64, NodeError> {
+    let mut count = 0;
+    for (name, _) in node.versions().assets(kind)?.iter().filter(|(_, asset)| asset.project == project) {
+        count += u64::from(!node.versions().history(kind, name)?.versions().is_empty());
+    }
+    Ok(count)
+}
+
+fn documents(node: &NodeHandle, collection: &str, project: &str) -> Result<u64, NodeError> {
+    let belongs = |text: &str| serde_json::from_str::<Value>(text).is_ok_and(|document| document["project"] == project);
+    Ok(node.documents(collection)?.iter().filter(|(_, text)| belongs(text)).count() as u64)
+}

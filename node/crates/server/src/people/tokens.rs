@@ -1,0 +1,190 @@
+//! Tokens of users and programs. They work on every node, and only their hashes are stored.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use api::Done;
+use api::error::{ErrorBody, ErrorCode};
+use api::page::Role;
+use api::people::{NewToken, TokenInfo, TokenList, TokenRequest};
+use api::submit::check_project;
+use axum::extract::State;
+use axum::{Extension, Json};
+use daemon::{NodeError, NodeHandle, unix_ms};
+use proto::people::{Actor, Key, Refusal, TOKEN_PREFIX, Token, token_hash};
+use tokio::sync::Semaphore;
+
+use super::rights::invalid_token;
+use super::users::is_added;
+use super::work::token_of;
+use super::{Edit, Level, Rights, check_count, check_text, note_target, set, unset};
+use crate::error::{ApiError, Path, ValidJson, blocking};
+use crate::handlers::ApiResult;
+use crate::page::sessions::Person;
+use crate::routes::Shared;
+
+const DAY_S: u64 = 24 * 3_600;
+const TTL_DEFAULT_S: u64 = 90 * DAY_S;
+const TTL_MAX_S: u64 = 3_650 * DAY_S;
+const PER_USER_MAX: usize = 100;
+const TOKENS_MAX: usize = 10_000;
+/// Number of characters of the hash that identify a token.
+const ID_LENGTH: usize = 12;
+/// Maximum number of objects of a kind that a revocation names.
+const NAMED_MAX: usize = 20;
+
+/// Anybody can send an unknown token, so only one of them at a time causes requests to other nodes.
+static SEARCHES: Semaphore = Semaphore::const_new(1);
+
+pub(super) fn id_of(hash: &str) -> &str {
+    hash.get(..ID_LENGTH).unwrap_or(hash)
+}
+
+/// Whether the token with this id has expired or was revoked.
+pub(crate) fn has_ended(node: &NodeHandle, id: &str) -> Result<bool, NodeError> {
+    let policy = node.policy()?;
+    let found = policy.tokens.range(id.to_owned()..).next().filter(|(hash, _)| id_of(hash) == id);
+    Ok(found.is_none_or(|(hash, _)| policy.token(hash, unix_ms()).is_none()))
+}
+
+/// The person who has sent a token.
+pub(crate) async fn person(node: &NodeHandle, token: &str) -> Result<Person, ApiError> {
+    let hash = token_hash(token);
+    // The token may have been created on another node a moment ago.
+    if !node.policy()?.tokens.contains_key(&hash)
+        && let Ok(_turn) = SEARCHES.try_acquire()
+    {
+        node.catch_up().await?;
+    }
+    let user = node.policy()?.token(&hash, unix_ms()).ok_or_else(invalid_token)?.user.clone();
+    Ok(Person { user, role: Role::Submit, is_local_user: false, token: Some(hash) })
+}
+
+fn info(hash: &str, token: &Token) -> TokenInfo {
+    let Token { name, user, project, scope, created_by, created_unix_ms, expires_unix_ms } = token.clone();
+    let (id, scope) = (id_of(hash).to_owned(), scope.into());
+    TokenInfo { id, name, user, project, scope, created_by, created_unix_ms, expires_unix_ms }
+}
+
+/// The tokens that the caller may see, and with the scope `admin` also revoke.
+fn managed(rights: &Rights) -> impl Iterator<Item = (&String, &Token)> {
+    let (actor, is_admin) = (&rights.actor, rights.is_admin());
+    rights.policy.tokens.iter().filter(move |(_, token)| {
+        let is_own = token.user == actor.user && (actor.project.is_none() || actor.project == token.project);
+        is_admin || is_own || token.project.as_ref().is_some_and(|project| rights.has(project, Level::Admin))
+    })
+}
+
+pub(crate) async fn list(Extension(rights): Extension<Arc<Rights>>) -> ApiResult<TokenList> {
+    let mut tokens: Vec<TokenInfo> = managed(&rights).map(|(hash, token)| info(hash, token)).collect();
+    tokens.sort_by_key(|token| token.created_unix_ms);
+    Ok(Json(TokenList { tokens }))
+}
+
+pub(crate) async fn create(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(rights): Extension<Arc<Rights>>,
+    ValidJson(request): ValidJson<TokenRequest>,
+) -> ApiResult<NewToken> {
+    let edit = Edit::begin(&api.node, &rights).await?;
+    let token = checked(&edit.rights, request)?;
+    let (valid, expired): (Vec<_>, Vec<_>) =
+        edit.rights.policy.tokens.iter().partition(|(_, known)| token.created_unix_ms < known.expires_unix_ms);
+    check_count(valid.iter().filter(|(_, known)| known.user == token.user).count(), PER_USER_MAX, "tokens of a user")?;
+    check_count(valid.len(), TOKENS_MAX, "tokens")?;
+    let secret = format!("{TOKEN_PREFIX}{}", proto::ContentId(rand::random()));
+    let hash = token_hash(&secret);
+    let mut events: Vec<_> = expired.into_iter().map(|(hash, _)| unset(Key::Token(hash))).collect();
+    events.push(set(Key::Token(&hash), &token));
+    edit.write(events).await?;
+    rights.note_project(token.project.as_deref().unwrap_or_default());
+    note_target(format!("token {} for {} with the scope {}", id_of(&hash), token.user, token.scope));
+    Ok(Json(NewToken { token: secret, info: info(&hash, &token) }))
+}
+
+/// A new token never has more rights than its creator, and does not outlive the token with which it is created.
+fn checked(rights: &Rights, request: TokenRequest) -> Result<Token, ApiError> {
+    let (policy, actor, now) = (&rights.policy, &rights.actor, unix_ms());
+    check_text("the name of a token", &request.name)?;
+    let ttl_s = request.ttl_s.unwrap_or(TTL_DEFAULT_S);
+    if !(1..=TTL_MAX_S).contains(&ttl_s) {
+        return Err(ErrorBody::bad_input("a token is valid for 1 second to 3650 days", "change --ttl").into());
+    }
+    check_manages_tokens(actor)?;
+    if let Some(only) = actor.project.as_ref().filter(|only| **only != request.project) {
+        return Err(Refusal::OtherProject(only.clone()).into());
+    }
+    let user = if request.user.is_empty() { actor.user.clone() } else { request.user };
+    if user != actor.user {
+        policy.check_admin(actor)?;
+    }
+    policy.check_enabled(&user)?;
+    // A guest of one node must not get a way into all nodes.
+    let is_owner_or_token = user == actor.user && (actor.node_account.is_some() || rights.token().is_some());
+    if !is_added(policy, &user) && !is_owner_or_token {
+        let hint = "an admin must add the user first: fnode user add";
+        return Err(ErrorBody::new(ErrorCode::Forbidden, format!("user {user:?} was not added"), hint).into());
+    }
+    let project = Some(request.project).filter(|project| !project.is_empty());
+    let scope = request.scope.map_or(if project.is_some() { Level::Write } else { Level::Admin }, Level::from);
+    if let Some(project) = &project {
+        check_project(project)?;
+        policy.check(&Actor::user(&user), project, scope)?;
+    }
+    let expires_unix_ms = rights.token().map_or(u64::MAX, |parent| parent.expires_unix_ms).min(now + ttl_s * 1_000);
+    let created_by = actor.user.clone();
+    Ok(Token { name: request.name, user, project, scope, created_by, created_unix_ms: now, expires_unix_ms })
+}
+
+/// Jobs and tokens with a lower scope do not manage tokens.
+fn check_manages_tokens(actor: &Actor) -> Result<(), Refusal> {
+    if actor.scope < Level::Admin { Err(Refusal::Scope { has: actor.scope, needs: Level::Admin }) } else { Ok(()) }
+}
+
+pub(crate) async fn revoke(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(rights): Extension<Arc<Rights>>,
+    Path(id): Path<String>,
+) -> ApiResult<Done> {
+    check_manages_tokens(&rights.actor)?;
+    let edit = Edit::begin(&api.node, &rights).await?;
+    let found = managed(&edit.rights).find(|(hash, _)| id_of(hash) == id);
+    let Some((event, token)) = found.map(|(hash, token)| (unset(Key::Token(hash)), token.clone())) else {
+        // The text could be a token itself, which must not appear in messages.
+        return Err(ErrorBody::not_found("you have no token with this id", "see fnode token list").into());
+    };
+    rights.note_project(token.project.as_deref().unwrap_or_default());
+    let mut done = edit.finish(vec![event], "remove", format!("token {id} of {} was revoked", token.user)).await?;
+    let unknown = |_| "; what was made with it cannot be listed now".to_owned();
+    done.0.done += &made_with(&api.node, id).await.unwrap_or_else(unknown);
+    Ok(done)
+}
+
+/// Describes the work that comes from a token and outlives it.
+async fn made_with(node: &NodeHandle, id: String) -> Result<String, ApiError> {
+    let unfinished = node.jobs().unfinished().await?;
+    let running = unfinished.running.iter().map(|(job, spec)| (job.group, spec));
+    let all = running.chain(unfinished.waiting.iter().map(|(group, spec, _)| (*group, spec)));
+    let jobs: BTreeSet<String> = all
+        .filter(|(_, spec)| token_of(spec) == Some(id.as_str()))
+        .map(|(group, spec)| if spec.name.is_empty() { group.to_string() } else { format!("{group} ({})", spec.name) })
+        .collect();
+    let node = node.clone();
+    let (schedules, services) = blocking(move || {
+        Ok::<_, NodeError>((crate::schedules::made_with(&node, &id)?, crate::services::origin::made_with(&node, &id)?))
+    })
+    .await?;
+    let kinds = [
+        ("schedules that skip their runs from now on", schedules),
+        ("services that stay until you remove them", services),
+        ("jobs that continue until you stop them", jobs.into_iter().collect()),
+    ];
+    let describe = |(what, names): (&str, Vec<String>)| {
+        let named = names[..names.len().min(NAMED_MAX)].join(", ");
+        match names.len().saturating_sub(NAMED_MAX) {
+            0 => format!("; {what}: {named}"),
+            more => format!("; {what}: {named} and {more} more"),
+        }
+    };
+    Ok(kinds.into_iter().filter(|(_, names)| !names.is_empty()).map(describe).collect())
+}

@@ -1,0 +1,183 @@
+//! Handlers for users. An account of a machine is a user without being added. Adding gives it settings and tokens.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use api::Done;
+use api::error::{ErrorBody, ErrorCode};
+use api::people::{AddUserRequest, Identity, UserChange, UserInfo, UserList};
+use axum::extract::State;
+use axum::{Extension, Json};
+use proto::people::{Holder, Key, Policy, User, WEIGHT_MAX};
+use proto::version::to_text;
+
+use super::usage::AllUsage;
+use super::{Edit, Level, Rights, check_count, check_name, check_text, note_target, set, unset};
+use crate::error::{ApiError, Path, ValidJson};
+use crate::handlers::ApiResult;
+use crate::routes::Shared;
+
+const USERS_MAX: usize = 5_000;
+
+fn info(rights: &Rights, usage: &AllUsage, name: &str) -> UserInfo {
+    let (policy, user) = (&rights.policy, rights.policy.user(name));
+    let level = |project: &String| Some((project.clone(), (*policy.members.get(project)?.get(name)?).into()));
+    UserInfo {
+        name: name.to_owned(),
+        description: user.description,
+        is_admin: user.is_admin,
+        is_disabled: user.is_disabled,
+        is_added: is_added(policy, name),
+        weight: user.weight,
+        quota: user.quota.into(),
+        usage: usage.of(&Holder::User(name.to_owned())),
+        projects: policy
+            .closed
+            .iter()
+            .filter_map(level)
+            .filter(|(project, _)| rights.has(project, Level::Read))
+            .collect(),
+    }
+}
+
+pub(super) fn is_added(policy: &Policy, name: &str) -> bool {
+    policy.users.contains_key(name) || policy.founder.as_deref() == Some(name)
+}
+
+fn names<'a>(rights: &'a Rights, usage: &'a AllUsage) -> BTreeSet<&'a String> {
+    let policy = &rights.policy;
+    let members = policy.members.iter().filter(|(project, _)| rights.has(project, Level::Read));
+    let members = members.flat_map(|(_, members)| members.keys());
+    policy.users.keys().chain(&policy.founder).chain(members).chain(usage.users()).collect()
+}
+
+fn unknown(name: &str) -> ApiError {
+    ErrorBody::not_found(format!("there is no user {name:?}"), "see fnode user list").into()
+}
+
+pub(crate) async fn whoami(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(rights): Extension<Arc<Rights>>,
+) -> ApiResult<Identity> {
+    let usage = AllUsage::read(&api.node).await?;
+    Ok(Json(Identity {
+        user: info(&rights, &usage, &rights.actor.user),
+        via: rights.via.clone(),
+        is_admin: rights.is_admin(),
+        is_node_owner: rights.actor.node_account.is_some(),
+        project: rights.actor.project.clone(),
+        scope: rights.actor.scope.into(),
+        node: api.node.name().to_owned(),
+    }))
+}
+
+pub(crate) async fn list(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(rights): Extension<Arc<Rights>>,
+) -> ApiResult<UserList> {
+    let usage = AllUsage::read(&api.node).await?;
+    Ok(Json(UserList { users: names(&rights, &usage).into_iter().map(|name| info(&rights, &usage, name)).collect() }))
+}
+
+pub(crate) async fn show(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(rights): Extension<Arc<Rights>>,
+    Path(name): Path<String>,
+) -> ApiResult<UserInfo> {
+    let usage = AllUsage::read(&api.node).await?;
+    let is_known = name == rights.actor.user || names(&rights, &usage).contains(&name);
+    if is_known { Ok(Json(info(&rights, &usage, &name))) } else { Err(unknown(&name)) }
+}
+
+pub(crate) async fn add(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(rights): Extension<Arc<Rights>>,
+    ValidJson(AddUserRequest { name, settings }): ValidJson<AddUserRequest>,
+) -> ApiResult<Done> {
+    check_name(&name)?;
+    let edit = Edit::as_admin(&api.node, &rights).await?;
+    if is_added(&edit.rights.policy, &name) {
+        let hint = format!("change the settings with: fnode user edit {name}");
+        return Err(ErrorBody::new(ErrorCode::Conflict, format!("user {name} already exists"), hint).into());
+    }
+    save(edit, &name, settings, "add", format!("user {name} was added")).await
+}
+
+pub(crate) async fn change(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(rights): Extension<Arc<Rights>>,
+    Path(name): Path<String>,
+    ValidJson(change): ValidJson<UserChange>,
+) -> ApiResult<Done> {
+    let edit = Edit::as_admin(&api.node, &rights).await?;
+    if !is_added(&edit.rights.policy, &name) {
+        let hint = "add the user with these settings: fnode user add";
+        return Err(ErrorBody::not_found(format!("user {name:?} was not added"), hint).into());
+    }
+    save(edit, &name, change, "set", format!("user {name} was changed")).await
+}
+
+/// Makes the owner of this node an admin. The owner could write the log anyway, and this way leaves a trace.
+pub(crate) async fn recover(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(rights): Extension<Arc<Rights>>,
+) -> ApiResult<Done> {
+    let (edit, name) = (Edit::begin(&api.node, &rights).await?, &rights.actor.user);
+    let change = UserChange { is_admin: Some(true), is_disabled: Some(false), ..UserChange::default() };
+    save(edit, name, change, "set", format!("{name} is an admin now; the audit shows how")).await
+}
+
+async fn save(edit: Edit<'_>, name: &str, change: UserChange, action: &str, done: String) -> ApiResult<Done> {
+    let (policy, before) = (&edit.rights.policy, edit.rights.policy.user(name));
+    let user = User {
+        description: change.description.unwrap_or(before.description),
+        is_admin: change.is_admin.unwrap_or(before.is_admin),
+        is_disabled: change.is_disabled.unwrap_or(before.is_disabled),
+        weight: change.weight.unwrap_or(before.weight),
+        quota: change.quota.map_or(before.quota, Into::into),
+    };
+    check_text("the description", &user.description)?;
+    if !(1..=WEIGHT_MAX).contains(&user.weight) {
+        return Err(ErrorBody::bad_input(format!("the weight must be from 1 to {WEIGHT_MAX}"), "1 is normal").into());
+    }
+    if !user.is_admin || user.is_disabled {
+        check_not_last_admin(policy, name)?;
+    }
+    if !is_added(policy, name) {
+        check_count(policy.users.len(), USERS_MAX, "users")?;
+    }
+    let done = edit.finish(vec![set(Key::User(name), &user)], action, done).await?;
+    let User { is_admin, is_disabled, weight, quota, .. } = user;
+    note_target(format!("{name}: admin {is_admin}, disabled {is_disabled}, weight {weight}, {}", to_text(&quota)));
+    Ok(done)
+}
+
+fn check_not_last_admin(policy: &Policy, name: &str) -> Result<(), ErrorBody> {
+    if !policy.admins().eq([name]) {
+        return Ok(());
+    }
+    let hint = "appoint another one first: fnode user edit NAME --admin";
+    Err(ErrorBody::new(ErrorCode::Conflict, format!("{name} is the only admin"), hint))
+}
+
+pub(crate) async fn remove(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(rights): Extension<Arc<Rights>>,
+    Path(name): Path<String>,
+) -> ApiResult<Done> {
+    let edit = Edit::as_admin(&api.node, &rights).await?;
+    let policy = edit.rights.policy.clone();
+    check_not_last_admin(&policy, &name)?;
+    let tokens = policy.tokens.iter().filter(|(_, token)| token.user == name);
+    let mut events: Vec<_> = tokens.map(|(hash, _)| unset(Key::Token(hash))).collect();
+    let projects = policy.members.iter().filter(|(_, members)| members.contains_key(&name));
+    events.extend(projects.map(|(project, _)| unset(Key::Member { project, user: &name })));
+    if policy.founder.as_ref() == Some(&name) {
+        events.push(unset(Key::Founder(&api.node.cluster().0.to_string())));
+    }
+    events.extend(policy.users.contains_key(&name).then(|| unset(Key::User(&name))));
+    if events.is_empty() {
+        return Err(unknown(&name));
+    }
+    edit.finish(events, "remove", format!("user {name} was removed, with all tokens and memberships")).await
+}

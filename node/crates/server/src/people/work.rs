@@ -1,0 +1,119 @@
+//! The one rule for work that somebody else may have defined: **what a caller gives or sets going never has more rights
+//! than the caller.** The rights of work are its user, its limit to one project, its secrets and its inputs.
+//!
+//! A route that makes a job from a stored one calls [`adopt`]. A route that steers or enters work which keeps its rights
+//! calls [`require_rights_of`]. A route that builds on earlier settings calls [`keep_limit`].
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use api::error::{ErrorBody, ErrorCode};
+use daemon::NodeHandle;
+use proto::GroupSpec;
+use proto::people::ONLY_PROJECT_VARIABLE;
+
+use super::{Rights, current, may_name, visible, with_rights};
+use crate::error::ApiError;
+use crate::guard::Caller;
+use crate::handlers::submit::{may_use_secrets, set_lineage, user};
+use crate::versions::check_inputs_readable;
+
+/// The variable with the id of the token from which work comes, directly or through other jobs.
+pub(super) const TOKEN_VARIABLE: &str = "FNODE_FROM_TOKEN";
+
+pub(crate) fn token_of(spec: &GroupSpec) -> Option<&str> {
+    spec.env.get(TOKEN_VARIABLE).map(String::as_str)
+}
+
+/// The only project that the caller can use.
+pub(crate) fn only_project() -> Option<String> {
+    current().and_then(|rights| rights.actor.project.clone())
+}
+
+/// Passes the caller's limit to one project on. Otherwise a job would have all rights of its user.
+pub(crate) fn pass_limit(variables: &mut BTreeMap<String, String>) {
+    variables.extend(only_project().map(|project| (ONLY_PROJECT_VARIABLE.to_owned(), project)));
+}
+
+/// Gives a job the limit and the token of the caller.
+pub(crate) fn restrict(spec: &mut GroupSpec) {
+    pass_limit(&mut spec.env);
+    spec.env.remove(TOKEN_VARIABLE);
+    let token = current().and_then(|rights| rights.from_token.clone());
+    spec.env.extend(token.map(|id| (TOKEN_VARIABLE.to_owned(), id)));
+}
+
+/// What a limited caller has put into `old` may still be in `new`, so the limit stays, whoever makes the change.
+pub(crate) fn keep_limit(old: &GroupSpec, new: &mut GroupSpec) {
+    if let Some(project) = old.env.get(ONLY_PROJECT_VARIABLE) {
+        new.env.entry(ONLY_PROJECT_VARIABLE.to_owned()).or_insert_with(|| project.clone());
+    }
+}
+
+/// The user of work that the caller makes from that of `owner`.
+pub(crate) async fn user_for(caller: &Caller, owner: &str) -> Result<String, ApiError> {
+    if may_name(owner) { Ok(owner.to_owned()) } else { user(caller, "").await }
+}
+
+/// Reduces a copy of stored work to the rights of the caller. Fails if it needs secrets or inputs beyond those.
+pub(crate) async fn adopt(node: &NodeHandle, caller: &Caller, spec: &mut GroupSpec) -> Result<(), ApiError> {
+    may_use_secrets(&spec.secrets, caller)?;
+    check_inputs_readable(node, spec)?;
+    // Such an input does not say from which project it comes.
+    let has_mlflow_model = proto::version::inputs(spec).iter().any(|input| input.label.starts_with("mlflow"));
+    if has_mlflow_model && !visible().is_everything() && require_identity("", spec).is_err() {
+        let message = "the job has a model of MLflow that was found with other rights than yours";
+        return Err(forbidden(message.to_owned(), "submit a new job, and name the model with --model"));
+    }
+    spec.user = user_for(caller, &spec.user).await?;
+    set_lineage(node, spec, caller)
+}
+
+/// Fails unless the caller has all rights with which `what` runs.
+pub(crate) fn require_rights_of(node: &NodeHandle, what: &str, spec: &GroupSpec) -> Result<(), ApiError> {
+    let Some(rights) = current() else { return Ok(()) };
+    require_identity(what, spec)?;
+    may_use_secrets(&spec.secrets, &rights.caller)?;
+    check_inputs_readable(node, spec)
+}
+
+/// Fails unless the caller may give code to `what`, which `user` will run again.
+pub(crate) fn require_user(what: &str, user: &str) -> Result<(), ApiError> {
+    if may_name(user) {
+        return Ok(());
+    }
+    Err(forbidden(format!("{what} runs with the rights of {user}"), "ask that user, or start your own"))
+}
+
+fn require_identity(what: &str, spec: &GroupSpec) -> Result<(), ApiError> {
+    require_user(what, &spec.user)?;
+    match only_project() {
+        Some(only) if spec.env.get(ONLY_PROJECT_VARIABLE) != Some(&only) => {
+            let message = format!("this token or job can only use project {only}, but {what} has no such limit");
+            Err(forbidden(message, "do it without this token, or start your own with it"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The rights with which the node continues stored work by itself.
+pub(crate) fn rights_of(node: &NodeHandle, spec: &GroupSpec) -> Result<Arc<Rights>, ApiError> {
+    let mut rights = Rights::new(node, &Caller::User { name: spec.user.clone() }, None)?;
+    rights.actor.project = spec.env.get(ONLY_PROJECT_VARIABLE).cloned();
+    rights.from_token = token_of(spec).map(str::to_owned);
+    Ok(Arc::new(rights))
+}
+
+/// Like [`require_rights_of`], outside of a handler.
+pub(crate) async fn check_rights_of(
+    rights: Rights,
+    node: &NodeHandle,
+    what: &str,
+    spec: &GroupSpec,
+) -> Result<(), ApiError> {
+    with_rights(Arc::new(rights), async { require_rights_of(node, what, spec) }).await
+}
+
+fn forbidden(message: String, hint: &str) -> ApiError {
+    ErrorBody::new(ErrorCode::Forbidden, message, hint).into()
+}

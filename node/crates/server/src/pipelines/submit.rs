@@ -1,0 +1,414 @@
+//! Starts and retries pipelines. All steps are checked first. Then the documents are written, and then the jobs, each
+//! after those that it needs. So an interruption never leaves a job that waits for a missing one, and any node can
+//! submit the rest.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::error::{ErrorBody, ErrorCode};
+use api::pipeline::{PipelineDefinition, PipelineDetails, PipelineRequest, RetryRequest, StepStatus};
+use api::submit::SubmitRequest;
+use api::version::{InputRequest, is_mlflow_reference};
+use axum::extract::State;
+use axum::{Extension, Json};
+use daemon::versions::written;
+use daemon::{LINEAGE_VARIABLE, NodeError, NodeHandle, unix_ms};
+use proto::blob::FileKind;
+use proto::event::Event;
+use proto::job::IndexRanges;
+use proto::pipeline::{PIPELINES, Pipeline, Round, Step, StepError, collection, request_document};
+use proto::version::{check_paths, from_text, inputs, is_within, to_text};
+use proto::{ContentId, DOCUMENT_MAX, GroupId, GroupSpec, ManifestFile};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, MutexGuard};
+
+use super::describe::{details, steps};
+use super::{Stored, all, find, search, stops};
+use crate::describe::Names;
+use crate::error::{ApiError, OptionalJson, Path, ValidJson, blocking};
+use crate::guard::Caller;
+use crate::handlers::submit::{accept, checked_spec, user};
+use crate::handlers::{ApiResult, view};
+use crate::routes::Shared;
+use crate::turns::{self, ClusterTurn};
+
+/// Maximum number of pipelines. A new one replaces the oldest that has ended.
+const PIPELINES_MAX: usize = 10_000;
+/// Number of old pipelines among which such one is searched.
+const OLDEST_MAX: usize = 100;
+const RETRIES_MAX: u32 = 100;
+/// The name of the document with [`Launch::variables`].
+const VARIABLES: &str = "variables";
+
+/// Changes of the same pipeline on this node happen one after the other. Its id selects the lock.
+static TURNS: [Mutex<()>; 32] = [const { Mutex::const_new(()) }; 32];
+type Turn = (MutexGuard<'static, ()>, Option<ClusterTurn>);
+
+/// The document from which the job of a step can be submitted again.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct SavedRequest {
+    job: SubmitRequest,
+    /// The datasets and models of `job` by their hashes. A retry must see the same versions as the steps that it keeps.
+    versions: Vec<InputRequest>,
+}
+
+/// A round that was checked, and everything that must be written for it.
+struct Launch {
+    stored: Stored,
+    requests: BTreeMap<String, SavedRequest>,
+    /// What a schedule gives to all steps, such as its tick, and a limit to one project. Retries keep them.
+    variables: BTreeMap<String, String>,
+    /// The jobs to submit, each with its step.
+    jobs: Vec<(Step, GroupSpec)>,
+    /// Events that follow the documents.
+    events: Vec<Event>,
+}
+
+impl From<StepError> for ApiError {
+    fn from(StepError { step, key, text }: StepError) -> Self {
+        let (message, hint) = text.split_once("; ").unwrap_or((&text, ""));
+        let place = if step.is_empty() { String::new() } else { format!("step {step:?}: ") };
+        let key = if key.is_empty() { String::new() } else { format!("{key}: ") };
+        ErrorBody::bad_input(format!("{place}{key}{message}"), hint).into()
+    }
+}
+
+async fn turn(id: GroupId) -> Turn {
+    (TURNS[usize::from(id.0[15]) % TURNS.len()].lock().await, None)
+}
+
+/// Finds a pipeline that the caller may change, and waits until no request to any connected node changes it.
+pub(super) async fn take_turn(node: &NodeHandle, text: &str) -> Result<(Turn, Stored), ApiError> {
+    node.catch_up().await?;
+    let (id, _) = find(node, text).await?;
+    let (here, _) = turn(id).await;
+    let turn = (here, Some(turns::take(node, &format!("pipeline {id}")).await?));
+    let stored = Stored::find(node, &id.to_string()).await?;
+    stored.require_owner()?;
+    Ok((turn, stored))
+}
+
+pub(crate) async fn run(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    ValidJson(request): ValidJson<PipelineRequest>,
+) -> ApiResult<PipelineDetails> {
+    Ok(Json(start(&api.node, &caller, request).await?))
+}
+
+/// Starts a pipeline. If its id exists, only the missing jobs are submitted.
+async fn start(node: &NodeHandle, caller: &Caller, request: PipelineRequest) -> Result<PipelineDetails, ApiError> {
+    let id = match request.id.as_str() {
+        "" => GroupId::v7(unix_ms(), rand::random()),
+        text => {
+            text.parse().map_err(|_| ErrorBody::bad_input("the id is invalid", "use a UUID of version 7, or none"))?
+        }
+    };
+    let turn = turn(id).await;
+    if search(node, &id.to_string(), |_| true)?.is_none() {
+        let mut launch = Launch::first(node, caller, id, &request).await?;
+        crate::people::note_target(id);
+        let handle = node.clone();
+        launch.events = blocking(move || make_room(&handle)).await?;
+        return launch.finish(node, turn).await;
+    }
+    let stored = Stored::find(node, &id.to_string()).await?;
+    stored.require_owner()?;
+    Launch::new(stored).checked(node, caller).await?.finish(node, turn).await
+}
+
+/// Checks a pipeline that a schedule will start. Returns the specification of one of its jobs.
+pub(crate) async fn check_scheduled(
+    node: &NodeHandle,
+    caller: &Caller,
+    request: &PipelineRequest,
+) -> Result<GroupSpec, ApiError> {
+    let launch = Launch::first(node, caller, GroupId::v7(unix_ms(), rand::random()), request).await?;
+    launch.documents()?;
+    let first = launch.jobs.into_iter().next().map(|(_, spec)| spec);
+    Ok(first.ok_or_else(|| ErrorBody::bad_input("the pipeline has no step that runs", "check its conditions"))?)
+}
+
+/// Starts a pipeline that [`check_scheduled`] has checked, perhaps on another node. This one need not have its secrets.
+pub(crate) async fn start_scheduled(
+    node: &NodeHandle,
+    id: GroupId,
+    mut request: PipelineRequest,
+    variables: &BTreeMap<String, String>,
+) -> Result<(), ApiError> {
+    let steps = request.definition.steps.iter_mut();
+    let secrets: BTreeMap<_, _> =
+        steps.map(|step| (step.name.clone(), std::mem::take(&mut step.job.secrets))).collect();
+    let turn = turn(id).await;
+    let mut launch = Launch::first(node, &Caller::Loopback, id, &request).await?;
+    for (name, saved) in &mut launch.requests {
+        saved.job.secrets = secrets.get(name).cloned().unwrap_or_default();
+    }
+    for (step, spec) in &mut launch.jobs {
+        spec.secrets = secrets.get(&step.name).cloned().unwrap_or_default();
+        spec.env.extend(variables.clone());
+    }
+    launch.variables.clone_from(variables);
+    // The jobs of a retry come from the node that retries.
+    launch.variables.remove(LINEAGE_VARIABLE);
+    let handle = node.clone();
+    launch.events = blocking(move || make_room(&handle)).await?;
+    launch.finish(node, turn).await.map(drop)
+}
+
+pub(crate) async fn retry(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<String>,
+    OptionalJson(request): OptionalJson<RetryRequest>,
+) -> ApiResult<PipelineDetails> {
+    let node = &api.node;
+    let (turn, stored) = take_turn(node, &id).await?;
+    let conflict =
+        |what: &str, hint| Err(ErrorBody::new(ErrorCode::Conflict, format!("the pipeline {what}"), hint).into());
+    if stored.round.number >= RETRIES_MAX {
+        return conflict(&format!("was retried {RETRIES_MAX} times"), "start a new one with: fnode pipeline run");
+    }
+    let (handle, read) = (node.clone(), stored.clone());
+    let (mut reusable, unfinished) =
+        blocking(move || Ok::<_, NodeError>((reusable(&handle, &read)?, read.unfinished(&handle)?))).await?;
+    let (earlier, mut launch) = (stored.round.clone(), Launch::new(stored));
+    if let Some(definition) = &request.definition {
+        // The next retry of its user would run these steps.
+        crate::people::work::require_user("the pipeline", &launch.stored.pipeline.user)?;
+        reusable = &reusable & &launch.define(definition)?;
+    }
+    let Stored { id, round, earlier: rounds, .. } = &mut launch.stored;
+    for name in &request.from {
+        if !round.steps.iter().any(|step| step.name == *name) {
+            return Err(StepError::new(name, "", "the pipeline has no such step; see fnode pipeline show").into());
+        }
+        reusable.remove(name);
+    }
+    (round.number, round.unix_ms) = (earlier.number + 1, unix_ms());
+    round.assign(*id, &earlier, &reusable);
+    if round.steps == earlier.steps {
+        return conflict("has no step that has failed or changed", "name the first step to repeat with --from STEP");
+    }
+    rounds.push(earlier);
+    let is_replaced = |job: &GroupId| round.steps.iter().all(|step| step.job != Some(*job));
+    launch.events = stops(unfinished.into_iter().filter(is_replaced)).collect();
+    Ok(Json(launch.checked(node, &caller).await?.finish(node, turn).await?))
+}
+
+/// The steps whose jobs have done their work or may still do it. Blocks.
+fn reusable(node: &NodeHandle, stored: &Stored) -> Result<BTreeSet<String>, NodeError> {
+    let mut names = BTreeSet::new();
+    for (info, step) in steps(node, stored, &Names::default())?.into_iter().zip(&stored.round.steps) {
+        let Some(group) = step.job.map(|job| node.group(job)).transpose()?.flatten() else { continue };
+        let goes_on = info.state.is_active() && group.stop.is_none();
+        if !group.marks.deleted && (goes_on || matches!(info.state, StepStatus::Completed | StepStatus::Skipped)) {
+            names.insert(info.name);
+        }
+    }
+    Ok(names)
+}
+
+/// The events that remove the oldest pipeline, if there are too many. Blocks.
+fn make_room(node: &NodeHandle) -> Result<Vec<Event>, ApiError> {
+    let all = all(node)?;
+    if all.len() < PIPELINES_MAX {
+        return Ok(Vec::new());
+    }
+    for (id, pipeline) in all.into_iter().take(OLDEST_MAX) {
+        let stored = Stored::read(node, id, pipeline)?;
+        if stored.unfinished(node)?.is_empty() {
+            return Ok(stored.removal());
+        }
+    }
+    let message = format!("the cluster has {PIPELINES_MAX} pipelines, and the oldest ones have not ended");
+    Err(ErrorBody::new(ErrorCode::Conflict, message, "stop or remove some").into())
+}
+
+impl Launch {
+    fn new(stored: Stored) -> Self {
+        let saved = |step: &Step| {
+            let (_, text) = stored.documents.iter().find(|(name, _)| *name == request_document(&step.name))?;
+            Some((step.name.clone(), from_text(text)?))
+        };
+        let requests = stored.round.steps.iter().filter_map(saved).collect();
+        let variables = stored.documents.iter().find(|(name, _)| name == VARIABLES);
+        let variables = variables.and_then(|(_, text)| from_text(text)).unwrap_or_default();
+        Self { stored, requests, variables, jobs: Vec::new(), events: Vec::new() }
+    }
+
+    async fn first(
+        node: &NodeHandle,
+        caller: &Caller,
+        id: GroupId,
+        request: &PipelineRequest,
+    ) -> Result<Self, ApiError> {
+        request.check_names()?;
+        crate::people::require(&request.project, crate::people::Level::Write)?;
+        let user = user(caller, &request.user).await?;
+        let pipeline = Pipeline { name: request.name.clone(), project: request.project.clone(), user };
+        let round = Round { unix_ms: id.unix_ms(), ..Round::default() };
+        let mut launch = Self::new(Stored { id, pipeline, round, earlier: Vec::new(), documents: Vec::new() });
+        launch.define(&request.definition)?;
+        launch.stored.round.assign(id, &Round::default(), &BTreeSet::new());
+        launch.checked(node, caller).await
+    }
+
+    /// Replaces the steps. Returns those whose jobs differ from the earlier ones at most in their files.
+    fn define(&mut self, definition: &PipelineDefinition) -> Result<BTreeSet<String>, ApiError> {
+        let Stored { pipeline, round, .. } = &mut self.stored;
+        round.steps = definition.graph()?;
+        round.file.clone_from(&definition.file);
+        round.params.clone_from(&definition.params);
+        round.chosen.clone_from(&definition.chosen);
+        let without_files = |job: &SubmitRequest| SubmitRequest {
+            bundle: String::new(),
+            checkout: None,
+            environment: None,
+            ..job.clone()
+        };
+        let (earlier, mut unchanged) = (std::mem::take(&mut self.requests), BTreeSet::new());
+        for step in &definition.steps {
+            let (id, user, project) = (String::new(), String::new(), pipeline.project.clone());
+            let mut job = SubmitRequest { id, user, project, ..step.job.clone() };
+            if job.name.is_empty() {
+                job.name = format!("{}.{}", pipeline.name, step.name);
+            }
+            job.check().map_err(|error| in_step(&step.name, error.into()))?;
+            let old = earlier.get(&step.name);
+            if old.is_some_and(|old| without_files(&old.job) == without_files(&job)) {
+                unchanged.insert(step.name.clone());
+            }
+            let versions = old.filter(|old| old.job.inputs == job.inputs).map(|old| old.versions.clone());
+            self.requests.insert(step.name.clone(), SavedRequest { job, versions: versions.unwrap_or_default() });
+        }
+        Ok(unchanged)
+    }
+
+    /// Makes the specifications of the jobs that the log does not contain yet.
+    async fn checked(mut self, node: &NodeHandle, caller: &Caller) -> Result<Self, ApiError> {
+        let (view, names) = view(node).await?;
+        crate::people::work::pass_limit(&mut self.variables);
+        let Stored { id, pipeline, round, .. } = &self.stored;
+        // An administrator who may not act for the user submits the jobs as their own.
+        let user = user(caller, &pipeline.user).await.unwrap_or_default();
+        for step in &round.steps {
+            let Some(job) = step.job else { continue };
+            if node.group(job)?.is_some_and(|group| group.submitted.is_some()) {
+                continue;
+            }
+            let saved = self.requests.entry(step.name.clone()).or_default();
+            let mut request = SubmitRequest { user: user.clone(), ..saved.job.clone() };
+            if !saved.versions.is_empty() {
+                request.inputs.clone_from(&saved.versions);
+            }
+            let checked = checked_spec(node, caller, &request, &view, &names).await;
+            let (_, mut spec) = checked.map_err(|error| in_step(&step.name, error))?;
+            check_input_paths(node, step, &spec).await.map_err(|error| in_step(&step.name, error))?;
+            saved.versions = by_hash(request.inputs, &spec);
+            round.connect(*id, step, &mut spec);
+            spec.env.extend(self.variables.clone());
+            self.jobs.push((step.clone(), spec));
+        }
+        check_together(node, &self.jobs).await?;
+        Ok(self)
+    }
+
+    /// The events that write the documents that have changed. The one by which a pipeline is found comes last.
+    fn documents(&self) -> Result<Vec<Event>, ApiError> {
+        let Stored { id, pipeline, round, documents: known, .. } = &self.stored;
+        let requests = self.requests.iter().map(|(step, saved)| (request_document(step), to_text(saved)));
+        let variables = (!self.variables.is_empty()).then(|| (VARIABLES.to_owned(), to_text(&self.variables)));
+        let mut events = Vec::new();
+        for (name, text) in requests.chain(variables).chain([round.document()]).filter(|it| !known.contains(it)) {
+            if text.len() > DOCUMENT_MAX {
+                let what = name.strip_prefix("request/").map_or("the graph".to_owned(), |step| format!("step {step}"));
+                let message = format!("{what} needs more than 64 KiB");
+                return Err(ErrorBody::bad_input(message, "put large values into files, and use fewer needs").into());
+            }
+            events.push(written(&collection(*id), &name, Some(text)));
+        }
+        events.extend(known.is_empty().then(|| written(PIPELINES, &id.to_string(), Some(to_text(pipeline)))));
+        Ok(events)
+    }
+
+    /// Writes everything. A task of its own does that, because a client that goes away must not interrupt it.
+    async fn finish(self, node: &NodeHandle, turn: Turn) -> Result<PipelineDetails, ApiError> {
+        let mut events = self.documents()?;
+        let (handle, Self { stored, jobs, events: later, .. }) = (node.clone(), self);
+        events.extend(later);
+        let id = stored.id;
+        let task = tokio::spawn(async move {
+            let _turn = turn;
+            handle.write_all(events).await?;
+            submit_all(&handle, &jobs).await.map_err(|ApiError(mut error)| {
+                error.hint = format!("{}; then submit the other steps with: fnode pipeline retry {id}", error.hint);
+                ApiError(error)
+            })
+        });
+        let warnings = task.await.map_err(|_| NodeError::Closing)??;
+        Ok(PipelineDetails { warnings, ..details(node, stored).await? })
+    }
+}
+
+/// All steps wait at once, so for the quotas they are like one array.
+async fn check_together(node: &NodeHandle, jobs: &[(Step, GroupSpec)]) -> Result<(), ApiError> {
+    let [(_, first), _, ..] = jobs else { return Ok(()) };
+    let count: u64 = jobs.iter().map(|(_, spec)| spec.len()).sum();
+    let array = IndexRanges::from_range(1, u32::try_from(count).unwrap_or(u32::MAX));
+    crate::people::check_submission(node, &GroupSpec { array, ..first.clone() }).await
+}
+
+/// Submits the steps of each depth together. Returns the warnings.
+async fn submit_all(node: &NodeHandle, jobs: &[(Step, GroupSpec)]) -> Result<Vec<String>, ApiError> {
+    let (view, names) = view(node).await?;
+    let mut warnings: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for level in jobs.chunk_by(|(a, _), (b, _)| a.depth == b.depth) {
+        let mut submissions = Vec::new();
+        for (step, spec) in level {
+            submissions.push(accept(node, step.job, spec.clone(), &view, &names));
+        }
+        for ((step, _), response) in level.iter().zip(futures::future::join_all(submissions).await) {
+            let Json(response) = response.map_err(|error| in_step(&step.name, error))?;
+            warnings.entry(response.warning).or_default().push(&step.name);
+        }
+    }
+    warnings.remove("");
+    Ok(warnings.into_iter().map(|(warning, steps)| format!("{}: {warning}", steps.join(", "))).collect())
+}
+
+fn in_step(step: &str, ApiError(mut error): ApiError) -> ApiError {
+    error.message = format!("step {step}: {}", error.message);
+    ApiError(error)
+}
+
+/// The requested datasets and models, each with the hash of the version in `spec`.
+fn by_hash(mut requests: Vec<InputRequest>, spec: &GroupSpec) -> Vec<InputRequest> {
+    for (request, input) in requests.iter_mut().zip(inputs(spec)) {
+        if !is_mlflow_reference(&request.reference) {
+            request.reference = format!("{}@{}", input.name, input.manifest);
+        }
+    }
+    requests
+}
+
+/// Checks that no dataset, model or submitted file is where the outputs of another step will be.
+async fn check_input_paths(node: &NodeHandle, step: &Step, spec: &GroupSpec) -> Result<(), ApiError> {
+    let outputs = step.inputs.iter().map(|input| input.with_files(ContentId([0; 32])));
+    check_paths(&inputs(spec).into_iter().chain(outputs).collect::<Vec<_>>())?;
+    let Some(bundle) = spec.bundle.filter(|_| !step.inputs.is_empty()) else { return Ok(()) };
+    let files = node.fetch_manifest(bundle.manifest).await?.files;
+    for input in &step.inputs {
+        let is_in_the_way = |file: &&ManifestFile| {
+            is_within(&file.path, &input.path)
+                || is_within(&input.path, &file.path) && file.kind != FileKind::EmptyDirectory
+        };
+        if let Some(file) = files.iter().find(is_in_the_way) {
+            let (name, path) = (&input.step, &input.path);
+            let message = format!("the outputs of {name} would be at {path}, but the directory has {}", file.path);
+            let hint = format!("leave that out with .fnodeignore, or choose another path: PATH={name}");
+            return Err(ErrorBody::bad_input(message, hint).into());
+        }
+    }
+    Ok(())
+}

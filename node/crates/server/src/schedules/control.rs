@@ -1,0 +1,226 @@
+//! Handlers that add, change, run and remove schedules.
+
+use std::collections::BTreeMap;
+
+use api::error::{ErrorBody, ErrorCode};
+use api::schedule::{AddScheduleRequest, ScheduleDetails, ScheduleSettings, TickInfo, check_name, name_from};
+use api::submit::TIMEOUT_MAX_S;
+use api::{Done, TIME_MAX_MS};
+use axum::extract::State;
+use axum::{Extension, Json};
+use daemon::versions::written;
+use daemon::{NodeError, NodeHandle, unix_ms};
+use proto::event::Event;
+use proto::schedule::{History, SCHEDULES, SCHEDULES_MAX, Schedule, Timetable, Verdict};
+use proto::version::{from_text, to_text};
+use proto::{GroupId, NodeId};
+use tokio::sync::Mutex;
+
+use super::work::{self, Work};
+use super::{Stored, all, describe};
+use crate::error::{ApiError, Path, ValidJson, blocking};
+use crate::guard::Caller;
+use crate::handlers::ApiResult;
+use crate::people;
+use crate::routes::Shared;
+
+/// Held from reading a schedule until it is written, so that requests to one node lose no change.
+static EDITING: Mutex<()> = Mutex::const_new(());
+/// Held while a user starts a run, so that the next one sees it.
+static RUNNING: Mutex<()> = Mutex::const_new(());
+
+pub(crate) async fn add(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    ValidJson(AddScheduleRequest { name, settings }): ValidJson<AddScheduleRequest>,
+) -> ApiResult<ScheduleDetails> {
+    let node = &api.node;
+    if !name.is_empty() {
+        check_name(&name)?;
+    }
+    let mut schedule = Schedule::new(GroupId::v7(unix_ms(), rand::random()), String::new());
+    let timetable = apply(&mut schedule, &settings)?;
+    let Some(work) = Work::check(node, &caller, &settings, None).await? else {
+        return Err(ErrorBody::bad_input("the schedule has nothing to run", "give a job or a pipeline").into());
+    };
+    (schedule.user, schedule.project) = work.owner();
+    // One turn for all names, because a name that is made here depends on the others.
+    let editing = (EDITING.lock().await, crate::turns::take(node, SCHEDULES).await?);
+    let handle = node.clone();
+    let taken = blocking(move || handle.documents(SCHEDULES)).await?.into_iter().collect();
+    let name = free_name(&taken, name, work.name().unwrap_or(&schedule.project))?;
+    people::note_target(&name);
+    let stored = Stored { name, schedule, timetable, history: History::default() };
+    save(node, &stored, Some(&work), Vec::new()).await?;
+    drop(editing);
+    let warning = work.keep(node, &stored.name).await?;
+    describe::details(node, stored, warning).await.map(Json)
+}
+
+/// Checks that one more schedule with this name can exist. Without a name, it makes one from `default`.
+fn free_name(taken: &BTreeMap<String, String>, name: String, default: &str) -> Result<String, ApiError> {
+    if let Some(text) = taken.get(&name) {
+        let is_own = |old: Schedule| people::may_name(&old.user) && people::visible().allows(&old.project);
+        let hint = if from_text(text).is_some_and(is_own) {
+            format!("choose another --name, or change it with: fnode schedule edit {name}")
+        } else {
+            "all users and projects share the names of schedules, so choose another --name".to_owned()
+        };
+        return Err(conflict(format!("schedule {name} already exists"), &hint));
+    }
+    if taken.len() >= SCHEDULES_MAX {
+        return Err(conflict(format!("the cluster already has {SCHEDULES_MAX} schedules"), "remove one first"));
+    }
+    let first = if name.is_empty() { name_from(default) } else { name };
+    let numbered = (2..=SCHEDULES_MAX + 1).map(|number| format!("{first}-{number}"));
+    Ok(std::iter::once(first.clone()).chain(numbered).find(|name| !taken.contains_key(name)).unwrap_or_default())
+}
+
+pub(crate) async fn change(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    ValidJson(mut settings): ValidJson<ScheduleSettings>,
+) -> ApiResult<ScheduleDetails> {
+    let node = &api.node;
+    let before = own(node, &name).await?;
+    let old_work = Work::read(node, &before.schedule).await?;
+    let only_pauses = settings == ScheduleSettings { paused: Some(true), ..ScheduleSettings::default() };
+    // Whoever resumes a schedule of a removed node or an ended token answers for its work from now on. So does a caller
+    // with fewer rights than the work who does more than to pause it.
+    if let Some(work) = &old_work
+        && ((settings.paused == Some(false) && (work.is_from_removed(node)? || work.has_lost_token(node)?))
+            || (!only_pauses && work.exceeds_caller(node)))
+    {
+        work.fill(&mut settings);
+    }
+    let work = Work::check(node, &caller, &settings, Some(&before.schedule.user)).await?;
+    let work = work.map(|work| work.after(old_work.as_ref())).transpose()?;
+    let editing = EDITING.lock().await;
+    let (old, handle) = (Stored::find(node, &name).await?, node.clone());
+    if old.schedule.id != before.schedule.id {
+        return Err(conflict(format!("schedule {name} was removed meanwhile"), "try again"));
+    }
+    let (mut stored, rows) = blocking(move || changed(&handle, old, &settings)).await?;
+    if let Some(work) = &work {
+        (stored.schedule.user, stored.schedule.project) = work.owner();
+    }
+    save(node, &stored, work.as_ref(), rows).await?;
+    drop(editing);
+    let warning = match work {
+        Some(work) => work.keep(node, &name).await?,
+        None => String::new(),
+    };
+    describe::details(node, stored, warning).await.map(Json)
+}
+
+/// The changed schedule, and the events that list the ticks of a pause. Blocks.
+fn changed(node: &NodeHandle, old: Stored, settings: &ScheduleSettings) -> Result<(Stored, Vec<Event>), ApiError> {
+    let mut new = old.clone();
+    new.timetable = apply(&mut new.schedule, settings)?;
+    if !old.schedule.paused || new.schedule.since_unix_ms == old.schedule.since_unix_ms {
+        return Ok((new, Vec::new()));
+    }
+    let rows = old.schedule.gap(&old.timetable, &old.history, new.schedule.since_unix_ms, &Verdict::Paused);
+    let events = new.record(rows, &old.runs(node, &[])?);
+    Ok((new, events))
+}
+
+fn apply(schedule: &mut Schedule, settings: &ScheduleSettings) -> Result<Timetable, ApiError> {
+    if [settings.catch_up_s, settings.jitter_s].into_iter().flatten().any(|seconds| seconds > TIMEOUT_MAX_S) {
+        return Err(ErrorBody::bad_input("a duration is longer than 365 days", "give a shorter one").into());
+    }
+    if [settings.start_unix_ms, settings.end_unix_ms].into_iter().flatten().any(|time| time > TIME_MAX_MS) {
+        return Err(ErrorBody::bad_input("a time is after the year 9999", "give milliseconds since 1970").into());
+    }
+    let times = |one: &Schedule| (one.pattern.clone(), one.timezone.clone(), one.start_unix_ms, one.end_unix_ms);
+    let (before, was_paused) = (times(schedule), schedule.paused);
+    if let Some(pattern) = &settings.pattern {
+        schedule.pattern = pattern.split_whitespace().collect::<Vec<_>>().join(" ");
+    }
+    let timetable = Timetable::new(&schedule.pattern, settings.timezone.as_ref().unwrap_or(&schedule.timezone))?;
+    timetable.zone().clone_into(&mut schedule.timezone);
+    let limit = |new: Option<u64>, old: Option<u64>| new.or(old).filter(|&time| time > 0);
+    schedule.start_unix_ms = limit(settings.start_unix_ms, schedule.start_unix_ms);
+    schedule.end_unix_ms = limit(settings.end_unix_ms, schedule.end_unix_ms);
+    schedule.overlap = settings.overlap.map_or(schedule.overlap, Into::into);
+    schedule.catch_up_s = settings.catch_up_s.unwrap_or(schedule.catch_up_s);
+    schedule.jitter_s = settings.jitter_s.unwrap_or(schedule.jitter_s);
+    schedule.paused = settings.paused.unwrap_or(was_paused);
+    let has_new_times = times(schedule) != before;
+    if has_new_times || (was_paused && !schedule.paused) {
+        schedule.since_unix_ms = unix_ms();
+    }
+    if has_new_times && schedule.ticks_after(&timetable, 0).next().is_none() {
+        let message = format!("the pattern {:?} would never start a run", schedule.pattern);
+        return Err(ErrorBody::bad_input(message, "check its days and months, and the start and the end").into());
+    }
+    Ok(timetable)
+}
+
+/// Writes a schedule after `events`, and after its work if that is new.
+async fn save(node: &NodeHandle, stored: &Stored, work: Option<&Work>, mut events: Vec<Event>) -> Result<(), ApiError> {
+    if work.is_some() {
+        events.extend(work::events(node, stored, work).await?);
+    }
+    events.push(written(SCHEDULES, &stored.name, Some(to_text(&stored.schedule))));
+    Ok(node.write_all(events).await?)
+}
+
+pub(crate) async fn run(
+    State(Shared { api, .. }): State<Shared>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> ApiResult<TickInfo> {
+    let node = &api.node;
+    let _running = RUNNING.lock().await;
+    let (stored, handle) = (own(node, &name).await?, node.clone());
+    let (runs, mut stored) = blocking(move || Ok::<_, NodeError>((stored.runs(&handle, &[])?, stored))).await?;
+    let start =
+        stored.schedule.start_manually(&stored.history, unix_ms(), |run| runs.state(run)).map_err(|verdict| {
+            let message = format!("schedule {name} starts no run now: {}", describe::reason(&stored, &verdict));
+            conflict(message, &format!("wait, or stop a run; see fnode schedule show {name}"))
+        })?;
+    work::start_for(node, &caller, &stored, &start).await?;
+    node.write_all(stored.record([start.row.clone()], &runs)).await?;
+    let node = node.clone();
+    blocking(move || describe::tick(&node, &stored, &start.row)).await.map(Json)
+}
+
+pub(crate) async fn remove(State(Shared { api, .. }): State<Shared>, Path(name): Path<String>) -> ApiResult<Done> {
+    let node = &api.node;
+    let _editing = EDITING.lock().await;
+    let stored = own(node, &name).await?;
+    let mut events = vec![written(SCHEDULES, &name, None)];
+    events.extend(work::events(node, &stored, None).await?);
+    let history = stored.schedule.history_collection();
+    events.extend(stored.history.slots().map(|slot| written(&history, slot, None)));
+    node.write_all(events).await?;
+    let done = format!("schedule {name} was removed; its jobs stay, and those that run continue");
+    Ok(Json(Done { action: "remove".to_owned(), done, ..Done::default() }))
+}
+
+/// Pauses the schedules whose work comes from the node `removed`, and returns their names.
+pub(crate) async fn pause_from(node: &NodeHandle, removed: NodeId) -> Result<Vec<String>, ApiError> {
+    let (_editing, handle, mut paused) = (EDITING.lock().await, node.clone(), Vec::new());
+    for (name, schedule) in blocking(move || all(&handle)).await? {
+        if !schedule.paused && Work::read(node, &schedule).await?.is_some_and(|work| work.is_from(removed)) {
+            node.write_document(SCHEDULES, &name, Some(to_text(&Schedule { paused: true, ..schedule }))).await?;
+            paused.push(name);
+        }
+    }
+    Ok(paused)
+}
+
+/// The newest state of a schedule that the caller may change.
+async fn own(node: &NodeHandle, name: &str) -> Result<Stored, ApiError> {
+    node.check_member()?;
+    node.catch_up().await?;
+    let stored = Stored::find(node, name).await?;
+    people::require_owner(&format!("schedule {name}"), &stored.schedule.user, &stored.schedule.project)?;
+    Ok(stored)
+}
+
+fn conflict(message: String, hint: &str) -> ApiError {
+    ErrorBody::new(ErrorCode::Conflict, message, hint).into()
+}

@@ -1,0 +1,198 @@
+//! Handlers that show schedules and explain patterns.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use api::error::ErrorBody;
+use api::schedule::{
+    PreviewQuery, ScheduleDetails, ScheduleInfo, SchedulePreview, ScheduleQuery, ScheduleSettings, ScheduleState,
+    Schedules, TickInfo, TickTime,
+};
+use axum::Json;
+use axum::extract::State;
+use daemon::{NodeError, NodeHandle, unix_ms};
+use proto::GroupId;
+use proto::schedule::{History, Row, RunState, Schedule, Timetable, UNFINISHED_MAX, Verdict, firing_order};
+use proto::service::Nodes;
+
+use super::work::{self, Work};
+use super::{Stored, all};
+use crate::error::{ApiError, Path, ValidQuery, blocking};
+use crate::handlers::{ApiResult, view};
+use crate::people;
+use crate::routes::Shared;
+
+/// Number of future ticks in the description of a schedule.
+const NEXT: usize = 3;
+const FUTURE_MAX_MS: u64 = 600_000;
+/// Maximum number of schedules whose [`Times`] are remembered.
+const REMEMBERED_MAX: usize = 2_000;
+const PREVIEW_DEFAULT: usize = 5;
+const PREVIEW_MAX: usize = 100;
+
+pub(crate) async fn list(
+    State(Shared { api, .. }): State<Shared>,
+    ValidQuery(query): ValidQuery<ScheduleQuery>,
+) -> ApiResult<Schedules> {
+    let visible = people::visible();
+    let read = move || {
+        let mut schedules = Vec::new();
+        for (name, schedule) in all(&api.node)?.into_iter().filter(|(name, _)| *name > query.after) {
+            if query.limit > 0 && schedules.len() == query.limit {
+                break;
+            }
+            let is_wanted = query.project.is_empty() || schedule.project == query.project;
+            if is_wanted
+                && visible.allows(&schedule.project)
+                && let Some(stored) = Stored::read(&api.node, &name)?
+            {
+                schedules.push(info(&api.node, &stored, Work::load(&api.node, &schedule)?.as_ref())?);
+            }
+        }
+        Ok::<_, NodeError>(Schedules { schedules })
+    };
+    blocking(read).await.map(Json)
+}
+
+pub(crate) async fn show(
+    State(Shared { api, .. }): State<Shared>,
+    Path(name): Path<String>,
+) -> ApiResult<ScheduleDetails> {
+    details(&api.node, Stored::find(&api.node, &name).await?, String::new()).await.map(Json)
+}
+
+pub(crate) async fn preview(ValidQuery(query): ValidQuery<PreviewQuery>) -> ApiResult<SchedulePreview> {
+    let timetable = Timetable::new(&query.pattern, if query.timezone.is_empty() { "UTC" } else { &query.timezone })?;
+    let after = if query.after_unix_ms == 0 { unix_ms() } else { query.after_unix_ms };
+    let count = if query.count == 0 { PREVIEW_DEFAULT } else { query.count.min(PREVIEW_MAX) };
+    let compute = move || {
+        let next: Vec<TickTime> = timetable.after(after).take(count).map(|tick| time(&timetable, tick)).collect();
+        if next.is_empty() {
+            let message = format!("the pattern {:?} would never start a run", query.pattern);
+            return Err(ErrorBody::bad_input(message, "check its days and months"));
+        }
+        Ok(SchedulePreview { words: timetable.words(), timezone: timetable.zone().to_owned(), next })
+    };
+    blocking(compute).await.map(Json)
+}
+
+pub(super) async fn details(node: &NodeHandle, stored: Stored, warning: String) -> Result<ScheduleDetails, ApiError> {
+    let (view, names) = view(node).await?;
+    let order = firing_order(stored.schedule.id, Nodes { me: view.me, all: &view.nodes });
+    let (first, node) = (names.name(order.first().copied().unwrap_or(view.me)), node.clone());
+    let read = move || {
+        let (work, mut settings) = (Work::load(&node, &stored.schedule)?, ScheduleSettings::default());
+        let schedule = info(&node, &stored, work.as_ref())?;
+        work.into_iter().for_each(|work| work.fill(&mut settings));
+        let history = shown(&stored.history).map(|row| tick(&node, &stored, row));
+        let history = history.collect::<Result<_, _>>()?;
+        let ScheduleSettings { mut job, mut pipeline, .. } = settings;
+        let steps = pipeline.iter_mut().flat_map(|pipeline| &mut pipeline.definition.steps).map(|step| &mut step.job);
+        job.iter_mut().chain(steps).for_each(people::foreign::shorten_references);
+        Ok::<_, NodeError>(ScheduleDetails { schedule, job, pipeline, node: first, history, warning })
+    };
+    blocking(read).await
+}
+
+/// The rows of the history, without those that a node with a wrong clock has written for the future.
+fn shown(history: &History) -> impl Iterator<Item = &Row> {
+    let latest = unix_ms() + FUTURE_MAX_MS;
+    history.rows().into_iter().filter(move |row| row.unix_ms <= latest)
+}
+
+/// The parts of a description that are slow to compute. They hold from `unix_ms` until the next tick.
+#[derive(Clone)]
+struct Times {
+    schedule: Schedule,
+    unix_ms: u64,
+    words: String,
+    next: Vec<TickTime>,
+}
+
+fn times(schedule: &Schedule, timetable: &Timetable) -> Times {
+    static KNOWN: Mutex<BTreeMap<GroupId, Times>> = Mutex::new(BTreeMap::new());
+    let (now, lock) = (unix_ms(), || KNOWN.lock().unwrap_or_else(PoisonError::into_inner));
+    let known = lock().get(&schedule.id).filter(|known| known.schedule == *schedule).cloned();
+    let words = match known {
+        Some(known) if known.unix_ms <= now && known.next.first().is_none_or(|tick| now < tick.unix_ms) => {
+            return known;
+        }
+        Some(known) => known.words,
+        None => timetable.words(),
+    };
+    let next = schedule.ticks_after(timetable, now).take(if schedule.paused { 0 } else { NEXT });
+    let next = next.map(|tick| time(timetable, tick)).collect();
+    let (times, mut all) = (Times { schedule: schedule.clone(), unix_ms: now, words, next }, lock());
+    if all.len() >= REMEMBERED_MAX {
+        all.clear();
+    }
+    all.insert(schedule.id, times.clone());
+    times
+}
+
+/// Blocks.
+fn info(node: &NodeHandle, stored: &Stored, work: Option<&Work>) -> Result<ScheduleInfo, NodeError> {
+    let Stored { name, schedule, timetable, history } = stored;
+    let Times { words, next, .. } = times(schedule, timetable);
+    Ok(ScheduleInfo {
+        name: name.clone(),
+        project: schedule.project.clone(),
+        user: schedule.user.clone(),
+        state: match (schedule.paused, next.is_empty()) {
+            (true, _) => ScheduleState::Paused,
+            (false, true) => ScheduleState::Ended,
+            (false, false) => ScheduleState::Active,
+        },
+        pattern: schedule.pattern.clone(),
+        timezone: schedule.timezone.clone(),
+        words,
+        next,
+        overlap: schedule.overlap.into(),
+        catch_up_s: schedule.catch_up_s,
+        jitter_s: schedule.jitter_s,
+        start_unix_ms: schedule.start_unix_ms,
+        end_unix_ms: schedule.end_unix_ms,
+        created_unix_ms: schedule.id.unix_ms(),
+        command: work.map(Work::command).unwrap_or_default(),
+        last: shown(history).next().map(|row| tick(node, stored, row)).transpose()?,
+    })
+}
+
+/// Blocks.
+pub(super) fn tick(node: &NodeHandle, stored: &Stored, row: &Row) -> Result<TickInfo, NodeError> {
+    let id = stored.schedule.run_id(row);
+    // The other side of a partition may have started a tick that this side has skipped.
+    let has_run = row.is_started() || (row.several.is_none() && work::state(node, id)? != RunState::Absent);
+    let (is_pipeline, state) = work::status(node, id)?;
+    Ok(TickInfo {
+        tick: time(&stored.timetable, row.unix_ms),
+        job: (has_run && !is_pipeline).then(|| id.to_string()),
+        pipeline: (has_run && is_pipeline).then(|| id.to_string()),
+        state: state.filter(|_| has_run),
+        reason: if has_run == row.is_started() { reason(stored, &row.verdict) } else { String::new() },
+        count: row.several.map_or(1, |(_, count)| count),
+        first: row.several.map(|(first, _)| time(&stored.timetable, first)),
+    })
+}
+
+pub(super) fn reason(stored: &Stored, verdict: &Verdict) -> String {
+    match verdict {
+        Verdict::Started => String::new(),
+        Verdict::CaughtUp(late_s) => {
+            format!("caught up {} late", humantime::format_duration(Duration::from_secs(late_s / 60 * 60)))
+        }
+        Verdict::Replaced => "replaced an earlier run".to_owned(),
+        Verdict::Manual => "started by hand".to_owned(),
+        Verdict::Missed => "no node could start it before the next tick".to_owned(),
+        Verdict::TooLate => "no node could start it within the time for catching up".to_owned(),
+        Verdict::Overlap(tick) => format!("the run of {} has not ended", stored.timetable.local(*tick)),
+        Verdict::TooMany => format!("{UNFINISHED_MAX} earlier runs have not ended"),
+        Verdict::Paused => "the schedule was paused".to_owned(),
+        Verdict::Refused(why) => people::foreign::shorten_hashes(why),
+    }
+}
+
+fn time(timetable: &Timetable, unix_ms: u64) -> TickTime {
+    TickTime { unix_ms, local: timetable.local(unix_ms) }
+}

@@ -1,0 +1,104 @@
+//! The routes about schedules, and the task that starts their runs. `control.rs` changes schedules, `describe.rs` shows
+//! them, `work.rs` checks and submits what they run, and `clock.rs` waits for their ticks.
+
+pub(crate) mod clock;
+pub(crate) mod control;
+pub(crate) mod describe;
+mod work;
+
+use std::collections::BTreeMap;
+
+use api::error::ErrorBody;
+use daemon::versions::written;
+use daemon::{NodeError, NodeHandle};
+use proto::GroupId;
+use proto::event::Event;
+use proto::schedule::{History, Row, RunState, SCHEDULES, Schedule, TimeError, Timetable};
+use proto::version::from_text;
+
+use crate::error::{ApiError, blocking};
+
+/// A schedule with its history, as the log of this node has it.
+#[derive(Clone)]
+struct Stored {
+    name: String,
+    schedule: Schedule,
+    timetable: Timetable,
+    history: History,
+}
+
+impl Stored {
+    /// Blocks. `None` also if a newer version has written a schedule that this one cannot read.
+    fn read(node: &NodeHandle, name: &str) -> Result<Option<Self>, NodeError> {
+        let schedule = node.document(SCHEDULES, name)?.and_then(|text| from_text::<Schedule>(&text));
+        let Some((Ok(timetable), schedule)) = schedule.map(|schedule| (schedule.timetable(), schedule)) else {
+            return Ok(None);
+        };
+        let history = History::read(node.documents(&schedule.history_collection())?);
+        Ok(Some(Self { name: name.to_owned(), schedule, timetable, history }))
+    }
+
+    async fn find(node: &NodeHandle, name: &str) -> Result<Self, ApiError> {
+        let (node, wanted) = (node.clone(), name.to_owned());
+        let found = blocking(move || Self::read(&node, &wanted)).await?;
+        let missing = || ErrorBody::not_found(format!("there is no schedule {name:?}"), "see fnode schedule list");
+        let found = found.ok_or_else(missing)?;
+        crate::people::require(&found.schedule.project, crate::people::Level::Read).map(|()| found)
+    }
+
+    /// The states of the runs of its history, and of the ticks in `more`. Blocks.
+    fn runs(&self, node: &NodeHandle, more: &[Row]) -> Result<Runs, NodeError> {
+        let ids = self.history.rows().into_iter().chain(more).map(|row| self.schedule.run_id(row));
+        ids.map(|id| Ok((id, work::state(node, id)?))).collect::<Result<_, _>>().map(Runs)
+    }
+
+    /// The events that add rows to the history.
+    fn record(&mut self, rows: impl IntoIterator<Item = Row>, runs: &Runs) -> Vec<Event> {
+        let Self { schedule, history, .. } = self;
+        let event = |row| {
+            let (slot, text) = history.add(row, |old| runs.state(schedule.run_id(old)) == RunState::Unfinished);
+            written(&schedule.history_collection(), &slot, Some(text))
+        };
+        rows.into_iter().map(event).collect()
+    }
+}
+
+#[derive(Default)]
+struct Runs(BTreeMap<GroupId, RunState>);
+
+impl Runs {
+    fn state(&self, run: GroupId) -> RunState {
+        self.0.get(&run).copied().unwrap_or(RunState::Absent)
+    }
+}
+
+impl From<TimeError> for ApiError {
+    fn from(error: TimeError) -> Self {
+        ErrorBody::bad_input(error.to_string(), error.hint()).into()
+    }
+}
+
+/// All schedules, sorted by name. Blocks.
+fn all(node: &NodeHandle) -> Result<Vec<(String, Schedule)>, NodeError> {
+    Ok(node.documents(SCHEDULES)?.into_iter().filter_map(|(name, text)| Some((name, from_text(&text)?))).collect())
+}
+
+/// The number of schedules of a project. Blocks.
+pub(crate) fn count(node: &NodeHandle, project: &str) -> Result<usize, NodeError> {
+    Ok(all(node)?.iter().filter(|(_, schedule)| schedule.project == project).count())
+}
+
+/// The schedules that come from the token with this id. Blocks.
+pub(crate) fn made_with(node: &NodeHandle, token: &str) -> Result<Vec<String>, NodeError> {
+    let mut names = Vec::new();
+    for (name, schedule) in all(node)? {
+        if work::Work::load(node, &schedule)?.is_some_and(|work| work.token() == Some(token)) {
+            names.push(name);
+        }
+    }
+    Ok(names)
+}
+
+pub(crate) async fn project_of(node: &NodeHandle, name: &str) -> Result<String, ApiError> {
+    Ok(Stored::find(node, name).await?.schedule.project)
+}

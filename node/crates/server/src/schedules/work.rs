@@ -1,0 +1,340 @@
+//! What a schedule runs: a job or a pipeline. It is checked with the rights of the user who gives it, and submitted
+//! later by any node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use api::error::{ErrorBody, ErrorCode};
+use api::job::JobStatus;
+use api::pipeline::{PipelineRequest, PipelineStatus};
+use api::schedule::ScheduleSettings;
+use api::submit::SubmitRequest;
+use daemon::versions::{Polled, written};
+use daemon::{LINEAGE_VARIABLE, NodeError, NodeHandle};
+use proto::event::Event;
+use proto::job::{Dependency, Trigger};
+use proto::people::ONLY_PROJECT_VARIABLE;
+use proto::schedule::{NAME_VARIABLE, RunState, Schedule, Start, TICK_VARIABLE};
+use proto::version::{PINS, Pin, from_text, to_text};
+use proto::{ContentId, DOCUMENT_MAX, GroupId, GroupSpec, JobId, NodeId};
+use serde::{Deserialize, Serialize};
+
+use super::Stored;
+use crate::describe::{Names, bare_line};
+use crate::error::{ApiError, blocking};
+use crate::guard::Caller;
+use crate::handlers::submit::{accept, bundle_of, checked_spec, user};
+use crate::handlers::view;
+use crate::{people, pipelines, versions};
+
+/// The collection of [`Work`], by the id of the schedule.
+const WORK: &str = "schedule-work";
+/// Maximum time that a user waits for the second copy of the files.
+const COPY_WAIT: Duration = Duration::from_secs(10);
+/// The variables in which a job carries where it comes from and what it may do.
+const ORIGIN_VARIABLES: [&str; 2] = [LINEAGE_VARIABLE, ONLY_PROJECT_VARIABLE];
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Work {
+    request: Request,
+    /// The job without its datasets and models, or one step of the pipeline.
+    spec: GroupSpec,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Request {
+    Job(Box<SubmitRequest>),
+    Pipeline(Box<PipelineRequest>),
+}
+
+impl Work {
+    /// The work that `settings` contain. It belongs to `owner` if the caller may act for that user, and else to the caller.
+    pub(super) async fn check(
+        node: &NodeHandle,
+        caller: &Caller,
+        settings: &ScheduleSettings,
+        owner: Option<&str>,
+    ) -> Result<Option<Self>, ApiError> {
+        let owner = match owner {
+            Some(owner) => Some(user(caller, owner).await.unwrap_or_default()),
+            None => None,
+        };
+        let mut work = match (settings.job.clone(), settings.pipeline.clone()) {
+            (None, None) => return Ok(None),
+            (Some(job), None) => {
+                let job = SubmitRequest { id: String::new(), user: owner.unwrap_or(job.user), ..job };
+                Self { spec: check_job(node, caller, &job).await?, request: Request::Job(Box::new(job)) }
+            }
+            (None, Some(pipeline)) => {
+                let pipeline = PipelineRequest { id: String::new(), user: owner.unwrap_or(pipeline.user), ..pipeline };
+                let spec = pipelines::submit::check_scheduled(node, caller, &pipeline).await?;
+                Self { spec, request: Request::Pipeline(Box::new(pipeline)) }
+            }
+            _ => return Err(ErrorBody::bad_input("a schedule cannot run both a job and a pipeline", "give one").into()),
+        };
+        work.spec.near.clear();
+        // Other nodes will submit it, but it comes from this one.
+        let ancestors = work.spec.env.remove(LINEAGE_VARIABLE).map(|list| format!(",{list}")).unwrap_or_default();
+        work.spec.env.insert(LINEAGE_VARIABLE.to_owned(), format!("{}{ancestors}", node.me()));
+        if to_text(&work).len() > DOCUMENT_MAX {
+            let message = "the commands, variables and parameters are too large for a schedule";
+            return Err(ErrorBody::bad_input(message, "put large values into files").into());
+        }
+        for manifest in work.bundles() {
+            node.versions().confirm(WORK, manifest, COPY_WAIT).await?;
+        }
+        Ok(Some(work))
+    }
+
+    /// Blocks.
+    pub(super) fn load(node: &NodeHandle, schedule: &Schedule) -> Result<Option<Self>, NodeError> {
+        Ok(node.document(WORK, &schedule.id.to_string())?.and_then(|text| from_text(&text)))
+    }
+
+    pub(super) async fn read(node: &NodeHandle, schedule: &Schedule) -> Result<Option<Self>, ApiError> {
+        let (node, schedule) = (node.clone(), schedule.clone());
+        blocking(move || Self::load(&node, &schedule)).await
+    }
+
+    /// The user and the project.
+    pub(super) fn owner(&self) -> (String, String) {
+        (self.spec.user.clone(), self.spec.project.clone())
+    }
+
+    pub(super) fn name(&self) -> Option<&str> {
+        let name = match &self.request {
+            Request::Job(job) => &job.name,
+            Request::Pipeline(pipeline) => &pipeline.name,
+        };
+        Some(name.as_str()).filter(|name| !name.is_empty())
+    }
+
+    pub(super) fn command(&self) -> Vec<String> {
+        match &self.request {
+            Request::Job(job) => job.command.clone(),
+            Request::Pipeline(pipeline) => vec!["pipeline".to_owned(), pipeline.name.clone()],
+        }
+    }
+
+    /// Puts the request into `settings`, unless they have one.
+    pub(super) fn fill(&self, settings: &mut ScheduleSettings) {
+        match &self.request {
+            _ if settings.job.is_some() || settings.pipeline.is_some() => {}
+            Request::Job(job) => settings.job = Some(SubmitRequest::clone(job)),
+            Request::Pipeline(pipeline) => settings.pipeline = Some(PipelineRequest::clone(pipeline)),
+        }
+    }
+
+    pub(super) fn is_from(&self, node: NodeId) -> bool {
+        self.spec.env.get(LINEAGE_VARIABLE).is_some_and(|list| list.contains(&node.to_string()))
+    }
+
+    pub(super) fn is_from_removed(&self, node: &NodeHandle) -> Result<bool, NodeError> {
+        node.membership().is_from_removed(&self.spec)
+    }
+
+    /// The id of the token from which it comes.
+    pub(super) fn token(&self) -> Option<&str> {
+        people::work::token_of(&self.spec)
+    }
+
+    pub(super) fn has_lost_token(&self, node: &NodeHandle) -> Result<bool, NodeError> {
+        self.token().map_or(Ok(false), |id| people::tokens::has_ended(node, id))
+    }
+
+    /// Whether it runs with rights that the caller lacks.
+    pub(super) fn exceeds_caller(&self, node: &NodeHandle) -> bool {
+        let secrets = self.jobs().into_iter().flat_map(|job| job.secrets.clone()).collect();
+        people::work::require_rights_of(node, "", &GroupSpec { secrets, ..self.spec.clone() }).is_err()
+    }
+
+    /// Keeps the limit of the work that it replaces.
+    pub(super) fn after(mut self, old: Option<&Self>) -> Result<Self, ApiError> {
+        if let Some(old) = old {
+            people::work::keep_limit(&old.spec, &mut self.spec);
+        }
+        if let Some(only) = self.spec.env.get(ONLY_PROJECT_VARIABLE).filter(|only| **only != self.spec.project) {
+            let message = format!("a token for project {only} has set up the schedule, so it stays in that project");
+            return Err(ErrorBody::new(ErrorCode::Forbidden, message, "add a new schedule").into());
+        }
+        Ok(self)
+    }
+
+    fn jobs(&self) -> Vec<&SubmitRequest> {
+        match &self.request {
+            Request::Job(job) => vec![&**job],
+            Request::Pipeline(pipeline) => pipeline.definition.steps.iter().map(|step| &step.job).collect(),
+        }
+    }
+
+    fn bundles(&self) -> BTreeSet<ContentId> {
+        self.jobs().into_iter().filter_map(|job| job.bundle.parse().ok()).collect()
+    }
+
+    /// Lets another node copy the files. Returns a warning, or an empty text.
+    pub(super) async fn keep(&self, node: &NodeHandle, name: &str) -> Result<String, ApiError> {
+        let (series, deadline) = (format!("{PINS}/{}", pin_owner(name)), Instant::now() + COPY_WAIT);
+        for manifest in self.bundles() {
+            let mut copy = node.versions().copy(&series, manifest).await?;
+            while matches!(copy, Polled::Running(_)) && Instant::now() < deadline {
+                copy = node.versions().copy(&series, manifest).await?;
+            }
+            if !matches!(copy, Polled::Done(Some(_))) && !node.view().await?.is_alone {
+                return Ok("no other node has its files yet; until one has, its runs need this node".to_owned());
+            }
+        }
+        Ok(String::new())
+    }
+}
+
+async fn check_job(node: &NodeHandle, caller: &Caller, job: &SubmitRequest) -> Result<GroupSpec, ApiError> {
+    if !job.after.is_empty() {
+        return Err(ErrorBody::bad_input("the job of a schedule cannot wait for other jobs", "use a pipeline").into());
+    }
+    let (view, names) = view(node).await?;
+    if !job.inputs.is_empty() {
+        checked_spec(node, caller, job, &view, &names).await?;
+    }
+    let without_inputs = SubmitRequest { inputs: Vec::new(), ..job.clone() };
+    Ok(checked_spec(node, caller, &without_inputs, &view, &names).await?.1)
+}
+
+fn pin_owner(name: &str) -> String {
+    format!("schedule/{name}")
+}
+
+/// The events that make `work` that of the schedule, and pin its files. Without work, they remove both.
+pub(super) async fn events(node: &NodeHandle, stored: &Stored, work: Option<&Work>) -> Result<Vec<Event>, ApiError> {
+    let (owner, node) = (pin_owner(&stored.name), node.clone());
+    let pin = |manifest| (format!("{owner}/{manifest}"), Some(Pin { manifest, service: owner.clone() }.to_text()));
+    let mut pins: BTreeMap<String, Option<String>> = work.into_iter().flat_map(Work::bundles).map(pin).collect();
+    for (name, _) in blocking(move || node.documents(PINS)).await? {
+        if name.starts_with(&format!("{owner}/")) {
+            pins.entry(name).or_default();
+        }
+    }
+    let pins = pins.into_iter().map(|(name, text)| written(PINS, &name, text));
+    Ok(pins.chain([written(WORK, &stored.schedule.id.to_string(), work.map(to_text))]).collect())
+}
+
+/// Submits a run, unless another node has done so meanwhile.
+pub(super) async fn start(node: &NodeHandle, stored: &Stored, start: &Start) -> Result<(), ApiError> {
+    submit(node, stored, start, usable(node, stored).await?).await
+}
+
+/// Like [`start`], for a run that a caller asks for. It has at most the rights of that caller.
+pub(super) async fn start_for(
+    node: &NodeHandle,
+    caller: &Caller,
+    stored: &Stored,
+    start: &Start,
+) -> Result<(), ApiError> {
+    let (work, mut settings) = (usable(node, stored).await?, ScheduleSettings::default());
+    if work.exceeds_caller(node) {
+        work.fill(&mut settings);
+    }
+    let own = Work::check(node, caller, &settings, Some(&stored.schedule.user)).await?;
+    let own = own.map(|own| own.after(Some(&work))).transpose()?;
+    submit(node, stored, start, own.unwrap_or(work)).await
+}
+
+/// The work of a schedule, if it may still run.
+async fn usable(node: &NodeHandle, stored: &Stored) -> Result<Work, ApiError> {
+    let Some(work) = Work::read(node, &stored.schedule).await? else {
+        let message = "this node does not know what the schedule runs";
+        return Err(ErrorBody::new(ErrorCode::Unreachable, message, "try again, or upgrade it").into());
+    };
+    if work.has_lost_token(node)? {
+        let message = "the token with which the schedule was made has expired or was revoked";
+        let hint = format!("if you trust what it runs, take it over with: fnode schedule resume {}", stored.name);
+        return Err(ErrorBody::new(ErrorCode::Forbidden, message, hint).into());
+    }
+    Ok(work)
+}
+
+async fn submit(node: &NodeHandle, stored: &Stored, start: &Start, work: Work) -> Result<(), ApiError> {
+    let Work { request, mut spec } = work;
+    let rights = people::work::rights_of(node, &spec)?;
+    let tick = stored.timetable.rfc3339(start.row.unix_ms);
+    let variables = [(NAME_VARIABLE.to_owned(), stored.name.clone()), (TICK_VARIABLE.to_owned(), tick)];
+    match request {
+        Request::Job(job) => {
+            if let Some(bundle) = spec.bundle {
+                // A missing bundle is a conflict for a client, but here its nodes are away.
+                bundle_of(node, &bundle.manifest.to_string()).await.map_err(|ApiError(error)| match error.code {
+                    ErrorCode::Conflict => NodeError::Unreachable("the files of the schedule".to_owned()).into(),
+                    _ => ApiError(error),
+                })?;
+            }
+            people::with_rights(rights, versions::add_requested(node, &mut spec, &job.inputs)).await?;
+            spec.env.extend(variables);
+            if spec.name.is_empty() {
+                spec.name.clone_from(&stored.name);
+            }
+            people::admit(node, &spec).await?;
+            let Some(replaced) = make_way(node, start).await? else { return Ok(()) };
+            spec.after = replaced.into_iter().map(|on| Dependency { on, trigger: Trigger::AllDone }).collect();
+            let (view, names) = view(node).await?;
+            accept(node, Some(start.id), spec, &view, &names).await.map(drop)
+        }
+        Request::Pipeline(pipeline) => {
+            people::admit(node, &spec).await?;
+            if make_way(node, start).await?.is_none() {
+                return Ok(());
+            }
+            spec.env.retain(|name, _| ORIGIN_VARIABLES.contains(&name.as_str()));
+            spec.env.extend(variables);
+            let pipeline = PipelineRequest { user: spec.user, ..*pipeline };
+            let started = pipelines::submit::start_scheduled(node, start.id, pipeline, &spec.env);
+            people::with_rights(rights, started).await
+        }
+    }
+}
+
+/// Stops the jobs that a run replaces, and returns them. `None` if the run exists by now.
+async fn make_way(node: &NodeHandle, start: &Start) -> Result<Option<Vec<JobId>>, ApiError> {
+    let (handle, Start { id, replaces, .. }) = (node.clone(), start.clone());
+    let read = move || {
+        let mut jobs = Vec::new();
+        for run in replaces {
+            jobs.extend(
+                pipelines::unfinished_jobs(&handle, run)?.unwrap_or_else(|| vec![run]).into_iter().map(JobId::only),
+            );
+        }
+        Ok::<_, NodeError>((state(&handle, id)? == RunState::Absent).then_some(jobs))
+    };
+    let jobs = blocking(read).await?;
+    if let Some(jobs) = jobs.as_ref().filter(|jobs| !jobs.is_empty()) {
+        node.write_all(jobs.iter().map(|&job| Event::StopRequested { job }).collect()).await?;
+    }
+    Ok(jobs)
+}
+
+/// Blocks.
+pub(super) fn state(node: &NodeHandle, run: GroupId) -> Result<RunState, NodeError> {
+    if let Some(group) = node.group(run)? {
+        return Ok(RunState::of(Some(&group)));
+    }
+    Ok(match pipelines::unfinished_jobs(node, run)? {
+        None => RunState::Absent,
+        Some(jobs) if jobs.is_empty() => RunState::Ended,
+        Some(_) => RunState::Unfinished,
+    })
+}
+
+/// Whether a run is a pipeline, and its state for users. That is `None` if it was deleted or does not exist. Blocks.
+pub(super) fn status(node: &NodeHandle, run: GroupId) -> Result<(bool, Option<JobStatus>), NodeError> {
+    let id = JobId::only(run);
+    if let Some(group) = node.group(run)? {
+        let line = bare_line(id, &group, node.job(id)?.as_ref(), 0, &Names::default());
+        return Ok((false, line.filter(|_| !group.marks.deleted).map(|line| line.state)));
+    }
+    let state = pipelines::describe::status_of(node, run)?.map(|state| match state {
+        PipelineStatus::Running => JobStatus::Running,
+        PipelineStatus::Completed => JobStatus::Completed,
+        PipelineStatus::Failed | PipelineStatus::Incomplete => JobStatus::Failed,
+        PipelineStatus::Stopped => JobStatus::Stopped,
+    });
+    Ok((state.is_some(), state))
+}

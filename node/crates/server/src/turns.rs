@@ -1,0 +1,58 @@
+//! Lets requests to different nodes change the same thing one after the other. A turn is a lock made of a counter of the
+//! cluster (`daemon/src/counters.rs`). Each side of a partition has its own, so the changes must still be able to merge.
+
+use std::time::{Duration, Instant};
+
+use daemon::{NodeError, NodeHandle};
+
+/// The request that draws the first number after a multiple of this has the turn. It ends the turn by advancing the
+/// counter to the next multiple.
+const NUMBERS_PER_TURN: u64 = 1 << 24;
+/// If a turn lasts longer, its node is assumed to have stopped, and the next request continues.
+const TURN_MAX: Duration = Duration::from_secs(10);
+const ASK_EVERY: Duration = Duration::from_millis(100);
+
+/// The turn ends when this is dropped. Keep it until the change is written.
+#[must_use]
+pub(crate) struct ClusterTurn {
+    node: NodeHandle,
+    counter: String,
+    number: u64,
+}
+
+/// Waits until no other request has the turn for `subject`, and until this node has what the earlier ones wrote.
+pub(crate) async fn take(node: &NodeHandle, subject: &str) -> Result<ClusterTurn, NodeError> {
+    let counter = format!("turn {subject}");
+    let mut number = node.next_number(&counter, 1).await?;
+    let mut deadline = Instant::now() + TURN_MAX;
+    while number % NUMBERS_PER_TURN != 1 && Instant::now() < deadline {
+        tokio::time::sleep(ASK_EVERY).await;
+        let before = std::mem::replace(&mut number, node.next_number(&counter, 1).await?);
+        if number / NUMBERS_PER_TURN > before / NUMBERS_PER_TURN {
+            deadline = Instant::now() + TURN_MAX;
+        }
+    }
+    let turn = ClusterTurn { node: node.clone(), counter, number };
+    node.catch_up().await?;
+    Ok(turn)
+}
+
+impl Drop for ClusterTurn {
+    fn drop(&mut self) {
+        let (node, counter) = (self.node.clone(), std::mem::take(&mut self.counter));
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(end(node, counter, self.number));
+        }
+    }
+}
+
+/// If this fails, the next request waits for [`TURN_MAX`].
+async fn end(node: NodeHandle, counter: String, number: u64) -> Result<(), NodeError> {
+    let multiple_after = |number: u64| (number / NUMBERS_PER_TURN + 1).saturating_mul(NUMBERS_PER_TURN);
+    let drawn = node.next_number(&counter, multiple_after(number)).await?;
+    // Another request had ended this turn already, so this one has drawn the next turn.
+    if drawn % NUMBERS_PER_TURN == 1 {
+        node.next_number(&counter, multiple_after(drawn)).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,209 @@
+//! The routes about workspaces. `start.rs` submits their jobs, `describe.rs` shows them, and `browser.rs` forwards the
+//! requests of their users' browsers. The node that runs a workspace saves and stops it (`daemon::jobs::workspaces`).
+
+pub(crate) mod browser;
+mod describe;
+pub(crate) mod start;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::Done;
+use api::blob::Outputs;
+use api::error::{ErrorBody, ErrorCode};
+use api::submit::{Resolved, SubmitRequest};
+use api::workspace::{
+    KeepWorkspaceRequest, WorkspaceDetails, WorkspaceFilesQuery, WorkspaceQuery, WorkspaceStatus, Workspaces,
+};
+use axum::Json;
+use axum::extract::State;
+use daemon::versions::{Polled, written};
+use daemon::{NodeError, NodeHandle, unix_ms};
+use proto::event::Event;
+use proto::version::to_text;
+use proto::workspace::{AGENT, REQUESTS, Requests, StoredWorkspace, collection, name_events};
+use proto::{ContentId, GroupSpec, JobId};
+
+use crate::error::{ApiError, Path, ValidJson, ValidQuery, blocking};
+use crate::handlers::ApiResult;
+use crate::handlers::blobs::output_file;
+use crate::people;
+use crate::routes::Shared;
+use describe::Surroundings;
+
+const KEEP_MAX_S: u32 = 30 * 24 * 3_600;
+/// After this time, a request for files asks to be repeated. They are fetched meanwhile.
+const FETCH_WAIT: Duration = Duration::from_secs(10);
+/// A node whose disk is full records a stop only when it has room again.
+const STOP_WAIT: Duration = Duration::from_secs(10);
+
+/// Held while the documents of a workspace are read and written, so that two starts do not make two jobs.
+static CHANGES: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
+async fn read(node: &NodeHandle, name: &str) -> Result<Option<StoredWorkspace>, ApiError> {
+    let (node, name) = (node.clone(), name.to_owned());
+    if proto::workspace::is_name(&name) { blocking(move || node.versions().workspace(&name)).await } else { Ok(None) }
+}
+
+async fn find(node: &NodeHandle, name: &str) -> Result<StoredWorkspace, ApiError> {
+    let missing = || ErrorBody::not_found(format!("there is no workspace {name:?}"), "see fnode workspace list").into();
+    read(node, name).await?.ok_or_else(missing)
+}
+
+/// The newest state of a workspace that the caller may change.
+async fn find_own(node: &NodeHandle, name: &str) -> Result<StoredWorkspace, ApiError> {
+    node.catch_up().await?;
+    let stored = find(node, name).await?;
+    people::require_owner(&format!("workspace {name}"), &stored.workspace.user, &stored.workspace.project)?;
+    Ok(stored)
+}
+
+/// The newest job of a workspace, which has its rights. If that is not known, it has all that it could have.
+fn spec_of(node: &NodeHandle, StoredWorkspace { workspace, .. }: &StoredWorkspace) -> Result<Arc<GroupSpec>, ApiError> {
+    if let Some(submitted) = node.group(workspace.job)?.and_then(|group| group.submitted) {
+        return Ok(submitted.spec);
+    }
+    let SubmitRequest { project, secrets, .. } = describe::request_of(workspace);
+    let request = SubmitRequest { project, secrets, command: AGENT.map(str::to_owned).to_vec(), ..Default::default() };
+    Ok(Arc::new(request.to_spec(Resolved { user: workspace.user.clone(), ..Resolved::default() })?))
+}
+
+/// Fails unless the caller has all rights of the workspace.
+fn require_rights(node: &NodeHandle, stored: &StoredWorkspace) -> Result<(), ApiError> {
+    let spec = spec_of(node, stored)?;
+    people::work::require_rights_of(node, &format!("workspace {}", stored.name), &spec)
+}
+
+pub(crate) async fn project_of(node: &NodeHandle, name: &str) -> Result<String, ApiError> {
+    Ok(find(node, name).await?.workspace.project)
+}
+
+/// The number of workspaces of a project. Blocks.
+pub(crate) fn count(node: &NodeHandle, project: &str) -> Result<usize, NodeError> {
+    Ok(node.versions().workspaces()?.iter().filter(|stored| stored.workspace.project == project).count())
+}
+
+/// The save whose id begins with `id`, or the last one if that is empty.
+fn find_save(stored: &StoredWorkspace, id: &str) -> Result<ContentId, ApiError> {
+    let saves = stored.history.listed().into_iter().map(|listed| listed.save.manifest);
+    let found: Vec<ContentId> = saves.filter(|manifest| manifest.to_string().starts_with(id)).collect();
+    let (name, hint) = (&stored.name, format!("see fnode workspace show {}", stored.name));
+    match found[..] {
+        [] if id.is_empty() => Err(ErrorBody::not_found(format!("workspace {name} has no save yet"), hint).into()),
+        [] => Err(ErrorBody::not_found(format!("workspace {name} has no save {id:?}"), hint).into()),
+        [first, ..] if id.is_empty() || found.len() == 1 => Ok(first),
+        _ => Err(ErrorBody::new(ErrorCode::Ambiguous, format!("several saves begin with {id:?}"), hint).into()),
+    }
+}
+
+fn stop_event(stored: &StoredWorkspace) -> Event {
+    Event::StopRequested { job: JobId::only(stored.workspace.job) }
+}
+
+async fn details(node: &NodeHandle, name: &str) -> ApiResult<WorkspaceDetails> {
+    describe::details(node, &find(node, name).await?).await.map(Json)
+}
+
+pub(crate) async fn list(
+    State(Shared { api, .. }): State<Shared>,
+    ValidQuery(query): ValidQuery<WorkspaceQuery>,
+) -> ApiResult<Workspaces> {
+    let (node, visible, around) = (api.node.clone(), people::visible(), Surroundings::read(&api.node).await?);
+    let matches = |wanted: &str, value: &str| wanted.is_empty() || wanted == value;
+    let mut workspaces = Vec::new();
+    for stored in blocking(move || node.versions().workspaces()).await? {
+        let (project, user) = (&stored.workspace.project, &stored.workspace.user);
+        if matches(&query.project, project) && matches(&query.user, user) && visible.allows(project) {
+            workspaces.push(describe::info(&api.node, &stored, &around).await?);
+        }
+    }
+    Ok(Json(Workspaces { workspaces }))
+}
+
+pub(crate) async fn show(State(shared): State<Shared>, Path(name): Path<String>) -> ApiResult<WorkspaceDetails> {
+    details(&shared.api.node, &name).await
+}
+
+pub(crate) async fn stop(
+    State(Shared { api, .. }): State<Shared>,
+    Path(name): Path<String>,
+) -> ApiResult<WorkspaceDetails> {
+    let _turn = CHANGES.lock().await;
+    let stored = find_own(&api.node, &name).await?;
+    if describe::is_wanted(&api.node, &stored)? {
+        let message = format!("this node cannot record the stop of workspace {name} yet; its disk may be full");
+        let late =
+            ErrorBody::new(ErrorCode::DiskFull, message, "free some space; then the workspace is saved and stops");
+        tokio::time::timeout(STOP_WAIT, api.node.write(stop_event(&stored))).await.map_err(|_| late)??;
+    }
+    details(&api.node, &name).await
+}
+
+/// Asks the node of the workspace to save it now. `is_saving` is true until that is done.
+pub(crate) async fn save(
+    State(Shared { api, .. }): State<Shared>,
+    Path(name): Path<String>,
+) -> ApiResult<WorkspaceDetails> {
+    let _turn = CHANGES.lock().await;
+    let stored = find_own(&api.node, &name).await?;
+    if describe::status(&api.node, &stored)? == WorkspaceStatus::Running {
+        let served = stored.history.newest().map_or(0, |session| session.served);
+        let saves = stored.requests.saves.max(served).saturating_add(1);
+        request(&api.node, &stored, Requests { saves, ..stored.requests }).await?;
+    }
+    details(&api.node, &name).await
+}
+
+pub(crate) async fn keep(
+    State(Shared { api, .. }): State<Shared>,
+    Path(name): Path<String>,
+    ValidJson(KeepWorkspaceRequest { for_s }): ValidJson<KeepWorkspaceRequest>,
+) -> ApiResult<WorkspaceDetails> {
+    if for_s > KEEP_MAX_S {
+        let hint = "for more, use fnode workspace start --idle never";
+        return Err(ErrorBody::bad_input("a workspace can be kept for at most 30 days", hint).into());
+    }
+    let _turn = CHANGES.lock().await;
+    let stored = find_own(&api.node, &name).await?;
+    let keep_until_unix_ms = if for_s == 0 { 0 } else { unix_ms() + u64::from(for_s) * 1_000 };
+    request(&api.node, &stored, Requests { keep_until_unix_ms, ..stored.requests }).await?;
+    details(&api.node, &name).await
+}
+
+async fn request(node: &NodeHandle, stored: &StoredWorkspace, requests: Requests) -> Result<(), NodeError> {
+    node.write_document(&collection(stored.workspace.id), REQUESTS, Some(to_text(&requests))).await
+}
+
+pub(crate) async fn remove(State(Shared { api, .. }): State<Shared>, Path(name): Path<String>) -> ApiResult<Done> {
+    let _turn = CHANGES.lock().await;
+    let stored = find_own(&api.node, &name).await?;
+    let collection = collection(stored.workspace.id);
+    let mut events = name_events(&name, stored.workspace.id, None);
+    events.extend(api.node.documents(&collection)?.iter().map(|(document, _)| written(&collection, document, None)));
+    events.extend(describe::is_wanted(&api.node, &stored)?.then(|| stop_event(&stored)));
+    api.node.write_all(events).await?;
+    let done = format!("workspace {name} and its saves were removed");
+    Ok(Json(Done { action: "remove".to_owned(), done, ..Done::default() }))
+}
+
+/// Brings the files of a save to this node, and lists them.
+pub(crate) async fn files(
+    State(Shared { api, .. }): State<Shared>,
+    Path(name): Path<String>,
+    ValidQuery(query): ValidQuery<WorkspaceFilesQuery>,
+) -> ApiResult<Outputs> {
+    let stored = find_own(&api.node, &name).await?;
+    let (id, series) = (find_save(&stored, &query.save)?, collection(stored.workspace.id));
+    if let Polled::Running(_) = api.node.versions().hold(&series, id, FETCH_WAIT).await? {
+        let message = "the files are still on their way to this node";
+        return Err(ErrorBody::new(ErrorCode::Busy, message, "repeat the request").into());
+    }
+    let manifest = api.node.fetch_manifest(id).await?;
+    Ok(Json(Outputs {
+        job: stored.workspace.job.to_string(),
+        manifest: id.to_string(),
+        total_bytes: manifest.total_bytes(),
+        files: manifest.files.iter().map(output_file).collect(),
+        removed: Vec::new(),
+    }))
+}

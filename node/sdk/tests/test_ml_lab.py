@@ -1,0 +1,319 @@
+"""The client of ML Lab on real nodes. `test_services` has the tests of its files."""
+
+import importlib.util
+import json
+import os
+import pickle
+import time
+import unittest
+import unittest.mock
+
+import support
+import test_services
+
+import foundations
+from foundations import _client, datasets, models
+from lab_client import DeploymentCompute, Environment, JobInput, LabJobConfig, ServiceInput, ServiceUpdate
+from lab_client.schema import run_options
+from lab_client.utils.experiment_optimizer import GridSearchOptimizer, OptunaOptimizer, RandomSearchOptimizer
+
+# A job that needs no arguments to find its project, its data and the service.
+SCORE = """
+from lab_client import Environment
+env = Environment()
+exp = env.create_experiment("score")
+rows = [line.split(",") for line in open(env.get_file("datasets/houses.csv"))]
+answer = env.service_handler.get_service("prices").predict(inputs=[[float(size)] for size, _ in rows])
+exp.log_metric("mean", sum(answer) / len(rows))
+print("scored in", env.project)
+"""
+
+SEARCH = """
+from lab_client import Environment
+from lab_client.utils.experiment_optimizer import GridSearchOptimizer
+
+def train(exp, params):
+    exp.log_metric("twice", 2 * params["x"])
+    return -((params["x"] - params["target"]) ** 2)
+
+if __name__ == "__main__":
+    search = GridSearchOptimizer(Environment("lab").create_experiment("grid"))
+    search.run(train, {"target": 2}, param_space={"x": [1, 2, 4]}, distributed=True)
+    best = search.best_experiment()
+    print(best.params["x"], best.exp_metadata.metrics["twice"], best.job_id)
+"""
+
+SERVER = """
+import http.server, os
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write((os.environ["LAB_PROJECT"] + " " + os.environ["WORD"]).encode())
+print("listening")
+http.server.HTTPServer(("127.0.0.1", int(os.environ["PORT"])), Handler).serve_forever()
+"""
+
+# Jobs use the package of this checkout.
+PATH = {"PYTHONPATH": support.SDK}
+
+
+def job(job_id):
+    return _client.default().job(job_id, current=True)
+
+
+class Figure:
+    def savefig(self, path):
+        with open(path, "wb") as file:
+            file.write(b"picture")
+
+
+@unittest.skipUnless(test_services.HAS_SKLEARN, "scikit-learn is not installed")
+class Journey(test_services.OneNode):
+    def test_from_data_to_a_scheduled_job_on_three_nodes(self):
+        from sklearn.linear_model import LinearRegression
+
+        start = ("start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--join", "-")
+        for name in ("two", "three"):
+            self.fnode("--home", name, *start, "--name", name, "--cpus", "4", stdin=self.fnode("invite"))
+            self.addCleanup(self.fnode, "--home", name, "shutdown", "--jobs")
+        # Jobs and replicas run on the other nodes.
+        self.fnode("pause")
+        env = Environment("housing")
+        data = env.upload_file(self.write("houses.csv", "1,3\n2,5\n3,7\n"), "dataset")
+        self.assertEqual(self.counts("one"), {"datasets": 1})
+
+        def train(exp, params):
+            rows = [[float(cell) for cell in line.split(",")] for line in self.read(env.get_file(data)).split()]
+            sizes, prices = [row[:1] for row in rows], [row[1] for row in rows]
+            model = LinearRegression(**params).fit(sizes, prices)
+            with open(exp.create_file_path("prices.pkl"), "wb") as file:
+                pickle.dump(model, file)
+            return model.score(sizes, prices)
+
+        exp = env.create_experiment("line")
+        exp.run_exp(train, {"fit_intercept": True})
+        key = env.upload_file(exp.create_file_path("prices.pkl"), "model")
+        made_by = models.lineage("prices.pkl").made_by
+        self.assertEqual((made_by["id"], [link["name"] for link in made_by["read"]]), (exp.job_id, ["houses.csv"]))
+
+        service = env.service_handler.deploy_model(key)
+        self.assertEqual((service.id, service.status), ("prices", "running"))
+        self.assertAlmostEqual(service.predict(inputs=[[10.0]])[0], 21)
+
+        self.write("score/__main__.py", SCORE)
+        nightly = JobInput(display_name="Nightly score", directory="score", parameters=PATH)
+        name = env.job_handler.schedule_job(nightly, "0 2 1 1 *", timezone="Europe/Berlin")
+        self.assertEqual([one["name"] for one in env.job_handler.list_scheduled_jobs()], ["nightly-score"])
+        run = _client.default().request("POST", "/schedules/{}/run".format(name))["job"]
+        self.assertTrue(env.job_handler.wait_for_job_completion(run))
+        self.assertIn("scored in housing", env.job_handler.get_job_logs(run))
+        scored = job(run)
+        self.assertAlmostEqual(scored["metrics"]["mean"]["last"], 5)
+        self.assertIn(scored["node"]["name"], ("two", "three"))
+        self.assertEqual({use["id"] for use in datasets.lineage("houses.csv").used_by}, {exp.job_id, run})
+
+        expected = {"datasets": 1, "experiments": 2, "models": 1, "services": 1, "jobs": 2, "schedules": 1}
+        self.until(lambda: self.counts("three") == expected)
+        self.assertIn("1 dataset, 2 experiments, 1 model, 1 service", self.fnode("project", "show", "housing"))
+        env.job_handler.delete_scheduled_job(name)
+        env.service_handler.delete_services()
+        self.assertEqual(sorted(self.counts("one")), ["datasets", "experiments", "jobs", "models"])
+
+    def counts(self, node):
+        home = () if node == "one" else ("--home", node)
+        counts = json.loads(self.fnode(*home, "project", "show", "housing", "--json"))["counts"]
+        return {what: count for what, count in counts.items() if count}
+
+    @unittest.skipUnless(importlib.util.find_spec("optuna"), "optuna is not installed")
+    def test_optuna_chooses_the_parameters(self):
+        search = OptunaOptimizer(Environment("lab").create_experiment("tuned"), maximize_score=False)
+        search.run(lambda params: params["x"], None, None, lambda trial: {"x": trial.suggest_float("x", 0, 1)}, 3)
+        self.assertEqual(search.best_experiment().params, search.optuna_study.best_params)
+
+
+class Experiments(test_services.OneNode):
+    def test_an_experiment_stores_its_values_its_files_and_its_end(self):
+        env = Environment("lab")
+        exp = env.create_experiment("first try")
+        exp.log_param("rate", 0.5)
+
+        def prepare(exp, config):
+            exp.add_artifact("rows", [config["rate"]] * 3)
+
+        def train(artifacts, log):
+            log.info("training")
+            for loss in (3, 2.5):
+                exp.log_metrics({"loss": loss, "phase": "warm"})
+            exp.log_other("who", "ada")
+            exp.log_param("rate", 0.1)
+            exp.log_figure("curve", Figure())
+            return sum(artifacts["rows"])
+
+        with self.printed():
+            self.assertEqual(exp.run_exp([prepare, train], {"depth": 2}), 1.5)
+        stored = job(exp.job_id)
+        self.assertEqual((stored["name"], stored["project"], stored["state"]), ("first try", "lab", "completed"))
+        self.assertEqual(stored["params"], {"rate": "0.5", "depth": "2"})
+        self.assertEqual({name: it["last"] for name, it in stored["metrics"].items()}, {"loss": 2.5, "result": 1.5})
+        self.assertEqual(stored["tags"], {"lab.key": exp.key, "phase": "warm", "who": "ada", "param.rate": "0.1"})
+        read = lambda name: b"".join(_client.default().artifact(exp.job_id, name))  # noqa: E731
+        self.assertEqual((read("curve.png"), read("stdout.txt")), (b"picture", b"training\n"))
+        record = json.loads(read("experiment.json"))
+        self.assertEqual((record["command"], record["artifacts"]["rows"]["size"]), ("prepare -> train", "3"))
+
+        def interrupt():
+            raise KeyboardInterrupt
+
+        endings = ((lambda: 1 / 0, ZeroDivisionError, "failed"), (interrupt, KeyboardInterrupt, "stopped"))
+        for function, error, state in endings:
+            self.assertRaises(error, exp.run_exp, function)
+            self.assertEqual(env.job_handler.check_job_status(exp.job_id), state)
+        self.assertEqual(len(env.job_handler.list_jobs()), 3)
+
+    def test_a_script_is_no_job_but_its_experiment_ends_with_it(self):
+        start = "import lab_client\nlab_client.Environment().create_experiment('open').log_metric('a', 1)\n"
+        self.assertIn("ZeroDivisionError", self.script(start + "1 / 0", LAB_PROJECT="lab").stderr)
+        self.assertEqual([(it["project"], it["state"]) for it in _client.default().jobs()], [("lab", "failed")])
+        self.script("import lab_client, foundations\nfoundations.log_metric('b', 2)")
+        self.assertEqual(list(next(_client.default().jobs())["metrics"]), ["b"])
+
+    def test_searches_in_this_process_and_as_a_sweep(self):
+        base = Environment("lab").create_experiment("local", auto_sync=False)
+        base.log_param("offset", 10)
+        space = {"a": [1, 2], "b": (3, 5)}
+        for kind in (GridSearchOptimizer, RandomSearchOptimizer):
+            search = kind(base)
+            tried = search.run(lambda params: sum(params.values()), param_space=space, max_evals=9)
+            self.assertEqual(sorted(one.exp_metadata.result for one in tried), [14, 15, 16, 17])
+        self.assertEqual(list(_client.default().jobs()), [])
+        best = search.best_experiment()
+        best.sync_exp()
+        stored = job(best.job_id)
+        self.assertEqual((stored["state"], stored["metrics"]["result"]["last"]), ("completed", 17))
+
+        self.write("search/search.py", SEARCH.replace('"grid"))', '"grid"), env={!r})'.format(PATH)))
+        os.chdir("search")
+        x, twice, job_id = self.run_script("search.py")[-1].split()
+        self.assertEqual((float(x), float(twice), job(job_id)["tags"]["group"]), (2, 4, "grid"))
+        self.assertEqual(len(foundations.get_sweep("grid").trials("completed")), 3)
+
+    def test_setup_mlflow_names_the_node_and_the_project(self):
+        from urllib.request import ProxyHandler, build_opener
+
+        Environment("lab").setup_mlflow()
+        url = "{MLFLOW_TRACKING_URI}/api/2.0/mlflow/experiments/get?experiment_id={MLFLOW_EXPERIMENT_ID}"
+        with build_opener(ProxyHandler({})).open(url.format(**os.environ)) as response:
+            self.assertEqual(json.load(response)["experiment"]["name"], "lab")
+
+
+class Deployments(test_services.OneNode):
+    def test_jobs(self):
+        env = Environment("lab")
+        jobs = env.job_handler
+
+        def shell(script, **params):
+            return LabJobConfig(name="step", params=params, command=["sh", "-c", script])
+
+        first = jobs.deploy_job(shell("echo one; echo $LAB_PROJECT $A", A="b=c"), wait=True)
+        self.assertEqual((jobs.check_job_status(first), jobs.get_job_logs(first, lines=1)), ("succeeded", "lab b=c\n"))
+        with self.printed():
+            self.assertFalse(jobs.run_jobs([shell("exit 3"), shell("true")]))
+            self.assertEqual(len(jobs.list_jobs()), 2)
+            self.assertFalse(jobs.run_jobs([shell("exit 3"), shell("true")], parallel=True))
+        running = jobs.deploy_job(shell("sleep 600"))
+        self.assertEqual(jobs.get_job_logs(running), "")
+        exp = env.create_experiment("kept")
+        exp.set_completed()
+        jobs.delete_jobs()
+        self.assertEqual([one.id for one in jobs.list_jobs()], [exp.job_id])
+        self.assertRaisesRegex(ValueError, "nothing to run", jobs.deploy_job, JobInput())
+        self.assertEqual(_client.default().request("GET", "/projects/lab")["counts"]["jobs"], 1)
+
+        other = Environment("other").job_handler
+        own, newer = jobs.deploy_job(shell("true")), other.deploy_job(shell("true"))
+        self.assertEqual((jobs.get_job("step").id, other.get_job("step").id, other.get_job(own)), (own, newer, None))
+        for method in (other.delete_job, other.get_job_logs, other.wait_for_job_completion):
+            self.assertRaises(foundations.NotFoundError, method, own)
+        name = jobs.schedule_job(shell("true"), "0 2 1 1 *")
+        self.assertRaises(foundations.NotFoundError, other.delete_scheduled_job, name)
+        jobs.delete_scheduled_job(name)
+        self.check_that_each_project_has_its_own_files()
+
+    def check_that_each_project_has_its_own_files(self):
+        self.fnode("project", "member", "add", "closed", "ada")
+        token = self.fnode("token", "create", "ci", "--project", "My Lab").split()[0]
+        lab, closed, mine = (Environment(project) for project in ("lab", "closed", "My Lab"))
+
+        def upload(env, name):
+            return env.upload_file(self.write(name, env.project), "dataset")
+
+        self.assertEqual(upload(lab, "data.csv"), "datasets/data.csv.v1")
+        self.assertIsNone(closed.file_handler.get_file_info("datasets/data.csv"))
+        self.assertRaises(foundations.NotFoundError, closed.file_handler.delete_remote_file, "datasets/data.csv")
+        self.assertEqual(upload(closed, "data.csv"), "datasets/data.csv.v1")
+        # This token cannot see who has the name.
+        with unittest.mock.patch.dict(os.environ, FNODE_TOKEN=token):
+            self.assertEqual(upload(mine, "data.csv"), "datasets/data.csv.v1")
+        for env in (lab, closed, mine):
+            self.assertEqual(self.read(env.get_file("datasets/data.csv.v1")), env.project)
+            self.assertEqual([it.key for it in env.file_handler.list_remote_files()], ["datasets/data.csv.v1"])
+
+        refused = (foundations.CommandError, "belongs to project lab, not to ", datasets.add, "data.csv", "data.csv")
+        self.assertRaisesRegex(*refused, project="other")
+        inside = JobInput(command=["sh", "-c", "echo secret > a; $FNODE_BIN dataset add data.csv a"])
+        with self.printed():
+            self.assertFalse(closed.job_handler.run_job(inside))
+        self.assertIn("not to closed", closed.job_handler.get_job_logs(closed.job_handler.list_jobs()[0].id))
+        self.assertEqual(len(datasets.versions("data.csv")), 1)
+
+        mine.file_handler.delete_remote_file("datasets/data.csv")
+        self.assertEqual(sorted(it.project for it in datasets.list()), ["closed", "lab"])
+        lab.file_handler.delete_remote_file("datasets/data.csv")
+        self.assertEqual(closed.upload_file(self.write("data.csv", "more"), "dataset"), "datasets/data.csv.v2")
+
+    def test_services(self):
+        handler = Environment("lab").service_handler
+        self.write("server/server.py", SERVER)
+        given = ServiceInput(None, "My Server", {"WORD": "old"}, ["python3"], ["server.py"], directory="server")
+        name = handler.deploy_service(given, wait=True)
+        self.assertEqual([(one.id, one.status) for one in handler.list_services()], [("my-server", "running")])
+        self.assertEqual(handler.get_service(name).call("/"), "lab old")
+        self.assertIn("listening", handler.get_service_logs(name))
+        handler.update_service(name, ServiceUpdate(parameters={"WORD": "new"}))
+        self.assertEqual(handler.get_service(name).call("/"), "lab new")
+        other = Environment("other").service_handler
+        self.assertIsNone(other.get_service(name))
+        self.assertRaises(foundations.NotFoundError, other.delete_service, name)
+        self.assertRaises(foundations.NotFoundError, other.update_service, name, ServiceUpdate(parameters={"A": "b"}))
+        self.assertRaisesRegex(ValueError, "another project has a service", other.deploy_service, given)
+        handler.delete_service(name)
+        self.assertIsNone(handler.check_service_status(name))
+
+
+class WithoutANode(support.Case):
+    def test_an_experiment_stays_in_its_folder(self):
+        exp = Environment("lab").create_experiment("alone")
+        with self.printed():
+            exp.run_exp(lambda: 7, {"a": 1})
+        record = json.loads(self.read(exp.output_path, "experiment.json"))
+        self.assertEqual((exp.job_id, record["result"], record["parameters"]), (None, 7, {"a": 1}))
+
+    def test_cleanup_removes_only_large_and_old_files_of_the_environment(self):
+        old = [self.write("root/lab/" + name, "x" * 2000) for name in ("downloads/old", "notes/old")]
+        small = self.write("root/lab/downloads/small", "x")
+        self.write("root/lab/downloads/new", "x" * 2000)
+        for path in [*old, small]:
+            os.utime(path, (time.time() - 4 * 86_400,) * 2)
+        self.assertEqual(Environment("other", "root").cleanup(True, 0.001), [])
+        self.assertEqual(Environment("other", "root").cleanup(max_file_size_mb=0.001), old[:1])
+        self.assertEqual(sorted(os.listdir("root/lab/downloads")), ["new", "old.removed.txt", "small"])
+
+    def test_the_command_replaces_the_entrypoint_of_an_image(self):
+        given = JobInput("trainer:1", command=["a"], args=["b"], compute=DeploymentCompute(min_cpus=2, max_memory=500))
+        expected = {"image": "trainer:1", "no_entrypoint": True, "cpus": 2, "memory": "500MB", "gpus": None}
+        self.assertEqual(run_options(given), (None, ["a", "b"], expected))
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,178 @@
+"""Environments that travel: one node reaches a package index, and the others get the packages from the cluster."""
+
+import functools
+import json
+import os
+import shutil
+import socket
+import subprocess
+import sys
+import threading
+import time
+import unittest
+import zipfile
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+
+import support
+import test_projects
+
+UV = shutil.which("uv") or shutil.which(os.path.join(support.REPOSITORY, "target", "uv", "bin", "uv"))
+PASSWORD = "open-sesame"
+# Says where it runs, and whether Python can use its compiled file.
+MODULE = """
+import importlib.util, os, sys
+def main():
+    with open(importlib.util.cache_from_source(__file__), "rb") as compiled:
+        is_compiled = int.from_bytes(compiled.read(12)[8:], "little") == int(os.stat(__file__).st_mtime)
+    print("greetings from", sys.prefix, is_compiled)
+"""
+
+
+class Index(SimpleHTTPRequestHandler):
+    def do_GET(self):
+        # A node asks for this package to find out whether the index answers.
+        if self.path == "/pip/":
+            self.server.may_answer.set()
+        self.server.may_answer.wait()
+        super().do_GET()
+
+    def log_message(self, *args):
+        return
+
+
+class OfflineLab(test_projects.Nodes):
+    def setUp(self):
+        super().setUp()
+        for name in [name for name in os.environ if name.startswith(("PIP_", "UV_")) or "proxy" in name.lower()]:
+            del os.environ[name]
+        os.environ["PIP_CONFIG_FILE"] = os.devnull
+        self.write_wheel()
+        self.index = ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Index, directory=self.path("index")))
+        self.index.may_answer = threading.Event()
+        self.index.may_answer.set()
+        threading.Thread(target=self.index.serve_forever, args=(0.05,), daemon=True).start()
+        self.addCleanup(self.stop_index)
+        self.index_port = self.index.server_address[1]
+        # It never answers, like a firewall that drops packets. The tools would wait for more than a minute.
+        self.black_hole = self.enter(socket.create_server(("127.0.0.1", 0)))
+        self.write("project/requirements.txt", "greeter\n")
+        self.nodes = []
+
+    def write_wheel(self):
+        info = "greeter-1.0.dist-info/"
+        files = {
+            "greeter.py": MODULE,
+            info + "METADATA": "Metadata-Version: 2.1\nName: greeter\nVersion: 1.0\n",
+            info + "WHEEL": "Wheel-Version: 1.0\nGenerator: test\nRoot-Is-Purelib: true\nTag: py3-none-any\n",
+            info + "entry_points.txt": "[console_scripts]\ngreet = greeter:main\n",
+        }
+        files[info + "RECORD"] = "".join(name + ",,\n" for name in [*files, info + "RECORD"])
+        os.makedirs("index/greeter")
+        with zipfile.ZipFile("index/greeter/greeter-1.0-py3-none-any.whl", "w") as wheel:
+            for name, text in files.items():
+                wheel.writestr(name, text)
+
+    def stop_index(self):
+        self.index.may_answer.set()
+        self.index.shutdown()
+        self.index.server_close()
+
+    def start(self, name, port, with_uv, **variables):
+        """Starts a node whose index is at `port`."""
+        url = "http://lab:{}@127.0.0.1:{}/".format(PASSWORD, port)
+        os.makedirs(self.path("tools", name))
+        if with_uv and UV:
+            os.symlink(UV, self.path("tools", name, "uv"))
+        path = os.pathsep.join([self.path("tools", name), os.path.dirname(sys.executable), "/usr/bin", "/bin"])
+        previous, ticket = dict(os.environ), self.on(self.nodes[0], "invite") if self.nodes else ""
+        os.environ.update(variables, PATH=path, PIP_INDEX_URL=url, UV_DEFAULT_INDEX=url)
+        start = ["start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--name", name]
+        self.on(name, *start, *(["--join", "-"] if ticket else []), stdin=ticket)
+        self.addCleanup(self.on, name, "shutdown", "--jobs")
+        os.environ.clear()
+        os.environ.update(previous)
+        self.nodes.append(name)
+
+    def on(self, node, *arguments, stdin=""):
+        return self.fnode("--home", self.path(node), *arguments, stdin=stdin)
+
+    def ask(self, node, *arguments):
+        return json.loads(self.on(node, "--json", *arguments))
+
+    def run_on(self, node, state="completed"):
+        """Runs the program of the package, and returns the log."""
+        job = self.ask(node, "submit", "--node", node, "project", "--", "greet")["id"]
+        wait = [test_projects.PROGRAM, "--home", self.path(node), "job", "wait", job]
+        subprocess.run(wait, capture_output=True, timeout=support.TIMEOUT_S)
+        log = self.on(node, "logs", job)
+        self.assertEqual(self.ask(node, "job", "show", job)["state"], state, log)
+        if state == "completed":
+            self.assertRegex(log, r"greetings from {}/environments/\w+/venv True".format(self.path(node)))
+        return log
+
+    def test_a_node_without_an_index_has_another_one_download_and_the_cluster_keeps_the_packages(self):
+        self.start("gate", self.index_port, with_uv=False)
+        self.start("dark", self.black_hole.getsockname()[1], with_uv=True)
+        log = self.run_on("dark")
+        self.assertIn("asking node gate to download", log)
+        self.stop_index()
+
+        # With the same settings as the node that has downloaded, no installer starts.
+        self.start("twin", self.index_port, with_uv=False)
+        log = self.run_on("twin")
+        self.assertIn("copying the environment from node", log)
+        self.assertNotIn("pip install", log)
+
+        (listed,) = self.ask("dark", "env", "list")["environments"]
+        self.assertEqual((listed["nodes"], listed["is_portable"]), (["dark", "gate", "twin"], True))
+        self.assertIn(listed["id"], self.on("gate", "env", "list"))
+        shown = self.ask("gate", "env", "show", listed["id"][:4])
+        self.assertIn("greeter==1.0", shown["packages"])
+        sources = {copy["node"]: copy["copied_from"] for copy in shown["copies"]}
+        self.assertEqual((sources["gate"], sources["dark"]), ("", "gate"))
+        self.assertIn("greeter==1.0", self.on("twin", "env", "show", shown["copies"][0]["key"]))
+        self.assertEqual(self.ask("twin", "env", "gc")["environments"], [])
+        search = ["grep", "-rl", PASSWORD, self.path("gate", "blobs"), self.path("dark", "environments")]
+        self.assertEqual(subprocess.run(search, capture_output=True).stdout, b"", "credentials must not travel")
+
+    @unittest.skipUnless(UV, "uv is not installed")
+    def test_pip_gets_what_uv_has_installed_and_errors_name_their_cause(self):
+        self.start("gate", self.index_port, with_uv=True)
+        self.start("dark", self.black_hole.getsockname()[1], with_uv=False)
+        self.run_on("gate")
+        self.assertNotIn("asking node", self.run_on("dark"))
+
+        # This index refuses connections, so uv gives up after some seconds.
+        with socket.socket() as closed:
+            closed.bind(("127.0.0.1", 0))
+            self.start("refused", closed.getsockname()[1], with_uv=True)
+            self.write("project/requirements.txt", "no-such-package\n")
+            self.assertRegex(self.run_on("refused", "failed"), r"failed on node gate:\n(.*\n)*.*no-such-package")
+
+    @unittest.skipUnless(UV, "uv is not installed")
+    def test_a_node_can_keep_its_environments_to_itself_and_asks_before_it_removes_the_last_copy(self):
+        self.start("gate", self.index_port, with_uv=True, FNODE_SHARE_ENVIRONMENTS="0")
+        self.start("twin", self.index_port, with_uv=True)
+        self.run_on("gate")
+        self.assertFalse(self.ask("twin", "env", "list")["environments"][0]["is_portable"])
+        # The check of the index must not wait for the installation, which is slow here.
+        self.index.may_answer.clear()
+        self.assertNotIn("copying", self.run_on("twin"))
+        gc = ("env", "gc", "--older-than", "1s")
+        self.assertEqual(self.removed("gate", *gc)["nodes"], ["twin"])
+        self.removed("twin", *gc, "--dry-run")
+        self.assertRaisesRegex(AssertionError, "nothing was removed", self.on, "twin", *gc)
+        self.assertEqual(self.removed("twin", *gc, "--yes")["nodes"], [])
+        self.assertEqual(self.ask("gate", "env", "list")["environments"], [])
+
+    def removed(self, node, *command):
+        """Repeats a command until the environment is old enough for it."""
+        deadline = time.monotonic() + 60
+        while not (found := self.ask(node, *command)["environments"]):
+            self.assertLess(time.monotonic(), deadline, self.on(node, "env", "list"))
+            time.sleep(0.2)
+        return found[0]
+
+
+if __name__ == "__main__":
+    unittest.main()

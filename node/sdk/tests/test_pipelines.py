@@ -1,0 +1,215 @@
+"""Pipelines on real nodes: from files, from Python, with retries, and when the submitting node dies."""
+
+import json
+import os
+import signal
+import subprocess
+import time
+
+import support
+import test_projects
+
+import foundations
+from foundations import _client, pipelines
+
+START = ("start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--gpus", "0")
+WAIT_S = 45
+
+FILE = """
+params: {word: hello, count: 2}
+steps:
+  prepare:
+    command: [sh, -c, 'echo "$0" > word.txt; cat datasets/base/base.txt > base.txt; touch junk', '${word}']
+    datasets: [base]
+  shards:
+    command: [sh, -c, 'cat inputs/prepare/word.txt > part; test ! -e inputs/prepare/junk']
+    inputs: ['prepare:*.txt']
+    array: 1-${count}
+  train:
+    command: sh train.sh
+    inputs: [parts=shards]
+    datasets: [base]
+  publish:
+    command: cat inputs/train/model.txt
+    inputs: train
+  alarm:
+    command: [sh, -c, 'test -d inputs/train && echo $FNODE_STEP']
+    inputs: train
+    when: one_failed
+"""
+
+
+def shell(text, **keys):
+    return {"command": ["sh", "-c", text], "no_bundle": True, **keys}
+
+
+class Base(test_projects.Nodes):
+    def setUp(self):
+        super().setUp()
+        self.fnode(*START, "--name", "one")
+        self.addCleanup(self.shut_down, os.environ["FNODE_HOME"])
+
+    def shut_down(self, home):
+        subprocess.run([test_projects.PROGRAM, "--home", home, "shutdown", "--jobs"], capture_output=True)
+
+    def refused(self, *arguments):
+        done = subprocess.run([test_projects.PROGRAM, *arguments], capture_output=True, text=True, timeout=WAIT_S)
+        self.assertNotEqual(done.returncode, 0, done.stdout)
+        return done.stderr + done.stdout
+
+    def until(self, read):
+        deadline = time.monotonic() + WAIT_S
+        while not read():
+            if time.monotonic() > deadline:
+                self.fail(subprocess.getoutput(test_projects.PROGRAM + " status"))
+            time.sleep(0.05)
+
+    def states(self, pipeline):
+        return {name: step["state"] for name, step in pipeline.steps.items()}
+
+    def jobs(self, pipeline):
+        return {name: step["job"] and step["job"]["id"] for name, step in pipeline.steps.items()}
+
+
+class OneNode(Base):
+    def add_dataset(self, text):
+        self.fnode("dataset", "add", "base", self.write("base.txt", text))
+
+    def test_a_retry_with_mended_code_keeps_finished_steps_and_versions(self):
+        self.add_dataset("first\n")
+        file = self.write("lab/digits.yaml", FILE)
+        self.write("lab/train.sh", "exit 3")
+        self.assertIn("5 steps", self.fnode("pipeline", "run", file, "--dry-run"))
+        self.assertEqual(pipelines.list(), [])
+        self.assertIn("exit", self.refused("pipeline", "run", file, "-p", "word=two words", "--watch"))
+        pipeline = pipelines.get("digits")
+        expected = dict(prepare="completed", shards="completed", train="failed", publish="skipped", alarm="completed")
+        self.assertEqual((pipeline.state, self.states(pipeline)), ("failed", expected))
+        self.assertEqual(pipeline.steps["publish"]["reason"], "train has failed")
+        self.assertEqual(self.fnode("logs", "digits.alarm"), "alarm\n")
+        before = self.jobs(pipeline)
+
+        self.add_dataset("second\n")
+        self.write("lab/train.sh", "cat parts/*/part datasets/base/base.txt > model.txt")
+        self.assertEqual(pipeline.retry().wait(WAIT_S).state, "failed", "without --fresh, the code stays the same")
+        self.fnode("pipeline", "retry", "digits", "--fresh", "--wait")
+        after = self.jobs(pipeline.refresh())
+        self.assertEqual([name for name in after if after[name] == before[name]], ["prepare", "shards"])
+        self.assertEqual(self.fnode("logs", after["publish"]), "two words\ntwo words\nfirst\n")
+        self.assertEqual((pipeline.state, pipeline.steps["alarm"]["state"]), ("completed", "skipped"))
+        self.assertEqual(len(pipeline.steps["train"]["earlier_jobs"]), 2)
+        outputs = _client.default().request("GET", "/jobs/{}/files".format(after["train"]))
+        self.assertEqual([file["path"] for file in outputs["files"]], ["model.txt"], "inputs are not outputs")
+
+        self.assertIn("no step that has failed or changed", self.refused("pipeline", "retry", "digits"))
+        pipeline.retry(fresh=True, params={"count": 1}).wait(WAIT_S)
+        self.assertEqual([name for name, step in pipeline.steps.items() if step["is_reused"]], ["prepare"])
+        self.assertEqual(self.fnode("logs", "digits.publish"), "two words\nfirst\n")
+        pipeline.retry(start_at="publish").wait(WAIT_S)
+        self.assertEqual([name for name, step in pipeline.steps.items() if not step["is_reused"]], ["publish"])
+
+    def test_conditions_on_parameters_and_metrics(self):
+        log = "import foundations; foundations.log_metric('accuracy', 0.8)"
+        steps = {
+            "test": {"command": ["python", "-c", log], "no_bundle": True},
+            "good": shell("true", **{"if": "test.accuracy >= ${least}"}),
+            "great": shell("true", **{"if": "test.accuracy > 0.9"}),
+            "party": shell("true", needs="great"),
+            "off": shell("true", gpus=8, **{"if": "${on}"}),
+        }
+        definition = {"params": {"least": None, "on": True}, "steps": steps}
+        pipeline = pipelines.run(definition, params={"least": 0.8, "on": False}, project="p").wait(WAIT_S)
+        expected = dict(test="completed", good="completed", great="skipped", party="skipped", off="skipped")
+        self.assertEqual((pipeline.state, self.states(pipeline)), ("completed", expected))
+        self.assertIn("test.accuracy > 0.9", pipeline.steps["great"]["reason"])
+        self.assertIn("the metric is 0.8", self.fnode("logs", "pipeline.great"))
+        steps["good"]["if"] = "test.acuracy > 0"
+        self.assertEqual(pipeline.retry(fresh=definition).wait(WAIT_S).state, "failed")
+        self.assertIn('has not logged the metric "acuracy"', pipeline.steps["good"]["reason"])
+
+    def test_stop_starts_no_handler_and_a_refused_step_submits_nothing(self):
+        steps = {"long": shell("sleep 600"), "after": shell("true", needs="long", when="all_done")}
+        with self.assertRaisesRegex(foundations.CommandError, 'step last: there is no node "nowhere"'):
+            pipelines.run({"steps": {**steps, "last": shell("true", needs="after", nodes="nowhere")}})
+        self.assertEqual((pipelines.list(), json.loads(self.fnode("jobs", "--json"))["jobs"]), ([], []))
+        pipeline = pipelines.run({"steps": steps}, project="p")
+        self.assertEqual(pipeline.steps["after"]["reason"], "waits for long")
+        self.assertRaises(TimeoutError, pipeline.wait, 0)
+        self.assertIn("has not ended", self.refused("pipeline", "remove", pipeline.id))
+        self.assertEqual(self.states(pipeline.stop().wait(WAIT_S)), dict(long="stopped", after="stopped"))
+        self.assertIn("2 stopped", self.fnode("pipeline", "list", "--project", "p"))
+        pipeline.remove()
+        self.assertRaises(foundations.NotFoundError, pipelines.get, pipeline.id)
+
+
+class TwoNodes(Base):
+    def setUp(self):
+        super().setUp()
+        self.first, self.second = os.environ["FNODE_HOME"], self.path("two")
+        self.fnode("--home", self.second, *START, "--name", "two", "--join", "-", stdin=self.fnode("invite"))
+        self.addCleanup(self.shut_down, self.second)
+        self.until(lambda: len(json.loads(self.fnode("node", "list", "--json"))["nodes"]) == 2)
+
+    def pid(self, home):
+        with open(os.path.join(home, "api.json")) as file:
+            return json.load(file)["pid"]
+
+    def use(self, home):
+        os.environ["FNODE_HOME"] = home
+        support.start_anew()
+
+    def test_outputs_travel_and_the_submitting_node_is_not_needed(self):
+        go = self.path("go")
+        steps = {
+            "a": shell("head -c 100000 /dev/zero > data", nodes="one"),
+            "b": shell("wc -c < inputs/a/data > size", inputs="a", nodes="two"),
+            "hold": shell("until test -e {}; do sleep 0.1; done".format(go), needs="b", nodes="two"),
+            "c": shell("cat inputs/b/size", inputs="b", needs="hold"),
+        }
+        pipeline = pipelines.run({"steps": steps}, project="p")
+        self.until(lambda: pipeline.refresh().steps["hold"]["state"] == "running")
+        self.shut_down(self.first)
+        self.use(self.second)
+        self.write("go", "")
+        self.assertEqual(pipeline.wait(WAIT_S).state, "completed")
+        self.assertEqual(self.fnode("logs", "pipeline.c").strip(), "100000")
+
+    def test_of_two_retries_at_the_same_time_one_runs(self):
+        script = "test -e {0}/mended && echo $FNODE_JOB_ID >> {0}/runs && until test -e {0}/go; do sleep 0.1; done"
+        pipeline = pipelines.run({"steps": {"a": shell(script.format(self.dir))}}, project="p")
+        self.until(lambda: pipeline.refresh().state == "failed")
+        self.write("mended", "")
+        homes = (self.first, self.second)
+        commands = [[test_projects.PROGRAM, "--home", home, "pipeline", "retry", pipeline.id] for home in homes]
+        retries = [subprocess.Popen(it, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) for it in commands]
+        errors = "".join(retry.communicate(timeout=WAIT_S)[1] for retry in retries)
+        self.assertEqual(errors.count("has no step that has failed"), 1, errors)
+        self.write("go", "")
+        self.assertEqual(pipeline.wait(WAIT_S).state, "completed")
+        self.assertEqual(self.read("runs").split(), [self.jobs(pipeline)["a"]])
+
+    def test_an_interrupted_submission_is_completed_on_another_node(self):
+        steps = [
+            {"name": name, "needs": needs, "job": {"command": ["true"], "nodes": ["two"]}}
+            for name, needs in (("a", []), ("b", ["a"]), ("c", ["b"]))
+        ]
+        request = {"id": "01a1fd04-0afa-78ca-93ae-0dd9bbed2d77", "name": "cut", "project": "p"}
+        request["definition"] = {"steps": steps}
+        # The first job waits up to 5 s for its second copy. Meanwhile, the node that submits it goes away.
+        peer, client = self.pid(self.second), _client.default()
+        os.kill(peer, signal.SIGSTOP)
+        try:
+            self.assertRaises(foundations.DaemonError, client.request, "POST", "/pipelines", request, 0.2)
+            self.until(lambda: client.request("GET", "/jobs")["jobs"])
+            os.kill(self.pid(self.first), signal.SIGKILL)
+        finally:
+            os.kill(peer, signal.SIGCONT)
+        self.use(self.second)
+        self.until(pipelines.list)
+        pipeline = pipelines.get("cut")
+        self.assertEqual((pipeline.state, pipeline.steps["c"]["state"]), ("incomplete", "missing"))
+        self.assertEqual(pipeline.retry().wait(WAIT_S).state, "completed")
+        _client.default().request("POST", "/pipelines", request)
+        self.assertEqual(len(json.loads(self.fnode("jobs", "--json"))["jobs"]), 3, "each step was submitted once")
+        # The runner has started the daemon again.
+        self.until(lambda: "cut" in subprocess.getoutput(f"{test_projects.PROGRAM} --home {self.first} pipeline list"))

@@ -1,0 +1,195 @@
+//! Arguments and help texts of `fnode schedule`.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, FromArgMatches, Subcommand};
+
+use super::SubmitArgs;
+use crate::cli::values::{self, Pair};
+use api::schedule::OverlapOption;
+
+const ADD_EXAMPLES: &str = "\
+PATTERN has five fields: minute, hour, day, month and weekday. A sixth field before them gives the second.
+@hourly, @daily, @weekly, @monthly and @yearly are short forms. Each run gets a copy of DIR as it is now.
+
+EXAMPLES:
+  fnode schedule add \"0 2 * * *\" --timezone Europe/Berlin --name nightly --gpus 1 . -- python train.py
+  fnode schedule add \"*/15 8-18 * * MON-FRI\" --overlap skip --dataset orders . -- python check.py
+  fnode schedule add @weekly --pipeline pipeline.yaml --param epochs=10";
+
+const EDIT_EXAMPLES: &str = "\
+Only what you give changes. With DIR, later runs get its present files, and the file of a pipeline is read again.
+
+EXAMPLES:
+  fnode schedule edit nightly --pattern \"30 3 * * *\"
+  fnode schedule edit nightly .
+  fnode schedule edit nightly --gpus 2 -- python train.py --epochs 20";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ScheduleCommand {
+    /// Run a job or a pipeline at the times of a cron pattern
+    #[command(after_help = ADD_EXAMPLES)]
+    Add(Box<ScheduleAddArgs>),
+    /// List schedules with their next and their last run
+    #[command(after_help = "EXAMPLES:\n  fnode schedule list\n  fnode schedule list --project churn --json")]
+    List {
+        /// Only the schedules of this project
+        #[arg(long, value_name = "NAME")]
+        project: Option<String>,
+    },
+    /// Show a schedule, its next runs, and what happened at its last ticks
+    #[command(after_help = "EXAMPLES:\n  fnode schedule show nightly\n  fnode schedule show nightly --all")]
+    Show {
+        #[command(flatten)]
+        schedule: ScheduleName,
+        /// Show the whole history, not only its newest ten rows
+        #[arg(long, short)]
+        all: bool,
+    },
+    /// Change the times, the files, the command or the options of a schedule
+    #[command(after_help = EDIT_EXAMPLES)]
+    Edit(Box<ScheduleEditArgs>),
+    /// Start no more runs until the schedule is resumed
+    #[command(after_help = "EXAMPLES:\n  fnode schedule pause nightly\n  fnode schedule pause nightly --json")]
+    Pause(ScheduleName),
+    /// Start runs again, beginning with the next tick
+    #[command(after_help = "EXAMPLES:\n  fnode schedule resume nightly\n  fnode schedule resume nightly --json")]
+    Resume(ScheduleName),
+    /// Start a run now, also if the schedule is paused
+    #[command(after_help = "EXAMPLES:\n  fnode schedule run nightly\n  fnode schedule run nightly --follow")]
+    Run {
+        #[command(flatten)]
+        schedule: ScheduleName,
+        /// Print the output of the job, or the progress of the pipeline, until it ends. The exit code is 1 if it failed
+        #[arg(long, short)]
+        follow: bool,
+    },
+    /// Remove a schedule. Its jobs stay
+    #[command(after_help = "EXAMPLES:\n  fnode schedule remove nightly\n  fnode schedule remove nightly --json")]
+    Remove(ScheduleName),
+    /// Show a pattern in words and with its next times, without adding a schedule
+    #[command(after_help = "EXAMPLES:\n  fnode schedule preview \"0 9 L * *\"\n  \
+                            fnode schedule preview \"30 2 * * *\" --timezone Europe/Berlin --start 2027-03-27")]
+    Preview {
+        /// A cron pattern, in quotes
+        #[arg(value_name = "PATTERN")]
+        pattern: String,
+        /// Time zone of the pattern
+        #[arg(long, value_name = "ZONE", default_value = "UTC")]
+        timezone: String,
+        /// List the times from this date or time on [default: now]
+        #[arg(long, value_name = "TIME")]
+        start: Option<String>,
+        /// Number of times
+        #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=100))]
+        count: u8,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ScheduleName {
+    /// Name of the schedule
+    #[arg(value_name = "SCHEDULE")]
+    pub(crate) name: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ScheduleAddArgs {
+    /// When to run: a cron pattern, in quotes
+    #[arg(value_name = "PATTERN")]
+    pub(crate) pattern: String,
+    /// Add it paused
+    #[arg(long)]
+    pub(crate) paused: bool,
+    #[command(flatten)]
+    pub(crate) options: ScheduleOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ScheduleEditArgs {
+    /// Name of the schedule
+    #[arg(value_name = "SCHEDULE")]
+    pub(crate) schedule: String,
+    /// When to run: a cron pattern, in quotes
+    #[arg(long, value_name = "PATTERN")]
+    pub(crate) pattern: Option<String>,
+    #[command(flatten)]
+    pub(crate) options: ScheduleOptions,
+}
+
+#[derive(Debug, Args)]
+#[command(mut_args = for_schedules)]
+pub(crate) struct ScheduleOptions {
+    /// Time zone of the pattern, for example Europe/Berlin [default: UTC]
+    #[arg(long, value_name = "ZONE")]
+    pub(crate) timezone: Option<String>,
+    /// While an earlier run has not ended: allow the new one, skip it, or replace the earlier one [default: allow]
+    #[arg(long, value_name = "WHAT", value_enum, hide_possible_values = true)]
+    pub(crate) overlap: Option<OverlapOption>,
+    /// Still run the newest missed tick if it is at most this old; 0 for never [default: 7d]
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    pub(crate) catch_up: Option<u64>,
+    /// Delay all runs by the same random time, at most this long
+    #[arg(long, value_name = "DURATION", value_parser = seconds)]
+    pub(crate) jitter: Option<u64>,
+    /// No runs before this date or time, for example "2027-03-01 08:00"; none for no limit
+    #[arg(long, value_name = "TIME")]
+    pub(crate) start: Option<String>,
+    /// No runs after this date or time; none for no limit
+    #[arg(long, value_name = "TIME")]
+    pub(crate) end: Option<String>,
+    /// Run the pipeline in this file instead of a command
+    #[arg(long, value_name = "FILE")]
+    pub(crate) pipeline: Option<PathBuf>,
+    /// Value of a parameter of the pipeline; repeatable
+    #[arg(long = "param", short = 'p', value_name = "NAME=VALUE", value_parser = super::pipeline::param)]
+    pub(crate) pipeline_params: Vec<Pair>,
+    // This must come first, because `job` takes its values out of the matches.
+    #[command(flatten)]
+    pub(crate) given: GivenSubmitArgs,
+    #[command(flatten)]
+    pub(crate) job: SubmitArgs,
+}
+
+/// The names of the fields of [`SubmitArgs`] that the user has given. An edit must not apply the defaults of the others.
+#[derive(Debug, Default)]
+pub(crate) struct GivenSubmitArgs(pub(crate) BTreeSet<String>);
+
+impl FromArgMatches for GivenSubmitArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let submit = SubmitArgs::augment_args(clap::Command::new("submit"));
+        let ids = submit.get_arguments().map(|arg| arg.get_id().to_string());
+        Ok(Self(ids.filter(|id| matches.value_source(id) == Some(ValueSource::CommandLine)).collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|given| *self = given)
+    }
+}
+
+impl Args for GivenSubmitArgs {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        command
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        command
+    }
+}
+
+/// Adapts the arguments of `fnode submit`.
+fn for_schedules(arg: clap::Arg) -> clap::Arg {
+    match arg.get_id().as_str() {
+        "command" => arg.required(false).required_unless_present(clap::builder::Resettable::<clap::Id>::Reset),
+        "dir" => arg.hide_default_value(true),
+        "name" => arg.help("Name of the jobs, and of a new schedule [default: the name of the project]"),
+        "after" | "follow" | "wait" | "propagate" => arg.hide(true),
+        _ => arg,
+    }
+}
+
+fn seconds(text: &str) -> Result<u64, String> {
+    if matches!(text, "0" | "0s") { Ok(0) } else { values::duration(text).map(|length| length.as_secs()) }
+}

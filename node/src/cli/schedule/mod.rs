@@ -1,0 +1,102 @@
+//! `fnode schedule …`. `requests.rs` converts options to requests, and `describe.rs` has the texts. `foundations monitor`
+//! uses these, too.
+
+mod describe;
+mod requests;
+
+use hyper::Method;
+
+use super::args::{ScheduleAddArgs, ScheduleCommand, ScheduleEditArgs};
+use super::client::{Client, query, segment};
+use super::error::CliError;
+use super::exit::Exit;
+use super::follow::{self, Start};
+use super::output::{Output, fields, print_done, say};
+use api::Done;
+use api::schedule::{
+    AddScheduleRequest, ScheduleDetails, SchedulePreview, ScheduleSettings, Schedules, TickInfo, check_name,
+};
+
+pub(super) async fn schedule(mut client: Client, command: ScheduleCommand, output: Output) -> Result<Exit, CliError> {
+    let details = match command {
+        ScheduleCommand::Add(args) => add(&mut client, *args, output).await?,
+        ScheduleCommand::Edit(args) => edit(&mut client, *args, output).await?,
+        ScheduleCommand::Pause(schedule) => set_paused(&mut client, &schedule.name, true).await?,
+        ScheduleCommand::Resume(schedule) => set_paused(&mut client, &schedule.name, false).await?,
+        ScheduleCommand::Run { schedule, follow } => return run(client, &schedule.name, follow, output).await,
+        ScheduleCommand::Remove(schedule) => return print_done(&remove(&mut client, &schedule.name).await?, output),
+        ScheduleCommand::Show { schedule, all } => {
+            let details = details(&mut client, &schedule.name).await?;
+            return output.print(&details, |details| describe::overview(details, all, output)).map(|()| Exit::Done);
+        }
+        ScheduleCommand::List { project } => {
+            let path = format!("/schedules{}", query(&[("project", project.unwrap_or_default())]));
+            let all: Schedules = client.get(&path).await?;
+            return output.print(&all, |all| describe::list(&all.schedules, output)).map(|()| Exit::Done);
+        }
+        ScheduleCommand::Preview { pattern, timezone, start, count } => {
+            let after = requests::time(start.as_deref(), &timezone)?.unwrap_or(0).saturating_sub(1).to_string();
+            let asked =
+                [("pattern", pattern), ("timezone", timezone), ("after_unix_ms", after), ("count", count.to_string())];
+            let preview: SchedulePreview = client.get(&format!("/schedule-preview{}", query(&asked))).await?;
+            return output.print(&preview, describe::preview).map(|()| Exit::Done);
+        }
+    };
+    if !details.warning.is_empty() {
+        say(&format!("fnode: warning: {}", details.warning));
+    }
+    output.print(&details, describe::summary).map(|()| Exit::Done)
+}
+
+fn route(name: &str) -> String {
+    format!("/schedules/{}", segment(name))
+}
+
+pub(super) async fn details(client: &mut Client, name: &str) -> Result<ScheduleDetails, CliError> {
+    client.get(&route(name)).await
+}
+
+pub(super) async fn set_paused(client: &mut Client, name: &str, paused: bool) -> Result<ScheduleDetails, CliError> {
+    let settings = ScheduleSettings { paused: Some(paused), ..ScheduleSettings::default() };
+    client.json(Method::PATCH, &route(name), Some(&settings)).await
+}
+
+pub(super) async fn remove(client: &mut Client, name: &str) -> Result<Done, CliError> {
+    client.json(Method::DELETE, &route(name), None::<&()>).await
+}
+
+async fn add(client: &mut Client, args: ScheduleAddArgs, output: Output) -> Result<ScheduleDetails, CliError> {
+    let name = args.options.job.name.clone();
+    if !name.is_empty() {
+        check_name(&name).map_err(CliError::Refused)?;
+    }
+    let settings = requests::settings(client, Some(args.pattern), args.options, None, output.is_json()).await?;
+    let settings = ScheduleSettings { paused: Some(args.paused), ..settings };
+    client.post("/schedules", &AddScheduleRequest { name, settings }).await
+}
+
+async fn edit(client: &mut Client, args: ScheduleEditArgs, output: Output) -> Result<ScheduleDetails, CliError> {
+    let old = details(client, &args.schedule).await?;
+    let settings = requests::settings(client, args.pattern, args.options, Some(&old), output.is_json()).await?;
+    if settings == ScheduleSettings::default() {
+        return Err(CliError::usage("there is nothing to change", "give --pattern, a directory, or another option"));
+    }
+    client.json(Method::PATCH, &route(&args.schedule), Some(&settings)).await
+}
+
+async fn run(mut client: Client, name: &str, follows: bool, output: Output) -> Result<Exit, CliError> {
+    let run: TickInfo = client.json(Method::POST, &format!("{}/run", route(name)), None::<&()>).await?;
+    let text = match (&run.job, &run.pipeline) {
+        (Some(job), _) if follows => {
+            say(&format!("job {job}"));
+            return follow::follow_to_end(client, job, &Start::default(), false, output).await;
+        }
+        (None, Some(id)) if follows => return super::pipeline::watch(client, id, output).await,
+        (Some(job), _) => fields(&[("job", job.clone()), ("next", format!("fnode logs -f {job}"))]),
+        (None, pipeline) => {
+            let id = pipeline.clone().unwrap_or_default();
+            fields(&[("pipeline", id.clone()), ("next", format!("fnode pipeline show {id}"))])
+        }
+    };
+    output.print(&run, |_| text).map(|()| Exit::Done)
+}

@@ -1,0 +1,106 @@
+//! `fnode workspace start`: combines the options with those that the workspace has, waits, and opens it.
+
+use api::error::ErrorCode;
+use api::submit::{EnvironmentRuleOption, SubmitRequest};
+use api::workspace::{StartWorkspaceRequest, WorkspaceDetails, WorkspaceStatus};
+use serde::Serialize;
+
+use super::{describe, is_starting, link, open, route, wait};
+use crate::cli::args::WorkspaceStartArgs;
+use crate::cli::client::Client;
+use crate::cli::error::CliError;
+use crate::cli::exit::Exit;
+use crate::cli::output::{Output, say};
+use crate::cli::service::requests::project_of;
+use crate::cli::{bundle, image, named_user, project_of_job};
+
+#[derive(Serialize)]
+struct Started {
+    #[serde(flatten)]
+    details: WorkspaceDetails,
+    /// A link that works once. Absent if the caller cannot open the workspace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    url: Option<String>,
+}
+
+pub(super) async fn start(mut client: Client, args: &WorkspaceStartArgs, output: Output) -> Result<Exit, CliError> {
+    let request = StartWorkspaceRequest {
+        name: args.name.clone(),
+        user: named_user(),
+        job: Some(job(&mut client, args, output).await?),
+        node: args.node.clone().unwrap_or_default(),
+        idle_s: args.idle,
+        save_every_s: args.save_every.map(|every| u32::try_from(every.as_secs()).unwrap_or(u32::MAX).max(1)),
+        tools: args.tools.iter().cloned().collect(),
+        from: args.from.clone().unwrap_or_default(),
+    };
+    let mut details = client.post("/workspaces", &request).await?;
+    if !args.no_wait {
+        details = wait(&mut client, details, is_starting, output).await?;
+    }
+    let is_fine = matches!(details.workspace.state, WorkspaceStatus::Starting | WorkspaceStatus::Running);
+    let link = match link(&mut client, &args.name, String::new()).await {
+        Err(error) if error.is_refusal(ErrorCode::Forbidden) => None,
+        link => Some(link?).filter(|_| is_fine),
+    };
+    let started = Started { details, url: link.as_ref().map(|link| link.url.clone()) };
+    let text = |it: &Started| describe::summary_with(&it.details.workspace, it.url.as_deref(), output);
+    output.print(&started, text)?;
+    if let Some(link) = &link {
+        open(&client, link, args.print, output);
+    }
+    Ok(if is_fine { Exit::Done } else { Exit::Failed })
+}
+
+/// The job of the workspace so far, or a new one, with the options that were given.
+async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Output) -> Result<SubmitRequest, CliError> {
+    let mut job = match client.get::<WorkspaceDetails>(&route(&args.name, "")).await {
+        Err(error) if error.is_refusal(ErrorCode::NotFound) => new_job(client, args, output).await?,
+        existing => {
+            if let Some(dir) = args.dir.as_ref().filter(|_| existing.is_ok() && !output.is_json()) {
+                say(&format!("fnode: workspace {} keeps its files; {} is not copied again", args.name, dir.display()));
+            }
+            existing?.request
+        }
+    };
+    job.project = args.project.clone().unwrap_or(job.project);
+    job.cpu_milli = args.cpus.unwrap_or(job.cpu_milli);
+    job.memory_bytes = args.memory.map_or(job.memory_bytes, |size| size.0);
+    job.gpus = args.gpus.unwrap_or(job.gpus.max(u32::from(args.gpu_memory.is_some())));
+    let kept_gpu_memory = if job.gpus == 0 { 0 } else { job.gpu_memory_bytes };
+    job.gpu_memory_bytes = args.gpu_memory.map_or(kept_gpu_memory, |size| size.0);
+    job.python = args.python.clone().unwrap_or(job.python);
+    job.labels.extend(args.labels.iter().cloned());
+    job.data.extend(args.data.iter().cloned());
+    job.env.extend(args.env.iter().cloned());
+    job.secrets.extend(args.secrets.iter().cloned());
+    if args.node.is_some() {
+        job.nodes = args.node.iter().filter(|_| args.only_there).cloned().collect();
+    }
+    if !args.datasets.is_empty() || !args.models.is_empty() {
+        job.inputs = args.datasets.iter().chain(&args.models).cloned().collect();
+    }
+    if let Some(name) = &args.image {
+        image::make_ready(client, name, &job.project, output.is_json()).await?;
+        job.image = Some(name.clone());
+    }
+    job.environment = job.environment.filter(|_| !args.no_env && job.image.is_none());
+    if let Some(environment) = &mut job.environment {
+        environment.python.clone_from(&job.python);
+    }
+    Ok(job)
+}
+
+async fn new_job(client: &mut Client, args: &WorkspaceStartArgs, output: Output) -> Result<SubmitRequest, CliError> {
+    let project =
+        project_of_job().or_else(|| args.dir.as_deref().map(project_of)).filter(|project| !project.is_empty());
+    let mut job =
+        SubmitRequest { project: project.unwrap_or_else(|| "default".to_owned()), ..SubmitRequest::default() };
+    if let Some(dir) = &args.dir {
+        let sent = bundle::send(client, dir, None, output.is_json()).await?;
+        // The node's packages stay visible, because JupyterLab is usually one of them.
+        job.environment = sent.environment(EnvironmentRuleOption::Lenient);
+        job.bundle = sent.answer.manifest;
+    }
+    Ok(job)
+}

@@ -1,0 +1,174 @@
+//! Pipelines: named steps that are ordinary jobs with dependencies. This file has their documents, and decides which
+//! step gets which job. `graph.rs` checks the steps, and `docs/design/pipelines.md` explains the design.
+
+mod condition;
+mod graph;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::dependency::{DependencyStatus, Gate, gate};
+use crate::job::{Dependency, Trigger};
+use crate::version::{from_text, to_text};
+use crate::{ContentId, GroupId, GroupSpec, JobId};
+pub use condition::{Comparison, Condition};
+pub use graph::{STEPS_MAX, Step, StepError, StepInput, sorted};
+
+/// The collection with a [`Pipeline`] for each id.
+pub const PIPELINES: &str = "pipelines";
+/// The variables of a job with the id of its pipeline, and with the name of its step.
+pub const PIPELINE_VARIABLE: &str = "FNODE_PIPELINE_ID";
+pub const STEP_VARIABLE: &str = "FNODE_STEP";
+/// The variable of a job that contains its [`Plan`] as JSON.
+pub const PLAN_VARIABLE: &str = "FNODE_STEP_PLAN";
+/// Maximum number of jobs of an array whose outputs are an input.
+pub const INPUT_JOBS_MAX: usize = 1_000;
+
+/// What never changes about a pipeline.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Pipeline {
+    pub name: String,
+    pub project: String,
+    pub user: String,
+}
+
+/// The steps and their jobs after the submission or after a retry. It is written before any of its jobs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Round {
+    /// 0 for the submission.
+    pub number: u32,
+    pub unix_ms: u64,
+    pub file: String,
+    pub params: BTreeMap<String, String>,
+    pub chosen: BTreeSet<String>,
+    /// In the order of [`sorted`].
+    pub steps: Vec<Step>,
+}
+
+/// What the worker does before it starts a step.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Plan {
+    pub inputs: Vec<(GroupId, StepInput)>,
+    /// The job with the metric, and the text of the [`Condition`].
+    pub condition: Option<(GroupId, String)>,
+    /// Whether all these jobs have ended when the step starts.
+    pub follows_all: bool,
+}
+
+/// The collection with the rounds of a pipeline and the requests of its steps.
+#[must_use]
+pub fn collection(id: GroupId) -> String {
+    format!("{PIPELINES}/{id}")
+}
+
+/// The name of the document with the request of a step.
+#[must_use]
+pub fn request_document(step: &str) -> String {
+    format!("request/{step}")
+}
+
+impl Round {
+    /// The rounds among the documents of a [`collection`]. The last one is valid, also if both sides of a partition
+    /// have retried the pipeline.
+    #[must_use]
+    pub fn all(documents: &[(String, String)]) -> Vec<Self> {
+        let rounds = documents.iter().filter(|(name, _)| name.starts_with("round/"));
+        let mut rounds: Vec<Self> = rounds.filter_map(|(_, text)| from_text(text)).collect();
+        rounds.sort_by_key(|round| (round.number, round.unix_ms));
+        rounds
+    }
+
+    /// The name and the text of its document.
+    #[must_use]
+    pub fn document(&self) -> (String, String) {
+        (format!("round/{}-{}", self.number, self.unix_ms), to_text(self))
+    }
+
+    #[must_use]
+    pub fn job_of(&self, step: &str) -> Option<GroupId> {
+        self.steps.iter().find(|other| other.name == step)?.job
+    }
+
+    /// Gives a job to each step that may run. A step keeps its job of the `earlier` round if it is `reusable`, has not
+    /// changed, and waits for the same jobs. New ids follow from the round, so a repeated submission has the same ones.
+    pub fn assign(&mut self, pipeline: GroupId, earlier: &Self, reusable: &BTreeSet<String>) {
+        for at in 0..self.steps.len() {
+            let step = &self.steps[at];
+            let is_unchanged = |old: &&Step| {
+                reusable.contains(&step.name)
+                    && **old == Step { job: old.job, depth: old.depth, ..step.clone() }
+                    && step.needs.iter().all(|need| self.job_of(need) == earlier.job_of(need))
+            };
+            let kept = earlier.steps.iter().find(is_unchanged).and_then(|old| old.job);
+            let is_off = Condition::parse(&step.condition) == Ok(Condition::Constant(false));
+            let may_run = !is_off && !matches!(self.first_gate(step), Gate::Never(_));
+            self.steps[at].job = may_run.then(|| kept.unwrap_or_else(|| self.new_id(pipeline, at)));
+        }
+    }
+
+    /// The id does not depend on the time of the retry, so the same retry on two nodes has the same jobs. Retries that
+    /// begin at different steps share only jobs with the same needs. The position comes first, so lists of jobs show
+    /// the steps in their order.
+    fn new_id(&self, pipeline: GroupId, at: usize) -> GroupId {
+        let step = &self.steps[at];
+        let needs: Vec<String> = step.needs.iter().filter_map(|need| Some(self.job_of(need)?.to_string())).collect();
+        let hash = ContentId::of(format!("{pipeline}/{}/{}/{}", self.number, step.name, needs.join(",")).as_bytes());
+        let mut random: [u8; 10] = hash.0.first_chunk().copied().unwrap_or_default();
+        random[..2].copy_from_slice(&u16::try_from(at).unwrap_or(u16::MAX).to_be_bytes());
+        GroupId::v7(pipeline.unix_ms() + u64::from(self.number), random)
+    }
+
+    /// The gate of a step before any job has ended. A step without a job has ended without success.
+    fn first_gate(&self, step: &Step) -> Gate {
+        let status = |need: &String| {
+            let job = self.job_of(need);
+            let on = JobId::only(job.unwrap_or(GroupId([0; 16])));
+            let status = DependencyStatus { total: 1, succeeded: 0, failed: u64::from(job.is_none()) };
+            (Dependency { on, trigger: step.when }, status)
+        };
+        gate(&step.needs.iter().map(status).collect::<Vec<_>>())
+    }
+
+    /// Makes `spec` the job of a step.
+    pub fn connect(&self, pipeline: GroupId, step: &Step, spec: &mut GroupSpec) {
+        if self.first_gate(step) == Gate::Waiting {
+            let jobs = step.needs.iter().filter_map(|need| self.job_of(need));
+            spec.after.extend(jobs.map(|job| Dependency { on: JobId::only(job), trigger: step.when }));
+        }
+        let inputs = step.inputs.iter().filter_map(|input| Some((self.job_of(&input.step)?, input.clone())));
+        let measured = Condition::parse(&step.condition).ok().and_then(|condition| self.job_of(condition.step()?));
+        let plan = Plan {
+            inputs: inputs.collect(),
+            condition: measured.map(|job| (job, step.condition.clone())),
+            follows_all: follows_all(step.when),
+        };
+        spec.env.insert(PIPELINE_VARIABLE.to_owned(), pipeline.to_string());
+        spec.env.insert(STEP_VARIABLE.to_owned(), step.name.clone());
+        if plan.jobs().next().is_some() {
+            spec.env.insert(PLAN_VARIABLE.to_owned(), to_text(&plan));
+        }
+    }
+}
+
+impl Plan {
+    /// The plan of a job. It is empty for most jobs.
+    #[must_use]
+    pub fn of(spec: &GroupSpec) -> Self {
+        spec.env.get(PLAN_VARIABLE).and_then(|text| from_text(text)).unwrap_or_default()
+    }
+
+    /// The jobs whose records the worker reads.
+    pub fn jobs(&self) -> impl Iterator<Item = GroupId> + '_ {
+        self.inputs.iter().map(|(job, _)| *job).chain(self.condition.iter().map(|(job, _)| *job))
+    }
+}
+
+fn follows_all(trigger: Trigger) -> bool {
+    matches!(trigger, Trigger::AllSucceeded | Trigger::AllFailed | Trigger::AllDone)
+}

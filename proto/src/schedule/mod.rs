@@ -1,0 +1,15 @@
+//! Schedules: when they are due, which node starts their runs, and which ticks are skipped. A *tick* is a time at which
+//! the pattern matches, and a *run* is what a tick starts. `docs/design/schedules.md` explains the design.
+
+mod documents;
+mod firing;
+mod timetable;
+
+pub use documents::{
+    HISTORY_PREFIX, History, NAME_VARIABLE, Overlap, Row, SCHEDULES, SCHEDULES_MAX, Schedule, TICK_VARIABLE, Verdict,
+};
+pub use firing::{Orders, RunState, SETTLE_MS, Start, UNFINISHED_MAX, firing_order, turn_unix_ms};
+pub use timetable::{TimeError, Timetable};
+
+#[cfg(test)]
+mod tests;

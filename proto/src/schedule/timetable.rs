@@ -1,0 +1,126 @@
+//! The ticks of a cron pattern in a time zone. The zones are part of the program, so that all nodes compute the same
+//! ticks whatever their operating system knows.
+
+use croner::Cron;
+use croner::parser::{CronParser, FixedTimeRule};
+use jiff::tz::{TimeZone, TimeZoneDatabase};
+use jiff::{Timestamp, ZonedDateTime};
+
+/// Maximum length of a pattern in bytes.
+const PATTERN_MAX: usize = 256;
+
+#[derive(Clone, Debug)]
+pub struct Timetable {
+    cron: Cron,
+    zone: TimeZone,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TimeError {
+    #[error("{0:?} is not a cron pattern: {1}")]
+    Pattern(String, String),
+    #[error("the pattern is longer than {PATTERN_MAX} bytes, or is not ASCII")]
+    Text,
+    #[error("there is no time zone {0:?}")]
+    Zone(String),
+    #[error("{0:?} is not a date")]
+    Date(String),
+}
+
+impl TimeError {
+    #[must_use]
+    pub fn hint(&self) -> &'static str {
+        match self {
+            Self::Pattern(..) | Self::Text => "write MINUTE HOUR DAY MONTH WEEKDAY in quotes, such as \"0 2 * * *\"",
+            Self::Zone(_) => "use a name such as Europe/Berlin or UTC",
+            Self::Date(_) => "write it like 2027-03-01 or \"2027-03-01 14:30\"",
+        }
+    }
+}
+
+impl Timetable {
+    /// # Errors
+    /// The pattern or the zone is not valid.
+    pub fn new(pattern: &str, zone: &str) -> Result<Self, TimeError> {
+        if pattern.len() > PATTERN_MAX || !pattern.is_ascii() {
+            return Err(TimeError::Text);
+        }
+        // With this rule, `0 1,2 * * *` is a list of fixed times, and does not run twice in a repeated hour.
+        let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
+        let cron = parser.parse(pattern).map_err(|error| {
+            let text = error.to_string();
+            let why = text.split_once(": ").map_or(text.as_str(), |(_, why)| why).trim_end_matches('.');
+            TimeError::Pattern(pattern.to_owned(), why.to_lowercase().replace(char::is_control, " "))
+        })?;
+        Ok(Self { cron, zone: find_zone(zone)? })
+    }
+
+    /// Converts a date, or a date and a time, in a zone to milliseconds since 1970.
+    ///
+    /// # Errors
+    /// The text or the zone is not valid.
+    pub fn parse_time(text: &str, zone: &str) -> Result<u64, TimeError> {
+        let zone = find_zone(zone)?;
+        let local = || zone.to_timestamp(text.parse().ok()?).ok();
+        let time = text.parse::<Timestamp>().ok().or_else(local);
+        time.and_then(|time| u64::try_from(time.as_millisecond()).ok()).ok_or_else(|| TimeError::Date(text.to_owned()))
+    }
+
+    /// The name of the zone in its usual spelling.
+    #[must_use]
+    pub fn zone(&self) -> &str {
+        self.zone.iana_name().unwrap_or("UTC")
+    }
+
+    #[must_use]
+    pub fn words(&self) -> String {
+        self.cron.describe().trim_end_matches('.').replace("At every ", "Every ")
+    }
+
+    /// A time as the clocks of the zone show it.
+    #[must_use]
+    pub fn local(&self, unix_ms: u64) -> String {
+        self.zoned(unix_ms).map(|time| time.strftime("%a %F %T %Z").to_string()).unwrap_or_default()
+    }
+
+    /// A time in the format of RFC 3339, with the offset of the zone.
+    #[must_use]
+    pub fn rfc3339(&self, unix_ms: u64) -> String {
+        self.zoned(unix_ms).map(|time| time.strftime("%FT%T%:z").to_string()).unwrap_or_default()
+    }
+
+    /// The ticks that are later than `unix_ms`, the earliest first.
+    pub fn after(&self, unix_ms: u64) -> impl Iterator<Item = u64> + '_ {
+        let mut last = unix_ms;
+        std::iter::from_fn(move || {
+            let next = self.cron.find_next_occurrence(&self.zoned(last)?, false).ok()?;
+            last = unix_ms_of(&next).filter(|&next| next > last)?;
+            Some(last)
+        })
+    }
+
+    /// The ticks that are not later than `unix_ms`, the latest first.
+    pub fn until(&self, unix_ms: u64) -> impl Iterator<Item = u64> + '_ {
+        let mut last = (unix_ms / 1_000).saturating_add(1).saturating_mul(1_000);
+        std::iter::from_fn(move || {
+            let previous = self.cron.find_previous_occurrence(&self.zoned(last)?, false).ok()?;
+            last = unix_ms_of(&previous).filter(|&previous| previous < last)?;
+            Some(last)
+        })
+    }
+
+    /// Ticks are whole seconds, so this drops the milliseconds.
+    fn zoned(&self, unix_ms: u64) -> Option<ZonedDateTime> {
+        let time = Timestamp::from_second(i64::try_from(unix_ms / 1_000).ok()?).ok()?;
+        Some(time.to_zoned_datetime(self.zone.clone()))
+    }
+}
+
+fn find_zone(name: &str) -> Result<TimeZone, TimeError> {
+    let zone = TimeZoneDatabase::bundled().get(name).ok().filter(|zone| !zone.is_unknown());
+    zone.ok_or_else(|| TimeError::Zone(name.chars().take(PATTERN_MAX).collect()))
+}
+
+fn unix_ms_of(time: &ZonedDateTime) -> Option<u64> {
+    u64::try_from(time.timestamp().as_millisecond()).ok()
+}
