@@ -6,8 +6,21 @@ import { join } from 'node:path';
 import { visit } from '../tests/support/browser.js';
 import { eventually, ROOT } from '../tests/support/lab.js';
 
-const TOUR = ['now', 'jobs', 'job-dark', 'compare', 'stages', 'sweep', 'model', 'service'];
-const HEIGHTS = { stages: 430, sweep: 1500, service: 1180 };
+const TOUR = [
+  'now',
+  'jobs',
+  'job-dark',
+  'compare',
+  'stages',
+  'sweep',
+  'model',
+  'service',
+  'pipeline',
+  'schedule',
+  'workspace',
+  'people',
+];
+const HEIGHTS = { stages: 430, sweep: 1500, service: 1180, pipeline: 840, schedule: 620, workspace: 560, people: 520 };
 const LOOKS = { '': [1440, 'light'], '-dark': [1440, 'dark'], '-narrow': [400, 'light'] };
 /** A picture is taken when no request has been open for this time. */
 const QUIET_MS = 400;

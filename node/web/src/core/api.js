@@ -14,9 +14,15 @@ export const loginProblem = signal(null);
 /** Time of the first request that did not reach the node. `null` while the node responds. */
 export const offlineSince = signal(null);
 
+/** The projects in which the user has the level `admin`. */
+const administered = signal([]);
+
 export const isOwner = () => session.value?.role === 'owner';
 export const maySubmit = () => isOwner() || session.value?.role === 'submit';
-export const mayChange = (job) => isOwner() || (maySubmit() && job.user === session.value.user);
+export const isAdmin = () => isOwner() || Boolean(session.value?.is_admin);
+/** Whether to offer changes of a job or another object. The node has the last word. */
+export const mayChange = ({ user, project }) =>
+  isAdmin() || (maySubmit() && (user === session.value.user || administered.value.includes(project)));
 
 class ApiError extends Error {
   constructor({ code, message, hint }) {
@@ -76,10 +82,21 @@ export async function startSession(code) {
   try {
     session.value = await get('/page/session');
     loginProblem.value = null;
+    administered.value = [];
+    if (maySubmit() && !isAdmin()) get('/whoami').then(readLevels, () => {});
   } catch (error) {
     if (error.code === 'unauthorized') endSession(code ? 'bad-link' : 'missing');
     else endSession('unreachable');
   }
+}
+
+function readLevels({ scope, user: { projects } }) {
+  if (scope === 'admin') administered.value = Object.keys(projects).filter((name) => projects[name] === 'admin');
+}
+
+export async function logInWithToken(token) {
+  localStorage.setItem(KEY_HEADER, (await send('POST', '/page/login', { token })).key);
+  await startSession();
 }
 
 export async function logOut() {

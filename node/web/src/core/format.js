@@ -29,6 +29,13 @@ export function duration(ms) {
   return hours < 48 ? `${hours} h ${twoDigits(minutes % 60)} min` : `${Math.floor(hours / 24)} d ${hours % 24} h`;
 }
 
+/** A duration that somebody has chosen, such as `7 days`. */
+export function period(seconds) {
+  const units = Object.entries({ day: 86_400, hour: 3600, minute: 60, second: 1 });
+  const [unit, size] = units.find(([, size]) => seconds % size === 0);
+  return plural(seconds / size, unit);
+}
+
 /** A duration that is only an estimate. */
 export function roughly(ms) {
   const minutes = Math.round(ms / 60_000);

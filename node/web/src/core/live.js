@@ -82,7 +82,7 @@ function poll(latest, delay, report) {
 }
 
 function intervalAfter({ data, error }, every) {
-  if (error) return error.code === 'bad_input' ? 0 : RETRY_MS;
+  if (error) return ['bad_input', 'forbidden'].includes(error.code) ? 0 : RETRY_MS;
   return typeof every === 'function' ? every(data) : every;
 }
 

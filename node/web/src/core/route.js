@@ -37,6 +37,9 @@ export const projectHref = (name, values) => href(`/projects/${encodeURIComponen
 /** `kind` is `dataset` or `model`. Without a label, the address shows the newest version. */
 export const assetHref = (kind, name, label) => href(`/${kind}s/${encodeURIComponent(name)}`, { version: label });
 export const serviceHref = (name) => href(`/services/${encodeURIComponent(name)}`);
+export const scheduleHref = (name) => href(`/schedules/${encodeURIComponent(name)}`);
+export const pipelineHref = (id) => href(`/pipelines/${encodeURIComponent(id)}`);
+export const workspaceHref = (name) => href(`/workspaces/${encodeURIComponent(name)}`);
 export const compareHref = (ids) => href('/compare', { jobs: ids.join() });
 /** The current address with some changed parameters. */
 export const hrefWith = (values) => href(route.value.path, values, route.value.params);

@@ -5,7 +5,8 @@ import { loginProblem, offlineSince, session } from '../core/api.js';
 import { clock } from '../core/format.js';
 import { route } from '../core/route.js';
 import { Button, Empty, Notice, Pending } from '../ui/basics.js';
-import { closeDialog, Command, Overlays } from '../ui/overlays.js';
+import { closeDialog, Overlays } from '../ui/overlays.js';
+import { Login } from './login.js';
 import { TopBar } from './top-bar.js';
 
 /** The module and the style sheets of each screen, by the first part of the address. */
@@ -16,23 +17,21 @@ const SCREENS = new Map([
   ['compare', ['compare/compare', 'compare', 'charts']],
   ['sweeps', ['sweeps/sweeps', 'sweeps']],
   ['sweep', ['sweeps/sweep', 'compare', 'sweeps']],
+  ['pipelines', ['pipelines/pipelines', 'graph', 'lab']],
+  ['schedules', ['schedules/schedules', 'lab']],
+  ['workspaces', ['workspaces/workspaces', 'lab']],
+  ['people', ['people/people', 'lab']],
+  ['audit', ['people/audit', 'lab']],
   ['datasets', ['versions/assets', 'versions', 'graph', 'preview']],
   ['models', ['versions/assets', 'versions', 'graph', 'preview']],
   ['services', ['services/services', 'services', 'charts']],
-  ['projects', ['projects/projects', 'jobs', 'markdown']],
+  ['projects', ['projects/projects', 'jobs', 'markdown', 'lab']],
   ['nodes', ['nodes/nodes', 'now']],
   ['cache', ['cache/cache']],
   ['webhooks', ['webhooks/webhooks']],
   ['tool', ['links/tool']],
   ['experiments', ['links/mlflow']],
 ]);
-
-const LOGIN_TITLES = {
-  missing: 'Log in with a link',
-  'bad-link': 'This link was already used or has expired',
-  ended: 'Your session has ended',
-  unreachable: 'This node does not respond',
-};
 
 const styles = new Map();
 
@@ -84,20 +83,6 @@ function Offline() {
       <b>No connection to ${session.value.node} since ${clock(offlineSince.value)}.</b>
       <p>This is the last known state. The page keeps trying. You can run <code>fnode page</code> on another node.</p>
     <//>
-  `;
-}
-
-function Login() {
-  return html`
-    <main class="narrow stack">
-      <h1>${LOGIN_TITLES[loginProblem.value]}</h1>
-      <p class="lead">Run this on any node of the cluster. It opens the page with a link that works once.</p>
-      <${Command} text="fnode page" />
-      <p class="lead">On a laptop without a node, open a tunnel and use the link that it prints.</p>
-      <${Command} text="ssh -t -L 4681:127.0.0.1:4681 NODE fnode page --stay" />
-      <p class="faint">If you have no account on a node, ask its owner for an invitation.</p>
-    </main>
-    <${Overlays} />
   `;
 }
 

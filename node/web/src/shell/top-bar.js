@@ -16,6 +16,8 @@ const SECTIONS = {
   Jobs: [
     ['jobs', 'All jobs', 'j'],
     ['sweeps', 'Sweeps', 's'],
+    ['pipelines', 'Pipelines', 'i'],
+    ['schedules', 'Schedules', 't'],
   ],
   Projects: [['projects', 'Projects', 'p']],
   Data: [
@@ -24,7 +26,12 @@ const SECTIONS = {
     ['cache', 'Cache', 'c'],
   ],
   Services: [['services', 'Services', 'v']],
-  Nodes: [['nodes', 'Nodes', 'm']],
+  Workspaces: [['workspaces', 'Workspaces', 'w']],
+  Cluster: [
+    ['nodes', 'Nodes', 'm'],
+    ['people', 'People', 'u'],
+    ['audit', 'Audit', 'a'],
+  ],
 };
 const PLACES = Object.values(SECTIONS).flat();
 const THEMES = Object.entries({ system: 'System', light: 'Light', dark: 'Dark' });
@@ -33,7 +40,7 @@ const KEYS = [
   ...PLACES.map(([, title, key]) => [`Go to ${title}`, `g ${key}`]),
   ['Next and previous row', 'j k'],
   ['Select the row', 'x'],
-  ['Open the job', 'Enter'],
+  ['Open the row', 'Enter'],
   ['Compare', 'c'],
   ['Run again', 'r'],
   ['Stop', 's'],
@@ -47,6 +54,19 @@ function showKeys() {
   openDialog('Keyboard shortcuts', html`<${Facts} facts=${facts} />`);
 }
 
+/** In a narrow window, one menu replaces the tabs. It has a line for each section. */
+function PlaceMenu({ place }) {
+  const link = ([name, title]) => html`<${Button} href="#/${name}" aria-current=${name === place}>${title}<//>`;
+  const title = PLACES.find(([name]) => name === place)?.[1] ?? 'Go to';
+  return html`
+    <nav class="places" aria-label="All screens">
+      <${Menu} text=${html`${title}<${Icon} name="open" />`} kind="quiet">
+        ${Object.values(SECTIONS).map((screens) => html`<div>${screens.map(link)}</div>`)}
+      <//>
+    </nav>
+  `;
+}
+
 function Navigation() {
   const place = (route.value.parts[0] ?? '').replace(/^(job|compare)$/, 'jobs').replace(/^sweep$/, 'sweeps');
   const [section, screens = []] =
@@ -56,6 +76,7 @@ function Navigation() {
   return html`
     <${Tabs} label="Main" tabs=${tabs} current=${section} hrefOf=${(title) => `#/${SECTIONS[title][0][0]}`} />
     ${screens.length > 1 && html`<nav class="segments" aria-label=${section}>${screens.map(link)}</nav>`}
+    <${PlaceMenu} place=${place} />
   `;
 }
 
@@ -77,8 +98,8 @@ export function TopBar() {
       <${Navigation} />
       <button class="find row push" aria-label="Find" onClick=${find}>
         <${Icon} name="search" />
-        <span class="wide">Find anything</span>
-        <kbd class="wide">/</kbd>
+        <span>Find anything</span>
+        <kbd>/</kbd>
       </button>
       ${!maySubmit() && html`<span class="tag">Read only</span>`}
       <span class=${offlineSince.value ? 'live off' : 'live'}>${offlineSince.value ? 'Offline' : 'Live'}</span>

@@ -221,7 +221,7 @@ export const Time = ({ at }) => (at ? html`<time title=${exactTime(at)}>${time(a
 export function JobLink({ job, note }) {
   return html`
     <span class="job-link">
-      <${StateIcon} state=${job.state} />
+      <${StateIcon} state=${job.paused ? 'paused' : job.state} />
       <a class="cut" href=${jobHref(job.id)} title=${jobName(job)}>${jobName(job)}</a>
       ${note && html`<span class="faint cut">${note}</span>`}
     </span>

@@ -5,18 +5,32 @@ import { get, search } from '../core/api.js';
 import { capitalized, time } from '../core/format.js';
 import { jobName, quote } from '../core/job.js';
 import { useQuery } from '../core/live.js';
-import { assetHref, go, href, jobHref, projectHref, serviceHref, sweepHref } from '../core/route.js';
+import {
+  assetHref,
+  go,
+  href,
+  jobHref,
+  pipelineHref,
+  projectHref,
+  scheduleHref,
+  serviceHref,
+  sweepHref,
+  workspaceHref,
+} from '../core/route.js';
 import { Button, ErrorNotice, SearchInput } from './basics.js';
 import { StateIcon } from './icons.js';
 import { closeDialog } from './overlays.js';
 
 async function loadPlaces(signal) {
   const urls = ['/projects', '/nodes', '/sweeps', '/services', '/models?limit=1000', '/datasets?limit=1000'];
-  const lists = await Promise.all(urls.map((url) => get(url, signal)));
-  const [{ projects }, { nodes }, { sweeps }, { services }, models, datasets] = lists;
+  const lists = await Promise.all([...urls, '/schedules', '/workspaces', '/pipelines'].map((url) => get(url, signal)));
+  const [{ projects }, { nodes }, { sweeps }, { services }, models, datasets, ...others] = lists;
+  const [{ schedules }, { workspaces }, { pipelines }] = others;
   return [
     ...projects.map(({ name }) => ({ name, note: 'Project', open: () => go(projectHref(name)) })),
     ...services.map(({ name }) => ({ name, note: 'Service', open: () => go(serviceHref(name)) })),
+    ...schedules.map(({ name }) => ({ name, note: 'Schedule', open: () => go(scheduleHref(name)) })),
+    ...workspaces.map(({ name }) => ({ name, note: 'Workspace', open: () => go(workspaceHref(name)) })),
     ...[...models.assets, ...datasets.assets].map(({ kind, name }) => ({
       name,
       note: capitalized(kind),
@@ -29,6 +43,11 @@ async function loadPlaces(signal) {
       open: () => go(sweepHref(id)),
     })),
     ...nodes.map(({ name, id }) => ({ name, note: 'Node', open: () => go(href(`/nodes/${id}`)) })),
+    ...pipelines.map(({ name, id, submitted_unix_ms: at }) => ({
+      name,
+      note: `Pipeline · ${time(at)}`,
+      open: () => go(pipelineHref(id)),
+    })),
   ];
 }
 

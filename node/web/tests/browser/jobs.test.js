@@ -204,12 +204,17 @@ scenario('500 jobs are compared', async () => {
   assert.equal(await page.locator('.mark').count(), 1000);
 });
 
-scenario('links of MLflow lead to jobs and projects', async () => {
-  await open(`/experiments/17/runs/${ids.cat.replaceAll('-', '')}`);
-  await texts('h1', ['cat']);
-  await open('/experiments/0');
-  await texts('h1', ['default']);
-});
+scenario(
+  'links of MLflow lead to jobs and projects',
+  async () => {
+    await open(`/experiments/17/runs/${ids.cat.replaceAll('-', '')}`);
+    await texts('h1', ['cat']);
+    await open('/experiments/0');
+    await texts('h1', ['default']);
+    await see('0 datasets');
+  },
+  { allow: /404.*projects\/default/ },
+);
 
 scenario('no screen is wider than a phone, and charts follow the window', async () => {
   await open(`/job/${ids.ant}`);

@@ -67,7 +67,13 @@ class Node {
     const inherited = Object.entries(process.env).filter(
       ([key]) => !key.startsWith('FNODE_') || key === 'FNODE_WEB_DIR',
     );
-    const own = { FNODE_HOME: home, FNODE_RESPAWN: '0', FNODE_JOBS_AS: 'node', XDG_CACHE_HOME: `${home}-cache` };
+    const own = {
+      FNODE_HOME: home,
+      FNODE_RESPAWN: '0',
+      FNODE_JOBS_AS: 'node',
+      FNODE_CONTAINERS: 'off',
+      XDG_CACHE_HOME: `${home}-cache`,
+    };
     Object.assign(this, { name, home, env: { ...Object.fromEntries(inherited), ...own, ...env } });
   }
 

@@ -9,8 +9,9 @@ import { Button } from '../../ui/basics.js';
 import { Finder } from '../../ui/finder.js';
 import { archiveJobs, mark, openTensorBoard, rerun, rerunJobs, stopJobs } from '../../ui/job-actions.js';
 import { act, ask, copy, Field, Menu, openDialog } from '../../ui/overlays.js';
+import { readResources, ResourceFields } from '../../ui/resource-fields.js';
 import { askToServe } from '../services/deploy.js';
-import { exactSize, indentJson, joinWords, parseSize, splitWords, submitCommand } from './command.js';
+import { indentJson, joinWords, splitWords, submitCommand } from './command.js';
 
 export function Actions({ job }) {
   const onJob = (other) => go(compareHref([job.id, other.id]));
@@ -73,7 +74,14 @@ function remove(job) {
 function editAndRun(job) {
   const fields = html`
     <${Field} label="Name" name="name" value=${job.name} />
-    <${Field} label="Command" name="command" class="mono" rows="2" required value=${joinWords(job.command)} />
+    <${Field}
+      label="Command"
+      name="command"
+      class="mono"
+      rows="2"
+      required=${!job.image}
+      value=${joinWords(job.command)}
+    />
     <${Field}
       label="Parameters"
       name="params"
@@ -82,20 +90,14 @@ function editAndRun(job) {
       value=${indentJson(job.params_json)}
       hint="A JSON object. The job reads it with foundations.load_parameters()."
     />
-    <div class="row">
-      <${Field} label="CPUs" name="cpus" type="number" min="0" step="any" value=${job.cpu_milli / 1000} />
-      <${Field} label="Memory" name="memory" placeholder="any" value=${exactSize(job.memory_bytes)} />
-      <${Field} label="GPUs" name="gpus" type="number" min="0" value=${job.gpus} />
-    </div>
+    <${ResourceFields} job=${job} />
   `;
-  const run = ({ name, command, params, cpus, memory, gpus }) =>
+  const run = ({ name, command, params, ...resources }) =>
     rerun(job, {
       name,
       command: splitWords(command),
       params: params === indentJson(job.params_json) ? undefined : params.trim() || '{}',
-      cpu_milli: Math.round(cpus * 1000),
-      memory_bytes: parseSize(memory),
-      gpus: Number(gpus),
+      ...readResources(resources),
     });
   ask({ title: 'Edit and run', text: 'The new job gets the same files.', fields, confirm: 'Run', run });
 }

@@ -1,5 +1,7 @@
 // Translates between a job and the command line: quoting for a POSIX shell, sizes, and `fnode submit`. Pure functions.
 
+import { bytes as sizeText, cpus, plural } from '../../core/format.js';
+
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
 const PART = /'([^']*)'|"((?:[^"\\]|\\.)*)"|\\(.)|([^\s'"\\]+)|(\s+)|./gs;
 
@@ -47,11 +49,16 @@ export function parseSize(text) {
   return Math.round(number * (binary ? 1024 : 1000) ** ' KMGT'.indexOf(prefix));
 }
 
+export function requirements({ gpus, cpu_milli: milli, memory_bytes: memory }) {
+  return [gpus && plural(gpus, 'GPU'), cpus(milli), memory && sizeText(memory)].filter(Boolean).join(', ');
+}
+
 /** The command that submits the same job from the directory of its project. */
 export function submitCommand(job) {
   const options = {
     project: job.project,
     name: job.name,
+    image: job.image,
     cpus: job.cpu_milli !== 1000 && job.cpu_milli / 1000,
     memory: exactSize(job.memory_bytes),
     gpus: job.gpus,

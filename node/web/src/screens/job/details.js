@@ -6,8 +6,7 @@ import { hasProcess, mainAttempt, packagesOf } from '../../core/job.js';
 import { jobHref } from '../../core/route.js';
 import { Facts, Section, Table, Time } from '../../ui/basics.js';
 import { Command } from '../../ui/overlays.js';
-import { submitCommand } from './command.js';
-import { requirements } from './resources.js';
+import { requirements, submitCommand } from './command.js';
 
 export function Details({ job }) {
   const [machine, packages] = [mainAttempt(job)?.runtime_info, packagesOf(job)];
@@ -49,6 +48,7 @@ function recordFacts(job) {
     Id: html`<code>${job.id}</code>`,
     Submitted: exactTime(job.submitted_unix_ms),
     Requires: hasProcess(job) && requirements(job),
+    Image: job.image && html`<code>${job.image}</code>`,
     Commit: checkout && html`<code>${checkout.commit}</code>`,
     Branch: checkout?.branch,
     Remote: checkout?.remote,

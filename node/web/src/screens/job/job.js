@@ -58,7 +58,7 @@ export default function Job({ parts }) {
         [job.project, projectHref(job.project)],
       ]}
       title=${jobName(job)}
-      badge=${html`<${StateBadge} state=${job.state} />`}
+      badge=${html`<${StateBadge} state=${job.paused ? 'paused' : job.state} />`}
       lead=${html`<${Summary} job=${job} />`}
     >
       <${Actions} job=${job} />
@@ -66,6 +66,7 @@ export default function Job({ parts }) {
     <${ErrorNotice} error=${error} />
     ${job.progress && html`<${Progress} ...${job.progress} />`}
     ${['queued', 'preparing'].includes(job.state) && html`<${WhyWaiting} url="${url}/explanation" />`}
+    ${job.paused && html`<${Notice} kind="warning">${sentence(job.paused)}<//>`}
     ${job.state === 'running' && job.reason && html`<${Notice} kind="warning">${sentence(job.reason)}<//>`}
     ${job.state === 'failed' && job.ending && html`<${Failure} ...${job} />`}
     <${Tabs} label="Job" tabs=${tabs} current=${current} hrefOf=${(tab) => jobHref(job.id, { tab })} />
@@ -83,6 +84,7 @@ function Summary({ job }) {
       ${node && html`<a href="#/nodes/${node.id}">on ${node.name}${job.gpus > 0 && `, ${plural(job.gpus, 'GPU')}`}</a>`}
       <${Time} at=${started ?? job.submitted_unix_ms} />
       ${started && until && html`<span>${hasEnded(job) ? 'took' : 'running for'} ${duration(until - started)}</span>`}
+      ${job.image && html`<span>in the image <code>${job.image}</code></span>`}
       ${checkout && html`<code>${checkout.branch}@${checkout.commit.slice(0, 7)}</code>`}
       ${checkout?.is_dirty && link(job.id, 'code', 'uncommitted changes')}
       ${attempts.length > 1 && link(job.id, 'details', `${attempts.length} attempts`)}

@@ -4,10 +4,11 @@ import { html } from '../../vendor/preact.js';
 import { ChartControls, LineChart, useChartView, useCurves } from '../../charts/curves.js';
 import { lineStyle } from '../../charts/scales.js';
 import { Sparkline, useSparklines } from '../../charts/sparkline.js';
-import { bytes, capitalized, cpus, duration, plural, value } from '../../core/format.js';
+import { bytes, capitalized, duration, value } from '../../core/format.js';
 import { hasEnded, hasProcess, mainAttempt } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { ErrorNotice, Facts, Section } from '../../ui/basics.js';
+import { requirements } from './command.js';
 import { CHARTS_MAX, loadNames, SYSTEM_PREFIX } from './metrics.js';
 
 const PROGRESS = 'system/progress';
@@ -42,10 +43,6 @@ export function ResourceSummary({ job }) {
     ['Reserved', requirements(job)],
   ];
   return html`<${Section} title="Resources"><${Facts} facts=${[...measured, ...totals]} /><//>`;
-}
-
-export function requirements({ gpus, cpu_milli: milli, memory_bytes: memory }) {
-  return [gpus && plural(gpus, 'GPU'), cpus(milli), memory && bytes(memory)].filter(Boolean).join(', ');
 }
 
 /** The title of a chart, and the format of its values. */

@@ -5,10 +5,15 @@ import { count, cpus, plural, sum } from '../../core/format.js';
 const PRESENCE = { suspect: 'not responding', daemon_down: 'daemon is down', down: 'down', unknown: 'not seen yet' };
 
 export const isReachable = (node) => node.presence === 'alive';
-export const acceptsJobs = (node) => isReachable(node) && node.accepting === 'yes';
+export const acceptsJobs = (node) => isReachable(node) && node.accepting === 'yes' && !node.facts?.owner_active;
 export const freeGpus = (node) => node.gpus.filter((gpu) => !gpu.is_leased).length;
-export const nodeState = (node) => PRESENCE[node.presence] ?? (acceptsJobs(node) ? 'ready' : node.accepting);
 export const reservation = (job) => (job.gpus ? plural(job.gpus, 'GPU') : cpus(job.cpu_milli));
+
+export function nodeState(node) {
+  if (!isReachable(node)) return PRESENCE[node.presence];
+  if (node.accepting === 'yes' && node.facts?.owner_active) return 'paused for its owner';
+  return acceptsJobs(node) ? 'ready' : node.accepting;
+}
 
 export function hardware(node) {
   const models = Map.groupBy(node.gpus, (gpu) => gpu.name.replace(/^NVIDIA (GeForce )?/, ''));

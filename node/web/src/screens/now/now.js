@@ -132,7 +132,8 @@ function Place({ job, nodes }) {
   `;
 }
 
-function Progress({ progress, state, members }) {
+function Progress({ progress, state, members, paused }) {
+  if (paused) return html`<span class="attention" title=${paused}>paused for the owner</span>`;
   if (members.length > 1) return html`<span class="muted">${members.length} jobs run</span>`;
   if (!progress) return html`<span class="faint">${state === 'preparing' ? state : 'not reported'}</span>`;
   return html`

@@ -72,7 +72,9 @@ function Block({ job }) {
     >
       <div>
         <b class="cut">${jobName(job)}</b>
-        <span class="muted cut">${job.user}${job.members.length > 1 && ` · ${job.members.length} jobs`}</span>
+        <span class="muted cut"
+          >${job.paused && 'paused · '}${job.user}${job.members.length > 1 && ` · ${job.members.length} jobs`}</span
+        >
         ${job.gpu_percent != null && html`<${Bar} share=${job.gpu_percent / 100} />`}
       </div>
     </a>

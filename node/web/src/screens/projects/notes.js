@@ -12,7 +12,7 @@ function write(title, value, save) {
   ask({ title, fields, confirm: 'Save', run: ({ text }) => save(text) });
 }
 
-export function Notes({ project }) {
+export default function Notes({ project }) {
   const url = path`/projects/${project}`;
   const load = (signal) => Promise.all([get(url, signal), get(`${url}/notes`, signal)]);
   const { data, error } = useQuery(url, load, { every: 15_000 });

@@ -1,16 +1,18 @@
 // The list of projects, and one project with its jobs and its notes.
 
 import { html } from '../../vendor/preact.js';
-import { get } from '../../core/api.js';
+import { get, path } from '../../core/api.js';
 import { count } from '../../core/format.js';
-import { useQuery } from '../../core/live.js';
+import { useGet, useQuery } from '../../core/live.js';
 import { param, projectHref, useTitle } from '../../core/route.js';
 import { Empty, PageHead, Pending, Table, Tabs, Time } from '../../ui/basics.js';
 import { Command } from '../../ui/overlays.js';
 import { Jobs } from '../jobs/jobs.js';
 import { SavedViews } from '../jobs/view-options.js';
+import { Counts } from './counts.js';
 
-const TABS = Object.entries({ '': 'Jobs', notes: 'Description and notes' });
+const TABS = Object.entries({ '': 'Jobs', notes: 'Description and notes', members: 'Members and quota' });
+const TAB_MODULES = { notes: () => import('./notes.js'), members: () => import('../people/members.js') };
 
 export default function Projects({ parts: [name] }) {
   useTitle(name ?? 'Projects');
@@ -23,14 +25,18 @@ export default function Projects({ parts: [name] }) {
 }
 
 function Project({ name }) {
-  const tab = param('tab');
-  // The Markdown library is only loaded for this tab.
-  const notes = useQuery(tab, () => import('./notes.js'));
-  const Tab = tab ? (notes.data?.Notes ?? Pending) : Jobs;
+  const tab = Object.hasOwn(TAB_MODULES, param('tab')) ? param('tab') : '';
+  const loaded = useQuery(tab, () => TAB_MODULES[tab]());
+  const Tab = tab ? (!loaded.isStale && loaded.data?.default) || Pending : Jobs;
+  const { data, error } = useGet(path`/projects/${name}`, 30_000);
+  const badge = data?.is_closed && html`<span class="tag">members only</span>`;
   return html`
-    <${PageHead} path=${[['Projects', '#/projects']]} title=${name}>${!tab && html`<${SavedViews} />`}<//>
+    <${PageHead} path=${[['Projects', '#/projects']]} title=${name} badge=${badge}>
+      ${!tab && html`<${SavedViews} />`}
+    <//>
+    <${Counts} project=${name} counts=${error?.code === 'not_found' ? {} : data?.counts} />
     <${Tabs} label="Project" tabs=${TABS} current=${tab} hrefOf=${(tab) => projectHref(name, { tab })} />
-    <${Tab} project=${name} error=${notes.error} />
+    <${Tab} project=${name} error=${loaded.error} />
   `;
 }
 
@@ -57,8 +63,12 @@ function List() {
     html`
       <a class=${style} href=${projectHref(project.name, { filter: `state = ${state}` })}>${count(project[state])}</a>
     `;
+  const title = ({ name, is_closed: isClosed }) => html`
+    <a href=${projectHref(name)} title=${name}><b>${name}</b></a>
+    ${isClosed && html`<span class="tag">members only</span>`}
+  `;
   const columns = [
-    ['Project', ({ name }) => html`<a href=${projectHref(name)} title=${name}><b>${name}</b></a>`, 'grow'],
+    ['Project', title, 'grow'],
     ['Description', summary, 'grow muted wide'],
     ['Running', inState('running', 'link'), 'number'],
     ['Queued', inState('queued', 'attention'), 'number wide'],

@@ -5,8 +5,9 @@ import { mayChange, send } from '../../core/api.js';
 import { useKeys } from '../../core/keys.js';
 import { go } from '../../core/route.js';
 import { Button } from '../../ui/basics.js';
+import { Choice } from '../../ui/choice.js';
 import { act, ask, copy, Field, Menu } from '../../ui/overlays.js';
-import { addRevision, Choice, Rollout } from './deploy.js';
+import { addRevision, Rollout } from './deploy.js';
 import { revisionName } from './model.js';
 
 export function Actions({ url, details }) {

@@ -3,6 +3,7 @@
 import { html, useState } from '../../vendor/preact.js';
 import { get, mayChange, path, send } from '../../core/api.js';
 import { go, serviceHref } from '../../core/route.js';
+import { Choice } from '../../ui/choice.js';
 import { ask, Field } from '../../ui/overlays.js';
 
 const ROLLOUTS = [
@@ -12,17 +13,6 @@ const ROLLOUTS = [
   ['1', '1 % of the requests'],
   ['shadow', 'Only copies of the requests'],
 ];
-
-export function Choice({ label, options, ...rest }) {
-  return html`
-    <label class="field">
-      ${label}
-      <select aria-label=${label} ...${rest}>
-        ${options.map(([option, text]) => html`<option value=${option}>${text}</option>`)}
-      </select>
-    </label>
-  `;
-}
 
 export const Rollout = () => html`<${Choice} label="The new revision gets" name="rollout" options=${ROLLOUTS} />`;
 

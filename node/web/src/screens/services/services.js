@@ -1,10 +1,12 @@
 // The list of services. With a name in the address, it shows one of them.
 
 import { html } from '../../vendor/preact.js';
+import { path } from '../../core/api.js';
 import { plural } from '../../core/format.js';
 import { useGet } from '../../core/live.js';
-import { projectHref, serviceHref, useTitle } from '../../core/route.js';
-import { Empty, ErrorNotice, PageHead, Pending, Table, Time } from '../../ui/basics.js';
+import { param, serviceHref, useTitle } from '../../core/route.js';
+import { ErrorNotice, PageHead, Pending, Time } from '../../ui/basics.js';
+import { List, NoneYet, PROJECT_COLUMN, ProjectFilter } from '../../ui/lists.js';
 import { Command } from '../../ui/overlays.js';
 import { Service } from './service.js';
 import { State } from './state.js';
@@ -22,7 +24,7 @@ const COLUMNS = [
   ['Service', name, 'grow'],
   ['State', ({ state }) => html`<${State} state=${state} />`],
   ['Runs', ({ source }) => html`<span title=${source}>${source}</span>`, 'from-job wide'],
-  ['Project', ({ project }) => html`<a href=${projectHref(project)}>${project}</a>`, 'muted wide'],
+  PROJECT_COLUMN,
   ['User', (service) => service.user, 'muted wide'],
   ['Ready replicas', (service) => service.ready_replicas, 'number'],
   ['Scale', range, 'number muted wide'],
@@ -30,12 +32,12 @@ const COLUMNS = [
 ];
 
 export default function Services({ parts: [name] }) {
-  return name ? html`<${Service} name=${name} />` : html`<${List} />`;
+  return name ? html`<${Service} name=${name} />` : html`<${All} />`;
 }
 
-function List() {
+function All() {
   useTitle('Services');
-  const { data, error } = useGet('/services', 5000);
+  const { data, error } = useGet(path`/services?project=${param('project')}`, 5000);
   if (!data) return html`<${Pending} error=${error} />`;
   const { services } = data;
   const number = (...states) => services.filter(({ state }) => states.includes(state)).length;
@@ -43,9 +45,9 @@ function List() {
   const are = (some) => (some === 1 ? 'is' : 'are');
   const trouble = failing ? `, ${failing} ${are(failing)} failing` : '';
   const lead = `${plural(serving, 'service')} ${are(serving)} serving${trouble}.`;
-  const table = html`<${Table} columns=${COLUMNS} rows=${services} keyOf=${(row) => row.name} />`;
+  const table = html`<${List} columns=${COLUMNS} rows=${services} keyOf=${(row) => row.name} />`;
   return html`
-    <${PageHead} title="Services" lead=${services.length > 0 && lead} />
+    <${PageHead} title="Services" lead=${services.length > 0 && lead}><${ProjectFilter} /><//>
     <${ErrorNotice} error=${error} />
     ${services.length ? table : html`<${None} />`}
   `;
@@ -53,7 +55,7 @@ function List() {
 
 function None() {
   return html`
-    <${Empty} title="There are no services yet">
+    <${NoneYet} what="services">
       <p>
         A service answers requests on every node. Click <b>Deploy</b> on a <a class="link" href="#/models">model</a>, or
         run:

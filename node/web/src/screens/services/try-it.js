@@ -4,7 +4,7 @@ import { html, useState } from '../../vendor/preact.js';
 import { maySubmit, send } from '../../core/api.js';
 import { Bar, Button, Notice, Section, Segments } from '../../ui/basics.js';
 import { Command } from '../../ui/overlays.js';
-import { Choice } from './deploy.js';
+import { Choice } from '../../ui/choice.js';
 import { isLive, latency, revisionName } from './model.js';
 import { bodyOf, curlCode, exampleText, indented, parse, pythonCode, scoresOf } from './request.js';
 

@@ -4,8 +4,9 @@ import { html } from '../../vendor/preact.js';
 import { path } from '../../core/api.js';
 import { bytes, capitalized, count, plural } from '../../core/format.js';
 import { useGet } from '../../core/live.js';
-import { assetHref, hrefWith, param, projectHref, route, setParams, useTitle } from '../../core/route.js';
-import { Button, Empty, ErrorNotice, PageHead, Pending, SearchInput, Table, Time } from '../../ui/basics.js';
+import { assetHref, hrefWith, param, route, setParams, useTitle } from '../../core/route.js';
+import { Button, Empty, ErrorNotice, PageHead, Pending, SearchInput, Time } from '../../ui/basics.js';
+import { List, NoneYet, PROJECT_COLUMN, ProjectFilter } from '../../ui/lists.js';
 import { Command } from '../../ui/overlays.js';
 import { Asset } from './asset.js';
 
@@ -40,7 +41,7 @@ const aliases = (asset) => html`
 const COLUMNS = [
   ['Name', name, 'grow'],
   ['Aliases', aliases, 'aliases wide'],
-  ['Project', ({ project }) => html`<a href=${projectHref(project)}>${project}</a>`, 'muted wide'],
+  PROJECT_COLUMN,
   ['Owner', (asset) => asset.owner, 'muted wide'],
   ['Newest', ({ latest }) => latest.label, 'number'],
   ['Files', ({ latest }) => count(latest.files), 'number wide'],
@@ -50,13 +51,14 @@ const COLUMNS = [
 
 export default function Assets({ parts }) {
   const kind = route.value.parts[0] === 'models' ? 'model' : 'dataset';
-  return parts.length ? html`<${Asset} kind=${kind} name=${parts.join('/')} />` : html`<${List} kind=${kind} />`;
+  return parts.length ? html`<${Asset} kind=${kind} name=${parts.join('/')} />` : html`<${All} kind=${kind} />`;
 }
 
-function List({ kind }) {
+function All({ kind }) {
   const [title, text, after] = [`${capitalized(kind)}s`, param('q'), param('after')];
   useTitle(title);
-  const { data, error, isStale } = useGet(path`/${kind}s?limit=${PAGE}&search=${text}&after=${after}`, 30_000);
+  const url = path`/${kind}s?limit=${PAGE}&project=${param('project')}&search=${text}&after=${after}`;
+  const { data, error, isStale } = useGet(url, 30_000);
   if (!data) return html`<${Pending} error=${error} />`;
   const { assets, total } = data;
   const isEmpty = !total && !text && !isStale;
@@ -64,9 +66,11 @@ function List({ kind }) {
   const input = html`<${SearchInput} label="Name, description or tag" value=${text} delay=${150} onChange=${find} />`;
   const next = assets.length === PAGE && total > PAGE && hrefWith({ after: assets.at(-1).name });
   return html`
-    <${PageHead} title=${title} lead=${total > PAGE && `There are ${plural(total, kind)}.`}> ${!isEmpty && input} <//>
+    <${PageHead} title=${title} lead=${total > PAGE && `There are ${plural(total, kind)}.`}
+      ><${ProjectFilter} />${!isEmpty && input}<//
+    >
     <${ErrorNotice} error=${error} />
-    ${assets.length > 0 && html`<${Table} columns=${COLUMNS} rows=${assets} keyOf=${(asset) => asset.name} />`}
+    ${assets.length > 0 && html`<${List} columns=${COLUMNS} rows=${assets} keyOf=${(asset) => asset.name} />`}
     ${next && html`<a class="link" href=${next}>Show the next ones</a>`} ${isEmpty && html`<${None} kind=${kind} />`}
     ${
       !total &&
@@ -79,7 +83,7 @@ function List({ kind }) {
 function None({ kind }) {
   const [text, ...commands] = FIRST_STEPS[kind];
   return html`
-    <${Empty} title="There are no ${kind}s yet">
+    <${NoneYet} what="${kind}s">
       <p>${text}</p>
       ${commands.map((command) => html`<${Command} text=${command} />`)}
     <//>

@@ -1,0 +1,179 @@
+// The screen of one pipeline: the graph of its steps, and a table with their jobs.
+
+import { html } from '../../vendor/preact.js';
+import { mayChange, path, send } from '../../core/api.js';
+import { plural, sentence } from '../../core/format.js';
+import { useKeys } from '../../core/keys.js';
+import { useGet } from '../../core/live.js';
+import { go, jobHref, projectHref, useTitle } from '../../core/route.js';
+import { Button, ErrorNotice, Facts, Notice, PageHead, Pending, Section, Time } from '../../ui/basics.js';
+import { Graph } from '../../ui/graph.js';
+import { Icon } from '../../ui/icons.js';
+import { List, Missing } from '../../ui/lists.js';
+import { act, ask, copy, Menu } from '../../ui/overlays.js';
+import { StateText } from '../../ui/state.js';
+import { placeSteps } from './layout.js';
+import { caption, countsText, elapsed, LOOKS, needsText, stepState } from './model.js';
+
+const FAILURES_MAX = 3;
+
+const lookOf = (step) => LOOKS[step.state] ?? stepState(step);
+const logLink = (id, text) => html`<a class="link" href=${jobHref(id, { tab: 'log' })}>${text}</a>`;
+
+export function Pipeline({ id }) {
+  const { data: pipeline, error } = useGet(path`/pipelines/${id}`, ({ state }) =>
+    state === 'running' ? 2000 : 30_000,
+  );
+  useTitle(pipeline?.name ?? 'Pipeline');
+  if (error?.code === 'not_found') return html`<${Missing} title="This pipeline" list="pipelines" />`;
+  if (!pipeline) return html`<${Pending} error=${error} />`;
+  const { name, project, state, steps, counts } = pipeline;
+  const params = Object.entries(pipeline.params).map(([name, text]) => [name, text || '""']);
+  const failed = steps.filter((step) => step.state === 'failed').slice(0, FAILURES_MAX);
+  return html`
+    <${PageHead}
+      path=${[
+        ['Pipelines', '#/pipelines'],
+        [project, projectHref(project)],
+      ]}
+      title=${name}
+      badge=${html`<${StateText} state=${state} look=${LOOKS[state]} isBadge />`}
+      lead=${html`<${Summary} pipeline=${pipeline} />`}
+    >
+      <${Actions} pipeline=${pipeline} />
+    <//>
+    <${ErrorNotice} error=${error} />
+    ${failed.map((step) => html`<${Failure} ...${step} />`)}
+    ${state === 'incomplete' && html`<${Notice} kind="warning">Some steps have no job. A retry submits them.<//>`}
+    <div class="sections pipeline">
+      <${Section} title="Steps" note=${countsText(counts)}>
+        <${Graph} ...${placeSteps(steps)} describe=${describe} />
+      <//>
+      <div class=${params.length ? 'columns' : ''}>
+        <${Jobs} pipeline=${pipeline} />
+        ${params.length > 0 && html`<${Section} title="Parameters"><${Facts} facts=${params} limit=${10} /><//>`}
+      </div>
+    </div>
+  `;
+}
+
+function describe(step) {
+  return {
+    icon: html`<span class="state" role="img" aria-label=${stepState(step)}><${Icon} name=${lookOf(step)} /></span>`,
+    kind: lookOf(step),
+    href: step.job ? jobHref(step.job.id) : undefined,
+    title: step.name,
+    caption: caption(step),
+  };
+}
+
+function Summary({ pipeline }) {
+  const { user, state, file, retries, submitted_unix_ms: submitted } = pipeline;
+  const took = elapsed(submitted, pipeline);
+  return html`
+    <span class="summary row wrap">
+      <span>by ${user}</span>
+      <${Time} at=${submitted} />
+      ${took && html`<span>${state === 'running' ? 'running for' : 'took'} ${took}</span>`}
+      ${retries > 0 && html`<span>try ${retries + 1}</span>`} ${file && html`<code>${file}</code>`}
+    </span>
+  `;
+}
+
+function Failure({ name, reason, job }) {
+  return html`
+    <${Notice} kind="failed">
+      <b>The step ${name} has failed.</b> ${sentence(reason)} ${job && logLink(job.id, 'Show the log')}
+    <//>
+  `;
+}
+
+function Jobs({ pipeline }) {
+  const name = ({ name, job, reason, is_reused: isReused }) => {
+    const note = job?.paused || reason || (isReused ? 'kept from an earlier try' : '');
+    return html`
+      <span class="job-link">
+        <a class="cut" href=${job ? jobHref(job.id) : undefined}>${name}</a>
+        <span class="faint cut wide" title=${note}>${note}</span>
+      </span>
+    `;
+  };
+  const mayRetry = mayChange(pipeline) && pipeline.state !== 'running';
+  const links = ({ name, job, earlier_jobs: earlier }) => html`
+    <span class="row end">
+      ${earlier.length > 0 && html`<span class="wide">${logLink(earlier.at(-1), 'Earlier log')}</span>`}
+      ${job?.started_unix_ms && logLink(job.id, 'Log')}
+      ${
+        mayRetry &&
+        html`<${Button}
+          kind="quiet small"
+          icon="again"
+          label="Run again from ${name}"
+          onClick=${() => askToRepeat(pipeline, name)}
+        />`
+      }
+    </span>
+  `;
+  const columns = [
+    ['Step', name, 'grow'],
+    ['State', (step) => html`<${StateText} state=${stepState(step)} look=${lookOf(step)} />`],
+    ['Needs', (step) => html`<span title=${needsText(step)}>${needsText(step)}</span>`, 'grow needs muted wide'],
+    ['Node', ({ job }) => job?.node?.name, 'wide'],
+    ['Duration', ({ job }) => job && elapsed(job.started_unix_ms, job), 'number wide'],
+    ['', links, 'number'],
+  ];
+  return html`
+    <${Section} title="Jobs"><${List} columns=${columns} rows=${pipeline.steps} keyOf=${({ name }) => name} /><//>
+  `;
+}
+
+function Actions({ pipeline }) {
+  const { id, name, state } = pipeline;
+  const isOwn = mayChange(pipeline);
+  const stop = isOwn && state === 'running' && (() => askToStop(pipeline));
+  const retry =
+    isOwn &&
+    !['running', 'completed'].includes(state) &&
+    (() => act(() => send('POST', path`/pipelines/${id}/retry`, {}), `Retrying ${name}`));
+  useKeys({ s: stop, r: retry });
+  return html`
+    <${Menu} icon="more" label="More actions" kind="quiet">
+      <${Button} onClick=${() => copy(id)}>Copy the id<//>
+      ${isOwn && !stop && html`<${Button} kind="danger" onClick=${() => askToRemove(pipeline)}>Remove<//>`}
+    <//>
+    ${retry && html`<${Button} icon="again" kind="primary" onClick=${retry}>Retry<//>`}
+    ${stop && html`<${Button} icon="stopped" kind="danger" onClick=${stop}>Stop<//>`}
+  `;
+}
+
+function askToRepeat({ id }, step) {
+  ask({
+    title: `Run again from ${step}?`,
+    text: 'This step, the steps after it, and all steps that have not succeeded get new jobs. The others are kept.',
+    confirm: 'Run again',
+    run: () => send('POST', path`/pipelines/${id}/retry`, { from: [step] }),
+    done: `Running again from ${step}`,
+  });
+}
+
+function askToStop({ id, name, counts: { waiting = 0, queued = 0, running = 0 } }) {
+  ask({
+    title: `Stop ${name}?`,
+    text: 'Completed steps stay. A retry continues after them.',
+    confirm: `Stop ${plural(waiting + queued + running, 'step')}`,
+    isDangerous: true,
+    run: () => send('POST', path`/pipelines/${id}/stop`),
+    done: `Stopping ${name}`,
+  });
+}
+
+function askToRemove({ id, name }) {
+  ask({
+    title: `Remove ${name}?`,
+    text: 'The jobs of its steps stay. This cannot be undone.',
+    confirm: 'Remove the pipeline',
+    isDangerous: true,
+    run: () => send('DELETE', path`/pipelines/${id}`).then(() => go('#/pipelines')),
+    done: `Removed ${name}`,
+  });
+}

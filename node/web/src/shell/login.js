@@ -1,0 +1,37 @@
+// What a browser without a session shows: how to get a link, and a form for a token.
+
+import { html, useState } from '../vendor/preact.js';
+import { loginProblem, logInWithToken } from '../core/api.js';
+import { Button, Notice } from '../ui/basics.js';
+import { Command, Field, Overlays } from '../ui/overlays.js';
+
+const TITLES = {
+  missing: 'Log in with a link or a token',
+  'bad-link': 'This link was already used or has expired',
+  ended: 'Your session has ended',
+  unreachable: 'This node does not respond',
+};
+
+export function Login() {
+  const [error, setError] = useState();
+  function submit(event) {
+    event.preventDefault();
+    logInWithToken(new FormData(event.target).get('token').trim()).catch(setError);
+  }
+  return html`
+    <main class="narrow stack">
+      <h1>${TITLES[loginProblem.value]}</h1>
+      <p class="lead">Run this on any node of the cluster. It opens the page with a link that works once.</p>
+      <${Command} text="fnode page" />
+      <p class="lead">On a laptop without a node, open a tunnel and use the link that it prints.</p>
+      <${Command} text="ssh -t -L 4681:127.0.0.1:4681 NODE fnode page --stay" />
+      <p class="lead">If you have no account on a node, ask an admin for a token or an invitation.</p>
+      <form class="row login" onSubmit=${submit}>
+        <${Field} label="Token" name="token" type="password" placeholder="fnt_…" required />
+        <${Button} type="submit" kind="primary">Log in<//>
+      </form>
+      ${error && html`<${Notice} kind="failed">${error.message}<//>`}
+    </main>
+    <${Overlays} />
+  `;
+}
