@@ -49,6 +49,7 @@ def preparations():
     yield Step("build", cargo("test", "--no-run"), cpus=CPUS, timeout_s=BUILD_TIMEOUT_S)
     yield tool("moto", "it cannot be installed, so the tests of s3:// skip")
     yield tool("jupyter", "it cannot be installed, so notebooks are only tested in an imitation of IPython")
+    yield tool("jupyterlab", "it cannot be installed, so workspaces are not tested in a browser")
     yield tool("science")
     yield tool("schemathesis")
     yield tool("serving")
@@ -144,7 +145,7 @@ def client_tests(is_thorough):
     """Suites in which other programs use real nodes."""
     missing = "" if shutil.which("chromium") and shutil.which("npm") else "it needs chromium and npm"
     npm = ["sh", "-c", "npm ci --no-audit --no-fund --silent && npm test"]
-    yield with_nodes("web page", npm, directory="node/web", skip=missing)
+    yield with_nodes("web page", npm, directory="node/web", skip=missing, wants=("install jupyterlab",))
     for version in MLFLOW_VERSIONS:
         needs, variables = [f"install mlflow-{version}"], {"MLFLOW_VERSIONS": version}
         yield with_nodes(f"MLflow {version}", ["scripts/test-mlflow"], needs, variables)
@@ -158,6 +159,7 @@ def client_tests(is_thorough):
         yield with_nodes(f"gateway of services, {module}", command, directory="node/tests/gateway")
     modules, needs = ["test_services.ModelPackage", "test_orbit"], (*BUILT, "install science")
     yield sdk_tests("the MNIST package and data contracts", SCIENCE, modules, needs=needs, strict=False)
+    yield sdk_tests("the journey of ML Lab", SCIENCE, ["test_ml_lab.Journey"], needs=needs, strict=False)
     # The clients are installed without compiled files. Python writes those that it needs.
     replicas = [TARGET / "serving" / "bin" / "python", "-m", "unittest", "discover", "-v", "-s", "node/tests/replica"]
     yield with_nodes("replicas, model files and clients of model servers", replicas, ["install serving"])
