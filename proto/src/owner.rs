@@ -35,7 +35,7 @@ pub struct Desktop {
     policy: Policy,
     present_until: Timestamp,
     paused_since: BTreeMap<AttemptId, Timestamp>,
-    /// Attempts that were told to leave, and have not ended yet.
+    /// Attempts that were asked to leave, and have not ended yet.
     moving: BTreeSet<AttemptId>,
 }
 

@@ -35,7 +35,7 @@ const PAUSE_MAX_MS: u64 = 60_000;
 pub struct Orders {
     /// Replicas to submit. Their `node` is only a preference.
     pub start: Vec<Replica>,
-    /// Replicas that must be told to refuse new requests.
+    /// Replicas that must be asked to refuse new requests.
     pub drain: BTreeSet<GroupId>,
     pub stop: Vec<GroupId>,
 }

@@ -1,4 +1,4 @@
-//! What the controller of a service tells a replica, and what the replica reports.
+//! The configuration that a replica gets from its controller, and the status that it reports.
 
 use serde::{Deserialize, Serialize};
 

@@ -17,8 +17,8 @@ pub struct StartWorkspaceRequest {
     pub user: String,
     /// Project, resources, variables and environment. It has no command. Its bundle has the first files.
     pub job: Option<SubmitRequest>,
-    /// The node on which it starts if that has room. Empty: the one on which it has last run. Unlike the nodes of
-    /// `job`, this does not keep it from starting elsewhere.
+    /// The preferred node. If it is empty, the node of the last run is preferred. The workspace may still start on
+    /// another node; the nodes of `job` can prevent that.
     pub node: String,
     /// Seconds without activity after which it stops. 0: never. The default is one hour.
     pub idle_s: Option<u32>,

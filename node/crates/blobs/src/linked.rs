@@ -46,8 +46,8 @@ impl BlobStore {
         self.dir().join(LINKED)
     }
 
-    /// Returns a verified directory with `files`, which are all or some files of the manifest `whole`. `part` tells
-    /// different selections apart. The blobs must be durable. Calls with the same `whole` and `part` must not overlap.
+    /// Returns a verified directory with `files`, which are all or some files of the manifest `whole`. `part` is
+    /// the name of this selection. The blobs must be durable. Calls with the same `whole` and `part` must not overlap.
     ///
     /// # Errors
     /// [`UnpackError`]. Damaged blobs are removed, so that they can be fetched again.

@@ -50,7 +50,7 @@ pub const MARKER: &str = "FNODE_ATTEMPT_ID";
 pub const WARM_VARIABLE: &str = "FNODE_WARM";
 /// The daemon sets this variable to the Python program that serves warm starts.
 pub const WARM_SERVER_VARIABLE: &str = "FNODE_WARM_SERVER";
-/// If a job has this variable, only its main process is told to pause, with SIGTSTP. It may run a container, whose
+/// If a job has this variable, only its main process is asked to pause, with SIGTSTP. It may run a container, whose
 /// processes are out of the runner's reach.
 pub const PAUSES_ITSELF: &str = "FNODE_PAUSES_ITSELF";
 /// The directory next to the runner's directory that contains one directory per attempt. [`AttemptId::file_name`] is

@@ -105,7 +105,7 @@ async fn emptied_after_signal(replica: &Replica) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether the command is told its prefix. With `--root-path`, uvicorn and its relatives add it to each path.
+/// Whether the command gets its prefix. With `--root-path`, uvicorn and its relatives add it to each path.
 fn keeps_prefix(command: &[String]) -> bool {
     let line = expand(&command.join(" "), "FNODE_PREFIX", "\0");
     line.rsplit('\0').skip(1).any(|before| !before.trim_end_matches([' ', '=', '"', '\'']).ends_with("--root-path"))

@@ -79,7 +79,7 @@ fn read_config() -> Result<ReplicaConfig, ReplicaError> {
     Ok(config)
 }
 
-/// A process with the variables that tell it to which service it belongs. Orbit's monitors read the last two.
+/// A process with the variables that name its service. Orbit's monitors read the last two.
 fn child_command(program: &str, config: &ReplicaConfig) -> tokio::process::Command {
     let mut command = tokio::process::Command::new(program);
     command.kill_on_drop(true).env("FNODE_SERVICE", &config.service).env("FNODE_REVISION", config.revision.to_string());

@@ -94,7 +94,7 @@ class Agent:
         """Takes an order of the node, and returns the report."""
         self.order = order
         if order["exit"]:
-            print("fnode: this workspace has started elsewhere; the files from here become a second version")
+            print("fnode: this workspace has started on another node; these files become a second version")
             self.exit(1)
         self.set_own_tools(order["tools"])
         await self.look_at_kernels()
@@ -240,7 +240,7 @@ async def _copy(reader, writer):
 
 async def _run(place, missing):
     agent = Agent(place)
-    # The exit code is never 0. That would complete the job, also if it should go on elsewhere.
+    # The exit code is never 0. That would complete the job, also if it should continue on another node.
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, agent.exit, 128 + signal.SIGTERM)
     if missing:
         agent.install(missing)

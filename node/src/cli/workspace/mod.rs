@@ -127,7 +127,7 @@ async fn wait(
     Ok(details)
 }
 
-/// Waits, and prints the workspace. `why_not` tells if the command has not had its effect.
+/// Waits, and prints the workspace. `why_not` gives the reason if the command had no effect.
 async fn finish(
     client: &mut Client,
     details: WorkspaceDetails,

@@ -185,7 +185,7 @@ impl Watcher {
 }
 
 impl Jobs {
-    /// Whether the owner is present and the job is foreign. If it was stopped, it probably goes on elsewhere.
+    /// Whether the owner is present and the job is foreign. If it was stopped, it probably moves to another node.
     pub(super) fn yields_to_owner(&self, run: &Run) -> bool {
         self.machine.capacity().facts.get(ACTIVE_FACT).is_some_and(|owners| pauses(owners, &run.spec))
     }

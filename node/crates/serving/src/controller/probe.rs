@@ -1,4 +1,4 @@
-//! Asks replicas for their status, and tells them to drain.
+//! Asks replicas for their status, and requests them to drain.
 
 use std::time::Duration;
 
