@@ -274,7 +274,7 @@ class Scenarios:
 
     def test_a_job_survives_the_daemon_and_the_client_and_is_paused_and_stopped_with_grace(self):
         self.fnode("secret", "set", "WORD", stdin="not-for-ps")
-        script = 'trap "echo saved; exit" TERM; echo ready; while :; do sleep 100 & wait; done'
+        script = 'trap "echo saved; exit" TERM; echo ready; while :; do sleep 100 & wait; echo awake; done'
         job = self.submit(script, "--no-bundle", "--secret", "WORD")
         self.wait_for_line(job, "ready")
         self.assertEqual([line for line, _ in processes().values() if b"not-for-ps" in line], [])
@@ -286,6 +286,14 @@ class Scenarios:
         self.kill_node(b"start")
         self.start("worker")
         self.wait_for_line(job, "client has ended")
+
+        # Output is lost until the new client is attached. Only a line that arrives proves that it is.
+        def has_output():
+            with contextlib.suppress(StopIteration, ProcessLookupError):
+                os.kill(self.process_of(job, b"sleep\x00100"), signal.SIGKILL)
+            return "awake" in self.fnode("logs", job).partition("client has ended")[2]
+
+        self.until(has_output)
         self.fnode("stop", job)
         shown = self.ended(job)
         self.assertEqual((shown["state"], len(shown["attempts"])), ("stopped", 1), shown)
