@@ -215,8 +215,8 @@ async fn after_a_shutdown_every_call_is_answered() {
     let addr = format!("/ip4/127.0.0.1/tcp/{}", silent.local_addr().unwrap().port());
     let handle = net.handle.clone();
     let dial = tokio::spawn(async move { handle.dial(addr.parse().unwrap()).await });
-    // The dial is under way once the other side sees it.
-    silent.accept().await.unwrap();
+    // The dial is under way once the other side sees it. Closing this connection would end the dial.
+    let _connection = silent.accept().await.unwrap();
     net.handle.shutdown().await;
     assert_eq!(dial.await.unwrap(), Err(DialError::Closed));
     assert!(net.handle.keep_connected(Default::default()).await.is_err());
