@@ -9,6 +9,9 @@ use utoipa::{PartialSchema, ToSchema};
 use super::routes::{Body, ResponseKind, Route, described_routes};
 use api::error::ErrorResponse;
 
+/// Makes the schema of a type when the document is requested. Those of all routes together need about 10 MiB.
+pub(crate) type Describe = fn() -> Described;
+
 /// A JSON type with its schema.
 #[derive(Clone)]
 pub struct Described {
@@ -75,14 +78,14 @@ pub fn document() -> Value {
     };
     add(Described::of::<ErrorResponse>().components());
     for route in described_routes() {
-        add(route.query.as_ref().map_or(&[], Described::parts));
-        if let Body::Json(described) | Body::OptionalJson(described) = &route.body {
-            add(described.components());
+        route.query.iter().for_each(|describe| add(describe().parts()));
+        if let Body::Json(describe) | Body::OptionalJson(describe) = &route.body {
+            add(describe().components());
         }
-        if let ResponseKind::Json(described) | ResponseKind::Events(described) | ResponseKind::Log(described) =
+        if let ResponseKind::Json(describe) | ResponseKind::Events(describe) | ResponseKind::Log(describe) =
             &route.answer
         {
-            add(described.components());
+            add(describe().components());
         }
         let path = format!("{}{}", route.prefix, route.path);
         paths.entry(path).or_default().insert(route.method.as_str().to_lowercase(), operation(&route));
@@ -139,9 +142,9 @@ fn operation(route: &Route) -> Value {
     });
     let body = match &route.body {
         Body::None => return operation,
-        Body::Json(described) => json!({ "application/json": { "schema": described.reference() } }),
-        Body::OptionalJson(described) => {
-            json!({ "application/json": { "schema": { "oneOf": [described.reference(), { "type": "null" }] } } })
+        Body::Json(describe) => json!({ "application/json": { "schema": describe().reference() } }),
+        Body::OptionalJson(describe) => {
+            json!({ "application/json": { "schema": { "oneOf": [describe().reference(), { "type": "null" }] } } })
         }
         Body::Bytes => bytes(),
     };
@@ -153,19 +156,19 @@ fn parameters(route: &Route) -> Vec<Value> {
     let names = route.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let in_path =
         names.map(|name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }));
-    in_path.chain(route.query.iter().flat_map(Described::parameters)).collect()
+    in_path.chain(route.query.iter().flat_map(|describe| describe().parameters())).collect()
 }
 
 fn response_content(kind: &ResponseKind) -> Value {
     match kind {
-        ResponseKind::Json(described) => json!({ "application/json": { "schema": described.reference() } }),
+        ResponseKind::Json(describe) => json!({ "application/json": { "schema": describe().reference() } }),
         ResponseKind::Page => json!({ "application/json": { "schema": { "type": "object" } } }),
         ResponseKind::Bytes => bytes(),
         ResponseKind::Text => json!({ "text/plain": { "schema": { "type": "string" } } }),
-        ResponseKind::Events(described) => json!({ "text/event-stream": { "schema": described.reference() } }),
-        ResponseKind::Log(described) => json!({
+        ResponseKind::Events(describe) => json!({ "text/event-stream": { "schema": describe().reference() } }),
+        ResponseKind::Log(describe) => json!({
             "application/octet-stream": {},
-            "text/event-stream": { "schema": described.reference() },
+            "text/event-stream": { "schema": describe().reference() },
         }),
     }
 }

@@ -14,7 +14,7 @@ use super::handlers::{
     settings, submit, track,
 };
 use super::handlers::{curves, journals, log_search, overview, prometheus};
-use super::openapi::Described;
+use super::openapi::{Describe, Described};
 use super::page::{Page, assets, login, tools, views};
 use super::people::{self, audit, tokens, users};
 use super::search::{self, JobIndex};
@@ -101,7 +101,7 @@ pub struct Route {
     /// One line for the OpenAPI document.
     pub summary: &'static str,
     /// Query parameters.
-    pub query: Option<Described>,
+    pub query: Option<Describe>,
     /// Request body.
     pub body: Body,
     /// Response body.
@@ -113,25 +113,25 @@ pub struct Route {
 /// Request body of a route.
 pub enum Body {
     None,
-    Json(Described),
+    Json(Describe),
     /// JSON that may be missing or `null`.
-    OptionalJson(Described),
+    OptionalJson(Describe),
     /// Raw bytes.
     Bytes,
 }
 
 /// Response body of a route.
 pub enum ResponseKind {
-    Json(Described),
+    Json(Describe),
     /// The OpenAPI document.
     Page,
     /// Raw bytes.
     Bytes,
     Text,
     /// Server-sent events.
-    Events(Described),
+    Events(Describe),
     /// A log: raw bytes, or server-sent events if the client asks for them.
-    Log(Described),
+    Log(Describe),
 }
 
 impl Route {
@@ -148,12 +148,12 @@ impl Route {
     }
 
     fn asks<Q: ToSchema>(mut self) -> Self {
-        self.query = Some(Described::of::<Q>());
+        self.query = Some(Described::of::<Q>);
         self
     }
 
     fn takes<B: ToSchema>(mut self) -> Self {
-        self.body = Body::Json(Described::of::<B>());
+        self.body = Body::Json(Described::of::<B>);
         self.body_max = JSON_MAX;
         self
     }
@@ -163,7 +163,7 @@ impl Route {
     }
 
     fn may_take<B: ToSchema>(mut self) -> Self {
-        self.body = Body::OptionalJson(Described::of::<B>());
+        self.body = Body::OptionalJson(Described::of::<B>);
         self.body_max = JSON_MAX;
         self
     }
@@ -175,7 +175,7 @@ impl Route {
     }
 
     fn gives<A: ToSchema>(mut self) -> Self {
-        self.answer = ResponseKind::Json(Described::of::<A>());
+        self.answer = ResponseKind::Json(Described::of::<A>);
         self
     }
 
@@ -232,13 +232,13 @@ fn image_routes() -> Vec<Route> {
 fn own_routes() -> Vec<Route> {
     use Method as M;
     let mut events = Route::new(M::GET, "/events", "Stream events of the cluster", events::events).asks::<EventQuery>();
-    events.answer = ResponseKind::Events(Described::of::<EventInfo>());
+    events.answer = ResponseKind::Events(Described::of::<EventInfo>);
     let mut fetch = Route::new(M::GET, "/jobs/{id}/outputs/fetch", "Fetch the outputs of a job to this node and stream the progress", blobs::fetch_outputs).asks::<OutputsQuery>();
-    fetch.answer = ResponseKind::Events(Described::of::<FetchEvent>());
+    fetch.answer = ResponseKind::Events(Described::of::<FetchEvent>);
     let mut log = Route::new(M::GET, "/jobs/{id}/log", "Get or follow the log of a job", logs::log).asks::<LogQuery>();
-    log.answer = ResponseKind::Log(Described::of::<LogEvent>());
+    log.answer = ResponseKind::Log(Described::of::<LogEvent>);
     let mut points = Route::new(M::GET, "/jobs/{id}/series/{key}/events", "Stream new points of a metric", points::follow).asks::<FollowQuery>();
-    points.answer = ResponseKind::Events(Described::of::<MetricSeries>());
+    points.answer = ResponseKind::Events(Described::of::<MetricSeries>);
     let mut page = Route::new(M::GET, "/openapi.json", "Get this document", cluster::openapi);
     page.answer = ResponseKind::Page;
     vec![
