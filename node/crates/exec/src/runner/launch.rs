@@ -16,8 +16,9 @@ use crate::protocol::Account;
 
 /// Size of the child's stack. The child makes only a few system calls, so most of it is never used.
 const STACK_BYTES: usize = 64 << 10;
-/// Signals that this process handles or ignores. They are reset to the default for every job.
-const HANDLED: [c_int; 5] = [libc::SIGPIPE, libc::SIGCHLD, libc::SIGTERM, libc::SIGINT, libc::SIGHUP];
+/// These signals are reset to the default for every job. The runner handles some of them, and the program that started
+/// the node may have ignored others.
+const STANDARD_SIGNALS: std::ops::RangeInclusive<c_int> = 1..=31;
 
 /// The process to start, and its user.
 pub(super) struct Launch<'a> {
@@ -164,7 +165,7 @@ fn become_program(plan: &mut Plan<'_>) -> (Step, c_int) {
         let check =
             |step: Step, result: c_int| if result < 0 { Err((step, *libc::__errno_location())) } else { Ok(()) };
         let mut steps = || -> Result<(), (Step, c_int)> {
-            for signal in HANDLED {
+            for signal in STANDARD_SIGNALS {
                 let mut action = std::mem::zeroed::<libc::sigaction>();
                 action.sa_sigaction = libc::SIG_DFL;
                 libc::sigaction(signal, &raw const action, std::ptr::null_mut());
