@@ -396,6 +396,8 @@ async fn details(
     if !details.line.state.is_final()
         && details.line.array.is_none()
         && let Some(explanation) = node.explain(id).await?
+        // The job may have ended since its record was read. Whoever sees the end must also see the results.
+        && !JobStatus::from(explanation.state).is_final()
     {
         details.line.state = if preparing > 0 { JobStatus::Preparing } else { explanation.state.into() };
         details.line.node = details.line.node.or(explanation.worker.map(|node| names.of(node)));
