@@ -55,6 +55,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Interval for checking whether a second node has stored the outcome. There is no event for this, and it takes only
 /// a few round trips.
 const HOLD_LOOK_EVERY: Duration = Duration::from_millis(5);
+/// Minimum time between two checks of an array, because hundreds of its jobs may end in each second.
+const ARRAY_LOOK_EVERY: Duration = Duration::from_millis(10);
 /// Maximum time to wait for that, the same as for a submission. After it, the response says that the outcome is
 /// provisional.
 const HOLD_MAX: Duration = Duration::from_secs(5);
@@ -419,7 +421,8 @@ pub(crate) async fn wait(
     let mut ended: Option<Ended> = None;
     loop {
         let (group, job) = job_records(&api.node, id).await?;
-        let mut every = LOOK_EVERY;
+        let (looked_at, mut every) = (Instant::now(), LOOK_EVERY);
+        let is_array = id.member == Member::Only && group.submitted.iter().any(|it| !it.spec.array.is_empty());
         if has_ended(id, &group, job.as_ref()) {
             let view = api.node.view().await?;
             let ended = ended.get_or_insert_with(|| Ended::new(job.as_ref(), &view));
@@ -430,6 +433,9 @@ pub(crate) async fn wait(
         }
         if Instant::now() >= deadline {
             return Ok(Json(details(&api.node, id, &group, job.as_ref()).await?));
+        }
+        if is_array {
+            tokio::time::sleep_until(looked_at + ARRAY_LOOK_EVERY).await;
         }
         let look = (Instant::now() + every).min(deadline);
         tokio::select! {
