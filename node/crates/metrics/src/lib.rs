@@ -9,13 +9,14 @@
 //! Deliberately absent: the log, the network, HTTP, and any trust in what a job writes. Invalid lines are counted and
 //! skipped.
 
+mod cell;
 mod line;
 mod reader;
 mod series;
 mod uploads;
 
 pub use line::{Line, PROGRESS_METRIC, parse};
-pub use reader::{Reader, Sealed, TagChange, last_exit};
+pub use reader::{Reader, Sealed, TagChange, last_exit, summarize};
 pub use series::{Names, Page, Point, PointRange, PointSelection, SERIES_MAX, Series, SeriesError};
 pub use uploads::Uploads;
 

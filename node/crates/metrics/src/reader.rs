@@ -17,6 +17,8 @@ const BLOCK: usize = 256 << 10;
 const TURN_MAX: usize = 8 << 20;
 /// Maximum number of bytes that are read of a file. A job that writes more does not use tracking as intended.
 const FILE_MAX: u64 = 8 << 30;
+/// Maximum size of a file for [`summarize`], in bytes. Reading it takes less than a millisecond.
+const SMALL_MAX: u64 = 32 << 10;
 
 /// A tag that the job has set or removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +43,23 @@ pub fn last_exit(track: &Path) -> io::Result<Option<i32>> {
         Some(Line::Exit(code)) => Some(code),
         _ => None,
     }))
+}
+
+/// The whole content of a small track file, if it fits into the log. `None` if there are artifacts or curves, which
+/// need files, or if the file cannot be read.
+#[must_use]
+pub fn summarize(track: &Path) -> Option<(Summary, Vec<TagChange>)> {
+    let mut bytes = Vec::new();
+    job_files::open(track, OFlags::RDONLY, 0).ok()?.take(SMALL_MAX + 1).read_to_end(&mut bytes).ok()?;
+    if bytes.len() as u64 > SMALL_MAX {
+        return None;
+    }
+    // The last line may have no end.
+    bytes.push(b'\n');
+    let mut reader = Reader { series: Some(Series::in_memory().ok()?), ..Reader::new(track, Path::new("")) };
+    reader.feed(&bytes).ok()?;
+    let summary = reader.summary.bounded();
+    (!reader.artifacts_changed && Series::is_complete_in(&summary)).then_some((summary, reader.tags))
 }
 
 /// Reads a track file.
@@ -362,6 +381,28 @@ mod tests {
         assert_eq!((sealed.summary.metrics["loss"].step, sealed.summary.params["lr"].as_str()), (1, "0.1"));
         let series = Series::open(File::open(sealed.series.unwrap()).unwrap()).unwrap();
         assert_eq!(series.page("loss", 0, 10).unwrap().unwrap().points[1].value, 1.0);
+    }
+
+    #[test]
+    fn single_points_need_no_file_and_come_back_from_the_summary() {
+        let dir = tempfile::tempdir().unwrap();
+        let track = dir.path().join("track");
+        let single = "[\"t\",\"best\",\"yes\"]\n[\"m\",\"note\",\"text\",null,1]\n[\"m\",\"loss\",2,7,1]";
+        std::fs::write(&track, single).unwrap();
+        let (summary, tags) = summarize(&track).unwrap();
+        let sealed = Reader::new(&track, &dir.path().join("series")).seal().unwrap();
+        assert_eq!((&summary, &tags), (&sealed.summary, &sealed.tags));
+        let from_file = Series::open(File::open(sealed.series.unwrap()).unwrap()).unwrap();
+        for name in ["loss", "note"] {
+            // As text, because the number of a text value is NaN.
+            let page = |series: &Series| format!("{:?}", series.page(name, 0, 10).unwrap().unwrap());
+            assert_eq!(page(&Series::of_summary(&summary).unwrap()), page(&from_file));
+        }
+        let too_long = "\n".repeat(SMALL_MAX as usize);
+        for more in ["[\"m\",\"loss\",1,8,2]", "[\"a\",\"v\",\"v.bin\",null]", &too_long] {
+            std::fs::write(&track, format!("{single}\n{more}")).unwrap();
+            assert_eq!(summarize(&track), None);
+        }
     }
 
     #[test]

@@ -16,9 +16,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use proto::codec::{self, Enveloped};
-use proto::track::{Scalar, TEXT_MAX};
-use rustix::fs::OFlags;
+use proto::track::{Scalar, Summary, TEXT_MAX};
+use rustix::fs::{MemfdFlags, OFlags, memfd_create};
 use serde::{Deserialize, Serialize};
+
+use crate::cell::{self, Reading};
 
 /// Number of points of a series that are collected in memory for one chunk.
 const CHUNK_POINTS: usize = 4_096;
@@ -155,6 +157,33 @@ impl Series {
         // The file is in the directory of a job, so the job may replace it with a link.
         let file = job_files::open(path, OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC, FILE_MODE)?;
         Ok(Self { file, end: 0, index: BTreeMap::new(), waiting: 0 })
+    }
+
+    pub(crate) fn in_memory() -> io::Result<Self> {
+        Ok(Self {
+            file: memfd_create("series", MemfdFlags::CLOEXEC)?.into(),
+            end: 0,
+            index: BTreeMap::new(),
+            waiting: 0,
+        })
+    }
+
+    /// Whether `summary` contains all data points, because each metric has only one. They then need no file.
+    #[must_use]
+    pub fn is_complete_in(summary: &Summary) -> bool {
+        summary.more_metrics == 0 && summary.metrics.values().all(|metric| metric.count == 1)
+    }
+
+    /// The metrics of `summary` that have a single data point.
+    ///
+    /// # Errors
+    /// [`SeriesError`].
+    pub fn of_summary(summary: &Summary) -> Result<Self, SeriesError> {
+        let mut series = Self::in_memory()?;
+        for (name, metric) in summary.metrics.iter().filter(|(_, metric)| metric.count == 1) {
+            series.push(name, metric.step, metric.at_unix_ms, &metric.last)?;
+        }
+        Ok(series)
     }
 
     /// Opens a sealed file.
@@ -471,60 +500,6 @@ fn cells(bytes: &[u8]) -> impl Iterator<Item = Cell> {
         at_unix_ms: u64::from_le_bytes(numbers[count + at]),
         bits: u64::from_le_bytes(numbers[2 * count + at]),
     })
-}
-
-/// The decoded value of a cell.
-#[derive(Debug, PartialEq)]
-enum Reading {
-    Number(f64),
-    Bool(bool),
-    /// The position of the text.
-    Text(u64),
-}
-
-/// Encodes values in 64 bits. A number is stored as a float. Other values are stored as a quiet NaN whose two highest
-/// payload bits are set. No processor creates such a NaN itself (IEEE 754-2019, §6.2.1). The next two bits are the
-/// type, and the lower 48 bits are the position of a text.
-mod cell {
-    use super::Reading;
-
-    const MARK: u64 = 0x7ffe_0000_0000_0000;
-    const MARKED: u64 = 0xfffe_0000_0000_0000;
-    const TEXT: u64 = 1 << 48;
-    const OFFSET: u64 = TEXT - 1;
-
-    pub(super) fn of_number(value: f64) -> u64 {
-        // All NaNs are stored in the same way, because programs may use any payload.
-        if value.is_nan() { f64::NAN.to_bits() } else { value.to_bits() }
-    }
-
-    pub(super) fn of_bool(value: bool) -> u64 {
-        MARK | u64::from(value)
-    }
-
-    pub(super) fn of_text(offset: u64) -> u64 {
-        MARK | TEXT | offset & OFFSET
-    }
-
-    pub(super) fn decode(bits: u64) -> Reading {
-        match (bits & MARKED == MARK, bits & TEXT != 0) {
-            (false, _) => Reading::Number(f64::from_bits(bits)),
-            (true, false) => Reading::Bool(bits & 1 == 1),
-            (true, true) => Reading::Text(bits & OFFSET),
-        }
-    }
-
-    /// The number that is used to compare points: 1 and 0 for booleans, and NaN for texts.
-    pub(super) fn rank(bits: u64) -> f64 {
-        let value = f64::from_bits(bits);
-        if !value.is_nan() {
-            return value;
-        }
-        match decode(bits) {
-            Reading::Bool(value) => f64::from(u8::from(value)),
-            _ => f64::NAN,
-        }
-    }
 }
 
 /// Selects the lowest and the highest point of each of several equal sections.

@@ -168,8 +168,9 @@ impl Attempts {
             return None;
         }
         let jobs = &self.jobs;
-        if let Some(dir) = self.spare_dirs.take(&jobs.context.home, run) {
-            return Some(Ok(prepare::prepare_in(jobs, run, dir)));
+        let spare = self.spare_dirs.take(&jobs.context.home, run);
+        if let Some(prepared) = spare.and_then(|dir| prepare::prepare_in(jobs, run, dir)) {
+            return Some(Ok(prepared));
         }
         prepare::is_simple(&run.spec).then(|| prepare::prepare_simple(jobs, run))
     }
@@ -354,7 +355,8 @@ impl Attempts {
             }
         }
         live.end_watch();
-        let dir = live.dir.take().filter(|_| matches!(ended.ending, Ending::Exited { .. }));
+        // The next attempt of a failed job uses the same checkpoint directory, so no other job may get it.
+        let dir = live.dir.take().filter(|_| ended.ending == Ending::Exited { code: 0 });
         if let Some(dir) = dir.filter(AttemptDir::is_untouched)
             && let Some(collected) = collect::collect_log_alone(&self.jobs, &live.run, &ended)
         {

@@ -10,6 +10,7 @@ use proto::codec;
 use proto::core_io::Run;
 use proto::event::{AttemptFinished, INLINE_MAX, LogRef};
 use proto::job::{BundleRef, Usage};
+use proto::sweep::trial::is_trial;
 use proto::{ContentId, Ending, JobState, Manifest};
 use rustix::fs::OFlags;
 
@@ -59,21 +60,27 @@ impl Collected {
     }
 }
 
-/// Collects an attempt that has left no files except its log, without starting a task. `None` if the log is too large
-/// for that.
+/// Collects an attempt that has left no files except its log and the track file of a trial, without starting a task.
+/// `None` if one of them is too large for that.
 pub(crate) fn collect_log_alone(jobs: &Jobs, run: &Run, ended: &Ended) -> Option<Collected> {
     let log_len = logs::log_len(&logs::log_path(&jobs.context.home, run.attempt));
     if log_len > INLINE_MAX as u64 {
         return None;
     }
-    let runtime_info = jobs.runtime_infos.plain(jobs)?;
-    jobs.tracks.end(run.attempt);
+    if !jobs.runtime_infos.has_plain() {
+        return None;
+    }
     let mut collected = Collected::from(finished(ended.clone()));
+    if is_trial(&run.spec) {
+        collected.update = Some(Box::new(tracking::seal_without_files(jobs, run.attempt)?));
+    } else {
+        jobs.tracks.end(run.attempt);
+    }
     if let Some((log, inline)) = log(jobs, run) {
         collected.finished.log = Some(log);
         collected.inline = inline;
     }
-    collected.runtime_info(Some(runtime_info));
+    collected.runtime_info(jobs.runtime_infos.plain(jobs));
     Some(collected)
 }
 
@@ -106,7 +113,7 @@ pub(crate) async fn collect(jobs: &Arc<Jobs>, run: &Run, mut ended: Ended) -> Co
     let work = move || {
         let checkpoint = if goes_on { watch::store(&jobs, &run) } else { None };
         let outputs = outputs(&jobs, &run, has_started, has_completed);
-        let update = tracking::seal(&jobs, run.attempt);
+        let update = tracking::seal(&jobs, &run);
         if jobs.archives.ignores_named_place(&run, jobs.has_account_of(&run)) {
             note_in_log(
                 &jobs,

@@ -1,11 +1,12 @@
 //! Reuses the directories of array jobs. All jobs of an array start with equal directories, and many do not change
 //! theirs. Such a directory is renamed for the next job, because removing and creating directories takes much longer.
+//! The trials of a sweep differ in three files, which are overwritten.
 //! Also finds directories that remain from earlier starts.
 
 use std::collections::VecDeque;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, Metadata};
-use std::io;
+use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -45,17 +46,19 @@ enum Place {
     Top,
     Checkpoints,
     Below(PathBuf),
+    /// A file that is overwritten for the next trial. Its content may change, but it must stay the same file.
+    Overwritten(PathBuf),
 }
 
 /// Metadata of a file that changes when the file is changed.
 #[derive(Debug, PartialEq, Eq)]
 struct Stamp {
     inode: u64,
-    size: u64,
     mode: u32,
     owner: (u32, u32),
     links: u64,
-    modified: (i64, i64),
+    /// The size and the time of the last modification. `None` for files that are overwritten.
+    content: Option<(u64, i64, i64)>,
     /// Time of the last status change. `None` for directories that are renamed for the next job, because that changes
     /// this time.
     changed: Option<(i64, i64)>,
@@ -65,11 +68,10 @@ impl Stamp {
     fn of(meta: &Metadata, place: &Place) -> Self {
         Self {
             inode: meta.ino(),
-            size: meta.len(),
             mode: meta.mode(),
             owner: (meta.uid(), meta.gid()),
             links: meta.nlink(),
-            modified: (meta.mtime(), meta.mtime_nsec()),
+            content: (!matches!(place, Place::Overwritten(_))).then(|| (meta.len(), meta.mtime(), meta.mtime_nsec())),
             changed: matches!(place, Place::Below(_)).then(|| (meta.ctime(), meta.ctime_nsec())),
         }
     }
@@ -77,10 +79,9 @@ impl Stamp {
 
 impl AttemptDir {
     /// Records the directory of `run`, which is complete and which the job has not used yet. `None` if it cannot be
-    /// reused: the job is not part of an array, it has parameters of its own, or the directory is too large.
+    /// reused: the job is not part of an array, it has checkpoints, or the directory is too large.
     pub(crate) fn remember(home: &Home, run: &Run) -> Option<Self> {
-        let is_alike = matches!(run.attempt.job.member, Member::Index(_)) && !is_trial(&run.spec);
-        if !is_alike || prepare::is_bare(&run.spec) {
+        if run.attempt.job.member == Member::Only || prepare::is_bare(&run.spec) {
             return None;
         }
         let mut remembered = Self {
@@ -89,11 +90,15 @@ impl AttemptDir {
             checkpoints: prepare::checkpoint_dir(home, run),
             entries: Vec::new(),
         };
-        remembered.read(&logs::log_path(home, run.attempt), run.spec.capture).ok()?;
+        let overwritten = if is_trial(&run.spec) { prepare::files_of_trial(home, run).to_vec() } else { Vec::new() };
+        remembered.read(&logs::log_path(home, run.attempt), run.spec.capture, &overwritten).ok()?;
         Some(remembered)
     }
 
-    fn read(&mut self, log: &Path, has_log: bool) -> io::Result<()> {
+    fn read(&mut self, log: &Path, has_log: bool, overwritten: &[PathBuf]) -> io::Result<()> {
+        if fs::read_dir(&self.checkpoints)?.next().is_some() {
+            return Err(io::ErrorKind::DirectoryNotEmpty.into());
+        }
         if has_log {
             // The log must exist now, because creating it later would change the directory.
             job_files::append_to(log, LOG_MODE)?;
@@ -113,7 +118,8 @@ impl AttemptDir {
                 if entry.file_type()?.is_dir() {
                     unread.push(path.clone());
                 }
-                places.push(Place::Below(path));
+                let is_overwritten = overwritten.contains(&entry.path());
+                places.push(if is_overwritten { Place::Overwritten(path) } else { Place::Below(path) });
             }
         }
         places.push(Place::Top);
@@ -134,11 +140,11 @@ impl AttemptDir {
         match place {
             Place::Top => self.dir.clone(),
             Place::Checkpoints => self.checkpoints.clone(),
-            Place::Below(path) => self.dir.join(path),
+            Place::Below(path) | Place::Overwritten(path) => self.dir.join(path),
         }
     }
 
-    /// Whether the attempt has changed nothing except its log.
+    /// Whether the attempt has changed nothing except its log, and the track file of a trial.
     pub(crate) fn is_untouched(&self) -> bool {
         let is_same = |(place, stamp): &(Place, Stamp)| {
             fs::symlink_metadata(self.path(place)).is_ok_and(|meta| Stamp::of(&meta, place) == *stamp)
@@ -162,6 +168,19 @@ impl AttemptDir {
             }
         }
         Ok(())
+    }
+
+    /// Replaces the content of a file that differs between trials.
+    pub(crate) fn overwrite(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        let mut file = job_files::open(path, OFlags::WRONLY, 0)?;
+        // A process of the user may have put a link to another file there since the last trial has ended.
+        let meta = file.metadata()?;
+        if !self.entries.iter().any(|(place, stamp)| *stamp == Stamp::of(&meta, place) && self.path(place) == path) {
+            return Err(io::Error::other("the file was replaced"));
+        }
+        // Truncating first would make ext4 write the file to the disk at once, which is slow.
+        file.write_all(bytes)?;
+        file.set_len(bytes.len() as u64)
     }
 
     /// Removes the directory.
@@ -329,6 +348,28 @@ mod tests {
     }
 
     #[test]
+    fn a_trial_may_write_to_its_track_file_but_not_replace_it() {
+        let base = tempfile::tempdir().unwrap();
+        let (home, mut trial) = (Home::new(base.path()), run(1));
+        trial.spec.env.insert(proto::sweep::trial::SWEEP_VARIABLE.to_owned(), "sweep".to_owned());
+        fs::create_dir_all(prepare::work_dir(&home, &trial)).unwrap();
+        let files = prepare::files_of_trial(&home, &trial);
+        files.iter().for_each(|path| fs::write(path, "first").unwrap());
+        let (dir, track) = (made(&home, &trial), &files[2]);
+        fs::write(track, "a metric").unwrap();
+        assert!(dir.is_untouched());
+        dir.overwrite(track, b"next").unwrap();
+        assert_eq!(fs::read(track).unwrap(), b"next");
+        let other = base.path().join("other");
+        fs::hard_link(track, &other).unwrap();
+        assert!(!dir.is_untouched(), "a second name would show the next trial's data");
+        assert!(dir.overwrite(track, b"third").is_err());
+        fs::remove_file(track).unwrap();
+        std::os::unix::fs::symlink(&other, track).unwrap();
+        assert!(!dir.is_untouched());
+    }
+
+    #[test]
     fn checkpoints_of_an_earlier_attempt_are_not_lost() {
         let base = tempfile::tempdir().unwrap();
         let (home, again) = (Home::new(base.path()), run(2));
@@ -342,6 +383,8 @@ mod tests {
             "the directory must not be reused, because the job has checkpoints"
         );
         assert!(checkpoints.join("epoch-3").exists());
+        fs::create_dir_all(prepare::attempt_dir(&home, again.attempt)).unwrap();
+        assert!(AttemptDir::remember(&home, &again).is_none(), "the next job must not get these checkpoints");
     }
 
     #[test]

@@ -233,8 +233,9 @@ fn load(jobs: &Jobs, attempt: AttemptId, known: AttemptRecord, manifest: Manifes
     let uploads = manifest.files.into_iter().filter_map(artifact).collect();
     let summary = known.tracked.map(|tracked| tracked.summary).unwrap_or_default();
     let file = draft.series.map(|(content, _)| jobs.context.blobs.open_blob(content)).transpose()?;
-    let resumed =
-        file.map(Series::open).transpose().and_then(|series| draft.reader.resume(summary, series.as_ref(), uploads));
+    let has_points = file.is_some() || !summary.metrics.is_empty();
+    let series = has_points.then(|| file.map_or_else(|| Series::of_summary(&summary), Series::open));
+    let resumed = series.transpose().and_then(|series| draft.reader.resume(summary, series.as_ref(), uploads));
     resumed.map_err(|error| NodeError::Invalid(error.to_string()))?;
     while draft.reader.read().map_err(|error| disk_error(jobs, error))? {
         draft.note_lines(jobs);

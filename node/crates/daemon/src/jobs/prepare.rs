@@ -25,6 +25,7 @@ use crate::jobs::checkpoints;
 use crate::jobs::directories::AttemptDir;
 use crate::jobs::runtime_info;
 use crate::jobs::tracking;
+use crate::jobs::trials;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use blobs::UnpackError;
 use exec::environment::Environment;
@@ -128,9 +129,29 @@ pub(crate) fn prepare_simple(jobs: &Jobs, run: &Run) -> Result<Prepared, StartFa
     with_new_dir(jobs, run)
 }
 
-/// Prepares an attempt in the unchanged directory of an earlier job of the same array.
-pub(crate) fn prepare_in(jobs: &Jobs, run: &Run, dir: AttemptDir) -> Prepared {
-    Prepared { order: order(jobs, run, BTreeMap::new()), dir: Some(dir) }
+/// Prepares an attempt in the unchanged directory of an earlier job of the same array. `None` if it needs a new one.
+pub(crate) fn prepare_in(jobs: &Jobs, run: &Run, dir: AttemptDir) -> Option<Prepared> {
+    if let Some(line) = trials::params_line(run) {
+        let contents = [signed_note(jobs, run), run.spec.params_json.clone().into(), format!("{line}\n").into()];
+        let paths = files_of_trial(&jobs.context.home, run);
+        if let Err(error) = paths.iter().zip(contents).try_for_each(|(path, bytes)| dir.overwrite(path, &bytes)) {
+            tracing::debug!(attempt = %run.attempt, %error, "cannot reuse the directory of an earlier trial");
+            dir.remove();
+            return None;
+        }
+    }
+    Some(Prepared { order: order(jobs, run, BTreeMap::new()), dir: Some(dir) })
+}
+
+/// The files in which the trials of a sweep differ: the note, the parameters and the track file.
+pub(crate) fn files_of_trial(home: &Home, run: &Run) -> [PathBuf; 3] {
+    let note = attempt_dir(home, run.attempt).join(NOTE_FILE);
+    [note, work_dir(home, run).join(PARAMS_FILE), tracking::track_path(home, run.attempt)]
+}
+
+fn signed_note(jobs: &Jobs, run: &Run) -> Vec<u8> {
+    let note = Note { spec: run.spec.clone(), reservation: run.reservation.clone(), position: run.position };
+    jobs.programs.tokens.sign_note(run.attempt.job.group, codec::encode(&note))
 }
 
 /// Completes the preparation of an attempt whose new directory contains all files.
@@ -351,9 +372,8 @@ fn make_dirs(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
         }
         job_files::repair_directory(&home.checkpoints())?;
         std::fs::create_dir_all(checkpoint_dir(home, run))?;
-        crate::jobs::trials::record_params(home, run)?;
-        let note = Note { spec: run.spec.clone(), reservation: run.reservation.clone(), position: run.position };
-        std::fs::write(dir.join(NOTE_FILE), jobs.programs.tokens.sign_note(run.attempt.job.group, codec::encode(&note)))
+        trials::record_params(home, run)?;
+        std::fs::write(dir.join(NOTE_FILE), signed_note(jobs, run))
     };
     make().map_err(|error| system(&error))
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use proto::blob::FileKind;
 use proto::record::JobRecord;
-use proto::track::Tracked;
+use proto::track::{Summary, Tracked};
 use proto::{AttemptId, ContentId, JobId, Manifest, NodeId};
 
 use crate::error::NodeError;
@@ -27,10 +27,17 @@ const CURRENT_MAX: Duration = Duration::from_secs(60);
 
 /// Where the data points of a job are.
 enum Source {
-    /// In the bundle of the job: the hash and the size of the file.
-    Sealed(ContentId, u64),
+    Sealed(SealedPoints),
     /// On the node where the attempt runs.
     Live(AttemptId, NodeId),
+}
+
+/// The data points of an attempt that has ended.
+enum SealedPoints {
+    /// In the bundle of the job: the hash and the size of the file.
+    File(ContentId, u64),
+    /// In the log. A trial with one point for each metric has no file.
+    Summary(Box<Summary>),
 }
 
 impl Jobs {
@@ -49,9 +56,9 @@ impl Jobs {
         let cut = bounded(cut);
         let (attempt, worker) = match source(self, job).await? {
             None => return Ok(None),
-            Some(Source::Sealed(content, size)) => {
+            Some(Source::Sealed(points)) => {
                 let metric = metric.to_owned();
-                return sealed(self, (content, size), move |series| series.cut(&metric, cut)).await;
+                return sealed(self, points, move |series| series.cut(&metric, cut)).await;
             }
             Some(Source::Live(attempt, worker)) => (attempt, worker),
         };
@@ -80,9 +87,7 @@ impl Jobs {
         let metric = metric.to_owned();
         match source(self, job).await? {
             None => Ok(None),
-            Some(Source::Sealed(content, size)) => {
-                sealed(self, (content, size), move |series| series.range(&metric, range)).await
-            }
+            Some(Source::Sealed(points)) => sealed(self, points, move |series| series.range(&metric, range)).await,
             Some(Source::Live(attempt, worker)) if worker == self.context.me => {
                 Ok(live_range(self, attempt, metric, range).await)
             }
@@ -119,8 +124,8 @@ pub async fn names(jobs: &Arc<Jobs>, job: JobId, after: &str) -> Result<Names, N
     let after = after.to_owned();
     let (attempt, worker) = match source(jobs, job).await? {
         None => return Ok(Names::default()),
-        Some(Source::Sealed(content, size)) => {
-            return sealed(jobs, (content, size), move |series| Ok(series.names_after(&after))).await;
+        Some(Source::Sealed(points)) => {
+            return sealed(jobs, points, move |series| Ok(series.names_after(&after))).await;
         }
         Some(Source::Live(attempt, worker)) => (attempt, worker),
     };
@@ -143,14 +148,14 @@ pub async fn several(
 ) -> Result<BTreeMap<String, Page>, NodeError> {
     match source(jobs, job).await? {
         None => Ok(BTreeMap::new()),
-        Some(Source::Sealed(content, size)) => {
+        Some(Source::Sealed(points)) => {
             let read = move |file: &Series| {
                 let page = |(metric, cut): (String, PointSelection)| {
                     Ok(file.cut(&metric, bounded(cut))?.map(|page| (metric, page)))
                 };
                 wanted.into_iter().filter_map(|one| page(one).transpose()).collect()
             };
-            sealed(jobs, (content, size), read).await
+            sealed(jobs, points, read).await
         }
         Some(Source::Live(..)) => {
             let mut pages = BTreeMap::new();
@@ -188,7 +193,12 @@ async fn source(jobs: &Jobs, job: JobId) -> Result<Option<Source>, NodeError> {
     if let Some(files) = attempt.tracked.as_ref().and_then(|tracked| tracked.files)
         && let Some((content, size)) = file(&jobs.replication.fetch_manifest(files.manifest).await?, SERIES_FILE)
     {
-        return Ok(Some(Source::Sealed(content, size)));
+        return Ok(Some(Source::Sealed(SealedPoints::File(content, size))));
+    }
+    if let Some(tracked) = attempt.tracked.as_ref().filter(|_| attempt.finished.is_some())
+        && Series::is_complete_in(&tracked.summary)
+    {
+        return Ok(Some(Source::Sealed(SealedPoints::Summary(Box::new(tracked.summary.clone())))));
     }
     Ok((attempt.finished.is_none() && key.epoch != client_runs::EPOCH).then(|| Source::Live(key.id(job), key.worker)))
 }
@@ -251,16 +261,21 @@ pub(crate) fn bounded(cut: PointSelection) -> PointSelection {
 
 async fn sealed<T: Send + 'static>(
     jobs: &Jobs,
-    (content, size): (ContentId, u64),
+    points: SealedPoints,
     read: impl FnOnce(&Series) -> Result<T, SeriesError> + Send + 'static,
 ) -> Result<T, NodeError> {
-    if jobs.context.blobs.open_blob_async(content).await.is_err() {
+    if let SealedPoints::File(content, size) = points
+        && jobs.context.blobs.open_blob_async(content).await.is_err()
+    {
         jobs.replication.fetch_blob(content, size).await?;
     }
     let blobs = jobs.context.blobs.clone();
     let read = move || {
-        let result = Series::open(blobs.open_blob(content)?).and_then(|series| read(&series));
-        result.map_err(|error| NodeError::Unknown(error.to_string()))
+        let series = match points {
+            SealedPoints::File(content, _) => Series::open(blobs.open_blob(content)?),
+            SealedPoints::Summary(summary) => Series::of_summary(&summary),
+        };
+        series.and_then(|series| read(&series)).map_err(|error| NodeError::Unknown(error.to_string()))
     };
     tokio::task::spawn_blocking(read).await.map_err(|_| NodeError::Closing)?
 }

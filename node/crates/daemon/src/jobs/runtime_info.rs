@@ -103,6 +103,11 @@ impl RuntimeInfos {
         self.is_logged(jobs, ContentId::of(plain));
     }
 
+    /// Whether [`Self::warm`] has finished.
+    pub(crate) fn has_plain(&self) -> bool {
+        self.plain.get().is_some()
+    }
+
     /// The information for an attempt that has nothing special. `None` if it has not been collected yet.
     pub(crate) fn plain(&self, jobs: &Jobs) -> Option<StoredInfo> {
         self.plain.get().map(|bytes| self.stored_info(jobs, bytes))

@@ -11,8 +11,10 @@ use std::time::{Duration, Instant};
 
 use proto::blob::FileKind;
 use proto::codec;
+use proto::core_io::Run;
 use proto::job::BundleRef;
 use proto::record::{AttemptKey, JobRecord, Record, RecordKey};
+use proto::sweep::trial::is_trial;
 use proto::track::{Tracked, summary_pause};
 use proto::{AttemptId, ContentId, JobId, Manifest, ManifestFile, NodeId};
 use tokio::sync::mpsc;
@@ -27,7 +29,7 @@ use crate::jobs::usage::{self, Meter};
 use crate::replication::bundle::contents;
 use blobs::{BlobError, BlobStore};
 use exec::process::ProcessTable;
-use metrics::{Names, Page, PointRange, PointSelection, Reader, Sealed, TagChange, Uploads};
+use metrics::{Names, Page, PointRange, PointSelection, Reader, Sealed, Series, TagChange, Uploads};
 
 /// Interval between two reads of the track files.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -35,7 +37,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 pub(super) const LATEST_KEPT: Duration = Duration::from_secs(600);
 /// How long the summary of a sealed attempt is kept in memory. It is written to the log at once, and a node can end
 /// hundreds of attempts per second.
-const SEALED_KEPT: Duration = Duration::from_secs(20);
+const SEALED_KEPT: Duration = Duration::from_secs(5);
 /// Minimum interval between two times at which the artifacts of a running attempt are stored.
 const STORE_EVERY: Duration = Duration::from_secs(5);
 /// Maximum size of an attempt's artifacts. Files beyond it are not stored.
@@ -330,7 +332,8 @@ fn last_revision(jobs: &Jobs, attempt: AttemptId) -> u32 {
 
 /// Reads the complete track file of an attempt that has ended, and stores its data points and artifacts. `None` if it
 /// has reported nothing. Blocks.
-pub(crate) fn seal(jobs: &Jobs, attempt: AttemptId) -> Option<Update> {
+pub(crate) fn seal(jobs: &Jobs, run: &Run) -> Option<Update> {
+    let attempt = run.attempt;
     let last = jobs.tracks.end(attempt);
     if !track_path(&jobs.context.home, attempt).exists() {
         return None;
@@ -343,11 +346,26 @@ pub(crate) fn seal(jobs: &Jobs, attempt: AttemptId) -> Option<Update> {
             return None;
         }
     };
+    let summary = summary.bounded();
+    // Writing, syncing and replicating a file takes longer than a short trial. But an archive has no summary.
+    let is_archived = || jobs.archives.is_archived(run, jobs.has_account_of(run));
+    let series = series.filter(|_| !is_trial(&run.spec) || !Series::is_complete_in(&summary) || is_archived());
     let files = store_files(jobs, attempt, series.as_deref(), &uploads);
     let revision = last.max(last_revision(jobs, attempt)).saturating_add(1);
-    let tracked = Tracked { revision, summary: summary.bounded(), files };
+    Some(last_update(jobs, attempt, Tracked { revision, summary, files }, tags))
+}
+
+/// Like [`seal`], but fast enough for the event loop. It is for a trial that this daemon has started and that has left
+/// no files. `None` if its metrics need a file; nothing has changed then.
+pub(crate) fn seal_without_files(jobs: &Jobs, attempt: AttemptId) -> Option<Update> {
+    let (summary, tags) = metrics::summarize(&track_path(&jobs.context.home, attempt))?;
+    let revision = jobs.tracks.end(attempt).saturating_add(1);
+    Some(last_update(jobs, attempt, Tracked { revision, summary, files: None }, tags))
+}
+
+fn last_update(jobs: &Jobs, attempt: AttemptId, tracked: Tracked, tags: Vec<TagChange>) -> Update {
     jobs.tracks.note_latest(attempt, tracked.clone(), Some(SEALED_KEPT));
-    Some(Update { attempt, tracked: Some(tracked), tags })
+    Update { attempt, tracked: Some(tracked), tags }
 }
 
 /// Stores the data points and the artifacts as one durable bundle. `None` if there are no files, or if the disk is

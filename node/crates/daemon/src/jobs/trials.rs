@@ -23,10 +23,13 @@ const CHECKPOINT_OUTPUT: &str = "checkpoint";
 
 /// Writes the parameters of a trial to its track file, so that its record has them whatever its program logs.
 pub(crate) fn record_params(home: &Home, run: &Run) -> io::Result<()> {
-    match serde_json::from_str::<Value>(&run.spec.params_json) {
-        Ok(params) if is_trial(&run.spec) => append(home, run.attempt, &json!(["P", params])),
-        _ => Ok(()),
-    }
+    params_line(run).map_or(Ok(()), |line| append(home, run.attempt, &line))
+}
+
+/// The first line of the track file. `None` unless `run` is a trial.
+pub(crate) fn params_line(run: &Run) -> Option<Value> {
+    let params = is_trial(&run.spec).then(|| serde_json::from_str::<Value>(&run.spec.params_json).ok())??;
+    Some(json!(["P", params]))
 }
 
 /// Logs the objective for a program that does not use the Python package.
