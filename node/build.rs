@@ -1,10 +1,10 @@
-//! Merges identical functions when the release binary is linked. This is safe, because Rust does not guarantee unique
-//! function addresses. It is only enabled for the target whose default linker supports the option.
+//! Links test builds for a fixed address. Otherwise the loader adjusts 400,000 addresses at each start, and the tests
+//! start the program thousands of times. Releases stay position-independent, so that their addresses are random.
 
 fn main() {
-    println!("cargo::rerun-if-changed=build.rs");
     let is = |name: &str, value: &str| std::env::var(name).is_ok_and(|found| found == value);
-    if is("PROFILE", "release") && is("TARGET", "x86_64-unknown-linux-gnu") {
-        println!("cargo::rustc-link-arg-bin=fnode=-Wl,--icf=all");
+    if is("PROFILE", "debug") && is("CARGO_CFG_TARGET_ENV", "gnu") {
+        println!("cargo::rustc-link-arg-bins=-no-pie");
     }
+    println!("cargo::rerun-if-changed=build.rs");
 }
