@@ -83,12 +83,15 @@ class Figures:
         has_ray = (
             subprocess.run([self.python, "-c", "import ray.tune"], capture_output=True, check=False).returncode == 0
         )
-        ours, optuna, ray = [], [], []
+        ours, separate, optuna, ray = [], [], [], []
         for seed in range(self.rounds):
-            ours.append(self.call(sweep_s, "nothing", count, {"seed": seed}))
+            # Both peers reuse their processes, too.
+            ours.append(self.call(sweep_s, "nothing", count, {"seed": seed, "reuse": True}))
+            separate.append(self.call(sweep_s, "nothing", count, {"seed": seed}))
             optuna.append(self.call(optuna_s, count, f"{base}/optuna-{seed}.db"))
             ray += [self.call(ray_s, count, f"{base}/ray-{seed}")] if has_ray else []
         self.compare(f"{count:,} no-op trials", ours, "Optuna", optuna, 10)
+        self.compare("the same with a process for each trial", separate, "Optuna", optuna, None)
         if ray:
             self.compare(f"{count:,} no-op trials", ours, "Ray Tune", ray, 5)
         else:

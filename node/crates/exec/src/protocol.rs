@@ -48,6 +48,8 @@ pub const MARKER: &str = "FNODE_ATTEMPT_ID";
 /// With the value `1`, this variable of a job requests a warm start. `auto` does the same, but a cold start is not
 /// explained in the job's log. Warm starts need no new messages, and an older runner ignores the variable.
 pub const WARM_VARIABLE: &str = "FNODE_WARM";
+/// With this variable, the process of a warm job may offer to run the next job of its group instead of exiting.
+pub const REUSE_VARIABLE: &str = "FOUNDATIONS_REUSE_PROCESS";
 /// The daemon sets this variable to the Python program that serves warm starts.
 pub const WARM_SERVER_VARIABLE: &str = "FNODE_WARM_SERVER";
 /// If a job has this variable, only its main process is asked to pause, with SIGTSTP. It may run a container, whose

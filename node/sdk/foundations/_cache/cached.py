@@ -33,6 +33,9 @@ if TYPE_CHECKING:
     CachedExceptions = Union[bool, Type[BaseException], Tuple[Type[BaseException], ...]]
     ReadTracked = Callable[[], Sequence[Any]]
 
+# Whether this process has called a cached function. It then cannot run another job.
+was_used = False
+
 
 class Cached:
     """A function whose results are cached. Call it like the function itself, which is `__wrapped__`."""
@@ -96,7 +99,8 @@ class Cached:
 
         :param track: returns what the function has tracked. It is stored with the result.
         """
-        mode = verify.mode()
+        global was_used
+        was_used, mode = True, verify.mode()
         if mode == "off":
             return self._run_uncached(args, kwargs)
         try:

@@ -43,6 +43,8 @@ class OwnJob:
 _pid = 0
 _own_job: Optional[OwnJob] = None
 _records_runtime_info = False
+# The line with the runtime information of this process's last job.
+_runtime_line = b""
 _callbacks: List[Callable[[], None]] = []
 
 
@@ -118,6 +120,22 @@ def end_job() -> None:
     _start_job_when_needed(job.program)
 
 
+def finish_submitted_job() -> None:
+    """Finishes the records of the current job, so that this process can run another job."""
+    _finish_records()
+    forget_job()
+
+
+def begin_submitted_job() -> None:
+    """Starts the records of the next job of this process. The environment variables must describe it already."""
+    from .. import _console
+
+    forget_job()
+    _console.forget_printed_warnings()
+    # The jobs of one process have the same packages and arguments.
+    _append(_runtime_line)
+
+
 def forget_job() -> None:
     """Clears everything that this process remembers about its job. The environment variables must change separately."""
     from .._stages import record
@@ -134,7 +152,7 @@ def forget_job() -> None:
 def write_exception(exception: exit_status.ExceptionInfo) -> None:
     """Writes the exception that ends the job to the track file."""
     traceback = exception["traceback"]
-    while not _write_line('"e"', exception) and traceback:
+    while _write_line('"e"', exception) is None and traceback:
         # The line is too long. The innermost calls are the most useful ones, so the outer half is removed.
         del traceback[: (len(traceback) + 1) // 2]
 
@@ -187,34 +205,48 @@ def _finish_records() -> None:
 
 
 def _write_runtime_info() -> None:
+    global _runtime_line
     from . import runtime_info
 
     info = runtime_info.collect(with_git=_own_job is not None)
     for longest in ("git_diff", "packages", None):
-        if _write_line('"r"', info) or longest is None:
+        line = _write_line('"r"', info)
+        if line is not None or longest is None:
+            _runtime_line = line or b""
             return
         # The line is too long without this value, too. The other values are still recorded.
         info.pop(longest, None)
 
 
-def _write_line(kind: str, value: object) -> bool:
-    """Writes a line to the track file. Returns False if the line is too long. Prints all other errors."""
-    from .. import _console, _context
-    from .._errors import TrackError
+def _write_line(kind: str, value: object) -> Optional[bytes]:
+    """Writes a line to the track file, and returns it. None if the line is too long. Prints all other errors."""
+    from .. import _console
     from .._json_values import json_text
     from .._tracking import track_file
 
     try:
         line = track_file.encode_line(kind, json_text(value, "the record of the job"))
-        if len(line) > track_file.LINE_MAX:
-            return False
+    except (TypeError, ValueError) as error:
+        _console.warning(str(error))
+        return b""
+    if len(line) > track_file.LINE_MAX:
+        return None
+    _append(line)
+    return line
+
+
+def _append(line: bytes) -> None:
+    from .. import _console, _context
+    from .._errors import TrackError
+    from .._tracking import track_file
+
+    try:
         # After `end_job`, `current` would start a new job for this line.
         file = track_file.current() if _context.job_id() is not None else None
         if file is not None:
             file.write(line)
-    except (TrackError, TypeError, ValueError) as error:
+    except TrackError as error:
         _console.warning(str(error))
-    return True
 
 
 def _start_job_when_needed(program: Program) -> None:

@@ -54,6 +54,7 @@ def sweep(
     retries: Optional[int] = None,
     timeout: Union[None, float, str] = None,
     warm: bool = True,
+    reuse: bool = False,
     cache: Optional[bool] = None,
     dry_run: bool = False,
 ) -> Any:
@@ -85,6 +86,8 @@ def sweep(
     :param image: container image in which the trials run. It needs the same Python version as this process.
     :param env: environment variables of the trials. `secrets` are names from ``fnode secret set``.
     :param warm: whether trials start from a process that has already imported their modules.
+    :param reuse: whether one process may run many trials of a function, one after another. This is for trials that
+        take milliseconds. They share the state of installed packages, and they do not use the cache.
     :param cache: whether a function gets the result of an identical earlier trial. By default it does, unless the
         trials take less than half a second. With a scheduler it never does.
     :param dry_run: only check the target and the search, print the number of trials and some samples, and return the
@@ -112,6 +115,8 @@ def sweep(
         return [] if dry_run else skip()
     check_not_recursive()
     is_command, command = not callable(target), _command(target)
+    if reuse and (is_command or isinstance(target, Stage) or not warm or cache or image):
+        raise ConfigurationError("reuse=True needs a function, and does not work with warm=False, cache=True or image")
     encoder = SpaceEncoder(search == "grid", allows_objects=not is_command)
     definition = _definition(encoder, is_command, given)
     generator = None if isinstance(search, str) else search
@@ -121,7 +126,7 @@ def sweep(
         adaptive.add_first_round(definition, generator)
     previewed = preview(definition, _PREVIEWED_MAX if dry_run else 1)
     style = "nothing" if is_command else _style(target, definition)
-    uses_cache = cache if scheduler is None else False
+    uses_cache = cache if scheduler is None and not reuse else False
     value = trial.Target(None if is_command else target, style, encoder.objects, True, uses_cache, generator)
     shipped = value if generator or not is_command else None
     if dry_run:
@@ -158,6 +163,7 @@ def preview(definition: Dict[str, Any], samples: int) -> Dict[str, Any]:
 def prepare(task: Dict[str, Any], value: Any, given: Mapping[str, Any]) -> Dict[str, Any]:
     """Sends the directory and returns the job of the trials. `given` has arguments of `sweep`."""
     options = ["--env=FNODE_WARM=1"] if given.get("warm") else []
+    options += ["--env=FOUNDATIONS_REUSE_PROCESS=1"] if given.get("reuse") else []
     for key in ("name", "cpus", "memory", "gpu_memory", "image", "retries", "timeout"):
         if given.get(key) is not None:
             shown = _duration(given[key]) if key == "timeout" else given[key]

@@ -8,11 +8,13 @@ import random
 import sys
 from time import perf_counter
 
+from .. import _console
 from .._json_values import is_single
+from .._process.end import begin_submitted_job, finish_submitted_job
 from .._stages import driver_script
 from .._tracking.parameters import load_parameters, log_params
 from . import reports, shipping
-from .after_import import after_import
+from .after_import import after_import, cancel
 from .durations import Durations
 
 TYPE_CHECKING = False
@@ -60,7 +62,22 @@ class Target:
 
 
 def main() -> None:
-    """Runs the trial that this process is."""
+    """Runs the trial that this process is. With ``reuse=True``, the node may then give it further trials."""
+    _run_trial()
+    process = getattr(sys.modules.get("_foundations_warm.reuse"), "current", None)
+    while process is not None:
+        obstacle = process.clean_up(finish_submitted_job)
+        if obstacle is not None:
+            _console.info("The process of this trial is not reused, because {}.".format(obstacle))
+            return
+        for name in ("numpy.random", "torch", "wandb"):
+            cancel(name)
+        process.next_job()
+        begin_submitted_job()
+        _run_trial()
+
+
+def _run_trial() -> None:
     target: Target = shipping.receive()
     driver_script.use_as_main()
     plain = load_parameters(log_parameters=False)
@@ -133,8 +150,6 @@ def _is_metric(name: str, value: Any) -> bool:
     """Warns of other values. They must not fail a trial whose work is done."""
     if is_single(value) or (isinstance(value, list) and all(map(is_single, value))):
         return True
-    from .. import _console
-
     _console.warning(
         "The result `{}` is not logged, because a metric cannot be a {}.".format(name, type(value).__name__)
     )

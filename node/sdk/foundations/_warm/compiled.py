@@ -28,12 +28,14 @@ _METHODS = (SourceFileLoader.get_code, SourceFileLoader.source_to_code)
 # The code for each report. None if jobs must compile the file themselves.
 _codes: Dict[bytes, Optional[CodeType]] = {}
 _total = 0
+# What `take` has returned in this process, for each report.
+_taken: Dict[bytes, Optional[CodeType]] = {}
 # Sends a report to the server. It is set in the process of a job.
 send: Optional[Callable[[bytes], None]] = None
 
 
 def add(report: bytes) -> None:
-    """Compiles a file in the server."""
+    """Compiles a file for later jobs."""
     global _total
     if report in _codes or _total >= _TOTAL_MAX:
         return
@@ -54,12 +56,24 @@ def take(name: str, path: str, source: bytes) -> Optional[CodeType]:
     if report not in _codes:
         if send is not None and len(report) <= REPORT_MAX and _total < _TOTAL_MAX:
             send(report)
+            _taken[report] = None
         return None
     # The code gets its path in place, so it can be used only once.
     code, _codes[report] = _codes[report], None
     if code is not None:
+        _taken[report] = code
         _imp._fix_co_filename(code, path)  # type: ignore[attr-defined]
     return code
+
+
+def renew() -> None:
+    """Makes the code of the last job available to the next job of this process."""
+    while _taken:
+        report, code = _taken.popitem()
+        if code is None:
+            add(report)
+        else:
+            _codes[report] = code
 
 
 def find_spec(first: Any, name: str, path: Any, target: Any) -> Any:

@@ -17,7 +17,7 @@ from .preload import is_installed
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Dict, Iterable, Iterator, Set, Tuple
+    from typing import Any, Callable, Dict, Iterable, Iterator, Set, Tuple
 
 REFUSAL = "!"
 VARIABLES_CHANGED = "="
@@ -79,6 +79,16 @@ class Reporter:
         sys.meta_path.insert(0, self)  # type: ignore[arg-type]
         # Replacing `os.putenv` instead would change the keys of cached functions that use `os`.
         sys.addaudithook(self._on_event)
+
+    def move(self, rename: Callable[[str], str]) -> None:
+        """Notes that the directory of the job has another name now, with the same files."""
+        self._names = {rename(directory): names for directory, names in self._names.items()}
+
+    def set_variables(self, variables: Dict[str, str]) -> None:
+        """Sets the variables of the next job. This does not count as a change by the job."""
+        has_changed = self._has_changed_variables
+        os.environ.update(variables)
+        self._has_changed_variables = has_changed
 
     def own_names(self) -> Set[str]:
         """The top-level modules in directories that the server does not search."""

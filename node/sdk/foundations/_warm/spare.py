@@ -11,6 +11,9 @@ import os
 import sys
 import time
 
+from . import reuse
+from .orders import receive_job
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Dict, List, NoReturn, Optional, Tuple
@@ -21,7 +24,6 @@ if TYPE_CHECKING:
 # Length of the process id that a spare process writes to its server.
 PID_BYTES = 10
 
-_MESSAGE_MAX = 128 << 10
 _MARKER = "FNODE_ATTEMPT_ID"
 # Tells a job that it has started warm.
 _WARM_VARIABLE = "FNODE_STARTED_WARM"
@@ -56,7 +58,7 @@ class Template:
             _restrict_signals(self._ruleset)
         os.write(pipe, str(os.getpid()).encode().ljust(PID_BYTES))
         _seed_generators()
-        directory, command, variables = self._receive()
+        directory, command, variables, own_socket = receive_job(self._control)
         self._control.close()
         try:
             os.write(pipe, b"1")
@@ -77,26 +79,11 @@ class Template:
         if obstacle is not None:
             self._start_cold(directory, command, variables)
         _print(preloader.output)
+        if own_socket is not None:
+            reuse.current = reuse.ReusableProcess(
+                own_socket, directory, variables, self._reporter, preloader, self._show_job
+            )
         return words
-
-    def _receive(self) -> Tuple[str, List[str], Dict[str, str]]:
-        """Waits for a job, and redirects the output to its log. Returns its directory, command and own variables."""
-        while True:
-            message, files, _, _ = self._control.recvmsg(_MESSAGE_MAX, _socket.CMSG_SPACE(4))
-            if not message:
-                os._exit(0)
-            pid, directory, count, *rest = os.fsdecode(message).split("\0")
-            # A message can be meant for an earlier spare process that was killed.
-            is_ours = int(pid) == os.getpid()
-            for _, _, data in files:
-                log = int.from_bytes(data[:4], sys.byteorder)
-                if is_ours:
-                    os.dup2(log, 1)
-                    os.dup2(log, 2)
-                os.close(log)
-            if is_ours:
-                words = int(count)
-                return directory, rest[:words], dict(text.split("=", 1) for text in rest[words:])
 
     def _take_on(
         self, command: List[str], words: List[str], variables: Dict[str, str], preloader: Preloader
@@ -116,10 +103,14 @@ class Template:
         sys.argv[:] = words[:1] + words[2:] if words[0] == "-m" else words
         if hasattr(sys, "orig_argv"):
             sys.orig_argv[1:] = command[1:]
+        self._show_job(command, variables)
+        return None
+
+    def _show_job(self, command: List[str], variables: Dict[str, str]) -> None:
+        """Makes other processes and the loaded modules see the job."""
         _overwrite(self._title, os.fsencode("\0".join(command)))
         _overwrite(self._marker, variables[_MARKER].encode())
         _reset_modules()
-        return None
 
     def _job_path(self, words: List[str]) -> List[str]:
         """The `sys.path` that the job would have after a cold start."""

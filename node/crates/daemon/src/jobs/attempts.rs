@@ -25,7 +25,7 @@ use crate::jobs::tracking;
 use crate::jobs::usage::Meter;
 use crate::jobs::watch;
 use exec::client::RunnerHandle;
-use exec::protocol::{AttemptStatus, Ended, Event, JobOrder, ProcessId, ShutdownWhen, Started};
+use exec::protocol::{AttemptStatus, Ended, Event, JobOrder, ProcessId, REUSE_VARIABLE, ShutdownWhen, Started};
 use metrics::last_exit;
 
 /// Time between SIGTERM and SIGKILL when a job is stopped.
@@ -312,7 +312,7 @@ impl Attempts {
         let external = live.run.spec.external_process.as_ref();
         let process = external
             .map_or(started.process, |external| ProcessId { pid: external.pid, start_time: external.start_time });
-        let is_new = is_new && external.is_none();
+        let is_new = is_new && external.is_none() && !live.run.spec.env.contains_key(REUSE_VARIABLE);
         let meter = Meter::new(process, live.run.reservation.gpus.clone(), is_new, Instant::now());
         let home = proto::image::has_image(&live.run.spec).then(|| self.jobs.context.home.dir().to_owned());
         let meter = meter.with_container(home.map(|home| (home, started.attempt)));

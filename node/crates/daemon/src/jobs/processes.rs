@@ -23,8 +23,8 @@ use tokio::net::UnixStream;
 use tokio::sync::Notify;
 
 use crate::jobs::Jobs;
-use exec::process::read_row;
-use exec::protocol::ProcessId;
+use exec::process::{marker_of, read_row};
+use exec::protocol::{ProcessId, REUSE_VARIABLE};
 
 /// Maximum time to wait until the runner has reported a job whose process already connects.
 const REPORTED_MAX: Duration = Duration::from_secs(2);
@@ -181,13 +181,17 @@ impl JobProcesses {
             return self.all().into_iter().find(is_above).filter(|_| !peer.has_ended());
         }
         let known = self.known();
-        let by_descent = ancestors(pid).find_map(|process| known.main.get(&process).cloned());
+        let by_descent = ancestors(pid).find_map(|process| known.main.get_key_value(&process));
         let by_tag = || {
             let tag = tag_of(pid)?;
             let has_tag = |main: &ProcessId| tag_of(main.pid) == Some(tag) && user_of(main.pid) == Some(peer.uid);
-            known.main.iter().find(|(main, _)| has_tag(main)).map(|(_, run)| run.clone())
+            known.main.iter().find(|(main, _)| has_tag(main))
         };
-        by_descent.or_else(by_tag).filter(|_| !peer.has_ended())
+        let (main, run) = by_descent.or_else(by_tag)?;
+        // A reused process may have begun its next job before the report of the runner has arrived.
+        let is_reused = run.spec.env.contains_key(REUSE_VARIABLE);
+        let has_moved_on = is_reused && marker_of(main.pid).is_some_and(|marker| marker != run.attempt.to_string());
+        (!has_moved_on && !peer.has_ended()).then(|| run.clone())
     }
 }
 

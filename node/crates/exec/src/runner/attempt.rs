@@ -43,6 +43,8 @@ pub(super) struct Attempt {
     pub(super) tag: Option<u64>,
     /// The kernel's number of out-of-memory kills at the start of the attempt.
     pub(super) oom_count: u64,
+    /// The processor time that earlier jobs have used in its main process (see `reuse.rs`).
+    pub(super) earlier_cpu_ms: u64,
     pub(super) cleanup_dir: Option<PathBuf>,
     /// Whether the main process supervises a container. It passes SIGTERM on, and needs time to remove the container.
     pub(super) is_supervisor: bool,
@@ -94,6 +96,7 @@ impl Attempt {
             cgroup,
             tag,
             oom_count,
+            earlier_cpu_ms: 0,
             cleanup_dir: order.cleanup_dir.clone(),
             is_supervisor: false,
             pauses_itself: order.env.contains_key(crate::protocol::PAUSES_ITSELF),
@@ -154,6 +157,7 @@ impl Attempt {
     /// The report about its end. `oom_count` reads the kernel's number of out-of-memory kills.
     pub(super) fn ended(&self, oom_count: impl FnOnce() -> u64) -> Ended {
         let mut usage = self.exit.map_or_else(Usage::default, |exit| exit.usage);
+        usage.cpu_ms = usage.cpu_ms.saturating_sub(self.earlier_cpu_ms);
         let peak = self.cgroup.as_ref().map_or(0, Cgroup::memory_peak);
         usage.memory_max_bytes = usage.memory_max_bytes.max(self.memory_seen_bytes).max(peak);
         Ended {
@@ -219,6 +223,7 @@ mod tests {
             cgroup: None,
             tag: None,
             oom_count: 7,
+            earlier_cpu_ms: 0,
             cleanup_dir: None,
             pauses_itself: false,
             is_supervisor: false,

@@ -24,12 +24,14 @@ use super::spawn::{ProcessMarks, Spawner, system};
 use super::sys;
 use super::tags::Tags;
 use super::waiting::WaitingOrders;
-use super::warm::{Start, WarmStarts};
+use super::warm::{ReusableProcess, Start, WarmStarts};
 use crate::process::{ProcessRow, ProcessTable, raw_pid, signal};
 use crate::protocol::{AttemptStatus, Ended, Event, JobOrder, StartOrder, Started};
 
 #[path = "pauses.rs"]
 mod pauses;
+#[path = "reuse.rs"]
+mod reuse;
 
 /// Maximum number of attempts that run at the same time. More processes would only slow each other down.
 const LIVE_MAX: usize = 4096;
@@ -44,7 +46,8 @@ pub(super) struct Attempts {
     cgroups: Option<Cgroups>,
     cleaner: Cleaner,
     waiting: WaitingOrders,
-    pub(super) warm: WarmStarts,
+    warm: WarmStarts,
+    reuse: reuse::Reuse,
     live: BTreeMap<AttemptId, Attempt>,
     /// Attempts by the number of their main process, until the runner has waited for that process.
     mains: HashMap<u32, AttemptId>,
@@ -75,6 +78,7 @@ impl Attempts {
             cleaner: Cleaner::default(),
             waiting: WaitingOrders::default(),
             warm: WarmStarts::default(),
+            reuse: reuse::Reuse::default(),
             live: BTreeMap::new(),
             mains: HashMap::new(),
             draining: BTreeSet::new(),
@@ -109,6 +113,7 @@ impl Attempts {
     pub(super) fn clean_up(&mut self) {
         self.cgroups.iter_mut().for_each(Cgroups::remove_spare);
         self.warm = WarmStarts::default();
+        self.reuse.kill_all_idle();
     }
 
     /// Endings that the daemon may not have stored yet.
@@ -134,7 +139,10 @@ impl Attempts {
     /// The time of the next call of [`Attempts::on_time`].
     pub(super) fn next_due(&self) -> Option<Instant> {
         let timer = self.timers.first().map(|&(at, _)| at);
-        [timer, self.watchdog.due(), self.warm.next_due(), self.pauses.until].into_iter().flatten().min()
+        [timer, self.watchdog.due(), self.warm.next_due(), self.reuse.next_due(), self.pauses.until]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Starts an attempt, or queues it until its predecessor has ended. If the attempt is already known, repeats its
@@ -200,12 +208,15 @@ impl Attempts {
     /// Waits for all children that have exited. `on_other` receives the numbers of those that are not the main process
     /// of an attempt.
     pub(super) fn reap(&mut self, now: Instant, mut on_other: impl FnMut(u32)) {
+        let mut has_others = false;
         while let Some(pid) = sys::dead_child() {
             self.warm.on_reaped(pid, now);
             let Some(id) = self.mains.get(&pid).copied() else {
                 sys::reap(pid);
                 self.orphans.on_reaped(pid);
+                self.on_other_reaped(pid);
                 on_other(pid);
+                has_others = true;
                 continue;
             };
             let attempt = self.live.get_mut(&id).expect("`mains` contains only live attempts");
@@ -222,6 +233,10 @@ impl Attempts {
             self.mains.remove(&pid);
             self.draining.insert(id);
         }
+        if has_others {
+            // Their children have become orphans, and may belong to no attempt.
+            self.find_orphans();
+        }
         self.drain(now);
         self.start_ready(now);
     }
@@ -229,6 +244,7 @@ impl Attempts {
     /// Handles all expired timers: timeouts, grace periods, repeated SIGKILLs and memory checks.
     pub(super) fn on_time(&mut self, now: Instant) {
         self.warm.on_time(now);
+        self.reuse.on_time(now);
         if self.pauses.until.take_if(|until| *until <= now).is_some() {
             self.resume(|_| true, now);
         }
@@ -290,6 +306,9 @@ impl Attempts {
     }
 
     fn start_now(&mut self, order: JobOrder, now: Instant) {
+        if self.check_room().is_ok() && self.start_in_idle_process(&order, now) {
+            return;
+        }
         let may_wait = !self.shutting_down && self.waiting.len() < WAITING_MAX;
         let start =
             if may_wait { self.warm.choose(&order, &mut self.spawner, &mut self.tags, now) } else { Start::Cold };
@@ -304,24 +323,30 @@ impl Attempts {
         self.report(never_started(id, Ending::NotStarted(failure)));
     }
 
-    fn try_start(
-        &mut self,
-        JobOrder { start: order, rights }: &JobOrder,
-        start: &Start<'_>,
-        now: Instant,
-    ) -> Result<(), StartFailure> {
+    fn check_room(&self) -> Result<(), StartFailure> {
         if self.shutting_down {
             return Err(system("the runner is shutting down"));
         }
         if self.live.len() >= LIVE_MAX || self.ended.len() >= ENDED_MAX {
             return Err(system("the runner has reached its limit of running or unacknowledged attempts"));
         }
+        Ok(())
+    }
+
+    fn try_start(
+        &mut self,
+        JobOrder { start: order, rights }: &JobOrder,
+        start: &Start<'_>,
+        now: Instant,
+    ) -> Result<(), StartFailure> {
+        self.check_room()?;
         let cgroup = self.make_cgroup(order);
         let oom_count = self.oom_count.recent(now);
         let place =
             ProcessMarks { tag: self.tags.next(), cgroup: cgroup.as_ref().map(Cgroup::procs), server_socket: None };
         let tag = place.tag;
         let warm = if let Start::Warm(plan) = start { self.warm.start(plan, place, now) } else { None };
+        let (warm, reusable) = warm.unzip();
         let spawned = warm.map_or_else(|| self.spawner.spawn(order, rights, place), Ok);
         let is_used = spawned.as_ref().is_ok_and(|spawned| spawned.is_in_cgroup);
         let (cgroup, unused) = if is_used { (cgroup, None) } else { (None, cgroup) };
@@ -335,16 +360,20 @@ impl Attempts {
         let started = Started { attempt: order.attempt, process, started_unix_ms: unix_ms() };
         let mut attempt = Attempt::new(order, started, (cgroup, tag), oom_count, now);
         attempt.is_supervisor = crate::container::is_supervisor(order, rights);
+        self.add_live(attempt, reusable.flatten(), now);
+        Ok(())
+    }
+
+    fn add_live(&mut self, attempt: Attempt, reusable: Option<ReusableProcess>, now: Instant) {
+        let started = attempt.started;
         if attempt.is_watched() {
             self.watchdog.wake(now);
         }
-        if let Some(timer) = attempt.timer {
-            self.timers.insert((timer, order.attempt));
-        }
-        self.live.insert(order.attempt, attempt);
-        self.mains.insert(process.pid, order.attempt);
+        self.move_timer(started.attempt, None, attempt.timer);
+        self.live.insert(started.attempt, attempt);
+        self.mains.insert(started.process.pid, started.attempt);
+        self.reuse.busy.extend(reusable.map(|reusable| (started.attempt, reusable)));
         self.events.push(Event::Started(started));
-        Ok(())
     }
 
     fn make_cgroup(&mut self, order: &StartOrder) -> Option<Cgroup> {
@@ -437,9 +466,9 @@ impl Attempts {
     }
 
     fn find_orphans(&mut self) {
-        let mains = &self.mains;
+        let is_main = |pid| self.mains.contains_key(&pid) || self.reuse.is_idle(pid);
         let live = self.live.iter().map(|(&attempt, live)| Marks { attempt, group: live.pid(), tag: live.tag });
-        self.orphans.find(|pid| mains.contains_key(&pid), live, &self.tags, &self.warm);
+        self.orphans.find(is_main, live, &self.tags, &self.warm);
     }
 
     fn finish(&mut self, id: AttemptId, now: Instant) {
@@ -448,6 +477,7 @@ impl Attempts {
             self.timers.remove(&(timer, id));
         }
         self.draining.remove(&id);
+        self.reuse.busy.remove(&id);
         let ended = attempt.ended(|| self.oom_count.now(now));
         if let (Some(group), Some(cgroups)) = (attempt.cgroup.take(), &mut self.cgroups) {
             cgroups.give_back(group);

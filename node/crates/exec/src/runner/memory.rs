@@ -79,6 +79,13 @@ pub(crate) fn resident_bytes(tree: &[ProcessRow]) -> u64 {
     tree.iter().map(|row| row.resident_pages).sum::<u64>() * page_bytes()
 }
 
+/// The largest resident size of a process in bytes, since it has last reset this value.
+pub(super) fn peak_bytes(pid: u32) -> Option<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?.split_whitespace().next()?;
+    kib.parse::<u64>().ok()?.checked_mul(1024)
+}
+
 /// The memory of a process in bytes, in which each shared page is divided by the number of processes that share it.
 pub(crate) fn proportional_bytes(pid: u32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;

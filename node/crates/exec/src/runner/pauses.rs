@@ -28,6 +28,12 @@ pub(super) struct Pauses {
     guard: Option<Guard>,
 }
 
+impl Pauses {
+    pub(super) fn contains(&self, id: AttemptId) -> bool {
+        self.time_left.contains_key(&id)
+    }
+}
+
 /// A shell that sends SIGCONT to the paused processes when its input ends, which happens when the runner dies. It is
 /// not this program, so it also survives if all processes of that name are killed.
 #[derive(Debug)]

@@ -91,7 +91,7 @@ impl Server {
         let now = Instant::now();
         // The last message of a server is read before its end is noticed.
         if ready.warm {
-            self.attempts.warm.receive(now);
+            self.attempts.receive_warm(now);
         }
         if ready.signals {
             self.on_signals(now);
@@ -122,7 +122,7 @@ impl Server {
         let connection = self.connection.as_ref();
         fds.extend(connection.map(|connection| PollFd::from_borrowed_fd(connection.as_fd(), wanted(connection))));
         let servers = fds.len();
-        fds.extend(self.attempts.warm.sockets().map(|socket| PollFd::from_borrowed_fd(socket, PollFlags::IN)));
+        fds.extend(self.attempts.warm_sockets().map(|socket| PollFd::from_borrowed_fd(socket, PollFlags::IN)));
         let timeout = self.next_due().map(|due| timespec(due.saturating_duration_since(Instant::now())));
         let is_interrupted = match poll(&mut fds, timeout.as_ref()) {
             Ok(_) => false,

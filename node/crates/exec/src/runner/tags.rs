@@ -28,6 +28,15 @@ pub(super) fn of_installation() -> Option<u64> {
     getrlimit(Resource::Locks).maximum.is_none().then_some(1 << JOB_BITS)
 }
 
+/// Sends SIGKILL to all processes that have `tag` at this moment.
+pub(super) fn kill_tagged(tag: u64) {
+    for row in ProcessTable::read().unwrap_or_default().all() {
+        if sys::lock_limit(row.id.pid) == Some(tag) {
+            signal(row.id, Signal::KILL);
+        }
+    }
+}
+
 /// Creates the tags of one runner.
 #[derive(Clone, Debug)]
 pub(super) struct Tags {

@@ -3,6 +3,7 @@
 //! like any other process. `docs/design/warm-starts.md` explains the design.
 
 mod plan;
+mod reusable;
 mod server;
 
 use std::collections::BTreeSet;
@@ -12,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use proto::GroupId;
 
-pub(super) use self::plan::Key;
-use self::plan::Plan;
+pub(super) use self::plan::{Key, Plan};
+pub(super) use self::reusable::ReusableProcess;
 use self::server::{Message, Server};
 use super::log::note;
 use super::spawn::{ProcessMarks, Spawned, Spawner, outputs};
@@ -148,14 +149,19 @@ impl WarmStarts {
     }
 
     /// Starts the job in the spare process. `None` if it must start cold after all.
-    pub(super) fn start(&mut self, plan: &Plan<'_>, place: ProcessMarks<'_>, now: Instant) -> Option<Spawned> {
+    pub(super) fn start(
+        &mut self,
+        plan: &Plan<'_>,
+        place: ProcessMarks<'_>,
+        now: Instant,
+    ) -> Option<(Spawned, Option<ReusableProcess>)> {
         let slot = self.slots.iter_mut().find(|slot| slot.key == plan.key)?;
         let server = slot.server.as_mut()?;
         let spawned = server.hand_over(plan, place);
         if server.spare.is_none() {
             slot.deadline = Some(now + ANSWER_MAX);
         }
-        slot.jobs.extend(spawned.map(|spawned| spawned.process.pid));
+        slot.jobs.extend(spawned.as_ref().map(|(spawned, _)| spawned.process.pid));
         spawned
     }
 

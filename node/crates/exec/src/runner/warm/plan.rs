@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::protocol::{JobOrder, MARKER, Output, StartOrder, WARM_SERVER_VARIABLE};
+use crate::protocol::{JobOrder, MARKER, Output, REUSE_VARIABLE, StartOrder, WARM_SERVER_VARIABLE};
 
 /// Version of the messages between the runner and a server. A server that does not know it refuses to work.
 const VERSION: &str = "1";
@@ -16,6 +16,8 @@ const OWN_PREFIXES: [&str; 6] =
     ["FNODE_", "FOUNDATIONS_", "LAB_PROJECT", "LAB_API_TOKEN", "TMPDIR", "MLFLOW_TRACKING_TOKEN"];
 /// Exceptions to [`OWN_PREFIXES`]. Jobs that differ in them must not share a server.
 const SHARED_PREFIXES: [&str; 4] = ["FNODE_HOME", "FNODE_USER", "FNODE_JOB_CPUS", "FNODE_WARM_"];
+/// Says that the last descriptor of a message is the socket of a reusable process.
+const SOCKET_VARIABLE: &str = "FNODE_WARM_SOCKET";
 
 /// Jobs with the same key may share a server.
 pub(in crate::runner) type Key = [u8; blake3::OUT_LEN];
@@ -34,7 +36,7 @@ pub(in crate::runner) struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     /// Returns the plan, or the reason why the job must start cold.
-    pub(super) fn of(order: &'a JobOrder) -> Result<Self, &'static str> {
+    pub(in crate::runner) fn of(order: &'a JobOrder) -> Result<Self, &'static str> {
         let JobOrder { start, rights } = order;
         let server_path = start.env.get(WARM_SERVER_VARIABLE).ok_or("the node has no Python package")?;
         let (interpreter, target) =
@@ -57,6 +59,13 @@ impl<'a> Plan<'a> {
         }
         plan.key = hasher.finalize().into();
         Ok(plan)
+    }
+
+    /// Whether the process of the job may run further jobs. With a GPU it may not, because the next user of the GPU
+    /// would start before its memory is free.
+    pub(super) fn allows_reuse(&self) -> bool {
+        let env = &self.order.start.env;
+        env.contains_key(REUSE_VARIABLE) && env.get("CUDA_VISIBLE_DEVICES").is_none_or(String::is_empty)
     }
 
     /// The order that starts a server. `scopes_signals` says whether each job needs a Landlock domain of its own.
@@ -83,7 +92,7 @@ impl<'a> Plan<'a> {
 
     /// The message that gives the job to the spare process `pid`. Its fields are separated by zero bytes: the process,
     /// the directory, the number of words in the command, these words, and the variables that differ between jobs.
-    pub(super) fn message(&self, pid: u32) -> Option<Vec<u8>> {
+    pub(super) fn message(&self, pid: u32, has_socket: bool) -> Option<Vec<u8>> {
         let start = &self.order.start;
         let mut fields = vec![pid.to_string(), start.cwd.to_str()?.to_owned(), start.command.len().to_string()];
         fields.extend(start.command.iter().cloned());
@@ -93,6 +102,7 @@ impl<'a> Plan<'a> {
             }
         }
         fields.push(format!("{MARKER}={}", start.attempt));
+        fields.extend(has_socket.then(|| format!("{SOCKET_VARIABLE}=1")));
         let message = fields.join("\0").into_bytes();
         (message.len() <= MESSAGE_MAX && !fields.iter().any(|field| field.contains('\0'))).then_some(message)
     }
@@ -177,6 +187,18 @@ mod tests {
         let mut other = first.clone();
         other.rights.account = Some(Account { uid: 1000, gid: 1000, groups: Vec::new() });
         assert_ne!(key(&first), key(&other));
+    }
+
+    #[test]
+    fn a_process_is_reused_only_on_request_and_without_a_gpu() {
+        let mut order = order(1, "python a.py");
+        let mut allows_with = |name: &str, value: &str| {
+            order.start.env.insert(name.to_owned(), value.to_owned());
+            Plan::of(&order).expect("can start warm").allows_reuse()
+        };
+        assert!(!allows_with("CUDA_VISIBLE_DEVICES", ""));
+        assert!(allows_with(REUSE_VARIABLE, "1"));
+        assert!(!allows_with("CUDA_VISIBLE_DEVICES", "GPU-1"));
     }
 
     #[test]

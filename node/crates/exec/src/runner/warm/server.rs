@@ -15,10 +15,12 @@ use rustix::net::{
 use rustix::process::Signal;
 
 use super::plan::Plan;
-use crate::process::{ProcessTable, read_row, signal};
+use super::reusable::ReusableProcess;
+use crate::process::{read_row, signal};
 use crate::protocol::{ProcessId, TEXT_MAX};
 use crate::runner::spawn::{ProcessMarks, Spawned, Spawner, outputs};
 use crate::runner::sys;
+use crate::runner::tags::kill_tagged;
 
 /// A running server. Dropping it kills its processes, but not the jobs that have started from it.
 #[derive(Debug)]
@@ -47,8 +49,7 @@ pub(super) enum Message {
 impl Server {
     /// Starts a server for the jobs that have the key of `plan`.
     pub(super) fn start(plan: &Plan<'_>, tag: u64, spawner: &mut Spawner) -> Option<Self> {
-        let (socket, theirs) =
-            socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None).ok()?;
+        let (socket, theirs) = socket_pair()?;
         let place = ProcessMarks { tag: Some(tag), cgroup: None, server_socket: Some(theirs.as_fd()) };
         let order = plan.server_order(spawner.scopes_signals());
         let process = spawner.spawn(&order, &plan.order.rights, place).ok()?.process;
@@ -92,9 +93,14 @@ impl Server {
     }
 
     /// Turns the spare process into the main process of a job. If this fails, no code of the job has run.
-    pub(super) fn hand_over(&mut self, plan: &Plan<'_>, place: ProcessMarks<'_>) -> Option<Spawned> {
+    pub(super) fn hand_over(
+        &mut self,
+        plan: &Plan<'_>,
+        place: ProcessMarks<'_>,
+    ) -> Option<(Spawned, Option<ReusableProcess>)> {
         let process = self.verify(self.spare?.pid)?;
-        let message = plan.message(process.pid)?;
+        let (ours, theirs) = plan.allows_reuse().then(socket_pair).flatten().unzip();
+        let message = plan.message(process.pid, theirs.is_some())?;
         let (log, _) = outputs(&plan.order.start, plan.order.rights.account.as_ref()).ok()?;
         // The process cannot change its tag itself. Tags of servers are higher than those of jobs, because lowering a
         // limit needs no privileges.
@@ -105,23 +111,28 @@ impl Server {
         let is_in_cgroup = place.cgroup.is_some_and(enter);
         // Somebody may have suspended the process while it waited. The job would then never start.
         signal(process, Signal::CONT);
-        if self.send(&message, log.as_ref()).is_err() {
+        if send(&self.socket, &message, log.as_ref(), theirs.as_ref()).is_err() {
             self.discard_spare();
             return None;
         }
         self.spare = None;
-        Some(Spawned { process, is_in_cgroup })
+        Some((Spawned { process, is_in_cgroup }, ours.map(|socket| ReusableProcess::new(process, plan, socket))))
     }
+}
 
-    fn send(&self, message: &[u8], log: Option<&File>) -> Result<usize, Errno> {
-        let files: Vec<_> = log.map(File::as_fd).into_iter().collect();
-        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-        let mut control = SendAncillaryBuffer::new(&mut space);
-        if !files.is_empty() && !control.push(SendAncillaryMessage::ScmRights(&files)) {
-            return Err(Errno::NOBUFS);
-        }
-        sendmsg(&self.socket, &[IoSlice::new(message)], &mut control, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)
+fn socket_pair() -> Option<(OwnedFd, OwnedFd)> {
+    socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None).ok()
+}
+
+/// Sends a job with the descriptors of its log and of its own socket.
+pub(super) fn send(to: &OwnedFd, message: &[u8], log: Option<&File>, socket: Option<&OwnedFd>) -> Result<usize, Errno> {
+    let files: Vec<_> = log.map(File::as_fd).into_iter().chain(socket.map(OwnedFd::as_fd)).collect();
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    if !files.is_empty() && !control.push(SendAncillaryMessage::ScmRights(&files)) {
+        return Err(Errno::NOBUFS);
     }
+    sendmsg(to, &[IoSlice::new(message)], &mut control, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)
 }
 
 impl AsFd for Server {
@@ -135,10 +146,6 @@ impl Drop for Server {
     fn drop(&mut self) {
         signal(self.process, Signal::KILL);
         self.discard_spare();
-        for row in ProcessTable::read().unwrap_or_default().all() {
-            if sys::lock_limit(row.id.pid) == Some(self.tag) {
-                signal(row.id, Signal::KILL);
-            }
-        }
+        kill_tagged(self.tag);
     }
 }

@@ -1,0 +1,250 @@
+"""Lets the process of a trial run the next trial of its sweep, if the sweep was started with ``reuse=True``.
+
+Installed packages stay loaded. The user's own modules are imported again, from the directory of the next trial. The
+other end of the socket is ``node/crates/exec/src/runner/reuse.rs``.
+"""
+
+from __future__ import annotations
+
+import _io
+import _signal
+import _weakref
+import atexit
+import ctypes
+import gc
+import os
+import sys
+import warnings
+
+from . import compiled
+from .orders import receive_job
+from .preload import is_installed
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    import _socket
+    from typing import Any, Callable, Dict, List, Optional, Tuple
+
+    from .learning import Reporter
+    from .preload import Preloader
+
+# These modules remember the job that has used them first.
+_SINGLE_USE = {"mlflow": "MLflow", "wandb": "wandb"}
+
+_flush_c_streams = ctypes.CDLL(None).fflush
+
+# Set if the runner may give further jobs to this process.
+current: Optional[ReusableProcess] = None
+
+
+class ReusableProcess:
+    """The process of a job. `show_job` takes the command and the variables of the next one."""
+
+    def __init__(
+        self,
+        socket: _socket.socket,
+        directory: str,
+        variables: Dict[str, str],
+        reporter: Reporter,
+        preloader: Preloader,
+        show_job: Callable[[List[str], Dict[str, str]], None],
+    ) -> None:
+        self._socket = socket
+        self._pid = os.getpid()
+        self._variables = variables
+        self._reporter = reporter
+        self._preloader = preloader
+        self._show_job = show_job
+        self._roots = _roots(directory)
+        self._path = list(sys.path)
+        self._inodes = self._read_inodes()
+        self._last_kept = next(reversed(sys.modules))
+        # Weak references to file objects. The garbage collector does not list those of earlier jobs.
+        self._files: List[Any] = []
+        # The number of logging handlers after the first job.
+        self._handlers: Optional[int] = None
+
+    def clean_up(self, finish_records: Callable[[], None]) -> Optional[str]:
+        """Destroys the objects of the job that has succeeded, and then calls `finish_records`.
+
+        :returns: why this process must end with its job. The text completes the sentence "It is not reused, because".
+        """
+        obstacle = self._running_obstacle() or self._module_obstacle() or self._stream_obstacle()
+        if obstacle is not None:
+            return obstacle
+        self._destroy_objects()
+        finish_records()
+        return self._stream_obstacle() or self._file_obstacle() or self._logging_obstacle()
+
+    def next_job(self) -> None:
+        """Reports success, waits for the next job and switches to it. If there is none, the process ends."""
+        self._last_kept = next(reversed(sys.modules))
+        compiled.renew()
+        for timer in (_signal.ITIMER_REAL, _signal.ITIMER_VIRTUAL, _signal.ITIMER_PROF):
+            _signal.setitimer(timer, 0)
+        # Later collections then skip the packages that this job has imported.
+        gc.freeze()
+        _flush([sys.stdout, sys.stderr])
+        _flush_c_streams(None)
+        null = os.open(os.devnull, os.O_WRONLY)
+        os.dup2(null, 1)
+        os.dup2(null, 2)
+        os.close(null)
+        try:
+            self._socket.send(b"done")
+            directory, command, variables, _ = receive_job(self._socket)
+        except ConnectionError:
+            # The runner has closed the socket.
+            os._exit(0)
+        _reset_peak_memory()
+        os.chdir(directory)
+        self._move_paths(directory)
+        for name in self._variables.keys() - variables.keys():
+            os.environ.pop(name, None)
+        self._reporter.set_variables(dict(variables.items() - self._variables.items()))
+        self._variables, self._inodes = variables, self._read_inodes()
+        self._show_job(command, variables)
+        # This makes Python forget which warnings it has shown.
+        with warnings.catch_warnings():
+            pass
+
+    def _running_obstacle(self) -> Optional[str]:
+        if os.getpid() != self._pid:
+            return "the trial has forked"
+        if len(sys._current_frames()) > 1:
+            threads = sys.modules["threading"].enumerate()[1:] if "threading" in sys.modules else []
+            return "a thread is still running: {}".format(", ".join(map(repr, threads)) or "it has no name")
+        return "a process of the trial is still running" if _has_children() else None
+
+    def _module_obstacle(self) -> Optional[str]:
+        if self._preloader.is_outdated():
+            return "the installed packages have changed"
+        if _path_of(sys.modules.get("foundations")).startswith(self._roots):
+            return "the project contains its own copy of foundations"
+        if any(_path_of(sys.modules[name]).endswith(".so") for name in self._own_modules()):
+            return "a compiled module of the project cannot be imported twice"
+        if _has_own_exit_function():
+            return "the trial has registered a function with atexit"
+        if getattr(sys.modules.get("foundations._cache.cached"), "was_used", False):
+            return "the trial uses the cache"
+        return next(("the trial uses " + label for name, label in _SINGLE_USE.items() if name in sys.modules), None)
+
+    def _stream_obstacle(self) -> Optional[str]:
+        streams: List[Any] = [sys.stdout, sys.stderr]
+        if streams != [sys.__stdout__, sys.__stderr__] or any(stream.closed for stream in streams):
+            return "the trial has replaced or closed sys.stdout or sys.stderr"
+        return "the trial has closed descriptors" if self._read_inodes() != self._inodes else None
+
+    def _file_obstacle(self) -> Optional[str]:
+        """Another job may get the files of this one."""
+        # This directory contains those of all attempts, and their checkpoints.
+        jobs = os.path.dirname(os.path.dirname(self._roots[1])) + os.sep
+        for descriptor in os.listdir("/proc/self/fd"):
+            try:
+                path = os.readlink("/proc/self/fd/" + descriptor) if int(descriptor) > 2 else ""
+            except FileNotFoundError:
+                # This was the descriptor of the directory itself.
+                continue
+            if path.startswith(jobs):
+                return "the file {} is still open".format(os.path.basename(path))
+        return None
+
+    def _logging_obstacle(self) -> Optional[str]:
+        count = len(getattr(sys.modules.get("logging"), "_handlerList", ()))
+        if self._handlers is None:
+            self._handlers = count
+        return "each trial adds a logging handler" if count > self._handlers else None
+
+    def _read_inodes(self) -> List[int]:
+        try:
+            return [os.fstat(descriptor).st_ino for descriptor in (1, 2, self._socket.fileno())]
+        except OSError:
+            return []
+
+    def _own_modules(self) -> List[str]:
+        names = []
+        # Dictionaries keep their order, so the modules of this job come last.
+        for name in reversed(sys.modules):
+            if name == self._last_kept:
+                break
+            path = _path_of(sys.modules[name])
+            if path and not is_installed(path) and name.partition(".")[0] != "foundations":
+                names.append(name)
+        return names
+
+    def _destroy_objects(self) -> None:
+        self._files += [_weakref.ref(value) for value in gc.get_objects() if issubclass(type(value), _io._IOBase)]
+        # The garbage collector may close a file before the buffer that belongs to it.
+        _flush([file() for file in self._files])
+        for name in self._own_modules():
+            del sys.modules[name]
+        gc.collect()
+        self._files = [file for file in self._files if file() is not None]
+
+    def _move_paths(self, directory: str) -> None:
+        """Makes Python look for modules where a new process would, and in directories that packages have added."""
+        for path in [path for path in sys.path_importer_cache if not is_installed(path + os.sep)]:
+            del sys.path_importer_cache[path]
+        roots = _roots(directory)
+        moves, self._roots = list(zip(self._roots, roots)), roots
+
+        def rename(path: str) -> str:
+            return next((new + path[len(old) :] for old, new in moves if path.startswith(old)), path)
+
+        added = [path for path in sys.path if path not in self._path and is_installed(str(path) + os.sep)]
+        sys.path[:] = self._path = [*map(rename, self._path), *added]
+        self._reporter.move(rename)
+
+
+def _roots(directory: str) -> Tuple[str, str]:
+    """Two paths of the attempt's directory: as the runner gave it, and with links resolved."""
+    return os.path.dirname(directory) + os.sep, os.path.dirname(os.getcwd()) + os.sep
+
+
+def _path_of(module: Any) -> str:
+    """The file of an ordinary module, or the directory of a namespace package. Empty for everything else."""
+    if type(module) is not type(sys):
+        return ""
+    return str(vars(module).get("__file__") or next(iter(vars(module).get("__path__") or ()), ""))
+
+
+class _ExitFunctions(list):  # type: ignore[type-arg]
+    """Collects the functions with which `atexit.unregister` compares it. Python has no other way to list them."""
+
+    def __eq__(self, function: object) -> bool:
+        self.append(function)
+        return False
+
+
+def _has_own_exit_function() -> bool:
+    functions: Any = _ExitFunctions()
+    atexit.unregister(functions)
+    scopes = [getattr(function, "__globals__", {}) for function in functions]
+    own = (scope for scope in scopes if scope.get("__name__", "").partition(".")[0] != "foundations")
+    return any(not is_installed(scope.get("__file__") or os.__file__) for scope in own)
+
+
+def _has_children() -> bool:
+    try:
+        os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    except ChildProcessError:
+        return False
+    return True
+
+
+def _reset_peak_memory() -> None:
+    try:
+        with open("/proc/self/clear_refs", "wb", 0) as file:
+            file.write(b"5")
+    except OSError:
+        # Some containers do not have this file. The job then reports the peak of earlier ones.
+        return
+
+
+def _flush(files: List[Any]) -> None:
+    for file in files:
+        try:
+            file.flush()
+        except (AttributeError, OSError, ValueError):
+            # The file is closed or gone, or the disk is full.
+            continue
