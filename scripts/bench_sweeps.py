@@ -105,7 +105,8 @@ class Figures:
         self.compare(f"{count} scikit-learn trials", ours, "HyperQueue", peer, 8)
 
     def asha(self):
-        curves, seeds = self.size(520, 80), self.size(21, 3)
+        # The share varies so much with the seed that the median of 20 is not reliable.
+        curves, seeds = self.size(520, 80), self.size(101, 3)
         self.call(record_curves, curves)
         shares = [self.call(asha_share, seed, str(self.lab.base / f"epochs-{seed}")) for seed in range(seeds)]
         shares.sort()
@@ -266,7 +267,7 @@ def asha_share(seed, epochs_file):
     budget, path = RANDOM_TRIALS * EPOCHS, pathlib.Path(epochs_file)
     path.touch()
     sweep = foundations.sweep(
-        replay_curve, space, seed=seed, max_trials=budget, scheduler=tune.ASHA(EPOCHS), max_concurrent=2
+        replay_curve, space, seed=seed, max_trials=budget, scheduler=tune.ASHA(EPOCHS), max_concurrent=2, reuse=True
     )
     while True:
         has_ended = sweep.state != "running"
