@@ -92,7 +92,7 @@ class Schedule:
         return self
 
     def resume(self) -> Schedule:
-        """Starts runs again, beginning with the next tick."""
+        """Starts runs again, from the next scheduled time."""
         self._info = self._request("PATCH", body={"paused": False})
         return self
 

@@ -376,7 +376,7 @@ pub(crate) enum ProjectCommand {
         after_help = "EXAMPLES:\n  fnode project note mnist \"dropout 0.5 was too much\"\n  fnode project show mnist"
     )]
     Note(ProjectNoteArgs),
-    /// Manage the members of a project. It is open to all users until it has one
+    /// Manage the members of a project. A project is open to all users until you add the first member
     #[command(subcommand)]
     Member(MemberCommand),
     /// Open a closed project to all users again, and remove its members

@@ -37,7 +37,8 @@ pub(super) struct Updates {
 }
 
 impl Service {
-    /// Sets new shares, and remembers the revision to go back to. `unix_ms` makes the generation unique in a partition.
+    /// Sets each revision's share of the traffic, and remembers the revision for a rollback. The generation is based on
+    /// `unix_ms`, so that disconnected nodes are unlikely to choose the same one.
     pub fn set_traffic(&mut self, state: &ServiceState, traffic: Shares, shadow: Option<u32>, unix_ms: u64) {
         let mut serving = if state.shares.is_empty() { self.target(state) } else { state.shares.clone() };
         serving.retain(|&revision, _| state.failure(revision).is_none() && !self.is_rejected(state, revision));

@@ -113,7 +113,7 @@ impl<'a> Fold<'a> {
                 (RecordKey::Group(group), Record::Group(record)) => {
                     finish_group(batch, &mut uses, *group, record, cell)?;
                 }
-                (RecordKey::Job(job), _) => self.finish_job(batch, *job)?,
+                (RecordKey::Job(job), _) => self.index_unknown_group(batch, *job)?,
                 (RecordKey::CacheEntry(key), Record::CacheEntry(now)) => {
                     values::index(batch, *key, cell.stored_value.as_ref(), now);
                 }
@@ -127,7 +127,7 @@ impl<'a> Fold<'a> {
 
     /// Marks the group of a job as unfinished if the group itself is not known yet. The job can then be found through
     /// the group's id.
-    fn finish_job(&self, batch: &mut Batch, job: JobId) -> Result<(), TableError> {
+    fn index_unknown_group(&self, batch: &mut Batch, job: JobId) -> Result<(), TableError> {
         let key = RecordKey::Group(job.group);
         let known = match self.cells.get(&key) {
             Some(cell) => cell.record.is_some(),

@@ -38,7 +38,7 @@ current: Optional[ReusableProcess] = None
 
 
 class ReusableProcess:
-    """The process of a job. `show_job` takes the command and the variables of the next one."""
+    """A process that can run several jobs. It calls `show_job` with the command and the variables of each new job."""
 
     def __init__(
         self,
@@ -67,7 +67,9 @@ class ReusableProcess:
     def clean_up(self, finish_records: Callable[[], None]) -> Optional[str]:
         """Destroys the objects of the job that has succeeded, and then calls `finish_records`.
 
-        :returns: why this process must end with its job. The text completes the sentence "It is not reused, because".
+        Skips both if the first checks already forbid reuse.
+
+        :returns: None if the process can be reused. Otherwise the end of the sentence "It is not reused, because".
         """
         obstacle = self._running_obstacle() or self._module_obstacle() or self._stream_obstacle()
         if obstacle is not None:
@@ -136,8 +138,8 @@ class ReusableProcess:
         return "the trial has closed descriptors" if self._read_inodes() != self._inodes else None
 
     def _file_obstacle(self) -> Optional[str]:
-        """Another job may get the files of this one."""
-        # This directory contains those of all attempts, and their checkpoints.
+        """Forbids reuse if a file in a job's directory is still open, because another job may get that file."""
+        # This directory contains the directories and checkpoints of all attempts.
         jobs = os.path.dirname(os.path.dirname(self._roots[1])) + os.sep
         for descriptor in os.listdir("/proc/self/fd"):
             try:
@@ -182,7 +184,7 @@ class ReusableProcess:
         self._files = [file for file in self._files if file() is not None]
 
     def _move_paths(self, directory: str) -> None:
-        """Makes Python look for modules where a new process would, and in directories that packages have added."""
+        """Points `sys.path` at the new job's directory. Added entries stay only if they belong to packages."""
         for path in [path for path in sys.path_importer_cache if not is_installed(path + os.sep)]:
             del sys.path_importer_cache[path]
         roots = _roots(directory)
@@ -197,7 +199,7 @@ class ReusableProcess:
 
 
 def _roots(directory: str) -> Tuple[str, str]:
-    """Two paths of the attempt's directory: as the runner gave it, and with links resolved."""
+    """The parent of `directory`, as given and with links resolved. `directory` must be the current directory."""
     return os.path.dirname(directory) + os.sep, os.path.dirname(os.getcwd()) + os.sep
 
 
@@ -209,7 +211,7 @@ def _path_of(module: Any) -> str:
 
 
 class _ExitFunctions(list):  # type: ignore[type-arg]
-    """Collects the functions with which `atexit.unregister` compares it. Python has no other way to list them."""
+    """`atexit.unregister(x)` compares `x` with every registered function. This list records each of them."""
 
     def __eq__(self, function: object) -> bool:
         self.append(function)

@@ -21,7 +21,7 @@ pub(crate) struct PageArgs {
     /// Print the link and wait until Ctrl-C, which keeps an SSH tunnel open
     #[arg(long)]
     pub(crate) stay: bool,
-    /// Create a link for another person. The setting `page` must open the page to the lab
+    /// Create a link for another person. First set `page` in config.toml to an address that they can reach
     #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) invite: Option<String>,
     /// What the invited person may do

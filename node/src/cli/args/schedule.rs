@@ -39,7 +39,7 @@ pub(crate) enum ScheduleCommand {
         #[arg(long, value_name = "NAME")]
         project: Option<String>,
     },
-    /// Show a schedule, its next runs, and what happened at its last ticks
+    /// Show a schedule, its next runs, and what happened the last times it was due
     #[command(after_help = "EXAMPLES:\n  fnode schedule show nightly\n  fnode schedule show nightly --all")]
     Show {
         #[command(flatten)]
@@ -54,7 +54,7 @@ pub(crate) enum ScheduleCommand {
     /// Start no more runs until the schedule is resumed
     #[command(after_help = "EXAMPLES:\n  fnode schedule pause nightly\n  fnode schedule pause nightly --json")]
     Pause(ScheduleName),
-    /// Start runs again, beginning with the next tick
+    /// Start runs again, from the next scheduled time
     #[command(after_help = "EXAMPLES:\n  fnode schedule resume nightly\n  fnode schedule resume nightly --json")]
     Resume(ScheduleName),
     /// Start a run now, also if the schedule is paused

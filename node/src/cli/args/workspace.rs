@@ -60,7 +60,7 @@ pub(crate) enum WorkspaceCommand {
     Keep {
         #[command(flatten)]
         workspace: WorkspaceName,
-        /// Time from now, for example 12h. The word never ends an earlier request
+        /// Duration from now, for example 12h. Pass `never` to cancel an earlier `keep`
         #[arg(value_name = "DURATION", value_parser = seconds_or_never)]
         seconds: u32,
     },

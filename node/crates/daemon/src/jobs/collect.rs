@@ -60,8 +60,8 @@ impl Collected {
     }
 }
 
-/// Collects an attempt that has left no files except its log and the track file of a trial, without starting a task.
-/// `None` if one of them is too large for that.
+/// Collects the result at once, without a background task. The attempt must have written only its log and, for a trial,
+/// its track file. `None` if a file is too large, or if the runtime information is not ready yet.
 pub(crate) fn collect_log_alone(jobs: &Jobs, run: &Run, ended: &Ended) -> Option<Collected> {
     let log_len = logs::log_len(&logs::log_path(&jobs.context.home, run.attempt));
     if log_len > INLINE_MAX as u64 {

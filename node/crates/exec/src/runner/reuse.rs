@@ -19,14 +19,14 @@ use crate::runner::sys::Reaped;
 use crate::runner::tags::kill_tagged;
 use crate::runner::warm::{Plan, ReusableProcess};
 
-/// Maximum time between two jobs of a process. Meanwhile, nothing is reserved for it.
+/// Maximum time between two jobs of a process. No CPU or memory is reserved for it meanwhile.
 const IDLE_MAX: Duration = Duration::from_secs(1);
 
 /// The processes that may run another job.
 #[derive(Debug, Default)]
 pub(super) struct Reuse {
     pub(super) busy: BTreeMap<AttemptId, ReusableProcess>,
-    /// From oldest to newest. A process stays here until the runner has waited for it.
+    /// From oldest to newest. A process stays here until it gets a job, or until it has exited.
     idle: VecDeque<IdleProcess>,
 }
 
@@ -62,12 +62,12 @@ impl Reuse {
     fn kill_idle(&mut self, is_chosen: impl Fn(&IdleProcess) -> bool) {
         for idle in self.idle.iter_mut().filter(|idle| idle.until.is_some() && is_chosen(idle)) {
             idle.until = None;
-            // It may have left its group. Its other processes are killed when it has ended.
+            // It may have left its process group. Its other processes are killed when it has ended.
             signal(idle.reusable.process, Signal::KILL);
         }
     }
 
-    /// Gives `order` to the process that has waited longest.
+    /// Kills the idle processes of other job groups. Then gives `order` to the oldest idle process that fits, if any.
     fn hand_over(&mut self, order: &JobOrder) -> Option<IdleProcess> {
         // The job may need the memory that an idle process still holds.
         self.kill_idle(|idle| idle.reusable.group != order.start.attempt.job.group);
@@ -102,7 +102,8 @@ impl Attempts {
         }
     }
 
-    /// Ends the attempt but keeps its process. If that is unsafe, closes the socket, so that the process exits.
+    /// Ends the attempt but keeps its process. If that is unsafe, drops `reusable`. This closes the socket, and the
+    /// process exits.
     fn finish_alive(&mut self, id: AttemptId, mut reusable: ReusableProcess, now: Instant) {
         let Some(attempt) = self.live.get(&id) else { return };
         let Ok(row) = read_row(attempt.pid()) else { return };
@@ -133,7 +134,7 @@ impl Attempts {
         true
     }
 
-    /// Handles the end of a child that is no main process. An idle process may have started others, which end with it.
+    /// If `pid` was an idle process, removes it, kills the processes that it has started, and frees its cgroup.
     pub(super) fn on_other_reaped(&mut self, pid: u32) {
         let at = self.reuse.idle.iter().position(|idle| idle.reusable.process.pid == pid);
         let Some(IdleProcess { cgroup, tag, .. }) = at.and_then(|at| self.reuse.idle.remove(at)) else { return };

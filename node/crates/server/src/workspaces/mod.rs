@@ -68,7 +68,7 @@ fn spec_of(node: &NodeHandle, StoredWorkspace { workspace, .. }: &StoredWorkspac
     Ok(Arc::new(request.to_spec(Resolved { user: workspace.user.clone(), ..Resolved::default() })?))
 }
 
-/// Fails unless the caller has all rights of the workspace.
+/// Fails unless the caller may act as the workspace's user, use its secrets and read its inputs.
 fn require_rights(node: &NodeHandle, stored: &StoredWorkspace) -> Result<(), ApiError> {
     let spec = spec_of(node, stored)?;
     people::work::require_rights_of(node, &format!("workspace {}", stored.name), &spec)
