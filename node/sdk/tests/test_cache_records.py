@@ -1,7 +1,8 @@
-"""Tests that this package reads and writes cache records like the daemon, with the golden file of the daemon."""
+"""Tests that this package reads and writes cache records and results like the daemon, with files that both test."""
 
 import json
 import os
+import pickle
 import tempfile
 import unittest
 from pathlib import Path
@@ -9,10 +10,11 @@ from unittest import mock
 
 import support  # noqa: F401
 
-from foundations._cache.storage import entry_files
+from foundations._cache.storage import container, entry_files
 from foundations._cache.storage.container import Container
 
 GOLDEN = Path(__file__).resolve().parents[2] / "crates/daemon/tests/golden/node.CacheRecord.txt"
+RESULT = GOLDEN.parents[1] / "fixtures/cached_result.bin"
 KEY = "ab" * 32
 
 
@@ -55,3 +57,19 @@ class Records(unittest.TestCase):
             self.assertIsNotNone(entry_files.read(KEY))
         with mock.patch("os.getuid", return_value=1001):
             self.assertIsNone(entry_files.read(KEY))
+
+
+class Results(unittest.TestCase):
+    """The daemon reads the header of the same file in `node/crates/daemon/src/cache/queries.rs`."""
+
+    PARTS = [["function", "lab.train", "aa"], ["argument", "größe", "bb"]]
+    BUFFER = bytes(range(64))
+
+    def test_a_result_is_written_with_the_same_bytes(self):
+        pickled = container.to_pickle(pickle.PickleBuffer(self.BUFFER))
+        written = container.pack_pickled(pickled, self.PARTS, {"found_by": KEY})
+        self.assertEqual(written.joined(), RESULT.read_bytes())
+
+    def test_a_result_is_read(self):
+        value, header = container.unpack(memoryview(RESULT.read_bytes()))
+        self.assertEqual((bytes(value), header["parts"], header["found_by"]), (self.BUFFER, self.PARTS, KEY))

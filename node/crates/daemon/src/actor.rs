@@ -35,16 +35,16 @@ use crate::cluster::admission::Admission;
 use crate::cluster::exclusion::{Exclusion, Membership};
 use crate::cluster::net_orders::NetOrders;
 use crate::cluster::peers::Peers;
-use crate::context::{Context, NodeNews, unix_ms};
-use crate::event_loop::{Command, ViewSnapshot};
+use crate::context::{CLUSTER_LOG_TARGET, Context, NodeNews, unix_ms};
+use crate::event_loop::{Command, CommandInbox, ViewSnapshot};
 use crate::jobs::Jobs;
 use crate::jobs::attempts::{Attempts, Done, STOP_GRACE};
 use crate::jobs::directories::take_unneeded_dirs;
-use crate::jobs::tracking::Update;
-use crate::jobs::unfinished::Unfinished;
 use crate::machine::Machine;
+use crate::peer_messages::encode_control_message;
 use crate::replication::Replication;
-use crate::start::{CommandInbox, dialable};
+use crate::task_report::{TaskReport, TrackUpdate};
+use crate::unfinished::Unfinished;
 use exec::client::{RunnerEvent, RunnerEvents};
 use exec::protocol::ShutdownWhen;
 use metrics::TagChange;
@@ -65,9 +65,6 @@ const GOODBYE_MAX: Duration = Duration::from_secs(5);
 const INTERRUPT_MAX: Duration = STOP_GRACE.saturating_add(Duration::from_secs(3));
 /// Maximum number of streams that are served to peers at the same time. Further streams are closed at once.
 pub(crate) const SERVED_MAX: usize = 256;
-
-/// Log target for events of the cluster that `daemon.log` contains at the default log level.
-pub const CLUSTER_LOG_TARGET: &str = "fnode::cluster";
 
 /// The event loop and everything that it owns.
 pub(crate) struct Actor {
@@ -129,21 +126,6 @@ struct Closing {
 enum PendingRequest {
     Submit(oneshot::Sender<Result<Vec<NodeId>, RequestError>>),
     Write(oneshot::Sender<Result<(), RequestError>>),
-}
-
-/// What a task reports to the loop. The channel is unbounded: most reports belong to one effect of the core, and the
-/// others come at fixed intervals.
-pub(crate) enum TaskReport {
-    /// Something that the core must learn.
-    Input(Input),
-    /// Metrics, parameters and tags that a job reported.
-    Tracked(Box<Update>),
-    Stored {
-        ticket: StoreTicket,
-        result: Result<Committed, StoreError>,
-    },
-    /// The failed commits are to be tried again now.
-    RetryCommits,
 }
 
 impl Actor {
@@ -238,7 +220,7 @@ impl Actor {
     fn run_effect(&mut self, effect: Effect) {
         match effect {
             Effect::Send { to, message } => {
-                send(&self.context, to, &message);
+                self.context.send(to, &message);
             }
             Effect::Store { ticket, entries } => {
                 self.state.commits.push(ticket, entries);
@@ -337,7 +319,7 @@ impl Actor {
         let context = self.context.clone();
         tokio::task::spawn_blocking(move || {
             for message in entries_for(&context, &ranges) {
-                send(&context, to, &message);
+                context.send(to, &message);
             }
         });
     }
@@ -349,8 +331,7 @@ impl Actor {
             let fetched = context.blob_link.fetch_bundle(bundle.manifest, &[from]).await;
             let complete = match fetched {
                 Ok(files) => {
-                    let (blobs, ids) =
-                        (context.blobs.clone(), crate::replication::bundle::contents(bundle.manifest, &files));
+                    let (blobs, ids) = (context.blobs.clone(), crate::bundle::contents(bundle.manifest, &files));
                     let sync = move || {
                         if !blobs.is_whole(bundle.manifest) {
                             blobs.sync(&ids)?;
@@ -409,7 +390,7 @@ impl Actor {
     }
 
     /// Writes the metrics, parameters and tags that a job reported into the log.
-    fn write_update(&mut self, Update { attempt, tracked, tags }: Update) {
+    fn write_update(&mut self, TrackUpdate { attempt, tracked, tags }: TrackUpdate) {
         let mark = |tag: TagChange| match tag.value {
             Some(value) => Mark::Tagged { key: tag.key, value },
             None => Mark::Untagged { key: tag.key },
@@ -506,7 +487,7 @@ impl Actor {
             cluster: self.context.cluster.0,
             cluster_name: self.context.cluster.1.clone(),
             secret: self.admission.secret().clone(),
-            addrs: dialable(&self.context).iter().map(ToString::to_string).collect(),
+            addrs: self.context.dialable_addrs().iter().map(ToString::to_string).collect(),
             expires_unix_ms: expires,
         }
     }
@@ -570,8 +551,8 @@ impl Actor {
                     self.send_to_all(&Message::Addrs(vec![(node, hello.listen_addrs.clone())]));
                 }
                 let book = Message::Addrs(self.peers.address_book());
-                send(&self.context, node, &book);
-                send(&self.context, node, &self.admission.greeting(self.core.view(), node));
+                self.context.send(node, &book);
+                self.context.send(node, &self.admission.greeting(self.core.view(), node));
                 self.membership.on_admitted();
                 self.state.inputs.push(Input::Connected(node));
             }
@@ -691,10 +672,11 @@ impl Actor {
         }
     }
 
-    /// Informs the cache, the archive and event streams about changed records.
+    /// Informs the cache, the archive, the jobs and event streams about changed records.
     fn note_changes(&mut self, changed: &[(RecordKey, Record)]) {
         crate::cache::follow(&self.cache, changed);
         self.archives.follow(changed);
+        self.jobs.follow(changed);
         self.state.inputs.extend(crate::jobs::drafts::published_files(changed).map(Input::Reviewed));
         self.context.changes.note(changed, self.core.view());
         for (key, record) in changed {
@@ -740,7 +722,7 @@ impl Actor {
 
     fn on_news(&self, news: &News) {
         if matches!(news, News::NodeUp(_) | News::NodeDown(_)) {
-            let _ = self.context.changes.all.send(crate::Change::Members);
+            let _ = self.context.changes.all.send(crate::changes::Change::Members);
         }
         let reported = match news {
             News::NodeUp(node) => {
@@ -870,7 +852,7 @@ impl Actor {
     }
 
     fn send_to_all(&self, message: &Message) {
-        let Some(bytes) = encode(message) else { return };
+        let Some(bytes) = encode_control_message(message) else { return };
         let connected = self.core.view().nodes.iter().filter(|(_, seen)| seen.connected);
         for (&node, _) in connected.filter(|&(&node, _)| node != self.context.me) {
             let _ = self.context.net.send(node, bytes.clone());
@@ -904,24 +886,6 @@ impl Actor {
             let addrs = addrs.iter().filter_map(|addr| addr.parse().ok()).collect();
             self.net_orders.learn_addrs(node, addrs);
         }
-    }
-}
-
-/// Encodes a message. `None` if it is too large for peers to accept. That is a bug, but it must not stop this node.
-fn encode(message: &Message) -> Option<bytes::Bytes> {
-    match codec::encode_bounded(message) {
-        Ok(bytes) => Some(bytes.into()),
-        Err(error) => {
-            tracing::error!(%error, "a message is too large and was not sent; please report this bug");
-            None
-        }
-    }
-}
-
-/// Sends a message. It is dropped if the queue is full: messages are repeated, or their loss is repaired later.
-pub(crate) fn send(context: &Context, to: NodeId, message: &Message) {
-    if let Some(bytes) = encode(message) {
-        let _ = context.net.send(to, bytes);
     }
 }
 

@@ -10,8 +10,7 @@ use proto::view::View;
 use proto::{DocumentKey, GroupId, JobId};
 use tokio::sync::{broadcast, watch};
 
-use crate::jobs::client_runs::{OpenRuns, RUN_DOCUMENTS};
-use crate::journals::BATCHES_PREFIX;
+use crate::collections::{BATCHES_PREFIX, RUN_DOCUMENTS};
 
 /// Maximum number of changed jobs that are remembered. With more, the reader must read all records again.
 const CHANGED_MAX: usize = 100_000;
@@ -49,7 +48,6 @@ pub(crate) struct Changes {
     jobs: Mutex<Option<BTreeSet<JobId>>>,
     transitions: broadcast::Sender<Transition>,
     recent: Mutex<VecDeque<Transition>>,
-    pub(crate) open_runs: OpenRuns,
     /// Wakes the trials that wait for their next plan.
     pub(crate) trials: watch::Sender<()>,
     /// Wakes the requests that wait for batches of a journal.
@@ -67,7 +65,6 @@ impl Default for Changes {
             jobs: Mutex::default(),
             transitions: broadcast::Sender::new(TRANSITIONS_MAX),
             recent: Mutex::default(),
-            open_runs: OpenRuns::default(),
             trials: watch::Sender::new(()),
             journals: watch::Sender::new(()),
             people: watch::Sender::new(0),
@@ -84,10 +81,7 @@ impl Changes {
                 let _ = self.all.send(change);
             }
             match (key, record) {
-                (RecordKey::Job(job), Record::Job(record)) => {
-                    self.note_job(*job);
-                    self.open_runs.note(job.group, record);
-                }
+                (RecordKey::Job(job), Record::Job(_)) => self.note_job(*job),
                 (RecordKey::Trial(_), _) => self.trials.send_replace(()),
                 (RecordKey::Document(key), _) if key.collection.starts_with(BATCHES_PREFIX) => {
                     self.journals.send_replace(());

@@ -9,12 +9,12 @@ use proto::ByteSize;
 use proto::snapshotting::SnapshotRules;
 
 use crate::archive::Places;
+use crate::blob_link::rate::COPY_RATE;
 use crate::cache::trust::CacheTrust;
 use crate::cleanup::Retention;
 use crate::home::Home;
 use crate::jobs::accounts::JobUsers;
 use crate::jobs::containers::ContainerConfig;
-use crate::replication::rate::COPY_RATE;
 
 /// Default port for connections between nodes.
 pub const P2P_PORT: u16 = 4680;
@@ -60,7 +60,7 @@ pub struct Config {
     /// Which users' cached results the programs on this node may load.
     pub cache_trust: CacheTrust,
     /// If set, the owner of this machine comes first.
-    pub when_idle: Option<crate::WhenIdle>,
+    pub when_idle: Option<crate::jobs::owner::WhenIdle>,
     /// Which container engines may be used.
     pub containers: ContainerConfig,
     /// Path of this program, which is also used to start the runner.

@@ -2,16 +2,21 @@
 //! identity of this node. Features receive it when the daemon starts. State that belongs to one feature is in the folder
 //! of that feature.
 
+use proto::message::Message;
 use proto::{ClusterId, NodeId};
 use serde::Serialize;
 use tokio::sync::broadcast;
 
+use crate::blob_link::BlobLink;
 use crate::event_loop::EventLoop;
 use crate::home::Home;
-use crate::replication::fetch::BlobLink;
+use crate::peer_messages::encode_control_message;
 use blobs::BlobStore;
-use net::NetHandle;
+use net::{Multiaddr, NetHandle};
 use store::Store;
+
+/// Log target for events of the cluster that `daemon.log` contains at the default log level.
+pub const CLUSTER_LOG_TARGET: &str = "fnode::cluster";
 
 pub(crate) struct Context {
     pub(crate) home: Home,
@@ -26,7 +31,6 @@ pub(crate) struct Context {
     pub(crate) net: NetHandle,
     pub(crate) event_loop: EventLoop,
     pub(crate) changes: crate::changes::Changes,
-    pub(crate) counters: crate::counters::Counters,
     pub(crate) news: broadcast::Sender<NodeNews>,
 }
 
@@ -52,6 +56,20 @@ pub enum NodeNews {
 }
 
 impl Context {
+    /// Sends a message. It is dropped if the queue is full: messages are repeated, or their loss is repaired later.
+    pub(crate) fn send(&self, to: NodeId, message: &Message) {
+        if let Some(bytes) = encode_control_message(message) {
+            let _ = self.net.send(to, bytes);
+        }
+    }
+
+    /// The addresses at which peers can reach this node, including its peer ID.
+    pub(crate) fn dialable_addrs(&self) -> Vec<Multiaddr> {
+        let peer = net::peer_id_of(self.me);
+        let addrs = self.net.listen_addrs();
+        addrs.into_iter().map(|addr| addr.with_p2p(peer).unwrap_or_else(|addr| addr)).collect()
+    }
+
     /// Logs a warning and shows it to users who follow the events of this node.
     pub(crate) fn notice(&self, text: String) {
         tracing::warn!("{text}");

@@ -28,19 +28,17 @@ impl Counters {
         recent.truncate(REMEMBERED_MAX);
         number
     }
-}
 
-impl Context {
     /// The next number of the counter `name`. `at_least` is the first one that is unused according to the log.
-    pub(crate) async fn next_number(&self, name: &str, at_least: u64) -> Result<u64, NodeError> {
+    pub(crate) async fn next_number(&self, context: &Context, name: &str, at_least: u64) -> Result<u64, NodeError> {
         let counter = blake3::hash(name.as_bytes()).as_bytes().first_chunk().copied().unwrap_or_default();
-        let nodes = self.event_loop.providers().await?.into_iter().chain([self.me]);
-        if let Some(manager) = nodes.max_by_key(|&node| rank(GroupId(counter), node)).filter(|&node| node != self.me)
+        let nodes = context.event_loop.providers().await?.into_iter().chain([context.me]);
+        if let Some(manager) = nodes.max_by_key(|&node| rank(GroupId(counter), node)).filter(|&node| node != context.me)
             && let Some(PeerResponse::Number(number)) =
-                ask(self, manager, &PeerRequest::NextNumber { counter, at_least }).await
+                ask(context, manager, &PeerRequest::NextNumber { counter, at_least }).await
         {
             return Ok(number);
         }
-        Ok(self.counters.next(counter, at_least))
+        Ok(self.next(counter, at_least))
     }
 }

@@ -1,12 +1,15 @@
 //! Errors that users see when a node cannot execute a request.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use proto::core_io::RequestError;
 
-use crate::event_loop::ANSWER_MAX;
 use objects::StorageError;
 use store::StoreError;
+
+/// Maximum time to wait for a response of the event loop. It is longer than all timeouts in the core.
+pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(20);
 
 /// Why a node could not execute a request.
 #[derive(Debug, thiserror::Error)]

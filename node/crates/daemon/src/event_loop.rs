@@ -14,13 +14,14 @@ use proto::view::NodeView;
 use proto::{GroupId, GroupSpec, JobId, NodeId};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::error::NodeError;
-
-/// Maximum time to wait for a response of the event loop. It is longer than all timeouts in the core.
-pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(20);
+use crate::error::{ANSWER_MAX, NodeError};
+use crate::unfinished::Unfinished;
 
 /// Sends commands to the event loop.
 pub(crate) struct EventLoop(pub(crate) mpsc::Sender<Command>);
+
+/// Receives the commands of the [`EventLoop`].
+pub(crate) type CommandInbox = mpsc::Receiver<Command>;
 
 /// A request to the event loop.
 pub(crate) enum Command {
@@ -45,7 +46,7 @@ pub(crate) enum Command {
         job: JobId,
         answer: oneshot::Sender<Option<Explanation>>,
     },
-    Unfinished(oneshot::Sender<crate::jobs::unfinished::Unfinished>),
+    Unfinished(oneshot::Sender<Unfinished>),
     Ledger(oneshot::Sender<proto::people::Ledger>),
     Pause(bool, oneshot::Sender<()>),
     /// Reads the capacity of this machine again now.

@@ -2,10 +2,11 @@
 //! for each feature. It contains no logic of a feature, and no feature uses it.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use proto::event::{Event, Mark};
 use proto::explain::Explanation;
+use proto::people::Policy;
 use proto::record::{GroupRecord, JobRecord, NodeRecord};
 use proto::{ClusterId, ContentId, DocumentKey, GroupId, GroupSpec, JobId, Manifest, Member, NodeId};
 use tokio::sync::broadcast;
@@ -16,6 +17,7 @@ use crate::changes::{Change, Transition};
 use crate::cleanup::Cleanup;
 use crate::cluster::exclusion::Membership;
 use crate::context::{Context, NodeNews};
+use crate::counters::Counters;
 use crate::error::NodeError;
 use crate::event_loop::{Command, ViewSnapshot};
 use crate::home::Home;
@@ -28,6 +30,9 @@ use crate::versions::Versions;
 use blobs::BlobStore;
 use store::{GroupFilter, ProjectSummary};
 
+/// The policy (`people.rs`), and the number of changes that it includes.
+type CachedPolicy = Arc<Mutex<Option<(u64, Arc<Policy>)>>>;
+
 /// A handle to a running node. All clones control the same node.
 #[derive(Clone)]
 pub struct NodeHandle {
@@ -35,10 +40,11 @@ pub struct NodeHandle {
     pub(crate) archives: Arc<Archives>,
     pub(crate) cache: Arc<Cache>,
     pub(crate) cleanup: Arc<Cleanup>,
+    pub(crate) counters: Arc<Counters>,
     pub(crate) jobs: Arc<Jobs>,
     pub(crate) journals: Arc<Journals>,
     pub(crate) membership: Arc<Membership>,
-    pub(crate) policy: crate::people::CachedPolicy,
+    pub(crate) policy: CachedPolicy,
     pub(crate) replication: Arc<Replication>,
     pub(crate) sweeps: Arc<Sweeps>,
 }
@@ -361,7 +367,7 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError`].
     pub async fn next_number(&self, name: &str, at_least: u64) -> Result<u64, NodeError> {
-        self.context.next_number(name, at_least).await
+        self.counters.next_number(&self.context, name, at_least).await
     }
 
     /// The jobs and groups whose records have changed since the last call. `None` if all may have changed. There can be

@@ -5,14 +5,20 @@
 //! `journals`, `versions`. A feature is a struct with its own state, the `Context` (`context.rs`) and the few features that it uses.
 //! `handle.rs` gives the HTTP server access to all of them.
 //!
+//! Imports point only downwards. `start.rs`, `actor.rs`, `peer_server.rs` and `handle.rs` are above the features.
+//! `context.rs`, `event_loop.rs` and `peer_requests.rs` are below them. `cluster-tests/tests/tidy.rs` has the order.
+//!
 //! Decisions about jobs, members and log entries are in `proto`.
 
 mod actor;
 pub mod archive;
+mod blob_link;
+mod bundle;
 pub mod cache;
 mod changes;
 pub mod cleanup;
 pub(crate) mod cluster;
+mod collections;
 mod config;
 mod context;
 mod counters;
@@ -33,10 +39,12 @@ pub(crate) mod replication;
 pub mod sdk;
 mod start;
 mod sweeps;
+mod task_report;
+mod unfinished;
 pub mod versions;
 
-pub use actor::CLUSTER_LOG_TARGET;
 pub use archive::Places;
+pub use blob_link::rate::{COPY_RATE, COPY_RATE_MIN};
 pub use cache::trust::CacheTrust;
 pub use changes::{Change, Transition};
 pub use cleanup::Retention;
@@ -44,7 +52,7 @@ pub use cluster::exclusion::Membership;
 pub use cluster::lineage::LINEAGE_VARIABLE;
 pub use cluster::{Cluster, ClusterError};
 pub use config::{API_PORT, Config, P2P_PORT};
-pub use context::{NodeNews, unix_ms};
+pub use context::{CLUSTER_LOG_TARGET, NodeNews, unix_ms};
 pub use error::NodeError;
 pub use event_loop::ViewSnapshot;
 pub use handle::{NodeHandle, Resolved};
@@ -55,10 +63,10 @@ pub use jobs::logs::LogChunk;
 pub use jobs::owner::WhenIdle;
 pub use jobs::requests::Accepted;
 pub use jobs::secrets::{SECRET_MAX, SecretError, Secrets};
-pub use journals::{Cursor, JournalAppend, Journals};
+pub use journals::Journals;
+pub use peer_messages::payloads::{Cursor, JournalAppend};
 pub use private_files::write_private;
 pub use replication::Replication;
-pub use replication::rate::{COPY_RATE, COPY_RATE_MIN};
 pub use start::{Running, StartError, start};
 pub use sweeps::{ReportDecision, StoredSweeps, Sweeps, TrialReport};
 

@@ -3,7 +3,7 @@
 //! [`PeerRequest::Removed`] is remembered, that [`PeerRequest::Receive`] adds to a job, that
 //! [`PeerRequest::AppendToJournal`] adds to a journal, and that [`PeerRequest::Version`] can ask for a copy.
 //! [`PeerRequest::Environment`] can ask to build or to pack a Python environment.
-//! `peer_server.rs` answers them.
+//! `peer_server.rs` answers them. The values in them are defined in `peer_messages`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,16 +14,13 @@ use proto::track::Tracked;
 use proto::{AttemptId, CacheKey, ContentId, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::archive::Archived;
-use crate::cache::hits::HitRow;
-use crate::cache::single_flight::Renewal;
 use crate::context::Context;
-use crate::jobs::environments::{EnvironmentAnswer, EnvironmentQuestion};
-use crate::jobs::receive::{Addition, Receipt};
-use crate::journals::ordering::{AppendOutcome, JournalAppend};
+use crate::peer_messages::environments::{EnvironmentAnswer, EnvironmentQuestion};
+use crate::peer_messages::payloads::{
+    Addition, AppendOutcome, Archived, HeldRequest, HitRow, JournalAppend, Receipt, Renewal,
+};
+use crate::peer_messages::versions::{VersionRequest, VersionResponse};
 use crate::peer_messages::{read_message, write_message};
-use crate::replication::copies::HeldRequest;
-use crate::versions::{VersionRequest, VersionResponse};
 use metrics::{Names, Page, PointRange, PointSelection};
 use net::BulkProtocol;
 
@@ -166,6 +163,7 @@ pub(crate) async fn ask_within(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::peer_messages::payloads::Cursor;
     use fixtures::attack::attack;
     use fixtures::golden::{Sample, check};
 
@@ -197,7 +195,7 @@ mod tests {
         let archived = PeerRequest::Archived(attempt.job);
         let append = PeerRequest::AppendToJournal(JournalAppend {
             journal: "studies".to_owned(),
-            after: crate::Cursor { length: 2, last: 0xab },
+            after: Cursor { length: 2, last: 0xab },
             id: "first".to_owned(),
             user: "ada".to_owned(),
             entries: vec!["{}".to_owned()],

@@ -90,9 +90,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::Receive { attempt, addition } => {
             PeerResponse::Received(receive::serve(&node.jobs, attempt, addition).await)
         }
-        PeerRequest::NextNumber { counter, at_least } => {
-            PeerResponse::Number(node.context.counters.next(counter, at_least))
-        }
+        PeerRequest::NextNumber { counter, at_least } => PeerResponse::Number(node.counters.next(counter, at_least)),
         PeerRequest::AppendToJournal(append) => PeerResponse::Appended(ordering::order(&node.journals, append).await),
         PeerRequest::JournalLength(name) => {
             PeerResponse::JournalLength(ordering::length(&node.journals, &name).await.ok()?)

@@ -1,35 +1,15 @@
 //! Keeps the parsed documents about people in memory, because every request needs them. Only those that have
 //! changed are read again. The rules are in `proto::people`.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, PoisonError};
 
+use proto::GroupSpec;
 use proto::people::{Actor, Key, Ledger, Level, PEOPLE, Policy, Refusal};
-use proto::record::{Record, RecordKey};
-use proto::{DocumentKey, GroupSpec};
 use tokio::sync::watch;
 
-use crate::context::Context;
 use crate::error::NodeError;
 use crate::event_loop::Command;
 use crate::handle::NodeHandle;
-
-impl Context {
-    /// The documents about people, for the core. It needs the weights and the quotas.
-    pub(crate) fn people_records(&self) -> Vec<(RecordKey, Record)> {
-        let read = || -> Result<_, NodeError> {
-            let mut records = Vec::new();
-            for (name, _) in self.documents(PEOPLE)? {
-                let key = RecordKey::Document(DocumentKey::new(PEOPLE, name));
-                records.extend(self.store.record(&key)?.map(|record| (key, record)));
-            }
-            Ok(records)
-        };
-        read().inspect_err(|error| tracing::error!(%error, "cannot read weights and quotas")).unwrap_or_default()
-    }
-}
-
-/// The policy, and the number of changes that it includes.
-pub(crate) type CachedPolicy = Arc<Mutex<Option<(u64, Arc<Policy>)>>>;
 
 impl NodeHandle {
     /// # Errors

@@ -1,6 +1,7 @@
 //! Reads records exactly as the log has them. `jobs/records.rs` adds what users see in addition: the latest metrics of
 //! running jobs, and the state of client runs.
 
+use proto::people::PEOPLE;
 use proto::record::{GroupRecord, JobRecord, Record, RecordKey};
 use proto::{DocumentKey, GroupId, JobId};
 
@@ -8,6 +9,19 @@ use crate::context::Context;
 use crate::error::NodeError;
 
 impl Context {
+    /// The documents about people, for the core. It needs the weights and the quotas.
+    pub(crate) fn people_records(&self) -> Vec<(RecordKey, Record)> {
+        let read = || -> Result<_, NodeError> {
+            let mut records = Vec::new();
+            for (name, _) in self.documents(PEOPLE)? {
+                let key = RecordKey::Document(DocumentKey::new(PEOPLE, name));
+                records.extend(self.store.record(&key)?.map(|record| (key, record)));
+            }
+            Ok(records)
+        };
+        read().inspect_err(|error| tracing::error!(%error, "cannot read weights and quotas")).unwrap_or_default()
+    }
+
     pub(crate) fn group(&self, group: GroupId) -> Result<Option<GroupRecord>, NodeError> {
         match self.store.record(&RecordKey::Group(group))? {
             Some(Record::Group(record)) => Ok(Some(record)),

@@ -18,11 +18,12 @@ use tokio::time::Instant;
 use crate::actor::{Actor, SERVED_MAX, State};
 use crate::archive;
 use crate::archive::Archives;
+use crate::blob_link::BlobLink;
 use crate::cache::single_flight;
 use crate::cache::socket;
 use crate::cache::{self, Cache};
 use crate::cleanup::Cleanup;
-use crate::cluster::admission::Admission;
+use crate::cluster::admission::{Admission, gate};
 use crate::cluster::exclusion::{Exclusion, Membership};
 use crate::cluster::net_orders::NetOrders;
 use crate::cluster::peers::Peers;
@@ -30,7 +31,7 @@ use crate::cluster::{Cluster, ClusterError};
 use crate::config::Config;
 use crate::context::Context;
 use crate::context::unix_ms;
-use crate::event_loop::{Command, EventLoop};
+use crate::event_loop::EventLoop;
 use crate::handle::NodeHandle;
 use crate::home::Home;
 use crate::jobs::accounts::{self, Accounts};
@@ -41,14 +42,13 @@ use crate::jobs::{Jobs, Programs};
 use crate::journals::Journals;
 use crate::machine::Machine;
 use crate::replication::Replication;
-use crate::replication::fetch::BlobLink;
 use crate::sweeps::Sweeps;
 use blobs::{BlobError, BlobStore};
 use exec::client::{RunnerError, RunnerHandle, RunnerLaunch};
 use exec::environment::{EnvironmentError, Environments};
 use exec::inventory::Caps;
 use exec::runner::RunnerFiles;
-use net::{self, DialError, GateRules, IdentityError, Multiaddr, Net, NetConfig, NetError, NetHandle};
+use net::{self, DialError, IdentityError, Multiaddr, Net, NetConfig, NetError, NetHandle};
 use objects::{Credentials, CredentialsError, Objects};
 use store::{Recovered, Store, StoreError};
 
@@ -212,7 +212,6 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         news,
         event_loop: EventLoop(commands),
         changes: Default::default(),
-        counters: Default::default(),
     });
     // Jobs that do not import the package can run without it.
     let sdk = crate::sdk::Unpacked::open(&config.home.sdk());
@@ -239,6 +238,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         cleanup: Arc::new(Cleanup::new(context.clone(), jobs.clone(), cache.clone())),
         journals: Arc::new(Journals::new(context.clone())),
         sweeps: Arc::new(Sweeps::new(context.clone(), jobs.clone())),
+        counters: Arc::default(),
         policy: Arc::default(),
         replication,
         archives,
@@ -257,7 +257,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     }
     let (done, done_inbox) = mpsc::unbounded_channel();
     let removed = removed_members(&recovered);
-    let addrs = dialable(&node.context);
+    let addrs = node.context.dialable_addrs();
     note_place(&config.home, &config.name, &addrs);
     let core = Core::new(Boot {
         identity: Signer::from_seed(seed),
@@ -432,18 +432,6 @@ fn removed_members(recovered: &Recovered) -> BTreeSet<NodeId> {
     removed.collect()
 }
 
-/// The rules for incoming connections. Nodes with the current secret may connect, except removed ones. With an earlier
-/// secret, only known members may connect.
-pub(crate) fn gate(cluster: &Cluster, removed: &BTreeSet<NodeId>) -> GateRules {
-    let latest = cluster.keyring.latest();
-    GateRules {
-        current: latest.secret.clone(),
-        earlier: cluster.keyring.earlier().to_vec(),
-        admitted_by_earlier_secret: latest.members.difference(removed).copied().collect(),
-        shut_out: latest.removed.union(removed).copied().collect(),
-    }
-}
-
 async fn net_config(config: &Config, cluster: &Cluster, identity: net::Identity, recovered: &Recovered) -> NetConfig {
     let multiaddr = |addr: &std::net::SocketAddr, port: u16| net::multiaddr_of((addr.ip(), port).into());
     let mut listen = Vec::with_capacity(config.listen.len());
@@ -532,13 +520,6 @@ fn runner_launch(config: &Config) -> Result<RunnerLaunch, StartError> {
     Ok(RunnerLaunch { files, exe, daemon_command: daemon })
 }
 
-/// The addresses at which peers can reach this node, including its peer ID.
-pub(crate) fn dialable(context: &Context) -> Vec<Multiaddr> {
-    let peer = net::peer_id_of(context.me);
-    let addrs = context.net.listen_addrs();
-    addrs.into_iter().map(|addr| addr.with_p2p(peer).unwrap_or_else(|addr| addr)).collect()
-}
-
 /// Serves the streams that peers open, each in a task of its own.
 async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBulk>) {
     let others = Arc::new(Semaphore::new(SERVED_MAX));
@@ -570,6 +551,3 @@ async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBu
         });
     }
 }
-
-/// Receives the commands of the [`EventLoop`].
-pub(crate) type CommandInbox = mpsc::Receiver<Command>;

@@ -180,7 +180,7 @@ pub(crate) async fn deliver(archives: &Archives, attempt: AttemptId, task: &Task
 }
 
 async fn try_deliver(archives: &Archives, attempt: AttemptId, task: &Task) -> Result<Ran, Failure> {
-    let local_error = |error: crate::NodeError| Failure::Here(error.to_string());
+    let local_error = |error: crate::error::NodeError| Failure::Here(error.to_string());
     let (Some(group), Some(record)) = (
         archives.context.group(attempt.job.group).map_err(local_error)?,
         archives.context.job(attempt.job).map_err(local_error)?,

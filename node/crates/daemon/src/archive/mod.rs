@@ -24,8 +24,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use self::upload_queue::{Subject, Task, UploadQueue};
-use crate::context::Context;
-use crate::context::unix_ms;
+use crate::context::{CLUSTER_LOG_TARGET, Context, unix_ms};
+pub use crate::peer_messages::payloads::Archived;
 use crate::replication::Replication;
 use objects::{Objects, Place, StorageError, Why};
 
@@ -95,19 +95,6 @@ pub(crate) enum Failure {
     Store(StorageError),
     /// An error on this node, as one line of text.
     Here(String),
-}
-
-/// Whether the files of a job are in an archive.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum Archived {
-    /// The job has no archive or has left no files.
-    No,
-    /// The files are in the archive.
-    Done { place: String, unix_ms: u64 },
-    /// The files have not been uploaded yet. `why` contains the last error, if there was one.
-    Queued { place: String, why: Option<String> },
-    /// The archive cannot be checked now.
-    Unknown { place: String, why: String },
 }
 
 impl Archives {
@@ -220,7 +207,7 @@ impl Uploads {
         match result {
             Some(Ok(())) => {
                 if outages.remove(&place).is_some() {
-                    tracing::info!(target: super::CLUSTER_LOG_TARGET, %place, "the object store works again");
+                    tracing::info!(target: CLUSTER_LOG_TARGET, %place, "the object store works again");
                 }
             }
             Some(Err(line)) => {

@@ -11,23 +11,12 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use serde::{Deserialize, Serialize};
+pub use crate::peer_messages::payloads::HitRow;
 
 /// Maximum number of pairs of project and user. Programs can name any project, so more pairs are not counted.
 const PAIRS_MAX: usize = 1_000;
 /// Maximum number of bytes that are read from `hits.log` at a time. Honest programs write much less.
 const PROGRAM_LOG_MAX: u64 = 16 << 20;
-
-/// The hits of one user in one project.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HitRow {
-    pub project: String,
-    pub user: String,
-    /// Number of results that were found.
-    pub hits: u64,
-    /// Time that the computations of these results had taken, in milliseconds.
-    pub saved_ms: u64,
-}
 
 /// The counts of this node and the files in which they are stored.
 #[derive(Debug)]

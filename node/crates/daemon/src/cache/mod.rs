@@ -79,7 +79,7 @@ pub(crate) struct Offer {
     pub(crate) made_unix_ms: u64,
     pub(crate) expires_unix_ms: Option<u64>,
     pub(crate) parts: ContentId,
-    pub(crate) given: FetchedEntry,
+    pub(crate) entry: FetchedEntry,
 }
 
 /// The bytes of a cached result.
@@ -335,7 +335,7 @@ pub(crate) async fn keep(cache: &Arc<Cache>, offer: Offer, reader: Reader) -> Re
 
 /// Makes the bytes of a result durable. Returns the bytes if they are small and belong into the log entry.
 fn make_durable(cache: &Cache, offer: Offer) -> Result<(CacheEntry, Vec<Vec<u8>>), NodeError> {
-    let (content, bytes, inline) = match offer.given {
+    let (content, bytes, inline) = match offer.entry {
         FetchedEntry::Here(bytes) if bytes.len() <= INLINE_MAX => {
             (ContentId::of(&bytes), bytes.len() as u64, vec![bytes])
         }
@@ -482,7 +482,7 @@ fn take_unlogged(cache: &Cache, key: CacheKey) -> Result<Option<Offer>, NodeErro
         if !line.inline && (line.seen.is_none() || line.seen != Seen::of(&beside)) {
             return None;
         }
-        let given = if line.inline { FetchedEntry::Here(body) } else { FetchedEntry::File(beside) };
+        let entry = if line.inline { FetchedEntry::Here(body) } else { FetchedEntry::File(beside) };
         let is_short = [&line.function, &line.project, &line.user].iter().all(|name| name.len() <= NAME_MAX);
         is_short.then(|| Offer {
             key,
@@ -494,7 +494,7 @@ fn take_unlogged(cache: &Cache, key: CacheKey) -> Result<Option<Offer>, NodeErro
             expires_unix_ms: line.expires_unix_ms,
             // The hash of the key's parts is not in the record. The parts themselves are stored in the result.
             parts: ContentId([0; 32]),
-            given,
+            entry,
         })
     });
     if offer.is_none() || !contents.is_empty() {

@@ -49,6 +49,6 @@ fn offer(key: CacheKey, entry: CacheEntry, file: std::path::PathBuf) -> Offer {
         made_unix_ms: entry.made_unix_ms,
         expires_unix_ms: entry.expires_unix_ms,
         parts: entry.parts,
-        given: FetchedEntry::File(file),
+        entry: FetchedEntry::File(file),
     }
 }

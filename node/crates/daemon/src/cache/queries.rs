@@ -272,6 +272,16 @@ mod tests {
         [MAGIC.as_slice(), &len, head.as_bytes(), b"pickle"].concat()
     }
 
+    /// `node/sdk/tests/test_cache_records.py` checks that the Python package writes exactly these bytes.
+    #[test]
+    fn the_header_that_the_python_package_writes_is_read() {
+        let head = head_in(include_bytes!("../../tests/fixtures/cached_result.bin").as_slice()).unwrap();
+        let part = |kind: &str, name: &str, digest: &str| ((kind.to_owned(), name.to_owned()), digest.to_owned());
+        let parts = Parts::from([part("function", "lab.train", "aa"), part("argument", "größe", "bb")]);
+        assert_eq!(parts_in(&head), Some(parts));
+        assert_eq!(head["found_by"].as_str().unwrap().parse::<CacheKey>().ok(), Some(CacheKey([0xab; 32])));
+    }
+
     #[test]
     fn the_parts_of_a_key_are_read_from_the_header_of_a_result() {
         let bytes = container(r#"{"kind":"pickle5","parts":[["function","lab.f","aa"],["argument","x","bb"]]}  "#);

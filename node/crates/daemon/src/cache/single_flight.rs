@@ -17,6 +17,7 @@ use crate::cache::Cache;
 use crate::cache::trust::Reader;
 use crate::cache::{blocking, bring, changed};
 use crate::error::NodeError;
+use crate::peer_messages::payloads::Renewal;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 
 /// Maximum time that the managing node delays its response while another program computes.
@@ -34,10 +35,6 @@ struct Program {
     /// Number of requests of the program that wait for other programs.
     waits: u32,
 }
-
-/// A renewed lease, as it is sent to the node that manages the key: the key, the number of the program, and whether the
-/// program waits for another one.
-pub(crate) type Renewal = (CacheKey, u64, bool);
 
 /// The response to a program that requested a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

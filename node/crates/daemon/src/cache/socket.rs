@@ -384,7 +384,7 @@ impl Program {
         if !(store.seconds >= 0.0 && store.seconds.is_finite()) {
             return Err(wrong("seconds is not a valid duration"));
         }
-        let given = match (store.inline, store.file) {
+        let entry = match (store.inline, store.file) {
             (Some(text), None) => {
                 let bytes = base64::engine::general_purpose::STANDARD.decode(text);
                 let bytes = bytes.map_err(|error| wrong(&format!("inline is not base64: {error}")))?;
@@ -408,7 +408,7 @@ impl Program {
             made_unix_ms: unix_ms(),
             expires_unix_ms: store.expires_unix_ms,
             parts,
-            given,
+            entry,
         })
     }
 

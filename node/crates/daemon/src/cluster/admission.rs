@@ -22,7 +22,6 @@ use crate::cluster::lineage::lineage;
 use crate::cluster::net_orders::NetOrders;
 use crate::context::Context;
 use crate::private_files::LatestFile;
-use crate::start::gate;
 use net::GateRules;
 
 /// Maximum delay before a new secret is written to the disk. It is written earlier if no job of a removed node runs
@@ -234,7 +233,7 @@ impl Admission {
         let members = &self.cluster.keyring.latest().members;
         for node in connected(view).filter(|node| members.contains(node) && Some(*node) != from) {
             if node != self.context.me {
-                crate::actor::send(&self.context, node, &self.greeting(view, node));
+                self.context.send(node, &self.greeting(view, node));
             }
         }
     }
@@ -254,4 +253,16 @@ fn connected(view: &View) -> impl Iterator<Item = NodeId> + '_ {
 fn comes_from(view: &View, group: GroupId, nodes: &BTreeSet<NodeId>) -> bool {
     let submitted = view.groups.get(&group).and_then(|group| group.record.submitted.as_ref());
     submitted.into_iter().flat_map(lineage).any(|node| nodes.contains(&node))
+}
+
+/// The rules for incoming connections. Nodes with the current secret may connect, except removed ones. With an earlier
+/// secret, only known members may connect.
+pub(crate) fn gate(cluster: &Cluster, removed: &BTreeSet<NodeId>) -> GateRules {
+    let latest = cluster.keyring.latest();
+    GateRules {
+        current: latest.secret.clone(),
+        earlier: cluster.keyring.earlier().to_vec(),
+        admitted_by_earlier_secret: latest.members.difference(removed).copied().collect(),
+        shut_out: latest.removed.union(removed).copied().collect(),
+    }
 }

@@ -14,7 +14,6 @@ use proto::{AttemptId, Input};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
-use crate::actor::TaskReport;
 use crate::context::unix_ms;
 use crate::jobs::Jobs;
 use crate::jobs::collect::{self, Collected};
@@ -24,6 +23,7 @@ use crate::jobs::prepare::Prepared;
 use crate::jobs::tracking;
 use crate::jobs::usage::Meter;
 use crate::jobs::watch;
+use crate::task_report::TaskReport;
 use exec::client::RunnerHandle;
 use exec::protocol::{AttemptStatus, Ended, Event, JobOrder, ProcessId, REUSE_VARIABLE, ShutdownWhen, Started};
 use metrics::last_exit;
@@ -258,7 +258,7 @@ impl Attempts {
                         reports.push(TaskReport::Input(Input::Unprepared { attempt, why: Box::new(failure) }));
                     }
                     Err(failure) => {
-                        // The log shows how far the preparation came. It is stored like the log of any other attempt.
+                        // The log shows the progress of the preparation. It is stored like that of any attempt.
                         let ended = Ended {
                             attempt,
                             ending: Ending::NotStarted(failure),

@@ -15,13 +15,12 @@ use proto::record::{GroupRecord, JobRecord, Tally};
 use proto::{AttemptId, GroupId, GroupSpec, JobId, JobState, Member, NodeId, Requirement};
 use store::{GroupFilter, Parts};
 
+pub use crate::collections::RUN_DOCUMENTS;
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::jobs::Jobs;
 use crate::jobs::tracking::lock;
 
-/// The collection of documents with further data of runs. The name of a document is the id of its job.
-pub const RUN_DOCUMENTS: &str = "mlflow-run";
 /// The epoch in the attempts of client runs. Coordinators start at 1.
 pub(crate) const EPOCH: u32 = 0;
 /// An open run without a new metric for this time is shown as failed. Its client was probably killed.
@@ -31,13 +30,13 @@ const LISTED_MAX: usize = 1_000;
 
 /// The newest open runs. The store's index of unfinished groups does not contain them.
 #[derive(Default)]
-pub(crate) struct OpenRuns {
+pub(super) struct OpenRuns {
     groups: Mutex<BTreeSet<GroupId>>,
     has_searched: AtomicBool,
 }
 
 impl OpenRuns {
-    pub(crate) fn note(&self, group: GroupId, record: &JobRecord) {
+    pub(super) fn note(&self, group: GroupId, record: &JobRecord) {
         if is_client_run(record) {
             let mut groups = lock(&self.groups);
             if !is_open(record) {
@@ -117,7 +116,7 @@ pub(crate) fn add_open(
     limit: usize,
     groups: &mut Vec<(GroupId, GroupRecord)>,
 ) -> Result<(), NodeError> {
-    let open = &jobs.context.changes.open_runs;
+    let open = &jobs.open_runs;
     if !open.has_searched.swap(true, Ordering::Relaxed) {
         for (id, _) in
             jobs.groups(&GroupFilter::default(), LISTED_MAX)?.iter().filter(|(_, group)| group.tally.running == 1)

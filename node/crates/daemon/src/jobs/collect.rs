@@ -14,16 +14,17 @@ use proto::sweep::trial::is_trial;
 use proto::{ContentId, Ending, JobState, Manifest};
 use rustix::fs::OFlags;
 
+use crate::bundle;
 use crate::jobs::Jobs;
 use crate::jobs::attempts::finished;
 use crate::jobs::log_times;
 use crate::jobs::logs;
 use crate::jobs::prepare;
 use crate::jobs::runtime_info;
-use crate::jobs::tracking::{self, Update};
+use crate::jobs::tracking;
 use crate::jobs::trials;
 use crate::jobs::watch;
-use crate::replication::bundle;
+use crate::task_report::TrackUpdate;
 use blobs::BlobStore;
 use exec::protocol::{Ended, LOG_MODE};
 
@@ -38,7 +39,7 @@ pub(crate) struct Collected {
     pub(crate) finished: Box<AttemptFinished>,
     pub(crate) inline: Vec<Vec<u8>>,
     /// The last metrics, parameters and tags that the attempt reported.
-    pub(crate) update: Option<Box<Update>>,
+    pub(crate) update: Option<Box<TrackUpdate>>,
     /// The last checkpoint, from which another attempt can continue.
     pub(crate) checkpoint: Option<BundleRef>,
 }

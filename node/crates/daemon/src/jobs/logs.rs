@@ -19,11 +19,9 @@ use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::log_times;
 use crate::jobs::prepare;
-use crate::peer_messages::{read_message, write_message};
+use crate::peer_messages::{LOG_CHUNK_MAX, read_message, write_message};
 use net::BulkProtocol;
 
-/// Maximum number of bytes in one response. It must fit into a message.
-pub(crate) const CHUNK_MAX: usize = 256 << 10;
 /// Maximum time that one request waits for more output. Readers send another request afterwards.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 /// Maximum number of bytes that are searched backwards for the start of a line.
@@ -78,7 +76,7 @@ impl Jobs {
         max: usize,
         wait: Duration,
     ) -> Result<LogChunk, NodeError> {
-        let max = max.clamp(1, CHUNK_MAX);
+        let max = max.clamp(1, LOG_CHUNK_MAX);
         let deadline = Instant::now() + wait.min(WAIT_MAX);
         loop {
             match find(self, job, attempt).await? {
@@ -326,7 +324,7 @@ where
         let written = match request {
             TailRequest::Part { attempt, offset, max, wait_ms } => {
                 let wait = Duration::from_millis(wait_ms.into()).min(WAIT_MAX);
-                let chunk = local(&jobs, attempt, offset, (max as usize).clamp(1, CHUNK_MAX), wait).await;
+                let chunk = local(&jobs, attempt, offset, (max as usize).clamp(1, LOG_CHUNK_MAX), wait).await;
                 write_message(&mut stream, &chunk).await
             }
             TailRequest::LengthAt { attempt, unix_ms } => {

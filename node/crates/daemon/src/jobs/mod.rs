@@ -44,10 +44,12 @@ use std::time::Duration;
 
 use proto::GroupId;
 use proto::core_io::Run;
+use proto::record::{Record, RecordKey};
 
 use crate::archive::Archives;
 use crate::context::Context;
 use crate::jobs::accounts::Accounts;
+use crate::jobs::client_runs::OpenRuns;
 use crate::jobs::processes::JobProcesses;
 use crate::jobs::references::RecentEnds;
 use crate::jobs::runtime_info::RuntimeInfos;
@@ -65,6 +67,7 @@ pub struct Jobs {
     replication: Arc<Replication>,
     pub(crate) versions: Arc<Versions>,
     recent_ends: RecentEnds,
+    open_runs: OpenRuns,
     archives: Arc<Archives>,
     machine: Machine,
     environments: Environments,
@@ -105,6 +108,7 @@ impl Jobs {
             context,
             replication,
             recent_ends: RecentEnds::default(),
+            open_runs: OpenRuns::default(),
             archives,
             machine,
             environments,
@@ -115,6 +119,15 @@ impl Jobs {
             runtime_infos: RuntimeInfos::default(),
             workspaces: workspaces::Workspaces::default(),
             programs,
+        }
+    }
+
+    /// Keeps the list of open client runs up to date.
+    pub(crate) fn follow(&self, changed: &[(RecordKey, Record)]) {
+        for (key, record) in changed {
+            if let (RecordKey::Job(job), Record::Job(record)) = (key, record) {
+                self.open_runs.note(job.group, record);
+            }
         }
     }
 

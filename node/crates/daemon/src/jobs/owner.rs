@@ -18,7 +18,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::attempts::STOP_GRACE;
 use super::references::millis;
 use super::{Jobs, accounts, collect};
-use crate::actor::TaskReport;
+use crate::task_report::TaskReport;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// Interval at which room for paused jobs is searched. Adverts show an earlier move by then.

@@ -16,10 +16,11 @@ use proto::job::Ending;
 use proto::record::AttemptKey;
 use proto::track::{PARAMS_MAX, Tracked, param_size};
 use proto::{AttemptId, JobId, NodeId};
-use serde::{Deserialize, Serialize};
 
 use crate::error::{NodeError, blocking};
 use crate::jobs::{Jobs, client_runs, drafts, tracking};
+pub use crate::peer_messages::payloads::Addition;
+use crate::peer_messages::payloads::Receipt;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
 
 /// Size of the lines in one message. One more line may exceed it.
@@ -30,29 +31,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 /// Time for a node that has just started to connect, before a run gets another host.
 const TAKEOVER_DELAY: Duration = Duration::from_secs(3);
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// What a client adds to a job.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Addition {
-    /// Complete lines of a track file.
-    Lines(String),
-    /// Opens a client run again.
-    Resume,
-    /// Ends a client run at this time, in milliseconds since 1970. For other jobs, it only publishes the draft.
-    End(Ending, u64),
-    /// Writes the draft to the log now.
-    Publish,
-}
-
-/// The response of the host.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Receipt {
-    /// With the summary of the draft, so that the forwarding node shows what its client wrote.
-    Stored(Option<Box<Tracked>>),
-    Refused(String),
-    /// The process is just starting or ending, or the job has another host now.
-    NotReady,
-}
 
 impl Jobs {
     /// Adds lines of a track file to a job, on whichever node it is.

@@ -44,7 +44,7 @@ impl Jobs {
     async fn make_bundle_durable(&self, spec: &GroupSpec) -> Result<Vec<Vec<u8>>, NodeError> {
         let Some(bundle) = spec.bundle else { return Ok(Vec::new()) };
         let blobs = self.context.blobs.clone();
-        let work = move || crate::replication::bundle::make_durable(&blobs, bundle);
+        let work = move || crate::bundle::make_durable(&blobs, bundle);
         tokio::task::spawn_blocking(work).await.map_err(|_| NodeError::Closing)?
     }
 

@@ -19,14 +19,14 @@ use proto::track::{Tracked, summary_pause};
 use proto::{AttemptId, ContentId, JobId, Manifest, ManifestFile, NodeId};
 use tokio::sync::mpsc;
 
-use crate::actor::TaskReport;
+use crate::bundle::contents;
 use crate::context::unix_ms;
 use crate::home::{ARTIFACTS_DIR, Home};
 use crate::jobs::Jobs;
 use crate::jobs::drafts::{self, Drafts};
 use crate::jobs::prepare::attempt_dir;
 use crate::jobs::usage::{self, Meter};
-use crate::replication::bundle::contents;
+use crate::task_report::{TaskReport, TrackUpdate};
 use blobs::{BlobError, BlobStore};
 use exec::process::ProcessTable;
 use metrics::{Names, Page, PointRange, PointSelection, Reader, Sealed, Series, TagChange, Uploads};
@@ -81,13 +81,6 @@ impl Live {
     fn tracked(&self) -> Tracked {
         Tracked { revision: self.revision, summary: self.reader.summary().bounded(), files: self.files }
     }
-}
-
-/// What an attempt has reported since the last update.
-pub(crate) struct Update {
-    pub(crate) attempt: AttemptId,
-    pub(crate) tracked: Option<Tracked>,
-    pub(crate) tags: Vec<TagChange>,
 }
 
 /// The path of the track file, into which a job writes its metrics, parameters and tags.
@@ -265,7 +258,7 @@ fn measure(jobs: &Jobs, all: &[(AttemptId, Arc<Mutex<Live>>)]) {
     }
 }
 
-fn look(jobs: &Jobs, attempt: AttemptId, live: &mut Live) -> Option<Update> {
+fn look(jobs: &Jobs, attempt: AttemptId, live: &mut Live) -> Option<TrackUpdate> {
     if live.is_over {
         return None;
     }
@@ -278,7 +271,7 @@ fn look(jobs: &Jobs, attempt: AttemptId, live: &mut Live) -> Option<Update> {
         live.revision = live.revision.max(last_revision(jobs, attempt)) + 1;
         live.tracked()
     });
-    (tracked.is_some() || !tags.is_empty()).then_some(Update { attempt, tracked, tags })
+    (tracked.is_some() || !tags.is_empty()).then_some(TrackUpdate { attempt, tracked, tags })
 }
 
 /// Reads the lines that the attempt has written. Stores its artifacts if they have changed and if the last time was at
@@ -332,7 +325,7 @@ fn last_revision(jobs: &Jobs, attempt: AttemptId) -> u32 {
 
 /// Reads the complete track file of an attempt that has ended, and stores its data points and artifacts. `None` if it
 /// has reported nothing. Blocks.
-pub(crate) fn seal(jobs: &Jobs, run: &Run) -> Option<Update> {
+pub(crate) fn seal(jobs: &Jobs, run: &Run) -> Option<TrackUpdate> {
     let attempt = run.attempt;
     let last = jobs.tracks.end(attempt);
     if !track_path(&jobs.context.home, attempt).exists() {
@@ -357,15 +350,15 @@ pub(crate) fn seal(jobs: &Jobs, run: &Run) -> Option<Update> {
 
 /// Like [`seal`], but fast enough for the event loop. It is for a trial that this daemon has started and that has left
 /// no files. `None` if its metrics need a file; nothing has changed then.
-pub(crate) fn seal_without_files(jobs: &Jobs, attempt: AttemptId) -> Option<Update> {
+pub(crate) fn seal_without_files(jobs: &Jobs, attempt: AttemptId) -> Option<TrackUpdate> {
     let (summary, tags) = metrics::summarize(&track_path(&jobs.context.home, attempt))?;
     let revision = jobs.tracks.end(attempt).saturating_add(1);
     Some(last_update(jobs, attempt, Tracked { revision, summary, files: None }, tags))
 }
 
-fn last_update(jobs: &Jobs, attempt: AttemptId, tracked: Tracked, tags: Vec<TagChange>) -> Update {
+fn last_update(jobs: &Jobs, attempt: AttemptId, tracked: Tracked, tags: Vec<TagChange>) -> TrackUpdate {
     jobs.tracks.note_latest(attempt, tracked.clone(), Some(SEALED_KEPT));
-    Update { attempt, tracked: Some(tracked), tags }
+    TrackUpdate { attempt, tracked: Some(tracked), tags }
 }
 
 /// Stores the data points and the artifacts as one durable bundle. `None` if there are no files, or if the disk is

@@ -5,40 +5,13 @@
 //! has the lower id wins. The result depends only on the set of batches, not on the order of their arrival.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use proto::NodeId;
-use serde::{Deserialize, Serialize};
+
+use crate::peer_messages::payloads::Cursor;
 
 /// The first word of a stored batch. Batches of other formats are ignored.
 const FORMAT: &str = "1";
-
-/// A place in a journal. It identifies all batches before it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Cursor {
-    /// Number of batches before this place.
-    pub(crate) length: usize,
-    /// The id of the last of them, or 0.
-    pub(crate) last: u128,
-}
-
-impl Cursor {
-    /// Reads the text form. The empty text is the beginning.
-    #[must_use]
-    pub fn parse(text: &str) -> Option<Self> {
-        if text.is_empty() {
-            return Some(Self::default());
-        }
-        let (length, last) = text.split_once('-')?;
-        Some(Self { length: length.parse().ok()?, last: u128::from_str_radix(last, 16).ok()? })
-    }
-}
-
-impl fmt::Display for Cursor {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}-{:x}", self.length, self.last)
-    }
-}
 
 /// The first line of a stored batch. Each further line is an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

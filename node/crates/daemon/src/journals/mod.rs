@@ -12,17 +12,15 @@ use api::journal::JournalPage;
 use proto::DocumentKey;
 use proto::event::Event;
 
-pub use chain::Cursor;
 use chain::{Batches, Chain, Header};
-pub use ordering::JournalAppend;
 
+use crate::collections::BATCHES_PREFIX;
 use crate::context::Context;
 use crate::error::{NodeError, blocking};
+use crate::peer_messages::payloads::Cursor;
 
 /// The collection with a document for each journal. Its text is the user who created the journal.
 const JOURNAL_NAMES: &str = "journals";
-/// The names of all collections of batches begin with this.
-pub(crate) const BATCHES_PREFIX: &str = "journal/";
 /// Number of journals that stay in memory while no request uses them.
 const IDLE_MAX: usize = 16;
 /// A page ends with the batch that reaches this size.

@@ -8,13 +8,13 @@ use proto::event::Event;
 use proto::record::rank;
 use proto::view::Presence;
 use proto::{DocumentKey, GroupId, NodeId};
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use super::chain::{Cursor, Header, id_of};
+use super::chain::{Header, id_of};
 use super::{JOURNAL_NAMES, Journals, OpenJournal, batch_name, level_name};
 use crate::error::{NodeError, blocking};
 use crate::event_loop::ViewSnapshot;
+use crate::peer_messages::payloads::{AppendOutcome, JournalAppend};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_within};
 
 const JOURNALS_MAX: usize = 1_000;
@@ -28,30 +28,6 @@ const APPEND_WAIT_MAX: Duration = Duration::from_secs(10);
 const ARRIVAL_WAIT_MAX: Duration = Duration::from_secs(3);
 const PEER_WAIT_MAX: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
-
-/// A request to append entries.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct JournalAppend {
-    pub journal: String,
-    /// What the sender has read. Nothing is appended to a journal that does not contain it.
-    pub after: Cursor,
-    /// Chosen by the client. It is the same when the request is repeated.
-    pub id: String,
-    pub user: String,
-    /// Without entries, the request only finds the end of the journal.
-    pub entries: Vec<String>,
-}
-
-/// The answer of the ordering node.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum AppendOutcome {
-    /// The entries are among this number of batches.
-    Ordered(usize),
-    /// The nodes disagree about the journal or about who orders it. That ends when the log has caught up.
-    TryAgain,
-    /// Contains the complete message.
-    Refused(String),
-}
 
 impl Journals {
     /// Appends entries, and returns when this node has them and all before them. Appends nothing if the journal does

@@ -11,17 +11,17 @@ use proto::job::BundleRef;
 use proto::output_replication::JobArtifacts;
 use proto::record::JobRecord;
 use proto::{ByteSize, ContentId, JobId, NodeId};
-use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::blob_link::BlobLink;
+use crate::blob_link::rate::RateLimit;
+use crate::bundle::{contents, read_manifest};
 use crate::context::Context;
 use crate::error::NodeError;
+use crate::peer_messages::payloads::HeldRequest;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::replication::Replication;
-use crate::replication::bundle::{contents, read_manifest};
-use crate::replication::fetch::BlobLink;
-use crate::replication::rate::RateLimit;
 use blobs::BlobStore;
 use store::{GroupFilter, Parts, Store, StoreError};
 
@@ -57,20 +57,7 @@ impl Copying {
     }
 }
 
-/// Asks a node whether it has all these files.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct HeldRequest {
-    log: Option<ContentId>,
-    bundles: Vec<ContentId>,
-}
-
 impl HeldRequest {
-    /// A request with a log and a bundle, for golden tests.
-    #[cfg(test)]
-    pub(crate) fn sample() -> Self {
-        Self { log: Some(fixtures::samples::content(0xcc)), bundles: vec![fixtures::samples::content(0xaa)] }
-    }
-
     fn about(artifacts: &JobArtifacts) -> Self {
         let bundles = bundles_of(artifacts).map(|bundle| bundle.manifest).collect();
         Self { log: artifacts.log.as_ref().map(|log| log.content), bundles }

@@ -1,11 +1,9 @@
 //! Copies of files and of the log on several nodes. This folder fetches missing files, and makes second copies
 //! and snapshots. `proto::output_replication` decides which node keeps a copy.
 
-pub(crate) mod bundle;
 pub(crate) mod catch_up;
 pub(crate) mod copies;
-pub(crate) mod fetch;
-pub(crate) mod rate;
+mod fetch;
 pub(crate) mod snapshots;
 
 use std::sync::Arc;

@@ -12,9 +12,9 @@ use proto::snapshot::{Installed, SignedSnapshot, SnapshotInput, SnapshotOrder};
 use proto::{ContentId, Input, NodeId};
 use tokio::sync::mpsc;
 
-use crate::actor::TaskReport;
 use crate::context::Context;
 use crate::replication::Replication;
+use crate::task_report::TaskReport;
 use store::StoreError;
 
 /// Maximum time to fetch a snapshot. After that, the core waits until a peer offers one again.

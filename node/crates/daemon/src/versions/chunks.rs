@@ -14,8 +14,8 @@ use net::{BulkProtocol, BulkStream};
 use proto::blob::FileKind;
 use proto::{ContentId, Manifest, ManifestFile, NodeId};
 
-use super::peers::{VersionRequest, VersionResponse};
 use crate::context::Context;
+use crate::peer_messages::versions::{Chunk, VersionRequest, VersionResponse};
 use crate::peer_messages::{read_message, write_message};
 use crate::peer_requests::{PeerRequest, PeerResponse};
 
@@ -28,9 +28,6 @@ const SIZES: (usize, usize, usize) = (32 << 10, 128 << 10, 256 << 10);
 /// Number of chunks in one response.
 const PAGE: usize = 256;
 const ANSWER_MAX: Duration = Duration::from_secs(60);
-
-/// The length of a chunk, and the start of its hash.
-pub(super) type Chunk = (u32, [u8; 16]);
 
 #[derive(Clone, Copy)]
 pub(super) struct ChangedFile {

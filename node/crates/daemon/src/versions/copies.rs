@@ -10,11 +10,11 @@ use proto::{ContentId, NodeId};
 use tokio::sync::broadcast::Receiver;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::peers::{VersionRequest, VersionResponse};
 use super::{Polled, Series, Versions, lock};
+use crate::bundle::read_manifest;
 use crate::changes::Change;
 use crate::error::{NodeError, blocking};
-use crate::replication::bundle::read_manifest;
+use crate::peer_messages::versions::{VersionRequest, VersionResponse};
 
 /// Changes within this time cause only one review. The node that adds a version makes its second copy meanwhile.
 const SETTLE: Duration = Duration::from_secs(2);

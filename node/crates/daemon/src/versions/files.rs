@@ -9,11 +9,12 @@ use blobs::{BlobError, PackError, RESERVE_BYTES, UnpackError};
 use proto::version::{AssetKind, History, Input, Pattern, check_paths, collection};
 use proto::{ContentId, Manifest};
 
-use super::tasks::{Polled, Progress, Report};
+use super::tasks::{Polled, Report};
 use super::{Versions, chunks, lock};
+use crate::blob_link::BlobLink;
+use crate::bundle::read_manifest;
 use crate::error::{NodeError, blocking};
-use crate::replication::bundle::read_manifest;
-use crate::replication::fetch::BlobLink;
+use crate::peer_messages::versions::Progress;
 
 /// Maximum number of times that damaged files are fetched again.
 const REPAIRS_MAX: usize = 3;

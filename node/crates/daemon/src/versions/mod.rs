@@ -23,11 +23,11 @@ use proto::{ContentId, DocumentKey};
 
 use crate::context::Context;
 use crate::error::NodeError;
+pub use crate::peer_messages::versions::Progress;
 use crate::replication::Replication;
 pub(crate) use copies::keep_copies;
 pub use lineage::{Lineage, Relation, lineage_events};
-pub(crate) use peers::{VersionRequest, VersionResponse};
-pub use tasks::{Polled, Progress};
+pub use tasks::Polled;
 pub(crate) use tasks::{Report, Tasks};
 
 pub struct Versions {

@@ -1,50 +1,19 @@
-//! What nodes ask each other about the files of versions.
+//! Sends and answers the requests about the files of versions. Their types are in `peer_messages/versions.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use proto::{ContentId, NodeId};
-use serde::{Deserialize, Serialize};
 
-use super::chunks::{self, Chunk};
-use super::{Polled, Progress, Versions};
+use super::chunks;
+use super::{Polled, Versions};
+use crate::bundle::read_manifest;
 use crate::error::blocking;
+use crate::peer_messages::versions::{VersionRequest, VersionResponse};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
-use crate::replication::bundle::read_manifest;
 
 /// Maximum time for which a node delays its response to [`VersionRequest::Hold`].
 const HOLD_WAIT: Duration = Duration::from_secs(1);
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum VersionRequest {
-    /// Which of these manifests the node has with all files. It looks at its disk only if there is just one.
-    Holds(Vec<ContentId>),
-    /// Make a copy. The request is repeated until the copy is complete.
-    Hold {
-        series: String,
-        manifest: ContentId,
-    },
-    /// The next chunks of a blob.
-    Chunks {
-        content: ContentId,
-        offset: u64,
-    },
-    Bytes {
-        content: ContentId,
-        offset: u64,
-        length: u32,
-    },
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum VersionResponse {
-    Holds(Vec<bool>),
-    Held,
-    Copying(Progress),
-    Chunks(Vec<Chunk>),
-    Bytes(Vec<u8>),
-    Failed,
-}
 
 impl Versions {
     pub(super) async fn ask(&self, node: NodeId, request: VersionRequest, limit: Duration) -> Option<VersionResponse> {
@@ -87,37 +56,5 @@ impl Versions {
         is_held
             || read_manifest(blobs, manifest)
                 .is_ok_and(|files| files.contents().all(|(id, size)| blobs.has(id) == Some(size)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use fixtures::golden::{check, sections};
-
-    use super::*;
-
-    fn written(message: &impl Serialize) -> Vec<u8> {
-        frames::encode_message(message, 1 << 10).unwrap().to_vec()
-    }
-
-    #[test]
-    fn golden_version_messages() {
-        let content = fixtures::samples::content(0xcc);
-        let requests = [
-            VersionRequest::Holds(vec![content]),
-            VersionRequest::Hold { series: "datasets/images".to_owned(), manifest: content },
-            VersionRequest::Chunks { content, offset: 7 },
-            VersionRequest::Bytes { content, offset: 7, length: 3 },
-        ];
-        check("node.VersionRequest", &sections(&requests, written));
-        let responses = [
-            VersionResponse::Holds(vec![true]),
-            VersionResponse::Held,
-            VersionResponse::Copying(Progress { bytes_done: 1, bytes_total: 2 }),
-            VersionResponse::Chunks(vec![(3, [0xab; 16])]),
-            VersionResponse::Bytes(vec![1, 2, 3]),
-            VersionResponse::Failed,
-        ];
-        check("node.VersionResponse", &sections(&responses, written));
     }
 }

@@ -5,20 +5,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::lock;
 use crate::error::NodeError;
+use crate::peer_messages::versions::Progress;
 
 /// Maximum number of tasks of one kind.
 const TASKS_MAX: usize = 256;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
-    pub bytes_done: u64,
-    pub bytes_total: u64,
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Polled<T> {

@@ -191,7 +191,7 @@ pub(super) fn write(blobs: &BlobStore, manifest: &Manifest, tag: &str, to: &mut 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replication::bundle::read_manifest;
+    use crate::bundle::read_manifest;
 
     /// The digests of the layers "1" and "2".
     const ONE: &str = "sha256:6b86b273ff34fce19d6b804eff5a3f5747ada4eaa22f1d49c01e52ddb7875b4b";

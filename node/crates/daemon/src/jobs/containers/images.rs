@@ -11,10 +11,10 @@ use proto::job::StartFailure;
 use proto::version::{from_text, to_text};
 
 use super::archive;
+use crate::bundle::read_manifest;
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
-use crate::replication::bundle::read_manifest;
 use crate::versions::{Polled, Progress, Report, written};
 use exec::container::{Engine, EngineError, LocalImage};
 

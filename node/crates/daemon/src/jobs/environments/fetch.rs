@@ -10,9 +10,9 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use proto::{ByteSize, ContentId, NodeId};
 
-use super::messages::{BuildOrder, EnvironmentAnswer, EnvironmentQuestion, StoredEnvironment};
 use super::{SURVEY_MAX, ask};
 use crate::jobs::Jobs;
+use crate::peer_messages::environments::{BuildOrder, EnvironmentAnswer, EnvironmentQuestion, StoredEnvironment};
 
 /// Maximum number of nodes from which a copy is tried, and of nodes that are asked to build.
 const HOLDERS_MAX: usize = 3;

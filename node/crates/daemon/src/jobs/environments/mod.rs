@@ -1,9 +1,8 @@
 //! The Python environments of jobs. `exec::environment` builds them. `fetch.rs` gets them from other nodes, `serve.rs`
-//! gives them to other nodes, and `messages.rs` has what nodes say to each other about them. The log contains nothing
-//! about environments: who wants to know asks the nodes.
+//! gives them to other nodes, and `peer_messages/environments.rs` has the messages. The log contains nothing about
+//! environments: who wants to know asks the nodes.
 
 mod fetch;
-mod messages;
 mod serve;
 
 use std::collections::BTreeMap;
@@ -24,10 +23,9 @@ use tokio::sync::Semaphore;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
 use crate::jobs::prepare::system;
+pub use crate::peer_messages::environments::StoredEnvironment;
+use crate::peer_messages::environments::{BuildOrder, EnvironmentAnswer, EnvironmentQuestion};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
-use messages::BuildOrder;
-pub use messages::StoredEnvironment;
-pub(crate) use messages::{EnvironmentAnswer, EnvironmentQuestion};
 pub(crate) use serve::respond;
 
 /// With the value `0`, a node neither gives environments to others nor takes theirs.

@@ -9,10 +9,10 @@ use exec::environment::{EnvironmentError, EnvironmentRequest, Origin, Sharing, W
 use proto::message::Accepting;
 use proto::{ContentId, codec};
 
-use super::messages::{BuildOrder, EnvironmentAnswer, EnvironmentQuestion, StoredEnvironment};
 use super::{read_requirements, request, sharing};
+use crate::bundle::read_manifest;
 use crate::jobs::Jobs;
-use crate::replication::bundle::read_manifest;
+use crate::peer_messages::environments::{BuildOrder, EnvironmentAnswer, EnvironmentQuestion, StoredEnvironment};
 
 /// Maximum number of environments in a list. More do not fit into a message.
 const LISTED_MAX: usize = 400;

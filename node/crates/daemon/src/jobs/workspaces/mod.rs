@@ -15,13 +15,13 @@ use proto::version::to_text;
 use proto::workspace::{Fence, Save, Session, StoredWorkspace, WorkspaceOrigin, collection};
 use proto::{AttemptId, ContentId, GroupId, Manifest};
 
+use crate::bundle::read_manifest;
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
 use crate::jobs::collect::store_manifest;
 use crate::jobs::prepare::{system, unpack_failure};
 use crate::jobs::tracking::lock;
-use crate::replication::bundle::read_manifest;
 use crate::versions::written;
 
 #[derive(Default)]

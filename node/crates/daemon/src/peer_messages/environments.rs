@@ -1,4 +1,4 @@
-//! What nodes ask each other about Python environments.
+//! What nodes ask each other about Python environments. `jobs/environments` sends and answers these requests.
 
 use exec::environment::{IndexState, Origin, Wish};
 use proto::ContentId;
@@ -20,9 +20,9 @@ pub(crate) enum EnvironmentQuestion {
 /// Where the requirements of a job are.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct BuildOrder {
-    pub(super) bundle: ContentId,
-    pub(super) path: String,
-    pub(super) is_layered: bool,
+    pub(crate) bundle: ContentId,
+    pub(crate) path: String,
+    pub(crate) is_layered: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,0 +1,76 @@
+//! What nodes ask each other about the files of versions. `versions/peers.rs` sends and answers these requests.
+
+use proto::ContentId;
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum VersionRequest {
+    /// Which of these manifests the node has with all files. It looks at its disk only if there is just one.
+    Holds(Vec<ContentId>),
+    /// Make a copy. The request is repeated until the copy is complete.
+    Hold {
+        series: String,
+        manifest: ContentId,
+    },
+    /// The next chunks of a blob.
+    Chunks {
+        content: ContentId,
+        offset: u64,
+    },
+    Bytes {
+        content: ContentId,
+        offset: u64,
+        length: u32,
+    },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum VersionResponse {
+    Holds(Vec<bool>),
+    Held,
+    Copying(Progress),
+    Chunks(Vec<Chunk>),
+    Bytes(Vec<u8>),
+    Failed,
+}
+
+/// The length of a chunk, and the start of its hash.
+pub(crate) type Chunk = (u32, [u8; 16]);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    pub bytes_done: u64,
+    pub bytes_total: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use fixtures::golden::{check, sections};
+
+    use super::*;
+
+    fn written(message: &impl Serialize) -> Vec<u8> {
+        frames::encode_message(message, 1 << 10).unwrap().to_vec()
+    }
+
+    #[test]
+    fn golden_version_messages() {
+        let content = fixtures::samples::content(0xcc);
+        let requests = [
+            VersionRequest::Holds(vec![content]),
+            VersionRequest::Hold { series: "datasets/images".to_owned(), manifest: content },
+            VersionRequest::Chunks { content, offset: 7 },
+            VersionRequest::Bytes { content, offset: 7, length: 3 },
+        ];
+        check("node.VersionRequest", &sections(&requests, written));
+        let responses = [
+            VersionResponse::Holds(vec![true]),
+            VersionResponse::Held,
+            VersionResponse::Copying(Progress { bytes_done: 1, bytes_total: 2 }),
+            VersionResponse::Chunks(vec![(3, [0xab; 16])]),
+            VersionResponse::Bytes(vec![1, 2, 3]),
+            VersionResponse::Failed,
+        ];
+        check("node.VersionResponse", &sections(&responses, written));
+    }
+}

@@ -1,0 +1,30 @@
+//! What tasks report to the event loop (`actor.rs`) when their work is done. Features and the loop itself start them.
+
+use proto::core_io::StoreTicket;
+use proto::track::Tracked;
+use proto::{AttemptId, Input};
+
+use metrics::TagChange;
+use store::{Committed, StoreError};
+
+/// What a task reports to the loop. The channel is unbounded: most reports belong to one effect of the core, and the
+/// others come at fixed intervals.
+pub(crate) enum TaskReport {
+    /// Something that the core must learn.
+    Input(Input),
+    /// Metrics, parameters and tags that a job reported.
+    Tracked(Box<TrackUpdate>),
+    Stored {
+        ticket: StoreTicket,
+        result: Result<Committed, StoreError>,
+    },
+    /// The failed commits are to be tried again now.
+    RetryCommits,
+}
+
+/// What an attempt has reported since the last update.
+pub(crate) struct TrackUpdate {
+    pub(crate) attempt: AttemptId,
+    pub(crate) tracked: Option<Tracked>,
+    pub(crate) tags: Vec<TagChange>,
+}
