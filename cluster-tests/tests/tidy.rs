@@ -27,6 +27,30 @@ const LAYERS: [&str; 6] = ["blobs", "exec", "metrics", "net", "objects", "store"
 const FEATURES: [&str; 9] =
     ["archive", "cache", "cleanup", "cluster", "jobs", "journals", "replication", "sweeps", "versions"];
 
+/// The modules of the daemon that features may use. Each uses only those before it, and no feature.
+const BELOW_FEATURES: &[&str] = &[
+    "home",
+    "private_files",
+    "sdk",
+    "machine",
+    "error",
+    "bundle",
+    "blob_link",
+    "collections",
+    "changes",
+    "unfinished",
+    "task_report",
+    "event_loop",
+    "peer_messages",
+    "context",
+    "records",
+    "peer_requests",
+    "counters",
+];
+
+/// The modules of the daemon that use features. No feature uses them, and each uses only those before it.
+const ABOVE_FEATURES: &[&str] = &["config", "handle", "people", "peer_server", "actor", "start"];
+
 /// Which feature uses which other one, and why. There must be no cycle.
 const FEATURE_USES: &[(&str, &str, &str)] = &[
     ("archive", "replication", "files that are uploaded or restored may be on other nodes"),
@@ -41,6 +65,10 @@ const FEATURE_USES: &[(&str, &str, &str)] = &[
     ("cleanup", "jobs", "files that jobs refer to are kept, and jobs that fill the disk are stopped"),
     ("sweeps", "jobs", "a trial that reports is a running job"),
 ];
+
+/// The modules of the server that may know all features, although features import them: the state of the router and
+/// the table of routes.
+const SERVER_HUBS: [&str; 2] = ["routes", "state"];
 
 /// One of our source files.
 struct Source {
@@ -184,6 +212,36 @@ fn features_of_the_daemon_use_only_what_is_listed() {
     assert!(used.is_empty(), "these features use each other in a cycle: {used:?}");
 }
 
+/// Together with the check above, this excludes every cycle between the top-level modules of the daemon.
+#[test]
+fn imports_in_the_daemon_point_downwards() {
+    let mut found = Vec::new();
+    for source in &sources() {
+        let Some(path) = source.path.strip_prefix("node/crates/daemon/src/") else { continue };
+        let Some(module) = words(path).next().filter(|&module| module != "lib") else { continue };
+        let Some(level) = daemon_level(module) else {
+            found.push(format!("{}: add `{module}` to BELOW_FEATURES, FEATURES or ABOVE_FEATURES", source.path));
+            continue;
+        };
+        let to_root = "super::".repeat(path.trim_end_matches("/mod.rs").split('/').count());
+        for (at, line) in source.code() {
+            // `super::` up to the root, `crate::{…}` and the re-exports of `lib.rs` would hide the module that is used.
+            let is_hidden = line.contains(&to_root) || line.contains("crate::{") || line.contains("crate::*");
+            let mut used = line.split("crate::").skip(1).filter_map(|rest| words(rest).next());
+            if is_hidden || used.any(|other| daemon_level(other).is_none_or(|other| other > level)) {
+                found.push(format!("{}:{at}: {}", source.path, line.trim()));
+            }
+        }
+    }
+    assert_none("write `crate::module::Name`, and move what a lower module needs down to it", &found);
+}
+
+/// The position of a top-level module of the daemon, counted from the bottom. All features have the same one.
+fn daemon_level(module: &str) -> Option<usize> {
+    let levels = BELOW_FEATURES.chunks(1).chain([FEATURES.as_slice()]);
+    levels.chain(ABOVE_FEATURES.chunks(1)).position(|level| level.contains(&module))
+}
+
 /// The handle contains all features. A feature that had it could use all others without an import.
 #[test]
 fn no_feature_of_the_daemon_names_the_handle() {
@@ -198,6 +256,51 @@ fn no_feature_of_the_daemon_names_the_handle() {
 /// Whether a line names a feature by its path, such as `use crate::cache::Cache`.
 fn names_feature(line: &str, feature: &str) -> bool {
     line.split("crate::").skip(1).any(|rest| words(rest).next() == Some(feature))
+}
+
+/// A module is a folder or a file directly in `node/crates/server/src`.
+#[test]
+fn modules_of_the_server_form_no_cycle() {
+    let mut used = BTreeSet::new();
+    for source in &sources() {
+        let Some(path) = source.path.strip_prefix("node/crates/server/src/") else { continue };
+        let Some(module) = words(path).next().filter(|module| !SERVER_HUBS.contains(module)) else { continue };
+        let code: Vec<&str> = source.code().map(|(_, line)| line).collect();
+        let code = code.join("\n");
+        let to_root = "super::".repeat(path.trim_end_matches("/mod.rs").split('/').count());
+        let paths = code.split("crate::").skip(1).chain(code.split(&to_root).skip(1));
+        let others = paths.flat_map(first_segments).filter(|&other| other != module);
+        used.extend(others.map(|other| (module.to_owned(), other.to_owned())));
+    }
+    assert!(used.contains(&("handlers".to_owned(), "lookup".to_owned())), "this check no longer finds the imports");
+    // An import is not part of a cycle if nothing imports its source, or if its target imports nothing.
+    loop {
+        let (users, targets): (BTreeSet<String>, BTreeSet<String>) = used.iter().cloned().unzip();
+        let before = used.len();
+        used.retain(|(user, other)| targets.contains(user) && users.contains(other));
+        if used.len() == before {
+            break;
+        }
+    }
+    assert!(used.is_empty(), "these imports form a cycle; move what both sides need to a module below them: {used:?}");
+}
+
+/// The first segment of the path at the start of `text`, or of each path in a list such as `{a::{b, c}, d}`.
+fn first_segments(text: &str) -> Vec<&str> {
+    if !text.starts_with('{') {
+        return words(text).take(1).collect();
+    }
+    let (mut found, mut depth) = (Vec::new(), 0);
+    for (at, character) in text.char_indices() {
+        depth += i32::from(character == '{') - i32::from(character == '}');
+        if depth == 0 {
+            break;
+        }
+        if depth == 1 && matches!(character, '{' | ',') && !text[at + 1..].trim_start().starts_with('}') {
+            found.extend(words(&text[at..]).next());
+        }
+    }
+    found
 }
 
 /// Other nodes declare this one dead if its heartbeats are late. An ordinary function cannot wait for another task.
@@ -347,6 +450,8 @@ fn the_helpers_of_these_checks_work() {
     let text = "fn long() {\n    let x = 1;\n}\n\nimpl A {\n    pub(crate) async fn b(&self) {\n    }\n}\n";
     assert_eq!(functions(text), [("long".to_owned(), 1, 3), ("b".to_owned(), 6, 2)]);
     assert!(names_feature("use crate::cache::Cache;", "cache") && !names_feature("use blobs::cache;", "cache"));
+    assert_eq!(first_segments("a::{b, c}; d"), ["a"]);
+    assert_eq!(first_segments("{a::{b, c}, d,\n}; e"), ["a", "d"]);
     assert_eq!(quoted("a `b::c` d\n```\n`no`\n```\n`proto/src`"), ["b::c", "proto/src"]);
     let known = BTreeSet::from(["Core", "step"]);
     assert!(exists("Core::step", &known) && exists("fnode start", &known) && exists("proto/src", &known));

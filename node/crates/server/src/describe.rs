@@ -13,16 +13,19 @@ use proto::view::NodeView;
 use proto::{ContentId, GroupId, JobId, Member, NodeId};
 
 use crate::owner::Present;
-use crate::people::foreign;
+use crate::rights;
 use api::blob::BundleInfo;
 use api::ending::EndingInfo;
 use api::job::{AttemptInfo, CheckpointInfo, Counts, JobDetails, JobLine, JobStatus};
 use api::node::{AcceptingState, GpuInfo, NodeRef, NodeStatus, PresenceState};
+use api::overview::JobBrief;
 use api::record::{CheckoutInfo, RecordInfo};
 use api::runtime_info::RuntimeInfo;
 use api::submit::{DependencyInfo, EnvironmentInfo};
 use api::track::TrackingInfo;
 use daemon::ViewSnapshot;
+/// Maximum number of characters of a command that stands for a name.
+const COMMAND_MAX: usize = 80;
 
 /// Names of all nodes, including removed ones, and the owners who are at their desktops.
 #[derive(Clone, Debug, Default)]
@@ -212,7 +215,7 @@ pub(crate) fn bare_line(
         line.tags.extend(tags(&job.marks));
     }
     // The name in the specification cannot change, but MLflow clients can rename runs.
-    if let Some(name) = line.tags.remove(crate::mlflow::NAME_TAG) {
+    if let Some(name) = line.tags.remove(crate::cached_run::NAME_TAG) {
         line.name = name.replace(char::is_control, " ");
     }
     if let Some((key, attempt)) = job.counted() {
@@ -265,7 +268,7 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
             .env
             .clone()
             .into_iter()
-            .filter(|(name, _)| name != proto::pipeline::PLAN_VARIABLE && name != foreign::BUNDLE_FROM_VARIABLE)
+            .filter(|(name, _)| name != proto::pipeline::PLAN_VARIABLE && name != rights::foreign::BUNDLE_FROM_VARIABLE)
             .filter(|(name, _)| name != proto::version::INPUTS_VARIABLE && name != proto::image::IMAGE_VARIABLE)
             .filter(|(name, _)| ![daemon::LINEAGE_VARIABLE, proto::sweep::DEFINITION_VARIABLE].contains(&name.as_str()))
             .collect(),
@@ -312,7 +315,7 @@ pub(crate) fn recorded(
     let Some(submitted) = &group.submitted else { return RecordInfo::default() };
     let finished = job.and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_deref());
     let note = |marks: &Marks| marks.note.as_ref().map(|(_, note)| note.clone()).filter(|note| !note.is_empty());
-    let bundle = submitted.spec.bundle.filter(|_| foreign::may_see_bundle(&submitted.spec));
+    let bundle = submitted.spec.bundle.filter(|_| rights::foreign::may_see_bundle(&submitted.spec));
     RecordInfo {
         checkout: checkout(&submitted.spec, line),
         runtime_info: finished.and_then(|finished| finished.runtime_info).and_then(runtime_info),
@@ -380,6 +383,20 @@ pub(crate) fn preparing(view: &ViewSnapshot) -> BTreeMap<GroupId, Vec<Member>> {
         by_group.entry(job.group).or_default().push(job.member);
     }
     by_group
+}
+
+pub(crate) fn brief(id: JobId, spec: &GroupSpec) -> JobBrief {
+    let command = || spec.command.join(" ").chars().take(COMMAND_MAX).collect();
+    JobBrief {
+        id: id.to_string(),
+        name: if spec.name.is_empty() { command() } else { spec.name.clone() },
+        project: spec.project.clone(),
+        user: spec.user.clone(),
+        submitted_unix_ms: id.group.unix_ms(),
+        cpu_milli: spec.requirement.cpu_milli,
+        memory_bytes: spec.requirement.memory.0,
+        gpus: spec.requirement.gpus,
+    }
 }
 
 #[cfg(test)]

@@ -10,8 +10,7 @@ use daemon::NodeHandle;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::error::ApiError;
-use crate::handlers::ApiResult;
+use crate::error::{ApiError, ApiResult};
 
 const NAME_MAX: usize = 100;
 const VALUE_MAX: usize = 16 << 10;

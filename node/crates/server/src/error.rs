@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use api::error::{ErrorBody, ErrorCode, ErrorResponse};
 use blobs::BlobError;
 use daemon::{NodeError, SecretError};
+use proto::people::{Refusal, Resource};
 use store::StoreError;
 
 /// Of a message with more bytes than this, only both ends are sent.
@@ -42,7 +43,7 @@ impl IntoResponse for ApiError {
         shorten(&mut self.0.hint);
         let status = StatusCode::from_u16(self.0.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let refused = matches!(self.0.code, ErrorCode::Forbidden | ErrorCode::Unauthorized);
-        let refused = refused.then(|| axum::Extension(crate::people::audit::Refused(self.0.message.clone())));
+        let refused = refused.then(|| axum::Extension(Refused(self.0.message.clone())));
         (status, refused, axum::Json(ErrorResponse { error: self.0 })).into_response()
     }
 }
@@ -179,15 +180,28 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for ValidQuery<T> 
     }
 }
 
-/// Runs blocking disk I/O on a separate thread.
-pub(crate) async fn blocking<T, E>(work: impl FnOnce() -> Result<T, E> + Send + 'static) -> Result<T, ApiError>
-where
-    T: Send + 'static,
-    E: Into<ApiError> + Send + 'static,
-{
-    match tokio::task::spawn_blocking(crate::people::keeping_rights(work)).await {
-        Ok(result) => result.map_err(Into::into),
-        // A panic in the task has already been reported. A cancelled task means that the runtime shuts down.
-        Err(_) => Err(NodeError::Closing.into()),
+/// Result of a handler with a JSON response.
+pub(crate) type ApiResult<T> = Result<axum::Json<T>, ApiError>;
+
+/// The extension of a response with the reason for a refusal.
+#[derive(Clone)]
+pub(crate) struct Refused(pub(crate) String);
+
+impl From<Refusal> for ApiError {
+    fn from(refusal: Refusal) -> Self {
+        let hint = match &refusal {
+            Refusal::Disabled(_) => "ask an admin",
+            Refusal::NotMember { .. } | Refusal::Level { .. } => "ask an admin of the project or of the cluster",
+            Refusal::OtherProject(_) => "name that project with --project, or use another token",
+            Refusal::Scope { .. } => "use a terminal without FNODE_TOKEN, or a token with a higher scope",
+            Refusal::NotOwner { .. } => "ask that user, or an admin",
+            Refusal::NotAdmin(_) => "fnode user list shows the admins",
+            Refusal::Quota(reached) => match reached.resource {
+                Resource::Cpus | Resource::Gpus => "request less, or ask an admin for a higher quota",
+                Resource::Queued => "submit fewer jobs at a time, or ask an admin for a higher quota",
+                Resource::Stored => "remove old versions, or ask an admin for a higher quota",
+            },
+        };
+        Self(ErrorBody::new(ErrorCode::Forbidden, refusal.to_string(), hint))
     }
 }

@@ -1,5 +1,5 @@
-//! Estimates how far a running job is and when a waiting job starts. The estimates are only shown to users, and no
-//! decision depends on them. Without enough data there is no estimate. This file does no I/O.
+//! Estimates the progress of a running job and the start of a waiting job. The estimates are only shown to users, and
+//! no decision depends on them. Without enough data there is no estimate. This file does no I/O.
 
 use std::collections::BTreeMap;
 

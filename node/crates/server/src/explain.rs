@@ -24,7 +24,7 @@ pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRec
     let spec = group.submitted.as_ref().map(|submitted| &*submitted.spec);
     let requirement = spec.map(|spec| spec.requirement.clone()).unwrap_or_default();
     let text = |node: NodeId, unmet: &UnmetRequirement| match (unmet, names.present_at(node)) {
-        (UnmetRequirement::NotAccepting, Some(present)) => present.refusal(),
+        (UnmetRequirement::NotAccepting, Some(present)) => present.not_accepting_reason(),
         _ => unmet_text(unmet, &requirement),
     };
     let nodes: Vec<NodeLacks> = explanation

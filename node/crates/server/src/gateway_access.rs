@@ -12,8 +12,8 @@ use tokio::sync::Semaphore;
 
 use crate::accounts::Users;
 use crate::guard::Caller;
-use crate::listener::{is_owner, local_caller};
-use crate::people::{Level, Rights};
+use crate::local_caller::{is_owner, local_caller};
+use crate::rights::{Level, Rights};
 use crate::tcp_holder::holder;
 
 /// Limits the searches for the process of a connection. Each one reads the open files of all processes.

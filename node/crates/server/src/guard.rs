@@ -11,7 +11,7 @@ use axum::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use axum::http::{HeaderMap, Uri};
 use ring::hmac;
 
-use crate::page::sessions::{Person, Sessions};
+use crate::sessions::{Person, Sessions};
 use api::error::{ErrorBody, ErrorCode};
 use api::page::Role;
 use daemon::jobs::processes::RunningJob;

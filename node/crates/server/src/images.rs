@@ -15,12 +15,13 @@ use proto::GroupSpec;
 use proto::image::{ENGINE_LABEL, IMAGES, Image, Reference, StoredImage};
 use proto::job::EnvironmentRule;
 
-use crate::error::{ApiError, Path, ValidJson, ValidQuery, blocking};
+use crate::acting_user::user;
+use crate::blocking::blocking;
+use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::guard::Caller;
-use crate::handlers::submit::user;
-use crate::handlers::{ApiResult, view};
-use crate::people::{self, Level};
-use crate::routes::Shared;
+use crate::lookup::view;
+use crate::rights::{self, Level};
+use crate::state::Shared;
 
 /// Maximum time until a request to add an image gets a response.
 const ADD_WAIT: Duration = Duration::from_secs(2);
@@ -56,7 +57,7 @@ fn info(image: &StoredImage, all: &[StoredImage]) -> ImageInfo {
 pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<Images> {
     let engine = api.node.jobs().engine().await;
     let (all, (view, names)) = (stored(&api.node).await?, view(&api.node).await?);
-    let visible = all.iter().filter(|image| people::visible().allows(&image.project));
+    let visible = all.iter().filter(|image| rights::visible().allows(&image.project));
     let mut images: Vec<ImageInfo> = visible.map(|image| info(image, &all)).collect();
     images.sort_by(|a, b| a.name.cmp(&b.name).then(b.added_unix_ms.cmp(&a.added_unix_ms)));
     // The label of an engine that was just found may not be in the view yet.
@@ -83,7 +84,7 @@ async fn find_or_add(
         return match (new.reference.find(&stored(node).await?), id) {
             (None, Some(id)) => Err(unknown(&format!("{name}@{id}"))),
             (Some(found), _) => {
-                people::require(&found.project, Level::Read).map(|()| Polled::Done(Some(found.clone())))
+                rights::require(&found.project, Level::Read).map(|()| Polled::Done(Some(found.clone())))
             }
             (None, None) => Ok(Polled::Done(None)),
         };
@@ -103,7 +104,7 @@ pub(crate) async fn add(
     let project = if request.project.is_empty() { "default".to_owned() } else { request.project };
     node.check_member()?;
     check_project(&project)?;
-    people::require(&project, Level::Write)?;
+    rights::require(&project, Level::Write)?;
     let mut archive = None;
     if !request.archive.is_empty() {
         archive = request.archive.parse().ok().filter(|&id| node.blobs().has(id).is_some());
@@ -114,7 +115,7 @@ pub(crate) async fn add(
         }
         // The engine's images are those of the machine's owner, but a file can contain anything.
         if let Some(current) = reference.find(&stored(node).await?) {
-            people::require_owner(&format!("image {}", current.name), &current.user, &current.project)?;
+            rights::require_owner(&format!("image {}", current.name), &current.user, &current.project)?;
         }
     }
     let user = user(&caller, "").await?;
@@ -152,7 +153,7 @@ pub(crate) async fn remove(
     let users: Vec<_> = users.filter_map(|(group, spec)| Some((group, proto::image::of(spec)?.reference()))).collect();
     let mut events = Vec::new();
     for image in all.iter().filter(|image| reference.matches(image) && !(query.old && is_current(image, &all))) {
-        people::require_owner(&format!("image {}", image.key()), &image.user, &image.project)?;
+        rights::require_owner(&format!("image {}", image.key()), &image.user, &image.project)?;
         if let Some((job, _)) = users.iter().find(|(_, used)| *used == image.key()) {
             let message = format!("job {job} uses image {}", image.key());
             return Err(ErrorBody::new(ErrorCode::Conflict, message, "stop it, or wait for its end").into());
@@ -171,7 +172,7 @@ pub(crate) async fn remove(
 pub(crate) async fn check_readable(node: &NodeHandle, spec: &GroupSpec) -> Result<(), ApiError> {
     let Some(used) = proto::image::of(spec).map(|image| image.reference()) else { return Ok(()) };
     let all = stored(node).await?;
-    all.iter().filter(|image| image.key() == used).try_for_each(|image| people::require(&image.project, Level::Read))
+    all.iter().filter(|image| image.key() == used).try_for_each(|image| rights::require(&image.project, Level::Read))
 }
 
 /// Gives `spec` the image of the request, if it has one. All attempts then run the same content.

@@ -5,14 +5,21 @@
 //! handler for each route. `describe.rs` converts records into the JSON types of `api`. `listener.rs` accepts
 //! connections, `guard.rs` authenticates requests, and `access.rs` decides which user may use which route.
 //!
+//! The modules import each other without cycles. Only `state.rs` and `routes.rs` know all features. What several
+//! features need is below them: `rights/` checks the caller, `lookup.rs` finds jobs, and `submission/` submits them.
+//!
 //! Handlers make no decisions about jobs, members or log entries. They reach the store, the network and the runner
 //! only through [`NodeHandle`].
 
 mod access;
 mod accounts;
+mod acting_user;
+mod blocking;
+mod cached_run;
 mod cell;
 mod describe;
 mod documents;
+mod done;
 mod error;
 mod estimate;
 mod explain;
@@ -22,21 +29,32 @@ mod handlers;
 mod images;
 mod listener;
 mod listing;
+mod local_caller;
+mod lookup;
 mod mlflow;
 pub mod near;
 mod openapi;
 mod order;
 mod owner;
 mod page;
+mod page_size;
 mod people;
 mod pipelines;
+mod reasons;
 mod responder;
+mod rights;
 mod routes;
 mod schedules;
 mod search;
 mod services;
+mod sessions;
+mod state;
+mod storage_quota;
+mod submission;
 mod sweeps;
 mod tcp_holder;
+mod transfer;
+mod trial_spec;
 mod turns;
 mod versions;
 mod webhooks;

@@ -23,15 +23,16 @@ use tokio_util::task::TaskTracker;
 use super::Api;
 use super::accounts::{Users, own_name};
 use super::guard::{Caller, Guard};
+use super::local_caller::{caller, is_owner, local_caller};
 use super::page::Page;
-use super::page::sessions::Sessions;
 use super::page::tls::{LabConfig, LabListener};
 use super::people::audit::Audit;
 use super::responder::{LocalCaller, Responder, STRANGER_HEAD_MAX};
-use super::routes::Shared;
 use super::search::JobIndex;
-use super::tcp_holder::{Holder, holder};
-use daemon::jobs::processes::{Origin, Peer};
+use super::sessions::Sessions;
+use super::state::Shared;
+use super::tcp_holder::holder;
+use daemon::jobs::processes::Peer;
 use daemon::{Home, NodeHandle};
 
 /// Connections on the socket in the data directory. This is enough for all terminals of a busy user and for the jobs.
@@ -350,27 +351,27 @@ impl Holders {
 
 /// The connections of a listener, with their limits.
 #[derive(Clone)]
-struct Places {
+struct Slots {
     limits: Limits,
     owner: Arc<Semaphore>,
     others: Arc<Mutex<BTreeMap<Holders, usize>>>,
 }
 
-/// Permission for one connection. Dropping it frees the place.
-enum Place {
+/// Permission for one connection. Dropping it frees the slot.
+enum Slot {
     Owner { _permit: OwnedSemaphorePermit },
-    Other { places: Places, holders: Holders },
+    Other { slots: Slots, holders: Holders },
 }
 
-impl Places {
+impl Slots {
     fn new(limits: Limits) -> Self {
         Self { limits, owner: Arc::new(Semaphore::new(limits.owner)), others: Arc::default() }
     }
 
-    /// Reserves a place for a connection. `None` if there are too many connections.
-    async fn take(&self, holders: Holders) -> Option<Place> {
+    /// Reserves a slot for a connection. `None` if there are too many connections.
+    async fn take(&self, holders: Holders) -> Option<Slot> {
         if holders == Holders::Owner {
-            return self.owner.clone().acquire_owned().await.ok().map(|permit| Place::Owner { _permit: permit });
+            return self.owner.clone().acquire_owned().await.ok().map(|permit| Slot::Owner { _permit: permit });
         }
         let mut taken = self.others.lock().unwrap_or_else(PoisonError::into_inner);
         let all: usize = taken.values().sum();
@@ -379,14 +380,14 @@ impl Places {
             return None;
         }
         taken.insert(holders, count + 1);
-        Some(Place::Other { places: self.clone(), holders })
+        Some(Slot::Other { slots: self.clone(), holders })
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
-        let Self::Other { places, holders } = self else { return };
-        let mut taken = places.others.lock().unwrap_or_else(PoisonError::into_inner);
+        let Self::Other { slots, holders } = self else { return };
+        let mut taken = slots.others.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(count) = taken.get_mut(holders) {
             *count -= 1;
             if *count == 0 {
@@ -410,7 +411,7 @@ impl Server {
     }
 
     async fn accept_unix(&self, listener: &UnixListener, limits: Limits) {
-        let places = Places::new(limits);
+        let slots = Slots::new(limits);
         loop {
             let accepted = tokio::select! {
                 () = self.closed() => return,
@@ -425,14 +426,14 @@ impl Server {
             };
             let holders =
                 if self.node.jobs().is_from_job(&peer) { Holders::Jobs(peer.uid) } else { Holders::user(peer.uid) };
-            if let Some(place) = self.place(&places, holders).await {
-                self.spawn(stream, caller(peer, self.users.clone(), self.node.clone()), None, place);
+            if let Some(slot) = self.slot(&slots, holders).await {
+                self.spawn(stream, caller(peer, self.users.clone(), self.node.clone()), None, slot);
             }
         }
     }
 
     async fn accept_tcp(&self, listener: &TcpListener) {
-        let places = Places::new(LOOPBACK_LIMITS);
+        let slots = Slots::new(LOOPBACK_LIMITS);
         // Some sandboxes do not report the users of sockets.
         let has_holders = listener.local_addr().is_ok_and(|addr| holder(addr, None).is_some());
         loop {
@@ -444,7 +445,7 @@ impl Server {
                 Ok((stream, from)) => {
                     let holder = holder(from, stream.local_addr().ok());
                     let holders = holder.map_or(Holders::Unknown, |holder| Holders::user(holder.uid));
-                    let Some(place) = self.place(&places, holders).await else { continue };
+                    let Some(slot) = self.slot(&slots, holders).await else { continue };
                     // Small responses must not wait for a full TCP segment.
                     let _ = stream.set_nodelay(true);
                     let holder = holder.filter(|holder| holder.is_connected);
@@ -452,7 +453,7 @@ impl Server {
                         uid: holder.map(|holder| holder.uid),
                         program: local_caller(holder, self.users.clone(), self.node.clone()).boxed().shared(),
                     });
-                    self.spawn(stream, std::future::ready(Caller::Anonymous { is_tls: false }), local, place);
+                    self.spawn(stream, std::future::ready(Caller::Anonymous { is_tls: false }), local, slot);
                 }
                 Err(error) => not_accepted(&error).await,
             }
@@ -461,7 +462,7 @@ impl Server {
 
     async fn accept_lab(&self, listener: Option<&LabListener>) {
         let Some(LabListener { tcp, tls, .. }) = listener else { return };
-        let places = Places::new(LAB_LIMITS);
+        let slots = Slots::new(LAB_LIMITS);
         loop {
             let accepted = tokio::select! {
                 () = self.closed() => return,
@@ -469,14 +470,14 @@ impl Server {
             };
             match accepted {
                 Ok((stream, from)) => {
-                    let Some(place) = self.place(&places, Holders::Address(from.ip())).await else { continue };
+                    let Some(slot) = self.slot(&slots, Holders::Address(from.ip())).await else { continue };
                     let _ = stream.set_nodelay(true);
                     let (handshake, responder) = (tls.accept(stream), self.responder.clone());
                     self.connections.spawn(async move {
                         if let Ok(Ok(stream)) = tokio::time::timeout(STRANGER_HEAD_MAX, handshake).await {
                             responder.serve(stream, Caller::Anonymous { is_tls: true }, None, Some(from.ip())).await;
                         }
-                        drop(place);
+                        drop(slot);
                     });
                 }
                 Err(error) => not_accepted(&error).await,
@@ -484,61 +485,30 @@ impl Server {
         }
     }
 
-    /// Reserves a place for a connection. `None` if there are too many connections, or if the node shuts down.
-    async fn place(&self, places: &Places, holders: Holders) -> Option<Place> {
+    /// Reserves a slot for a connection. `None` if there are too many connections, or if the node shuts down.
+    async fn slot(&self, slots: &Slots, holders: Holders) -> Option<Slot> {
         tokio::select! {
             () = self.closed() => None,
-            place = places.take(holders) => place,
+            slot = slots.take(holders) => slot,
         }
     }
 
-    /// Serves a connection in its own task, which holds `place` until the end.
+    /// Serves a connection in its own task, which holds `slot` until the end.
     fn spawn<S>(
         &self,
         stream: S,
         caller: impl Future<Output = Caller> + Send + 'static,
         local: Option<LocalCaller>,
-        place: Place,
+        slot: Slot,
     ) where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let responder = self.responder.clone();
         self.connections.spawn(async move {
             responder.serve(stream, caller.await, local, None).await;
-            drop(place);
+            drop(slot);
         });
     }
-}
-
-pub(crate) fn is_owner(uid: u32) -> bool {
-    uid == 0 || uid == rustix::process::getuid().as_raw()
-}
-
-/// Determines the caller of a connection from what the kernel reports.
-async fn caller(peer: Peer, users: Arc<Users>, node: NodeHandle) -> Caller {
-    match node.jobs().origin(&peer).await {
-        Origin::Job(job) => return Caller::Job(job),
-        Origin::UnknownJob => return Caller::UnknownJob,
-        Origin::External if is_owner(peer.uid) => return Caller::Owner { uid: peer.uid },
-        Origin::External => {}
-    }
-    let admitted = tokio::task::spawn_blocking(move || users.admit(peer.uid)).await;
-    admitted.ok().flatten().map_or(Caller::Stranger, |name| Caller::User { name })
-}
-
-/// Like [`caller`], for a connection on loopback. `None` if the kernel does not report enough.
-pub(crate) async fn local_caller(holder: Option<Holder>, users: Arc<Users>, node: NodeHandle) -> Option<Caller> {
-    let holder = holder?;
-    let process = tokio::task::spawn_blocking(move || holder.process()).await.ok()?;
-    // A hidden process with the account of the node could be a job, which must not get the rights of the owner.
-    if process.is_none() && holder.uid == rustix::process::getuid().as_raw() {
-        return None;
-    }
-    // A webhook can point at this port. Its requests must not get the rights of the node.
-    if process.as_ref().is_some_and(|&(pid, _)| i64::from(pid) == i64::from(std::process::id())) {
-        return None;
-    }
-    Some(caller(Peer::of_process(holder.uid, process.map(|(pid, _)| pid)), users, node).await)
 }
 
 async fn not_accepted(error: &io::Error) {

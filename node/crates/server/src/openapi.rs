@@ -83,7 +83,7 @@ pub fn document() -> Value {
             add(describe().components());
         }
         if let ResponseKind::Json(describe) | ResponseKind::Events(describe) | ResponseKind::Log(describe) =
-            &route.answer
+            &route.response
         {
             add(describe().components());
         }
@@ -133,7 +133,7 @@ fn operation(route: &Route) -> Value {
         "description": "the request failed",
         "content": { "application/json": { "schema": { "$ref": "#/components/schemas/ErrorResponse" } } },
     });
-    let success = json!({ "description": "success", "content": response_content(&route.answer) });
+    let success = json!({ "description": "success", "content": response_content(&route.response) });
     let mut operation = json!({
         "summary": route.summary,
         "operationId": route.operation_id(),

@@ -68,7 +68,7 @@ pub(crate) struct Row<'a> {
 
 /// Position of a job in an order.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Place {
+pub(crate) struct Position {
     cells: Vec<Option<Cell>>,
     tie: u128,
 }
@@ -81,7 +81,7 @@ type Cell = crate::cell::Cell<'static>;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Cursor {
     pub(crate) now_unix_ms: u64,
-    pub(crate) place: Place,
+    pub(crate) position: Position,
 }
 
 impl Order {
@@ -117,12 +117,12 @@ impl Order {
     }
 
     /// The position of a job.
-    pub(crate) fn place(&self, row: &Row<'_>, now_unix_ms: u64) -> Place {
-        Place { cells: self.0.iter().map(|(column, _)| column.cell(row, now_unix_ms)).collect(), tie: row.tie }
+    pub(crate) fn position(&self, row: &Row<'_>, now_unix_ms: u64) -> Position {
+        Position { cells: self.0.iter().map(|(column, _)| column.cell(row, now_unix_ms)).collect(), tie: row.tie }
     }
 
     /// Compares two positions. Missing values come last in both directions.
-    pub(crate) fn compare(&self, one: &Place, other: &Place) -> Ordering {
+    pub(crate) fn compare(&self, one: &Position, other: &Position) -> Ordering {
         let cells = one.cells.iter().zip(&other.cells).zip(&self.0);
         let mut orders =
             cells.map(|((one, other), (_, is_down))| Cell::sort_order(one.as_ref(), other.as_ref(), *is_down));
@@ -140,7 +140,7 @@ impl Order {
         let pair = |at: usize| text.get(at..at + 2).and_then(|pair| u8::from_str_radix(pair, 16).ok());
         let bytes: Option<Vec<u8>> = (0..text.len()).step_by(2).map(pair).collect();
         let cursor = bytes.and_then(|bytes| decode_body::<Cursor>(&bytes).ok());
-        let fits = |cursor: &Cursor| cursor.place.cells.len() == self.0.len();
+        let fits = |cursor: &Cursor| cursor.position.cells.len() == self.0.len();
         let refuse = || {
             let message =
                 format!("{:?} is not a valid value of after for this order", text.chars().take(20).collect::<String>());
@@ -277,14 +277,14 @@ fn of_text(text: &str) -> Option<Cell> {
 
 /// Selects the first `limit` jobs after a position. The jobs can be added in any order. It stores at most about
 /// `2 * limit` jobs.
-pub(crate) struct Page<'a, T> {
+pub(crate) struct PageBuilder<'a, T> {
     order: &'a Order,
     now_unix_ms: u64,
-    after: Option<Place>,
+    after: Option<Position>,
     limit: usize,
-    found: Vec<(Place, T)>,
+    found: Vec<(Position, T)>,
     /// Jobs after this position are not needed.
-    last: Option<Place>,
+    last: Option<Position>,
     has_more: bool,
     unseen: Vec<Unseen<'a>>,
 }
@@ -296,11 +296,11 @@ struct Unseen<'a> {
     names: BTreeSet<String>,
 }
 
-impl<'a, T> Page<'a, T> {
+impl<'a, T> PageBuilder<'a, T> {
     /// Selects the first `limit` jobs after `cursor`.
     pub(crate) fn new(order: &'a Order, cursor: Option<Cursor>, limit: usize, now_unix_ms: u64) -> Self {
         let (now_unix_ms, after) = match cursor {
-            Some(cursor) => (cursor.now_unix_ms, Some(cursor.place)),
+            Some(cursor) => (cursor.now_unix_ms, Some(cursor.position)),
             None => (now_unix_ms, None),
         };
         let unseen = |(kind, name)| Unseen { kind, name, names: BTreeSet::new() };
@@ -311,16 +311,16 @@ impl<'a, T> Page<'a, T> {
     /// Adds a job.
     pub(crate) fn push(&mut self, row: &Row<'_>, job: T) {
         self.unseen.retain_mut(|unseen| !unseen.look(row));
-        let place = self.order.place(row, self.now_unix_ms);
+        let position = self.order.position(row, self.now_unix_ms);
         let order = self.order;
-        if self.after.as_ref().is_some_and(|after| order.compare(&place, after).is_le()) {
+        if self.after.as_ref().is_some_and(|after| order.compare(&position, after).is_le()) {
             return;
         }
-        if self.last.as_ref().is_some_and(|last| order.compare(&place, last).is_ge()) {
+        if self.last.as_ref().is_some_and(|last| order.compare(&position, last).is_ge()) {
             self.has_more = true;
             return;
         }
-        self.found.push((place, job));
+        self.found.push((position, job));
         if self.found.len() >= 2 * self.limit.max(1) {
             self.cut();
         }
@@ -333,7 +333,7 @@ impl<'a, T> Page<'a, T> {
         if self.found.len() > self.limit {
             self.found.truncate(self.limit);
             self.has_more = true;
-            self.last = self.found.last().map(|(place, _)| place.clone());
+            self.last = self.found.last().map(|(position, _)| position.clone());
         }
     }
 
@@ -347,9 +347,9 @@ impl<'a, T> Page<'a, T> {
             return Err(ErrorBody::bad_input(message, format!("did you mean {}:{meant}?", unseen.kind)));
         }
         self.cut();
-        let end = self.found.last().filter(|_| self.has_more).map(|(place, _)| place.clone());
+        let end = self.found.last().filter(|_| self.has_more).map(|(position, _)| position.clone());
         let now_unix_ms = self.now_unix_ms;
-        let next = end.map(|place| Cursor { now_unix_ms, place }.to_text()).unwrap_or_default();
+        let next = end.map(|position| Cursor { now_unix_ms, position }.to_text()).unwrap_or_default();
         Ok((self.found.into_iter().map(|(_, job)| job).collect(), next))
     }
 }
@@ -409,7 +409,7 @@ mod tests {
         limit: usize,
     ) -> Result<(Vec<String>, String), ErrorBody> {
         let order = Order::parse(sort)?;
-        let mut page = Page::new(&order, order.cursor(after)?, limit, 1_000);
+        let mut page = PageBuilder::new(&order, order.cursor(after)?, limit, 1_000);
         jobs.iter().for_each(|job| page.push(&row(job), job.0.id.clone()));
         page.finish()
     }
@@ -476,7 +476,7 @@ mod tests {
         let mut seen = Vec::new();
         let mut after = String::new();
         for now in [10, 1_000, 100_000, 10_000_000] {
-            let mut page = Page::new(&order, order.cursor(&after).unwrap(), 1, now);
+            let mut page = PageBuilder::new(&order, order.cursor(&after).unwrap(), 1, now);
             jobs.iter().for_each(|job| page.push(&row(job), job.0.id.clone()));
             let (ids, next) = page.finish().unwrap();
             seen.extend(ids);

@@ -17,7 +17,7 @@ impl Present {
     }
 
     /// Why the node does not start foreign jobs.
-    pub(crate) fn refusal(&self) -> String {
+    pub(crate) fn not_accepting_reason(&self) -> String {
         format!("takes only jobs of its owner {}, who {}", self.owners, self.activity)
     }
 

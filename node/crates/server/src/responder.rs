@@ -22,17 +22,21 @@ use hyper_util::service::TowerToHyperService;
 use proto::people::TOKEN_PREFIX;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use crate::CHALLENGE_HEADER;
+use crate::PROOF_HEADER;
+use crate::VERSION_HEADER;
 use crate::access::{Access, Found};
 use crate::accounts::Users;
-use crate::error::{ApiError, blocking};
+use crate::blocking::blocking;
+use crate::error::ApiError;
 use crate::guard::{Caller, Guard, not_admitted};
 use crate::mlflow::{self, Mlflow};
 use crate::page::assets;
-use crate::page::sessions::Person;
 use crate::people::audit::Visit;
-use crate::people::{self, Rights, tokens};
-use crate::routes::{Shared, router};
-use crate::{CHALLENGE_HEADER, PROOF_HEADER, VERSION_HEADER};
+use crate::rights::{self, Rights};
+use crate::routes::router;
+use crate::sessions::Person;
+use crate::state::Shared;
 
 /// Maximum time to send the headers of a request. This is also the maximum time between two requests on a connection.
 const HEAD_MAX: Duration = Duration::from_secs(30);
@@ -166,7 +170,7 @@ impl Responder {
             Ok((rights, caller)) => {
                 visit.action = visit.action.replacen("/api/2.0/", "", 1);
                 (visit.is_change, visit.rights) = (mlflow::is_audited(&head), Some(rights.clone()));
-                people::with_rights(rights, mlflow.respond(Ok(caller), head, body)).await
+                rights::with_rights(rights, mlflow.respond(Ok(caller), head, body)).await
             }
             Err(error) => mlflow.respond(Err(error), head, body).await,
         }
@@ -225,7 +229,7 @@ impl Responder {
             if let Caller::Anonymous { is_tls } = caller {
                 self.guard.check_names(is_tls, uri, headers)?;
             }
-            let person = tokens::person(&self.shared.api.node, token).await?;
+            let person = rights::tokens::person(&self.shared.api.node, token).await?;
             return Ok((Caller::User { name: person.user.clone() }, Some(person)));
         }
         let (caller, person) = self.guard.check(caller, uri, headers)?;
@@ -253,7 +257,7 @@ impl Responder {
         };
         (visit.action, visit.is_change) = (found.action(), found.is_change());
         rights.note_target(found.target());
-        people::with_rights(rights.clone(), self.access.check(caller, rights, &found, &mut head.uri)).await?;
+        rights::with_rights(rights.clone(), self.access.check(caller, rights, &found, &mut head.uri)).await?;
         Ok(Some(found))
     }
 
@@ -275,7 +279,7 @@ impl Responder {
         if let Some(person) = person {
             request.extensions_mut().insert(person);
         }
-        let response = people::with_rights(rights.clone(), TowerToHyperService::new(self.router.clone()).call(request));
+        let response = rights::with_rights(rights.clone(), TowerToHyperService::new(self.router.clone()).call(request));
         // A stranger must not occupy a connection with a body that never ends.
         let Ok(response) = match is_anonymous {
             true => tokio::time::timeout(HEAD_MAX, response).await.map_err(|_| daemon::NodeError::Timeout)?,

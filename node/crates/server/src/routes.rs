@@ -5,24 +5,21 @@ use axum::extract::DefaultBodyLimit;
 use axum::http::Method;
 use axum::routing::{MethodFilter, MethodRouter, get, on};
 use proto::codec::BODY_MAX;
-use tokio::sync::watch;
 use utoipa::ToSchema;
 
 use super::error::ApiError;
 use super::handlers::{
-    atlas, blobs, cache, cluster, events, explain, jobs, logs, members, nodes, points, projects, record, runs, secrets,
-    settings, submit, track,
+    atlas, blobs, cache, cluster, curves, events, explain, jobs, journals, log_search, logs, members, nodes, overview,
+    points, projects, prometheus, record, runs, secrets, settings, submit, track,
 };
-use super::handlers::{curves, journals, log_search, overview, prometheus};
 use super::openapi::{Describe, Described};
-use super::page::{Page, assets, login, tools, views};
+use super::page::{assets, login, tools, views};
 use super::people::{self, audit, tokens, users};
-use super::search::{self, JobIndex};
-use super::services;
-use super::sweeps::{self, TrialCache, control};
+use super::search;
+use super::state::Shared;
+use super::sweeps::{self, control};
 use super::versions::{change, describe, files};
-use super::webhooks;
-use super::{API_PREFIX, ATLAS_PREFIX, Api};
+use super::{API_PREFIX, ATLAS_PREFIX, services, webhooks};
 use api::atlas::{
     AtlasDescription, AtlasListing, AtlasLog, AtlasNote, AtlasNoteRequest, AtlasOverview, AtlasOverviewQuery,
     AtlasProject, AtlasQuery, AtlasTagRequest,
@@ -78,19 +75,6 @@ use daemon::SECRET_MAX;
 /// Maximum size of a JSON request. The largest valid job specification fits, even if every character is escaped.
 const JSON_MAX: usize = 2 << 20;
 
-/// State of the router, which every handler can extract.
-#[derive(Clone)]
-pub(crate) struct Shared {
-    pub(crate) api: Api,
-    pub(crate) page: std::sync::Arc<Page>,
-    pub(crate) index: JobIndex,
-    pub(crate) audit: std::sync::Arc<audit::Audit>,
-    pub(crate) trials: TrialCache,
-    pub(crate) serving: serving::Serving,
-    /// Becomes true when the node shuts down. Streams end then.
-    pub(crate) closing: watch::Receiver<bool>,
-}
-
 /// A route: its description for the OpenAPI document, and its handler.
 pub struct Route {
     pub method: Method,
@@ -105,7 +89,7 @@ pub struct Route {
     /// Request body.
     pub body: Body,
     /// Response body.
-    pub answer: ResponseKind,
+    pub response: ResponseKind,
     body_max: usize,
     handler: MethodRouter<Shared>,
 }
@@ -142,9 +126,9 @@ impl Route {
     {
         let filter = MethodFilter::try_from(method.clone()).expect("the table contains only standard methods");
         let handler = on(filter, handler);
-        let (query, body, answer) = (None, Body::None, ResponseKind::Bytes);
+        let (query, body, response) = (None, Body::None, ResponseKind::Bytes);
         let prefix = API_PREFIX;
-        Self { method, prefix, path, summary, query, body, answer, body_max: 0, handler }
+        Self { method, prefix, path, summary, query, body, response, body_max: 0, handler }
     }
 
     fn asks<Q: ToSchema>(mut self) -> Self {
@@ -175,12 +159,12 @@ impl Route {
     }
 
     fn gives<A: ToSchema>(mut self) -> Self {
-        self.answer = ResponseKind::Json(Described::of::<A>);
+        self.response = ResponseKind::Json(Described::of::<A>);
         self
     }
 
     fn gives_text(self) -> Self {
-        Self { answer: ResponseKind::Text, ..self }
+        Self { response: ResponseKind::Text, ..self }
     }
 
     fn of_atlas(self) -> Self {
@@ -232,15 +216,15 @@ fn image_routes() -> Vec<Route> {
 fn own_routes() -> Vec<Route> {
     use Method as M;
     let mut events = Route::new(M::GET, "/events", "Stream events of the cluster", events::events).asks::<EventQuery>();
-    events.answer = ResponseKind::Events(Described::of::<EventInfo>);
+    events.response = ResponseKind::Events(Described::of::<EventInfo>);
     let mut fetch = Route::new(M::GET, "/jobs/{id}/outputs/fetch", "Fetch the outputs of a job to this node and stream the progress", blobs::fetch_outputs).asks::<OutputsQuery>();
-    fetch.answer = ResponseKind::Events(Described::of::<FetchEvent>);
+    fetch.response = ResponseKind::Events(Described::of::<FetchEvent>);
     let mut log = Route::new(M::GET, "/jobs/{id}/log", "Get or follow the log of a job", logs::log).asks::<LogQuery>();
-    log.answer = ResponseKind::Log(Described::of::<LogEvent>);
+    log.response = ResponseKind::Log(Described::of::<LogEvent>);
     let mut points = Route::new(M::GET, "/jobs/{id}/series/{key}/events", "Stream new points of a metric", points::follow).asks::<FollowQuery>();
-    points.answer = ResponseKind::Events(Described::of::<MetricSeries>);
+    points.response = ResponseKind::Events(Described::of::<MetricSeries>);
     let mut page = Route::new(M::GET, "/openapi.json", "Get this document", cluster::openapi);
-    page.answer = ResponseKind::Page;
+    page.response = ResponseKind::Page;
     vec![
         page,
         Route::new(M::GET, "/node", "Get the answering node", cluster::node).gives::<NodeInfo>(),

@@ -23,9 +23,9 @@ use tokio::sync::mpsc;
 
 use crate::describe;
 use crate::documents::Collection;
-use crate::error::{ApiError, Path, ValidJson};
-use crate::handlers::{ApiResult, job_records, overview, view};
-use crate::routes::Shared;
+use crate::error::{ApiError, ApiResult, Path, ValidJson};
+use crate::lookup::{job_records, view};
+use crate::state::Shared;
 
 static WEBHOOKS: Collection<Webhook> = Collection::new("webhook", 50);
 /// Maximum number of unsent events of each webhook. Further ones are dropped.
@@ -66,7 +66,7 @@ pub(crate) async fn put(
         return Err(ErrorBody::bad_input("the webhook has no events", "choose at least one").into());
     }
     if !webhook.project.is_empty() {
-        crate::people::require(&webhook.project, crate::people::Level::Read)?;
+        crate::rights::require(&webhook.project, crate::rights::Level::Read)?;
     }
     WEBHOOKS.put(&api.node, &name, &webhook).await
 }
@@ -130,7 +130,7 @@ async fn enqueue(node: &NodeHandle, transition: Transition, queues: &mut Queues)
         _ if crate::pipelines::describe::is_skipped(node, id.group, &submitted.spec)? => return Ok(()),
         _ => WebhookEvent::Failed,
     };
-    let text = sentence(event, &overview::brief(id, &submitted.spec).name, &job);
+    let text = sentence(event, &describe::brief(id, &submitted.spec).name, &job);
     let fits = |wanted: &str, value: &str| wanted.is_empty() || wanted == value;
     // Anybody with a node can add a webhook, so a closed project is reported only to one that names it.
     let is_closed = node.policy()?.closed.contains(&job.project);

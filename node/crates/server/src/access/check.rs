@@ -21,8 +21,8 @@ use super::{Area, Right, area, right};
 use crate::API_PREFIX;
 use crate::error::ApiError;
 use crate::guard::Caller;
-use crate::handlers::{job_id, job_records};
-use crate::people::{self, Level, Rights};
+use crate::lookup::{job_id, job_records};
+use crate::rights::{self, Level, Rights};
 use crate::routes::{Route, described_routes};
 
 /// Routes that only carry data for another request, or that a program calls all the time. The audit records them
@@ -104,14 +104,14 @@ impl Access {
         let acts_for_all = rights.policy.acts_for_all(&rights.actor);
         if found.right == Right::JobUser && !acts_for_all {
             let id = self.check_job_user(caller, rights, found.values.first().map_or("", String::as_str)).await?;
-            *uri = with_id(uri, &found.path, id).ok_or_else(|| refusal(caller))?;
+            *uri = with_id(uri, &found.path, id).ok_or_else(|| forbidden(caller))?;
             return Ok(());
         }
         self.check_project(rights, found).await?;
         match (found.area, found.right, found.values.as_slice()) {
             (Area::Project, Right::ProjectAdmin, [project, ..]) => {
                 let is_open_to_owner = rights.actor.node_account.is_some() && !rights.policy.closed.contains(project);
-                if is_open_to_owner { Ok(()) } else { people::require(project, Level::Admin) }
+                if is_open_to_owner { Ok(()) } else { rights::require(project, Level::Admin) }
             }
             // Atlas names a job after its project.
             (Area::Project, Right::Owner, [_, job, ..]) if !acts_for_all => {
@@ -125,8 +125,8 @@ impl Access {
         let id = job_id(&self.node, text).await?;
         let submitted = job_records(&self.node, id).await?.0.submitted;
         let (user, project) = submitted.as_ref().map_or(("", ""), |it| (&it.spec.user, &it.spec.project));
-        people::require(project, Level::Write)?;
-        if people::require_owner("", user, project).is_err() {
+        rights::require(project, Level::Write)?;
+        if rights::require_owner("", user, project).is_err() {
             let who = if matches!(caller, Caller::Job(_)) { "this is a job of" } else { "you are" };
             let message = format!("job {id} belongs to {user}, and {who} {}", rights.actor.user);
             return Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask that user, or an admin").into());
@@ -142,7 +142,7 @@ impl Access {
         };
         let Some(name) = found.values.first().filter(|_| !needs_no_check) else { return Ok(()) };
         match self.project_of(found.area, name).await {
-            Ok(Some(project)) => people::require(&project, found.level()),
+            Ok(Some(project)) => rights::require(&project, found.level()),
             Ok(None) => Ok(()),
             // The handler explains these. It may also find an object that has just arrived, and checks it then.
             Err(error) if matches!(error.0.code, ErrorCode::NotFound | ErrorCode::Ambiguous | ErrorCode::BadInput) => {
@@ -176,7 +176,7 @@ impl Access {
             if !Arc::ptr_eq(&now.policy, &rights.policy) {
                 // The old rights still find the object by its name.
                 let project = match found.as_ref().and_then(|found| Some((found.area, found.values.first()?))) {
-                    Some((area, name)) => people::with_rights(rights, self.project_of(area, name)).await.ok().flatten(),
+                    Some((area, name)) => rights::with_rights(rights, self.project_of(area, name)).await.ok().flatten(),
                     None => None,
                 };
                 let is_closed = project.is_some_and(|project| !now.has(&project, Level::Read));
@@ -203,17 +203,17 @@ fn check_route(caller: &Caller, rights: &Rights, right: Right) -> Result<(), Api
     }
     match right {
         Right::Reader => Ok(()),
-        _ if matches!(caller, Caller::Reader { .. }) => Err(refusal(caller)),
+        _ if matches!(caller, Caller::Reader { .. }) => Err(forbidden(caller)),
         Right::Visitor => Ok(()),
         Right::Admin => Ok(policy.check_admin(actor)?),
-        Right::Owner if !is_owner => Err(refusal(caller)),
-        Right::ProjectAdmin if !is_owner && !policy.is_set_up() && !rights.is_admin() => Err(refusal(caller)),
+        Right::Owner if !is_owner => Err(forbidden(caller)),
+        Right::ProjectAdmin if !is_owner && !policy.is_set_up() && !rights.is_admin() => Err(forbidden(caller)),
         _ if actor.scope < Level::Write => Err(Refusal::Scope { has: actor.scope, needs: Level::Write }.into()),
         _ => Ok(()),
     }
 }
 
-fn refusal(caller: &Caller) -> ApiError {
+fn forbidden(caller: &Caller) -> ApiError {
     let (message, hint) = match caller {
         Caller::Job(_) => ("a job may not do that", "use a terminal; docs/access.md lists what jobs may do"),
         Caller::Reader { .. } => (

@@ -11,13 +11,15 @@ use proto::record::{GroupRecord, JobRecord};
 use proto::{GroupId, JobId, Member};
 use tokio::time::Instant;
 
-use super::{ApiResult, job_id, job_records, jobs, projects, track};
+use super::{jobs, projects, track};
 use crate::API_PREFIX;
+use crate::blocking::blocking;
 use crate::describe::{self, Names};
-use crate::error::{ApiError, Path, ValidJson, ValidQuery, blocking};
+use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::guard::Caller;
 use crate::listing::ListingQuery;
-use crate::routes::Shared;
+use crate::lookup::{job_id, job_records};
+use crate::state::Shared;
 use api::Done;
 use api::atlas::{
     AtlasArtifact, AtlasDescription, AtlasJob, AtlasListing, AtlasLog, AtlasMetric, AtlasName, AtlasNote,
@@ -52,7 +54,7 @@ const CHUNK: usize = 1 << 20;
 pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<Vec<AtlasProject>> {
     let handle = api.node.clone();
     let projects = blocking(move || {
-        let visible = crate::people::visible();
+        let visible = crate::rights::visible();
         let summaries = handle.projects()?.into_iter().filter(|summary| visible.allows(&summary.name));
         summaries.map(|summary| project(&handle, &summary)).collect::<Result<Vec<_>, NodeError>>()
     });

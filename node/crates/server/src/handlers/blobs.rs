@@ -2,37 +2,30 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::io::Write as _;
-use std::path::Path as FilePath;
 
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::response::sse::{Event, KeepAlive};
-use axum::response::{IntoResponse, Response, Sse};
+use axum::response::{Response, Sse};
 use futures::{Stream, StreamExt as _};
-use proto::blob::FileKind;
 use proto::job::BundleRef;
 use proto::record::JobRecord;
 use proto::{ContentId, JobId, Manifest, Member};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::io::ReaderStream;
 
 use super::events::KEEP_ALIVE;
-use super::{ApiResult, has_ended, job_id, job_records};
-use crate::error::{ApiError, Path, Raw, ValidQuery, blocking};
-use crate::routes::Shared;
-use api::blob::{BlobCheck, BlobResponse, BundleResponse, FetchEvent, OutputFile, OutputKind, Outputs, OutputsQuery};
+use crate::blocking::blocking;
+use crate::error::{ApiError, ApiResult, Path, Raw, ValidQuery};
+use crate::lookup::{has_ended, job_id, job_records};
+use crate::state::Shared;
+use crate::transfer::{check_room, media_type, output_file, receive, respond, stream};
+use api::blob::{BlobCheck, BlobResponse, BundleResponse, FetchEvent, Outputs, OutputsQuery};
 use api::error::{ErrorBody, ErrorCode};
 use blobs::{BlobError, FetchProgress};
-use daemon::{Home, NodeHandle};
+use daemon::NodeHandle;
 
-/// Maximum size of an uploaded blob that is held in memory. A larger one is written to a file.
-const IN_MEMORY_MAX: usize = 1 << 20;
-/// Number of bytes that are read from the disk at a time.
-const CHUNK: usize = 256 << 10;
 /// Maximum number of unread progress events.
 const EVENTS_MAX: usize = 16;
 
@@ -62,20 +55,6 @@ pub(crate) async fn bundle(State(Shared { api, .. }): State<Shared>, Raw(bytes):
     Ok(Json(response.await?))
 }
 
-/// Returns an error if the missing files do not fit on the disk, before they are sent.
-fn check_room(dir: &FilePath, need: u64) -> Result<(), ApiError> {
-    let stat = rustix::fs::statvfs(dir).map_err(|errno| BlobError::Io {
-        verb: "look at",
-        path: dir.to_owned(),
-        source: errno.into(),
-    })?;
-    let free = stat.f_bavail.saturating_mul(stat.f_frsize);
-    if free < need.saturating_add(blobs::RESERVE_BYTES) {
-        return Err(BlobError::DiskFull { dir: dir.to_owned(), need, free }.into());
-    }
-    Ok(())
-}
-
 pub(crate) async fn put(
     State(Shared { api, .. }): State<Shared>,
     Path(id): Path<String>,
@@ -83,64 +62,6 @@ pub(crate) async fn put(
 ) -> ApiResult<BlobResponse> {
     let (content, size_bytes) = receive(&api.node, body, Some(content_id(&id)?)).await?;
     Ok(Json(BlobResponse { content: content.to_string(), size_bytes }))
-}
-
-/// Stores the body of a request as a blob, and returns its hash and size.
-pub(crate) async fn receive(
-    node: &NodeHandle,
-    body: Body,
-    wanted: Option<ContentId>,
-) -> Result<(ContentId, u64), ApiError> {
-    let (blobs, home) = (node.blobs().clone(), node.home().clone());
-    let mut stream = body.into_data_stream();
-    let mut held = Vec::new();
-    let mut spilled: Option<tempfile::NamedTempFile> = None;
-    while let Some(chunk) = stream.next().await {
-        let chunk = chunk
-            .map_err(|_| ErrorBody::bad_input("the connection ended before the file was complete", "send it again"))?;
-        if spilled.is_none() && held.len() + chunk.len() <= IN_MEMORY_MAX {
-            held.extend_from_slice(&chunk);
-            continue;
-        }
-        check_room(home.dir(), chunk.len() as u64)?;
-        // This write blocks only briefly: the data goes to the page cache and rarely to the disk.
-        let file = match &mut spilled {
-            Some(file) => file,
-            None => spilled.insert(new_file(&home).and_then(|mut file| {
-                file.write_all(&held).map_err(|source| upload_error(&home, source))?;
-                held = Vec::new();
-                Ok(file)
-            })?),
-        };
-        file.write_all(&chunk).map_err(|source| upload_error(&home, source))?;
-    }
-    blocking(move || match spilled {
-        None => {
-            check_content(wanted, ContentId::of(&held))?;
-            Ok::<_, ApiError>((blobs.put_bytes(&held)?, held.len() as u64))
-        }
-        Some(file) => {
-            let (found, size) = blobs.put_file(file.path())?;
-            check_content(wanted, found)?;
-            Ok((found, size))
-        }
-    })
-    .await
-}
-
-fn new_file(home: &Home) -> Result<tempfile::NamedTempFile, ApiError> {
-    // The file is in the data directory, so that the store can share its disk blocks if the file system supports it.
-    tempfile::Builder::new().prefix("upload-").tempfile_in(home.run()).map_err(|source| upload_error(home, source))
-}
-
-fn upload_error(home: &Home, source: std::io::Error) -> ApiError {
-    BlobError::Io { verb: "write to", path: home.run(), source }.into()
-}
-
-fn check_content(wanted: Option<ContentId>, found: ContentId) -> Result<(), ApiError> {
-    let Some(wanted) = wanted.filter(|&wanted| wanted != found) else { return Ok(()) };
-    let message = format!("the received data has the hash {}, not {}", found.short(), wanted.short());
-    Err(ErrorBody::bad_input(message, "the file changed while it was sent; submit again").into())
 }
 
 fn content_id(text: &str) -> Result<ContentId, ApiError> {
@@ -167,31 +88,6 @@ pub(crate) async fn check(State(Shared { api, .. }): State<Shared>, Path(id): Pa
         tracing::warn!(blob = %id.short(), "a file is damaged or missing; it will be fetched again when it is needed");
     }
     Ok(Json(BlobCheck { is_whole }))
-}
-
-/// A response with the content of a blob that is on this node. If the blob is damaged, it is first fetched again.
-pub(crate) async fn respond(node: &NodeHandle, id: ContentId, media_type: &str) -> Result<Response, ApiError> {
-    let blobs = node.blobs().clone();
-    let size = blobs.has(id).ok_or(BlobError::Missing(id))?;
-    let file = match blobs.open_blob_async(id).await {
-        Err(BlobError::Corrupt(_)) => {
-            node.fetch_blob(id, size).await?;
-            blobs.open_blob_async(id).await?
-        }
-        opened => opened?,
-    };
-    Ok(stream((file, size), media_type))
-}
-
-fn stream((file, size): (std::fs::File, u64), media_type: &str) -> Response {
-    let stream = ReaderStream::with_capacity(tokio::fs::File::from_std(file), CHUNK);
-    // `nosniff` stops browsers from guessing another type and executing the file.
-    let headers = [
-        (CONTENT_TYPE, media_type.to_owned()),
-        (CONTENT_LENGTH, size.to_string()),
-        (X_CONTENT_TYPE_OPTIONS, "nosniff".to_owned()),
-    ];
-    (headers, Body::from_stream(stream)).into_response()
 }
 
 pub(crate) async fn outputs(
@@ -274,7 +170,7 @@ async fn file_content(node: &NodeHandle, id: &str, path: &str, is_output: bool) 
     if node.blobs().has(content).is_none() {
         node.fetch_blob(content, size).await?;
     }
-    respond(node, content, super::track::media_type(path)).await
+    respond(node, content, media_type(path)).await
 }
 
 /// The outputs of a job, or the files that were submitted. The manifest is empty if there are none.
@@ -360,26 +256,4 @@ async fn kept(node: &NodeHandle, id: &str, whole: bool) -> Result<Kept, ApiError
         (ErrorCode::Conflict, format!("job {id} has not ended"), "wait for it: fnode job wait")
     };
     Err(ErrorBody::new(code, message, hint).into())
-}
-
-pub(crate) fn output_file(file: &proto::ManifestFile) -> OutputFile {
-    let empty = OutputFile {
-        path: file.path.clone(),
-        kind: OutputKind::EmptyDirectory,
-        content: String::new(),
-        target: String::new(),
-        size_bytes: 0,
-        executable: false,
-    };
-    match &file.kind {
-        FileKind::File { content, size, executable } => OutputFile {
-            kind: OutputKind::File,
-            content: content.to_string(),
-            size_bytes: *size,
-            executable: *executable,
-            ..empty
-        },
-        FileKind::Link(target) => OutputFile { kind: OutputKind::Link, target: target.clone(), ..empty },
-        FileKind::EmptyDirectory => empty,
-    }
 }

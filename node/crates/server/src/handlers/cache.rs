@@ -8,10 +8,12 @@ use axum::extract::State;
 use futures::{StreamExt as _, TryStreamExt as _};
 use proto::{ByteSize, CacheKey};
 
-use super::{ApiResult, To, done, view};
+use crate::blocking::blocking;
 use crate::describe::Names;
-use crate::error::{ApiError, Path, ValidJson, ValidQuery, blocking};
-use crate::routes::Shared;
+use crate::done::{To, done};
+use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
+use crate::lookup::view;
+use crate::state::Shared;
 use api::Done;
 use api::cache::{
     CacheChange, CacheCheckRequest, CacheChecked, CacheCollectRequest, CacheCollected, CacheDamage, CacheDifference,
@@ -33,7 +35,7 @@ const PURGES_MAX: usize = 64;
 
 pub(crate) async fn stats(State(Shared { api, .. }): State<Shared>) -> ApiResult<CacheStats> {
     let mut sizes = sizes(&api.node).await?;
-    let ((mut hits, silent), visible) = (api.node.cache().cache_hits().await?, crate::people::visible());
+    let ((mut hits, silent), visible) = (api.node.cache().cache_hits().await?, crate::rights::visible());
     hits.retain(|row| visible.allows(&row.project));
     sizes.uses.retain(|used| visible.allows(&used.project));
     let (_, names) = view(&api.node).await?;
@@ -89,7 +91,7 @@ pub(crate) async fn list(
     let CacheQuery { function, project, user, limit } = query;
     let limit = if limit == 0 { LIMIT } else { (limit as usize).min(LIMIT_MAX) };
     let (node, wanted) = (api.node.clone(), EntryFilter { function, project, user });
-    let visible = crate::people::visible();
+    let visible = crate::rights::visible();
     let searched = if visible.is_everything() { limit } else { usize::MAX };
     let mut found = blocking(move || node.cache().cached(&wanted, searched)).await?;
     found.retain(|value| visible.allows(&value.note.project));
@@ -107,7 +109,7 @@ pub(crate) async fn show(State(Shared { api, .. }): State<Shared>, Path(key): Pa
 pub(crate) async fn why(State(Shared { api, .. }): State<Shared>, Path(key): Path<String>) -> ApiResult<CacheWhy> {
     let found = find(&api.node, key).await?;
     let mut why = api.node.cache().why_cached(found).await?;
-    why.earlier.take_if(|(earlier, _)| !crate::people::visible().allows(&earlier.note.project));
+    why.earlier.take_if(|(earlier, _)| !crate::rights::visible().allows(&earlier.note.project));
     let (_, names) = view(&api.node).await?;
     let differs = why.earlier.as_ref().map(|(_, then)| differences(&why.parts, then)).unwrap_or_default();
     let earlier = why.earlier.map(|(earlier, _)| cache_value(&earlier, &names));
@@ -235,7 +237,7 @@ async fn find(node: &NodeHandle, key: String) -> Result<Cached, ApiError> {
     let (handle, prefix) = (node.clone(), key.to_lowercase());
     let mut found = blocking(move || handle.cache().cached_with_prefix(&prefix, 3)).await?;
     match (found.pop(), found.pop()) {
-        (Some(value), None) => crate::people::require(&value.note.project, crate::people::Level::Read).map(|()| value),
+        (Some(value), None) => crate::rights::require(&value.note.project, crate::rights::Level::Read).map(|()| value),
         (Some(one), Some(other)) => {
             let message = format!("{key} is the beginning of several keys, such as {} and {}", other.key, one.key);
             Err(ErrorBody::new(ErrorCode::Ambiguous, message, "write more characters of the key").into())

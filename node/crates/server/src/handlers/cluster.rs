@@ -7,12 +7,15 @@ use axum::Json;
 use axum::extract::State;
 use proto::{ByteSize, JobId};
 
-use super::explain::add_reasons;
-use super::{ApiResult, To, done, view};
+use crate::Api;
+use crate::blocking::blocking;
 use crate::describe;
-use crate::error::{ApiError, ValidJson, blocking};
-use crate::routes::Shared;
-use crate::{Api, document};
+use crate::document;
+use crate::done::{To, done};
+use crate::error::{ApiError, ApiResult, ValidJson};
+use crate::lookup::view;
+use crate::reasons::add_reasons;
+use crate::state::Shared;
 use api::error::{ErrorBody, ErrorCode};
 use api::job::JobLine;
 use api::node::{LogInfo, NodeInfo, Status};
@@ -70,7 +73,7 @@ pub(crate) async fn status(State(Shared { api, .. }): State<Shared>) -> ApiResul
     let counts = api.node.jobs().unfinished().await?;
     let preparing_count = counts.waiting_count.min(view.preparing.len() as u64);
     let (mut unfinished, log) = blocking(move || {
-        let (preparing, visible) = (describe::preparing(&view), crate::people::visible());
+        let (preparing, visible) = (describe::preparing(&view), crate::rights::visible());
         let mut lines: Vec<JobLine> = Vec::new();
         for (group, record) in handle.groups(&filter, UNFINISHED_MAX)? {
             let Some(submitted) = record.submitted.as_ref().filter(|_| visible.allows_group(&record)) else { continue };

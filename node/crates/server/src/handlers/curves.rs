@@ -9,10 +9,10 @@ use daemon::jobs::reported::POINTS_MAX;
 use futures::StreamExt as _;
 use metrics::PointRange;
 
-use super::{ApiResult, job_records, no_job};
 use crate::describe::{self, Names};
-use crate::error::{ApiError, ValidJson};
-use crate::routes::Shared;
+use crate::error::{ApiError, ApiResult, ValidJson};
+use crate::lookup::{job_records, no_job};
+use crate::state::Shared;
 
 const POINTS_DEFAULT: u32 = 500;
 const CURVES_MAX: usize = 1_000;

@@ -15,10 +15,10 @@ use daemon::cleanup::ENVIRONMENT_UNUSED;
 use daemon::jobs::environments::StoredEnvironment;
 use proto::NodeId;
 
-use super::{ApiResult, view};
 use crate::describe::Names;
-use crate::error::{ApiError, Path, ValidJson};
-use crate::routes::Shared;
+use crate::error::{ApiError, ApiResult, Path, ValidJson};
+use crate::lookup::view;
+use crate::state::Shared;
 
 /// Maximum number of environments in the list.
 const LISTED_MAX: usize = 1_000;

@@ -13,8 +13,8 @@ use futures::Stream;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::error::ValidQuery;
-use crate::people::{Level, Rights};
-use crate::routes::Shared;
+use crate::rights::{Level, Rights};
+use crate::state::Shared;
 use api::job::JobStatus;
 use api::{EventInfo, EventQuery};
 use daemon::{NodeHandle, NodeNews};

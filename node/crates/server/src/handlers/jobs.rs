@@ -14,14 +14,18 @@ use proto::{GroupId, JobId, Member, NodeId};
 use tokio::time::Instant;
 
 use super::current::with_latest_metrics;
-use super::explain::add_reasons;
-use super::record::RuntimeInfos;
-use super::{ApiResult, To, done, has_ended, job_id, job_records, node_id, projects, record, sorted, track, view};
+use super::record::{self, RuntimeInfos};
+use super::{projects, sorted, track};
+use crate::blocking::blocking;
 use crate::describe::{self, Names};
-use crate::error::{ApiError, Path, ValidJson, ValidQuery, blocking};
+use crate::done::{To, done};
+use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
+use crate::lookup::{has_ended, job_id, job_records, node_id, view};
 use crate::mlflow::{check_unregistered, linked_jobs};
 use crate::order::{Cursor, Order};
-use crate::routes::Shared;
+use crate::page_size::{LIMIT_MAX, limit};
+use crate::reasons::add_reasons;
+use crate::state::Shared;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::job::{ArchiveInfo, JobDetails, JobLine, JobPage, JobQuery, JobStatus, MarkRequest, OneJobQuery, WaitQuery};
@@ -33,9 +37,6 @@ use daemon::jobs::{client_runs, reported};
 use daemon::{NodeError, NodeHandle, NodeNews, ViewSnapshot, unix_ms};
 use store::{GroupFilter, Parts};
 
-/// Default and maximum number of jobs on a page.
-const LIMIT: u32 = 100;
-const LIMIT_MAX: u32 = 1_000;
 /// Number of groups that are read from the store at a time.
 pub(super) const BATCH: usize = 200;
 /// Maximum number of groups that are examined for a page. Without this limit, a filter without matches would read the
@@ -188,14 +189,6 @@ pub(super) fn bad_cursor(text: &str) -> ApiError {
     ApiError(ErrorBody::bad_input(format!("{text:?} is not a valid value of after"), "use next of the previous page"))
 }
 
-pub(crate) fn limit(limit: u32) -> Result<usize, ApiError> {
-    match limit {
-        0 => Ok(LIMIT as usize),
-        1..=LIMIT_MAX => Ok(limit as usize),
-        _ => Err(ErrorBody::bad_input(format!("a page has at most {LIMIT_MAX} jobs"), "use a smaller limit").into()),
-    }
-}
-
 fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> Result<JobPage, NodeError> {
     let mut page = JobPage::default();
     let mut filter = wanted.filter.clone();
@@ -235,7 +228,7 @@ pub(super) fn fits(seen: &Seen, group: GroupId, record: &GroupRecord, wanted: &W
     (wanted.states.is_empty() || matches(&seen.line, &wanted.states))
         && (wanted.name.is_empty() || seen.line.name == wanted.name || submitted_name == Some(&wanted.name))
         && !record.marks.deleted
-        && crate::people::visible().allows_group(record)
+        && crate::rights::visible().allows_group(record)
         && wanted.node.is_none_or(|wanted| seen.nodes.contains(&wanted) || is_here(wanted))
 }
 
@@ -377,7 +370,7 @@ async fn details(
     let line = describe::job_line(id, group, job, preparing as u64, &names);
     let mut details = describe::job(line.unwrap_or_default(), id, group, job, &names);
     if let Some(submitted) = group.submitted.as_ref().filter(|it| is_sweep(&it.spec) && id.member != Member::Only) {
-        let trial = crate::sweeps::spec_of_trial(node, id, &submitted.spec)?;
+        let trial = crate::trial_spec::spec_of_trial(node, id, &submitted.spec)?;
         (details.line.command, details.params_json) = (trial.command, trial.params_json);
         crate::sweeps::mark_pauses(&mut details);
     }

@@ -3,10 +3,11 @@
 use axum::extract::State;
 use axum::{Extension, Json};
 
-use super::{ApiResult, submit};
-use crate::error::{ApiError, Path, ValidJson, ValidQuery, blocking};
+use crate::acting_user;
+use crate::blocking::blocking;
+use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::guard::Caller;
-use crate::routes::Shared;
+use crate::state::Shared;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::journal::{APPEND_MAX, AppendRequest, JournalInfo, JournalPage, JournalQuery, Journals};
@@ -36,7 +37,7 @@ pub(crate) async fn append(
 ) -> ApiResult<JournalPage> {
     check_name(&name)?;
     check_entries(&request)?;
-    let (after, user) = (cursor(&request.after)?, submit::user(&caller, "").await?);
+    let (after, user) = (cursor(&request.after)?, acting_user::user(&caller, "").await?);
     let append = JournalAppend { journal: name.clone(), after, id: request.id, user, entries: request.entries };
     api.node.journals().append_to_journal(append).await?;
     Ok(Json(api.node.journals().read_journal(&name, after).await?))
@@ -50,7 +51,7 @@ pub(crate) async fn remove(
     let Some(journal) = all(&api.node).await?.into_iter().find(|journal| journal.name == name) else {
         return Err(ErrorBody::not_found(format!("there is no journal {name:?}"), "see the list").into());
     };
-    if !crate::people::acts_for_all() && submit::user(&caller, "").await? != journal.user {
+    if !crate::rights::acts_for_all() && acting_user::user(&caller, "").await? != journal.user {
         let message = format!("journal {name:?} belongs to {}", journal.user);
         return Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask that user, or the owner of this node").into());
     }

@@ -9,9 +9,9 @@ use axum::Json;
 use axum::extract::State;
 
 use super::logs::{CHUNK, find_attempt};
-use super::{ApiResult, job_id};
-use crate::error::{Path, ValidQuery};
-use crate::routes::Shared;
+use crate::error::{ApiResult, Path, ValidQuery};
+use crate::lookup::job_id;
+use crate::state::Shared;
 
 const MATCHES_MAX: usize = 200;
 /// Maximum number of bytes of the searched text, and of the line before and after it.

@@ -19,11 +19,12 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::events::KEEP_ALIVE;
-use super::{has_ended, job_id, job_records};
+use crate::ATTEMPT_HEADER;
+use crate::OFFSET_HEADER;
 use crate::describe;
 use crate::error::{ApiError, Path, ValidQuery};
-use crate::routes::Shared;
-use crate::{ATTEMPT_HEADER, OFFSET_HEADER};
+use crate::lookup::{has_ended, job_id, job_records};
+use crate::state::Shared;
 use api::error::{ErrorBody, ErrorCode};
 use api::job::{LogEvent, LogQuery};
 use daemon::{LogChunk, NodeError, NodeHandle};

@@ -9,14 +9,17 @@ use proto::record::{GroupRecord, JobRecord};
 use proto::{GroupId, JobId, Member};
 
 use super::current::with_latest_metrics;
-use super::explain::add_reasons;
-use super::jobs::{BATCH, ListContext, bad_cursor, limit, states};
+use super::jobs::{BATCH, ListContext, bad_cursor, states};
 use super::record::RuntimeInfos;
-use super::{ApiResult, job_id, job_records, sorted, view};
+use super::sorted;
+use crate::blocking::blocking;
 use crate::describe;
-use crate::error::{ApiError, Path, ValidQuery, blocking};
+use crate::error::{ApiError, ApiResult, Path, ValidQuery};
+use crate::lookup::{job_id, job_records, view};
 use crate::order::{Cursor, Order};
-use crate::routes::Shared;
+use crate::page_size::limit;
+use crate::reasons::add_reasons;
+use crate::state::Shared;
 use api::job::{JobPage, JobStatus, MemberQuery};
 use daemon::{NodeError, NodeHandle};
 

@@ -6,11 +6,12 @@ use axum::Json;
 use axum::extract::State;
 use proto::event::Event;
 
-use super::{ApiResult, To, done, node_id, view};
 use crate::describe;
-use crate::error::{Path, ValidJson, ValidQuery};
-use crate::routes::Shared;
+use crate::done::{To, done};
+use crate::error::{ApiResult, Path, ValidJson, ValidQuery};
+use crate::lookup::{node_id, view};
 use crate::services::origin::stop_services_from;
+use crate::state::Shared;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::node::{DrainRequest, LabelRequest, NodeStatus, Nodes, RemoveNodeQuery};

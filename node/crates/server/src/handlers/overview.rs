@@ -15,19 +15,17 @@ use metrics::PointRange;
 use proto::{GroupSpec, JobId, Member};
 use tokio::time::{Instant, timeout_at};
 
-use super::explain::explanation_of;
-use super::{ApiResult, view};
-use crate::describe::{self, Names};
-use crate::error::ApiError;
+use crate::describe::{self, Names, brief};
+use crate::error::{ApiError, ApiResult};
 use crate::estimate::{Forecast, Resources};
 use crate::explain;
-use crate::routes::Shared;
+use crate::lookup::view;
+use crate::reasons::explanation_of;
+use crate::state::Shared;
 
 /// Maximum time to wait for the latest values of all running jobs. After that, the values in the log are shown.
 const LATEST_TIMEOUT: Duration = Duration::from_millis(200);
 const LATEST_REQUESTS: usize = 32;
-/// Maximum number of characters of a command that stands for a name.
-const COMMAND_MAX: usize = 80;
 
 pub(crate) async fn show(State(Shared { api, .. }): State<Shared>) -> ApiResult<Overview> {
     let (node, (mut view, names)) = (&api.node, view(&api.node).await?);
@@ -60,7 +58,7 @@ pub(crate) async fn show(State(Shared { api, .. }): State<Shared>) -> ApiResult<
         }
     }
     // The forecast and the counts include the jobs of closed projects.
-    let visible = crate::people::visible();
+    let visible = crate::rights::visible();
     overview.running.retain(|running| visible.allows(&running.job.project));
     overview.waiting.retain(|waiting| visible.allows(&waiting.job.project));
     Ok(Json(overview))
@@ -146,18 +144,4 @@ fn forecast(overview: &Overview) -> Forecast {
 
 fn resources(job: &JobBrief) -> Resources {
     [job.cpu_milli.into(), job.memory_bytes, job.gpus.into()]
-}
-
-pub(crate) fn brief(id: JobId, spec: &GroupSpec) -> JobBrief {
-    let command = || spec.command.join(" ").chars().take(COMMAND_MAX).collect();
-    JobBrief {
-        id: id.to_string(),
-        name: if spec.name.is_empty() { command() } else { spec.name.clone() },
-        project: spec.project.clone(),
-        user: spec.user.clone(),
-        submitted_unix_ms: id.group.unix_ms(),
-        cpu_milli: spec.requirement.cpu_milli,
-        memory_bytes: spec.requirement.memory.0,
-        gpus: spec.requirement.gpus,
-    }
 }

@@ -13,9 +13,9 @@ use tokio::sync::watch;
 
 use super::events::KEEP_ALIVE;
 use super::track::metric_series;
-use super::{has_ended, job_id, job_records};
 use crate::error::{ApiError, Path, ValidQuery};
-use crate::routes::Shared;
+use crate::lookup::{has_ended, job_id, job_records};
+use crate::state::Shared;
 use api::error::{ErrorBody, ErrorCode};
 use api::track::FollowQuery;
 use daemon::NodeHandle;

@@ -7,8 +7,9 @@ use proto::service::SERVICES;
 use proto::version::AssetKind;
 use serde_json::Value;
 
-use crate::error::{ApiError, blocking};
-use crate::routes::Shared;
+use crate::blocking::blocking;
+use crate::error::ApiError;
+use crate::state::Shared;
 
 /// `submitted` is the number of jobs in the project, with the deleted and archived ones.
 pub(super) async fn counts(shared: &Shared, project: &str, submitted: u64) -> Result<ProjectCounts, ApiError> {

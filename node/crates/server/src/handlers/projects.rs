@@ -6,11 +6,14 @@ use proto::event::Event;
 use proto::record::Stamp;
 use proto::{NOTE_MAX, NOTES_MAX, ProjectNote};
 
-use super::{ApiResult, To, done, project_counts, submit};
-use crate::error::{ApiError, Path, ValidJson, blocking};
+use super::project_counts;
+use crate::acting_user;
+use crate::blocking::blocking;
+use crate::done::{To, done};
+use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::guard::Caller;
 use crate::mlflow::linked_jobs;
-use crate::routes::Shared;
+use crate::state::Shared;
 use api::Done;
 use api::error::ErrorBody;
 use api::project::{ProjectInfo, ProjectNoteInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
@@ -41,7 +44,7 @@ pub(crate) async fn show(State(shared): State<Shared>, Path(name): Path<String>)
 
 /// Finds a project by name.
 pub(crate) async fn find(node: &NodeHandle, name: &str) -> Result<ProjectSummary, ApiError> {
-    crate::people::require(name, crate::people::Level::Read)?;
+    crate::rights::require(name, crate::rights::Level::Read)?;
     let (handle, wanted) = (node.clone(), name.to_owned());
     let found = blocking(move || {
         let known = linked_jobs::projects(&handle)?.into_iter().find(|project| project.name == wanted);
@@ -95,7 +98,7 @@ pub(crate) async fn note(
         let message = format!("the note has {} bytes, more than {NOTE_MAX}", request.text.len());
         return Err(ErrorBody::bad_input(message, "shorten it, or write several notes").into());
     }
-    let user = submit::user(&caller, &request.user).await?;
+    let user = acting_user::user(&caller, &request.user).await?;
     let note = Box::new(ProjectNote { user, text: request.text });
     api.node.write(Event::ProjectNoted { project: name.clone(), note }).await?;
     let full = summary.record.notes.len() >= NOTES_MAX;

@@ -7,10 +7,12 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use serving::gateway::Exposition;
 
-use super::{cache, projects, view};
+use super::{cache, projects};
+use crate::blocking::blocking;
 use crate::describe;
-use crate::error::{ApiError, blocking};
-use crate::routes::Shared;
+use crate::error::ApiError;
+use crate::lookup::view;
+use crate::state::Shared;
 
 const PRESENCES: [(PresenceState, &str); 5] = [
     (PresenceState::Alive, "alive"),
@@ -50,7 +52,7 @@ pub(crate) async fn metrics(State(shared): State<Shared>) -> Result<impl IntoRes
     let cached = cache::sizes(node).await?;
     page.gauge("fnode_cache_entries", "Cached results on this node.", &[], cached.here_values);
     page.gauge("fnode_cache_bytes", "Size of the cached results on this node.", &[], cached.here_bytes);
-    let visible = crate::people::visible();
+    let visible = crate::rights::visible();
     shared.serving.gateway().write_metrics(&mut page, |project| visible.allows(project)).await;
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], page.into_text()))
 }

@@ -8,9 +8,11 @@ use axum::response::{IntoResponse as _, Response};
 use proto::ContentId;
 use proto::record::JobRecord;
 
-use super::{blobs, job_id, job_records, view};
-use crate::error::{ApiError, Path, blocking};
-use crate::routes::Shared;
+use crate::blocking::blocking;
+use crate::error::{ApiError, Path};
+use crate::lookup::{job_id, job_records, view};
+use crate::state::Shared;
+use crate::transfer;
 use api::error::ErrorBody;
 use api::job::JobDetails;
 use api::record::record_diff;
@@ -80,7 +82,7 @@ pub(crate) async fn diff(
         if api.node.blobs().has(diff.content).is_none() {
             api.node.fetch_blob(diff.content, diff.size).await?;
         }
-        return blobs::respond(&api.node, diff.content, DIFF_TYPE).await;
+        return transfer::respond(&api.node, diff.content, DIFF_TYPE).await;
     }
     let tracked = job.as_ref().and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.tracked.as_ref());
     let record = tracked.and_then(|tracked| TrackingInfo::from(&tracked.summary).record).unwrap_or_default();

@@ -8,10 +8,10 @@ use proto::job::{ExternalProcess, OnLost};
 use proto::{AttemptId, GroupId, GroupSpec, JobId, Requirement};
 use tokio::time::Instant;
 
-use super::{ApiResult, submit};
-use crate::error::{ApiError, ValidJson};
+use crate::acting_user;
+use crate::error::{ApiError, ApiResult, ValidJson};
 use crate::guard::Caller;
-use crate::routes::Shared;
+use crate::state::Shared;
 use api::error::{ErrorBody, ErrorCode};
 use api::track::{RunRequest, RunResponse};
 use daemon::jobs::external_process;
@@ -36,13 +36,13 @@ pub(crate) async fn begin(
         let message = format!("there is no process {} on this node", request.pid);
         return Err(ErrorBody::bad_input(message, "use the id of a running process").into());
     };
-    let user = submit::user(&caller, &request.user).await?;
+    let user = acting_user::user(&caller, &request.user).await?;
     let process_info =
         ExternalProcess { pid: row.id.pid, start_time: row.id.start_time, directory: request.directory.clone() };
     let group = GroupId::v7(unix_ms(), rand::random());
     let spec = spec(&api.node, &request, user.clone(), process_info);
-    crate::people::require(&spec.project, crate::people::Level::Write)?;
-    crate::people::note_target(group);
+    crate::rights::require(&spec.project, crate::rights::Level::Write)?;
+    crate::rights::note_target(group);
     // The request does not wait until a second node has stored the job. The script already runs, and cannot run
     // anywhere else.
     let node = api.node.clone();

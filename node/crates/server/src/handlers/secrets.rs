@@ -3,9 +3,10 @@
 use axum::Json;
 use axum::extract::State;
 
-use super::{ApiResult, To, done};
-use crate::error::{Path, Raw, blocking};
-use crate::routes::Shared;
+use crate::blocking::blocking;
+use crate::done::{To, done};
+use crate::error::{ApiResult, Path, Raw};
+use crate::state::Shared;
 use api::error::ErrorBody;
 use api::submit::check_variable;
 use api::{Done, SecretNames};

@@ -4,10 +4,10 @@ use axum::Json;
 use axum::extract::State;
 use proto::ByteSize;
 
-use super::{ApiResult, To, done};
-use crate::error::ValidJson;
+use crate::done::{To, done};
+use crate::error::{ApiResult, ValidJson};
 use crate::explain::cpus;
-use crate::routes::Shared;
+use crate::state::Shared;
 use api::Done;
 use api::error::ErrorBody;
 use api::node::{LimitRequest, SettingInfo, SettingsInfo};

@@ -24,7 +24,7 @@ const SORTED_MAX: usize = 100_000;
 
 /// A page of jobs. An array is one row, unless the jobs are sorted by what they have logged.
 pub(super) fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> Result<JobPage, ApiError> {
-    let mut page = order::Page::new(&wanted.order, wanted.cursor.clone(), wanted.limit, unix_ms());
+    let mut page = order::PageBuilder::new(&wanted.order, wanted.cursor.clone(), wanted.limit, unix_ms());
     let mut filter = wanted.filter.clone();
     let mut scanned = 0;
     'all: loop {
@@ -110,7 +110,7 @@ pub(super) fn members(
         line.provisional = job.is_some_and(|job| describe::is_provisional(job, &seeing.view));
         Some(line)
     };
-    let mut page = order::Page::new(&filter.order, filter.cursor.clone(), filter.limit, unix_ms());
+    let mut page = order::PageBuilder::new(&filter.order, filter.cursor.clone(), filter.limit, unix_ms());
     let mut scanned = 0;
     each_member(node, id, group, None, |member, job| {
         scanned = counted(scanned)?;

@@ -1,106 +1,27 @@
-//! Handlers for submissions. They resolve the names in the request, let the node accept the job, and return its
-//! state.
+//! Handlers that submit a job, repeat one, or add a part to one. The checks are in `submission/`.
 
-use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
-
+use axum::Extension;
 use axum::extract::State;
-use axum::{Extension, Json};
-use proto::blob::FileKind;
-use proto::capacity::UnmetRequirement;
-use proto::explain::Explanation;
-use proto::job::{BundleRef, GroupSpec, IndexRanges};
-use proto::{ContentId, GroupId, JobId, Manifest, Member};
+use proto::Member;
+use proto::job::IndexRanges;
 
-use super::{ApiResult, has_ended, job_id, job_records, node_id, view};
-use crate::accounts::name_of;
-use crate::describe::Names;
-use crate::error::{ApiError, OptionalJson, Path, ValidJson, blocking};
-use crate::explain;
+use crate::error::{ApiResult, OptionalJson, Path, ValidJson};
 use crate::guard::Caller;
-use crate::people;
-use crate::routes::Shared;
-use crate::sweeps::spec_of_trial;
+use crate::lookup::{has_ended, job_id, job_records, view};
+use crate::state::Shared;
+use crate::submission::{self, accept, bundle_of, change, check_secrets};
+use crate::trial_spec::spec_of_trial;
 use crate::versions;
 use api::error::{ErrorBody, ErrorCode};
-use api::explain::JobExplanation;
-use api::job::JobStatus;
 use api::part::PartRequest;
-use api::submit::{RerunRequest, Resolved, SubmitRequest, SubmitResponse};
-use blobs::BlobStore;
-use daemon::{NodeError, NodeHandle, ViewSnapshot};
-
-/// Maximum time to wait until the nodes report whether they have the required data, and the interval for checking
-/// this.
-const DATA_LOOKED_FOR: Duration = Duration::from_millis(700);
-const DATA_LOOK_EVERY: Duration = Duration::from_millis(25);
-/// Maximum number of nodes that a warning names.
-const NAMED_MAX: usize = 8;
-/// Maximum length of the name of a user, in characters.
-const USER_MAX: usize = 64;
+use api::submit::{RerunRequest, SubmitRequest, SubmitResponse};
 
 pub(crate) async fn submit(
     State(Shared { api, .. }): State<Shared>,
     Extension(caller): Extension<Caller>,
     ValidJson(request): ValidJson<SubmitRequest>,
 ) -> ApiResult<SubmitResponse> {
-    let (view, names) = view(&api.node).await?;
-    let (group, spec) = checked_spec(&api.node, &caller, &request, &view, &names).await?;
-    accept(&api.node, group, spec, &view, &names).await
-}
-
-/// Checks a request and converts it to a specification. Also returns the id that the client has chosen.
-pub(crate) async fn checked_spec(
-    node: &NodeHandle,
-    caller: &Caller,
-    request: &SubmitRequest,
-    view: &ViewSnapshot,
-    names: &Names,
-) -> Result<(Option<GroupId>, GroupSpec), ApiError> {
-    let (group, spec) = spec_for_any_project(node, caller, request, view, names).await?;
-    people::check_submission(node, &spec).await?;
-    Ok((group, spec))
-}
-
-/// Like [`checked_spec`], without the rights and the quotas in the project.
-pub(crate) async fn spec_for_any_project(
-    node: &NodeHandle,
-    caller: &Caller,
-    request: &SubmitRequest,
-    view: &ViewSnapshot,
-    names: &Names,
-) -> Result<(Option<GroupId>, GroupSpec), ApiError> {
-    request.check()?;
-    node.check_member()?;
-    check_places(request, view, names)?;
-    let group = requested_id(request, node).await?;
-    let mut after = Vec::with_capacity(request.after.len());
-    for dependency in &request.after {
-        // The only possible cycle is a job that depends on its own id, because the id of a new job is not known to
-        // others.
-        if group.is_some_and(|group| dependency.job.starts_with(&group.to_string())) {
-            let message = "the job would wait for itself";
-            return Err(ErrorBody::bad_input(message, "use another job with --after").into());
-        }
-        after.push(job_id(node, &dependency.job).await?);
-    }
-    let bundle = match request.bundle.as_str() {
-        "" => None,
-        text => Some(bundle_of(node, text).await?),
-    };
-    check_environment(request, bundle.as_ref())?;
-    check_diff(request, bundle.as_ref())?;
-    check_secrets(&request.secrets, node, caller)?;
-    let user = user(caller, &request.user).await?;
-    let mut spec = request.to_spec(Resolved { bundle: bundle.map(|(bundle, _)| bundle), after, user })?;
-    if let Some((&old, _)) = view.nodes.iter().find(|(_, seen)| seen.is_older() && !request.inputs.is_empty()) {
-        let message = format!("{} has a version of fnode that cannot give datasets to jobs", names.name(old));
-        return Err(ErrorBody::new(ErrorCode::Conflict, message, "upgrade or remove that node").into());
-    }
-    versions::add_requested(node, &mut spec, &request.inputs).await?;
-    crate::images::add_requested(node, &mut spec, request).await?;
-    set_lineage(node, &mut spec, caller)?;
-    Ok((group, spec))
+    submission::submit(&api.node, &caller, &request).await
 }
 
 pub(crate) async fn rerun(
@@ -142,7 +63,7 @@ pub(crate) async fn rerun(
     versions::check_repeatable(&api.node, &spec).await?;
     // The dependencies have ended, or may never succeed.
     let waited = !std::mem::take(&mut spec.after).is_empty();
-    people::work::adopt(&api.node, &caller, &mut spec).await?;
+    submission::work::adopt(&api.node, &caller, &mut spec).await?;
     // Only the owner of the node repeats a job in the name of its user.
     if let Caller::User { name } = caller {
         spec.user = name;
@@ -155,51 +76,6 @@ pub(crate) async fn rerun(
         "the new job does not wait for the dependencies of the old one (--after)".clone_into(&mut response.0.warning);
     }
     Ok(response)
-}
-
-/// Applies the changes of a request to the specification of the earlier job. They are checked like a new submission.
-pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: RerunRequest) -> Result<(), ApiError> {
-    if request == RerunRequest::default() {
-        return Ok(());
-    }
-    let image = proto::image::of(spec).map(|image| image.name);
-    let required = &mut spec.requirement;
-    let gpus = request.gpus.unwrap_or(required.gpus);
-    let gpu_memory_bytes = request.gpu_memory_bytes.unwrap_or(if gpus == 0 { 0 } else { required.gpu_memory.0 });
-    let changed = SubmitRequest {
-        project: spec.project.clone(),
-        name: request.name.unwrap_or_else(|| spec.name.clone()),
-        command: request.command.unwrap_or_else(|| spec.command.clone()),
-        image,
-        params: request.params.unwrap_or_else(|| spec.params_json.clone()),
-        cpu_milli: request.cpu_milli.unwrap_or(required.cpu_milli),
-        memory_bytes: request.memory_bytes.unwrap_or(required.memory.0),
-        gpus: if request.gpus.is_none() { gpus.max(u32::from(gpu_memory_bytes > 0)) } else { gpus },
-        gpu_memory_bytes,
-        timeout_s: request.timeout_s.unwrap_or(spec.timeout_s),
-        bundle: request.bundle.unwrap_or_default(),
-        environment: request.environment,
-        checkout: request.checkout,
-        ..SubmitRequest::default()
-    };
-    let bundle = match changed.bundle.as_str() {
-        "" => None,
-        text => Some(bundle_of(node, text).await?),
-    };
-    check_environment(&changed, bundle.as_ref())?;
-    check_diff(&changed, bundle.as_ref())?;
-    let new = changed.to_spec(Resolved { bundle: bundle.map(|(bundle, _)| bundle), ..Resolved::default() })?;
-    (required.cpu_milli, required.memory) = (new.requirement.cpu_milli, new.requirement.memory);
-    (required.gpus, required.gpu_memory) = (new.requirement.gpus, new.requirement.gpu_memory);
-    (spec.name, spec.command, spec.params_json) = (new.name, new.command, new.params_json);
-    spec.timeout_s = new.timeout_s;
-    if new.bundle.is_some() {
-        (spec.bundle, spec.environment, spec.checkout) = (new.bundle, new.environment, new.checkout);
-    }
-    if let Some(image) = proto::image::of(spec) {
-        crate::images::set(spec, &image);
-    }
-    Ok(())
 }
 
 /// A running job submits a part of itself. Its bundle is used again, so no files are sent.
@@ -228,312 +104,10 @@ pub(crate) async fn part(
     }
     let near = node.cache().near(request.reads()?).await?;
     let mut spec = request.to_spec(id, &spec_of_trial(node, id, &submitted.spec)?, near)?;
-    people::work::adopt(node, &caller, &mut spec).await?;
+    submission::work::adopt(node, &caller, &mut spec).await?;
     if let Some(bundle) = spec.bundle {
         bundle_of(node, &bundle.manifest.to_string()).await?;
     }
     let (view, names) = view(node).await?;
     accept(node, None, spec, &view, &names).await
-}
-
-/// Notes where the submitting job comes from, so that the removal of that node also stops the new job. The new job
-/// also inherits a restriction to one project.
-pub(crate) fn set_lineage(node: &NodeHandle, spec: &mut GroupSpec, caller: &Caller) -> Result<(), ApiError> {
-    spec.env.remove(daemon::LINEAGE_VARIABLE);
-    people::work::restrict(spec);
-    // A replica submits its own bundle to retrain its model.
-    if let Caller::Job(job) = caller
-        && let Some(parent) = node.group(job.id.group)?.and_then(|group| group.submitted).map(|it| it.spec)
-        && parent.env.contains_key(people::foreign::BUNDLE_FROM_VARIABLE)
-        && parent.bundle.map(|bundle| bundle.manifest) == spec.bundle.map(|bundle| bundle.manifest)
-    {
-        people::foreign::inherit_sources(&parent, spec);
-    }
-    match caller {
-        Caller::Job(job) if !node.membership().inherit_lineage(spec, job.id)? => {
-            let message = "this job comes from a node that was removed, so it cannot submit jobs";
-            Err(ErrorBody::new(ErrorCode::Forbidden, message, "submit it again on a member").into())
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Names the full disk if that is why a submission was not stored in time.
-fn submit_error(node: &NodeHandle, error: NodeError) -> ApiError {
-    if matches!(error, NodeError::Timeout) && node.blobs().free_bytes().is_ok_and(|free| free < blobs::RESERVE_BYTES) {
-        let message = format!("the disk of {} is full, so the job is not stored yet", node.name());
-        return ErrorBody::new(ErrorCode::DiskFull, message, "free some space (fnode gc), then see fnode jobs").into();
-    }
-    error.into()
-}
-
-pub(crate) async fn accept(
-    node: &NodeHandle,
-    group: Option<GroupId>,
-    spec: GroupSpec,
-    view: &ViewSnapshot,
-    names: &Names,
-) -> ApiResult<SubmitResponse> {
-    people::check_submission(node, &spec).await?;
-    let jobs = spec.len();
-    let first = spec.members().next().unwrap_or(Member::Only);
-    let asks_for_data = !spec.requirement.data.is_empty();
-    // A part has the inputs of its job, which is already recorded.
-    let inputs = if spec.parent.is_none() { proto::version::inputs(&spec) } else { Vec::new() };
-    let accepted = node.submit(group, spec).await.map_err(|error| submit_error(node, error))?;
-    people::note_target(accepted.group);
-    versions::record_inputs(node, accepted.group, &inputs).await?;
-    let id = JobId { group: accepted.group, member: first };
-    let mut reported = node.explain(id).await?;
-    let looked_for_until = Instant::now() + DATA_LOOKED_FOR;
-    while asks_for_data && reported.as_ref().is_some_and(lacks_data) && Instant::now() < looked_for_until {
-        tokio::time::sleep(DATA_LOOK_EVERY).await;
-        reported = node.explain(id).await?;
-    }
-    let record = node.group(accepted.group)?.unwrap_or_default();
-    let explanation = reported.as_ref().map(|reported| explain::explanation(id, reported, &record, names));
-    let state = explanation.as_ref().map_or_else(|| ended_state(node, id), |explanation| explanation.state);
-    Ok(Json(SubmitResponse {
-        id: accepted.group.to_string(),
-        jobs,
-        held_by: accepted.held_by.iter().map(|&node| names.of(node)).collect(),
-        state,
-        node: explanation.as_ref().and_then(|explanation| explanation.worker.clone()),
-        warning: match warning(explanation.as_ref()) {
-            text if text.is_empty() => held_warning(accepted.held_by.len(), view),
-            text => text,
-        },
-        explanation: explanation.filter(|explanation| explanation.state == JobStatus::Queued),
-    }))
-}
-
-/// Whether no node is known to have the data. Nodes only look for a path after they have heard of a job that needs
-/// it.
-fn lacks_data(explanation: &Explanation) -> bool {
-    explanation.nodes.iter().all(|(_, lacks)| lacks.iter().any(|unmet| matches!(unmet, UnmetRequirement::Data(_))))
-}
-
-/// State of a job that ended before its explanation was requested.
-fn ended_state(node: &NodeHandle, id: JobId) -> JobStatus {
-    node.job(id).ok().flatten().map_or(JobStatus::Queued, |job| job.state().into())
-}
-
-/// Warning for a job that only this node has stored although others are connected.
-fn held_warning(holders: usize, view: &ViewSnapshot) -> String {
-    let others = view.nodes.iter().filter(|(node, seen)| **node != view.me && seen.connected).count();
-    if holders > 1 || others == 0 {
-        return String::new();
-    }
-    "no other node has stored the job and its files within 5 s; if this node is lost now, the job is lost".to_owned()
-}
-
-/// Warning for a job that no node can run, with the nodes that were compared and what the nearest one lacks.
-fn warning(explanation: Option<&JobExplanation>) -> String {
-    let Some(explanation) = explanation.filter(|explanation| !explanation.fits_somewhere) else {
-        return String::new();
-    };
-    let nearest = explanation
-        .nodes
-        .first()
-        .map(|near| format!("; the closest match is {}: {}", near.node.name, near.lacks.join(", ")));
-    let mut names: Vec<&str> = explanation.nodes.iter().map(|near| near.node.name.as_str()).collect();
-    let count = names.len();
-    names.sort_unstable();
-    names.truncate(NAMED_MAX);
-    let more = if count > NAMED_MAX { ", …" } else { "" };
-    let nodes = match count {
-        1 => "the only node".to_owned(),
-        _ => format!("any of the {count} nodes ({}{more})", names.join(", ")),
-    };
-    format!("this job does not fit on {nodes}{}; it waits until a suitable node joins", nearest.unwrap_or_default())
-}
-
-/// Checks that the requested nodes and label keys exist, because unknown ones are usually typing errors. Other
-/// requirements may be met by a node that joins later.
-fn check_places(request: &SubmitRequest, view: &ViewSnapshot, names: &Names) -> Result<(), ApiError> {
-    for wanted in &request.nodes {
-        node_id(view, names, wanted)?;
-    }
-    let keys: BTreeSet<&String> = view.nodes.values().flat_map(|seen| seen.capacity.labels.keys()).collect();
-    if let Some(unknown) = request.labels.keys().find(|key| !keys.contains(key)) {
-        let existing: Vec<&str> = keys.into_iter().take(10).map(String::as_str).collect();
-        let existing = if existing.is_empty() { "none".to_owned() } else { existing.join(", ") };
-        let message = format!("no node has a label {unknown:?}; existing labels: {existing}");
-        let hint = format!("add it to a node first: fnode node label NODE {unknown}=VALUE");
-        return Err(ErrorBody::not_found(message, hint).into());
-    }
-    Ok(())
-}
-
-/// Checks whether the caller may use the secrets. Whoever submits a job with a secret can read it. A job may
-/// therefore only pass on the secrets that it received itself.
-pub(crate) fn may_use_secrets(secrets: &BTreeSet<String>, caller: &Caller) -> Result<(), ApiError> {
-    let (forbidden, why, hint) = match caller {
-        Caller::User { .. } => {
-            let why = "belongs to the owner of this node, and its jobs could read it";
-            (secrets.first(), why, "submit the job to your own node")
-        }
-        Caller::Job(job) => {
-            let hint = "submit this job with --secret as well";
-            (secrets.difference(&job.secrets).next(), "was not given to this job", hint)
-        }
-        _ => return Ok(()),
-    };
-    let Some(name) = forbidden else { return Ok(()) };
-    let message = format!("secret {name:?} {why}");
-    Err(ErrorBody::new(ErrorCode::Forbidden, message, format!("pass the value as a variable, or {hint}")).into())
-}
-
-/// Checks that this node has the secrets. The node that runs the job fetches them from here, so a missing one would
-/// make the job fail later.
-pub(crate) fn check_secrets(secrets: &BTreeSet<String>, node: &NodeHandle, caller: &Caller) -> Result<(), ApiError> {
-    may_use_secrets(secrets, caller)?;
-    let known = node.jobs().secrets().list();
-    match secrets.iter().find(|name| !known.contains(name)) {
-        None => Ok(()),
-        Some(missing) => {
-            let message = format!("{} has no secret {missing:?}", node.name());
-            Err(ErrorBody::not_found(message, format!("set it first with: fnode secret set {missing}")).into())
-        }
-    }
-}
-
-/// The id that the client chose for the job. It makes repeated requests safe.
-async fn requested_id(request: &SubmitRequest, node: &NodeHandle) -> Result<Option<GroupId>, ApiError> {
-    if request.id.is_empty() {
-        return Ok(None);
-    }
-    let group: GroupId = request.id.parse().map_err(|_| {
-        ErrorBody::bad_input(format!("{:?} is not a job id", request.id), "use a UUID of version 7, or no id")
-    })?;
-    let handle = node.clone();
-    if blocking(move || handle.group(group)).await?.is_some() {
-        let message = format!("job {group} already exists");
-        return Err(ErrorBody::new(ErrorCode::Conflict, message, "a previous request was accepted").into());
-    }
-    Ok(Some(group))
-}
-
-/// The bundle and its manifest. Missing files are fetched from other nodes.
-pub(crate) async fn bundle_of(node: &NodeHandle, text: &str) -> Result<(BundleRef, Manifest), ApiError> {
-    let id: ContentId = text.parse().map_err(|_| {
-        ErrorBody::bad_input(
-            format!("{text:?} is not a content id"),
-            "use the manifest from the response of POST /bundles",
-        )
-    })?;
-    let blobs = node.blobs().clone();
-    let local = blocking(move || Ok::<_, ApiError>(local_manifest(&blobs, id))).await?;
-    let manifest = match local {
-        Some(manifest) => manifest,
-        None => node.fetch_bundle(id).await.map_err(|error| match error {
-            NodeError::Unreachable(_) => ApiError(ErrorBody::new(
-                ErrorCode::Conflict,
-                format!("bundle {} is not complete on this node", id.short()),
-                "send its manifest with POST /bundles and the missing files with PUT /blobs/{id}",
-            )),
-            other => other.into(),
-        })?,
-    };
-    let files = u32::try_from(manifest.files.len()).unwrap_or(u32::MAX);
-    Ok((BundleRef { manifest: id, total_bytes: manifest.total_bytes(), files }, manifest))
-}
-
-/// The manifest, if it and all its files are on this node.
-fn local_manifest(blobs: &BlobStore, id: ContentId) -> Option<Manifest> {
-    let bytes = blobs.read_small(id, proto::codec::BODY_MAX as u64 + 64).ok()?;
-    let manifest: Manifest = proto::codec::decode(&bytes).ok()?;
-    manifest.check().ok()?;
-    let is_whole = blobs.is_whole(id) || manifest.contents().all(|(content, size)| blobs.has(content) == Some(size));
-    is_whole.then_some(manifest)
-}
-
-/// Checks that the bundle contains the file of the environment.
-fn check_environment(request: &SubmitRequest, bundle: Option<&(BundleRef, Manifest)>) -> Result<(), ErrorBody> {
-    let Some(environment) = &request.environment else { return Ok(()) };
-    let is_there = bundle.is_some_and(|(_, manifest)| {
-        manifest.files.iter().any(|file| {
-            let FileKind::File { content, .. } = file.kind else { return false };
-            file.path == environment.path && content.to_string() == environment.content
-        })
-    });
-    if is_there {
-        return Ok(());
-    }
-    let message =
-        format!("the bundle does not contain the environment file {} with the given content id", environment.path);
-    Err(ErrorBody::bad_input(
-        message,
-        "submit the directory that contains it, or remove the environment from the request",
-    ))
-}
-
-/// Checks that the bundle contains the diff. The diff is stored together with the bundle.
-fn check_diff(request: &SubmitRequest, bundle: Option<&(BundleRef, Manifest)>) -> Result<(), ErrorBody> {
-    let Some(diff) = request.checkout.as_ref().and_then(|checkout| checkout.diff.as_ref()) else { return Ok(()) };
-    let is_there = bundle.is_some_and(|(_, manifest)| {
-        manifest.contents().any(|(content, size)| size == diff.size && content.to_string() == diff.content)
-    });
-    if is_there {
-        return Ok(());
-    }
-    Err(ErrorBody::bad_input(
-        "the bundle has no file with the checkout's diff",
-        "add the file, or remove the diff from the request",
-    ))
-}
-
-/// The user for whom a job or a note is created. This is normally the calling user. Only the owner of the node and
-/// root may name another user. Jobs that submit jobs use this.
-pub(crate) async fn user(caller: &Caller, named: &str) -> Result<String, ApiError> {
-    let uid = match caller {
-        Caller::User { name } if named.is_empty() || named == name => return Ok(name.clone()),
-        Caller::User { name } => {
-            let message = format!("you are {name}, and only the owner of this node may act for {named:?}");
-            let hint = "unset FNODE_USER and FOUNDATIONS_USER";
-            return Err(ErrorBody::new(ErrorCode::Forbidden, message, hint).into());
-        }
-        Caller::Job(job) if named.is_empty() || named == job.user => return Ok(job.user.clone()),
-        Caller::Job(job) => {
-            let message = format!("this is a job of {}, which cannot act for {named:?}", job.user);
-            let hint = "do not change FNODE_USER and FOUNDATIONS_USER in a job";
-            return Err(ErrorBody::new(ErrorCode::Forbidden, message, hint).into());
-        }
-        _ if !named.is_empty() && !people::may_name(named) => {
-            let message = format!("only an admin may act for {named:?}");
-            return Err(ErrorBody::new(ErrorCode::Forbidden, message, "unset FNODE_USER and FOUNDATIONS_USER").into());
-        }
-        _ if named.chars().count() > USER_MAX => {
-            let message = format!("the name of a user may have at most {USER_MAX} characters");
-            return Err(ErrorBody::bad_input(message, "check FNODE_USER and FOUNDATIONS_USER").into());
-        }
-        _ if !named.is_empty() => return Ok(named.chars().filter(|c| !c.is_control()).collect()),
-        Caller::Owner { uid } => *uid,
-        _ => rustix::process::getuid().as_raw(),
-    };
-    blocking(move || Ok::<_, ApiError>(name_of(uid))).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use daemon::jobs::processes::RunningJob;
-
-    #[tokio::test]
-    async fn only_the_owner_may_name_another_user() {
-        let is = async |caller: Caller, named: &str| user(&caller, named).await.map_err(|refusal| refusal.0.code);
-        let ada = || Caller::User { name: "ada".to_owned() };
-        assert_eq!(is(ada(), "").await, Ok("ada".to_owned()));
-        assert_eq!(is(ada(), "ada").await, Ok("ada".to_owned()));
-        assert_eq!(is(ada(), "bob").await, Err(ErrorCode::Forbidden));
-        let job = || {
-            let id = JobId::only(GroupId([1; 16]));
-            Caller::Job(RunningJob { id, user: "ada".to_owned(), secrets: BTreeSet::new() }.into())
-        };
-        assert_eq!((is(job(), "").await, is(job(), "ada").await), (Ok("ada".to_owned()), Ok("ada".to_owned())));
-        assert_eq!(is(job(), "root").await, Err(ErrorCode::Forbidden));
-        assert_eq!(is(Caller::Owner { uid: 0 }, "").await, Ok("root".to_owned()));
-        assert_eq!(is(Caller::Owner { uid: 0 }, "b\nob").await, Ok("bob".to_owned()));
-        assert_eq!(is(Caller::Loopback, "bob").await, Ok("bob".to_owned()));
-    }
 }

@@ -8,9 +8,10 @@ use proto::record::{AttemptRecord, JobRecord};
 use proto::track::{ArtifactNote, Summary};
 use serde_json::Value;
 
-use super::{ApiResult, blobs, job_id, job_records};
-use crate::error::{ApiError, Path, ValidQuery};
-use crate::routes::Shared;
+use crate::error::{ApiError, ApiResult, Path, ValidQuery};
+use crate::lookup::{job_id, job_records};
+use crate::state::Shared;
+use crate::transfer::{self, media_type};
 use api::error::ErrorBody;
 use api::track::{
     ArtifactInfo, Artifacts, MetricSeries, SeriesName, SeriesNames, SeriesNamesQuery, SeriesQuery, number, scalar,
@@ -117,7 +118,7 @@ pub(crate) async fn artifact(
     if api.node.blobs().has(content).is_none() {
         api.node.fetch_blob(content, size).await?;
     }
-    blobs::respond(&api.node, content, media_type(&path)).await
+    transfer::respond(&api.node, content, media_type(&path)).await
 }
 
 /// The files of a job's artifacts, with the names that the job gave them.
@@ -147,27 +148,4 @@ fn note_of<'a>(summary: &'a Summary, path: &str) -> Option<&'a ArtifactNote> {
         Some(rest) => rest.is_empty() || (note.is_directory && rest.starts_with('/')),
         None => false,
     })
-}
-
-/// Media type of a file, derived from its name. Only types that web pages can show are known.
-pub(crate) fn media_type(path: &str) -> &'static str {
-    let extension = path.rsplit('.').next().unwrap_or_default().to_ascii_lowercase();
-    match extension.as_str() {
-        "png" => "image/png",
-        "jpg" | "jpeg" => "image/jpeg",
-        "gif" => "image/gif",
-        "webp" => "image/webp",
-        "bmp" => "image/bmp",
-        "svg" => "image/svg+xml",
-        "html" | "htm" => "text/html; charset=utf-8",
-        "wav" => "audio/wav",
-        "mp3" => "audio/mpeg",
-        "ogg" => "audio/ogg",
-        "flac" => "audio/flac",
-        "mp4" => "video/mp4",
-        "txt" | "log" | "md" => "text/plain; charset=utf-8",
-        "csv" => "text/csv; charset=utf-8",
-        "json" => "application/json",
-        _ => "application/octet-stream",
-    }
 }

@@ -15,8 +15,7 @@ use super::call::{Call, decode_path};
 use super::error::{Code, Error, Reply, Result, invalid, not_found};
 use super::run::Records;
 use super::{logged_models, runs};
-use crate::handlers::blobs;
-use crate::handlers::track::media_type;
+use crate::transfer::{self, media_type};
 
 pub(super) const PREFIX: &str = "/api/2.0/mlflow-artifacts/artifacts";
 /// The directory of logged models among the artifacts of a job.
@@ -41,7 +40,7 @@ pub(super) async fn handle(call: &Call, method: &str, path: &str, body: &mut Bod
         "PUT" => {
             runs::check_writable(call, &run)?;
             Uploads::default().check(&path).map_err(invalid)?;
-            let (content, size) = blobs::receive(node, std::mem::take(body), None).await?;
+            let (content, size) = transfer::receive(node, std::mem::take(body), None).await?;
             format!("{}\n", json!(["b", path, [content.to_string(), size]]))
         }
         "DELETE" => {
@@ -131,5 +130,5 @@ async fn download(call: &Call, run: Records, path: &str) -> Result<Response> {
     if call.node().blobs().has(content).is_none() {
         call.node().fetch_blob(content, size).await?;
     }
-    Ok(blobs::respond(call.node(), content, media_type(path)).await?)
+    Ok(transfer::respond(call.node(), content, media_type(path)).await?)
 }

@@ -18,7 +18,7 @@ use super::Mlflow;
 use super::error::{Code, Error, Result, invalid};
 use super::fields::Fields;
 use crate::guard::Caller;
-use crate::people::{self, Level};
+use crate::rights::{self, Level};
 
 /// Clients split batches at 1 MB, but indent them and escape their characters.
 const BODY_MAX: usize = 4 << 20;
@@ -72,13 +72,13 @@ impl Call {
 
     /// The user to whom new objects belong.
     pub(super) async fn user(&self) -> Result<String> {
-        Ok(crate::handlers::submit::user(&self.caller, "").await?)
+        Ok(crate::acting_user::user(&self.caller, "").await?)
     }
 
     /// Fails unless the caller may change an object of `user`. An object without a user belongs to the admins.
     pub(super) fn check_right(&self, user: &str, what: &str) -> Result<()> {
         let message = match user {
-            _ if people::may_name(user) => return Ok(()),
+            _ if rights::may_name(user) => return Ok(()),
             "" => format!("only the owner of this node may change this {what}"),
             _ => format!("this {what} belongs to {user}; ask that user, or an admin"),
         };
@@ -87,8 +87,8 @@ impl Call {
 
     /// Like [`Self::check_right`], for an object in a project. The admins of the project may change it, too.
     pub(super) fn check_right_in(&self, project: &str, user: &str, what: &str) -> Result<()> {
-        people::require(project, Level::Write)?;
-        people::require_owner(what, user, project).or_else(|_| self.check_right(user, what))
+        rights::require(project, Level::Write)?;
+        rights::require_owner(what, user, project).or_else(|_| self.check_right(user, what))
     }
 
     pub(super) async fn lock(&self) -> tokio::sync::MutexGuard<'_, ()> {
@@ -101,7 +101,7 @@ impl Call {
         work: impl FnOnce(&NodeHandle) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let node = self.node().clone();
-        tokio::task::spawn_blocking(people::keeping_rights(move || work(&node)))
+        tokio::task::spawn_blocking(rights::with_caller_rights(move || work(&node)))
             .await
             .map_err(|_| NodeError::Closing)?
     }

@@ -86,7 +86,7 @@ impl IntoResponse for Error {
         };
         let message = &self.1[..self.1.floor_char_boundary(MESSAGE_MAX)];
         let is_refused = matches!(self.0, Code::Forbidden | Code::Unauthenticated);
-        let refused = is_refused.then(|| axum::Extension(crate::people::audit::Refused(message.to_owned())));
+        let refused = is_refused.then(|| axum::Extension(crate::error::Refused(message.to_owned())));
         (status, refused, axum::Json(json!({"error_code": code, "message": message}))).into_response()
     }
 }

@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use super::call::{Call, check_count, id_of, read, read_all, written};
 use super::error::{Code, Error, Reply, Result, empty, invalid, not_found};
 use super::fields::{Fields, Pairs, pairs_json};
-use super::filter::{Cell, Field, Schema};
+use super::filter::{Field, FieldValue, Schema};
 use super::search::{Search, Searchable, wants_deleted};
-use crate::people::{self, Level};
+use crate::rights::{self, Level};
 
 pub(crate) const COLLECTION: &str = "mlflow-experiment";
 pub(super) const DEFAULT_ID: &str = "0";
@@ -77,13 +77,13 @@ impl Searchable for Experiment {
     const ORDER: &[&str] = &["creation_time DESC", "experiment_id"];
     const PAGE: (u64, u64) = (1_000, 50_000);
 
-    fn get(&self, field: &Field) -> Option<Cell<'_>> {
+    fn get(&self, field: &Field) -> Option<FieldValue<'_>> {
         match field {
-            Field::Text("name") => Some(Cell::text(&self.name)),
-            Field::Text("experiment_id") => Some(Cell::text(&self.id)),
-            Field::Number("creation_time") => Some(Cell::Number(self.created_unix_ms as f64)),
-            Field::Number("last_update_time") => Some(Cell::Number(self.updated_unix_ms as f64)),
-            Field::Tag(key) => self.tags.get(key).map(Cell::text),
+            Field::Text("name") => Some(FieldValue::text(&self.name)),
+            Field::Text("experiment_id") => Some(FieldValue::text(&self.id)),
+            Field::Number("creation_time") => Some(FieldValue::Number(self.created_unix_ms as f64)),
+            Field::Number("last_update_time") => Some(FieldValue::Number(self.updated_unix_ms as f64)),
+            Field::Tag(key) => self.tags.get(key).map(FieldValue::text),
             _ => None,
         }
     }
@@ -104,7 +104,7 @@ pub(super) fn all(node: &NodeHandle) -> Result<BTreeMap<String, Experiment>> {
 
 /// Like [`all`], without those that the caller cannot read.
 pub(super) fn visible(node: &NodeHandle) -> Result<BTreeMap<String, Experiment>> {
-    let (mut all, visible) = (all(node)?, people::visible());
+    let (mut all, visible) = (all(node)?, rights::visible());
     all.retain(|_, experiment| visible.allows(&experiment.project));
     Ok(all)
 }
@@ -123,7 +123,7 @@ pub(super) async fn find(call: &Call, id: &str) -> Result<Experiment> {
             .remove(id)
             .ok_or_else(|| not_found(format!("No Experiment with id={id} exists")))?,
     };
-    people::require(&experiment.project, Level::Read)?;
+    rights::require(&experiment.project, Level::Read)?;
     Ok(experiment)
 }
 
@@ -147,7 +147,7 @@ pub(super) async fn create(call: &Call) -> Reply {
     let is_free =
         |project: &String| api::submit::check_project(project).is_ok() && !all.contains_key(&id_of_project(project));
     let project = projects.find(is_free).ok_or_else(|| fields.wrong("name"))?;
-    people::require(&project, Level::Write)?;
+    rights::require(&project, Level::Write)?;
     let (user, now) = (call.user().await?, unix_ms());
     let experiment = Experiment {
         name: name.to_owned(),
@@ -174,7 +174,7 @@ pub(super) async fn get_by_name(call: &Call) -> Reply {
     let found =
         call.blocking(all).await?.into_values().filter(|it| it.has_name(name)).max_by_key(|it| it.updated_unix_ms);
     let experiment = found.ok_or_else(|| not_found(format!("Could not find experiment with name '{name}'")))?;
-    people::require(&experiment.project, Level::Read)?;
+    rights::require(&experiment.project, Level::Read)?;
     Ok(json!({"experiment": experiment.to_json()}).to_string())
 }
 
@@ -191,7 +191,7 @@ pub(super) async fn search(call: &Call) -> Reply {
 async fn edit(call: &Call, change: impl FnOnce(&mut Experiment) -> Result<()>) -> Reply {
     let _editing = call.lock().await;
     let mut experiment = find(call, call.fields().required("experiment_id")?).await?;
-    people::require(&experiment.project, Level::Write)?;
+    rights::require(&experiment.project, Level::Write)?;
     change(&mut experiment)?;
     experiment.updated_unix_ms = unix_ms();
     call.node().write(written(COLLECTION, &experiment.id, &experiment)?).await?;

@@ -30,7 +30,7 @@ pub(super) enum Field {
 }
 
 #[derive(Clone, Debug, PartialEq, PartialOrd)]
-pub(super) enum Cell<'a> {
+pub(super) enum FieldValue<'a> {
     Number(f64),
     Text(Cow<'a, str>),
 }
@@ -38,8 +38,8 @@ pub(super) enum Cell<'a> {
 #[derive(Debug, PartialEq)]
 pub(super) enum Test {
     /// With the accepted results of the comparison.
-    Compare(&'static [Ordering], Cell<'static>),
-    Differs(Cell<'static>),
+    Compare(&'static [Ordering], FieldValue<'static>),
+    Differs(FieldValue<'static>),
     Like {
         pattern: String,
         ignores_case: bool,
@@ -55,7 +55,7 @@ pub(super) struct Clause {
     pub(super) test: Test,
 }
 
-impl<'a> Cell<'a> {
+impl<'a> FieldValue<'a> {
     pub(super) fn text(text: &'a (impl AsRef<str> + ?Sized)) -> Self {
         Self::Text(Cow::Borrowed(text.as_ref()))
     }
@@ -63,17 +63,19 @@ impl<'a> Cell<'a> {
 
 impl Test {
     /// A missing value passes only `IS NULL`.
-    pub(super) fn accepts(&self, cell: Option<Cell<'_>>) -> bool {
+    pub(super) fn accepts(&self, cell: Option<FieldValue<'_>>) -> bool {
         match (self, cell) {
             (Self::IsNull(is_null), cell) => cell.is_none() == *is_null,
             (Self::Compare(accepted, value), Some(cell)) => {
                 cell.partial_cmp(value).is_some_and(|it| accepted.contains(&it))
             }
             (Self::Differs(value), Some(cell)) => cell != *value,
-            (Self::Like { pattern, ignores_case: true }, Some(Cell::Text(text))) => like(pattern, &text.to_lowercase()),
-            (Self::Like { pattern, .. }, Some(Cell::Text(text))) => like(pattern, &text),
-            (Self::In(values), Some(Cell::Text(text))) => values.contains(&*text),
-            (Self::NotIn(values), Some(Cell::Text(text))) => !values.contains(&*text),
+            (Self::Like { pattern, ignores_case: true }, Some(FieldValue::Text(text))) => {
+                like(pattern, &text.to_lowercase())
+            }
+            (Self::Like { pattern, .. }, Some(FieldValue::Text(text))) => like(pattern, &text),
+            (Self::In(values), Some(FieldValue::Text(text))) => values.contains(&*text),
+            (Self::NotIn(values), Some(FieldValue::Text(text))) => !values.contains(&*text),
             _ => false,
         }
     }
@@ -209,12 +211,12 @@ impl<'a> Parser<'a> {
         Ok(Test::Compare(accepted, self.value(is_number)?))
     }
 
-    fn value(&mut self, is_number: bool) -> Result<Cell<'static>> {
+    fn value(&mut self, is_number: bool) -> Result<FieldValue<'static>> {
         if !is_number {
-            return Ok(Cell::Text(self.text()?.into()));
+            return Ok(FieldValue::Text(self.text()?.into()));
         }
         let text = self.quoted().unwrap_or_else(|| self.take_while(|c| !c.is_whitespace()).to_owned());
-        text.parse().map(Cell::Number).map_err(|_| Parser(&text).expected("a number"))
+        text.parse().map(FieldValue::Number).map_err(|_| Parser(&text).expected("a number"))
     }
 
     fn text_test(&mut self) -> Result<Test> {
@@ -259,7 +261,7 @@ mod tests {
 
     const SCHEMA: Schema = Schema { texts: &["run_id"], numbers: &["start_time|created"], has_data: true };
 
-    fn accepts(filter: &str, cell: Option<Cell<'_>>) -> bool {
+    fn accepts(filter: &str, cell: Option<FieldValue<'_>>) -> bool {
         parse_filter(filter, &SCHEMA).expect(filter).iter().all(|clause| clause.test.accepts(cell.clone()))
     }
 
@@ -278,16 +280,16 @@ mod tests {
 
     #[test]
     fn missing_values_pass_only_is_null_and_nan_only_differs() {
-        assert!(accepts("metrics.x>=-1e-3 and metrics.x<2", Some(Cell::Number(-0.001))));
-        assert!(!accepts("metrics.x <= 1", Some(Cell::Number(f64::NAN))));
-        assert!(accepts("metrics.x != 1", Some(Cell::Number(f64::NAN))));
+        assert!(accepts("metrics.x>=-1e-3 and metrics.x<2", Some(FieldValue::Number(-0.001))));
+        assert!(!accepts("metrics.x <= 1", Some(FieldValue::Number(f64::NAN))));
+        assert!(accepts("metrics.x != 1", Some(FieldValue::Number(f64::NAN))));
         assert!(!accepts("tags.x != 'a'", None) && !accepts("tags.x IS NOT NULL", None));
         assert!(accepts("tags.x is null", None) && accepts(" ", None));
     }
 
     #[test]
     fn texts_are_compared_as_in_sql() {
-        let text = || Some(Cell::text("Ünï's AND b"));
+        let text = || Some(FieldValue::text("Ünï's AND b"));
         for test in ["= 'Ünï''s AND b'", "LIKE '_n%AND%'", "ilike 'ü%B'", "IN ('', \"Ünï's AND b\",)", "not in ('b')"]
         {
             assert!(accepts(&format!("run_id {test}"), text()), "{test}");

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 use super::Mlflow;
 use super::run::Records;
-use crate::error::blocking;
+use crate::blocking::blocking;
 
 /// The job that created a run, if the run is not that job itself.
 pub(super) const JOB_TAG: &str = "fnode.job";

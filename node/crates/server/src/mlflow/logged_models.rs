@@ -16,11 +16,12 @@ use serde_json::{Value, json};
 use super::call::{Call, decode_path, read, read_all, written};
 use super::error::{Reply, Result, invalid, not_found};
 use super::fields::{Fields, Pairs, pairs_json};
-use super::filter::{Cell, Clause, Field, Schema};
-use super::run::{NAME_TAG, metric_json, run_id};
+use super::filter::{Clause, Field, FieldValue, Schema};
+use super::run::{metric_json, run_id};
 use super::search::{Search, Searchable};
 use super::{Mlflow, runs};
-use crate::people::{self, Level};
+use crate::cached_run::NAME_TAG;
+use crate::rights::{self, Level};
 
 /// The experiment of each model. The models themselves are in a collection for each experiment.
 const EXPERIMENTS: &str = "mlflow-model";
@@ -136,7 +137,7 @@ impl LoggedModel {
             return Ok(());
         }
         let experiment = super::experiments::all(node)?.remove(&self.experiment);
-        Ok(people::require(experiment.as_ref().map_or("", |it| &it.project), level)?)
+        Ok(rights::require(experiment.as_ref().map_or("", |it| &it.project), level)?)
     }
 
     fn reply(&self) -> Reply {
@@ -192,7 +193,7 @@ pub(super) async fn create(call: &Call) -> Reply {
         }
     };
     // The audit names the project of the last check, and the source run may be in another one.
-    people::require(&experiment.project, Level::Write)?;
+    rights::require(&experiment.project, Level::Write)?;
     call.node().write_all(vec![written(EXPERIMENTS, &model.id, &model.experiment)?, model.written()?]).await?;
     model.reply()
 }
@@ -327,31 +328,36 @@ impl Searchable for Candidate<'_> {
     const ORDER: &'static [&'static str] = &["creation_time DESC", "model_id"];
     const PAGE: (u64, u64) = (100, 50_000);
 
-    fn get(&self, field: &Field) -> Option<Cell<'_>> {
+    fn get(&self, field: &Field) -> Option<FieldValue<'_>> {
         let model = &self.model;
         match field {
-            Field::Text("name") => Some(Cell::text(&model.name)),
-            Field::Text("model_id") => Some(Cell::text(&model.id)),
-            Field::Text("model_type") => Some(Cell::text(&model.kind)),
-            Field::Text("status") => Some(Cell::text(model.status.trim_start_matches("UPLOAD_"))),
-            Field::Text("source_run_id") => Some(Cell::text(&model.source_run)),
-            Field::Number("creation_time") => Some(Cell::Number(model.created_unix_ms as f64)),
-            Field::Number("last_updated_time") => Some(Cell::Number(model.updated_unix_ms as f64)),
+            Field::Text("name") => Some(FieldValue::text(&model.name)),
+            Field::Text("model_id") => Some(FieldValue::text(&model.id)),
+            Field::Text("model_type") => Some(FieldValue::text(&model.kind)),
+            Field::Text("status") => Some(FieldValue::text(model.status.trim_start_matches("UPLOAD_"))),
+            Field::Text("source_run_id") => Some(FieldValue::text(&model.source_run)),
+            Field::Number("creation_time") => Some(FieldValue::Number(model.created_unix_ms as f64)),
+            Field::Number("last_updated_time") => Some(FieldValue::Number(model.updated_unix_ms as f64)),
             Field::Metric(key) => {
                 let counts = |it: &&ModelMetric| {
                     it.key == *key && self.for_order.get(key).is_none_or(|dataset| it.is_of(dataset))
                 };
-                model.metrics.iter().filter(counts).max_by_key(|it| it.point.1).map(|it| Cell::Number(it.point.2.get()))
+                model
+                    .metrics
+                    .iter()
+                    .filter(counts)
+                    .max_by_key(|it| it.point.1)
+                    .map(|it| FieldValue::Number(it.point.2.get()))
             }
-            Field::Param(key) => model.params.get(key).map(Cell::text),
-            Field::Tag(key) => model.tags.get(key).map(Cell::text),
+            Field::Param(key) => model.params.get(key).map(FieldValue::text),
+            Field::Tag(key) => model.tags.get(key).map(FieldValue::text),
             _ => None,
         }
     }
 
     fn matches(&self, Clause { field, test }: &Clause) -> bool {
         let Field::Metric(key) = field else { return test.accepts(self.get(field)) };
-        self.filtered_metrics().any(|it| it.key == *key && test.accepts(Some(Cell::Number(it.point.2.get()))))
+        self.filtered_metrics().any(|it| it.key == *key && test.accepts(Some(FieldValue::Number(it.point.2.get()))))
     }
 }
 

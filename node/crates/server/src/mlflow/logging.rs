@@ -14,8 +14,9 @@ use super::call::{Call, id_of, written};
 use super::error::{Reply, Result, empty, invalid, not_found};
 use super::fields::{Fields, Pairs, missing};
 use super::logged_models::{self, ModelMetric};
-use super::run::{DATASETS, DatasetInput, Records, metric_json, run_id};
+use super::run::{DATASETS, Records, metric_json, run_id};
 use super::{runs, search};
+use crate::cached_run::DatasetInput;
 
 /// Maximum number of points in one response. Clients ask for this many.
 const HISTORY_MAX: u64 = 25_000;

@@ -33,13 +33,12 @@ use futures::future::BoxFuture;
 
 use crate::error::ApiError;
 use crate::guard::Caller;
-use crate::people::{self, Level};
+use crate::rights::{self, Level};
 use crate::search::JobIndex;
 use call::Call;
 use error::{Code, Error, Reply, Result};
 pub(crate) use experiments::COLLECTION as EXPERIMENTS;
 pub(crate) use model_files::model_files;
-pub(crate) use run::{CachedRun, EXPERIMENT_TAG, NAME_TAG, Run};
 pub(crate) use versions::{check_unregistered, registered_sizes};
 
 const PREFIXES: [&str; 2] = ["/api/2.0/mlflow/", "/ajax-api/2.0/mlflow/"];
@@ -117,7 +116,7 @@ impl Mlflow {
             ));
         }
         let level = if is_change { Level::Write } else { Level::Read };
-        people::require_scope(level)?;
+        rights::require_scope(level)?;
         let mut call = Call::new(self, caller, &head.uri)?;
         if let Some(file) = path.strip_prefix(artifacts::PREFIX) {
             return artifacts::handle(&call, method, file, body).await;
@@ -130,7 +129,7 @@ impl Mlflow {
         let is_edit =
             ["registered-models/", "model-versions/", "experiments/"].iter().any(|kind| route.starts_with(kind));
         if let Some(name) = ["run_id", "name", "experiment_id"].iter().find_map(|key| call.fields().0[*key].as_str()) {
-            people::note_target(name);
+            rights::note_target(name);
         }
         if is_edit && is_change && !route.ends_with("/create") {
             call.node().catch_up().await?;

@@ -9,7 +9,8 @@ use proto::{ContentId, JobId};
 use super::artifacts::{MODELS_DIR, resolve};
 use super::error::{Error, Result, not_found};
 use super::{logged_models, run, versions};
-use crate::error::{ApiError, blocking};
+use crate::blocking::blocking;
+use crate::error::ApiError;
 
 pub(crate) struct ModelFiles {
     pub(crate) name: String,

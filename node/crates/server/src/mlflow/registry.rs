@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::call::{Call, check_count, id_of, read, read_all, written};
 use super::error::{Code, Error, Reply, Result, invalid, not_found};
 use super::fields::{Fields, Pairs, pairs_json};
-use super::filter::{Cell, Field, Schema};
+use super::filter::{Field, FieldValue, Schema};
 use super::search::{Search, Searchable};
 use super::versions::Versions;
 
@@ -57,11 +57,11 @@ impl Searchable for Model {
     const ORDER: &[&str] = &["name"];
     const PAGE: (u64, u64) = (100, 1_000);
 
-    fn get(&self, field: &Field) -> Option<Cell<'_>> {
+    fn get(&self, field: &Field) -> Option<FieldValue<'_>> {
         match field {
-            Field::Text("name") => Some(Cell::text(&self.name)),
-            Field::Number("creation_timestamp") => Some(Cell::Number(self.created_unix_ms as f64)),
-            Field::Number("last_updated_timestamp") => Some(Cell::Number(self.updated_unix_ms as f64)),
+            Field::Text("name") => Some(FieldValue::text(&self.name)),
+            Field::Number("creation_timestamp") => Some(FieldValue::Number(self.created_unix_ms as f64)),
+            Field::Number("last_updated_timestamp") => Some(FieldValue::Number(self.updated_unix_ms as f64)),
             Field::Tag(key) => tag(&self.tags, key),
             _ => None,
         }
@@ -69,8 +69,8 @@ impl Searchable for Model {
 }
 
 /// Clients exclude prompts with `!= 'true'`, which must match models without that tag.
-pub(super) fn tag<'a>(tags: &'a Pairs, key: &str) -> Option<Cell<'a>> {
-    tags.get(key).map(Cell::text).or((key == PROMPT_TAG).then(|| Cell::text("false")))
+pub(super) fn tag<'a>(tags: &'a Pairs, key: &str) -> Option<FieldValue<'a>> {
+    tags.get(key).map(FieldValue::text).or((key == PROMPT_TAG).then(|| FieldValue::text("false")))
 }
 
 pub(super) fn all(node: &NodeHandle) -> Result<Vec<Model>, NodeError> {

@@ -1,8 +1,7 @@
 //! A job as an MLflow run. [`Records`] is what the log has about it, and [`Run`] is what clients see.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use api::job::{JobLine, JobStatus};
 use daemon::jobs::client_runs::{RUN_DOCUMENTS, is_client_run};
@@ -18,23 +17,17 @@ use super::call::{read, written};
 use super::error::{Result, invalid};
 use super::experiments::id_of_project;
 use super::fields::{Pairs, number_json, pairs_json};
-use super::filter::{Cell, Clause, Field, Schema};
+use super::filter::{Clause, Field, FieldValue, Schema};
 use super::search::Searchable;
+use crate::cached_run::{DatasetInput, EXPERIMENT_TAG, NAME_TAG, Run};
 use crate::describe::{self, Names};
 
-pub(crate) const NAME_TAG: &str = "mlflow.runName";
-/// The project of a job's experiment, if its script has chosen another one than the job has.
-pub(crate) const EXPERIMENT_TAG: &str = "mlflow.experiment";
 const NOTE_TAG: &str = "mlflow.note.content";
 const PARENT_TAG: &str = "mlflow.parentRunId";
 /// Datasets by their hash. Many runs use the same one.
 pub(super) const DATASETS: &str = "mlflow-dataset";
 /// Maximum size of a run's tags in bytes, including the keys of removed ones.
 const TAGS_MAX: usize = 128 << 10;
-/// Maximum memory of the runs in the search index. Further runs are read from the store for each search.
-const CACHE_MAX: usize = 512 << 20;
-
-static CACHED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// The document with the data of a run that a job has no place for.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -60,14 +53,6 @@ pub(super) struct Details {
     pub(super) is_model_only: bool,
 }
 
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct DatasetInput {
-    pub(super) id: String,
-    pub(super) name: String,
-    pub(super) digest: String,
-    pub(super) tags: Pairs,
-}
-
 pub(super) struct Records {
     pub(super) id: JobId,
     pub(super) spec: Arc<GroupSpec>,
@@ -75,31 +60,6 @@ pub(super) struct Records {
     pub(super) job: JobRecord,
     pub(super) line: JobLine,
     pub(super) details: Details,
-}
-
-pub(crate) struct Run {
-    id: String,
-    name: String,
-    user: String,
-    status: String,
-    artifact_uri: String,
-    start_unix_ms: u64,
-    end_unix_ms: Option<u64>,
-    metrics: BTreeMap<String, f64>,
-    params: Pairs,
-    tags: Pairs,
-    datasets: Vec<DatasetInput>,
-    pub(super) experiment: String,
-    pub(super) is_deleted: bool,
-    json: String,
-}
-
-/// The place of a run in a row of the search index. A changed job gets a new row.
-#[derive(Default)]
-pub(crate) struct CachedRun {
-    run: OnceLock<Arc<Run>>,
-    /// The record of a running job, with newer metrics than the log has.
-    pub(crate) latest: Option<Box<JobRecord>>,
 }
 
 pub(super) fn run_id(job: JobId) -> String {
@@ -244,6 +204,15 @@ impl Records {
     }
 }
 
+/// The run of a job for the search index. `None` if the job is no run. Blocks.
+pub(super) fn read_run(node: &NodeHandle, id: JobId, latest: Option<&JobRecord>) -> Result<Option<Run>, NodeError> {
+    let Some(mut records) = Records::read(node, id)?.filter(|it| !it.details.is_model_only) else { return Ok(None) };
+    if let Some(latest) = latest {
+        records.job.clone_from(latest);
+    }
+    records.to_run(node).map(Some)
+}
+
 fn inputs_json(node: &NodeHandle, details: &Details) -> Result<Value, NodeError> {
     let mut datasets = Vec::new();
     for input in &details.datasets {
@@ -303,11 +272,6 @@ impl Run {
             false => text,
         }
     }
-
-    /// Approximate memory in bytes.
-    fn size(&self) -> usize {
-        2_000 + 3 * self.json.len()
-    }
 }
 
 impl Searchable for Run {
@@ -319,18 +283,18 @@ impl Searchable for Run {
     const ORDER: &[&str] = &["start_time DESC", "run_id"];
     const PAGE: (u64, u64) = (1_000, 50_000);
 
-    fn get(&self, field: &Field) -> Option<Cell<'_>> {
+    fn get(&self, field: &Field) -> Option<FieldValue<'_>> {
         match field {
-            Field::Text("run_id") => Some(Cell::text(&self.id)),
-            Field::Text("run_name") => Some(Cell::text(&self.name)),
-            Field::Text("user_id") => Some(Cell::text(&self.user)),
-            Field::Text("status") => Some(Cell::text(&self.status)),
-            Field::Text("artifact_uri") => Some(Cell::text(&self.artifact_uri)),
-            Field::Number("start_time") => Some(Cell::Number(self.start_unix_ms as f64)),
-            Field::Number("end_time") => self.end_unix_ms.map(|time| Cell::Number(time as f64)),
-            Field::Metric(key) => self.metrics.get(key).copied().map(Cell::Number),
-            Field::Param(key) => self.params.get(key).map(Cell::text),
-            Field::Tag(key) => self.tags.get(key).map(Cell::text),
+            Field::Text("run_id") => Some(FieldValue::text(&self.id)),
+            Field::Text("run_name") => Some(FieldValue::text(&self.name)),
+            Field::Text("user_id") => Some(FieldValue::text(&self.user)),
+            Field::Text("status") => Some(FieldValue::text(&self.status)),
+            Field::Text("artifact_uri") => Some(FieldValue::text(&self.artifact_uri)),
+            Field::Number("start_time") => Some(FieldValue::Number(self.start_unix_ms as f64)),
+            Field::Number("end_time") => self.end_unix_ms.map(|time| FieldValue::Number(time as f64)),
+            Field::Metric(key) => self.metrics.get(key).copied().map(FieldValue::Number),
+            Field::Param(key) => self.params.get(key).map(FieldValue::text),
+            Field::Tag(key) => self.tags.get(key).map(FieldValue::text),
             _ => None,
         }
     }
@@ -342,32 +306,6 @@ impl Searchable for Run {
             "digest" => Some(&input.digest),
             _ => input.tags.get("mlflow.data.context"),
         });
-        values.any(|value| test.accepts(value.map(Cell::text)))
-    }
-}
-
-impl CachedRun {
-    /// `None` if the job is no run. Blocks.
-    pub(crate) fn get(&self, node: &NodeHandle, id: JobId) -> Result<Option<Arc<Run>>, NodeError> {
-        if let Some(run) = self.run.get() {
-            return Ok(Some(run.clone()));
-        }
-        let Some(mut records) = Records::read(node, id)?.filter(|it| !it.details.is_model_only) else {
-            return Ok(None);
-        };
-        if let Some(latest) = &self.latest {
-            records.job.clone_from(latest);
-        }
-        let run = Arc::new(records.to_run(node)?);
-        if CACHED_BYTES.load(Ordering::Relaxed) < CACHE_MAX && self.run.set(run.clone()).is_ok() {
-            CACHED_BYTES.fetch_add(run.size(), Ordering::Relaxed);
-        }
-        Ok(Some(run))
-    }
-}
-
-impl Drop for CachedRun {
-    fn drop(&mut self) {
-        CACHED_BYTES.fetch_sub(self.run.get().map_or(0, |run| run.size()), Ordering::Relaxed);
+        values.any(|value| test.accepts(value.map(FieldValue::text)))
     }
 }

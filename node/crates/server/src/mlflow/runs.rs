@@ -16,17 +16,18 @@ use super::error::{Reply, Result, empty, invalid, not_found};
 use super::experiments::{self, DEFAULT_ID, Experiment};
 use super::fields::{Fields, Pairs};
 use super::further_runs::JOB_TAG;
-use super::run::{Details, EXPERIMENT_TAG, NAME_TAG, Records, Run, check_tags, job_id, run_id};
+use super::run::{Details, Records, check_tags, job_id, read_run, run_id};
 use super::search::{Search, wants_deleted};
 use super::{linked_jobs, logged_models};
+use crate::cached_run::{EXPERIMENT_TAG, NAME_TAG, Run};
 use crate::describe::attempt_id;
 use crate::guard::Caller;
-use crate::people::{self, Level};
+use crate::rights::{self, Level};
 
 pub(super) fn find(call: &Call, run: &str) -> Result<Records> {
     let records = job_id(run).map(|id| Records::read(call.node(), id)).transpose()?.flatten();
     let records = records.ok_or_else(|| not_found(format!("Run with id={run} not found")))?;
-    people::require(&records.spec.project, Level::Read)?;
+    rights::require(&records.spec.project, Level::Read)?;
     Ok(records)
 }
 
@@ -99,7 +100,7 @@ pub(super) async fn chosen_experiment(call: &Call) -> Result<Experiment> {
         ("" | DEFAULT_ID, Some(job)) => Experiment::of_project(call.node(), &job.spec.project)?,
         (id, _) => experiments::find(call, if id.is_empty() { DEFAULT_ID } else { id }).await?,
     };
-    people::require(&experiment.project, Level::Write)?;
+    rights::require(&experiment.project, Level::Write)?;
     experiment.check_active().map(|()| experiment)
 }
 
@@ -126,7 +127,7 @@ pub(super) async fn create(call: &Call) -> Reply {
         return Err(invalid("'run_name' and the tag 'mlflow.runName' have different values"));
     }
     let experiment = chosen_experiment(call).await?;
-    let id = match claim_job(call, &experiment, &tags).await? {
+    let id = match adopt_job(call, &experiment, &tags).await? {
         Some(id) => id,
         None => create_client_run(call, &experiment, tags, false).await?,
     };
@@ -134,7 +135,7 @@ pub(super) async fn create(call: &Call) -> Reply {
 }
 
 /// Makes the calling job the new run, if this is the first run of its attempt.
-async fn claim_job(call: &Call, experiment: &Experiment, tags: &Pairs) -> Result<Option<JobId>> {
+async fn adopt_job(call: &Call, experiment: &Experiment, tags: &Pairs) -> Result<Option<JobId>> {
     let Some(job) = calling_job(call)?.filter(|job| client_runs::can_be_run(&job.spec)) else { return Ok(None) };
     // This waits until the log has the attempt.
     call.node().jobs().add_lines(job.id, "\n").await?;
@@ -181,7 +182,7 @@ pub(super) async fn create_client_run(
         tags.insert(JOB_TAG.to_owned(), job.id.to_string());
     }
     let spec = GroupSpec { name, ..GroupSpec::new(call.user().await?, &experiment.project, vec![command]) };
-    people::note_target(id);
+    rights::note_target(id);
     let started = call.fields().unsigned("start_time")?.filter(|&time| time > 0).unwrap_or_else(unix_ms);
     let mut details = Details { is_model_only, ..new_details(call, experiment, id)? };
     let marks = tag_events(id, &mut details, tags);
@@ -258,7 +259,7 @@ pub(super) async fn search(call: &Call) -> Reply {
         with_current(call, job, false).await;
     }
     let projects = experiments.values().map(|experiment| experiment.project.clone()).collect();
-    let runs = crate::search::runs(&call.mlflow.index, call.node().clone(), projects).await?;
+    let runs = crate::search::runs(&call.mlflow.index, call.node().clone(), projects, read_run).await?;
     experiments.retain(|_, experiment| experiment.is_deleted);
     call.blocking(move |_| {
         let is_deleted = |run: &Run| run.is_deleted || experiments.contains_key(&run.experiment);

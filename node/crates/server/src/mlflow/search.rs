@@ -1,4 +1,8 @@
 //! Filters, sorts and pages runs, experiments, models and versions in the same way.
+//!
+//! The order differs from that of `order.rs`, because clients expect the behaviour of MLflow's own server. Here, NaN
+//! comes before missing values, and a page token is an offset. There, NaN counts as missing, and a page ends at a
+//! position.
 
 use std::cmp::Ordering;
 
@@ -6,7 +10,7 @@ use serde_json::json;
 
 use super::error::{Reply, Result, invalid};
 use super::fields::Fields;
-use super::filter::{Cell, Clause, Field, Schema, parse_filter, parse_order};
+use super::filter::{Clause, Field, FieldValue, Schema, parse_filter, parse_order};
 
 const ORDER_MAX: usize = 16;
 /// A page ends early when it has this many bytes.
@@ -19,7 +23,7 @@ pub(super) trait Searchable {
     /// The default and the maximum number of objects on a page.
     const PAGE: (u64, u64);
 
-    fn get(&self, field: &Field) -> Option<Cell<'_>>;
+    fn get(&self, field: &Field) -> Option<FieldValue<'_>>;
 
     fn matches(&self, clause: &Clause) -> bool {
         clause.test.accepts(self.get(&clause.field))
@@ -109,9 +113,10 @@ pub(super) fn wants_deleted(fields: Fields<'_>, name: &str) -> Result<Option<boo
 }
 
 /// NaN and then missing values come last in both directions.
-fn compare(one: &Option<Cell<'_>>, other: &Option<Cell<'_>>, is_descending: bool) -> Ordering {
-    let rank =
-        |cell: &Option<Cell<'_>>| (cell.is_none(), matches!(cell, Some(Cell::Number(number)) if number.is_nan()));
+fn compare(one: &Option<FieldValue<'_>>, other: &Option<FieldValue<'_>>, is_descending: bool) -> Ordering {
+    let rank = |value: &Option<FieldValue<'_>>| {
+        (value.is_none(), matches!(value, Some(FieldValue::Number(number)) if number.is_nan()))
+    };
     let by_value = one.partial_cmp(other).unwrap_or(Ordering::Equal);
     rank(one).cmp(&rank(other)).then(if is_descending { by_value.reverse() } else { by_value })
 }

@@ -14,12 +14,13 @@ use serde_json::{Value, json};
 use super::call::{Call, check_count, decode_path, read_all, written};
 use super::error::{Code, Error, Reply, Result, empty, invalid, not_found};
 use super::fields::{Fields, Pairs, missing, pairs_json};
-use super::filter::{Cell, Field, Schema};
+use super::filter::{Field, FieldValue, Schema};
 use super::registry::{self, Model};
 use super::search::{Search, Searchable};
 use super::{logged_models, runs};
 use crate::error::ApiError;
-use crate::people::{self, Level};
+use crate::rights::{self, Level};
+use crate::storage_quota;
 
 const STAGES: [&str; 4] = ["None", "Staging", "Production", "Archived"];
 const VERSIONS_MAX: usize = 10_000;
@@ -206,20 +207,20 @@ fn projects(node: &NodeHandle, model: Model) -> Result<BTreeSet<String>> {
 
 /// Checks the level of the caller for the registered model that the request names, if there is one.
 pub(super) async fn check_level(call: &Call, level: Level) -> Result<()> {
-    let name = call.fields().0["name"].as_str().filter(|_| !people::acts_for_all()).map(str::to_owned);
+    let name = call.fields().0["name"].as_str().filter(|_| !rights::acts_for_all()).map(str::to_owned);
     let Some(name) = name.filter(|_| call.node().policy().is_ok_and(|policy| policy.is_set_up())) else {
         return Ok(());
     };
     call.blocking(move |node| {
         let Ok(model) = registry::find(node, &name) else { return Ok(()) };
-        Ok(projects(node, model)?.iter().try_for_each(|project| people::require(project, level))?)
+        Ok(projects(node, model)?.iter().try_for_each(|project| rights::require(project, level))?)
     })
     .await
 }
 
 /// The models that the caller can read. Blocks.
 pub(super) fn readable(node: &NodeHandle, models: Vec<Model>) -> Result<Vec<Model>> {
-    let (visible, mut readable) = (people::visible(), Vec::new());
+    let (visible, mut readable) = (rights::visible(), Vec::new());
     for model in models {
         if visible.is_everything() || projects(node, model.clone())?.iter().all(|project| visible.allows(project)) {
             readable.push(model);
@@ -250,7 +251,7 @@ pub(super) async fn create(call: &Call) -> Reply {
         call.node().catch_up().await?;
     }
     // A version keeps its run from being deleted, and puts the model into the project of the run.
-    project(call.node(), &version)?.iter().try_for_each(|project| people::require(project, Level::Write))?;
+    project(call.node(), &version)?.iter().try_for_each(|project| rights::require(project, Level::Write))?;
     if let Some(path) = version.location.strip_prefix("mlflow-artifacts:")
         && let Ok((run, path)) = super::artifacts::locate(call, path)
     {
@@ -263,7 +264,7 @@ pub(super) async fn create(call: &Call) -> Reply {
             Err(_) if quotas.iter().all(|(_, quota)| quota.stored_bytes.is_none()) => 0,
             bytes => bytes?,
         };
-        people::check_storage(call.node(), &version.user, &project, bytes).await?;
+        storage_quota::check_storage(call.node(), &version.user, &project, bytes, registered_sizes).await?;
         version.stored = Some((project, bytes));
         call.node().write(Event::Marked { job: id, mark: Mark::Kept(true) }).await?;
     }
@@ -324,7 +325,7 @@ async fn locate(call: &Call, version: &mut Version) -> Result<String> {
         let others = Versions::of_name(call, name).await?;
         let model = others.model.clone();
         let of_others = call.blocking(move |node| projects(node, model)).await?;
-        of_others.iter().try_for_each(|project| people::require(project, Level::Read))?;
+        of_others.iter().try_for_each(|project| rights::require(project, Level::Read))?;
         return Ok(which
             .parse()
             .map_or_else(|_| others.aliased(which), |number| others.numbered(number))?
@@ -465,16 +466,16 @@ impl Searchable for Candidate<'_> {
     const ORDER: &'static [&'static str] = &["name", "version_number DESC"];
     const PAGE: (u64, u64) = (10_000, 200_000);
 
-    fn get(&self, field: &Field) -> Option<Cell<'_>> {
+    fn get(&self, field: &Field) -> Option<FieldValue<'_>> {
         let Self(versions, version) = self;
         match field {
-            Field::Text("name") => Some(Cell::text(&versions.model.name)),
-            Field::Text("run_id") => Some(Cell::text(&version.run)),
-            Field::Text("source_path") => Some(Cell::text(&version.source)),
-            Field::Text("model_id") => Some(Cell::text(&version.logged_model)),
-            Field::Number("version_number") => Some(Cell::Number(version.number as f64)),
-            Field::Number("creation_timestamp") => Some(Cell::Number(version.created_unix_ms as f64)),
-            Field::Number("last_updated_timestamp") => Some(Cell::Number(version.updated_unix_ms as f64)),
+            Field::Text("name") => Some(FieldValue::text(&versions.model.name)),
+            Field::Text("run_id") => Some(FieldValue::text(&version.run)),
+            Field::Text("source_path") => Some(FieldValue::text(&version.source)),
+            Field::Text("model_id") => Some(FieldValue::text(&version.logged_model)),
+            Field::Number("version_number") => Some(FieldValue::Number(version.number as f64)),
+            Field::Number("creation_timestamp") => Some(FieldValue::Number(version.created_unix_ms as f64)),
+            Field::Number("last_updated_timestamp") => Some(FieldValue::Number(version.updated_unix_ms as f64)),
             Field::Tag(key) => registry::tag(&version.tags, key),
             _ => None,
         }

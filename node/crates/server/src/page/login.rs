@@ -11,12 +11,14 @@ use axum::http::header::SET_COOKIE;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 
-use super::sessions::{Person, Purpose, SESSION_LIFETIME};
-use crate::error::{ApiError, OptionalJson, ValidJson, ValidQuery, blocking};
+use crate::acting_user;
+use crate::blocking::blocking;
+use crate::done::{To, done};
+use crate::error::{ApiError, ApiResult, OptionalJson, ValidJson, ValidQuery};
 use crate::guard::Caller;
-use crate::handlers::{ApiResult, To, done, submit};
-use crate::people::{Level, Rights};
-use crate::routes::Shared;
+use crate::rights::{Level, Rights};
+use crate::sessions::{Person, Purpose, SESSION_LIFETIME};
+use crate::state::Shared;
 
 const CODE_LIFETIME: Duration = Duration::from_secs(600);
 const INVITATION_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);
@@ -48,7 +50,7 @@ pub(crate) async fn link(
         }
     };
     let is_local_user = matches!(caller, Caller::User { .. });
-    let person = Person { user: submit::user(&caller, &request.user).await?, role, is_local_user, token: None };
+    let person = Person { user: acting_user::user(&caller, &request.user).await?, role, is_local_user, token: None };
     let (purpose, lifetime) = if request.token { (Purpose::Token, TOKEN_LIFETIME) } else { (Purpose::Code, lifetime) };
     let secret = blocking(move || page.sessions.grant(person, purpose, lifetime)).await?;
     index.warm_up();
@@ -69,7 +71,7 @@ pub(crate) async fn log_in(
     let (cookie, key) = match request.token.trim() {
         "" => blocking(move || page.sessions.log_in(&request.code)).await?,
         token => {
-            let person = crate::people::tokens::person(&api.node, token).await?;
+            let person = crate::rights::tokens::person(&api.node, token).await?;
             api.node.policy()?.check_enabled(&person.user)?;
             blocking(move || page.sessions.begin(person)).await?
         }

@@ -1,24 +1,20 @@
 //! The server side of the web page. The page itself is in `node/web` and uses the same API as all other clients.
 //!
-//! `assets.rs` serves its files. `login.rs` and `sessions.rs` let browsers in, and `tls.rs` opens the page to the lab.
+//! `assets.rs` serves its files. `login.rs` lets browsers in, and `tls.rs` opens the page to the lab.
 //! `views.rs` stores saved views. `tools.rs` starts TensorBoard and forwards requests to it.
 
 pub(crate) mod assets;
 pub(crate) mod login;
-pub(crate) mod sessions;
 pub(crate) mod tls;
 pub(crate) mod tools;
 pub(crate) mod views;
 
+use crate::sessions::Sessions;
+
 /// The state of the page on this node.
 pub(crate) struct Page {
-    pub(crate) sessions: std::sync::Arc<sessions::Sessions>,
+    pub(crate) sessions: std::sync::Arc<Sessions>,
     pub(crate) tools: tools::Tools,
     /// `None` if the page is only on loopback.
     pub(crate) lab: Option<tls::LabAddress>,
-}
-
-/// A random text of 128 bits.
-fn new_secret() -> String {
-    format!("{:032x}", rand::random::<u128>())
 }

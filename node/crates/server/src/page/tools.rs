@@ -23,11 +23,13 @@ use proto::blob::FileKind;
 use proto::{ContentId, JobId, Manifest, ManifestFile};
 use tokio::sync::{Notify, Semaphore};
 
-use super::new_secret;
-use crate::error::{ApiError, Path, ValidJson, blocking};
+use crate::blocking::blocking;
+use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::guard::Caller;
-use crate::handlers::{ApiResult, job_id, submit};
-use crate::routes::Shared;
+use crate::lookup::job_id;
+use crate::sessions::new_secret;
+use crate::state::Shared;
+use crate::submission;
 
 /// Maximum number of host names. The oldest one is dropped for a new one.
 const HOSTS_MAX: usize = 256;
@@ -149,7 +151,7 @@ pub(crate) async fn link(
         return Ok(Json(ToolLink { host: None }));
     };
     // A tool such as a notebook runs any code of its visitor.
-    crate::people::work::require_rights_of(&api.node, &format!("job {job}"), &submitted.spec)?;
+    crate::submission::work::require_rights_of(&api.node, &format!("job {job}"), &submitted.spec)?;
     Ok(Json(ToolLink { host: Some(page.tools.host_of(job)) }))
 }
 
@@ -196,5 +198,5 @@ pub(crate) async fn start_tensorboard(
         on_lost: OnLostOption::Fail,
         ..SubmitRequest::default()
     };
-    submit::submit(State(shared), caller, ValidJson(request)).await
+    submission::submit(&shared.api.node, &caller, &request).await
 }

@@ -7,9 +7,8 @@ use axum::Json;
 use axum::extract::State;
 
 use crate::documents::Collection;
-use crate::error::{Path, ValidJson};
-use crate::handlers::ApiResult;
-use crate::routes::Shared;
+use crate::error::{ApiResult, Path, ValidJson};
+use crate::state::Shared;
 
 static VIEWS: Collection<SavedView> = Collection::new("view", 500);
 

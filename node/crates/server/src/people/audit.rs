@@ -21,10 +21,10 @@ use proto::version::{from_text, to_text};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use super::{Level, Rights};
-use crate::error::{ValidQuery, blocking};
-use crate::handlers::ApiResult;
-use crate::routes::Shared;
+use crate::blocking::blocking;
+use crate::error::{ApiResult, Refused, ValidQuery};
+use crate::rights::{Level, Rights};
+use crate::state::Shared;
 
 const WRITE_EVERY: Duration = Duration::from_secs(2);
 /// A page is full at this size. The last page is written again when entries are added, so it is small.
@@ -37,10 +37,6 @@ const LIMIT: u32 = 100;
 const LIMIT_MAX: u32 = 10_000;
 /// Holds the entries that were not written when the node stopped.
 const UNWRITTEN_FILE: &str = "audit-unwritten.json";
-
-/// The extension of a response with the reason for a refusal.
-#[derive(Clone)]
-pub(crate) struct Refused(pub(crate) String);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -82,7 +78,7 @@ impl Kind {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-struct Page {
+struct StoredPage {
     number: u64,
     entries: Vec<AuditEntry>,
 }
@@ -92,7 +88,7 @@ pub(crate) struct Audit {
     unwritten: Mutex<[Vec<AuditEntry>; 4]>,
     added: Notify,
     /// The newest page of each kind, once it was read. Locked while entries move from memory to the log.
-    last_pages: tokio::sync::Mutex<[Option<Page>; 4]>,
+    last_pages: tokio::sync::Mutex<[Option<StoredPage>; 4]>,
 }
 
 /// Adds an entry to a list whose length is limited. It loses details if the list is long, but it is always counted.
@@ -115,13 +111,13 @@ fn add(list: &mut Vec<AuditEntry>, mut entry: AuditEntry, detailed_max: usize) {
 }
 
 /// Appends entries to the newest page of a ring, and returns the events that write the changed pages.
-fn append(page: &mut Page, entries: &[AuditEntry], collection: &str) -> Vec<Event> {
-    let write = |page: &Page| written(collection, &(page.number % PAGES).to_string(), Some(to_text(page)));
+fn append(page: &mut StoredPage, entries: &[AuditEntry], collection: &str) -> Vec<Event> {
+    let write = |page: &StoredPage| written(collection, &(page.number % PAGES).to_string(), Some(to_text(page)));
     let (mut events, mut bytes) = (Vec::new(), to_text(&*page).len());
     for (index, entry) in entries.iter().enumerate() {
         if bytes >= PAGE_BYTES {
             events.extend((index > 0).then(|| write(page)));
-            (*page, bytes) = (Page { number: page.number.wrapping_add(1), entries: Vec::new() }, 0);
+            (*page, bytes) = (StoredPage { number: page.number.wrapping_add(1), entries: Vec::new() }, 0);
         }
         bytes += to_text(entry).len();
         page.entries.push(entry.clone());
@@ -130,7 +126,7 @@ fn append(page: &mut Page, entries: &[AuditEntry], collection: &str) -> Vec<Even
     events
 }
 
-fn pages(node: &NodeHandle, collection: &str) -> Result<Vec<Page>, NodeError> {
+fn pages(node: &NodeHandle, collection: &str) -> Result<Vec<StoredPage>, NodeError> {
     Ok(node.documents(collection)?.into_iter().filter_map(|(_, text)| from_text(&text)).collect())
 }
 
@@ -169,7 +165,7 @@ impl Audit {
         }
     }
 
-    async fn write(&self, kind: Kind, last: &mut Option<Page>, entries: &[AuditEntry]) -> Result<(), NodeError> {
+    async fn write(&self, kind: Kind, last: &mut Option<StoredPage>, entries: &[AuditEntry]) -> Result<(), NodeError> {
         let collection = kind.collection(self.node.me());
         let mut page = match last.take() {
             Some(page) => page,
@@ -334,15 +330,15 @@ mod tests {
 
     #[test]
     fn a_ring_keeps_the_newest_entries_without_a_gap() {
-        let (mut page, mut stored) = (Page::default(), BTreeMap::new());
+        let (mut page, mut stored) = (StoredPage::default(), BTreeMap::new());
         let entries: Vec<AuditEntry> = (0..9_000).map(|number| entry(0, number)).collect();
         for event in entries.chunks(50).flat_map(|some| append(&mut page, some, "ring")) {
             let Event::DocumentWritten { document, body: Some(text) } = event else { panic!("{event:?}") };
             assert!(text.len() < 2 * PAGE_BYTES);
-            stored.insert(document.name, from_text::<Page>(&text).unwrap());
+            stored.insert(document.name, from_text::<StoredPage>(&text).unwrap());
         }
         assert_eq!(stored.len() as u64, PAGES);
-        let mut pages: Vec<Page> = stored.into_values().collect();
+        let mut pages: Vec<StoredPage> = stored.into_values().collect();
         pages.sort_by_key(|page| page.number);
         let kept: Vec<AuditEntry> = pages.into_iter().flat_map(|page| page.entries).collect();
         assert!(kept.len() > 4_000 && entries.ends_with(&kept));

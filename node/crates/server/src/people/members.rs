@@ -20,10 +20,11 @@ use store::GroupFilter;
 
 use super::usage::AllUsage;
 use super::users::is_added;
-use super::{Edit, Level, Rights, check_count, check_name, note_target, set, unset};
-use crate::error::{ApiError, Path, ValidJson, blocking};
-use crate::handlers::ApiResult;
-use crate::routes::Shared;
+use super::{Edit, check_count, check_name, set, unset};
+use crate::blocking::blocking;
+use crate::error::{ApiError, ApiResult, Path, ValidJson};
+use crate::rights::{Level, Rights, note_target};
+use crate::state::Shared;
 
 const PROJECTS_MAX: usize = 5_000;
 /// In all projects together.

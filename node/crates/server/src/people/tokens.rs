@@ -5,60 +5,28 @@ use std::sync::Arc;
 
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
-use api::page::Role;
 use api::people::{NewToken, TokenInfo, TokenList, TokenRequest};
 use api::submit::check_project;
 use axum::extract::State;
 use axum::{Extension, Json};
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::people::{Actor, Key, Refusal, TOKEN_PREFIX, Token, token_hash};
-use tokio::sync::Semaphore;
 
-use super::rights::invalid_token;
 use super::users::is_added;
-use super::work::token_of;
-use super::{Edit, Level, Rights, check_count, check_text, note_target, set, unset};
-use crate::error::{ApiError, Path, ValidJson, blocking};
-use crate::handlers::ApiResult;
-use crate::page::sessions::Person;
-use crate::routes::Shared;
+use super::{Edit, check_count, check_text, set, unset};
+use crate::blocking::blocking;
+use crate::error::{ApiError, ApiResult, Path, ValidJson};
+use crate::rights::tokens::{id_of, token_of};
+use crate::rights::{Level, Rights, note_target};
+use crate::state::Shared;
 
 const DAY_S: u64 = 24 * 3_600;
 const TTL_DEFAULT_S: u64 = 90 * DAY_S;
 const TTL_MAX_S: u64 = 3_650 * DAY_S;
 const PER_USER_MAX: usize = 100;
 const TOKENS_MAX: usize = 10_000;
-/// Number of characters of the hash that identify a token.
-const ID_LENGTH: usize = 12;
 /// Maximum number of objects of a kind that a revocation names.
 const NAMED_MAX: usize = 20;
-
-/// Anybody can send an unknown token, so only one of them at a time causes requests to other nodes.
-static SEARCHES: Semaphore = Semaphore::const_new(1);
-
-pub(super) fn id_of(hash: &str) -> &str {
-    hash.get(..ID_LENGTH).unwrap_or(hash)
-}
-
-/// Whether the token with this id has expired or was revoked.
-pub(crate) fn has_ended(node: &NodeHandle, id: &str) -> Result<bool, NodeError> {
-    let policy = node.policy()?;
-    let found = policy.tokens.range(id.to_owned()..).next().filter(|(hash, _)| id_of(hash) == id);
-    Ok(found.is_none_or(|(hash, _)| policy.token(hash, unix_ms()).is_none()))
-}
-
-/// The person who has sent a token.
-pub(crate) async fn person(node: &NodeHandle, token: &str) -> Result<Person, ApiError> {
-    let hash = token_hash(token);
-    // The token may have been created on another node a moment ago.
-    if !node.policy()?.tokens.contains_key(&hash)
-        && let Ok(_turn) = SEARCHES.try_acquire()
-    {
-        node.catch_up().await?;
-    }
-    let user = node.policy()?.token(&hash, unix_ms()).ok_or_else(invalid_token)?.user.clone();
-    Ok(Person { user, role: Role::Submit, is_local_user: false, token: Some(hash) })
-}
 
 fn info(hash: &str, token: &Token) -> TokenInfo {
     let Token { name, user, project, scope, created_by, created_unix_ms, expires_unix_ms } = token.clone();

@@ -12,10 +12,10 @@ use proto::people::{Holder, Key, Policy, User, WEIGHT_MAX};
 use proto::version::to_text;
 
 use super::usage::AllUsage;
-use super::{Edit, Level, Rights, check_count, check_name, check_text, note_target, set, unset};
-use crate::error::{ApiError, Path, ValidJson};
-use crate::handlers::ApiResult;
-use crate::routes::Shared;
+use super::{Edit, check_count, check_name, check_text, set, unset};
+use crate::error::{ApiError, ApiResult, Path, ValidJson};
+use crate::rights::{Level, Rights, note_target};
+use crate::state::Shared;
 
 const USERS_MAX: usize = 5_000;
 

@@ -16,12 +16,13 @@ use proto::pipeline::{Condition, PIPELINE_VARIABLE, Round, Step, StepInput};
 use proto::{GroupId, GroupSpec, JobId};
 
 use super::{Stored, all};
+use crate::blocking::blocking;
 use crate::describe::{Names, job_line};
-use crate::error::{ApiError, Path, ValidQuery, blocking};
-use crate::handlers::explain::add_reasons;
-use crate::handlers::{ApiResult, view};
-use crate::people;
-use crate::routes::Shared;
+use crate::error::{ApiError, ApiResult, Path, ValidQuery};
+use crate::lookup::view;
+use crate::reasons::add_reasons;
+use crate::rights;
+use crate::state::Shared;
 
 const LIMIT_DEFAULT: u32 = 50;
 const LIMIT_MAX: u32 = 200;
@@ -36,7 +37,7 @@ pub(crate) async fn list(
     if !(1..=LIMIT_MAX).contains(&limit) {
         return Err(ErrorBody::bad_input(format!("the limit is {limit}"), format!("use 1 to {LIMIT_MAX}")).into());
     }
-    let (node, visible) = (api.node, people::visible());
+    let (node, visible) = (api.node, rights::visible());
     let list = move || {
         let mut found = all(&node)?.into_iter().rev().filter(|(id, pipeline)| {
             (query.project.is_empty() || pipeline.project == query.project)
@@ -58,7 +59,7 @@ pub(crate) async fn show(
     Path(id): Path<String>,
 ) -> ApiResult<PipelineDetails> {
     let stored = Stored::find(&api.node, &id).await?;
-    let (node, meant, visible) = (api.node.clone(), stored.pipeline.clone(), people::visible());
+    let (node, meant, visible) = (api.node.clone(), stored.pipeline.clone(), rights::visible());
     let named = if id == meant.name { blocking(move || all(&node)).await? } else { Vec::new() };
     let mut details = details(&api.node, stored).await?;
     if named.iter().any(|(_, other)| other.name == id && *other != meant && visible.allows(&other.project)) {

@@ -17,10 +17,10 @@ use proto::pipeline::{PIPELINES, Pipeline, Round, collection};
 use proto::version::from_text;
 use proto::{GroupId, JobId};
 
-use crate::error::{ApiError, Path, blocking};
-use crate::handlers::ApiResult;
-use crate::people;
-use crate::routes::Shared;
+use crate::blocking::blocking;
+use crate::error::{ApiError, ApiResult, Path};
+use crate::rights;
+use crate::state::Shared;
 
 /// Shorter texts are only compared with names.
 const PREFIX_MIN: usize = 4;
@@ -53,7 +53,7 @@ impl Stored {
 
     fn require_owner(&self) -> Result<(), ApiError> {
         let Pipeline { name, project, user } = &self.pipeline;
-        people::require_owner(&format!("pipeline {name}"), user, project)
+        rights::require_owner(&format!("pipeline {name}"), user, project)
     }
 
     /// The jobs of all rounds that have not ended, the last steps first. In that order, no stop starts another step.
@@ -99,9 +99,9 @@ pub(crate) async fn project_of(node: &NodeHandle, name: &str) -> Result<String, 
 /// Finds a pipeline by its id, a unique prefix, or its name.
 async fn find(node: &NodeHandle, text: &str) -> Result<(GroupId, Pipeline), ApiError> {
     let search = async || {
-        let (node, text, visible) = (node.clone(), text.to_owned(), people::visible());
+        let (node, text, visible) = (node.clone(), text.to_owned(), rights::visible());
         let found = blocking(move || search(&node, &text, |project| visible.allows(project))).await?;
-        found.iter().try_for_each(|(_, pipeline)| people::require(&pipeline.project, people::Level::Read))?;
+        found.iter().try_for_each(|(_, pipeline)| rights::require(&pipeline.project, rights::Level::Read))?;
         Ok::<_, ApiError>(found)
     };
     if let Some(found) = search().await? {
@@ -123,7 +123,7 @@ fn search(
     }
     let mut all = all(node)?;
     all.retain(|(_, pipeline)| is_visible(&pipeline.project));
-    let caller = people::current().map(|rights| rights.actor.user.clone()).unwrap_or_default();
+    let caller = rights::current().map(|rights| rights.actor.user.clone()).unwrap_or_default();
     if let Some(found) = by_name(&all, text, &caller)? {
         return Ok(Some(found.clone()));
     }

@@ -23,12 +23,14 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use super::describe::{details, steps};
 use super::{Stored, all, find, search, stops};
+use crate::acting_user::user;
+use crate::blocking::blocking;
 use crate::describe::Names;
-use crate::error::{ApiError, OptionalJson, Path, ValidJson, blocking};
+use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::guard::Caller;
-use crate::handlers::submit::{accept, checked_spec, user};
-use crate::handlers::{ApiResult, view};
-use crate::routes::Shared;
+use crate::lookup::view;
+use crate::state::Shared;
+use crate::submission::{accept, checked_spec};
 use crate::turns::{self, ClusterTurn};
 
 /// Maximum number of pipelines. A new one replaces the oldest that has ended.
@@ -107,7 +109,7 @@ async fn start(node: &NodeHandle, caller: &Caller, request: PipelineRequest) -> 
     let turn = turn(id).await;
     if search(node, &id.to_string(), |_| true)?.is_none() {
         let mut launch = Launch::first(node, caller, id, &request).await?;
-        crate::people::note_target(id);
+        crate::rights::note_target(id);
         let handle = node.clone();
         launch.events = blocking(move || make_room(&handle)).await?;
         return launch.finish(node, turn).await;
@@ -175,7 +177,7 @@ pub(crate) async fn retry(
     let (earlier, mut launch) = (stored.round.clone(), Launch::new(stored));
     if let Some(definition) = &request.definition {
         // The next retry of its user would run these steps.
-        crate::people::work::require_user("the pipeline", &launch.stored.pipeline.user)?;
+        crate::submission::work::require_user("the pipeline", &launch.stored.pipeline.user)?;
         reusable = &reusable & &launch.define(definition)?;
     }
     let Stored { id, round, earlier: rounds, .. } = &mut launch.stored;
@@ -244,7 +246,7 @@ impl Launch {
         request: &PipelineRequest,
     ) -> Result<Self, ApiError> {
         request.check_names()?;
-        crate::people::require(&request.project, crate::people::Level::Write)?;
+        crate::rights::require(&request.project, crate::rights::Level::Write)?;
         let user = user(caller, &request.user).await?;
         let pipeline = Pipeline { name: request.name.clone(), project: request.project.clone(), user };
         let round = Round { unix_ms: id.unix_ms(), ..Round::default() };
@@ -288,7 +290,7 @@ impl Launch {
     /// Makes the specifications of the jobs that the log does not contain yet.
     async fn checked(mut self, node: &NodeHandle, caller: &Caller) -> Result<Self, ApiError> {
         let (view, names) = view(node).await?;
-        crate::people::work::pass_limit(&mut self.variables);
+        crate::submission::work::pass_limit(&mut self.variables);
         let Stored { id, pipeline, round, .. } = &self.stored;
         // An administrator who may not act for the user submits the jobs as their own.
         let user = user(caller, &pipeline.user).await.unwrap_or_default();
@@ -356,7 +358,7 @@ async fn check_together(node: &NodeHandle, jobs: &[(Step, GroupSpec)]) -> Result
     let [(_, first), _, ..] = jobs else { return Ok(()) };
     let count: u64 = jobs.iter().map(|(_, spec)| spec.len()).sum();
     let array = IndexRanges::from_range(1, u32::try_from(count).unwrap_or(u32::MAX));
-    crate::people::check_submission(node, &GroupSpec { array, ..first.clone() }).await
+    crate::rights::check_submission(node, &GroupSpec { array, ..first.clone() }).await
 }
 
 /// Submits the steps of each depth together. Returns the warnings.

@@ -16,11 +16,12 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Runs, Stored, all, work};
-use crate::error::{ApiError, blocking};
+use crate::blocking::blocking;
+use crate::error::ApiError;
 
 /// Maximum time between two looks at the wall clock. Timers do not notice when it is set, or when the machine sleeps.
 const LOOK_EVERY_MS: u64 = 15_000;
-/// While another node has its turn, this one checks so often whether that node is still available.
+/// Interval at which this node checks whether the node that has the turn is still available.
 const STANDBY_EVERY_MS: u64 = 1_000;
 const RETRY_AFTER_MS: u64 = 5_000;
 /// Maximum time for which a tick waits for missing files or log entries.

@@ -18,11 +18,11 @@ use tokio::sync::Mutex;
 
 use super::work::{self, Work};
 use super::{Stored, all, describe};
-use crate::error::{ApiError, Path, ValidJson, blocking};
+use crate::blocking::blocking;
+use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::guard::Caller;
-use crate::handlers::ApiResult;
-use crate::people;
-use crate::routes::Shared;
+use crate::rights;
+use crate::state::Shared;
 
 /// Held from reading a schedule until it is written, so that requests to one node lose no change.
 static EDITING: Mutex<()> = Mutex::const_new(());
@@ -49,7 +49,7 @@ pub(crate) async fn add(
     let handle = node.clone();
     let taken = blocking(move || handle.documents(SCHEDULES)).await?.into_iter().collect();
     let name = free_name(&taken, name, work.name().unwrap_or(&schedule.project))?;
-    people::note_target(&name);
+    rights::note_target(&name);
     let stored = Stored { name, schedule, timetable, history: History::default() };
     save(node, &stored, Some(&work), Vec::new()).await?;
     drop(editing);
@@ -60,7 +60,7 @@ pub(crate) async fn add(
 /// Checks that one more schedule with this name can exist. Without a name, it makes one from `default`.
 fn free_name(taken: &BTreeMap<String, String>, name: String, default: &str) -> Result<String, ApiError> {
     if let Some(text) = taken.get(&name) {
-        let is_own = |old: Schedule| people::may_name(&old.user) && people::visible().allows(&old.project);
+        let is_own = |old: Schedule| rights::may_name(&old.user) && rights::visible().allows(&old.project);
         let hint = if from_text(text).is_some_and(is_own) {
             format!("choose another --name, or change it with: fnode schedule edit {name}")
         } else {
@@ -217,7 +217,7 @@ async fn own(node: &NodeHandle, name: &str) -> Result<Stored, ApiError> {
     node.check_member()?;
     node.catch_up().await?;
     let stored = Stored::find(node, name).await?;
-    people::require_owner(&format!("schedule {name}"), &stored.schedule.user, &stored.schedule.project)?;
+    rights::require_owner(&format!("schedule {name}"), &stored.schedule.user, &stored.schedule.project)?;
     Ok(stored)
 }
 

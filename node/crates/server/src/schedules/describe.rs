@@ -18,10 +18,11 @@ use proto::service::Nodes;
 
 use super::work::{self, Work};
 use super::{Stored, all};
-use crate::error::{ApiError, Path, ValidQuery, blocking};
-use crate::handlers::{ApiResult, view};
-use crate::people;
-use crate::routes::Shared;
+use crate::blocking::blocking;
+use crate::error::{ApiError, ApiResult, Path, ValidQuery};
+use crate::lookup::view;
+use crate::rights;
+use crate::state::Shared;
 
 /// Number of future ticks in the description of a schedule.
 const NEXT: usize = 3;
@@ -35,7 +36,7 @@ pub(crate) async fn list(
     State(Shared { api, .. }): State<Shared>,
     ValidQuery(query): ValidQuery<ScheduleQuery>,
 ) -> ApiResult<Schedules> {
-    let visible = people::visible();
+    let visible = rights::visible();
     let read = move || {
         let mut schedules = Vec::new();
         for (name, schedule) in all(&api.node)?.into_iter().filter(|(name, _)| *name > query.after) {
@@ -89,7 +90,7 @@ pub(super) async fn details(node: &NodeHandle, stored: Stored, warning: String) 
         let history = history.collect::<Result<_, _>>()?;
         let ScheduleSettings { mut job, mut pipeline, .. } = settings;
         let steps = pipeline.iter_mut().flat_map(|pipeline| &mut pipeline.definition.steps).map(|step| &mut step.job);
-        job.iter_mut().chain(steps).for_each(people::foreign::shorten_references);
+        job.iter_mut().chain(steps).for_each(rights::foreign::shorten_references);
         Ok::<_, NodeError>(ScheduleDetails { schedule, job, pipeline, node: first, history, warning })
     };
     blocking(read).await
@@ -189,7 +190,7 @@ pub(super) fn reason(stored: &Stored, verdict: &Verdict) -> String {
         Verdict::Overlap(tick) => format!("the run of {} has not ended", stored.timetable.local(*tick)),
         Verdict::TooMany => format!("{UNFINISHED_MAX} earlier runs have not ended"),
         Verdict::Paused => "the schedule was paused".to_owned(),
-        Verdict::Refused(why) => people::foreign::shorten_hashes(why),
+        Verdict::Refused(why) => rights::foreign::shorten_hashes(why),
     }
 }
 

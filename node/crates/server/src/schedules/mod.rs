@@ -16,7 +16,8 @@ use proto::event::Event;
 use proto::schedule::{History, Row, RunState, SCHEDULES, Schedule, TimeError, Timetable};
 use proto::version::from_text;
 
-use crate::error::{ApiError, blocking};
+use crate::blocking::blocking;
+use crate::error::ApiError;
 
 /// A schedule with its history, as the log of this node has it.
 #[derive(Clone)]
@@ -43,7 +44,7 @@ impl Stored {
         let found = blocking(move || Self::read(&node, &wanted)).await?;
         let missing = || ErrorBody::not_found(format!("there is no schedule {name:?}"), "see fnode schedule list");
         let found = found.ok_or_else(missing)?;
-        crate::people::require(&found.schedule.project, crate::people::Level::Read).map(|()| found)
+        crate::rights::require(&found.schedule.project, crate::rights::Level::Read).map(|()| found)
     }
 
     /// The states of the runs of its history, and of the ticks in `more`. Blocks.

@@ -20,12 +20,16 @@ use proto::{ContentId, DOCUMENT_MAX, GroupId, GroupSpec, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::Stored;
+use crate::acting_user::user;
+use crate::blocking::blocking;
 use crate::describe::{Names, bare_line};
-use crate::error::{ApiError, blocking};
+use crate::error::ApiError;
 use crate::guard::Caller;
-use crate::handlers::submit::{accept, bundle_of, checked_spec, user};
-use crate::handlers::view;
-use crate::{people, pipelines, versions};
+use crate::lookup::view;
+use crate::pipelines;
+use crate::rights;
+use crate::submission::{self, accept, bundle_of, checked_spec};
+use crate::versions;
 
 /// The collection of [`Work`], by the id of the schedule.
 const WORK: &str = "schedule-work";
@@ -136,23 +140,23 @@ impl Work {
 
     /// The id of the token from which it comes.
     pub(super) fn token(&self) -> Option<&str> {
-        people::work::token_of(&self.spec)
+        rights::tokens::token_of(&self.spec)
     }
 
     pub(super) fn has_lost_token(&self, node: &NodeHandle) -> Result<bool, NodeError> {
-        self.token().map_or(Ok(false), |id| people::tokens::has_ended(node, id))
+        self.token().map_or(Ok(false), |id| rights::tokens::has_ended(node, id))
     }
 
     /// Whether it runs with rights that the caller lacks.
     pub(super) fn exceeds_caller(&self, node: &NodeHandle) -> bool {
         let secrets = self.jobs().into_iter().flat_map(|job| job.secrets.clone()).collect();
-        people::work::require_rights_of(node, "", &GroupSpec { secrets, ..self.spec.clone() }).is_err()
+        submission::work::require_rights_of(node, "", &GroupSpec { secrets, ..self.spec.clone() }).is_err()
     }
 
     /// Keeps the limit of the work that it replaces.
     pub(super) fn after(mut self, old: Option<&Self>) -> Result<Self, ApiError> {
         if let Some(old) = old {
-            people::work::keep_limit(&old.spec, &mut self.spec);
+            submission::work::keep_limit(&old.spec, &mut self.spec);
         }
         if let Some(only) = self.spec.env.get(ONLY_PROJECT_VARIABLE).filter(|only| **only != self.spec.project) {
             let message = format!("a token for project {only} has set up the schedule, so it stays in that project");
@@ -255,7 +259,7 @@ async fn usable(node: &NodeHandle, stored: &Stored) -> Result<Work, ApiError> {
 
 async fn submit(node: &NodeHandle, stored: &Stored, start: &Start, work: Work) -> Result<(), ApiError> {
     let Work { request, mut spec } = work;
-    let rights = people::work::rights_of(node, &spec)?;
+    let rights = submission::work::rights_of(node, &spec)?;
     let tick = stored.timetable.rfc3339(start.row.unix_ms);
     let variables = [(NAME_VARIABLE.to_owned(), stored.name.clone()), (TICK_VARIABLE.to_owned(), tick)];
     match request {
@@ -267,19 +271,19 @@ async fn submit(node: &NodeHandle, stored: &Stored, start: &Start, work: Work) -
                     _ => ApiError(error),
                 })?;
             }
-            people::with_rights(rights, versions::add_requested(node, &mut spec, &job.inputs)).await?;
+            rights::with_rights(rights, versions::add_requested(node, &mut spec, &job.inputs)).await?;
             spec.env.extend(variables);
             if spec.name.is_empty() {
                 spec.name.clone_from(&stored.name);
             }
-            people::admit(node, &spec).await?;
+            rights::admit(node, &spec).await?;
             let Some(replaced) = make_way(node, start).await? else { return Ok(()) };
             spec.after = replaced.into_iter().map(|on| Dependency { on, trigger: Trigger::AllDone }).collect();
             let (view, names) = view(node).await?;
             accept(node, Some(start.id), spec, &view, &names).await.map(drop)
         }
         Request::Pipeline(pipeline) => {
-            people::admit(node, &spec).await?;
+            rights::admit(node, &spec).await?;
             if make_way(node, start).await?.is_none() {
                 return Ok(());
             }
@@ -287,7 +291,7 @@ async fn submit(node: &NodeHandle, stored: &Stored, start: &Start, work: Work) -
             spec.env.extend(variables);
             let pipeline = PipelineRequest { user: spec.user, ..*pipeline };
             let started = pipelines::submit::start_scheduled(node, start.id, pipeline, &spec.env);
-            people::with_rights(rights, started).await
+            rights::with_rights(rights, started).await
         }
     }
 }

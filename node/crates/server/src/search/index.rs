@@ -16,9 +16,10 @@ use store::GroupFilter;
 use tokio::sync::Mutex;
 
 use super::row::{Keys, Row};
+use crate::blocking::blocking;
 use crate::describe::{self, Names};
-use crate::error::{ApiError, blocking};
-use crate::handlers::view;
+use crate::error::ApiError;
+use crate::lookup::view;
 
 /// Maximum memory of all rows in bytes. This is enough for 250,000 jobs with 15 values each. The oldest jobs are left out.
 const BYTES_MAX: usize = 256 << 20;

@@ -16,10 +16,9 @@ use axum::extract::State;
 use daemon::NodeHandle;
 use proto::JobId;
 
-use crate::error::{ApiError, ValidJson};
-use crate::handlers::ApiResult;
-use crate::mlflow::{EXPERIMENT_TAG, Run};
-use crate::routes::Shared;
+use crate::cached_run::{EXPERIMENT_TAG, ReadRun, Run};
+use crate::error::{ApiError, ApiResult, ValidJson};
+use crate::state::Shared;
 pub(crate) use index::JobIndex;
 
 pub(crate) async fn search(
@@ -34,6 +33,7 @@ pub(crate) async fn runs(
     index: &JobIndex,
     node: NodeHandle,
     projects: BTreeSet<String>,
+    read_run: ReadRun,
 ) -> Result<Vec<Arc<Run>>, ApiError> {
     let read = move |table: &index::Table| {
         let experiment = table.keys.column(&format!("tag:{EXPERIMENT_TAG}"))?;
@@ -41,9 +41,9 @@ pub(crate) async fn runs(
             Some(crate::cell::Cell::Text(project)) => projects.contains(&*project),
             _ => projects.contains(&*row.project),
         });
-        let visible = crate::people::visible();
+        let visible = crate::rights::visible();
         let rows = rows.filter(|row| visible.allows(&row.project));
-        Ok(rows.filter_map(|row| row.run.get(&node, row.id).transpose()).collect::<Result<_, _>>()?)
+        Ok(rows.filter_map(|row| row.run.get(&node, row.id, read_run).transpose()).collect::<Result<_, _>>()?)
     };
     index.read(read).await
 }

@@ -13,7 +13,7 @@ use super::index::Table;
 use super::row::{Column, FIELDS, Keys, Row};
 use crate::cell::Cell;
 use crate::error::ApiError;
-use crate::handlers::jobs::limit;
+use crate::page_size::limit;
 
 const SORT_COLUMNS_MAX: usize = 8;
 const GROUPS_MAX: usize = 1_000;
@@ -53,9 +53,9 @@ pub(super) fn run(table: &Table, request: &SearchRequest) -> Result<SearchRespon
 /// The matching rows, the newest first.
 pub(super) fn select<'a>(table: &'a Table, request: &SearchRequest) -> Result<Vec<&'a Row>, ErrorBody> {
     let filter = Filter::parse(&request.filter, &table.keys)?;
-    let experiment = table.keys.column(&format!("tag:{}", crate::mlflow::EXPERIMENT_TAG))?;
+    let experiment = table.keys.column(&format!("tag:{}", crate::cached_run::EXPERIMENT_TAG))?;
     let project = Some(Cell::Text(request.project.as_str().into()));
-    let visible = crate::people::visible();
+    let visible = crate::rights::visible();
     let is_wanted = |row: &&Row| {
         (request.archived || !row.is_archived)
             && visible.allows(&row.project)

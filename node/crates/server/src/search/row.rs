@@ -9,9 +9,8 @@ use proto::JobId;
 use proto::track::{SYSTEM_PREFIX, Scalar, Summary};
 use serde_json::Value;
 
+use crate::cached_run::CachedRun;
 use crate::cell::Cell;
-
-use crate::mlflow::CachedRun;
 
 /// Maximum number of characters of a text in the index. The job itself has the whole text.
 const TEXT_MAX: usize = 300;

@@ -26,11 +26,12 @@ use tokio::sync::Mutex;
 use super::request::{apply_settings, check_name, check_range, inherit, shares};
 use super::revision::Draft;
 use super::{describe, find, origin};
-use crate::error::{ApiError, OptionalJson, Path, ValidJson};
+use crate::acting_user;
+use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::guard::Caller;
-use crate::handlers::{ApiResult, submit};
-use crate::people::{self, Level};
-use crate::routes::Shared;
+use crate::rights::{self, Level};
+use crate::state::Shared;
+use crate::submission;
 
 /// Maximum time to wait until the gateway of this node knows a change.
 const ROUTED_MAX: Duration = Duration::from_secs(2);
@@ -48,8 +49,11 @@ pub(crate) async fn start(
         check_name(&request.name)?;
     }
     let job = request.revision.job.clone().unwrap_or_default();
-    let mut service =
-        Service::new(GroupId::v7(unix_ms(), rand::random()), String::new(), submit::user(&caller, &job.user).await?);
+    let mut service = Service::new(
+        GroupId::v7(unix_ms(), rand::random()),
+        String::new(),
+        acting_user::user(&caller, &job.user).await?,
+    );
     let token = apply_settings(&mut service, &request.settings)?;
     if request.settings.traffic.is_some() {
         return Err(ErrorBody::bad_input("a new service has only one revision", "leave out the traffic").into());
@@ -62,8 +66,8 @@ pub(crate) async fn start(
     let editing = EDITING.lock().await;
     let name = free_name(node, request.name)?;
     let revisions = BTreeMap::from([(1, draft.finish(&name, &service, 1)?)]);
-    people::check_submission(node, &revisions[&1].spec).await?;
-    people::note_target(&name);
+    rights::check_submission(node, &revisions[&1].spec).await?;
+    rights::note_target(&name);
     let stored = StoredService { name, service, revisions, state: ServiceState::default(), wake: String::new() };
     save(node, &stored, Some(1)).await?;
     drop(editing);
@@ -148,7 +152,7 @@ pub(super) async fn add_revision(
     let old: RevisionRequest = newest.and_then(|revision| from_text(&revision.request)).unwrap_or_default();
     // Later revisions build on this one, so whoever cannot act for the user of the service takes it over.
     let user = match caller {
-        Some(caller) => people::work::user_for(caller, &before.service.user).await?,
+        Some(caller) => submission::work::user_for(caller, &before.service.user).await?,
         None => before.service.user.clone(),
     };
     let draft = Draft::new(node, caller, &user, inherit(old, request.revision), newest).await?;
@@ -163,7 +167,7 @@ pub(super) async fn add_revision(
     }
     stored.service.user = user;
     stored.revisions.insert(number, draft.finish(&stored.name, &stored.service, number)?);
-    people::check_submission(node, &stored.revisions[&number].spec).await?;
+    rights::check_submission(node, &stored.revisions[&number].spec).await?;
     let target = stored.service.target(&stored.state);
     let percent = request.canary_percent.unwrap_or(100);
     let rest = main_revision(&target).filter(|_| percent < 100).map(|main| (main, 100 - percent));
@@ -218,9 +222,9 @@ async fn own(node: &NodeHandle, caller: &Caller, name: &str) -> Result<StoredSer
     node.check_member()?;
     let stored = find(node, name).await?;
     let Service { user, project, .. } = &stored.service;
-    people::require(project, Level::Write)?;
-    if people::require_owner("", user, project).is_err() {
-        let message = format!("service {name} belongs to {user}, not to {}", submit::user(caller, "").await?);
+    rights::require(project, Level::Write)?;
+    if rights::require_owner("", user, project).is_err() {
+        let message = format!("service {name} belongs to {user}, not to {}", acting_user::user(caller, "").await?);
         return Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask that user, or an admin").into());
     }
     Ok(stored)

@@ -10,8 +10,8 @@ use serving::{StoredService, replica_status};
 use crate::describe::Names;
 use crate::error::ApiError;
 use crate::explain;
-use crate::handlers::view;
-use crate::routes::Shared;
+use crate::lookup::view;
+use crate::state::Shared;
 
 pub(super) async fn info(shared: &Shared, stored: &StoredService, names: &Names) -> Result<ServiceInfo, ApiError> {
     let StoredService { name, service, state, revisions, .. } = stored;

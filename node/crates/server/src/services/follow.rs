@@ -14,7 +14,8 @@ use super::control::add_revision;
 use super::find;
 use super::revision::resolve_models;
 use crate::error::ApiError;
-use crate::people;
+use crate::rights;
+use crate::submission;
 
 /// Interval for looking again while a service follows. It repeats failed updates, and finds MLflow's aliases.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -66,7 +67,7 @@ async fn follow(node: &NodeHandle, name: &str) -> Result<(), ApiError> {
         && has_moved(node, &stored).await?
     {
         let update = add_revision(node, None, &stored, UpdateServiceRequest::default());
-        people::with_rights(people::work::rights_of(node, &newest.spec)?, update).await?;
+        rights::with_rights(submission::work::rights_of(node, &newest.spec)?, update).await?;
     }
     Ok(())
 }

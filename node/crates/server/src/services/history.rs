@@ -19,9 +19,8 @@ use proto::track::Scalar;
 use super::describe::combine;
 use super::find;
 use super::request::check_range;
-use crate::error::{Path, ValidQuery};
-use crate::handlers::ApiResult;
-use crate::routes::Shared;
+use crate::error::{ApiResult, Path, ValidQuery};
+use crate::state::Shared;
 
 const INTERVALS_MAX: u64 = 500;
 /// Number of the newest jobs with the tag `monitors` whose metrics are read.

@@ -25,10 +25,11 @@ use futures::StreamExt as _;
 use proto::service::SERVICES;
 use serving::StoredService;
 
-use crate::error::{ApiError, Path, ValidJson, ValidQuery, blocking};
-use crate::handlers::{ApiResult, view};
-use crate::people::{self, Level};
-use crate::routes::Shared;
+use crate::blocking::blocking;
+use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
+use crate::lookup::view;
+use crate::rights::{self, Level};
+use crate::state::Shared;
 
 /// A call returns at most this much of a response, and of a stream what arrives within this time.
 const CALL_BODY_MAX: usize = 1 << 20;
@@ -39,7 +40,7 @@ async fn find(node: &NodeHandle, name: &str) -> Result<StoredService, ApiError> 
     let found = blocking(move || StoredService::read(&node, &wanted)).await?;
     let found =
         found.ok_or_else(|| ErrorBody::not_found(format!("there is no service {name:?}"), "see fnode service list"))?;
-    people::require(&found.service.project, Level::Read).map(|()| found)
+    rights::require(&found.service.project, Level::Read).map(|()| found)
 }
 
 pub(crate) async fn project_of(node: &NodeHandle, name: &str) -> Result<String, ApiError> {
@@ -59,7 +60,7 @@ pub(crate) async fn list(
     let mut services = Vec::new();
     for stored in all.await? {
         let project = &stored.service.project;
-        if (query.project.is_empty() || *project == query.project) && people::visible().allows(project) {
+        if (query.project.is_empty() || *project == query.project) && rights::visible().allows(project) {
             services.push(describe::info(&shared, &stored, &names).await?);
         }
     }

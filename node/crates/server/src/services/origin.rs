@@ -10,8 +10,8 @@ use serving::StoredService;
 use super::control::{EDITING, save};
 use crate::error::ApiError;
 use crate::guard::Caller;
-use crate::handlers::submit::set_lineage;
-use crate::people;
+use crate::rights;
+use crate::submission::{self, set_lineage};
 
 /// Lists this node and the origin of a calling job in `spec`. Without a caller, an alias has moved: the code is then
 /// still that of `before`, and so is the list.
@@ -23,7 +23,7 @@ pub(super) fn record(
 ) -> Result<(), ApiError> {
     set_lineage(node, spec, caller.unwrap_or(&Caller::Loopback))?;
     if let Some(before) = before {
-        people::work::keep_limit(&before.spec, spec);
+        submission::work::keep_limit(&before.spec, spec);
     }
     let list = match (caller, spec.env.get(LINEAGE_VARIABLE)) {
         (None, _) => before.and_then(|before| before.spec.env.get(LINEAGE_VARIABLE).cloned()),
@@ -71,7 +71,7 @@ fn is_from_removed(node: &NodeHandle, stored: &StoredService, number: u32) -> Re
 /// Fails unless the caller has all rights of a revision.
 pub(super) fn require_rights(node: &NodeHandle, stored: &StoredService, number: u32) -> Result<(), ApiError> {
     let Some(revision) = stored.revisions.get(&number) else { return Ok(()) };
-    people::work::require_rights_of(node, &format!("revision {number} of service {}", stored.name), &revision.spec)
+    submission::work::require_rights_of(node, &format!("revision {number} of service {}", stored.name), &revision.spec)
 }
 
 /// The services that have a revision from the token with this id. Blocks.
@@ -79,7 +79,7 @@ pub(crate) fn made_with(node: &NodeHandle, token: &str) -> Result<Vec<String>, N
     let mut names = Vec::new();
     for (name, _) in node.documents(SERVICES)? {
         let revisions = StoredService::read(node, &name)?.map(|stored| stored.revisions).unwrap_or_default();
-        if revisions.values().any(|revision| people::work::token_of(&revision.spec) == Some(token)) {
+        if revisions.values().any(|revision| rights::tokens::token_of(&revision.spec) == Some(token)) {
             names.push(name);
         }
     }

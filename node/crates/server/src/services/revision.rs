@@ -13,11 +13,12 @@ use proto::{DOCUMENT_MAX, GroupSpec, JobId, JobState, Manifest};
 
 use super::package::{self, PACKAGE_MANIFEST, file_in};
 use super::request::check_revision;
-use crate::error::{ApiError, blocking};
+use crate::blocking::blocking;
+use crate::error::ApiError;
 use crate::guard::Caller;
-use crate::handlers::submit::{bundle_of, spec_for_any_project};
-use crate::handlers::{check_readable, job_id, job_records, view};
-use crate::people::foreign;
+use crate::lookup::{check_readable, job_id, job_records, view};
+use crate::rights;
+use crate::submission::{bundle_of, spec_for_any_project};
 use crate::versions::{ResolvedInput, add_inputs, resolve_input};
 
 const START_TIMEOUT_DEFAULT_S: u32 = 600;
@@ -152,7 +153,7 @@ async fn base_spec(
     job: &SubmitRequest,
 ) -> Result<GroupSpec, ApiError> {
     let request = SubmitRequest {
-        user: crate::handlers::submit::user(caller.unwrap_or(&Caller::Loopback), user).await.unwrap_or_default(),
+        user: crate::acting_user::user(caller.unwrap_or(&Caller::Loopback), user).await.unwrap_or_default(),
         project: "default".to_owned(),
         command: COMMAND.map(str::to_owned).to_vec(),
         cpu_milli: if job.cpu_milli == 0 { SubmitRequest::default().cpu_milli } else { job.cpu_milli },
@@ -220,7 +221,7 @@ async fn take_job(
 /// Copies what the code of a job needs to run: its bundle, its Python and its parameters.
 fn take_environment(job: &GroupSpec, spec: &mut GroupSpec) {
     (spec.bundle, spec.environment) = (job.bundle, job.environment.clone());
-    foreign::inherit_sources(job, spec);
+    rights::foreign::inherit_sources(job, spec);
     if let Some(image) = proto::image::of(job).filter(|_| !proto::image::has_image(spec)) {
         proto::image::set(spec, &image);
     }
@@ -306,15 +307,15 @@ async fn take_model_files(
             Some(maker) if model.input.label.starts_with("mlflow") => Some(maker.project.clone()),
             _ => crate::versions::project_of(node, model.input.kind, &model.input.name)?,
         };
-        foreign::add_sources(spec, project);
+        rights::foreign::add_sources(spec, project);
         files.files.retain(|file| is_package || file.path == REQUIREMENTS);
         spec.bundle = Some(store(node, files).await?);
         return Ok(is_package);
     }
     // A model can be in another project than the code that has made it.
     if let Some(maker) = maker.filter(|maker| maker.environment.is_some())
-        && crate::people::visible().allows(&maker.project)
-        && foreign::may_see_bundle(&maker)
+        && crate::rights::visible().allows(&maker.project)
+        && rights::foreign::may_see_bundle(&maker)
         && let Some(bundle) = maker.bundle
         // The files of an old job may be gone. The packages of the node must do then.
         && let Ok(mut code) = node.fetch_bundle(bundle.manifest).await

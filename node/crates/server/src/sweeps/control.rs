@@ -11,12 +11,14 @@ use proto::{GroupId, GroupSpec, JobId};
 
 use super::describe::Described;
 use super::rounds::{Round, SWEEP_DOCUMENTS, Sweep};
-use crate::error::{ApiError, OptionalJson, Path, ValidJson, blocking};
+use crate::blocking::blocking;
+use crate::done::{To, done};
+use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::guard::Caller;
-use crate::handlers::submit::{accept, change, check_secrets, checked_spec};
-use crate::handlers::{ApiResult, To, done, view};
-use crate::people;
-use crate::routes::Shared;
+use crate::lookup::view;
+use crate::rights;
+use crate::state::Shared;
+use crate::submission::{self, accept, change, check_secrets, checked_spec};
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::submit::{RerunRequest, SubmitResponse};
@@ -217,11 +219,11 @@ async fn add_round(
         last.map(|last| Dependency { on: JobId::only(last.id), trigger: Trigger::AllDone }).into_iter().collect();
     check_secrets(&spec.secrets, node, caller)?;
     // Later rounds run the code of this one, so it must not come from another user.
-    people::work::require_user(&format!("sweep {}", sweep.label()), &spec.user)?;
-    people::work::adopt(node, caller, &mut spec).await?;
-    people::check_submission(node, &spec).await?;
+    submission::work::require_user(&format!("sweep {}", sweep.label()), &spec.user)?;
+    submission::work::adopt(node, caller, &mut spec).await?;
+    rights::check_submission(node, &spec).await?;
     if let Some(bundle) = spec.bundle {
-        crate::handlers::submit::bundle_of(node, &bundle.manifest.to_string()).await?;
+        crate::submission::bundle_of(node, &bundle.manifest.to_string()).await?;
     }
     let group = round_group(sweep.id, round);
     if !reserve(node, group).await? {

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proto::sweep::importance::importance;
-use proto::sweep::{Definition, Distribution, EndReason, Goal, Params, Scheduler, Search, TrialOrder, trial};
+use proto::sweep::{Definition, Distribution, EndReason, Goal, Params, Scheduler, Search, TrialOrder};
 use proto::track::Float;
-use proto::{GroupSpec, JobId, Member};
+use proto::{JobId, Member};
 
 use super::rounds::{Round, Sweep};
 use super::trials::{Trial, Trials};
 use crate::describe::Names;
 use crate::error::ApiError;
-use crate::routes::Shared;
+use crate::state::Shared;
 use api::job::{JobDetails, JobStatus};
 use api::sweep::{
     Improvement, ObjectiveInfo, ParameterInfo, ReportInfo, RungInfo, SweepDetails, SweepLine, SweepStatus, TrialCounts,
@@ -372,18 +372,4 @@ pub(crate) fn mark_pauses(trial: &mut JobDetails) {
     for ending in endings.filter(|ending| ending.reason == api::ending::EndReason::Stopped) {
         "paused by its sweep".clone_into(&mut ending.text);
     }
-}
-
-/// The specification with which `job` runs as an ordinary job. It is that of its group, unless the job is a trial.
-pub(crate) fn spec_of_trial(node: &NodeHandle, job: JobId, spec: &GroupSpec) -> Result<GroupSpec, NodeError> {
-    let mut spec = spec.clone();
-    if let (Some(mut definition), Member::Index(number)) = (Definition::of(&spec), job.member) {
-        let recorded = node.job(job)?.and_then(|record| trial::TrialResult::of(&definition, &record).params);
-        let params = recorded
-            .map_or_else(|| node.sweeps().trial(job).map(|it| definition.params(number, it.plan.as_ref())), Ok)?;
-        definition.pinned = BTreeMap::from([(number, params)]);
-        definition.specialize(job.group, number, &mut spec);
-        trial::detach(&mut spec);
-    }
-    Ok(spec)
 }

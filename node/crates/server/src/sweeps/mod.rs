@@ -10,9 +10,10 @@ use axum::Json;
 use axum::extract::State;
 use proto::sweep::Report;
 
-use crate::error::{ApiError, Path, ValidJson, ValidQuery, blocking};
-use crate::handlers::{ApiResult, job_id, view};
-use crate::routes::Shared;
+use crate::blocking::blocking;
+use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
+use crate::lookup::{job_id, view};
+use crate::state::Shared;
 use api::error::ErrorBody;
 use api::sweep::{
     Decision, PreviewRequest, ReportRequest, ReportResponse, SweepDetails, SweepPreview, SweepQuery, Sweeps,
@@ -20,7 +21,7 @@ use api::sweep::{
 };
 use daemon::{ReportDecision, TrialReport};
 use describe::Described;
-pub(crate) use describe::{held_back_reason, mark_pauses, spec_of_trial};
+pub(crate) use describe::{held_back_reason, mark_pauses};
 use rounds::Sweep;
 pub(crate) use rounds::check_deletable;
 pub(crate) use trials::TrialCache;

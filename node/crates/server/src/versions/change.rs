@@ -25,11 +25,15 @@ use tokio::sync::Mutex;
 use super::describe::{asset_info, version_info};
 use super::files::{named_job, second_copy};
 use super::{Found, Kind, checked_version, manifest_of, store_manifest};
-use crate::error::{ApiError, Path, ValidJson, ValidQuery, blocking};
+use crate::acting_user;
+use crate::blocking::blocking;
+use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::guard::Caller;
-use crate::handlers::{ApiResult, has_ended, job_records, submit};
-use crate::people::{self, Level};
-use crate::routes::Shared;
+use crate::lookup::{has_ended, job_records};
+use crate::mlflow::registered_sizes;
+use crate::rights::{self, Level};
+use crate::state::Shared;
+use crate::storage_quota;
 
 const NAMES_MAX: usize = 100_000;
 const VERSIONS_MAX: usize = 100_000;
@@ -67,7 +71,7 @@ impl Editing {
         let (stored, history) = blocking(read).await?;
         let stored = stored.filter(|_| !history.versions().is_empty());
         if let Some(asset) = &stored {
-            people::require_owner(&format!("the {kind} {name}"), &asset.owner, &asset.project)?;
+            rights::require_owner(&format!("the {kind} {name}"), &asset.owner, &asset.project)?;
         }
         Ok(Self { kind, name: name.to_owned(), asset: stored.clone().unwrap_or_default(), stored, history })
     }
@@ -116,7 +120,7 @@ impl Editing {
     async fn create(&mut self, node: &NodeHandle, owner: &str, project: &str) -> Result<(), ApiError> {
         let project = if project.is_empty() { "default" } else { project };
         check_project(project)?;
-        people::require(project, Level::Write)?;
+        rights::require(project, Level::Write)?;
         let (handle, kind) = (node.clone(), self.kind);
         check_limit(blocking(move || handle.documents(kind.plural())).await?.len() + 1, NAMES_MAX, kind.plural())?;
         self.asset = Asset { owner: owner.to_owned(), project: project.to_owned(), ..Asset::default() };
@@ -159,7 +163,7 @@ pub(crate) async fn add(
         let message = "the files are still on their way to this node";
         return Err(ErrorBody::new(ErrorCode::Timeout, message, "repeat the request").into());
     }
-    version.user = submit::user(&caller, &request.user).await?;
+    version.user = acting_user::user(&caller, &request.user).await?;
     let (manifest, job) = (version.manifest, version.job.parse::<JobId>().ok());
     let spec = job.map(|job| node.group(job.group)).transpose()?.flatten().and_then(|group| group.submitted);
     let is_named = !request.project.is_empty();
@@ -179,7 +183,14 @@ pub(crate) async fn add(
     let known = editing.history.with_content(manifest).cloned();
     if known.is_none() {
         check_limit(editing.history.versions().len() + 1, VERSIONS_MAX, "versions for a name")?;
-        people::check_storage(node, &version.user, &editing.asset.project, version.total_bytes).await?;
+        storage_quota::check_storage(
+            node,
+            &version.user,
+            &editing.asset.project,
+            version.total_bytes,
+            registered_sizes,
+        )
+        .await?;
         version.number = node.next_number(&series, editing.history.next_number()).await?;
         (version.label, version.added_unix_ms) = (format!("v{}", version.number), unix_ms());
         // The version comes after its name, and before the aliases that point to it.

@@ -13,9 +13,10 @@ use proto::{ContentId, GroupSpec, JobId};
 use serde_json::Value;
 
 use super::{Found, Kind};
-use crate::error::{ApiError, Path, ValidQuery, blocking};
-use crate::handlers::{ApiResult, job_id, job_records, view};
-use crate::routes::Shared;
+use crate::blocking::blocking;
+use crate::error::{ApiError, ApiResult, Path, ValidQuery};
+use crate::lookup::{job_id, job_records, view};
+use crate::state::Shared;
 
 const PAGE: u32 = 200;
 const PAGE_MAX: u32 = 1_000;
@@ -62,7 +63,7 @@ pub(crate) async fn list(
 ) -> ApiResult<Assets> {
     let (limit, search) = (query.limit.unwrap_or(PAGE).min(PAGE_MAX) as usize, query.search.to_lowercase());
     blocking(move || {
-        let (mut page, visible) = (Assets::default(), crate::people::visible());
+        let (mut page, visible) = (Assets::default(), crate::rights::visible());
         for (name, asset) in api.node.versions().assets(kind)? {
             let is_found = [&name, &asset.description]
                 .into_iter()
@@ -177,11 +178,11 @@ pub(crate) fn links(node: &NodeHandle, id: JobId, spec: &GroupSpec) -> Result<[V
 /// `None` if the job is not known, was deleted, or is in a project that the caller cannot read. Blocks.
 fn lineage_job(node: &NodeHandle, id: JobId, labels: &mut Labels) -> Result<Option<LineageJob>, NodeError> {
     let group =
-        node.group(id.group)?.filter(|group| !group.marks.deleted && crate::people::visible().allows_group(group));
+        node.group(id.group)?.filter(|group| !group.marks.deleted && crate::rights::visible().allows_group(group));
     let Some(submitted) = group.and_then(|group| group.submitted) else { return Ok(None) };
     // A trial has its own command and parameters.
-    let spec =
-        crate::sweeps::spec_of_trial(node, id, &submitted.spec).unwrap_or_else(|_| GroupSpec::clone(&submitted.spec));
+    let spec = crate::trial_spec::spec_of_trial(node, id, &submitted.spec)
+        .unwrap_or_else(|_| GroupSpec::clone(&submitted.spec));
     let record: Option<JobRecord> = node.job(id)?;
     let (tracking, Lineage { read, made }) =
         (crate::describe::tracking(record.as_ref()), node.versions().lineage(id, &spec)?);

@@ -18,10 +18,12 @@ use proto::version::{Input, Pattern, check_name, collection};
 use proto::{ContentId, JobId, ManifestFile};
 
 use super::{Found, Kind, describe, matching};
-use crate::error::{ApiError, OptionalJson, Path, ValidJson, ValidQuery, blocking};
+use crate::blocking::blocking;
+use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson, ValidQuery};
 use crate::guard::Caller;
-use crate::handlers::{ApiResult, blobs, job_id, job_records, track};
-use crate::routes::Shared;
+use crate::lookup::{job_id, job_records};
+use crate::state::Shared;
+use crate::transfer;
 
 const PAGE: u32 = 200;
 const PAGE_MAX: u32 = 10_000;
@@ -73,7 +75,7 @@ pub(crate) async fn content(
     if node.blobs().has(content).is_none() {
         node.fetch_blob(content, size).await?;
     }
-    blobs::respond(node, content, track::media_type(&path)).await
+    transfer::respond(node, content, transfer::media_type(&path)).await
 }
 
 /// The job that a request names, or else the calling job.
@@ -100,7 +102,7 @@ pub(crate) async fn open(
     if let Some(id) = named_job(node, &caller, &request.job).await?
         && let Some(submitted) = job_records(node, id).await?.0.submitted
     {
-        crate::people::require_owner(&format!("job {id}"), &submitted.spec.user, &submitted.spec.project)?;
+        crate::rights::require_owner(&format!("job {id}"), &submitted.spec.user, &submitted.spec.project)?;
         let versions = node.versions().clone();
         if !blocking(move || versions.lineage(id, &submitted.spec)).await?.read.contains(&input.link()) {
             node.write_all(lineage_events(id, Relation::Read, &input.link())).await?;

@@ -4,7 +4,8 @@ use api::error::ErrorCode;
 use daemon::NodeHandle;
 use proto::version::{AssetKind, Reference};
 
-use crate::error::{ApiError, blocking};
+use crate::blocking::blocking;
+use crate::error::ApiError;
 
 /// Adds to the hint of an error about the reference `text`.
 pub(super) async fn with_hint(node: &NodeHandle, kind: AssetKind, text: &str, mut error: ApiError) -> ApiError {

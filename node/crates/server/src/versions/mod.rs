@@ -23,8 +23,9 @@ use proto::version::{
 use proto::{GroupId, GroupSpec, JobId, Manifest, ManifestFile, codec};
 
 use crate::API_PREFIX;
-use crate::error::{ApiError, blocking};
-use crate::people::{self, Level};
+use crate::blocking::blocking;
+use crate::error::ApiError;
+use crate::rights::{self, Level};
 
 /// Maximum number of inputs of a job.
 const INPUTS_MAX: usize = 64;
@@ -90,7 +91,7 @@ impl Found {
 
     async fn of_mlflow(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
         let model = crate::mlflow::model_files(node, text).await?;
-        crate::handlers::check_readable(node, model.job.group)?;
+        crate::lookup::check_readable(node, model.job.group)?;
         let version = store_manifest(node, manifest_of(model.files)).await?;
         let version = Version { label: model.label, job: model.job.to_string(), source: text.to_owned(), ..version };
         // Names of MLflow may have any characters.
@@ -115,14 +116,14 @@ pub(crate) fn project_of(node: &NodeHandle, kind: AssetKind, reference: &str) ->
 }
 
 fn check_readable(node: &NodeHandle, kind: AssetKind, name: &str) -> Result<(), ApiError> {
-    let project = if people::visible().is_everything() { None } else { project_of(node, kind, name)? };
-    project.map_or(Ok(()), |project| people::require(&project, Level::Read))
+    let project = if rights::visible().is_everything() { None } else { project_of(node, kind, name)? };
+    project.map_or(Ok(()), |project| rights::require(&project, Level::Read))
 }
 
 /// Whether the caller can surely read a version that a job has used or made. The project of a removed version is not
 /// known any more, and neither is that of a model of MLflow. `history` is that of its name. Blocks.
 fn is_readable(node: &NodeHandle, link: &proto::version::Link, history: &History) -> Result<bool, NodeError> {
-    let visible = people::visible();
+    let visible = rights::visible();
     Ok(visible.is_everything()
         || history.with_content(link.manifest).is_some()
             && node.versions().asset(link.kind, &link.name)?.is_some_and(|asset| visible.allows(&asset.project)))
@@ -130,15 +131,15 @@ fn is_readable(node: &NodeHandle, link: &proto::version::Link, history: &History
 
 /// Fails unless the caller may have the bundle, the inputs and the image of an earlier job in a job of its own.
 pub(crate) async fn check_repeatable(node: &NodeHandle, spec: &GroupSpec) -> Result<(), ApiError> {
-    if !people::foreign::may_see_bundle(spec) {
+    if !rights::foreign::may_see_bundle(spec) {
         let message = "the files of this job come from a project that you cannot read";
         return Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask an admin of that project").into());
     }
     let only = spec.env.get(proto::people::ONLY_PROJECT_VARIABLE);
-    let has_had_them = people::current().is_none_or(|rights| {
+    let has_had_them = rights::current().is_none_or(|rights| {
         rights.actor.user == spec.user && rights.actor.project.as_ref().is_none_or(|project| only == Some(project))
     });
-    if has_had_them || people::visible().is_everything() {
+    if has_had_them || rights::visible().is_everything() {
         return Ok(());
     }
     crate::images::check_readable(node, spec).await?;

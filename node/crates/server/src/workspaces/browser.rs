@@ -23,12 +23,13 @@ use proto::workspace::{StoredWorkspace, is_name};
 
 use super::{describe, find, find_own, require_rights, spec_of};
 use crate::accounts::Users;
-use crate::error::{ApiError, OptionalJson, Path, blocking};
+use crate::acting_user;
+use crate::blocking::blocking;
+use crate::error::{ApiError, ApiResult, OptionalJson, Path};
 use crate::guard::{Caller, not_admitted};
-use crate::handlers::{ApiResult, submit};
-use crate::page::sessions::{Person, Purpose};
-use crate::people::{Level, Rights};
-use crate::routes::Shared;
+use crate::rights::{Level, Rights};
+use crate::sessions::{Person, Purpose};
+use crate::state::Shared;
 
 const CODE_LIFETIME: Duration = Duration::from_secs(600);
 const COOKIE_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);
@@ -52,7 +53,7 @@ pub(crate) async fn link(
         None => {
             let is_local_user = matches!(caller, Caller::User { .. });
             let role = if is_local_user { Role::Submit } else { Role::Owner };
-            Person { user: submit::user(&caller, &request.user).await?, role, is_local_user, token: None }
+            Person { user: acting_user::user(&caller, &request.user).await?, role, is_local_user, token: None }
         }
     };
     if person.user != stored.workspace.user || matches!(caller, Caller::Job(_)) {
@@ -140,7 +141,7 @@ async fn check_person(
     let rights = Rights::new(node, &caller, Some(&person))?;
     rights.policy.check(&rights.actor, &stored.workspace.project, Level::Write)?;
     let spec = spec_of(node, stored)?;
-    crate::people::work::check_rights_of(rights, node, "the workspace", &spec).await?;
+    crate::submission::work::check_rights_of(rights, node, "the workspace", &spec).await?;
     let users = users.clone();
     blocking(
         move || if !person.is_local_user || users.admits_name(&person.user) { Ok(()) } else { Err(not_admitted()) },

@@ -24,11 +24,12 @@ use proto::version::to_text;
 use proto::workspace::{AGENT, REQUESTS, Requests, StoredWorkspace, collection, name_events};
 use proto::{ContentId, GroupSpec, JobId};
 
-use crate::error::{ApiError, Path, ValidJson, ValidQuery, blocking};
-use crate::handlers::ApiResult;
-use crate::handlers::blobs::output_file;
-use crate::people;
-use crate::routes::Shared;
+use crate::blocking::blocking;
+use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
+use crate::rights;
+use crate::state::Shared;
+use crate::submission;
+use crate::transfer::output_file;
 use describe::Surroundings;
 
 const KEEP_MAX_S: u32 = 30 * 24 * 3_600;
@@ -54,7 +55,7 @@ async fn find(node: &NodeHandle, name: &str) -> Result<StoredWorkspace, ApiError
 async fn find_own(node: &NodeHandle, name: &str) -> Result<StoredWorkspace, ApiError> {
     node.catch_up().await?;
     let stored = find(node, name).await?;
-    people::require_owner(&format!("workspace {name}"), &stored.workspace.user, &stored.workspace.project)?;
+    rights::require_owner(&format!("workspace {name}"), &stored.workspace.user, &stored.workspace.project)?;
     Ok(stored)
 }
 
@@ -71,7 +72,7 @@ fn spec_of(node: &NodeHandle, StoredWorkspace { workspace, .. }: &StoredWorkspac
 /// Fails unless the caller may act as the workspace's user, use its secrets and read its inputs.
 fn require_rights(node: &NodeHandle, stored: &StoredWorkspace) -> Result<(), ApiError> {
     let spec = spec_of(node, stored)?;
-    people::work::require_rights_of(node, &format!("workspace {}", stored.name), &spec)
+    submission::work::require_rights_of(node, &format!("workspace {}", stored.name), &spec)
 }
 
 pub(crate) async fn project_of(node: &NodeHandle, name: &str) -> Result<String, ApiError> {
@@ -108,7 +109,7 @@ pub(crate) async fn list(
     State(Shared { api, .. }): State<Shared>,
     ValidQuery(query): ValidQuery<WorkspaceQuery>,
 ) -> ApiResult<Workspaces> {
-    let (node, visible, around) = (api.node.clone(), people::visible(), Surroundings::read(&api.node).await?);
+    let (node, visible, around) = (api.node.clone(), rights::visible(), Surroundings::read(&api.node).await?);
     let matches = |wanted: &str, value: &str| wanted.is_empty() || wanted == value;
     let mut workspaces = Vec::new();
     for stored in blocking(move || node.versions().workspaces()).await? {

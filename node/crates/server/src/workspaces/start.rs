@@ -16,13 +16,15 @@ use proto::{DOCUMENT_MAX, GroupId, JobId, NodeId};
 
 use super::describe::{self, Surroundings, request_of};
 use super::{CHANGES, details, find_own, find_save, read, require_rights, spec_of, stop_event};
+use crate::acting_user::user;
+use crate::blocking::blocking;
 use crate::describe::Names;
-use crate::error::{ApiError, OptionalJson, Path, ValidJson, blocking};
+use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::guard::Caller;
-use crate::handlers::submit::{accept, bundle_of, checked_spec, user};
-use crate::handlers::{ApiResult, node_id, view};
-use crate::people;
-use crate::routes::Shared;
+use crate::lookup::{node_id, view};
+use crate::rights;
+use crate::state::Shared;
+use crate::submission::{self, accept, bundle_of, checked_spec};
 
 const WORKSPACES_MAX: usize = 500;
 const OWN_TOOLS_MAX: usize = 16;
@@ -48,7 +50,7 @@ pub(crate) async fn start(
     let before = read(node, name).await?;
     let mut stored = match &before {
         Some(before) => {
-            people::require_owner(&format!("workspace {name}"), &before.workspace.user, &before.workspace.project)?;
+            rights::require_owner(&format!("workspace {name}"), &before.workspace.user, &before.workspace.project)?;
             require_rights(node, before)?;
             before.clone()
         }
@@ -90,7 +92,7 @@ pub(crate) async fn relocate(
         return Err(ErrorBody::new(ErrorCode::DiskFull, message, "free some space there before the move").into());
     }
     // An admin of the project may move what runs anyway. A limited caller would leave its limit on it.
-    if !describe::is_wanted(node, &before)? || people::work::only_project().is_some() {
+    if !describe::is_wanted(node, &before)? || submission::work::only_project().is_some() {
         require_rights(node, &before)?;
     }
     let (view, names) = view(node).await?;
@@ -229,9 +231,9 @@ async fn launch(
     let (_, mut spec) = checked_spec(node, caller, &request, &view, &names).await?;
     spec.user.clone_from(&stored.workspace.user);
     if let Some(old) = before.map(|before| spec_of(node, before)).transpose()? {
-        people::work::keep_limit(&old, &mut spec);
+        submission::work::keep_limit(&old, &mut spec);
     }
-    people::admit(node, &spec).await?;
+    rights::admit(node, &spec).await?;
     stored.origin().mark(&mut spec, preferred.or(last_node(&stored)));
     if let Some(files) = stored.workspace.first_files.filter(|_| before.is_none()) {
         // This begins the second copy. The node that runs the workspace waits for it.

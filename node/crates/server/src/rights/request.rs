@@ -2,16 +2,14 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use api::error::{ErrorBody, ErrorCode};
 use daemon::{NodeHandle, unix_ms};
 use proto::people::{Actor, Level, ONLY_PROJECT_VARIABLE, Policy, Token};
 
-use super::tokens::id_of;
-use super::work::token_of;
+use super::tokens::{id_of, invalid_token, token_of};
 use crate::accounts::own_name;
 use crate::error::ApiError;
 use crate::guard::Caller;
-use crate::page::sessions::Person;
+use crate::sessions::Person;
 
 pub(crate) struct Rights {
     pub(crate) policy: Arc<Policy>,
@@ -21,18 +19,18 @@ pub(crate) struct Rights {
     /// The hash of the token that the request or its session has.
     token: Option<String>,
     /// The id of that token, or of the one from which the calling job comes.
-    pub(super) from_token: Option<String>,
-    pub(super) caller: Caller,
+    pub(crate) from_token: Option<String>,
+    pub(crate) caller: Caller,
     noted: Mutex<Noted>,
 }
 
 /// What the handler has found out for the audit.
 #[derive(Clone, Default)]
-pub(super) struct Noted {
-    pub(super) project: String,
+pub(crate) struct Noted {
+    pub(crate) project: String,
     /// The project of a check that has failed since. A handler may go on after that, and succeed in `project`.
-    pub(super) refused_in: Option<String>,
-    pub(super) target: String,
+    pub(crate) refused_in: Option<String>,
+    pub(crate) target: String,
 }
 
 impl Rights {
@@ -105,12 +103,7 @@ impl Rights {
         self.noted().target = target;
     }
 
-    pub(super) fn noted(&self) -> MutexGuard<'_, Noted> {
+    pub(crate) fn noted(&self) -> MutexGuard<'_, Noted> {
         self.noted.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-pub(super) fn invalid_token() -> ApiError {
-    let hint = "unset FNODE_TOKEN, or get a new token: fnode token create";
-    ErrorBody::new(ErrorCode::Unauthorized, "the token is unknown, has expired or was revoked", hint).into()
 }

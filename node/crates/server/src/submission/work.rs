@@ -12,18 +12,13 @@ use daemon::NodeHandle;
 use proto::GroupSpec;
 use proto::people::ONLY_PROJECT_VARIABLE;
 
-use super::{Rights, current, may_name, visible, with_rights};
+use super::{may_use_secrets, set_lineage};
+use crate::acting_user::user;
 use crate::error::ApiError;
 use crate::guard::Caller;
-use crate::handlers::submit::{may_use_secrets, set_lineage, user};
+use crate::rights::tokens::{TOKEN_VARIABLE, token_of};
+use crate::rights::{Rights, current, may_name, visible, with_rights};
 use crate::versions::check_inputs_readable;
-
-/// The variable with the id of the token from which work comes, directly or through other jobs.
-pub(super) const TOKEN_VARIABLE: &str = "FNODE_FROM_TOKEN";
-
-pub(crate) fn token_of(spec: &GroupSpec) -> Option<&str> {
-    spec.env.get(TOKEN_VARIABLE).map(String::as_str)
-}
 
 /// The only project that the caller can use.
 pub(crate) fn only_project() -> Option<String> {

@@ -14,9 +14,7 @@ use daemon::unix_ms;
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast;
 
-use super::new_secret;
-
-pub(super) const SESSION_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3_600);
+pub(crate) const SESSION_LIFETIME: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// The request header with the second secret of a session.
 const KEY_HEADER: &str = "fnode-session-key";
 /// Maximum number of secrets of one person. The one that expires first is dropped for a new one.
@@ -61,7 +59,7 @@ struct Grant {
 pub(crate) struct Sessions {
     path: PathBuf,
     /// Cookies do not depend on the port, so each node of a machine needs another name.
-    pub(super) cookie_name: String,
+    pub(crate) cookie_name: String,
     /// By the hash of the secret.
     grants: Mutex<BTreeMap<String, Grant>>,
     /// The users whose secrets were ended. An empty name stands for everybody.
@@ -106,7 +104,7 @@ impl Sessions {
     }
 
     /// Exchanges a code for the cookie and the key of a new session. Blocks.
-    pub(super) fn log_in(&self, code: &str) -> Result<(String, String), ErrorBody> {
+    pub(crate) fn log_in(&self, code: &str) -> Result<(String, String), ErrorBody> {
         let grant = self.find(code).filter(|grant| grant.purpose == Purpose::Code);
         let Some(grant) = grant.and_then(|_| self.grants().remove(&hash(code))) else {
             let message = "this link has expired or was already used";
@@ -116,7 +114,7 @@ impl Sessions {
     }
 
     /// Creates the cookie and the key of a new session. Blocks.
-    pub(super) fn begin(&self, person: Person) -> Result<(String, String), ErrorBody> {
+    pub(crate) fn begin(&self, person: Person) -> Result<(String, String), ErrorBody> {
         let key = new_secret();
         Ok((self.grant(person, Purpose::Session { key_hash: hash(&key) }, SESSION_LIFETIME)?, key))
     }
@@ -144,14 +142,14 @@ impl Sessions {
     }
 
     /// Ends the session of a browser's request. Blocks.
-    pub(super) fn log_out(&self, headers: &HeaderMap) -> Result<(), ErrorBody> {
+    pub(crate) fn log_out(&self, headers: &HeaderMap) -> Result<(), ErrorBody> {
         let mut grants = self.grants();
         grants.remove(&hash(self.cookie(headers).unwrap_or_default()));
         self.save(&grants)
     }
 
     /// Ends all secrets of `user`, or of everybody if it is empty. Returns their number. Blocks.
-    pub(super) fn end(&self, user: &str) -> Result<usize, ErrorBody> {
+    pub(crate) fn end(&self, user: &str) -> Result<usize, ErrorBody> {
         let mut grants = self.grants();
         let count = grants.extract_if(.., |_, grant| user.is_empty() || grant.person.user == user).count();
         // This fails if no stream is open.
@@ -189,6 +187,11 @@ impl Sessions {
 
 fn hash(secret: &str) -> String {
     blake3::hash(secret.as_bytes()).to_string()
+}
+
+/// A random text of 128 bits.
+pub(crate) fn new_secret() -> String {
+    format!("{:032x}", rand::random::<u128>())
 }
 
 #[cfg(test)]

@@ -1,0 +1,81 @@
+//! The MLflow run that the search index keeps for a job, and the tags of MLflow that other features read.
+//! `mlflow/run.rs` builds the runs.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use daemon::{NodeError, NodeHandle};
+use proto::JobId;
+use proto::record::JobRecord;
+use serde::{Deserialize, Serialize};
+
+pub(crate) const NAME_TAG: &str = "mlflow.runName";
+/// The project of a job's experiment, if its script has chosen another one than the job has.
+pub(crate) const EXPERIMENT_TAG: &str = "mlflow.experiment";
+/// Maximum memory of the runs in the search index. Further runs are read from the store for each search.
+const CACHE_MAX: usize = 512 << 20;
+static CACHED_BYTES: AtomicUsize = AtomicUsize::new(0);
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct DatasetInput {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    pub(crate) digest: String,
+    pub(crate) tags: BTreeMap<String, String>,
+}
+
+pub(crate) struct Run {
+    pub(crate) id: String,
+    pub(crate) name: String,
+    pub(crate) user: String,
+    pub(crate) status: String,
+    pub(crate) artifact_uri: String,
+    pub(crate) start_unix_ms: u64,
+    pub(crate) end_unix_ms: Option<u64>,
+    pub(crate) metrics: BTreeMap<String, f64>,
+    pub(crate) params: BTreeMap<String, String>,
+    pub(crate) tags: BTreeMap<String, String>,
+    pub(crate) datasets: Vec<DatasetInput>,
+    pub(crate) experiment: String,
+    pub(crate) is_deleted: bool,
+    pub(crate) json: String,
+}
+
+/// Builds the run of a job. The record, if there is one, replaces that of the log.
+pub(crate) type ReadRun = fn(&NodeHandle, JobId, Option<&JobRecord>) -> Result<Option<Run>, NodeError>;
+
+/// The place of a run in a row of the search index. A changed job gets a new row.
+#[derive(Default)]
+pub(crate) struct CachedRun {
+    run: OnceLock<Arc<Run>>,
+    /// The record of a running job, with newer metrics than the log has.
+    pub(crate) latest: Option<Box<JobRecord>>,
+}
+
+impl Run {
+    /// Approximate memory in bytes.
+    fn size(&self) -> usize {
+        2_000 + 3 * self.json.len()
+    }
+}
+
+impl CachedRun {
+    /// `None` if the job is no run. Calls `read` unless the run is cached. Blocks.
+    pub(crate) fn get(&self, node: &NodeHandle, id: JobId, read: ReadRun) -> Result<Option<Arc<Run>>, NodeError> {
+        if let Some(run) = self.run.get() {
+            return Ok(Some(run.clone()));
+        }
+        let Some(run) = read(node, id, self.latest.as_deref())?.map(Arc::new) else { return Ok(None) };
+        if CACHED_BYTES.load(Ordering::Relaxed) < CACHE_MAX && self.run.set(run.clone()).is_ok() {
+            CACHED_BYTES.fetch_add(run.size(), Ordering::Relaxed);
+        }
+        Ok(Some(run))
+    }
+}
+
+impl Drop for CachedRun {
+    fn drop(&mut self) {
+        CACHED_BYTES.fetch_sub(self.run.get().map_or(0, |run| run.size()), Ordering::Relaxed);
+    }
+}

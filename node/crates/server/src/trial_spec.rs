@@ -1,0 +1,21 @@
+//! The specification of one trial of a sweep. It is needed to show or repeat a trial like any other job.
+
+use std::collections::BTreeMap;
+
+use daemon::{NodeError, NodeHandle};
+use proto::sweep::{Definition, trial};
+use proto::{GroupSpec, JobId, Member};
+
+/// The specification with which `job` runs as an ordinary job. It is that of its group, unless the job is a trial.
+pub(crate) fn spec_of_trial(node: &NodeHandle, job: JobId, spec: &GroupSpec) -> Result<GroupSpec, NodeError> {
+    let mut spec = spec.clone();
+    if let (Some(mut definition), Member::Index(number)) = (Definition::of(&spec), job.member) {
+        let recorded = node.job(job)?.and_then(|record| trial::TrialResult::of(&definition, &record).params);
+        let params = recorded
+            .map_or_else(|| node.sweeps().trial(job).map(|it| definition.params(number, it.plan.as_ref())), Ok)?;
+        definition.pinned = BTreeMap::from([(number, params)]);
+        definition.specialize(job.group, number, &mut spec);
+        trial::detach(&mut spec);
+    }
+    Ok(spec)
+}
