@@ -38,7 +38,7 @@ use crate::id::{AttemptId, GroupId, JobId, NodeId};
 use crate::log::{Head, Log, VersionVector};
 use crate::membership::{Liveness, Membership};
 use crate::message::{Accepting, BUNDLES_MAX, Message, Offer};
-use crate::outbox::{Out, Outbox, Waiting};
+use crate::outbox::{Out, Outbox, PendingRequest};
 use crate::output_replication::OutputReplication;
 use crate::pace::Pace;
 use crate::record::{Record, RecordKey};
@@ -352,10 +352,10 @@ impl Core {
             Input::Refused(node) => self.on_refused(now, node),
             Input::Submit { request, group, spec, inline } => {
                 let bundle = spec.bundle.filter(|_| inline.is_empty());
-                let waiting = Waiting::Submission { request, group, bundle };
+                let waiting = PendingRequest::Submission { request, group, bundle };
                 self.outbox.push_request(Event::GroupSubmitted { group, spec, inline }, waiting, out);
             }
-            Input::Write { request, event } => self.outbox.push_request(event, Waiting::Write(request), out),
+            Input::Write { request, event } => self.outbox.push_request(event, PendingRequest::Write(request), out),
             Input::Stored { ticket, changed } => self.on_stored(now, ticket, changed, out),
             Input::Fetched { position, bundle, complete } => {
                 self.replication.on_fetched(position, bundle, complete, out);
@@ -459,7 +459,7 @@ impl Core {
             Message::Offer(offer) => self.on_offer(now, from, *offer, out),
             Message::OfferReply(reply) => self.coordinator.on_offer_reply(now, from, &reply, &self.view, out),
             Message::Demands(demands) => self.worker.pull_mut().on_demands(now, from, demands),
-            Message::Claim { group, count } => self.coordinator.on_claim(now, from, group, count, &self.view, out),
+            Message::Pull { group, count } => self.coordinator.on_pull(now, from, group, count, &self.view, out),
             Message::Cancel(attempts) => self.worker.on_cancel(now, from, &attempts, out),
             Message::TakeOver { group, epoch } => self.worker.on_take_over(from, group, epoch, &self.view, out),
             Message::TakeOverReply { group, epoch, holding } => {

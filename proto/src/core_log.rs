@@ -9,7 +9,7 @@ use crate::entry::{SignedEntry, VerifiedEntry};
 use crate::event::{Event, FramedEvent};
 use crate::id::{GroupId, JobId, NodeId};
 use crate::log::{EntryRange, Offered};
-use crate::outbox::{Dropped, Out, Waiting};
+use crate::outbox::{Dropped, Out, PendingRequest};
 use crate::output_replication::JobArtifacts;
 use crate::record::{JobRecord, Record, RecordKey};
 use crate::snapshot::{Installed, SnapshotInput};
@@ -275,7 +275,7 @@ impl Core {
         &mut self,
         now: Now,
         events: &mut VecDeque<FramedEvent>,
-        mut waiting: VecDeque<Option<Waiting>>,
+        mut waiting: VecDeque<Option<PendingRequest>>,
         out: &mut Out,
     ) {
         let mut entries = Vec::new();
@@ -283,10 +283,10 @@ impl Core {
         while let Some(entry) = self.log.append_framed(now.unix_ms, events) {
             for waits in waiting.drain(..entry.events().len()).flatten() {
                 match waits {
-                    Waiting::Submission { request, group, bundle } => {
+                    PendingRequest::Submission { request, group, bundle } => {
                         self.replication.on_submitted(now, request, group, entry.position(), bundle);
                     }
-                    Waiting::Write(request) => writes.push(request),
+                    PendingRequest::Write(request) => writes.push(request),
                 }
             }
             entries.push(entry);

@@ -67,7 +67,7 @@ pub enum Message {
     /// Jobs that wait at the sender, which is their coordinator. It replaces the previous list.
     Demands(Vec<Demand>),
     /// A worker with free resources asks a coordinator for jobs.
-    Claim {
+    Pull {
         /// The group from [`Demand::group`].
         group: GroupId,
         /// Maximum number of jobs.
@@ -221,7 +221,7 @@ pub struct OfferReply {
 /// Waiting jobs of one user and project with the same requirement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Demand {
-    /// A group with such jobs. It identifies the jobs in a [`Message::Claim`].
+    /// A group with such jobs. It identifies the jobs in a [`Message::Pull`].
     pub group: GroupId,
     /// Number of waiting jobs.
     pub waiting: u32,

@@ -42,14 +42,14 @@ const PAUSE_BYTES: usize = 16 << 20;
 pub(crate) struct Outbox {
     events: VecDeque<FramedEvent>,
     /// For each event, the request that is answered when the event is on disk, if any.
-    waiting: VecDeque<Option<Waiting>>,
+    waiting: VecDeque<Option<PendingRequest>>,
     asked: usize,
     bytes: usize,
 }
 
 /// A user's request that is answered when its event is on disk.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Waiting {
+pub(crate) enum PendingRequest {
     Submission { request: RequestId, group: GroupId, bundle: Option<BundleRef> },
     Write(RequestId),
 }
@@ -82,7 +82,7 @@ impl Outbox {
     }
 
     /// Adds the change of a user, or refuses it.
-    pub(crate) fn push_request(&mut self, event: Event, waiting: Waiting, out: &mut Out) {
+    pub(crate) fn push_request(&mut self, event: Event, waiting: PendingRequest, out: &mut Out) {
         let event = FramedEvent::from(event);
         let refusal = if !event.frame.fits() {
             RequestError::TooLarge { bytes: event.frame.body.len(), max: EVENT_MAX }
@@ -91,11 +91,11 @@ impl Outbox {
         } else {
             return self.queue(event, Some(waiting));
         };
-        let (Waiting::Submission { request, .. } | Waiting::Write(request)) = waiting;
+        let (PendingRequest::Submission { request, .. } | PendingRequest::Write(request)) = waiting;
         out.effects.push(Effect::Reply { request, answer: Reply::Refused(refusal) });
     }
 
-    fn queue(&mut self, event: FramedEvent, waiting: Option<Waiting>) {
+    fn queue(&mut self, event: FramedEvent, waiting: Option<PendingRequest>) {
         self.bytes += event.len();
         self.asked += usize::from(waiting.is_some());
         self.events.push_back(event);
@@ -103,7 +103,7 @@ impl Outbox {
     }
 
     /// Removes and returns all events, each with its request.
-    pub(crate) fn take(&mut self) -> (VecDeque<FramedEvent>, VecDeque<Option<Waiting>>) {
+    pub(crate) fn take(&mut self) -> (VecDeque<FramedEvent>, VecDeque<Option<PendingRequest>>) {
         let Self { events, waiting, .. } = std::mem::take(self);
         (events, waiting)
     }
@@ -139,7 +139,7 @@ mod tests {
     fn events_that_are_too_large_are_refused_or_dropped() {
         let mut outbox = Outbox::default();
         let mut out = Out::default();
-        outbox.push_request(described(EVENT_MAX), Waiting::Write(RequestId(3)), &mut out);
+        outbox.push_request(described(EVENT_MAX), PendingRequest::Write(RequestId(3)), &mut out);
         let [Effect::Reply { request: RequestId(3), answer: Reply::Refused(RequestError::TooLarge { bytes, max }) }] =
             out.effects.as_slice()
         else {
@@ -166,11 +166,11 @@ mod tests {
         let mut outbox = Outbox::default();
         let mut out = Out::default();
         while !outbox.is_behind() {
-            outbox.push_request(described(100_000), Waiting::Write(RequestId(1)), &mut out);
+            outbox.push_request(described(100_000), PendingRequest::Write(RequestId(1)), &mut out);
         }
         assert_eq!(out.effects, []);
         while out.effects.is_empty() {
-            outbox.push_request(described(100_000), Waiting::Write(RequestId(1)), &mut out);
+            outbox.push_request(described(100_000), PendingRequest::Write(RequestId(1)), &mut out);
         }
         assert!(outbox.bytes <= REFUSE_BYTES + 200_000);
         assert_eq!(outbox.push(Event::SecretRotated { number: 1 }), None, "events of the rules are never refused");

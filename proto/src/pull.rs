@@ -20,11 +20,11 @@ use crate::worker::Worker;
 
 /// Jobs for this much running time are accepted in advance. It covers a round trip to the coordinator and its write to
 /// disk.
-const CLAIM_AHEAD: Duration = Duration::from_millis(200);
+const REQUEST_AHEAD: Duration = Duration::from_millis(200);
 /// Maximum number of jobs of one group that are accepted in advance. If the worker is lost, they must be placed again.
-const CLAIM_AHEAD_MAX: u64 = 512;
+const REQUEST_AHEAD_MAX: u64 = 512;
 /// Time after which a request without a reply is repeated.
-const CLAIM_RETRY: Duration = Duration::from_millis(500);
+const REQUEST_RETRY: Duration = Duration::from_millis(500);
 /// Time after which an announcement is forgotten. Coordinators repeat theirs five times as often.
 const DEMAND_TTL: Duration = Duration::from_secs(10);
 /// After a job of a demand was refused, the worker does not ask for such jobs for this time. The coordinator and the
@@ -97,7 +97,7 @@ impl Pull {
     }
 
     /// Handles an offer, which may be a reply to the current request.
-    pub(crate) fn on_answered(&mut self, from: NodeId, group: GroupId) {
+    pub(crate) fn on_reply(&mut self, from: NodeId, group: GroupId) {
         if let Some(asked) = self.asked.as_mut().filter(|asked| asked.coordinator == from) {
             asked.is_being_answered = true;
             self.asked.take_if(|asked| asked.group == group);
@@ -152,8 +152,8 @@ impl Pull {
         let Some(pace) = self.paces.get(&group) else { return 0 };
         let abreast = u64::from(capacity.cpu_milli / requirement.cpu_milli.max(1)).max(1);
         let pace_ms = u64::try_from(pace.as_millis()).unwrap_or(u64::MAX).max(1);
-        let ahead_ms = u64::try_from(CLAIM_AHEAD.as_millis()).expect("a constant that fits");
-        (abreast * ahead_ms / pace_ms).min(CLAIM_AHEAD_MAX)
+        let ahead_ms = u64::try_from(REQUEST_AHEAD.as_millis()).expect("a constant that fits");
+        (abreast * ahead_ms / pace_ms).min(REQUEST_AHEAD_MAX)
     }
 
     /// Whether resources are kept free for other jobs than those of `spec`.
@@ -209,9 +209,9 @@ impl Pull {
                 let abreast = abreast(requirement, &planned, worker.offered());
                 let count = (abreast + ahead.saturating_sub(waiting)).clamp(1, u64::from(demand.waiting));
                 let count = u32::try_from(count).unwrap_or(u32::MAX);
-                let until = now.at + CLAIM_RETRY;
+                let until = now.at + REQUEST_RETRY;
                 self.asked = Some(Asked { coordinator, group, until, is_being_answered: false });
-                out.send(coordinator, Message::Claim { group, count });
+                out.send(coordinator, Message::Pull { group, count });
                 return;
             }
             if only_busy && ahead == 0 && !lacks.iter().any(|unmet| matches!(unmet, UnmetRequirement::GpuBusy { .. })) {

@@ -28,8 +28,8 @@ fn demand(number: u8, waiting: u32, cpu_milli: u32) -> Demand {
     }
 }
 
-fn claims(to: NodeId, number: u8, count: u32) -> Did {
-    Did::sent([(to, Message::Claim { group: group(number), count })])
+fn requests(to: NodeId, number: u8, count: u32) -> Did {
+    Did::sent([(to, Message::Pull { group: group(number), count })])
 }
 
 fn asks(worker: &mut Worker, now: Now, view: &View) -> Did {
@@ -56,10 +56,10 @@ fn a_worker_with_room_asks_for_as_many_as_fit_or_wait() {
     let view = view(&[TWO]);
     let mut worker = open(&view);
     worker.pull_mut().on_demands(at(0), TWO, vec![demand(1, 100, 1_000)]);
-    assert_eq!(asks(&mut worker, at(0), &view), claims(TWO, 1, 4));
+    assert_eq!(asks(&mut worker, at(0), &view), requests(TWO, 1, 4));
     let mut few = open(&view);
     few.pull_mut().on_demands(at(0), TWO, vec![demand(1, 2, 1_000)]);
-    assert_eq!(asks(&mut few, at(0), &view), claims(TWO, 1, 2));
+    assert_eq!(asks(&mut few, at(0), &view), requests(TWO, 1, 2));
 }
 
 #[test]
@@ -67,11 +67,11 @@ fn only_one_request_is_active_and_it_is_repeated_after_half_a_second() {
     let view = view(&[TWO]);
     let mut worker = open(&view);
     worker.pull_mut().on_demands(at(0), TWO, vec![demand(1, 1, 1_000)]);
-    assert_eq!(asks(&mut worker, at(0), &view), claims(TWO, 1, 1));
+    assert_eq!(asks(&mut worker, at(0), &view), requests(TWO, 1, 1));
     assert_eq!(asks(&mut worker, at(499), &view), Did::NOTHING);
-    assert_eq!(asks(&mut worker, at(500), &view), claims(TWO, 1, 1));
-    worker.pull_mut().on_answered(TWO, group(1));
-    assert_eq!(asks(&mut worker, at(501), &view), claims(TWO, 1, 1), "after a reply, the next request is possible");
+    assert_eq!(asks(&mut worker, at(500), &view), requests(TWO, 1, 1));
+    worker.pull_mut().on_reply(TWO, group(1));
+    assert_eq!(asks(&mut worker, at(501), &view), requests(TWO, 1, 1), "after a reply, the next request is possible");
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn a_desktop_whose_owner_is_present_asks_only_for_the_jobs_of_that_owner() {
     worker.set_capacity(Capacity { facts, ..capacity(4_000) });
     let own = Demand { user: "eve".to_owned(), ..demand(2, 1, 1_000) };
     worker.pull_mut().on_demands(at(0), TWO, vec![demand(1, 1, 1_000), own]);
-    assert_eq!(asks(&mut worker, at(0), &view), claims(TWO, 2, 1));
+    assert_eq!(asks(&mut worker, at(0), &view), requests(TWO, 2, 1));
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn a_paused_or_drained_worker_asks_for_nothing() {
     view.nodes.get_mut(&ME).expect("this node").record.drained = Some((stamp, true));
     assert_eq!(asks(&mut worker, at(0), &view), Did::NOTHING);
     view.nodes.get_mut(&ME).expect("this node").record.drained = Some((stamp, false));
-    assert_eq!(asks(&mut worker, at(0), &view), claims(TWO, 1, 1));
+    assert_eq!(asks(&mut worker, at(0), &view), requests(TWO, 1, 1));
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn users_with_the_fewest_resources_come_first_then_priority_then_age() {
     worker.pull_mut().on_demands(at(0), TWO, demands.to_vec());
     let mut left = demands.to_vec();
     for expected in [5, 4, 3, 2, 1] {
-        assert_eq!(asks(&mut worker, at(0), &view), claims(TWO, expected, 1));
+        assert_eq!(asks(&mut worker, at(0), &view), requests(TWO, expected, 1));
         left.retain(|demand| demand.group != group(expected));
         worker.pull_mut().on_demands(at(0), TWO, left.clone());
     }
@@ -150,14 +150,14 @@ fn recent_cpu_time_counts_and_expires() {
     let bobs = Demand { user: "bob".to_owned(), submitted_unix_ms: at(0).unix_ms + 1, ..demand(2, 1, 1_000) };
     let both = vec![demand(1, 1, 1_000), bobs];
     worker.pull_mut().on_demands(at(10_000), TWO, both.clone());
-    assert_eq!(asks(&mut worker, at(10_000), &view), claims(TWO, 2, 1), "ada's job ran ten seconds on four CPUs");
+    assert_eq!(asks(&mut worker, at(10_000), &view), requests(TWO, 2, 1), "ada's job ran ten seconds on four CPUs");
     // The recorded 40,000,000 units are halved every minute.
     for minute in 1..=26 {
         did(|out| worker.on_tick(at(10_000 + minute * 60_000), &view, out));
     }
     let now = at(10_000 + 27 * 60_000);
     worker.pull_mut().on_demands(now, TWO, both);
-    assert_eq!(asks(&mut worker, now, &view), claims(TWO, 1, 1), "the older one");
+    assert_eq!(asks(&mut worker, now, &view), requests(TWO, 1, 1), "the older one");
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn after_a_refusal_the_worker_does_not_ask_for_such_jobs_for_a_moment() {
     // This also applies if the jobs are announced again with the id of another group.
     worker.pull_mut().on_demands(at(99), TWO, vec![demand(2, 1, 1_000)]);
     assert_eq!(asks(&mut worker, at(99), &view), Did::NOTHING);
-    assert_eq!(asks(&mut worker, at(100), &view), claims(TWO, 2, 1));
+    assert_eq!(asks(&mut worker, at(100), &view), requests(TWO, 2, 1));
 }
 
 #[test]
@@ -232,7 +232,7 @@ fn one_node_keeps_resources_free_for_a_large_job_that_waited_long() {
         let now = Now { unix_ms: since + 30_001, ..at(0) };
         let young = waiting(2, 1_000, now.unix_ms);
         worker.pull_mut().on_demands(now, TWO, vec![waiting(1, 4_000, since), young.clone()]);
-        let expected = if keeps { Did::NOTHING } else { claims(TWO, 2, 1) };
+        let expected = if keeps { Did::NOTHING } else { requests(TWO, 2, 1) };
         assert_eq!(
             asks(&mut worker, now, &view),
             expected,
@@ -259,7 +259,7 @@ fn no_resources_are_kept_free_for_a_job_that_does_not_fit_beside_a_replica() {
         let now = Now { unix_ms: at(0).unix_ms + 30_001, ..at(0) };
         let young = Demand { submitted_unix_ms: now.unix_ms, ..demand(2, 1, 1_000) };
         worker.pull_mut().on_demands(now, TWO, vec![demand(1, 1, cpu_milli), young]);
-        assert_eq!(asks(&mut worker, now, &view), if keeps { Did::NOTHING } else { claims(TWO, 2, 1) });
+        assert_eq!(asks(&mut worker, now, &view), if keeps { Did::NOTHING } else { requests(TWO, 2, 1) });
     }
 }
 
@@ -268,13 +268,13 @@ fn a_reply_with_jobs_of_other_groups_ends_with_the_next_announcement() {
     let view = view(&[TWO]);
     let mut worker = open(&view);
     worker.pull_mut().on_demands(at(0), TWO, vec![demand(1, 5, 1_000)]);
-    assert_eq!(asks(&mut worker, at(0), &view), claims(TWO, 1, 4));
+    assert_eq!(asks(&mut worker, at(0), &view), requests(TWO, 1, 4));
     worker.pull_mut().on_demands(at(1), TWO, vec![demand(1, 5, 1_000)]);
     assert_eq!(asks(&mut worker, at(1), &view), Did::NOTHING, "this is not a reply");
-    worker.pull_mut().on_answered(TWO, group(3));
+    worker.pull_mut().on_reply(TWO, group(3));
     assert_eq!(asks(&mut worker, at(2), &view), Did::NOTHING, "more offers are on their way");
     worker.pull_mut().on_demands(at(3), TWO, vec![demand(1, 1, 1_000)]);
-    assert_eq!(asks(&mut worker, at(3), &view), claims(TWO, 1, 1));
+    assert_eq!(asks(&mut worker, at(3), &view), requests(TWO, 1, 1));
 }
 
 #[test]
@@ -291,7 +291,7 @@ fn the_number_of_requested_jobs_depends_on_memory_and_gpus() {
         let mut worker = open(&view);
         worker.set_capacity(capacity.clone());
         worker.pull_mut().on_demands(at(0), TWO, vec![asked]);
-        assert_eq!(asks(&mut worker, at(0), &view), claims(TWO, 1, count));
+        assert_eq!(asks(&mut worker, at(0), &view), requests(TWO, 1, count));
     }
 }
 
@@ -299,7 +299,7 @@ fn the_number_of_requested_jobs_depends_on_memory_and_gpus() {
 fn a_busy_worker_asks_for_short_jobs_when_half_of_them_are_done() {
     let view = view(&[TWO]);
     // Four jobs of 100 ms run at the same time, so eight are accepted in advance.
-    for (waiting, expected) in [(0, claims(TWO, 1, 8)), (3, claims(TWO, 1, 5)), (4, Did::NOTHING)] {
+    for (waiting, expected) in [(0, requests(TWO, 1, 8)), (3, requests(TWO, 1, 5)), (4, Did::NOTHING)] {
         let mut worker = open(&view);
         occupy(&mut worker, &view, at(0), 9, 4_000);
         worker.pull_mut().record_duration(group(1), &spec(1_000), Duration::from_millis(100));
@@ -331,7 +331,7 @@ fn a_worker_with_a_full_disk_or_a_slow_log_asks_for_no_jobs() {
     assert_eq!(asks(&mut worker, at(0), &view), Did::NOTHING);
     worker.set_log_behind(false);
     assert!(!worker.needs_tick_soon());
-    assert_eq!(asks(&mut worker, at(0), &view), claims(TWO, 1, 1));
+    assert_eq!(asks(&mut worker, at(0), &view), requests(TWO, 1, 1));
     assert!(worker.needs_tick_soon(), "a reply is expected");
 }
 
@@ -356,7 +356,7 @@ fn short_jobs_in_advance_do_not_starve_another_user() {
     worker.pull_mut().on_demands(at(0), TWO, vec![many.clone(), late]);
     assert_eq!(asks(&mut worker, at(0), &view), Did::NOTHING, "the next free CPU is for bob");
     worker.pull_mut().on_demands(at(0), TWO, vec![many]);
-    assert_eq!(asks(&mut worker, at(0), &view), claims(TWO, 1, 80));
+    assert_eq!(asks(&mut worker, at(0), &view), requests(TWO, 1, 80));
 }
 
 #[test]
@@ -370,7 +370,7 @@ fn weights_and_jobs_on_other_nodes_count_in_the_share() {
         let mut worker = open(&view);
         let both = vec![demand(1, 1, 1_000), Demand { user: "bob".to_owned(), ..demand(2, 1, 1_000) }];
         worker.pull_mut().on_demands(at(0), TWO, both);
-        assert_eq!(asks(&mut worker, at(0), &view), claims(TWO, first, 1));
+        assert_eq!(asks(&mut worker, at(0), &view), requests(TWO, first, 1));
     }
 }
 
@@ -380,8 +380,8 @@ fn an_offer_cannot_take_the_room_that_was_asked_for_another_user() {
     let mut worker = open(&view);
     let bob = GroupSpec { user: "bob".to_owned(), ..spec(1_000) };
     worker.pull_mut().on_demands(at(0), TWO, vec![demand(1, 9, 1_000)]);
-    assert_eq!(asks(&mut worker, at(0), &view), claims(TWO, 1, 4));
+    assert_eq!(asks(&mut worker, at(0), &view), requests(TWO, 1, 4));
     assert!(worker.pull().keeps_room_for_others(&bob) && !worker.pull().keeps_room_for_others(&spec(2_000)));
-    worker.pull_mut().on_answered(TWO, group(1));
+    worker.pull_mut().on_reply(TWO, group(1));
     assert!(!worker.pull().keeps_room_for_others(&bob));
 }

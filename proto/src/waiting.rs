@@ -10,7 +10,7 @@ use crate::id::{AttemptId, GroupId};
 
 /// Accepted attempts that are not running yet, and their total resources.
 #[derive(Debug, Default)]
-pub(crate) struct Waiting {
+pub(crate) struct AcceptedAttempts {
     pub(crate) order: VecDeque<AttemptId>,
     pub(crate) by_group: BTreeMap<GroupId, u64>,
     pub(crate) cpu_milli: u64,
@@ -19,7 +19,7 @@ pub(crate) struct Waiting {
     pub(crate) gpu_jobs: usize,
 }
 
-impl Waiting {
+impl AcceptedAttempts {
     pub(crate) fn add(&mut self, attempt: AttemptId, requirement: &Requirement) {
         self.order.push_back(attempt);
         *self.by_group.entry(attempt.job.group).or_default() += 1;

@@ -24,7 +24,7 @@ use crate::pull::Pull;
 use crate::record::{AttemptKey, CheckpointMap, Claim, JobRecord};
 use crate::time::Timestamp;
 use crate::view::View;
-use crate::waiting::Waiting;
+use crate::waiting::AcceptedAttempts;
 
 /// Delay before the start of a job is written to the log. A job that ends earlier needs only one event instead of two.
 pub(crate) const REPORT_START_AFTER: Duration = Duration::from_millis(30);
@@ -49,7 +49,7 @@ pub(crate) struct Worker {
     accepting: Accepting,
     used: Reservation,
     slots: BTreeMap<AttemptId, Slot>,
-    waiting: Waiting,
+    waiting: AcceptedAttempts,
     announced: BTreeSet<AttemptId>,
     /// Accepted CPUs for each user and project, in thousandths. Waiting jobs are included.
     shares: BTreeMap<String, BTreeMap<String, u64>>,
@@ -105,7 +105,7 @@ impl Worker {
             accepting: Accepting::Starting,
             used: Reservation::default(),
             slots: BTreeMap::new(),
-            waiting: Waiting::default(),
+            waiting: AcceptedAttempts::default(),
             announced: BTreeSet::new(),
             shares: BTreeMap::new(),
             fences: BTreeMap::new(),
@@ -180,7 +180,7 @@ impl Worker {
         let Offer { group, epoch, members, mut checkpoints, spec, position } = offer;
         let mut reply = OfferReply { group, epoch, accepted: Vec::new(), refused: Vec::new(), lacks: Vec::new() };
         let welcome = self.fence(group, Claim { epoch, coordinator: from }, view);
-        self.pull.on_answered(from, group);
+        self.pull.on_reply(from, group);
         let never = view.lacks(view.me, &spec.requirement, &Reservation::default());
         let open = welcome
             && self.accepting_with(view).takes(&spec.requirement)
@@ -195,7 +195,7 @@ impl Worker {
             if welcome && self.knows(attempt, view) {
                 reply.accepted.push((member, number));
             } else if open && !view.is_stop_requested(job) && self.room(group, &spec.requirement) {
-                self.claim(attempt, &spec, position, checkpoints.remove(&member).unwrap_or_default());
+                self.accept(attempt, &spec, position, checkpoints.remove(&member).unwrap_or_default());
                 // Reserve the GPUs now. Otherwise it is unknown which GPUs are free for the next job.
                 if spec.requirement.gpus > 0 {
                     self.run_next(now, view, out);
@@ -217,7 +217,7 @@ impl Worker {
         out.send(from, Message::OfferReply(Box::new(reply)));
     }
 
-    fn claim(&mut self, attempt: AttemptId, spec: &Arc<GroupSpec>, position: Position, checkpoints: CheckpointMap) {
+    fn accept(&mut self, attempt: AttemptId, spec: &Arc<GroupSpec>, position: Position, checkpoints: CheckpointMap) {
         self.waiting.add(attempt, &spec.requirement);
         self.share(spec, 1);
         let slot = Slot { spec: spec.clone(), position: Some(position), checkpoints, phase: Phase::Waiting };
@@ -538,7 +538,7 @@ impl Worker {
     /// Checks invariant I3: the reservations match the accepted attempts, and no GPU is reserved twice.
     pub(crate) fn check_invariants(&self) {
         let mut sum = Reservation::default();
-        let mut waiting = Waiting::default();
+        let mut waiting = AcceptedAttempts::default();
         let mut gpus = 0;
         for (&attempt, slot) in &self.slots {
             match &slot.phase {

@@ -22,7 +22,7 @@ pub const MUST_REACH: &[&str] = &[
     "bad entry refused",
     "batch torn by a crash",
     "cancel",
-    "claim",
+    "request for jobs",
     "clock jump",
     "daemon crash",
     "death in a crash loop",

@@ -243,7 +243,7 @@ pub(crate) fn kind(message: &Message) -> &'static str {
         Message::Offer(_) => "offer",
         Message::OfferReply(_) => "offer reply",
         Message::Demands(_) => "demands",
-        Message::Claim { .. } => "claim",
+        Message::Pull { .. } => "request for jobs",
         Message::Cancel(_) => "cancel",
         Message::TakeOver { .. } => "take over",
         Message::TakeOverReply { .. } => "take over reply",

@@ -560,7 +560,7 @@ impl World {
         let path = match message {
             Message::Offer(offer) => return self.checks.once.on_offer(from, to, offer, &mut self.coverage),
             Message::OfferReply(reply) if !reply.refused.is_empty() => "offer refused",
-            Message::Claim { .. } => "claim",
+            Message::Pull { .. } => "request for jobs",
             Message::Cancel(_) => "cancel",
             Message::TakeOverReply { holding, .. } if !holding.is_empty() => "take-over answered with attempts",
             Message::Want(_) => "entries wanted",

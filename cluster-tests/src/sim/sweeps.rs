@@ -30,7 +30,7 @@ const STEPS: u64 = 9;
 const LOOK_EVERY_US: u64 = 20_000;
 const WAIT_MAX_US: u64 = 5_000_000;
 
-/// How far the process of a trial is.
+/// The progress of the process of a trial.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TrialProgress {
     pub(crate) attempt: AttemptId,

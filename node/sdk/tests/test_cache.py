@@ -475,9 +475,9 @@ class Values(Cached):
         computed = len(self.ran) - 1
         self.assertTrue(60 < computed < 140, computed)
         with open(report) as file:
-            told = [json.loads(line) for line in file]
-        self.assertEqual(len(told), computed)
-        self.assertEqual(told[0], {"function": work._keys.name, "key": work.key(1), "same": False})
+            reported = [json.loads(line) for line in file]
+        self.assertEqual(len(reported), computed)
+        self.assertEqual(reported[0], {"function": work._keys.name, "key": work.key(1), "same": False})
         self.assertEqual(len(lines), 1)
         for wrong in ("verify:0", "verify:2", "verify:x", "on:0.5"):
             os.environ["FNODE_CACHE"] = wrong

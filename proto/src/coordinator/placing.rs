@@ -23,10 +23,10 @@ use crate::view::View;
 
 /// Maximum number of jobs in one offer. It keeps the message far below its size limit.
 const OFFER_MAX: usize = 512;
-/// Maximum number of groups in the reply to one claim. Each group needs its own offer with its specification.
-const CLAIMED_GROUPS_MAX: usize = 64;
-/// Maximum number of groups that are checked for one claim. Some of them may not fit the worker.
-const CLAIM_LOOKS_MAX: usize = 256;
+/// Maximum number of groups in the reply to one request. Each group needs its own offer with its specification.
+const OFFERED_GROUPS_MAX: usize = 64;
+/// Maximum number of groups that are checked for one request. Some of them may not fit the worker.
+const CHECKED_GROUPS_MAX: usize = 256;
 /// Interval at which waiting jobs are announced again.
 const ANNOUNCE_EVERY: Duration = Duration::from_millis(2_000);
 /// Minimum interval between announcements. Jobs of a new class are announced without further delay.
@@ -124,15 +124,15 @@ impl Coordinator {
 
     /// Handles the request of a worker with free resources for jobs like those of `group`. The oldest jobs are offered
     /// first.
-    pub(crate) fn on_claim(&mut self, now: Now, from: NodeId, group: GroupId, count: u32, view: &View, out: &mut Out) {
+    pub(crate) fn on_pull(&mut self, now: Now, from: NodeId, group: GroupId, count: u32, view: &View, out: &mut Out) {
         let queue = self.backlog.class_of(group).and_then(|class| self.backlog.queue(class));
         let looked_at: Vec<GroupId> =
-            queue.into_iter().flat_map(|queue| queue.groups.keys().take(CLAIM_LOOKS_MAX)).copied().collect();
+            queue.into_iter().flat_map(|queue| queue.groups.keys().take(CHECKED_GROUPS_MAX)).copied().collect();
         let allowed = self.quota_room(group, view).unwrap_or(0);
         let mut left = (allowed.min(count.into()) as usize).min(OFFER_MAX);
         let mut offered_groups = Vec::new();
         for &waiting in &looked_at {
-            if left == 0 || offered_groups.len() == CLAIMED_GROUPS_MAX {
+            if left == 0 || offered_groups.len() == OFFERED_GROUPS_MAX {
                 break;
             }
             let state = &self.groups[&waiting];

@@ -18,7 +18,7 @@ use crate::blob::ContentId;
 
 pub(crate) use quota::cost;
 pub use quota::{Holder, Ledger, Quota, QuotaReached, Resource, Usage};
-pub use rights::{Actor, Level, Refusal};
+pub use rights::{AccessError, Actor, Level};
 
 /// The collection of all these documents.
 pub const PEOPLE: &str = "people";

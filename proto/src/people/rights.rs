@@ -49,7 +49,7 @@ impl Actor {
 
 /// Why something is not allowed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum AccessError {
     #[error("the user {0} is disabled")]
     Disabled(String),
     #[error("project {project} is closed, and {user} is not a member")]
@@ -77,21 +77,21 @@ impl Policy {
 
     /// # Errors
     /// The user is disabled.
-    pub fn check_enabled(&self, user: &str) -> Result<(), Refusal> {
+    pub fn check_enabled(&self, user: &str) -> Result<(), AccessError> {
         match self.users.get(user) {
-            Some(known) if known.is_disabled => Err(Refusal::Disabled(user.to_owned())),
+            Some(known) if known.is_disabled => Err(AccessError::Disabled(user.to_owned())),
             _ => Ok(()),
         }
     }
 
     /// # Errors
     /// Unless `actor` may manage users and quotas, and read the whole audit.
-    pub fn check_admin(&self, actor: &Actor) -> Result<(), Refusal> {
+    pub fn check_admin(&self, actor: &Actor) -> Result<(), AccessError> {
         self.check_enabled(&actor.user)?;
         match &actor.project {
-            _ if !self.has_admin_account(actor) => Err(Refusal::NotAdmin(actor.user.clone())),
-            Some(project) => Err(Refusal::OtherProject(project.clone())),
-            None if actor.scope < Level::Admin => Err(Refusal::Scope { has: actor.scope, needs: Level::Admin }),
+            _ if !self.has_admin_account(actor) => Err(AccessError::NotAdmin(actor.user.clone())),
+            Some(project) => Err(AccessError::OtherProject(project.clone())),
+            None if actor.scope < Level::Admin => Err(AccessError::Scope { has: actor.scope, needs: Level::Admin }),
             None => Ok(()),
         }
     }
@@ -114,23 +114,23 @@ impl Policy {
     ///
     /// # Errors
     /// It is lower than `needs`.
-    pub fn check(&self, actor: &Actor, project: &str, needs: Level) -> Result<Level, Refusal> {
+    pub fn check(&self, actor: &Actor, project: &str, needs: Level) -> Result<Level, AccessError> {
         self.check_enabled(&actor.user)?;
         if let Some(only) = actor.project.as_ref().filter(|only| *only != project) {
-            return Err(Refusal::OtherProject(only.clone()));
+            return Err(AccessError::OtherProject(only.clone()));
         }
         let has = if self.has_admin_account(actor) || self.acts_for_all(actor) {
             Level::Admin
         } else if self.closed.contains(project) {
             let level = self.members.get(project).and_then(|members| members.get(&actor.user));
-            *level.ok_or_else(|| Refusal::NotMember { user: actor.user.clone(), project: project.to_owned() })?
+            *level.ok_or_else(|| AccessError::NotMember { user: actor.user.clone(), project: project.to_owned() })?
         } else {
             Level::Write
         };
         if has < needs {
-            Err(Refusal::Level { user: actor.user.clone(), project: project.to_owned(), has, needs })
+            Err(AccessError::Level { user: actor.user.clone(), project: project.to_owned(), has, needs })
         } else if actor.scope < needs {
-            Err(Refusal::Scope { has: actor.scope, needs })
+            Err(AccessError::Scope { has: actor.scope, needs })
         } else {
             Ok(has.min(actor.scope))
         }
@@ -138,10 +138,10 @@ impl Policy {
 
     /// # Errors
     /// Unless `actor` may change `what`, which belongs to `owner` and is in `project`.
-    pub fn check_change(&self, actor: &Actor, what: &str, owner: &str, project: &str) -> Result<(), Refusal> {
+    pub fn check_change(&self, actor: &Actor, what: &str, owner: &str, project: &str) -> Result<(), AccessError> {
         if self.check(actor, project, Level::Write)? == Level::Admin || actor.user == owner {
             return Ok(());
         }
-        Err(Refusal::NotOwner { what: what.to_owned(), owner: owner.to_owned(), user: actor.user.clone() })
+        Err(AccessError::NotOwner { what: what.to_owned(), owner: owner.to_owned(), user: actor.user.clone() })
     }
 }

@@ -48,7 +48,7 @@ enum Node {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-enum Token {
+enum Lexeme {
     Literal(Value),
     Name(String),
     Symbol(&'static str),
@@ -128,15 +128,15 @@ impl Expression {
 }
 
 /// The token at the start of `text`, and its length.
-fn first_token(text: &str) -> Result<(Token, usize), ExpressionError> {
+fn first_token(text: &str) -> Result<(Lexeme, usize), ExpressionError> {
     let first = text.chars().next().ok_or(ExpressionError::Incomplete)?;
     if matches!(first, '"' | '\'' | '`') {
         let (inner, _) = text[1..].split_once(first).ok_or(ExpressionError::OpenQuote)?;
-        let token = if first == '`' { Token::Name(inner.to_owned()) } else { Token::Literal(inner.into()) };
+        let token = if first == '`' { Lexeme::Name(inner.to_owned()) } else { Lexeme::Literal(inner.into()) };
         return Ok((token, inner.len() + 2));
     }
     if let Some(&symbol) = SYMBOLS.iter().find(|&&symbol| text.starts_with(symbol)) {
-        return Ok((Token::Symbol(symbol), symbol.len()));
+        return Ok((Lexeme::Symbol(symbol), symbol.len()));
     }
     let is_number = first.is_ascii_digit() || first == '.';
     let continues = |&(at, letter): &(usize, char)| {
@@ -146,19 +146,19 @@ fn first_token(text: &str) -> Result<(Token, usize), ExpressionError> {
     let word = &text[..text.char_indices().find(|next| !continues(next)).map_or(text.len(), |(at, _)| at)];
     let token = match word {
         "" => return Err(ExpressionError::Unexpected(first.to_string())),
-        "and" => Token::Symbol("&&"),
-        "or" => Token::Symbol("||"),
-        "not" => Token::Symbol("!"),
-        "in" => Token::Symbol("in"),
-        "true" | "True" => Token::Literal(true.into()),
-        "false" | "False" => Token::Literal(false.into()),
-        "null" | "None" => Token::Literal(Value::Null),
+        "and" => Lexeme::Symbol("&&"),
+        "or" => Lexeme::Symbol("||"),
+        "not" => Lexeme::Symbol("!"),
+        "in" => Lexeme::Symbol("in"),
+        "true" | "True" => Lexeme::Literal(true.into()),
+        "false" | "False" => Lexeme::Literal(false.into()),
+        "null" | "None" => Lexeme::Literal(Value::Null),
         _ if is_number => {
             let number = word.parse::<i64>().map(Value::from).or_else(|_| word.parse::<f64>().map(Value::from));
             let number = number.ok().filter(Value::is_number);
-            Token::Literal(number.ok_or_else(|| ExpressionError::Unexpected(word.to_owned()))?)
+            Lexeme::Literal(number.ok_or_else(|| ExpressionError::Unexpected(word.to_owned()))?)
         }
-        _ => Token::Name(word.to_owned()),
+        _ => Lexeme::Name(word.to_owned()),
     };
     Ok((token, word.len()))
 }
@@ -168,13 +168,13 @@ type Parsed = Result<Node, ExpressionError>;
 /// Recursive descent, with one method for each level of precedence.
 struct Parser<'a> {
     /// The remaining tokens with their texts, the next one last.
-    tokens: Vec<(Token, &'a str)>,
+    tokens: Vec<(Lexeme, &'a str)>,
     depth: usize,
 }
 
 impl Parser<'_> {
     fn take(&mut self, symbols: &[&str]) -> Option<&'static str> {
-        let &(Token::Symbol(symbol), _) = self.tokens.last()? else { return None };
+        let &(Lexeme::Symbol(symbol), _) = self.tokens.last()? else { return None };
         symbols.contains(&symbol).then(|| self.tokens.pop()).map(|_| symbol)
     }
 
@@ -237,13 +237,13 @@ impl Parser<'_> {
 
     fn operand(&mut self) -> Parsed {
         match self.tokens.pop().ok_or(ExpressionError::Incomplete)? {
-            (Token::Literal(value), _) => Ok(Node::Literal(value)),
-            (Token::Name(name), _) => Ok(Node::Name(name)),
-            (Token::Symbol("("), _) => {
+            (Lexeme::Literal(value), _) => Ok(Node::Literal(value)),
+            (Lexeme::Name(name), _) => Ok(Node::Name(name)),
+            (Lexeme::Symbol("("), _) => {
                 let inner = self.nested(Self::or)?;
                 self.take(&[")"]).map(|_| inner).ok_or_else(|| self.unexpected())
             }
-            (Token::Symbol("["), _) => {
+            (Lexeme::Symbol("["), _) => {
                 let mut items = Vec::new();
                 while self.take(&["]"]).is_none() {
                     if !items.is_empty() {
@@ -253,7 +253,7 @@ impl Parser<'_> {
                 }
                 Ok(Node::List(items))
             }
-            (Token::Symbol(_), text) => Err(ExpressionError::Unexpected(text.to_owned())),
+            (Lexeme::Symbol(_), text) => Err(ExpressionError::Unexpected(text.to_owned())),
         }
     }
 }

@@ -8,10 +8,10 @@ const PATTERN_MAX: usize = 256;
 /// As in `.gitignore`: `*`, `?` and `[0-9]` match within a name, and `**` matches any number of directories. A pattern
 /// without `/` matches at any depth. A directory that matches includes everything in it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Pattern(Vec<Token<Vec<Token<CharSet>>>>);
+pub struct Pattern(Vec<PatternPart<Vec<PatternPart<CharSet>>>>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Token<T> {
+enum PatternPart<T> {
     /// Any number of names, or of characters.
     Many,
     One(T),
@@ -36,36 +36,40 @@ impl Pattern {
         if text.len() > PATTERN_MAX || text.contains(char::is_control) {
             return Err(invalid());
         }
-        let mut tokens = if text.trim_end_matches('/').contains('/') { Vec::new() } else { vec![Token::Many] };
+        let mut tokens = if text.trim_end_matches('/').contains('/') { Vec::new() } else { vec![PatternPart::Many] };
         for part in text.split('/').filter(|part| !matches!(*part, "" | ".")) {
-            tokens.push(if part == "**" { Token::Many } else { Token::One(parse_name(part).ok_or_else(invalid)?) });
+            tokens.push(if part == "**" {
+                PatternPart::Many
+            } else {
+                PatternPart::One(parse_name(part).ok_or_else(invalid)?)
+            });
         }
-        tokens.push(Token::Many);
+        tokens.push(PatternPart::Many);
         Ok(Self(tokens))
     }
 
     #[must_use]
     pub fn matches(&self, path: &str) -> bool {
         let has = |set: &CharSet, c: char| set.ranges.iter().any(|range| (range.0..=range.1).contains(&c));
-        let is_name = |tokens: &Vec<Token<CharSet>>, name: &str| {
+        let is_name = |tokens: &Vec<PatternPart<CharSet>>, name: &str| {
             matches(tokens, name.chars(), |set, c| has(set, c) != set.is_negated)
         };
         self.0.is_empty() || matches(&self.0, path.split('/'), is_name)
     }
 }
 
-fn parse_name(text: &str) -> Option<Vec<Token<CharSet>>> {
+fn parse_name(text: &str) -> Option<Vec<PatternPart<CharSet>>> {
     let (mut tokens, mut chars) = (Vec::new(), text.chars());
     while let Some(c) = chars.next() {
         tokens.push(match c {
-            '*' => Token::Many,
-            '?' => Token::One(CharSet { ranges: Vec::new(), is_negated: true }),
+            '*' => PatternPart::Many,
+            '?' => PatternPart::One(CharSet { ranges: Vec::new(), is_negated: true }),
             '[' => {
                 let (set, rest) = chars.as_str().split_once(']')?;
                 chars = rest.chars();
-                Token::One(parse_set(set))
+                PatternPart::One(parse_set(set))
             }
-            c => Token::One(CharSet { ranges: vec![(c, c)], is_negated: false }),
+            c => PatternPart::One(CharSet { ranges: vec![(c, c)], is_negated: false }),
         });
     }
     Some(tokens)
@@ -87,17 +91,21 @@ fn parse_set(text: &str) -> CharSet {
 }
 
 /// After a mismatch, only the last `Many` takes one more item. So no pattern needs exponential time.
-fn matches<T, I: Iterator + Clone>(tokens: &[Token<T>], mut items: I, is_match: impl Fn(&T, I::Item) -> bool) -> bool {
+fn matches<T, I: Iterator + Clone>(
+    tokens: &[PatternPart<T>],
+    mut items: I,
+    is_match: impl Fn(&T, I::Item) -> bool,
+) -> bool {
     let mut at = 0;
     let mut retry: Option<(usize, I)> = None;
     loop {
-        if let Some(Token::Many) = tokens.get(at) {
+        if let Some(PatternPart::Many) = tokens.get(at) {
             at += 1;
             retry = Some((at, items.clone()));
             continue;
         }
         let Some(item) = items.next() else { return at == tokens.len() };
-        if let Some(Token::One(token)) = tokens.get(at)
+        if let Some(PatternPart::One(token)) = tokens.get(at)
             && is_match(token, item)
         {
             at += 1;

@@ -28,7 +28,7 @@ pub struct JobExplanation {
     /// Whether at least one node could run the job if that node were idle.
     pub fits_somewhere: bool,
     /// Every node with the requirements that it does not meet. The node that comes closest is first.
-    pub nodes: Vec<NodeLacks>,
+    pub nodes: Vec<UnmetRequirements>,
     /// Unreachable nodes that have files which the job waits for. Empty if the job does not wait for files.
     pub files_on: Vec<AbsentNode>,
     /// The quota that the job waits for. Absent if there is none.
@@ -47,7 +47,7 @@ pub struct AbsentNode {
 
 /// The requirements of a job that one node does not meet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct NodeLacks {
+pub struct UnmetRequirements {
     pub node: NodeRef,
     /// Whether the node will be able to run the job later without a change, because it is only busy or unreachable.
     pub is_passing: bool,

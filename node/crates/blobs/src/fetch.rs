@@ -172,17 +172,17 @@ pub async fn fetch_with<O: OpenStream>(
     let tally = Tally::default();
     loop {
         let mut changes = store.inner.fetches.changed.subscribe();
-        // The blobs are claimed before the store is checked. Otherwise a blob that another fetch completes in between
+        // The blobs are reserved before the store is checked. Otherwise a blob that another fetch completes in between
         // would be fetched again.
-        let claim = Claim::of(store, rest.keys().copied());
+        let guard = DownloadGuard::of(store, rest.keys().copied());
         let absent = blocking(store, rest.values().copied().collect(), absent).await;
         rest = absent.into_iter().map(|wanted| (wanted.id, wanted)).collect();
         if rest.is_empty() {
             return Ok(tally.fetched());
         }
-        let mine: Vec<Wanted> = rest.values().filter(|wanted| claim.ids.contains(&wanted.id)).copied().collect();
+        let mine: Vec<Wanted> = rest.values().filter(|wanted| guard.ids.contains(&wanted.id)).copied().collect();
         if mine.is_empty() {
-            drop(claim);
+            drop(guard);
             // This cannot fail, because the sender is part of the store, which is borrowed here.
             let _ = changes.changed().await;
             continue;
@@ -234,38 +234,38 @@ pub(super) async fn joined<R>(task: tokio::task::JoinHandle<R>) -> R {
 /// The blobs that are currently being fetched by any fetch of this store.
 #[derive(Default)]
 pub(super) struct Fetches {
-    claimed: Mutex<HashSet<ContentId>>,
+    reserved: Mutex<HashSet<ContentId>>,
     changed: watch::Sender<u64>,
 }
 
 impl Fetches {
     pub(super) fn contains(&self, id: ContentId) -> bool {
-        lock(&self.claimed).contains(&id)
+        lock(&self.reserved).contains(&id)
     }
 }
 
 /// The exclusive right of one fetch to download some blobs. It is released when this value is dropped.
-struct Claim<'a> {
+struct DownloadGuard<'a> {
     fetches: &'a Fetches,
     ids: HashSet<ContentId>,
 }
 
-impl<'a> Claim<'a> {
+impl<'a> DownloadGuard<'a> {
     fn of(store: &'a BlobStore, ids: impl Iterator<Item = ContentId>) -> Self {
         let fetches = &store.inner.fetches;
-        let mut claimed = lock(&fetches.claimed);
-        Self { fetches, ids: ids.filter(|&id| claimed.insert(id)).collect() }
+        let mut reserved = lock(&fetches.reserved);
+        Self { fetches, ids: ids.filter(|&id| reserved.insert(id)).collect() }
     }
 }
 
-impl Drop for Claim<'_> {
+impl Drop for DownloadGuard<'_> {
     fn drop(&mut self) {
         if self.ids.is_empty() {
             return;
         }
-        let mut claimed = lock(&self.fetches.claimed);
-        claimed.retain(|id| !self.ids.contains(id));
-        drop(claimed);
+        let mut reserved = lock(&self.fetches.reserved);
+        reserved.retain(|id| !self.ids.contains(id));
+        drop(reserved);
         self.fetches.changed.send_modify(|changes| *changes += 1);
     }
 }

@@ -1,6 +1,6 @@
 //! The execution of one fetch. There is one worker with one stream per provider, and all of them run in one task.
 //! Hashing and writing happen on blocking threads. `fetch.rs` starts it with a plan for the blobs that this fetch has
-//! claimed.
+//! reserved.
 
 use std::collections::BTreeMap;
 use std::io;

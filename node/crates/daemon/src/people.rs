@@ -4,7 +4,7 @@
 use std::sync::{Arc, PoisonError};
 
 use proto::GroupSpec;
-use proto::people::{Actor, Key, Ledger, Level, PEOPLE, Policy, Refusal};
+use proto::people::{AccessError, Actor, Key, Ledger, Level, PEOPLE, Policy};
 use tokio::sync::watch;
 
 use crate::error::NodeError;
@@ -54,18 +54,18 @@ impl NodeHandle {
     ///
     /// # Errors
     /// [`NodeError`].
-    pub async fn check_quotas(&self, spec: &GroupSpec) -> Result<Result<(), Refusal>, NodeError> {
+    pub async fn check_quotas(&self, spec: &GroupSpec) -> Result<Result<(), AccessError>, NodeError> {
         let policy = self.policy()?;
         let limits_queue = policy.quotas_of(&spec.user, &spec.project).iter().any(|(_, quota)| quota.queued.is_some());
         let ledger = if limits_queue { self.ledger().await? } else { Ledger::default() };
-        Ok(policy.check_submission(&ledger, spec).map_err(Refusal::Quota))
+        Ok(policy.check_submission(&ledger, spec).map_err(AccessError::Quota))
     }
 
     /// Checks work that is submitted on behalf of `spec.user` without a request, such as the run of a schedule.
     ///
     /// # Errors
     /// [`NodeError`].
-    pub async fn admit(&self, spec: &GroupSpec) -> Result<Result<(), Refusal>, NodeError> {
+    pub async fn admit(&self, spec: &GroupSpec) -> Result<Result<(), AccessError>, NodeError> {
         match self.policy()?.check(&Actor::user(&spec.user), &spec.project, Level::Write) {
             Ok(_) => self.check_quotas(spec).await,
             Err(refusal) => Ok(Err(refusal)),

@@ -24,9 +24,9 @@ const EVALUATE: &str = "evaluate";
 const RETRAIN: &str = "retrain";
 
 type Request = hyper::Request<Payload>;
-type Answer = Result<Response, HttpError>;
+type HttpResult = Result<Response, HttpError>;
 
-pub(crate) async fn respond(pool: &Arc<Pool>, request: response::Request) -> Answer {
+pub(crate) async fn respond(pool: &Arc<Pool>, request: response::Request) -> HttpResult {
     let (head, incoming) = request.into_parts();
     let is_from_browser = head.headers.contains_key(names::ORIGIN);
     let payload = body::read(incoming, header(&head.headers, "content-encoding"), &pool.body_budget).await?;
@@ -38,7 +38,7 @@ pub(crate) async fn respond(pool: &Arc<Pool>, request: response::Request) -> Ans
     Ok(response)
 }
 
-async fn route(pool: &Arc<Pool>, request: Request) -> Answer {
+async fn route(pool: &Arc<Pool>, request: Request) -> HttpResult {
     let uri = request.uri().clone();
     let path: Vec<&str> = uri.path().split('/').filter(|part| !part.is_empty()).collect();
     let method = if request.method() == Method::HEAD { Method::GET } else { request.method().clone() };
@@ -108,7 +108,7 @@ fn model(pool: &Pool, name: &str, version: Option<&str>) -> Result<Target, HttpE
     })
 }
 
-async fn call_by_name(pool: &Arc<Pool>, name: &str, request: Request) -> Answer {
+async fn call_by_name(pool: &Arc<Pool>, name: &str, request: Request) -> HttpResult {
     let target = entrypoint(pool, name).or_else(|| source(pool, name, None));
     let target = target.ok_or_else(|| unknown_name(pool, name))?;
     match name {
@@ -137,7 +137,7 @@ fn accepted() -> Response {
     response::json(StatusCode::ACCEPTED, &json!({}))
 }
 
-async fn inference_route(pool: &Arc<Pool>, method: &str, path: &[&str], request: Request) -> Answer {
+async fn inference_route(pool: &Arc<Pool>, method: &str, path: &[&str], request: Request) -> HttpResult {
     let (name, version, action) = match (method, path) {
         ("GET", []) => {
             let extensions = ["binary_tensor_data", "model_repository", "generate"];
@@ -217,7 +217,7 @@ fn prepare(
     Ok((Call { target, payload, json_bytes, rows, batch_rows, reply }, receiver))
 }
 
-async fn call(pool: &Pool, target: Target, request: Request) -> Answer {
+async fn call(pool: &Pool, target: Target, request: Request) -> HttpResult {
     let accepted_encoding = request.headers().get(names::ACCEPT_ENCODING).cloned();
     let (call, reply) = prepare(pool, target, request)?;
     if target.operation == Operation::Unload {

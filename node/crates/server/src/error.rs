@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use api::error::{ErrorBody, ErrorCode, ErrorResponse};
 use blobs::BlobError;
 use daemon::{NodeError, SecretError};
-use proto::people::{Refusal, Resource};
+use proto::people::{AccessError, Resource};
 use store::StoreError;
 
 /// Of a message with more bytes than this, only both ends are sent.
@@ -187,16 +187,18 @@ pub(crate) type ApiResult<T> = Result<axum::Json<T>, ApiError>;
 #[derive(Clone)]
 pub(crate) struct Refused(pub(crate) String);
 
-impl From<Refusal> for ApiError {
-    fn from(refusal: Refusal) -> Self {
+impl From<AccessError> for ApiError {
+    fn from(refusal: AccessError) -> Self {
         let hint = match &refusal {
-            Refusal::Disabled(_) => "ask an admin",
-            Refusal::NotMember { .. } | Refusal::Level { .. } => "ask an admin of the project or of the cluster",
-            Refusal::OtherProject(_) => "name that project with --project, or use another token",
-            Refusal::Scope { .. } => "use a terminal without FNODE_TOKEN, or a token with a higher scope",
-            Refusal::NotOwner { .. } => "ask that user, or an admin",
-            Refusal::NotAdmin(_) => "fnode user list shows the admins",
-            Refusal::Quota(reached) => match reached.resource {
+            AccessError::Disabled(_) => "ask an admin",
+            AccessError::NotMember { .. } | AccessError::Level { .. } => {
+                "ask an admin of the project or of the cluster"
+            }
+            AccessError::OtherProject(_) => "name that project with --project, or use another token",
+            AccessError::Scope { .. } => "use a terminal without FNODE_TOKEN, or a token with a higher scope",
+            AccessError::NotOwner { .. } => "ask that user, or an admin",
+            AccessError::NotAdmin(_) => "fnode user list shows the admins",
+            AccessError::Quota(reached) => match reached.resource {
                 Resource::Cpus | Resource::Gpus => "request less, or ask an admin for a higher quota",
                 Resource::Queued => "submit fewer jobs at a time, or ask an admin for a higher quota",
                 Resource::Stored => "remove old versions, or ask an admin for a higher quota",

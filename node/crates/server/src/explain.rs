@@ -10,7 +10,7 @@ use proto::view::Presence;
 use proto::{ByteSize, JobId, NodeId};
 
 use super::describe::Names;
-use api::explain::{AbsentNode, JobExplanation, NodeLacks};
+use api::explain::{AbsentNode, JobExplanation, UnmetRequirements};
 use api::job::JobStatus;
 use daemon::ViewSnapshot;
 
@@ -27,10 +27,10 @@ pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRec
         (UnmetRequirement::NotAccepting, Some(present)) => present.not_accepting_reason(),
         _ => unmet_text(unmet, &requirement),
     };
-    let nodes: Vec<NodeLacks> = explanation
+    let nodes: Vec<UnmetRequirements> = explanation
         .nodes
         .iter()
-        .map(|(node, lacks)| NodeLacks {
+        .map(|(node, lacks)| UnmetRequirements {
             node: names.of(*node),
             is_passing: lacks.iter().all(UnmetRequirement::is_passing),
             lacks: lacks.iter().filter(|unmet| !is_implied(unmet, lacks)).map(|unmet| text(*node, unmet)).collect(),
@@ -123,7 +123,7 @@ pub(crate) fn clock_time(unix_ms: u64) -> String {
     if now.starts_with(day) { format!("{time} UTC") } else { format!("{day} {time} UTC") }
 }
 
-fn sentences(explanation: &Explanation, nodes: &[NodeLacks], names: &Names) -> (String, String) {
+fn sentences(explanation: &Explanation, nodes: &[UnmetRequirements], names: &Names) -> (String, String) {
     let at = explanation.worker.map(|node| names.name(node)).unwrap_or_else(|| "a node".to_owned());
     let state: JobStatus = explanation.state.into();
     match state {

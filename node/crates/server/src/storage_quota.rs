@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use daemon::{NodeError, NodeHandle};
-use proto::people::{Holder, Refusal};
+use proto::people::{AccessError, Holder};
 use proto::version::AssetKind;
 
 use crate::blocking::blocking;
@@ -69,5 +69,5 @@ pub(crate) async fn check_storage(
         return Ok(());
     }
     let stored = Stored::read(node, registered).await?;
-    Ok(policy.check_storage((user, project), bytes, |holder| stored.of(holder)).map_err(Refusal::Quota)?)
+    Ok(policy.check_storage((user, project), bytes, |holder| stored.of(holder)).map_err(AccessError::Quota)?)
 }

@@ -16,6 +16,7 @@ use proto::snapshot::{
 };
 use proto::{ContentId, JobId};
 
+use super::cache_entries;
 use super::cell::{self, IndexMetadata, InlineAt};
 use super::error::{StoreError, TableError};
 use super::fold::Fold;
@@ -26,7 +27,6 @@ use super::medium::{self, DRAFT, Medium, NAME_DRAFT};
 use super::query;
 use super::recover::io_error;
 use super::table::{Batch, Order, Table};
-use super::values;
 
 /// Number of bytes per read or write.
 const PIECE_BYTES: usize = 1 << 20;
@@ -129,7 +129,7 @@ pub(crate) fn make(
         put_record(RecordKey::Cluster, record)?;
     }
     for_each(table, keys::VALUES, |key, cell| {
-        let (key, record) = values::open(table, key, cell)?;
+        let (key, record) = cache_entries::open(table, key, cell)?;
         put_record(RecordKey::CacheEntry(key), Record::CacheEntry(record))
     })?;
     for_each(table, keys::DOCUMENTS, |key, cell| {

@@ -12,12 +12,12 @@ use proto::record::{GroupRecord, Record, RecordKey, Records, Stamp, apply, apply
 use proto::snapshot::SnapshotPart;
 use proto::{CacheRecord, ContentId, GroupId, JobId};
 
+use super::cache_entries;
 use super::cell::{self, InlineAt, Pieces, ProjectUse};
 use super::error::TableError;
 use super::inline;
 use super::keys;
 use super::table::{Batch, Table};
-use super::values;
 
 /// The records as they are after a batch of entries.
 pub(crate) struct Fold<'a> {
@@ -115,7 +115,7 @@ impl<'a> Fold<'a> {
                 }
                 (RecordKey::Job(job), _) => self.index_unknown_group(batch, *job)?,
                 (RecordKey::CacheEntry(key), Record::CacheEntry(now)) => {
-                    values::index(batch, *key, cell.stored_value.as_ref(), now);
+                    cache_entries::index(batch, *key, cell.stored_value.as_ref(), now);
                 }
                 _ => {}
             }

@@ -14,6 +14,7 @@
 //! Deliberately absent: blobs, secrets, the identity key, and any rule.
 
 mod base;
+mod cache_entries;
 mod cell;
 mod commits;
 mod digest;
@@ -32,7 +33,6 @@ mod recover;
 mod scan;
 mod sled_table;
 mod table;
-mod values;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -48,11 +48,11 @@ use proto::view::LiveGroup;
 use proto::{CacheKey, CacheRecord, ContentId, GroupId, Hlc, Member, NodeId};
 use tokio::sync::{mpsc, oneshot};
 
+pub use cache_entries::CacheEntryRow;
 pub use commits::CommitQueue;
 pub use error::{StoreError, TableError};
 pub use query::{GroupFilter, Parts, ProjectSummary};
 pub use sled_table::panic_is_contained;
-pub use values::CacheEntryRow;
 
 use frozen::LiveTable;
 use home::Home;
@@ -458,16 +458,20 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::Index`].
-    pub fn value(&self, key: CacheKey) -> Result<Option<CacheRecord>, StoreError> {
-        self.query(|table| values::value(table, key))
+    pub fn cache_entry(&self, key: CacheKey) -> Result<Option<CacheRecord>, StoreError> {
+        self.query(|table| cache_entries::get(table, key))
     }
 
     /// Returns up to `limit` cached results, sorted by key, starting after `after`.
     ///
     /// # Errors
     /// [`StoreError::Index`].
-    pub fn values(&self, after: Option<CacheKey>, limit: usize) -> Result<Vec<(CacheKey, CacheRecord)>, StoreError> {
-        self.query(|table| values::page(table, after, limit))
+    pub fn cache_entries(
+        &self,
+        after: Option<CacheKey>,
+        limit: usize,
+    ) -> Result<Vec<(CacheKey, CacheRecord)>, StoreError> {
+        self.query(|table| cache_entries::page(table, after, limit))
     }
 
     /// Returns up to `limit` cached results of `function`, newest first. Only results created before `before_unix_ms`
@@ -481,7 +485,7 @@ impl Store {
         before_unix_ms: u64,
         limit: usize,
     ) -> Result<Vec<CacheEntryRow>, StoreError> {
-        self.query(|table| values::of_function(table, function, before_unix_ms, limit))
+        self.query(|table| cache_entries::of_function(table, function, before_unix_ms, limit))
     }
 
     /// Returns the record of the cluster as a whole.

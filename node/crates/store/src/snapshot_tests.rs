@@ -195,7 +195,7 @@ fn content_of(store: &Store) -> Reported {
     // Runtime information must be available if any entry contained it.
     let infos = (0..3).map(|number| ContentId::of(&runtime_info(number)));
     inline.extend(infos.map(|content| (content, store.inline(content).expect("readable"))));
-    for (key, record) in store.values(None, 100).expect("sound") {
+    for (key, record) in store.cache_entries(None, 100).expect("sound") {
         let named = record.values.values().map(|value| value.content);
         inline.extend(named.map(|content| (content, store.inline(content).expect("readable"))));
         records.insert(RecordKey::CacheEntry(key), Record::CacheEntry(record));

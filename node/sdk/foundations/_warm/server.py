@@ -34,7 +34,7 @@ _MEMORY_SHARE_MIN = 0.05
 _fork_without_handlers = ctypes.PyDLL(None).fork
 
 
-class _Refusal(Exception):
+class _ColdStartError(Exception):
     """The jobs of this server must start cold. The text completes the sentence "This job starts cold, because"."""
 
 
@@ -46,13 +46,13 @@ def main() -> NoReturn:
     server_pid = os.getpid()
     try:
         if sys.argv[1] != _VERSION:
-            raise _Refusal("the runner has another version than the node; restart the node when it is idle")
+            raise _ColdStartError("the runner has another version than the node; restart the node when it is idle")
         # A job must not free the server, because the kernel would copy each page that this changes.
         server = _Server(control)
         command = server.serve()
     except Exception as error:
         if os.getpid() == server_pid:
-            reason = str(error) if isinstance(error, _Refusal) else "its server has failed: {!r}".format(error)
+            reason = str(error) if isinstance(error, _ColdStartError) else "its server has failed: {!r}".format(error)
             control.send("refused {}".format(reason).encode(errors="replace"))
         os._exit(1)
     program.run(command)
@@ -86,7 +86,7 @@ class _Server:
             reading, writing = os.pipe()
             child = _fork_without_handlers()
             if child < 0:
-                raise _Refusal("its server cannot create a process")
+                raise _ColdStartError("its server cannot create a process")
             if child == 0:
                 os.close(reading)
                 self._reports.close()
@@ -96,7 +96,7 @@ class _Server:
             os.waitpid(child, 0)
             pid = os.read(reading, spare.PID_BYTES)
             if not pid.strip().isdigit():
-                raise _Refusal("its server cannot create an isolated process")
+                raise _ColdStartError("its server cannot create an isolated process")
             self._control.send(b"spare " + pid.strip())
             self._wait_until_used(reading)
             os.close(reading)
@@ -113,7 +113,7 @@ class _Server:
             if self._control.fileno() in ready:
                 os._exit(0)
             if not ready and _is_memory_short():
-                raise _Refusal("the machine has little free memory")
+                raise _ColdStartError("the machine has little free memory")
             if pipe in ready:
                 break
             self._read_reports()
@@ -127,7 +127,7 @@ class _Server:
     def _read_reports(self) -> None:
         for report in learning.receive(self._reports):
             if report.startswith(learning.REFUSAL):
-                raise _Refusal(report[len(learning.REFUSAL) :])
+                raise _ColdStartError(report[len(learning.REFUSAL) :])
             if report in self._seen or len(self._seen) >= _NAMES_MAX:
                 continue
             self._seen.add(report)

@@ -126,7 +126,7 @@ impl Archives {
 pub(crate) async fn deliver(archives: &Archives, key: CacheKey, place: &Place) -> Ran {
     let local_error = |error: NodeError| Ran::Failed(Failure::Here(error.to_string()));
     let context = archives.context.clone();
-    let known = match blocking(move || Ok(context.store.value(key)?.unwrap_or_default())).await {
+    let known = match blocking(move || Ok(context.store.cache_entry(key)?.unwrap_or_default())).await {
         Ok(known) => known,
         Err(error) => return local_error(error),
     };
@@ -142,7 +142,7 @@ pub(crate) async fn deliver(archives: &Archives, key: CacheKey, place: &Place) -
 }
 
 fn is_purged(archives: &Archives, key: CacheKey) -> bool {
-    let known = archives.context.store.value(key).ok().flatten();
+    let known = archives.context.store.cache_entry(key).ok().flatten();
     known.is_some_and(|known| known.values.is_empty())
 }
 

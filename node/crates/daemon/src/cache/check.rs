@@ -74,7 +74,7 @@ fn look(cache: &Cache, after: Option<CacheKey>) -> Result<Checked, NodeError> {
         if checked.values >= VALUES_MAX as u64 || checked.bytes >= BYTES_MAX {
             return Ok(checked);
         }
-        let known = cache.context.store.value(key)?.unwrap_or_default();
+        let known = cache.context.store.cache_entry(key)?.unwrap_or_default();
         // A result that is not in the log yet has just been written by a program.
         let counting = cache.trust.counting(&known, unix_ms());
         let is_here = counting.iter().find(|(_, note)| files.names(key, note.content));

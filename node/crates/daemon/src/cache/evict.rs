@@ -83,7 +83,7 @@ fn candidates(cache: &Cache) -> Result<(u64, Vec<Held>), NodeError> {
     let held_bytes = held.iter().map(|held| held.bytes).sum();
     let mut kept = Vec::new();
     for held in &held {
-        kept.push(cache.context.store.value(held.key)?.is_some_and(|record| record.is_kept()));
+        kept.push(cache.context.store.cache_entry(held.key)?.is_some_and(|record| record.is_kept()));
     }
     let mut kept = kept.into_iter();
     held.retain(|_| !kept.next().unwrap_or_default());

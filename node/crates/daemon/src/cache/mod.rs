@@ -210,7 +210,7 @@ impl Cache {
         self.blocking(move |cache| {
             let mut near: BTreeMap<NodeId, ByteSize> = BTreeMap::new();
             for key in keys {
-                let known = cache.context.store.value(key)?.unwrap_or_default();
+                let known = cache.context.store.cache_entry(key)?.unwrap_or_default();
                 let Some((maker, entry)) = known.canonical(unix_ms()).filter(|(_, entry)| !entry.is_inline()) else {
                     continue;
                 };
@@ -233,7 +233,7 @@ enum LocalState {
 }
 
 fn find_on_disk(cache: &Cache, key: CacheKey, reader: Option<&Reader>) -> Result<LocalState, NodeError> {
-    let mut fresh = fresh(&cache.context.store.value(key)?.unwrap_or_default());
+    let mut fresh = fresh(&cache.context.store.cache_entry(key)?.unwrap_or_default());
     fresh.retain(|(_, entry)| cache.trust.is_trusted(&entry.user, reader));
     for (maker, entry) in &fresh {
         // A program sends a request if it found no valid record file. So the bytes on this disk may be damaged, and
@@ -299,7 +299,7 @@ fn write_record(
     };
     written.map_err(|source| NodeError::Cache { dir: cache.context.home.cache(), source })?;
     // A purge at the same time has not found the new record file, so it must be removed here.
-    let known = cache.context.store.value(key)?.unwrap_or_default();
+    let known = cache.context.store.cache_entry(key)?.unwrap_or_default();
     let is_known = known.values.values().any(|value| value.content == entry.content);
     if !is_known {
         files.remove(key);
@@ -315,7 +315,7 @@ fn write_record(
 pub(crate) async fn keep(cache: &Arc<Cache>, offer: Offer, reader: Reader) -> Result<u64, NodeError> {
     let key = offer.key;
     let (entry, inline) = cache.blocking(move |cache| make_durable(cache, offer)).await?;
-    let known = cache.context.store.value(key)?.unwrap_or_default();
+    let known = cache.context.store.cache_entry(key)?.unwrap_or_default();
     let now = unix_ms();
     if known.is_stale(now) {
         cache.context.event_loop.write(Event::CacheEntryPurged { key }).await?;
@@ -427,7 +427,7 @@ pub(crate) fn follow_snapshot(cache: &Arc<Cache>) {
         for key in files.keys().unwrap_or_default() {
             // Do not remove records that a program wrote while no daemon ran: `adopt` adds them to the log.
             let is_ours = files.read(key).is_none_or(|(line, _)| line.node.is_some());
-            let known = cache.context.store.value(key).ok().flatten().unwrap_or_default();
+            let known = cache.context.store.cache_entry(key).ok().flatten().unwrap_or_default();
             if is_ours && !files.refers_to_any(key, &contents(&cache, &known)) {
                 files.remove(key);
             }
@@ -469,7 +469,7 @@ pub(crate) async fn adopt(cache: Arc<Cache>) {
 /// Returns the result if a program stored it while no daemon ran. Removes all other record files that do not match the
 /// log.
 fn take_unlogged(cache: &Cache, key: CacheKey) -> Result<Option<Offer>, NodeError> {
-    let known = cache.context.store.value(key)?.unwrap_or_default();
+    let known = cache.context.store.cache_entry(key)?.unwrap_or_default();
     let contents = contents(cache, &known);
     let files = &cache.files;
     if files.refers_to_any(key, &contents) {
@@ -517,7 +517,7 @@ pub(crate) fn for_each(cache: &Cache, mut visit: impl FnMut(Known)) -> Result<()
     let now = unix_ms();
     let mut after = None;
     loop {
-        let page = cache.context.store.values(after, BATCH)?;
+        let page = cache.context.store.cache_entries(after, BATCH)?;
         for (key, record) in &page {
             if let Some((maker, entry)) = record.canonical(now) {
                 visit(Known { key: *key, maker, note: entry.clone(), is_kept: record.is_kept() });
@@ -537,7 +537,7 @@ pub(crate) fn for_each(cache: &Cache, mut visit: impl FnMut(Known)) -> Result<()
 pub(crate) fn for_each_content(cache: &Cache, mut visit: impl FnMut(ContentId)) -> Result<(), StoreError> {
     let mut after = None;
     loop {
-        let page = cache.context.store.values(after, BATCH)?;
+        let page = cache.context.store.cache_entries(after, BATCH)?;
         page.iter().flat_map(|(_, record)| contents(cache, record)).for_each(&mut visit);
         match page.last() {
             Some((last, _)) if page.len() == BATCH => after = Some(*last),

@@ -25,7 +25,7 @@ pub(super) async fn import(cache: &Arc<Cache>, key: CacheKey, reader: &Reader, n
 }
 
 async fn try_import(cache: &Arc<Cache>, key: CacheKey, reader: &Reader, place: &Place) -> Result<bool, NodeError> {
-    let record = cache.context.store.value(key)?.unwrap_or_default();
+    let record = cache.context.store.cache_entry(key)?.unwrap_or_default();
     if let Some(entry) = cache.trusted_entry(&record, reader) {
         // The log contains the entry, but no node has its bytes.
         let Some(file) = download_result(&cache.archives, place, &entry).await? else { return Ok(false) };

@@ -116,7 +116,7 @@ impl Cache {
     /// [`NodeError::Store`].
     pub fn cached_with_prefix(&self, prefix: &str, limit: usize) -> Result<Vec<Cached>, NodeError> {
         if let Ok(key) = prefix.parse::<CacheKey>() {
-            let record = self.context.store.value(key)?.unwrap_or_default();
+            let record = self.context.store.cache_entry(key)?.unwrap_or_default();
             let known = record.canonical(unix_ms()).map(|(maker, note)| {
                 self.looked_at(Known { key, maker, note: note.clone(), is_kept: record.is_kept() })
             });

@@ -148,7 +148,7 @@ pub(crate) async fn want(
 
 /// Whether a user whom `reader` does not trust has computed a result of `key`.
 fn has_distrusted(cache: &Cache, key: CacheKey, reader: &Reader) -> Result<bool, NodeError> {
-    let (known, trust) = (cache.context.store.value(key)?.unwrap_or_default(), &cache.trust);
+    let (known, trust) = (cache.context.store.cache_entry(key)?.unwrap_or_default(), &cache.trust);
     Ok(known.values.values().any(|value| !trust.is_trusted(&value.user, Some(reader))))
 }
 

@@ -352,7 +352,7 @@ impl Program {
     async fn count_hit(&self, key: CacheKey, project: String, user: String) -> Result<(), NodeError> {
         let cache = self.cache.clone();
         blocking(move || {
-            let known = cache.context.store.value(key)?.unwrap_or_default();
+            let known = cache.context.store.cache_entry(key)?.unwrap_or_default();
             let took_ms = known.canonical(unix_ms()).map_or(0, |(_, value)| value.took_ms);
             cache.hits.note(&project, &user, took_ms);
             Ok(())
@@ -422,7 +422,7 @@ impl Program {
         if self.job.is_some() {
             let (cache, reader) = (self.cache.clone(), self.reader(""));
             let is_of_others = blocking(move || {
-                let (known, trust) = (cache.context.store.value(key)?.unwrap_or_default(), &cache.trust);
+                let (known, trust) = (cache.context.store.cache_entry(key)?.unwrap_or_default(), &cache.trust);
                 let counting = trust.counting(&known, unix_ms());
                 Ok(counting.iter().any(|(_, value)| !trust.is_trusted(&value.user, Some(&reader))))
             });

@@ -1,6 +1,6 @@
 //! What nodes ask each other about Python environments. `jobs/environments` sends and answers these requests.
 
-use exec::environment::{IndexState, Origin, Wish};
+use exec::environment::{EnvironmentNeeds, IndexState, Origin};
 use proto::ContentId;
 use serde::{Deserialize, Serialize};
 
@@ -10,11 +10,11 @@ pub(crate) enum EnvironmentQuestion {
     /// The packages of the environment with this key.
     Packages(String),
     /// Whether the node has such an environment, or could build it.
-    Offer(Wish),
+    Offer(EnvironmentNeeds),
     /// Store the files of the environment with this key as blobs. The answer comes when that is done.
     Pack(String),
     /// Build such an environment. The answer is an offer, and comes when that is done.
-    Build(Wish, BuildOrder),
+    Build(EnvironmentNeeds, BuildOrder),
 }
 
 /// Where the requirements of a job are.
@@ -73,14 +73,19 @@ mod tests {
     #[test]
     fn golden_environment_messages() {
         let (content, key) = (fixtures::samples::content(0xcc), || "1a".to_owned());
-        let wish = Wish { id: key(), glibc: (2, 28), owner: Some("ada".to_owned()), ..Wish::default() };
+        let needs = EnvironmentNeeds {
+            id: key(),
+            glibc: (2, 28),
+            owner: Some("ada".to_owned()),
+            ..EnvironmentNeeds::default()
+        };
         let questions = [
             EnvironmentQuestion::List,
             EnvironmentQuestion::Packages(key()),
-            EnvironmentQuestion::Offer(wish.clone()),
+            EnvironmentQuestion::Offer(needs.clone()),
             EnvironmentQuestion::Pack(key()),
             EnvironmentQuestion::Build(
-                wish,
+                needs,
                 BuildOrder { bundle: content, path: "uv.lock".to_owned(), is_layered: true },
             ),
         ];

@@ -50,7 +50,7 @@ use super::inventory::python::{Interpreter, Pythons, Search, full_version};
 use super::protocol::Account;
 
 pub use self::error::EnvironmentError;
-pub use self::origin::{Glibc, Origin, Wish, platform};
+pub use self::origin::{EnvironmentNeeds, Glibc, Origin, platform};
 pub use self::store::Listed;
 pub use self::travel::{Fetched, Fetching, IndexState, Peers, Sharing, Unpack, say};
 

@@ -1,4 +1,4 @@
-//! The rules for environments that travel between nodes: what a job needs ([`Wish`]), how an environment was made
+//! The rules for environments that travel between nodes: the [`EnvironmentNeeds`] of a job, how an environment was made
 //! ([`Origin`]), and whether one fits the other. Nothing here does I/O. `docs/design/environments.md` has the reasons.
 
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,7 @@ pub type Glibc = (u32, u32);
 
 /// Describes the environment that a job needs, without anything that is specific to one machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wish {
+pub struct EnvironmentNeeds {
     /// A hash of the requirements, the platform, and the settings that choose between versions of a package.
     pub id: String,
     /// The version of Python, such as `3.11`.
@@ -29,7 +29,7 @@ pub struct Wish {
 /// How an environment was made. It is stored beside it as `origin.json`, and is passed on with each copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
-    /// The same as in [`Wish`], like `platform`, `indexes` and `below`.
+    /// The same as in [`EnvironmentNeeds`], like `platform`, `indexes` and `below`.
     pub id: String,
     pub platform: String,
     pub indexes: String,
@@ -50,7 +50,7 @@ pub struct Origin {
     pub obstacle: String,
 }
 
-impl Wish {
+impl EnvironmentNeeds {
     /// Whether the job may use packages that were installed for `owner`. Packages execute code during their
     /// installation, so a node that separates its users takes only what another such node has made for the same user.
     #[must_use]
@@ -118,27 +118,32 @@ mod tests {
     use super::*;
     use crate::environment::IndexState;
 
-    fn pair() -> (Wish, Origin) {
-        let wish = Wish { id: "1a".to_owned(), glibc: (2, 31), user: "ada".to_owned(), ..Wish::default() };
-        (wish, Origin { id: "1a".to_owned(), glibc: (2, 28), ..Origin::default() })
+    fn pair() -> (EnvironmentNeeds, Origin) {
+        let needs = EnvironmentNeeds {
+            id: "1a".to_owned(),
+            glibc: (2, 31),
+            user: "ada".to_owned(),
+            ..EnvironmentNeeds::default()
+        };
+        (needs, Origin { id: "1a".to_owned(), glibc: (2, 28), ..Origin::default() })
     }
 
     #[test]
     fn a_copy_must_fit_the_requirements_the_library_and_the_packages_below() {
-        let (wish, origin) = pair();
-        assert!(wish.accepts(&origin));
-        assert!(!wish.accepts(&Origin { id: "2b".to_owned(), ..origin.clone() }));
-        assert!(!wish.accepts(&Origin { glibc: (2, 34), ..origin.clone() }));
-        assert!(!wish.accepts(&Origin { obstacle: "a link".to_owned(), ..origin.clone() }));
-        let layered = Wish { below: "torch".to_owned(), ..wish.clone() };
+        let (needs, origin) = pair();
+        assert!(needs.accepts(&origin));
+        assert!(!needs.accepts(&Origin { id: "2b".to_owned(), ..origin.clone() }));
+        assert!(!needs.accepts(&Origin { glibc: (2, 34), ..origin.clone() }));
+        assert!(!needs.accepts(&Origin { obstacle: "a link".to_owned(), ..origin.clone() }));
+        let layered = EnvironmentNeeds { below: "torch".to_owned(), ..needs.clone() };
         let partial = Origin { below: "torch".to_owned(), ..origin.clone() };
-        assert!(layered.accepts(&origin) && layered.accepts(&partial) && !wish.accepts(&partial));
+        assert!(layered.accepts(&origin) && layered.accepts(&partial) && !needs.accepts(&partial));
     }
 
     #[test]
     fn packages_of_one_user_never_reach_another() {
         let (shared, _) = pair();
-        let separated = Wish { owner: Some("ada".to_owned()), ..shared.clone() };
+        let separated = EnvironmentNeeds { owner: Some("ada".to_owned()), ..shared.clone() };
         let owners = [None, Some("ada"), Some("bob")];
         assert_eq!(owners.map(|owner| shared.trusts(owner)), [true, true, false]);
         assert_eq!(owners.map(|owner| separated.trusts(owner)), [false, true, false]);
@@ -161,9 +166,9 @@ mod tests {
 
     #[test]
     fn golden_origin() {
-        let (wish, origin) = pair();
+        let (needs, origin) = pair();
         let samples = [
-            Sample::text("wish", &wish, &serde_json::to_string(&wish).unwrap()),
+            Sample::text("needs", &needs, &serde_json::to_string(&needs).unwrap()),
             Sample::text("origin", &origin, &serde_json::to_string(&origin).unwrap()),
         ];
         check("exec.Origin", &samples);

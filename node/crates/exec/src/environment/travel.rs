@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedMutexGuard, watch};
 
 use super::build::Build;
-use super::origin::{self, Origin, Wish, says_offline};
+use super::origin::{self, EnvironmentNeeds, Origin, says_offline};
 use super::store::{KEY_CHARS, PROJECT, VENV};
 use super::{EnvironmentError, Environments, Inner, blocking, copy, packages, recipe};
 use crate::inventory::command;
@@ -42,7 +42,7 @@ pub type Unpack = Box<dyn FnOnce(&Path) -> io::Result<()> + Send>;
 pub trait Peers: Send + Sync {
     /// Brings the files of a suitable environment to this node. With `is_offline`, it may come from other indexes, and
     /// other nodes are asked to build it. Writes its steps to `log` with [`say`].
-    fn fetch<'a>(&'a self, wish: &'a Wish, is_offline: bool, log: &'a Path) -> Fetching<'a>;
+    fn fetch<'a>(&'a self, needs: &'a EnvironmentNeeds, is_offline: bool, log: &'a Path) -> Fetching<'a>;
 }
 
 /// An environment of another node whose files are on this node.
@@ -57,12 +57,12 @@ pub struct Fetched {
 /// For whom an environment is made, and who can help.
 #[derive(Clone, Default)]
 pub struct Sharing {
-    /// The same as in [`Wish`], like `owner`.
+    /// The same as in [`EnvironmentNeeds`], like `owner`.
     pub user: String,
     pub owner: Option<String>,
     /// `None` if this node is alone, or shares no environments.
     pub peers: Option<Arc<dyn Peers>>,
-    /// If another node has asked for the environment: [`Wish::below`] of that node.
+    /// If another node has asked for the environment: [`EnvironmentNeeds::below`] of that node.
     pub below: Option<String>,
 }
 
@@ -83,9 +83,9 @@ pub(super) struct Travel {
 }
 
 /// Counts a build in [`Travel::waiting`].
-struct Waiting<'a>(&'a watch::Sender<usize>);
+struct WaitingBuild<'a>(&'a watch::Sender<usize>);
 
-impl Drop for Waiting<'_> {
+impl Drop for WaitingBuild<'_> {
     fn drop(&mut self) {
         self.0.send_modify(|count| *count -= 1);
     }
@@ -162,9 +162,9 @@ impl Inner {
     /// Fills the prepared directory of `build`, and writes its origin. Returns the tool that installed the packages.
     pub(super) async fn fill(&self, build: &Arc<Build>, place: &Place) -> Result<String, EnvironmentError> {
         let asked = Arc::clone(build);
-        let wish = blocking(move || wish(&asked)).await?;
+        let needs = blocking(move || needs(&asked)).await?;
         let copied = match &build.sharing.peers {
-            Some(peers) => self.install_or_copy(build, place, &wish, peers.as_ref()).await?,
+            Some(peers) => self.install_or_copy(build, place, &needs, peers.as_ref()).await?,
             None => {
                 build.create().await?;
                 build.install().await.map(|()| None)?
@@ -174,8 +174,8 @@ impl Inner {
         blocking(move || {
             let _held = held;
             let origin = match copied {
-                Some(origin) => Origin { owner: wish.owner, ..origin },
-                None => own_origin(&build, wish),
+                Some(origin) => Origin { owner: needs.owner, ..origin },
+                None => own_origin(&build, needs),
             };
             let written = build.store.write_origin(&build.key, &origin);
             written.map(|()| origin.tool).map_err(|error| EnvironmentError::io(&build.store.place(&build.key), &error))
@@ -188,11 +188,11 @@ impl Inner {
         &self,
         build: &Arc<Build>,
         place: &Place,
-        wish: &Wish,
+        needs: &EnvironmentNeeds,
         peers: &dyn Peers,
     ) -> Result<Option<Origin>, EnvironmentError> {
         let log = Build::log_file(&build.store, &build.key);
-        if let Ok(fetched) = peers.fetch(wish, false, &log).await {
+        if let Ok(fetched) = peers.fetch(needs, false, &log).await {
             match restore(build, place, fetched).await {
                 Ok(origin) => return Ok(Some(origin)),
                 Err(error) => say(&log, &format!("cannot use the copy: {error}")),
@@ -202,7 +202,7 @@ impl Inner {
         let fetched = {
             let (stage, watched) = watch::channel(Stage::Creating);
             let own = install(build, &stage);
-            let others = self.ask_if_offline(build, wish, peers, watched);
+            let others = self.ask_if_offline(build, needs, peers, watched);
             tokio::pin!(own, others);
             let (installed, fetched) = tokio::select! {
                 installed = &mut own => match installed {
@@ -237,7 +237,7 @@ impl Inner {
     async fn ask_if_offline(
         &self,
         build: &Build,
-        wish: &Wish,
+        needs: &EnvironmentNeeds,
         peers: &dyn Peers,
         mut stage: watch::Receiver<Stage>,
     ) -> Result<Fetched, Option<String>> {
@@ -259,8 +259,8 @@ impl Inner {
         let log = Build::log_file(&build.store, &build.key);
         say(&log, "this node cannot download the packages, so it asks the other nodes");
         self.travel.waiting.send_modify(|count| *count += 1);
-        let _waiting = Waiting(&self.travel.waiting);
-        peers.fetch(wish, true, &log).await
+        let _waiting = WaitingBuild(&self.travel.waiting);
+        peers.fetch(needs, true, &log).await
     }
 
     async fn is_index_missing(&self, build: &Build) -> bool {
@@ -318,7 +318,7 @@ async fn restore(build: &Arc<Build>, place: &Place, fetched: Fetched) -> Result<
 }
 
 /// Blocks, because it runs the interpreter.
-fn wish(build: &Build) -> Wish {
+fn needs(build: &Build) -> EnvironmentNeeds {
     let mut ask = Command::new(&build.interpreter);
     ask.args(["-I", "-S", "-c", ASK]);
     let output = command::run(&mut ask, ASK_LIMIT).ok().and_then(|done| done.success()).unwrap_or_default();
@@ -332,7 +332,7 @@ fn wish(build: &Build) -> Wish {
         build.recipe.hash_into(hasher);
         build.settings.hash_choices_into(hasher);
     });
-    Wish {
+    EnvironmentNeeds {
         id,
         python,
         platform,
@@ -351,9 +351,9 @@ pub(super) fn digest(add: impl FnOnce(&mut blake3::Hasher)) -> String {
 }
 
 /// The origin of an environment that this node has just built. Blocks.
-fn own_origin(build: &Build, wish: Wish) -> Origin {
-    let (glibc, obstacle) = copy::examine(&build.store.place(&build.key), &build.key, wish.glibc);
-    let Wish { id, platform, indexes, below, owner, .. } = wish;
+fn own_origin(build: &Build, needs: EnvironmentNeeds) -> Origin {
+    let (glibc, obstacle) = copy::examine(&build.store.place(&build.key), &build.key, needs.glibc);
+    let EnvironmentNeeds { id, platform, indexes, below, owner, .. } = needs;
     Origin {
         id,
         platform,

@@ -15,7 +15,7 @@ use daemon::{NodeHandle, unix_ms};
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use proto::JobId;
-use proto::people::Refusal;
+use proto::people::AccessError;
 
 use super::{Area, Right, area, right};
 use crate::API_PREFIX;
@@ -208,7 +208,7 @@ fn check_route(caller: &Caller, rights: &Rights, right: Right) -> Result<(), Api
         Right::Admin => Ok(policy.check_admin(actor)?),
         Right::Owner if !is_owner => Err(forbidden(caller)),
         Right::ProjectAdmin if !is_owner && !policy.is_set_up() && !rights.is_admin() => Err(forbidden(caller)),
-        _ if actor.scope < Level::Write => Err(Refusal::Scope { has: actor.scope, needs: Level::Write }.into()),
+        _ if actor.scope < Level::Write => Err(AccessError::Scope { has: actor.scope, needs: Level::Write }.into()),
         _ => Ok(()),
     }
 }

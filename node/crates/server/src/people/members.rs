@@ -9,7 +9,7 @@ use api::submit::check_project;
 use axum::extract::State;
 use axum::{Extension, Json};
 use daemon::{NodeError, NodeHandle};
-use proto::people::{Holder, Key, Quota, Refusal};
+use proto::people::{AccessError, Holder, Key, Quota};
 use proto::pipeline::PIPELINES;
 use proto::schedule::SCHEDULES;
 use proto::service::SERVICES;
@@ -98,7 +98,7 @@ async fn check_may_close(edit: &Edit<'_>, project: &str) -> Result<(), ApiError>
     }
     policy.check(actor, project, Level::Write)?;
     if actor.scope < Level::Admin {
-        return Err(Refusal::Scope { has: actor.scope, needs: Level::Admin }.into());
+        return Err(AccessError::Scope { has: actor.scope, needs: Level::Admin }.into());
     }
     let (node, name, user) = (edit.node.clone(), project.to_owned(), actor.user.clone());
     let is_common = matches!(project, "default" | "tensorboard");

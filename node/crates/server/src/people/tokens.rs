@@ -10,7 +10,7 @@ use api::submit::check_project;
 use axum::extract::State;
 use axum::{Extension, Json};
 use daemon::{NodeError, NodeHandle, unix_ms};
-use proto::people::{Actor, Key, Refusal, TOKEN_PREFIX, Token, token_hash};
+use proto::people::{AccessError, Actor, Key, TOKEN_PREFIX, Token, token_hash};
 
 use super::users::is_added;
 use super::{Edit, check_count, check_text, set, unset};
@@ -80,7 +80,7 @@ fn checked(rights: &Rights, request: TokenRequest) -> Result<Token, ApiError> {
     }
     check_manages_tokens(actor)?;
     if let Some(only) = actor.project.as_ref().filter(|only| **only != request.project) {
-        return Err(Refusal::OtherProject(only.clone()).into());
+        return Err(AccessError::OtherProject(only.clone()).into());
     }
     let user = if request.user.is_empty() { actor.user.clone() } else { request.user };
     if user != actor.user {
@@ -105,8 +105,8 @@ fn checked(rights: &Rights, request: TokenRequest) -> Result<Token, ApiError> {
 }
 
 /// Jobs and tokens with a lower scope do not manage tokens.
-fn check_manages_tokens(actor: &Actor) -> Result<(), Refusal> {
-    if actor.scope < Level::Admin { Err(Refusal::Scope { has: actor.scope, needs: Level::Admin }) } else { Ok(()) }
+fn check_manages_tokens(actor: &Actor) -> Result<(), AccessError> {
+    if actor.scope < Level::Admin { Err(AccessError::Scope { has: actor.scope, needs: Level::Admin }) } else { Ok(()) }
 }
 
 pub(crate) async fn revoke(

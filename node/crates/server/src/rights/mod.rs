@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use daemon::NodeHandle;
 use proto::GroupSpec;
-use proto::people::Refusal;
+use proto::people::AccessError;
 
 use crate::error::ApiError;
 pub(crate) use proto::people::Level;
@@ -53,7 +53,7 @@ pub(crate) fn require(project: &str, level: Level) -> Result<(), ApiError> {
 pub(crate) fn require_scope(needs: Level) -> Result<(), ApiError> {
     let Some(rights) = current() else { return Ok(()) };
     rights.policy.check_enabled(&rights.actor.user)?;
-    if rights.actor.scope < needs { Err(Refusal::Scope { has: rights.actor.scope, needs }.into()) } else { Ok(()) }
+    if rights.actor.scope < needs { Err(AccessError::Scope { has: rights.actor.scope, needs }.into()) } else { Ok(()) }
 }
 
 /// Fails unless the caller may change `what`, which belongs to `user` and is in `project`.

@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use super::error::GatewayError;
 use super::listener::Client;
-use super::metrics::Waiting;
+use super::metrics::WaitingRequest;
 use super::targets::{Choice, Revision, Target};
 use super::upload::{self, BODY_TIME_MAX, Breakage};
 use super::upstream::{Health, Lease, Upstream};
@@ -260,7 +260,7 @@ impl Call<'_> {
             return Err(GatewayError::TooManyWaiting);
         }
         let _permit = shared.waiting.try_acquire().map_err(|_| GatewayError::TooManyWaiting)?;
-        let _waiting = Waiting::new(self.target.stats.clone());
+        let _waiting = WaitingRequest::new(self.target.stats.clone());
         self.excluded.clear();
         let (since, mut pause) = (Instant::now(), HOLD_PAUSES.0);
         loop {

@@ -40,7 +40,7 @@ pub(super) struct ServiceStats {
 }
 
 /// Counts a request that waits for a replica.
-pub(super) struct Waiting(Arc<ServiceStats>);
+pub(super) struct WaitingRequest(Arc<ServiceStats>);
 
 /// A page of metrics. Samples can be added in any order.
 #[derive(Default)]
@@ -100,14 +100,14 @@ impl ServiceStats {
     }
 }
 
-impl Waiting {
+impl WaitingRequest {
     pub(super) fn new(stats: Arc<ServiceStats>) -> Self {
         stats.waiting.fetch_add(1, Relaxed);
         Self(stats)
     }
 }
 
-impl Drop for Waiting {
+impl Drop for WaitingRequest {
     fn drop(&mut self) {
         self.0.waiting.fetch_sub(1, Relaxed);
     }

@@ -79,9 +79,9 @@ pub(crate) fn responses(store: &Store) -> Responses {
 fn values(store: &Store) -> Vec<(CacheKey, CacheRecord)> {
     let mut all: Vec<(CacheKey, CacheRecord)> = Vec::new();
     while let Some((key, record)) =
-        store.values(all.last().map(|(key, _)| *key), 1).expect("the store is readable").pop()
+        store.cache_entries(all.last().map(|(key, _)| *key), 1).expect("the store is readable").pop()
     {
-        assert_eq!(store.value(key).expect("the store is readable").as_ref(), Some(&record));
+        assert_eq!(store.cache_entry(key).expect("the store is readable").as_ref(), Some(&record));
         for value in record.values.values() {
             let row = CacheEntryRow { key, made_unix_ms: value.made_unix_ms, took_ms: value.took_ms };
             let rows =

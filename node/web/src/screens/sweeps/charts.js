@@ -161,7 +161,7 @@ export function Milestones({ sweep, rows, isKept, styleOf }) {
     });
   const format = (step) => (step === marks[0] ? `step ${count(step)}` : count(step));
   return html`
-    <${Section} title="Learning curves" note="a dot marks how far a trial came">
+    <${Section} title="Learning curves" note="a dot marks the last step of a trial">
       <${Frame} label="The result at each rung" height=${230} across=${{ at, marks }} ...${{ up, format, draw }} />
     <//>
   `;

@@ -87,7 +87,7 @@ function Tools({ workspace }) {
   const { tools, name, user } = workspace;
   const open = (tool) => html`<${OpenButton} workspace=${workspace} tool=${tool} kind="small" />`;
   const facts = tools.map((tool) => [toolTitle(tool), mayOpen(workspace) ? open(tool) : 'installed']);
-  const elsewhere = html`
+  const otherNodeHint = html`
     <p class="hint">Tools open only on the machine of a node, or through an SSH tunnel to it:</p>
     <${Command} text="fnode workspace open ${name}" />
   `;
@@ -95,7 +95,7 @@ function Tools({ workspace }) {
     <${Section} title="Tools">
       <div class="tools"><${Facts} facts=${facts} /></div>
       ${!tools.length && html`<p class="hint">None is installed. The open workspace offers to install JupyterLab.</p>`}
-      ${isMine(workspace) ? !reachesTools() && elsewhere : html`<p class="hint">Only ${user} can open them.</p>`}
+      ${isMine(workspace) ? !reachesTools() && otherNodeHint : html`<p class="hint">Only ${user} can open them.</p>`}
     <//>
   `;
 }

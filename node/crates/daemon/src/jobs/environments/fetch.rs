@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use exec::environment::{Fetched, Fetching, IndexState, Origin, Peers, Wish, say};
+use exec::environment::{EnvironmentNeeds, Fetched, Fetching, IndexState, Origin, Peers, say};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use proto::{ByteSize, ContentId, NodeId};
@@ -38,43 +38,43 @@ struct Offers {
 }
 
 impl Peers for OtherNodes {
-    fn fetch<'a>(&'a self, wish: &'a Wish, is_offline: bool, log: &'a Path) -> Fetching<'a> {
+    fn fetch<'a>(&'a self, needs: &'a EnvironmentNeeds, is_offline: bool, log: &'a Path) -> Fetching<'a> {
         Box::pin(async move {
-            let Offers { mut holders, builders } = self.offers(wish).await;
-            holders.retain(|(_, stored)| is_offline || stored.origin.indexes == wish.indexes);
+            let Offers { mut holders, builders } = self.offers(needs).await;
+            holders.retain(|(_, stored)| is_offline || stored.origin.indexes == needs.indexes);
             for (node, stored) in holders.into_iter().take(HOLDERS_MAX) {
                 if let Some(fetched) = self.copy(node, stored, log).await {
                     return Ok(fetched);
                 }
             }
-            if is_offline { self.have_built(wish, builders, log).await } else { Err(None) }
+            if is_offline { self.have_built(needs, builders, log).await } else { Err(None) }
         })
     }
 }
 
 impl OtherNodes {
-    async fn offers(&self, wish: &Wish) -> Offers {
+    async fn offers(&self, needs: &EnvironmentNeeds) -> Offers {
         let nodes = self.jobs.context.event_loop.providers().await.unwrap_or_default();
         let offer = |node| async move {
-            (node, ask(&self.jobs, node, EnvironmentQuestion::Offer(wish.clone()), SURVEY_MAX).await)
+            (node, ask(&self.jobs, node, EnvironmentQuestion::Offer(needs.clone()), SURVEY_MAX).await)
         };
         let mut offers = Offers::default();
         for (node, answer) in join_all(nodes.into_iter().map(offer)).await {
             if let Some(EnvironmentAnswer::Offer { stored, index }) = answer {
-                offers.holders.extend(stored.filter(|it| wish.accepts(&it.origin)).map(|it| (node, *it)));
+                offers.holders.extend(stored.filter(|it| needs.accepts(&it.origin)).map(|it| (node, *it)));
                 offers.builders.extend(index.map(|index| (index, node)));
             }
         }
         // All nodes prefer the same ones. So an environment is built once and packed once.
-        let rank = |node: NodeId| ContentId::of(&[wish.id.as_bytes(), &node.0].concat());
-        offers.holders.sort_by_key(|(node, stored)| (stored.origin.indexes != wish.indexes, rank(*node)));
+        let rank = |node: NodeId| ContentId::of(&[needs.id.as_bytes(), &node.0].concat());
+        offers.holders.sort_by_key(|(node, stored)| (stored.origin.indexes != needs.indexes, rank(*node)));
         offers.builders.sort_by_key(|&(index, node)| (index, rank(node)));
         offers
     }
 
     async fn have_built(
         &self,
-        wish: &Wish,
+        needs: &EnvironmentNeeds,
         mut builders: Vec<(IndexState, NodeId)>,
         log: &Path,
     ) -> Result<Fetched, Option<String>> {
@@ -84,13 +84,13 @@ impl OtherNodes {
         let build = |node: NodeId| async move {
             let name = self.name(node).await;
             say(log, &format!("asking node {name} to download them"));
-            (node, name, self.ask_patiently(node, EnvironmentQuestion::Build(wish.clone(), self.order.clone())).await)
+            (node, name, self.ask_patiently(node, EnvironmentQuestion::Build(needs.clone(), self.order.clone())).await)
         };
         let mut answers = futures::stream::iter(nodes).map(build).buffer_unordered(at_once);
         let mut failure = None;
         while let Some((node, name, answer)) = answers.next().await {
             match answer {
-                Ok(EnvironmentAnswer::Offer { stored: Some(stored), .. }) if wish.accepts(&stored.origin) => {
+                Ok(EnvironmentAnswer::Offer { stored: Some(stored), .. }) if needs.accepts(&stored.origin) => {
                     if let Some(fetched) = self.copy(node, *stored, log).await {
                         return Ok(fetched);
                     }

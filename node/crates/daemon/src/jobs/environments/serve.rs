@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use exec::environment::{EnvironmentError, EnvironmentRequest, Origin, Sharing, Wish, platform};
+use exec::environment::{EnvironmentError, EnvironmentNeeds, EnvironmentRequest, Origin, Sharing, platform};
 use proto::message::Accepting;
 use proto::{ContentId, codec};
 
@@ -26,9 +26,9 @@ pub(crate) async fn respond(jobs: &Arc<Jobs>, question: EnvironmentQuestion) -> 
         EnvironmentQuestion::List | EnvironmentQuestion::Packages(_) => Ok(describe(jobs, question).await),
         _ if !jobs.transfers.is_enabled => Err("it does not share environments".to_owned()),
         _ if matches!(turn, Some(Err(_))) => Ok(EnvironmentAnswer::Busy),
-        EnvironmentQuestion::Offer(wish) => offer(jobs, wish).await,
+        EnvironmentQuestion::Offer(needs) => offer(jobs, needs).await,
         EnvironmentQuestion::Pack(key) => pack(jobs, key).await,
-        EnvironmentQuestion::Build(wish, order) => build(jobs, wish, order).await,
+        EnvironmentQuestion::Build(needs, order) => build(jobs, needs, order).await,
     };
     answer.unwrap_or_else(EnvironmentAnswer::Unable)
 }
@@ -67,13 +67,13 @@ fn stored(jobs: &Jobs) -> impl Iterator<Item = StoredEnvironment> {
     })
 }
 
-async fn offer(jobs: &Arc<Jobs>, wish: Wish) -> Result<EnvironmentAnswer, String> {
-    let may_build = may_build(jobs, &wish).await;
+async fn offer(jobs: &Arc<Jobs>, needs: EnvironmentNeeds) -> Result<EnvironmentAnswer, String> {
+    let may_build = may_build(jobs, &needs).await;
     on_disk(jobs, move |jobs| {
-        let suitable = stored(jobs).filter(|stored| wish.accepts(&stored.origin));
-        let best = suitable.min_by_key(|stored| stored.origin.indexes != wish.indexes);
+        let suitable = stored(jobs).filter(|stored| needs.accepts(&stored.origin));
+        let best = suitable.min_by_key(|stored| stored.origin.indexes != needs.indexes);
         let is_able =
-            may_build && jobs.environments.interpreter(&wish.python, jobs.accounts.of(&wish.user).is_some()).is_ok();
+            may_build && jobs.environments.interpreter(&needs.python, jobs.accounts.of(&needs.user).is_some()).is_ok();
         Ok(EnvironmentAnswer::Offer {
             stored: best.map(Box::new),
             index: is_able.then(|| jobs.environments.index_state()),
@@ -83,9 +83,9 @@ async fn offer(jobs: &Arc<Jobs>, wish: Wish) -> Result<EnvironmentAnswer, String
 }
 
 /// Packages execute code while they are installed, so only a node that accepts jobs builds for others.
-async fn may_build(jobs: &Jobs, wish: &Wish) -> bool {
-    wish.platform == platform()
-        && wish.trusts(jobs.owner(&wish.user).as_deref())
+async fn may_build(jobs: &Jobs, needs: &EnvironmentNeeds) -> bool {
+    needs.platform == platform()
+        && needs.trusts(jobs.owner(&needs.user).as_deref())
         && jobs
             .context
             .event_loop
@@ -131,28 +131,32 @@ fn store_files(jobs: &Jobs, key: &str) -> io::Result<ContentId> {
 }
 
 /// Builds an environment as for a job of the same user on this node.
-async fn build(jobs: &Arc<Jobs>, wish: Wish, order: BuildOrder) -> Result<EnvironmentAnswer, String> {
-    if !may_build(jobs, &wish).await {
+async fn build(jobs: &Arc<Jobs>, needs: EnvironmentNeeds, order: BuildOrder) -> Result<EnvironmentAnswer, String> {
+    if !may_build(jobs, &needs).await {
         return Err("it accepts no jobs".to_owned());
     }
     let built = tokio::select! {
         biased;
         () = jobs.environments.needs_help() => return Err("it cannot download them either".to_owned()),
-        built = install(jobs, &wish, order) => built?,
+        built = install(jobs, &needs, order) => built?,
     };
     match built {
-        Ok(()) => offer(jobs, wish).await,
+        Ok(()) => offer(jobs, needs).await,
         Err(error) if error.is_transient() || error.is_offline() => Err(error.to_string()),
         Err(EnvironmentError::Build { tail, .. }) => Ok(EnvironmentAnswer::Failed(tail)),
         Err(error) => Ok(EnvironmentAnswer::Failed(error.to_string())),
     }
 }
 
-async fn install(jobs: &Arc<Jobs>, wish: &Wish, order: BuildOrder) -> Result<Result<(), EnvironmentError>, String> {
+async fn install(
+    jobs: &Arc<Jobs>,
+    needs: &EnvironmentNeeds,
+    order: BuildOrder,
+) -> Result<Result<(), EnvironmentError>, String> {
     let providers = jobs.context.event_loop.providers().await.map_err(|error| error.to_string())?;
     let files =
         jobs.context.blob_link.fetch_bundle(order.bundle, &providers).await.map_err(|error| error.to_string())?;
-    let (user, path) = (wish.user.clone(), order.path.clone());
+    let (user, path) = (needs.user.clone(), order.path.clone());
     let (directory, wanted) = on_disk(jobs, move |jobs| {
         let directory = tempfile::tempdir_in(jobs.context.blobs.temp_dir())?;
         let project = directory.path().join("project");
@@ -161,8 +165,8 @@ async fn install(jobs: &Arc<Jobs>, wish: &Wish, order: BuildOrder) -> Result<Res
         Ok((directory, wanted))
     })
     .await?;
-    let wanted = EnvironmentRequest { python: wish.python.clone(), is_layered: order.is_layered, ..wanted };
-    let sharing = Sharing { below: Some(wish.below.clone()), ..sharing(jobs, &wish.user, Some(order)).await };
+    let wanted = EnvironmentRequest { python: needs.python.clone(), is_layered: order.is_layered, ..wanted };
+    let sharing = Sharing { below: Some(needs.below.clone()), ..sharing(jobs, &needs.user, Some(order)).await };
     let built = jobs.environments.ensure_shared(&wanted, &directory.path().join("log"), Duration::ZERO, sharing).await;
     tokio::task::spawn_blocking(move || drop(directory));
     Ok(built.map(drop))

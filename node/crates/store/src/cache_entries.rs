@@ -45,7 +45,7 @@ pub(crate) fn index(batch: &mut Batch, key: CacheKey, before: Option<&CacheRecor
 }
 
 /// Returns the record of a cached result. It does not contain purged values.
-pub(crate) fn value(table: &dyn Table, key: CacheKey) -> Result<Option<CacheRecord>, TableError> {
+pub(crate) fn get(table: &dyn Table, key: CacheKey) -> Result<Option<CacheRecord>, TableError> {
     match query::record(table, &RecordKey::CacheEntry(key))? {
         Some(Record::CacheEntry(record)) => Ok(Some(record)),
         _ => Ok(None),
