@@ -119,7 +119,7 @@ fn storing_a_value_is_atomic_when_the_daemon_is_killed() {
         ("the request was sent", |_| true),
         ("the file was taken", |lab| !lab.home(0).join("cache/incoming/value").exists()),
         ("the entry was replicated", |lab| {
-            lab.json(1, &["cache", "list"])["values"].as_array().is_some_and(|all| !all.is_empty())
+            lab.json(1, &["cache", "list"])["entries"].as_array().is_some_and(|all| !all.is_empty())
         }),
     ];
     for (number, (what, reached)) in (1..).zip(stages) {
@@ -224,14 +224,14 @@ fn eviction_prefers_replicated_values_and_spares_kept_ones() {
 
     let max = (last.len() * BYTES).to_string();
     let freed = lab.json(0, &["cache", "gc", "--max-size", &max]);
-    assert_eq!((&freed["values"], has(&here, &spare), has(&here, &last)), (&json!(spare.len()), 0, last.len()));
+    assert_eq!((&freed["entries"], has(&here, &spare), has(&here, &last)), (&json!(spare.len()), 0, last.len()));
     // Only last copies remain. Protect the least recently used one.
     lab.fnode(1, &["cache", "keep", &last[0]]).ok();
     wait_for("n0 sees that the value is kept", SOON, || {
         (lab.json(0, &["cache", "show", &last[0]])["is_kept"] == true).then_some(())
     });
     let freed = lab.json(0, &["cache", "gc", "--max-size", "0"]);
-    assert_eq!((&freed["values"], has(&here, &last)), (&json!(last.len() - 1), 1));
+    assert_eq!((&freed["entries"], has(&here, &last)), (&json!(last.len() - 1), 1));
     assert!(here.value(&last[0]).is_some());
     // The size limit for all blobs does not remove it either, even if it is old.
     let blob = File::open(blob_path(&lab, 0, &last[0])).expect("it is here");
@@ -246,7 +246,7 @@ fn eviction_prefers_replicated_values_and_spares_kept_ones() {
     lab.fnode(0, &["cache", "keep", &last[0], "--undo"]).ok();
     assert_eq!(would_go(), 1);
     set_written(written);
-    assert_eq!(lab.json(0, &["cache", "gc", "--max-size", "0"])["values"], 1);
+    assert_eq!(lab.json(0, &["cache", "gc", "--max-size", "0"])["entries"], 1);
     assert_eq!(has(&there, &spare), spare.len(), "the other node still has the evicted values");
 }
 

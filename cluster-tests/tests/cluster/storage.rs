@@ -224,7 +224,7 @@ fn a_cached_value_is_found_by_a_cluster_that_shares_nothing_but_the_bucket() {
     assert_eq!((call(&two, 50_000), call(&two, 10)), (0, 0), "{}", bucket.list("x/"));
     assert_eq!(call(&two, 50_000), 0, "it is a value of this cluster now");
     let listed = two.json(0, &["cache", "list"]);
-    let results = list(&listed, "values").iter().filter(|value| text(value, "function") == "__main__.slow").count();
+    let results = list(&listed, "entries").iter().filter(|value| text(value, "function") == "__main__.slow").count();
     assert_eq!(results, 2, "{listed}");
 
     // Corrupt all values in the bucket.
@@ -239,7 +239,7 @@ fn a_cached_value_is_found_by_a_cluster_that_shares_nothing_but_the_bucket() {
 
     // A purge also removes the keys from the bucket.
     let keys: Vec<String> =
-        list(&three.json(0, &["cache", "list"]), "values").iter().map(|value| text(value, "key").to_owned()).collect();
+        list(&three.json(0, &["cache", "list"]), "entries").iter().map(|value| text(value, "key").to_owned()).collect();
     for key in &keys {
         three.fnode(0, &["cache", "purge", key]).ok();
     }

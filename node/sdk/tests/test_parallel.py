@@ -231,7 +231,7 @@ class Parallel(test_projects.Nodes):
         """Checks that all parts have ended, and that the graph has deleted its values in the cache."""
         ended = ("completed", "failed", "stopped")
         self.wait_until(lambda: all(part["state"] in ended for part in self.parts(job)), lambda: str(self.parts(job)))
-        self.assertEqual(json.loads(self.fnode("cache", "list", "--json"))["values"], [])
+        self.assertEqual(json.loads(self.fnode("cache", "list", "--json"))["entries"], [])
 
 
 class OnThreeNodes(Parallel):
@@ -320,7 +320,7 @@ class OnThreeNodes(Parallel):
         again = self.run_driver(textwrap.dedent(text))
         self.assertEqual([stage["hit"] for stage in self.stages(again)], [True] * 4)
         self.assertEqual(len(self.noted("drawn")), 3)
-        self.assertEqual(len(json.loads(self.fnode("cache", "list", "--json"))["values"]), 4)
+        self.assertEqual(len(json.loads(self.fnode("cache", "list", "--json"))["entries"]), 4)
 
     def test_a_failed_stage_ends_all_other_stages(self):
         text = """

@@ -360,7 +360,7 @@ print(outcome.value[0], outcome.hit)
         self.assertEqual(self.run_lab("ada", "checkout", self.LAB), ["21 True"])
         for user in ("ada", "bob"):
             stats = self.cache_stats(user)
-            self.assertEqual((stats["values"], {use["user"] for use in stats["uses"]}), (2, {"ada", "bob"}))
+            self.assertEqual((stats["entries"], {use["user"] for use in stats["uses"]}), (2, {"ada", "bob"}))
             hits = {row["user"]: row["hits"] for row in stats["hits"]}
             self.assertEqual((hits, stats["silent"]), ({"ada": 2, "bob": 1}, []))
         # A purge affects all nodes.

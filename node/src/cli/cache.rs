@@ -13,8 +13,8 @@ use super::time::{ago, counted, date, length, now_unix_ms};
 use super::verify::verify;
 use api::Done;
 use api::cache::{
-    CacheChange, CacheCollectRequest, CacheCollected, CacheKeepRequest, CachePurgeRequest, CachePurged, CacheStats,
-    CacheValue, CacheValues, CacheWhy,
+    CacheChange, CacheCollectRequest, CacheCollected, CacheEntries, CacheEntryInfo, CacheKeepRequest,
+    CachePurgeRequest, CachePurged, CacheStats, CacheWhy,
 };
 
 /// Number of digits of a key in tables. They identify the key.
@@ -29,25 +29,25 @@ pub(crate) async fn cache(mut client: Client, command: CacheCommand, output: Out
             output.print(&stats, stats_text)?;
         }
         CacheCommand::List(args) => {
-            let values: CacheValues = client.get(&list_path(&args)).await?;
-            output.print(&values, |values| list_text(&values.values))?;
+            let entries: CacheEntries = client.get(&list_path(&args)).await?;
+            output.print(&entries, |entries| list_text(&entries.entries))?;
         }
         CacheCommand::Show(args) => {
-            let value: CacheValue = client.get(&format!("/cache/values/{}", segment(&args.key))).await?;
-            output.print(&value, value_text)?;
+            let entry: CacheEntryInfo = client.get(&format!("/cache/entries/{}", segment(&args.key))).await?;
+            output.print(&entry, entry_text)?;
         }
         CacheCommand::Why(args) => {
-            let why: CacheWhy = client.get(&format!("/cache/values/{}/why", segment(&args.key))).await?;
+            let why: CacheWhy = client.get(&format!("/cache/entries/{}/why", segment(&args.key))).await?;
             output.print(&why, why_text)?;
         }
         CacheCommand::Verify(args) => return verify(client, args, output).await,
         CacheCommand::Keep(args) => {
-            let path = format!("/cache/values/{}/keep", segment(&args.key));
+            let path = format!("/cache/entries/{}/keep", segment(&args.key));
             let done: Done = client.post(&path, &CacheKeepRequest { kept: !args.undo }).await?;
             return print_done(&done, output);
         }
         CacheCommand::Purge(CachePurgeArgs { key: Some(key), .. }) => {
-            let path = format!("/cache/values/{}", segment(&key));
+            let path = format!("/cache/entries/{}", segment(&key));
             let done: Done = client.json(Method::DELETE, &path, None::<&()>).await?;
             return print_done(&done, output);
         }
@@ -57,7 +57,7 @@ pub(crate) async fn cache(mut client: Client, command: CacheCommand, output: Out
                 let verb = if purged.dry_run { "would remove" } else { "removed" };
                 format!(
                     "{verb} {} of {} from every node",
-                    counted(purged.values, "cached result"),
+                    counted(purged.entries, "cached result"),
                     ByteSize(purged.bytes)
                 )
             })?;
@@ -67,8 +67,8 @@ pub(crate) async fn cache(mut client: Client, command: CacheCommand, output: Out
             let collected: CacheCollected = client.post("/cache/gc", &request).await?;
             output.print(&collected, |collected| {
                 let verb = if collected.dry_run { "would remove" } else { "removed" };
-                let values = counted(collected.values, "cached result");
-                format!("{verb} {values} of {} from this node", ByteSize(collected.freed_bytes))
+                let entries = counted(collected.entries, "cached result");
+                format!("{verb} {entries} of {} from this node", ByteSize(collected.freed_bytes))
             })?;
         }
     }
@@ -85,7 +85,7 @@ fn purge_request(args: CachePurgeArgs) -> CachePurgeRequest {
 }
 
 fn list_path(args: &CacheListArgs) -> String {
-    let mut path = format!("/cache/values?limit={}", args.limit);
+    let mut path = format!("/cache/entries?limit={}", args.limit);
     for (name, value) in [("function", &args.function), ("project", &args.project), ("user", &args.user)] {
         if let Some(value) = value {
             path.push_str(&format!("&{name}={}", segment(value)));
@@ -96,9 +96,9 @@ fn list_path(args: &CacheListArgs) -> String {
 
 fn stats_text(stats: &CacheStats) -> String {
     let mut text = fields(&[
-        ("values", format!("{} of {}, {} to compute", stats.values, ByteSize(stats.bytes), length(stats.took_ms))),
-        ("on this node", format!("{} of {}", stats.here_values, ByteSize(stats.here_bytes))),
-        ("never evicted", stats.kept_values.to_string()),
+        ("results", format!("{} of {}, {} to compute", stats.entries, ByteSize(stats.bytes), length(stats.took_ms))),
+        ("on this node", format!("{} of {}", stats.here_entries, ByteSize(stats.here_bytes))),
+        ("never evicted", stats.kept_entries.to_string()),
         ("saved", length(stats.hits.iter().map(|hits| hits.saved_ms).sum())),
     ]);
     if !stats.uses.is_empty() {
@@ -106,12 +106,12 @@ fn stats_text(stats: &CacheStats) -> String {
             vec![
                 Cell::new(&used.project),
                 Cell::new(&used.user),
-                Cell::new(used.values),
+                Cell::new(used.entries),
                 Cell::new(ByteSize(used.bytes)),
                 Cell::new(length(used.took_ms)),
             ]
         });
-        text = text + "\n" + &table(&["project", "user", "values", "size", "to compute"], rows);
+        text = text + "\n" + &table(&["project", "user", "results", "size", "to compute"], rows);
     }
     if !stats.hits.is_empty() {
         let rows = stats.hits.iter().map(|hits| {
@@ -134,23 +134,23 @@ fn stats_text(stats: &CacheStats) -> String {
     text
 }
 
-fn list_text(values: &[CacheValue]) -> String {
-    if values.is_empty() {
+fn list_text(entries: &[CacheEntryInfo]) -> String {
+    if entries.is_empty() {
         return "no cached results".to_owned();
     }
     let now = now_unix_ms();
-    let rows = values.iter().map(|value| {
+    let rows = entries.iter().map(|entry| {
         vec![
-            Cell::new(short(&value.key)),
-            Cell::new(&value.function),
-            Cell::new(&value.project),
-            Cell::new(&value.user),
-            Cell::new(&value.node.name),
-            Cell::new(ByteSize(value.bytes)),
-            Cell::new(length(value.took_ms)),
-            Cell::new(format!("{} ago", ago(value.made_unix_ms, now))),
-            Cell::new(if value.is_here { "yes" } else { "" }),
-            Cell::new(if value.is_kept { "yes" } else { "" }),
+            Cell::new(short(&entry.key)),
+            Cell::new(&entry.function),
+            Cell::new(&entry.project),
+            Cell::new(&entry.user),
+            Cell::new(&entry.node.name),
+            Cell::new(ByteSize(entry.bytes)),
+            Cell::new(length(entry.took_ms)),
+            Cell::new(format!("{} ago", ago(entry.made_unix_ms, now))),
+            Cell::new(if entry.is_here { "yes" } else { "" }),
+            Cell::new(if entry.is_kept { "yes" } else { "" }),
         ]
     });
     table(&["key", "function", "project", "user", "made by", "size", "took", "made", "here", "kept"], rows)
@@ -160,18 +160,18 @@ fn short(key: &str) -> &str {
     key.get(..KEY_DIGITS).unwrap_or(key)
 }
 
-fn value_text(value: &CacheValue) -> String {
+fn entry_text(entry: &CacheEntryInfo) -> String {
     fields(&[
-        ("key", value.key.clone()),
-        ("function", value.function.clone()),
-        ("project", value.project.clone()),
-        ("user", value.user.clone()),
-        ("made", format!("{}, on {}", date(value.made_unix_ms), value.node.name)),
-        ("took", length(value.took_ms)),
-        ("size", ByteSize(value.bytes).to_string()),
-        ("expires", value.expires_unix_ms.map_or_else(|| "never".to_owned(), date)),
-        ("on this node", if value.is_here { "yes" } else { "no" }.to_owned()),
-        ("never evicted", if value.is_kept { "yes" } else { "no" }.to_owned()),
+        ("key", entry.key.clone()),
+        ("function", entry.function.clone()),
+        ("project", entry.project.clone()),
+        ("user", entry.user.clone()),
+        ("made", format!("{}, on {}", date(entry.made_unix_ms), entry.node.name)),
+        ("took", length(entry.took_ms)),
+        ("size", ByteSize(entry.bytes).to_string()),
+        ("expires", entry.expires_unix_ms.map_or_else(|| "never".to_owned(), date)),
+        ("on this node", if entry.is_here { "yes" } else { "no" }.to_owned()),
+        ("never evicted", if entry.is_kept { "yes" } else { "no" }.to_owned()),
     ])
 }
 
@@ -196,9 +196,9 @@ fn inputs_text(why: &CacheWhy) -> String {
 }
 
 fn differences_text(why: &CacheWhy) -> String {
-    let function = &why.value.function;
+    let function = &why.entry.function;
     let Some(earlier) = &why.earlier else {
-        return format!("there is no earlier result of {function} to compare {} with", short(&why.value.key));
+        return format!("there is no earlier result of {function} to compare {} with", short(&why.entry.key));
     };
     let now = now_unix_ms();
     let made = format!("{} by {}", ago(earlier.made_unix_ms, now) + " ago", earlier.user);

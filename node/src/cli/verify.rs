@@ -66,7 +66,7 @@ async fn check(client: &mut Client, output: Output) -> Result<Exit, CliError> {
     loop {
         let request = CacheCheckRequest { after: all.next.take() };
         let part: CacheChecked = client.post("/cache/check", &request).await?;
-        all.values += part.values;
+        all.entries += part.entries;
         all.bytes += part.bytes;
         all.damaged.extend(part.damaged);
         all.next = part.next;
@@ -83,15 +83,15 @@ async fn check(client: &mut Client, output: Output) -> Result<Exit, CliError> {
 }
 
 fn checked_text(all: &CacheChecked) -> String {
-    let values = format!("{} of {} on this node", counted(all.values, "cached result"), ByteSize(all.bytes));
+    let entries = format!("{} of {} on this node", counted(all.entries, "cached result"), ByteSize(all.bytes));
     if all.damaged.is_empty() {
-        return format!("{values}: all hashes are correct");
+        return format!("{entries}: all hashes are correct");
     }
     let rows = all.damaged.iter().map(|damage| {
         let now = if damage.repaired { "fetched again" } else { "removed; the next call computes it again" };
         vec![Cell::new(&damage.key), Cell::new(&damage.function), Cell::new(now)]
     });
-    format!("{values}: {} damaged\n", all.damaged.len()) + &table(&["key", "function", "now"], rows)
+    format!("{entries}: {} damaged\n", all.damaged.len()) + &table(&["key", "function", "now"], rows)
 }
 
 /// Runs a program whose cached calls are computed again, and prints the differences.

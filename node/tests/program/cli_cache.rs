@@ -24,7 +24,7 @@ impl Program {
         serde_json::from_str(&line).unwrap()
     }
 
-    /// Stores a value of `lab.train` for the project vision, made of `parts`.
+    /// Stores a result of `lab.train` for the project vision, made of `parts`.
     fn store(&mut self, key: &str, user: &str, seconds: f64, parts: &Value) {
         self.store_as("lab.train", key, user, seconds, &json!({"kind": "pickle5", "parts": parts}));
     }
@@ -59,7 +59,7 @@ fn cache_commands_show_entries_saved_time_and_differences() {
     assert!(program.is_hit(&first) && program.is_hit(&first));
 
     let stats = node.json(&["cache", "stats"]);
-    assert_eq!((&stats["values"], &stats["here_values"], &stats["took_ms"]), (&json!(2), &json!(2), &json!(120_000)));
+    assert_eq!((&stats["entries"], &stats["here_entries"], &stats["took_ms"]), (&json!(2), &json!(2), &json!(120_000)));
     assert_eq!(stats["uses"][0]["user"], "ada");
     assert_eq!(stats["hits"], json!([{"project": "vision", "user": "bob", "hits": 2, "saved_ms": 180_000}]));
     assert_eq!(stats["silent"], json!([]));
@@ -69,8 +69,8 @@ fn cache_commands_show_entries_saved_time_and_differences() {
     assert!(text.contains("saved          2h03m") && text.contains("ada"), "{text}");
 
     let listed = node.json(&["cache", "list", "--function", "lab.train"]);
-    assert_eq!(listed["values"].as_array().unwrap().len(), 2);
-    assert_eq!(node.json(&["cache", "list", "--user", "bob"])["values"][0]["key"], json!(second));
+    assert_eq!(listed["entries"].as_array().unwrap().len(), 2);
+    assert_eq!(node.json(&["cache", "list", "--user", "bob"])["entries"][0]["key"], json!(second));
     assert_eq!(node.ok(&["cache", "list", "--function", "none"]), "no cached results\n");
     let shown = node.json(&["cache", "show", "1A1A"]);
     assert_eq!((&shown["node"]["name"], &shown["is_here"]), (&json!("alpha"), &json!(true)));
@@ -109,20 +109,20 @@ fn gc_evicts_locally_and_purge_removes_everywhere() {
     assert!(node.ok(&["cache", "purge", "1a1a"]).contains("removed from every node"));
     assert!(!program.is_hit(&first));
     program.request(&json!({"id": 3, "drop": {"key": first, "lease": null}}));
-    assert_eq!(node.json(&["cache", "list"])["values"].as_array().unwrap().len(), 1);
+    assert_eq!(node.json(&["cache", "list"])["entries"].as_array().unwrap().len(), 1);
     // Eviction removes the record, but it can be restored from the log.
     let would = node.json(&["cache", "gc", "--max-size", "1KiB", "--dry-run"]);
-    assert_eq!(would["values"], json!(1));
-    assert_eq!(node.json(&["cache", "stats"])["here_values"], json!(1));
-    assert_eq!(node.json(&["cache", "gc", "--max-size", "1KiB"])["values"], json!(1));
-    assert_eq!(node.json(&["cache", "stats"])["here_values"], json!(0));
+    assert_eq!(would["entries"], json!(1));
+    assert_eq!(node.json(&["cache", "stats"])["here_entries"], json!(1));
+    assert_eq!(node.json(&["cache", "gc", "--max-size", "1KiB"])["entries"], json!(1));
+    assert_eq!(node.json(&["cache", "stats"])["here_entries"], json!(0));
     assert!(program.is_hit(&second));
     // Purge by filter.
     node.refused(&["cache", "purge"], 2, "the following required arguments were not provided");
     node.refused(&["cache", "purge", "1b1b", "--user", "ada"], 2, "the argument '[KEY]' cannot be used with");
-    assert_eq!(node.json(&["cache", "purge", "--function", "lab.other"])["values"], json!(0));
+    assert_eq!(node.json(&["cache", "purge", "--function", "lab.other"])["entries"], json!(0));
     let would = node.json(&["cache", "purge", "--function", "lab.train", "--user", "ada", "--dry-run"]);
-    assert_eq!((&would["values"], &would["dry_run"]), (&json!(1), &json!(true)));
+    assert_eq!((&would["entries"], &would["dry_run"]), (&json!(1), &json!(true)));
     assert!(node.ok(&["cache", "purge", "--function", "lab.train"]).starts_with("removed 1 cached result of"));
     assert!(!program.is_hit(&second));
 }
@@ -140,14 +140,14 @@ fn a_result_is_one_entry_and_takes_its_list_of_inputs_with_it() {
     store(&mut program);
     let keys = |args: &[&str]| {
         let listed = node.json(&[&["cache", "list"], args].concat());
-        let values = listed["values"].as_array().unwrap().clone();
+        let values = listed["entries"].as_array().unwrap().clone();
         values.into_iter().map(|value| value["key"].clone()).collect::<Vec<_>>()
     };
     assert_eq!(keys(&[]), [json!(result)]);
     assert_eq!(keys(&["--function", "lab.train"]), [json!(result)]);
     assert_eq!(keys(&["--function", "lab.train (inputs)"]), [json!(list)]);
     let stats = node.json(&["cache", "stats"]);
-    assert_eq!((&stats["values"], &stats["took_ms"]), (&json!(1), &json!(2_000)));
+    assert_eq!((&stats["entries"], &stats["took_ms"]), (&json!(1), &json!(2_000)));
     for purge in [&["--function", "lab.train"][..], &[result.as_str()]] {
         assert!(node.ok(&[&["cache", "purge"], purge].concat()).contains("every node"));
         assert!(!program.is_hit(&result) && !program.is_hit(&list), "{purge:?}");
@@ -159,7 +159,7 @@ fn a_result_is_one_entry_and_takes_its_list_of_inputs_with_it() {
 }
 
 #[test]
-fn a_killed_daemon_forgets_no_value() {
+fn a_killed_daemon_forgets_no_entry() {
     let node = Node::started("alpha");
     let mut program = Program::of(&node);
     let key = "3c".repeat(32);
@@ -171,13 +171,13 @@ fn a_killed_daemon_forgets_no_value() {
     while node.pid() == pid || node.run(&["status"]).code != Some(0) {
         assert!(std::time::Instant::now() < deadline, "the daemon is back");
     }
-    node.until(&["cache", "stats"], "/values", &json!(1));
+    node.until(&["cache", "stats"], "/entries", &json!(1));
     std::fs::remove_dir_all(node.home().join("cache/values/3c")).unwrap();
     assert!(Program::of(&node).is_hit(&key));
 }
 
 #[test]
-fn verify_repairs_or_removes_corrupted_values() {
+fn verify_repairs_or_removes_corrupted_entries() {
     let node = Node::started("alpha");
     let mut program = Program::of(&node);
     let (small, large) = ("4d".repeat(32), "5e".repeat(32));
@@ -200,7 +200,7 @@ fn verify_repairs_or_removes_corrupted_values() {
     std::fs::write(&blob, vec![8; 300_000]).unwrap();
     let result = node.run(&["cache", "verify", "--json"]);
     let reply = serde_json::from_str::<Value>(&result.out).unwrap();
-    assert_eq!((result.code, &reply["values"]), (Some(1), &json!(2)), "{reply}");
+    assert_eq!((result.code, &reply["entries"]), (Some(1), &json!(2)), "{reply}");
     let damaged = json!([{"key": small, "function": "lab.train", "repaired": true},
         {"key": large, "function": "lab.train", "repaired": false}]);
     assert_eq!((&reply["damaged"], &reply["next"]), (&damaged, &Value::Null));

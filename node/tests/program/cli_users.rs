@@ -255,8 +255,8 @@ fn a_cached_result_is_loaded_by_those_who_trust_its_user() {
         assert_eq!(output(&node, user, &script), format!("computed\n{uid}\n"), "{user} trusts nobody else");
         assert_eq!(output(&node, user, &script), format!("{uid}\n"), "{user} computes it once");
     }
-    let values = node.json(&["cache", "list"]);
-    let key = values["values"][0]["key"].as_str().unwrap().to_owned();
+    let listed = node.json(&["cache", "list"]);
+    let key = listed["entries"][0]["key"].as_str().unwrap().to_owned();
     let why = node.ok(&["cache", "why", &key]);
     assert!(why.contains("only programs of ada load it on this node"), "{why}");
 }
@@ -277,7 +277,7 @@ fn a_job_cannot_store_cached_results_as_another_user() {
     );
     let printed = output(&node, "bob", &script);
     assert!(printed.contains("stored"), "{printed}");
-    assert_eq!(node.json(&["cache", "list"])["values"][0]["user"], "bob");
+    assert_eq!(node.json(&["cache", "list"])["entries"][0]["user"], "bob");
 }
 
 /// Starts a job of `user` that prints the value of `text` and then keeps running. Returns that value.

@@ -9,7 +9,7 @@ use super::node::NodeRef;
 
 /// The cached result of one function call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct CacheValue {
+pub struct CacheEntryInfo {
     /// Key of the call: 64 hexadecimal digits.
     pub key: String,
     /// Name of the function, `package.module.name`.
@@ -38,12 +38,12 @@ pub struct CacheValue {
 
 /// A list of cached results.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct CacheValues {
+pub struct CacheEntries {
     /// The newest first.
-    pub values: Vec<CacheValue>,
+    pub entries: Vec<CacheEntryInfo>,
 }
 
-/// Filters of `GET /cache/values`.
+/// Filters of `GET /cache/entries`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct CacheQuery {
@@ -61,17 +61,17 @@ pub struct CacheQuery {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CacheStats {
     /// Number of results in the whole cluster.
-    pub values: u64,
+    pub entries: u64,
     /// Sum of their sizes. Each result is counted once, even if several nodes have it.
     pub bytes: u64,
     /// Time that it took to compute them, in milliseconds.
     pub took_ms: u64,
     /// Number of results on the answering node.
-    pub here_values: u64,
+    pub here_entries: u64,
     /// Sum of the sizes of the results on the answering node.
     pub here_bytes: u64,
     /// Number of results that are protected from eviction.
-    pub kept_values: u64,
+    pub kept_entries: u64,
     /// Results by project and user.
     pub uses: Vec<CacheUse>,
     /// Cache hits on all nodes that responded, by project and user. The largest saving comes first.
@@ -86,7 +86,7 @@ pub struct CacheUse {
     pub project: String,
     pub user: String,
     /// Number of results.
-    pub values: u64,
+    pub entries: u64,
     /// Sum of their sizes.
     pub bytes: u64,
     /// Time that it took to compute them, in milliseconds.
@@ -109,9 +109,9 @@ pub struct CacheHits {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CacheWhy {
     /// The result.
-    pub value: CacheValue,
+    pub entry: CacheEntryInfo,
     /// The most similar earlier result of the same function. `null`: there is none, or it cannot be read.
-    pub earlier: Option<CacheValue>,
+    pub earlier: Option<CacheEntryInfo>,
     /// Differences between the inputs of the two calls.
     pub differs: Vec<CacheDifference>,
     /// Names of all inputs of the call, by kind. A call gets this result if they are unchanged.
@@ -168,7 +168,7 @@ pub struct CachePurgeRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CachePurged {
     /// Number of results.
-    pub values: u64,
+    pub entries: u64,
     /// Sum of their sizes. Each result is counted once, even if several nodes had it.
     pub bytes: u64,
     /// Whether this was a dry run, which removes nothing.
@@ -186,7 +186,7 @@ pub struct CacheCheckRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CacheChecked {
     /// Number of verified results.
-    pub values: u64,
+    pub entries: u64,
     /// Sum of their sizes.
     pub bytes: u64,
     /// Sum of the sizes of all results on this node.
@@ -223,7 +223,7 @@ pub struct CacheCollectRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CacheCollected {
     /// Number of results.
-    pub values: u64,
+    pub entries: u64,
     /// Sum of their sizes.
     pub freed_bytes: u64,
     /// Whether this was a dry run, which removes nothing.

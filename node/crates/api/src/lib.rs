@@ -57,7 +57,7 @@ pub struct Done {
     pub secret: String,
     /// Key of the cached result that was changed. Empty if none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub value: String,
+    pub cache_entry: String,
     /// Path of the file that was written. Empty if none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub file: String,

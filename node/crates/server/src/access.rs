@@ -173,13 +173,13 @@ const RIGHTS: &[(&str, &str, Right)] = {
         ("DELETE", "/api/fnode/v1/page/sessions", Owner),
         // Cached results are shared. A user must not remove those of others.
         ("GET", "/api/fnode/v1/cache/stats", Reader),
-        ("GET", "/api/fnode/v1/cache/values", Reader),
-        ("GET", "/api/fnode/v1/cache/values/{key}", Reader),
-        ("GET", "/api/fnode/v1/cache/values/{key}/why", Reader),
+        ("GET", "/api/fnode/v1/cache/entries", Reader),
+        ("GET", "/api/fnode/v1/cache/entries/{key}", Reader),
+        ("GET", "/api/fnode/v1/cache/entries/{key}/why", Reader),
         ("POST", "/api/fnode/v1/cache/check", Owner),
         ("POST", "/api/fnode/v1/cache/gc", Owner),
-        ("DELETE", "/api/fnode/v1/cache/values/{key}", Owner),
-        ("POST", "/api/fnode/v1/cache/values/{key}/keep", Owner),
+        ("DELETE", "/api/fnode/v1/cache/entries/{key}", Owner),
+        ("POST", "/api/fnode/v1/cache/entries/{key}/keep", Owner),
         ("POST", "/api/fnode/v1/cache/purge", Owner),
         // The id of a sweep is that of a job.
         ("GET", "/api/fnode/v1/sweeps", Reader),

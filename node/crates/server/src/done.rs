@@ -10,7 +10,7 @@ pub(crate) enum To<'a> {
     Project(&'a str),
     /// A secret on a node.
     Secret(&'a str, NodeId),
-    Value(CacheKey),
+    CacheEntry(CacheKey),
 }
 
 /// The response of an operation without other data. `text` describes the result in one sentence.
@@ -21,6 +21,6 @@ pub(crate) fn done(action: &str, to: To<'_>, text: impl Into<String>) -> axum::J
         To::Node(id) => Done { node: id.to_string(), ..done },
         To::Project(name) => Done { project: name.to_owned(), ..done },
         To::Secret(name, on) => Done { secret: name.to_owned(), node: on.to_string(), ..done },
-        To::Value(key) => Done { value: key.to_string(), ..done },
+        To::CacheEntry(key) => Done { cache_entry: key.to_string(), ..done },
     })
 }

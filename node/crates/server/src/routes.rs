@@ -26,8 +26,8 @@ use api::atlas::{
 };
 use api::blob::{BlobCheck, BlobResponse, BundleResponse, FetchEvent, Outputs, OutputsQuery};
 use api::cache::{
-    CacheCheckRequest, CacheChecked, CacheCollectRequest, CacheCollected, CacheKeepRequest, CachePurgeRequest,
-    CachePurged, CacheQuery, CacheStats, CacheValue, CacheValues, CacheWhy,
+    CacheCheckRequest, CacheChecked, CacheCollectRequest, CacheCollected, CacheEntries, CacheEntryInfo,
+    CacheKeepRequest, CachePurgeRequest, CachePurged, CacheQuery, CacheStats, CacheWhy,
 };
 use api::error::{ErrorBody, ErrorCode};
 use api::explain::JobExplanation;
@@ -342,12 +342,12 @@ fn cache_routes() -> Vec<Route> {
         Route::new(M::GET, "/cache/stats", "Get the size of the cache and the computing time that it saved", cache::stats).gives::<CacheStats>(),
         Route::new(M::POST, "/cache/check", "Verify the hashes of cached results on this node", cache::check).takes::<CacheCheckRequest>().gives::<CacheChecked>(),
         Route::new(M::POST, "/cache/gc", "Remove the least recently used cached results from this node", cache::gc).takes::<CacheCollectRequest>().gives::<CacheCollected>(),
-        Route::new(M::GET, "/cache/values", "List cached results, the newest first", cache::list).asks::<CacheQuery>().gives::<CacheValues>(),
-        Route::new(M::GET, "/cache/values/{key}", "Get a cached result by key or unique prefix", cache::show).gives::<CacheValue>(),
-        Route::new(M::DELETE, "/cache/values/{key}", "Remove a cached result from every node", cache::purge).gives::<Done>(),
-        Route::new(M::POST, "/cache/values/{key}/keep", "Protect a cached result from eviction, or end the protection", cache::keep).takes::<CacheKeepRequest>().gives::<Done>(),
+        Route::new(M::GET, "/cache/entries", "List cached results, the newest first", cache::list).asks::<CacheQuery>().gives::<CacheEntries>(),
+        Route::new(M::GET, "/cache/entries/{key}", "Get a cached result by key or unique prefix", cache::show).gives::<CacheEntryInfo>(),
+        Route::new(M::DELETE, "/cache/entries/{key}", "Remove a cached result from every node", cache::purge).gives::<Done>(),
+        Route::new(M::POST, "/cache/entries/{key}/keep", "Protect a cached result from eviction, or end the protection", cache::keep).takes::<CacheKeepRequest>().gives::<Done>(),
         Route::new(M::POST, "/cache/purge", "Remove the cached results of a function, project or user from every node", cache::purge_many).takes::<CachePurgeRequest>().gives::<CachePurged>(),
-        Route::new(M::GET, "/cache/values/{key}/why", "Explain why a result was computed again", cache::why).gives::<CacheWhy>(),
+        Route::new(M::GET, "/cache/entries/{key}/why", "Explain why a result was computed again", cache::why).gives::<CacheWhy>(),
     ]
 }
 

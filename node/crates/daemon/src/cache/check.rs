@@ -11,14 +11,14 @@ use crate::context::unix_ms;
 use crate::error::NodeError;
 
 /// Maximum number of results in one call. A call then takes only a few seconds, and the caller can show the progress.
-const VALUES_MAX: usize = 1_000;
+const ENTRIES_MAX: usize = 1_000;
 const BYTES_MAX: u64 = 1 << 30;
 
 /// The result of one call.
 #[derive(Clone, Debug, Default)]
 pub struct Checked {
     /// Number of results that were verified.
-    pub values: u64,
+    pub entries: u64,
     /// Their size in bytes.
     pub bytes: u64,
     /// Results that were damaged.
@@ -71,7 +71,7 @@ fn look(cache: &Cache, after: Option<CacheKey>) -> Result<Checked, NodeError> {
     keys.sort_unstable();
     let mut checked = Checked::default();
     for key in keys {
-        if checked.values >= VALUES_MAX as u64 || checked.bytes >= BYTES_MAX {
+        if checked.entries >= ENTRIES_MAX as u64 || checked.bytes >= BYTES_MAX {
             return Ok(checked);
         }
         let known = cache.context.store.cache_entry(key)?.unwrap_or_default();
@@ -79,7 +79,7 @@ fn look(cache: &Cache, after: Option<CacheKey>) -> Result<Checked, NodeError> {
         let counting = cache.trust.counting(&known, unix_ms());
         let is_here = counting.iter().find(|(_, note)| files.names(key, note.content));
         let Some((_, note)) = is_here.or(counting.first()) else { continue };
-        checked.values += 1;
+        checked.entries += 1;
         checked.bytes += note.bytes;
         if !is_sound(cache, key, note.content)? {
             files.remove(key);

@@ -62,7 +62,7 @@ pub type Parts = BTreeMap<(String, String), String>;
 
 /// Explains why a result was computed although there was an earlier one.
 pub struct Why {
-    pub value: Cached,
+    pub entry: Cached,
     /// The most similar earlier result of the same function, with the parts of its key.
     pub earlier: Option<(Cached, Parts)>,
     pub parts: Parts,
@@ -192,14 +192,14 @@ impl Cache {
     ///
     /// # Errors
     /// [`NodeError::Unreachable`] if the result itself cannot be fetched.
-    pub async fn why_cached(self: &Arc<Self>, value: Cached) -> Result<Why, NodeError> {
-        let parts = self.parts_of(value.key).await?;
-        let parts = parts.ok_or_else(|| NodeError::Unreachable(format!("the value of {}", value.key.short())))?;
-        let (cache, note) = (self.clone(), value.note.clone());
+    pub async fn why_cached(self: &Arc<Self>, entry: Cached) -> Result<Why, NodeError> {
+        let parts = self.parts_of(entry.key).await?;
+        let parts = parts.ok_or_else(|| NodeError::Unreachable(format!("the cached result {}", entry.key.short())))?;
+        let (cache, note) = (self.clone(), entry.note.clone());
         let rows =
             blocking(move || Ok(cache.context.store.values_of(&note.function, note.made_unix_ms, EARLIER_MAX)?));
         let mut nearest: Option<(usize, (Cached, Parts))> = None;
-        for row in rows.await?.into_iter().filter(|row| row.key != value.key) {
+        for row in rows.await?.into_iter().filter(|row| row.key != entry.key) {
             let key = row.key;
             let found = self.blocking(move |cache| cache.cached_with_prefix(&key.to_string(), 1)).await?.pop();
             let wanted = |earlier: &Cached| earlier.is_here || earlier.note.is_inline() || nearest.is_none();
@@ -212,7 +212,7 @@ impl Cache {
                 nearest = Some((differences, (earlier, then)));
             }
         }
-        Ok(Why { value, earlier: nearest.map(|(_, earlier)| earlier), parts })
+        Ok(Why { entry, earlier: nearest.map(|(_, earlier)| earlier), parts })
     }
 
     async fn parts_of(self: &Arc<Self>, key: CacheKey) -> Result<Option<Parts>, NodeError> {

@@ -353,7 +353,7 @@ impl Program {
         let cache = self.cache.clone();
         blocking(move || {
             let known = cache.context.store.cache_entry(key)?.unwrap_or_default();
-            let took_ms = known.canonical(unix_ms()).map_or(0, |(_, value)| value.took_ms);
+            let took_ms = known.canonical(unix_ms()).map_or(0, |(_, entry)| entry.took_ms);
             cache.hits.note(&project, &user, took_ms);
             Ok(())
         })
@@ -424,7 +424,7 @@ impl Program {
             let is_of_others = blocking(move || {
                 let (known, trust) = (cache.context.store.cache_entry(key)?.unwrap_or_default(), &cache.trust);
                 let counting = trust.counting(&known, unix_ms());
-                Ok(counting.iter().any(|(_, value)| !trust.is_trusted(&value.user, Some(&reader))))
+                Ok(counting.iter().any(|(_, entry)| !trust.is_trusted(&entry.user, Some(&reader))))
             });
             if is_of_others.await? {
                 let message = "another user has also computed this result, so only the owner of the node can remove it";

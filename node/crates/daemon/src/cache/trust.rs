@@ -61,8 +61,8 @@ impl CacheTrust {
         if *self == Self::Everyone {
             return record.canonical(unix_ms).into_iter().collect();
         }
-        let fresh = record.values.iter().filter(|(_, value)| value.is_fresh(unix_ms));
-        fresh.map(|(stamp, value)| (stamp.position.log.author, value)).collect()
+        let fresh = record.values.iter().filter(|(_, entry)| entry.is_fresh(unix_ms));
+        fresh.map(|(stamp, entry)| (stamp.position.log.author, entry)).collect()
     }
 
     /// The key of the lease for a computation. If only the user's own programs load the result, only these wait for

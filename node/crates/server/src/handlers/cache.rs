@@ -17,8 +17,8 @@ use crate::state::Shared;
 use api::Done;
 use api::cache::{
     CacheChange, CacheCheckRequest, CacheChecked, CacheCollectRequest, CacheCollected, CacheDamage, CacheDifference,
-    CacheHits, CacheKeepRequest, CachePurgeRequest, CachePurged, CacheQuery, CacheStats, CacheUse, CacheValue,
-    CacheValues, CacheWhy,
+    CacheEntries, CacheEntryInfo, CacheHits, CacheKeepRequest, CachePurgeRequest, CachePurged, CacheQuery, CacheStats,
+    CacheUse, CacheWhy,
 };
 use api::error::{ErrorBody, ErrorCode};
 use daemon::NodeHandle;
@@ -67,16 +67,16 @@ fn sum(all: &[Cached]) -> CacheStats {
     let mut stats = CacheStats::default();
     let mut uses: BTreeMap<(String, String), CacheUse> = BTreeMap::new();
     for Cached { note, is_here, is_kept, .. } in all {
-        stats.values += 1;
-        stats.kept_values += u64::from(*is_kept);
+        stats.entries += 1;
+        stats.kept_entries += u64::from(*is_kept);
         stats.bytes += note.bytes;
         stats.took_ms = stats.took_ms.saturating_add(note.took_ms);
-        stats.here_values += u64::from(*is_here);
+        stats.here_entries += u64::from(*is_here);
         stats.here_bytes += if *is_here { note.bytes } else { 0 };
         let (project, user) = (note.project.clone(), note.user.clone());
         let fresh = || CacheUse { project: project.clone(), user: user.clone(), ..CacheUse::default() };
         let used = uses.entry((project.clone(), user.clone())).or_insert_with(fresh);
-        used.values += 1;
+        used.entries += 1;
         used.bytes += note.bytes;
         used.took_ms = used.took_ms.saturating_add(note.took_ms);
     }
@@ -87,23 +87,26 @@ fn sum(all: &[Cached]) -> CacheStats {
 pub(crate) async fn list(
     State(Shared { api, .. }): State<Shared>,
     ValidQuery(query): ValidQuery<CacheQuery>,
-) -> ApiResult<CacheValues> {
+) -> ApiResult<CacheEntries> {
     let CacheQuery { function, project, user, limit } = query;
     let limit = if limit == 0 { LIMIT } else { (limit as usize).min(LIMIT_MAX) };
     let (node, wanted) = (api.node.clone(), EntryFilter { function, project, user });
     let visible = crate::rights::visible();
     let searched = if visible.is_everything() { limit } else { usize::MAX };
     let mut found = blocking(move || node.cache().cached(&wanted, searched)).await?;
-    found.retain(|value| visible.allows(&value.note.project));
+    found.retain(|entry| visible.allows(&entry.note.project));
     found.truncate(limit);
     let (_, names) = view(&api.node).await?;
-    Ok(Json(CacheValues { values: found.iter().map(|value| cache_value(value, &names)).collect() }))
+    Ok(Json(CacheEntries { entries: found.iter().map(|entry| entry_info(entry, &names)).collect() }))
 }
 
-pub(crate) async fn show(State(Shared { api, .. }): State<Shared>, Path(key): Path<String>) -> ApiResult<CacheValue> {
+pub(crate) async fn show(
+    State(Shared { api, .. }): State<Shared>,
+    Path(key): Path<String>,
+) -> ApiResult<CacheEntryInfo> {
     let found = find(&api.node, key).await?;
     let (_, names) = view(&api.node).await?;
-    Ok(Json(cache_value(&found, &names)))
+    Ok(Json(entry_info(&found, &names)))
 }
 
 pub(crate) async fn why(State(Shared { api, .. }): State<Shared>, Path(key): Path<String>) -> ApiResult<CacheWhy> {
@@ -112,10 +115,10 @@ pub(crate) async fn why(State(Shared { api, .. }): State<Shared>, Path(key): Pat
     why.earlier.take_if(|(earlier, _)| !crate::rights::visible().allows(&earlier.note.project));
     let (_, names) = view(&api.node).await?;
     let differs = why.earlier.as_ref().map(|(_, then)| differences(&why.parts, then)).unwrap_or_default();
-    let earlier = why.earlier.map(|(earlier, _)| cache_value(&earlier, &names));
+    let earlier = why.earlier.map(|(earlier, _)| entry_info(&earlier, &names));
     let inputs = names_by_kind(&why.parts);
-    let trust = api.node.cache().cache_distrust(&why.value.note.user).unwrap_or_default();
-    Ok(Json(CacheWhy { value: cache_value(&why.value, &names), earlier, differs, inputs, trust }))
+    let trust = api.node.cache().cache_distrust(&why.entry.note.user).unwrap_or_default();
+    Ok(Json(CacheWhy { entry: entry_info(&why.entry, &names), earlier, differs, inputs, trust }))
 }
 
 fn names_by_kind(parts: &Parts) -> BTreeMap<String, Vec<String>> {
@@ -145,7 +148,7 @@ pub(crate) async fn purge(State(Shared { api, .. }): State<Shared>, Path(key): P
     api.node.cache().purge_cached(found.key).await?;
     Ok(done(
         "purge",
-        To::Value(found.key),
+        To::CacheEntry(found.key),
         format!(
             "the cached result {} of {} was removed from every node; the next call computes it again",
             found.key.short(),
@@ -167,16 +170,16 @@ pub(crate) async fn purge_many(
     let node = api.node.clone();
     let found = blocking(move || node.cache().cached_with_inputs(&wanted)).await?;
     if !dry_run {
-        let keys: Vec<CacheKey> = found.iter().map(|value| value.key).collect();
+        let keys: Vec<CacheKey> = found.iter().map(|entry| entry.key).collect();
         let purge = |key| {
             let node = api.node.clone();
             async move { node.cache().purge_cached(key).await }
         };
         futures::stream::iter(keys).map(purge).buffer_unordered(PURGES_MAX).try_collect::<()>().await?;
     }
-    let results: Vec<&Cached> = found.iter().filter(|value| value.is_result()).collect();
-    let bytes = results.iter().map(|value| value.note.bytes).sum();
-    Ok(Json(CachePurged { values: results.len() as u64, bytes, dry_run }))
+    let results: Vec<&Cached> = found.iter().filter(|entry| entry.is_result()).collect();
+    let bytes = results.iter().map(|entry| entry.note.bytes).sum();
+    Ok(Json(CachePurged { entries: results.len() as u64, bytes, dry_run }))
 }
 
 pub(crate) async fn keep(
@@ -195,11 +198,9 @@ pub(crate) async fn keep(
                  it stays until it expires or is purged"
             ),
         ),
-        false => {
-            ("release_lease", format!("the cached result {short} of {function} is no longer protected from eviction"))
-        }
+        false => ("release", format!("the cached result {short} of {function} is no longer protected from eviction")),
     };
-    Ok(done(action, To::Value(found.key), message))
+    Ok(done(action, To::CacheEntry(found.key), message))
 }
 
 pub(crate) async fn check(
@@ -208,14 +209,14 @@ pub(crate) async fn check(
 ) -> ApiResult<CacheChecked> {
     let after = after.map(|key| key.parse::<CacheKey>()).transpose();
     let after = after.map_err(|error| ErrorBody::new(ErrorCode::BadInput, error.to_string(), "use a complete key"))?;
-    let Checked { values, bytes, damaged, next } = api.node.cache().check_cached(after).await?;
+    let Checked { entries, bytes, damaged, next } = api.node.cache().check_cached(after).await?;
     let damage = |damage: Damage| CacheDamage {
         key: damage.key.to_string(),
         function: damage.function,
         repaired: damage.is_repaired,
     };
     Ok(Json(CacheChecked {
-        values,
+        entries,
         bytes,
         held_bytes: api.node.cache().cache_held_bytes().await?,
         damaged: damaged.into_iter().map(damage).collect(),
@@ -229,7 +230,7 @@ pub(crate) async fn gc(
 ) -> ApiResult<CacheCollected> {
     let CacheCollectRequest { max_bytes, dry_run } = request;
     let freed = evict(api.node.cache(), ByteSize(max_bytes), dry_run).await?;
-    Ok(Json(CacheCollected { values: freed.blobs, freed_bytes: freed.bytes, dry_run }))
+    Ok(Json(CacheCollected { entries: freed.blobs, freed_bytes: freed.bytes, dry_run }))
 }
 
 /// Finds the result whose key begins with `key`.
@@ -237,7 +238,7 @@ async fn find(node: &NodeHandle, key: String) -> Result<Cached, ApiError> {
     let (handle, prefix) = (node.clone(), key.to_lowercase());
     let mut found = blocking(move || handle.cache().cached_with_prefix(&prefix, 3)).await?;
     match (found.pop(), found.pop()) {
-        (Some(value), None) => crate::rights::require(&value.note.project, crate::rights::Level::Read).map(|()| value),
+        (Some(entry), None) => crate::rights::require(&entry.note.project, crate::rights::Level::Read).map(|()| entry),
         (Some(one), Some(other)) => {
             let message = format!("{key} is the beginning of several keys, such as {} and {}", other.key, one.key);
             Err(ErrorBody::new(ErrorCode::Ambiguous, message, "write more characters of the key").into())
@@ -249,20 +250,20 @@ async fn find(node: &NodeHandle, key: String) -> Result<Cached, ApiError> {
     }
 }
 
-fn cache_value(value: &Cached, names: &Names) -> CacheValue {
-    let note = &value.note;
-    CacheValue {
-        key: value.key.to_string(),
+fn entry_info(entry: &Cached, names: &Names) -> CacheEntryInfo {
+    let note = &entry.note;
+    CacheEntryInfo {
+        key: entry.key.to_string(),
         function: note.function.clone(),
         project: note.project.clone(),
         user: note.user.clone(),
-        node: names.of(value.maker),
+        node: names.of(entry.maker),
         bytes: note.bytes,
         took_ms: note.took_ms,
         made_unix_ms: note.made_unix_ms,
         expires_unix_ms: note.expires_unix_ms,
         content: note.content.to_string(),
-        is_here: value.is_here,
-        is_kept: value.is_kept,
+        is_here: entry.is_here,
+        is_kept: entry.is_kept,
     }
 }

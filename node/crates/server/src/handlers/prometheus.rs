@@ -50,7 +50,7 @@ pub(crate) async fn metrics(State(shared): State<Shared>) -> Result<impl IntoRes
     let log_bytes = blocking(move || handle.log_bytes()).await?;
     page.gauge("fnode_log_bytes", "Size of the log on this node.", &[], log_bytes);
     let cached = cache::sizes(node).await?;
-    page.gauge("fnode_cache_entries", "Cached results on this node.", &[], cached.here_values);
+    page.gauge("fnode_cache_entries", "Cached results on this node.", &[], cached.here_entries);
     page.gauge("fnode_cache_bytes", "Size of the cached results on this node.", &[], cached.here_bytes);
     let visible = crate::rights::visible();
     shared.serving.gateway().write_metrics(&mut page, |project| visible.allows(project)).await;

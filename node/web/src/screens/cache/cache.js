@@ -17,7 +17,7 @@ export default function Cache() {
   useTitle('Cache');
   const { data, error } = useGet('/cache/stats');
   if (!data) return html`<${Pending} error=${error} />`;
-  if (!data.values && !data.hits.length) {
+  if (!data.entries && !data.hits.length) {
     return html`
       <${PageHead} title="Cache" />
       <${Empty} title="No result is cached yet">
@@ -36,7 +36,7 @@ export default function Cache() {
   return html`
     <${PageHead}
       title=${saved ? `The cache has saved ${duration(saved)}` : 'Cache'}
-      lead="It holds ${plural(data.values, 'result')} with ${bytes(data.bytes)}."
+      lead="It holds ${plural(data.entries, 'result')} with ${bytes(data.bytes)}."
     />
     ${
       data.silent.length > 0 &&
@@ -45,7 +45,7 @@ export default function Cache() {
     <div class="columns">
       <${Entries} projects=${[...new Set(data.uses.map((use) => use.project))].filter(Boolean)} />
       <aside class="sections">
-        ${param('entry') && html`<${Entry} key=${param('entry')} url=${path`/cache/values/${param('entry')}`} />`}
+        ${param('entry') && html`<${Entry} key=${param('entry')} url=${path`/cache/entries/${param('entry')}`} />`}
         <${Section} title="Saved for whom"><${Table} columns=${columns} rows=${data.hits} /><//>
       </aside>
     </div>
@@ -53,7 +53,7 @@ export default function Cache() {
 }
 
 function Entries({ projects }) {
-  const { data, error } = useGet(path`/cache/values?limit=${LISTED_MAX}&project=${param('project')}`);
+  const { data, error } = useGet(path`/cache/entries?limit=${LISTED_MAX}&project=${param('project')}`);
   const columns = [
     [
       'Function',
@@ -79,7 +79,7 @@ function Entries({ projects }) {
   `;
   return html`
     <${Section} title="Newest results" note="open one to see why it was computed" actions=${actions}>
-      ${data ? html`<${Table} columns=${columns} rows=${data.values} />` : html`<${Pending} error=${error} />`}
+      ${data ? html`<${Table} columns=${columns} rows=${data.entries} />` : html`<${Pending} error=${error} />`}
     <//>
   `;
 }
@@ -90,7 +90,7 @@ function Entry({ url }) {
     document.querySelector('aside > *').scrollIntoView({ block: 'nearest' });
   }, [Boolean(data)]);
   if (!data) return html`<${Pending} error=${error} />`;
-  const { value: entry, earlier, differs, trust } = data;
+  const { entry, earlier, differs, trust } = data;
   const keep = () => act(() => send('POST', `${url}/keep`, { kept: !entry.is_kept }));
   const purge = () =>
     ask({
