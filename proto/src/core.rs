@@ -360,8 +360,10 @@ impl Core {
             Input::Fetched { position, bundle, complete } => {
                 self.replication.on_fetched(position, bundle, complete, out);
             }
-            Input::Kept { left, complete } => self.output_replication.on_kept(now, &left, complete, &self.view, out),
-            Input::Reviewed(left) => self.output_replication.on_reviewed(now, left, &self.view),
+            Input::Kept { artifacts, complete } => {
+                self.output_replication.on_kept(now, &artifacts, complete, &self.view, out)
+            }
+            Input::Reviewed(artifacts) => self.output_replication.on_reviewed(now, artifacts, &self.view),
             Input::LookedUp { job, group, record } => {
                 self.coordinator.on_looked_up(job, group.as_deref(), record.as_deref());
                 self.worker.on_looked_up(now, job, group.as_deref(), record.as_deref(), out);

@@ -95,7 +95,7 @@ pub enum Input {
     },
     /// An [`Effect::Keep`] has ended.
     Kept {
-        left: Box<JobArtifacts>,
+        artifacts: Box<JobArtifacts>,
         /// True if the copy is on disk or not needed. False if it could not be made now.
         complete: bool,
     },
@@ -199,7 +199,7 @@ pub enum Effect {
     },
     /// Copy the files of a job to this node's disk, then report [`Input::Kept`].
     Keep {
-        left: Box<JobArtifacts>,
+        artifacts: Box<JobArtifacts>,
         /// Nodes that may have the files, the most likely one first.
         providers: Vec<NodeId>,
         /// If true, no copy is needed when two of `providers` already have all files.

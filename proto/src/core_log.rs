@@ -214,10 +214,11 @@ impl Core {
         }
         let known = self.view.groups.get(&job.group).and_then(|live| live.jobs.get(&job.member));
         let known = known.and_then(|known| JobArtifacts::checkpoint_of(job, known));
-        let checkpoint = || JobArtifacts::checkpoint_of(job, record).filter(|left| Some(left) != known.as_ref());
-        let left = JobArtifacts::of(job, record).or_else(checkpoint);
-        if let Some(left) = left {
-            self.output_replication.add_new_artifacts(now, left, &self.view);
+        let checkpoint =
+            || JobArtifacts::checkpoint_of(job, record).filter(|artifacts| Some(artifacts) != known.as_ref());
+        let artifacts = JobArtifacts::of(job, record).or_else(checkpoint);
+        if let Some(artifacts) = artifacts {
+            self.output_replication.add_new_artifacts(now, artifacts, &self.view);
             self.output_replication.begin(now, &self.view, out);
         }
     }

@@ -97,13 +97,13 @@ impl Membership {
         }
         // The message is for a node in any of its runs, because `foca` compares only `addr`.
         let _ = self.foca.announce(Life { node, life: 0 }, &mut self.runtime);
-        self.drain(now)
+        self.take_foca_output(now)
     }
 
     /// Handles a packet of another node. Invalid packets are ignored.
     pub fn on_packet(&mut self, now: Timestamp, packet: &[u8]) -> Vec<News> {
         let _ = self.foca.handle_data(packet, &mut self.runtime);
-        self.drain(now)
+        self.take_foca_output(now)
     }
 
     /// Handles all timers that are due.
@@ -112,7 +112,7 @@ impl Membership {
         while let Some(entry) = self.timers.first_entry().filter(|entry| entry.key().0 <= now) {
             let timer = entry.remove();
             let _ = self.foca.handle_timer(timer, &mut self.runtime);
-            news.extend(self.drain(now));
+            news.extend(self.take_foca_output(now));
         }
         if self.call_down_at <= now {
             self.call_down_at = now + CALL_DOWN_EVERY;
@@ -146,7 +146,7 @@ impl Membership {
     /// Informs the others that this node is leaving, so that they do not have to detect it.
     pub fn leave(&mut self, now: Timestamp) -> Vec<News> {
         let _ = self.foca.leave_cluster(&mut self.runtime);
-        self.drain(now)
+        self.take_foca_output(now)
     }
 
     /// All other nodes that are known.
@@ -161,7 +161,8 @@ impl Membership {
         })
     }
 
-    fn drain(&mut self, now: Timestamp) -> Vec<News> {
+    /// Stores the timers that foca has requested. Returns its packets and the changes of members.
+    fn take_foca_output(&mut self, now: Timestamp) -> Vec<News> {
         while let Some((after, timer)) = self.runtime.to_schedule() {
             self.timers_made += 1;
             self.timers.insert((now + after, self.timers_made), timer);

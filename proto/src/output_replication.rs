@@ -87,7 +87,7 @@ enum CopyKey {
 
 #[derive(Debug)]
 struct Copy {
-    left: JobArtifacts,
+    artifacts: JobArtifacts,
     /// Whether the job has just ended. Then only its worker can have the files.
     is_fresh: bool,
     tries: u32,
@@ -154,49 +154,50 @@ fn ranked(group: GroupId, worker: NodeId, view: &View) -> Vec<NodeId> {
 /// Whether this node is one of the two that should have a copy. These are the node that created the files and the other
 /// node with the highest rank. If the former is lost, they are the two nodes with the highest ranks. Nodes with a full
 /// disk do not count.
-fn should_keep_copy(left: &JobArtifacts, view: &View) -> bool {
-    let keepers = if view.is_up(left.worker) { 1 } else { 2 };
-    let is_able = left.worker != view.me && view.has_room(view.me);
-    is_able && better_ranked(left, view).take(keepers).count() < keepers
+fn should_keep_copy(artifacts: &JobArtifacts, view: &View) -> bool {
+    let keepers = if view.is_up(artifacts.worker) { 1 } else { 2 };
+    let is_able = artifacts.worker != view.me && view.has_room(view.me);
+    is_able && better_ranked(artifacts, view).take(keepers).count() < keepers
 }
 
 /// Nodes that should have a copy rather than this one, because their rank is higher.
-fn better_ranked<'a>(left: &JobArtifacts, view: &'a View) -> impl Iterator<Item = NodeId> + 'a {
-    let (group, worker) = (left.job.group, left.worker);
+fn better_ranked<'a>(artifacts: &JobArtifacts, view: &'a View) -> impl Iterator<Item = NodeId> + 'a {
+    let (group, worker) = (artifacts.job.group, artifacts.worker);
     let mine = rank(group, view.me);
     view.peers().filter(move |&node| node != worker && rank(group, node) > mine && view.has_room(node))
 }
 
 /// Other nodes that may have a copy, the most likely one first.
-pub(crate) fn providers(left: &JobArtifacts, view: &View) -> Vec<NodeId> {
-    providers_up_to(PROVIDERS_MAX, left, view)
+pub(crate) fn providers(artifacts: &JobArtifacts, view: &View) -> Vec<NodeId> {
+    providers_up_to(PROVIDERS_MAX, artifacts, view)
 }
 
-fn providers_up_to(max: usize, left: &JobArtifacts, view: &View) -> Vec<NodeId> {
-    let from = view.is_up(left.worker).then_some(left.worker);
-    let all = from.into_iter().chain(ranked(left.job.group, left.worker, view));
+fn providers_up_to(max: usize, artifacts: &JobArtifacts, view: &View) -> Vec<NodeId> {
+    let from = view.is_up(artifacts.worker).then_some(artifacts.worker);
+    let all = from.into_iter().chain(ranked(artifacts.job.group, artifacts.worker, view));
     let mut all: Vec<NodeId> = all.filter(|&node| node != view.me).collect();
-    all.sort_by_key(|&node| !says_that_it_has(node, left, view));
+    all.sort_by_key(|&node| !says_that_it_has(node, artifacts, view));
     all.truncate(max);
     all
 }
 
 /// Whether the advert of `node` lists the bundle. Adverts list only the bundles that were used last.
-fn says_that_it_has(node: NodeId, left: &JobArtifacts, view: &View) -> bool {
+fn says_that_it_has(node: NodeId, artifacts: &JobArtifacts, view: &View) -> bool {
     let advert = view.nodes.get(&node).and_then(|seen| seen.advert.as_ref());
-    left.bundle.is_some_and(|bundle| advert.is_some_and(|advert| advert.has_bundle(bundle.manifest)))
+    artifacts.bundle.is_some_and(|bundle| advert.is_some_and(|advert| advert.has_bundle(bundle.manifest)))
 }
 
 impl OutputReplication {
-    /// Handles new files of a job on `left.worker`.
-    pub(crate) fn add_new_artifacts(&mut self, now: Now, left: JobArtifacts, view: &View) {
-        self.want(now, left, true, view);
+    /// Handles new files of a job on `artifacts.worker`.
+    pub(crate) fn add_new_artifacts(&mut self, now: Now, artifacts: JobArtifacts, view: &View) {
+        self.want(now, artifacts, true, view);
     }
 
-    fn want(&mut self, now: Now, left: JobArtifacts, is_fresh: bool, view: &View) {
-        let key = left.key();
-        let is_known = self.wanted.get(&key).is_some_and(|copy| copy.left == left || left.bundle.is_some());
-        if is_known || !should_keep_copy(&left, view) {
+    fn want(&mut self, now: Now, artifacts: JobArtifacts, is_fresh: bool, view: &View) {
+        let key = artifacts.key();
+        let is_known =
+            self.wanted.get(&key).is_some_and(|copy| copy.artifacts == artifacts || artifacts.bundle.is_some());
+        if is_known || !should_keep_copy(&artifacts, view) {
             return;
         }
         if !self.make_room() {
@@ -205,10 +206,10 @@ impl OutputReplication {
         }
         // If the original node is lost, two nodes should have a copy. The first of them may already have one. In this
         // case only the second one must copy, so it waits for a moment.
-        let first = left.bundle.and_then(|_| better_ranked(&left, view).next());
-        let waits = first.is_some_and(|first| !says_that_it_has(first, &left, view));
+        let first = artifacts.bundle.and_then(|_| better_ranked(&artifacts, view).next());
+        let waits = first.is_some_and(|first| !says_that_it_has(first, &artifacts, view));
         let next = if waits { now.at + HEAD_START } else { now.at };
-        self.wanted.insert(key, Copy { left, is_fresh, tries: 0, next, under_way: false });
+        self.wanted.insert(key, Copy { artifacts, is_fresh, tries: 0, next, under_way: false });
     }
 
     /// Whether another copy can be added. If there are too many, copies that failed before are removed. The next review
@@ -222,16 +223,16 @@ impl OutputReplication {
 
     /// Handles the files of recently ended jobs that the daemon found.
     pub(crate) fn on_reviewed(&mut self, now: Now, all: Vec<JobArtifacts>, view: &View) {
-        for left in all {
-            self.want(now, left, false, view);
+        for artifacts in all {
+            self.want(now, artifacts, false, view);
         }
     }
 
     /// Handles the end of a copy, and starts the next one.
-    pub(crate) fn on_kept(&mut self, now: Now, left: &JobArtifacts, complete: bool, view: &View, out: &mut Out) {
+    pub(crate) fn on_kept(&mut self, now: Now, artifacts: &JobArtifacts, complete: bool, view: &View, out: &mut Out) {
         self.under_way = self.under_way.saturating_sub(1);
-        let key = left.key();
-        if let Some(copy) = self.wanted.get_mut(&key).filter(|copy| copy.left == *left) {
+        let key = artifacts.key();
+        if let Some(copy) = self.wanted.get_mut(&key).filter(|copy| copy.artifacts == *artifacts) {
             copy.under_way = false;
             copy.next = now.at + RETRY_MIN.saturating_mul(1 << copy.tries.min(16)).min(RETRY_MAX);
             copy.tries = copy.tries.saturating_add(1);
@@ -291,7 +292,7 @@ impl OutputReplication {
             self.search = Some(Search::default());
         }
         self.able = able;
-        self.wanted.retain(|_, copy| copy.under_way || should_keep_copy(&copy.left, view));
+        self.wanted.retain(|_, copy| copy.under_way || should_keep_copy(&copy.artifacts, view));
     }
 
     /// Continues the search through unfinished groups, for their bundles and for checkpoints of their jobs.
@@ -310,14 +311,14 @@ impl OutputReplication {
             }
             let bundle = JobArtifacts::bundle_of(group, live)
                 .filter(|_| !injected_bug::is_injected(InjectedBug::ForgetCopies))
-                .filter(|left| left.bundle.is_some_and(|bundle| search.seen.insert(bundle.manifest)));
+                .filter(|artifacts| artifacts.bundle.is_some_and(|bundle| search.seen.insert(bundle.manifest)));
             ranks_left -= 1;
             let job = |member| JobId { group, member };
             let checkpoints =
                 live.jobs.iter().filter_map(|(&member, record)| JobArtifacts::checkpoint_of(job(member), record));
-            for left in bundle.into_iter().chain(checkpoints) {
+            for artifacts in bundle.into_iter().chain(checkpoints) {
                 ranks_left = ranks_left.saturating_sub(view.nodes.len());
-                self.want(now, left, false, view);
+                self.want(now, artifacts, false, view);
             }
         }
     }
@@ -329,18 +330,23 @@ impl OutputReplication {
             if self.under_way >= UNDER_WAY_MAX {
                 break;
             }
-            if copy.left.bundle.is_some() && !view.groups.contains_key(&copy.left.job.group) {
+            if copy.artifacts.bundle.is_some() && !view.groups.contains_key(&copy.artifacts.job.group) {
                 obsolete.insert(key);
                 continue;
             }
-            let providers = providers_up_to(PROVIDERS_LIMIT.min(PROVIDERS_MAX << copy.tries.min(8)), &copy.left, view);
+            let providers =
+                providers_up_to(PROVIDERS_LIMIT.min(PROVIDERS_MAX << copy.tries.min(8)), &copy.artifacts, view);
             if providers.is_empty() {
                 continue;
             }
             self.under_way += 1;
             copy.under_way = true;
             let skip_if_replicated = !std::mem::take(&mut copy.is_fresh);
-            out.effects.push(Effect::Keep { left: Box::new(copy.left.clone()), providers, skip_if_replicated });
+            out.effects.push(Effect::Keep {
+                artifacts: Box::new(copy.artifacts.clone()),
+                providers,
+                skip_if_replicated,
+            });
         }
         if !obsolete.is_empty() {
             self.search_at.get_or_insert(now.at + REVIEW_AFTER);

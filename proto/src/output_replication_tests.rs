@@ -37,7 +37,7 @@ fn job(number: u8) -> JobId {
     JobId::only(GroupId([number; 16]))
 }
 
-fn left(job: JobId, worker: NodeId) -> JobArtifacts {
+fn artifacts(job: JobId, worker: NodeId) -> JobArtifacts {
     let log = Some(LogRef { content: ContentId([1; 32]), size: INLINE_MAX as u64 + 1, times: None });
     JobArtifacts { job, worker, log, outputs: None, tracked: None, bundle: None }
 }
@@ -78,20 +78,20 @@ fn tick(replication: &mut OutputReplication, now: Now, view: &View) -> Vec<Effec
     out.effects
 }
 
-fn kept(left: &JobArtifacts, providers: &[NodeId], skip_if_replicated: bool) -> Effect {
-    Effect::Keep { left: Box::new(left.clone()), providers: providers.to_vec(), skip_if_replicated }
+fn kept(artifacts: &JobArtifacts, providers: &[NodeId], skip_if_replicated: bool) -> Effect {
+    Effect::Keep { artifacts: Box::new(artifacts.clone()), providers: providers.to_vec(), skip_if_replicated }
 }
 
 /// Reports that a copy has ended.
 fn finish(
     replication: &mut OutputReplication,
     now: Now,
-    left: &JobArtifacts,
+    artifacts: &JobArtifacts,
     complete: bool,
     view: &View,
 ) -> Vec<Effect> {
     let mut out = Out::default();
-    replication.on_kept(now, left, complete, view, &mut out);
+    replication.on_kept(now, artifacts, complete, view, &mut out);
     out.effects
 }
 
@@ -103,9 +103,9 @@ fn add_group(view: &mut View, group: GroupId, author: NodeId, manifest: ContentI
     let submitted = Some(Submitted { position, hlc: Hlc::default(), spec: Arc::new(spec) });
     let record = GroupRecord { submitted, ..GroupRecord::default() };
     let live = LiveGroup { record, ..LiveGroup::default() };
-    let left = JobArtifacts::bundle_of(group, &live).expect("it has a directory");
+    let artifacts = JobArtifacts::bundle_of(group, &live).expect("it has a directory");
     view.groups.insert(group, live);
-    left
+    artifacts
 }
 
 fn set_liveness(view: &mut View, node: NodeId, liveness: Liveness) {
@@ -115,9 +115,9 @@ fn set_liveness(view: &mut View, node: NodeId, liveness: Liveness) {
 /// The started copies, without reviews of ended jobs.
 fn copies(effects: Vec<Effect>) -> Vec<(JobArtifacts, Vec<NodeId>)> {
     let copy = |effect| match effect {
-        Effect::Keep { left, providers, skip_if_replicated } => {
+        Effect::Keep { artifacts, providers, skip_if_replicated } => {
             assert!(skip_if_replicated, "another node may have the files");
-            Some((*left, providers))
+            Some((*artifacts, providers))
         }
         _ => None,
     };
@@ -163,12 +163,12 @@ fn a_node_without_daemon_counts_as_lost() {
     let (me, author, other) = (node(1), node(2), node(3));
     let mut view = view(me, &[me, author, other]);
     let group = (0..).map(|number| GroupId([number; 16])).find(|&group| rank(group, other) > rank(group, me));
-    let left = add_group(&mut view, group.expect("half of all"), author, ContentId([7; 32]));
+    let artifacts = add_group(&mut view, group.expect("half of all"), author, ContentId([7; 32]));
     let mut replication = OutputReplication::default();
     assert_eq!(tick(&mut replication, at(0), &view), []);
     view.nodes.get_mut(&other).expect("known").refused_at = Some(Timestamp(20));
     assert!(at(25).at < Timestamp(20) + ADOPTION_GRACE);
-    assert_eq!(copies(tick(&mut replication, at(25), &view)), [(left, vec![author])]);
+    assert_eq!(copies(tick(&mut replication, at(25), &view)), [(artifacts, vec![author])]);
 }
 
 #[test]
@@ -221,11 +221,11 @@ fn every_bundle_is_copied_although_the_queue_is_limited() {
         assert!(replication.pending() <= WANTED_MAX && under_way.len() <= UNDER_WAY_MAX);
         // A thousand copies end between two ticks. Some of them always fail.
         for _ in 0..1_000 {
-            let Some((left, _)) = under_way.pop() else { break };
-            let manifest = left.bundle.expect("a directory").manifest;
+            let Some((artifacts, _)) = under_way.pop() else { break };
+            let manifest = artifacts.bundle.expect("a directory").manifest;
             let is_lost = manifest.0[3] == 77;
             copied.insert(manifest);
-            under_way.extend(copies(finish(&mut replication, at(now), &left, !is_lost, &view)));
+            under_way.extend(copies(finish(&mut replication, at(now), &artifacts, !is_lost, &view)));
         }
     }
 }
@@ -235,7 +235,7 @@ fn bundles_are_copied_before_outputs() {
     let (me, worker) = (node(1), node(2));
     let mut view = view(me, &[me, worker]);
     let mut replication = OutputReplication::default();
-    let ended: Vec<JobArtifacts> = (10..20).map(|number| left(job(number), worker)).collect();
+    let ended: Vec<JobArtifacts> = (10..20).map(|number| artifacts(job(number), worker)).collect();
     let needed = add_group(&mut view, GroupId([99; 16]), worker, ContentId([255; 32]));
     replication.on_reviewed(at(0), ended, &view);
     replication.on_reviewed(at(0), vec![needed.clone()], &view);
@@ -246,7 +246,7 @@ fn bundles_are_copied_before_outputs() {
 #[test]
 fn small_logs_need_no_copy() {
     let large = INLINE_MAX as u64 + 1;
-    assert_eq!(JobArtifacts::of(job(9), &ended_at(node(1), job(9), large)), Some(left(job(9), node(1))));
+    assert_eq!(JobArtifacts::of(job(9), &ended_at(node(1), job(9), large)), Some(artifacts(job(9), node(1))));
     assert_eq!(JobArtifacts::of(job(9), &ended_at(node(1), job(9), INLINE_MAX as u64)), None);
     assert_eq!(JobArtifacts::of(job(9), &JobRecord { outcome: None, ..ended_at(node(1), job(9), large) }), None);
 }
@@ -254,24 +254,24 @@ fn small_logs_need_no_copy() {
 #[test]
 fn lost_copies_are_replaced_so_that_two_nodes_have_the_files() {
     let nodes: Vec<NodeId> = (1..6).map(node).collect();
-    let keepers = |left: &JobArtifacts, up: &[NodeId]| -> Vec<NodeId> {
-        up.iter().copied().filter(|&me| should_keep_copy(left, &view(me, up))).collect()
+    let keepers = |artifacts: &JobArtifacts, up: &[NodeId]| -> Vec<NodeId> {
+        up.iter().copied().filter(|&me| should_keep_copy(artifacts, &view(me, up))).collect()
     };
     for &worker in &nodes {
-        let left = left(job(9), worker);
-        let first = keepers(&left, &nodes);
+        let artifacts = artifacts(job(9), worker);
+        let first = keepers(&artifacts, &nodes);
         assert_eq!(first.len(), 1, "one node in addition to the worker");
         assert_ne!(first[0], worker);
         let without = |gone: NodeId| nodes.iter().copied().filter(|&node| node != gone).collect::<Vec<_>>();
-        let second = keepers(&left, &without(first[0]));
+        let second = keepers(&artifacts, &without(first[0]));
         assert_eq!(second.len(), 1, "a lost node is replaced");
-        let both = keepers(&left, &without(worker));
+        let both = keepers(&artifacts, &without(worker));
         assert!(
             both.len() == 2 && both.contains(&first[0]) && both.contains(&second[0]),
             "a lost worker is replaced as well"
         );
     }
-    let alone = left(job(9), node(1));
+    let alone = artifacts(job(9), node(1));
     assert_eq!(keepers(&alone, &[node(1)]), [], "a single node has nobody to copy it");
 }
 
@@ -280,33 +280,33 @@ fn a_failed_copy_is_retried_with_increasing_delays() {
     let (me, worker) = (node(1), node(2));
     let view = view(me, &[me, worker]);
     let mut replication = OutputReplication::default();
-    let left = left(job(9), worker);
-    replication.add_new_artifacts(at(0), left.clone(), &view);
-    assert_eq!(tick(&mut replication, at(0), &view), [kept(&left, &[worker], false)]);
+    let artifacts = artifacts(job(9), worker);
+    replication.add_new_artifacts(at(0), artifacts.clone(), &view);
+    assert_eq!(tick(&mut replication, at(0), &view), [kept(&artifacts, &[worker], false)]);
     assert_eq!(tick(&mut replication, at(900), &view), [], "the copy is in progress");
     let mut now = 1_000;
     for wait in [1_000, 2_000, 4_000] {
-        finish(&mut replication, at(now), &left, false, &view);
+        finish(&mut replication, at(now), &artifacts, false, &view);
         let orders =
             |effects: Vec<Effect>| effects.into_iter().filter(|one| matches!(one, Effect::Keep { .. })).count();
         assert_eq!(orders(tick(&mut replication, at(now + wait - 1), &view)), 0);
         assert_eq!(orders(tick(&mut replication, at(now + wait), &view)), 1, "after {wait} ms");
         now += wait;
     }
-    finish(&mut replication, at(now), &left, true, &view);
+    finish(&mut replication, at(now), &artifacts, true, &view);
     assert!(replication.wanted.is_empty());
 }
 
 #[test]
 fn unnecessary_copies_are_removed_from_the_queue() {
     let (worker, nodes) = (node(9), [node(1), node(2), node(9)]);
-    let left = left(job(7), worker);
-    let me = *nodes.iter().find(|&&me| should_keep_copy(&left, &view(me, &nodes))).expect("one keeps it");
+    let artifacts = artifacts(job(7), worker);
+    let me = *nodes.iter().find(|&&me| should_keep_copy(&artifacts, &view(me, &nodes))).expect("one keeps it");
     let other = if me == node(1) { node(2) } else { node(1) };
     let mut replication = OutputReplication::default();
     // While `me` is not reachable, the other node should make the copy. When it is back, this is not necessary any
     // more.
-    replication.add_new_artifacts(at(0), left, &view(other, &[other, worker]));
+    replication.add_new_artifacts(at(0), artifacts, &view(other, &[other, worker]));
     assert_eq!(replication.wanted.len(), 1);
     let _ = tick(&mut replication, at(1), &view(other, &nodes));
     assert!(replication.wanted.is_empty());
@@ -317,12 +317,12 @@ fn a_few_copies_are_made_at_a_time() {
     let (me, worker) = (node(1), node(2));
     let view = view(me, &[me, worker]);
     let mut replication = OutputReplication::default();
-    let all: Vec<JobArtifacts> = (1..=10).map(|number| left(job(number), worker)).collect();
+    let all: Vec<JobArtifacts> = (1..=10).map(|number| artifacts(job(number), worker)).collect();
     replication.on_reviewed(at(0), all.clone(), &view);
     replication.on_reviewed(at(0), all.clone(), &view);
     let mut out = Out::default();
     replication.begin(at(0), &view, &mut out);
-    let first: Vec<Effect> = all[..4].iter().map(|left| kept(left, &[worker], true)).collect();
+    let first: Vec<Effect> = all[..4].iter().map(|artifacts| kept(artifacts, &[worker], true)).collect();
     assert_eq!(out.effects, first);
     assert_eq!(finish(&mut replication, at(1), &all[2], true, &view), [kept(&all[4], &[worker], true)]);
 }
@@ -357,7 +357,7 @@ fn ended_jobs_are_reviewed_after_a_start_and_after_membership_changes() {
 fn another_node_makes_the_copy_when_a_disk_is_full() {
     let nodes = [1, 2, 3].map(node);
     let worker = nodes[0];
-    let left = left(job(7), worker);
+    let artifacts = artifacts(job(7), worker);
     let keepers = |full: Option<NodeId>| -> Vec<NodeId> {
         let with_disks = |me: NodeId| {
             let mut view = view(me, &nodes);
@@ -369,7 +369,7 @@ fn another_node_makes_the_copy_when_a_disk_is_full() {
             }
             view
         };
-        nodes.into_iter().filter(|&me| should_keep_copy(&left, &with_disks(me))).collect()
+        nodes.into_iter().filter(|&me| should_keep_copy(&artifacts, &with_disks(me))).collect()
     };
     let usual = keepers(None);
     assert_eq!(usual.len(), 1);
@@ -383,17 +383,17 @@ fn each_retry_asks_twice_as_many_nodes() {
     let (me, worker) = (nodes[0], nodes[1]);
     let view = view(me, &nodes);
     let group = |number: u32| GroupId(std::array::from_fn(|at| number.to_be_bytes()[at % 4]));
-    let mut all = (0..).map(|number| left(JobId::only(group(number)), worker));
-    let left = all.find(|left| should_keep_copy(left, &view)).expect("one group in 249");
+    let mut all = (0..).map(|number| artifacts(JobId::only(group(number)), worker));
+    let artifacts = all.find(|artifacts| should_keep_copy(artifacts, &view)).expect("one group in 249");
     let mut replication = OutputReplication::default();
-    replication.add_new_artifacts(at(0), left.clone(), &view);
+    replication.add_new_artifacts(at(0), artifacts.clone(), &view);
     for (now, expected) in (0..).step_by(600_000).zip([8, 16, 32, 64, 128, 128]) {
         let asked = tick(&mut replication, at(now), &view).into_iter().find_map(|effect| match effect {
             Effect::Keep { providers, .. } => Some(providers.len()),
             _ => None,
         });
         assert_eq!(asked, Some(expected));
-        finish(&mut replication, at(now), &left, false, &view);
+        finish(&mut replication, at(now), &artifacts, false, &view);
     }
 }
 
@@ -401,13 +401,13 @@ fn each_retry_asks_twice_as_many_nodes() {
 fn nodes_that_list_a_bundle_are_asked_first() {
     let nodes = [1, 2, 3, 4].map(node);
     let mut view = view(nodes[0], &nodes);
-    let left = add_group(&mut view, GroupId([9; 16]), nodes[1], ContentId([7; 32]));
+    let artifacts = add_group(&mut view, GroupId([9; 16]), nodes[1], ContentId([7; 32]));
     for has_it in [nodes[1], nodes[2], nodes[3]] {
         for &node in &nodes[1..] {
             let bundles = vec![if node == has_it { [7; 8] } else { [6; 8] }];
             view.nodes.get_mut(&node).expect("a peer").advert = Some(Advert { bundles, ..Advert::default() });
         }
-        let asked = providers(&left, &view);
+        let asked = providers(&artifacts, &view);
         assert_eq!((asked.len(), asked[0]), (3, has_it));
     }
 }

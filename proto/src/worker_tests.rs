@@ -268,12 +268,12 @@ fn an_attempt_that_is_stopped_before_its_start_never_runs() {
     let mut worker = open(&view);
     submitted(&mut view, group(7), spec(1_000), 1, TWO);
     did(|out| worker.on_offer(at(0), TWO, offer(7, 1, &[1], &spec(1_000)), &view, out));
-    let wished = JobRecord { stop: Some(Hlc::default()), ..JobRecord::default() };
-    let result = did(|out| worker.on_record(at(3), job(7), &wished, &view, out));
+    let stop_requested = JobRecord { stop: Some(Hlc::default()), ..JobRecord::default() };
+    let result = did(|out| worker.on_record(at(3), job(7), &stop_requested, &view, out));
     assert_eq!(result, Did::wrote([stopped(attempt(7, 1, 1), at(3))]));
     assert_eq!(did(|out| worker.run_next(at(3), &view, out)), Did::NOTHING);
     // The job is not accepted again.
-    learned(&mut view, job(7), &wished);
+    learned(&mut view, job(7), &stop_requested);
     let answered = did(|out| worker.on_offer(at(4), TWO, offer(7, 1, &[2], &spec(1_000)), &view, out));
     assert_eq!(answered, says(TWO, reply(7, 1, &[], &[2])));
     worker.check_invariants();

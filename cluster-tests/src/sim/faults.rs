@@ -74,7 +74,7 @@ impl World {
     }
 
     pub(crate) fn on_fault(&mut self, fault: Fault) -> Result<(), Violation> {
-        self.trouble_us = self.now_us;
+        self.last_fault_us = self.now_us;
         match fault {
             Fault::DaemonStarts { host } => return self.start_daemon(host),
             Fault::HostReturns { host } => {
@@ -147,7 +147,7 @@ impl World {
 
     /// Kills a daemon or a whole host.
     pub(crate) fn crash(&mut self, host: usize, whole_host: bool) -> Result<(), Violation> {
-        self.trouble_us = self.now_us;
+        self.last_fault_us = self.now_us;
         self.trace(|| format!("{host}: {} dies", if whole_host { "host" } else { "daemon" }));
         self.coverage.count(if whole_host { "host crash" } else { "daemon crash" });
         let pending = self.hosts[host].disk.pending_entries();
@@ -296,7 +296,7 @@ impl World {
 
     /// Ends all faults. Everything that can return does so.
     pub(crate) fn end_faults(&mut self) {
-        self.trouble_us = self.now_us;
+        self.last_fault_us = self.now_us;
         self.heal();
         for host in 0..self.hosts.len() {
             let machine = &self.hosts[host];

@@ -49,10 +49,10 @@ impl World {
             Effect::Run(run) => self.start_process(host, *run)?,
             Effect::Halt(attempt) => self.halt(host, attempt),
             Effect::Fetch { position, bundle, from } => self.fetch(host, position, bundle, self.index[&from]),
-            Effect::Keep { left, providers, skip_if_replicated } => {
+            Effect::Keep { artifacts, providers, skip_if_replicated } => {
                 self.coverage.count("second copy ordered");
-                let length_us = self.copy_us(bundles_of(&left));
-                self.after(length_us, SimEvent::Copied { host, life, left, providers, skip_if_replicated });
+                let length_us = self.copy_us(bundles_of(&artifacts));
+                self.after(length_us, SimEvent::Copied { host, life, artifacts, providers, skip_if_replicated });
             }
             Effect::Review { .. } => {
                 self.coverage.count("ended jobs reviewed");
@@ -121,7 +121,7 @@ impl World {
             }
             News::Decided(group, jobs) => {
                 self.trace(|| format!("{host} -> decides {group} {jobs:?}"));
-                let calm_for_us = self.now_us - self.trouble_us;
+                let calm_for_us = self.now_us - self.last_fault_us;
                 if let Some(submission) = self.submissions.get(&group) {
                     self.checks.faults.on_decided(group, &jobs, submission, &self.hosts)?;
                 }
@@ -284,21 +284,21 @@ impl World {
         &mut self,
         host: usize,
         life: u64,
-        left: Box<JobArtifacts>,
+        artifacts: Box<JobArtifacts>,
         providers: &[NodeId],
         skip_if_replicated: bool,
     ) -> Result<(), Violation> {
         if self.hosts[host].life != life || self.hosts[host].daemon.is_none() {
             return Ok(());
         }
-        let manifests: Vec<ContentId> = bundles_of(&left).map(|bundle| bundle.manifest).collect();
+        let manifests: Vec<ContentId> = bundles_of(&artifacts).map(|bundle| bundle.manifest).collect();
         let providers: Vec<usize> = providers.iter().map(|node| self.index[node]).collect();
         let reach = |at: &&usize| self.network.is_open(host, **at) && self.hosts[**at].daemon.is_some();
         let has_all = |at: &&usize| manifests.iter().all(|manifest| self.hosts[**at].disk.bundles.contains(manifest));
         let is_held = skip_if_replicated && providers.iter().filter(reach).filter(has_all).count() >= 2;
         let complete = is_held || manifests.iter().all(|&manifest| self.get_bundle(host, manifest, &providers).is_ok());
         self.coverage.count(if complete { "second copy made" } else { "second copy that could not be made" });
-        self.step(host, Input::Kept { left, complete })
+        self.step(host, Input::Kept { artifacts, complete })
     }
 
     /// Copies a bundle from a reachable machine that has it.
@@ -572,8 +572,8 @@ impl World {
 }
 
 /// Returns all bundles to copy.
-fn bundles_of(left: &JobArtifacts) -> impl Iterator<Item = &BundleRef> {
-    left.bundle.iter().chain(&left.outputs).chain(&left.tracked)
+fn bundles_of(artifacts: &JobArtifacts) -> impl Iterator<Item = &BundleRef> {
+    artifacts.bundle.iter().chain(&artifacts.outputs).chain(&artifacts.tracked)
 }
 
 fn look_up(host: &Host, job: JobId) -> Input {

@@ -67,7 +67,7 @@ pub(crate) enum SimEvent {
     Notice { host: usize, peer: usize, epoch: u64 },
     Synced { host: usize, life: u64 },
     Fetched { host: usize, life: u64, position: Position, bundle: BundleRef, from: usize },
-    Copied { host: usize, life: u64, left: Box<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool },
+    Copied { host: usize, life: u64, artifacts: Box<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool },
     Checkpoint { host: usize, life: u64, attempt: AttemptId, saved_unix_ms: u64 },
     Snapshot { host: usize, life: u64, order: SnapshotOrder },
     Starts { host: usize, attempt: AttemptId, serial: u64 },
@@ -105,7 +105,7 @@ pub(crate) struct World {
     pub(crate) network: Network,
     pub(crate) faults_over: bool,
     /// Time of the last fault.
-    pub(crate) trouble_us: u64,
+    pub(crate) last_fault_us: u64,
     pub(crate) submissions: BTreeMap<GroupId, Submission>,
     pub(crate) requests: BTreeMap<RequestId, GroupId>,
     pub(crate) requests_made: u64,
@@ -166,7 +166,7 @@ impl World {
             index,
             network: Network::default(),
             faults_over: false,
-            trouble_us: 0,
+            last_fault_us: 0,
             submissions: BTreeMap::new(),
             requests: BTreeMap::new(),
             requests_made: 0,
@@ -264,8 +264,8 @@ impl World {
             SimEvent::Fetched { host, life, position, bundle, from } => {
                 self.on_fetched(host, life, position, bundle, from)
             }
-            SimEvent::Copied { host, life, left, providers, skip_if_replicated } => {
-                self.on_copied(host, life, left, &providers, skip_if_replicated)
+            SimEvent::Copied { host, life, artifacts, providers, skip_if_replicated } => {
+                self.on_copied(host, life, artifacts, &providers, skip_if_replicated)
             }
             SimEvent::Checkpoint { host, life, attempt, saved_unix_ms } => {
                 self.on_checkpoint(host, life, attempt, saved_unix_ms)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from typing import Any, Callable, Dict, Iterator, List, Optional, Union
 
     # A JSON value, bytes, a response, an exception to raise, or a function that returns one of these for a request.
-    Answer = Union[Any, bytes, _client.Response, Exception, Callable[["Request"], Any]]
+    FakeResponse = Union[Any, bytes, _client.Response, Exception, Callable[["Request"], Any]]
 
 __all__ = ["FakeCacheDaemon", "FakeTransport", "Request", "TrackedJob", "refusal", "tracked_job"]
 
@@ -61,13 +61,13 @@ class FakeTransport(_client.Transport):
         running
     """
 
-    def __init__(self, routes: Optional[Dict[str, Answer]] = None) -> None:
-        self.routes: Dict[str, Answer] = dict(routes or {})
+    def __init__(self, routes: Optional[Dict[str, FakeResponse]] = None) -> None:
+        self.routes: Dict[str, FakeResponse] = dict(routes or {})
         self.requests: List[Request] = []
-        self._sequences: Dict[str, List[Answer]] = {}
+        self._sequences: Dict[str, List[FakeResponse]] = {}
         self._previous: Optional[_client.Transport] = None
 
-    def in_turn(self, route: str, *answers: Answer) -> FakeTransport:
+    def in_turn(self, route: str, *answers: FakeResponse) -> FakeTransport:
         """Gives a route several answers, one for each request. The last one is repeated. Returns this object."""
         self._sequences[route] = list(answers)
         return self
@@ -76,7 +76,7 @@ class FakeTransport(_client.Transport):
         """Called by the package for each request."""
         request = Request(method, path, body, timeout_s)
         self.requests.append(request)
-        answer = self._find_answer("{} {}".format(method, request.path), request)
+        answer = self._find_response("{} {}".format(method, request.path), request)
         if callable(answer) and not isinstance(answer, type):
             answer = answer(request)
         if isinstance(answer, Exception):
@@ -93,7 +93,7 @@ class FakeTransport(_client.Transport):
     def __exit__(self, *error: object) -> None:
         _client.replace_transport(self._previous)
 
-    def _find_answer(self, route: str, request: Request) -> Answer:
+    def _find_response(self, route: str, request: Request) -> FakeResponse:
         sequence = self._sequences.get(route)
         if sequence:
             return sequence.pop(0) if len(sequence) > 1 else sequence[0]

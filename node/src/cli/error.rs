@@ -69,7 +69,7 @@ impl CliError {
     }
 
     /// Whether the daemon returned an error with this code.
-    pub(crate) fn is_refusal(&self, code: ErrorCode) -> bool {
+    pub(crate) fn has_code(&self, code: ErrorCode) -> bool {
         matches!(self, Self::Refused(body) if body.code == code)
     }
 }

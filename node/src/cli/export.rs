@@ -236,7 +236,7 @@ async fn series(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Sen
         for job in page {
             let keys = match series_names(client, &job).await {
                 Ok(keys) => keys,
-                Err(error) if error.is_refusal(ErrorCode::Unreachable) => {
+                Err(error) if error.has_code(ErrorCode::Unreachable) => {
                     missed += job.tracking.metrics.len() as u64 + u64::from(job.tracking.more_metrics);
                     continue;
                 }
@@ -245,7 +245,7 @@ async fn series(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Sen
             for key in keys {
                 match one_series(client, &job.id, &key, &mut sheet).await {
                     Ok(count) => rows += count,
-                    Err(error) if error.is_refusal(ErrorCode::Unreachable) => missed += 1,
+                    Err(error) if error.has_code(ErrorCode::Unreachable) => missed += 1,
                     Err(error) => return Err(error),
                 }
             }

@@ -26,7 +26,7 @@ pub(crate) async fn find_job(client: &mut Client, given: &str) -> Result<String,
             // The rounds of a sweep share their name. The daemon finds the one that has the index.
             let found = match client.get::<JobDetails>(&format!("/jobs/{}", segment(given))).await {
                 Ok(job) if job.sweep.is_some() => return Ok(job.line.id),
-                Err(error) if error.is_refusal(ErrorCode::NotFound) => None,
+                Err(error) if error.has_code(ErrorCode::NotFound) => None,
                 job => Some(job?.line.id),
             };
             let in_newest = newest(client, name).await?.map(|id| format!("{id}/{index}"));

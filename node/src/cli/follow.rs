@@ -186,7 +186,7 @@ pub(crate) async fn follow_to_record(
             Ok(None)
         }
         // The log may be on an unreachable node, but the result of the job is still known.
-        Some(Err(error)) if error.is_refusal(ErrorCode::Unreachable) => {
+        Some(Err(error)) if error.has_code(ErrorCode::Unreachable) => {
             let job: JobDetails = client.get(&format!("/jobs/{}", segment(id))).await?;
             if !job.line.state.is_final() {
                 return Err(error);
@@ -282,7 +282,7 @@ async fn follow(
                 start = Start::default();
             }
             // A new attempt has no record yet. After a restart, the daemon finds it without its id.
-            Err(error) if error.is_refusal(ErrorCode::NotFound) && !position.attempt.is_empty() => {
+            Err(error) if error.has_code(ErrorCode::NotFound) && !position.attempt.is_empty() => {
                 position.attempt.clear();
             }
             Err(error) => return Err(error),
@@ -357,7 +357,7 @@ fn print_part(position: &mut LogPosition, data: &[u8], output: Output) -> Result
 
 /// Whether the command can continue after the daemon has restarted.
 pub(crate) fn is_passing(error: &CliError) -> bool {
-    matches!(error, CliError::Broken { .. } | CliError::NoDaemon(_)) || error.is_refusal(ErrorCode::ShuttingDown)
+    matches!(error, CliError::Broken { .. } | CliError::NoDaemon(_)) || error.has_code(ErrorCode::ShuttingDown)
 }
 
 /// Waits until the daemon responds again. After the maximum time, returns the original error.

@@ -183,7 +183,7 @@ fn lines(stages: &[Numbered<'_>], output: Output) -> String {
             Cell::new(number),
             Cell::new(&stage.name),
             state_cell(&stage.state, output),
-            Cell::new(cache_word(stage)),
+            Cell::new(cache_label(stage)),
             Cell::new(stage.node.as_deref().unwrap_or_default()),
             Cell::new(stage.seconds.map(duration).unwrap_or_default()),
             Cell::new(if stage.saved_seconds > 0.0 { duration(stage.saved_seconds) } else { String::new() }),
@@ -201,7 +201,7 @@ fn state_cell(state: &str, output: Output) -> Cell {
     }
 }
 
-fn cache_word(stage: &Stage) -> &'static str {
+fn cache_label(stage: &Stage) -> &'static str {
     match stage.hit {
         None => "",
         Some(true) => "hit",
@@ -227,7 +227,7 @@ fn dot(stages: &[Numbered<'_>]) -> String {
             (Some(seconds), state) => format!("{state} after {}", duration(seconds)),
             (None, state) => state.to_owned(),
         };
-        label.push(format!("{length} {}", cache_word(stage)).trim_end().to_owned());
+        label.push(format!("{length} {}", cache_label(stage)).trim_end().to_owned());
         let look = match (stage.hit, stage.state.as_str()) {
             (_, "failed") => ", color=red",
             (_, "stopped" | NOT_RUN) => ", style=\"rounded,dashed\"",

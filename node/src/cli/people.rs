@@ -188,7 +188,7 @@ pub(crate) async fn token(mut client: Client, command: TokenCommand, output: Out
             // This is no error, because the token may be meant for the first job of a project.
             if let Some(project) = &new.info.project
                 && let Err(error) = client.get::<ProjectInfo>(&format!("/projects/{}", segment(project))).await
-                && error.is_refusal(ErrorCode::NotFound)
+                && error.has_code(ErrorCode::NotFound)
             {
                 let remedy = format!("if the name is wrong, run: fnode token revoke {}", new.info.id);
                 say(&format!("fnode: warning: there is no project {project:?} yet; {remedy}"));

@@ -137,7 +137,7 @@ pub(crate) async fn post(
     loop {
         match client.post(route, request).await {
             Err(CliError::Broken { .. }) if repeats < REPEATS_MAX => repeats += 1,
-            Err(error) if repeats > 0 && error.is_refusal(ErrorCode::Conflict) => {
+            Err(error) if repeats > 0 && error.has_code(ErrorCode::Conflict) => {
                 let job: JobDetails = client.get(&format!("/jobs/{}", segment(id))).await?;
                 return Ok(SubmitResponse {
                     id: id.to_owned(),

@@ -141,7 +141,8 @@ fn a_daemon_runs_although_its_log_cannot_be_written() {
     let mut lines = BufReader::new(daemon.stdout.take().unwrap()).lines();
     assert!(lines.next().is_some(), "the daemon has exited");
     node.completed(&node.submit(&[], &["true"]));
-    node.ok(&["shutdown", "--jobs"]);
+    let done = node.json(&["shutdown", "--jobs"]).to_string();
+    assert!(done.contains("its jobs are interrupted and will start again on another node"), "{done}");
     assert!(daemon.wait().unwrap().success());
 }
 

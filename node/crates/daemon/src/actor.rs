@@ -119,7 +119,7 @@ struct Closing {
     stop_jobs: bool,
     /// The loop ends at this time at the latest.
     deadline: Instant,
-    answers: Vec<oneshot::Sender<()>>,
+    replies: Vec<oneshot::Sender<()>>,
 }
 
 /// The sender for the response to a request that the core has not answered yet.
@@ -239,7 +239,9 @@ impl Actor {
                 self.on_reports(reports);
             }
             Effect::Fetch { position, bundle, from } => self.fetch(position, bundle, from),
-            Effect::Keep { left, providers, skip_if_replicated } => self.keep(left, providers, skip_if_replicated),
+            Effect::Keep { artifacts, providers, skip_if_replicated } => {
+                self.keep(artifacts, providers, skip_if_replicated)
+            }
             Effect::Review { oldest_unix_ms } => self.review(oldest_unix_ms),
             Effect::Snapshot(order) => {
                 crate::replication::snapshots::run(self.context.clone(), self.reports.0.clone(), order)
@@ -347,21 +349,21 @@ impl Actor {
         });
     }
 
-    fn keep(&self, left: Box<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool) {
+    fn keep(&self, artifacts: Box<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool) {
         let (replication, reports) = (self.replication.clone(), self.reports.0.clone());
         tokio::spawn(async move {
-            let kept = crate::replication::copies::keep(&replication, &left, &providers, skip_if_replicated).await;
+            let kept = crate::replication::copies::keep(&replication, &artifacts, &providers, skip_if_replicated).await;
             if let Err(error) = &kept {
-                tracing::debug!(job = %left.job, %error, "the second copy could not be made yet");
+                tracing::debug!(job = %artifacts.job, %error, "the second copy could not be made yet");
             }
-            let _ = reports.send(TaskReport::Input(Input::Kept { left, complete: kept.is_ok() }));
+            let _ = reports.send(TaskReport::Input(Input::Kept { artifacts, complete: kept.is_ok() }));
         });
     }
 
     fn review(&self, oldest_unix_ms: u64) {
         let (store, reports) = (self.context.store.clone(), self.reports.0.clone());
         tokio::task::spawn_blocking(move || match crate::replication::copies::review(&store, oldest_unix_ms) {
-            Ok(left) => drop(reports.send(TaskReport::Input(Input::Reviewed(left)))),
+            Ok(artifacts) => drop(reports.send(TaskReport::Input(Input::Reviewed(artifacts)))),
             // The store has logged the error. The next review follows soon.
             Err(error) => tracing::debug!(%error, "cannot check which finished jobs need a second copy"),
         });
@@ -413,48 +415,48 @@ impl Actor {
 
     fn on_command(&mut self, command: Command) {
         match command {
-            Command::Submit { group, spec, inline, answer } => {
+            Command::Submit { group, spec, inline, reply } => {
                 self.note_bundle(spec.bundle);
-                let request = self.expect(PendingRequest::Submit(answer));
+                let request = self.expect(PendingRequest::Submit(reply));
                 self.state.inputs.push(Input::Submit { request, group, spec, inline });
             }
-            Command::Write { event, answer } => {
-                let request = self.expect(PendingRequest::Write(answer));
+            Command::Write { event, reply } => {
+                let request = self.expect(PendingRequest::Write(reply));
                 self.state.inputs.push(Input::Write { request, event });
             }
-            Command::WriteAll { first, last, answer } => {
+            Command::WriteAll { first, last, reply } => {
                 first.into_iter().for_each(|event| self.write(event));
-                self.on_command(Command::Write { event: last, answer });
+                self.on_command(Command::Write { event: last, reply });
             }
-            Command::RemoveMember { node, keep_jobs, answer } => {
+            Command::RemoveMember { node, keep_jobs, reply } => {
                 let event = self.admission.remove(self.core.view(), node, keep_jobs);
                 self.peers.forget(node);
-                let request = self.expect(PendingRequest::Write(answer));
+                let request = self.expect(PendingRequest::Write(reply));
                 self.state.inputs.push(Input::Write { request, event: Event::MemberRemoved { node } });
                 self.write(event);
                 self.stop_jobs_of_expelled();
             }
-            Command::View(answer) => drop(answer.send(self.snapshot())),
-            Command::Explain { job, answer } => drop(answer.send(self.core.explain(job))),
-            Command::Unfinished(answer) => drop(answer.send(Unfinished::of(self.core.view()))),
-            Command::Ledger(answer) => drop(answer.send(self.core.view().ledger.clone())),
-            Command::RefreshCapacity(answer) => {
+            Command::View(reply) => drop(reply.send(self.snapshot())),
+            Command::Explain { job, reply } => drop(reply.send(self.core.explain(job))),
+            Command::Unfinished(reply) => drop(reply.send(Unfinished::of(self.core.view()))),
+            Command::Ledger(reply) => drop(reply.send(self.core.view().ledger.clone())),
+            Command::RefreshCapacity(reply) => {
                 self.refresh_capacity();
-                let _ = answer.send(());
+                let _ = reply.send(());
             }
-            Command::Pause(paused, answer) => {
+            Command::Pause(paused, reply) => {
                 let accepting = if paused { Accepting::Paused } else { Accepting::Yes };
                 self.state.inputs.push(Input::Accepting(accepting));
-                let _ = answer.send(());
+                let _ = reply.send(());
             }
-            Command::Invite { ttl, revoke, answer } => {
+            Command::Invite { ttl, revoke, reply } => {
                 if revoke {
                     let event = self.admission.change_secret(self.core.view());
                     self.write(event);
                 }
-                let _ = answer.send(self.ticket(ttl));
+                let _ = reply.send(self.ticket(ttl));
             }
-            Command::Shutdown { jobs, answer } => self.begin_shutdown(jobs, answer),
+            Command::Shutdown { jobs, reply } => self.begin_shutdown(jobs, reply),
         }
     }
 
@@ -494,9 +496,9 @@ impl Actor {
 
     /// With `stop_jobs`, the loop continues until the ends of the jobs are in the log. Other nodes cannot tell whether
     /// the jobs of a node that has left still run, so they would show them as running and wait for them.
-    fn begin_shutdown(&mut self, stop_jobs: bool, answer: oneshot::Sender<()>) {
+    fn begin_shutdown(&mut self, stop_jobs: bool, reply: oneshot::Sender<()>) {
         if let Some(closing) = &mut self.state.closing {
-            return closing.answers.push(answer);
+            return closing.replies.push(reply);
         }
         let has_stopped_jobs = stop_jobs && self.attempts.interrupt_all();
         let mut deadline = Instant::now();
@@ -504,7 +506,7 @@ impl Actor {
             self.state.inputs.push(Input::Accepting(Accepting::Paused));
             deadline += INTERRUPT_MAX;
         }
-        self.state.closing = Some(Closing { has_stopped_jobs, stop_jobs, deadline, answers: vec![answer] });
+        self.state.closing = Some(Closing { has_stopped_jobs, stop_jobs, deadline, replies: vec![reply] });
     }
 
     fn may_close(&self) -> bool {
@@ -538,15 +540,15 @@ impl Actor {
         self.context.net.shutdown().await;
         // If this fails, the next start replaces the socket.
         let _ = std::fs::remove_file(self.context.home.cache_socket());
-        for answer in self.state.closing.take().into_iter().flat_map(|closing| closing.answers) {
-            let _ = answer.send(());
+        for reply in self.state.closing.take().into_iter().flat_map(|closing| closing.replies) {
+            let _ = reply.send(());
         }
     }
 
     fn on_net(&mut self, event: NetEvent) {
         match event {
             NetEvent::Connected(node, hello) => {
-                tracing::info!(peer = %node.short(), version = %hello.version, "connected");
+                tracing::info!(peer = %node.short(), version = %hello.version, "connected to a peer");
                 if self.peers.met(node, &hello.listen_addrs) {
                     self.send_to_all(&Message::Addrs(vec![(node, hello.listen_addrs.clone())]));
                 }

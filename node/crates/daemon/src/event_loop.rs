@@ -29,22 +29,22 @@ pub(crate) enum Command {
         group: GroupId,
         spec: Box<GroupSpec>,
         inline: Vec<Vec<u8>>,
-        answer: oneshot::Sender<Result<Vec<NodeId>, RequestError>>,
+        reply: oneshot::Sender<Result<Vec<NodeId>, RequestError>>,
     },
     Write {
         event: Event,
-        answer: oneshot::Sender<Result<(), RequestError>>,
+        reply: oneshot::Sender<Result<(), RequestError>>,
     },
-    /// Appends `first` and then `last`. The answer is that for `last`.
+    /// Appends `first` and then `last`. The reply is that for `last`.
     WriteAll {
         first: Vec<Event>,
         last: Event,
-        answer: oneshot::Sender<Result<(), RequestError>>,
+        reply: oneshot::Sender<Result<(), RequestError>>,
     },
     View(oneshot::Sender<ViewSnapshot>),
     Explain {
         job: JobId,
-        answer: oneshot::Sender<Option<Explanation>>,
+        reply: oneshot::Sender<Option<Explanation>>,
     },
     Unfinished(oneshot::Sender<Unfinished>),
     Ledger(oneshot::Sender<proto::people::Ledger>),
@@ -54,16 +54,16 @@ pub(crate) enum Command {
     Invite {
         ttl: Duration,
         revoke: bool,
-        answer: oneshot::Sender<Ticket>,
+        reply: oneshot::Sender<Ticket>,
     },
     RemoveMember {
         node: NodeId,
         keep_jobs: bool,
-        answer: oneshot::Sender<Result<(), RequestError>>,
+        reply: oneshot::Sender<Result<(), RequestError>>,
     },
     Shutdown {
         jobs: bool,
-        answer: oneshot::Sender<()>,
+        reply: oneshot::Sender<()>,
     },
 }
 
@@ -107,13 +107,13 @@ impl ViewSnapshot {
 impl EventLoop {
     /// Appends an event that any node may write.
     pub(crate) async fn write(&self, event: Event) -> Result<(), NodeError> {
-        Ok(self.ask(|answer| Command::Write { event, answer }).await??)
+        Ok(self.ask(|reply| Command::Write { event, reply }).await??)
     }
 
     /// Appends several events in their order. All but the first usually share one log entry.
     pub(crate) async fn write_all(&self, mut events: Vec<Event>) -> Result<(), NodeError> {
         let Some(last) = events.pop() else { return Ok(()) };
-        Ok(self.ask(|answer| Command::WriteAll { first: events, last, answer }).await??)
+        Ok(self.ask(|reply| Command::WriteAll { first: events, last, reply }).await??)
     }
 
     pub(crate) async fn view(&self) -> Result<ViewSnapshot, NodeError> {
@@ -137,10 +137,10 @@ impl EventLoop {
         Ok((name, node == view.me || seen.is_some_and(|seen| seen.connected)))
     }
 
-    /// Sends a command to the event loop and waits for the answer.
+    /// Sends a command to the event loop and waits for the reply.
     pub(crate) async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Result<T, NodeError> {
-        let (answer, answered) = oneshot::channel();
-        self.0.send(command(answer)).await.map_err(|_| NodeError::Closing)?;
+        let (reply, answered) = oneshot::channel();
+        self.0.send(command(reply)).await.map_err(|_| NodeError::Closing)?;
         let answered = tokio::time::timeout(ANSWER_MAX, answered).await.map_err(|_| NodeError::Timeout)?;
         answered.map_err(|_| NodeError::Closing)
     }

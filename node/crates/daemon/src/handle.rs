@@ -191,7 +191,7 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError`].
     pub async fn shutdown(&self, jobs: bool) -> Result<(), NodeError> {
-        self.context.event_loop.ask(|answer| Command::Shutdown { jobs, answer }).await
+        self.context.event_loop.ask(|reply| Command::Shutdown { jobs, reply }).await
     }
 
     /// # Errors

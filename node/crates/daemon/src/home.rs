@@ -144,6 +144,7 @@ impl Home {
     /// The queue of uploads to object stores, and temporary files of downloads.
     #[must_use]
     pub fn archive_queue(&self) -> PathBuf {
+        // Existing data directories use this name.
         self.0.join("elsewhere")
     }
 

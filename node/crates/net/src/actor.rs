@@ -300,7 +300,7 @@ impl Actor {
         let listens: Vec<Multiaddr> = readable(&hello.listen_addrs, node);
         let bulk: Vec<Multiaddr> = readable(&hello.bulk_addrs, node);
         let addr = if dialled_here { addrs::split_for(remote, node) } else { at_ip_of(remote, &listens) };
-        tracing::info!(peer = %node.short(), version = hello.version, addr = addr.as_ref().map(tracing::field::display), "connected");
+        tracing::info!(peer = %node.short(), version = hello.version, addr = addr.as_ref().map(tracing::field::display), "connected to a peer");
         self.book.learn(node, listens, Instant::now());
         self.book.on_up(node, addr);
         self.wake.stale = true;

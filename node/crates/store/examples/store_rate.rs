@@ -237,7 +237,7 @@ fn spec(jobs: u32) -> Box<GroupSpec> {
 
 fn rss_kib() -> Result<u64, Failure> {
     let status = std::fs::read_to_string("/proc/self/status")?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).ok_or("Linux tells VmRSS")?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).ok_or("VmRSS is missing")?;
     Ok(line.trim().trim_end_matches(" kB").parse()?)
 }
 

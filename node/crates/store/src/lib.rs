@@ -232,9 +232,9 @@ impl Store {
     /// # Errors
     /// Any [`StoreError`]. None of the `entries` is stored in this case.
     pub async fn commit(&self, entries: Vec<VerifiedEntry>) -> Result<Committed, StoreError> {
-        let (answer, result) = oneshot::channel();
+        let (reply, result) = oneshot::channel();
         // Ignores a caller that no longer waits for the result.
-        self.commit_with(entries, |done| drop(answer.send(done))).await?;
+        self.commit_with(entries, |done| drop(reply.send(done))).await?;
         result.await.map_err(|_| StoreError::Closed)?
     }
 
@@ -268,7 +268,7 @@ impl Store {
     /// # Errors
     /// The same as for [`Self::keep_snapshot_with`].
     pub async fn keep_snapshot(&self, signed: SignedSnapshot) -> Result<Installed, StoreError> {
-        self.task(|answer| Task::Keep(Box::new(signed), answer)).await
+        self.task(|reply| Task::Keep(Box::new(signed), reply)).await
     }
 
     /// Copies `file`, which contains the snapshot `signed`, and installs it as a base of the journal. The content is
@@ -292,7 +292,7 @@ impl Store {
     /// # Errors
     /// The same as for [`Self::install_snapshot_with`].
     pub async fn install_snapshot(&self, signed: SignedSnapshot, file: std::fs::File) -> Result<Installed, StoreError> {
-        self.task(|answer| Task::Install(Box::new(signed), file, answer)).await
+        self.task(|reply| Task::Install(Box::new(signed), file, reply)).await
     }
 
     /// Removes older bases, and the oldest segments that the base covers and whose entries were all written before
@@ -301,17 +301,17 @@ impl Store {
     /// # Errors
     /// The same as for all queries. Files that were already removed are not restored.
     pub async fn compact(&self, before_unix_ms: u64) -> Result<VersionVector, StoreError> {
-        self.task(|answer| Task::Compact(before_unix_ms, answer)).await
+        self.task(|reply| Task::Compact(before_unix_ms, reply)).await
     }
 
     async fn task<T>(&self, task: impl FnOnce(Callback<T>) -> Task) -> Result<T, StoreError>
     where
         T: Send + 'static,
     {
-        let (answer, result) = oneshot::channel();
+        let (reply, result) = oneshot::channel();
         // Ignores a caller that no longer waits for the result.
-        let answer = Box::new(move |done| drop(answer.send(done)));
-        self.tasks.send(task(answer)).await.map_err(|_| StoreError::Closed)?;
+        let reply = Box::new(move |done| drop(reply.send(done)));
+        self.tasks.send(task(reply)).await.map_err(|_| StoreError::Closed)?;
         result.await.map_err(|_| StoreError::Closed)?
     }
 
@@ -371,8 +371,8 @@ impl Store {
     /// Completes all queued commits, flushes, and unlocks the directory. Another store can open it as soon as this
     /// function returns. Later calls on any handle fail with [`StoreError::Closed`] or [`TableError::Down`].
     pub async fn close(&self) {
-        let (answer, closed) = oneshot::channel();
-        if self.commands.send(Command::Close(answer)).await.is_ok() {
+        let (reply, closed) = oneshot::channel();
+        if self.commands.send(Command::Close(reply)).await.is_ok() {
             // The writer drops the sender if another handle has already closed the store.
             let _ = closed.await;
         }

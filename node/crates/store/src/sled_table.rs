@@ -189,12 +189,12 @@ fn guarded<T>(work: impl FnOnce() -> sled::Result<T>) -> Result<T, TableError> {
 /// Distinguishes errors of the operating system, for which a rebuild would not help, from damaged content.
 fn classify(error: sled::Error) -> TableError {
     match error {
-        sled::Error::Io(error) if is_refusal(&error) || is_lock(&error) => TableError::Io(Arc::new(error)),
+        sled::Error::Io(error) if has_code(&error) || is_lock(&error) => TableError::Io(Arc::new(error)),
         error => TableError::Corrupt(error.to_string()),
     }
 }
 
-fn is_refusal(error: &io::Error) -> bool {
+fn has_code(error: &io::Error) -> bool {
     use io::ErrorKind as Kind;
     // sled clones an error by printing it. The number of "too many open files" is therefore only in the text.
     matches!(

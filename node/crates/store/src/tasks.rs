@@ -80,10 +80,10 @@ impl Worker {
             // Closing the store waits for the current task, which fails at its next step.
             let _at_work = shared.task_running.lock().unwrap_or_else(PoisonError::into_inner);
             match task {
-                Task::Make(answer) => answer(self.make()),
-                Task::Keep(signed, answer) => self.keep(*signed, answer),
-                Task::Install(signed, file, answer) => self.install(*signed, &file, answer),
-                Task::Compact(before, answer) => answer(self.compact(before)),
+                Task::Make(reply) => reply(self.make()),
+                Task::Keep(signed, reply) => self.keep(*signed, reply),
+                Task::Install(signed, file, reply) => self.install(*signed, &file, reply),
+                Task::Compact(before, reply) => reply(self.compact(before)),
             }
         }
     }
@@ -93,10 +93,10 @@ impl Worker {
         &self,
         step: impl FnOnce(&mut Writer) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let (answer, result) = std::sync::mpsc::sync_channel(1);
+        let (reply, result) = std::sync::mpsc::sync_channel(1);
         let step = Box::new(move |writer: &mut Writer| {
             // This cannot fail, because the worker waits for the result.
-            let _ = answer.send(writer.attempt(step));
+            let _ = reply.send(writer.attempt(step));
         });
         let commands = self.commands.upgrade().ok_or(StoreError::Closed)?;
         commands.blocking_send(Command::Step(step)).map_err(|_| StoreError::Closed)?;
@@ -123,9 +123,9 @@ impl Worker {
 
     /// Installs this node's own snapshot. The index already contains its state, so only the positions of small blobs
     /// change.
-    fn keep(&mut self, signed: SignedSnapshot, answer: Callback<Installed>) {
+    fn keep(&mut self, signed: SignedSnapshot, reply: Callback<Installed>) {
         let Some((_, blobs)) = self.draft.take_if(|(name, _)| *name == signed.name) else {
-            return answer(Err(StoreError::NotMade));
+            return reply(Err(StoreError::NotMade));
         };
         let prepare = || {
             let medium = self.shared.medium.as_ref();
@@ -139,36 +139,36 @@ impl Worker {
             Ok((number, base::head(medium, number)?.logs, base::all(medium)?))
         };
         match prepare() {
-            Ok((number, logs, bases)) => self.finish(answer, move |writer| {
+            Ok((number, logs, bases)) => self.finish(reply, move |writer| {
                 writer.begin_at(number)?;
                 writer.shared.set_bases(bases);
                 Ok(Installed { signed, logs, changed: Vec::new(), floors: writer.ledger.floors() })
             }),
-            Err(error) => answer(Err(error)),
+            Err(error) => reply(Err(error)),
         }
     }
 
-    fn install(&mut self, signed: SignedSnapshot, mut file: &File, answer: Callback<Installed>) {
+    fn install(&mut self, signed: SignedSnapshot, mut file: &File, reply: Callback<Installed>) {
         self.draft = None;
         let mut copy = || {
             self.on_writer(|_| Ok(()))?;
             base::copy(self.shared.medium.as_ref(), &signed, &mut file, RESERVE_BYTES)
         };
         match copy() {
-            Ok(signed) => self.finish(answer, move |writer| writer.use_draft(&signed)),
-            Err(error) => answer(Err(error)),
+            Ok(signed) => self.finish(reply, move |writer| writer.use_draft(&signed)),
+            Err(error) => reply(Err(error)),
         }
     }
 
     /// The last step of a task. Its result is reported in order with the results of commits.
     fn finish(
         &self,
-        answer: Callback<Installed>,
+        reply: Callback<Installed>,
         step: impl FnOnce(&mut Writer) -> Result<Installed, StoreError> + Send + 'static,
     ) {
         // There is no result if the store is closed in the meantime.
         let _ = self.on_writer(move |writer| {
-            answer(writer.attempt(step));
+            reply(writer.attempt(step));
             Ok(())
         });
     }

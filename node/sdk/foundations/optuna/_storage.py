@@ -31,7 +31,7 @@ class SlotTaken(Exception):
     """The trial did not start, because another process filled the slot or stopped the run."""
 
 
-class Claim:
+class SlotAttempt:
     """The attempt of one thread to fill a slot with a trial."""
 
     def __init__(self, run: str, slot: int, replay: Replay) -> None:
@@ -77,7 +77,7 @@ class Storage:
         self._pid = os.getpid()
         self._worker_id_prefix = os.urandom(8).hex() + "-"
         self._replay = Replay(self._worker_id_prefix)
-        self._claims: Dict[int, Claim] = {}
+        self._claims: Dict[int, SlotAttempt] = {}
         self._opened_studies: Set[int] = set()
         self._is_current = False
         self._is_broken = False
@@ -164,15 +164,15 @@ class Storage:
             self._insist({"fnode": "stop", "run": run, "error": error})
 
     @contextmanager
-    def _claim(self, run: str, slot: int) -> Iterator[Claim]:
+    def _claim(self, run: str, slot: int) -> Iterator[SlotAttempt]:
         """The next trial that this thread starts belongs to the slot."""
-        claim = self._claims[threading.get_ident()] = Claim(run, slot, self._replay)
+        claim = self._claims[threading.get_ident()] = SlotAttempt(run, slot, self._replay)
         try:
             yield claim
         finally:
             del self._claims[threading.get_ident()]
 
-    def _start_in_slot(self, entry: Entry, claim: Claim) -> None:
+    def _start_in_slot(self, entry: Entry, claim: SlotAttempt) -> None:
         entry["owner"].update(run=claim.run, slot=claim.slot)
         self._append(entry)
         trial_id = self._replay.slots[claim.run].get(claim.slot)

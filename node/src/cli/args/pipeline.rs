@@ -88,13 +88,13 @@ pub(crate) struct PipelineRunArgs {
     /// Value of a parameter of the file; repeatable
     #[arg(long = "param", short, value_name = "NAME=VALUE", value_parser = param)]
     pub(crate) params: Vec<Pair>,
-    /// Name of the pipeline [default: that in the file, or else the name of the file]
+    /// Name of the pipeline [default: `name` in the file, else the file's name]
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<String>,
-    /// Name of the project [default: that in the file, in a job its project, else the name of the directory]
+    /// Name of the project [default: `project` in the file, in a job its project, else the name of the directory]
     #[arg(long, value_name = "NAME", value_parser = values::project)]
     pub(crate) project: Option<String>,
-    /// Directory that the paths in the file are relative to [default: that of the file]
+    /// Directory that the paths in the file are relative to [default: the file's directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
     /// Check the file and show the steps, but submit nothing
@@ -117,7 +117,7 @@ pub(crate) struct PipelineRetryArgs {
     /// New value of a parameter; repeatable
     #[arg(long = "param", short, value_name = "NAME=VALUE", value_parser = param, requires = "fresh")]
     pub(crate) params: Vec<Pair>,
-    /// Directory that the paths in the file are relative to [default: that of the file]
+    /// Directory that the paths in the file are relative to [default: the file's directory]
     #[arg(long, value_name = "DIR", requires = "fresh")]
     pub(crate) dir: Option<PathBuf>,
     #[command(flatten)]

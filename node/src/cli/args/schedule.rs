@@ -148,16 +148,16 @@ pub(crate) struct ScheduleOptions {
     pub(crate) pipeline_params: Vec<Pair>,
     // This must come first, because `job` takes its values out of the matches.
     #[command(flatten)]
-    pub(crate) given: GivenSubmitArgs,
+    pub(crate) given: ExplicitSubmitArgs,
     #[command(flatten)]
     pub(crate) job: SubmitArgs,
 }
 
 /// The names of the fields of [`SubmitArgs`] that the user has given. An edit must not apply the defaults of the others.
 #[derive(Debug, Default)]
-pub(crate) struct GivenSubmitArgs(pub(crate) BTreeSet<String>);
+pub(crate) struct ExplicitSubmitArgs(pub(crate) BTreeSet<String>);
 
-impl FromArgMatches for GivenSubmitArgs {
+impl FromArgMatches for ExplicitSubmitArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let submit = SubmitArgs::augment_args(clap::Command::new("submit"));
         let ids = submit.get_arguments().map(|arg| arg.get_id().to_string());
@@ -169,7 +169,7 @@ impl FromArgMatches for GivenSubmitArgs {
     }
 }
 
-impl Args for GivenSubmitArgs {
+impl Args for ExplicitSubmitArgs {
     fn augment_args(command: clap::Command) -> clap::Command {
         command
     }

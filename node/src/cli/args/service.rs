@@ -94,7 +94,7 @@ pub(crate) struct ServiceStartArgs {
     /// Name of the service. It is part of its URL
     #[arg(value_name = "NAME")]
     pub(crate) name: String,
-    /// Name of the project [default: in a job its project, else the name of DIR, or that of --job or --model]
+    /// Name of the project [default: in a job its project, else the name of DIR, or the project of --job or --model]
     #[arg(long, value_name = "NAME", value_parser = values::project)]
     pub(crate) project: Option<String>,
     #[command(flatten)]
@@ -148,7 +148,7 @@ pub(crate) struct RevisionOptions {
     /// Model such as digits, digits@v3, digits@champion or models:/digits/3; repeatable
     #[arg(long = "model", value_name = "MODEL", help_heading = "Source")]
     pub(crate) models: Vec<String>,
-    /// Run the replicas in containers of this image. Without a command, that of the image is the server
+    /// Run the replicas in containers of this image. Without a command, the image's command is the server
     #[arg(long, value_name = "IMAGE", value_parser = super::image_name, help_heading = "Source")]
     pub(crate) image: Option<String>,
     /// Port on which the server listens in its container [default: $PORT]
@@ -257,7 +257,7 @@ pub(crate) struct PolicyOptions {
     /// Reject a new revision that has clearly more errors than the one before. This is the default
     #[arg(long)]
     pub(crate) auto_rollback: bool,
-    /// Keep a new revision in spite of its errors
+    /// Do not roll back a new revision that has more errors than the previous one
     #[arg(long, conflicts_with = "auto_rollback")]
     pub(crate) no_auto_rollback: bool,
 }

@@ -67,7 +67,7 @@ pub(crate) struct SubmitArgs {
     #[arg(long = "data", value_name = "PATH", help_heading = "Requirements")]
     pub(crate) data: Vec<String>,
 
-    /// Run in a container of this image, for example python:3.12. Without a command, that of the image runs
+    /// Run in a container of this image, for example python:3.12. Without a command, the image's command runs
     #[arg(long, value_name = "IMAGE", value_parser = super::image_name, conflicts_with_all = ["python", "active_env"],
           help_heading = "Environment and files")]
     pub(crate) image: Option<String>,
@@ -122,11 +122,11 @@ pub(crate) struct SubmitArgs {
     /// Start a Python job from a process that has already imported its packages
     #[arg(long, help_heading = "Environment and files")]
     pub(crate) warm: bool,
-    /// Archive the files of the job in this object store, not in that of the node: s3://BUCKET/PREFIX, gs://…, az://…
+    /// Archive the files of the job in this object store, not in the node's store: s3://BUCKET/PREFIX, gs://…, az://…
     /// or file:///DIRECTORY
     #[arg(long, value_name = "PLACE", value_parser = values::end_point, help_heading = "Environment and files")]
     pub(crate) archive: Option<String>,
-    /// Share the cached results of the job through this object store, not through that of the node
+    /// Share the cached results of the job through this object store, not through the node's store
     #[arg(long, value_name = "PLACE", value_parser = values::end_point, help_heading = "Environment and files")]
     pub(crate) cache_store: Option<String>,
 

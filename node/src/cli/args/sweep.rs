@@ -111,7 +111,7 @@ pub(crate) struct SweepStartArgs {
     /// Maximum number of trials that run at the same time
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) max_concurrent: Option<u32>,
-    /// Seed of the search
+    /// Seed for choosing the parameters of trials [default: `seed` in the file, else 0]
     #[arg(long, value_name = "N")]
     pub(crate) seed: Option<u64>,
     /// Only check the file, and show the number of trials and the first ones. This needs no node

@@ -77,7 +77,7 @@ pub(crate) enum ServeCommand {
         /// Id of the job
         #[arg(value_name = "JOB_ID")]
         job: String,
-        /// Name of the project [default: that of the job]
+        /// Name of the project [default: the job's project]
         #[arg(long = "project_name", alias = "project-name", value_name = "NAME")]
         project_name: Option<String>,
     },

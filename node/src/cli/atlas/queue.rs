@@ -26,11 +26,11 @@ pub(crate) async fn find(client: &mut Client, job: &str, env: &str) -> Result<Jo
     let route = format!("/jobs/{}", segment(job));
     let found = match client.get(&route).await {
         // The job may just have been submitted on another node.
-        Err(error) if error.is_refusal(ErrorCode::NotFound) => client.get(&format!("{route}?current=1")).await,
+        Err(error) if error.has_code(ErrorCode::NotFound) => client.get(&format!("{route}?current=1")).await,
         found => found,
     };
     match found {
-        Err(error) if error.is_refusal(ErrorCode::NotFound) => {
+        Err(error) if error.has_code(ErrorCode::NotFound) => {
             Err(AtlasError::Foundations(format!("Error: Job `{job}` does not exist for environment `{env}`")))
         }
         found => Ok(found?),
@@ -50,7 +50,7 @@ pub(crate) async fn stop(mut client: Client, config: &str, job: &str) -> Result<
     let id = &details.line.id;
     match client.post::<Done>(&format!("/jobs/{}/stop", segment(id)), &()).await {
         // The job has ended in the meantime.
-        Err(error) if error.is_refusal(ErrorCode::Conflict) => return Err(cannot("completed")),
+        Err(error) if error.has_code(ErrorCode::Conflict) => return Err(cannot("completed")),
         response => drop(response?),
     }
     match follow::wait(&mut client, id, Some(Instant::now() + STOPPED_MAX)).await? {
@@ -87,7 +87,7 @@ pub(crate) async fn clear(mut client: Client) -> Result<Exit, AtlasError> {
 async fn stop_queued(client: &mut Client, id: &str) -> Result<u64, CliError> {
     match client.post::<Done>(&format!("/jobs/{}/stop", segment(id)), &()).await {
         Ok(_) => Ok(1),
-        Err(error) if error.is_refusal(ErrorCode::Conflict) => Ok(0),
+        Err(error) if error.has_code(ErrorCode::Conflict) => Ok(0),
         Err(error) => Err(error),
     }
 }

@@ -95,7 +95,7 @@ async fn files(mut client: Client, args: &GetArgs, env: &str, job: &str, root: &
     };
     let whole = args.what == GetTarget::Job;
     let mut found = match outputs(&mut client, &id, whole, false).await {
-        Err(error @ CliError::Refused(_)) if !error.is_refusal(ErrorCode::ShuttingDown) => {
+        Err(error @ CliError::Refused(_)) if !error.has_code(ErrorCode::ShuttingDown) => {
             return Err(could_not(&error.to_string()));
         }
         found => found?,

@@ -34,7 +34,7 @@ pub(super) async fn serve(mut client: Client, command: ServeCommand, console: Co
         ServeCommand::Start { job, project_name } => {
             let from_job = find_job(&mut client, &job).await?;
             match client.get::<JobDetails>(&format!("/jobs/{}", segment(&from_job))).await {
-                Err(error) if error.is_refusal(ErrorCode::NotFound) => {
+                Err(error) if error.has_code(ErrorCode::NotFound) => {
                     return Err(AtlasError::Foundations(format!("Job {job} not found!")));
                 }
                 found => found?,
@@ -158,7 +158,7 @@ pub(super) async fn monitor(mut client: Client, command: MonitorCommand, console
     let (project, monitor) = (&args.project_name, &args.name);
     let name = schedule_name(project, monitor);
     let exists = match schedule::details(&mut client, &name).await {
-        Err(error) if error.is_refusal(ErrorCode::NotFound) => false,
+        Err(error) if error.has_code(ErrorCode::NotFound) => false,
         found => found?.schedule.project == *project,
     };
     if !exists {

@@ -75,7 +75,7 @@ pub(super) async fn details(client: &mut Client, name: &str) -> Result<ServiceDe
 /// `None` if there is no such service.
 pub(super) async fn find(client: &mut Client, name: &str) -> Result<Option<ServiceDetails>, CliError> {
     match details(client, name).await {
-        Err(error) if error.is_refusal(ErrorCode::NotFound) => Ok(None),
+        Err(error) if error.has_code(ErrorCode::NotFound) => Ok(None),
         service => service.map(Some),
     }
 }

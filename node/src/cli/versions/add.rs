@@ -54,7 +54,7 @@ pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, out
     }
     let mut added: AddVersionResponse = loop {
         match client.post(&format!("{of_name}/versions"), &request).await {
-            Err(error) if error.is_refusal(ErrorCode::Timeout) && request.bundle.is_empty() => {}
+            Err(error) if error.has_code(ErrorCode::Timeout) && request.bundle.is_empty() => {}
             response => break response?,
         }
     };

@@ -176,7 +176,7 @@ async fn copy(mut client: Client, name: &str, save: String, to: PathBuf, output:
     let path = route(name, &format!("/files{}", query(&[("save", save)])));
     let mut files: Outputs = loop {
         match client.get(&path).await {
-            Err(error) if error.is_refusal(ErrorCode::Busy) => {}
+            Err(error) if error.has_code(ErrorCode::Busy) => {}
             files => break files?,
         }
     };

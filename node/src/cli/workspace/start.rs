@@ -40,7 +40,7 @@ pub(super) async fn start(mut client: Client, args: &WorkspaceStartArgs, output:
     }
     let is_fine = matches!(details.workspace.state, WorkspaceStatus::Starting | WorkspaceStatus::Running);
     let link = match link(&mut client, &args.name, String::new()).await {
-        Err(error) if error.is_refusal(ErrorCode::Forbidden) => None,
+        Err(error) if error.has_code(ErrorCode::Forbidden) => None,
         link => Some(link?).filter(|_| is_fine),
     };
     let started = Started { details, url: link.as_ref().map(|link| link.url.clone()) };
@@ -55,7 +55,7 @@ pub(super) async fn start(mut client: Client, args: &WorkspaceStartArgs, output:
 /// The job of the workspace so far, or a new one, with the options that were given.
 async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Output) -> Result<SubmitRequest, CliError> {
     let mut job = match client.get::<WorkspaceDetails>(&route(&args.name, "")).await {
-        Err(error) if error.is_refusal(ErrorCode::NotFound) => new_job(client, args, output).await?,
+        Err(error) if error.has_code(ErrorCode::NotFound) => new_job(client, args, output).await?,
         existing => {
             if let Some(dir) = args.dir.as_ref().filter(|_| existing.is_ok() && !output.is_json()) {
                 say(&format!("fnode: workspace {} keeps its files; {} is not copied again", args.name, dir.display()));

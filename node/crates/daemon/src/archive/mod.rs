@@ -114,6 +114,7 @@ impl Archives {
         // Incomplete downloads of an earlier start are useless.
         let _ = std::fs::remove_dir_all(&scratch);
         std::fs::create_dir_all(&scratch)?;
+        // Existing data directories use this name.
         let uploads = Uploads::open(dir.join("owed"))?;
         let Places { archive, cache } = places;
         Ok(Self { context, replication, objects, archive, cache, signer, uploads, scratch })

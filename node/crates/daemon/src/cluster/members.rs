@@ -29,7 +29,7 @@ impl Membership {
     /// # Errors
     /// [`NodeError`].
     pub async fn invite(&self, ttl: Duration, revoke: bool) -> Result<Ticket, NodeError> {
-        self.context.event_loop.ask(|answer| Command::Invite { ttl, revoke, answer }).await
+        self.context.event_loop.ask(|reply| Command::Invite { ttl, revoke, reply }).await
     }
 
     /// Removes a member permanently. It is disconnected at once, and the cluster gets a new secret. Jobs that were
@@ -42,6 +42,6 @@ impl Membership {
         // it.
         let informed = ask(&self.context, node, &PeerRequest::Removed);
         let _ = tokio::time::timeout(REMOVED_MAX, informed).await;
-        Ok(self.context.event_loop.ask(|answer| Command::RemoveMember { node, keep_jobs, answer }).await??)
+        Ok(self.context.event_loop.ask(|reply| Command::RemoveMember { node, keep_jobs, reply }).await??)
     }
 }

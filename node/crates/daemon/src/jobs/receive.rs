@@ -53,7 +53,7 @@ impl Jobs {
     /// # Errors
     /// [`NodeError::Invalid`] if the job cannot take it, and [`NodeError::OutOfReach`] if its host does not respond.
     pub async fn add_to_job(self: &Arc<Self>, job: JobId, addition: Addition) -> Result<(), NodeError> {
-        let mut first_refusal = None;
+        let mut first_error = None;
         loop {
             let record = drafts::stored(self, job)?;
             let receipt = match record.counted() {
@@ -69,7 +69,7 @@ impl Jobs {
                     return Ok(());
                 }
                 Receipt::Refused(reason) => return Err(NodeError::Invalid(reason)),
-                Receipt::NotReady if first_refusal.get_or_insert_with(Instant::now).elapsed() < READY_TIMEOUT => {
+                Receipt::NotReady if first_error.get_or_insert_with(Instant::now).elapsed() < READY_TIMEOUT => {
                     tokio::time::sleep(RETRY_INTERVAL).await
                 }
                 Receipt::NotReady => {

@@ -35,7 +35,7 @@ impl Jobs {
         let group = group.unwrap_or_else(|| GroupId::v7(unix_ms(), rand::random()));
         let inline = self.make_bundle_durable(&spec).await?;
         let spec = Box::new(spec);
-        let held_by = self.context.event_loop.ask(|answer| Command::Submit { group, spec, inline, answer }).await??;
+        let held_by = self.context.event_loop.ask(|reply| Command::Submit { group, spec, inline, reply }).await??;
         Ok(Accepted { group, held_by })
     }
 
@@ -53,7 +53,7 @@ impl Jobs {
     /// # Errors
     /// [`NodeError`].
     pub async fn explain(&self, job: JobId) -> Result<Option<Explanation>, NodeError> {
-        self.context.event_loop.ask(|answer| Command::Explain { job, answer }).await
+        self.context.event_loop.ask(|reply| Command::Explain { job, reply }).await
     }
 
     /// Adds the jobs that other nodes prepare to `view`. The log does not contain this short state.
@@ -75,7 +75,7 @@ impl Jobs {
     /// # Errors
     /// [`NodeError`].
     pub async fn pause(&self) -> Result<(), NodeError> {
-        self.context.event_loop.ask(|answer| Command::Pause(true, answer)).await
+        self.context.event_loop.ask(|reply| Command::Pause(true, reply)).await
     }
 
     /// Accepts jobs again after [`Self::pause`].
@@ -83,7 +83,7 @@ impl Jobs {
     /// # Errors
     /// [`NodeError`].
     pub async fn resume(&self) -> Result<(), NodeError> {
-        self.context.event_loop.ask(|answer| Command::Pause(false, answer)).await
+        self.context.event_loop.ask(|reply| Command::Pause(false, reply)).await
     }
     /// Changes how much of this machine is offered to jobs, until the next start. Running jobs continue.
     ///

@@ -278,7 +278,7 @@ fn look(jobs: &Jobs, attempt: AttemptId, live: &mut Live) -> Option<TrackUpdate>
 /// least `store_every` ago. With `None`, the artifacts are not stored.
 fn read_new_lines(jobs: &Jobs, attempt: AttemptId, live: &mut Live, store_every: Option<Duration>) {
     if let Err(error) = live.reader.read() {
-        tracing::warn!(%attempt, %error, "cannot read a track file");
+        tracing::warn!(%attempt, %error, "cannot read the metrics and parameters that the job has logged");
     }
     let has_news = live.reader.take_news();
     live.is_dirty |= has_news;
@@ -335,7 +335,7 @@ pub(crate) fn seal(jobs: &Jobs, run: &Run) -> Option<TrackUpdate> {
     let Sealed { summary, tags, series, uploads } = match reader(&jobs.context.home, attempt, SERIES_FILE).seal() {
         Ok(sealed) => sealed,
         Err(error) => {
-            tracing::warn!(%attempt, %error, "cannot read a track file to its end");
+            tracing::warn!(%attempt, %error, "cannot read the last metrics and parameters that the job has logged");
             return None;
         }
     };

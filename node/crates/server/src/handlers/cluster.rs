@@ -181,7 +181,7 @@ pub(crate) async fn shutdown(
 ) -> ApiResult<Done> {
     api.node.shutdown(request.stop_jobs).await?;
     let jobs = if request.stop_jobs {
-        "its jobs are interrupted and will start again on another node, or here after the next start (fnode stop ends a job for good)"
+        "its jobs are interrupted and will start again on another node, or here after the next start (fnode stop ends a job permanently)"
     } else {
         "its jobs continue"
     };

@@ -112,7 +112,7 @@ pub(super) fn wants_deleted(fields: Fields<'_>, name: &str) -> Result<Option<boo
     }
 }
 
-/// NaN and then missing values come last in both directions.
+/// NaN and then missing values come last in both directions. This is MLflow's order, so `Cell` is not used.
 fn compare(one: &Option<FieldValue<'_>>, other: &Option<FieldValue<'_>>, is_descending: bool) -> Ordering {
     let rank = |value: &Option<FieldValue<'_>>| {
         (value.is_none(), matches!(value, Some(FieldValue::Number(number)) if number.is_nan()))

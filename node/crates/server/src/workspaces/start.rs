@@ -59,8 +59,8 @@ pub(crate) async fn start(
     apply(&mut stored, &request)?;
     match &before {
         Some(before) if describe::is_wanted(node, before)? => {
-            let is_elsewhere = preferred.zip(last_node(before)).is_some_and(|(wanted, last)| wanted != last);
-            if stored.workspace.request != before.workspace.request || !request.from.is_empty() || is_elsewhere {
+            let is_on_other_node = preferred.zip(last_node(before)).is_some_and(|(wanted, last)| wanted != last);
+            if stored.workspace.request != before.workspace.request || !request.from.is_empty() || is_on_other_node {
                 let message = format!("workspace {name} runs, so its resources, its node and its files cannot change");
                 let hint = format!("stop it first with: fnode workspace stop {name}");
                 return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());

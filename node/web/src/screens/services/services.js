@@ -43,8 +43,8 @@ function All() {
   const number = (...states) => services.filter(({ state }) => states.includes(state)).length;
   const [serving, failing] = [number('serving', 'updating'), number('failing')];
   const are = (some) => (some === 1 ? 'is' : 'are');
-  const trouble = failing ? `, ${failing} ${are(failing)} failing` : '';
-  const lead = `${plural(serving, 'service')} ${are(serving)} serving${trouble}.`;
+  const failures = failing ? `, ${failing} ${are(failing)} failing` : '';
+  const lead = `${plural(serving, 'service')} ${are(serving)} serving${failures}.`;
   const table = html`<${List} columns=${COLUMNS} rows=${services} keyOf=${(row) => row.name} />`;
   return html`
     <${PageHead} title="Services" lead=${services.length > 0 && lead}><${ProjectFilter} /><//>
