@@ -53,7 +53,11 @@ class Figures:
         self.project.mkdir()
         shutil.copy(__file__, self.project)
         own = {"FNODE_HOME": str(lab.home("n0")), "FNODE_BIN": str(lab.program), "FOUNDATIONS_COMMAND_LINE": "True"}
-        self.environment = {**lab.environment, **own, "PYTHONPATH": str(ROOT / "node" / "sdk")}
+        # The package is compiled, as it is after pip has installed it, and as those of the peers are.
+        sdk = lab.base / "sdk"
+        shutil.copytree(ROOT / "node" / "sdk" / "foundations", sdk / "foundations")
+        subprocess.run([python, "-m", "compileall", "-q", sdk], check=True)
+        self.environment = {**lab.environment, **own, "PYTHONPATH": str(sdk)}
 
     def size(self, usual, quick):
         return max(2, round((quick if self.bench.quick else usual) * float(os.environ.get("SWEEPS_SCALE", 1))))

@@ -214,7 +214,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         changes: Default::default(),
     });
     // Jobs that do not import the package can run without it.
-    let sdk = crate::sdk::Unpacked::open(&config.home.sdk());
+    let sdk = crate::sdk::Unpacked::open(&config.home.sdk()).map(Arc::new);
     let sdk =
         sdk.map_err(|error| notices.push(format!("jobs cannot import the Python package foundations: {error}"))).ok();
     let containers = crate::jobs::containers::Containers::new(config.containers.clone());

@@ -22,6 +22,12 @@ pub struct FileStat {
     changed: (i64, i64),
 }
 
+impl From<&fs::Metadata> for FileStat {
+    fn from(meta: &fs::Metadata) -> Self {
+        Self { inode: meta.ino(), size: meta.len(), mode: meta.mode(), changed: (meta.ctime(), meta.ctime_nsec()) }
+    }
+}
+
 /// All files and links below a directory by their relative path.
 pub type FileStats = BTreeMap<String, FileStat>;
 
@@ -38,8 +44,7 @@ pub fn look(root: &Path) -> io::Result<FileStats> {
                 pending.push(format!("{path}/"));
                 continue;
             }
-            let changed = (meta.ctime(), meta.ctime_nsec());
-            files.insert(path, FileStat { inode: meta.ino(), size: meta.len(), mode: meta.mode(), changed });
+            files.insert(path, FileStat::from(&meta));
         }
     }
     Ok(files)

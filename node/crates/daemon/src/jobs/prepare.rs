@@ -398,6 +398,9 @@ fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> JobOrder {
     let output = if spec.capture { Output::File(dir.join("log")) } else { Output::Null };
     let user = jobs.accounts.of(&spec.user);
     let env = variables(jobs, run, user.as_ref(), extra);
+    if let Some(sdk) = &jobs.programs.sdk {
+        sdk.note_job(&spec.command);
+    }
     // The process that waits for an external process must be allowed to pass signals on to it.
     let rights = Rights { account: user.map(|user| user.account), may_signal: spec.external_process.is_some() };
     let start = StartOrder {

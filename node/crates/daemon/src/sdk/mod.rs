@@ -1,18 +1,22 @@
 //! The Python package `foundations`, which is embedded in this program. Each version is written once to the data
 //! directory, from which jobs import it. `fnode sdk install` writes it to other directories.
 //!
-//! This file does not run Python. The sources of the package are in `node/sdk`.
+//! The sources of the package are in `node/sdk`. `bytecode.rs` compiles them.
+
+mod bytecode;
 
 use std::fs::{self, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rust_embed::RustEmbed;
 
-use exec::file_stats::{self, FileStats};
+use bytecode::Compiler;
+use exec::file_stats::{self, FileStat, FileStats};
 
 /// The files of the package, with their paths below `node/sdk`.
 #[derive(RustEmbed)]
@@ -27,6 +31,9 @@ struct Package;
 
 /// Time for which a check of the package is valid for new jobs. A check takes about 0.1 ms.
 const CHECKED_FOR: Duration = Duration::from_millis(100);
+/// Number of Python jobs after which the package is compiled. That takes about a second, which is about as long as
+/// these jobs have spent on compiling parts of it.
+const COMPILED_AFTER_JOBS: u64 = 5;
 
 /// The package in the data directory. Jobs of the same user can change its files, so it is checked before a job
 /// starts.
@@ -35,6 +42,7 @@ pub(crate) struct Unpacked {
     dir: PathBuf,
     place: PathBuf,
     last_check: Mutex<LastCheck>,
+    python_jobs: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -49,14 +57,14 @@ impl Unpacked {
     /// # Errors
     /// The I/O error.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
-        let place = unpack(dir)?;
+        let place = restore(dir, &FileStats::new())?;
         let last_check = LastCheck { at: Instant::now(), files: file_stats::look(&place)? };
-        Ok(Self { dir: dir.to_owned(), place, last_check: Mutex::new(last_check) })
+        Ok(Self { dir: dir.to_owned(), place, last_check: Mutex::new(last_check), python_jobs: AtomicU64::new(0) })
     }
 
     /// The entry for `PYTHONPATH` of a new job. Files that an earlier job has changed are restored first.
     pub(crate) fn path(&self) -> &Path {
-        let mut last = self.last_check.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.lock();
         if last.at.elapsed() >= CHECKED_FOR {
             if let Err(error) = self.check(&mut last.files) {
                 tracing::warn!(%error, "cannot check the Python package foundations; jobs may import changed files");
@@ -66,46 +74,96 @@ impl Unpacked {
         &self.place
     }
 
+    /// Counts a job that is about to start. After a few Python jobs, the package is compiled in a thread.
+    pub(crate) fn note_job(self: &Arc<Self>, command: &[String]) {
+        let is_python = command.iter().any(|word| word.contains("python") || word.ends_with(".py"));
+        if is_python && self.python_jobs.fetch_add(1, Ordering::Relaxed) + 1 == COMPILED_AFTER_JOBS {
+            let package = self.clone();
+            let compile = move || {
+                if let Err(error) = package.compile() {
+                    tracing::info!(%error, "cannot compile the Python package foundations; jobs compile it themselves");
+                }
+            };
+            // Without the thread, jobs only start more slowly.
+            let _ = std::thread::Builder::new().name("sdk-compiler".to_owned()).spawn(compile);
+        }
+    }
+
+    /// Adds the compiled modules to the package. Blocks.
+    fn compile(&self) -> io::Result<()> {
+        let mut compiler = Compiler::start()?;
+        for name in Package::iter().filter(|name| name.ends_with(".py")) {
+            let Some(source) = Package::get(&name) else { continue };
+            let (name, compiled) = compiler.compile(&name, &source.data)?;
+            let path = self.place.join(&name);
+            // A check must not find the file before its stat is known.
+            let mut last = self.lock();
+            // This fails if the data directory was removed meanwhile.
+            let _ = path.parent().map(fs::create_dir);
+            let stat = FileStat::from(&write_read_only(&path, &compiled)?.metadata()?);
+            last.files.insert(name, stat);
+        }
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, LastCheck> {
+        self.last_check.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn check(&self, files: &mut FileStats) -> io::Result<()> {
         if file_stats::look(&self.place).is_ok_and(|found| found == *files) {
             return Ok(());
         }
-        unpack(&self.dir)?;
+        restore(&self.dir, files)?;
         *files = file_stats::look(&self.place)?;
         Ok(())
     }
 }
 
-/// Writes this version of the package to its directory below `dir` and removes all other files from it. Returns the
-/// entry for `PYTHONPATH`.
+/// Like [`unpack`], but also removes all other files, unless they are unchanged since they were listed in `trusted`.
+fn restore(dir: &Path, trusted: &FileStats) -> io::Result<PathBuf> {
+    let place = dir.join(&version()[..16]);
+    fs::create_dir_all(&place)?;
+    for (path, stat) in file_stats::look(&place)? {
+        // A job without isolation can write or change compiled modules.
+        if Package::get(&path).is_none() && trusted.get(&path) != Some(&stat) {
+            fs::remove_file(place.join(path))?;
+        }
+    }
+    write_changed(&place).map(|()| place)
+}
+
+/// Writes this version of the package to its directory below `dir`. Returns the entry for `PYTHONPATH`.
 ///
 /// # Errors
 /// The I/O error. Files are replaced atomically, so they are never incomplete.
 pub fn unpack(dir: &Path) -> io::Result<PathBuf> {
     let place = dir.join(&version()[..16]);
-    fs::create_dir_all(&place)?;
-    for path in file_stats::look(&place)?.into_keys().filter(|path| Package::get(path).is_none()) {
-        // Python writes compiled modules next to the sources. They are also removed, because a job could have changed
-        // them.
-        fs::remove_file(place.join(path))?;
-    }
+    write_changed(&place).map(|()| place)
+}
+
+fn write_changed(place: &Path) -> io::Result<()> {
     for name in Package::iter() {
         let path = place.join(name.as_ref());
         let Some(file) = Package::get(&name) else { continue };
         if fs::read(&path).is_ok_and(|bytes| bytes == *file.data) {
             continue;
         }
-        let parent = path.parent().unwrap_or(&place);
-        fs::create_dir_all(parent)?;
+        fs::create_dir_all(path.parent().unwrap_or(place))?;
         if path.is_dir() {
             job_files::remove_tree(&path)?;
         }
-        let mut whole = tempfile::NamedTempFile::new_in(parent)?;
-        whole.write_all(&file.data)?;
-        whole.as_file().set_permissions(Permissions::from_mode(0o444))?;
-        whole.persist(&path)?;
+        write_read_only(&path, &file.data)?;
     }
-    Ok(place)
+    Ok(())
+}
+
+/// Replaces a file atomically.
+fn write_read_only(path: &Path, bytes: &[u8]) -> io::Result<fs::File> {
+    let mut whole = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(path))?;
+    whole.write_all(bytes)?;
+    whole.as_file().set_permissions(Permissions::from_mode(0o444))?;
+    Ok(whole.persist(path)?)
 }
 
 /// Writes all files of the package to `dir`. The directory is created if necessary, and existing files are replaced.
@@ -160,6 +218,25 @@ mod tests {
         }
         assert_eq!(unpack(dir.path()).unwrap(), place);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "there are no other directories");
+    }
+
+    #[test]
+    fn python_uses_the_compiled_modules_until_a_job_changes_them() {
+        let dir = tempfile::tempdir().unwrap();
+        let package = Unpacked::open(dir.path()).unwrap();
+        package.compile().unwrap();
+        // Prints the compiled file that Python uses for each module. Fails if it would compile the source.
+        let script = "import sys, importlib.util as u, importlib.machinery as m; m.SourceFileLoader.source_to_code = None\n\
+            for path in sys.argv[1:]: assert m.SourceFileLoader('m', path).get_code('m').co_filename == path\n\
+            print(*map(u.cache_from_source, sys.argv[1:]), sep='\\n')";
+        let sources = ["foundations/tune.py", "foundations/_client.py"].map(|name| package.place.join(name));
+        let done = std::process::Command::new("python3").args(["-IB", "-c", script]).args(sources).output().unwrap();
+        assert!(done.status.success(), "{done:?}");
+        let printed = String::from_utf8(done.stdout).unwrap();
+        let (changed, unchanged) = printed.trim().split_once('\n').unwrap();
+        fs::set_permissions(changed, Permissions::from_mode(0o644)).unwrap();
+        package.check(&mut package.lock().files).unwrap();
+        assert!(!Path::new(changed).exists() && Path::new(unchanged).exists());
     }
 
     #[test]
