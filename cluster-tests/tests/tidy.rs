@@ -29,6 +29,7 @@ const FEATURES: [&str; 9] =
 
 /// The modules of the daemon that features may use. Each uses only those before it, and no feature.
 const BELOW_FEATURES: &[&str] = &[
+    "spawn",
     "home",
     "private_files",
     "sdk",

@@ -43,6 +43,7 @@ use crate::jobs::directories::take_unneeded_dirs;
 use crate::machine::Machine;
 use crate::peer_messages::encode_control_message;
 use crate::replication::Replication;
+use crate::spawn;
 use crate::task_report::{TaskReport, TrackUpdate};
 use crate::unfinished::Unfinished;
 use exec::client::{RunnerEvent, RunnerEvents};
@@ -249,7 +250,7 @@ impl Actor {
             Effect::LookUp(job) => self.look_up(job),
             Effect::LoadSweep { group, definition } => {
                 let (store, reports) = (self.context.store.clone(), self.reports.0.clone());
-                tokio::task::spawn_blocking(move || {
+                spawn::blocking(move || {
                     let loaded = crate::sweeps::load(store, group, &definition);
                     loaded.into_iter().for_each(|input| drop(reports.send(TaskReport::Input(input))));
                 });
@@ -309,7 +310,7 @@ impl Actor {
         }
         if self.state.commits.wants_retry() {
             let reports = self.reports.0.clone();
-            tokio::spawn(async move {
+            spawn::task(async move {
                 tokio::time::sleep(COMMIT_RETRY).await;
                 let _ = reports.send(TaskReport::RetryCommits);
             });
@@ -319,7 +320,7 @@ impl Actor {
 
     fn send_entries(&self, to: NodeId, ranges: Vec<EntryRange>) {
         let context = self.context.clone();
-        tokio::task::spawn_blocking(move || {
+        spawn::blocking(move || {
             for message in entries_for(&context, &ranges) {
                 context.send(to, &message);
             }
@@ -329,7 +330,7 @@ impl Actor {
     /// Copies the bundle of a submission to this disk in a task, and reports [`Input::Fetched`].
     fn fetch(&self, position: proto::entry::Position, bundle: BundleRef, from: NodeId) {
         let (context, reports) = (self.context.clone(), self.reports.0.clone());
-        tokio::spawn(async move {
+        spawn::task(async move {
             let fetched = context.blob_link.fetch_bundle(bundle.manifest, &[from]).await;
             let complete = match fetched {
                 Ok(files) => {
@@ -341,7 +342,7 @@ impl Actor {
                         }
                         Ok::<_, blobs::BlobError>(())
                     };
-                    matches!(tokio::task::spawn_blocking(sync).await, Ok(Ok(())))
+                    matches!(spawn::blocking(sync).await, Ok(Ok(())))
                 }
                 Err(_) => false,
             };
@@ -351,7 +352,7 @@ impl Actor {
 
     fn keep(&self, artifacts: Box<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool) {
         let (replication, reports) = (self.replication.clone(), self.reports.0.clone());
-        tokio::spawn(async move {
+        spawn::task(async move {
             let kept = crate::replication::copies::keep(&replication, &artifacts, &providers, skip_if_replicated).await;
             if let Err(error) = &kept {
                 tracing::debug!(job = %artifacts.job, %error, "the second copy could not be made yet");
@@ -362,7 +363,7 @@ impl Actor {
 
     fn review(&self, oldest_unix_ms: u64) {
         let (store, reports) = (self.context.store.clone(), self.reports.0.clone());
-        tokio::task::spawn_blocking(move || match crate::replication::copies::review(&store, oldest_unix_ms) {
+        spawn::blocking(move || match crate::replication::copies::review(&store, oldest_unix_ms) {
             Ok(artifacts) => drop(reports.send(TaskReport::Input(Input::Reviewed(artifacts)))),
             // The store has logged the error. The next review follows soon.
             Err(error) => tracing::debug!(%error, "cannot check which finished jobs need a second copy"),
@@ -588,7 +589,7 @@ impl Actor {
             // Many signatures are verified in another thread, because the loop must send heartbeats in time.
             Ok(Message::Entries { entries, more }) if entries.len() > 16 => {
                 let reports = self.reports.0.clone();
-                tokio::task::spawn_blocking(move || {
+                spawn::blocking(move || {
                     let entries = entries.into_iter().filter_map(|entry| entry.verify().ok()).collect();
                     let _ = reports.send(TaskReport::Input(Input::Entries { from, entries, fresh: false, more }));
                 });
@@ -615,7 +616,7 @@ impl Actor {
                 let adopted = self.attempts.adopt(attempts, &mut reports);
                 let held: Vec<String> = adopted.iter().map(|adopted| adopted.attempt.file_name()).collect();
                 if let Some(unneeded) = take_unneeded_dirs(&self.context.home.jobs(), &held) {
-                    tokio::task::spawn_blocking(move || job_files::remove_tree(unneeded));
+                    spawn::blocking(move || job_files::remove_tree(unneeded));
                 }
                 self.state.inputs.push(Input::Adopted { attempts: adopted });
             }
@@ -804,7 +805,7 @@ impl Actor {
         let (machine, reports) = (self.machine.clone(), self.reports.0.clone());
         let data_wanted = self.core.view().data_wanted();
         self.state.data_wanted.clone_from(&data_wanted);
-        tokio::task::spawn_blocking(move || {
+        spawn::blocking(move || {
             if let Some(capacity) = machine.refresh(data_wanted) {
                 let _ = reports.send(TaskReport::Input(Input::Capacity(Box::new(capacity))));
             }
@@ -814,7 +815,7 @@ impl Actor {
     /// GPU drivers can take seconds to respond. The node accepts jobs before that.
     fn probe_gpus(&self) {
         let (machine, reports) = (self.machine.clone(), self.reports.0.clone());
-        tokio::task::spawn_blocking(move || {
+        spawn::blocking(move || {
             machine.probe_gpus(|capacity| {
                 let _ = reports.send(TaskReport::Input(Input::Capacity(Box::new(capacity))));
             });

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use proto::core_io::RequestError;
 
+use crate::spawn;
 use objects::StorageError;
 use store::StoreError;
 
@@ -66,5 +67,5 @@ pub enum NodeError {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, NodeError> + Send + 'static,
 ) -> Result<T, NodeError> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| NodeError::Closing)?
+    spawn::blocking(work).await.map_err(|_| NodeError::Closing)?
 }

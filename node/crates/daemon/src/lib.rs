@@ -37,6 +37,7 @@ mod private_files;
 mod records;
 pub(crate) mod replication;
 pub mod sdk;
+pub mod spawn;
 mod start;
 mod sweeps;
 mod task_report;

@@ -16,6 +16,7 @@ use crate::journals::ordering;
 use crate::peer_messages::{read_message, write_message};
 use crate::peer_requests::{PeerRequest, PeerResponse};
 use crate::replication::copies;
+use crate::spawn;
 
 /// Maximum number of jobs in [`PeerResponse::Preparing`].
 const PREPARING_MAX: usize = 1_000;
@@ -35,7 +36,7 @@ where
 
 /// Runs work that reads the disk on another thread. The result is empty if the node shuts down.
 async fn blocking<T: Default + Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    tokio::task::spawn_blocking(work).await.unwrap_or_default()
+    spawn::blocking(work).await.unwrap_or_default()
 }
 
 /// `None` if the node shuts down.

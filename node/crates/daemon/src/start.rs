@@ -42,6 +42,7 @@ use crate::jobs::{Jobs, Programs};
 use crate::journals::Journals;
 use crate::machine::Machine;
 use crate::replication::Replication;
+use crate::spawn;
 use crate::sweeps::Sweeps;
 use blobs::{BlobError, BlobStore};
 use exec::client::{RunnerError, RunnerHandle, RunnerLaunch};
@@ -72,7 +73,7 @@ pub struct Running {
     /// Whether this start created a new cluster.
     pub is_new_cluster: bool,
     /// Completes when the node has stopped.
-    pub ended: tokio::task::JoinHandle<()>,
+    pub ended: spawn::TaskHandle<()>,
 }
 
 /// Why a node could not start.
@@ -246,7 +247,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         cache,
         context,
     };
-    tokio::spawn(serve_bulk(node.clone(), bulk));
+    spawn::task(serve_bulk(node.clone(), bulk));
     let (runner, runner_events) = RunnerHandle::connect_or_spawn(runner_launch(&config)?).await?;
     if node.jobs.accounts().are_used() && !runner.has_rights() {
         node.jobs.accounts().turn_off();
@@ -301,31 +302,31 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         let runner = actor.attempts.runner().clone();
         crate::jobs::owner::watch(when_idle, node.jobs.clone(), runner, actor.reports.0.clone());
     }
-    tokio::spawn(tracking::watch(node.jobs.clone(), actor.reports.0.clone()));
+    spawn::task(tracking::watch(node.jobs.clone(), actor.reports.0.clone()));
     let jobs = node.jobs.clone();
-    tokio::task::spawn_blocking(move || jobs.warm_runtime_info());
-    let ended = tokio::spawn(actor.run());
-    tokio::spawn(crate::cleanup::run_garbage_collection(node.cleanup.clone(), config.retention));
-    tokio::spawn(crate::cleanup::saves::free_dropped_saves(node.cleanup.clone()));
-    tokio::spawn(crate::cleanup::memory::release_program_pages());
-    tokio::spawn(crate::cleanup::memory::release_free_memory());
+    spawn::blocking(move || jobs.warm_runtime_info());
+    let ended = spawn::task(actor.run());
+    spawn::task(crate::cleanup::run_garbage_collection(node.cleanup.clone(), config.retention));
+    spawn::task(crate::cleanup::saves::free_dropped_saves(node.cleanup.clone()));
+    spawn::task(crate::cleanup::memory::release_program_pages());
+    spawn::task(crate::cleanup::memory::release_free_memory());
     let listener = socket::open(&config.home.cache_socket(), node.jobs.accounts().are_used());
     match listener.and_then(|listener| link_cache_socket(&config.home).map(|()| listener)) {
-        Ok(listener) => drop(tokio::spawn(socket::serve(node.cache.clone(), listener))),
+        Ok(listener) => drop(spawn::task(socket::serve(node.cache.clone(), listener))),
         Err(error) => notices
             .push(format!("cannot open the cache socket: {error}; results that programs cache stay on this machine")),
     }
     if let Some(max) = config.job_disk_max {
-        tokio::spawn(crate::cleanup::job_disk::enforce(node.cleanup.clone(), max));
+        spawn::task(crate::cleanup::job_disk::enforce(node.cleanup.clone(), max));
     }
     crate::jobs::drafts::recover_all(&node.jobs).await;
-    tokio::spawn(crate::jobs::drafts::publish_when_due(node.jobs.clone()));
-    tokio::spawn(crate::versions::keep_copies(node.versions().clone()));
-    tokio::spawn(crate::jobs::workspaces::upkeep::keep_up(node.jobs.clone()));
-    tokio::spawn(node.jobs.clone().manage_containers());
-    tokio::spawn(archive::deliver(node.archives.clone()));
-    tokio::spawn(single_flight::keep_renewing(node.cache.clone()));
-    tokio::spawn(cache::adopt(node.cache.clone()));
+    spawn::task(crate::jobs::drafts::publish_when_due(node.jobs.clone()));
+    spawn::task(crate::versions::keep_copies(node.versions().clone()));
+    spawn::task(crate::jobs::workspaces::upkeep::keep_up(node.jobs.clone()));
+    spawn::task(node.jobs.clone().manage_containers());
+    spawn::task(archive::deliver(node.archives.clone()));
+    spawn::task(single_flight::keep_renewing(node.cache.clone()));
+    spawn::task(cache::adopt(node.cache.clone()));
     Ok(Running { handle: node, notices, addrs, is_new_cluster: is_new, ended })
 }
 
@@ -532,7 +533,7 @@ async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBu
             continue;
         };
         let node = node.clone();
-        tokio::spawn(async move {
+        spawn::task(async move {
             match protocol {
                 net::BulkProtocol::Blobs => {
                     if let Err(error) = blobs::serve(stream, node.blobs()).await {

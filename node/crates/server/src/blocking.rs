@@ -1,6 +1,7 @@
 //! Runs work that blocks, such as reading the store, on another thread. The work keeps the rights of the caller.
 
 use daemon::NodeError;
+use daemon::spawn;
 
 use crate::error::ApiError;
 
@@ -10,7 +11,7 @@ where
     T: Send + 'static,
     E: Into<ApiError> + Send + 'static,
 {
-    match tokio::task::spawn_blocking(crate::rights::with_caller_rights(work)).await {
+    match spawn::blocking(crate::rights::with_caller_rights(work)).await {
         Ok(result) => result.map_err(Into::into),
         // A panic in the task has already been reported. A cancelled task means that the runtime shuts down.
         Err(_) => Err(NodeError::Closing.into()),

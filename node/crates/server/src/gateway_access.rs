@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use daemon::spawn;
 use daemon::{NodeError, NodeHandle};
 use futures::FutureExt as _;
 use proto::service::{SERVICES, Service};
@@ -73,5 +74,5 @@ fn has_closed_service(node: &NodeHandle) -> Result<bool, NodeError> {
 }
 
 async fn admitted(uid: u32, users: Arc<Users>) -> Option<String> {
-    if users.is_empty() { None } else { tokio::task::spawn_blocking(move || users.admit(uid)).await.ok()? }
+    if users.is_empty() { None } else { spawn::blocking(move || users.admit(uid)).await.ok()? }
 }

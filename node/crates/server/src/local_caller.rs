@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use daemon::NodeHandle;
 use daemon::jobs::processes::{Origin, Peer};
+use daemon::spawn;
 
 use crate::accounts::Users;
 use crate::guard::Caller;
@@ -22,14 +23,14 @@ pub(crate) async fn caller(peer: Peer, users: Arc<Users>, node: NodeHandle) -> C
         Origin::External if is_owner(peer.uid) => return Caller::Owner { uid: peer.uid },
         Origin::External => {}
     }
-    let admitted = tokio::task::spawn_blocking(move || users.admit(peer.uid)).await;
+    let admitted = spawn::blocking(move || users.admit(peer.uid)).await;
     admitted.ok().flatten().map_or(Caller::Stranger, |name| Caller::User { name })
 }
 
 /// Like [`caller`], for a connection on loopback. `None` if the kernel does not report enough.
 pub(crate) async fn local_caller(holder: Option<Holder>, users: Arc<Users>, node: NodeHandle) -> Option<Caller> {
     let holder = holder?;
-    let process = tokio::task::spawn_blocking(move || holder.process()).await.ok()?;
+    let process = spawn::blocking(move || holder.process()).await.ok()?;
     // A hidden process with the account of the node could be a job, which must not get the rights of the owner.
     if process.is_none() && holder.uid == rustix::process::getuid().as_raw() {
         return None;

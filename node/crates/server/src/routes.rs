@@ -1,9 +1,14 @@
 //! The table of all routes. The router and the OpenAPI document are both made from it, so they cannot differ.
 
+use std::sync::Arc;
+
 use axum::Router;
-use axum::extract::DefaultBodyLimit;
+use axum::extract::{DefaultBodyLimit, Request};
+use axum::handler::Handler;
 use axum::http::Method;
+use axum::response::Response;
 use axum::routing::{MethodFilter, MethodRouter, get, on};
+use futures::future::BoxFuture;
 use proto::codec::BODY_MAX;
 use utoipa::ToSchema;
 
@@ -94,6 +99,24 @@ pub struct Route {
     handler: MethodRouter<Shared>,
 }
 
+/// A handler of any type. Axum wraps each handler in several generic services, which are then compiled only once.
+#[derive(Clone)]
+struct BoxedHandler(Arc<dyn Fn(Request, Shared) -> BoxFuture<'static, Response> + Send + Sync>);
+
+impl BoxedHandler {
+    fn new<T>(handler: impl Handler<T, Shared>) -> Self {
+        Self(Arc::new(move |request, shared| Box::pin(handler.clone().call(request, shared))))
+    }
+}
+
+impl Handler<(), Shared> for BoxedHandler {
+    type Future = BoxFuture<'static, Response>;
+
+    fn call(self, request: Request, shared: Shared) -> Self::Future {
+        self.0(request, shared)
+    }
+}
+
 /// Request body of a route.
 pub enum Body {
     None,
@@ -121,11 +144,11 @@ pub enum ResponseKind {
 impl Route {
     fn new<H, T>(method: Method, path: &'static str, summary: &'static str, handler: H) -> Self
     where
-        H: axum::handler::Handler<T, Shared>,
+        H: Handler<T, Shared>,
         T: 'static,
     {
         let filter = MethodFilter::try_from(method.clone()).expect("the table contains only standard methods");
-        let handler = on(filter, handler);
+        let handler = on(filter, BoxedHandler::new(handler));
         let (query, body, response) = (None, Body::None, ResponseKind::Bytes);
         let prefix = API_PREFIX;
         Self { method, prefix, path, summary, query, body, response, body_max: 0, handler }

@@ -12,6 +12,7 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{Request, StatusCode, Uri};
+use daemon::spawn;
 use daemon::{NodeHandle, Transition, unix_ms};
 use hyper_rustls::HttpsConnectorBuilder;
 use hyper_util::client::legacy::Client;
@@ -152,7 +153,7 @@ async fn enqueue(node: &NodeHandle, transition: Transition, queues: &mut Queues)
 
 fn spawn_sender(name: String) -> mpsc::Sender<(String, String)> {
     let (queue, mut requests) = mpsc::channel::<(String, String)>(QUEUE_MAX);
-    tokio::spawn(async move {
+    spawn::task(async move {
         while let Some((url, body)) = requests.recv().await {
             for pause in PAUSES_S {
                 tokio::time::sleep(Duration::from_secs(pause)).await;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use daemon::spawn;
 use daemon::{NodeHandle, unix_ms};
 use proto::service::{ReplicaPhase, WAKES};
 use proto::{ContentId, GroupId, JobId, NodeId};
@@ -108,7 +109,7 @@ impl Directory {
         woken.retain(|_, at| at.elapsed() < WAKE_EVERY);
         woken.insert(name.to_owned(), Instant::now());
         let (node, name) = (self.node.clone(), name.to_owned());
-        tokio::spawn(async move {
+        spawn::task(async move {
             // Requests for a service that already starts replicas must not fill the log.
             let stored = StoredService::read(&node, &name).ok().flatten();
             if stored.is_some_and(|stored| stored.is_asleep()) {

@@ -8,6 +8,7 @@ pub mod gateway;
 mod stored;
 
 use daemon::NodeHandle;
+use daemon::spawn;
 use tokio::task::AbortHandle;
 
 pub use controller::replica_status;
@@ -27,7 +28,7 @@ impl Serving {
     #[must_use]
     pub fn start(node: NodeHandle, config: GatewayConfig) -> Self {
         let directory = Directory::new(node.clone());
-        let controller = tokio::spawn(controller::run(node.clone(), directory.clone())).abort_handle();
+        let controller = spawn::task(controller::run(node.clone(), directory.clone())).abort_handle();
         Self { gateway: Gateway::start(node, directory.clone(), config), directory, controller }
     }
 

@@ -133,7 +133,7 @@ async fn update(
     answer.map(|_| None)
 }
 
-    /// Redraws the overview on a terminal. Otherwise prints a line when the state or the counts change.
+/// Redraws the overview on a terminal. Otherwise prints a line when the state or the counts change.
 impl Progress {
     async fn show(&mut self, client: &mut Client, sweep: SweepDetails, output: Output) -> Result<(), CliError> {
         match self {

@@ -13,6 +13,7 @@ use proto::{ContentId, Manifest, NodeId};
 use crate::blob_link::rate::{Limited, RateLimit};
 use crate::bundle::read_manifest;
 use crate::error::NodeError;
+use crate::spawn;
 use blobs::{BlobStore, FetchProgress, OpenStream, UnpackError, Wanted, fetch};
 use net::{BulkProtocol, BulkStream, NetHandle};
 use store::Store;
@@ -62,7 +63,7 @@ impl BlobLink {
         let (blobs, store) = (self.blobs.clone(), self.store.clone());
         let is_here = move |wanted: &Wanted| blobs.has(wanted.id).is_some() || from_journal(&blobs, &store, wanted);
         let look = move || wanted.into_iter().filter(|wanted| !is_here(wanted)).collect::<Vec<Wanted>>();
-        let missing = tokio::task::spawn_blocking(look).await.map_err(|_| NodeError::Closing)?;
+        let missing = spawn::blocking(look).await.map_err(|_| NodeError::Closing)?;
         let Some(first) = missing.first().map(|wanted| wanted.id) else { return Ok(()) };
         let opener = Opener(self.net.clone(), self.limit.clone());
         fetch(&self.blobs, &missing, providers, &opener, progress)
@@ -75,7 +76,7 @@ impl BlobLink {
     pub(crate) async fn fetch_manifest(&self, id: ContentId, providers: &[NodeId]) -> Result<Manifest, NodeError> {
         self.fetch_wanted(vec![Wanted { id, size: None }], providers).await?;
         let blobs = self.blobs.clone();
-        let read = tokio::task::spawn_blocking(move || read_manifest(&blobs, id)).await;
+        let read = spawn::blocking(move || read_manifest(&blobs, id)).await;
         read.map_err(|_| NodeError::Closing)?
     }
 
@@ -125,7 +126,7 @@ impl BlobLink {
                 }
                 unpacked
             };
-            match tokio::task::spawn_blocking(unpack).await.map_err(|_| NodeError::Closing)? {
+            match spawn::blocking(unpack).await.map_err(|_| NodeError::Closing)? {
                 Err(error) if error.is_repairable() => {
                     repairs += 1;
                     if repairs > REPAIRS_MAX {

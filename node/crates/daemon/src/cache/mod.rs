@@ -38,6 +38,7 @@ use crate::context::{Context, unix_ms};
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
 use crate::replication::copies;
+use crate::spawn;
 use store::StoreError;
 
 /// Maximum number of changed keys that a waiting program can fall behind. If it misses some, it checks its key again.
@@ -404,7 +405,7 @@ pub(crate) fn follow(cache: &Arc<Cache>, changed: &[(RecordKey, Record)]) {
         return;
     }
     let cache = cache.clone();
-    tokio::task::spawn_blocking(move || {
+    spawn::blocking(move || {
         for (key, contents) in ours {
             if !cache.files.refers_to_any(key, &contents) {
                 cache.files.remove(key);
@@ -422,7 +423,7 @@ fn contents(cache: &Cache, record: &CacheRecord) -> Vec<ContentId> {
 /// Follows a snapshot of the log. It does not say which keys it has changed, so all record files are checked.
 pub(crate) fn follow_snapshot(cache: &Arc<Cache>) {
     let cache = cache.clone();
-    tokio::task::spawn_blocking(move || {
+    spawn::blocking(move || {
         let files = &cache.files;
         for key in files.keys().unwrap_or_default() {
             // Do not remove records that a program wrote while no daemon ran: `adopt` adds them to the log.

@@ -19,6 +19,7 @@ use crate::cache::{blocking, bring, changed};
 use crate::error::NodeError;
 use crate::peer_messages::payloads::Renewal;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::spawn;
 
 /// Maximum time that the managing node delays its response while another program computes.
 pub(crate) const HOLD_MAX: Duration = Duration::from_secs(1);
@@ -163,7 +164,7 @@ impl WaitGuard<'_> {
     fn count(&mut self) {
         if !std::mem::replace(&mut self.is_counted, true) && self.cache.single_flight.wait(self.number) {
             let cache = self.cache.clone();
-            tokio::spawn(async move { renew(&cache).await });
+            spawn::task(async move { renew(&cache).await });
         }
     }
 }
@@ -311,7 +312,7 @@ async fn renew(cache: &Arc<Cache>) -> Result<(), NodeError> {
         }
         let cache = cache.clone();
         // Each message is sent in its own task, so that a node that does not respond does not delay the others.
-        tokio::spawn(async move { ask(&cache.context, keeper, &PeerRequest::Renew(renewals)).await });
+        spawn::task(async move { ask(&cache.context, keeper, &PeerRequest::Renew(renewals)).await });
     }
     Ok(())
 }

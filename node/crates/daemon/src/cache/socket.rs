@@ -27,6 +27,7 @@ use crate::cache::{self, Cache, FetchedEntry, NAME_MAX, Offer};
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
 use crate::jobs::processes::{Origin, Peer, RunningJob};
+use crate::spawn;
 use objects::Place;
 
 /// Maximum number of connected programs. This is enough for all workers of several large process pools.
@@ -156,7 +157,7 @@ pub(crate) async fn serve(cache: Arc<Cache>, listener: UnixListener) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     while let Ok(permit) = room.clone().acquire_owned().await {
         match listener.accept().await.and_then(|(stream, _)| Ok((Peer::of(&stream)?, stream))) {
-            Ok((peer, stream)) => drop(tokio::spawn(admit(cache.clone(), peer, stream, permit))),
+            Ok((peer, stream)) => drop(spawn::task(admit(cache.clone(), peer, stream, permit))),
             Err(error) => {
                 tracing::debug!(%error, "cannot accept a connection to the cache socket");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -188,7 +189,7 @@ async fn program(
     cache.single_flight.begin(number);
     let (read, mut write) = stream.into_split();
     let (answers, mut queue) = mpsc::channel::<Response>(ANSWERS_MAX);
-    let writing = tokio::spawn(async move {
+    let writing = spawn::task(async move {
         while let Some(answer) = queue.recv().await {
             let mut line = serde_json::to_vec(&answer).unwrap_or_default();
             line.push(b'\n');
@@ -264,7 +265,7 @@ impl Program {
         let this = self.clone();
         match kind {
             RequestKind::Ask(ask) => match self.asks.clone().try_acquire_owned() {
-                Ok(permit) => drop(tokio::spawn(async move {
+                Ok(permit) => drop(spawn::task(async move {
                     this.respond(id, this.ask(ask).await).await;
                     drop(permit);
                 })),
@@ -277,7 +278,7 @@ impl Program {
                 // This limits the memory in use. These requests do not wait for other programs, so a permit becomes
                 // free soon.
                 let Ok(permit) = self.stores.clone().acquire_owned().await else { return };
-                tokio::spawn(async move {
+                spawn::task(async move {
                     this.respond(id, this.change(kind).await).await;
                     drop(permit);
                 });

@@ -11,6 +11,7 @@ use super::disk_usage::bytes_below;
 use crate::cleanup::Cleanup;
 use crate::jobs::collect::note_in_log;
 use crate::jobs::prepare::{attempt_dir, checkpoint_dir};
+use crate::spawn;
 
 /// Minimum time between two measurements.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -22,7 +23,7 @@ pub(crate) async fn enforce(cleanup: Arc<Cleanup>, max: ByteSize) {
     let mut stopped = BTreeSet::new();
     loop {
         let (started, shared, known) = (Instant::now(), cleanup.clone(), stopped.clone());
-        let Ok(too_large) = tokio::task::spawn_blocking(move || too_large(&shared, max, &known)).await else { return };
+        let Ok(too_large) = spawn::blocking(move || too_large(&shared, max, &known)).await else { return };
         let pause = INTERVAL.max(started.elapsed() * PAUSE_FACTOR);
         stopped.retain(|job| too_large.contains(job));
         for job in too_large {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::EVERY;
+use crate::spawn;
 
 /// Time after which the start is complete. Memory that only the start needed is then released.
 const SETTLED: Duration = Duration::from_secs(4);
@@ -24,7 +25,7 @@ pub(crate) async fn release_free_memory() {
             }
             after_last.min(exec::footprint::resident_bytes())
         };
-        match tokio::task::spawn_blocking(look).await {
+        match spawn::blocking(look).await {
             Ok(resident) => after_last = resident,
             Err(_) => return,
         }
@@ -37,7 +38,7 @@ pub(crate) async fn release_program_pages() {
     loop {
         tokio::time::sleep(wait).await;
         wait = EVERY;
-        match tokio::task::spawn_blocking(exec::footprint::discard_program_pages).await {
+        match spawn::blocking(exec::footprint::discard_program_pages).await {
             Ok(Ok(bytes)) => tracing::debug!(bytes, "released unused pages of the program"),
             Ok(Err(error)) => tracing::debug!(%error, "cannot release unused pages of the program"),
             Err(_) => return,

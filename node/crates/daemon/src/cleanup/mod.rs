@@ -26,6 +26,7 @@ use crate::context::{Context, unix_ms};
 use crate::error::NodeError;
 use crate::jobs::Jobs;
 use crate::jobs::references::{millis, needed};
+use crate::spawn;
 
 /// Blobs that were used within this time are not removed. They may belong to a bundle whose job is just being
 /// submitted.
@@ -156,7 +157,7 @@ pub async fn last_copies(cleanup: &Arc<Cleanup>, blobs: Vec<(ContentId, u64)>) -
         }
         Ok::<_, NodeError>(of_jobs)
     };
-    let of_jobs = tokio::task::spawn_blocking(look).await.map_err(|_| NodeError::Closing)??;
+    let of_jobs = spawn::blocking(look).await.map_err(|_| NodeError::Closing)??;
     let mut last = Freed::default();
     for batch in of_jobs.chunks(ASKED_MAX) {
         let contents: Vec<ContentId> = batch.iter().map(|(id, _)| *id).collect();
@@ -207,7 +208,7 @@ pub(crate) async fn run_garbage_collection(cleanup: Arc<Cleanup>, retention: Ret
                 forget_checkpoints(&cleanup).map(|()| Collection::default())
             }
         };
-        match tokio::task::spawn_blocking(look).await {
+        match spawn::blocking(look).await {
             Ok(Ok(collection)) if collection.freed.blobs + collection.environments > 0 => {
                 let Collection { freed, left_bytes, named, environments, .. } = collection;
                 tracing::info!(

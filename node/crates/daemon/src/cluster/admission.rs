@@ -22,6 +22,7 @@ use crate::cluster::lineage::lineage;
 use crate::cluster::net_orders::NetOrders;
 use crate::context::Context;
 use crate::private_files::LatestFile;
+use crate::spawn;
 use net::GateRules;
 
 /// Maximum delay before a new secret is written to the disk. It is written earlier if no job of a removed node runs
@@ -192,7 +193,7 @@ impl Admission {
         self.unsaved_since = None;
         let write = self.file.write(self.cluster.to_bytes());
         let context = self.context.clone();
-        tokio::task::spawn_blocking(move || {
+        spawn::blocking(move || {
             if let Err(error) = write() {
                 context.notice(format!(
                     "cannot write the secret of the cluster to disk: {error}; free some space on the disk of the data directory"

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use proto::{ClusterId, NodeId};
 use tokio::sync::mpsc;
 
+use crate::spawn;
 use net::{GateRules, Multiaddr, NetClosed, NetHandle};
 
 type Order = Pin<Box<dyn Future<Output = Result<(), NetClosed>> + Send>>;
@@ -23,7 +24,7 @@ impl NetOrders {
     /// Starts the task. It ends when the network is shut down.
     pub(crate) fn start(net: NetHandle) -> Self {
         let (queue, mut orders) = mpsc::unbounded_channel::<Order>();
-        tokio::spawn(async move {
+        spawn::task(async move {
             while let Some(order) = orders.recv().await {
                 if order.await.is_err() {
                     return;

@@ -7,6 +7,7 @@ use proto::NodeId;
 use proto::message::ADDRESSED_MAX;
 
 use crate::private_files::LatestFile;
+use crate::spawn;
 use net::Multiaddr;
 
 /// Maximum number of addresses that are stored for one peer.
@@ -62,7 +63,7 @@ impl Peers {
     /// nodes that restart at the same time can find each other only with these addresses.
     pub(crate) fn save_changes(&mut self) {
         if self.is_changed {
-            tokio::task::spawn_blocking(self.write());
+            spawn::blocking(self.write());
         }
     }
 

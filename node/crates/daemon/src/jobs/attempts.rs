@@ -23,6 +23,7 @@ use crate::jobs::prepare::Prepared;
 use crate::jobs::tracking;
 use crate::jobs::usage::Meter;
 use crate::jobs::watch;
+use crate::spawn;
 use crate::task_report::TaskReport;
 use exec::client::RunnerHandle;
 use exec::protocol::{AttemptStatus, Ended, Event, JobOrder, ProcessId, REUSE_VARIABLE, ShutdownWhen, Started};
@@ -187,7 +188,7 @@ impl Attempts {
             };
             let _ = done.send(Done::Prepared(run.attempt, prepared.map(Box::new)));
         };
-        tokio::spawn(work).abort_handle()
+        spawn::task(work).abort_handle()
     }
 
     /// Stops an attempt, as the core has ordered.
@@ -238,7 +239,7 @@ impl Attempts {
         self.table.remove(&attempt);
         self.jobs.tracks.end(attempt);
         let dir = prepare::attempt_dir(&self.jobs.context.home, attempt);
-        tokio::task::spawn_blocking(move || job_files::remove_tree(dir));
+        spawn::blocking(move || job_files::remove_tree(dir));
     }
 
     /// Processes the result of a task.
@@ -324,7 +325,7 @@ impl Attempts {
         let Some(live) = self.table.get_mut(&attempt) else { return };
         if live.watch.is_none() && !prepare::is_bare(&live.run.spec) {
             let task = watch::watch(self.jobs.clone(), live.run.clone(), self.done.clone());
-            live.watch = Some(tokio::spawn(task).abort_handle());
+            live.watch = Some(spawn::task(task).abort_handle());
         }
     }
 
@@ -367,7 +368,7 @@ impl Attempts {
         }
         live.stage = Stage::Collecting;
         let (jobs, run, done) = (self.jobs.clone(), live.run.clone(), self.done.clone());
-        tokio::spawn(async move {
+        spawn::task(async move {
             let collected = collect::collect(&jobs, &run, ended).await;
             let _ = done.send(Done::Collected(collected));
         });
@@ -414,7 +415,7 @@ impl Attempts {
                 self.on_ended(ended, reports);
             }
         }
-        tokio::spawn(super::workspaces::recover(self.jobs.clone(), adopted.iter().map(|it| it.attempt).collect()));
+        spawn::task(super::workspaces::recover(self.jobs.clone(), adopted.iter().map(|it| it.attempt).collect()));
         self.jobs.remove_other_containers(|attempt| self.table.contains_key(&attempt));
         adopted
     }
@@ -476,7 +477,7 @@ impl Attempts {
         if changed.is_empty() && unneeded.is_empty() {
             return;
         }
-        tokio::task::spawn_blocking(move || {
+        spawn::blocking(move || {
             for dir in changed {
                 let _ = job_files::remove_tree(dir);
             }
@@ -488,7 +489,7 @@ impl Attempts {
     pub(crate) fn remove_unused_dirs(&mut self) {
         let unused = self.spare_dirs.take_unused();
         if !unused.is_empty() {
-            tokio::task::spawn_blocking(move || unused.iter().for_each(AttemptDir::remove));
+            spawn::blocking(move || unused.iter().for_each(AttemptDir::remove));
         }
     }
 }

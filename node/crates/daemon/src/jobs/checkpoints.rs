@@ -12,6 +12,7 @@ use crate::error::NodeError;
 use crate::jobs::Jobs;
 use crate::jobs::collect::note_in_log;
 use crate::jobs::prepare::{checkpoint_dir, system, unpack_failure};
+use crate::spawn;
 
 /// Fills the checkpoint directory with the newest checkpoint that is available. If it was made on this node, the
 /// directory already contains it.
@@ -35,7 +36,7 @@ pub(crate) async fn restore(jobs: &Arc<Jobs>, run: &Run, checkpoint: &RunCheckpo
                 continue;
             }
         }
-        let replaced = tokio::task::spawn_blocking(move || replace(&fresh, &dir)).await;
+        let replaced = spawn::blocking(move || replace(&fresh, &dir)).await;
         return replaced.map_err(|_| {
             StartFailure::System("an internal error occurred while a checkpoint was restored".to_owned())
         })?;

@@ -24,6 +24,7 @@ use crate::jobs::runtime_info;
 use crate::jobs::tracking;
 use crate::jobs::trials;
 use crate::jobs::watch;
+use crate::spawn;
 use crate::task_report::TrackUpdate;
 use blobs::BlobStore;
 use exec::protocol::{Ended, LOG_MODE};
@@ -126,7 +127,7 @@ pub(crate) async fn collect(jobs: &Arc<Jobs>, run: &Run, mut ended: Ended) -> Co
         let runtime_info = has_started.then(|| jobs.runtime_infos.of(&jobs, run.attempt));
         (checkpoint, outputs, log(&jobs, &run), update, runtime_info)
     };
-    if let Ok((checkpoint, outputs, log, update, runtime_info)) = tokio::task::spawn_blocking(work).await {
+    if let Ok((checkpoint, outputs, log, update, runtime_info)) = spawn::blocking(work).await {
         collected.checkpoint = checkpoint;
         collected.finished.outputs = outputs;
         collected.update = update.map(Box::new);

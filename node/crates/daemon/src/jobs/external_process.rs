@@ -21,6 +21,7 @@ use rustix::process::{PidfdFlags, Signal, pidfd_open};
 use tokio::net::unix::pipe;
 use tokio::signal::unix::{SignalKind, signal};
 
+use crate::spawn;
 use blobs::archive;
 use exec::process;
 use exec::protocol::ProcessId;
@@ -80,9 +81,8 @@ async fn wait(process: ProcessId) {
     }
     let Ok(mut stop) = signal(SignalKind::terminate()) else { return };
     // The descriptor of a process becomes readable when the process has ended.
-    let mut ended = tokio::task::spawn_blocking(move || {
-        while poll(&mut [PollFd::new(&handle, PollFlags::IN)], None) == Err(Errno::INTR) {}
-    });
+    let mut ended =
+        spawn::blocking(move || while poll(&mut [PollFd::new(&handle, PollFlags::IN)], None) == Err(Errno::INTR) {});
     let mut done = std::pin::pin!(script_is_done());
     loop {
         tokio::select! {

@@ -20,6 +20,7 @@ use crate::jobs::Jobs;
 use crate::jobs::log_times;
 use crate::jobs::prepare;
 use crate::peer_messages::{LOG_CHUNK_MAX, read_message, write_message};
+use crate::spawn;
 use net::BulkProtocol;
 
 /// Maximum time that one request waits for more output. Readers send another request afterwards.
@@ -114,7 +115,7 @@ impl Jobs {
         let len = match source {
             Some(Source::Sealed { log: LogRef { times: Some(times), .. }, .. }) => {
                 let jobs = self.clone();
-                let read = tokio::task::spawn_blocking(move || jobs.context.store.inline(times));
+                let read = spawn::blocking(move || jobs.context.store.inline(times));
                 let bytes = read.await.map_err(|_| NodeError::Closing)??;
                 bytes.map_or(0, |bytes| log_times::offset_in_sealed(&bytes, unix_ms))
             }
@@ -207,7 +208,7 @@ async fn sealed(
         read_from(&mut file, offset, max)
             .map_err(|error| NodeError::Unknown(format!("cannot read the log {}: {error}", log.content)))
     };
-    let bytes = tokio::task::spawn_blocking(read).await.map_err(|_| NodeError::Closing)??;
+    let bytes = spawn::blocking(read).await.map_err(|_| NodeError::Closing)??;
     let next_offset = offset + bytes.len() as u64;
     Ok(LogChunk { bytes, next_offset, eof: next_offset >= size })
 }

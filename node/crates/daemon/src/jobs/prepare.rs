@@ -27,6 +27,7 @@ use crate::jobs::runtime_info;
 use crate::jobs::tracking;
 use crate::jobs::trials;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::spawn;
 use blobs::UnpackError;
 use exec::environment::Environment;
 use exec::protocol::{JobOrder, LOG_MODE, Output, Rights, StartOrder};
@@ -220,7 +221,7 @@ pub(crate) async fn from_memory(jobs: &Arc<Jobs>, run: &Run) -> Option<Result<Pr
         Some(prepare())
     };
     let ended = || Some(Err(StartFailure::System("an internal error occurred while the job was prepared".to_owned())));
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|_| ended())
+    spawn::blocking(work).await.unwrap_or_else(|_| ended())
 }
 
 /// Prepares an attempt that may need to fetch files or to build an environment.
@@ -256,9 +257,9 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     let (shared_jobs, noted) = (jobs.clone(), run.clone());
     let note = move || runtime_info::note(&shared_jobs, &noted, environment.as_deref());
     // If this fails, only the runtime information is missing in the job's record.
-    let _ = tokio::task::spawn_blocking(note).await;
+    let _ = spawn::blocking(note).await;
     let (shared_jobs, given) = (jobs.clone(), run.clone());
-    let give = tokio::task::spawn_blocking(move || give_to_user(&shared_jobs, &given)).await;
+    let give = spawn::blocking(move || give_to_user(&shared_jobs, &given)).await;
     give.map_err(|_| StartFailure::System("an internal error occurred while the job was prepared".to_owned()))??;
     super::containers::wrap(jobs, run, order(jobs, run, env)).await
 }
@@ -327,7 +328,7 @@ async fn python_alone(jobs: &Arc<Jobs>, run: &Run) -> Result<BTreeMap<String, St
     let version = &run.spec.requirement.python;
     let (environments, requested) = (jobs.environments.clone(), version.clone());
     let is_for_others = jobs.accounts.of(&run.spec.user).is_some();
-    let found = tokio::task::spawn_blocking(move || environments.interpreter(&requested, is_for_others)).await;
+    let found = spawn::blocking(move || environments.interpreter(&requested, is_for_others)).await;
     let found =
         found.map_err(|_| StartFailure::System("an internal error occurred while Python was searched".to_owned()))?;
     let found = found.map_err(|error| StartFailure::Environment(error.to_string()))?;

@@ -22,6 +22,7 @@ use crate::jobs::{Jobs, client_runs, drafts, tracking};
 pub use crate::peer_messages::payloads::Addition;
 use crate::peer_messages::payloads::Receipt;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
+use crate::spawn;
 
 /// Size of the lines in one message. One more line may exceed it.
 const LINES_MAX: usize = 128 << 10;
@@ -119,7 +120,7 @@ pub(crate) async fn serve(jobs: &Arc<Jobs>, attempt: AttemptId, addition: Additi
             if let Line::Upload(_, Some((content, size))) = line {
                 let jobs = jobs.clone();
                 // A large file takes longer than the other node waits. Until then, readers fetch it from there.
-                tokio::spawn(async move { jobs.replication.fetch_blob(content, size).await });
+                spawn::task(async move { jobs.replication.fetch_blob(content, size).await });
             }
         }
     }
@@ -137,7 +138,7 @@ pub(crate) async fn serve(jobs: &Arc<Jobs>, attempt: AttemptId, addition: Additi
 async fn add_here(jobs: &Arc<Jobs>, attempt: AttemptId, addition: Addition) -> Result<Receipt, NodeError> {
     let jobs = jobs.clone();
     // The task continues if the client disconnects. Otherwise the draft and the log could disagree.
-    let task = tokio::spawn(async move { add_in_turn(&jobs, attempt, addition).await });
+    let task = spawn::task(async move { add_in_turn(&jobs, attempt, addition).await });
     task.await.map_err(|_| NodeError::Closing)?
 }
 

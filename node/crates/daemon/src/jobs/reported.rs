@@ -15,6 +15,7 @@ use crate::home::ARTIFACTS_DIR;
 use crate::jobs::tracking::{self, SERIES_FILE};
 use crate::jobs::{Jobs, client_runs, drafts};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_within};
+use crate::spawn;
 use metrics::{Names, Page, PointRange, PointSelection, Series, SeriesError};
 
 /// Maximum number of data points in one response.
@@ -65,7 +66,7 @@ impl Jobs {
         if worker == self.context.me {
             let (jobs, metric) = (self.clone(), metric.to_owned());
             let read = move || jobs.tracks.page(attempt, &metric, cut);
-            return tokio::task::spawn_blocking(read).await.map_err(|_| NodeError::Closing);
+            return spawn::blocking(read).await.map_err(|_| NodeError::Closing);
         }
         let question = PeerRequest::Series { attempt, metric: metric.to_owned(), cut };
         match ask(&self.context, worker, &question).await {
@@ -132,7 +133,7 @@ pub async fn names(jobs: &Arc<Jobs>, job: JobId, after: &str) -> Result<Names, N
     if worker == jobs.context.me {
         let jobs = jobs.clone();
         let read = move || jobs.tracks.names(attempt, &after);
-        return tokio::task::spawn_blocking(read).await.map_err(|_| NodeError::Closing);
+        return spawn::blocking(read).await.map_err(|_| NodeError::Closing);
     }
     match ask(&jobs.context, worker, &PeerRequest::SeriesNames { attempt, after }).await {
         Some(PeerResponse::SeriesNames(names)) => Ok(names),
@@ -176,7 +177,7 @@ pub(crate) async fn live_range(
     range: PointRange,
 ) -> Option<Page> {
     let (jobs, range) = (jobs.clone(), PointRange { points: range.points.min(POINTS_MAX as u32), ..range });
-    tokio::task::spawn_blocking(move || jobs.tracks.range(attempt, &metric, range)).await.unwrap_or_default()
+    spawn::blocking(move || jobs.tracks.range(attempt, &metric, range)).await.unwrap_or_default()
 }
 
 fn silent(job: JobId, worker: NodeId) -> NodeError {
@@ -238,7 +239,7 @@ pub async fn with_current(
     let current = if key.worker == jobs.context.me {
         let jobs = jobs.clone();
         let read = move || tracking::current(&jobs, attempt, files);
-        let read = tokio::task::spawn_blocking(read).await.map_err(|_| NodeError::Closing)?;
+        let read = spawn::blocking(read).await.map_err(|_| NodeError::Closing)?;
         read.map(|latest| Box::new(Tracked::clone(&latest)))
     } else {
         match ask_within(&jobs.context, key.worker, &PeerRequest::TrackedNow { attempt, files }, CURRENT_MAX).await {
@@ -277,7 +278,7 @@ async fn sealed<T: Send + 'static>(
         };
         series.and_then(|series| read(&series)).map_err(|error| NodeError::Unknown(error.to_string()))
     };
-    tokio::task::spawn_blocking(read).await.map_err(|_| NodeError::Closing)?
+    spawn::blocking(read).await.map_err(|_| NodeError::Closing)?
 }
 
 pub(super) fn file(manifest: &Manifest, path: &str) -> Option<(ContentId, u64)> {

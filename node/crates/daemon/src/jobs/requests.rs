@@ -10,6 +10,7 @@ use crate::error::NodeError;
 use crate::event_loop::{Command, ViewSnapshot};
 use crate::jobs::Jobs;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
+use crate::spawn;
 use exec::inventory::Caps;
 
 /// Maximum time to wait until a node says which jobs it prepares. After that, these jobs are shown as queued.
@@ -45,7 +46,7 @@ impl Jobs {
         let Some(bundle) = spec.bundle else { return Ok(Vec::new()) };
         let blobs = self.context.blobs.clone();
         let work = move || crate::bundle::make_durable(&blobs, bundle);
-        tokio::task::spawn_blocking(work).await.map_err(|_| NodeError::Closing)?
+        spawn::blocking(work).await.map_err(|_| NodeError::Closing)?
     }
 
     /// Explains why an unfinished job waits. `None` if the job is finished or unknown.
@@ -91,7 +92,7 @@ impl Jobs {
     /// [`NodeError`].
     pub async fn limit(&self, limits: Caps) -> Result<Capacity, NodeError> {
         let machine = self.machine.clone();
-        let set = tokio::task::spawn_blocking(move || machine.set_limits(limits));
+        let set = spawn::blocking(move || machine.set_limits(limits));
         let capacity = set.await.map_err(|_| NodeError::Closing)?;
         self.context.event_loop.ask(Command::RefreshCapacity).await?;
         Ok(capacity)

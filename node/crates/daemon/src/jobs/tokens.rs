@@ -10,6 +10,7 @@ use proto::{GroupId, JobId};
 
 use crate::jobs::Jobs;
 use crate::jobs::processes::{Origin, RunningJob};
+use crate::spawn;
 
 const URI_VARIABLE: &str = "MLFLOW_TRACKING_URI";
 
@@ -91,7 +92,7 @@ impl Jobs {
             return true;
         }
         let (jobs, name) = (self.clone(), job.user.clone());
-        let user = tokio::task::spawn_blocking(move || jobs.accounts.of(&name)).await;
+        let user = spawn::blocking(move || jobs.accounts.of(&name)).await;
         user.ok().flatten().is_some_and(|user| user.account.uid == uid)
     }
 
@@ -100,7 +101,7 @@ impl Jobs {
         let (jobs, running) = (self.clone(), self.running());
         let is_under =
             move |run: &Arc<super::Run>| jobs.accounts.of(&run.spec.user).is_some_and(|user| user.account.uid == uid);
-        tokio::task::spawn_blocking(move || running.iter().any(is_under)).await.unwrap_or(false)
+        spawn::blocking(move || running.iter().any(is_under)).await.unwrap_or(false)
     }
 }
 

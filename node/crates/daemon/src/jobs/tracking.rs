@@ -26,6 +26,7 @@ use crate::jobs::Jobs;
 use crate::jobs::drafts::{self, Drafts};
 use crate::jobs::prepare::attempt_dir;
 use crate::jobs::usage::{self, Meter};
+use crate::spawn;
 use crate::task_report::{TaskReport, TrackUpdate};
 use blobs::{BlobError, BlobStore};
 use exec::process::ProcessTable;
@@ -225,7 +226,7 @@ pub(crate) async fn watch(jobs: Arc<Jobs>, loop_inbox: mpsc::UnboundedSender<Tas
             let updates = all.iter().filter_map(|(attempt, live)| look(&jobs, *attempt, &mut lock(live)));
             updates.collect::<Vec<_>>()
         };
-        let Ok(updates) = tokio::task::spawn_blocking(look).await else { continue };
+        let Ok(updates) = spawn::blocking(look).await else { continue };
         for update in updates {
             if loop_inbox.send(TaskReport::Tracked(Box::new(update))).is_err() {
                 return;

@@ -19,6 +19,7 @@ use crate::jobs::collect::store_manifest;
 use crate::jobs::log_times;
 use crate::jobs::logs::{log_len, log_path};
 use crate::jobs::prepare::checkpoint_dir;
+use crate::spawn;
 
 /// Interval between two checks. A directory is considered complete if it looks the same in two checks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -89,7 +90,7 @@ async fn watch_files(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::UnboundedSender
             let stored = look(&jobs, &run, &mut pace);
             (pace, log_len, stored)
         };
-        let Ok((next, len, stored)) = tokio::task::spawn_blocking(work).await else { return };
+        let Ok((next, len, stored)) = spawn::blocking(work).await else { return };
         (pace, log_len) = (next, len);
         if let Some(bundle) = stored
             && done.send(Done::Saved(attempt, bundle, unix_ms())).is_err()

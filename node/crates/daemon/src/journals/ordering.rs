@@ -16,6 +16,7 @@ use crate::error::{NodeError, blocking};
 use crate::event_loop::ViewSnapshot;
 use crate::peer_messages::payloads::{AppendOutcome, JournalAppend};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_within};
+use crate::spawn;
 
 const JOURNALS_MAX: usize = 1_000;
 /// Maximum number of appends to one journal. A node that serves the journal needs 32 bytes of memory for each.
@@ -77,7 +78,7 @@ impl Journals {
 pub(crate) async fn order(journals: &Arc<Journals>, append: JournalAppend) -> AppendOutcome {
     // A caller that goes away must not release the lock while the batch is on its way to the disk.
     let journals = journals.clone();
-    match tokio::spawn(async move { order_locked(&journals, append).await }).await {
+    match spawn::task(async move { order_locked(&journals, append).await }).await {
         Ok(Ok(outcome)) => outcome,
         Ok(Err(NodeError::Closing | NodeError::Timeout)) | Err(_) => AppendOutcome::TryAgain,
         Ok(Err(error)) => AppendOutcome::Refused(error.to_string()),

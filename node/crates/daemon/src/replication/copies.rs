@@ -22,6 +22,7 @@ use crate::error::NodeError;
 use crate::peer_messages::payloads::HeldRequest;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::replication::Replication;
+use crate::spawn;
 use blobs::BlobStore;
 use store::{GroupFilter, Parts, Store, StoreError};
 
@@ -117,7 +118,7 @@ impl Replication {
 async fn is_in_log(context: &Arc<Context>, bundle: BundleRef) -> bool {
     let store = context.store.clone();
     let look = move || bundle.total_bytes <= INLINE_MAX as u64 && matches!(store.inline(bundle.manifest), Ok(Some(_)));
-    tokio::task::spawn_blocking(look).await.unwrap_or(false)
+    spawn::blocking(look).await.unwrap_or(false)
 }
 
 /// Copies the files of a job to this node. They are durable when this returns. With `skip_if_replicated`, nothing is copied if
@@ -154,13 +155,13 @@ pub(crate) async fn keep(
         Some(found) => blobs.sync(&found).map_err(NodeError::from),
         None => Err(NodeError::Unreachable("the files of the job".to_owned())),
     };
-    tokio::task::spawn_blocking(sync).await.map_err(|_| NodeError::Closing)?
+    spawn::blocking(sync).await.map_err(|_| NodeError::Closing)?
 }
 
 /// Whether this node has all files of a job.
 pub(crate) async fn is_here(context: &Arc<Context>, artifacts: &JobArtifacts) -> bool {
     let (blobs, request) = (context.blobs.clone(), HeldRequest::about(artifacts));
-    tokio::task::spawn_blocking(move || request.found(&blobs).is_some()).await.unwrap_or(false)
+    spawn::blocking(move || request.found(&blobs).is_some()).await.unwrap_or(false)
 }
 
 /// The nodes that confirm within [`ASK_MAX`] that they have all files of a job. All are asked at the same time.
@@ -189,7 +190,7 @@ pub(crate) async fn blob_holders(context: &Arc<Context>, content: ContentId, nod
 /// Handles the request of a peer: whether this node has all these files.
 pub(crate) async fn answer(context: &Arc<Context>, request: HeldRequest) -> bool {
     let blobs = context.blobs.clone();
-    tokio::task::spawn_blocking(move || request.found(&blobs).is_some()).await.unwrap_or(false)
+    spawn::blocking(move || request.found(&blobs).is_some()).await.unwrap_or(false)
 }
 
 /// The files of the newest jobs that ended at `oldest_unix_ms` (milliseconds since 1970) or later. Deleted jobs are

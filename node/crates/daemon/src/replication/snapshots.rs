@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 
 use crate::context::Context;
 use crate::replication::Replication;
+use crate::spawn;
 use crate::task_report::TaskReport;
 use store::StoreError;
 
@@ -33,10 +34,10 @@ impl Replication {
 /// Executes `order` in a task.
 pub(crate) fn run(context: Arc<Context>, results: Results, order: SnapshotOrder) {
     match order {
-        SnapshotOrder::Make => drop(tokio::spawn(make(context, results))),
-        SnapshotOrder::Keep(signed) => drop(tokio::spawn(keep(context, results, *signed))),
-        SnapshotOrder::Fetch { signed, providers } => drop(tokio::spawn(fetch(context, results, *signed, providers))),
-        SnapshotOrder::Compact { before_unix_ms } => drop(tokio::spawn(compact(context, results, before_unix_ms))),
+        SnapshotOrder::Make => drop(spawn::task(make(context, results))),
+        SnapshotOrder::Keep(signed) => drop(spawn::task(keep(context, results, *signed))),
+        SnapshotOrder::Fetch { signed, providers } => drop(spawn::task(fetch(context, results, *signed, providers))),
+        SnapshotOrder::Compact { before_unix_ms } => drop(spawn::task(compact(context, results, before_unix_ms))),
     }
 }
 
@@ -105,7 +106,7 @@ pub(crate) fn offer(context: &Arc<Context>, offered: &mut BTreeSet<ContentId>) {
     let gone: Vec<ContentId> = offered.difference(&now).copied().collect();
     *offered = now;
     let blobs = context.blobs.clone();
-    tokio::task::spawn_blocking(move || {
+    spawn::blocking(move || {
         for (signed, path) in bases {
             if blobs.has(signed.name.id).is_none()
                 && let Err(error) = blobs.put_file(&path)

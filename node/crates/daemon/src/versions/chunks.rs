@@ -18,6 +18,7 @@ use crate::context::Context;
 use crate::peer_messages::versions::{Chunk, VersionRequest, VersionResponse};
 use crate::peer_messages::{read_message, write_message};
 use crate::peer_requests::{PeerRequest, PeerResponse};
+use crate::spawn;
 
 /// Smaller files are sent as a whole in about the time that cutting them takes.
 pub(super) const FILE_MIN: u64 = 64 << 20;
@@ -75,7 +76,7 @@ fn read(file: &File, offset: u64, length: u32) -> Option<Vec<u8>> {
 }
 
 async fn on_disk<T: Send + 'static>(work: impl FnOnce() -> Option<T> + Send + 'static) -> Option<T> {
-    tokio::task::spawn_blocking(work).await.ok()?
+    spawn::blocking(work).await.ok()?
 }
 
 async fn exchange(stream: &mut BulkStream, request: VersionRequest) -> Option<VersionResponse> {

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use super::lock;
 use crate::error::NodeError;
 use crate::peer_messages::versions::Progress;
+use crate::spawn;
 
 /// Maximum number of tasks of one kind.
 const TASKS_MAX: usize = 256;
@@ -89,7 +90,7 @@ impl<K: Ord + Clone + Send + 'static, T: Clone + Send + Sync + 'static> Tasks<K,
                 false
             });
         }));
-        tokio::spawn(async move {
+        spawn::task(async move {
             let result = work.await.map(Polled::Done).map_err(|error| match error {
                 NodeError::Blob(blobs::BlobError::DiskFull { dir, need, free }) => {
                     Failure::DiskFull { dir, need, free }

@@ -25,6 +25,7 @@ use api::blob::{BlobCheck, BlobResponse, BundleResponse, FetchEvent, Outputs, Ou
 use api::error::{ErrorBody, ErrorCode};
 use blobs::{BlobError, FetchProgress};
 use daemon::NodeHandle;
+use daemon::spawn;
 
 /// Maximum number of unread progress events.
 const EVENTS_MAX: usize = 16;
@@ -198,7 +199,7 @@ pub(crate) async fn fetch_outputs(
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, ApiError> {
     let Kept { job, bundles } = kept(&api.node, &id, query.whole > 0).await?;
     let (sender, receiver) = mpsc::channel(EVENTS_MAX);
-    tokio::spawn(async move {
+    spawn::task(async move {
         let mut last = FetchEvent { done: true, ..FetchEvent::default() };
         for bundle in bundles {
             let progress = |progress: FetchProgress| {

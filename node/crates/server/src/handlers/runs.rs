@@ -16,6 +16,7 @@ use api::error::{ErrorBody, ErrorCode};
 use api::track::{RunRequest, RunResponse};
 use daemon::jobs::external_process;
 use daemon::jobs::tracking;
+use daemon::spawn;
 use daemon::{NodeHandle, unix_ms};
 use exec::process;
 
@@ -46,7 +47,7 @@ pub(crate) async fn begin(
     // The request does not wait until a second node has stored the job. The script already runs, and cannot run
     // anywhere else.
     let node = api.node.clone();
-    tokio::spawn(async move { node.submit(Some(group), spec).await });
+    spawn::task(async move { node.submit(Some(group), spec).await });
     let attempt = placed(&api.node, JobId::only(group)).await?;
     let track = tracking::track_path(api.node.home(), attempt);
     Ok(Json(RunResponse {

@@ -7,6 +7,7 @@ use axum::body::{Body, Bytes};
 use axum::extract::Query;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, Uri};
+use daemon::spawn;
 use daemon::{NodeError, NodeHandle};
 use proto::event::Event;
 use proto::{DOCUMENT_MAX, DocumentKey};
@@ -101,9 +102,7 @@ impl Call {
         work: impl FnOnce(&NodeHandle) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let node = self.node().clone();
-        tokio::task::spawn_blocking(rights::with_caller_rights(move || work(&node)))
-            .await
-            .map_err(|_| NodeError::Closing)?
+        spawn::blocking(rights::with_caller_rights(move || work(&node))).await.map_err(|_| NodeError::Closing)?
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use daemon::jobs::receive::Addition;
+use daemon::spawn;
 use daemon::{NodeHandle, unix_ms};
 use metrics::Point;
 use proto::job::Ending;
@@ -280,7 +281,7 @@ pub(super) async fn add_metrics(call: &Call, metrics: Vec<(&str, ModelMetric)>) 
         let mut pending = call.mlflow.model_metrics.lock();
         if pending.is_empty() {
             let mlflow = call.mlflow.clone();
-            tokio::spawn(async move {
+            spawn::task(async move {
                 tokio::time::sleep(METRICS_DELAY).await;
                 write_metrics(&mlflow).await
             });

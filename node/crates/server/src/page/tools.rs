@@ -16,6 +16,7 @@ use axum::http::{HeaderMap, HeaderValue, Request, StatusCode};
 use axum::response::Response;
 use axum::{Extension, Json};
 use daemon::NodeHandle;
+use daemon::spawn;
 use futures::StreamExt as _;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
@@ -88,7 +89,7 @@ impl Tools {
         let tunnel = node.jobs().open_tunnel(job).await?.ok_or_else(gone)?;
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(tunnel)).await.map_err(|_| gone())?;
-        tokio::spawn(connection.with_upgrades());
+        spawn::task(connection.with_upgrades());
         let browser = hyper::upgrade::on(&mut request);
         let mut response = sender.send_request(request).await.map_err(|_| gone())?;
         // Links to other sites must not reveal the host name.
@@ -105,7 +106,7 @@ impl Tools {
             let (browser, tool) = tokio::try_join!(browser, tool).map_err(std::io::Error::other)?;
             tokio::io::copy_bidirectional(&mut TokioIo::new(browser), &mut TokioIo::new(tool)).await
         };
-        tokio::spawn(async move {
+        spawn::task(async move {
             tokio::select! {
                 _ = copy => {}
                 () = cleared => {}

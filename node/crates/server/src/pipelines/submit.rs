@@ -10,6 +10,7 @@ use api::submit::SubmitRequest;
 use api::version::{InputRequest, is_mlflow_reference};
 use axum::extract::State;
 use axum::{Extension, Json};
+use daemon::spawn;
 use daemon::versions::written;
 use daemon::{LINEAGE_VARIABLE, NodeError, NodeHandle, unix_ms};
 use proto::blob::FileKind;
@@ -340,7 +341,7 @@ impl Launch {
         let (handle, Self { stored, jobs, events: later, .. }) = (node.clone(), self);
         events.extend(later);
         let id = stored.id;
-        let task = tokio::spawn(async move {
+        let task = spawn::task(async move {
             let _turn = turn;
             handle.write_all(events).await?;
             submit_all(&handle, &jobs).await.map_err(|ApiError(mut error)| {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use api::job::JobStatus;
 use daemon::jobs::reported;
+use daemon::spawn;
 use daemon::{NodeError, NodeHandle};
 use futures::StreamExt as _;
 use proto::record::{GroupRecord, JobRecord, Marks};
@@ -91,7 +92,7 @@ impl JobIndex {
     pub(crate) fn warm_up(&self) {
         if self.table.try_lock().is_ok_and(|table| table.is_none()) {
             let index = self.clone();
-            tokio::spawn(async move { index.read(|_| Ok(())).await });
+            spawn::task(async move { index.read(|_| Ok(())).await });
         }
     }
 

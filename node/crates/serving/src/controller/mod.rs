@@ -8,6 +8,7 @@ mod task;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use daemon::spawn;
 use daemon::{Change, NodeError, NodeHandle};
 use proto::GroupId;
 use proto::service::{Nodes, REVISIONS_PREFIX, ReplicaOrigin, SERVICES, STATES, WAKES};
@@ -108,7 +109,7 @@ impl Follower {
             return Ok(Vec::new());
         }
         let node = self.node.clone();
-        let replicas = tokio::task::spawn_blocking(move || unfinished_replicas(&node));
+        let replicas = spawn::blocking(move || unfinished_replicas(&node));
         let replicas = replicas.await.map_err(|_| NodeError::Closing)??;
         self.names.values_mut().for_each(|followed| followed.jobs.clear());
         for (name, job, is_stopping) in replicas {

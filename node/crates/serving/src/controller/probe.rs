@@ -5,6 +5,7 @@ use std::time::Duration;
 use api::replica::{DRAIN_PATH, ReplicaStatus, STATUS_PATH};
 use bytes::Bytes;
 use daemon::NodeHandle;
+use daemon::spawn;
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Method, Request, header};
@@ -39,7 +40,7 @@ async fn ask(
                 let tunnel = node.jobs().open_tunnel(JobId::only(job)).await.ok()??;
                 let (sender, driver) = http1::handshake(TokioIo::new(tunnel)).await.ok()?;
                 // It ends when the sender is dropped.
-                tokio::spawn(driver);
+                spawn::task(driver);
                 sender
             }
         };

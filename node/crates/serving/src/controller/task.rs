@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::ending::EndingInfo;
+use daemon::spawn;
 use daemon::{NodeError, NodeHandle, ViewSnapshot, unix_ms};
 use proto::event::Event;
 use proto::service::{
@@ -234,7 +235,7 @@ impl ControlTask {
         for &id in jobs.keys().filter(|id| is_running(id)) {
             let drains = self.probes.entry(id).or_insert_with(|| {
                 let (sender, drains) = watch::channel(false);
-                tokio::spawn(probe::follow(self.node.clone(), id, drains, self.report_sender.clone()));
+                spawn::task(probe::follow(self.node.clone(), id, drains, self.report_sender.clone()));
                 sender
             });
             if orders.drain.contains(&id) && !*drains.borrow() {

@@ -27,6 +27,7 @@ use super::targets::{Choice, Revision, Target};
 use super::upload::{self, BODY_TIME_MAX, Breakage};
 use super::upstream::{Health, Lease, Upstream};
 use super::{Shared, headers};
+use daemon::spawn;
 
 /// Maximum size of a body that is kept, so that its request can be repeated. Larger ones are passed through.
 const KEPT_BODY_MAX: u64 = 8 << 20;
@@ -175,7 +176,7 @@ async fn read(shared: &Shared, body: Body) -> Result<Payload, GatewayError> {
 /// Connects both sides of a WebSocket. It counts as a connection of the client and as a request until one side closes.
 fn join(upgrade: OnUpgrade, mut response: Response<Incoming>, lease: Lease, client: Arc<Client>) -> Response<Body> {
     let server = hyper::upgrade::on(&mut response);
-    tokio::spawn(async move {
+    spawn::task(async move {
         if let Ok((outer, inner)) = tokio::try_join!(upgrade, server) {
             let _ = tokio::io::copy_bidirectional(&mut TokioIo::new(outer), &mut TokioIo::new(inner)).await;
         }
@@ -353,7 +354,7 @@ impl Call<'_> {
         request.headers_mut().insert(SHADOW_HEADER, HeaderValue::from_static("1"));
         let (upstream, counters, permit) = (upstream.clone(), shadow.counters.clone(), permit.clone());
         let limit = self.target.timeout() + TIMEOUT_MARGIN;
-        tokio::spawn(async move {
+        spawn::task(async move {
             let began = Instant::now();
             let status = timeout(limit, send_and_drop(&upstream, request)).await;
             let status = status.map_or(StatusCode::GATEWAY_TIMEOUT, |status| status.unwrap_or(StatusCode::BAD_GATEWAY));

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use daemon::NodeHandle;
+use daemon::spawn;
 use hyper::{Request, Response};
 use proto::NodeId;
 use tokio::runtime::Handle;
@@ -70,7 +71,7 @@ impl Gateway {
             tasks: TaskTracker::new(),
             closing: CancellationToken::new(),
         });
-        tokio::spawn(shared.closing.clone().run_until_cancelled_owned(follow(shared.clone(), directory)));
+        spawn::task(shared.closing.clone().run_until_cancelled_owned(follow(shared.clone(), directory)));
         Self(shared)
     }
 

@@ -14,6 +14,7 @@ use api::replica::{LOAD_HEADER, ReplicaStatus, STATUS_PATH};
 use axum::body::Body;
 use bytes::Bytes;
 use daemon::NodeHandle;
+use daemon::spawn;
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::HOST;
@@ -132,7 +133,7 @@ impl Upstream {
     /// Finds out in the background whether it still answers.
     pub(super) fn check(self: &Arc<Self>) {
         if !self.is_probing.swap(true, SeqCst) {
-            tokio::spawn(probe(Arc::downgrade(self)));
+            spawn::task(probe(Arc::downgrade(self)));
         }
     }
 
@@ -175,7 +176,7 @@ impl Upstream {
         // Headers and body in one write become one frame of the tunnel.
         builder.writev(false).max_buf_size(BUFFER_MAX);
         let (sender, connection) = builder.handshake(TokioIo::new(tunnel)).await.ok()?;
-        tokio::spawn(connection.with_upgrades());
+        spawn::task(connection.with_upgrades());
         Some(sender)
     }
 

@@ -15,6 +15,7 @@ use crate::bundle::read_manifest;
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
+use crate::spawn;
 use crate::versions::{Polled, Progress, Report, written};
 use exec::container::{Engine, EngineError, LocalImage};
 
@@ -160,7 +161,7 @@ impl Jobs {
             (error, _) => match self.find_engine(true).await {
                 Ok(_) => StartFailure::System(error.to_string()),
                 Err(why) => {
-                    tokio::spawn(self.clone().wait_for_engine());
+                    spawn::task(self.clone().wait_for_engine());
                     no_engine(why)
                 }
             },

@@ -19,6 +19,7 @@ use tokio::sync::Mutex;
 use crate::changes::Change;
 use crate::event_loop::Command;
 use crate::jobs::Jobs;
+use crate::spawn;
 use crate::versions::Tasks;
 use exec::container::{self, Engine, EngineKind, LocalImage};
 use exec::protocol::Ended;
@@ -97,7 +98,7 @@ impl Jobs {
             _ => {}
         }
         let kinds = containers.config.engines.clone();
-        let found = tokio::task::spawn_blocking(move || probe(&kinds)).await;
+        let found = spawn::blocking(move || probe(&kinds)).await;
         let found = found.unwrap_or_else(|_| Err("the node is shutting down".to_owned()));
         let before = probed.replace((found.clone(), Instant::now())).and_then(|(before, _)| before.ok());
         if before.as_ref() != found.as_ref().ok() {
@@ -127,7 +128,7 @@ impl Jobs {
             return;
         }
         let mut changes = self.context.changes.all.subscribe();
-        tokio::spawn(self.clone().wait_for_engine());
+        spawn::task(self.clone().wait_for_engine());
         loop {
             self.unload_removed_images().await;
             loop {
@@ -146,7 +147,7 @@ impl Jobs {
         let (home, attempt) = (self.context.home.dir().to_owned(), ended.attempt);
         let report = container::report(&home, attempt);
         if !try_to_remove(home.clone(), attempt).await {
-            tokio::spawn(remove(home, attempt));
+            spawn::task(remove(home, attempt));
         }
         let is_own_end = matches!(ended.ending, Ending::Exited { .. } | Ending::Signalled { .. });
         match report {
@@ -168,13 +169,13 @@ impl Jobs {
     pub(super) fn remove_other_containers(&self, is_held: impl Fn(AttemptId) -> bool) {
         let home = self.context.home.dir();
         for attempt in container::attempts(home).into_iter().filter(|&attempt| !is_held(attempt)) {
-            tokio::spawn(remove(home.to_owned(), attempt));
+            spawn::task(remove(home.to_owned(), attempt));
         }
     }
 }
 
 async fn try_to_remove(home: PathBuf, attempt: AttemptId) -> bool {
-    let removed = tokio::task::spawn_blocking(move || container::remove(&home, attempt)).await;
+    let removed = spawn::blocking(move || container::remove(&home, attempt)).await;
     if let Ok(Err(error)) = &removed {
         tracing::warn!(%attempt, %error, "cannot remove a container; this is tried again later");
     }

@@ -13,6 +13,7 @@ use super::{read_requirements, request, sharing};
 use crate::bundle::read_manifest;
 use crate::jobs::Jobs;
 use crate::peer_messages::environments::{BuildOrder, EnvironmentAnswer, EnvironmentQuestion, StoredEnvironment};
+use crate::spawn;
 
 /// Maximum number of environments in a list. More do not fit into a message.
 const LISTED_MAX: usize = 400;
@@ -48,7 +49,7 @@ async fn on_disk<T: Send + 'static>(
     work: impl FnOnce(&Jobs) -> io::Result<T> + Send + 'static,
 ) -> Result<T, String> {
     let jobs = jobs.clone();
-    let done = tokio::task::spawn_blocking(move || work(&jobs)).await;
+    let done = spawn::blocking(move || work(&jobs)).await;
     done.map_err(|_| "it is shutting down".to_owned())?.map_err(|error| error.to_string())
 }
 
@@ -168,6 +169,6 @@ async fn install(
     let wanted = EnvironmentRequest { python: needs.python.clone(), is_layered: order.is_layered, ..wanted };
     let sharing = Sharing { below: Some(needs.below.clone()), ..sharing(jobs, &needs.user, Some(order)).await };
     let built = jobs.environments.ensure_shared(&wanted, &directory.path().join("log"), Duration::ZERO, sharing).await;
-    tokio::task::spawn_blocking(move || drop(directory));
+    spawn::blocking(move || drop(directory));
     Ok(built.map(drop))
 }
