@@ -1,7 +1,7 @@
-//! Checks the structure of the source: dependencies, lengths, file headers, and names in `ARCHITECTURE.md`. Inspired by
-//! tigerbeetle `src/tidy.zig` and rust-analyzer `xtask/src/tidy.rs`.
+//! Checks the structure of the source: dependencies, lengths, type names, file headers, and names in `ARCHITECTURE.md`.
+//! Inspired by tigerbeetle `src/tidy.zig` and rust-analyzer `xtask/src/tidy.rs`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 const FILE_LINES_MAX: usize = 600;
 /// Longest function: a screen.
 const FUNCTION_LINES_MAX: usize = 70;
+/// Most files that may define a type with the same name.
+const FILES_PER_TYPE_NAME_MAX: usize = 2;
 
 /// Files that may be longer, with the reason.
 const LONG_FILES: &[(&str, &str)] =
@@ -369,6 +371,30 @@ fn is_signature(before: &str) -> bool {
     !before.contains("//") && words(before).all(|word| allowed.contains(&word)) && !before.contains('"')
 }
 
+/// A name must be understandable without its module path. A name that many types share is not.
+#[test]
+fn few_types_share_a_name() {
+    let sources = sources();
+    let mut files: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    let is_test = |path: &str| ["tests/", "tests.rs", "examples/"].iter().any(|part| path.contains(part));
+    for source in sources.iter().filter(|source| !is_test(&source.path)) {
+        for name in source.text.lines().filter_map(defined_type) {
+            files.entry(name).or_default().insert(&source.path);
+        }
+    }
+    assert!(files.contains_key("Core"), "this check no longer finds the types");
+    files.retain(|_, paths| paths.len() > FILES_PER_TYPE_NAME_MAX);
+    let found: Vec<String> = files.iter().map(|(name, paths)| format!("{name}: {paths:?}")).collect();
+    assert_none("too many types have the same name; give each a name that says what it is", &found);
+}
+
+/// The name of the type or trait that `line` defines at the top level. Relies on rustfmt: other items are indented.
+fn defined_type(line: &str) -> Option<&str> {
+    let item = if line.starts_with("pub(") { line.split_once(") ")?.1 } else { line.trim_start_matches("pub ") };
+    let (keyword, rest) = item.split_once(' ')?;
+    words(rest).next().filter(|_| ["struct", "enum", "type", "trait"].contains(&keyword))
+}
+
 #[test]
 fn nothing_unfinished_is_left() {
     let todo = concat!("todo", "!(");
@@ -451,6 +477,8 @@ fn the_helpers_of_these_checks_work() {
     let text = "fn long() {\n    let x = 1;\n}\n\nimpl A {\n    pub(crate) async fn b(&self) {\n    }\n}\n";
     assert_eq!(functions(text), [("long".to_owned(), 1, 3), ("b".to_owned(), 6, 2)]);
     assert!(names_feature("use crate::cache::Cache;", "cache") && !names_feature("use blobs::cache;", "cache"));
+    let lines = ["struct A;", "pub enum B {", "pub(in crate::a) type C<T> = T;", "    type D = u8;", "pub fn e() {"];
+    assert_eq!(lines.map(defined_type), [Some("A"), Some("B"), Some("C"), None, None]);
     assert_eq!(first_segments("a::{b, c}; d"), ["a"]);
     assert_eq!(first_segments("{a::{b, c}, d,\n}; e"), ["a", "d"]);
     assert_eq!(quoted("a `b::c` d\n```\n`no`\n```\n`proto/src`"), ["b::c", "proto/src"]);

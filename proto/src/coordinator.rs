@@ -32,7 +32,7 @@ use crate::message::{Message, OfferReply};
 use crate::outbox::Out;
 use crate::record::{Claim, GroupRecord, JobRecord};
 use crate::time::Timestamp;
-use crate::verdict::{Verdict, judge};
+use crate::verdict::{JobVerdict, judge};
 use crate::view::{LiveGroup, Presence, View};
 
 use recount::Recount;
@@ -232,10 +232,10 @@ impl Coordinator {
         let is_assigned = state.jobs.phase(job.member) == JobPhase::Assigned;
         match judge(&submitted.spec, job, record, live.is_stop_requested(job.member)) {
             // The job is still at a worker. The worker will report how it ended.
-            Verdict::Done { ending: Ending::Stopped, .. } if is_assigned => {}
-            Verdict::Done { attempt, ending } => state.decide(job, attempt, ending, out),
-            Verdict::Running => {}
-            Verdict::Needed => {
+            JobVerdict::Done { ending: Ending::Stopped, .. } if is_assigned => {}
+            JobVerdict::Done { attempt, ending } => state.decide(job, attempt, ending, out),
+            JobVerdict::Running => {}
+            JobVerdict::Needed => {
                 if submitted.spec.contains(job.member) && state.on_needed(job, record, out) {
                     self.needs_placement = true;
                     // A sweep queues a trial only when there is room for it.

@@ -67,7 +67,7 @@ pub(crate) struct OutputReplication {
     /// Number of copies that are in progress.
     under_way: usize,
     review_at: Option<Timestamp>,
-    search: Option<Search>,
+    search: Option<GroupScan>,
     /// When to search again. Set when a group ended before its bundle was copied, because another group may need the
     /// same bundle.
     search_at: Option<Timestamp>,
@@ -97,7 +97,7 @@ struct Copy {
 
 /// A search through all unfinished groups. Each tick continues it.
 #[derive(Debug)]
-struct Search {
+struct GroupScan {
     next: GroupId,
     /// Bundles that were already checked.
     seen: BTreeSet<ContentId>,
@@ -272,7 +272,7 @@ impl OutputReplication {
             if view.peers().next().is_some() {
                 let oldest_unix_ms = now.unix_ms.saturating_sub(REVIEW_DAYS * 24 * 3_600_000);
                 out.effects.push(Effect::Review { oldest_unix_ms });
-                self.search = Some(Search::default());
+                self.search = Some(GroupScan::default());
             }
         }
         self.follow_members(view);
@@ -289,7 +289,7 @@ impl OutputReplication {
         // Both lists are sorted. So one pass through the new list finds all nodes that are still available.
         let mut rest = able.iter();
         if !self.able.iter().all(|node| rest.any(|other| other == node)) {
-            self.search = Some(Search::default());
+            self.search = Some(GroupScan::default());
         }
         self.able = able;
         self.wanted.retain(|_, copy| copy.under_way || should_keep_copy(&copy.artifacts, view));
@@ -355,7 +355,7 @@ impl OutputReplication {
     }
 }
 
-impl Default for Search {
+impl Default for GroupScan {
     fn default() -> Self {
         Self { next: GroupId([0; 16]), seen: BTreeSet::new() }
     }

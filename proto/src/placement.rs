@@ -28,13 +28,13 @@ pub(crate) const PREFERRED: ByteSize = ByteSize(u64::MAX);
 
 /// The score of a node; the smallest is the best. In this order: preferred, faster GPUs, no unused GPU, more input already
 /// there, low load in steps of 25%, the bundle already there, exact load, this node itself, rendezvous rank.
-type Score = (bool, Reverse<u64>, bool, Reverse<u64>, u64, bool, u64, bool, Reverse<[u8; 32]>);
+type NodeScore = (bool, Reverse<u64>, bool, Reverse<u64>, u64, bool, u64, bool, Reverse<[u8; 32]>);
 
 /// The nodes where one more job of a group fits, the best first.
 pub(crate) struct Candidates<'a> {
     group: GroupId,
     spec: &'a GroupSpec,
-    heap: BinaryHeap<Reverse<(Score, NodeId)>>,
+    heap: BinaryHeap<Reverse<(NodeScore, NodeId)>>,
 }
 
 impl<'a> Rooms<'a> {
@@ -124,7 +124,7 @@ impl Candidates<'_> {
     }
 }
 
-fn score(group: GroupId, spec: &GroupSpec, node: NodeId, seen: &NodeView, used: &Reservation, me: NodeId) -> Score {
+fn score(group: GroupId, spec: &GroupSpec, node: NodeId, seen: &NodeView, used: &Reservation, me: NodeId) -> NodeScore {
     let gflops = if spec.requirement.gpus == 0 {
         0
     } else {

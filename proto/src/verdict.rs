@@ -17,7 +17,7 @@ const CRASH_WITHIN_MS: u64 = 60_000;
 
 /// The next step for a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum JobVerdict {
     /// The job has ended.
     Done {
         /// The attempt that determined the result, and its worker.
@@ -32,8 +32,8 @@ pub enum Verdict {
 
 /// Decides the next step for `job` from its record.
 #[must_use]
-pub fn judge(spec: &GroupSpec, job: JobId, record: &JobRecord, stop_requested: bool) -> Verdict {
-    let done = |(key, ending): (&AttemptKey, &Ending)| Verdict::Done {
+pub fn judge(spec: &GroupSpec, job: JobId, record: &JobRecord, stop_requested: bool) -> JobVerdict {
+    let done = |(key, ending): (&AttemptKey, &Ending)| JobVerdict::Done {
         attempt: Some((key.id(job), key.worker)),
         ending: ending.clone(),
     };
@@ -43,12 +43,12 @@ pub fn judge(spec: &GroupSpec, job: JobId, record: &JobRecord, stop_requested: b
         return done(completed);
     }
     if record.running().next().is_some() {
-        return Verdict::Running;
+        return JobVerdict::Running;
     }
     if stop_requested {
         let last = finished().next_back();
         let attempt = last.map(|(key, _)| (key.id(job), key.worker));
-        return Verdict::Done { attempt, ending: Ending::Stopped };
+        return JobVerdict::Done { attempt, ending: Ending::Stopped };
     }
     let lost = || finished().filter(|(_, ending)| matches!(ending, Ending::Lost(_)));
     if let Some(last) = lost().next_back().filter(|_| spec.on_lost == OnLost::Fail) {
@@ -60,7 +60,7 @@ pub fn judge(spec: &GroupSpec, job: JobId, record: &JobRecord, stop_requested: b
     let failed = || finished().filter(|(_, ending)| ending.state() == JobState::Failed && counts(ending));
     match failed().next_back() {
         Some(last) if failed().count() > spec.retries as usize => done(last),
-        _ => Verdict::Needed,
+        _ => JobVerdict::Needed,
     }
 }
 
@@ -69,7 +69,7 @@ pub fn judge(spec: &GroupSpec, job: JobId, record: &JobRecord, stop_requested: b
 #[must_use]
 pub fn visible_state(spec: &GroupSpec, job: JobId, record: &JobRecord) -> JobState {
     match record.state() {
-        JobState::Queued if matches!(judge(spec, job, record, false), Verdict::Done { .. }) => JobState::Running,
+        JobState::Queued if matches!(judge(spec, job, record, false), JobVerdict::Done { .. }) => JobState::Running,
         state => state,
     }
 }

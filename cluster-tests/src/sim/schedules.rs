@@ -7,7 +7,7 @@ use proto::core_io::{Input, RequestId};
 use proto::event::Event;
 use proto::record::{Record, RecordKey};
 use proto::schedule::{
-    History, Orders, Overlap, Row, RunState, SETTLE_MS, Schedule, TICK_VARIABLE, Timetable, turn_unix_ms,
+    Orders, Overlap, Row, RunState, SETTLE_MS, Schedule, TICK_VARIABLE, TickHistory, Timetable, turn_unix_ms,
 };
 use proto::service::Nodes;
 use proto::{DocumentKey, GroupId, GroupSpec, JobId, Requirement};
@@ -163,8 +163,8 @@ fn run_spec(tick: u64, length_ms: u64) -> GroupSpec {
 }
 
 impl Disk {
-    pub(crate) fn ticks(&self, schedule: &Schedule) -> History {
-        History::read(self.documents(&schedule.history_collection()))
+    pub(crate) fn ticks(&self, schedule: &Schedule) -> TickHistory {
+        TickHistory::read(self.documents(&schedule.history_collection()))
     }
 
     pub(crate) fn run(&self, id: GroupId) -> RunState {

@@ -7,7 +7,7 @@ use proto::core_io::{Input, RequestId};
 use proto::event::Event;
 use proto::record::{Record, RecordKey};
 use proto::service::{
-    Controller, Health, JobPhase, Nodes, Observed, ReplicaJob, Report, Revision, SERVICES, STATES, Service,
+    Controller, Health, JobPhase, Nodes, Observed, ProbeResult, ReplicaJob, Revision, SERVICES, STATES, Service,
     ServiceState, Shares, read_revisions, revision_document, revisions_of,
 };
 use proto::version::{AssetKind, History, Version, collection, from_text, to_text};
@@ -112,9 +112,12 @@ impl World {
         let jobs = machine.disk.replicas(nodes);
         let report = |(&id, job): (&GroupId, &ReplicaJob)| {
             let JobPhase::Running(node) = job.phase else { return None };
-            Some((id, Report { at: now.at, health: self.health(host, node, id), load: 1.0, ..Report::default() }))
+            Some((
+                id,
+                ProbeResult { at: now.at, health: self.health(host, node, id), load: 1.0, ..ProbeResult::default() },
+            ))
         };
-        let reports: BTreeMap<GroupId, Report> = jobs.iter().filter_map(report).collect();
+        let reports: BTreeMap<GroupId, ProbeResult> = jobs.iter().filter_map(report).collect();
         let (controller, None) = self.services.controllers.entry(key).or_default() else { return Ok(()) };
         let Some((service, mut state)) = machine.disk.service() else {
             let orphans = controller.orphans(now.at, None, &jobs);

@@ -23,7 +23,7 @@ use api::blob::{BlobResponse, BundleResponse};
 use api::error::{ErrorBody, ErrorCode};
 use api::record::{CheckoutInfo, DiffInfo};
 use api::submit::{EnvironmentInfo, EnvironmentRuleOption};
-use blobs::{PackProgress, RESERVE_BYTES, Survey, survey};
+use blobs::{DirSurvey, PackProgress, RESERVE_BYTES, survey};
 
 /// Number of bytes that are read at a time.
 const CHUNK: usize = 256 << 10;
@@ -100,7 +100,7 @@ pub(crate) async fn send(
 }
 
 /// Adds a file that is not in the directory to the bundle. Returns its content id.
-fn add_file(surveyed: &mut Survey, path: &str, text: &str) -> String {
+fn add_file(surveyed: &mut DirSurvey, path: &str, text: &str) -> String {
     let (content, size) = (ContentId::of(text.as_bytes()), text.len() as u64);
     let kind = FileKind::File { content, size, executable: false };
     let file = ManifestFile { path: path.to_owned(), kind };
@@ -123,7 +123,7 @@ pub(crate) fn free_bytes(home: &Path) -> u64 {
 /// Sends the missing files and returns their total size.
 pub(crate) async fn upload(
     client: &mut Client,
-    surveyed: &Survey,
+    surveyed: &DirSurvey,
     response: &BundleResponse,
     is_quiet: bool,
 ) -> Result<u64, CliError> {

@@ -8,7 +8,7 @@ use super::args::{CacheCommand, CacheGcArgs, CacheListArgs, CachePurgeArgs};
 use super::client::{Client, segment};
 use super::error::CliError;
 use super::exit::Exit;
-use super::output::{Output, fields, print_done, table};
+use super::output::{Printer, fields, print_done, table};
 use super::time::{ago, counted, date, length, now_unix_ms};
 use super::verify::verify;
 use api::Done;
@@ -22,7 +22,7 @@ const KEY_DIGITS: usize = 12;
 /// Number of inputs of one kind that `why` names. `--json` has all.
 const SHOWN_INPUTS_MAX: usize = 8;
 
-pub(crate) async fn cache(mut client: Client, command: CacheCommand, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn cache(mut client: Client, command: CacheCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
         CacheCommand::Stats => {
             let stats: CacheStats = client.get("/cache/stats").await?;

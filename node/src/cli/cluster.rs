@@ -17,7 +17,7 @@ use super::client::{Client, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::jobs;
-use super::output::{Output, fields, print_done, say, serde_text, table, write_out};
+use super::output::{Printer, fields, print_done, say, serde_text, table, write_out};
 use super::time::{ago, counted, date, now_unix_ms};
 use api::job::JobPage;
 use api::node::{AcceptingState, DrainRequest, LabelRequest, NodeInfo, NodeStatus, Nodes, PresenceState, Status};
@@ -34,7 +34,7 @@ const GONE_MAX: Duration = Duration::from_secs(15);
 /// Number of jobs in `project show`.
 const PROJECT_JOBS: u32 = 10;
 
-pub(crate) async fn shutdown(client: Client, args: &ShutdownArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn shutdown(client: Client, args: &ShutdownArgs, output: Printer) -> Result<Exit, CliError> {
     let mut client = client.with_any_version();
     let info: NodeInfo = client.get("/node").await?;
     let done: Done = client.post("/shutdown", &ShutdownRequest { stop_jobs: args.jobs }).await?;
@@ -56,7 +56,7 @@ fn is_that_process(pid: u32) -> bool {
     stat.contains("(fnode") && state.is_some_and(|state| state != 'Z' && state != 'X')
 }
 
-pub(crate) async fn invite(mut client: Client, args: &InviteArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn invite(mut client: Client, args: &InviteArgs, output: Printer) -> Result<Exit, CliError> {
     let request = InviteRequest { ttl_s: args.ttl.as_secs().max(1), revoke: args.revoke };
     let invitation: Invitation = client.post("/invite", &request).await?;
     if std::io::stdout().is_terminal() && !output.is_json() {
@@ -71,13 +71,13 @@ pub(crate) async fn invite(mut client: Client, args: &InviteArgs, output: Output
     Ok(Exit::Done)
 }
 
-pub(crate) async fn pause(mut client: Client, path: &str, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn pause(mut client: Client, path: &str, output: Printer) -> Result<Exit, CliError> {
     let done: Done = client.post(path, &()).await?;
     print_done(&done, output)
 }
 
 /// `fnode doctor`: checks this machine. It works with and without a daemon.
-pub(crate) async fn doctor(client: Client, port: u16, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn doctor(client: Client, port: u16, output: Printer) -> Result<Exit, CliError> {
     let home = client.home().to_owned();
     let mut client = client.with_any_version();
     let running = client.get::<NodeInfo>("/node").await.is_ok();
@@ -111,7 +111,7 @@ pub(crate) async fn doctor(client: Client, port: u16, output: Output) -> Result<
     Ok(if is_bad { Exit::Failed } else { Exit::Done })
 }
 
-pub(crate) async fn status(mut client: Client, args: &StatusArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn status(mut client: Client, args: &StatusArgs, output: Printer) -> Result<Exit, CliError> {
     if !args.watch {
         let status: Status = client.get("/status").await?;
         output.print(&status, |status| status_text(status, output))?;
@@ -121,7 +121,7 @@ pub(crate) async fn status(mut client: Client, args: &StatusArgs, output: Output
 }
 
 /// Prints the status again and again. Returns only with an error.
-async fn watch_status(mut client: Client, output: Output) -> Result<Exit, CliError> {
+async fn watch_status(mut client: Client, output: Printer) -> Result<Exit, CliError> {
     let mut events = super::follow::EventLines::open(client.another()).await?;
     loop {
         let status: Status = client.get("/status").await?;
@@ -139,7 +139,7 @@ async fn watch_status(mut client: Client, output: Output) -> Result<Exit, CliErr
     }
 }
 
-fn status_text(status: &Status, output: Output) -> String {
+fn status_text(status: &Status, output: Printer) -> String {
     let nodes = status.nodes.len();
     let alive = status.nodes.iter().filter(|node| node.presence == PresenceState::Alive).count();
     let mut text = format!(
@@ -171,7 +171,7 @@ fn status_text(status: &Status, output: Output) -> String {
     text
 }
 
-fn nodes_table(nodes: &[NodeStatus], output: Output) -> String {
+fn nodes_table(nodes: &[NodeStatus], output: Printer) -> String {
     let rows = nodes.iter().map(|node| {
         let free = node.gpus.iter().filter(|gpu| !gpu.is_leased).count();
         let me = if node.is_me { "*" } else { "" };
@@ -190,7 +190,7 @@ fn nodes_table(nodes: &[NodeStatus], output: Output) -> String {
 }
 
 /// The state of a node for tables. If the node is not reachable, this is more important than whether it accepts jobs.
-fn state(node: &NodeStatus, output: Output) -> Cell {
+fn state(node: &NodeStatus, output: Printer) -> Cell {
     match (node.presence, node.accepting) {
         (PresenceState::Suspect, _) => output.cell("suspect", Color::Yellow),
         (PresenceState::DaemonDown, _) => output.cell("daemon down", Color::Yellow),
@@ -218,7 +218,7 @@ fn cpus(milli: u32) -> String {
     format!("{}", f64::from(milli) / 1_000.0)
 }
 
-pub(crate) async fn node(mut client: Client, command: NodeCommand, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn node(mut client: Client, command: NodeCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
         NodeCommand::List => {
             let nodes: Nodes = client.get("/nodes").await?;
@@ -241,20 +241,20 @@ pub(crate) async fn node(mut client: Client, command: NodeCommand, output: Outpu
     }
 }
 
-async fn drain(mut client: Client, node: &str, drained: bool, output: Output) -> Result<Exit, CliError> {
+async fn drain(mut client: Client, node: &str, drained: bool, output: Printer) -> Result<Exit, CliError> {
     let path = format!("/nodes/{}/drained", segment(node));
     let done: Done = client.json(Method::PUT, &path, Some(&DrainRequest { drained })).await?;
     print_done(&done, output)
 }
 
-async fn label(mut client: Client, args: LabelArgs, output: Output) -> Result<Exit, CliError> {
+async fn label(mut client: Client, args: LabelArgs, output: Printer) -> Result<Exit, CliError> {
     let path = format!("/nodes/{}/labels", segment(&args.node));
     let request = LabelRequest { set: args.labels.into_iter().collect(), remove: args.remove.into_iter().collect() };
     let done: Done = client.json(Method::PATCH, &path, Some(&request)).await?;
     print_done(&done, output)
 }
 
-async fn remove_node(mut client: Client, args: &RemoveNodeArgs, output: Output) -> Result<Exit, CliError> {
+async fn remove_node(mut client: Client, args: &RemoveNodeArgs, output: Printer) -> Result<Exit, CliError> {
     let path = format!("/nodes/{}", segment(&args.node));
     let node: NodeStatus = client.get(&path).await?;
     if !args.yes && !confirmed(&format!("Remove {} ({}) permanently from the cluster?", node.name, short_id(&node.id)))?
@@ -313,7 +313,7 @@ fn node_text(node: &NodeStatus) -> String {
     fields(&pairs)
 }
 
-pub(crate) async fn secret(mut client: Client, command: SecretCommand, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn secret(mut client: Client, command: SecretCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
         SecretCommand::Set(args) => {
             let value = read_secret(&args)?;
@@ -368,7 +368,7 @@ fn read_secret(args: &SecretSetArgs) -> Result<Bytes, CliError> {
     Ok(Bytes::from(value))
 }
 
-pub(crate) async fn project(mut client: Client, command: ProjectCommand, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn project(mut client: Client, command: ProjectCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
         ProjectCommand::List => {
             let projects: Projects = client.get("/projects").await?;
@@ -409,7 +409,7 @@ struct ShownProject {
     notes: ProjectNotes,
 }
 
-async fn show_project(mut client: Client, name: &str, output: Output) -> Result<Exit, CliError> {
+async fn show_project(mut client: Client, name: &str, output: Printer) -> Result<Exit, CliError> {
     let path = format!("/projects/{}", segment(name));
     let project: ProjectInfo = client.get(&path).await?;
     let notes: ProjectNotes = client.get(&format!("{path}/notes")).await?;
@@ -480,7 +480,7 @@ fn project_text(project: &ProjectInfo) -> String {
 }
 
 /// `fnode version`. It works without a daemon.
-pub(crate) async fn version(client: Client, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn version(client: Client, output: Printer) -> Result<Exit, CliError> {
     #[derive(Serialize)]
     struct Versions {
         version: &'static str,

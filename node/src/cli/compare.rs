@@ -13,7 +13,7 @@ use super::columns;
 use super::error::CliError;
 use super::exit::Exit;
 use super::find_job::find_job;
-use super::output::{Output, table_as_titled};
+use super::output::{Printer, table_as_titled};
 use api::blob::Outputs;
 use api::job::JobDetails;
 use api::record::RecordInfo;
@@ -30,12 +30,12 @@ const OWN: [&str; 4] = ["job", "submitted_unix_ms", "started_unix_ms", "ended_un
 struct Comparison {
     /// Ids of the jobs, in the order of the arguments.
     jobs: Vec<String>,
-    rows: Vec<Row>,
+    rows: Vec<CompareRow>,
 }
 
 /// A property with its values in all jobs.
 #[derive(Debug, PartialEq, Serialize)]
-struct Row {
+struct CompareRow {
     name: String,
     /// `null` if the job does not have this property.
     values: Vec<Value>,
@@ -45,7 +45,7 @@ struct Row {
 /// The properties of a job by name.
 type Values = BTreeMap<String, Value>;
 
-pub(super) async fn compare(mut client: Client, args: &CompareArgs, output: Output) -> Result<Exit, CliError> {
+pub(super) async fn compare(mut client: Client, args: &CompareArgs, output: Printer) -> Result<Exit, CliError> {
     let mut jobs: Vec<JobDetails> = Vec::new();
     for id in &args.jobs {
         let id = find_job(&mut client, id).await?;
@@ -96,14 +96,14 @@ fn values(job: &JobDetails) -> Values {
 }
 
 /// A row for every property of any job. The order is that of the fixed columns, then by name.
-fn rows(all: &[Values]) -> Vec<Row> {
+fn rows(all: &[Values]) -> Vec<CompareRow> {
     let names: BTreeSet<&String> = all.iter().flat_map(Values::keys).collect();
     let place = |name: &str| columns::FIXED.iter().position(|fixed| *fixed == name).unwrap_or(usize::MAX);
     let mut names: Vec<&String> = names.into_iter().collect();
     names.sort_by_key(|name| place(name));
     let row = |name: &String| {
         let values: Vec<Value> = all.iter().map(|values| values.get(name).cloned().unwrap_or_default()).collect();
-        Row { name: name.clone(), differs: values.windows(2).any(|pair| pair[0] != pair[1]), values }
+        CompareRow { name: name.clone(), differs: values.windows(2).any(|pair| pair[0] != pair[1]), values }
     };
     names.into_iter().map(row).collect()
 }
@@ -144,8 +144,11 @@ mod tests {
     fn rows_show_differences_and_missing_values() {
         let one = Values::from([("params.lr".to_owned(), json!(1)), ("user".to_owned(), json!("ada"))]);
         let two = Values::from([("user".to_owned(), json!("ada")), ("file a".to_owned(), json!("00"))]);
-        let row =
-            |name: &str, values: [Value; 2], differs| Row { name: name.to_owned(), values: values.into(), differs };
+        let row = |name: &str, values: [Value; 2], differs| CompareRow {
+            name: name.to_owned(),
+            values: values.into(),
+            differs,
+        };
         let wanted = [
             row("user", [json!("ada"), json!("ada")], false),
             row("file a", [Value::Null, json!("00")], true),

@@ -6,12 +6,12 @@ use super::args::LimitArgs;
 use super::client::Client;
 use super::error::CliError;
 use super::exit::Exit;
-use super::output::{Output, print_done, say, table};
+use super::output::{Printer, print_done, say, table};
 use api::Done;
 use api::node::{LimitRequest, SettingInfo, SettingsInfo};
 
 /// Prints the settings of the running daemon. `next` are those of a daemon that would be started now without options.
-pub(crate) async fn show(mut client: Client, next: Vec<SettingInfo>, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn show(mut client: Client, next: Vec<SettingInfo>, output: Printer) -> Result<Exit, CliError> {
     let settings = match client.get::<SettingsInfo>("/settings").await {
         Ok(running) => with_changes(running.settings, &next),
         Err(CliError::NoDaemon(_)) => {
@@ -49,7 +49,7 @@ fn text(settings: &[SettingInfo]) -> String {
     table(if has_changes { &titles } else { &titles[..3] }, rows)
 }
 
-pub(crate) async fn limit(mut client: Client, args: &LimitArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn limit(mut client: Client, args: &LimitArgs, output: Printer) -> Result<Exit, CliError> {
     let request = LimitRequest {
         reset: args.reset,
         cpu_milli: args.cpus,

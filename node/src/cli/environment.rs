@@ -11,13 +11,13 @@ use super::client::{Client, segment};
 use super::cluster::confirmed;
 use super::error::CliError;
 use super::exit::Exit;
-use super::output::{Output, fields, table};
+use super::output::{Printer, fields, table};
 use super::time::{ago, counted, now_unix_ms};
 
 /// Number of names in a row of the list.
 const NODES_SHOWN: usize = 4;
 
-pub(crate) async fn env(mut client: Client, command: EnvCommand, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn env(mut client: Client, command: EnvCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
         EnvCommand::List => output.print(&client.get("/environments").await?, list)?,
         EnvCommand::Show { id } => {

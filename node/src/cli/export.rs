@@ -15,8 +15,8 @@ use super::columns::{self, FIXED, FRACTION, WHOLE};
 use super::error::CliError;
 use super::exit::Exit;
 use super::jobs::filter_pairs;
-use super::output::{ForTerminal, Output, say};
-use super::sheet::{Column, Kind, Sheet};
+use super::output::{ForTerminal, Printer, say};
+use super::sheet::{ColumnKind, Sheet, SheetColumn};
 use super::time::counted;
 use api::Done;
 use api::error::ErrorCode;
@@ -28,8 +28,8 @@ const PAGE: u32 = 200;
 /// Number of points per request. This is the maximum.
 const POINTS: u32 = 5_000;
 
-pub(super) async fn export(mut client: Client, args: &ExportArgs, output: Output) -> Result<Exit, CliError> {
-    let mut target = Target::open(&args.out)?;
+pub(super) async fn export(mut client: Client, args: &ExportArgs, output: Printer) -> Result<Exit, CliError> {
+    let mut target = ExportTarget::open(&args.out)?;
     let out = target.writer()?;
     let (rows, missed) =
         if args.series { series(&mut client, args, out).await? } else { (jobs(&mut client, args, out).await?, 0) };
@@ -45,7 +45,7 @@ pub(super) async fn export(mut client: Client, args: &ExportArgs, output: Output
 }
 
 /// Says what was written to the file `out`. Prints nothing if the table itself went to standard output.
-pub(super) fn print_exported(out: &Path, rows: u64, what: &str, output: Output) -> Result<(), CliError> {
+pub(super) fn print_exported(out: &Path, rows: u64, what: &str, output: Printer) -> Result<(), CliError> {
     if out == Path::new("-") {
         return Ok(());
     }
@@ -60,9 +60,9 @@ pub(super) fn print_exported(out: &Path, rows: u64, what: &str, output: Output) 
 }
 
 /// Standard output, or a file. The file gets its name only when it is complete.
-pub(super) struct Target(Option<tempfile::NamedTempFile>);
+pub(super) struct ExportTarget(Option<tempfile::NamedTempFile>);
 
-impl Target {
+impl ExportTarget {
     pub(super) fn open(out: &Path) -> Result<Self, CliError> {
         if out == Path::new("-") {
             return Ok(Self(None));
@@ -158,14 +158,14 @@ async fn jobs(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Send>
 pub(super) struct Spool {
     file: BufWriter<File>,
     /// The columns that come first, even if no row has them.
-    fixed: Vec<Column>,
+    fixed: Vec<SheetColumn>,
     /// Types of the additional columns by name.
-    kinds: BTreeMap<String, Kind>,
+    kinds: BTreeMap<String, ColumnKind>,
     rows: u64,
 }
 
 impl Spool {
-    pub(super) fn new(fixed: Vec<Column>) -> Result<Self, CliError> {
+    pub(super) fn new(fixed: Vec<SheetColumn>) -> Result<Self, CliError> {
         let file = tempfile::tempfile().map_err(CliError::Output)?;
         Ok(Self { file: BufWriter::new(file), fixed, kinds: BTreeMap::new(), rows: 0 })
     }
@@ -173,7 +173,7 @@ impl Spool {
     pub(super) fn push(&mut self, row: Vec<(String, Value)>) -> Result<(), CliError> {
         let is_fixed = |name: &String| self.fixed.iter().any(|column| column.name == *name);
         for (name, value) in row.iter().filter(|(name, value)| !is_fixed(name) && !value.is_null()) {
-            let kind = Kind::of(value);
+            let kind = ColumnKind::of(value);
             let known = self.kinds.entry(name.clone()).or_insert(kind);
             *known = known.join(kind);
         }
@@ -187,8 +187,8 @@ impl Spool {
     pub(super) fn write(self, format: ExportFormat, out: Box<dyn Write + Send>) -> Result<u64, CliError> {
         let mut file = self.file.into_inner().map_err(|error| CliError::Output(error.into_error()))?;
         file.rewind().map_err(CliError::Output)?;
-        let logged = self.kinds.into_iter().map(|(name, kind)| Column { name, kind });
-        let columns: Vec<Column> = self.fixed.into_iter().chain(logged).collect();
+        let logged = self.kinds.into_iter().map(|(name, kind)| SheetColumn { name, kind });
+        let columns: Vec<SheetColumn> = self.fixed.into_iter().chain(logged).collect();
         let names: Vec<String> = columns.iter().map(|column| column.name.clone()).collect();
         let mut sheet = Sheet::new(format, columns, out)?;
         for line in BufReader::new(file).lines() {
@@ -201,30 +201,30 @@ impl Spool {
     }
 }
 
-fn job_columns() -> Vec<Column> {
-    FIXED.iter().map(|&name| Column { name: name.to_owned(), kind: fixed_kind(name) }).collect()
+fn job_columns() -> Vec<SheetColumn> {
+    FIXED.iter().map(|&name| SheetColumn { name: name.to_owned(), kind: fixed_kind(name) }).collect()
 }
 
-fn fixed_kind(name: &str) -> Kind {
+fn fixed_kind(name: &str) -> ColumnKind {
     match name {
-        "git_dirty" => Kind::Bool,
-        name if WHOLE.contains(&name) => Kind::Whole,
-        name if FRACTION.contains(&name) => Kind::Number,
-        _ => Kind::Text,
+        "git_dirty" => ColumnKind::Bool,
+        name if WHOLE.contains(&name) => ColumnKind::Whole,
+        name if FRACTION.contains(&name) => ColumnKind::Number,
+        _ => ColumnKind::Text,
     }
 }
 
 /// Writes a row for each point. Returns the number of rows, and the number of metrics that could not be read.
 async fn series(client: &mut Client, args: &ExportArgs, out: Box<dyn Write + Send>) -> Result<(u64, u64), CliError> {
     let kinds = [
-        ("job", Kind::Text),
-        ("key", Kind::Text),
-        ("step", Kind::Whole),
-        ("time", Kind::Number),
-        ("value", Kind::Number),
-        ("text", Kind::Text),
+        ("job", ColumnKind::Text),
+        ("key", ColumnKind::Text),
+        ("step", ColumnKind::Whole),
+        ("time", ColumnKind::Number),
+        ("value", ColumnKind::Number),
+        ("text", ColumnKind::Text),
     ];
-    let columns = kinds.map(|(name, kind)| Column { name: name.to_owned(), kind });
+    let columns = kinds.map(|(name, kind)| SheetColumn { name: name.to_owned(), kind });
     let mut sheet = Sheet::new(args.format(), columns.into(), out)?;
     let mut pages = Pages { filter: &args.filter, next: Some(String::new()) };
     let (mut rows, mut missed) = (0, 0);

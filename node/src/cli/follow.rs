@@ -18,7 +18,7 @@ use super::error::CliError;
 use super::exit::Exit;
 use super::find_job::find_job;
 use super::jobs::alone;
-use super::output::{Output, say, write_out};
+use super::output::{Printer, say, write_out};
 use api::error::ErrorCode;
 use api::job::{AttemptInfo, JobDetails, JobStatus};
 use server::ATTEMPT_HEADER;
@@ -32,7 +32,7 @@ const WAIT_S: u64 = 30;
 
 /// Where to start reading a log.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Start {
+pub(crate) struct LogStart {
     pub(crate) tail: u64,
     pub(crate) since_unix_ms: u64,
     pub(crate) attempt: String,
@@ -89,8 +89,8 @@ impl EventLines {
     }
 }
 
-pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Output) -> Result<Exit, CliError> {
-    let start = Start {
+pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Printer) -> Result<Exit, CliError> {
+    let start = LogStart {
         tail: args.tail.unwrap_or(0),
         since_unix_ms: args.since.unwrap_or(0),
         attempt: args.attempt.clone().unwrap_or_default(),
@@ -132,7 +132,7 @@ pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Output) ->
 }
 
 /// Prints why a job failed. The log often ends without the reason, for example if the kernel killed the process.
-async fn say_failure(client: &mut Client, job: &JobDetails, is_line_open: bool, output: Output) {
+async fn say_failure(client: &mut Client, job: &JobDetails, is_line_open: bool, output: Printer) {
     if job.line.state != JobStatus::Failed || output.is_json() {
         return;
     }
@@ -154,9 +154,9 @@ fn lost_at<'a>(job: &'a JobDetails, attempt: &str) -> Option<&'a str> {
 pub(crate) async fn follow_to_end(
     mut client: Client,
     id: &str,
-    start: &Start,
+    start: &LogStart,
     propagate: bool,
-    output: Output,
+    output: Printer,
 ) -> Result<Exit, CliError> {
     let Some(followed) = follow_to_record(&mut client, id, start, output, &mut || Ok(())).await? else {
         return Ok(Exit::Interrupted);
@@ -176,8 +176,8 @@ pub(crate) async fn follow_to_end(
 pub(crate) async fn follow_to_record(
     client: &mut Client,
     id: &str,
-    start: &Start,
-    output: Output,
+    start: &LogStart,
+    output: Printer,
     begun: Begun<'_>,
 ) -> Result<Option<Followed>, CliError> {
     match interruptible(follow(client, id, start, output, begun)).await {
@@ -204,7 +204,7 @@ pub(crate) async fn wait_to_end(
     ids: &[String],
     limit: Option<Duration>,
     propagate: bool,
-    output: Output,
+    output: Printer,
 ) -> Result<Exit, CliError> {
     let deadline = limit.map(|limit| Instant::now() + limit);
     let mut exit = Exit::Done;
@@ -252,8 +252,8 @@ pub(crate) async fn wait(
 async fn follow(
     client: &mut Client,
     id: &str,
-    start: &Start,
-    output: Output,
+    start: &LogStart,
+    output: Printer,
     begun: Begun<'_>,
 ) -> Result<Followed, CliError> {
     let mut position = LogPosition::default();
@@ -266,7 +266,7 @@ async fn follow(
             Ok(true) => {
                 position.read = std::mem::take(&mut position.attempt);
                 position.offset = 0;
-                start = Start::default();
+                start = LogStart::default();
             }
             Ok(false) => {
                 let job: JobDetails = client.get(&format!("/jobs/{}", segment(id))).await?;
@@ -279,7 +279,7 @@ async fn follow(
             Err(error) if is_passing(&error) => {
                 reconnect(client, error).await?;
                 // Do not print the same output again.
-                start = Start::default();
+                start = LogStart::default();
             }
             // A new attempt has no record yet. After a restart, the daemon finds it without its id.
             Err(error) if error.has_code(ErrorCode::NotFound) && !position.attempt.is_empty() => {
@@ -296,10 +296,10 @@ async fn follow(
 async fn print_log(
     client: &mut Client,
     id: &str,
-    start: &Start,
+    start: &LogStart,
     position: &mut LogPosition,
     begun: Option<Begun<'_>>,
-    output: Output,
+    output: Printer,
 ) -> Result<bool, CliError> {
     let number = |value: u64| if value == 0 { String::new() } else { value.to_string() };
     let attempt = if position.attempt.is_empty() { start.attempt.clone() } else { position.attempt.clone() };
@@ -341,7 +341,7 @@ async fn print_log(
 }
 
 /// Prints the text as JSON. An incomplete character at the end is kept for the next part.
-fn print_part(position: &mut LogPosition, data: &[u8], output: Output) -> Result<(), CliError> {
+fn print_part(position: &mut LogPosition, data: &[u8], output: Printer) -> Result<(), CliError> {
     position.carried.extend_from_slice(data);
     let whole = match std::str::from_utf8(&position.carried) {
         Err(error) if error.error_len().is_none() => error.valid_up_to(),

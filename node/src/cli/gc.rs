@@ -8,11 +8,11 @@ use super::client::Client;
 use super::cluster::confirmed;
 use super::error::CliError;
 use super::exit::Exit;
-use super::output::{Output, table};
+use super::output::{Printer, table};
 use super::time::counted;
 use api::{CollectRequest, Collected};
 
-pub(crate) async fn gc(mut client: Client, args: &GcArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn gc(mut client: Client, args: &GcArgs, output: Printer) -> Result<Exit, CliError> {
     let request = CollectRequest {
         older_than_s: args.older_than.map_or(0, |age| age.as_secs().max(1)),
         max_bytes: args.max_size.map(|size| size.0),

@@ -19,7 +19,7 @@ use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::find_job::find_job;
-use super::output::{Output, harmless_path};
+use super::output::{Printer, harmless_path};
 use super::time::counted;
 use api::blob::{BlobCheck, FetchEvent, OutputFile, OutputKind, Outputs};
 
@@ -34,7 +34,7 @@ struct Got {
     removed: Vec<String>,
 }
 
-pub(crate) async fn get(mut client: Client, args: &GetArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn get(mut client: Client, args: &GetArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
     let outputs = outputs(&mut client, &id, args.whole, output.is_json()).await?;
     let dest = args.to.clone().unwrap_or_else(|| PathBuf::from(outputs.job.replace('/', ".")));

@@ -12,7 +12,7 @@ use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::find_job::find_job;
-use super::output::{Output, table};
+use super::output::{Printer, table};
 use super::time::length;
 use api::error::{ErrorBody, ErrorCode};
 use api::job::{JobDetails, JobLine, JobPage, JobStatus};
@@ -27,21 +27,21 @@ const PAGE: &str = "500";
 /// The stages of a job. Unknown fields of newer packages are preserved for the JSON output.
 #[derive(Debug, Serialize, Deserialize)]
 struct Graph {
-    runs: Vec<Run>,
+    runs: Vec<GraphRun>,
     #[serde(flatten)]
     more: serde_json::Map<String, serde_json::Value>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Run {
+struct GraphRun {
     /// The stages in the order in which they ran.
-    stages: Vec<Stage>,
+    stages: Vec<GraphStage>,
     #[serde(flatten)]
     more: serde_json::Map<String, serde_json::Value>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Stage {
+struct GraphStage {
     uuid: String,
     name: String,
     state: String,
@@ -66,11 +66,11 @@ struct Stage {
 /// A stage with its number in the table. Numbers start at 1 and continue over all runs of the job.
 struct Numbered<'a> {
     number: usize,
-    stage: &'a Stage,
+    stage: &'a GraphStage,
     needs: Vec<usize>,
 }
 
-pub(super) async fn graph(mut client: Client, args: &GraphArgs, output: Output) -> Result<Exit, CliError> {
+pub(super) async fn graph(mut client: Client, args: &GraphArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
     let job: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
     let none = || {
@@ -142,7 +142,7 @@ fn update_states(graph: &mut Graph, job: &JobLine, parts: &BTreeMap<String, JobL
     }
 }
 
-fn take_part(stage: &mut Stage, part: &JobLine) {
+fn take_part(stage: &mut GraphStage, part: &JobLine) {
     stage.job = Some(part.id.clone());
     let state = match (part.state, part.started_unix_ms) {
         (JobStatus::Queued, _) => "submitted",
@@ -168,15 +168,16 @@ fn seconds(started: Option<u64>, ended: Option<u64>) -> Option<f64> {
 fn numbered(graph: &Graph) -> Vec<Numbered<'_>> {
     let mut numbers = BTreeMap::new();
     let stages = graph.runs.iter().flat_map(|run| &run.stages);
-    let stages: Vec<(usize, &Stage)> = (1..).zip(stages).collect();
+    let stages: Vec<(usize, &GraphStage)> = (1..).zip(stages).collect();
     for (number, stage) in &stages {
         numbers.insert(stage.uuid.as_str(), *number);
     }
-    let needs = |stage: &Stage| stage.needs.iter().filter_map(|uuid| numbers.get(uuid.as_str()).copied()).collect();
+    let needs =
+        |stage: &GraphStage| stage.needs.iter().filter_map(|uuid| numbers.get(uuid.as_str()).copied()).collect();
     stages.iter().map(|(number, stage)| Numbered { number: *number, stage, needs: needs(stage) }).collect()
 }
 
-fn lines(stages: &[Numbered<'_>], output: Output) -> String {
+fn lines(stages: &[Numbered<'_>], output: Printer) -> String {
     let rows = stages.iter().map(|Numbered { number, stage, needs }| {
         let needs: Vec<String> = needs.iter().map(ToString::to_string).collect();
         vec![
@@ -193,7 +194,7 @@ fn lines(stages: &[Numbered<'_>], output: Output) -> String {
     table(&["#", "stage", "state", "cache", "node", "took", "saved", "needs"], rows)
 }
 
-fn state_cell(state: &str, output: Output) -> Cell {
+fn state_cell(state: &str, output: Printer) -> Cell {
     match serde_json::from_value(state.into()) {
         Ok(known) => output.state(known),
         // `waiting` and `not run` are not states of jobs.
@@ -201,7 +202,7 @@ fn state_cell(state: &str, output: Output) -> Cell {
     }
 }
 
-fn cache_label(stage: &Stage) -> &'static str {
+fn cache_label(stage: &GraphStage) -> &'static str {
     match stage.hit {
         None => "",
         Some(true) => "hit",
@@ -263,7 +264,7 @@ mod tests {
     fn a_graph_is_shown_as_table_and_for_graphviz() {
         let graph: Graph = serde_json::from_str(RECORD).expect("the record is valid");
         let stages = numbered(&graph);
-        let text = lines(&stages, Output::new(false));
+        let text = lines(&stages, Printer::new(false));
         assert!(text.contains("1  load \"x\"  completed  hit    n1    12ms  3.5s"), "{text}");
         assert!(text.lines().last().is_some_and(|line| line.trim_end().ends_with('1')), "{text}");
         let drawn = dot(&stages);

@@ -13,10 +13,10 @@ use super::bundle;
 use super::client::{Client, segment};
 use super::error::{CliError, plain};
 use super::exit::Exit;
-use super::output::{Output, fields, print_done, say, table};
+use super::output::{Printer, fields, print_done, say, table};
 use super::time::{ago, counted, now_unix_ms};
 
-pub(super) async fn image(mut client: Client, command: ImageCommand, output: Output) -> Result<Exit, CliError> {
+pub(super) async fn image(mut client: Client, command: ImageCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
         ImageCommand::List => output.print(&client.get("/images").await?, list).map(|()| Exit::Done),
         ImageCommand::Add { name, file, project } => {

@@ -6,10 +6,10 @@ use super::args::JobCommand;
 use super::client::Client;
 use super::error::CliError;
 use super::exit::Exit;
-use super::output::Output;
+use super::output::Printer;
 use super::{compare, follow, get, graph, jobs, record, rerun};
 
-pub(crate) async fn job(client: Client, command: JobCommand, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn job(client: Client, command: JobCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
         JobCommand::List(args) => jobs::list(client, &args, output).await,
         JobCommand::Show(args) => jobs::show(client, &args, output).await,

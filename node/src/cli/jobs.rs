@@ -11,7 +11,7 @@ use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::find_job::find_job;
-use super::output::{Output, fields, print_done, say, table};
+use super::output::{Printer, fields, print_done, say, table};
 use super::time::{ago, counted, date, length, now_unix_ms};
 use super::{record, track};
 use api::Done;
@@ -27,7 +27,7 @@ const COMMAND_MAX: usize = 40;
 /// Number of characters of a job id in lists. They contain the time in milliseconds and twelve random bits.
 const ID_SHOWN: usize = 18;
 
-pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Printer) -> Result<Exit, CliError> {
     let mut all = JobPage::default();
     let wanted = args.limit as usize;
     let above = match args.array.as_ref().or(args.parent.as_ref()) {
@@ -95,7 +95,7 @@ pub(super) fn filter_pairs(filter: &FilterArgs) -> Vec<(&'static str, String)> {
 }
 
 /// A table of jobs. An array is one row.
-pub(crate) fn lines_table(jobs: &[JobLine], output: Output) -> String {
+pub(crate) fn lines_table(jobs: &[JobLine], output: Printer) -> String {
     let now = now_unix_ms();
     let short: Vec<String> = shown_ids(jobs);
     let rows = jobs.iter().zip(short).map(|(job, id)| {
@@ -117,7 +117,7 @@ pub(crate) fn lines_table(jobs: &[JobLine], output: Output) -> String {
 }
 
 /// A table of jobs with their parameters or metrics.
-fn tracking_table(jobs: &[JobLine], params: bool, metrics: bool, output: Output) -> String {
+fn tracking_table(jobs: &[JobLine], params: bool, metrics: bool, output: Printer) -> String {
     let (names, cells) = track::columns(jobs, params, metrics);
     let rows = jobs.iter().zip(shown_ids(jobs)).zip(cells).map(|((job, id), cells)| {
         let first = [Cell::new(id), Cell::new(&job.project), Cell::new(&job.name), state_cell(job, output)];
@@ -143,7 +143,7 @@ pub(super) fn shown_ids(jobs: &[JobLine]) -> Vec<String> {
     jobs.iter().map(|job| cut(&job.id)).collect()
 }
 
-fn state_cell(job: &JobLine, output: Output) -> Cell {
+fn state_cell(job: &JobLine, output: Printer) -> Cell {
     if job.paused.is_empty() { output.state(job.state) } else { output.cell("paused", comfy_table::Color::Yellow) }
 }
 
@@ -188,7 +188,7 @@ fn cut(text: &str, max: usize) -> String {
     text.chars().take(max - 1).chain(['…']).collect()
 }
 
-pub(crate) async fn show(mut client: Client, args: &ExplainArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn show(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
     let job: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
     output.print(&job, job_text)?;
@@ -358,7 +358,7 @@ fn attempt_text(attempt: &AttemptInfo, size: &impl Fn(u64) -> String) -> String 
     format!("{} on {}: {how}{duration}{used}{memory}", attempt.id, attempt.node.name)
 }
 
-pub(crate) async fn explain(mut client: Client, args: &ExplainArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn explain(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
     let explanation: JobExplanation = client.get(&format!("/jobs/{}/explanation", segment(&id))).await?;
     output.print(&explanation, explanation_text)?;
@@ -390,7 +390,7 @@ fn explanation_text(explanation: &JobExplanation) -> String {
     text
 }
 
-pub(crate) async fn stop(mut client: Client, args: &StopArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn stop(mut client: Client, args: &StopArgs, output: Printer) -> Result<Exit, CliError> {
     let mut failed = None;
     for id in &args.jobs {
         let id = find_job(&mut client, id).await?;
@@ -408,7 +408,7 @@ pub(crate) async fn stop(mut client: Client, args: &StopArgs, output: Output) ->
 }
 
 /// Prints one JSON value, or one per line if several jobs are changed.
-fn print_result(done: &Done, of: usize, output: Output) -> Result<(), CliError> {
+fn print_result(done: &Done, of: usize, output: Printer) -> Result<(), CliError> {
     if of == 1 || !output.is_json() { print_done(done, output).map(drop) } else { output.print_json_line(done) }
 }
 
@@ -416,7 +416,7 @@ pub(crate) async fn mark(
     mut client: Client,
     args: &MarkArgs,
     request: impl Fn(bool) -> MarkRequest,
-    output: Output,
+    output: Printer,
 ) -> Result<Exit, CliError> {
     for id in &args.jobs {
         let done = patch(&mut client, id, &request(!args.undo)).await?;
@@ -430,13 +430,13 @@ async fn patch(client: &mut Client, id: &str, request: &MarkRequest) -> Result<D
     client.json(Method::PATCH, &format!("/jobs/{}/marks", segment(&id)), Some(request)).await
 }
 
-pub(crate) async fn delete(mut client: Client, args: &ExplainArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn delete(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
     let done: Done = client.json(Method::DELETE, &format!("/jobs/{}", segment(&id)), None::<&()>).await?;
     print_done(&done, output)
 }
 
-pub(crate) async fn tag(mut client: Client, args: TagArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn tag(mut client: Client, args: TagArgs, output: Printer) -> Result<Exit, CliError> {
     let request = MarkRequest {
         tags: args.tags.into_iter().collect(),
         untag: args.remove.into_iter().collect(),
@@ -446,7 +446,7 @@ pub(crate) async fn tag(mut client: Client, args: TagArgs, output: Output) -> Re
     print_done(&done, output)
 }
 
-pub(crate) async fn note(mut client: Client, args: NoteArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn note(mut client: Client, args: NoteArgs, output: Printer) -> Result<Exit, CliError> {
     let request = MarkRequest { note: Some(args.text), ..MarkRequest::default() };
     let done = patch(&mut client, &args.job, &request).await?;
     print_done(&done, output)
@@ -480,7 +480,7 @@ mod tests {
         let counts = Counts { total: 100, completed: 85, running: 3, queued: 12, ..Counts::default() };
         assert_eq!(counts_text(&counts), "85/100 completed, 12 queued, 3 running");
         let array = JobLine { array: Some(counts), state: JobStatus::Running, ..line("x") };
-        let text = lines_table(&[array], Output::new(false));
+        let text = lines_table(&[array], Printer::new(false));
         assert_eq!(text.lines().count(), 2, "{text}");
     }
 

@@ -66,8 +66,8 @@ use args::{Cli, Command, ConfigCommand, SdkCommand, StartArgs};
 use client::{Client, SharedSocket, When};
 use error::{CliError, explain, explain_usage, plain};
 use exit::Exit;
-use output::{Output, say, write_out};
-use settings::{Origin, SOCKET_VARIABLE, Setting, Settings, Variables, home};
+use output::{Printer, say, write_out};
+use settings::{SOCKET_VARIABLE, Setting, SettingOrigin, Settings, Variables, home};
 
 use exec::inventory::gpu::{ProbeArgs, probe_main};
 use proto::version::AssetKind;
@@ -119,7 +119,7 @@ fn refuse(error: &clap::Error, args: &[OsString]) -> Exit {
 }
 
 fn run(cli: Cli) -> Result<Exit, CliError> {
-    let output = Output::new(cli.common.json);
+    let output = Printer::new(cli.common.json);
     let variables = |name: &str| std::env::var(name).ok();
     if let Command::Completion(args) = &cli.command {
         let mut script = Vec::new();
@@ -157,9 +157,9 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
 /// A client for the daemon of the data directory, or for the node that serves the whole machine.
 fn client(home: &Setting<PathBuf>, variables: Variables<'_>) -> Client {
     let shared = match (&home.origin, variables(SOCKET_VARIABLE).filter(|path| !path.is_empty())) {
-        (Origin::Flag(_), _) => None,
+        (SettingOrigin::Flag(_), _) => None,
         (_, Some(path)) => Some(SharedSocket { path: path.into(), when: When::First }),
-        (Origin::Default, None) => Some(SharedSocket { path: SHARED_SOCKET.into(), when: When::NoDaemon }),
+        (SettingOrigin::Default, None) => Some(SharedSocket { path: SHARED_SOCKET.into(), when: When::NoDaemon }),
         (_, None) => None,
     };
     Client::new(&home.value).with_shared(shared).with_token(variables("FNODE_TOKEN"))
@@ -180,7 +180,7 @@ fn project_of_job() -> Option<String> {
 }
 
 /// Executes the commands that need the daemon.
-async fn ask(command: Command, client: Client, output: Output) -> Result<Exit, CliError> {
+async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, CliError> {
     match command {
         Command::Submit(args) => submit::submit(client, &args, output).await,
         Command::Jobs(args) => jobs::list(client, &args, output).await,

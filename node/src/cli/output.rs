@@ -18,12 +18,12 @@ use api::job::JobStatus;
 
 /// The format of results.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Output {
+pub(crate) struct Printer {
     json: bool,
     colour: bool,
 }
 
-impl Output {
+impl Printer {
     /// JSON, or text with colours if the terminal supports them.
     pub(crate) fn new(json: bool) -> Self {
         let wanted = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
@@ -94,7 +94,7 @@ impl Output {
 }
 
 /// Prints the sentence about what was changed.
-pub(crate) fn print_done(done: &Done, output: Output) -> Result<Exit, CliError> {
+pub(crate) fn print_done(done: &Done, output: Printer) -> Result<Exit, CliError> {
     output.print(done, |done| done.done.clone())?;
     Ok(Exit::Done)
 }

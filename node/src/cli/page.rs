@@ -11,10 +11,10 @@ use super::args::PageArgs;
 use super::client::{Client, query};
 use super::error::CliError;
 use super::exit::Exit;
-use super::output::{Output, say};
+use super::output::{Printer, say};
 use super::time::date;
 
-pub(crate) async fn page(mut client: Client, args: &PageArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn page(mut client: Client, args: &PageArgs, output: Printer) -> Result<Exit, CliError> {
     if let Some(user) = &args.end {
         let path = format!("/page/sessions{}", query(&[("user", user.clone())]));
         let done: Done = client.json(Method::DELETE, &path, None::<&()>).await?;
@@ -29,7 +29,7 @@ pub(crate) async fn open_screen(
     mut client: Client,
     args: &PageArgs,
     screen: &str,
-    output: Output,
+    output: Printer,
 ) -> Result<Exit, CliError> {
     let user = args.invite.clone().unwrap_or_else(super::named_user);
     let request = LinkRequest { user, invite: args.invite.as_ref().map(|_| args.may), token: args.token };

@@ -16,12 +16,12 @@ use super::args::{
 use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
-use super::output::{Output, fields, print_done, say, serde_text, table};
+use super::output::{Printer, fields, print_done, say, serde_text, table};
 use super::time::{date, now_unix_ms};
 
 const USAGE_TITLES: [&str; 4] = ["cpus", "gpus", "queued", "storage"];
 
-pub(crate) async fn whoami(mut client: Client, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn whoami(mut client: Client, output: Printer) -> Result<Exit, CliError> {
     output.print(&client.get("/whoami").await?, |me: &Identity| {
         let mut rows = user_rows(&me.user);
         rows.insert(1, ("known by", me.via.clone()));
@@ -33,7 +33,7 @@ pub(crate) async fn whoami(mut client: Client, output: Output) -> Result<Exit, C
     Ok(Exit::Done)
 }
 
-pub(crate) async fn user(mut client: Client, command: UserCommand, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn user(mut client: Client, command: UserCommand, output: Printer) -> Result<Exit, CliError> {
     let path = |name: &str| format!("/users/{}", segment(name));
     let done = match command {
         UserCommand::List => {
@@ -127,7 +127,7 @@ fn members_path(project: &str) -> String {
     format!("/projects/{}/members", segment(project))
 }
 
-pub(crate) async fn member(mut client: Client, command: MemberCommand, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn member(mut client: Client, command: MemberCommand, output: Printer) -> Result<Exit, CliError> {
     let path = |project: &str, user: &str| format!("{}/{}", members_path(project), segment(user));
     let done = match command {
         MemberCommand::List { project } => {
@@ -155,14 +155,14 @@ fn member_table(all: &ProjectMembers) -> String {
     }
 }
 
-pub(crate) async fn open_project(mut client: Client, project: &str, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn open_project(mut client: Client, project: &str, output: Printer) -> Result<Exit, CliError> {
     print_done(&client.json(Method::DELETE, &members_path(project), None::<&()>).await?, output)
 }
 
 pub(crate) async fn project_quota(
     mut client: Client,
     args: &ProjectQuotaArgs,
-    output: Output,
+    output: Printer,
 ) -> Result<Exit, CliError> {
     let before: ProjectMembers = client.get(&members_path(&args.project)).await?;
     if let Some(quota) = changed_quota(&args.quota, before.quota) {
@@ -174,7 +174,7 @@ pub(crate) async fn project_quota(
     Ok(Exit::Done)
 }
 
-pub(crate) async fn token(mut client: Client, command: TokenCommand, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn token(mut client: Client, command: TokenCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
         TokenCommand::Create(args) => {
             let (user, project) = (args.user.unwrap_or_default(), args.project.unwrap_or_default());
@@ -233,7 +233,7 @@ fn token_table(all: &TokenList) -> String {
     table(&["id", "name", "user", "project", "scope", "expires"], all.tokens.iter().map(row))
 }
 
-pub(crate) async fn audit(mut client: Client, args: AuditArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn audit(mut client: Client, args: AuditArgs, output: Printer) -> Result<Exit, CliError> {
     let filters = query(&[
         ("user", args.user.unwrap_or_default()),
         ("project", args.project.unwrap_or_default()),

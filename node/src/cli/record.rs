@@ -9,14 +9,14 @@ use super::client::{Client, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::find_job::find_job;
-use super::output::{Output, write_out};
+use super::output::{Printer, write_out};
 use api::record::CheckoutInfo;
 use api::runtime_info::RuntimeInfo;
 
 /// Number of characters of a commit id that are printed. `--json` prints the whole id.
 const COMMIT_SHOWN: usize = 12;
 
-pub(super) async fn diff(mut client: Client, job: &str, output: Output) -> Result<Exit, CliError> {
+pub(super) async fn diff(mut client: Client, job: &str, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, job).await?;
     let bytes = client.get_bytes(&format!("/jobs/{}/diff", segment(&id))).await?;
     if output.is_json() {

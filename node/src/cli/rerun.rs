@@ -10,12 +10,12 @@ use super::error::CliError;
 use super::exit::Exit;
 use super::find_job::find_job;
 use super::follow;
-use super::output::{Output, fields, say};
+use super::output::{Printer, fields, say};
 use super::time::{counted, date};
 use api::job::JobDetails;
 use api::submit::{EnvironmentInfo, RerunRequest, SubmitResponse};
 
-pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
     let earlier: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
     let mut request = RerunRequest {
@@ -41,7 +41,7 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Output) 
         say(&format!("fnode: warning: {}", response.warning));
     }
     if args.follow && earlier.indices.is_empty() {
-        return follow::follow_to_end(client, &response.id, &follow::Start::default(), false, output).await;
+        return follow::follow_to_end(client, &response.id, &follow::LogStart::default(), false, output).await;
     }
     if args.follow || args.wait {
         return follow::wait_to_end(client, &[response.id], None, false, output).await;
@@ -57,7 +57,7 @@ pub(crate) async fn send_fresh_files(
     client: &mut Client,
     dir: &Path,
     earlier: &JobDetails,
-    output: Output,
+    output: Printer,
 ) -> Result<(Sent, Option<EnvironmentInfo>), CliError> {
     let used_active = earlier.environment.as_ref().is_some_and(|environment| environment.path == REQUIREMENTS_FILE);
     let active = used_active.then(ActiveEnvironment::read).transpose()?;

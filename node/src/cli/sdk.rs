@@ -10,7 +10,7 @@ use serde::Serialize;
 use super::args::SdkInstallArgs;
 use super::error::{CliError, plain};
 use super::exit::Exit;
-use super::output::{Output, say};
+use super::output::{Printer, say};
 use daemon::sdk;
 
 /// Prints the directories for packages and commands of an interpreter: those of its virtual environment, or those of
@@ -25,7 +25,7 @@ print(paths['scripts'] if own else os.path.join(site.getuserbase(), 'bin'))";
 const COMMANDS: [&str; 2] = ["foundations", "atlas-server"];
 
 #[derive(Serialize)]
-struct Installed {
+struct InstalledSdk {
     directory: PathBuf,
     files: usize,
     /// Links to this program.
@@ -33,7 +33,7 @@ struct Installed {
 }
 
 /// Writes the package and the commands. This works without a daemon and without a network.
-pub(crate) fn install(args: &SdkInstallArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) fn install(args: &SdkInstallArgs, output: Printer) -> Result<Exit, CliError> {
     let (directory, bin) = match &args.dir {
         Some(dir) => (dir.clone(), dir.join("bin")),
         None => places(args)?,
@@ -59,7 +59,7 @@ pub(crate) fn install(args: &SdkInstallArgs, output: Output) -> Result<Exit, Cli
     if !is_found && args.dir.is_none() {
         say(&format!("fnode: warning: {} is not in PATH, so the shell does not find the commands", bin.display()));
     }
-    let installed = Installed { directory, files: written.len(), commands };
+    let installed = InstalledSdk { directory, files: written.len(), commands };
     output.print(&installed, |installed| {
         let directory = installed.directory.display();
         let files = super::time::counted(installed.files, "file");

@@ -40,7 +40,7 @@ const NAME_MAX: usize = 63;
 
 /// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum SettingOrigin {
     Flag(&'static str),
     Variable(&'static str),
     File(PathBuf),
@@ -51,7 +51,7 @@ pub(crate) enum Origin {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Setting<T> {
     pub(crate) value: T,
-    pub(crate) origin: Origin,
+    pub(crate) origin: SettingOrigin,
 }
 
 /// All settings of a daemon.
@@ -134,7 +134,7 @@ enum OneOrMore {
 /// The environment variables of the process. Tests use their own.
 pub(crate) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-impl fmt::Display for Origin {
+impl fmt::Display for SettingOrigin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Flag(name) => write!(f, "{name}"),
@@ -148,9 +148,9 @@ impl fmt::Display for Origin {
 /// The data directory: the value of `--home`, or else `FNODE_HOME`, or else `~/.fnode`.
 pub(crate) fn home(flag: Option<&Path>, variables: Variables<'_>) -> Result<Setting<PathBuf>, CliError> {
     let (value, origin) = match (flag, variables("FNODE_HOME"), variables("HOME")) {
-        (Some(dir), _, _) => (dir.to_owned(), Origin::Flag("--home")),
-        (None, Some(dir), _) if !dir.is_empty() => (PathBuf::from(dir), Origin::Variable("FNODE_HOME")),
-        (None, _, Some(home)) if !home.is_empty() => (Path::new(&home).join(".fnode"), Origin::Default),
+        (Some(dir), _, _) => (dir.to_owned(), SettingOrigin::Flag("--home")),
+        (None, Some(dir), _) if !dir.is_empty() => (PathBuf::from(dir), SettingOrigin::Variable("FNODE_HOME")),
+        (None, _, Some(home)) if !home.is_empty() => (Path::new(&home).join(".fnode"), SettingOrigin::Default),
         _ => {
             return Err(CliError::usage(
                 "there is no data directory, because HOME is not set",
@@ -170,7 +170,7 @@ impl Settings {
     pub(crate) fn read(home: Setting<PathBuf>, args: &StartArgs, variables: Variables<'_>) -> Result<Self, CliError> {
         let path = Home::new(&home.value).config();
         let mut file = read_file(&path)?;
-        let source = Source { path, variables };
+        let source = SettingSources { path, variables };
         let desktop = desktop::DesktopSettings::read(&source, args, &mut file)?;
         let (listen, api) = (source.listen(args, file.listen)?, source.api(args, file.api)?);
         let (retention, blobs_max) = source.limits(args, file.retention, file.blobs_max)?;
@@ -331,17 +331,17 @@ fn place(place: &Option<Place>) -> String {
     place.as_ref().map_or_else(|| "this cluster".to_owned(), Place::to_string)
 }
 
-fn shown(name: &str, value: String, origin: &Origin) -> SettingInfo {
+fn shown(name: &str, value: String, origin: &SettingOrigin) -> SettingInfo {
     SettingInfo { name: name.to_owned(), value, origin: origin.to_string(), after_restart: None }
 }
 
 /// The sources of settings that have no option.
-struct Source<'a> {
+struct SettingSources<'a> {
     path: PathBuf,
     variables: Variables<'a>,
 }
 
-impl Source<'_> {
+impl SettingSources<'_> {
     /// Labels of this node.
     fn labels(
         &self,
@@ -497,17 +497,17 @@ impl Source<'_> {
         let refuse = |whose: String| move |why: String| CliError::usage(whose, why);
         if let Some(flag) = flag {
             let value = flag.map_err(refuse(format!("{flag_name} cannot be used")))?;
-            return Ok(Setting { value, origin: Origin::Flag(flag_name) });
+            return Ok(Setting { value, origin: SettingOrigin::Flag(flag_name) });
         }
         if let Some(text) = (self.variables)(variable).filter(|text| !text.is_empty()) {
             let value = parse(&text).map_err(refuse(format!("{variable}={text} cannot be used")))?;
-            return Ok(Setting { value, origin: Origin::Variable(variable) });
+            return Ok(Setting { value, origin: SettingOrigin::Variable(variable) });
         }
         if let Some(in_file) = in_file {
             let value = in_file.map_err(refuse(format!("{key} in {} cannot be used", self.path.display())))?;
-            return Ok(Setting { value, origin: Origin::File(self.path.clone()) });
+            return Ok(Setting { value, origin: SettingOrigin::File(self.path.clone()) });
         }
-        Ok(Setting { value: default(), origin: Origin::Default })
+        Ok(Setting { value: default(), origin: SettingOrigin::Default })
     }
 }
 
@@ -593,12 +593,15 @@ mod tests {
         let variables = |name: &str| (name == "FNODE_CPUS").then(|| "3".to_owned());
         let flag = StartArgs { cpus: Some(4_000), ..StartArgs::default() };
         let plain = StartArgs::default();
-        assert_eq!(cpus(&plain, &none), Setting { value: None, origin: Origin::Default });
+        assert_eq!(cpus(&plain, &none), Setting { value: None, origin: SettingOrigin::Default });
         let file = dir.path().join("config.toml");
         std::fs::write(&file, "cpus = 2.5\nlisten = [0, \"[::1]:7\"]\n[labels]\nrack = \"b\"\n").unwrap();
-        assert_eq!(cpus(&plain, &none), Setting { value: Some(2_500), origin: Origin::File(file) });
-        assert_eq!(cpus(&plain, &variables), Setting { value: Some(3_000), origin: Origin::Variable("FNODE_CPUS") });
-        assert_eq!(cpus(&flag, &variables), Setting { value: Some(4_000), origin: Origin::Flag("--cpus") });
+        assert_eq!(cpus(&plain, &none), Setting { value: Some(2_500), origin: SettingOrigin::File(file) });
+        assert_eq!(
+            cpus(&plain, &variables),
+            Setting { value: Some(3_000), origin: SettingOrigin::Variable("FNODE_CPUS") }
+        );
+        assert_eq!(cpus(&flag, &variables), Setting { value: Some(4_000), origin: SettingOrigin::Flag("--cpus") });
         let all = settings(dir.path(), &plain, &none).unwrap();
         assert_eq!(all.listen.value, ["0.0.0.0:0".parse().unwrap(), "[::1]:7".parse().unwrap()]);
         assert_eq!(all.labels.value["rack"], "b");

@@ -14,7 +14,7 @@ use super::error::CliError;
 
 /// The type of a column. A column with values of different types is text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ColumnKind {
     Bool,
     Whole,
     Number,
@@ -22,15 +22,15 @@ pub(super) enum Kind {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Column {
+pub(super) struct SheetColumn {
     pub(super) name: String,
     #[cfg_attr(not(feature = "parquet"), allow(dead_code, reason = "only Parquet files have typed columns"))]
-    pub(super) kind: Kind,
+    pub(super) kind: ColumnKind,
 }
 
 /// A table that is being written.
 pub(super) struct Sheet {
-    columns: Vec<Column>,
+    columns: Vec<SheetColumn>,
     to: To,
 }
 
@@ -41,7 +41,7 @@ enum To {
     Parquet(Box<parquet::ParquetFile>),
 }
 
-impl Kind {
+impl ColumnKind {
     /// The type of a value. Integers count as numbers, because the next value may have a fraction.
     pub(super) fn of(value: &Value) -> Self {
         match value {
@@ -61,7 +61,7 @@ impl Sheet {
     /// Begins a table.
     pub(super) fn new(
         format: ExportFormat,
-        columns: Vec<Column>,
+        columns: Vec<SheetColumn>,
         mut out: Box<dyn Write + Send>,
     ) -> Result<Self, CliError> {
         let to = match format {
@@ -126,11 +126,15 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    pub(super) fn column(name: &str, kind: Kind) -> Column {
-        Column { name: name.to_owned(), kind }
+    pub(super) fn column(name: &str, kind: ColumnKind) -> SheetColumn {
+        SheetColumn { name: name.to_owned(), kind }
     }
 
-    pub(super) fn written(format: ExportFormat, columns: Vec<Column>, rows: &[Vec<Value>]) -> tempfile::NamedTempFile {
+    pub(super) fn written(
+        format: ExportFormat,
+        columns: Vec<SheetColumn>,
+        rows: &[Vec<Value>],
+    ) -> tempfile::NamedTempFile {
         let file = tempfile::NamedTempFile::new().unwrap();
         let mut sheet = Sheet::new(format, columns, Box::new(file.reopen().unwrap())).unwrap();
         rows.iter().for_each(|row| sheet.push(row.clone()).unwrap());
@@ -141,16 +145,16 @@ mod tests {
     #[test]
     fn json_lines_omit_missing_values() {
         let rows = [vec![json!({"f": "inf"}), Value::Null], vec![Value::Null, json!({"a": 1})]];
-        let columns = vec![column("x", Kind::Number), column("y", Kind::Text)];
+        let columns = vec![column("x", ColumnKind::Number), column("y", ColumnKind::Text)];
         let text = std::fs::read_to_string(written(ExportFormat::Json, columns, &rows).path()).unwrap();
         assert_eq!(text, "{\"x\":\"inf\"}\n{\"y\":{\"a\":1}}\n");
     }
 
     #[test]
     fn a_column_with_different_types_is_text() {
-        assert_eq!(Kind::of(&json!(1)).join(Kind::of(&json!({"f": "-inf"}))), Kind::Number);
-        assert_eq!(Kind::of(&json!(1)).join(Kind::of(&json!(true))), Kind::Text);
-        assert_eq!(Kind::of(&json!([1])), Kind::Text);
+        assert_eq!(ColumnKind::of(&json!(1)).join(ColumnKind::of(&json!({"f": "-inf"}))), ColumnKind::Number);
+        assert_eq!(ColumnKind::of(&json!(1)).join(ColumnKind::of(&json!(true))), ColumnKind::Text);
+        assert_eq!(ColumnKind::of(&json!([1])), ColumnKind::Text);
     }
 
     #[test]
@@ -166,10 +170,11 @@ mod tests {
         }
         let parquet = cfg!(feature = "parquet").then_some(ExportFormat::Parquet);
         for format in [ExportFormat::Csv, ExportFormat::Json].into_iter().chain(parquet) {
-            let result = Sheet::new(format, vec![column("x", Kind::Number)], Box::new(Gone)).and_then(|mut sheet| {
-                sheet.push(vec![json!(1)])?;
-                sheet.finish()
-            });
+            let result =
+                Sheet::new(format, vec![column("x", ColumnKind::Number)], Box::new(Gone)).and_then(|mut sheet| {
+                    sheet.push(vec![json!(1)])?;
+                    sheet.finish()
+                });
             assert!(matches!(result, Err(CliError::OutputClosed)), "{format:?}: {result:?}");
         }
     }

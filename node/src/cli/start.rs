@@ -18,7 +18,7 @@ use super::client::Client;
 use super::error::{CliError, plain};
 use super::exit::Exit;
 use super::join::read_ticket;
-use super::output::{Output, fields, say};
+use super::output::{Printer, fields, say};
 use super::settings::Settings;
 use api::node::{NodeInfo, SettingInfo};
 use daemon::{CLUSTER_LOG_TARGET, Config, Home, Running};
@@ -34,7 +34,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 const REASON_MAX: usize = 4 << 10;
 
 /// Runs the daemon until it is stopped. With `--detach`, starts it in the background and returns when it responds.
-pub(crate) fn start(settings: Settings, args: &StartArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) fn start(settings: Settings, args: &StartArgs, output: Printer) -> Result<Exit, CliError> {
     let ticket = args.join.as_ref().map(|given| read_ticket(given.as_deref())).transpose()?;
     refuse_second(&settings)?;
     if args.detach {
@@ -69,7 +69,7 @@ fn refuse_second(settings: &Settings) -> Result<(), CliError> {
     Err(CliError::Start(text))
 }
 
-async fn run(config: Config, sharing: Sharing, settings: Vec<SettingInfo>, output: Output) -> Result<Exit, CliError> {
+async fn run(config: Config, sharing: Sharing, settings: Vec<SettingInfo>, output: Printer) -> Result<Exit, CliError> {
     let home = config.home.clone();
     let failed = |error: &dyn std::fmt::Display| CliError::Start(error.to_string().replace('\n', " "));
     let mut listener = ApiListener::open(&home, config.api, sharing).await.map_err(|error| failed(&error))?;
@@ -248,7 +248,7 @@ fn start_logging() {
 }
 
 /// Starts this program again in the background and waits until it responds.
-fn detach(settings: &Settings, args: &StartArgs, ticket: Option<&Ticket>, output: Output) -> Result<Exit, CliError> {
+fn detach(settings: &Settings, args: &StartArgs, ticket: Option<&Ticket>, output: Printer) -> Result<Exit, CliError> {
     let home = Home::new(&settings.home.value);
     let log = home.daemon_log();
     let unwritable = |source| {

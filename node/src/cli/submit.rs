@@ -13,8 +13,8 @@ use super::client::{Client, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::find_job::find_job;
-use super::follow::{self, Start};
-use super::output::{Output, fields, say};
+use super::follow::{self, LogStart};
+use super::output::{Printer, fields, say};
 use super::time::{counted, now_unix_ms};
 use api::error::ErrorCode;
 use api::job::{JobDetails, JobStatus};
@@ -68,7 +68,7 @@ impl Submitted {
     }
 }
 
-pub(crate) async fn submit(mut client: Client, args: &SubmitArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn submit(mut client: Client, args: &SubmitArgs, output: Printer) -> Result<Exit, CliError> {
     let submitted = submit_job(&mut client, args, output.is_json()).await?;
     if !submitted.answer.warning.is_empty() {
         say(&format!("fnode: warning: {}", submitted.answer.warning));
@@ -166,7 +166,7 @@ pub(crate) fn submitted(response: SubmitResponse, sent: Option<&Sent>) -> Submit
 
 /// Prints the result to standard output. If the command waits for the job, standard output is for the job, and the
 /// result goes to standard error.
-fn print_submitted(submitted: &Submitted, args: &SubmitArgs, output: Output) -> Result<(), CliError> {
+fn print_submitted(submitted: &Submitted, args: &SubmitArgs, output: Printer) -> Result<(), CliError> {
     let waits = args.follow || args.wait || args.propagate;
     match (output.is_json(), waits) {
         // `--wait` prints exactly one JSON value: the job after its end.
@@ -208,11 +208,11 @@ async fn finish(
     client: Client,
     response: &SubmitResponse,
     args: &SubmitArgs,
-    output: Output,
+    output: Printer,
 ) -> Result<Exit, CliError> {
     let is_array = response.jobs > 1;
     if args.follow && !is_array {
-        return follow::follow_to_end(client, &response.id, &Start::default(), args.propagate, output).await;
+        return follow::follow_to_end(client, &response.id, &LogStart::default(), args.propagate, output).await;
     }
     if args.follow {
         say("fnode: each job of an array has its own log, see fnode logs JOB/INDEX; waiting for all jobs");

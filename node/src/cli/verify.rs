@@ -18,7 +18,7 @@ use super::bundle::bar;
 use super::client::Client;
 use super::error::CliError;
 use super::exit::Exit;
-use super::output::{Output, say, table};
+use super::output::{Printer, say, table};
 use super::time::counted;
 use api::cache::{CacheCheckRequest, CacheChecked};
 use api::submit::CACHE_MODE;
@@ -29,7 +29,7 @@ const REPORT: &str = "FNODE_CACHE_REPORT";
 
 /// A line of this file.
 #[derive(Debug, Deserialize)]
-struct Line {
+struct VerifyLine {
     function: String,
     key: String,
     same: bool,
@@ -52,7 +52,7 @@ struct Differing {
     key: String,
 }
 
-pub(crate) async fn verify(mut client: Client, args: CacheVerifyArgs, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn verify(mut client: Client, args: CacheVerifyArgs, output: Printer) -> Result<Exit, CliError> {
     if args.command.is_empty() {
         return check(&mut client, output).await;
     }
@@ -60,7 +60,7 @@ pub(crate) async fn verify(mut client: Client, args: CacheVerifyArgs, output: Ou
 }
 
 /// Verifies the hashes of all cached results on this node.
-async fn check(client: &mut Client, output: Output) -> Result<Exit, CliError> {
+async fn check(client: &mut Client, output: Printer) -> Result<Exit, CliError> {
     let mut all = CacheChecked::default();
     let bar = bar("hashing", output.is_json());
     loop {
@@ -95,7 +95,7 @@ fn checked_text(all: &CacheChecked) -> String {
 }
 
 /// Runs a program whose cached calls are computed again, and prints the differences.
-fn recompute(args: &CacheVerifyArgs, output: Output) -> Result<Exit, CliError> {
+fn recompute(args: &CacheVerifyArgs, output: Printer) -> Result<Exit, CliError> {
     let report = tempfile::NamedTempFile::new().map_err(|source| CliError::File {
         verb: "create a file in",
         path: std::env::temp_dir(),
@@ -116,7 +116,7 @@ fn recompute(args: &CacheVerifyArgs, output: Output) -> Result<Exit, CliError> {
     Ok(if status.success() && verified.differ.is_empty() { Exit::Done } else { Exit::Failed })
 }
 
-fn run(args: &CacheVerifyArgs, mode: &str, report: &Path, output: Output) -> Result<ExitStatus, CliError> {
+fn run(args: &CacheVerifyArgs, mode: &str, report: &Path, output: Printer) -> Result<ExitStatus, CliError> {
     let Some((program, words)) = args.command.split_first() else {
         return Err(CliError::usage(
             "there is no command",
@@ -142,7 +142,7 @@ fn run(args: &CacheVerifyArgs, mode: &str, report: &Path, output: Output) -> Res
 fn sum(report: &str) -> Verified {
     let mut verified = Verified::default();
     let mut functions: BTreeMap<String, u64> = BTreeMap::new();
-    for line in report.lines().filter_map(|line| serde_json::from_str::<Line>(line).ok()) {
+    for line in report.lines().filter_map(|line| serde_json::from_str::<VerifyLine>(line).ok()) {
         verified.calls += 1;
         *functions.entry(line.function.clone()).or_default() += 1;
         if !line.same {

@@ -9,9 +9,9 @@ use super::args::WebhookCommand;
 use super::client::{Client, segment};
 use super::error::CliError;
 use super::exit::Exit;
-use super::output::{Output, table};
+use super::output::{Printer, table};
 
-pub(crate) async fn webhook(mut client: Client, command: WebhookCommand, output: Output) -> Result<Exit, CliError> {
+pub(crate) async fn webhook(mut client: Client, command: WebhookCommand, output: Printer) -> Result<Exit, CliError> {
     let path = |name: &str| format!("/webhooks/{}", segment(name));
     let done: Done = match command {
         WebhookCommand::List => {

@@ -166,19 +166,19 @@ fn idle_card(root: &Path) -> Option<(String, &'static str, &'static str)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::State;
+    use super::super::CheckState;
     use super::*;
 
     #[test]
     fn only_a_card_without_a_driver_is_a_warning() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(devices_below(dir.path()).state, State::Skipped);
+        assert_eq!(devices_below(dir.path()).state, CheckState::Skipped);
         let device = dir.path().join("sys/bus/pci/devices/0000:17:00.0");
         fs::create_dir_all(&device).unwrap();
         fs::write(device.join("class"), "0x030200\n").unwrap();
         fs::write(device.join("vendor"), "0x10de\n").unwrap();
         let verdict = devices_below(dir.path());
-        assert!(verdict.state == State::Warn && verdict.remedy.contains("nvidia-driver"), "{verdict:?}");
+        assert!(verdict.state == CheckState::Warn && verdict.remedy.contains("nvidia-driver"), "{verdict:?}");
         fs::create_dir_all(dir.path().join("dev")).unwrap();
         for node in ["nvidia0", "nvidiactl", "nvidia-modeset"] {
             fs::write(dir.path().join("dev").join(node), "").unwrap();

@@ -27,7 +27,7 @@ const VULKAN_LIMIT: Duration = Duration::from_secs(8);
 /// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum State {
+pub enum CheckState {
     /// There is no problem.
     Ok,
     /// The check does not apply to this machine, or could not be made.
@@ -43,20 +43,20 @@ pub enum State {
 pub struct Check {
     /// Name of the check, such as `disk sync`.
     pub name: String,
-    pub state: State,
+    pub state: CheckState,
     /// What was found, in one line.
     pub finding: String,
-    /// What to do, in one line. Never empty for [`State::Warn`] and [`State::Fail`].
+    /// What to do, in one line. Never empty for [`CheckState::Warn`] and [`CheckState::Fail`].
     pub remedy: String,
 }
 
 impl From<Check> for api::Finding {
     fn from(check: Check) -> Self {
         let verdict = match check.state {
-            State::Ok => api::Verdict::Good,
-            State::Skipped => api::Verdict::Skipped,
-            State::Warn => api::Verdict::Warning,
-            State::Fail => api::Verdict::Bad,
+            CheckState::Ok => api::Verdict::Good,
+            CheckState::Skipped => api::Verdict::Skipped,
+            CheckState::Warn => api::Verdict::Warning,
+            CheckState::Fail => api::Verdict::Bad,
         };
         Self { subject: check.name, verdict, text: check.finding, remedy: check.remedy }
     }
@@ -86,32 +86,32 @@ impl Context {
 /// The result of a check, without its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct CheckResult {
-    state: State,
+    state: CheckState,
     finding: String,
     remedy: String,
 }
 
 impl CheckResult {
     fn ok(finding: impl Into<String>) -> Self {
-        Self { state: State::Ok, finding: finding.into(), remedy: String::new() }
+        Self { state: CheckState::Ok, finding: finding.into(), remedy: String::new() }
     }
 
     fn skipped(finding: impl Into<String>) -> Self {
-        Self { state: State::Skipped, finding: finding.into(), remedy: String::new() }
+        Self { state: CheckState::Skipped, finding: finding.into(), remedy: String::new() }
     }
 
     fn warn(finding: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { state: State::Warn, finding: finding.into(), remedy: remedy.into() }
+        Self { state: CheckState::Warn, finding: finding.into(), remedy: remedy.into() }
     }
 
     fn fail(finding: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { state: State::Fail, finding: finding.into(), remedy: remedy.into() }
+        Self { state: CheckState::Fail, finding: finding.into(), remedy: remedy.into() }
     }
 }
 
-type Run = fn(&Context) -> CheckResult;
+type CheckFn = fn(&Context) -> CheckResult;
 
-const CHECKS: [(&str, Run, Duration); 20] = [
+const CHECKS: [(&str, CheckFn, Duration); 20] = [
     ("data directory", storage::directory, CHECK_LIMIT),
     ("disk space", storage::space, CHECK_LIMIT),
     ("disk sync", storage::sync, CHECK_LIMIT),
@@ -142,7 +142,7 @@ pub fn checks(context: &Context) -> Vec<Check> {
     run(&CHECKS, context)
 }
 
-fn run(table: &[(&str, Run, Duration)], context: &Context) -> Vec<Check> {
+fn run(table: &[(&str, CheckFn, Duration)], context: &Context) -> Vec<Check> {
     let start = Instant::now();
     let waiting: Vec<_> = table
         .iter()
@@ -182,10 +182,10 @@ mod tests {
         for check in &found {
             eprintln!("{check:?}");
             assert!(!check.finding.is_empty() && !check.finding.contains('\n'), "{check:?}");
-            let is_problem = check.state > State::Skipped;
+            let is_problem = check.state > CheckState::Skipped;
             assert!(!is_problem || (!check.remedy.is_empty() && !check.remedy.contains('\n')), "{check:?}");
         }
-        assert_eq!(found[0].state, State::Ok, "{:?}", found[0]);
+        assert_eq!(found[0].state, CheckState::Ok, "{:?}", found[0]);
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "temporary files are removed");
         let json = serde_json::to_value(&found[0]).unwrap();
         assert_eq!((json["name"].as_str(), json["state"].as_str()), (Some("data directory"), Some("ok")));
@@ -202,9 +202,9 @@ mod tests {
             panic!("a bug in a check")
         }
         let context = Context::new(Path::new("/"), 0, false);
-        let table: [(&str, Run, Duration); 2] =
+        let table: [(&str, CheckFn, Duration); 2] =
             [("hangs", hangs, Duration::from_millis(50)), ("panics", panics, Duration::from_secs(5))];
-        let states: Vec<State> = run(&table, &context).iter().map(|check| check.state).collect();
-        assert_eq!(states, [State::Warn, State::Warn]);
+        let states: Vec<CheckState> = run(&table, &context).iter().map(|check| check.state).collect();
+        assert_eq!(states, [CheckState::Warn, CheckState::Warn]);
     }
 }

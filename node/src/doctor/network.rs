@@ -216,7 +216,7 @@ fn ipv6(interfaces: &str) -> BTreeSet<Ipv6Addr> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::State;
+    use super::super::CheckState;
     use super::*;
 
     #[test]
@@ -235,10 +235,10 @@ mod tests {
         let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
         let number = listener.local_addr().unwrap().port();
         let context = |running| Context::new(std::path::Path::new("/"), number, running);
-        assert_eq!(port(&context(false)).state, State::Fail);
-        assert_eq!(port(&context(true)).state, State::Ok);
+        assert_eq!(port(&context(false)).state, CheckState::Fail);
+        assert_eq!(port(&context(true)).state, CheckState::Ok);
         drop(listener);
-        assert_eq!(port(&context(false)).state, State::Ok);
+        assert_eq!(port(&context(false)).state, CheckState::Ok);
     }
 
     #[test]

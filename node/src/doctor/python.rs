@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use super::{CheckResult, Context};
 use exec::inventory::command;
-use exec::inventory::python::{Pythons, Search};
+use exec::inventory::python::{PythonSearch, Pythons};
 
 /// A little less than the limit of a check. Importing two modules takes about 50 ms.
 const ASK_LIMIT: Duration = Duration::from_millis(1_800);
 
 pub(super) fn interpreters(_: &Context) -> CheckResult {
-    let pythons = Pythons::find(&Search::of_this_process(None));
+    let pythons = Pythons::find(&PythonSearch::of_this_process(None));
     let versions: Vec<String> = pythons.versions().into_iter().collect();
     match pythons.get("") {
         Some(default) => CheckResult::ok(format!("{}; python3 is {}", versions.join(", "), default.path.display())),
@@ -22,7 +22,7 @@ pub(super) fn interpreters(_: &Context) -> CheckResult {
 }
 
 pub(super) fn venv(_: &Context) -> CheckResult {
-    let pythons = Pythons::find(&Search::of_this_process(None));
+    let pythons = Pythons::find(&PythonSearch::of_this_process(None));
     let Some(python) = pythons.get("") else { return CheckResult::skipped("there is no Python 3") };
     let mut ask = Command::new(&python.path);
     ask.args(["-I", "-c", "import ensurepip, venv"]);

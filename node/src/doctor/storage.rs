@@ -107,14 +107,14 @@ fn median_sync(dir: &Path) -> std::io::Result<Duration> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::State;
+    use super::super::CheckState;
     use super::*;
 
     #[test]
     fn a_data_directory_that_is_a_file_or_below_a_file_fails() {
         let file = tempfile::NamedTempFile::new().unwrap();
         for home in [file.path().to_path_buf(), file.path().join("below")] {
-            assert_eq!(directory(&Context::new(&home, 0, false)).state, State::Fail);
+            assert_eq!(directory(&Context::new(&home, 0, false)).state, CheckState::Fail);
         }
     }
 
@@ -122,7 +122,7 @@ mod tests {
     fn a_missing_data_directory_is_judged_by_its_parent() {
         let dir = tempfile::tempdir().unwrap();
         let context = Context::new(&dir.path().join("not/yet"), 0, false);
-        assert!(matches!(directory(&context).state, State::Ok | State::Warn));
+        assert!(matches!(directory(&context).state, CheckState::Ok | CheckState::Warn));
         assert!(sync(&context).finding.contains("ms"));
         assert!(!dir.path().join("not").exists());
     }
@@ -134,6 +134,6 @@ mod tests {
             return;
         }
         let verdict = directory(&Context::new(Path::new("/dev/shm/fnode"), 0, false));
-        assert!(verdict.state == State::Warn && verdict.finding.contains("in memory"), "{verdict:?}");
+        assert!(verdict.state == CheckState::Warn && verdict.finding.contains("in memory"), "{verdict:?}");
     }
 }

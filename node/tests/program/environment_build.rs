@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use exec::environment::{Environment, EnvironmentError, EnvironmentRequest, Environments, Kind};
+use exec::environment::{Environment, EnvironmentError, EnvironmentRequest, Environments, RecipeKind};
 
 /// Writes `lab_pkg-1.0-py3-none-any.whl`, a package with one function, always of the same bytes, into the directory of its argument.
 const MAKE_WHEEL: &str = r#"
@@ -41,7 +41,7 @@ fn project(dir: &Path) -> EnvironmentRequest {
     fs::write(dir.join("base.txt"), "lab-pkg==1.0\n").expect("a fresh directory");
     let text = "--no-index\n--find-links wheels\n-r base.txt\n";
     EnvironmentRequest {
-        kind: Kind::Requirements,
+        kind: RecipeKind::Requirements,
         bytes: text.as_bytes().to_vec(),
         file_name: "requirements.txt".to_owned(),
         project_files: Some(dir.to_path_buf()),
@@ -99,7 +99,7 @@ async fn a_missing_package_fails_the_job_with_the_installer_output() {
     let log = dir.path().join("job.log");
     let environments = Environments::open(&dir.path().join("environments"), FNODE.as_ref()).expect("a fresh directory");
     let wanted = EnvironmentRequest {
-        kind: Kind::PyProject,
+        kind: RecipeKind::PyProject,
         bytes: b"[project]\nname = 'x'\nversion = '1'\ndependencies = ['such-pkg @ file:///no/such_pkg-1.0-py3-none-any.whl']\n"
             .to_vec(),
         file_name: "pyproject.toml".to_owned(),

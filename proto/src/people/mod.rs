@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::blob::ContentId;
 
 pub(crate) use quota::cost;
-pub use quota::{Holder, Ledger, Quota, QuotaReached, Resource, Usage};
+pub use quota::{Holder, Ledger, Quota, QuotaReached, QuotaUsage, Resource};
 pub use rights::{AccessError, Actor, Level};
 
 /// The collection of all these documents.

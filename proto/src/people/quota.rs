@@ -27,7 +27,7 @@ pub struct Quota {
 
 /// What the unfinished jobs of a user or a project use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
+pub struct QuotaUsage {
     pub cpu_milli: u64,
     pub gpus: u64,
     pub queued: u64,
@@ -36,8 +36,8 @@ pub struct Usage {
 /// The usage of all users and projects that have unfinished jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ledger {
-    pub users: BTreeMap<String, Usage>,
-    pub projects: BTreeMap<String, Usage>,
+    pub users: BTreeMap<String, QuotaUsage>,
+    pub projects: BTreeMap<String, QuotaUsage>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,7 +94,7 @@ pub(crate) fn cost(requirement: &Requirement) -> u32 {
     u32::try_from(u64::from(requirement.cpu_milli) + u64::from(requirement.gpus) * GPU_COST).unwrap_or(u32::MAX)
 }
 
-impl Usage {
+impl QuotaUsage {
     pub(crate) fn cost(self) -> u64 {
         self.cpu_milli.saturating_add(self.gpus.saturating_mul(GPU_COST))
     }
@@ -124,14 +124,14 @@ impl Ledger {
             usage.cpu_milli = usage.cpu_milli.saturating_add_signed(scaled(spec.requirement.cpu_milli));
             usage.gpus = usage.gpus.saturating_add_signed(scaled(spec.requirement.gpus));
             usage.queued = usage.queued.saturating_add_signed(queued);
-            if *usage == Usage::default() {
+            if *usage == QuotaUsage::default() {
                 all.remove(name);
             }
         }
     }
 
     #[must_use]
-    pub fn of(&self, holder: &Holder) -> Usage {
+    pub fn of(&self, holder: &Holder) -> QuotaUsage {
         match holder {
             Holder::User(name) => self.users.get(name),
             Holder::Project(name) => self.projects.get(name),

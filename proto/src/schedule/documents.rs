@@ -87,7 +87,7 @@ pub enum Verdict {
 /// The newest rows of a schedule. Each is a document in one of a fixed number of slots, so that a tick adds little to
 /// the log and no new document.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct History {
+pub struct TickHistory {
     slots: BTreeMap<String, Row>,
 }
 
@@ -148,7 +148,7 @@ impl Row {
     }
 }
 
-impl History {
+impl TickHistory {
     /// Reads the documents of [`Schedule::history_collection`].
     #[must_use]
     pub fn read(documents: Vec<(String, String)>) -> Self {

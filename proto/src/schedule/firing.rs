@@ -3,7 +3,7 @@
 
 use std::cmp::Reverse;
 
-use super::documents::{History, Overlap, Row, Schedule, Verdict};
+use super::documents::{Overlap, Row, Schedule, TickHistory, Verdict};
 use super::timetable::Timetable;
 use crate::id::{GroupId, NodeId};
 use crate::injected_bug::{self, InjectedBug};
@@ -103,7 +103,7 @@ impl Schedule {
 
     /// A row with `verdict` for each tick until `until_unix_ms` that has none, the oldest first.
     #[must_use]
-    pub fn gap(&self, timetable: &Timetable, history: &History, until_unix_ms: u64, verdict: &Verdict) -> Vec<Row> {
+    pub fn gap(&self, timetable: &Timetable, history: &TickHistory, until_unix_ms: u64, verdict: &Verdict) -> Vec<Row> {
         let until = until_unix_ms.min(self.end_unix_ms.unwrap_or(u64::MAX));
         let ticks = self.ticks_after(timetable, history.last_tick(until_unix_ms));
         let mut ticks: Vec<u64> = ticks.take_while(|&tick| tick <= until).take(COUNTED_MAX).collect();
@@ -120,7 +120,7 @@ impl Schedule {
 
     /// The rows of the ticks that are due, as if all of them were missed.
     #[must_use]
-    pub fn due(&self, timetable: &Timetable, history: &History, now_unix_ms: u64) -> Vec<Row> {
+    pub fn due(&self, timetable: &Timetable, history: &TickHistory, now_unix_ms: u64) -> Vec<Row> {
         if self.paused {
             return Vec::new();
         }
@@ -131,7 +131,7 @@ impl Schedule {
     pub fn decide(
         &self,
         timetable: &Timetable,
-        history: &History,
+        history: &TickHistory,
         now_unix_ms: u64,
         state: impl Fn(GroupId) -> RunState,
     ) -> Orders {
@@ -171,7 +171,7 @@ impl Schedule {
     /// Why it must not start.
     pub fn start_manually(
         &self,
-        history: &History,
+        history: &TickHistory,
         now_unix_ms: u64,
         state: impl Fn(GroupId) -> RunState,
     ) -> Result<Start, Verdict> {

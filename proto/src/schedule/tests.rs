@@ -18,7 +18,7 @@ const LORD_HOWE: &str = "Australia/Lord_Howe";
 struct Log {
     schedule: Schedule,
     timetable: Timetable,
-    history: History,
+    history: TickHistory,
     runs: BTreeMap<GroupId, RunState>,
     is_slow: bool,
     began: u64,
@@ -30,7 +30,7 @@ impl Log {
         let new = Schedule::new(GroupId::v7(began, [7; 10]), "ada".to_owned());
         let schedule = Schedule { pattern: pattern.to_owned(), timezone: zone.to_owned(), ..new };
         let timetable = schedule.timetable().unwrap();
-        Self { schedule, timetable, history: History::default(), runs: BTreeMap::new(), is_slow: false, began }
+        Self { schedule, timetable, history: TickHistory::default(), runs: BTreeMap::new(), is_slow: false, began }
     }
 
     fn state(&self) -> impl Fn(GroupId) -> RunState + use<> {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::documents::{ENDED_MAX, EndedReplica, Replica, ReplicaPhase, ServiceState};
-use super::observed::{Health, JobPhase, Observed, ReplicaJob, Report};
+use super::observed::{Health, JobPhase, Observed, ProbeResult, ReplicaJob};
 use super::rollout::Updates;
 use crate::blob::ContentId;
 use crate::core_io::Now;
@@ -169,7 +169,7 @@ impl Controller {
             .replicas
             .iter()
             .filter(|replica| replica.phase == ReplicaPhase::Ready && Some(replica.revision) != service.shadow);
-        let reports: Vec<&Report> = serving.filter_map(|replica| seen.reports.get(&replica.job)).collect();
+        let reports: Vec<&ProbeResult> = serving.filter_map(|replica| seen.reports.get(&replica.job)).collect();
         let used_at = reports.iter().filter(|report| report.health == Health::Ready);
         let used_at = used_at.map(|report| Timestamp(report.at.0.saturating_sub(report.idle_ms))).max();
         let is_starting = state.replicas.iter().any(|replica| replica.phase == ReplicaPhase::Starting)

@@ -16,7 +16,7 @@ struct Model {
     state: ServiceState,
     revisions: BTreeMap<u32, Revision>,
     jobs: BTreeMap<GroupId, ReplicaJob>,
-    reports: BTreeMap<GroupId, Report>,
+    reports: BTreeMap<GroupId, ProbeResult>,
     nodes: BTreeMap<NodeId, NodeView>,
     wake: String,
     give_back: Option<GroupId>,

@@ -14,5 +14,5 @@ pub use documents::{
     Shares, WAKES, main_revision, read_revisions, revision_document, revisions_of,
 };
 pub use observed::{
-    GIVE_BACK_IDLE_MS, Health, JobPhase, Nodes, Observed, ReplicaJob, Report, SpareReplica, gives_back,
+    GIVE_BACK_IDLE_MS, Health, JobPhase, Nodes, Observed, ProbeResult, ReplicaJob, SpareReplica, gives_back,
 };

@@ -32,7 +32,7 @@ pub struct Observed<'a> {
     /// The jobs of all unfinished replicas with this name, and of those that the state lists.
     pub jobs: &'a BTreeMap<GroupId, ReplicaJob>,
     /// The newest report of each running replica.
-    pub reports: &'a BTreeMap<GroupId, Report>,
+    pub reports: &'a BTreeMap<GroupId, ProbeResult>,
     pub nodes: Nodes<'a>,
     /// A replica whose GPU another job needs.
     pub give_back: Option<GroupId>,
@@ -61,7 +61,7 @@ pub enum JobPhase {
 
 /// The result of asking a replica for its status.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Report {
+pub struct ProbeResult {
     pub at: Timestamp,
     pub health: Health,
     /// Number of requests in it now.

@@ -19,7 +19,7 @@ use super::median::Median;
 use super::population;
 use super::record::{EndReason, Inheritance, Report, SweepRecord, TrialOrder, TrialPlan, TrialRecord};
 use super::space::Params;
-use super::tpe::{Score, Tpe};
+use super::tpe::{Tpe, TrialScore};
 use super::trial::TrialResult;
 use crate::id::NodeId;
 use crate::injected_bug::{self, InjectedBug};
@@ -282,10 +282,10 @@ impl Controller {
         let Some(TrialResult { state, objective, params: Some(params), .. }) = result else { return };
         let score = match (state, record.last_report(), objective) {
             (JobState::Completed, Some((step, report)), _) if record.is_held_back() => {
-                Score::Pruned { step, loss: self.definition.loss(report.value.get()) }
+                TrialScore::Pruned { step, loss: self.definition.loss(report.value.get()) }
             }
-            (JobState::Completed, _, Some((value, _))) => Score::Complete(self.definition.loss(value)),
-            (JobState::Failed, ..) => Score::Failed,
+            (JobState::Completed, _, Some((value, _))) => TrialScore::Complete(self.definition.loss(value)),
+            (JobState::Failed, ..) => TrialScore::Failed,
             _ => return,
         };
         if matches!(self.definition.search, Search::Tpe { .. }) {
@@ -454,7 +454,7 @@ impl Controller {
         const UNFINISHED_MAX: usize = 256;
         let unfinished = self.planned.iter().rev().take(UNFINISHED_MAX).filter_map(|(number, trial)| {
             let report = trial.record.last_report().filter(|_| self.paused.contains(number));
-            let score = report.map_or(Score::Running, |(step, report)| Score::Pruned {
+            let score = report.map_or(TrialScore::Running, |(step, report)| TrialScore::Pruned {
                 step,
                 loss: self.definition.loss(report.value.get()),
             });

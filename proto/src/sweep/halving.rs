@@ -8,7 +8,7 @@ use crate::injected_bug::{self, InjectedBug};
 use crate::track::Float;
 
 /// A result on a rung: the loss and the number of the trial. So ties go to the lower number.
-type Entry = (Float, u32);
+type RungEntry = (Float, u32);
 
 #[derive(Debug)]
 pub(super) struct Halving {
@@ -26,13 +26,13 @@ pub(super) struct Halving {
 #[derive(Debug, Default)]
 struct Rung {
     /// All results, the best first.
-    entries: Vec<Entry>,
+    entries: Vec<RungEntry>,
     /// The results of trials that wait here for a promotion.
-    paused: BTreeSet<Entry>,
+    paused: BTreeSet<RungEntry>,
 }
 
 impl Rung {
-    fn rank(&self, entry: Entry) -> u64 {
+    fn rank(&self, entry: RungEntry) -> u64 {
         self.entries.partition_point(|other| *other < entry) as u64
     }
 }

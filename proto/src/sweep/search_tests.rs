@@ -9,7 +9,7 @@ use super::expression::{Expression, ExpressionError};
 use super::importance::importance;
 use super::random::Random;
 use super::scale::normal_quantile;
-use super::tpe::{Score, Tpe};
+use super::tpe::{Tpe, TrialScore};
 use super::{Definition, Distribution, Parameter, Params, Sampler, Search, Space, sobol};
 use crate::job::IndexRanges;
 
@@ -71,7 +71,7 @@ fn run(definition: &Definition, trials: u32, loss: impl Fn(&Params) -> f64) -> V
     let mut tpe = Tpe::default();
     let trial = |number| {
         let params = tpe.suggest(definition, number, &[]);
-        tpe.observe(params.clone(), Score::Complete(loss(&params)));
+        tpe.observe(params.clone(), TrialScore::Complete(loss(&params)));
         (params.clone(), loss(&params))
     };
     (0..trials).map(trial).collect()
@@ -281,7 +281,7 @@ fn tpe_does_not_depend_on_the_order_of_results_and_learns_from_another_space() {
     let results: Vec<_> = (0..2_000).map(|trial| wider.generate(trial)).collect();
     let suggestions = |results: &mut dyn Iterator<Item = &Params>| {
         let mut tpe = Tpe::default();
-        results.for_each(|params| tpe.observe(params.clone(), Score::Complete((number(params, "x") - 0.7).abs())));
+        results.for_each(|params| tpe.observe(params.clone(), TrialScore::Complete((number(params, "x") - 0.7).abs())));
         assert!(format!("{tpe:?}").matches("gone").count() < 300, "only a part of the results is kept");
         let narrow = definition(TPE, [("x", uniform(0.0, 1.0)), ("new", choice(json!(["a", "b"])))]);
         [0, 1, 2, 3].map(|trial| number(&tpe.suggest(&narrow, trial, &[]), "x"))
@@ -297,11 +297,14 @@ fn tpe_prefers_trials_that_got_further_and_avoids_running_ones() {
     let (mut tpe, at) = (Tpe::default(), |x: f64| params(json!({"x": x})));
     for x in (0..20).map(|n| f64::from(n) / 19.0) {
         let is_end = !(0.01..0.99).contains(&x);
-        tpe.observe(at(x), Score::Pruned { step: if is_end { 9 } else { 1 }, loss: if is_end { 5.0 } else { 1.0 } });
+        tpe.observe(
+            at(x),
+            TrialScore::Pruned { step: if is_end { 9 } else { 1 }, loss: if is_end { 5.0 } else { 1.0 } },
+        );
     }
-    tpe.observe(at(0.5), Score::Complete(f64::INFINITY));
+    tpe.observe(at(0.5), TrialScore::Complete(f64::INFINITY));
     for (busy, free) in [(0.0, 1.0), (1.0, 0.0)] {
-        let running: Vec<_> = (1..9).map(|n| (at((busy - f64::from(n) / 50.0).abs()), Score::Running)).collect();
+        let running: Vec<_> = (1..9).map(|n| (at((busy - f64::from(n) / 50.0).abs()), TrialScore::Running)).collect();
         assert!((0..8).all(|trial| (number(&tpe.suggest(&line, trial, &running), "x") - free).abs() < 0.25));
     }
 }

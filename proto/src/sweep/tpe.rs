@@ -31,7 +31,7 @@ const TRIED_MAX: usize = 16_384;
 
 /// How good a trial is. A smaller loss is better.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Score {
+pub enum TrialScore {
     Complete(f64),
     /// Ranks after all complete trials. A later step is better than any loss at an earlier one.
     Pruned {
@@ -43,7 +43,7 @@ pub enum Score {
     Running,
 }
 
-/// A [`Score`] in a form that sorts the best first.
+/// A [`TrialScore`] in a form that sorts the best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Result { steps_missing: u64, loss: i64 },
@@ -51,13 +51,13 @@ enum Rank {
     Running,
 }
 
-impl From<Score> for Rank {
-    fn from(score: Score) -> Self {
+impl From<TrialScore> for Rank {
+    fn from(score: TrialScore) -> Self {
         let (steps_missing, loss) = match score {
-            Score::Complete(loss) => (0, loss),
-            Score::Pruned { step, loss } => ((u64::MAX - step).max(1), loss),
-            Score::Failed => return Self::Failed,
-            Score::Running => return Self::Running,
+            TrialScore::Complete(loss) => (0, loss),
+            TrialScore::Pruned { step, loss } => ((u64::MAX - step).max(1), loss),
+            TrialScore::Failed => return Self::Failed,
+            TrialScore::Running => return Self::Running,
         };
         // A trial that has diverged must not rank above one that was only pruned.
         if loss.is_nan() || loss == f64::INFINITY {
@@ -82,7 +82,7 @@ pub struct Tpe {
 
 impl Tpe {
     /// Learns from a trial that has ended. Its parameters may come from another space.
-    pub fn observe(&mut self, params: Params, score: Score) {
+    pub fn observe(&mut self, params: Params, score: TrialScore) {
         let (rank, fingerprint, params) = (Rank::from(score), fingerprint(&params), Arc::new(params));
         self.count += 1;
         self.best.insert((rank, fingerprint), params.clone());
@@ -101,7 +101,7 @@ impl Tpe {
 
     /// The parameters of `trial`. `unfinished` contains the trials that are running or paused.
     #[must_use]
-    pub fn suggest(&self, definition: &Definition, trial: u32, unfinished: &[(Params, Score)]) -> Params {
+    pub fn suggest(&self, definition: &Definition, trial: u32, unfinished: &[(Params, TrialScore)]) -> Params {
         let Search::Tpe { startup_trials } = definition.search else { return definition.generate(trial) };
         let sampler = Sampler::new(&definition.space);
         let unfinished: BTreeMap<_, _> =

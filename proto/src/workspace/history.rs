@@ -70,7 +70,7 @@ pub struct Listed {
 
 /// The sessions of a workspace. The order in which a node has learned of them has no effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct History {
+pub struct SessionHistory {
     /// The newest first.
     sessions: Vec<Session>,
 }
@@ -104,7 +104,7 @@ impl Session {
     }
 }
 
-impl History {
+impl SessionHistory {
     pub fn new(sessions: impl IntoIterator<Item = Session>) -> Self {
         let mut sessions: Vec<Session> = sessions.into_iter().collect();
         sessions.sort_by_cached_key(|it| Reverse((it.generation, it.job, it.epoch, it.attempt, it.node)));

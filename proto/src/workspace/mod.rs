@@ -16,7 +16,7 @@ use crate::id::{AttemptId, GroupId, NodeId, hex};
 use crate::job::{GroupSpec, OnLost};
 use crate::placement::PREFERRED;
 use crate::version::from_text;
-pub use history::{History, Listed, Save, Session};
+pub use history::{Listed, Save, Session, SessionHistory};
 pub use idle::{Activity, IdleClock, Idleness};
 pub use names::{CLAIMS, Named, name_events, named};
 
@@ -71,7 +71,7 @@ pub struct StoredWorkspace {
     pub name: String,
     pub workspace: Workspace,
     pub requests: Requests,
-    pub history: History,
+    pub history: SessionHistory,
 }
 
 /// What the job of a workspace says about itself.
@@ -97,7 +97,7 @@ impl StoredWorkspace {
     pub fn new(name: String, workspace: Workspace, documents: Vec<(String, String)>) -> Self {
         let requests = documents.iter().find(|(name, _)| name == REQUESTS).and_then(|(_, text)| from_text(text));
         let sessions = documents.iter().filter_map(|(_, text)| from_text::<Session>(text));
-        Self { name, workspace, requests: requests.unwrap_or_default(), history: History::new(sessions) }
+        Self { name, workspace, requests: requests.unwrap_or_default(), history: SessionHistory::new(sessions) }
     }
 
     #[must_use]

@@ -6,7 +6,7 @@
 use std::error::Error;
 
 use api::sweep_definition::parse;
-use proto::sweep::tpe::{Score, Tpe};
+use proto::sweep::tpe::{Tpe, TrialScore};
 use serde_json::Value;
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -20,7 +20,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         println!("{}", serde_json::to_string(&trials)?);
         let losses: Vec<f64> = serde_json::from_str(&lines.next().ok_or("the losses are missing")??)?;
         for ((tpe, params), loss) in models.iter_mut().zip(trials).zip(losses) {
-            tpe.observe(params, Score::Complete(loss));
+            tpe.observe(params, TrialScore::Complete(loss));
         }
     }
     Ok(())

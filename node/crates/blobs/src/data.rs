@@ -13,7 +13,7 @@ use super::error::{BlobError, PackError};
 use super::pack::{FILES_PER_THREAD, PackProgress, encoded_len_max, set_content, skeleton, unreadable};
 use super::stat_cache::{Stamp, StatCache, now_ns};
 use super::store::{BlobStore, in_parallel};
-use super::survey::{Survey, hash};
+use super::survey::{DirSurvey, hash};
 use super::walk::{Rules, WalkedEntry, WalkedKind, kind_of, walk};
 
 /// Maximum number of entries in a version.
@@ -135,7 +135,7 @@ pub fn survey_data(
     cache: &Path,
     free: u64,
     progress: impl FnMut(PackProgress),
-) -> Result<Survey, PackError> {
+) -> Result<DirSurvey, PackError> {
     let mut listing = Listing::new(path, pattern)?;
     let need = listing.recall(&StatCache::load_file(cache), |_, _| true);
     if need > free {
@@ -146,7 +146,7 @@ pub fn survey_data(
     let _ = listing.cache.save_file(cache);
     read?;
     let dir = if listing.is_file { path.parent().unwrap_or(path).to_owned() } else { listing.root };
-    Ok(Survey { dir, encoded: codec::encode(&listing.manifest), manifest: listing.manifest })
+    Ok(DirSurvey { dir, encoded: codec::encode(&listing.manifest), manifest: listing.manifest })
 }
 
 impl BlobStore {

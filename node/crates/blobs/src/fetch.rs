@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
 use super::error::BlobError;
-use super::plan::Plan;
+use super::plan::FetchPlan;
 use super::session::Session;
 use super::store::BlobStore;
 use super::tree::WHOLE_MAX;
@@ -191,7 +191,7 @@ pub async fn fetch_with<O: OpenStream>(
         let known: u64 = mine.iter().filter_map(|wanted| wanted.size).sum();
         tally.begin(mine.len() as u64, known);
         let reserved = store.inner.space.reserve(store.dir(), known.saturating_sub(held))?;
-        let plan = Plan::new(&mine, order.len().min(PROVIDERS_MAX));
+        let plan = FetchPlan::new(&mine, order.len().min(PROVIDERS_MAX));
         Session::new(store, opener, patience, plan, reserved, &tally, &progress).run(&order).await?;
     }
 }

@@ -18,7 +18,7 @@ const YOUNG: Duration = Duration::from_secs(600);
 
 /// The disk usage of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
+pub struct BlobUsage {
     /// Number of complete blobs.
     pub blobs: u64,
     /// Size of the complete blobs in bytes.
@@ -60,10 +60,10 @@ impl BlobStore {
     ///
     /// # Errors
     /// [`BlobError::Io`].
-    pub fn usage(&self) -> Result<Usage, BlobError> {
+    pub fn usage(&self) -> Result<BlobUsage, BlobError> {
         let blobs = self.list()?;
         let bytes = blobs.iter().map(|(_, meta)| meta.len()).sum();
-        Ok(Usage { blobs: blobs.len() as u64, bytes, partial_bytes: self.partial_bytes()? })
+        Ok(BlobUsage { blobs: blobs.len() as u64, bytes, partial_bytes: self.partial_bytes()? })
     }
 
     /// Returns the size of the incomplete blobs.
@@ -155,9 +155,9 @@ impl BlobStore {
     ///
     /// # Errors
     /// [`BlobError::Io`] if a blob is not readable. An administrator should check the disk in this case.
-    pub fn verify(&self, mut progress: impl FnMut(Usage)) -> Result<Vec<ContentId>, BlobError> {
+    pub fn verify(&self, mut progress: impl FnMut(BlobUsage)) -> Result<Vec<ContentId>, BlobError> {
         let mut damaged = Vec::new();
-        let mut seen = Usage::default();
+        let mut seen = BlobUsage::default();
         for (id, meta) in self.list()? {
             if self.hash_blob(id)? != id {
                 self.remove(id)?;

@@ -48,14 +48,14 @@ pub use archive::{Archived, archive};
 pub use data::{DATA_FILES_MAX, is_small_enough, survey_data};
 pub use error::{BlobError, PackError, UnpackError};
 pub use fetch::{FetchError, FetchProgress, Fetched, OpenStream, Patience, ProviderFailure, Wanted, fetch, fetch_with};
-pub use gc::{Freed, Sweep, SweepUntil, Usage};
+pub use gc::{BlobUsage, Freed, Sweep, SweepUntil};
 pub use outputs::{Outputs, SkipReason, Skipped};
 pub use pack::{PackProgress, Packed};
 pub use serve::{ServeError, serve};
 pub use small::SmallBundle;
 pub use space::{FreeSpace, RESERVE_BYTES};
 pub use store::BlobStore;
-pub use survey::{Survey, survey};
+pub use survey::{DirSurvey, survey};
 pub use wire::PROTOCOL;
 
 #[cfg(test)]

@@ -44,7 +44,7 @@ pub(super) enum Next {
 /// The remaining work of a fetch. The caller must call [`Self::settle`] for all work that it has taken. Otherwise the
 /// plan never ends.
 #[derive(Debug)]
-pub(super) struct Plan {
+pub(super) struct FetchPlan {
     queue: VecDeque<Work>,
     taken: usize,
     /// Providers and the blobs that they do not have.
@@ -52,7 +52,7 @@ pub(super) struct Plan {
     providers: u64,
 }
 
-impl Plan {
+impl FetchPlan {
     /// Creates a plan for `wanted`, which must not contain duplicates. `providers` is the number of nodes.
     pub(super) fn new(wanted: &[Wanted], providers: usize) -> Self {
         let mut queue = VecDeque::new();
@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn small_blobs_are_combined_in_batches() {
         let all: Vec<Wanted> = (0..10_000).map(|number| wanted(number, 100)).collect();
-        let mut plan = Plan::new(&all, 2);
+        let mut plan = FetchPlan::new(&all, 2);
         let mut seen = 0;
         while let Next::Work(Work::Batch(batch)) = plan.take(A) {
             assert!(batch.len() <= WHOLE_IDS_MAX);
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn a_provider_without_a_blob_is_not_asked_for_it_again() {
         let (one, two) = (wanted(1, 5), wanted(2, 5));
-        let mut plan = Plan::new(&[one, two], 2);
+        let mut plan = FetchPlan::new(&[one, two], 2);
         assert_eq!(plan.take(A), Next::Work(Work::Batch(vec![one, two])));
         assert_eq!(plan.take(B), Next::Wait);
         plan.lacks(A, one.id);
@@ -204,7 +204,7 @@ mod tests {
         let size = (1 << 30) + 12_345;
         let id = wanted(1, size).id;
         for providers in [1, 2, 4, 100] {
-            let plan = Plan::new(&[], providers);
+            let plan = FetchPlan::new(&[], providers);
             let missing = [0..5 << 20, 100 << 20..size];
             let pieces = plan.pieces(id, size, &missing);
             let mut joined: Vec<Range<u64>> = Vec::new();

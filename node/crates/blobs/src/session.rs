@@ -22,7 +22,7 @@ use super::fetch::{
 };
 use super::partial::{Partial, Stopped};
 use super::pipe::{copy_from_stream, inbound};
-use super::plan::{Next, Plan, Work};
+use super::plan::{FetchPlan, Next, Work};
 use super::space::Reservation;
 use super::store::BlobStore;
 use super::tree;
@@ -48,13 +48,13 @@ struct Large {
 }
 
 /// Reasons why a worker stopped before the work was complete.
-enum Ended {
+enum StopCause {
     Provider(ProviderFailure),
     Local(BlobError),
 }
 
 /// The result of one request.
-enum Outcome {
+enum RequestOutcome {
     Served,
     Busy,
 }
@@ -66,7 +66,7 @@ pub(super) struct Session<'a, O, P> {
     store: &'a BlobStore,
     opener: &'a O,
     patience: Patience,
-    plan: Mutex<Plan>,
+    plan: Mutex<FetchPlan>,
     /// Notified when work was returned to the plan, or the last work is complete.
     changed: Notify,
     large: Mutex<BTreeMap<ContentId, Arc<Large>>>,
@@ -80,7 +80,7 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
         store: &'a BlobStore,
         opener: &'a O,
         patience: Patience,
-        plan: Plan,
+        plan: FetchPlan,
         reserved: Reservation<'a>,
         tally: &'a Tally,
         progress: &'a P,
@@ -99,11 +99,11 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
         while let Some((node, end)) = workers.next().await {
             match end {
                 Ok(()) => {}
-                Err(Ended::Provider(failure)) => {
+                Err(StopCause::Provider(failure)) => {
                     tracing::debug!(%node, %failure, "giving up a provider");
                     failures.push((node, failure));
                 }
-                Err(Ended::Local(error)) => return Err(self.give_up(error)),
+                Err(StopCause::Local(error)) => return Err(self.give_up(error)),
             }
             if !lock(&self.plan).is_finished() {
                 workers.extend(standby.next().map(start));
@@ -125,7 +125,7 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
     }
 
     /// Executes work with one provider until there is no more work for it.
-    async fn work(&self, node: NodeId) -> Result<(), Ended> {
+    async fn work(&self, node: NodeId) -> Result<(), StopCause> {
         let (mut stream, mut opened, mut busy) = (None, 0, 0);
         while let Some(work) = self.next(node).await {
             let (left, outcome) = self.perform(node, &mut stream, &mut opened, work).await;
@@ -133,13 +133,13 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
             self.changed.notify_waiters();
             (self.progress)(self.tally.progress());
             match outcome {
-                Ok(Outcome::Served) => busy = 0,
-                Ok(Outcome::Busy) if busy < BUSY_MAX => {
+                Ok(RequestOutcome::Served) => busy = 0,
+                Ok(RequestOutcome::Busy) if busy < BUSY_MAX => {
                     busy += 1;
                     sleep(self.patience.busy).await;
                 }
-                Ok(Outcome::Busy) => return Err(Ended::Provider(ProviderFailure::Busy)),
-                Err(Ended::Provider(ProviderFailure::Stream(_))) if opened <= REOPEN_MAX => stream = None,
+                Ok(RequestOutcome::Busy) => return Err(StopCause::Provider(ProviderFailure::Busy)),
+                Err(StopCause::Provider(ProviderFailure::Stream(_))) if opened <= REOPEN_MAX => stream = None,
                 Err(ended) => return Err(ended),
             }
         }
@@ -167,24 +167,24 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
         stream: &mut Option<Stream<O>>,
         opened: &mut u32,
         work: Work,
-    ) -> (Vec<Work>, Result<Outcome, Ended>) {
+    ) -> (Vec<Work>, Result<RequestOutcome, StopCause>) {
         if let Work::Blob { id, size } = work {
             return match self.begin_large(id, size).await {
-                Ok(pieces) => (pieces, Ok(Outcome::Served)),
-                Err(error) => (vec![work], Err(Ended::Local(error))),
+                Ok(pieces) => (pieces, Ok(RequestOutcome::Served)),
+                Err(error) => (vec![work], Err(StopCause::Local(error))),
             };
         }
         let stream = match stream {
             Some(stream) => stream,
             None => match self.open(node, opened).await {
                 Ok(fresh) => stream.insert(fresh),
-                Err(failure) => return (vec![work], Err(Ended::Provider(failure))),
+                Err(failure) => return (vec![work], Err(StopCause::Provider(failure))),
             },
         };
         match work {
             Work::Batch(batch) => self.fetch_batch(node, stream, batch).await,
             Work::Piece { id, size, range } => self.fetch_piece(node, stream, id, size, range).await,
-            Work::Blob { .. } => (Vec::new(), Ok(Outcome::Served)),
+            Work::Blob { .. } => (Vec::new(), Ok(RequestOutcome::Served)),
         }
     }
 
@@ -249,7 +249,7 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
         id: ContentId,
         size: u64,
         range: Range<u64>,
-    ) -> (Vec<Work>, Result<Outcome, Ended>) {
+    ) -> (Vec<Work>, Result<RequestOutcome, StopCause>) {
         let all = || vec![Work::Piece { id, size, range: range.clone() }];
         let large = lock(&self.large).get(&id).cloned().expect("pieces exist only for blobs that were started");
         let request = Request::Range { id, size, start: range.start, end: range.end };
@@ -261,14 +261,14 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
             Ok(Response::Data { size: declared }) if declared == size => {}
             Ok(Response::Data { size: declared } | Response::OtherSize { size: declared }) => {
                 let failure = ProviderFailure::WrongSize { id, declared, expected: Some(size) };
-                return (all(), Err(Ended::Provider(failure)));
+                return (all(), Err(StopCause::Provider(failure)));
             }
             Ok(Response::NotHere) => {
                 lock(&self.plan).lacks(node, id);
-                return (all(), Ok(Outcome::Served));
+                return (all(), Ok(RequestOutcome::Served));
             }
-            Ok(Response::Busy) => return (all(), Ok(Outcome::Busy)),
-            Err(failure) => return (all(), Err(Ended::Provider(failure))),
+            Ok(Response::Busy) => return (all(), Ok(RequestOutcome::Busy)),
+            Err(failure) => return (all(), Err(StopCause::Provider(failure))),
         }
         let (end, result) = self.receive(stream, &large, &range).await;
         let verified = end - range.start;
@@ -277,10 +277,10 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
         if left == 0
             && let Err(error) = self.finish_large(large).await
         {
-            return (Vec::new(), Err(Ended::Local(error)));
+            return (Vec::new(), Err(StopCause::Local(error)));
         }
         let rest = if end < range.end { vec![Work::Piece { id, size, range: end..range.end }] } else { Vec::new() };
-        (rest, result.map(|()| Outcome::Served))
+        (rest, result.map(|()| RequestOutcome::Served))
     }
 
     /// Reads from the network in this task, and hashes and writes on a blocking thread. Returns the end of the verified
@@ -290,7 +290,7 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
         stream: &mut Stream<O>,
         large: &Arc<Large>,
         range: &Range<u64>,
-    ) -> (u64, Result<(), Ended>) {
+    ) -> (u64, Result<(), StopCause>) {
         let id = large.partial.id;
         let (chunks, reader) = inbound();
         let (writing, wanted) = (large.clone(), range.clone());
@@ -310,10 +310,10 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
         self.tally.received.fetch_add(end - range.start, Ordering::Relaxed);
         let result = match (stopped, poured) {
             (Ok(()), _) => Ok(()),
-            (Err(Stopped::Disk(error)), _) => Err(Ended::Local(error)),
-            (Err(Stopped::HashMismatch), _) => Err(Ended::Provider(ProviderFailure::WrongBytes(id))),
-            (Err(Stopped::Short), Err(error)) => Err(Ended::Provider(broken(error))),
-            (Err(Stopped::Short), Ok(())) => Err(Ended::Provider(ProviderFailure::WrongBytes(id))),
+            (Err(Stopped::Disk(error)), _) => Err(StopCause::Local(error)),
+            (Err(Stopped::HashMismatch), _) => Err(StopCause::Provider(ProviderFailure::WrongBytes(id))),
+            (Err(Stopped::Short), Err(error)) => Err(StopCause::Provider(broken(error))),
+            (Err(Stopped::Short), Ok(())) => Err(StopCause::Provider(ProviderFailure::WrongBytes(id))),
         };
         (end, result)
     }
@@ -325,7 +325,7 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
         node: NodeId,
         stream: &mut Stream<O>,
         batch: Vec<Wanted>,
-    ) -> (Vec<Work>, Result<Outcome, Ended>) {
+    ) -> (Vec<Work>, Result<RequestOutcome, StopCause>) {
         let (send, receive) = mpsc::channel(SMALL_MAX);
         let store = self.store.clone();
         let disk = tokio::task::spawn_blocking(move || store_small(&store, receive));
@@ -347,7 +347,7 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
         let left = if left.is_empty() { Vec::new() } else { vec![Work::Batch(left)] };
         match (stopped, received) {
             (Err(ended), _) => (left, Err(ended)),
-            (Ok(()), Err(failure)) => (left, Err(Ended::Provider(failure))),
+            (Ok(()), Err(failure)) => (left, Err(StopCause::Provider(failure))),
             (Ok(()), Ok(outcome)) => (left, Ok(outcome)),
         }
     }
@@ -359,8 +359,8 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
         stream: &mut Stream<O>,
         batch: &[Wanted],
         send: mpsc::Sender<(ContentId, Vec<u8>)>,
-    ) -> Result<Outcome, ProviderFailure> {
-        let mut outcome = Outcome::Served;
+    ) -> Result<RequestOutcome, ProviderFailure> {
+        let mut outcome = RequestOutcome::Served;
         for &Wanted { id, size: expected } in batch {
             match self.answer(stream).await? {
                 Response::Data { size } if expected.map_or(size <= UNSIZED_MAX, |expected| expected == size) => {
@@ -373,7 +373,7 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
                     return Err(ProviderFailure::WrongSize { id, declared, expected });
                 }
                 Response::NotHere => lock(&self.plan).lacks(node, id),
-                Response::Busy => outcome = Outcome::Busy,
+                Response::Busy => outcome = RequestOutcome::Busy,
             }
         }
         Ok(outcome)
@@ -401,14 +401,14 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
 fn store_small(
     store: &BlobStore,
     mut blobs: mpsc::Receiver<(ContentId, Vec<u8>)>,
-) -> (BTreeMap<ContentId, u64>, Result<(), Ended>) {
+) -> (BTreeMap<ContentId, u64>, Result<(), StopCause>) {
     let mut stored = BTreeMap::new();
     while let Some((id, bytes)) = blobs.blocking_recv() {
         if ContentId::of(&bytes) != id {
-            return (stored, Err(Ended::Provider(ProviderFailure::WrongBytes(id))));
+            return (stored, Err(StopCause::Provider(ProviderFailure::WrongBytes(id))));
         }
         if let Err(error) = store.put_hashed(id, &bytes) {
-            return (stored, Err(Ended::Local(error)));
+            return (stored, Err(StopCause::Local(error)));
         }
         stored.insert(id, bytes.len() as u64);
     }

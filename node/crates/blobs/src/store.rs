@@ -49,10 +49,10 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// A directory of blobs. Clones are cheap and share the same store.
 #[derive(Clone)]
 pub struct BlobStore {
-    pub(super) inner: Arc<Inner>,
+    pub(super) inner: Arc<BlobStoreInner>,
 }
 
-pub(super) struct Inner {
+pub(super) struct BlobStoreInner {
     dir: PathBuf,
     pub(super) space: Space,
     /// Locked for reading while a blob is renewed, and for writing while one is removed. This prevents the removal of a
@@ -97,7 +97,7 @@ impl BlobStore {
     /// # Errors
     /// The same as for [`BlobStore::open`].
     pub fn open_with(dir: &Path, free_space: FreeSpace) -> Result<Self, BlobError> {
-        let inner = Inner {
+        let inner = BlobStoreInner {
             dir: dir.to_owned(),
             space: Space::new(free_space),
             gate: RwLock::new(()),

@@ -18,7 +18,7 @@ use super::walk::{Rules, WalkedEntry, WalkedKind, walk};
 
 /// The result of [`survey`].
 #[derive(Debug)]
-pub struct Survey {
+pub struct DirSurvey {
     /// The canonical path of the directory.
     pub dir: PathBuf,
     pub manifest: Manifest,
@@ -39,7 +39,7 @@ pub fn survey(
     cache: &Path,
     free: u64,
     mut progress: impl FnMut(PackProgress),
-) -> Result<Survey, PackError> {
+) -> Result<DirSurvey, PackError> {
     let dir = existing_directory(dir)?;
     let taken_ns = now_ns();
     let found = walk(&dir, Rules::Bundle, Err)?;
@@ -85,7 +85,7 @@ pub fn survey(
         let _ = fresh.save_file(cache);
     }
     let encoded = codec::encode(&manifest);
-    Ok(Survey { dir, manifest, encoded })
+    Ok(DirSurvey { dir, manifest, encoded })
 }
 
 /// Hashes a file that may change meanwhile.

@@ -31,7 +31,7 @@ const UNSAVED_SUFFIX: &str = ".unsaved";
 
 /// The limits of one save.
 #[derive(Clone, Copy)]
-struct Limits {
+struct SaveLimits {
     files: usize,
     bytes: u64,
 }
@@ -73,7 +73,7 @@ impl BlobStore {
         volatile: &Path,
         limit_bytes: u64,
     ) -> Result<Outputs, PackError> {
-        self.save_within(dir, previous, volatile, Limits { files: FILES_MAX, bytes: limit_bytes })
+        self.save_within(dir, previous, volatile, SaveLimits { files: FILES_MAX, bytes: limit_bytes })
     }
 
     fn save_within(
@@ -81,7 +81,7 @@ impl BlobStore {
         dir: &Path,
         previous: &Manifest,
         volatile: &Path,
-        limits: Limits,
+        limits: SaveLimits,
     ) -> Result<Outputs, PackError> {
         let (mut saving, mut chosen) = (Saving::open(self, dir)?, Chosen::default());
         let (found, _) = saving.walk(dir, volatile)?;
@@ -104,7 +104,7 @@ impl BlobStore {
             // A directory that cannot fit leaves room for the files that the user makes later.
             let is_crowded = parents(&entry.path).any(|parent| crowds.contains(parent));
             let files = limits.files - if is_crowded { limits.files / 10 } else { 0 };
-            let mut result = chosen.admit(one, Limits { files, ..limits });
+            let mut result = chosen.admit(one, SaveLimits { files, ..limits });
             if let (Ok(file), WalkedKind::File { stamp, .. }) = (&mut result, &entry.kind)
                 && let Err(reason) = saving.read(file, stamp)?
             {
@@ -243,7 +243,7 @@ fn merge(left: &Path, dir: &Path, unneeded: &BTreeSet<String>, is_outdated: impl
 
 impl Chosen {
     /// The only file of `one`, if the save has room for it and for its name.
-    fn admit(&self, mut one: Manifest, limits: Limits) -> Result<ManifestFile, SkipReason> {
+    fn admit(&self, mut one: Manifest, limits: SaveLimits) -> Result<ManifestFile, SkipReason> {
         let encoded_len = encoded_len_max(&one);
         one.check().map_err(|_| SkipReason::CannotTravel)?;
         let file = one.files.pop().ok_or(SkipReason::CannotTravel)?;
@@ -401,7 +401,7 @@ mod tests {
 
         /// The manifest of a save with at most 20 files and 100 bytes, and the skipped paths.
         fn save(&self, dir: &str, previous: &Manifest) -> (Manifest, Vec<String>) {
-            let limits = Limits { files: 20, bytes: 100 };
+            let limits = SaveLimits { files: 20, bytes: 100 };
             let saved = self.1.save_within(&self.path(dir), previous, self.0.path(), limits).unwrap();
             (saved.manifest, saved.skipped.into_iter().map(|it| it.path).collect())
         }

@@ -5,7 +5,7 @@
 //! and `close` are asynchronous. All other functions are ordinary ones, so they cannot wait for another task.
 //!
 //! Inputs are commands (`event_loop.rs`), network events, events of the runner and finished work. The loop ends
-//! with `Command::Shutdown`.
+//! with `LoopCommand::Shutdown`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -36,9 +36,9 @@ use crate::cluster::exclusion::{Exclusion, Membership};
 use crate::cluster::net_orders::NetOrders;
 use crate::cluster::peers::Peers;
 use crate::context::{CLUSTER_LOG_TARGET, Context, NodeNews, unix_ms};
-use crate::event_loop::{Command, CommandInbox, ViewSnapshot};
+use crate::event_loop::{CommandInbox, LoopCommand, ViewSnapshot};
 use crate::jobs::Jobs;
-use crate::jobs::attempts::{Attempts, Done, STOP_GRACE};
+use crate::jobs::attempts::{AttemptUpdate, LocalAttempts, STOP_GRACE};
 use crate::jobs::directories::take_unneeded_dirs;
 use crate::machine::Machine;
 use crate::peer_messages::encode_control_message;
@@ -68,7 +68,7 @@ const INTERRUPT_MAX: Duration = STOP_GRACE.saturating_add(Duration::from_secs(3)
 pub(crate) const SERVED_MAX: usize = 256;
 
 /// The event loop and everything that it owns.
-pub(crate) struct Actor {
+pub(crate) struct LoopActor {
     pub(crate) core: Core,
     pub(crate) context: Arc<Context>,
     pub(crate) membership: Arc<Membership>,
@@ -76,23 +76,23 @@ pub(crate) struct Actor {
     pub(crate) archives: Arc<Archives>,
     pub(crate) cache: Arc<Cache>,
     pub(crate) jobs: Arc<Jobs>,
-    pub(crate) attempts: Attempts,
+    pub(crate) attempts: LocalAttempts,
     pub(crate) machine: Machine,
     pub(crate) admission: Admission,
     pub(crate) commands: CommandInbox,
     pub(crate) net: NetEvents,
     pub(crate) runner: RunnerEvents,
-    pub(crate) done: mpsc::UnboundedReceiver<Done>,
+    pub(crate) done: mpsc::UnboundedReceiver<AttemptUpdate>,
     pub(crate) reports: (mpsc::UnboundedSender<TaskReport>, mpsc::UnboundedReceiver<TaskReport>),
     pub(crate) net_orders: NetOrders,
     pub(crate) peers: Peers,
     pub(crate) started: Instant,
-    pub(crate) state: State,
+    pub(crate) state: LoopState,
 }
 
 /// State that the loop keeps between turns.
 #[derive(Default)]
-pub(crate) struct State {
+pub(crate) struct LoopState {
     requests: u64,
     waiting: BTreeMap<RequestId, PendingRequest>,
     wake: Option<Timestamp>,
@@ -129,7 +129,7 @@ enum PendingRequest {
     Write(oneshot::Sender<Result<(), RequestError>>),
 }
 
-impl Actor {
+impl LoopActor {
     /// Runs until the node shuts down.
     pub(crate) async fn run(mut self) {
         let mut refresh = tokio::time::interval(REFRESH_EVERY);
@@ -414,22 +414,22 @@ impl Actor {
         self.state.inputs.push(Input::Write { request, event });
     }
 
-    fn on_command(&mut self, command: Command) {
+    fn on_command(&mut self, command: LoopCommand) {
         match command {
-            Command::Submit { group, spec, inline, reply } => {
+            LoopCommand::Submit { group, spec, inline, reply } => {
                 self.note_bundle(spec.bundle);
                 let request = self.expect(PendingRequest::Submit(reply));
                 self.state.inputs.push(Input::Submit { request, group, spec, inline });
             }
-            Command::Write { event, reply } => {
+            LoopCommand::Write { event, reply } => {
                 let request = self.expect(PendingRequest::Write(reply));
                 self.state.inputs.push(Input::Write { request, event });
             }
-            Command::WriteAll { first, last, reply } => {
+            LoopCommand::WriteAll { first, last, reply } => {
                 first.into_iter().for_each(|event| self.write(event));
-                self.on_command(Command::Write { event: last, reply });
+                self.on_command(LoopCommand::Write { event: last, reply });
             }
-            Command::RemoveMember { node, keep_jobs, reply } => {
+            LoopCommand::RemoveMember { node, keep_jobs, reply } => {
                 let event = self.admission.remove(self.core.view(), node, keep_jobs);
                 self.peers.forget(node);
                 let request = self.expect(PendingRequest::Write(reply));
@@ -437,27 +437,27 @@ impl Actor {
                 self.write(event);
                 self.stop_jobs_of_expelled();
             }
-            Command::View(reply) => drop(reply.send(self.snapshot())),
-            Command::Explain { job, reply } => drop(reply.send(self.core.explain(job))),
-            Command::Unfinished(reply) => drop(reply.send(Unfinished::of(self.core.view()))),
-            Command::Ledger(reply) => drop(reply.send(self.core.view().ledger.clone())),
-            Command::RefreshCapacity(reply) => {
+            LoopCommand::View(reply) => drop(reply.send(self.snapshot())),
+            LoopCommand::Explain { job, reply } => drop(reply.send(self.core.explain(job))),
+            LoopCommand::Unfinished(reply) => drop(reply.send(Unfinished::of(self.core.view()))),
+            LoopCommand::Ledger(reply) => drop(reply.send(self.core.view().ledger.clone())),
+            LoopCommand::RefreshCapacity(reply) => {
                 self.refresh_capacity();
                 let _ = reply.send(());
             }
-            Command::Pause(paused, reply) => {
+            LoopCommand::Pause(paused, reply) => {
                 let accepting = if paused { Accepting::Paused } else { Accepting::Yes };
                 self.state.inputs.push(Input::Accepting(accepting));
                 let _ = reply.send(());
             }
-            Command::Invite { ttl, revoke, reply } => {
+            LoopCommand::Invite { ttl, revoke, reply } => {
                 if revoke {
                     let event = self.admission.change_secret(self.core.view());
                     self.write(event);
                 }
                 let _ = reply.send(self.ticket(ttl));
             }
-            Command::Shutdown { jobs, reply } => self.begin_shutdown(jobs, reply),
+            LoopCommand::Shutdown { jobs, reply } => self.begin_shutdown(jobs, reply),
         }
     }
 
@@ -630,7 +630,7 @@ impl Actor {
         self.on_reports(reports);
     }
 
-    fn on_done(&mut self, done: Done) {
+    fn on_done(&mut self, done: AttemptUpdate) {
         let mut reports = Vec::new();
         self.attempts.on_done(done, &mut reports);
         self.on_reports(reports);

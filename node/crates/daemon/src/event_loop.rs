@@ -18,13 +18,13 @@ use crate::error::{ANSWER_MAX, NodeError};
 use crate::unfinished::Unfinished;
 
 /// Sends commands to the event loop.
-pub(crate) struct EventLoop(pub(crate) mpsc::Sender<Command>);
+pub(crate) struct EventLoop(pub(crate) mpsc::Sender<LoopCommand>);
 
 /// Receives the commands of the [`EventLoop`].
-pub(crate) type CommandInbox = mpsc::Receiver<Command>;
+pub(crate) type CommandInbox = mpsc::Receiver<LoopCommand>;
 
 /// A request to the event loop.
-pub(crate) enum Command {
+pub(crate) enum LoopCommand {
     Submit {
         group: GroupId,
         spec: Box<GroupSpec>,
@@ -107,17 +107,17 @@ impl ViewSnapshot {
 impl EventLoop {
     /// Appends an event that any node may write.
     pub(crate) async fn write(&self, event: Event) -> Result<(), NodeError> {
-        Ok(self.ask(|reply| Command::Write { event, reply }).await??)
+        Ok(self.ask(|reply| LoopCommand::Write { event, reply }).await??)
     }
 
     /// Appends several events in their order. All but the first usually share one log entry.
     pub(crate) async fn write_all(&self, mut events: Vec<Event>) -> Result<(), NodeError> {
         let Some(last) = events.pop() else { return Ok(()) };
-        Ok(self.ask(|reply| Command::WriteAll { first: events, last, reply }).await??)
+        Ok(self.ask(|reply| LoopCommand::WriteAll { first: events, last, reply }).await??)
     }
 
     pub(crate) async fn view(&self) -> Result<ViewSnapshot, NodeError> {
-        self.ask(Command::View).await
+        self.ask(LoopCommand::View).await
     }
 
     /// The connected nodes, from which blobs can be fetched.
@@ -138,8 +138,8 @@ impl EventLoop {
     }
 
     /// Sends a command to the event loop and waits for the reply.
-    pub(crate) async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Result<T, NodeError> {
-        let (reply, answered) = oneshot::channel();
+    pub(crate) async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> LoopCommand) -> Result<T, NodeError> {
+        let (reply, replied) = oneshot::channel();
         self.0.send(command(reply)).await.map_err(|_| NodeError::Closing)?;
         let answered = tokio::time::timeout(ANSWER_MAX, answered).await.map_err(|_| NodeError::Timeout)?;
         answered.map_err(|_| NodeError::Closing)

@@ -19,7 +19,7 @@ use crate::cluster::exclusion::Membership;
 use crate::context::{Context, NodeNews};
 use crate::counters::Counters;
 use crate::error::NodeError;
-use crate::event_loop::{Command, ViewSnapshot};
+use crate::event_loop::{LoopCommand, ViewSnapshot};
 use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::requests::Accepted;
@@ -191,7 +191,7 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError`].
     pub async fn shutdown(&self, jobs: bool) -> Result<(), NodeError> {
-        self.context.event_loop.ask(|reply| Command::Shutdown { jobs, reply }).await
+        self.context.event_loop.ask(|reply| LoopCommand::Shutdown { jobs, reply }).await
     }
 
     /// # Errors

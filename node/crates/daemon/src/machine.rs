@@ -18,11 +18,11 @@ pub(crate) struct Machine {
     engine_labels: Arc<Mutex<BTreeMap<String, String>>>,
     last: Arc<Mutex<Capacity>>,
     python: Arc<OnceLock<String>>,
-    limits: Arc<Mutex<Limits>>,
+    limits: Arc<Mutex<MachineLimits>>,
 }
 
 /// The limits of the owner.
-struct Limits {
+struct MachineLimits {
     at_start: Caps,
     now: Caps,
     /// What the machine offers under new limits. [`Machine::refresh`] reports it.
@@ -35,7 +35,7 @@ impl Machine {
         let inventory = Inventory::new(caps, home);
         let mut capacity = inventory.probe();
         capacity.labels.clone_from(&labels);
-        let limits = Arc::new(Mutex::new(Limits { at_start: caps, now: caps, unreported: None }));
+        let limits = Arc::new(Mutex::new(MachineLimits { at_start: caps, now: caps, unreported: None }));
         let last = Arc::new(Mutex::new(capacity));
         Self {
             inventory: Arc::new(inventory),
@@ -47,7 +47,7 @@ impl Machine {
         }
     }
 
-    fn limits(&self) -> MutexGuard<'_, Limits> {
+    fn limits(&self) -> MutexGuard<'_, MachineLimits> {
         self.limits.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -8,7 +8,7 @@ use proto::people::{AccessError, Actor, Key, Ledger, Level, PEOPLE, Policy};
 use tokio::sync::watch;
 
 use crate::error::NodeError;
-use crate::event_loop::Command;
+use crate::event_loop::LoopCommand;
 use crate::handle::NodeHandle;
 
 impl NodeHandle {
@@ -47,7 +47,7 @@ impl NodeHandle {
     /// # Errors
     /// [`NodeError`].
     pub async fn ledger(&self) -> Result<Ledger, NodeError> {
-        self.context.event_loop.ask(Command::Ledger).await
+        self.context.event_loop.ask(LoopCommand::Ledger).await
     }
 
     /// Checks whether the quotas allow a submission.

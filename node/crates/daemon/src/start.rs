@@ -15,7 +15,7 @@ use proto::{Core, NodeId};
 use tokio::sync::{Semaphore, broadcast, mpsc};
 use tokio::time::Instant;
 
-use crate::actor::{Actor, SERVED_MAX, State};
+use crate::actor::{LoopActor, LoopState, SERVED_MAX};
 use crate::archive;
 use crate::archive::Archives;
 use crate::blob_link::BlobLink;
@@ -35,7 +35,7 @@ use crate::event_loop::EventLoop;
 use crate::handle::NodeHandle;
 use crate::home::Home;
 use crate::jobs::accounts::{self, Accounts};
-use crate::jobs::attempts::Attempts;
+use crate::jobs::attempts::LocalAttempts;
 use crate::jobs::tokens::JobTokens;
 use crate::jobs::tracking;
 use crate::jobs::{Jobs, Programs};
@@ -277,9 +277,9 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         seed: rand::random(),
     });
     let net_orders = NetOrders::start(node.context.net.clone());
-    let actor = Actor {
+    let actor = LoopActor {
         core,
-        attempts: Attempts::new(node.jobs.clone(), runner, done),
+        attempts: LocalAttempts::new(node.jobs.clone(), runner, done),
         machine,
         admission: Admission::new(node.context.clone(), node.membership.clone(), net_orders.clone(), cluster, removed),
         net_orders,
@@ -290,7 +290,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         reports: mpsc::unbounded_channel(),
         peers: Peers::load(config.home.peers()),
         started: Instant::now(),
-        state: State::default(),
+        state: LoopState::default(),
         context: node.context.clone(),
         membership: node.membership.clone(),
         replication: node.replication.clone(),
@@ -433,7 +433,12 @@ fn removed_members(recovered: &Recovered) -> BTreeSet<NodeId> {
     removed.collect()
 }
 
-async fn net_config(config: &Config, cluster: &Cluster, identity: net::Identity, recovered: &Recovered) -> NetConfig {
+async fn net_config(
+    config: &Config,
+    cluster: &Cluster,
+    identity: net::NetIdentity,
+    recovered: &Recovered,
+) -> NetConfig {
     let multiaddr = |addr: &std::net::SocketAddr, port: u16| net::multiaddr_of((addr.ip(), port).into());
     let mut listen = Vec::with_capacity(config.listen.len());
     for addr in &config.listen {

@@ -21,7 +21,7 @@ use proto::AttemptId;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::time::sleep;
 
-use super::link::Link;
+use super::link::RunnerLink;
 pub use super::link::{RunnerError, RunnerLaunch};
 use super::protocol::{
     AttemptStatus, BATCH_MAX, Event, ITEMS_MAX, JobOrder, ShutdownWhen, ToDaemon, ToRunner, VERSION_WITH_PAUSES,
@@ -44,7 +44,7 @@ pub struct RunnerHandle {
 pub struct RunnerEvents {
     launch: RunnerLaunch,
     outgoing: Arc<Mutex<Outgoing>>,
-    state: State,
+    state: ClientState,
     ready: VecDeque<RunnerEvent>,
     /// The received part of a list, until its last frame arrives.
     listed: Vec<AttemptStatus>,
@@ -68,9 +68,9 @@ pub enum RunnerEvent {
     Gone,
 }
 
-enum State {
-    Linked(Link),
-    Connecting(Pin<Box<dyn Future<Output = Link> + Send>>),
+enum ClientState {
+    Linked(RunnerLink),
+    Connecting(Pin<Box<dyn Future<Output = RunnerLink> + Send>>),
     Over,
 }
 
@@ -96,7 +96,7 @@ impl RunnerHandle {
         let mut events = RunnerEvents {
             launch,
             outgoing: Arc::clone(&outgoing),
-            state: State::Over,
+            state: ClientState::Over,
             ready: VecDeque::new(),
             listed: Vec::new(),
         };
@@ -236,12 +236,12 @@ impl RunnerEvents {
                 return Some(event);
             }
             match &mut self.state {
-                State::Over => return None,
-                State::Connecting(connecting) => {
+                ClientState::Over => return None,
+                ClientState::Connecting(connecting) => {
                     let link = connecting.await;
                     self.adopt(link);
                 }
-                State::Linked(link) => {
+                ClientState::Linked(link) => {
                     let outgoing = &self.outgoing;
                     let result = tokio::select! {
                         biased;
@@ -257,7 +257,7 @@ impl RunnerEvents {
         }
     }
 
-    fn adopt(&mut self, mut link: Link) {
+    fn adopt(&mut self, mut link: RunnerLink) {
         {
             let mut outgoing = lock(&self.outgoing);
             outgoing.writer = Some(Arc::clone(&link.writer));
@@ -269,7 +269,7 @@ impl RunnerEvents {
         if !early.is_empty() {
             self.ready.push_back(RunnerEvent::Progress(early));
         }
-        self.state = State::Linked(link);
+        self.state = ClientState::Linked(link);
     }
 
     fn on_message(&mut self, message: ToDaemon) {
@@ -294,7 +294,8 @@ impl RunnerEvents {
         };
         self.listed.clear();
         self.ready.push_back(RunnerEvent::Gone);
-        self.state = if is_last { State::Over } else { State::Connecting(Box::pin(reconnect(self.launch.clone()))) };
+        self.state =
+            if is_last { ClientState::Over } else { ClientState::Connecting(Box::pin(reconnect(self.launch.clone()))) };
     }
 }
 
@@ -351,7 +352,7 @@ async fn flush(outgoing: &Mutex<Outgoing>) -> Result<(), RunnerError> {
 }
 
 /// Tries to connect until it succeeds.
-async fn reconnect(launch: RunnerLaunch) -> Link {
+async fn reconnect(launch: RunnerLaunch) -> RunnerLink {
     let mut pause = RETRY_MIN;
     loop {
         match launch.open().await {

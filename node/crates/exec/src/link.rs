@@ -85,7 +85,7 @@ pub enum RunnerError {
 }
 
 /// A connection after the handshake.
-pub(super) struct Link {
+pub(super) struct RunnerLink {
     reader: OwnedReadHalf,
     pub(super) writer: Arc<OwnedWriteHalf>,
     /// The agreed protocol version.
@@ -107,7 +107,7 @@ fn is_broken(error: &io::Error) -> bool {
 impl RunnerLaunch {
     /// Connects to the runner, and starts one if none is listening. The future can be dropped at any time. A runner
     /// that was already started keeps running, and the next call connects to it.
-    pub(super) async fn open(&self) -> Result<Link, RunnerError> {
+    pub(super) async fn open(&self) -> Result<RunnerLink, RunnerError> {
         let deadline = Instant::now() + HANDOVER_TIME;
         loop {
             match self.connect().await {
@@ -170,16 +170,16 @@ impl RunnerLaunch {
         Err(RunnerError::NotReady(format!("{} ({status})", errors.trim())))
     }
 
-    async fn handshake(&self, stream: UnixStream) -> Result<Link, RunnerError> {
+    async fn handshake(&self, stream: UnixStream) -> Result<RunnerLink, RunnerError> {
         let socket = self.files.socket();
-        match timeout(HANDSHAKE_TIME, Link::shake_hands(stream, socket.clone())).await {
+        match timeout(HANDSHAKE_TIME, RunnerLink::shake_hands(stream, socket.clone())).await {
             Ok(link) => link,
             Err(_) => Err(RunnerError::Io { socket, source: io::ErrorKind::TimedOut.into() }),
         }
     }
 }
 
-impl Link {
+impl RunnerLink {
     async fn shake_hands(stream: UnixStream, socket: PathBuf) -> Result<Self, RunnerError> {
         let (mut reader, mut writer) = stream.into_split();
         let failed = |source| RunnerError::Io { socket: socket.clone(), source };

@@ -308,7 +308,7 @@ pub enum ProtocolError {
 
 /// A frame in a receive buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Frame<'a> {
+pub struct BufferedFrame<'a> {
     /// Version of the body's layout.
     pub version: u16,
     /// The encoded message.
@@ -411,17 +411,17 @@ pub fn put_frame<T: Serialize>(out: &mut Vec<u8>, version: u16, message: &T) -> 
 /// # Errors
 /// [`ProtocolError::TooLong`] if the frame is larger than `max`, or [`ProtocolError::TooShort`]. The caller should
 /// close the stream.
-pub fn take_frame(buffer: &[u8], max: usize) -> Result<Option<Frame<'_>>, ProtocolError> {
+pub fn take_frame(buffer: &[u8], max: usize) -> Result<Option<BufferedFrame<'_>>, ProtocolError> {
     let Parsed::Body(frame) = frames::parse(buffer, max)? else { return Ok(None) };
     let (&version, body) = frame.split_first_chunk().ok_or(ProtocolError::TooShort(frame.len()))?;
-    Ok(Some(Frame { version: u16::from_le_bytes(version), body, used: HEADER_BYTES + frame.len() }))
+    Ok(Some(BufferedFrame { version: u16::from_le_bytes(version), body, used: HEADER_BYTES + frame.len() }))
 }
 
 /// Decodes a handshake message of type `T`.
 ///
 /// # Errors
 /// [`ProtocolError::Version`] and [`ProtocolError::Body`].
-pub fn decode_handshake<T: DeserializeOwned>(frame: Frame<'_>) -> Result<T, ProtocolError> {
+pub fn decode_handshake<T: DeserializeOwned>(frame: BufferedFrame<'_>) -> Result<T, ProtocolError> {
     check_version(frame, HANDSHAKE)?;
     decode(frame.body)
 }
@@ -430,7 +430,7 @@ pub fn decode_handshake<T: DeserializeOwned>(frame: Frame<'_>) -> Result<T, Prot
 ///
 /// # Errors
 /// [`ProtocolError::Version`] and [`ProtocolError::Body`].
-pub fn decode_to_runner(frame: Frame<'_>, agreed: u16) -> Result<ToRunner, ProtocolError> {
+pub fn decode_to_runner(frame: BufferedFrame<'_>, agreed: u16) -> Result<ToRunner, ProtocolError> {
     check_version(frame, agreed)?;
     match frame.version {
         1..=3 => decode(frame.body),
@@ -442,7 +442,7 @@ pub fn decode_to_runner(frame: Frame<'_>, agreed: u16) -> Result<ToRunner, Proto
 ///
 /// # Errors
 /// [`ProtocolError::Version`] and [`ProtocolError::Body`].
-pub fn decode_to_daemon(frame: Frame<'_>, agreed: u16) -> Result<ToDaemon, ProtocolError> {
+pub fn decode_to_daemon(frame: BufferedFrame<'_>, agreed: u16) -> Result<ToDaemon, ProtocolError> {
     check_version(frame, agreed)?;
     match frame.version {
         1..=3 => decode(frame.body),
@@ -450,7 +450,7 @@ pub fn decode_to_daemon(frame: Frame<'_>, agreed: u16) -> Result<ToDaemon, Proto
     }
 }
 
-fn check_version(frame: Frame<'_>, wanted: u16) -> Result<(), ProtocolError> {
+fn check_version(frame: BufferedFrame<'_>, wanted: u16) -> Result<(), ProtocolError> {
     if frame.version == wanted { Ok(()) } else { Err(ProtocolError::Version { found: frame.version, wanted }) }
 }
 
@@ -547,7 +547,7 @@ mod tests {
             take_frame(b"GET / HTTP/1.1", HANDSHAKE_MAX),
             Err(ProtocolError::TooLong { len: 0x2054_4547, max: HANDSHAKE_MAX })
         );
-        let body = |body| Frame { version: 1, body, used: 0 };
+        let body = |body| BufferedFrame { version: 1, body, used: 0 };
         // A vector that claims to have 2^32 orders, an unknown message, and one byte too many.
         for bytes in [&[0, 253, 0, 0, 0, 0, 1, 0, 0, 0][..], &[77], &[2, 0]] {
             assert_eq!(decode_to_runner(body(bytes), 1), Err(ProtocolError::Body));
@@ -643,7 +643,7 @@ mod tests {
     }
 
     /// Decodes `bytes` as exactly one frame.
-    fn whole(bytes: &[u8]) -> Option<Frame<'_>> {
+    fn whole(bytes: &[u8]) -> Option<BufferedFrame<'_>> {
         take_frame(bytes, FRAME_MAX).ok().flatten().filter(|frame| frame.used == bytes.len())
     }
 

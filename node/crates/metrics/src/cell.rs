@@ -9,7 +9,7 @@ const OFFSET: u64 = TEXT - 1;
 
 /// The decoded value of a cell.
 #[derive(Debug, PartialEq)]
-pub(super) enum Reading {
+pub(super) enum CellValue {
     Number(f64),
     Bool(bool),
     /// The position of the text.
@@ -29,11 +29,11 @@ pub(super) fn of_text(offset: u64) -> u64 {
     MARK | TEXT | offset & OFFSET
 }
 
-pub(super) fn decode(bits: u64) -> Reading {
+pub(super) fn decode(bits: u64) -> CellValue {
     match (bits & MARKED == MARK, bits & TEXT != 0) {
-        (false, _) => Reading::Number(f64::from_bits(bits)),
-        (true, false) => Reading::Bool(bits & 1 == 1),
-        (true, true) => Reading::Text(bits & OFFSET),
+        (false, _) => CellValue::Number(f64::from_bits(bits)),
+        (true, false) => CellValue::Bool(bits & 1 == 1),
+        (true, true) => CellValue::Text(bits & OFFSET),
     }
 }
 
@@ -44,7 +44,7 @@ pub(super) fn rank(bits: u64) -> f64 {
         return value;
     }
     match decode(bits) {
-        Reading::Bool(value) => f64::from(u8::from(value)),
+        CellValue::Bool(value) => f64::from(u8::from(value)),
         _ => f64::NAN,
     }
 }

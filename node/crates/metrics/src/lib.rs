@@ -15,8 +15,8 @@ mod reader;
 mod series;
 mod uploads;
 
-pub use line::{Line, PROGRESS_METRIC, parse};
-pub use reader::{Reader, Sealed, TagChange, last_exit, summarize};
+pub use line::{PROGRESS_METRIC, TrackLine, parse};
+pub use reader::{Sealed, TagChange, TrackReader, last_exit, summarize};
 pub use series::{Names, Page, Point, PointRange, PointSelection, SERIES_MAX, Series, SeriesError};
 pub use uploads::Uploads;
 

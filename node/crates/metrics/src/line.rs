@@ -11,14 +11,14 @@ use serde_json::Value;
 
 use crate::series::Point;
 
-/// The share of its work that a job has done, from 0 to 1. The job writes it as a [`Line::Reading`].
+/// The share of its work that a job has done, from 0 to 1. The job writes it as a [`TrackLine::Reading`].
 pub const PROGRESS_METRIC: &str = "system/progress";
 /// Maximum length of a line in bytes, including its end. Longer lines are skipped.
 pub(super) const LINE_MAX: usize = 64 << 10;
 
 /// A line of a track file.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Line {
+pub enum TrackLine {
     /// `["m", key, value, step | null, unix_s]`: a data point of a metric.
     Metric {
         /// The name of the metric.
@@ -65,12 +65,12 @@ pub enum Line {
 
 /// Parses a line. Returns `None` if it is invalid or its type is unknown.
 #[must_use]
-pub fn parse(line: &[u8]) -> Option<Line> {
+pub fn parse(line: &[u8]) -> Option<TrackLine> {
     serde_json::from_slice::<KnownLine>(line).ok()?.0
 }
 
 /// A parsed line, or `None` if its type is unknown.
-struct KnownLine(Option<Line>);
+struct KnownLine(Option<TrackLine>);
 
 impl<'de> Deserialize<'de> for KnownLine {
     fn deserialize<D: de::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -94,36 +94,44 @@ impl<'de> Visitor<'de> for KnownLineVisitor {
                 let key = name(&mut seq)?;
                 let value: MetricValue = need(&mut seq)?;
                 let step: Option<i64> = need(&mut seq)?;
-                Some(Line::Metric { key, value: value.0, step, at_unix_ms: time(&mut seq)? })
+                Some(TrackLine::Metric { key, value: value.0, step, at_unix_ms: time(&mut seq)? })
             }
             "M" => {
                 let (key, value) = (name(&mut seq)?, f64::from_bits(need(&mut seq)?));
-                Some(Line::Received(key, Point { value, step: need(&mut seq)?, at_unix_ms: need(&mut seq)? }))
+                Some(TrackLine::Received(key, Point { value, step: need(&mut seq)?, at_unix_ms: need(&mut seq)? }))
             }
             "b" => match (need(&mut seq)?, need::<Option<(String, u64)>, _>(&mut seq)?) {
-                (path, Some((id, size))) => id.parse().ok().map(|id| Line::Upload(path, Some((id, size)))),
-                (path, None) => Some(Line::Upload(path, None)),
+                (path, Some((id, size))) => id.parse().ok().map(|id| TrackLine::Upload(path, Some((id, size)))),
+                (path, None) => Some(TrackLine::Upload(path, None)),
             },
             "u" => {
                 let key = format!("{SYSTEM_PREFIX}{}", name(&mut seq)?);
                 let value = need(&mut seq)?;
-                Some(Line::Reading { key, value, at_unix_ms: time(&mut seq)? })
+                Some(TrackLine::Reading { key, value, at_unix_ms: time(&mut seq)? })
             }
-            "p" => Some(Line::Param(name(&mut seq)?, need::<Value, _>(&mut seq)?.to_string())),
-            "P" => Some(Line::InputParams(need::<Value, _>(&mut seq)?.to_string())),
-            "t" => Some(Line::Tag(name(&mut seq)?, need(&mut seq)?)),
-            "T" => Some(Line::Untag(name(&mut seq)?)),
+            "p" => Some(TrackLine::Param(name(&mut seq)?, need::<Value, _>(&mut seq)?.to_string())),
+            "P" => Some(TrackLine::InputParams(need::<Value, _>(&mut seq)?.to_string())),
+            "t" => Some(TrackLine::Tag(name(&mut seq)?, need(&mut seq)?)),
+            "T" => Some(TrackLine::Untag(name(&mut seq)?)),
             "a" => {
                 let (key, file) = (name(&mut seq)?, need(&mut seq)?);
-                Some(Line::Artifact(key, file, seq.next_element::<Option<String>>()?.flatten().unwrap_or_default()))
+                Some(TrackLine::Artifact(
+                    key,
+                    file,
+                    seq.next_element::<Option<String>>()?.flatten().unwrap_or_default(),
+                ))
             }
-            "s" => Some(Line::Directory(name(&mut seq)?, need(&mut seq)?)),
-            "r" => Some(Line::Record(need::<Value, _>(&mut seq)?.to_string())),
+            "s" => Some(TrackLine::Directory(name(&mut seq)?, need(&mut seq)?)),
+            "r" => Some(TrackLine::Record(need::<Value, _>(&mut seq)?.to_string())),
             "e" => {
                 let error: ErrorLine = need(&mut seq)?;
-                Some(Line::Error(ErrorNote { kind: error.kind, message: error.exception, traceback: error.traceback }))
+                Some(TrackLine::Error(ErrorNote {
+                    kind: error.kind,
+                    message: error.exception,
+                    traceback: error.traceback,
+                }))
             }
-            "x" => Some(Line::Exit(need(&mut seq)?)),
+            "x" => Some(TrackLine::Exit(need(&mut seq)?)),
             _ => None,
         };
         // Additional elements are ignored, so that newer programs can extend a line.
@@ -218,7 +226,7 @@ mod tests {
 
     #[test]
     fn all_types_of_lines_are_parsed() {
-        let metric = |value, step| Line::Metric { key: "loss".to_owned(), value, step, at_unix_ms: 1_500 };
+        let metric = |value, step| TrackLine::Metric { key: "loss".to_owned(), value, step, at_unix_ms: 1_500 };
         let text = str::to_owned;
         for (line, expected) in [
             (r#"["m","loss",0.5,null,1.5]"#, metric(Scalar::Number(0.5.into()), None)),
@@ -227,22 +235,21 @@ mod tests {
             (r#"["m","loss",{"f":"-inf"},null,1.5,"more"]"#, metric(Scalar::Number(f64::NEG_INFINITY.into()), None)),
             (r#"["m","loss",true,null,1.5]"#, metric(Scalar::Bool(true), None)),
             (r#"["m","loss","warm\u00e9",null,1.5]"#, metric(Scalar::Text(text("warmé")), None)),
-            (r#"["u","cpu",0.5,1.5]"#, Line::Reading { key: text("system/cpu"), value: 0.5, at_unix_ms: 1_500 }),
-            (r#"["p","lr",[1,{"a":null}]]"#, Line::Param(text("lr"), text("[1,{\"a\":null}]"))),
-            (r#"["P",{"lr":0.1}]"#, Line::InputParams(text("{\"lr\":0.1}"))),
-            (r#"["t","best","yes"]"#, Line::Tag(text("best"), text("yes"))),
-            (r#"["T","best"]"#, Line::Untag(text("best"))),
-            (r#"["a","w","w.bin",null]"#, Line::Artifact(text("w"), text("w.bin"), String::new())),
-            (r#"["s","logs","synced-logs"]"#, Line::Directory(text("logs"), text("synced-logs"))),
-            (r#"["r",{}]"#, Line::Record(text("{}"))),
-            (r#"["x",3]"#, Line::Exit(3)),
+            (r#"["u","cpu",0.5,1.5]"#, TrackLine::Reading { key: text("system/cpu"), value: 0.5, at_unix_ms: 1_500 }),
+            (r#"["p","lr",[1,{"a":null}]]"#, TrackLine::Param(text("lr"), text("[1,{\"a\":null}]"))),
+            (r#"["P",{"lr":0.1}]"#, TrackLine::InputParams(text("{\"lr\":0.1}"))),
+            (r#"["t","best","yes"]"#, TrackLine::Tag(text("best"), text("yes"))),
+            (r#"["T","best"]"#, TrackLine::Untag(text("best"))),
+            (r#"["a","w","w.bin",null]"#, TrackLine::Artifact(text("w"), text("w.bin"), String::new())),
+            (r#"["s","logs","synced-logs"]"#, TrackLine::Directory(text("logs"), text("synced-logs"))),
+            (r#"["r",{}]"#, TrackLine::Record(text("{}"))),
+            (r#"["x",3]"#, TrackLine::Exit(3)),
         ] {
             assert_eq!(parse(line.as_bytes()), Some(expected), "{line}");
         }
         let error = parse(br#"["e",{"type":"ValueError","exception":"no","traceback":["a","b"]}]"#);
-        assert!(
-            matches!(error, Some(Line::Error(ErrorNote { kind, traceback, .. })) if kind == "ValueError" && traceback.len() == 2)
-        );
+        assert!(matches!(error, Some(TrackLine::Error(ErrorNote { kind, traceback, .. }))
+            if kind == "ValueError" && traceback.len() == 2));
     }
 
     #[test]

@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use proto::track::{ArtifactNote, MetricSummary, SYSTEM_PREFIX, Scalar, Summary};
 use rustix::fs::OFlags;
 
-use super::line::{LINE_MAX, Line, PROGRESS_METRIC, parse};
+use super::line::{LINE_MAX, PROGRESS_METRIC, TrackLine, parse};
 use super::series::{Names, Page, Point, PointRange, PointSelection, Series, SeriesError};
 use super::uploads::Uploads;
 
 /// Number of bytes per read.
 const BLOCK: usize = 256 << 10;
-/// Maximum number of bytes per call of [`Reader::read`], because other files wait for the same threads.
+/// Maximum number of bytes per call of [`TrackReader::read`], because other files wait for the same threads.
 const TURN_MAX: usize = 8 << 20;
 /// Maximum number of bytes that are read of a file. A job that writes more does not use tracking as intended.
 const FILE_MAX: u64 = 8 << 30;
@@ -40,7 +40,7 @@ pub fn last_exit(track: &Path) -> io::Result<Option<i32>> {
     let mut bytes = Vec::new();
     file.take(2 * LINE_MAX as u64).read_to_end(&mut bytes)?;
     Ok(bytes.rsplit(|&byte| byte == b'\n').find_map(|line| match parse(line) {
-        Some(Line::Exit(code)) => Some(code),
+        Some(TrackLine::Exit(code)) => Some(code),
         _ => None,
     }))
 }
@@ -56,7 +56,7 @@ pub fn summarize(track: &Path) -> Option<(Summary, Vec<TagChange>)> {
     }
     // The last line may have no end.
     bytes.push(b'\n');
-    let mut reader = Reader { series: Some(Series::in_memory().ok()?), ..Reader::new(track, Path::new("")) };
+    let mut reader = TrackReader { series: Some(Series::in_memory().ok()?), ..TrackReader::new(track, Path::new("")) };
     reader.feed(&bytes).ok()?;
     let summary = reader.summary.bounded();
     (!reader.artifacts_changed && Series::is_complete_in(&summary)).then_some((summary, reader.tags))
@@ -64,7 +64,7 @@ pub fn summarize(track: &Path) -> Option<(Summary, Vec<TagChange>)> {
 
 /// Reads a track file.
 #[derive(Debug)]
-pub struct Reader {
+pub struct TrackReader {
     track: PathBuf,
     series_path: PathBuf,
     series: Option<Series>,
@@ -92,7 +92,7 @@ pub struct Sealed {
     pub uploads: Uploads,
 }
 
-impl Reader {
+impl TrackReader {
     /// Creates a reader for the file `track`, which does not need to exist yet. The data points are written to the file
     /// `series`.
     #[must_use]
@@ -210,32 +210,34 @@ impl Reader {
         let parsed = parse(line);
         // The node's own measurements do not count as news. They are visible as data points, and the final summary
         // contains them.
-        self.has_news |= !matches!(&parsed, Some(Line::Reading { key, .. }) if key != PROGRESS_METRIC);
+        self.has_news |= !matches!(&parsed, Some(TrackLine::Reading { key, .. }) if key != PROGRESS_METRIC);
         let summary = &mut self.summary;
         match parsed {
             // Only the node may write these metrics. Otherwise a job could forge its measurements.
-            Some(Line::Metric { key, .. }) if key.starts_with(SYSTEM_PREFIX) => {
+            Some(TrackLine::Metric { key, .. }) if key.starts_with(SYSTEM_PREFIX) => {
                 summary.reserved = summary.reserved.saturating_add(1);
             }
-            Some(Line::Reading { key, value, at_unix_ms }) => {
+            Some(TrackLine::Reading { key, value, at_unix_ms }) => {
                 return self.on_metric(key, Scalar::Number(value.into()), None, at_unix_ms);
             }
-            Some(Line::Metric { key, value, step, at_unix_ms }) => return self.on_metric(key, value, step, at_unix_ms),
-            Some(Line::Received(key, point)) => return self.on_received(&key, point),
-            Some(Line::Upload(path, blob)) => match self.uploads.set(path, blob) {
+            Some(TrackLine::Metric { key, value, step, at_unix_ms }) => {
+                return self.on_metric(key, value, step, at_unix_ms);
+            }
+            Some(TrackLine::Received(key, point)) => return self.on_received(&key, point),
+            Some(TrackLine::Upload(path, blob)) => match self.uploads.set(path, blob) {
                 Ok(()) => self.artifacts_changed = true,
                 Err(_) => summary.left_out = summary.left_out.saturating_add(1),
             },
-            Some(Line::Param(key, value)) => drop(summary.params.insert(key, value)),
-            Some(Line::InputParams(value)) => summary.input_params = value,
-            Some(Line::Tag(key, value)) => self.tags.push(TagChange { key, value: Some(value) }),
-            Some(Line::Untag(key)) => self.tags.push(TagChange { key, value: None }),
-            Some(Line::Artifact(key, file, mime)) => self.on_artifact(key, file, mime, false),
-            Some(Line::Directory(key, directory)) => self.on_artifact(key, directory, String::new(), true),
-            Some(Line::Record(record)) => summary.record = record,
-            Some(Line::Error(error)) => summary.error = Some(error),
+            Some(TrackLine::Param(key, value)) => drop(summary.params.insert(key, value)),
+            Some(TrackLine::InputParams(value)) => summary.input_params = value,
+            Some(TrackLine::Tag(key, value)) => self.tags.push(TagChange { key, value: Some(value) }),
+            Some(TrackLine::Untag(key)) => self.tags.push(TagChange { key, value: None }),
+            Some(TrackLine::Artifact(key, file, mime)) => self.on_artifact(key, file, mime, false),
+            Some(TrackLine::Directory(key, directory)) => self.on_artifact(key, directory, String::new(), true),
+            Some(TrackLine::Record(record)) => summary.record = record,
+            Some(TrackLine::Error(error)) => summary.error = Some(error),
             // The exit code is read separately with `last_exit`.
-            Some(Line::Exit(_)) => {}
+            Some(TrackLine::Exit(_)) => {}
             None => summary.left_out = summary.left_out.saturating_add(1),
         }
         Ok(())
@@ -361,7 +363,7 @@ mod tests {
     fn a_file_is_read_as_it_grows_and_sealed() {
         let dir = tempfile::tempdir().unwrap();
         let (track, points) = (dir.path().join("track"), dir.path().join("series"));
-        let mut reader = Reader::new(&track, &points);
+        let mut reader = TrackReader::new(&track, &points);
         assert!(!reader.read().unwrap(), "no file yet");
         let mut file = File::create(&track).unwrap();
         file.write_all(b"[\"p\",\"lr\",0.1]\n[\"m\",\"loss\",2,null,1]\n[\"m\",\"lo").unwrap();
@@ -390,7 +392,7 @@ mod tests {
         let single = "[\"t\",\"best\",\"yes\"]\n[\"m\",\"note\",\"text\",null,1]\n[\"m\",\"loss\",2,7,1]";
         std::fs::write(&track, single).unwrap();
         let (summary, tags) = summarize(&track).unwrap();
-        let sealed = Reader::new(&track, &dir.path().join("series")).seal().unwrap();
+        let sealed = TrackReader::new(&track, &dir.path().join("series")).seal().unwrap();
         assert_eq!((&summary, &tags), (&sealed.summary, &sealed.tags));
         let from_file = Series::open(File::open(sealed.series.unwrap()).unwrap()).unwrap();
         for name in ["loss", "note"] {
@@ -411,7 +413,7 @@ mod tests {
         let track = dir.path().join("track");
         let lines = "[\"m\",\"system/cpu\",99,null,1]\n[\"m\",\"system/x\",1,null,1]\n[\"u\",\"cpu\",0.5,1]\n";
         std::fs::write(&track, lines).unwrap();
-        let sealed = Reader::new(&track, &dir.path().join("series")).seal().unwrap();
+        let sealed = TrackReader::new(&track, &dir.path().join("series")).seal().unwrap();
         let summary = sealed.summary;
         assert_eq!((summary.reserved, summary.left_out, summary.metrics.len()), (2, 0, 1));
         assert_eq!(summary.metrics["system/cpu"].last, Scalar::Number(0.5.into()));
@@ -424,7 +426,7 @@ mod tests {
         let mut bytes = vec![b'x'; 3 * BLOCK];
         bytes.extend(b"\n[\"p\",\"lr\",1]\n");
         std::fs::write(&track, bytes).unwrap();
-        let sealed = Reader::new(&track, &dir.path().join("series")).seal().unwrap();
+        let sealed = TrackReader::new(&track, &dir.path().join("series")).seal().unwrap();
         assert_eq!((sealed.summary.params.len(), sealed.series), (1, None));
         assert!(sealed.summary.left_out >= 1);
     }

@@ -20,7 +20,7 @@ use proto::track::{Scalar, Summary, TEXT_MAX};
 use rustix::fs::{MemfdFlags, OFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 
-use crate::cell::{self, Reading};
+use crate::cell::{self, CellValue};
 
 /// Number of points of a series that are collected in memory for one chunk.
 const CHUNK_POINTS: usize = 4_096;
@@ -53,7 +53,7 @@ pub struct Point {
 
 /// A point as it is stored in a chunk.
 #[derive(Clone, Copy, Debug)]
-struct Cell {
+struct StoredPoint {
     step: i64,
     at_unix_ms: u64,
     /// The encoded value. See [`cell`].
@@ -128,7 +128,7 @@ pub struct Series {
 struct StoredSeries {
     chunks: Vec<Chunk>,
     count: u64,
-    tail: Vec<Cell>,
+    tail: Vec<StoredPoint>,
     /// The last text and its encoded value, because most texts are repeated many times.
     text: Option<(String, u64)>,
 }
@@ -246,7 +246,7 @@ impl Series {
             Scalar::Bool(flag) => cell::of_bool(*flag),
             Scalar::Text(text) => stored.write_text(text, &self.file, &mut self.end)?,
         };
-        stored.tail.push(Cell { step, at_unix_ms, bits });
+        stored.tail.push(StoredPoint { step, at_unix_ms, bits });
         stored.count += 1;
         self.waiting += 1;
         if stored.tail.len() >= CHUNK_POINTS {
@@ -350,7 +350,7 @@ impl Series {
             }
             seen < count
         })?;
-        let point = |Cell { step, at_unix_ms, bits }| Point { step, at_unix_ms, value: cell::rank(bits) };
+        let point = |StoredPoint { step, at_unix_ms, bits }| Point { step, at_unix_ms, value: cell::rank(bits) };
         let points = first.into_iter().chain(inner.finish()).chain(last).map(point).collect();
         Ok(Some(Page { points, count: stored.count, ..Page::default() }))
     }
@@ -402,7 +402,12 @@ impl Series {
     }
 
     /// Calls `each` for the points from number `after`, until it returns `false`.
-    fn visit(&self, stored: &StoredSeries, after: u64, mut each: impl FnMut(Cell) -> bool) -> Result<(), SeriesError> {
+    fn visit(
+        &self,
+        stored: &StoredSeries,
+        after: u64,
+        mut each: impl FnMut(StoredPoint) -> bool,
+    ) -> Result<(), SeriesError> {
         let mut seen = 0;
         let mut bytes = Vec::new();
         for chunk in &stored.chunks {
@@ -421,14 +426,14 @@ impl Series {
     }
 
     /// Decodes `cells` until the texts are too long for one response. Also returns whether all cells were decoded.
-    fn decode_page(&self, stored: &StoredSeries, cells: &[Cell]) -> Result<(Page, bool), SeriesError> {
+    fn decode_page(&self, stored: &StoredSeries, cells: &[StoredPoint]) -> Result<(Page, bool), SeriesError> {
         let mut page = Page { points: Vec::with_capacity(cells.len()), count: stored.count, ..Page::default() };
         let mut bytes = 0;
         for (at, cell) in (0..).zip(cells) {
             let original = match cell::decode(cell.bits) {
-                Reading::Number(_) => None,
-                Reading::Bool(value) => Some(Scalar::Bool(value)),
-                Reading::Text(offset) => {
+                CellValue::Number(_) => None,
+                CellValue::Bool(value) => Some(Scalar::Bool(value)),
+                CellValue::Text(offset) => {
                     let text = self.text(offset)?;
                     bytes += text.len() + NAME_COST;
                     if bytes > PAGE_TEXT_MAX && at > 0 {
@@ -438,7 +443,7 @@ impl Series {
                 }
             };
             page.texts.extend(original.map(|original| (at, original)));
-            let Cell { step, at_unix_ms, bits } = *cell;
+            let StoredPoint { step, at_unix_ms, bits } = *cell;
             page.points.push(Point { step, at_unix_ms, value: cell::rank(bits) });
         }
         Ok((page, true))
@@ -492,10 +497,10 @@ impl StoredSeries {
 }
 
 /// Returns the points of a chunk.
-fn cells(bytes: &[u8]) -> impl Iterator<Item = Cell> {
+fn cells(bytes: &[u8]) -> impl Iterator<Item = StoredPoint> {
     let (numbers, _) = bytes.as_chunks::<8>();
     let count = numbers.len() / 3;
-    (0..count).map(move |at| Cell {
+    (0..count).map(move |at| StoredPoint {
         step: i64::from_le_bytes(numbers[at]),
         at_unix_ms: u64::from_le_bytes(numbers[count + at]),
         bits: u64::from_le_bytes(numbers[2 * count + at]),
@@ -509,9 +514,9 @@ struct Picker {
     all: bool,
     at: u64,
     current: u64,
-    low: Option<(u64, f64, Cell)>,
-    high: Option<(u64, f64, Cell)>,
-    picked: Vec<Cell>,
+    low: Option<(u64, f64, StoredPoint)>,
+    high: Option<(u64, f64, StoredPoint)>,
+    picked: Vec<StoredPoint>,
 }
 
 impl Picker {
@@ -521,7 +526,7 @@ impl Picker {
         Self { total, stretches, all, at: 0, current: 0, low: None, high: None, picked: Vec::new() }
     }
 
-    fn push(&mut self, cell: Cell) {
+    fn push(&mut self, cell: StoredPoint) {
         if self.all {
             self.picked.push(cell);
             return;
@@ -553,7 +558,7 @@ impl Picker {
         }
     }
 
-    fn finish(mut self) -> Vec<Cell> {
+    fn finish(mut self) -> Vec<StoredPoint> {
         self.close();
         self.picked
     }

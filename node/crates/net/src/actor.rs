@@ -27,7 +27,7 @@ use super::bulk::BulkCommand;
 use super::control::{Control, ControlEvent};
 use super::events::EventSender;
 use super::gate::Gate;
-use super::handle::{DialError, NetCommand, NetEvent, Shared};
+use super::handle::{DialError, NetCommand, NetEvent, NetShared};
 use super::hello::{ADDRS_MAX, Hello};
 use super::identity::{node_id_of, peer_id_of};
 use super::transport::{Obstacle, obstacle};
@@ -50,11 +50,11 @@ pub(super) struct Behaviour {
 }
 
 /// The state of the control actor.
-pub(super) struct Actor {
+pub(super) struct ControlActor {
     pub(super) swarm: Swarm<Behaviour>,
     pub(super) listeners: Vec<ListenerId>,
     pub(super) gate: Gate,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<NetShared>,
     pub(super) commands: mpsc::Receiver<NetCommand>,
     pub(super) events: EventSender,
     pub(super) bulk: mpsc::Sender<BulkCommand>,
@@ -109,7 +109,7 @@ impl Wake {
     }
 }
 
-impl Actor {
+impl ControlActor {
     /// Runs until the shutdown. Returns the sender for the confirmation that everything is closed.
     pub(super) async fn run(mut self) -> Option<oneshot::Sender<()>> {
         let events = self.events.clone();

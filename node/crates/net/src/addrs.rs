@@ -89,7 +89,7 @@ fn is_docker_bridge(ip: Ipv4Addr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::{Identity, peer_id_of};
+    use crate::identity::{NetIdentity, peer_id_of};
 
     fn addr(text: &str) -> Multiaddr {
         text.parse().unwrap()
@@ -111,13 +111,13 @@ mod tests {
 
     #[test]
     fn an_address_is_split_into_socket_and_peer() {
-        let node = Identity::generate().node_id();
+        let node = NetIdentity::generate().node_id();
         let place = addr("/ip4/192.0.2.7/tcp/4747");
         let with_peer = place.clone().with(Protocol::P2p(peer_id_of(node)));
         assert_eq!(split(&with_peer), Some((place.clone(), Some(peer_id_of(node)))));
         assert_eq!(split_for(&with_peer, node), Some(place.clone()));
         assert_eq!(split_for(&place, node), Some(place));
-        assert_eq!(split_for(&with_peer, Identity::generate().node_id()), None);
+        assert_eq!(split_for(&with_peer, NetIdentity::generate().node_id()), None);
         for other in ["/dns4/host/tcp/1", "/ip4/1.2.3.4/udp/1", "/ip4/1.2.3.4", "/ip4/1.2.3.4/tcp/1/ws", ""] {
             assert_eq!(split(&addr(other)), None, "{other}");
         }

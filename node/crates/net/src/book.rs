@@ -25,11 +25,11 @@ const DISCOVERED_MAX: usize = 256;
 
 #[derive(Debug, Default)]
 pub(super) struct Book {
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, BookEntry>,
 }
 
 #[derive(Debug, Default)]
-struct Peer {
+struct BookEntry {
     addrs: Vec<Multiaddr>,
     /// The address of the last working connection.
     last_good: Option<Multiaddr>,
@@ -130,7 +130,7 @@ impl Book {
 
     /// The time when [`Book::take_due`] next returns a peer.
     pub(super) fn next_at(&self) -> Option<Instant> {
-        let at = |peer: &Peer| if let Dial::At(at) = peer.dial { Some(at) } else { None };
+        let at = |peer: &BookEntry| if let Dial::At(at) = peer.dial { Some(at) } else { None };
         self.peers.values().filter_map(at).min()
     }
 
@@ -188,14 +188,14 @@ impl Book {
 
     /// Removes a peer that is no longer needed.
     fn prune(&mut self, node: NodeId) {
-        let idle = |peer: &Peer| !peer.wanted && peer.connections == 0 && peer.dial == Dial::Idle;
+        let idle = |peer: &BookEntry| !peer.wanted && peer.connections == 0 && peer.dial == Dial::Idle;
         if self.peers.get(&node).is_some_and(|peer| idle(peer) && peer.addrs.is_empty()) {
             self.peers.remove(&node);
         }
     }
 }
 
-impl Peer {
+impl BookEntry {
     fn learn(&mut self, addrs: impl IntoIterator<Item = Multiaddr>) -> bool {
         let mut is_new = false;
         for addr in addrs {

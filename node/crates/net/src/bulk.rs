@@ -33,7 +33,7 @@ use super::addrs;
 use super::bulk_handler::{ACCEPTED, BUSY, BulkHandler, OpenStream};
 use super::control::NotANode;
 use super::gate::Gate;
-use super::handle::Shared;
+use super::handle::NetShared;
 use super::identity::{node_id_of, peer_id_of};
 
 /// Time after which a bulk connection without streams is closed. The next blob of a stage is usually requested earlier.
@@ -124,7 +124,7 @@ pub(super) type OpenReply = oneshot::Sender<Result<Stream, BulkError>>;
 pub(super) struct BulkActor {
     pub(super) swarm: Swarm<BulkBehaviour>,
     pub(super) gate: Gate,
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<NetShared>,
     pub(super) commands: mpsc::Receiver<BulkCommand>,
     pub(super) addrs: HashMap<NodeId, Vec<Multiaddr>>,
     /// Requests that wait for a connection.

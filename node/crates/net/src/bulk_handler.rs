@@ -46,7 +46,7 @@ pub(super) struct OpenStream {
 }
 
 /// The bulk protocols that are offered for one stream.
-pub(super) struct Offer(&'static [BulkProtocol]);
+pub(super) struct ProtocolOffer(&'static [BulkProtocol]);
 
 /// The name of a protocol on the wire.
 #[derive(Clone)]
@@ -120,13 +120,13 @@ impl BulkHandler {
 impl ConnectionHandler for BulkHandler {
     type FromBehaviour = OpenStream;
     type ToBehaviour = Infallible;
-    type InboundProtocol = Offer;
-    type OutboundProtocol = Offer;
+    type InboundProtocol = ProtocolOffer;
+    type OutboundProtocol = ProtocolOffer;
     type InboundOpenInfo = ();
     type OutboundOpenInfo = OpenReply;
 
-    fn listen_protocol(&self) -> SubstreamProtocol<Offer> {
-        SubstreamProtocol::new(Offer(&BulkProtocol::ALL), ())
+    fn listen_protocol(&self) -> SubstreamProtocol<ProtocolOffer> {
+        SubstreamProtocol::new(ProtocolOffer(&BulkProtocol::ALL), ())
     }
 
     /// Open streams keep their connection alive. Without any, the swarm closes it after its idle timeout.
@@ -134,9 +134,9 @@ impl ConnectionHandler for BulkHandler {
         !self.wanted.is_empty()
     }
 
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ConnectionHandlerEvent<Offer, OpenReply, Infallible>> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ConnectionHandlerEvent<ProtocolOffer, OpenReply, Infallible>> {
         if let Some(open) = self.wanted.pop_front() {
-            let protocol = SubstreamProtocol::new(Offer(open.protocol.alone()), open.reply);
+            let protocol = SubstreamProtocol::new(ProtocolOffer(open.protocol.alone()), open.reply);
             return Poll::Ready(ConnectionHandlerEvent::OutboundSubstreamRequest { protocol });
         }
         while let Poll::Ready(Some(())) = self.answers.poll_next_unpin(cx) {}
@@ -147,7 +147,7 @@ impl ConnectionHandler for BulkHandler {
         self.wanted.push_back(open);
     }
 
-    fn on_connection_event(&mut self, event: ConnectionEvent<'_, Offer, Offer, (), OpenReply>) {
+    fn on_connection_event(&mut self, event: ConnectionEvent<'_, ProtocolOffer, ProtocolOffer, (), OpenReply>) {
         match event {
             ConnectionEvent::FullyNegotiatedInbound(FullyNegotiatedInbound {
                 protocol: (stream, protocol), ..
@@ -169,7 +169,7 @@ impl ConnectionHandler for BulkHandler {
     }
 }
 
-impl UpgradeInfo for Offer {
+impl UpgradeInfo for ProtocolOffer {
     type Info = BulkName;
     type InfoIter = std::vec::IntoIter<BulkName>;
 
@@ -185,7 +185,7 @@ impl AsRef<str> for BulkName {
     }
 }
 
-impl InboundUpgrade<Stream> for Offer {
+impl InboundUpgrade<Stream> for ProtocolOffer {
     type Output = (Stream, BulkProtocol);
     type Error = Infallible;
     type Future = Ready<Result<Self::Output, Infallible>>;
@@ -195,7 +195,7 @@ impl InboundUpgrade<Stream> for Offer {
     }
 }
 
-impl OutboundUpgrade<Stream> for Offer {
+impl OutboundUpgrade<Stream> for ProtocolOffer {
     type Output = (Stream, BulkProtocol);
     type Error = Infallible;
     type Future = Ready<Result<Self::Output, Infallible>>;

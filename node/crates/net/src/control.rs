@@ -19,7 +19,7 @@ use proto::{ClusterId, NodeId};
 use super::control_handler::{ControlHandler, FromHandler, LinkError, ToHandler};
 use super::hello::{Hello, HelloError};
 use super::identity::{node_id_of, peer_id_of};
-use super::links::{Links, Step};
+use super::links::{LinkAction, Links};
 use super::outbox::{Outbox, Outboxes};
 
 /// The behaviour of the control swarm.
@@ -28,11 +28,11 @@ pub(super) struct Control {
     cluster: ClusterId,
     hello: Arc<[u8]>,
     outboxes: Arc<Outboxes>,
-    peers: HashMap<NodeId, Peer>,
+    peers: HashMap<NodeId, ControlPeer>,
     orders: VecDeque<ToSwarm<ControlEvent, ToHandler>>,
 }
 
-struct Peer {
+struct ControlPeer {
     links: Links,
     outbox: Arc<Outbox>,
 }
@@ -106,8 +106,10 @@ impl Control {
             return;
         };
         let outboxes = &self.outboxes;
-        let peer =
-            self.peers.entry(node).or_insert_with(|| Peer { links: Links::default(), outbox: outboxes.open(node) });
+        let peer = self
+            .peers
+            .entry(node)
+            .or_insert_with(|| ControlPeer { links: Links::default(), outbox: outboxes.open(node) });
         let remote = event.endpoint.get_remote_address().clone();
         peer.links.on_established(event.connection_id, event.endpoint.is_dialer(), remote, Instant::now());
     }
@@ -149,17 +151,17 @@ impl Control {
     }
 
     fn give_up(&mut self, node: NodeId, id: ConnectionId, reason: UnusableReason) {
-        self.run(node, vec![Step::Close(id)]);
+        self.run(node, vec![LinkAction::Close(id)]);
         self.emit(ControlEvent::Unusable { node, reason });
     }
 
-    fn run(&mut self, node: NodeId, steps: Vec<Step>) {
+    fn run(&mut self, node: NodeId, steps: Vec<LinkAction>) {
         let Some(outbox) = self.peers.get(&node).map(|peer| peer.outbox.clone()) else {
             return;
         };
         for step in steps {
             match step {
-                Step::Use { id, mark } => {
+                LinkAction::Use { id, mark } => {
                     outbox.set_owner(Some(id));
                     self.orders.push_back(ToSwarm::NotifyHandler {
                         peer_id: peer_id_of(node),
@@ -167,14 +169,14 @@ impl Control {
                         event: ToHandler::Use { mark },
                     });
                 }
-                Step::Close(id) => self.orders.push_back(ToSwarm::CloseConnection {
+                LinkAction::Close(id) => self.orders.push_back(ToSwarm::CloseConnection {
                     peer_id: peer_id_of(node),
                     connection: CloseConnection::One(id),
                 }),
-                Step::Up { hello, remote, dialled_here } => {
+                LinkAction::Up { hello, remote, dialled_here } => {
                     self.emit(ControlEvent::Up { node, hello, remote, dialled_here });
                 }
-                Step::Down => {
+                LinkAction::Down => {
                     outbox.set_owner(None);
                     self.emit(ControlEvent::Down { node });
                 }

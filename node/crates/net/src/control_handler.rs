@@ -33,22 +33,22 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct ControlHandler {
     id: ConnectionId,
     outbox: Arc<Outbox>,
-    output: Output,
+    output: OutboundState,
     writer: FrameWriter,
     input: Option<Stream>,
     reader: FrameReader,
     /// The timeout for the hello. `None` after the hello has arrived.
     hello_deadline: Option<Pin<Box<Sleep>>>,
-    state: State,
+    state: HandlerState,
 }
 
-enum Output {
+enum OutboundState {
     Wanted,
     Requested,
     Open(Stream),
 }
 
-enum State {
+enum HandlerState {
     Running,
     /// The error still has to be reported to the behaviour, which then closes the connection.
     Failing(LinkError),
@@ -91,17 +91,17 @@ impl ControlHandler {
         Self {
             id,
             outbox,
-            output: Output::Wanted,
+            output: OutboundState::Wanted,
             writer,
             input: None,
             reader: FrameReader::default(),
             hello_deadline: Some(Box::pin(tokio::time::sleep(HELLO_TIMEOUT))),
-            state: State::Running,
+            state: HandlerState::Running,
         }
     }
 
     fn poll_output(&mut self, cx: &mut Context<'_>) -> Result<(), LinkError> {
-        let Output::Open(stream) = &mut self.output else {
+        let OutboundState::Open(stream) = &mut self.output else {
             return Ok(());
         };
         loop {
@@ -161,11 +161,11 @@ impl ConnectionHandler for ControlHandler {
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ConnectionHandlerEvent<Self::OutboundProtocol, (), FromHandler>> {
-        if matches!(self.output, Output::Wanted) {
-            self.output = Output::Requested;
+        if matches!(self.output, OutboundState::Wanted) {
+            self.output = OutboundState::Requested;
             return Poll::Ready(ConnectionHandlerEvent::OutboundSubstreamRequest { protocol: protocol() });
         }
-        if matches!(self.state, State::Running) {
+        if matches!(self.state, HandlerState::Running) {
             let input = match self.poll_output(cx) {
                 Ok(()) => self.poll_input(cx),
                 Err(error) => Poll::Ready(Err(error)),
@@ -173,11 +173,11 @@ impl ConnectionHandler for ControlHandler {
             match input {
                 Poll::Pending => {}
                 Poll::Ready(Ok(event)) => return Poll::Ready(ConnectionHandlerEvent::NotifyBehaviour(event)),
-                Poll::Ready(Err(error)) => self.state = State::Failing(error),
+                Poll::Ready(Err(error)) => self.state = HandlerState::Failing(error),
             }
         }
-        if matches!(self.state, State::Failing(_))
-            && let State::Failing(error) = std::mem::replace(&mut self.state, State::Failed)
+        if matches!(self.state, HandlerState::Failing(_))
+            && let HandlerState::Failing(error) = std::mem::replace(&mut self.state, HandlerState::Failed)
         {
             return Poll::Ready(ConnectionHandlerEvent::NotifyBehaviour(FromHandler::Failed(error)));
         }
@@ -199,10 +199,10 @@ impl ConnectionHandler for ControlHandler {
                 self.input.get_or_insert(protocol);
             }
             ConnectionEvent::FullyNegotiatedOutbound(FullyNegotiatedOutbound { protocol, .. }) => {
-                self.output = Output::Open(protocol);
+                self.output = OutboundState::Open(protocol);
             }
             ConnectionEvent::DialUpgradeError(failed) => {
-                self.state = State::Failing(match failed.error {
+                self.state = HandlerState::Failing(match failed.error {
                     StreamUpgradeError::Io(error) => LinkError::Broken(error),
                     StreamUpgradeError::Timeout => LinkError::NoHello,
                     StreamUpgradeError::NegotiationFailed | StreamUpgradeError::Apply(_) => {

@@ -264,7 +264,7 @@ where
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::Identity;
+    use crate::identity::NetIdentity;
     use fixtures::golden::{Sample, check};
 
     fn secret(number: u32, byte: u8) -> Secret {
@@ -293,8 +293,8 @@ mod tests {
 
     #[test]
     fn an_earlier_secret_admits_only_the_listed_nodes() {
-        let [member, other] = [Identity::generate(), Identity::generate()];
-        let peer = |identity: &Identity| identity.libp2p().public().to_peer_id();
+        let [member, other] = [NetIdentity::generate(), NetIdentity::generate()];
+        let peer = |identity: &NetIdentity| identity.libp2p().public().to_peer_id();
         let mut rules = GateRules::new(secret(2, 2));
         rules.admitted_by_earlier_secret.insert(member.node_id());
         let earlier = SecretKind::Earlier { prologue: [0; 32] };

@@ -21,13 +21,13 @@ const BULK_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A handle to the network. Clones share the same network. It is shut down when the last handle is dropped.
 #[derive(Clone)]
 pub struct NetHandle {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<NetShared>,
     pub(super) commands: mpsc::Sender<NetCommand>,
     pub(super) bulk: mpsc::Sender<BulkCommand>,
 }
 
 /// State that the handle can read without the control actor.
-pub(super) struct Shared {
+pub(super) struct NetShared {
     pub(super) local: NodeId,
     pub(super) outboxes: Arc<Outboxes>,
     pub(super) listen_addrs: RwLock<Vec<Multiaddr>>,

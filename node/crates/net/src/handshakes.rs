@@ -39,10 +39,10 @@ struct Slots {
     next: u64,
     total: usize,
     /// The handshakes by address, oldest first.
-    by_address: BTreeMap<IpAddr, VecDeque<Arc<Slot>>>,
+    by_address: BTreeMap<IpAddr, VecDeque<Arc<HandshakeSlot>>>,
 }
 
-struct Slot {
+struct HandshakeSlot {
     number: u64,
     from: SocketAddr,
     /// One of [`PENDING`], [`EVICTED`] and [`DONE`].
@@ -54,7 +54,7 @@ struct Slot {
 pub(super) struct Guarded<S> {
     stream: S,
     /// The handshake. `None` for outgoing connections.
-    slot: Option<(Handshakes, Arc<Slot>)>,
+    slot: Option<(Handshakes, Arc<HandshakeSlot>)>,
 }
 
 impl Handshakes {
@@ -76,7 +76,7 @@ impl Handshakes {
 }
 
 impl Slots {
-    fn begin(&mut self, from: SocketAddr) -> Arc<Slot> {
+    fn begin(&mut self, from: SocketAddr) -> Arc<HandshakeSlot> {
         if self.by_address.get(&from.ip()).is_some_and(|slots| slots.len() >= PER_ADDRESS_MAX) {
             self.evict(from.ip());
         } else if self.total >= TOTAL_MAX {
@@ -85,7 +85,7 @@ impl Slots {
         }
         self.next += 1;
         let state = AtomicU8::new(PENDING);
-        let slot = Arc::new(Slot { number: self.next, from, state, waker: AtomicWaker::new() });
+        let slot = Arc::new(HandshakeSlot { number: self.next, from, state, waker: AtomicWaker::new() });
         self.by_address.entry(from.ip()).or_default().push_back(slot.clone());
         self.total += 1;
         slot
@@ -99,7 +99,7 @@ impl Slots {
         oldest.waker.wake();
     }
 
-    fn end(&mut self, slot: &Slot) {
+    fn end(&mut self, slot: &HandshakeSlot) {
         let address = slot.from.ip();
         let Some(slots) = self.by_address.get_mut(&address) else { return };
         if let Ok(at) = slots.binary_search_by_key(&slot.number, |other| other.number) {

@@ -22,7 +22,7 @@ const PEER_ID_HEAD: [u8; 6] = [0x00, 0x24, 0x08, 0x01, 0x12, 0x20];
 
 /// An Ed25519 key pair. Its `Debug` output contains only the public key.
 #[derive(Clone)]
-pub struct Identity {
+pub struct NetIdentity {
     keys: ed25519::Keypair,
 }
 
@@ -46,7 +46,7 @@ pub enum IdentityError {
 ///
 /// # Errors
 /// [`IdentityError`]. An incomplete file is never left behind.
-pub fn load_or_create_identity(path: &Path) -> Result<Identity, IdentityError> {
+pub fn load_or_create_identity(path: &Path) -> Result<NetIdentity, IdentityError> {
     let io = |source| IdentityError::Io { path: path.to_owned(), source };
     match fs::read_to_string(path) {
         Ok(text) => {
@@ -54,7 +54,7 @@ pub fn load_or_create_identity(path: &Path) -> Result<Identity, IdentityError> {
             parse(&text).ok_or_else(|| IdentityError::Malformed(path.to_owned()))
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let identity = Identity::generate();
+            let identity = NetIdentity::generate();
             store(path, &identity).map_err(io)?;
             Ok(identity)
         }
@@ -80,7 +80,7 @@ pub fn node_id_of(peer: &PeerId) -> Option<NodeId> {
     key.try_into().ok().map(NodeId)
 }
 
-impl Identity {
+impl NetIdentity {
     /// Creates a new identity without storing it.
     #[must_use]
     pub fn generate() -> Self {
@@ -105,23 +105,23 @@ impl Identity {
     }
 }
 
-impl fmt::Debug for Identity {
+impl fmt::Debug for NetIdentity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Identity({})", self.node_id().short())
     }
 }
 
-fn parse(text: &str) -> Option<Identity> {
+fn parse(text: &str) -> Option<NetIdentity> {
     let digits = text.strip_prefix(MARKER)?.trim();
     // The secret key is written like a node id, as 64 hexadecimal digits.
     let NodeId(secret) = digits.parse().ok()?;
     let secret = ed25519::SecretKey::try_from_bytes(secret).ok()?;
-    Some(Identity { keys: ed25519::Keypair::from(secret) })
+    Some(NetIdentity { keys: ed25519::Keypair::from(secret) })
 }
 
 /// Writes a temporary file, syncs it, and then links it to its name. After a crash, the file is either complete or
 /// missing. If two processes start at the same time, the second one fails and does not replace the first one's key.
-fn store(path: &Path, identity: &Identity) -> io::Result<()> {
+fn store(path: &Path, identity: &NetIdentity) -> io::Result<()> {
     let directory = match path.parent() {
         Some(parent) if !parent.as_os_str().is_empty() => parent,
         _ => Path::new("."),
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn node_ids_and_peer_ids_can_be_converted() {
-        let identity = Identity::generate();
+        let identity = NetIdentity::generate();
         let peer = identity.libp2p().public().to_peer_id();
         assert_eq!(peer_id_of(identity.node_id()), peer);
         assert_eq!(node_id_of(&peer), Some(identity.node_id()));

@@ -36,7 +36,7 @@ pub use frame_buffers::FRAME_MAX;
 pub use gate::GateRules;
 pub use handle::{DialError, NetClosed, NetError, NetEvent, NetHandle};
 pub use hello::Hello;
-pub use identity::{Identity, IdentityError, load_or_create_identity, node_id_of, peer_id_of};
+pub use identity::{IdentityError, NetIdentity, load_or_create_identity, node_id_of, peer_id_of};
 pub use libp2p::Multiaddr;
 pub use outbox::{OUTBOX_BYTES_MAX, OUTBOX_FRAMES_MAX, SendError};
 pub use start::{Net, NetConfig, start};

@@ -19,12 +19,12 @@ const CROSSING_MAX: Duration = DIAL_TIMEOUT.saturating_mul(2);
 
 #[derive(Debug, Default)]
 pub(super) struct Links {
-    links: Vec<Link>,
+    links: Vec<PeerLink>,
     chosen: Option<ConnectionId>,
 }
 
 #[derive(Debug)]
-struct Link {
+struct PeerLink {
     id: ConnectionId,
     dialled_here: bool,
     since: Instant,
@@ -35,7 +35,7 @@ struct Link {
 
 /// An action for the behaviour. Actions must be executed in order.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum LinkAction {
     /// Send frames on this connection from now on. With `mark`, send the empty frame first.
     Use { id: ConnectionId, mark: bool },
     /// Close the connection, because it is not needed.
@@ -56,11 +56,11 @@ impl Links {
     }
 
     pub(super) fn on_established(&mut self, id: ConnectionId, dialled_here: bool, remote: Multiaddr, now: Instant) {
-        self.links.push(Link { id, dialled_here, since: now, remote, hello: None });
+        self.links.push(PeerLink { id, dialled_here, since: now, remote, hello: None });
     }
 
     /// Handles the peer's hello on connection `id`. `leads` says whether this node is the leader.
-    pub(super) fn on_hello(&mut self, id: ConnectionId, hello: Hello, leads: bool, now: Instant) -> Vec<Step> {
+    pub(super) fn on_hello(&mut self, id: ConnectionId, hello: Hello, leads: bool, now: Instant) -> Vec<LinkAction> {
         let Some(link) = self.links.iter_mut().find(|link| link.id == id) else {
             return Vec::new();
         };
@@ -72,25 +72,25 @@ impl Links {
             return self.choose(id, true);
         };
         if self.supersedes(id, chosen, now) {
-            let mut steps = vec![Step::Close(chosen), Step::Down];
+            let mut steps = vec![LinkAction::Close(chosen), LinkAction::Down];
             steps.extend(self.choose(id, true));
             steps
         } else {
-            vec![Step::Close(id)]
+            vec![LinkAction::Close(id)]
         }
     }
 
     /// Handles the mark of the leading peer on connection `id`.
-    pub(super) fn on_selected(&mut self, id: ConnectionId, leads: bool) -> Vec<Step> {
+    pub(super) fn on_selected(&mut self, id: ConnectionId, leads: bool) -> Vec<LinkAction> {
         let greeted = self.links.iter().any(|link| link.id == id && link.hello.is_some());
         if leads || !greeted {
             // Only the leader may send marks, and only after its hello.
-            return vec![Step::Close(id)];
+            return vec![LinkAction::Close(id)];
         }
         let mut steps = Vec::new();
         match self.chosen {
             Some(chosen) if chosen == id => return steps,
-            Some(chosen) => steps.extend([Step::Close(chosen), Step::Down]),
+            Some(chosen) => steps.extend([LinkAction::Close(chosen), LinkAction::Down]),
             None => {}
         }
         steps.extend(self.choose(id, false));
@@ -99,16 +99,16 @@ impl Links {
 
     /// Handles a closed connection. There is no other connection to switch to: the leader has closed the others, or
     /// their hello is still missing.
-    pub(super) fn on_closed(&mut self, id: ConnectionId) -> Vec<Step> {
+    pub(super) fn on_closed(&mut self, id: ConnectionId) -> Vec<LinkAction> {
         self.links.retain(|link| link.id != id);
         if self.chosen != Some(id) {
             return Vec::new();
         }
         self.chosen = None;
-        vec![Step::Down]
+        vec![LinkAction::Down]
     }
 
-    fn choose(&mut self, id: ConnectionId, mark: bool) -> Vec<Step> {
+    fn choose(&mut self, id: ConnectionId, mark: bool) -> Vec<LinkAction> {
         self.chosen = Some(id);
         let Some(link) = self.links.iter().find(|link| link.id == id) else {
             return Vec::new();
@@ -116,8 +116,8 @@ impl Links {
         let Some(hello) = link.hello.clone() else {
             return Vec::new();
         };
-        let up = Step::Up { hello, remote: link.remote.clone(), dialled_here: link.dialled_here };
-        vec![Step::Use { id, mark }, up]
+        let up = LinkAction::Up { hello, remote: link.remote.clone(), dialled_here: link.dialled_here };
+        vec![LinkAction::Use { id, mark }, up]
     }
 
     /// Whether `new` proves that the peer has lost the connection `old`. This is the case if the peer was restarted, if
@@ -127,7 +127,7 @@ impl Links {
         let (Some(new), Some(old)) = (find(new), find(old)) else {
             return true;
         };
-        let session = |link: &Link| link.hello.as_ref().map(|hello| hello.session);
+        let session = |link: &PeerLink| link.hello.as_ref().map(|hello| hello.session);
         session(new) != session(old)
             || new.dialled_here == old.dialled_here
             || now.duration_since(old.since) > CROSSING_MAX
@@ -143,12 +143,12 @@ mod tests {
         ConnectionId::new_unchecked(number)
     }
 
-    fn up(session: u64, dialled_here: bool) -> Step {
-        Step::Up { hello: sample(session), remote: Multiaddr::empty(), dialled_here }
+    fn up(session: u64, dialled_here: bool) -> LinkAction {
+        LinkAction::Up { hello: sample(session), remote: Multiaddr::empty(), dialled_here }
     }
 
-    fn mark(number: usize) -> Step {
-        Step::Use { id: id(number), mark: true }
+    fn mark(number: usize) -> LinkAction {
+        LinkAction::Use { id: id(number), mark: true }
     }
 
     struct Fixture {
@@ -165,7 +165,7 @@ mod tests {
             fixture
         }
 
-        fn hello(&mut self, number: usize, session: u64, leads: bool) -> Vec<Step> {
+        fn hello(&mut self, number: usize, session: u64, leads: bool) -> Vec<LinkAction> {
             self.links.on_hello(id(number), sample(session), leads, self.now)
         }
     }
@@ -174,7 +174,7 @@ mod tests {
     fn after_simultaneous_dials_the_leader_keeps_the_connection_with_the_first_hello() {
         let mut leader = Fixture::with(&[(1, true), (2, false)]);
         assert_eq!(leader.hello(2, 7, true), [mark(2), up(7, false)]);
-        assert_eq!(leader.hello(1, 7, true), [Step::Close(id(1))]);
+        assert_eq!(leader.hello(1, 7, true), [LinkAction::Close(id(1))]);
         assert_eq!(leader.links.on_closed(id(1)), []);
         assert!(leader.links.is_chosen(id(2)));
     }
@@ -185,7 +185,10 @@ mod tests {
         assert_eq!(follower.hello(1, 7, false), []);
         assert_eq!(follower.hello(2, 7, false), []);
         assert!(!follower.links.is_up());
-        assert_eq!(follower.links.on_selected(id(2), false), [Step::Use { id: id(2), mark: false }, up(7, false)]);
+        assert_eq!(
+            follower.links.on_selected(id(2), false),
+            [LinkAction::Use { id: id(2), mark: false }, up(7, false)]
+        );
         assert_eq!(follower.links.on_selected(id(2), false), []);
         assert_eq!(follower.links.on_closed(id(1)), []);
     }
@@ -194,7 +197,7 @@ mod tests {
     fn a_restarted_peer_replaces_its_old_connection() {
         let mut leader = Fixture::with(&[(1, true), (2, false)]);
         leader.hello(1, 7, true);
-        assert_eq!(leader.hello(2, 8, true), [Step::Close(id(1)), Step::Down, mark(2), up(8, false)]);
+        assert_eq!(leader.hello(2, 8, true), [LinkAction::Close(id(1)), LinkAction::Down, mark(2), up(8, false)]);
         assert_eq!(leader.links.on_closed(id(1)), []);
     }
 
@@ -202,7 +205,7 @@ mod tests {
     fn a_second_dial_by_the_same_side_shows_that_the_first_connection_is_lost() {
         let mut leader = Fixture::with(&[(1, false), (2, false)]);
         leader.hello(1, 7, true);
-        assert_eq!(leader.hello(2, 7, true), [Step::Close(id(1)), Step::Down, mark(2), up(7, false)]);
+        assert_eq!(leader.hello(2, 7, true), [LinkAction::Close(id(1)), LinkAction::Down, mark(2), up(7, false)]);
     }
 
     #[test]
@@ -211,23 +214,23 @@ mod tests {
         leader.hello(1, 7, true);
         leader.now += CROSSING_MAX + Duration::from_millis(1);
         leader.links.on_established(id(2), false, Multiaddr::empty(), leader.now);
-        assert_eq!(leader.hello(2, 7, true), [Step::Close(id(1)), Step::Down, mark(2), up(7, false)]);
+        assert_eq!(leader.hello(2, 7, true), [LinkAction::Close(id(1)), LinkAction::Down, mark(2), up(7, false)]);
     }
 
     #[test]
     fn after_the_selected_connection_closes_the_next_one_with_a_hello_replaces_it() {
         let mut leader = Fixture::with(&[(1, true), (2, false)]);
         leader.hello(1, 7, true);
-        assert_eq!(leader.links.on_closed(id(1)), [Step::Down]);
+        assert_eq!(leader.links.on_closed(id(1)), [LinkAction::Down]);
         assert_eq!(leader.hello(2, 7, true), [mark(2), up(7, false)]);
-        assert_eq!(leader.links.on_closed(id(2)), [Step::Down]);
+        assert_eq!(leader.links.on_closed(id(2)), [LinkAction::Down]);
         assert!(!leader.links.is_up());
     }
 
     #[test]
     fn an_unexpected_mark_closes_the_connection() {
         let mut leader = Fixture::with(&[(1, true)]);
-        assert_eq!(leader.links.on_selected(id(1), true), [Step::Close(id(1))]);
-        assert_eq!(leader.links.on_selected(id(1), false), [Step::Close(id(1))]);
+        assert_eq!(leader.links.on_selected(id(1), true), [LinkAction::Close(id(1))]);
+        assert_eq!(leader.links.on_selected(id(1), false), [LinkAction::Close(id(1))]);
     }
 }

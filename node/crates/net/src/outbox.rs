@@ -48,11 +48,11 @@ pub(super) struct Outboxes {
 /// The outbox of one peer.
 #[derive(Default)]
 pub(super) struct Outbox {
-    inner: Mutex<Inner>,
+    inner: Mutex<OutboxInner>,
 }
 
 #[derive(Default)]
-struct Inner {
+struct OutboxInner {
     /// Whether the peer is connected or being dialled.
     open: bool,
     frames: VecDeque<Bytes>,
@@ -167,7 +167,7 @@ impl Outbox {
         lost
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, OutboxInner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -15,16 +15,16 @@ use proto::{ClusterId, NodeId};
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
 
-use super::actor::{Actor, Behaviour, Wake};
+use super::actor::{Behaviour, ControlActor, Wake};
 use super::addrs;
 use super::book::Book;
 use super::bulk::{BulkActor, BulkBehaviour, BulkStreams, IDLE_MAX, InboundBulk};
 use super::control::Control;
 use super::events::{self, NetEvents};
 use super::gate::{Gate, GateRules};
-use super::handle::{NetError, NetEvent, NetHandle, Shared};
+use super::handle::{NetError, NetEvent, NetHandle, NetShared};
 use super::hello::Hello;
-use super::identity::{Identity, peer_id_of};
+use super::identity::{NetIdentity, peer_id_of};
 use super::outbox::Outboxes;
 use super::transport;
 
@@ -49,7 +49,7 @@ const CONTROL_IDLE_MAX: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug)]
 pub struct NetConfig {
     /// The identity of this node.
-    pub identity: Identity,
+    pub identity: NetIdentity,
     /// The cluster of this node.
     pub cluster: ClusterId,
     /// The secrets, and the rules for admission.
@@ -87,7 +87,7 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
     }
     let keys = config.identity.libp2p();
     let gate = Gate::new(&keys, config.gate.clone())?;
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(NetShared {
         local: config.identity.node_id(),
         outboxes: Arc::new(Outboxes::default()),
         listen_addrs: Vec::new().into(),
@@ -129,7 +129,7 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
             listen_addrs: Vec::new(),
             bulk_addrs: Vec::new(),
         };
-        let mut actor = Actor {
+        let mut actor = ControlActor {
             swarm,
             listeners: Vec::new(),
             gate,

@@ -5,7 +5,7 @@ mod swarm_peer;
 
 use std::time::Instant;
 
-use net::{BulkError, BulkProtocol, Identity, InboundBulk};
+use net::{BulkError, BulkProtocol, InboundBulk, NetIdentity};
 use swarm_peer::{pair, peer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
@@ -74,7 +74,7 @@ async fn a_node_with_a_full_queue_reports_busy_and_recovers() {
 #[tokio::test]
 async fn unknown_and_unreachable_peers_give_different_errors() {
     let (mut one, two) = pair().await;
-    let nobody = Identity::generate().node_id();
+    let nobody = NetIdentity::generate().node_id();
     assert_eq!(one.handle().open_bulk(nobody, BulkProtocol::Blobs).await.err(), Some(BulkError::Unknown));
     let gone = two.id();
     two.handle().shutdown().await;

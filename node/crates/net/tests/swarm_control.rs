@@ -6,7 +6,7 @@ mod swarm_peer;
 use std::time::Duration;
 
 use bytes::Bytes;
-use net::{DialError, FRAME_MAX, Identity, NetError, NetEvent, SendError, start};
+use net::{DialError, FRAME_MAX, NetError, NetEvent, NetIdentity, SendError, start};
 use proto::NodeId;
 use swarm_peer::{Peer, config, pair, peer, secret, started};
 use tokio::io::AsyncWriteExt as _;
@@ -99,7 +99,7 @@ async fn frames_queued_while_a_dial_is_in_progress_are_sent() {
 
 #[tokio::test]
 async fn a_peer_that_restarts_on_its_port_is_found_again() {
-    let identity = Identity::generate();
+    let identity = NetIdentity::generate();
     let (mut one, mut two) = (peer().await, started(config(&identity)).await);
     one.wants(&two).await;
     let first = one.connected(two.id()).await;
@@ -162,7 +162,7 @@ async fn a_dial_answers_with_the_node_or_the_reason() {
     assert_eq!(one.handle().dial(one.addr()).await, Err(DialError::Myself(one.addr())));
     let other: net::Multiaddr = format!("{}/p2p/{}", two.addr(), net::peer_id_of(one.id())).parse().unwrap();
     assert_eq!(one.handle().dial(other.clone()).await, Err(DialError::Myself(other)));
-    let wrong = Identity::generate().node_id();
+    let wrong = NetIdentity::generate().node_id();
     let named: net::Multiaddr = format!("{}/p2p/{}", two.addr(), net::peer_id_of(wrong)).parse().unwrap();
     assert_eq!(one.handle().dial(named.clone()).await, Err(DialError::AnotherNode { addr: named, found: two.id() }));
     assert!(matches!(dial("/dns4/example.org/tcp/1".to_owned()).await, Err(DialError::BadAddress(_))));
@@ -184,11 +184,11 @@ async fn dialling_another_program_or_cluster_gives_a_specific_error() {
     let addr: net::Multiaddr = format!("/ip4/127.0.0.1/tcp/{port}").parse().unwrap();
     assert_eq!(one.handle().dial(addr.clone()).await, Err(DialError::NotFnode(addr)));
     server.await.unwrap();
-    let mut foreign = config(&Identity::generate());
+    let mut foreign = config(&NetIdentity::generate());
     foreign.gate.current = secret(1, 9);
     let foreign = started(foreign).await;
     assert_eq!(one.handle().dial(foreign.addr()).await, Err(DialError::WrongSecret(foreign.addr())));
-    let mut renamed = config(&Identity::generate());
+    let mut renamed = config(&NetIdentity::generate());
     renamed.cluster = proto::ClusterId([8; 16]);
     let renamed = started(renamed).await;
     // Both sides detect the mismatch. The error depends on which side closes first.
@@ -199,11 +199,11 @@ async fn dialling_another_program_or_cluster_gives_a_specific_error() {
 #[tokio::test]
 async fn a_port_in_use_is_one_clear_error() {
     let one = peer().await;
-    let mut second = config(&Identity::generate());
+    let mut second = config(&NetIdentity::generate());
     second.listen = vec![one.addr()];
     let error = start(second).await.err().expect("the port is taken");
     assert!(matches!(error, NetError::PortInUse { .. }), "{error}");
-    let mut odd = config(&Identity::generate());
+    let mut odd = config(&NetIdentity::generate());
     odd.bulk_listen = vec!["/ip4/127.0.0.1/udp/0".parse().unwrap()];
     assert!(matches!(start(odd).await.err(), Some(NetError::BadAddress(_))));
 }

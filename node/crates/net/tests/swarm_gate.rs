@@ -9,7 +9,7 @@ use libp2p::futures::StreamExt as _;
 use libp2p::identity::{Keypair, ed25519};
 use libp2p::swarm::{SwarmEvent, dummy};
 use libp2p::{Swarm, SwarmBuilder, noise, tcp, yamux};
-use net::{BulkError, BulkProtocol, DialError, GateRules, Identity, Multiaddr, NetEvent, peer_id_of};
+use net::{BulkError, BulkProtocol, DialError, GateRules, Multiaddr, NetEvent, NetIdentity, peer_id_of};
 use swarm_peer::{DEADLINE, Peer, config, pair, peer, secret, started};
 
 /// Creates a foreign libp2p node. With `prologue`, it imitates the handshake of `fnode`.
@@ -30,7 +30,7 @@ fn stranger(keys: Keypair, prologue: Option<Vec<u8>>) -> Swarm<dummy::Behaviour>
         .build()
 }
 
-fn keys_of(identity: &Identity) -> Keypair {
+fn keys_of(identity: &NetIdentity) -> Keypair {
     ed25519::Keypair::from(ed25519::SecretKey::try_from_bytes(identity.secret_key()).unwrap()).into()
 }
 
@@ -61,7 +61,7 @@ async fn saw_nobody(node: &mut Peer) {
 #[tokio::test]
 async fn a_strangers_node_does_not_get_past_the_handshake() {
     let mut node = peer().await;
-    let member = Identity::generate();
+    let member = NetIdentity::generate();
     let bulk = node.handle().bulk_addrs()[0].clone();
     for addr in [node.addr(), bulk] {
         assert!(!gets_in(stranger(Keypair::generate_ed25519(), None), addr.clone()).await, "stock noise");
@@ -98,7 +98,7 @@ async fn dialling_a_foreign_node_fails() {
 
 #[tokio::test]
 async fn a_members_identity_with_another_secret_stays_outside() {
-    let (mut one, two) = (peer().await, Identity::generate());
+    let (mut one, two) = (peer().await, NetIdentity::generate());
     let mut wrong = config(&two);
     wrong.gate.current = secret(1, 2);
     let wrong = started(wrong).await;
@@ -108,8 +108,8 @@ async fn a_members_identity_with_another_secret_stays_outside() {
 
 #[tokio::test]
 async fn an_earlier_secret_admits_members_only() {
-    let (member, removed) = (Identity::generate(), Identity::generate());
-    let mut rotated = config(&Identity::generate());
+    let (member, removed) = (NetIdentity::generate(), NetIdentity::generate());
+    let mut rotated = config(&NetIdentity::generate());
     rotated.gate.current = secret(2, 2);
     rotated.gate.earlier = vec![secret(1, 1)];
     rotated.gate.admitted_by_earlier_secret = BTreeSet::from([member.node_id()]);
@@ -126,13 +126,13 @@ async fn an_earlier_secret_admits_members_only() {
 
 #[tokio::test]
 async fn rotations_on_both_sides_of_a_partition_meet_by_an_earlier_secret() {
-    let identities = [Identity::generate(), Identity::generate()];
+    let identities = [NetIdentity::generate(), NetIdentity::generate()];
     let mut peers = Vec::new();
     for (byte, identity) in [2, 3].into_iter().zip(&identities) {
         let mut rotated = config(identity);
         rotated.gate.current = secret(2, byte);
         rotated.gate.earlier = vec![secret(1, 1)];
-        rotated.gate.admitted_by_earlier_secret = identities.iter().map(Identity::node_id).collect();
+        rotated.gate.admitted_by_earlier_secret = identities.iter().map(NetIdentity::node_id).collect();
         peers.push(started(rotated).await);
     }
     assert_eq!(peers[0].handle().dial(peers[1].addr()).await, Ok(peers[1].id()));
@@ -151,7 +151,7 @@ async fn a_rotation_keeps_connections_and_admits_with_the_new_secret() {
     one.send(two.id(), &b"the new secret"[..]);
     assert_eq!(two.frame().await.1, &b"the new secret"[..]);
     two.handle().set_gate(cluster, rules(&one)).await.unwrap();
-    let mut third = config(&Identity::generate());
+    let mut third = config(&NetIdentity::generate());
     third.gate.current = secret(2, 2);
     let third = started(third).await;
     assert_eq!(third.handle().dial(two.addr()).await, Ok(two.id()));
@@ -184,7 +184,7 @@ async fn saw_nobody_but(node: &mut Peer, gone: proto::NodeId) {
 
 #[tokio::test]
 async fn a_node_that_knows_only_an_earlier_secret_and_is_no_member_learns_that_it_needs_a_ticket() {
-    let mut changed = config(&Identity::generate());
+    let mut changed = config(&NetIdentity::generate());
     changed.gate.current = secret(2, 2);
     changed.gate.earlier = vec![secret(1, 1)];
     let changed = started(changed).await;

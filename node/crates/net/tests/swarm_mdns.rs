@@ -6,7 +6,7 @@ mod swarm_peer;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
 
-use net::{Identity, NetEvent};
+use net::{NetEvent, NetIdentity};
 use swarm_peer::{Peer, config, secret, started};
 
 /// Whether this machine hands multicast datagrams back to itself, as mDNS needs.
@@ -21,7 +21,7 @@ fn has_multicast() -> std::io::Result<()> {
 }
 
 async fn on_the_lan(number: u32, byte: u8) -> Peer {
-    let mut config = config(&Identity::generate());
+    let mut config = config(&NetIdentity::generate());
     config.gate.current = secret(number, byte);
     config.listen = vec!["/ip4/0.0.0.0/tcp/0".parse().unwrap()];
     config.bulk_listen = config.listen.clone();

@@ -36,7 +36,7 @@ struct Service {
 
 /// Reasons why a request was not sent or has no response.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Refused {
+pub(super) enum SendFailure {
     #[error("plain HTTP is not allowed")]
     Plain,
     #[error("no response within {} s", ANSWER_MAX.as_secs())]
@@ -79,10 +79,10 @@ impl HttpConnector for Hyper {
 impl HttpService for Service {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         if !self.may_be_plain && request.uri().scheme_str() != Some("https") {
-            return Err(HttpError::new(HttpErrorKind::Unknown, Refused::Plain));
+            return Err(HttpError::new(HttpErrorKind::Unknown, SendFailure::Plain));
         }
         let response = tokio::time::timeout(ANSWER_MAX, self.client.request(request)).await;
-        let response = response.map_err(|_| HttpError::new(HttpErrorKind::Timeout, Refused::Silent))?;
+        let response = response.map_err(|_| HttpError::new(HttpErrorKind::Timeout, SendFailure::Silent))?;
         let response = response.map_err(|error| {
             let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Interrupted };
             HttpError::new(kind, error)

@@ -6,8 +6,8 @@ use std::io;
 
 use object_store::Error;
 
-use super::client::Refused;
-use super::place::{Kind, Place};
+use super::client::SendFailure;
+use super::place::{Place, StoreKind};
 
 /// Maximum length of the cloud's own message in an error.
 const DETAIL_MAX: usize = 160;
@@ -87,16 +87,16 @@ impl fmt::Display for StorageError {
 
 impl std::error::Error for StorageError {}
 
-fn credentials(kind: Kind) -> &'static str {
+fn credentials(kind: StoreKind) -> &'static str {
     match kind {
-        Kind::S3 => {
+        StoreKind::S3 => {
             "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for the daemon, or in storage.env of its data directory"
         }
-        Kind::Gs => "set GOOGLE_SERVICE_ACCOUNT for the daemon, or in storage.env of its data directory",
-        Kind::Az => {
+        StoreKind::Gs => "set GOOGLE_SERVICE_ACCOUNT for the daemon, or in storage.env of its data directory",
+        StoreKind::Az => {
             "set AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY for the daemon, or in storage.env of its data directory"
         }
-        Kind::File => "give the node's user write access",
+        StoreKind::File => "give the node's user write access",
     }
 }
 
@@ -129,8 +129,8 @@ impl StorageError {
 fn why(place: &Place, key: &str, error: &Error) -> Why {
     let text = full_text(error);
     let has = |any: &[&str]| any.iter().any(|word| text.contains(word));
-    if let Some(plain) = cause::<Refused>(error) {
-        return if matches!(plain, Refused::Plain) { Why::PlainHttp } else { Why::Unreachable(plain.to_string()) };
+    if let Some(plain) = cause::<SendFailure>(error) {
+        return if matches!(plain, SendFailure::Plain) { Why::PlainHttp } else { Why::Unreachable(plain.to_string()) };
     }
     if has(&METADATA_HOSTS)
         || has(&[
@@ -147,10 +147,12 @@ fn why(place: &Place, key: &str, error: &Error) -> Why {
         _ if has(&["incorrectly configured region", "PermanentRedirect", "AuthorizationHeaderMalformed"]) => {
             Why::WrongRegion
         }
-        Error::NotFound { .. } if place.kind == Kind::File || !has(&["NoSuchBucket"]) => Why::Missing(key.to_owned()),
+        Error::NotFound { .. } if place.kind == StoreKind::File || !has(&["NoSuchBucket"]) => {
+            Why::Missing(key.to_owned())
+        }
         Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => Why::Denied,
         _ => match cause::<io::Error>(error) {
-            Some(io) if place.kind == Kind::File => Why::Disk(copy(io)),
+            Some(io) if place.kind == StoreKind::File => Why::Disk(copy(io)),
             Some(io) => Why::Unreachable(one_line(&io.to_string())),
             None if has(&["error sending request", "client error", "dns error"]) => Why::Unreachable(one_line(&text)),
             None => Why::Reported(one_line(&text)),

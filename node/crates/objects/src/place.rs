@@ -13,7 +13,7 @@ pub const VARIABLES: [&str; 2] = ["FNODE_ARCHIVE", "FNODE_CACHE_STORE"];
 /// A directory in an object store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
-    pub(super) kind: Kind,
+    pub(super) kind: StoreKind,
     /// The bucket or container, with `@account` if it was given. Empty for a directory of this machine.
     pub(super) bucket: String,
     /// The path in the bucket without slashes at its ends. For a directory of this machine, the whole path.
@@ -21,7 +21,7 @@ pub struct Place {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum StoreKind {
     S3,
     Gs,
     Az,
@@ -37,7 +37,7 @@ pub enum EndPoint {
     Store(Place),
 }
 
-impl Kind {
+impl StoreKind {
     fn scheme(self) -> &'static str {
         match self {
             Self::S3 => "s3",
@@ -51,7 +51,7 @@ impl Kind {
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.kind, self.prefix.as_str()) {
-            (Kind::File, path) => write!(f, "file://{path}"),
+            (StoreKind::File, path) => write!(f, "file://{path}"),
             (kind, "") => write!(f, "{}://{}", kind.scheme(), self.bucket),
             (kind, prefix) => write!(f, "{}://{}/{prefix}", kind.scheme(), self.bucket),
         }
@@ -61,12 +61,12 @@ impl fmt::Display for Place {
 impl Place {
     /// Returns the path if this is a directory of this machine.
     pub(super) fn directory(&self) -> Option<PathBuf> {
-        (self.kind == Kind::File).then(|| PathBuf::from(&self.prefix))
+        (self.kind == StoreKind::File).then(|| PathBuf::from(&self.prefix))
     }
 
     /// Whether this is a directory of this machine. The node writes there with its own permissions.
     pub fn is_directory(&self) -> bool {
-        self.kind == Kind::File
+        self.kind == StoreKind::File
     }
 
     /// Parses an end point that must be an object store.
@@ -93,15 +93,15 @@ impl EndPoint {
         }
         let Some((scheme, rest)) = text.split_once("://") else { return Ok(Self::ThisCluster) };
         let kind = match scheme.to_ascii_lowercase().as_str() {
-            "s3" | "s3a" => Kind::S3,
-            "gs" | "gcp" => Kind::Gs,
-            "az" | "azure" | "abfs" | "abfss" => Kind::Az,
-            "file" => Kind::File,
+            "s3" | "s3a" => StoreKind::S3,
+            "gs" | "gcp" => StoreKind::Gs,
+            "az" | "azure" | "abfs" | "abfss" => StoreKind::Az,
+            "file" => StoreKind::File,
             "local" => return Ok(Self::ThisCluster),
             "sftp" | "ssh" => return Err(format!("{scheme}:// is not supported; {}", wanted())),
             _ => return Err(format!("{scheme}:// is unknown; {}", wanted())),
         };
-        if kind == Kind::File { directory(rest) } else { bucket(kind, rest) }.map(Self::Store)
+        if kind == StoreKind::File { directory(rest) } else { bucket(kind, rest) }.map(Self::Store)
     }
 }
 
@@ -118,13 +118,13 @@ fn directory(path: &str) -> Result<Place, String> {
         "" => return Err("the root directory cannot be used; write file:///DIRECTORY".to_owned()),
         path => path.to_owned(),
     };
-    Ok(Place { kind: Kind::File, bucket: String::new(), prefix })
+    Ok(Place { kind: StoreKind::File, bucket: String::new(), prefix })
 }
 
-fn bucket(kind: Kind, rest: &str) -> Result<Place, String> {
+fn bucket(kind: StoreKind, rest: &str) -> Result<Place, String> {
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     let shown = format!("{}://{bucket}", kind.scheme());
-    if bucket.contains(':') || (bucket.contains('@') && kind != Kind::Az) {
+    if bucket.contains(':') || (bucket.contains('@') && kind != StoreKind::Az) {
         // The text is not shown, because it may contain a password.
         return Err("an end point must not contain a user, password or port; use the cloud's variables".to_owned());
     }

@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 use super::client::Hyper;
 use super::credentials::Credentials;
 use super::error::{StorageError, Why};
-use super::place::{Kind, Place};
+use super::place::{Place, StoreKind};
 
 /// Maximum size of a file that is uploaded in one request, in bytes. Larger files are sent in parts of at least this
 /// size.
@@ -40,9 +40,9 @@ const ODD: [char; 15] = ['\\', '{', '^', '}', '%', '`', ']', '"', '>', '[', '~',
 
 /// The clients of all used object stores. Clones share them.
 #[derive(Clone)]
-pub struct Objects(Arc<Inner>);
+pub struct Objects(Arc<StoresInner>);
 
-struct Inner {
+struct StoresInner {
     credentials: Credentials,
     /// A directory that is never used as a store. See [`Objects::excluding`].
     excluded: Option<std::path::PathBuf>,
@@ -72,7 +72,7 @@ impl Objects {
     /// Like [`Self::new`], but refuses files below `excluded`, a path without links. Jobs can name a directory as their
     /// store, and must not reach the node's data directory in this way.
     pub fn excluding(credentials: Credentials, excluded: Option<std::path::PathBuf>) -> Self {
-        Self(Arc::new(Inner { credentials, excluded, open: Mutex::default(), sending: Semaphore::new(SENT_MAX) }))
+        Self(Arc::new(StoresInner { credentials, excluded, open: Mutex::default(), sending: Semaphore::new(SENT_MAX) }))
     }
 
     /// Uses `store` for `place`, for tests.
@@ -89,14 +89,14 @@ impl Objects {
             return Ok(known.clone());
         }
         let opened = match place.kind {
-            Kind::File => {
+            StoreKind::File => {
                 let dir = place.directory().unwrap_or_default();
                 std::fs::create_dir_all(&dir).map_err(|error| StorageError::new(place, Why::Disk(error)))?;
                 LocalFileSystem::new_with_prefix(dir).map(|store| Arc::new(store) as Opened)
             }
-            Kind::S3 => s3(&self.0.credentials, place),
-            Kind::Gs => gs(&self.0.credentials, place),
-            Kind::Az => az(&self.0.credentials, place),
+            StoreKind::S3 => s3(&self.0.credentials, place),
+            StoreKind::Gs => gs(&self.0.credentials, place),
+            StoreKind::Az => az(&self.0.credentials, place),
         };
         let opened = opened.map_err(|error| StorageError::of(place, "", &error))?;
         open.insert(place.clone(), opened.clone());
@@ -105,7 +105,7 @@ impl Objects {
 
     /// Returns the client for a place, and the name of `path` in its store.
     fn at(&self, place: &Place, path: &str) -> Result<(Opened, Key), StorageError> {
-        let prefix = if place.kind == Kind::File { "" } else { place.prefix.as_str() };
+        let prefix = if place.kind == StoreKind::File { "" } else { place.prefix.as_str() };
         if let (Some(dir), Some(excluded)) = (place.directory(), &self.0.excluded) {
             let real = dir.join(key(path).as_ref()).ancestors().find_map(|path| path.canonicalize().ok());
             if real.is_some_and(|real| real.starts_with(excluded)) {

@@ -19,7 +19,7 @@ use rustix::process::{Pid, Signal};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 
-use crate::response::{HttpError, Request, Response, header};
+use crate::response::{HttpError, ReplicaResponse, UploadRequest, header};
 use crate::server::{Admission, Backend, POLL_INTERVAL, Replica};
 use crate::upload::Upload;
 use crate::{ReplicaError, SocketDirectory, child_command, lock, python};
@@ -174,9 +174,9 @@ impl Proxy {
 
     pub(crate) async fn forward(
         self: &Arc<Self>,
-        mut request: Request,
+        mut request: UploadRequest,
         admission: Admission,
-    ) -> Result<Response, HttpError> {
+    ) -> Result<ReplicaResponse, HttpError> {
         let client_upgrade = request.headers().contains_key(names::UPGRADE).then(|| hyper::upgrade::on(&mut request));
         self.rewrite(&mut request)?;
         let mut response = self.send(request.map(Either::Left)).await?;
@@ -203,7 +203,7 @@ impl Proxy {
 
     /// Tools on loopback refuse other hosts, and WebSockets whose origin differs from their host. The gateway has
     /// refused foreign origins already.
-    fn rewrite(&self, request: &mut Request) -> Result<(), HttpError> {
+    fn rewrite(&self, request: &mut UploadRequest) -> Result<(), HttpError> {
         let invalid = || HttpError::bad_request("the path of the request is invalid");
         let path = format!("{}{}", self.prefix(), request.uri().path_and_query().map_or("/", |path| path.as_str()));
         *request.uri_mut() = path.parse().map_err(|_| invalid())?;

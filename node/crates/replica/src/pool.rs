@@ -11,11 +11,11 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::body::{ALL_BODIES_BYTES_MAX, UNREAD_BYTES_MAX};
-use crate::queue::{Call, Queue, Reply};
+use crate::queue::{CallReply, Queue, QueuedCall};
 use crate::response::HttpError;
 use crate::server::{Backend, Replica};
-use crate::sources::{Format, Source};
-use crate::worker::{Frame, FrameKind, Greeting, Worker};
+use crate::sources::{Format, ModelSource};
+use crate::worker::{FrameKind, Greeting, ModelWorker, ResultFrame};
 use crate::{ReplicaError, lock};
 
 /// Default for the rows in a batch of a model file.
@@ -29,7 +29,7 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(crate) struct Pool {
     pub(crate) replica: Arc<Replica>,
-    pub(crate) sources: Vec<Source>,
+    pub(crate) sources: Vec<ModelSource>,
     pub(crate) queue: Queue,
     /// Bytes that bodies may still use.
     pub(crate) body_budget: Arc<Semaphore>,
@@ -37,11 +37,11 @@ pub(crate) struct Pool {
     /// Sources that a client has unloaded, and has not used since.
     pub(crate) unloaded: Mutex<BTreeSet<usize>>,
     /// The process from which workers are forked. `None` if each one loads for itself.
-    template: Option<Worker>,
+    template: Option<ModelWorker>,
 }
 
 /// Loads the sources and serves them. It returns only if a worker cannot be started.
-pub(crate) async fn run(replica: &Arc<Replica>, sources: Vec<Source>) -> Result<(), ReplicaError> {
+pub(crate) async fn run(replica: &Arc<Replica>, sources: Vec<ModelSource>) -> Result<(), ReplicaError> {
     let limits = replica.config.limits;
     let (first, greeting) = spawn(replica, &sources, limits.workers > 1).await?;
     let (template, mut workers) = if greeting.is_template { (Some(first), Vec::new()) } else { (None, vec![first]) };
@@ -63,7 +63,11 @@ pub(crate) async fn run(replica: &Arc<Replica>, sources: Vec<Source>) -> Result<
     Err(tasks.join_next().await.and_then(Result::ok).unwrap_or(ReplicaError::WorkerEnded))
 }
 
-async fn spawn(replica: &Replica, sources: &[Source], may_fork: bool) -> Result<(Worker, Greeting), ReplicaError> {
+async fn spawn(
+    replica: &Replica,
+    sources: &[ModelSource],
+    may_fork: bool,
+) -> Result<(ModelWorker, Greeting), ReplicaError> {
     let config = &replica.config;
     let order = serde_json::json!({
         "service": config.service,
@@ -71,7 +75,7 @@ async fn spawn(replica: &Replica, sources: &[Source], may_fork: bool) -> Result<
         "may_fork": may_fork,
         "memory_bytes": config.limits.memory_bytes / u64::from(config.limits.workers),
     });
-    Worker::spawn(config, &order).await
+    ModelWorker::spawn(config, &order).await
 }
 
 impl Pool {
@@ -84,7 +88,7 @@ impl Pool {
         }
     }
 
-    async fn new_worker(&self) -> Result<Worker, ReplicaError> {
+    async fn new_worker(&self) -> Result<ModelWorker, ReplicaError> {
         if let Some(template) = &self.template
             && let Ok(worker) = template.fork().await
         {
@@ -93,7 +97,7 @@ impl Pool {
         Ok(spawn(&self.replica, &self.sources, false).await?.0)
     }
 
-    async fn keep_working(self: Arc<Self>, mut worker: Worker) -> ReplicaError {
+    async fn keep_working(self: Arc<Self>, mut worker: ModelWorker) -> ReplicaError {
         loop {
             let why = self.work(worker).await;
             eprintln!("A worker {why}. A new one starts.");
@@ -107,7 +111,7 @@ impl Pool {
     }
 
     /// Executes batches until the worker fails. Returns what happened.
-    async fn work(&self, mut worker: Worker) -> &'static str {
+    async fn work(&self, mut worker: ModelWorker) -> &'static str {
         loop {
             let mut batch = tokio::select! {
                 biased;
@@ -132,7 +136,7 @@ impl Pool {
     }
 
     /// Executes a batch. After an error, it contains the calls that have no reply yet.
-    async fn execute(&self, worker: &mut Worker, batch: &mut Vec<Call>, limit: Duration) -> io::Result<()> {
+    async fn execute(&self, worker: &mut ModelWorker, batch: &mut Vec<QueuedCall>, limit: Duration) -> io::Result<()> {
         let rows = batch.iter().map(|call| call.rows).sum();
         if rows > 0 {
             lock(&self.replica.traffic).record_batch(rows);
@@ -144,14 +148,14 @@ impl Pool {
             lock(&self.replica.traffic).record_predictions(frame.predictions.0, frame.predictions.1);
             // A reply cannot be sent if the client has gone.
             if frame.kind == FrameKind::Whole {
-                let _ = reply.send(Ok(Reply::Whole {
+                let _ = reply.send(Ok(CallReply::Whole {
                     status: frame.status,
                     json_bytes: frame.json_bytes,
                     body: frame.body,
                 }));
             } else {
                 let (pieces, receiver) = mpsc::channel(PIECES_MAX);
-                let _ = reply.send(Ok(Reply::Stream(receiver)));
+                let _ = reply.send(Ok(CallReply::Stream(receiver)));
                 if let Err(error) = stream(worker, frame, &pieces, limit).await {
                     let _ = pieces.try_send("data: {\"error\":\"the model has crashed or hung\"}\n\n".into());
                     return Err(error);
@@ -162,7 +166,7 @@ impl Pool {
     }
 
     /// Executes a call in a process of its own, without a time limit. Nobody gets its result.
-    pub(crate) fn run_in_background(self: &Arc<Self>, call: Call) -> Result<(), HttpError> {
+    pub(crate) fn run_in_background(self: &Arc<Self>, call: QueuedCall) -> Result<(), HttpError> {
         let mut traffic = lock(&self.replica.traffic);
         if traffic.totals.background >= BACKGROUND_MAX {
             return Err(HttpError::full(format!("{BACKGROUND_MAX} evaluations run already; try again later")));
@@ -188,8 +192,8 @@ impl Pool {
 
 /// Passes on the pieces of a stream. The generator is closed if the client leaves or stops reading.
 async fn stream(
-    worker: &mut Worker,
-    mut frame: Frame,
+    worker: &mut ModelWorker,
+    mut frame: ResultFrame,
     pieces: &mpsc::Sender<bytes::Bytes>,
     limit: Duration,
 ) -> io::Result<()> {

@@ -36,7 +36,7 @@ pub(crate) enum Operation {
 
 /// Only calls with the same target share a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Target {
+pub(crate) struct BatchTarget {
     pub(crate) operation: Operation,
     /// Index of the source, and of the entrypoint in it.
     pub(crate) source: usize,
@@ -45,8 +45,8 @@ pub(crate) struct Target {
     pub(crate) naming: u8,
 }
 
-pub(crate) struct Call {
-    pub(crate) target: Target,
+pub(crate) struct QueuedCall {
+    pub(crate) target: BatchTarget,
     pub(crate) payload: Payload,
     /// Length of the JSON at the start of the payload. Binary tensors follow it.
     pub(crate) json_bytes: usize,
@@ -54,10 +54,10 @@ pub(crate) struct Call {
     pub(crate) rows: u32,
     /// Maximum number of rows in its batch. 0 if it must be sent alone.
     pub(crate) batch_rows: u32,
-    pub(crate) reply: oneshot::Sender<Result<Reply, HttpError>>,
+    pub(crate) reply: oneshot::Sender<Result<CallReply, HttpError>>,
 }
 
-pub(crate) enum Reply {
+pub(crate) enum CallReply {
     /// If `json_bytes` is not 0, binary tensors follow the JSON.
     Whole { status: u16, json_bytes: u32, body: Bytes },
     /// Server-sent events.
@@ -65,25 +65,25 @@ pub(crate) enum Reply {
 }
 
 pub(crate) struct Queue {
-    state: Mutex<State>,
+    state: Mutex<QueueState>,
     arrived: Notify,
     /// Maximum time that a call waits for others.
     wait: Duration,
 }
 
 #[derive(Default)]
-struct State {
-    calls: VecDeque<(Instant, Call)>,
+struct QueueState {
+    calls: VecDeque<(Instant, QueuedCall)>,
     last_arrival: Option<Instant>,
     /// Whether the last two calls were so close that waiting for another one is likely to pay.
     is_busy: bool,
     /// The target of the last calls, if they were quick predictions.
-    quick: Option<Target>,
+    quick: Option<BatchTarget>,
 }
 
-impl State {
+impl QueueState {
     /// The places of the calls that go to a worker with the first one, and whether no more would fit.
-    fn choose(&self, first: &Call) -> (Vec<usize>, bool) {
+    fn choose(&self, first: &QueuedCall) -> (Vec<usize>, bool) {
         // Calls without rows count as one each.
         let (mut size, max) = match first.rows {
             0 if self.quick == Some(first.target) && first.batch_rows > 0 => (1, QUICK_CALLS_MAX),
@@ -114,7 +114,7 @@ impl Queue {
         lock(&self.state).calls.len().try_into().unwrap_or(u32::MAX)
     }
 
-    pub(crate) fn push(&self, call: Call) {
+    pub(crate) fn push(&self, call: QueuedCall) {
         let (mut state, now) = (lock(&self.state), Instant::now());
         state.is_busy = state.last_arrival.replace(now).is_some_and(|last| now - last < self.wait);
         // Nobody waits for calls that have timed out. Without this, they would pile up while all workers load.
@@ -124,22 +124,22 @@ impl Queue {
     }
 
     /// Notes how long a call has taken. Only predictions count, because only they may be repeated after a crash.
-    pub(crate) fn record_duration(&self, target: Target, each: Duration) {
+    pub(crate) fn record_duration(&self, target: BatchTarget, each: Duration) {
         let is_prediction = target.entrypoint == 0
             && matches!(target.operation, Operation::Keywords | Operation::Infer | Operation::Invocations);
         lock(&self.state).quick = (is_prediction && each < QUICK_CALL).then_some(target);
     }
 
     /// Puts the calls of a batch back, to be executed one by one.
-    pub(crate) fn repeat_singly(&self, calls: Vec<Call>) {
+    pub(crate) fn repeat_singly(&self, calls: Vec<QueuedCall>) {
         for call in calls.into_iter().rev() {
-            lock(&self.state).calls.push_front((Instant::now(), Call { rows: 0, batch_rows: 0, ..call }));
+            lock(&self.state).calls.push_front((Instant::now(), QueuedCall { rows: 0, batch_rows: 0, ..call }));
         }
         self.arrived.notify_one();
     }
 
     /// Waits for the next batch, which is not empty. No call is lost if this future is dropped.
-    pub(crate) async fn next_batch(&self) -> Vec<Call> {
+    pub(crate) async fn next_batch(&self) -> Vec<QueuedCall> {
         loop {
             match self.take() {
                 Ok(batch) => return batch,
@@ -150,7 +150,7 @@ impl Queue {
     }
 
     /// Takes a batch, or returns the time until which the first call should wait.
-    fn take(&self) -> Result<Vec<Call>, Option<Instant>> {
+    fn take(&self) -> Result<Vec<QueuedCall>, Option<Instant>> {
         let mut state = lock(&self.state);
         while state.calls.front().is_some_and(|(_, call)| call.reply.is_closed()) {
             state.calls.pop_front();

@@ -10,8 +10,8 @@ use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use serde::Serialize;
 
-pub(crate) type Request = hyper::Request<crate::upload::Upload>;
-pub(crate) type Response = hyper::Response<UnsyncBoxBody<Bytes, io::Error>>;
+pub(crate) type UploadRequest = hyper::Request<crate::upload::Upload>;
+pub(crate) type ReplicaResponse = hyper::Response<UnsyncBoxBody<Bytes, io::Error>>;
 
 pub(crate) const JSON: &str = "application/json";
 
@@ -44,7 +44,7 @@ impl HttpError {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, message)
     }
 
-    pub(crate) fn into_response(self) -> Response {
+    pub(crate) fn into_response(self) -> ReplicaResponse {
         let mut response = json(self.status, &serde_json::json!({ "error": self.message }));
         if matches!(self.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
             response.headers_mut().insert(RETRY_HEADER, HeaderValue::from(1));
@@ -54,18 +54,18 @@ impl HttpError {
     }
 }
 
-pub(crate) fn whole(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response {
-    let mut response = Response::new(Full::new(body.into()).map_err(|never| match never {}).boxed_unsync());
+pub(crate) fn whole(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> ReplicaResponse {
+    let mut response = ReplicaResponse::new(Full::new(body.into()).map_err(|never| match never {}).boxed_unsync());
     *response.status_mut() = status;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
 
-pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Response {
+pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> ReplicaResponse {
     whole(status, JSON, serde_json::to_vec(value).unwrap_or_default())
 }
 
-pub(crate) fn ok(value: &impl Serialize) -> Response {
+pub(crate) fn ok(value: &impl Serialize) -> ReplicaResponse {
     json(StatusCode::OK, value)
 }
 

@@ -12,8 +12,8 @@ use tokio::sync::oneshot;
 
 use crate::body::{self, Payload};
 use crate::pool::Pool;
-use crate::queue::{Call, Operation, Reply, Target};
-use crate::response::{self, HttpError, JSON, Response, header, ok, whole};
+use crate::queue::{BatchTarget, CallReply, Operation, QueuedCall};
+use crate::response::{self, HttpError, JSON, ReplicaResponse, header, ok, whole};
 use crate::sources::{Format, PREDICT};
 use crate::{lock, rows};
 
@@ -23,14 +23,15 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 const EVALUATE: &str = "evaluate";
 const RETRAIN: &str = "retrain";
 
-type Request = hyper::Request<Payload>;
-type HttpResult = Result<Response, HttpError>;
+type RouteRequest = hyper::Request<Payload>;
+type HttpResult = Result<ReplicaResponse, HttpError>;
 
-pub(crate) async fn respond(pool: &Arc<Pool>, request: response::Request) -> HttpResult {
+pub(crate) async fn respond(pool: &Arc<Pool>, request: response::UploadRequest) -> HttpResult {
     let (head, incoming) = request.into_parts();
     let is_from_browser = head.headers.contains_key(names::ORIGIN);
     let payload = body::read(incoming, header(&head.headers, "content-encoding"), &pool.body_budget).await?;
-    let mut response = route(pool, Request::from_parts(head, payload)).await.unwrap_or_else(HttpError::into_response);
+    let mut response =
+        route(pool, RouteRequest::from_parts(head, payload)).await.unwrap_or_else(HttpError::into_response);
     // The gateway decides which origins get this far.
     if is_from_browser {
         response.headers_mut().insert(names::ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
@@ -38,11 +39,11 @@ pub(crate) async fn respond(pool: &Arc<Pool>, request: response::Request) -> Htt
     Ok(response)
 }
 
-async fn route(pool: &Arc<Pool>, request: Request) -> HttpResult {
+async fn route(pool: &Arc<Pool>, request: RouteRequest) -> HttpResult {
     let uri = request.uri().clone();
     let path: Vec<&str> = uri.path().split('/').filter(|part| !part.is_empty()).collect();
     let method = if request.method() == Method::HEAD { Method::GET } else { request.method().clone() };
-    let predict = |operation| Target { operation, source: 0, entrypoint: 0, naming: 0 };
+    let predict = |operation| BatchTarget { operation, source: 0, entrypoint: 0, naming: 0 };
     match (method.as_str(), path.as_slice()) {
         ("OPTIONS", _) => Ok(preflight(&request)),
         ("POST", [] | [PREDICT]) => call(pool, predict(Operation::Keywords), request).await,
@@ -62,11 +63,11 @@ async fn route(pool: &Arc<Pool>, request: Request) -> HttpResult {
     }
 }
 
-fn no_route(request: &Request) -> HttpError {
+fn no_route(request: &RouteRequest) -> HttpError {
     HttpError::not_found(format!("there is no route {} {}", request.method(), request.uri().path()))
 }
 
-fn preflight(request: &Request) -> Response {
+fn preflight(request: &RouteRequest) -> ReplicaResponse {
     let mut response = ok(&json!({}));
     let headers = response.headers_mut();
     headers.insert(names::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, HEAD, POST, OPTIONS"));
@@ -76,28 +77,28 @@ fn preflight(request: &Request) -> Response {
     response
 }
 
-fn entrypoint(pool: &Pool, name: &str) -> Option<Target> {
+fn entrypoint(pool: &Pool, name: &str) -> Option<BatchTarget> {
     pool.sources.iter().enumerate().find_map(|(source, found)| {
         let entrypoint = found.entrypoints.iter().position(|entrypoint| entrypoint.name == name)?;
-        Some(Target { operation: Operation::Keywords, source, entrypoint, naming: 2 })
+        Some(BatchTarget { operation: Operation::Keywords, source, entrypoint, naming: 2 })
     })
 }
 
-fn source(pool: &Pool, name: &str, version: Option<&str>) -> Option<Target> {
+fn source(pool: &Pool, name: &str, version: Option<&str>) -> Option<BatchTarget> {
     let has_version =
         |label: &str| version.is_none_or(|wanted| label.trim_start_matches('v') == wanted.trim_start_matches('v'));
     let source = pool.sources.iter().position(|source| source.name == name && has_version(&source.label))?;
-    Some(Target { operation: Operation::Keywords, source, entrypoint: 0, naming: 0 })
+    Some(BatchTarget { operation: Operation::Keywords, source, entrypoint: 0, naming: 0 })
 }
 
 /// Finds what `/v2/models/NAME` means: a model, the service, or an entrypoint. A version is the label of a model, or
 /// the number of the revision.
-fn model(pool: &Pool, name: &str, version: Option<&str>) -> Result<Target, HttpError> {
+fn model(pool: &Pool, name: &str, version: Option<&str>) -> Result<BatchTarget, HttpError> {
     let config = &pool.replica.config;
     let is_revision = version.is_none_or(|version| version.parse() == Ok(config.revision));
     let service = || {
         let is_label = source(pool, &pool.sources[0].name, version).is_some_and(|target| target.source == 0);
-        let first = Target { operation: Operation::Keywords, source: 0, entrypoint: 0, naming: 1 };
+        let first = BatchTarget { operation: Operation::Keywords, source: 0, entrypoint: 0, naming: 1 };
         (name == config.service && (is_revision || is_label)).then_some(first)
     };
     // Gateways repeat inference requests, which these two must not be.
@@ -108,7 +109,7 @@ fn model(pool: &Pool, name: &str, version: Option<&str>) -> Result<Target, HttpE
     })
 }
 
-async fn call_by_name(pool: &Arc<Pool>, name: &str, request: Request) -> HttpResult {
+async fn call_by_name(pool: &Arc<Pool>, name: &str, request: RouteRequest) -> HttpResult {
     let target = entrypoint(pool, name).or_else(|| source(pool, name, None));
     let target = target.ok_or_else(|| unknown_name(pool, name))?;
     match name {
@@ -120,7 +121,7 @@ async fn call_by_name(pool: &Arc<Pool>, name: &str, request: Request) -> HttpRes
             }
             pool.run_in_background(call).map(|()| accepted())
         }
-        RETRAIN => call(pool, Target { operation: Operation::Retrain, ..target }, request).await,
+        RETRAIN => call(pool, BatchTarget { operation: Operation::Retrain, ..target }, request).await,
         _ => call(pool, target, request).await,
     }
 }
@@ -133,11 +134,11 @@ fn unknown_name(pool: &Pool, name: &str) -> HttpError {
     HttpError::not_found(format!("there is no model {name}; {remedy}"))
 }
 
-fn accepted() -> Response {
+fn accepted() -> ReplicaResponse {
     response::json(StatusCode::ACCEPTED, &json!({}))
 }
 
-async fn inference_route(pool: &Arc<Pool>, method: &str, path: &[&str], request: Request) -> HttpResult {
+async fn inference_route(pool: &Arc<Pool>, method: &str, path: &[&str], request: RouteRequest) -> HttpResult {
     let (name, version, action) = match (method, path) {
         ("GET", []) => {
             let extensions = ["binary_tensor_data", "model_repository", "generate"];
@@ -150,7 +151,7 @@ async fn inference_route(pool: &Arc<Pool>, method: &str, path: &[&str], request:
         ("POST", ["repository", "index"]) => return Ok(index(pool)),
         ("POST", ["repository", "models", name, action @ ("load" | "unload")]) => {
             let operation = if *action == "load" { Operation::Load } else { Operation::Unload };
-            return call(pool, Target { operation, ..model(pool, name, None)? }, request).await;
+            return call(pool, BatchTarget { operation, ..model(pool, name, None)? }, request).await;
         }
         (_, ["models", name, "versions", version, action @ ..]) => (*name, Some(*version), action),
         (_, ["models", name, action @ ..]) => (*name, None, action),
@@ -166,11 +167,11 @@ async fn inference_route(pool: &Arc<Pool>, method: &str, path: &[&str], request:
         ("POST", ["generate_stream"]) => Operation::GenerateStream,
         _ => return Err(no_route(&request)),
     };
-    call(pool, Target { operation, ..target }, request).await
+    call(pool, BatchTarget { operation, ..target }, request).await
 }
 
 /// Models are loaded on demand, so all are ready except those that a client has unloaded.
-fn index(pool: &Pool) -> Response {
+fn index(pool: &Pool) -> ReplicaResponse {
     let unloaded = lock(&pool.unloaded);
     let entries = pool.sources.iter().enumerate().map(|(index, source)| {
         let (state, reason) = if unloaded.contains(&index) { ("UNAVAILABLE", "unloaded") } else { ("READY", "") };
@@ -182,9 +183,9 @@ fn index(pool: &Pool) -> Response {
 /// Checks the body, and counts its rows.
 fn prepare(
     pool: &Pool,
-    mut target: Target,
-    request: Request,
-) -> Result<(Call, oneshot::Receiver<Result<Reply, HttpError>>), HttpError> {
+    mut target: BatchTarget,
+    request: RouteRequest,
+) -> Result<(QueuedCall, oneshot::Receiver<Result<CallReply, HttpError>>), HttpError> {
     let (head, payload) = request.into_parts();
     if target.operation == Operation::Keywords && header(&head.headers, "content-type").starts_with("text/csv") {
         return Err(HttpError::bad_request("this route takes JSON; send text/csv to /invocations"));
@@ -214,10 +215,10 @@ fn prepare(
     };
     let (reply, receiver) = oneshot::channel();
     let rows = if batch_rows > 1 { rows } else { 0 };
-    Ok((Call { target, payload, json_bytes, rows, batch_rows, reply }, receiver))
+    Ok((QueuedCall { target, payload, json_bytes, rows, batch_rows, reply }, receiver))
 }
 
-async fn call(pool: &Pool, target: Target, request: Request) -> HttpResult {
+async fn call(pool: &Pool, target: BatchTarget, request: RouteRequest) -> HttpResult {
     let accepted_encoding = request.headers().get(names::ACCEPT_ENCODING).cloned();
     let (call, reply) = prepare(pool, target, request)?;
     if target.operation == Operation::Unload {
@@ -228,7 +229,7 @@ async fn call(pool: &Pool, target: Target, request: Request) -> HttpResult {
     pool.queue.push(call);
     let reply = reply.await.map_err(|_| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, "the replica has failed"))?;
     match reply? {
-        Reply::Whole { status, json_bytes, body } => {
+        CallReply::Whole { status, json_bytes, body } => {
             let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
             let accepted = accepted_encoding.as_ref().and_then(|value| value.to_str().ok()).unwrap_or_default();
             let packed = if status.is_success() { body::compress(&body, accepted).await } else { None };
@@ -247,11 +248,11 @@ async fn call(pool: &Pool, target: Target, request: Request) -> HttpResult {
             }
             Ok(response)
         }
-        Reply::Stream(mut pieces) => {
+        CallReply::Stream(mut pieces) => {
             let frame = |piece| Ok::<_, std::io::Error>(hyper::body::Frame::data(piece));
             let frames =
                 futures::stream::poll_fn(move |context| pieces.poll_recv(context).map(|piece| piece.map(frame)));
-            let mut response = Response::new(StreamBody::new(frames).boxed_unsync());
+            let mut response = ReplicaResponse::new(StreamBody::new(frames).boxed_unsync());
             let headers = response.headers_mut();
             headers.insert(names::CONTENT_TYPE, HeaderValue::from_static("text/event-stream; charset=utf-8"));
             headers.insert(names::CACHE_CONTROL, HeaderValue::from_static("no-cache"));

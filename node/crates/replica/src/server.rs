@@ -20,9 +20,9 @@ use tokio::sync::watch;
 
 use crate::command::{self, Proxy};
 use crate::pool::{self, Pool};
-use crate::response::{HttpError, Request, Response, ok};
+use crate::response::{HttpError, ReplicaResponse, UploadRequest, ok};
 use crate::traffic::Traffic;
-use crate::upload::{Progress, Upload};
+use crate::upload::{Upload, UploadTimer};
 use crate::{ParseYaml, ReplicaError, SocketDirectory, lock, routes, sources};
 
 /// Maximum time for open requests after `SIGTERM`. The runner kills a job 10 seconds after that signal.
@@ -122,7 +122,7 @@ async fn serve(stream: UnixStream, replica: Arc<Replica>, mut closing: watch::Re
     let _ = connection.await;
 }
 
-async fn refuse(request: Request, error: HttpError) -> Response {
+async fn refuse(request: UploadRequest, error: HttpError) -> ReplicaResponse {
     crate::body::discard(request.into_body()).await;
     error.into_response()
 }
@@ -156,8 +156,8 @@ impl Replica {
         }
     }
 
-    async fn respond(self: Arc<Self>, request: hyper::Request<Incoming>) -> Response {
-        let progress = Arc::new(Mutex::new(Progress::default()));
+    async fn respond(self: Arc<Self>, request: hyper::Request<Incoming>) -> ReplicaResponse {
+        let progress = Arc::new(Mutex::new(UploadTimer::default()));
         let request = request.map(|body| Upload::new(body, progress.clone()));
         let is_draining = lock(&self.traffic).totals.draining;
         let mut response = match self.backend.get() {
@@ -194,7 +194,12 @@ impl Replica {
         Ok(Arc::new(Admitted(self.clone())))
     }
 
-    async fn execute(&self, backend: &Backend, request: Request, admission: Admission) -> Result<Response, HttpError> {
+    async fn execute(
+        &self,
+        backend: &Backend,
+        request: UploadRequest,
+        admission: Admission,
+    ) -> Result<ReplicaResponse, HttpError> {
         let work = async {
             match backend {
                 Backend::Workers(pool) => routes::respond(pool, request).await,
@@ -220,7 +225,7 @@ impl Replica {
         HttpError::new(StatusCode::GATEWAY_TIMEOUT, message)
     }
 
-    fn control(&self, request: &Request) -> Response {
+    fn control(&self, request: &UploadRequest) -> ReplicaResponse {
         match (request.method(), request.uri().path()) {
             (&Method::GET, STATUS_PATH) => {}
             (&Method::POST, DRAIN_PATH) => lock(&self.traffic).totals.draining = true,

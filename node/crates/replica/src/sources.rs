@@ -20,7 +20,7 @@ pub(crate) const PREDICT: &str = "predict";
 
 /// A model or a package. Workers get it as JSON.
 #[derive(Serialize)]
-pub(crate) struct Source {
+pub(crate) struct ModelSource {
     pub(crate) name: String,
     pub(crate) label: String,
     path: PathBuf,
@@ -48,7 +48,7 @@ pub(crate) struct Entrypoint {
     function: String,
 }
 
-pub(crate) fn find(kind: &ReplicaKind, service: &str, parse_yaml: ParseYaml) -> Result<Vec<Source>, ReplicaError> {
+pub(crate) fn find(kind: &ReplicaKind, service: &str, parse_yaml: ParseYaml) -> Result<Vec<ModelSource>, ReplicaError> {
     let here = std::env::current_dir()?;
     let models = match kind {
         ReplicaKind::Models(models) if !models.is_empty() => models,
@@ -130,7 +130,12 @@ fn format_of_file(path: &Path) -> Option<Format> {
     }
 }
 
-fn read(model: &ServedModel, format: Format, path: PathBuf, parse_yaml: ParseYaml) -> Result<Source, ReplicaError> {
+fn read(
+    model: &ServedModel,
+    format: Format,
+    path: PathBuf,
+    parse_yaml: ParseYaml,
+) -> Result<ModelSource, ReplicaError> {
     let yaml = |name: &str, invalid: &str| {
         let file = path.join(name);
         let is_small = file.metadata().is_ok_and(|metadata| metadata.len() <= YAML_BYTES_MAX);
@@ -143,7 +148,7 @@ fn read(model: &ServedModel, format: Format, path: PathBuf, parse_yaml: ParseYam
         Format::Mlflow => (predict(), yaml(MLFLOW_MODEL, "the file MLmodel is not valid YAML; save the model again")?),
         _ => (predict(), Value::Null),
     };
-    Ok(Source { name: model.name.clone(), label: model.label.clone(), path, format, entrypoints, mlmodel })
+    Ok(ModelSource { name: model.name.clone(), label: model.label.clone(), path, format, entrypoints, mlmodel })
 }
 
 fn entrypoints(manifest: &Value) -> Result<Vec<Entrypoint>, ReplicaError> {

@@ -14,11 +14,11 @@ use crate::lock;
 
 pub(crate) struct Upload {
     body: Incoming,
-    progress: Arc<Mutex<Progress>>,
+    progress: Arc<Mutex<UploadTimer>>,
 }
 
 #[derive(Default)]
-pub(crate) struct Progress {
+pub(crate) struct UploadTimer {
     /// Since when the reader has waited for the client. It stays if the body is broken.
     waiting_since: Option<Instant>,
     /// The length of all earlier waits.
@@ -26,12 +26,12 @@ pub(crate) struct Progress {
 }
 
 impl Upload {
-    pub(crate) fn new(body: Incoming, progress: Arc<Mutex<Progress>>) -> Self {
+    pub(crate) fn new(body: Incoming, progress: Arc<Mutex<UploadTimer>>) -> Self {
         Self { body, progress }
     }
 }
 
-impl Progress {
+impl UploadTimer {
     /// The status as which a response is counted. `timeout` is that of the service.
     pub(crate) fn counted_as(&self, status: StatusCode, timeout: Duration) -> StatusCode {
         let was_slow = status == StatusCode::GATEWAY_TIMEOUT && self.waited > timeout / 2;

@@ -14,14 +14,14 @@ use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 
-use crate::queue::Call;
+use crate::queue::QueuedCall;
 use crate::{ReplicaError, child_command, python};
 
 /// Maximum size of a frame from a worker. The worker checks its results against the same number.
 const FRAME_BYTES_MAX: usize = 256 << 20;
 const HEADER_BYTES: usize = 23;
 
-pub(crate) struct Worker {
+pub(crate) struct ModelWorker {
     socket: BufReader<UnixStream>,
     process: Process,
 }
@@ -44,7 +44,7 @@ pub(crate) struct Greeting {
 }
 
 /// The result of a call, or a piece of it.
-pub(crate) struct Frame {
+pub(crate) struct ResultFrame {
     pub(crate) kind: FrameKind,
     pub(crate) status: u16,
     pub(crate) json_bytes: u32,
@@ -56,7 +56,7 @@ pub(crate) struct Frame {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FrameKind {
     Whole,
-    /// A piece of a stream. The worker then waits for [`Worker::continue_stream`].
+    /// A piece of a stream. The worker then waits for [`ModelWorker::continue_stream`].
     Piece,
     End,
 }
@@ -67,7 +67,7 @@ fn socket_pair() -> io::Result<(BufReader<UnixStream>, OwnedFd)> {
     Ok((BufReader::new(UnixStream::from_std(ours)?), theirs.into()))
 }
 
-impl Worker {
+impl ModelWorker {
     /// Starts Python, and waits until it has loaded what `order` names.
     pub(crate) async fn spawn(
         config: &ReplicaConfig,
@@ -111,7 +111,7 @@ impl Worker {
         }
     }
 
-    pub(crate) async fn send(&mut self, batch: &[Call]) -> io::Result<()> {
+    pub(crate) async fn send(&mut self, batch: &[QueuedCall]) -> io::Result<()> {
         let Some(target) = batch.first().map(|call| call.target) else { return Ok(()) };
         let number = |value: usize| u32::try_from(value).map_err(io::Error::other);
         let mut frame = Vec::with_capacity(14 + batch.iter().map(|call| 12 + call.payload.bytes.len()).sum::<usize>());
@@ -128,7 +128,7 @@ impl Worker {
         self.socket.write_all(&frame).await
     }
 
-    pub(crate) async fn receive(&mut self) -> io::Result<Frame> {
+    pub(crate) async fn receive(&mut self) -> io::Result<ResultFrame> {
         let mut header = [0; HEADER_BYTES];
         self.socket.read_exact(&mut header).await?;
         let mut header = header.as_slice();
@@ -139,7 +139,7 @@ impl Worker {
         let predictions = (header.get_f64_le(), header.get_u32_le());
         let mut body = vec![0; length];
         self.socket.read_exact(&mut body).await?;
-        Ok(Frame { kind, status, json_bytes, predictions, body: body.into() })
+        Ok(ResultFrame { kind, status, json_bytes, predictions, body: body.into() })
     }
 
     /// Asks for the next piece of a stream, or for its end.
@@ -153,7 +153,7 @@ impl Worker {
     }
 }
 
-impl Drop for Worker {
+impl Drop for ModelWorker {
     fn drop(&mut self) {
         if let Process::Forked(Some(pid)) = self.process {
             // It may have ended already.

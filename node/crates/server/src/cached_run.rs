@@ -25,7 +25,7 @@ pub(crate) struct DatasetInput {
     pub(crate) tags: BTreeMap<String, String>,
 }
 
-pub(crate) struct Run {
+pub(crate) struct MlflowRun {
     pub(crate) id: String,
     pub(crate) name: String,
     pub(crate) user: String,
@@ -43,17 +43,17 @@ pub(crate) struct Run {
 }
 
 /// Builds the run of a job. The record, if there is one, replaces that of the log.
-pub(crate) type ReadRun = fn(&NodeHandle, JobId, Option<&JobRecord>) -> Result<Option<Run>, NodeError>;
+pub(crate) type ReadRun = fn(&NodeHandle, JobId, Option<&JobRecord>) -> Result<Option<MlflowRun>, NodeError>;
 
 /// The place of a run in a row of the search index. A changed job gets a new row.
 #[derive(Default)]
 pub(crate) struct CachedRun {
-    run: OnceLock<Arc<Run>>,
+    run: OnceLock<Arc<MlflowRun>>,
     /// The record of a running job, with newer metrics than the log has.
     pub(crate) latest: Option<Box<JobRecord>>,
 }
 
-impl Run {
+impl MlflowRun {
     /// Approximate memory in bytes.
     fn size(&self) -> usize {
         2_000 + 3 * self.json.len()
@@ -62,7 +62,7 @@ impl Run {
 
 impl CachedRun {
     /// `None` if the job is no run. Calls `read` unless the run is cached. Blocks.
-    pub(crate) fn get(&self, node: &NodeHandle, id: JobId, read: ReadRun) -> Result<Option<Arc<Run>>, NodeError> {
+    pub(crate) fn get(&self, node: &NodeHandle, id: JobId, read: ReadRun) -> Result<Option<Arc<MlflowRun>>, NodeError> {
         if let Some(run) = self.run.get() {
             return Ok(Some(run.clone()));
         }

@@ -43,7 +43,7 @@ impl IntoResponse for ApiError {
         shorten(&mut self.0.hint);
         let status = StatusCode::from_u16(self.0.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let refused = matches!(self.0.code, ErrorCode::Forbidden | ErrorCode::Unauthorized);
-        let refused = refused.then(|| axum::Extension(Refused(self.0.message.clone())));
+        let refused = refused.then(|| axum::Extension(RefusalReason(self.0.message.clone())));
         (status, refused, axum::Json(ErrorResponse { error: self.0 })).into_response()
     }
 }
@@ -185,7 +185,7 @@ pub(crate) type ApiResult<T> = Result<axum::Json<T>, ApiError>;
 
 /// The extension of a response with the reason for a refusal.
 #[derive(Clone)]
-pub(crate) struct Refused(pub(crate) String);
+pub(crate) struct RefusalReason(pub(crate) String);
 
 impl From<AccessError> for ApiError {
     fn from(refusal: AccessError) -> Self {

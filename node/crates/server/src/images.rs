@@ -21,7 +21,7 @@ use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::guard::Caller;
 use crate::lookup::view;
 use crate::rights::{self, Level};
-use crate::state::Shared;
+use crate::state::RouterState;
 
 /// Maximum time until a request to add an image gets a response.
 const ADD_WAIT: Duration = Duration::from_secs(2);
@@ -54,7 +54,7 @@ fn info(image: &StoredImage, all: &[StoredImage]) -> ImageInfo {
     }
 }
 
-pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<Images> {
+pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Images> {
     let engine = api.node.jobs().engine().await;
     let (all, (view, names)) = (stored(&api.node).await?, view(&api.node).await?);
     let visible = all.iter().filter(|image| rights::visible().allows(&image.project));
@@ -96,7 +96,7 @@ async fn find_or_add(
 }
 
 pub(crate) async fn add(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     ValidJson(request): ValidJson<AddImageRequest>,
 ) -> ApiResult<AddImageResponse> {
@@ -140,7 +140,7 @@ pub(crate) async fn add(
 }
 
 pub(crate) async fn remove(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
     ValidQuery(query): ValidQuery<RemoveImageQuery>,
 ) -> ApiResult<Done> {

@@ -30,19 +30,19 @@ use super::people::audit::Audit;
 use super::responder::{LocalCaller, Responder, STRANGER_HEAD_MAX};
 use super::search::JobIndex;
 use super::sessions::Sessions;
-use super::state::Shared;
+use super::state::RouterState;
 use super::tcp_holder::holder;
-use daemon::jobs::processes::Peer;
+use daemon::jobs::processes::SocketPeer;
 use daemon::{Home, NodeHandle};
 
 /// Connections on the socket in the data directory. This is enough for all terminals of a busy user and for the jobs.
-const OWNER_SOCKET_LIMITS: Limits = Limits { owner: 256, others: 256, each: 64 };
+const OWNER_SOCKET_LIMITS: ListenerLimits = ListenerLimits { owner: 256, others: 256, each: 64 };
 /// Connections on the socket for other users.
-const SHARED_SOCKET_LIMITS: Limits = Limits { owner: 16, others: 160, each: 16 };
+const SHARED_SOCKET_LIMITS: ListenerLimits = ListenerLimits { owner: 16, others: 160, each: 16 };
 /// Connections on loopback. Each MLflow client keeps one open, and up to 20 while it transfers files.
-const LOOPBACK_LIMITS: Limits = Limits { owner: 192, others: 96, each: 48 };
+const LOOPBACK_LIMITS: ListenerLimits = ListenerLimits { owner: 192, others: 96, each: 48 };
 /// Connections of other machines to the page for the lab.
-const LAB_LIMITS: Limits = Limits { owner: 0, others: 256, each: 32 };
+const LAB_LIMITS: ListenerLimits = ListenerLimits { owner: 0, others: 256, each: 32 };
 /// Time to wait after a failure to accept a connection, for example because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Time for unfinished responses when the node shuts down.
@@ -257,7 +257,7 @@ impl ApiListener {
         if api.facts.is_new_cluster {
             crate::people::record_founder(&node, own_name()).await;
         }
-        let shared = Shared {
+        let shared = RouterState {
             api,
             page,
             index,
@@ -268,7 +268,7 @@ impl ApiListener {
         };
         let responder = Arc::new(Responder::new(guard, users.clone(), shared));
         tasks.spawn(responder.mlflow.clone().end_abandoned_runs());
-        let server = Server { responder, node, users, connections: TaskTracker::new(), closing };
+        let server = HttpServer { responder, node, users, connections: TaskTracker::new(), closing };
         let unix = async {
             match &self.unix {
                 Some(listener) => server.accept_unix(listener, OWNER_SOCKET_LIMITS).await,
@@ -321,7 +321,7 @@ fn open_shared(path: &Path) -> Result<UnixListener, ListenError> {
 
 /// Maximum numbers of simultaneous connections of a listener.
 #[derive(Clone, Copy)]
-struct Limits {
+struct ListenerLimits {
     /// Connections of the owner and root. Further ones wait.
     owner: usize,
     /// Connections of all others. Further ones are closed.
@@ -352,26 +352,32 @@ impl Holders {
 /// The connections of a listener, with their limits.
 #[derive(Clone)]
 struct Slots {
-    limits: Limits,
+    limits: ListenerLimits,
     owner: Arc<Semaphore>,
     others: Arc<Mutex<BTreeMap<Holders, usize>>>,
 }
 
 /// Permission for one connection. Dropping it frees the slot.
-enum Slot {
+enum ConnectionSlot {
     Owner { _permit: OwnedSemaphorePermit },
     Other { slots: Slots, holders: Holders },
 }
 
 impl Slots {
-    fn new(limits: Limits) -> Self {
+    fn new(limits: ListenerLimits) -> Self {
         Self { limits, owner: Arc::new(Semaphore::new(limits.owner)), others: Arc::default() }
     }
 
     /// Reserves a slot for a connection. `None` if there are too many connections.
-    async fn take(&self, holders: Holders) -> Option<Slot> {
+    async fn take(&self, holders: Holders) -> Option<ConnectionSlot> {
         if holders == Holders::Owner {
-            return self.owner.clone().acquire_owned().await.ok().map(|permit| Slot::Owner { _permit: permit });
+            return self
+                .owner
+                .clone()
+                .acquire_owned()
+                .await
+                .ok()
+                .map(|permit| ConnectionSlot::Owner { _permit: permit });
         }
         let mut taken = self.others.lock().unwrap_or_else(PoisonError::into_inner);
         let all: usize = taken.values().sum();
@@ -380,11 +386,11 @@ impl Slots {
             return None;
         }
         taken.insert(holders, count + 1);
-        Some(Slot::Other { slots: self.clone(), holders })
+        Some(ConnectionSlot::Other { slots: self.clone(), holders })
     }
 }
 
-impl Drop for Slot {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let Self::Other { slots, holders } = self else { return };
         let mut taken = slots.others.lock().unwrap_or_else(PoisonError::into_inner);
@@ -397,7 +403,7 @@ impl Drop for Slot {
     }
 }
 
-struct Server {
+struct HttpServer {
     node: NodeHandle,
     responder: Arc<Responder>,
     users: Arc<Users>,
@@ -405,19 +411,19 @@ struct Server {
     closing: watch::Receiver<bool>,
 }
 
-impl Server {
+impl HttpServer {
     async fn closed(&self) {
         let _ = self.closing.clone().wait_for(|&closing| closing).await;
     }
 
-    async fn accept_unix(&self, listener: &UnixListener, limits: Limits) {
+    async fn accept_unix(&self, listener: &UnixListener, limits: ListenerLimits) {
         let slots = Slots::new(limits);
         loop {
             let accepted = tokio::select! {
                 () = self.closed() => return,
                 accepted = listener.accept() => accepted,
             };
-            let (stream, peer) = match accepted.and_then(|(stream, _)| Ok((Peer::of(&stream)?, stream))) {
+            let (stream, peer) = match accepted.and_then(|(stream, _)| Ok((SocketPeer::of(&stream)?, stream))) {
                 Ok((peer, stream)) => (stream, peer),
                 Err(error) => {
                     not_accepted(&error).await;
@@ -486,7 +492,7 @@ impl Server {
     }
 
     /// Reserves a slot for a connection. `None` if there are too many connections, or if the node shuts down.
-    async fn slot(&self, slots: &Slots, holders: Holders) -> Option<Slot> {
+    async fn slot(&self, slots: &Slots, holders: Holders) -> Option<ConnectionSlot> {
         tokio::select! {
             () = self.closed() => None,
             slot = slots.take(holders) => slot,
@@ -499,7 +505,7 @@ impl Server {
         stream: S,
         caller: impl Future<Output = Caller> + Send + 'static,
         local: Option<LocalCaller>,
-        slot: Slot,
+        slot: ConnectionSlot,
     ) where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {

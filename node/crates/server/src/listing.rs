@@ -10,7 +10,7 @@ use api::error::ErrorBody;
 /// Filters and order from the query of a job listing.
 #[derive(Debug, Default)]
 pub(crate) struct ListingQuery {
-    filters: Vec<Filter>,
+    filters: Vec<ListFilter>,
     /// Columns to sort by, each with whether the order is descending.
     sort: Vec<(String, bool)>,
     /// Whether a column that does not exist is an error. Otherwise it is ignored.
@@ -18,7 +18,7 @@ pub(crate) struct ListingQuery {
 }
 
 #[derive(Debug, PartialEq)]
-struct Filter {
+struct ListFilter {
     column: String,
     test: Test,
 }
@@ -65,7 +65,7 @@ impl ListingQuery {
             {
                 return Err(invalid_limit(limit, column, form));
             }
-            query.filters.push(Filter { column: column.to_owned(), test });
+            query.filters.push(ListFilter { column: column.to_owned(), test });
         }
         Ok(query)
     }
@@ -87,9 +87,9 @@ impl ListingQuery {
         }
         jobs.retain(|job| self.filters.iter().all(|filter| filter.fits(job)));
         for (column, is_down) in self.sort.iter().rev() {
-            let mut keyed: Vec<(Option<Cell>, AtlasJob)> =
+            let mut keyed: Vec<(Option<ListCell>, AtlasJob)> =
                 std::mem::take(jobs).into_iter().map(|job| (cell(&job, column), job)).collect();
-            keyed.sort_by(|(one, _), (other, _)| Cell::sort_order(one.as_ref(), other.as_ref(), *is_down));
+            keyed.sort_by(|(one, _), (other, _)| ListCell::sort_order(one.as_ref(), other.as_ref(), *is_down));
             jobs.extend(keyed.into_iter().map(|(_, job)| job));
         }
         Ok(())
@@ -147,7 +147,7 @@ fn invalid_limit(text: &str, column: &str, form: Form) -> ErrorBody {
     ErrorBody::bad_input(format!("{text:?} is not a valid limit for {column}"), format!("write {}", form.description()))
 }
 
-impl Filter {
+impl ListFilter {
     /// Returns an error if the limit is a text but the column has only numbers.
     fn check(&self, jobs: &[AtlasJob]) -> Result<(), ErrorBody> {
         let (Test::From(limit) | Test::To(limit)) = &self.test else { return Ok(()) };
@@ -155,7 +155,7 @@ impl Filter {
             return Ok(());
         }
         let mut cells = jobs.iter().filter_map(|job| cell(job, &self.column)).peekable();
-        if cells.peek().is_some() && cells.all(|cell| matches!(cell, Cell::Number(_))) {
+        if cells.peek().is_some() && cells.all(|cell| matches!(cell, ListCell::Number(_))) {
             return Err(invalid_limit(limit, &self.column, Form::Number));
         }
         Ok(())
@@ -166,7 +166,7 @@ impl Filter {
             let cell = cell(job, &self.column)?;
             // A limit that is a number only applies to the numbers of a parameter or metric, not to texts among them.
             let is_for_numbers = !OWN_COLUMNS.contains(&self.column.as_str()) && Form::Number.read(limit).is_some();
-            if is_for_numbers && matches!(cell, Cell::Text(_)) {
+            if is_for_numbers && matches!(cell, ListCell::Text(_)) {
                 return None;
             }
             Some(cell.compare(&self.like(&cell, limit)?) != wrong)
@@ -185,17 +185,19 @@ impl Filter {
     }
 
     /// Converts the text of a filter to the type of the value `cell`. `None` if it has another format.
-    fn like(&self, cell: &Cell, text: &str) -> Option<Cell> {
+    fn like(&self, cell: &ListCell, text: &str) -> Option<ListCell> {
         match cell {
-            Cell::Number(_) => Form::of_own(&self.column).unwrap_or(Form::Number).read(text).map(Cell::Number),
-            Cell::Text(_) => Some(Cell::Text(text.to_owned().into())),
+            ListCell::Number(_) => Form::of_own(&self.column).unwrap_or(Form::Number).read(text).map(ListCell::Number),
+            ListCell::Text(_) => Some(ListCell::Text(text.to_owned().into())),
         }
     }
 
     /// Compares two values. States and booleans are compared without regard to case.
-    fn is_same(&self, one: &Cell, other: &Cell) -> bool {
+    fn is_same(&self, one: &ListCell, other: &ListCell) -> bool {
         match (one, other) {
-            (Cell::Text(one), Cell::Text(other)) if self.column == "status" || one == "true" || one == "false" => {
+            (ListCell::Text(one), ListCell::Text(other))
+                if self.column == "status" || one == "true" || one == "false" =>
+            {
                 one.eq_ignore_ascii_case(other)
             }
             (one, other) => one == other,
@@ -204,13 +206,13 @@ impl Filter {
 }
 
 /// A value of a column, for comparisons.
-type Cell = crate::cell::Cell<'static>;
+type ListCell = crate::cell::Cell<'static>;
 
 /// The value of a column. If `column` is not one that every job has, it is the name of a parameter or a metric. For a
 /// metric that was logged several times, this is the last value. `None` if the job has no value.
-fn cell(job: &AtlasJob, column: &str) -> Option<Cell> {
-    let text = |text: &str| (!text.is_empty()).then(|| Cell::Text(text.to_owned().into()));
-    let time = |time: Option<u64>| time.map(|time| Cell::Number(time as f64));
+fn cell(job: &AtlasJob, column: &str) -> Option<ListCell> {
+    let text = |text: &str| (!text.is_empty()).then(|| ListCell::Text(text.to_owned().into()));
+    let time = |time: Option<u64>| time.map(|time| ListCell::Number(time as f64));
     match column {
         "job_id" => text(&job.job_id),
         "user" => text(&job.user),
@@ -229,7 +231,7 @@ fn cell(job: &AtlasJob, column: &str) -> Option<Cell> {
 }
 
 /// Like [`cell`], but with every value of a metric that was logged several times.
-fn cells(job: &AtlasJob, column: &str) -> Vec<Cell> {
+fn cells(job: &AtlasJob, column: &str) -> Vec<ListCell> {
     match named(job, column) {
         Some(Named::Metric(Value::Array(values))) if !OWN_COLUMNS.contains(&column) => {
             values.iter().filter_map(single).collect()
@@ -257,12 +259,12 @@ fn named<'a>(job: &'a AtlasJob, column: &str) -> Option<Named<'a>> {
     }
 }
 
-fn single(value: &Value) -> Option<Cell> {
+fn single(value: &Value) -> Option<ListCell> {
     match value {
         Value::Null => None,
-        Value::Number(number) => number.as_f64().map(Cell::Number),
-        Value::String(text) => Some(Cell::Text(text.clone().into())),
-        other => Some(Cell::Text(other.to_string().into())),
+        Value::Number(number) => number.as_f64().map(ListCell::Number),
+        Value::String(text) => Some(ListCell::Text(text.clone().into())),
+        other => Some(ListCell::Text(other.to_string().into())),
     }
 }
 

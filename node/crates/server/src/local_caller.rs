@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use daemon::NodeHandle;
-use daemon::jobs::processes::{Origin, Peer};
+use daemon::jobs::processes::{ProcessOrigin, SocketPeer};
 use daemon::spawn;
 
 use crate::accounts::Users;
@@ -16,12 +16,12 @@ pub(crate) fn is_owner(uid: u32) -> bool {
 }
 
 /// Determines the caller of a connection from what the kernel reports.
-pub(crate) async fn caller(peer: Peer, users: Arc<Users>, node: NodeHandle) -> Caller {
+pub(crate) async fn caller(peer: SocketPeer, users: Arc<Users>, node: NodeHandle) -> Caller {
     match node.jobs().origin(&peer).await {
-        Origin::Job(job) => return Caller::Job(job),
-        Origin::UnknownJob => return Caller::UnknownJob,
-        Origin::External if is_owner(peer.uid) => return Caller::Owner { uid: peer.uid },
-        Origin::External => {}
+        ProcessOrigin::Job(job) => return Caller::Job(job),
+        ProcessOrigin::UnknownJob => return Caller::UnknownJob,
+        ProcessOrigin::External if is_owner(peer.uid) => return Caller::Owner { uid: peer.uid },
+        ProcessOrigin::External => {}
     }
     let admitted = spawn::blocking(move || users.admit(peer.uid)).await;
     admitted.ok().flatten().map_or(Caller::Stranger, |name| Caller::User { name })
@@ -39,5 +39,5 @@ pub(crate) async fn local_caller(holder: Option<Holder>, users: Arc<Users>, node
     if process.as_ref().is_some_and(|&(pid, _)| i64::from(pid) == i64::from(std::process::id())) {
         return None;
     }
-    Some(caller(Peer::of_process(holder.uid, process.map(|(pid, _)| pid)), users, node).await)
+    Some(caller(SocketPeer::of_process(holder.uid, process.map(|(pid, _)| pid)), users, node).await)
 }

@@ -44,10 +44,10 @@ const KINDS: [&str; 3] = ["metric", "param", "tag"];
 
 /// The columns to sort by, each with whether the order is descending. Empty: the newest job first.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Order(Vec<(Column, bool)>);
+pub(crate) struct SortOrder(Vec<(SortColumn, bool)>);
 
 #[derive(Debug, PartialEq)]
-enum Column {
+enum SortColumn {
     Field(&'static str),
     Metric(String),
     Param(String),
@@ -55,7 +55,7 @@ enum Column {
 }
 
 /// The data of a job that columns can use.
-pub(crate) struct Row<'a> {
+pub(crate) struct SortRow<'a> {
     /// The job without its logged data.
     pub(crate) line: &'a JobLine,
     /// The data that the job logged.
@@ -69,12 +69,12 @@ pub(crate) struct Row<'a> {
 /// Position of a job in an order.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Position {
-    cells: Vec<Option<Cell>>,
+    cells: Vec<Option<SortCell>>,
     tie: u128,
 }
 
 /// NaN counts as a missing value.
-type Cell = crate::cell::Cell<'static>;
+type SortCell = crate::cell::Cell<'static>;
 
 /// The end of a page: the position of its last job, and the time at which the first page was created. That time is
 /// needed because the duration of running jobs changes between two pages.
@@ -84,7 +84,7 @@ pub(crate) struct Cursor {
     pub(crate) position: Position,
 }
 
-impl Order {
+impl SortOrder {
     /// Parses a list of columns such as `-metric:loss,submitted`.
     ///
     /// # Errors
@@ -94,8 +94,8 @@ impl Order {
             return Ok(Self::default());
         }
         let columns = text.split(',').map(|part| match part.trim().strip_prefix('-') {
-            Some(column) => Ok((Column::parse(column)?, true)),
-            None => Ok((Column::parse(part.trim())?, false)),
+            Some(column) => Ok((SortColumn::parse(column)?, true)),
+            None => Ok((SortColumn::parse(part.trim())?, false)),
         });
         let columns = columns.collect::<Result<Vec<_>, ErrorBody>>()?;
         if columns.len() > COLUMNS_MAX {
@@ -113,11 +113,11 @@ impl Order {
     /// Whether the jobs of an array can have different values in these columns, because jobs log them. Then each job of
     /// an array has its own row.
     pub(crate) fn has_logged_columns(&self) -> bool {
-        self.0.iter().any(|(column, _)| matches!(column, Column::Metric(_) | Column::Param(_)))
+        self.0.iter().any(|(column, _)| matches!(column, SortColumn::Metric(_) | SortColumn::Param(_)))
     }
 
     /// The position of a job.
-    pub(crate) fn position(&self, row: &Row<'_>, now_unix_ms: u64) -> Position {
+    pub(crate) fn position(&self, row: &SortRow<'_>, now_unix_ms: u64) -> Position {
         Position { cells: self.0.iter().map(|(column, _)| column.cell(row, now_unix_ms)).collect(), tie: row.tie }
     }
 
@@ -125,7 +125,7 @@ impl Order {
     pub(crate) fn compare(&self, one: &Position, other: &Position) -> Ordering {
         let cells = one.cells.iter().zip(&other.cells).zip(&self.0);
         let mut orders =
-            cells.map(|((one, other), (_, is_down))| Cell::sort_order(one.as_ref(), other.as_ref(), *is_down));
+            cells.map(|((one, other), (_, is_down))| SortCell::sort_order(one.as_ref(), other.as_ref(), *is_down));
         orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal).then(one.tie.cmp(&other.tie))
     }
 
@@ -158,7 +158,7 @@ impl Cursor {
     }
 }
 
-impl Column {
+impl SortColumn {
     fn parse(text: &str) -> Result<Self, ErrorBody> {
         let known = COLUMNS.iter().find(|column| **column == text);
         match (known, text.split_once(':')) {
@@ -170,7 +170,7 @@ impl Column {
         }
     }
 
-    fn cell(&self, row: &Row<'_>, now_unix_ms: u64) -> Option<Cell> {
+    fn cell(&self, row: &SortRow<'_>, now_unix_ms: u64) -> Option<SortCell> {
         match self {
             Self::Field(name) => field_cell(name, row.line, now_unix_ms),
             Self::Metric(name) => of_scalar(&row.summary?.metrics.get(name)?.last),
@@ -207,15 +207,15 @@ fn unknown(text: &str, named: Option<(&str, &str)>) -> ErrorBody {
     }
 }
 
-fn field_cell(name: &str, line: &JobLine, now_unix_ms: u64) -> Option<Cell> {
-    let time = |time: Option<u64>| time.map(|time| Cell::Number(time as f64));
+fn field_cell(name: &str, line: &JobLine, now_unix_ms: u64) -> Option<SortCell> {
+    let time = |time: Option<u64>| time.map(|time| SortCell::Number(time as f64));
     match name {
         "submitted" => time(Some(line.submitted_unix_ms)),
         "started" => time(line.started_unix_ms),
         "ended" => time(line.ended_unix_ms.filter(|_| line.state.is_final())),
         "duration" | "took" => time(line.duration_ms(now_unix_ms)),
         // States sort in the order in which a job goes through them.
-        "state" => Some(Cell::Number(f64::from(line.state as u8))),
+        "state" => Some(SortCell::Number(f64::from(line.state as u8))),
         "project" => of_text(&line.project),
         "name" => of_text(&line.name),
         "user" => of_text(&line.user),
@@ -231,7 +231,7 @@ fn field_cell(name: &str, line: &JobLine, now_unix_ms: u64) -> Option<Cell> {
 
 /// Value of a parameter. If it occurs several times, the logged value counts first, then the parameters file, then
 /// the submission. `TrackingInfo::all_params` has the same rule.
-fn param(name: &str, row: &Row<'_>) -> Option<Cell> {
+fn param(name: &str, row: &SortRow<'_>) -> Option<SortCell> {
     let parse = |text: &str| serde_json::from_str::<Value>(text).ok();
     let of = |text: &str| if text.is_empty() { None } else { parse(text)?.get_mut(name).map(Value::take) };
     let logged = || parse(row.summary?.params.get(name)?);
@@ -258,7 +258,7 @@ pub(crate) fn param_number(text: &str) -> Option<f64> {
     text.parse::<f64>().ok().filter(|number| number.abs() < 1e15)
 }
 
-fn of_scalar(value: &Scalar) -> Option<Cell> {
+fn of_scalar(value: &Scalar) -> Option<SortCell> {
     match value {
         Scalar::Number(number) => of_number(number.get()),
         Scalar::Bool(value) => of_number(f64::from(u8::from(*value))),
@@ -266,19 +266,19 @@ fn of_scalar(value: &Scalar) -> Option<Cell> {
     }
 }
 
-fn of_number(value: f64) -> Option<Cell> {
+fn of_number(value: f64) -> Option<SortCell> {
     // Adding 0.0 changes -0.0 to 0.0.
-    (!value.is_nan()).then_some(Cell::Number(value + 0.0))
+    (!value.is_nan()).then_some(SortCell::Number(value + 0.0))
 }
 
-fn of_text(text: &str) -> Option<Cell> {
-    (!text.is_empty()).then(|| Cell::Text(text.chars().take(TEXT_MAX).collect()))
+fn of_text(text: &str) -> Option<SortCell> {
+    (!text.is_empty()).then(|| SortCell::Text(text.chars().take(TEXT_MAX).collect()))
 }
 
 /// Selects the first `limit` jobs after a position. The jobs can be added in any order. It stores at most about
 /// `2 * limit` jobs.
 pub(crate) struct PageBuilder<'a, T> {
-    order: &'a Order,
+    order: &'a SortOrder,
     now_unix_ms: u64,
     after: Option<Position>,
     limit: usize,
@@ -298,7 +298,7 @@ struct Unseen<'a> {
 
 impl<'a, T> PageBuilder<'a, T> {
     /// Selects the first `limit` jobs after `cursor`.
-    pub(crate) fn new(order: &'a Order, cursor: Option<Cursor>, limit: usize, now_unix_ms: u64) -> Self {
+    pub(crate) fn new(order: &'a SortOrder, cursor: Option<Cursor>, limit: usize, now_unix_ms: u64) -> Self {
         let (now_unix_ms, after) = match cursor {
             Some(cursor) => (cursor.now_unix_ms, Some(cursor.position)),
             None => (now_unix_ms, None),
@@ -309,7 +309,7 @@ impl<'a, T> PageBuilder<'a, T> {
     }
 
     /// Adds a job.
-    pub(crate) fn push(&mut self, row: &Row<'_>, job: T) {
+    pub(crate) fn push(&mut self, row: &SortRow<'_>, job: T) {
         self.unseen.retain_mut(|unseen| !unseen.look(row));
         let position = self.order.position(row, self.now_unix_ms);
         let order = self.order;
@@ -356,7 +356,7 @@ impl<'a, T> PageBuilder<'a, T> {
 
 impl Unseen<'_> {
     /// Whether the job has the metric, parameter or tag.
-    fn look(&mut self, row: &Row<'_>) -> bool {
+    fn look(&mut self, row: &SortRow<'_>) -> bool {
         let has_room = self.names.len() < NAMES_MAX;
         let names: Vec<&String> = match (self.kind, row.summary) {
             ("tag", _) => row.line.tags.keys().collect(),
@@ -398,8 +398,8 @@ mod tests {
         (line, summary)
     }
 
-    fn row<'a>((line, summary): &'a (JobLine, Summary)) -> Row<'a> {
-        Row { line, summary: Some(summary), params_json: "", tie: u128::MAX - u128::from(line.submitted_unix_ms) }
+    fn row<'a>((line, summary): &'a (JobLine, Summary)) -> SortRow<'a> {
+        SortRow { line, summary: Some(summary), params_json: "", tie: u128::MAX - u128::from(line.submitted_unix_ms) }
     }
 
     fn page(
@@ -408,7 +408,7 @@ mod tests {
         after: &str,
         limit: usize,
     ) -> Result<(Vec<String>, String), ErrorBody> {
-        let order = Order::parse(sort)?;
+        let order = SortOrder::parse(sort)?;
         let mut page = PageBuilder::new(&order, order.cursor(after)?, limit, 1_000);
         jobs.iter().for_each(|job| page.push(&row(job), job.0.id.clone()));
         page.finish()
@@ -472,7 +472,7 @@ mod tests {
     fn running_jobs_keep_their_position_between_pages() {
         let running = |at: u64| JobLine { started_unix_ms: Some(at), ..job(at, None, "").0 };
         let jobs: Vec<_> = (1..=4).map(|at| (running(at), Summary::default())).collect();
-        let order = Order::parse("-duration").unwrap();
+        let order = SortOrder::parse("-duration").unwrap();
         let mut seen = Vec::new();
         let mut after = String::new();
         for now in [10, 1_000, 100_000, 10_000_000] {

@@ -12,7 +12,7 @@ use axum::body::{Body, HttpBody as _};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Request, Uri};
 use axum::response::{IntoResponse as _, Response};
-use daemon::jobs::processes::{Origin, RunningJob};
+use daemon::jobs::processes::{ProcessOrigin, RunningJob};
 use futures::{FutureExt as _, StreamExt as _};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -36,7 +36,7 @@ use crate::people::audit::Visit;
 use crate::rights::{self, Rights};
 use crate::routes::router;
 use crate::sessions::Person;
-use crate::state::Shared;
+use crate::state::RouterState;
 
 /// Maximum time to send the headers of a request. This is also the maximum time between two requests on a connection.
 const HEAD_MAX: Duration = Duration::from_secs(30);
@@ -60,11 +60,11 @@ pub(crate) struct Responder {
     users: Arc<Users>,
     access: Access,
     router: Router,
-    shared: Shared,
+    shared: RouterState,
 }
 
 impl Responder {
-    pub(crate) fn new(guard: Guard, users: Arc<Users>, shared: Shared) -> Self {
+    pub(crate) fn new(guard: Guard, users: Arc<Users>, shared: RouterState) -> Self {
         let mlflow = Mlflow::new(shared.api.node.clone(), shared.index.clone());
         Self {
             mlflow,
@@ -191,7 +191,7 @@ impl Responder {
             let is_browser =
                 ["origin", "referer", "sec-fetch-site", "cookie"].iter().any(|name| headers.contains_key(*name));
             caller = match (self.shared.api.node.jobs().origin_of_token(token.unwrap_or_default()).await, local) {
-                (Some(Origin::Job(job)), local) => self.caller_with_token(job, local).await?,
+                (Some(ProcessOrigin::Job(job)), local) => self.caller_with_token(job, local).await?,
                 (Some(_), _) => Caller::UnknownJob,
                 (None, Some(local)) if token.is_none() && !is_browser => local.program.await.unwrap_or(caller),
                 _ => caller,

@@ -21,7 +21,7 @@ use super::openapi::{Describe, Described};
 use super::page::{assets, login, tools, views};
 use super::people::{self, audit, tokens, users};
 use super::search;
-use super::state::Shared;
+use super::state::RouterState;
 use super::sweeps::{self, control};
 use super::versions::{change, describe, files};
 use super::{API_PREFIX, ATLAS_PREFIX, services, webhooks};
@@ -96,23 +96,23 @@ pub struct Route {
     /// Response body.
     pub response: ResponseKind,
     body_max: usize,
-    handler: MethodRouter<Shared>,
+    handler: MethodRouter<RouterState>,
 }
 
 /// A handler of any type. Axum wraps each handler in several generic services, which are then compiled only once.
 #[derive(Clone)]
-struct BoxedHandler(Arc<dyn Fn(Request, Shared) -> BoxFuture<'static, Response> + Send + Sync>);
+struct BoxedHandler(Arc<dyn Fn(Request, RouterState) -> BoxFuture<'static, Response> + Send + Sync>);
 
 impl BoxedHandler {
-    fn new<T>(handler: impl Handler<T, Shared>) -> Self {
+    fn new<T>(handler: impl Handler<T, RouterState>) -> Self {
         Self(Arc::new(move |request, shared| Box::pin(handler.clone().call(request, shared))))
     }
 }
 
-impl Handler<(), Shared> for BoxedHandler {
+impl Handler<(), RouterState> for BoxedHandler {
     type Future = BoxFuture<'static, Response>;
 
-    fn call(self, request: Request, shared: Shared) -> Self::Future {
+    fn call(self, request: Request, shared: RouterState) -> Self::Future {
         self.0(request, shared)
     }
 }
@@ -144,7 +144,7 @@ pub enum ResponseKind {
 impl Route {
     fn new<H, T>(method: Method, path: &'static str, summary: &'static str, handler: H) -> Self
     where
-        H: Handler<T, Shared>,
+        H: Handler<T, RouterState>,
         T: 'static,
     {
         let filter = MethodFilter::try_from(method.clone()).expect("the table contains only standard methods");
@@ -514,7 +514,7 @@ fn schedule_routes() -> Vec<Route> {
 }
 
 /// The router of all routes.
-pub(crate) fn router(shared: Shared) -> Router {
+pub(crate) fn router(shared: RouterState) -> Router {
     let mut routes = Router::new().route("/", get(assets::index)).route("/ui/{version}/{*name}", get(assets::file));
     routes = routes.route("/metrics", get(prometheus::metrics));
     for route in described_routes() {

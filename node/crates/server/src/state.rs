@@ -10,7 +10,7 @@ use crate::sweeps::TrialCache;
 
 /// State of the router, which every handler can extract.
 #[derive(Clone)]
-pub(crate) struct Shared {
+pub(crate) struct RouterState {
     pub(crate) api: Api,
     pub(crate) page: std::sync::Arc<Page>,
     pub(crate) index: JobIndex,

@@ -15,12 +15,12 @@ pub(crate) type RegisteredSizes = fn(&NodeHandle) -> Result<Vec<(String, String,
 
 /// The size of all versions of datasets and models, by the user who added them and by project.
 #[derive(Default)]
-pub(crate) struct Stored {
+pub(crate) struct StoredBytes {
     pub(crate) users: BTreeMap<String, u64>,
     projects: BTreeMap<String, u64>,
 }
 
-impl Stored {
+impl StoredBytes {
     pub(crate) async fn read(node: &NodeHandle, registered: RegisteredSizes) -> Result<Self, ApiError> {
         let node = node.clone();
         blocking(move || {
@@ -68,6 +68,6 @@ pub(crate) async fn check_storage(
     if policy.quotas_of(user, project).iter().all(|(_, quota)| quota.stored_bytes.is_none()) {
         return Ok(());
     }
-    let stored = Stored::read(node, registered).await?;
+    let stored = StoredBytes::read(node, registered).await?;
     Ok(policy.check_storage((user, project), bytes, |holder| stored.of(holder)).map_err(AccessError::Quota)?)
 }

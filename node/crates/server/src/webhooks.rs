@@ -26,7 +26,7 @@ use crate::describe;
 use crate::documents::Collection;
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::lookup::{job_records, view};
-use crate::state::Shared;
+use crate::state::RouterState;
 
 static WEBHOOKS: Collection<Webhook> = Collection::new("webhook", 50);
 /// Maximum number of unsent events of each webhook. Further ones are dropped.
@@ -45,7 +45,7 @@ enum SendError {
     Connect(String),
 }
 
-pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<Webhooks> {
+pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Webhooks> {
     Ok(Json(Webhooks { webhooks: WEBHOOKS.list(&api.node)? }))
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn reminder(node: &NodeHandle) -> Option<&'static str> {
 }
 
 pub(crate) async fn put(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
     ValidJson(webhook): ValidJson<Webhook>,
 ) -> ApiResult<Done> {
@@ -72,11 +72,17 @@ pub(crate) async fn put(
     WEBHOOKS.put(&api.node, &name, &webhook).await
 }
 
-pub(crate) async fn remove(State(Shared { api, .. }): State<Shared>, Path(name): Path<String>) -> ApiResult<Done> {
+pub(crate) async fn remove(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(name): Path<String>,
+) -> ApiResult<Done> {
     WEBHOOKS.remove(&api.node, &name).await
 }
 
-pub(crate) async fn test(State(Shared { api, .. }): State<Shared>, Path(name): Path<String>) -> ApiResult<Done> {
+pub(crate) async fn test(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(name): Path<String>,
+) -> ApiResult<Done> {
     let webhook = WEBHOOKS.get(&api.node, &name)?;
     let text = format!("This is a test of the webhook {name} from node {}.", api.node.name());
     let body = body(webhook.format, &text, json!({ "event": "test" }));

@@ -26,7 +26,7 @@ use super::ledger::Ledger;
 use super::medium::{self, DRAFT, Medium, NAME_DRAFT};
 use super::query;
 use super::recover::io_error;
-use super::table::{Batch, Order, Table};
+use super::table::{Batch, ScanOrder, Table};
 
 /// Number of bytes per read or write.
 const PIECE_BYTES: usize = 1 << 20;
@@ -43,14 +43,14 @@ fn failed<'a>(action: &'static str, medium: &'a dyn Medium, number: u64) -> impl
 }
 
 /// Writes the draft of a snapshot.
-struct Draft<'a> {
+struct DraftWriter<'a> {
     medium: &'a dyn Medium,
     buffer: Vec<u8>,
     at: u64,
     reserve_bytes: u64,
 }
 
-impl<'a> Draft<'a> {
+impl<'a> DraftWriter<'a> {
     fn begin(medium: &'a dyn Medium, reserve_bytes: u64) -> Result<Self, StoreError> {
         let begin = || medium.remove(DRAFT).and_then(|()| medium.create(DRAFT));
         begin().map_err(failed("create", medium, DRAFT))?;
@@ -101,7 +101,7 @@ pub(crate) fn make(
     let nodes: Vec<(RecordKey, Record)> =
         query::nodes(table)?.into_iter().map(|(node, record)| (RecordKey::Node(node), Record::Node(record))).collect();
     let head = SnapshotHead::new(logs, nodes.iter().map(|(key, record)| (key, record)));
-    let mut draft = Draft::begin(medium, reserve_bytes)?;
+    let mut draft = DraftWriter::begin(medium, reserve_bytes)?;
     let (mut writing, first) = Writing::begin(head);
     draft.push(&first)?;
     let mut put = |part: SnapshotPart| draft.push(&writing.part(&part));
@@ -187,7 +187,7 @@ fn for_each(
     mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
     let mut result = Ok(());
-    table.scan(prefix, &keys::after(prefix), Order::Ascending, &mut |key, value| {
+    table.scan(prefix, &keys::after(prefix), ScanOrder::Ascending, &mut |key, value| {
         result = visit(key, value);
         if result.is_ok() { std::ops::ControlFlow::Continue(()) } else { std::ops::ControlFlow::Break(()) }
     })?;
@@ -205,7 +205,7 @@ pub(crate) fn copy(
     if !signed.is_genuine() {
         return Err(SnapshotError::Unsigned.into());
     }
-    let mut draft = Draft::begin(medium, reserve_bytes)?;
+    let mut draft = DraftWriter::begin(medium, reserve_bytes)?;
     let mut checking = Checking::default();
     let mut piece = vec![0; PIECE_BYTES];
     loop {

@@ -12,9 +12,9 @@ use proto::{CacheKey, CacheRecord};
 
 use super::cell;
 use super::error::TableError;
-use super::keys::{self, Key};
+use super::keys::{self, TableKey};
 use super::query;
-use super::table::{Batch, Order, Table};
+use super::table::{Batch, ScanOrder, Table};
 
 /// A cached result in the index by function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct CacheEntryRow {
 
 /// Replaces the rows of the record `before` by those of the record `now`.
 pub(crate) fn index(batch: &mut Batch, key: CacheKey, before: Option<&CacheRecord>, now: &CacheRecord) {
-    let rows = |record: &CacheRecord| -> BTreeSet<(Key, u64)> {
+    let rows = |record: &CacheRecord| -> BTreeSet<(TableKey, u64)> {
         let row = |value: &proto::CacheEntry| {
             (keys::value_of_function(&value.function, value.made_unix_ms, key), value.took_ms)
         };
@@ -61,7 +61,7 @@ pub(crate) fn page(
     let from = after.map_or(keys::VALUES.to_vec(), |key| [&keys::value(key)[..], &[0]].concat());
     let mut found = Vec::new();
     let mut failure = None;
-    table.scan(&from, &keys::after(keys::VALUES), Order::Ascending, &mut |key, cell| {
+    table.scan(&from, &keys::after(keys::VALUES), ScanOrder::Ascending, &mut |key, cell| {
         if found.len() >= limit {
             return ControlFlow::Break(());
         }
@@ -92,7 +92,7 @@ pub(crate) fn of_function(
     let to = [&prefix[..], &before_unix_ms.to_be_bytes()].concat();
     let mut found = Vec::new();
     let mut failure = None;
-    table.scan(&prefix, &to, Order::Descending, &mut |key, cell| {
+    table.scan(&prefix, &to, ScanOrder::Descending, &mut |key, cell| {
         match (keys::value_row_in(key), cell::decode(cell)) {
             _ if found.len() >= limit => {}
             (Some((made_unix_ms, key)), Ok(took_ms)) => found.push(CacheEntryRow { key, made_unix_ms, took_ms }),

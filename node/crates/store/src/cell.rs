@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::digest::Digest;
 use super::error::TableError;
 use super::journal::{End, Location};
-use super::keys::{self, Key};
+use super::keys::{self, TableKey};
 use super::table::{Batch, Table};
 
 /// Version of the layout of keys and values, and of the records in `proto`. If either changes, the index is rebuilt.
@@ -97,7 +97,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, TableError>
 }
 
 /// Stores `bytes` under `key`. `old_pieces` is the number of pieces of the replaced value, as [`load`] returned it.
-pub(crate) fn store(batch: &mut Batch, key: Key, bytes: &[u8], old_pieces: u16) {
+pub(crate) fn store(batch: &mut Batch, key: TableKey, bytes: &[u8], old_pieces: u16) {
     let pieces = if bytes.len() <= PIECE { 0 } else { bytes.len().div_ceil(PIECE) };
     let pieces = u16::try_from(pieces).expect("no value is longer than an entry");
     for (number, piece) in (0..pieces).zip(bytes.chunks(PIECE)) {

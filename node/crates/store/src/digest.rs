@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::error::TableError;
 use super::keys;
-use super::table::{Batch, Order, Table};
+use super::table::{Batch, ScanOrder, Table};
 
 /// The sum over all pairs except the metadata of the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,7 +24,7 @@ impl Digest {
     /// Calculates the digest of `table` by reading all of it.
     pub(crate) fn of(table: &dyn Table) -> Result<Self, TableError> {
         let mut digest = Self::EMPTY;
-        table.scan(&[], &[u8::MAX], Order::Ascending, &mut |key, value| {
+        table.scan(&[], &[u8::MAX], ScanOrder::Ascending, &mut |key, value| {
             if key != keys::INDEX_METADATA {
                 digest.0 = digest.0.wrapping_add(of_pair(key, value));
             }

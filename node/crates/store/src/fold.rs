@@ -22,7 +22,7 @@ use super::table::{Batch, Table};
 /// The records as they are after a batch of entries.
 pub(crate) struct Fold<'a> {
     table: &'a dyn Table,
-    cells: BTreeMap<RecordKey, Cell>,
+    cells: BTreeMap<RecordKey, FoldSlot>,
     /// Records that changed since the last [`Fold::take_changed`].
     touched: BTreeSet<RecordKey>,
     /// Changed pairs that are not records.
@@ -33,7 +33,7 @@ pub(crate) struct Fold<'a> {
 }
 
 #[derive(Default)]
-struct Cell {
+struct FoldSlot {
     record: Option<Record>,
     dirty: bool,
     pieces: Pieces,
@@ -139,17 +139,17 @@ impl<'a> Fold<'a> {
         Ok(())
     }
 
-    fn load(&mut self, key: &RecordKey) -> Cell {
+    fn load(&mut self, key: &RecordKey) -> FoldSlot {
         match cell::load_record(self.table, key) {
-            Ok(None) => Cell::default(),
+            Ok(None) => FoldSlot::default(),
             Ok(Some((record, pieces))) => {
                 let stored = if let Record::Group(group) = &record { accepted(group) } else { None };
                 let stored_value = if let Record::CacheEntry(value) = &record { Some(value.clone()) } else { None };
-                Cell { record: Some(record), dirty: false, pieces, stored, stored_value }
+                FoldSlot { record: Some(record), dirty: false, pieces, stored, stored_value }
             }
             Err(error) => {
                 self.failure.get_or_insert(error);
-                Cell::default()
+                FoldSlot::default()
             }
         }
     }
@@ -190,7 +190,7 @@ fn finish_group(
     uses: &mut Uses<'_>,
     group: GroupId,
     record: &GroupRecord,
-    cell: &Cell,
+    cell: &FoldSlot,
 ) -> Result<(), TableError> {
     let unfinished = (!record.is_finished()).then(Vec::new);
     batch.insert(keys::group_key(keys::UNFINISHED, group), unfinished);

@@ -9,8 +9,8 @@ use std::ops::{Bound, ControlFlow};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::error::TableError;
-use super::keys::Key;
-use super::table::{Batch, Order, Table, Visit};
+use super::keys::TableKey;
+use super::table::{Batch, ScanOrder, Table, Visit};
 
 /// Maximum size of all saved keys and values in bytes. Above it, the view becomes unusable, and the snapshot is created
 /// later.
@@ -28,18 +28,18 @@ pub(crate) struct LiveTable {
 
 /// Values that were replaced since that moment. `None` for keys that did not exist.
 struct Past {
-    kept: Mutex<Option<Kept>>,
+    kept: Mutex<Option<KeptValues>>,
     max_bytes: usize,
 }
 
 #[derive(Default)]
-struct Kept {
-    values: BTreeMap<Key, Option<Vec<u8>>>,
+struct KeptValues {
+    values: BTreeMap<TableKey, Option<Vec<u8>>>,
     bytes: usize,
 }
 
 /// Some pairs, and the key where the next chunk starts. The key is `None` at the end.
-type Chunk = (BTreeMap<Key, Vec<u8>>, Option<Key>);
+type PairChunk = (BTreeMap<TableKey, Vec<u8>>, Option<TableKey>);
 
 /// The result of [`LiveTable::freeze`]. It does not keep the index open. After the index is closed, reads fail.
 pub(crate) struct FrozenTable {
@@ -62,7 +62,7 @@ impl LiveTable {
     }
 
     fn freeze_within(self: &Arc<Self>, max_bytes: usize) -> FrozenTable {
-        let past = Arc::new(Past { kept: Mutex::new(Some(Kept::default())), max_bytes });
+        let past = Arc::new(Past { kept: Mutex::new(Some(KeptValues::default())), max_bytes });
         if let Some(earlier) = lock(&self.past).replace(past.clone()) {
             *lock(&earlier.kept) = None;
         }
@@ -75,7 +75,7 @@ impl Table for LiveTable {
         self.inner.get(key)
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], order: Order, visit: Visit<'_>) -> Result<(), TableError> {
+    fn scan(&self, from: &[u8], to: &[u8], order: ScanOrder, visit: Visit<'_>) -> Result<(), TableError> {
         self.inner.scan(from, to, order, visit)
     }
 
@@ -110,7 +110,7 @@ impl Past {
         Ok(())
     }
 
-    fn read<T>(&self, read: impl FnOnce(&Kept) -> T) -> Result<T, TableError> {
+    fn read<T>(&self, read: impl FnOnce(&KeptValues) -> T) -> Result<T, TableError> {
         lock(&self.kept).as_ref().map(read).ok_or(TableError::Down)
     }
 }
@@ -122,11 +122,11 @@ impl FrozenTable {
     }
 
     /// Reads some pairs, starting at `from`. Also returns the start of the next chunk, or `None` at the end.
-    fn chunk(&self, from: &[u8], to: &[u8]) -> Result<Chunk, TableError> {
+    fn chunk(&self, from: &[u8], to: &[u8]) -> Result<PairChunk, TableError> {
         let live = self.live.upgrade().ok_or(TableError::Down)?;
         let mut pairs = BTreeMap::new();
         let mut next = None;
-        live.inner.scan(from, to, Order::Ascending, &mut |key, value| {
+        live.inner.scan(from, to, ScanOrder::Ascending, &mut |key, value| {
             if pairs.len() == CHUNK {
                 next = Some(key.to_vec());
                 return ControlFlow::Break(());
@@ -153,8 +153,8 @@ impl Table for FrozenTable {
         self.past.read(|kept| kept.values.get(key).cloned().unwrap_or(now))
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], order: Order, visit: Visit<'_>) -> Result<(), TableError> {
-        if order == Order::Descending {
+    fn scan(&self, from: &[u8], to: &[u8], order: ScanOrder, visit: Visit<'_>) -> Result<(), TableError> {
+        if order == ScanOrder::Descending {
             return Err(TableError::Io(Arc::new(std::io::ErrorKind::Unsupported.into())));
         }
         let mut from = from.to_vec();
@@ -205,14 +205,14 @@ mod tests {
         (0..40).map(|_| change()).collect()
     }
 
-    fn pairs(table: &dyn Table, mut between: impl FnMut()) -> Vec<(Key, Vec<u8>)> {
+    fn pairs(table: &dyn Table, mut between: impl FnMut()) -> Vec<(TableKey, Vec<u8>)> {
         let mut found = Vec::new();
         let visit = &mut |key: &[u8], value: &[u8]| {
             found.push((key.to_vec(), value.to_vec()));
             between();
             ControlFlow::Continue(())
         };
-        table.scan(&[], &[u8::MAX], Order::Ascending, visit).expect("sound");
+        table.scan(&[], &[u8::MAX], ScanOrder::Ascending, visit).expect("sound");
         found
     }
 

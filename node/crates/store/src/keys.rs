@@ -23,7 +23,7 @@ use proto::entry::LogId;
 use proto::record::{RecordKey, Stamp};
 use proto::{CacheKey, ContentId, GroupId, JobId, Member};
 
-pub(crate) type Key = Vec<u8>;
+pub(crate) type TableKey = Vec<u8>;
 
 /// The metadata of the index.
 pub(crate) const INDEX_METADATA: &[u8] = b"m";
@@ -54,7 +54,7 @@ pub(crate) const RUNTIME_INFOS: &[u8] = b"r";
 pub(crate) const USES: &[u8] = b"q";
 
 /// The key of a record.
-pub(crate) fn record(key: &RecordKey) -> Key {
+pub(crate) fn record(key: &RecordKey) -> TableKey {
     match key {
         RecordKey::Group(group) => group_key(GROUPS, *group),
         RecordKey::Job(job) => job_key(*job),
@@ -69,22 +69,22 @@ pub(crate) fn record(key: &RecordKey) -> Key {
 }
 
 /// The key of the data of kind `kind` that belongs to a group.
-pub(crate) fn group_key(kind: &[u8], group: GroupId) -> Key {
+pub(crate) fn group_key(kind: &[u8], group: GroupId) -> TableKey {
     [kind, &group.0].concat()
 }
 
 /// The key of a group's specification.
-pub(crate) fn spec(group: GroupId) -> Key {
+pub(crate) fn spec(group: GroupId) -> TableKey {
     group_key(b"s", group)
 }
 
 /// The key of a job.
-pub(crate) fn job_key(job: JobId) -> Key {
+pub(crate) fn job_key(job: JobId) -> TableKey {
     member_key(JOBS, job)
 }
 
 /// The key of the data of kind `kind` that belongs to a job.
-pub(crate) fn member_key(kind: &[u8], job: JobId) -> Key {
+pub(crate) fn member_key(kind: &[u8], job: JobId) -> TableKey {
     let mut key = group_key(kind, job.group);
     match job.member {
         Member::Only => key.push(0),
@@ -111,7 +111,7 @@ pub(crate) fn group_of_job(key: &[u8]) -> Option<GroupId> {
 }
 
 /// The key of an event of unknown kind.
-pub(crate) fn unknown(stamp: Stamp) -> Key {
+pub(crate) fn unknown(stamp: Stamp) -> TableKey {
     let mut key = log(stamp.position.log);
     key[0] = UNKNOWN[0];
     key.extend_from_slice(&stamp.position.seq.to_be_bytes());
@@ -125,7 +125,7 @@ pub(crate) fn group_of(key: &[u8]) -> Option<GroupId> {
 }
 
 /// The key of the last entry of a log.
-pub(crate) fn log(log: LogId) -> Key {
+pub(crate) fn log(log: LogId) -> TableKey {
     [LOGS, &log.author.0, &log.incarnation.to_be_bytes()].concat()
 }
 
@@ -137,18 +137,18 @@ pub(crate) fn log_of(key: &[u8]) -> Option<LogId> {
 }
 
 /// The key of the positions of some entries. `number` is the number of their log.
-pub(crate) fn places(number: u32, slot: u64) -> Key {
+pub(crate) fn places(number: u32, slot: u64) -> TableKey {
     [b"e".as_slice(), &number.to_be_bytes(), &slot.to_be_bytes()].concat()
 }
 
 /// The key of a small blob inside an entry. It contains only half of the hash to stay short. Readers verify the whole
 /// hash.
-pub(crate) fn inline(content: ContentId) -> Key {
+pub(crate) fn inline(content: ContentId) -> TableKey {
     [b"b".as_slice(), &content.0[..16]].concat()
 }
 
 /// The key that marks a small blob as the runtime information of an attempt.
-pub(crate) fn runtime_info(content: ContentId) -> Key {
+pub(crate) fn runtime_info(content: ContentId) -> TableKey {
     [RUNTIME_INFOS, &content.0].concat()
 }
 
@@ -158,7 +158,7 @@ pub(crate) fn runtime_info_in(key: &[u8]) -> Option<ContentId> {
 }
 
 /// The key of the record of a cached result.
-pub(crate) fn value(key: CacheKey) -> Key {
+pub(crate) fn value(key: CacheKey) -> TableKey {
     [VALUES, &key.0].concat()
 }
 
@@ -168,12 +168,12 @@ pub(crate) fn value_in(key: &[u8]) -> Option<CacheKey> {
 }
 
 /// The common prefix of the keys of a function's cached results.
-pub(crate) fn values_of_function(function: &str) -> Key {
+pub(crate) fn values_of_function(function: &str) -> TableKey {
     [b"f".as_slice(), &name_hash(function)].concat()
 }
 
 /// The key of one cached result of a function.
-pub(crate) fn value_of_function(function: &str, made_unix_ms: u64, key: CacheKey) -> Key {
+pub(crate) fn value_of_function(function: &str, made_unix_ms: u64, key: CacheKey) -> TableKey {
     [&values_of_function(function)[..], &made_unix_ms.to_be_bytes(), &key.0].concat()
 }
 
@@ -189,35 +189,35 @@ pub(crate) fn name_hash(name: &str) -> [u8; 16] {
 }
 
 /// The common prefix of the keys of a collection's documents.
-pub(crate) fn documents_of(collection: &str) -> Key {
+pub(crate) fn documents_of(collection: &str) -> TableKey {
     [DOCUMENTS, &name_hash(collection)].concat()
 }
 
 /// The key of a project's usage.
-pub(crate) fn project_use(name: &str) -> Key {
+pub(crate) fn project_use(name: &str) -> TableKey {
     [USES, &name_hash(name)].concat()
 }
 
 /// The common prefix of the keys of a project's groups.
-pub(crate) fn project_groups(name: &str) -> Key {
+pub(crate) fn project_groups(name: &str) -> TableKey {
     [b"i".as_slice(), &name_hash(name)].concat()
 }
 
 /// The key of one group of a project.
-pub(crate) fn project_group(name: &str, group: GroupId) -> Key {
+pub(crate) fn project_group(name: &str, group: GroupId) -> TableKey {
     let mut key = project_groups(name);
     key.extend_from_slice(&group.0);
     key
 }
 
 /// The key of a piece of the value of `key`.
-pub(crate) fn piece(key: &[u8], number: u16) -> Key {
+pub(crate) fn piece(key: &[u8], number: u16) -> TableKey {
     let hash: [u8; 16] = *blake3::hash(key).as_bytes().first_chunk().expect("32 bytes have 16");
     [b"x".as_slice(), &hash, &number.to_be_bytes()].concat()
 }
 
 /// The first key after all keys that start with `prefix`.
-pub(crate) fn after(prefix: &[u8]) -> Key {
+pub(crate) fn after(prefix: &[u8]) -> TableKey {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {
         if last < u8::MAX {
@@ -240,7 +240,7 @@ mod tests {
     fn jobs_of_a_group_sort_by_index_and_are_read_back() {
         let group = GroupId([7; 16]);
         let members = [Member::Only, Member::Index(0), Member::Index(255), Member::Index(256), Member::Index(u32::MAX)];
-        let keys: Vec<Key> = members.iter().map(|&member| job_key(JobId { group, member })).collect();
+        let keys: Vec<TableKey> = members.iter().map(|&member| job_key(JobId { group, member })).collect();
         assert!(keys.is_sorted());
         let read: Vec<Member> = keys.iter().filter_map(|key| member_of(key)).collect();
         assert_eq!(read, members);

@@ -60,7 +60,7 @@ use medium::{Directory, Medium};
 use recover::RecoveredStore;
 use sled_table::SledSource;
 use table::{MemorySource, Table, TableSource};
-use writer::{Callback, Command, Request, Task, Worker, Writer};
+use writer::{Callback, CommitRequest, StoreTask, TaskWorker, Writer, WriterCommand};
 
 /// Maximum number of commits in the writer's queue. When it is full, callers wait. A batch rarely contains more.
 const QUEUE_MAX: usize = 256;
@@ -70,9 +70,9 @@ const TASKS_MAX: usize = 16;
 /// A handle to the store. Clones share the same store. Reads block on the local disk for a short time.
 #[derive(Clone)]
 pub struct Store {
-    commands: mpsc::Sender<Command>,
-    tasks: mpsc::Sender<Task>,
-    shared: Arc<Shared>,
+    commands: mpsc::Sender<WriterCommand>,
+    tasks: mpsc::Sender<StoreTask>,
+    shared: Arc<StoreShared>,
     incarnations: Arc<IncarnationCounter>,
 }
 
@@ -105,7 +105,7 @@ pub struct Committed {
 }
 
 /// State that the writer and the readers share.
-struct Shared {
+struct StoreShared {
     dir: PathBuf,
     medium: Arc<dyn Medium>,
     /// `None` while the index is being repaired. Readers hold the lock for one query, and the writer holds it for one
@@ -180,7 +180,7 @@ impl Store {
             home: home.as_ref().map(Arc::downgrade),
             last: Mutex::new(recovered.incarnation_last),
         };
-        let shared = Shared {
+        let shared = StoreShared {
             dir,
             medium,
             table: RwLock::new(Some(LiveTable::new(table))),
@@ -195,7 +195,7 @@ impl Store {
         let spawn = || -> std::io::Result<()> {
             let writer = Writer::new(shared.clone(), source, (journal, ledger, metadata), home)?;
             std::thread::Builder::new().name("store-write".to_owned()).spawn(move || writer.run(inbox))?;
-            let worker = Worker::new(shared.clone(), commands.downgrade());
+            let worker = TaskWorker::new(shared.clone(), commands.downgrade());
             std::thread::Builder::new().name("store-snapshot".to_owned()).spawn(move || worker.run(waiting))?;
             Ok(())
         };
@@ -223,8 +223,8 @@ impl Store {
         entries: Vec<VerifiedEntry>,
         done: impl FnOnce(Result<Committed, StoreError>) + Send + 'static,
     ) -> Result<(), StoreError> {
-        let request = Request { entries, done: Box::new(done) };
-        self.commands.send(Command::Commit(request)).await.map_err(|_| StoreError::Closed)
+        let request = CommitRequest { entries, done: Box::new(done) };
+        self.commands.send(WriterCommand::Commit(request)).await.map_err(|_| StoreError::Closed)
     }
 
     /// Commits `entries` and waits until they are durable and applied. Dropping the future does not cancel the commit.
@@ -245,7 +245,7 @@ impl Store {
     /// # Errors
     /// [`StoreError::DiskFull`], [`StoreError::Outpaced`], or any other error. Nothing has changed in this case.
     pub async fn make_snapshot(&self) -> Result<SnapshotName, StoreError> {
-        self.task(Task::Make).await
+        self.task(StoreTask::Make).await
     }
 
     /// Installs the most recently created snapshot as the base of the journal. `done` is called in order with commits,
@@ -259,7 +259,7 @@ impl Store {
         signed: SignedSnapshot,
         done: impl FnOnce(Result<Installed, StoreError>) + Send + 'static,
     ) -> Result<(), StoreError> {
-        let task = Task::Keep(Box::new(signed), Box::new(done));
+        let task = StoreTask::Keep(Box::new(signed), Box::new(done));
         self.tasks.send(task).await.map_err(|_| StoreError::Closed)
     }
 
@@ -268,7 +268,7 @@ impl Store {
     /// # Errors
     /// The same as for [`Self::keep_snapshot_with`].
     pub async fn keep_snapshot(&self, signed: SignedSnapshot) -> Result<Installed, StoreError> {
-        self.task(|reply| Task::Keep(Box::new(signed), reply)).await
+        self.task(|reply| StoreTask::Keep(Box::new(signed), reply)).await
     }
 
     /// Copies `file`, which contains the snapshot `signed`, and installs it as a base of the journal. The content is
@@ -283,7 +283,7 @@ impl Store {
         file: std::fs::File,
         done: impl FnOnce(Result<Installed, StoreError>) + Send + 'static,
     ) -> Result<(), StoreError> {
-        let task = Task::Install(Box::new(signed), file, Box::new(done));
+        let task = StoreTask::Install(Box::new(signed), file, Box::new(done));
         self.tasks.send(task).await.map_err(|_| StoreError::Closed)
     }
 
@@ -292,7 +292,7 @@ impl Store {
     /// # Errors
     /// The same as for [`Self::install_snapshot_with`].
     pub async fn install_snapshot(&self, signed: SignedSnapshot, file: std::fs::File) -> Result<Installed, StoreError> {
-        self.task(|reply| Task::Install(Box::new(signed), file, reply)).await
+        self.task(|reply| StoreTask::Install(Box::new(signed), file, reply)).await
     }
 
     /// Removes older bases, and the oldest segments that the base covers and whose entries were all written before
@@ -301,10 +301,10 @@ impl Store {
     /// # Errors
     /// The same as for all queries. Files that were already removed are not restored.
     pub async fn compact(&self, before_unix_ms: u64) -> Result<VersionVector, StoreError> {
-        self.task(|reply| Task::Compact(before_unix_ms, reply)).await
+        self.task(|reply| StoreTask::Compact(before_unix_ms, reply)).await
     }
 
-    async fn task<T>(&self, task: impl FnOnce(Callback<T>) -> Task) -> Result<T, StoreError>
+    async fn task<T>(&self, task: impl FnOnce(Callback<T>) -> StoreTask) -> Result<T, StoreError>
     where
         T: Send + 'static,
     {
@@ -372,7 +372,7 @@ impl Store {
     /// function returns. Later calls on any handle fail with [`StoreError::Closed`] or [`TableError::Down`].
     pub async fn close(&self) {
         let (reply, closed) = oneshot::channel();
-        if self.commands.send(Command::Close(reply)).await.is_ok() {
+        if self.commands.send(WriterCommand::Close(reply)).await.is_ok() {
             // The writer drops the sender if another handle has already closed the store.
             let _ = closed.await;
         }
@@ -530,7 +530,7 @@ impl Store {
         if let Err(StoreError::Index(error @ (TableError::Corrupt(_) | TableError::Io(_)))) = &result {
             self.shared.fail(error);
             // If the queue is full, it contains a commit, and the writer checks the index before each commit.
-            let _ = self.commands.try_send(Command::Repair);
+            let _ = self.commands.try_send(WriterCommand::Repair);
         }
         result
     }
@@ -550,7 +550,7 @@ impl Recovered {
     }
 }
 
-impl Shared {
+impl StoreShared {
     /// Records that the index failed. The writer repairs it before the next commit.
     fn fail(&self, error: &TableError) {
         if matches!(error, TableError::Corrupt(_)) {

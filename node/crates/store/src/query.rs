@@ -15,11 +15,11 @@ use proto::{DocumentKey, DocumentRecord, GroupId, JobId, Member, NodeId, Project
 use super::cell::{self, LogState, ProjectUse};
 use super::error::{StoreError, TableError};
 use super::journal::{Location, read_record};
-use super::keys::{self, Key};
+use super::keys::{self, TableKey};
 use super::medium::Medium;
 use super::places;
 use super::recover::io_error;
-use super::table::{Order, Table};
+use super::table::{ScanOrder, Table};
 
 /// Filters a list of groups. Groups without a submission event are never included.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -65,13 +65,13 @@ pub struct ProjectSummary {
 }
 
 /// Returns all pairs whose key starts with `prefix`.
-pub(crate) fn pairs(table: &dyn Table, prefix: &[u8]) -> Result<Vec<(Key, Vec<u8>)>, TableError> {
+pub(crate) fn pairs(table: &dyn Table, prefix: &[u8]) -> Result<Vec<(TableKey, Vec<u8>)>, TableError> {
     collect(table, prefix, &keys::after(prefix), usize::MAX)
 }
 
-fn collect(table: &dyn Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<(Key, Vec<u8>)>, TableError> {
+fn collect(table: &dyn Table, from: &[u8], to: &[u8], limit: usize) -> Result<Vec<(TableKey, Vec<u8>)>, TableError> {
     let mut found = Vec::new();
-    table.scan(from, to, Order::Ascending, &mut |key, value| {
+    table.scan(from, to, ScanOrder::Ascending, &mut |key, value| {
         if found.len() < limit {
             found.push((key.to_vec(), value.to_vec()));
         }
@@ -172,7 +172,7 @@ pub(crate) fn groups(
     let to = filter.before.map_or_else(|| keys::after(&prefix), |group| [&prefix[..], &group.0].concat());
     let mut found = Vec::new();
     let mut failure = None;
-    table.scan(&prefix, &to, Order::Descending, &mut |key, cell| {
+    table.scan(&prefix, &to, ScanOrder::Descending, &mut |key, cell| {
         let opened = keys::group_of(key).map_or(Ok(None), |group| {
             let key = RecordKey::Group(group);
             let record = if prefix == keys::GROUPS {
@@ -232,7 +232,7 @@ pub(crate) fn members_of<T: serde::de::DeserializeOwned>(
     };
     let mut found = Vec::new();
     let mut failure = None;
-    table.scan(&from, &keys::after(&prefix), Order::Ascending, &mut |key, cell| {
+    table.scan(&from, &keys::after(&prefix), ScanOrder::Ascending, &mut |key, cell| {
         if found.len() >= limit {
             return ControlFlow::Break(());
         }
@@ -303,7 +303,7 @@ fn open_project(table: &dyn Table, key: &[u8], cell: &[u8]) -> Result<(String, P
 fn last_group(table: &dyn Table, project: &str) -> Result<Option<GroupId>, TableError> {
     let prefix = keys::project_groups(project);
     let mut last = None;
-    table.scan(&prefix, &keys::after(&prefix), Order::Descending, &mut |key, _| {
+    table.scan(&prefix, &keys::after(&prefix), ScanOrder::Descending, &mut |key, _| {
         last = keys::group_of(key);
         ControlFlow::Break(())
     })?;

@@ -28,7 +28,7 @@ use super::medium::{self, Medium};
 use super::places::Places;
 use super::query;
 use super::scan::{Scan, SegmentPart};
-use super::table::{Batch, Opened, Order, Table, TableSource};
+use super::table::{Batch, Opened, ScanOrder, Table, TableSource};
 
 /// Bytes of the journal that are applied in one batch. It limits the memory.
 const REPLAY_BYTES: u64 = 4 << 20;
@@ -102,7 +102,7 @@ fn read_metadata(medium: &dyn Medium, table: &dyn Table) -> Result<Option<IndexM
     let unusable = |reason: &str| Err(TableError::Corrupt(reason.to_owned()).into());
     let Some(bytes) = table.get(keys::INDEX_METADATA)? else {
         let mut empty = true;
-        table.scan(&[], &[u8::MAX], Order::Ascending, &mut |_, _| {
+        table.scan(&[], &[u8::MAX], ScanOrder::Ascending, &mut |_, _| {
             empty = false;
             ControlFlow::Break(())
         })?;

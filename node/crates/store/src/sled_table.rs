@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use super::error::TableError;
-use super::table::{Batch, Opened, Order, Table, TableSource, Visit};
+use super::table::{Batch, Opened, ScanOrder, Table, TableSource, Visit};
 
 /// Size of sled's page cache in bytes. The real memory usage is higher: sled checks the limit only after about 16,000
 /// page visits, and needs 0.4 KiB for every page on disk. In `examples/store_rate.rs` with 100,000 jobs, 1 MiB is as
@@ -136,11 +136,11 @@ impl Table for SledTable {
         guarded(|| Ok(self.0.get(key)?.map(|value| value.to_vec())))
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], order: Order, visit: Visit<'_>) -> Result<(), TableError> {
+    fn scan(&self, from: &[u8], to: &[u8], order: ScanOrder, visit: Visit<'_>) -> Result<(), TableError> {
         guarded(|| {
             let mut range = self.0.range(from..to);
             loop {
-                let next = if order == Order::Ascending { range.next() } else { range.next_back() };
+                let next = if order == ScanOrder::Ascending { range.next() } else { range.next_back() };
                 let Some(pair) = next else { return Ok(()) };
                 let (key, value) = pair?;
                 // This read makes sled check the size of its cache. An iterator visits each page only once, and sled

@@ -17,7 +17,7 @@ use super::error::{StoreError, TableError};
 use super::journal::{End, Journal, Location, RECORD_HEADER, SEGMENT_MAX, frame, payload_of, read_record};
 use super::medium::{Medium, Memory};
 use super::scan::{Scan, SegmentPart};
-use super::table::{Batch, MemorySource, MemoryTable, Opened, Order, Table, TableSource, Visit};
+use super::table::{Batch, MemorySource, MemoryTable, Opened, ScanOrder, Table, TableSource, Visit};
 use super::{GroupFilter, ProjectSummary, Recovered, Store};
 use fixtures::attack::attack;
 use fixtures::golden::{Sample, check};
@@ -315,7 +315,7 @@ impl Table for Fragile {
         self.table.get(key)
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], order: Order, visit: Visit<'_>) -> Result<(), TableError> {
+    fn scan(&self, from: &[u8], to: &[u8], order: ScanOrder, visit: Visit<'_>) -> Result<(), TableError> {
         self.table.scan(from, to, order, visit)
     }
 

@@ -17,7 +17,7 @@ pub(crate) type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
 /// The order of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum ScanOrder {
     Ascending,
     Descending,
 }
@@ -26,7 +26,7 @@ pub(crate) enum Order {
 pub(crate) trait Table: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TableError>;
     /// Visits all keys with `from <= key < to`.
-    fn scan(&self, from: &[u8], to: &[u8], order: Order, visit: Visit<'_>) -> Result<(), TableError>;
+    fn scan(&self, from: &[u8], to: &[u8], order: ScanOrder, visit: Visit<'_>) -> Result<(), TableError>;
     /// Applies `batch` completely or not at all, even if the process is killed meanwhile.
     fn apply(&self, batch: Batch) -> Result<(), TableError>;
     /// Makes all applied changes durable.
@@ -61,11 +61,11 @@ impl Table for MemoryTable {
         Ok(self.0.read().unwrap_or_else(PoisonError::into_inner).get(key).cloned())
     }
 
-    fn scan(&self, from: &[u8], to: &[u8], order: Order, visit: Visit<'_>) -> Result<(), TableError> {
+    fn scan(&self, from: &[u8], to: &[u8], order: ScanOrder, visit: Visit<'_>) -> Result<(), TableError> {
         let map = self.0.read().unwrap_or_else(PoisonError::into_inner);
         let mut range = map.range(from.to_vec()..to.to_vec());
         loop {
-            let next = if order == Order::Ascending { range.next() } else { range.next_back() };
+            let next = if order == ScanOrder::Ascending { range.next() } else { range.next_back() };
             match next {
                 Some((key, value)) if visit(key, value).is_continue() => {}
                 _ => return Ok(()),

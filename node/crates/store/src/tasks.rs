@@ -1,8 +1,8 @@
 //! Creates and installs snapshots, and removes old segments. This runs in its own thread, while commits continue.
 //!
 //! It receives tasks on a bounded channel and executes them one after another. Changes of the index or of the end of
-//! the journal must run on the writer's thread. They are short steps between two commits ([`Worker::on_writer`]). All
-//! other reads and writes happen here.
+//! the journal must run on the writer's thread. They are short steps between two commits ([`TaskWorker::on_writer`]).
+//! All other reads and writes happen here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -24,8 +24,8 @@ use super::super::places;
 use super::super::query;
 use super::super::scan::{Scan, SegmentPart};
 use super::super::table::{Batch, Table};
-use super::super::{Shared, cell, inline, keys};
-use super::{Changed, Command, RESERVE_BYTES, Writer, io_error};
+use super::super::{StoreShared, cell, inline, keys};
+use super::{Changed, RESERVE_BYTES, Writer, WriterCommand, io_error};
 
 /// Number of small blobs that the writer adds to the index in one step. It takes a few milliseconds.
 const BLOBS_AT_ONCE: usize = 512;
@@ -35,7 +35,7 @@ const BLOBS_AT_ONCE: usize = 512;
 pub(crate) type Callback<T> = Box<dyn FnOnce(Result<T, StoreError>) + Send>;
 
 /// A task that runs in parallel to commits.
-pub(crate) enum Task {
+pub(crate) enum StoreTask {
     /// Creates a snapshot of the current state.
     Make(Callback<SnapshotName>),
     /// Installs the last created snapshot, which is now signed, as the base.
@@ -48,10 +48,10 @@ pub(crate) enum Task {
 }
 
 /// The state of the thread.
-pub(crate) struct Worker {
-    shared: Arc<Shared>,
+pub(crate) struct TaskWorker {
+    shared: Arc<StoreShared>,
     /// The reference is weak, so that the writer can exit when the last handle of the store is dropped.
-    commands: mpsc::WeakSender<Command>,
+    commands: mpsc::WeakSender<WriterCommand>,
     /// The snapshot in the draft file, and the small blobs in it.
     draft: Option<(SnapshotName, Vec<BlobPlace>)>,
     /// The contents of segments that get no more entries. Each segment is read only once.
@@ -68,22 +68,22 @@ struct Extent {
     last: VersionVector,
 }
 
-impl Worker {
-    pub(crate) fn new(shared: Arc<Shared>, commands: mpsc::WeakSender<Command>) -> Self {
+impl TaskWorker {
+    pub(crate) fn new(shared: Arc<StoreShared>, commands: mpsc::WeakSender<WriterCommand>) -> Self {
         Self { shared, commands, draft: None, extents: BTreeMap::new() }
     }
 
     /// Executes tasks until the last handle of the store is dropped.
-    pub(crate) fn run(mut self, mut tasks: mpsc::Receiver<Task>) {
+    pub(crate) fn run(mut self, mut tasks: mpsc::Receiver<StoreTask>) {
         let shared = self.shared.clone();
         while let Some(task) = tasks.blocking_recv() {
             // Closing the store waits for the current task, which fails at its next step.
             let _at_work = shared.task_running.lock().unwrap_or_else(PoisonError::into_inner);
             match task {
-                Task::Make(reply) => reply(self.make()),
-                Task::Keep(signed, reply) => self.keep(*signed, reply),
-                Task::Install(signed, file, reply) => self.install(*signed, &file, reply),
-                Task::Compact(before, reply) => reply(self.compact(before)),
+                StoreTask::Make(reply) => reply(self.make()),
+                StoreTask::Keep(signed, reply) => self.keep(*signed, reply),
+                StoreTask::Install(signed, file, reply) => self.install(*signed, &file, reply),
+                StoreTask::Compact(before, reply) => reply(self.compact(before)),
             }
         }
     }
@@ -99,7 +99,7 @@ impl Worker {
             let _ = reply.send(writer.attempt(step));
         });
         let commands = self.commands.upgrade().ok_or(StoreError::Closed)?;
-        commands.blocking_send(Command::Step(step)).map_err(|_| StoreError::Closed)?;
+        commands.blocking_send(WriterCommand::Step(step)).map_err(|_| StoreError::Closed)?;
         drop(commands);
         result.recv().map_err(|_| StoreError::Closed)?
     }

@@ -25,12 +25,12 @@ use super::ledger::{Admitted, Ledger};
 use super::places::Places;
 use super::recover::{RecoveredStore, io_error, recover};
 use super::table::{Batch, Table as _, TableSource};
-use super::{Committed, Shared, keys};
+use super::{Committed, StoreShared, keys};
 
 #[path = "tasks.rs"]
 mod tasks;
 
-pub(crate) use tasks::{Callback, Task, Worker};
+pub(crate) use tasks::{Callback, StoreTask, TaskWorker};
 
 /// Target size of a batch in bytes. No further requests are added above it. This limits the memory and the delay of the
 /// first request in the batch.
@@ -42,23 +42,23 @@ pub(crate) const RESERVE_BYTES: u64 = 16 << 20;
 const FLUSH_BYTES: u64 = 4 << 20;
 
 /// Receives the result of a commit. It runs on the writer's thread and must not block.
-pub(crate) type Done = Box<dyn FnOnce(Result<Committed, StoreError>) + Send>;
+pub(crate) type CommitCallback = Box<dyn FnOnce(Result<Committed, StoreError>) + Send>;
 
 /// Entries that are committed together, either all or none.
-pub(crate) struct Request {
+pub(crate) struct CommitRequest {
     pub(crate) entries: Vec<VerifiedEntry>,
-    pub(crate) done: Done,
+    pub(crate) done: CommitCallback,
 }
 
 /// Work that must run on the writer's thread.
-pub(crate) type Step = Box<dyn FnOnce(&mut Writer) + Send>;
+pub(crate) type WriterStep = Box<dyn FnOnce(&mut Writer) + Send>;
 
 /// A command for the writer.
-pub(crate) enum Command {
+pub(crate) enum WriterCommand {
     /// Commits entries.
-    Commit(Request),
+    Commit(CommitRequest),
     /// A short step of a snapshot task, which runs between two commits.
-    Step(Step),
+    Step(WriterStep),
     /// A reader found that the index has failed, so the writer must repair it.
     Repair,
     /// Flushes the index, unlocks the directory, confirms, and exits.
@@ -67,7 +67,7 @@ pub(crate) enum Command {
 
 /// The state of the writer thread.
 pub(crate) struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<StoreShared>,
     source: Box<dyn TableSource>,
     journal: Journal,
     ledger: Ledger,
@@ -79,7 +79,7 @@ pub(crate) struct Writer {
 }
 
 /// The encoded records of a batch.
-struct Plan {
+struct EncodedBatch {
     records: Vec<u8>,
     /// For each request, its new entries with their positions, or the reason why it was rejected.
     parts: Vec<Result<Vec<Placed>, StoreError>>,
@@ -94,11 +94,11 @@ struct Placed {
     len: u32,
 }
 
-type Outcome = Result<Committed, StoreError>;
+type CommitResult = Result<Committed, StoreError>;
 
 impl Writer {
     pub(crate) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<StoreShared>,
         source: Box<dyn TableSource>,
         (journal, ledger, metadata): (Journal, Ledger, IndexMetadata),
         home: Option<Arc<Home>>,
@@ -112,7 +112,7 @@ impl Writer {
     }
 
     /// Executes commands until the store is closed.
-    pub(crate) fn run(mut self, mut commands: mpsc::Receiver<Command>) {
+    pub(crate) fn run(mut self, mut commands: mpsc::Receiver<WriterCommand>) {
         let mut closing = None;
         while let Some(command) = commands.blocking_recv() {
             let mut next = Some(command);
@@ -121,15 +121,15 @@ impl Writer {
             let (mut bytes, mut records) = (0, 0);
             while let Some(command) = next {
                 match command {
-                    Command::Commit(request) => {
+                    WriterCommand::Commit(request) => {
                         bytes += request.entries.iter().map(|entry| entry.signed().bytes.len()).sum::<usize>();
                         records += request.entries.iter().map(changed_records).sum::<usize>();
                         batch.push(request);
                     }
                     // The reader has already recorded the error. This command only wakes up the writer.
-                    Command::Repair => {}
-                    Command::Step(wanted) => step = Some(wanted),
-                    Command::Close(done) => closing = Some(done),
+                    WriterCommand::Repair => {}
+                    WriterCommand::Step(wanted) => step = Some(wanted),
+                    WriterCommand::Close(done) => closing = Some(done),
                 }
                 let more = closing.is_none() && step.is_none() && bytes < BATCH_BYTES && records < BATCH_RECORDS;
                 next = if more { commands.try_recv().ok() } else { None };
@@ -162,7 +162,7 @@ impl Writer {
         drop(home);
     }
 
-    fn serve(&mut self, batch: Vec<Request>) {
+    fn serve(&mut self, batch: Vec<CommitRequest>) {
         let mut result = self.try_serve(&batch);
         if let Err(StoreError::Index(_)) = &result {
             // Try again with a repaired index. The journal was reset to the state before the batch.
@@ -174,7 +174,7 @@ impl Writer {
         }
     }
 
-    fn try_serve(&mut self, batch: &[Request]) -> Result<Vec<Outcome>, StoreError> {
+    fn try_serve(&mut self, batch: &[CommitRequest]) -> Result<Vec<CommitResult>, StoreError> {
         let result = self.repair_index().and_then(|()| self.commit(batch));
         if let Err(StoreError::Index(error)) = &result {
             self.shared.fail(error);
@@ -207,7 +207,7 @@ impl Writer {
     }
 
     /// Commits the whole batch and returns the result of each request. After an error, nothing of the batch is stored.
-    fn commit(&mut self, batch: &[Request]) -> Result<Vec<Outcome>, StoreError> {
+    fn commit(&mut self, batch: &[CommitRequest]) -> Result<Vec<CommitResult>, StoreError> {
         let plan = self.plan(batch);
         if plan.records.is_empty() {
             self.ledger.forget();
@@ -230,9 +230,9 @@ impl Writer {
     }
 
     /// Encodes the new entries as journal records, in order.
-    fn plan(&mut self, batch: &[Request]) -> Plan {
-        let mut plan = Plan { records: Vec::new(), parts: Vec::with_capacity(batch.len()) };
-        for (request, Request { entries, .. }) in batch.iter().enumerate() {
+    fn plan(&mut self, batch: &[CommitRequest]) -> EncodedBatch {
+        let mut plan = EncodedBatch { records: Vec::new(), parts: Vec::with_capacity(batch.len()) };
+        for (request, CommitRequest { entries, .. }) in batch.iter().enumerate() {
             self.ledger.mark();
             let start = plan.records.len();
             let mut part = Ok(Vec::new());
@@ -276,13 +276,18 @@ impl Writer {
     }
 
     /// Applies the durable batch to the records. Writes the result to the index together with the new position.
-    fn index(&mut self, batch: &[Request], plan: &Plan, start: End) -> Result<Vec<Outcome>, StoreError> {
+    fn index(
+        &mut self,
+        batch: &[CommitRequest],
+        plan: &EncodedBatch,
+        start: End,
+    ) -> Result<Vec<CommitResult>, StoreError> {
         let slot = self.shared.table();
         let table = slot.as_deref().ok_or(TableError::Down)?;
         let mut fold = Fold::new(table);
         let mut places = Places::new(table);
         let mut changes = Batch::new();
-        let mut outcomes: Vec<Outcome> = Vec::with_capacity(batch.len());
+        let mut outcomes: Vec<CommitResult> = Vec::with_capacity(batch.len());
         let mut metadata = self.metadata;
         for part in &plan.parts {
             let placed = match part {
@@ -333,7 +338,7 @@ impl Writer {
     }
 }
 
-impl Plan {
+impl EncodedBatch {
     fn checksum(&self, place: &Placed) -> [u8; 8] {
         let from = usize::try_from(place.offset).expect("a batch fits in memory") + 4;
         *self.records[from..].first_chunk().expect("a record has a header")
@@ -341,7 +346,7 @@ impl Plan {
 }
 
 /// Flushes the index on request. It runs in its own thread, because a flush must not delay commits.
-fn flush(shared: &Shared, requests: &Receiver<()>) {
+fn flush(shared: &StoreShared, requests: &Receiver<()>) {
     while requests.recv().is_ok() {
         let result = shared.table().as_deref().map_or(Ok(()), super::table::Table::flush);
         if let Err(error) = result {

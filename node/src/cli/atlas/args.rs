@@ -18,11 +18,11 @@ pub(crate) struct FoundationsCli {
     #[arg(long, global = true)]
     pub(crate) debug: bool,
     #[command(subcommand)]
-    pub(crate) command: Option<Command>,
+    pub(crate) command: Option<AtlasCommand>,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Command {
+pub(crate) enum AtlasCommand {
     /// Create the directory of a new project
     Init(InitArgs),
     /// Start the node of this machine
@@ -435,7 +435,7 @@ mod tests {
     fn submit(args: &[&str]) -> ProjectSubmitArgs {
         let args = ["foundations", "submit"].iter().chain(args);
         match FoundationsCli::try_parse_from(args).unwrap().command {
-            Some(Command::Submit(args)) => *args,
+            Some(AtlasCommand::Submit(args)) => *args,
             other => panic!("{other:?}"),
         }
     }

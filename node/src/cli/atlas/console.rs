@@ -3,7 +3,7 @@
 
 use serde_json::json;
 
-use crate::cli::output::{Output, write_out};
+use crate::cli::output::{Printer, write_out};
 
 /// The format of messages, and the minimum level of those that are printed.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +59,7 @@ impl Console {
         let _ = match self.is_json {
             _ if level < self.min_level => return,
             true => write_out(format!("{}\n", json!({"level": name, "message": text})).as_bytes()),
-            false => Output::new(false).write_text(&format!("Foundations {name}: {text}\n")),
+            false => Printer::new(false).write_text(&format!("Foundations {name}: {text}\n")),
         };
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::job_values::{JobValues, ram_bytes};
 use super::params::float_text;
-use super::yaml::{ConfigError, Entry, Map, Value, read_map};
+use super::yaml::{ConfigError, Map, Value, YamlEntry, read_map};
 use api::submit::GPUS_MAX;
 use server::near::nearest;
 
@@ -17,18 +17,18 @@ const LOG_LEVELS: [&str; 7] = ["DEBUG", "INFO", "ERROR", "WARNING", "WARN", "CRI
 const PROJECT_MAX: usize = 256;
 /// Keys of `worker` that Foundations and its users used, with their types. Only the first two have an effect with
 /// `fnode`.
-const WORKER_KEYS: [(&str, Kind, &str); 11] = [
-    ("environment", Kind::KeysOrList, "keys with values"),
-    ("image", Kind::Text, "a text"),
-    ("entrypoint", Kind::TextOrList, "a text or a list"),
-    ("command", Kind::TextOrList, "a text or a list"),
-    ("args", Kind::TextOrList, "a text or a list"),
-    ("working_dir", Kind::Text, "a text"),
-    ("volumes", Kind::KeysOrList, "keys with values"),
-    ("resources", Kind::Keys, "keys with values"),
-    ("mem_limit", Kind::Size, "a size"),
-    ("shm_size", Kind::Size, "a size"),
-    ("network_mode", Kind::Text, "a text"),
+const WORKER_KEYS: [(&str, ValueKind, &str); 11] = [
+    ("environment", ValueKind::KeysOrList, "keys with values"),
+    ("image", ValueKind::Text, "a text"),
+    ("entrypoint", ValueKind::TextOrList, "a text or a list"),
+    ("command", ValueKind::TextOrList, "a text or a list"),
+    ("args", ValueKind::TextOrList, "a text or a list"),
+    ("working_dir", ValueKind::Text, "a text"),
+    ("volumes", ValueKind::KeysOrList, "keys with values"),
+    ("resources", ValueKind::Keys, "keys with values"),
+    ("mem_limit", ValueKind::Size, "a size"),
+    ("shm_size", ValueKind::Size, "a size"),
+    ("network_mode", ValueKind::Text, "a text"),
 ];
 /// Other keys of `worker` that Docker's Python library accepts, and two keys of Kubernetes. Their types are not
 /// checked.
@@ -41,7 +41,7 @@ const WORKER_MORE: &str = "auto_remove blkio_weight cap_add cap_drop cpu_count c
 
 /// The type of a value.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum ValueKind {
     Name,
     Text,
     Number,
@@ -55,19 +55,19 @@ enum Kind {
 
 /// Keys at the top level, with their types and the description of the type in errors. A null value counts as a
 /// missing key.
-const KEYS: [(&str, Kind, &str); 11] = [
-    ("project_name", Kind::Name, "a text"),
-    ("log_level", Kind::Text, "DEBUG, INFO, WARNING or ERROR"),
-    ("entrypoint", Kind::Text, "a text"),
-    ("ram", Kind::Number, "a number of gigabytes"),
-    ("num_gpus", Kind::Whole, "a whole number"),
-    ("params", Kind::Keys, "keys with values"),
-    ("worker", Kind::Keys, "keys with values"),
-    ("parallel_stages", Kind::Bool, "true or false"),
+const KEYS: [(&str, ValueKind, &str); 11] = [
+    ("project_name", ValueKind::Name, "a text"),
+    ("log_level", ValueKind::Text, "DEBUG, INFO, WARNING or ERROR"),
+    ("entrypoint", ValueKind::Text, "a text"),
+    ("ram", ValueKind::Number, "a number of gigabytes"),
+    ("num_gpus", ValueKind::Whole, "a whole number"),
+    ("params", ValueKind::Keys, "keys with values"),
+    ("worker", ValueKind::Keys, "keys with values"),
+    ("parallel_stages", ValueKind::Bool, "true or false"),
     // Keys of monitors.
-    ("schedule", Kind::Keys, "keys with values"),
-    ("monitor_name", Kind::Text, "a text"),
-    ("mem_limit", Kind::Size, "a size"),
+    ("schedule", ValueKind::Keys, "keys with values"),
+    ("monitor_name", ValueKind::Text, "a text"),
+    ("mem_limit", ValueKind::Size, "a size"),
 ];
 
 /// The content of the file. Missing keys are `None`.
@@ -98,7 +98,7 @@ pub(crate) fn read(directory: &Path, warnings: &mut Vec<String>) -> Result<JobCo
     }
     let found = read_map(&path)?;
     for entry in &found.entries {
-        let Entry { key, line, value } = entry;
+        let YamlEntry { key, line, value } = entry;
         let place = format!("{}:{line}", path.display());
         let Some((_, kind, expected)) = KEYS.iter().find(|(known, ..)| known == key) else {
             let known: Vec<&str> = KEYS.iter().map(|(known, ..)| *known).collect();
@@ -114,28 +114,28 @@ pub(crate) fn read(directory: &Path, warnings: &mut Vec<String>) -> Result<JobCo
     Ok(config)
 }
 
-fn check(value: &Value, kind: Kind, expected: &str, place: &str, name: &str) -> Result<(), ConfigError> {
+fn check(value: &Value, kind: ValueKind, expected: &str, place: &str, name: &str) -> Result<(), ConfigError> {
     if fits(kind, value) {
         return Ok(());
     }
     Err(ConfigError(format!("{place}: {name} is {}; write {expected}", shown(value))))
 }
 
-fn fits(kind: Kind, value: &Value) -> bool {
+fn fits(kind: ValueKind, value: &Value) -> bool {
     match kind {
-        Kind::Name => matches!(value, Value::Text(_) | Value::Int(_) | Value::Float(_)),
-        Kind::Text => matches!(value, Value::Text(_)),
-        Kind::Number => matches!(value, Value::Int(_) | Value::Float(_)),
-        Kind::Whole => matches!(value, Value::Int(_)),
-        Kind::Keys => matches!(value, Value::Map(_)),
-        Kind::Bool => matches!(value, Value::Bool(_)),
-        Kind::Size => matches!(value, Value::Text(_) | Value::Int(_)),
-        Kind::TextOrList => matches!(value, Value::Text(_) | Value::List(_)),
-        Kind::KeysOrList => matches!(value, Value::Map(_) | Value::List(_)),
+        ValueKind::Name => matches!(value, Value::Text(_) | Value::Int(_) | Value::Float(_)),
+        ValueKind::Text => matches!(value, Value::Text(_)),
+        ValueKind::Number => matches!(value, Value::Int(_) | Value::Float(_)),
+        ValueKind::Whole => matches!(value, Value::Int(_)),
+        ValueKind::Keys => matches!(value, Value::Map(_)),
+        ValueKind::Bool => matches!(value, Value::Bool(_)),
+        ValueKind::Size => matches!(value, Value::Text(_) | Value::Int(_)),
+        ValueKind::TextOrList => matches!(value, Value::Text(_) | Value::List(_)),
+        ValueKind::KeysOrList => matches!(value, Value::Map(_) | Value::List(_)),
     }
 }
 
-fn take(config: &mut JobConfig, entry: &Entry, path: &str, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
+fn take(config: &mut JobConfig, entry: &YamlEntry, path: &str, warnings: &mut Vec<String>) -> Result<(), ConfigError> {
     let place = format!("{path}:{}", entry.line);
     let text = || plain(&entry.value);
     match (entry.key.as_str(), &entry.value) {
@@ -202,7 +202,7 @@ fn number(value: &Value) -> f64 {
 /// The environment variables in `worker`. All other keys except `image` are ignored with a warning.
 fn environment(worker: &Map, path: &str, warnings: &mut Vec<String>) -> Result<Vec<(String, String)>, ConfigError> {
     let mut variables = Vec::new();
-    for Entry { key, line, value } in &worker.entries {
+    for YamlEntry { key, line, value } in &worker.entries {
         let place = format!("{path}:{line}");
         let known = WORKER_KEYS.iter().find(|(known, ..)| known == key);
         if let (Some((_, kind, expected)), false) = (known, *value == Value::Null) {
@@ -223,7 +223,7 @@ fn environment(worker: &Map, path: &str, warnings: &mut Vec<String>) -> Result<V
                 }
             }
             ("environment", Value::Map(map)) => {
-                for Entry { key, line, value } in &map.entries {
+                for YamlEntry { key, line, value } in &map.entries {
                     let place = format!("{path}:{line}");
                     check_name(key, &place)?;
                     let value = variable(value, &place, key)?;
@@ -303,7 +303,7 @@ mod tests {
     use serde_json::{Value as Json, json};
 
     use super::*;
-    use crate::cli::atlas::params::Params;
+    use crate::cli::atlas::params::AtlasParams;
 
     /// The result in the format of the expected files.
     fn as_read(directory: &Path) -> Json {
@@ -316,7 +316,7 @@ mod tests {
         };
         let variables: serde_json::Map<String, Json> =
             config.environment.into_iter().map(|(name, value)| (name, Json::String(value))).collect();
-        let params = config.params.as_ref().map(Params::from);
+        let params = config.params.as_ref().map(AtlasParams::from);
         json!({
             "project_name": config.values.project_name,
             "log_level": config.log_level,

@@ -32,7 +32,7 @@ use clap::{CommandFactory, Parser};
 
 pub use sdk_request::sdk_request;
 
-use args::{AtlasServerCli, Command, DeleteCommand, FoundationsCli, InfoArgs, OrbitCommand, ServerCommand};
+use args::{AtlasCommand, AtlasServerCli, DeleteCommand, FoundationsCli, InfoArgs, OrbitCommand, ServerCommand};
 use config::ConfigDirs;
 use console::Console;
 use error::{AtlasError, Reported, explain};
@@ -92,10 +92,10 @@ fn run_foundations(args: FoundationsCli) -> Result<Exit, AtlasError> {
             write_out(FoundationsCli::command().render_help().to_string().as_bytes())?;
             Ok(Exit::Done)
         }
-        Some(Command::Init(args)) => scaffold::init(&args.project_name),
-        Some(Command::Info(args)) => info(&args),
-        Some(Command::Setup(args)) => server::setup(server::home()?, args.what, console),
-        Some(Command::Serving(_)) => {
+        Some(AtlasCommand::Init(args)) => scaffold::init(&args.project_name),
+        Some(AtlasCommand::Info(args)) => info(&args),
+        Some(AtlasCommand::Setup(args)) => server::setup(server::home()?, args.what, console),
+        Some(AtlasCommand::Serving(_)) => {
             let remedy = "add a foundations_package_manifest.yaml to the job, and run: foundations serve start JOB_ID";
             Err(CliError::Start(format!("`serving` was replaced by `serve`; {remedy}")).into())
         }
@@ -107,32 +107,32 @@ fn run_foundations(args: FoundationsCli) -> Result<Exit, AtlasError> {
 }
 
 /// Executes the commands that need the daemon.
-async fn run_with_daemon(command: Command, client: Client, console: Console) -> Result<Exit, AtlasError> {
+async fn run_with_daemon(command: AtlasCommand, client: Client, console: Console) -> Result<Exit, AtlasError> {
     match command {
-        Command::Submit(args) => submit::submit(client, &args, console).await,
-        Command::Deploy(args) => match &args.driver {
+        AtlasCommand::Submit(args) => submit::submit(client, &args, console).await,
+        AtlasCommand::Deploy(args) => match &args.driver {
             Some(driver) => submit::drive(client, driver, &args.env).await,
             None => submit::deploy(client, &args, console).await,
         },
-        Command::Get(args) => retrieve::get(client, &args).await,
-        Command::Stop(args) => {
+        AtlasCommand::Get(args) => retrieve::get(client, &args).await,
+        AtlasCommand::Stop(args) => {
             let (config, job) = stop_target(&args.args)?;
             ConfigDirs::of_process().submission(config)?;
             queue::stop(client, config, job).await
         }
-        Command::ClearQueue(args) => {
+        AtlasCommand::ClearQueue(args) => {
             ConfigDirs::of_process().submission(&args.config)?;
             queue::clear(client).await
         }
-        Command::Delete(args) => {
+        AtlasCommand::Delete(args) => {
             let DeleteCommand::Job(args) = args.command;
             ConfigDirs::of_process().submission(&args.config)?;
             queue::delete(client, &args.config, &args.job).await
         }
-        Command::Serve(command) => serve::serve(client, command, console).await,
-        Command::Orbit(OrbitCommand::Serve(command)) => serve::orbit(client, command, console).await,
-        Command::Monitor(command) => serve::monitor(client, command, console).await,
-        Command::Login(_) => server::login(client, console).await,
+        AtlasCommand::Serve(command) => serve::serve(client, command, console).await,
+        AtlasCommand::Orbit(OrbitCommand::Serve(command)) => serve::orbit(client, command, console).await,
+        AtlasCommand::Monitor(command) => serve::monitor(client, command, console).await,
+        AtlasCommand::Login(_) => server::login(client, console).await,
         // The other commands do not need the daemon and were executed before.
         _ => Ok(Exit::Done),
     }

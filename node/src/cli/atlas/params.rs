@@ -13,7 +13,7 @@ pub(crate) const FILE: &str = "foundations_job_parameters.json";
 /// Parameters as JSON text.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Params {
+pub(crate) struct AtlasParams {
     /// The content of the file in the directory of the job. It can contain `NaN` and `Infinity`, as Python writes them.
     pub(crate) file: String,
     /// The parameters on one line, for the record of the submission. `None` if they contain NaN or infinity, which JSON
@@ -21,7 +21,7 @@ pub(crate) struct Params {
     pub(crate) record: Option<String>,
 }
 
-impl From<&Map> for Params {
+impl From<&Map> for AtlasParams {
     fn from(params: &Map) -> Self {
         Self { file: file_text(params), record: record_text(params) }
     }

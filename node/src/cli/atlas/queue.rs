@@ -10,7 +10,7 @@ use crate::cli::client::{Client, query, segment};
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::follow;
-use crate::cli::output::Output;
+use crate::cli::output::Printer;
 use api::Done;
 use api::error::ErrorCode;
 use api::job::{JobDetails, JobLine, JobPage, JobStatus};
@@ -126,6 +126,6 @@ pub(crate) async fn delete(mut client: Client, config: &str, job: &str) -> Resul
 
 /// Prints a line to standard output.
 pub(crate) fn print(line: &str) -> Result<Exit, AtlasError> {
-    Output::new(false).write_text(&format!("{line}\n"))?;
+    Printer::new(false).write_text(&format!("{line}\n"))?;
     Ok(Exit::Done)
 }

@@ -18,7 +18,7 @@ use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::follow;
 use crate::cli::get::{copy, file_error, outputs};
-use crate::cli::output::{Output, say};
+use crate::cli::output::{Printer, say};
 use crate::cli::time::counted;
 use api::blob::Outputs;
 use api::error::ErrorCode;
@@ -78,7 +78,7 @@ async fn logs(mut client: Client, env: &str, job: &str) -> Result<Exit, AtlasErr
         return Err(AtlasError::Foundations(format!("Error: Job `{job}` is queued and has not produced any logs")));
     }
     let args = LogsArgs { job: details.line.id, follow: false, since: None, tail: None, attempt: None };
-    Ok(follow::logs(client, &args, Output::new(false)).await?)
+    Ok(follow::logs(client, &args, Printer::new(false)).await?)
 }
 
 /// Copies the files below `root` and, in it, below the requested directory. The paths of the copies are relative to

@@ -10,9 +10,9 @@ use super::error::AtlasError;
 use super::job_config::{self, JobConfig};
 use super::job_values::JobValues;
 use super::monitor_times;
-use super::params::Params;
+use super::params::AtlasParams;
 use super::queue::print;
-use super::submission::{CommandLine, Submission, Task};
+use super::submission::{AtlasTask, CommandLine, Submission};
 use super::yaml::ConfigError;
 use crate::cli::args::RevisionOptions;
 use crate::cli::client::{Client, segment};
@@ -181,7 +181,7 @@ async fn create_monitor(client: &mut Client, args: &MonitorCreateArgs, console: 
     let config = job_config::read(&args.directory, &mut Vec::new())?;
     let times = config.schedule.as_ref().map(monitor_times::settings).transpose();
     let times = times.map_err(|what| ConfigError(format!("`schedule` in {}: {what}", job_config::FILE)))?;
-    let params = config.params.as_ref().and_then(|params| Params::from(params).record);
+    let params = config.params.as_ref().and_then(|params| AtlasParams::from(params).record);
     let monitor = Monitor::read(client, args, config).await?;
     let mut submission = monitor.submission(args);
     if let Some(times) = times {
@@ -232,7 +232,7 @@ impl Monitor {
 
     fn submission(&self, args: &MonitorCreateArgs) -> Submission {
         let command = CommandLine::List(args.command.clone());
-        let task = Task::Command { config: args.env.clone(), entrypoint: None, command };
+        let task = AtlasTask::Command { config: args.env.clone(), entrypoint: None, command };
         let values = JobValues { project_name: Some(self.project.clone()), ..JobValues::default() };
         let mut options = vec![
             format!("--name={}", self.name),

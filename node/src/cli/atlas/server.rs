@@ -8,8 +8,8 @@ use crate::cli::args::{ShutdownArgs, StartArgs};
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
-use crate::cli::output::{Output, say};
-use crate::cli::settings::{Origin, Setting, Settings};
+use crate::cli::output::{Printer, say};
+use crate::cli::settings::{Setting, SettingOrigin, Settings};
 use crate::cli::time::counted;
 use crate::cli::{cluster, small_runtime, start, values};
 use api::node::NodeInfo;
@@ -55,7 +55,7 @@ pub(crate) fn setup(home: HomeDir, what: Option<Setup>, console: Console) -> Res
 
 fn detach(home: HomeDir, args: &StartArgs) -> Result<Exit, AtlasError> {
     let variables = |name: &str| std::env::var(name).ok();
-    Ok(start::start(Settings::read(home, args, &variables)?, args, Output::new(false))?)
+    Ok(start::start(Settings::read(home, args, &variables)?, args, Printer::new(false))?)
 }
 
 fn start_args(options: &ServerStartArgs, workers: Option<&str>) -> Result<StartArgs, CliError> {
@@ -94,7 +94,7 @@ fn ignored(options: &ServerStartArgs) -> Option<String> {
 
 /// `atlas-server stop`: the same as `fnode shutdown`. Jobs continue.
 pub(crate) async fn stop(client: Client) -> Result<Exit, AtlasError> {
-    Ok(cluster::shutdown(client, &ShutdownArgs { jobs: false }, Output::new(false)).await?)
+    Ok(cluster::shutdown(client, &ShutdownArgs { jobs: false }, Printer::new(false)).await?)
 }
 
 /// `atlas-server version`.
@@ -130,7 +130,10 @@ pub(crate) async fn login(mut client: Client, console: Console) -> Result<Exit, 
 /// The data directory, from the same settings as for `fnode`.
 pub(crate) fn home() -> Result<HomeDir, CliError> {
     let home = crate::cli::settings::home(None, &|name| std::env::var(name).ok())?;
-    debug_assert!(!matches!(home.origin, Origin::Flag(_)), "these commands have no option for the data directory");
+    debug_assert!(
+        !matches!(home.origin, SettingOrigin::Flag(_)),
+        "these commands have no option for the data directory"
+    );
     Ok(home)
 }
 

@@ -13,7 +13,7 @@ use super::console::Console;
 use super::error::AtlasError;
 use super::job_config::{self, JobConfig};
 use super::job_values::JobValues;
-use super::params::{self, Params};
+use super::params::{self, AtlasParams};
 use super::split::split;
 use super::yaml::ConfigError;
 use crate::cli::args::{Cli, Command, SubmitArgs};
@@ -34,7 +34,7 @@ const STAGES_PROJECT: &str = "default";
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Submission {
-    pub(crate) task: Task,
+    pub(crate) task: AtlasTask,
     /// Values of the caller. They have precedence over `job.config.yaml`.
     #[serde(default)]
     pub(crate) values: JobValues,
@@ -46,7 +46,7 @@ pub(crate) struct Submission {
     pub(crate) process_stores: ObjectStores,
     /// Parameters of the caller. They replace those in `job.config.yaml`.
     #[serde(default)]
-    pub(crate) params: Option<Params>,
+    pub(crate) params: Option<AtlasParams>,
     /// Further options of `fnode submit`, each as `--name=value`.
     #[serde(default)]
     pub(crate) options: Vec<String>,
@@ -55,7 +55,7 @@ pub(crate) struct Submission {
 /// What the job runs, and which configuration belongs to it.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub(crate) enum Task {
+pub(crate) enum AtlasTask {
     /// `submit`: a command. If it is empty, the entrypoint or `main.py` runs.
     Command {
         /// Name of the configuration of a scheduler.
@@ -92,7 +92,7 @@ pub(crate) struct SubmittedJob {
 struct JobRequest {
     directory: PathBuf,
     project: String,
-    params: Option<Params>,
+    params: Option<AtlasParams>,
     memory_bytes: u64,
     gpus: u32,
     environment: Vec<(String, String)>,
@@ -117,7 +117,7 @@ impl JobRequest {
 
 impl Submission {
     /// A submission from the command line.
-    pub(crate) fn new(task: Task, values: JobValues) -> Self {
+    pub(crate) fn new(task: AtlasTask, values: JobValues) -> Self {
         Self {
             task,
             values,
@@ -156,7 +156,7 @@ impl Submission {
         let places = ConfigDirs::of_process();
         let config = self.task.config_file(&places)?;
         let is_local = match &self.task {
-            Task::Script { environment, .. } => is_local(environment, config.as_deref())?,
+            AtlasTask::Script { environment, .. } => is_local(environment, config.as_deref())?,
             _ => false,
         };
         let stores = self.stores(&places, config.as_deref(), console)?;
@@ -165,9 +165,9 @@ impl Submission {
         let id = launch(client, &request, console).await?.answer.id;
         let project = request.project;
         console.info(&match task {
-            Task::Command { .. } => format!("Job submitted with ID '{id}' in project '{project}'."),
-            Task::Script { .. } => format!("Job '{id}' deployed."),
-            Task::Stages { .. } => format!("Job '{id}' deployed in project '{project}'."),
+            AtlasTask::Command { .. } => format!("Job submitted with ID '{id}' in project '{project}'."),
+            AtlasTask::Script { .. } => format!("Job '{id}' deployed."),
+            AtlasTask::Stages { .. } => format!("Job '{id}' deployed in project '{project}'."),
         });
         Ok(SubmittedJob { id, project, is_local })
     }
@@ -183,7 +183,7 @@ impl Submission {
         let in_file = |path: &Path| ObjectStores::in_file(path, console);
         match (&self.task, config) {
             // Nobody chooses a configuration for stages. So all of them are used, those of the process first.
-            (Task::Stages { .. }, config) => {
+            (AtlasTask::Stages { .. }, config) => {
                 let of_scheduler = config.map(in_file).transpose()?.unwrap_or_default();
                 let of_scripts = places.execution().as_deref().map(in_file).transpose()?.unwrap_or_default();
                 Ok(of_process.or(of_scheduler).or(of_scripts))
@@ -198,7 +198,7 @@ impl Submission {
         let directory = check_directory(directory)?;
         let config = read_config(&directory, console)?;
         let values = self.values.or(config.values.clone()).or(self.process_values);
-        let is_stages = matches!(self.task, Task::Stages { .. });
+        let is_stages = matches!(self.task, AtlasTask::Stages { .. });
         // A script that a user has started is a job, too. As in Foundations, it submits to the directory's project.
         let of_job = crate::cli::project_of_job().filter(|_| std::env::var_os("FNODE_ATTEMPT").is_some());
         let project = values.project_name.or(of_job).unwrap_or_else(|| match directory.file_name() {
@@ -206,7 +206,8 @@ impl Submission {
             _ => STAGES_PROJECT.to_owned(),
         });
         // Stages have their own parameters.
-        let params = if is_stages { None } else { self.params.or_else(|| config.params.as_ref().map(Params::from)) };
+        let params =
+            if is_stages { None } else { self.params.or_else(|| config.params.as_ref().map(AtlasParams::from)) };
         Ok(JobRequest {
             command: self.task.command(config.entrypoint.as_deref(), &directory, console)?,
             project,
@@ -222,7 +223,7 @@ impl Submission {
     }
 }
 
-impl Task {
+impl AtlasTask {
     /// Finds and checks the configuration of the task. `None` if it needs no file.
     fn config_file(&self, places: &ConfigDirs) -> Result<Option<PathBuf>, AtlasError> {
         match self {
@@ -423,7 +424,7 @@ fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
     }
 }
 
-fn write_parameters(directory: &Path, params: &Params) -> Result<(), ConfigError> {
+fn write_parameters(directory: &Path, params: &AtlasParams) -> Result<(), ConfigError> {
     let path = directory.join(params::FILE);
     let write = || {
         let mut aside = tempfile::NamedTempFile::new_in(directory)?;
@@ -513,7 +514,7 @@ mod tests {
         let params = r#""params": {"file": "{\"b\": NaN}", "record": null}"#;
         let from_caller = request(&dir, &format!("{{{task}, {process}, {caller}, {params}}}"));
         assert_eq!(values(&from_caller), ("caller".to_owned(), 0, 500_000_000));
-        assert_eq!(from_caller.params.unwrap(), Params { file: "{\"b\": NaN}".to_owned(), record: None });
+        assert_eq!(from_caller.params.unwrap(), AtlasParams { file: "{\"b\": NaN}".to_owned(), record: None });
     }
 
     #[test]

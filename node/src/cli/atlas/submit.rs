@@ -9,19 +9,19 @@ use super::args::{DeployArgs, ProjectSubmitArgs};
 use super::config::ConfigDirs;
 use super::console::Console;
 use super::error::AtlasError;
-use super::submission::{CommandLine, Submission, Task};
+use super::submission::{AtlasTask, CommandLine, Submission};
 use crate::cli::client::Client;
 use crate::cli::error::{CliError, plain};
 use crate::cli::exit::Exit;
-use crate::cli::follow::{self, Start};
-use crate::cli::output::{Output, say, write_out};
+use crate::cli::follow::{self, LogStart};
+use crate::cli::output::{Printer, say, write_out};
 use api::job::{JobDetails, JobStatus};
 use api::node::NodeInfo;
 use daemon::Home;
 
 pub(crate) async fn submit(mut client: Client, args: &ProjectSubmitArgs, console: Console) -> Result<Exit, AtlasError> {
     let (config, directory, command) = submit_arguments(args)?;
-    let task = Task::Command { config, entrypoint: args.entrypoint.clone().map(CommandLine::Text), command };
+    let task = AtlasTask::Command { config, entrypoint: args.entrypoint.clone().map(CommandLine::Text), command };
     let submission = Submission::new(task, args.needs.values.clone());
     let job = submission.submit(&mut client, &directory, console).await?.id;
     match (args.stream_job_logs.0, args.needs.strict) {
@@ -33,7 +33,7 @@ pub(crate) async fn submit(mut client: Client, args: &ProjectSubmitArgs, console
 
 /// `foundations deploy` with a directory.
 pub(crate) async fn deploy(mut client: Client, args: &DeployArgs, console: Console) -> Result<Exit, AtlasError> {
-    let task = Task::Script { environment: args.env.clone(), script: args.entrypoint.clone() };
+    let task = AtlasTask::Script { environment: args.env.clone(), script: args.entrypoint.clone() };
     let submission = Submission::new(task, args.needs.values.clone());
     let job = submission.submit(&mut client, &args.directory, console).await?;
     let is_quiet = std::env::var("DISABLE_LOG_STREAMING").is_ok_and(|arg| arg != "False" && !arg.is_empty());
@@ -119,7 +119,7 @@ async fn stream(client: &mut Client, id: &str, strict: bool, console: Console) -
         console.info("Job running, streaming logs.");
         Ok(())
     };
-    let followed = follow::follow_to_record(client, id, &Start::default(), Output::new(false), &mut begun).await?;
+    let followed = follow::follow_to_record(client, id, &LogStart::default(), Printer::new(false), &mut begun).await?;
     let Some(followed) = followed else { return Ok(Exit::Interrupted) };
     if followed.is_line_open {
         write_out(b"\n")?;

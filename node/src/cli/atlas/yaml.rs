@@ -54,12 +54,12 @@ pub(crate) enum Value {
 /// A mapping, in the order of the file.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Map {
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) entries: Vec<YamlEntry>,
 }
 
 /// A key with its value and its line. The first line is 1.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Entry {
+pub(crate) struct YamlEntry {
     pub(crate) key: String,
     pub(crate) line: usize,
     pub(crate) value: Value,
@@ -81,7 +81,7 @@ pub(crate) enum Scalars {
 pub(crate) struct ConfigError(pub(crate) String);
 
 impl Map {
-    pub(crate) fn get(&self, key: &str) -> Option<&Entry> {
+    pub(crate) fn get(&self, key: &str) -> Option<&YamlEntry> {
         self.entries.iter().find(|entry| entry.key == key)
     }
 
@@ -92,7 +92,7 @@ impl Map {
             return self;
         }
         let mut places = BTreeMap::new();
-        let mut all: Vec<Entry> = Vec::new();
+        let mut all: Vec<YamlEntry> = Vec::new();
         for entry in merged.into_iter().chain([self]).flat_map(|map| map.entries) {
             match places.get(&entry.key) {
                 Some(&place) => all[place] = entry,
@@ -151,7 +151,7 @@ pub(crate) fn parse(text: &str, name: &dyn fmt::Display) -> Result<Value, Config
 
 pub(crate) fn parse_with(text: &str, name: &dyn fmt::Display, scalars: Scalars) -> Result<Value, ConfigError> {
     let parser = Parser::new_from_str(text);
-    let mut reader = Reader { parser, text, name, scalars, anchors: BTreeMap::new(), expanded: Size::default() };
+    let mut reader = YamlReader { parser, text, name, scalars, anchors: BTreeMap::new(), expanded: Size::default() };
     let mut root = None;
     loop {
         let (event, span) = reader.next()?;
@@ -166,7 +166,7 @@ pub(crate) fn parse_with(text: &str, name: &dyn fmt::Display, scalars: Scalars) 
     }
 }
 
-struct Reader<'a> {
+struct YamlReader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     text: &'a str,
     name: &'a dyn fmt::Display,
@@ -193,13 +193,13 @@ struct Size {
     depth: u32,
 }
 
-enum Key {
+enum YamlKey {
     Text(String),
     /// `<<`: the keys of the value are merged into the mapping.
     Merge,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> YamlReader<'a> {
     fn next(&mut self) -> Result<(Event<'a>, Span), ConfigError> {
         match self.parser.next_event() {
             Some(Ok(next)) => Ok(next),
@@ -273,40 +273,42 @@ impl<'a> Reader<'a> {
                 return Ok(Value::Map(map.with_merged(merged)));
             }
             let key = self.key(event, &span)?;
-            if let Key::Text(key) = &key
+            if let YamlKey::Text(key) = &key
                 && !keys.insert(key.clone())
             {
                 return Err(self.refuse(&span, &format!("the key `{key}` exists twice; keep one")));
             }
             let (event, at) = self.next()?;
             let outer = self.scalars;
-            if matches!((outer, &key), (Scalars::AsWritten { except }, Key::Text(key)) if depth > 0 && key == except) {
+            if matches!((outer, &key), (Scalars::AsWritten { except }, YamlKey::Text(key))
+                if depth > 0 && key == except)
+            {
                 self.scalars = Scalars::Typed;
             }
             let value = self.value(event, &at, depth + 1)?;
             self.scalars = outer;
             match key {
-                Key::Text(key) => map.entries.push(Entry { key, line: span.start.line(), value }),
-                Key::Merge => merged.extend(self.mergeable(value, &span)?),
+                YamlKey::Text(key) => map.entries.push(YamlEntry { key, line: span.start.line(), value }),
+                YamlKey::Merge => merged.extend(self.mergeable(value, &span)?),
             }
         }
     }
 
-    fn key(&mut self, event: Event<'a>, span: &Span) -> Result<Key, ConfigError> {
+    fn key(&mut self, event: Event<'a>, span: &Span) -> Result<YamlKey, ConfigError> {
         let no_key = "a list or a mapping cannot be a key; write a text";
         match event {
-            Event::Scalar(text, ScalarStyle::Plain, _, None) if text == "<<" => Ok(Key::Merge),
+            Event::Scalar(text, ScalarStyle::Plain, _, None) if text == "<<" => Ok(YamlKey::Merge),
             Event::Scalar(text, style, anchor, tag) => {
                 if anchor != 0 || tag.is_some() {
                     let value = self.scalar(&text, style, tag.as_deref(), span)?;
                     // Without an anchor, the number is 0. No alias has this number.
                     self.anchors.insert(anchor, Some(Anchored::new(&value, Some(text.clone().into_owned()))));
                 }
-                Ok(Key::Text(text.into_owned()))
+                Ok(YamlKey::Text(text.into_owned()))
             }
             // The depth is 0, because a key is a text and adds no level.
             Event::Alias(anchor) => match self.expand(anchor, span, 0)?.text.clone() {
-                Some(text) => Ok(Key::Text(text)),
+                Some(text) => Ok(YamlKey::Text(text)),
                 None => Err(self.refuse(span, no_key)),
             },
             _ => Err(self.refuse(span, no_key)),

@@ -9,7 +9,7 @@ use proto::pipeline::{Condition, Step, StepError};
 
 use super::options::{self, Mistake, entries, text, texts};
 use crate::cli::args::SubmitArgs;
-use crate::cli::atlas::yaml::{self, Entry, Map, Scalars, Value};
+use crate::cli::atlas::yaml::{self, Map, Scalars, Value, YamlEntry};
 use crate::cli::error::CliError;
 use crate::cli::values::{self, Pair};
 
@@ -98,7 +98,11 @@ fn names(content: &Map, choices: &Choices<'_>, path: &Path, dir: &Path) -> Resul
     Ok((pick(choices.name, "name", path.file_stem())?, project))
 }
 
-fn read_params(declared: Option<&Entry>, choices: &Choices<'_>, into: &mut PipelineDefinition) -> Result<(), Mistake> {
+fn read_params(
+    declared: Option<&YamlEntry>,
+    choices: &Choices<'_>,
+    into: &mut PipelineDefinition,
+) -> Result<(), Mistake> {
     let declared = declared.map(entries).transpose()?.unwrap_or_default();
     if let Some((name, _)) = choices.params.iter().find(|(name, _)| declared.iter().all(|entry| entry.key != *name)) {
         return Err(Mistake::anywhere(&format!("the file has no parameter {name:?}; add it to `params`")));
@@ -165,7 +169,7 @@ fn with_params(text: &str, params: &BTreeMap<String, String>) -> Result<String, 
     Ok(done + rest)
 }
 
-fn step(entry: &Entry, args: &SubmitArgs) -> Result<StepRequest, Mistake> {
+fn step(entry: &YamlEntry, args: &SubmitArgs) -> Result<StepRequest, Mistake> {
     let refuse = |error: CliError| Mistake::new(entry, &error.to_string());
     let job = crate::cli::submit::request(args).map_err(refuse)?;
     job.check().map_err(CliError::Refused).map_err(refuse)?;
@@ -186,7 +190,7 @@ fn step(entry: &Entry, args: &SubmitArgs) -> Result<StepRequest, Mistake> {
 }
 
 /// An error shows the value, because it may come from a parameter.
-fn condition(entry: &Entry) -> Result<String, Mistake> {
+fn condition(entry: &YamlEntry) -> Result<String, Mistake> {
     let text = text(entry)?;
     let text = yaml::truth(text.trim()).map_or(text, |truth| truth.to_string());
     let shown: String = text.chars().take(100).collect();
@@ -194,7 +198,7 @@ fn condition(entry: &Entry) -> Result<String, Mistake> {
     Ok(text)
 }
 
-fn locate(steps: &Entry, StepError { step, key, text }: StepError) -> Mistake {
+fn locate(steps: &YamlEntry, StepError { step, key, text }: StepError) -> Mistake {
     let child = |entry, key: &str| entries(entry).ok()?.iter().find(|child| child.key == key);
     let step = child(steps, &step);
     Mistake::new(step.and_then(|step| child(step, key)).or(step).unwrap_or(steps), &text)

@@ -19,7 +19,7 @@ use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::follow::{is_passing, reconnect};
-use super::output::{Output, print_done, say};
+use super::output::{Printer, print_done, say};
 use super::submit::prepare_job;
 use super::time::now_unix_ms;
 use super::values::Pair;
@@ -29,7 +29,7 @@ use file::PipelineFile;
 /// Number of times to repeat a submission without a response. The request has an id, so it only adds missing steps.
 const REPEATS_MAX: u32 = 3;
 
-pub(super) async fn pipeline(mut client: Client, command: PipelineCommand, output: Output) -> Result<Exit, CliError> {
+pub(super) async fn pipeline(mut client: Client, command: PipelineCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
         PipelineCommand::Run(args) => run(client, &args, output).await,
         PipelineCommand::Retry(args) => retry(client, &args, output).await,
@@ -70,7 +70,7 @@ async fn find(client: &mut Client, given: &str) -> Result<PipelineDetails, CliEr
 }
 
 /// Like `fnode pipeline show --watch`.
-pub(super) async fn watch(mut client: Client, id: &str, output: Output) -> Result<Exit, CliError> {
+pub(super) async fn watch(mut client: Client, id: &str, output: Printer) -> Result<Exit, CliError> {
     let pipeline = client.get(&path(id)).await?;
     show::present(client, pipeline, PipelineFollowArgs { watch: true, wait: false }, output).await
 }
@@ -92,7 +92,7 @@ pub(super) fn chosen(params: &BTreeMap<String, String>, names: &BTreeSet<String>
     params.clone().into_iter().filter(|(name, _)| names.contains(name)).collect()
 }
 
-async fn run(mut client: Client, args: &PipelineRunArgs, output: Output) -> Result<Exit, CliError> {
+async fn run(mut client: Client, args: &PipelineRunArgs, output: Printer) -> Result<Exit, CliError> {
     let (name, project, dir) = (args.name.as_deref(), args.project.as_deref(), args.dir.as_deref());
     let file =
         PipelineFile::read(&args.file, &Choices { params: &args.params, name, project, dir, ..Choices::default() })?;
@@ -145,7 +145,7 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
     Ok(request)
 }
 
-async fn retry(mut client: Client, args: &PipelineRetryArgs, output: Output) -> Result<Exit, CliError> {
+async fn retry(mut client: Client, args: &PipelineRetryArgs, output: Printer) -> Result<Exit, CliError> {
     let earlier = find(&mut client, &args.name.pipeline).await?;
     let mut request = RetryRequest { from: args.from.clone(), definition: None };
     if let Some(fresh) = &args.fresh {

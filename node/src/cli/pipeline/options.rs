@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 
 use super::file::GRAPH_KEYS;
 use crate::cli::args::SubmitArgs;
-use crate::cli::atlas::yaml::{Entry, Value, truth};
+use crate::cli::atlas::yaml::{Value, YamlEntry, truth};
 
 /// Options that make no sense for a single step.
 const LEFT_OUT: [&str; 4] = ["project", "follow", "wait", "propagate"];
@@ -24,7 +24,7 @@ pub(super) struct Mistake {
 }
 
 impl Mistake {
-    pub(super) fn new(entry: &Entry, text: &str) -> Self {
+    pub(super) fn new(entry: &YamlEntry, text: &str) -> Self {
         Self { line: Some(entry.line), text: format!("{}: {text}", entry.key) }
     }
 
@@ -34,7 +34,7 @@ impl Mistake {
 }
 
 /// The job of a step. Its keys replace the `defaults`, except that keys with values, such as `env`, are combined.
-pub(super) fn job(step: &Entry, defaults: &[Entry], directory: &Path) -> Result<SubmitArgs, Mistake> {
+pub(super) fn job(step: &YamlEntry, defaults: &[YamlEntry], directory: &Path) -> Result<SubmitArgs, Mistake> {
     let mut parser = SubmitArgs::augment_args(Command::new("submit").no_binary_name(true));
     let known: Vec<Arg> =
         parser.get_arguments().filter(|arg| !LEFT_OUT.contains(&arg.get_id().as_str())).cloned().collect();
@@ -73,7 +73,7 @@ pub(super) fn job(step: &Entry, defaults: &[Entry], directory: &Path) -> Result<
 }
 
 /// The keys about the job. Those below `resources` count as well, because the files of sweeps have them there.
-fn flattened(all: &[Entry]) -> Result<Vec<&Entry>, Mistake> {
+fn flattened(all: &[YamlEntry]) -> Result<Vec<&YamlEntry>, Mistake> {
     let mut found = Vec::new();
     for entry in all.iter().filter(|entry| !GRAPH_KEYS.contains(&entry.key.as_str())) {
         found.extend(if entry.key == "resources" { entries(entry)? } else { std::slice::from_ref(entry) });
@@ -82,7 +82,7 @@ fn flattened(all: &[Entry]) -> Result<Vec<&Entry>, Mistake> {
 }
 
 /// The option for a key. `dataset` and `datasets` mean the same, and so do `gpu-memory` and `gpu_memory`.
-fn find<'a>(entry: &Entry, known: &'a [Arg]) -> Result<&'a Arg, Mistake> {
+fn find<'a>(entry: &YamlEntry, known: &'a [Arg]) -> Result<&'a Arg, Mistake> {
     let long = entry.key.replace('_', "-");
     let is_it = |arg: &&Arg| arg.get_id().as_str() == entry.key || arg.get_long() == Some(long.as_str());
     known.iter().find(is_it).ok_or_else(|| {
@@ -96,7 +96,7 @@ fn find<'a>(entry: &Entry, known: &'a [Arg]) -> Result<&'a Arg, Mistake> {
 }
 
 /// The words of a command line that mean the same as the entry.
-fn options(entry: &Entry, arg: &Arg, long: &str, directory: &Path) -> Result<Vec<String>, Mistake> {
+fn options(entry: &YamlEntry, arg: &Arg, long: &str, directory: &Path) -> Result<Vec<String>, Mistake> {
     let values = match (arg.get_action(), &entry.value) {
         (ArgAction::SetTrue, _) => {
             let is_set = truth(&text(entry)?).ok_or_else(|| Mistake::new(entry, "write true or false"))?;
@@ -140,7 +140,7 @@ fn json(value: &Value) -> Json {
     }
 }
 
-pub(super) fn command(entry: &Entry) -> Result<Vec<String>, Mistake> {
+pub(super) fn command(entry: &YamlEntry) -> Result<Vec<String>, Mistake> {
     match &entry.value {
         Value::Text(text) if text.trim().contains(SHELL_CHARACTERS) => {
             Err(Mistake::new(entry, "no shell reads this text; write a list of arguments, such as [sh, -c, 'a | b']"))
@@ -150,7 +150,7 @@ pub(super) fn command(entry: &Entry) -> Result<Vec<String>, Mistake> {
     }
 }
 
-pub(super) fn entries(entry: &Entry) -> Result<&[Entry], Mistake> {
+pub(super) fn entries(entry: &YamlEntry) -> Result<&[YamlEntry], Mistake> {
     match &entry.value {
         Value::Map(map) => Ok(&map.entries),
         Value::Null => Ok(&[]),
@@ -158,12 +158,12 @@ pub(super) fn entries(entry: &Entry) -> Result<&[Entry], Mistake> {
     }
 }
 
-pub(super) fn text(entry: &Entry) -> Result<String, Mistake> {
+pub(super) fn text(entry: &YamlEntry) -> Result<String, Mistake> {
     scalar(&entry.value).ok_or_else(|| Mistake::new(entry, "write a single value"))
 }
 
 /// A list of single values, or one of them.
-pub(super) fn texts(entry: &Entry) -> Result<Vec<String>, Mistake> {
+pub(super) fn texts(entry: &YamlEntry) -> Result<Vec<String>, Mistake> {
     let items = match &entry.value {
         Value::List(items) => items.as_slice(),
         Value::Null => &[],

@@ -15,7 +15,7 @@ use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::follow::{interruptible, is_passing, reconnect};
-use crate::cli::output::{Output, fields, say, serde_text, table};
+use crate::cli::output::{Printer, fields, say, serde_text, table};
 use crate::cli::time::{ago, counted, length, now_unix_ms};
 
 /// Seconds for which a request waits for the end of a step, while the progress is shown and while it is not.
@@ -28,7 +28,7 @@ pub(super) async fn present(
     mut client: Client,
     mut pipeline: PipelineDetails,
     then: PipelineFollowArgs,
-    output: Output,
+    output: Printer,
 ) -> Result<Exit, CliError> {
     pipeline.warnings.iter().for_each(|warning| say(&format!("fnode: warning: {warning}")));
     let follows = then.watch || then.wait;
@@ -79,7 +79,7 @@ fn progress(step: &StepInfo) -> String {
     format!("{}: {}{node}{reason}", step.name, step.state.as_str())
 }
 
-fn text(pipeline: &PipelineDetails, output: Output) -> String {
+fn text(pipeline: &PipelineDetails, output: Printer) -> String {
     let PipelineLine { id, name, project, user, state, retries, .. } = &pipeline.line;
     let params: Vec<String> = pipeline.params.iter().map(|(name, value)| format!("{name}={value}")).collect();
     let failed = pipeline.steps.iter().find(|step| step.state == StepStatus::Failed).and_then(|step| step.job.as_ref());
@@ -105,7 +105,7 @@ fn text(pipeline: &PipelineDetails, output: Output) -> String {
     format!("{head}\n{}", table(&["step", "state", "needs", "job", "node", "time", "detail"], rows))
 }
 
-fn row(step: &StepInfo, output: Output) -> Vec<Cell> {
+fn row(step: &StepInfo, output: Printer) -> Vec<Cell> {
     let colour = match step.state {
         StepStatus::Completed => Color::Green,
         StepStatus::Failed | StepStatus::Missing => Color::Red,
@@ -126,7 +126,7 @@ fn row(step: &StepInfo, output: Output) -> Vec<Cell> {
     ]
 }
 
-pub(super) fn list_text(list: &Pipelines, output: Output) -> String {
+pub(super) fn list_text(list: &Pipelines, output: Printer) -> String {
     if list.pipelines.is_empty() {
         return "no pipelines; start one with: fnode pipeline run FILE".to_owned();
     }

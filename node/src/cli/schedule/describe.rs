@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use comfy_table::Cell;
 
-use crate::cli::output::{Output, fields, serde_text, table};
+use crate::cli::output::{Printer, fields, serde_text, table};
 use crate::cli::time::{counted, date, exact, length, now_unix_ms};
 use api::schedule::{ScheduleDetails, ScheduleInfo, SchedulePreview, TickInfo, TickTime};
 
 /// Number of rows of the history that are shown by default.
 const ROWS: usize = 10;
 
-pub(super) fn list(schedules: &[ScheduleInfo], output: Output) -> String {
+pub(super) fn list(schedules: &[ScheduleInfo], output: Printer) -> String {
     if schedules.is_empty() {
         return "there are no schedules; add one with: fnode schedule add \"0 2 * * *\" . -- COMMAND".to_owned();
     }
@@ -50,7 +50,7 @@ pub(super) fn preview(preview: &SchedulePreview) -> String {
     fields(&std::iter::once(when).chain(next_fields(&preview.next)).collect::<Vec<_>>())
 }
 
-pub(super) fn overview(details: &ScheduleDetails, all: bool, output: Output) -> String {
+pub(super) fn overview(details: &ScheduleDetails, all: bool, output: Printer) -> String {
     let schedule = &details.schedule;
     let duration = |seconds| (seconds > 0).then(|| format!("up to {}", exact(Duration::from_secs(seconds))));
     let mut lines = first_fields(schedule);
@@ -78,7 +78,7 @@ pub(super) fn overview(details: &ScheduleDetails, all: bool, output: Output) -> 
     format!("{}\n{}", fields(&lines), table(&["tick", "state", "run", "reason"], rows))
 }
 
-fn state(row: &TickInfo, output: Output) -> Cell {
+fn state(row: &TickInfo, output: Printer) -> Cell {
     match row.state {
         Some(state) => output.state(state),
         None => Cell::new(if row.job.is_some() || row.pipeline.is_some() { "deleted" } else { "skipped" }),

@@ -10,14 +10,14 @@ use super::args::{ScheduleAddArgs, ScheduleCommand, ScheduleEditArgs};
 use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
-use super::follow::{self, Start};
-use super::output::{Output, fields, print_done, say};
+use super::follow::{self, LogStart};
+use super::output::{Printer, fields, print_done, say};
 use api::Done;
 use api::schedule::{
     AddScheduleRequest, ScheduleDetails, SchedulePreview, ScheduleSettings, Schedules, TickInfo, check_name,
 };
 
-pub(super) async fn schedule(mut client: Client, command: ScheduleCommand, output: Output) -> Result<Exit, CliError> {
+pub(super) async fn schedule(mut client: Client, command: ScheduleCommand, output: Printer) -> Result<Exit, CliError> {
     let details = match command {
         ScheduleCommand::Add(args) => add(&mut client, *args, output).await?,
         ScheduleCommand::Edit(args) => edit(&mut client, *args, output).await?,
@@ -65,7 +65,7 @@ pub(super) async fn remove(client: &mut Client, name: &str) -> Result<Done, CliE
     client.json(Method::DELETE, &route(name), None::<&()>).await
 }
 
-async fn add(client: &mut Client, args: ScheduleAddArgs, output: Output) -> Result<ScheduleDetails, CliError> {
+async fn add(client: &mut Client, args: ScheduleAddArgs, output: Printer) -> Result<ScheduleDetails, CliError> {
     let name = args.options.job.name.clone();
     if !name.is_empty() {
         check_name(&name).map_err(CliError::Refused)?;
@@ -75,7 +75,7 @@ async fn add(client: &mut Client, args: ScheduleAddArgs, output: Output) -> Resu
     client.post("/schedules", &AddScheduleRequest { name, settings }).await
 }
 
-async fn edit(client: &mut Client, args: ScheduleEditArgs, output: Output) -> Result<ScheduleDetails, CliError> {
+async fn edit(client: &mut Client, args: ScheduleEditArgs, output: Printer) -> Result<ScheduleDetails, CliError> {
     let old = details(client, &args.schedule).await?;
     let settings = requests::settings(client, args.pattern, args.options, Some(&old), output.is_json()).await?;
     if settings == ScheduleSettings::default() {
@@ -84,12 +84,12 @@ async fn edit(client: &mut Client, args: ScheduleEditArgs, output: Output) -> Re
     client.json(Method::PATCH, &route(&args.schedule), Some(&settings)).await
 }
 
-async fn run(mut client: Client, name: &str, follows: bool, output: Output) -> Result<Exit, CliError> {
+async fn run(mut client: Client, name: &str, follows: bool, output: Printer) -> Result<Exit, CliError> {
     let run: TickInfo = client.json(Method::POST, &format!("{}/run", route(name)), None::<&()>).await?;
     let text = match (&run.job, &run.pipeline) {
         (Some(job), _) if follows => {
             say(&format!("job {job}"));
-            return follow::follow_to_end(client, job, &Start::default(), false, output).await;
+            return follow::follow_to_end(client, job, &LogStart::default(), false, output).await;
         }
         (None, Some(id)) if follows => return super::pipeline::watch(client, id, output).await,
         (Some(job), _) => fields(&[("job", job.clone()), ("next", format!("fnode logs -f {job}"))]),

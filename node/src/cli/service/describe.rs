@@ -3,14 +3,14 @@
 use comfy_table::{Cell, Color};
 use serde_json::{Map, Value};
 
-use crate::cli::output::{Output, fields, serde_text, table};
+use crate::cli::output::{Printer, fields, serde_text, table};
 use crate::cli::time::{ago, now_unix_ms};
 use api::service::{ReplicaInfo, RevisionInfo, ServiceDetails, ServiceInfo, ServiceStatus, TrafficInfo};
 
 /// Maximum length of an example body. Longer ones do not fit into a line.
 const EXAMPLE_MAX: usize = 200;
 
-pub(super) fn list(services: &[ServiceInfo], output: Output) -> String {
+pub(super) fn list(services: &[ServiceInfo], output: Printer) -> String {
     if services.is_empty() {
         return "no services; start one with: fnode service start NAME --job JOB".to_owned();
     }
@@ -29,11 +29,11 @@ pub(super) fn list(services: &[ServiceInfo], output: Output) -> String {
 }
 
 /// What a user needs after a change: the state, and how to send a request.
-pub(super) fn summary(details: &ServiceDetails, output: Output) -> String {
+pub(super) fn summary(details: &ServiceDetails, output: Printer) -> String {
     fields(&summary_fields(details, output))
 }
 
-pub(super) fn overview(details: &ServiceDetails, output: Output) -> String {
+pub(super) fn overview(details: &ServiceDetails, output: Printer) -> String {
     let yes_or_no = |is_on: bool| if is_on { "yes" } else { "no" }.to_owned();
     let mut pairs = summary_fields(details, output);
     pairs.extend([
@@ -53,7 +53,7 @@ pub(super) fn overview(details: &ServiceDetails, output: Output) -> String {
     parts.iter().map(|part| part.trim_end()).collect::<Vec<_>>().join("\n\n")
 }
 
-fn summary_fields(details: &ServiceDetails, output: Output) -> Vec<(&'static str, String)> {
+fn summary_fields(details: &ServiceDetails, output: Printer) -> Vec<(&'static str, String)> {
     let service = &details.service;
     let state = output.paint(&serde_text(&service.state), colour(service.state));
     let active = details.revisions.iter().filter(|revision| revision.percent > 0 || revision.is_shadow);

@@ -17,7 +17,7 @@ use super::args::{
 use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
-use super::output::{Output, print_done, say};
+use super::output::{Printer, print_done, say};
 use super::{follow, page};
 use api::Done;
 use api::error::ErrorCode;
@@ -32,7 +32,7 @@ use wait::{Waited, wait_for_revision};
 const CALL_MS_MAX: f64 = 30_000.0;
 const CALL_BYTES_MAX: usize = 1 << 20;
 
-pub(super) async fn service(mut client: Client, command: ServiceCommand, output: Output) -> Result<Exit, CliError> {
+pub(super) async fn service(mut client: Client, command: ServiceCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
         ServiceCommand::Start(args) => start(client, &args, output).await,
         ServiceCommand::List { project } => {
@@ -101,7 +101,7 @@ fn main_revision(service: &ServiceDetails) -> u32 {
     service.revisions.iter().max_by_key(|revision| revision.percent).map_or(0, |revision| revision.number)
 }
 
-async fn start(mut client: Client, args: &ServiceStartArgs, output: Output) -> Result<Exit, CliError> {
+async fn start(mut client: Client, args: &ServiceStartArgs, output: Printer) -> Result<Exit, CliError> {
     let options = &args.revision;
     let settings = requests::settings(args.scaling, args.policy);
     let is_package = options.models.is_empty() && options.command.is_empty() && options.port.is_none();
@@ -138,7 +138,7 @@ async fn start(mut client: Client, args: &ServiceStartArgs, output: Output) -> R
     Ok(exit)
 }
 
-async fn update(mut client: Client, args: &ServiceUpdateArgs, output: Output) -> Result<Exit, CliError> {
+async fn update(mut client: Client, args: &ServiceUpdateArgs, output: Printer) -> Result<Exit, CliError> {
     let settings = requests::settings(ScalingOptions::default(), args.policy);
     let has_settings = args.policy != PolicyOptions::default();
     if has_settings && args.revision == RevisionOptions::default() && args.canary.is_none() && !args.shadow {
@@ -167,7 +167,7 @@ async fn update(mut client: Client, args: &ServiceUpdateArgs, output: Output) ->
     Ok(exit)
 }
 
-async fn scale(mut client: Client, args: &ServiceScaleArgs, output: Output) -> Result<Exit, CliError> {
+async fn scale(mut client: Client, args: &ServiceScaleArgs, output: Printer) -> Result<Exit, CliError> {
     if args.scaling == ScalingOptions::default() {
         return Err(CliError::usage("nothing to change", "give --replicas, --min, --max, --target-requests or --idle"));
     }
@@ -175,7 +175,7 @@ async fn scale(mut client: Client, args: &ServiceScaleArgs, output: Output) -> R
     print_summary(&change(&mut client, &args.name, &settings).await?, output)
 }
 
-async fn promote(mut client: Client, args: &ServicePromoteArgs, output: Output) -> Result<Exit, CliError> {
+async fn promote(mut client: Client, args: &ServicePromoteArgs, output: Printer) -> Result<Exit, CliError> {
     let service = details(&mut client, &args.name).await?;
     let mut active = service.revisions.iter().filter(|revision| revision.percent > 0 || revision.is_shadow);
     let (Some(candidate), Some(stable)) = (active.next(), active.next_back()) else {
@@ -191,7 +191,7 @@ async fn promote(mut client: Client, args: &ServicePromoteArgs, output: Output) 
     finish(&mut client, changed, candidate.number, args.wait, output).await
 }
 
-async fn rollback(mut client: Client, args: &ServiceRollbackArgs, output: Output) -> Result<Exit, CliError> {
+async fn rollback(mut client: Client, args: &ServiceRollbackArgs, output: Printer) -> Result<Exit, CliError> {
     let request = RollbackRequest { revision: args.revision };
     let changed: ServiceDetails = client.post(&format!("{}/rollback", route(&args.name)), &request).await?;
     let revision = main_revision(&changed);
@@ -204,7 +204,7 @@ async fn finish(
     changed: ServiceDetails,
     revision: u32,
     wait: WaitOptions,
-    output: Output,
+    output: Printer,
 ) -> Result<Exit, CliError> {
     if wait.no_wait || changed.service.state == ServiceStatus::Stopped {
         return print_summary(&changed, output);
@@ -230,11 +230,11 @@ async fn finish(
     exit
 }
 
-fn print_summary(service: &ServiceDetails, output: Output) -> Result<Exit, CliError> {
+fn print_summary(service: &ServiceDetails, output: Printer) -> Result<Exit, CliError> {
     output.print(service, |service| describe::summary(service, output)).map(|()| Exit::Done)
 }
 
-async fn call(mut client: Client, args: &ServiceCallArgs, output: Output) -> Result<Exit, CliError> {
+async fn call(mut client: Client, args: &ServiceCallArgs, output: Printer) -> Result<Exit, CliError> {
     let request = CallRequest {
         path: format!("/{}", args.path.trim_start_matches('/')),
         body: args.body.as_deref().map(read_body).transpose()?.unwrap_or_default(),
@@ -271,7 +271,7 @@ fn read_body(given: &str) -> Result<String, CliError> {
     }
 }
 
-async fn logs(mut client: Client, args: &ServiceLogsArgs, output: Output) -> Result<Exit, CliError> {
+async fn logs(mut client: Client, args: &ServiceLogsArgs, output: Printer) -> Result<Exit, CliError> {
     let service = details(&mut client, &args.name).await?;
     let is_wanted = |replica: &&ReplicaInfo| args.revision.is_none_or(|revision| revision == replica.revision);
     let replicas: Vec<&ReplicaInfo> = service.replicas.iter().filter(is_wanted).collect();
@@ -291,7 +291,7 @@ async fn logs(mut client: Client, args: &ServiceLogsArgs, output: Output) -> Res
     follow::logs(client, &logs, output).await
 }
 
-async fn open(mut client: Client, args: &ServiceOpenArgs, output: Output) -> Result<Exit, CliError> {
+async fn open(mut client: Client, args: &ServiceOpenArgs, output: Printer) -> Result<Exit, CliError> {
     let service = details(&mut client, &args.name).await?.service;
     if !args.app {
         let page = PageArgs { print: args.print, ..PageArgs::default() };

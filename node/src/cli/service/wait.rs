@@ -25,7 +25,7 @@ pub(crate) enum Waited {
 }
 
 #[derive(Debug, PartialEq)]
-enum Progress<'a> {
+enum Readiness<'a> {
     Ready,
     Waiting(String),
     Failed { reason: String, replica: Option<&'a ReplicaInfo> },
@@ -57,19 +57,19 @@ async fn poll(
     let (mut pause, mut shown) = (PAUSE_MIN, String::new());
     loop {
         match progress(&service, revision, &failed_before) {
-            Progress::Ready => return Ok(Waited::Ready(Box::new(service))),
-            Progress::Failed { reason, replica } => {
+            Readiness::Ready => return Ok(Waited::Ready(Box::new(service))),
+            Readiness::Failed { reason, replica } => {
                 if let Some(replica) = replica {
                     say_log(client, replica).await;
                 }
                 say(&format!("fnode: revision {revision} of service {name} failed: {reason}"));
                 return Ok(Waited::Failed);
             }
-            Progress::Waiting(text) if !is_quiet && !text.is_empty() && text != shown => {
+            Readiness::Waiting(text) if !is_quiet && !text.is_empty() && text != shown => {
                 say(&format!("fnode: revision {revision}: {text}"));
                 (pause, shown) = (PAUSE_MIN, text);
             }
-            Progress::Waiting(_) => {}
+            Readiness::Waiting(_) => {}
         }
         tokio::time::sleep(pause).await;
         pause = PAUSE_MAX.min(pause * 2);
@@ -80,31 +80,31 @@ async fn poll(
     }
 }
 
-fn progress<'a>(service: &'a ServiceDetails, number: u32, failed_before: &BTreeSet<String>) -> Progress<'a> {
+fn progress<'a>(service: &'a ServiceDetails, number: u32, failed_before: &BTreeSet<String>) -> Readiness<'a> {
     let replicas = || service.replicas.iter().filter(move |replica| replica.revision == number);
     let in_state = |state| replicas().find(|replica| replica.state == state && !failed_before.contains(&replica.job));
     let replica = in_state(ReplicaState::Failed);
     let revision = service.revisions.iter().find(|revision| revision.number == number);
     if let Some(revision) = revision.filter(|revision| !revision.rejected.is_empty()) {
-        return Progress::Failed { reason: revision.rejected.clone(), replica };
+        return Readiness::Failed { reason: revision.rejected.clone(), replica };
     }
     let Some(revision) = revision.filter(|revision| revision.percent > 0 || revision.is_shadow) else {
-        return Progress::Failed { reason: "another change has replaced it".to_owned(), replica };
+        return Readiness::Failed { reason: "another change has replaced it".to_owned(), replica };
     };
     if service.service.state == ServiceStatus::Stopped {
-        return Progress::Failed { reason: "the service is stopped".to_owned(), replica: None };
+        return Readiness::Failed { reason: "the service is stopped".to_owned(), replica: None };
     }
     if in_state(ReplicaState::Ready).is_some() {
         let has_share = revision.current_percent >= revision.percent;
-        return if has_share { Progress::Ready } else { Progress::Waiting("waits for more replicas".to_owned()) };
+        return if has_share { Readiness::Ready } else { Readiness::Waiting("waits for more replicas".to_owned()) };
     }
     if let Some(failed) = replica {
-        return Progress::Failed { reason: failed.reason.clone(), replica };
+        return Readiness::Failed { reason: failed.reason.clone(), replica };
     }
     match in_state(ReplicaState::Starting).or_else(|| in_state(ReplicaState::Queued)) {
-        Some(replica) => Progress::Waiting(waiting_text(replica)),
-        None if service.service.state == ServiceStatus::Idle => Progress::Ready,
-        None => Progress::Waiting(service.service.reason.clone()),
+        Some(replica) => Readiness::Waiting(waiting_text(replica)),
+        None if service.service.state == ServiceStatus::Idle => Readiness::Ready,
+        None => Readiness::Waiting(service.service.reason.clone()),
     }
 }
 
@@ -153,16 +153,16 @@ mod tests {
     #[test]
     fn a_revision_is_ready_when_it_has_its_share() {
         let none = BTreeSet::new();
-        assert!(matches!(progress(&service(0, &[ReplicaState::Ready]), 2, &none), Progress::Waiting(_)));
-        assert_eq!(progress(&service(10, &[ReplicaState::Ready]), 2, &none), Progress::Ready);
-        assert!(matches!(progress(&service(10, &[ReplicaState::Ready]), 1, &none), Progress::Failed { .. }));
+        assert!(matches!(progress(&service(0, &[ReplicaState::Ready]), 2, &none), Readiness::Waiting(_)));
+        assert_eq!(progress(&service(10, &[ReplicaState::Ready]), 2, &none), Readiness::Ready);
+        assert!(matches!(progress(&service(10, &[ReplicaState::Ready]), 1, &none), Readiness::Failed { .. }));
     }
 
     #[test]
     fn only_new_failures_end_the_wait() {
         let service = service(0, &[ReplicaState::Starting, ReplicaState::Failed]);
-        assert!(matches!(progress(&service, 2, &BTreeSet::new()), Progress::Failed { replica: Some(_), .. }));
-        let waiting = Progress::Waiting("a replica is starting".to_owned());
+        assert!(matches!(progress(&service, 2, &BTreeSet::new()), Readiness::Failed { replica: Some(_), .. }));
+        let waiting = Readiness::Waiting("a replica is starting".to_owned());
         assert_eq!(progress(&service, 2, &BTreeSet::from(["1".to_owned()])), waiting);
     }
 }

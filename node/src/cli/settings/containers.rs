@@ -4,14 +4,14 @@ use std::path::PathBuf;
 
 use exec::container::EngineKind::{self, Docker, Podman};
 
-use super::{Setting, Source};
+use super::{Setting, SettingSources};
 use crate::cli::error::CliError;
 
 /// Podman comes first, because it needs no daemon that runs as root.
 const CHOICES: [(&str, &[EngineKind]); 4] =
     [("auto", &[Podman, Docker]), ("podman", &[Podman]), ("docker", &[Docker]), ("off", &[])];
 
-impl Source<'_> {
+impl SettingSources<'_> {
     /// The engines to try.
     pub(super) fn containers(&self, in_file: Option<String>) -> Result<Setting<Vec<EngineKind>>, CliError> {
         let parse = |text: &str| {

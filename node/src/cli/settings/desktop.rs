@@ -6,7 +6,7 @@ use api::node::SettingInfo;
 use daemon::WhenIdle;
 use proto::owner::Policy;
 
-use super::{ConfigFile, OneOrMore, Setting, Source, plain, shown};
+use super::{ConfigFile, OneOrMore, Setting, SettingSources, plain, shown};
 use crate::cli::args::StartArgs;
 use crate::cli::error::CliError;
 use crate::cli::time::exact;
@@ -23,7 +23,7 @@ pub(super) struct DesktopSettings {
 }
 
 impl DesktopSettings {
-    pub(super) fn read(source: &Source<'_>, args: &StartArgs, file: &mut ConfigFile) -> Result<Self, CliError> {
+    pub(super) fn read(source: &SettingSources<'_>, args: &StartArgs, file: &mut ConfigFile) -> Result<Self, CliError> {
         let names = ("--when-idle", "FNODE_WHEN_IDLE");
         let when_idle = source.cap("when_idle", args.when_idle, names, values::duration, file.when_idle.take())?;
         let names = ("--move-after", "FNODE_MOVE_AFTER");

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use server::{LabConfig, SHARED_SOCKET, Users};
 
-use super::{SOCKET_VARIABLE, Setting, Source};
+use super::{SOCKET_VARIABLE, Setting, SettingSources};
 use crate::cli::args::{StartArgs, address};
 use crate::cli::error::CliError;
 
-impl Source<'_> {
+impl SettingSources<'_> {
     /// The address and the certificate of the page for the lab.
     pub(super) fn page(
         &self,

@@ -12,7 +12,7 @@ use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::Type;
 use serde_json::Value;
 
-use super::{Column, Kind, broken};
+use super::{ColumnKind, SheetColumn, broken};
 use crate::cli::columns::{number, text};
 use crate::cli::error::CliError;
 
@@ -27,13 +27,13 @@ pub(super) struct ParquetFile {
 }
 
 impl ParquetFile {
-    pub(super) fn new(columns: &[Column], out: Box<dyn Write + Send>) -> Result<Self, CliError> {
+    pub(super) fn new(columns: &[SheetColumn], out: Box<dyn Write + Send>) -> Result<Self, CliError> {
         let properties = Arc::new(WriterProperties::builder().build());
         let writer = SerializedFileWriter::new(out, schema(columns).map_err(refused)?, properties);
         Ok(Self { writer: writer.map_err(refused)?, rows: Vec::new() })
     }
 
-    pub(super) fn push(&mut self, columns: &[Column], row: Vec<Value>) -> Result<(), CliError> {
+    pub(super) fn push(&mut self, columns: &[SheetColumn], row: Vec<Value>) -> Result<(), CliError> {
         self.rows.push(row);
         if self.rows.len() < GROUP_ROWS {
             return Ok(());
@@ -41,7 +41,7 @@ impl ParquetFile {
         write_group(&mut self.writer, columns, &std::mem::take(&mut self.rows)).map_err(refused)
     }
 
-    pub(super) fn finish(mut self, columns: &[Column]) -> Result<(), CliError> {
+    pub(super) fn finish(mut self, columns: &[SheetColumn]) -> Result<(), CliError> {
         if !self.rows.is_empty() {
             write_group(&mut self.writer, columns, &self.rows).map_err(refused)?;
         }
@@ -49,13 +49,13 @@ impl ParquetFile {
     }
 }
 
-fn schema(columns: &[Column]) -> Result<Arc<Type>, ParquetError> {
-    let field = |column: &Column| {
+fn schema(columns: &[SheetColumn]) -> Result<Arc<Type>, ParquetError> {
+    let field = |column: &SheetColumn| {
         let (physical, logical) = match column.kind {
-            Kind::Bool => (Physical::BOOLEAN, None),
-            Kind::Whole => (Physical::INT64, None),
-            Kind::Number => (Physical::DOUBLE, None),
-            Kind::Text => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
+            ColumnKind::Bool => (Physical::BOOLEAN, None),
+            ColumnKind::Whole => (Physical::INT64, None),
+            ColumnKind::Number => (Physical::DOUBLE, None),
+            ColumnKind::Text => (Physical::BYTE_ARRAY, Some(LogicalType::String)),
         };
         let field = Type::primitive_type_builder(&column.name, physical).with_logical_type(logical);
         field.with_repetition(Repetition::OPTIONAL).build().map(Arc::new)
@@ -66,7 +66,7 @@ fn schema(columns: &[Column]) -> Result<Arc<Type>, ParquetError> {
 
 fn write_group<W: Write + Send>(
     writer: &mut SerializedFileWriter<W>,
-    columns: &[Column],
+    columns: &[SheetColumn],
     rows: &[Vec<Value>],
 ) -> Result<(), ParquetError> {
     let mut group = writer.next_row_group()?;
@@ -133,10 +133,10 @@ mod tests {
     #[test]
     fn parquet_preserves_numbers_texts_and_missing_values() {
         let columns = vec![
-            column("loss", Kind::Number),
-            column("name", Kind::Text),
-            column("at", Kind::Whole),
-            column("dirty", Kind::Bool),
+            column("loss", ColumnKind::Number),
+            column("name", ColumnKind::Text),
+            column("at", ColumnKind::Whole),
+            column("dirty", ColumnKind::Bool),
         ];
         let mut rows = vec![
             vec![json!({"f": "nan"}), json!("ä"), json!(1_700_000_000_000u64), json!(true)],

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value as Json;
 
 use crate::cli::args::TrialOptions;
-use crate::cli::atlas::yaml::{self, Entry, Map, Value};
+use crate::cli::atlas::yaml::{self, Map, Value, YamlEntry};
 use crate::cli::error::CliError;
 use crate::cli::settings::Variables;
 use crate::cli::values;
@@ -35,7 +35,7 @@ struct Mistake {
 }
 
 impl Mistake {
-    fn new(entry: &Entry, text: &str) -> Self {
+    fn new(entry: &YamlEntry, text: &str) -> Self {
         Self { line: entry.line, text: format!("{}: {text}", entry.key) }
     }
 }
@@ -54,7 +54,7 @@ impl SweepFile {
         Ok(Self { content, ..file })
     }
 
-    fn add(&mut self, entry: &Entry) -> Result<(), Mistake> {
+    fn add(&mut self, entry: &YamlEntry) -> Result<(), Mistake> {
         let options = &mut self.options;
         match entry.key.as_str() {
             // Files for Weights & Biases have these keys.
@@ -184,7 +184,7 @@ fn line_inside(value: &Value, path: &[String]) -> Option<usize> {
     }
 }
 
-fn add_resource(options: &mut TrialOptions, entry: &Entry) -> Result<(), Mistake> {
+fn add_resource(options: &mut TrialOptions, entry: &YamlEntry) -> Result<(), Mistake> {
     match entry.key.as_str() {
         "cpus" => options.cpus = Some(parsed(entry, values::cpus)?),
         "memory" => options.memory = Some(parsed(entry, values::memory)?),
@@ -211,7 +211,7 @@ fn retries(text: &str) -> Result<u32, String> {
     count.ok_or_else(|| format!("write a number from 0 to {RETRIES_MAX}"))
 }
 
-fn command(entry: &Entry) -> Result<Vec<String>, Mistake> {
+fn command(entry: &YamlEntry) -> Result<Vec<String>, Mistake> {
     match &entry.value {
         Value::Text(text) if text.trim().contains(SHELL_CHARACTERS) => {
             Err(Mistake::new(entry, "no shell reads this text; write a list of arguments, such as [sh, -c, 'a | b']"))
@@ -222,16 +222,16 @@ fn command(entry: &Entry) -> Result<Vec<String>, Mistake> {
 }
 
 /// A single value, read like the option with the same name.
-fn parsed<T>(entry: &Entry, parse: impl Fn(&str) -> Result<T, String>) -> Result<T, Mistake> {
+fn parsed<T>(entry: &YamlEntry, parse: impl Fn(&str) -> Result<T, String>) -> Result<T, Mistake> {
     parse(&text(entry)?).map_err(|text| Mistake::new(entry, &text))
 }
 
 /// Keys with values, each read like an option `KEY=VALUE`.
-fn pairs<T>(entry: &Entry, parse: impl Fn(&str) -> Result<T, String>) -> Result<Vec<T>, Mistake> {
+fn pairs<T>(entry: &YamlEntry, parse: impl Fn(&str) -> Result<T, String>) -> Result<Vec<T>, Mistake> {
     entries(entry)?.iter().map(|entry| parsed(entry, |value| parse(&format!("{}={value}", entry.key)))).collect()
 }
 
-fn entries(entry: &Entry) -> Result<&[Entry], Mistake> {
+fn entries(entry: &YamlEntry) -> Result<&[YamlEntry], Mistake> {
     match &entry.value {
         Value::Map(map) => Ok(&map.entries),
         Value::Null => Ok(&[]),
@@ -239,19 +239,19 @@ fn entries(entry: &Entry) -> Result<&[Entry], Mistake> {
     }
 }
 
-fn text(entry: &Entry) -> Result<String, Mistake> {
+fn text(entry: &YamlEntry) -> Result<String, Mistake> {
     scalar(&entry.value).ok_or_else(|| Mistake::new(entry, "write a single value"))
 }
 
 /// A list of single values, or one of them.
-fn texts(entry: &Entry) -> Result<Vec<String>, Mistake> {
+fn texts(entry: &YamlEntry) -> Result<Vec<String>, Mistake> {
     let items =
         if let Value::List(items) = &entry.value { items.as_slice() } else { std::slice::from_ref(&entry.value) };
     let texts: Option<Vec<String>> = items.iter().map(scalar).collect();
     texts.ok_or_else(|| Mistake::new(entry, "write a list of texts; put a text with `: ` or brackets in quotes"))
 }
 
-fn inputs<T>(entry: &Entry, parse: fn(&str) -> Result<T, String>) -> Result<Vec<T>, Mistake> {
+fn inputs<T>(entry: &YamlEntry, parse: fn(&str) -> Result<T, String>) -> Result<Vec<T>, Mistake> {
     texts(entry)?.iter().map(|text| parse(text).map_err(|why| Mistake::new(entry, why.as_str()))).collect()
 }
 
@@ -267,7 +267,7 @@ fn scalar(value: &Value) -> Option<String> {
 }
 
 /// Converts a value that is inside `entry`.
-fn json(value: &Value, entry: &Entry) -> Result<Json, Mistake> {
+fn json(value: &Value, entry: &YamlEntry) -> Result<Json, Mistake> {
     let number = |number: Option<serde_json::Number>| {
         let text = "the number is too large or not finite; use a smaller one, or put it in quotes";
         number.map(Json::Number).ok_or_else(|| Mistake::new(entry, text))

@@ -18,7 +18,7 @@ use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::follow::{is_passing, reconnect};
-use super::output::{Output, print_done, say, table};
+use super::output::{Printer, print_done, say, table};
 use super::rerun::send_fresh_files;
 use super::time::{ago, now_unix_ms};
 use api::Done;
@@ -31,7 +31,7 @@ use overview::Overview;
 /// Number of times to repeat a report because the daemon was restarted.
 const REPEATS_MAX: u32 = 3;
 
-pub(super) async fn sweep(mut client: Client, command: SweepCommand, output: Output) -> Result<Exit, CliError> {
+pub(super) async fn sweep(mut client: Client, command: SweepCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
         SweepCommand::Start(args) => start::start(client, &args, output).await,
         SweepCommand::List(args) => list(client, &args, output).await,
@@ -73,7 +73,7 @@ fn last_round(sweep: &SweepDetails) -> &str {
     sweep.rounds.last().unwrap_or(&sweep.line.id)
 }
 
-async fn list(mut client: Client, args: &SweepListArgs, output: Output) -> Result<Exit, CliError> {
+async fn list(mut client: Client, args: &SweepListArgs, output: Printer) -> Result<Exit, CliError> {
     let pairs = [("project", args.project.clone().unwrap_or_default()), ("limit", args.limit.to_string())];
     let sweeps: Sweeps = client.get(&format!("/sweeps{}", query(&pairs))).await?;
     let row = |sweep: &SweepLine| {
@@ -100,7 +100,7 @@ async fn list(mut client: Client, args: &SweepListArgs, output: Output) -> Resul
     Ok(Exit::Done)
 }
 
-async fn resume(mut client: Client, args: &SweepResumeArgs, output: Output) -> Result<Exit, CliError> {
+async fn resume(mut client: Client, args: &SweepResumeArgs, output: Printer) -> Result<Exit, CliError> {
     let sweep = details(&mut client, &args.name.sweep).await?;
     let mut request = ResumeRequest { failed: args.failed, ..ResumeRequest::default() };
     if let Some(dir) = &args.fresh {
@@ -112,14 +112,14 @@ async fn resume(mut client: Client, args: &SweepResumeArgs, output: Output) -> R
     watch::announce(client, &sweep.line.id, (&done, &done.done), args.then, output).await
 }
 
-async fn extend(mut client: Client, args: &SweepExtendArgs, output: Output) -> Result<Exit, CliError> {
+async fn extend(mut client: Client, args: &SweepExtendArgs, output: Printer) -> Result<Exit, CliError> {
     let sweep = details(&mut client, &args.name.sweep).await?.line;
     let request = ExtendRequest { trials: Some(args.trials), params: Vec::new(), first: None };
     let done = change(&mut client, &sweep.id, "extend", &request).await?;
     watch::announce(client, &sweep.id, (&done, &done.done), args.then, output).await
 }
 
-async fn report(mut client: Client, args: &SweepReportArgs, output: Output) -> Result<Exit, CliError> {
+async fn report(mut client: Client, args: &SweepReportArgs, output: Printer) -> Result<Exit, CliError> {
     let request = ReportRequest { step: args.step, value: Some(args.value), best: None, mean: None, log: true };
     let response = match std::env::var("FNODE_JOB_ID").ok().filter(|job| !job.is_empty()) {
         Some(job) => send_report(&mut client, &job, &request).await?,

@@ -5,7 +5,7 @@ use comfy_table::{Cell, Color};
 use super::{chart, trials, word};
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
-use crate::cli::output::{Output, clean, table};
+use crate::cli::output::{Printer, clean, table};
 use crate::cli::time::{counted, length, now_unix_ms};
 use crate::cli::track::shortened;
 use crate::cli::track::shown;
@@ -41,7 +41,7 @@ impl Overview {
         Ok(Self { sweep, running, first_failed })
     }
 
-    pub(super) fn text(&self, output: Output) -> String {
+    pub(super) fn text(&self, output: Printer) -> String {
         let sweep = &self.sweep;
         let running =
             if self.running.is_empty() { String::new() } else { trials::running_table(&sweep.line, &self.running) };
@@ -51,7 +51,7 @@ impl Overview {
     }
 
     /// The first lines of [`Self::text`].
-    pub(super) fn summary(&self, output: Output) -> String {
+    pub(super) fn summary(&self, output: Printer) -> String {
         let (sweep, line) = (&self.sweep, &self.sweep.line);
         let name = if line.name.is_empty() { line.id.clone() } else { format!("{} ({})", line.name, line.id) };
         let reason = if line.reason.is_empty() { String::new() } else { format!(": {}", clean(&line.reason, &[])) };
@@ -81,7 +81,7 @@ impl Overview {
         rows.iter().map(|(name, value)| format!("{name:7}  {value}\n")).collect()
     }
 
-    fn curve(&self, output: Output) -> String {
+    fn curve(&self, output: Printer) -> String {
         let line = &self.sweep.line;
         let curve = chart::curve(&self.sweep.improvements, line.trials.completed + line.trials.pruned);
         if curve.is_empty() {
@@ -146,7 +146,7 @@ pub(super) fn counts(trials: TrialCounts) -> String {
 }
 
 /// A bar with a part for each state. The characters differ, so that it can be read without colours.
-fn progress(trials: TrialCounts, output: Output) -> String {
+fn progress(trials: TrialCounts, output: Printer) -> String {
     let TrialCounts { completed, pruned, failed, stopped, paused, running, waiting, total: _ } = trials;
     let lengths = chart::lengths([completed, pruned, failed, stopped, paused, running, waiting], PROGRESS_WIDTH);
     let looks = [

@@ -12,7 +12,7 @@ use crate::cli::args::{SubmitArgs, SweepStartArgs, TrialOptions};
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
-use crate::cli::output::{Output, fields, say, table_as_titled};
+use crate::cli::output::{Printer, fields, say, table_as_titled};
 use crate::cli::submit::{self, Submitted};
 use crate::cli::time::counted;
 use api::sweep::{PreviewRequest, SweepPreview, SweepRequest};
@@ -21,7 +21,7 @@ use api::sweep_definition;
 /// Number of trials that `--dry-run` shows.
 const SAMPLES: u32 = 10;
 
-pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Output) -> Result<Exit, CliError> {
+pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Printer) -> Result<Exit, CliError> {
     let mut file = SweepFile::read(&args.file)?;
     file.replace("max_trials", args.max_trials.map(u64::from));
     file.replace("max_concurrent", args.max_concurrent.map(u64::from));

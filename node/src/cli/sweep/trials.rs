@@ -11,9 +11,9 @@ use crate::cli::args::{ExportFormat, SweepBestArgs, SweepExportArgs, SweepTrials
 use crate::cli::client::{Client, query};
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
-use crate::cli::export::{Spool, Target, print_exported};
-use crate::cli::output::{Output, fields, say, table_as_titled};
-use crate::cli::sheet::{Column, Kind};
+use crate::cli::export::{ExportTarget, Spool, print_exported};
+use crate::cli::output::{Printer, fields, say, table_as_titled};
+use crate::cli::sheet::{ColumnKind, SheetColumn};
 use crate::cli::time::{length, now_unix_ms};
 use crate::cli::track::shown;
 use api::error::ErrorBody;
@@ -22,20 +22,20 @@ use api::sweep::{SweepLine, TrialInfo, TrialPage, TrialQuery, TrialSort, TrialSt
 /// Number of trials per request of an export.
 const PAGE: u32 = 2_000;
 /// The columns of an export that come before the parameters.
-const EXPORTED: [(&str, Kind); 10] = [
-    ("trial", Kind::Whole),
-    ("job", Kind::Text),
-    ("state", Kind::Text),
-    ("value", Kind::Number),
-    ("step", Kind::Whole),
-    ("node", Kind::Text),
-    ("attempts", Kind::Whole),
-    ("started_unix_ms", Kind::Whole),
-    ("ended_unix_ms", Kind::Whole),
-    ("compute_ms", Kind::Whole),
+const EXPORTED: [(&str, ColumnKind); 10] = [
+    ("trial", ColumnKind::Whole),
+    ("job", ColumnKind::Text),
+    ("state", ColumnKind::Text),
+    ("value", ColumnKind::Number),
+    ("step", ColumnKind::Whole),
+    ("node", ColumnKind::Text),
+    ("attempts", ColumnKind::Whole),
+    ("started_unix_ms", ColumnKind::Whole),
+    ("ended_unix_ms", ColumnKind::Whole),
+    ("compute_ms", ColumnKind::Whole),
 ];
 
-type Params = BTreeMap<String, Value>;
+type TrialParams = BTreeMap<String, Value>;
 
 pub(super) async fn page(client: &mut Client, id: &str, wanted: &TrialQuery) -> Result<TrialPage, CliError> {
     let pairs = [
@@ -47,7 +47,7 @@ pub(super) async fn page(client: &mut Client, id: &str, wanted: &TrialQuery) -> 
     client.get(&format!("/sweeps/{id}/trials{}", query(&pairs))).await
 }
 
-pub(super) async fn list(mut client: Client, args: &SweepTrialsArgs, output: Output) -> Result<Exit, CliError> {
+pub(super) async fn list(mut client: Client, args: &SweepTrialsArgs, output: Printer) -> Result<Exit, CliError> {
     let sweep = details(&mut client, &args.name.sweep).await?.line;
     let wanted =
         TrialQuery { state: args.state, offset: args.offset, limit: Some(args.limit), sort: TrialSort::Number };
@@ -63,7 +63,7 @@ pub(super) async fn list(mut client: Client, args: &SweepTrialsArgs, output: Out
     Ok(Exit::Done)
 }
 
-pub(super) async fn best(mut client: Client, args: &SweepBestArgs, output: Output) -> Result<Exit, CliError> {
+pub(super) async fn best(mut client: Client, args: &SweepBestArgs, output: Printer) -> Result<Exit, CliError> {
     let details = details(&mut client, &args.name.sweep).await?;
     let sweep = &details.line;
     let wanted = TrialQuery { sort: TrialSort::Best, limit: Some(args.limit), ..TrialQuery::default() };
@@ -97,10 +97,10 @@ pub(super) async fn best(mut client: Client, args: &SweepBestArgs, output: Outpu
     Ok(Exit::Done)
 }
 
-pub(super) async fn export(mut client: Client, args: &SweepExportArgs, output: Output) -> Result<Exit, CliError> {
+pub(super) async fn export(mut client: Client, args: &SweepExportArgs, output: Printer) -> Result<Exit, CliError> {
     let id = details(&mut client, &args.name.sweep).await?.line.id;
-    let mut target = Target::open(&args.out)?;
-    let mut spool = Spool::new(EXPORTED.map(|(name, kind)| Column { name: name.to_owned(), kind }).into())?;
+    let mut target = ExportTarget::open(&args.out)?;
+    let mut spool = Spool::new(EXPORTED.map(|(name, kind)| SheetColumn { name: name.to_owned(), kind }).into())?;
     let mut wanted = TrialQuery { limit: Some(PAGE), ..TrialQuery::default() };
     loop {
         let page = page(&mut client, &id, &wanted).await?;
@@ -138,15 +138,15 @@ pub(super) fn assignments(trial: &TrialInfo) -> Vec<String> {
 }
 
 /// The names that occur in any of the parameters.
-pub(super) fn parameter_names<'a>(all: impl Iterator<Item = &'a Params>) -> Vec<String> {
-    all.flat_map(Params::keys).collect::<BTreeSet<_>>().into_iter().cloned().collect()
+pub(super) fn parameter_names<'a>(all: impl Iterator<Item = &'a TrialParams>) -> Vec<String> {
+    all.flat_map(TrialParams::keys).collect::<BTreeSet<_>>().into_iter().cloned().collect()
 }
 
-pub(super) fn parameter_cells(names: &[String], params: &Params) -> Vec<Cell> {
+pub(super) fn parameter_cells(names: &[String], params: &TrialParams) -> Vec<Cell> {
     names.iter().map(|name| Cell::new(params.get(name).map(shown).unwrap_or_default())).collect()
 }
 
-fn trials_table(sweep: &SweepLine, trials: &[TrialInfo], output: Output) -> String {
+fn trials_table(sweep: &SweepLine, trials: &[TrialInfo], output: Printer) -> String {
     let before = |trial: &TrialInfo| vec![Cell::new(trial.number), state_cell(trial.state, output)];
     let after = |trial: &TrialInfo| {
         let took = if trial.compute_ms > 0 { length(trial.compute_ms) } else { String::new() };
@@ -184,7 +184,7 @@ fn table_with_results(sweep: &SweepLine, trials: &[TrialInfo], before: Columns<'
     table_as_titled(&titles, trials.iter().map(row))
 }
 
-fn state_cell(state: TrialStatus, output: Output) -> Cell {
+fn state_cell(state: TrialStatus, output: Printer) -> Cell {
     let colour = match state {
         TrialStatus::Waiting | TrialStatus::Paused => Color::Yellow,
         TrialStatus::Running => Color::Cyan,

@@ -14,7 +14,7 @@ use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::follow::{interruptible, is_passing, reconnect};
-use crate::cli::output::{Output, for_people, say, write_out};
+use crate::cli::output::{Printer, for_people, say, write_out};
 use crate::cli::time::length;
 use api::sweep::{SweepDetails, SweepLine, SweepStatus, TrialCounts};
 
@@ -25,7 +25,7 @@ const WAIT_S: u64 = 30;
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// How the progress is shown.
-enum Progress {
+enum ProgressMode {
     Hidden,
     /// The overview is drawn over the previous one, which has this number of lines.
     Screen {
@@ -43,7 +43,7 @@ pub(super) async fn announce(
     sweep: &str,
     (result, text): (&impl Serialize, &str),
     then: SweepFollowArgs,
-    output: Output,
+    output: Printer,
 ) -> Result<Exit, CliError> {
     if !then.watch && !then.wait {
         return output.print(result, |_| text.to_owned()).map(|()| Exit::Done);
@@ -55,10 +55,10 @@ pub(super) async fn announce(
     if then.watch { watch(client, sweep, output).await } else { wait(client, sweep, None, output).await }
 }
 
-pub(super) async fn watch(client: Client, sweep: &str, output: Output) -> Result<Exit, CliError> {
+pub(super) async fn watch(client: Client, sweep: &str, output: Printer) -> Result<Exit, CliError> {
     let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
     let has_screen = std::io::stdout().is_terminal() && !is_dumb && !output.is_json();
-    let progress = if has_screen { Progress::Screen { lines: 0 } } else { Progress::Lines { last: None } };
+    let progress = if has_screen { ProgressMode::Screen { lines: 0 } } else { ProgressMode::Lines { last: None } };
     follow(client, sweep, progress, Duration::MAX, output).await
 }
 
@@ -66,17 +66,17 @@ pub(super) async fn wait(
     client: Client,
     sweep: &str,
     limit: Option<Duration>,
-    output: Output,
+    output: Printer,
 ) -> Result<Exit, CliError> {
-    follow(client, sweep, Progress::Hidden, limit.unwrap_or(Duration::MAX), output).await
+    follow(client, sweep, ProgressMode::Hidden, limit.unwrap_or(Duration::MAX), output).await
 }
 
 async fn follow(
     mut client: Client,
     sweep: &str,
-    mut progress: Progress,
+    mut progress: ProgressMode,
     limit: Duration,
-    output: Output,
+    output: Printer,
 ) -> Result<Exit, CliError> {
     let id = details(&mut client, sweep).await?.line.id;
     let ended = tokio::time::timeout(limit, until_ended(&mut client, &id, &mut progress, output));
@@ -102,8 +102,8 @@ async fn follow(
 async fn until_ended(
     client: &mut Client,
     id: &str,
-    progress: &mut Progress,
-    output: Output,
+    progress: &mut ProgressMode,
+    output: Printer,
 ) -> Result<SweepDetails, CliError> {
     loop {
         match update(client, id, progress, output).await {
@@ -119,23 +119,23 @@ async fn until_ended(
 async fn update(
     client: &mut Client,
     id: &str,
-    progress: &mut Progress,
-    output: Output,
+    progress: &mut ProgressMode,
+    output: Printer,
 ) -> Result<Option<SweepDetails>, CliError> {
     let sweep = details(client, id).await?;
     if !matches!(sweep.line.state, SweepStatus::Running | SweepStatus::Paused) {
         return Ok(Some(sweep));
     }
-    let seconds = if matches!(progress, Progress::Hidden) { WAIT_S } else { WATCH_S };
+    let seconds = if matches!(progress, ProgressMode::Hidden) { WAIT_S } else { WATCH_S };
     let end = format!("/jobs/{}/wait?timeout_s={seconds}", last_round(&sweep));
     progress.show(client, sweep, output).await?;
     let (answer, ()) = tokio::join!(client.get::<IgnoredAny>(&end), tokio::time::sleep(PAUSE));
     answer.map(|_| None)
 }
 
-/// Redraws the overview on a terminal. Otherwise prints a line when the state or the counts change.
-impl Progress {
-    async fn show(&mut self, client: &mut Client, sweep: SweepDetails, output: Output) -> Result<(), CliError> {
+impl ProgressMode {
+    /// Redraws the overview on a terminal. Otherwise prints a line when the state or the counts change.
+    async fn show(&mut self, client: &mut Client, sweep: SweepDetails, output: Printer) -> Result<(), CliError> {
         match self {
             Self::Hidden => Ok(()),
             Self::Screen { lines } => {
@@ -155,7 +155,7 @@ impl Progress {
         }
     }
 
-    fn finish(self, overview: &Overview, output: Output) -> Result<(), CliError> {
+    fn finish(self, overview: &Overview, output: Printer) -> Result<(), CliError> {
         match self {
             Self::Hidden => output.print(&overview.sweep, |_| overview.summary(output)),
             _ if output.is_json() => output.print_json_line(&overview.sweep),

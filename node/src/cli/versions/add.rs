@@ -14,7 +14,7 @@ use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::find_job::find_job;
 use crate::cli::named_user;
-use crate::cli::output::{Output, fields};
+use crate::cli::output::{Printer, fields};
 use api::blob::BundleResponse;
 use api::error::ErrorCode;
 use api::node::NodeInfo;
@@ -23,7 +23,7 @@ use api::version::{
 };
 use blobs::{PackError, PackProgress, survey_data};
 
-pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, output: Output) -> Result<(), CliError> {
+pub(super) async fn add(client: &mut Client, kind: AssetKind, args: AddArgs, output: Printer) -> Result<(), CliError> {
     let AddArgs { name, source, from_job, pattern, aliases, project, notes } = args;
     let (source, pattern, is_quiet) = (source.unwrap_or_default(), pattern.unwrap_or_default(), output.is_json());
     let of_name = route(kind, &name);

@@ -20,7 +20,7 @@ use crate::cli::bundle::bar;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::get::{check_free, file_error};
-use crate::cli::output::{Output, harmless_path};
+use crate::cli::output::{Printer, harmless_path};
 use crate::cli::time::counted;
 use api::version::{UseRequest, UseResponse, VersionInfo};
 
@@ -39,7 +39,7 @@ pub(super) async fn get(
     client: &mut Client,
     kind: AssetKind,
     args: &GetVersionArgs,
-    output: Output,
+    output: Printer,
 ) -> Result<(), CliError> {
     args.to.as_deref().map(check_free).transpose()?;
     let request = UseRequest { pattern: args.pattern.clone().unwrap_or_default(), job: calling_job() };

@@ -13,7 +13,7 @@ use super::args::{Notes, VersionCommand};
 use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
-use super::output::{Output, print_done};
+use super::output::{Printer, print_done};
 use api::Done;
 use api::version::{AssetDetails, AssetInfo, Assets, ChangeAssetRequest, TransferProgress, VersionFiles};
 pub(crate) use show::links_text;
@@ -22,7 +22,7 @@ pub(crate) async fn run(
     mut client: Client,
     kind: AssetKind,
     command: VersionCommand,
-    output: Output,
+    output: Printer,
 ) -> Result<Exit, CliError> {
     match command {
         VersionCommand::Add(args) => add::add(&mut client, kind, *args, output).await?,

@@ -6,10 +6,10 @@ use api::workspace::{SaveInfo, WorkspaceDetails, WorkspaceInfo, WorkspaceStatus}
 use comfy_table::{Cell, Color};
 use proto::ByteSize;
 
-use crate::cli::output::{Output, fields, serde_text, table};
+use crate::cli::output::{Printer, fields, serde_text, table};
 use crate::cli::time::{ago, counted, date, exact, now_unix_ms};
 
-pub(super) fn list(workspaces: &[WorkspaceInfo], output: Output) -> String {
+pub(super) fn list(workspaces: &[WorkspaceInfo], output: Printer) -> String {
     if workspaces.is_empty() {
         return "no workspaces; start one with: fnode workspace start NAME".to_owned();
     }
@@ -28,17 +28,17 @@ pub(super) fn list(workspaces: &[WorkspaceInfo], output: Output) -> String {
     table(&["workspace", "project", "user", "state", "node", "gpus", "saved", "note"], workspaces.iter().map(row))
 }
 
-pub(super) fn summary(info: &WorkspaceInfo, output: Output) -> String {
+pub(super) fn summary(info: &WorkspaceInfo, output: Printer) -> String {
     summary_with(info, None, output)
 }
 
-pub(super) fn summary_with(info: &WorkspaceInfo, url: Option<&str>, output: Output) -> String {
+pub(super) fn summary_with(info: &WorkspaceInfo, url: Option<&str>, output: Printer) -> String {
     let mut pairs = summary_fields(info, output);
     pairs.push(("open", url.unwrap_or_default().to_owned()));
     fields(&pairs)
 }
 
-pub(super) fn overview(details: &WorkspaceDetails, output: Output) -> String {
+pub(super) fn overview(details: &WorkspaceDetails, output: Printer) -> String {
     let info = &details.workspace;
     let mut pairs = summary_fields(info, output);
     let memory = if info.memory_bytes > 0 { format!(", {}", ByteSize(info.memory_bytes)) } else { String::new() };
@@ -69,7 +69,7 @@ pub(super) fn overview(details: &WorkspaceDetails, output: Output) -> String {
     )
 }
 
-fn summary_fields(info: &WorkspaceInfo, output: Output) -> Vec<(&'static str, String)> {
+fn summary_fields(info: &WorkspaceInfo, output: Printer) -> Vec<(&'static str, String)> {
     let saved = |save: &SaveInfo| {
         let (age, size) = (ago(save.saved_unix_ms, now_unix_ms()), ByteSize(save.total_bytes));
         format!("{}, {age} ago, {}, {size}, on {}", save.id, counted(save.files, "file"), counted(save.copies, "node"))

@@ -21,7 +21,7 @@ use super::args::{LogsArgs, WorkspaceCommand};
 use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
-use super::output::{Output, print_done, say};
+use super::output::{Printer, print_done, say};
 use super::time::counted;
 use super::{cluster, follow, get, page};
 
@@ -29,7 +29,11 @@ use super::{cluster, follow, get, page};
 const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
 const LOOK_EVERY: (Duration, Duration) = (Duration::from_millis(40), Duration::from_secs(1));
 
-pub(super) async fn workspace(mut client: Client, command: WorkspaceCommand, output: Output) -> Result<Exit, CliError> {
+pub(super) async fn workspace(
+    mut client: Client,
+    command: WorkspaceCommand,
+    output: Printer,
+) -> Result<Exit, CliError> {
     match command {
         WorkspaceCommand::Start(args) => start::start(client, &args, output).await,
         WorkspaceCommand::List { project, user } => {
@@ -112,7 +116,7 @@ async fn wait(
     client: &mut Client,
     mut details: WorkspaceDetails,
     goes_on: fn(&WorkspaceInfo) -> bool,
-    output: Output,
+    output: Printer,
 ) -> Result<WorkspaceDetails, CliError> {
     let (began, mut said) = (Instant::now(), String::new());
     while goes_on(&details.workspace) && !has_warning(&details.workspace, DISK_FULL) {
@@ -133,7 +137,7 @@ async fn finish(
     details: WorkspaceDetails,
     goes_on: fn(&WorkspaceInfo) -> bool,
     why_not: fn(&WorkspaceInfo) -> Option<&'static str>,
-    output: Output,
+    output: Printer,
 ) -> Result<Exit, CliError> {
     let was_waiting = goes_on(&details.workspace);
     let details = wait(client, details, goes_on, output).await?;
@@ -149,7 +153,7 @@ async fn link(client: &mut Client, name: &str, tool: String) -> Result<Workspace
     client.post(&route(name, "/links"), &WorkspaceLinkRequest { user: super::named_user(), tool }).await
 }
 
-fn open(client: &Client, link: &WorkspaceLink, only_prints: bool, output: Output) {
+fn open(client: &Client, link: &WorkspaceLink, only_prints: bool, output: Printer) {
     if output.is_json() {
         // The JSON contains everything.
     } else if only_prints {
@@ -165,7 +169,7 @@ fn open(client: &Client, link: &WorkspaceLink, only_prints: bool, output: Output
     }
 }
 
-async fn copy(mut client: Client, name: &str, save: String, to: PathBuf, output: Output) -> Result<Exit, CliError> {
+async fn copy(mut client: Client, name: &str, save: String, to: PathBuf, output: Printer) -> Result<Exit, CliError> {
     get::check_free(&to)?;
     if save.is_empty() {
         let details = client.post(&route(name, "/saves"), &()).await?;
@@ -191,7 +195,7 @@ async fn copy(mut client: Client, name: &str, save: String, to: PathBuf, output:
     Ok(Exit::Done)
 }
 
-async fn remove(mut client: Client, name: &str, is_sure: bool, output: Output) -> Result<Exit, CliError> {
+async fn remove(mut client: Client, name: &str, is_sure: bool, output: Printer) -> Result<Exit, CliError> {
     let _: WorkspaceDetails = client.get(&route(name, "")).await?;
     if !is_sure && !cluster::confirmed(&format!("Delete all files and saves of workspace {name}?"))? {
         return Err(CliError::usage(format!("this would delete all files of workspace {name}"), "add --yes"));

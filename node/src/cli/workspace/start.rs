@@ -10,7 +10,7 @@ use crate::cli::args::WorkspaceStartArgs;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
-use crate::cli::output::{Output, say};
+use crate::cli::output::{Printer, say};
 use crate::cli::service::requests::project_of;
 use crate::cli::{bundle, image, named_user, project_of_job};
 
@@ -23,7 +23,7 @@ struct Started {
     url: Option<String>,
 }
 
-pub(super) async fn start(mut client: Client, args: &WorkspaceStartArgs, output: Output) -> Result<Exit, CliError> {
+pub(super) async fn start(mut client: Client, args: &WorkspaceStartArgs, output: Printer) -> Result<Exit, CliError> {
     let request = StartWorkspaceRequest {
         name: args.name.clone(),
         user: named_user(),
@@ -53,7 +53,7 @@ pub(super) async fn start(mut client: Client, args: &WorkspaceStartArgs, output:
 }
 
 /// The job of the workspace so far, or a new one, with the options that were given.
-async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Output) -> Result<SubmitRequest, CliError> {
+async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) -> Result<SubmitRequest, CliError> {
     let mut job = match client.get::<WorkspaceDetails>(&route(&args.name, "")).await {
         Err(error) if error.has_code(ErrorCode::NotFound) => new_job(client, args, output).await?,
         existing => {
@@ -91,7 +91,7 @@ async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Output) -> 
     Ok(job)
 }
 
-async fn new_job(client: &mut Client, args: &WorkspaceStartArgs, output: Output) -> Result<SubmitRequest, CliError> {
+async fn new_job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) -> Result<SubmitRequest, CliError> {
     let project =
         project_of_job().or_else(|| args.dir.as_deref().map(project_of)).filter(|project| !project.is_empty());
     let mut job =

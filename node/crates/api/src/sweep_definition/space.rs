@@ -33,7 +33,7 @@ impl<'a> Rule<'a> {
 }
 
 #[derive(Default)]
-struct Reader<'a> {
+struct SpaceReader<'a> {
     /// By name, each with its condition.
     parameters: BTreeMap<String, (Parameter, Option<Rule<'a>>)>,
     /// The names of parameters and of groups.
@@ -43,7 +43,7 @@ struct Reader<'a> {
 }
 
 pub(super) fn read(root: &Field) -> Result<Space> {
-    let mut reader = Reader::default();
+    let mut reader = SpaceReader::default();
     if let Some(parameters) = root.get("parameters") {
         reader.read_group(&parameters, &[], None)?;
     }
@@ -72,7 +72,7 @@ pub(super) fn read(root: &Field) -> Result<Space> {
     Ok(space)
 }
 
-impl<'a> Reader<'a> {
+impl<'a> SpaceReader<'a> {
     fn read_group(&mut self, group: &Field<'a>, outer_path: &[String], outer: Option<&Rule<'a>>) -> Result<()> {
         for (key, field) in group.entries()? {
             let path = [outer_path, &[key.to_owned()]].concat();

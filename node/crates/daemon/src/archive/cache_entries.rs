@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::restore::download;
 use super::upload_queue::Subject;
-use super::{Archives, Failure, Ran, is_of_place};
+use super::{ArchiveFailure, Archives, Ran, is_of_place};
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
 use objects::{Place, StorageError, Why};
@@ -124,7 +124,7 @@ impl Archives {
 
 /// Uploads a cached result. Its bytes are uploaded before the file of its key, which refers to them.
 pub(crate) async fn deliver(archives: &Archives, key: CacheKey, place: &Place) -> Ran {
-    let local_error = |error: NodeError| Ran::Failed(Failure::Here(error.to_string()));
+    let local_error = |error: NodeError| Ran::Failed(ArchiveFailure::Here(error.to_string()));
     let context = archives.context.clone();
     let known = match blocking(move || Ok(context.store.cache_entry(key)?.unwrap_or_default())).await {
         Ok(known) => known,
@@ -137,7 +137,7 @@ pub(crate) async fn deliver(archives: &Archives, key: CacheKey, place: &Place) -
         Ok(true) => Ran::Delivered,
         // The result was evicted before it could be uploaded.
         Ok(false) => Ran::Dropped,
-        Err(cause) => Ran::Failed(Failure::Store(cause)),
+        Err(cause) => Ran::Failed(ArchiveFailure::Store(cause)),
     }
 }
 
@@ -166,7 +166,7 @@ async fn put_value(archives: &Archives, place: &Place, key: CacheKey, note: &Cac
 pub(crate) async fn purge(archives: &Archives, key: CacheKey, place: &Place) -> Ran {
     match archives.objects.remove(place, &key_name(key)).await {
         Ok(()) => Ran::Delivered,
-        Err(cause) => Ran::Failed(Failure::Store(cause)),
+        Err(cause) => Ran::Failed(ArchiveFailure::Store(cause)),
     }
 }
 

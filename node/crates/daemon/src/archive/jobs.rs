@@ -18,8 +18,8 @@ use proto::track::Scalar;
 use proto::{AttemptId, ContentId, GroupSpec, JobId, Manifest, Member};
 use serde::Serialize;
 
-use super::upload_queue::{Subject, Task};
-use super::{Archives, Failure, Ran};
+use super::upload_queue::{Subject, UploadTask};
+use super::{ArchiveFailure, Archives, Ran};
 use crate::home::ARTIFACTS_DIR;
 use objects::{EndPoint, Place, StorageError, VARIABLES, key};
 
@@ -172,15 +172,15 @@ impl Archives {
 }
 
 /// Uploads the files of an attempt.
-pub(crate) async fn deliver(archives: &Archives, attempt: AttemptId, task: &Task) -> Ran {
+pub(crate) async fn deliver(archives: &Archives, attempt: AttemptId, task: &UploadTask) -> Ran {
     match try_deliver(archives, attempt, task).await {
         Ok(ran) => ran,
         Err(failure) => Ran::Failed(failure),
     }
 }
 
-async fn try_deliver(archives: &Archives, attempt: AttemptId, task: &Task) -> Result<Ran, Failure> {
-    let local_error = |error: crate::error::NodeError| Failure::Here(error.to_string());
+async fn try_deliver(archives: &Archives, attempt: AttemptId, task: &UploadTask) -> Result<Ran, ArchiveFailure> {
+    let local_error = |error: crate::error::NodeError| ArchiveFailure::Here(error.to_string());
     let (Some(group), Some(record)) = (
         archives.context.group(attempt.job.group).map_err(local_error)?,
         archives.context.job(attempt.job).map_err(local_error)?,
@@ -209,25 +209,29 @@ async fn try_deliver(archives: &Archives, attempt: AttemptId, task: &Task) -> Re
     let files = [(Area::Outputs, &outputs), (Area::Tracked, &tracked)];
     let files = files.into_iter().flat_map(|(area, found)| found.iter().flat_map(move |(_, files)| lines(area, files)));
     let file = record_file(archives, (attempt, &group, &record), (left, finished), files.collect());
-    let bytes = serde_json::to_vec_pretty(&file).map_err(|error| Failure::Here(error.to_string()))?;
+    let bytes = serde_json::to_vec_pretty(&file).map_err(|error| ArchiveFailure::Here(error.to_string()))?;
     let name = format!("{}/{RECORD_FILE}", job_dir(attempt.job));
-    archives.objects.put(&task.place, &name, bytes).await.map_err(Failure::Store)?;
+    archives.objects.put(&task.place, &name, bytes).await.map_err(ArchiveFailure::Store)?;
     Ok(Ran::Delivered)
 }
 
 /// Reads a manifest and makes sure that all its files are on this disk. Missing files are fetched from other nodes.
-async fn manifest(archives: &Archives, bundle: Option<BundleRef>) -> Result<Option<(BundleRef, Manifest)>, Failure> {
+async fn manifest(
+    archives: &Archives,
+    bundle: Option<BundleRef>,
+) -> Result<Option<(BundleRef, Manifest)>, ArchiveFailure> {
     let Some(bundle) = bundle else { return Ok(None) };
     match archives.replication.fetch_bundle(bundle.manifest).await {
         Ok(manifest) => Ok(Some((bundle, manifest))),
-        Err(error) => Err(Failure::Here(error.to_string())),
+        Err(error) => Err(ArchiveFailure::Here(error.to_string())),
     }
 }
 
-fn log_item(archives: &Archives, log: Option<&LogRef>) -> Result<Option<Item>, Failure> {
+fn log_item(archives: &Archives, log: Option<&LogRef>) -> Result<Option<Item>, ArchiveFailure> {
     let Some(log) = log else { return Ok(None) };
     let content = if log.is_inline() {
-        let bytes = archives.context.store.inline(log.content).map_err(|error| Failure::Here(error.to_string()))?;
+        let bytes =
+            archives.context.store.inline(log.content).map_err(|error| ArchiveFailure::Here(error.to_string()))?;
         Content::Bytes(bytes.unwrap_or_default())
     } else {
         Content::Blob(log.content)
@@ -247,7 +251,7 @@ fn items_of(area: Area, bundle: BundleRef, manifest: &Manifest) -> Vec<Item> {
 }
 
 /// Uploads the files in their order, starting after those that are already uploaded.
-async fn put_all(archives: &Archives, task: &Task, job: JobId, items: Vec<Item>) -> Result<(), Failure> {
+async fn put_all(archives: &Archives, task: &UploadTask, job: JobId, items: Vec<Item>) -> Result<(), ArchiveFailure> {
     let dir = job_dir(job);
     let puts = items
         .into_iter()
@@ -264,7 +268,7 @@ async fn put_all(archives: &Archives, task: &Task, job: JobId, items: Vec<Item>)
     Ok(())
 }
 
-async fn put(archives: &Archives, place: &Place, name: String, content: Content) -> Result<(), Failure> {
+async fn put(archives: &Archives, place: &Place, name: String, content: Content) -> Result<(), ArchiveFailure> {
     let objects = &archives.objects;
     let put: Result<(), StorageError> = match content {
         Content::Bytes(bytes) => objects.put(place, &name, bytes).await,
@@ -274,11 +278,11 @@ async fn put(archives: &Archives, place: &Place, name: String, content: Content)
                 .blobs
                 .open_blob_async(content)
                 .await
-                .map_err(|error| Failure::Here(error.to_string()))?;
+                .map_err(|error| ArchiveFailure::Here(error.to_string()))?;
             objects.put_file(place, &name, file).await
         }
     };
-    put.map_err(Failure::Store)
+    put.map_err(ArchiveFailure::Store)
 }
 
 fn lines(area: Area, manifest: &Manifest) -> impl Iterator<Item = FileLine> + '_ {

@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use self::upload_queue::{Subject, Task, UploadQueue};
+use self::upload_queue::{Subject, UploadQueue, UploadTask};
 use crate::context::{CLUSTER_LOG_TARGET, Context, unix_ms};
 pub use crate::peer_messages::payloads::Archived;
 use crate::replication::Replication;
@@ -86,11 +86,11 @@ pub(crate) enum Ran {
     Dropped,
     /// The job has no outcome yet.
     Early,
-    Failed(Failure),
+    Failed(ArchiveFailure),
 }
 
 /// Why a task failed and must be tried again.
-pub(crate) enum Failure {
+pub(crate) enum ArchiveFailure {
     /// An error of the object store.
     Store(StorageError),
     /// An error on this node, as one line of text.
@@ -148,7 +148,7 @@ impl Uploads {
 
     /// Adds an upload to the queue. It survives a restart.
     fn enqueue(&self, subject: Subject, place: Place) {
-        if let Err(error) = self.queue.add(Task::new(subject, place, unix_ms())) {
+        if let Err(error) = self.queue.add(UploadTask::new(subject, place, unix_ms())) {
             tracing::warn!(%error, "cannot write the upload queue; this upload is lost if the node restarts");
         }
         self.wake.notify_one();
@@ -167,7 +167,7 @@ impl Uploads {
     }
 
     /// Takes the next task that is due.
-    fn next(&self) -> Option<Task> {
+    fn next(&self) -> Option<UploadTask> {
         let now = Instant::now();
         let mut outages = self.outages();
         let task =
@@ -179,11 +179,11 @@ impl Uploads {
         Some(task)
     }
 
-    fn on_task_result(&self, task: Task, ran: Ran) {
+    fn on_task_result(&self, task: UploadTask, ran: Ran) {
         let (now, place) = (Instant::now(), task.place.clone());
         let result = match &ran {
             Ran::Delivered => Some(Ok(())),
-            Ran::Failed(Failure::Store(cause)) if is_of_place(&cause.why) => Some(Err(cause.to_string())),
+            Ran::Failed(ArchiveFailure::Store(cause)) if is_of_place(&cause.why) => Some(Err(cause.to_string())),
             _ => None,
         };
         match ran {
@@ -191,8 +191,8 @@ impl Uploads {
             Ran::Early => self.queue.put_back(&task, now + LOOK_EVERY, None),
             Ran::Failed(failure) => {
                 let line = match failure {
-                    Failure::Store(cause) => cause.to_string(),
-                    Failure::Here(line) => line,
+                    ArchiveFailure::Store(cause) => cause.to_string(),
+                    ArchiveFailure::Here(line) => line,
                 };
                 // The place has its own retry interval.
                 let wait = if matches!(result, Some(Err(_))) { Duration::ZERO } else { backoff(task.tries) };
@@ -251,7 +251,7 @@ fn is_of_place(why: &Why) -> bool {
 
 /// Runs the upload tasks until the node shuts down.
 pub(crate) async fn deliver(archives: Arc<Archives>) {
-    let mut running: JoinSet<(Task, Ran)> = JoinSet::new();
+    let mut running: JoinSet<(UploadTask, Ran)> = JoinSet::new();
     loop {
         while running.len() < AT_ONCE
             && let Some(task) = archives.uploads.next()
@@ -271,13 +271,13 @@ pub(crate) async fn deliver(archives: Arc<Archives>) {
     }
 }
 
-async fn run(archives: &Archives, task: &Task) -> Ran {
+async fn run(archives: &Archives, task: &UploadTask) -> Ran {
     let ran = match &task.subject {
         Subject::Job(attempt) => jobs::deliver(archives, *attempt, task).await,
         Subject::Value(key) => cache_entries::deliver(archives, *key, &task.place).await,
         Subject::Purge(key) => cache_entries::purge(archives, *key, &task.place).await,
     };
-    if let Ran::Failed(Failure::Here(line)) = &ran {
+    if let Ran::Failed(ArchiveFailure::Here(line)) = &ran {
         tracing::debug!(place = %task.place, "{line}");
     }
     ran
@@ -345,7 +345,7 @@ mod tests {
         for at in 0..3 {
             uploads.enqueue(Subject::Value(proto::CacheKey([at; 32])), place.clone());
         }
-        let down = || Ran::Failed(Failure::Store(StorageError { place: place.clone(), why: Why::Denied }));
+        let down = || Ran::Failed(ArchiveFailure::Store(StorageError { place: place.clone(), why: Why::Denied }));
         let first = uploads.next().expect("all are due");
         uploads.on_task_result(first, down());
         assert!(uploads.next().is_none(), "no requests are sent for some time after an error");

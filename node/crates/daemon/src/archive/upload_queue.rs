@@ -16,11 +16,11 @@ use objects::Place;
 /// All uploads that are not complete.
 pub(crate) struct UploadQueue {
     dir: PathBuf,
-    tasks: Mutex<BTreeMap<String, Entry>>,
+    tasks: Mutex<BTreeMap<String, QueueEntry>>,
 }
 
-struct Entry {
-    task: Task,
+struct QueueEntry {
+    task: UploadTask,
     next: Instant,
     line: Option<String>,
     is_taken: bool,
@@ -28,7 +28,7 @@ struct Entry {
 
 /// One upload, or one removal.
 #[derive(Clone, Debug)]
-pub(crate) struct Task {
+pub(crate) struct UploadTask {
     pub(crate) subject: Subject,
     pub(crate) place: Place,
     since_unix_ms: u64,
@@ -59,7 +59,7 @@ struct Line {
     done: usize,
 }
 
-impl Task {
+impl UploadTask {
     pub(crate) fn new(subject: Subject, place: Place, since_unix_ms: u64) -> Self {
         Self { subject, place, since_unix_ms, done: 0, tries: 0 }
     }
@@ -114,27 +114,27 @@ impl UploadQueue {
         for file in fs::read_dir(&dir)? {
             let read = fs::read(file?.path()).ok();
             let line = read.and_then(|bytes| serde_json::from_slice::<Line>(&bytes).ok());
-            if let Some(task) = line.as_ref().and_then(Task::of) {
-                tasks.insert(task.file_name(), Entry { task, next: Instant::now(), line: None, is_taken: false });
+            if let Some(task) = line.as_ref().and_then(UploadTask::of) {
+                tasks.insert(task.file_name(), QueueEntry { task, next: Instant::now(), line: None, is_taken: false });
             }
         }
         Ok(Self { dir, tasks: Mutex::new(tasks) })
     }
 
-    fn tasks(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
+    fn tasks(&self) -> MutexGuard<'_, BTreeMap<String, QueueEntry>> {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds a task. Tasks for jobs are durable when this returns. A crash of the machine can lose tasks for cached
     /// results.
-    pub(crate) fn add(&self, task: Task) -> io::Result<()> {
+    pub(crate) fn add(&self, task: UploadTask) -> io::Result<()> {
         let name = task.file_name();
         let written = self.write(&task, matches!(task.subject, Subject::Job(_)));
-        self.tasks().insert(name, Entry { task, next: Instant::now(), line: None, is_taken: false });
+        self.tasks().insert(name, QueueEntry { task, next: Instant::now(), line: None, is_taken: false });
         written
     }
 
-    fn write(&self, task: &Task, is_durable: bool) -> io::Result<()> {
+    fn write(&self, task: &UploadTask, is_durable: bool) -> io::Result<()> {
         let mut file = tempfile::Builder::new().prefix(".new-").tempfile_in(&self.dir)?;
         serde_json::to_writer(&mut file, &task.line())?;
         if is_durable {
@@ -144,8 +144,8 @@ impl UploadQueue {
     }
 
     /// Records how many files of a task are uploaded, so that a restart can continue there.
-    pub(crate) fn note_done(&self, task: &Task, done: usize) {
-        let task = Task { done, ..task.clone() };
+    pub(crate) fn note_done(&self, task: &UploadTask, done: usize) {
+        let task = UploadTask { done, ..task.clone() };
         // If this fails, some files may be uploaded twice.
         let _ = self.write(&task, false);
         if let Some(entry) = self.tasks().get_mut(&task.file_name()) {
@@ -154,7 +154,7 @@ impl UploadQueue {
     }
 
     /// Takes the task that has waited longest, of those that are due and whose place is accepted by `may_try`.
-    pub(crate) fn take(&self, now: Instant, may_try: impl Fn(&Place) -> bool) -> Option<Task> {
+    pub(crate) fn take(&self, now: Instant, may_try: impl Fn(&Place) -> bool) -> Option<UploadTask> {
         let mut tasks = self.tasks();
         let due = tasks.values_mut().filter(|entry| !entry.is_taken && entry.next <= now && may_try(&entry.task.place));
         let entry = due.min_by_key(|entry| (entry.next, entry.task.since_unix_ms))?;
@@ -163,7 +163,7 @@ impl UploadQueue {
     }
 
     /// Returns a task to the queue, to be tried again at `next`.
-    pub(crate) fn put_back(&self, task: &Task, next: Instant, line: Option<String>) {
+    pub(crate) fn put_back(&self, task: &UploadTask, next: Instant, line: Option<String>) {
         if let Some(entry) = self.tasks().get_mut(&task.file_name()) {
             entry.is_taken = false;
             entry.next = next;
@@ -175,7 +175,7 @@ impl UploadQueue {
     }
 
     /// Removes a task that is complete.
-    pub(crate) fn remove(&self, task: &Task) {
+    pub(crate) fn remove(&self, task: &UploadTask) {
         self.tasks().remove(&task.file_name());
         if let Err(error) = fs::remove_file(self.dir.join(task.file_name()))
             && error.kind() != io::ErrorKind::NotFound
@@ -229,8 +229,8 @@ mod tests {
     use fixtures::golden::{Sample, check};
     use fixtures::samples;
 
-    fn task(at: u64) -> Task {
-        Task::new(Subject::Value(CacheKey([7; 32])), Place::parse("s3://lab/x").unwrap(), at)
+    fn task(at: u64) -> UploadTask {
+        UploadTask::new(Subject::Value(CacheKey([7; 32])), Place::parse("s3://lab/x").unwrap(), at)
     }
 
     #[test]
@@ -242,7 +242,7 @@ mod tests {
             ("a purge", Subject::Purge(CacheKey([7; 32]))),
         ];
         let samples = subjects.map(|(title, subject)| {
-            let line = Task::new(subject, place(), 1_700_000_000_000).line();
+            let line = UploadTask::new(subject, place(), 1_700_000_000_000).line();
             Sample::text(title, &line, &serde_json::to_string(&line).unwrap())
         });
         check("node.UploadQueue", &samples);
@@ -252,7 +252,7 @@ mod tests {
     fn the_queue_and_its_progress_survive_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let open = || UploadQueue::open(dir.path().join("owed")).unwrap();
-        let job = Task::new(Subject::Job(samples::attempt()), Place::parse("file:///a b").unwrap(), 5);
+        let job = UploadTask::new(Subject::Job(samples::attempt()), Place::parse("file:///a b").unwrap(), 5);
         let queue = open();
         queue.add(job.clone()).unwrap();
         queue.add(task(9)).unwrap();

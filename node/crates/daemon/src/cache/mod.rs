@@ -33,7 +33,7 @@ use crate::archive::Archives;
 use crate::cache::files::{Bytes, CacheFiles, NO_READER, RECORD_INLINE_MAX, RecordLine, Seen};
 use crate::cache::hits::{HitRow, Hits};
 use crate::cache::single_flight::SingleFlight;
-use crate::cache::trust::{CacheTrust, Reader};
+use crate::cache::trust::{CacheClient, CacheTrust};
 use crate::context::{Context, unix_ms};
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
@@ -62,7 +62,7 @@ pub struct Cache {
 }
 
 /// A cached result that is valid for the whole cluster.
-pub(crate) struct Known {
+pub(crate) struct KnownResult {
     pub(crate) key: CacheKey,
     pub(crate) maker: NodeId,
     pub(crate) note: CacheEntry,
@@ -71,7 +71,7 @@ pub(crate) struct Known {
 
 /// A result that a program has computed and wants to store.
 #[derive(Clone, Debug)]
-pub(crate) struct Offer {
+pub(crate) struct ResultOffer {
     pub(crate) key: CacheKey,
     pub(crate) function: String,
     pub(crate) project: String,
@@ -119,12 +119,12 @@ impl Cache {
     }
 
     /// Whether `reader` trusts the user who computed this result.
-    pub(crate) fn is_trusted(&self, entry: &CacheEntry, reader: &Reader) -> bool {
+    pub(crate) fn is_trusted(&self, entry: &CacheEntry, reader: &CacheClient) -> bool {
         self.trust.is_trusted(&entry.user, Some(reader))
     }
 
     /// The valid result of a key that `reader` may load.
-    pub(crate) fn trusted_entry(&self, known: &CacheRecord, reader: &Reader) -> Option<CacheEntry> {
+    pub(crate) fn trusted_entry(&self, known: &CacheRecord, reader: &CacheClient) -> Option<CacheEntry> {
         let mut counting = self.trust.counting(known, unix_ms()).into_iter();
         counting.find(|(_, entry)| self.is_trusted(entry, reader)).map(|(_, entry)| entry.clone())
     }
@@ -181,7 +181,7 @@ pub(crate) async fn changed(changes: &mut broadcast::Receiver<CacheKey>, key: Ca
 ///
 /// # Errors
 /// [`NodeError`] if something fails on this machine.
-pub(crate) async fn bring(cache: &Arc<Cache>, key: CacheKey, reader: Option<&Reader>) -> Result<bool, NodeError> {
+pub(crate) async fn bring(cache: &Arc<Cache>, key: CacheKey, reader: Option<&CacheClient>) -> Result<bool, NodeError> {
     let wanted_by = reader.cloned();
     let remote = match cache.blocking(move |cache| find_on_disk(cache, key, wanted_by.as_ref())).await? {
         LocalState::Written => return Ok(true),
@@ -233,7 +233,7 @@ enum LocalState {
     Missing(Vec<(NodeId, CacheEntry)>),
 }
 
-fn find_on_disk(cache: &Cache, key: CacheKey, reader: Option<&Reader>) -> Result<LocalState, NodeError> {
+fn find_on_disk(cache: &Cache, key: CacheKey, reader: Option<&CacheClient>) -> Result<LocalState, NodeError> {
     let mut fresh = fresh(&cache.context.store.cache_entry(key)?.unwrap_or_default());
     fresh.retain(|(_, entry)| cache.trust.is_trusted(&entry.user, reader));
     for (maker, entry) in &fresh {
@@ -280,7 +280,7 @@ fn write_record(
     maker: NodeId,
     entry: &CacheEntry,
     seen: Option<Seen>,
-    reader: Option<&Reader>,
+    reader: Option<&CacheClient>,
 ) -> Result<bool, NodeError> {
     let files = &cache.files;
     let for_all = cache.trust.is_trusted_by_all(&entry.user);
@@ -313,7 +313,7 @@ fn write_record(
 ///
 /// # Errors
 /// [`NodeError`]. Then the result cannot be found.
-pub(crate) async fn keep(cache: &Arc<Cache>, offer: Offer, reader: Reader) -> Result<u64, NodeError> {
+pub(crate) async fn keep(cache: &Arc<Cache>, offer: ResultOffer, reader: CacheClient) -> Result<u64, NodeError> {
     let key = offer.key;
     let (entry, inline) = cache.blocking(move |cache| make_durable(cache, offer)).await?;
     let known = cache.context.store.cache_entry(key)?.unwrap_or_default();
@@ -335,7 +335,7 @@ pub(crate) async fn keep(cache: &Arc<Cache>, offer: Offer, reader: Reader) -> Re
 }
 
 /// Makes the bytes of a result durable. Returns the bytes if they are small and belong into the log entry.
-fn make_durable(cache: &Cache, offer: Offer) -> Result<(CacheEntry, Vec<Vec<u8>>), NodeError> {
+fn make_durable(cache: &Cache, offer: ResultOffer) -> Result<(CacheEntry, Vec<Vec<u8>>), NodeError> {
     let (content, bytes, inline) = match offer.entry {
         FetchedEntry::Here(bytes) if bytes.len() <= INLINE_MAX => {
             (ContentId::of(&bytes), bytes.len() as u64, vec![bytes])
@@ -455,7 +455,7 @@ pub(crate) async fn adopt(cache: Arc<Cache>) {
         let adopted = match looked {
             Ok(Some(offer)) => {
                 let uid = rustix::process::getuid().as_raw();
-                let reader = Reader { user: offer.user.clone(), uid, is_job: false };
+                let reader = CacheClient { user: offer.user.clone(), uid, is_job: false };
                 keep(&cache, offer, reader).await.map(drop)
             }
             Ok(None) => Ok(()),
@@ -469,7 +469,7 @@ pub(crate) async fn adopt(cache: Arc<Cache>) {
 
 /// Returns the result if a program stored it while no daemon ran. Removes all other record files that do not match the
 /// log.
-fn take_unlogged(cache: &Cache, key: CacheKey) -> Result<Option<Offer>, NodeError> {
+fn take_unlogged(cache: &Cache, key: CacheKey) -> Result<Option<ResultOffer>, NodeError> {
     let known = cache.context.store.cache_entry(key)?.unwrap_or_default();
     let contents = contents(cache, &known);
     let files = &cache.files;
@@ -485,7 +485,7 @@ fn take_unlogged(cache: &Cache, key: CacheKey) -> Result<Option<Offer>, NodeErro
         }
         let entry = if line.inline { FetchedEntry::Here(body) } else { FetchedEntry::File(beside) };
         let is_short = [&line.function, &line.project, &line.user].iter().all(|name| name.len() <= NAME_MAX);
-        is_short.then(|| Offer {
+        is_short.then(|| ResultOffer {
             key,
             function: line.function,
             project: line.project,
@@ -514,14 +514,14 @@ pub(crate) fn millis(seconds: f64) -> u64 {
 ///
 /// # Errors
 /// [`StoreError`] if the store cannot be read.
-pub(crate) fn for_each(cache: &Cache, mut visit: impl FnMut(Known)) -> Result<(), StoreError> {
+pub(crate) fn for_each(cache: &Cache, mut visit: impl FnMut(KnownResult)) -> Result<(), StoreError> {
     let now = unix_ms();
     let mut after = None;
     loop {
         let page = cache.context.store.cache_entries(after, BATCH)?;
         for (key, record) in &page {
             if let Some((maker, entry)) = record.canonical(now) {
-                visit(Known { key: *key, maker, note: entry.clone(), is_kept: record.is_kept() });
+                visit(KnownResult { key: *key, maker, note: entry.clone(), is_kept: record.is_kept() });
             }
         }
         match page.last() {

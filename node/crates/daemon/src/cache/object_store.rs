@@ -7,13 +7,13 @@ use proto::{CacheEntry, CacheKey};
 
 use crate::archive::cache_entries::{download_result, read_entry};
 use crate::cache::Cache;
-use crate::cache::trust::Reader;
-use crate::cache::{self, FetchedEntry, Offer};
+use crate::cache::trust::CacheClient;
+use crate::cache::{self, FetchedEntry, ResultOffer};
 use crate::error::{NodeError, blocking};
 
 /// Looks for the result of `key` in an object store, which is `named` or else that of this node. Returns whether
 /// `reader` can load the result on this machine now.
-pub(super) async fn import(cache: &Arc<Cache>, key: CacheKey, reader: &Reader, named: Option<&Place>) -> bool {
+pub(super) async fn import(cache: &Arc<Cache>, key: CacheKey, reader: &CacheClient, named: Option<&Place>) -> bool {
     let Some(place) = cache.archives.cache_place(named) else { return false };
     try_import(cache, key, reader, place).await.unwrap_or_else(|error| {
         match error {
@@ -24,7 +24,7 @@ pub(super) async fn import(cache: &Arc<Cache>, key: CacheKey, reader: &Reader, n
     })
 }
 
-async fn try_import(cache: &Arc<Cache>, key: CacheKey, reader: &Reader, place: &Place) -> Result<bool, NodeError> {
+async fn try_import(cache: &Arc<Cache>, key: CacheKey, reader: &CacheClient, place: &Place) -> Result<bool, NodeError> {
     let record = cache.context.store.cache_entry(key)?.unwrap_or_default();
     if let Some(entry) = cache.trusted_entry(&record, reader) {
         // The log contains the entry, but no node has its bytes.
@@ -39,8 +39,8 @@ async fn try_import(cache: &Arc<Cache>, key: CacheKey, reader: &Reader, place: &
     cache::keep(cache, offer(key, entry, file.to_path_buf()), reader.clone()).await.map(|_| true)
 }
 
-fn offer(key: CacheKey, entry: CacheEntry, file: std::path::PathBuf) -> Offer {
-    Offer {
+fn offer(key: CacheKey, entry: CacheEntry, file: std::path::PathBuf) -> ResultOffer {
+    ResultOffer {
         key,
         function: entry.function,
         project: entry.project,

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::cache::files::RecordLine;
 use crate::cache::hits::HitRow;
-use crate::cache::{self, Cache, Known, blocking, for_each};
+use crate::cache::{self, Cache, KnownResult, blocking, for_each};
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
@@ -105,7 +105,7 @@ impl Cache {
         Ok(found.into_iter().map(|known| self.looked_at(known)).collect())
     }
 
-    fn looked_at(&self, Known { key, maker, note, is_kept }: Known) -> Cached {
+    fn looked_at(&self, KnownResult { key, maker, note, is_kept }: KnownResult) -> Cached {
         let is_here = self.files.names(key, note.content);
         Cached { key, maker, note, is_here, is_kept }
     }
@@ -118,7 +118,7 @@ impl Cache {
         if let Ok(key) = prefix.parse::<CacheKey>() {
             let record = self.context.store.cache_entry(key)?.unwrap_or_default();
             let known = record.canonical(unix_ms()).map(|(maker, note)| {
-                self.looked_at(Known { key, maker, note: note.clone(), is_kept: record.is_kept() })
+                self.looked_at(KnownResult { key, maker, note: note.clone(), is_kept: record.is_kept() })
             });
             return Ok(known.into_iter().collect());
         }

@@ -14,7 +14,7 @@ use proto::{CacheKey, NodeId};
 use tokio::time::Instant;
 
 use crate::cache::Cache;
-use crate::cache::trust::Reader;
+use crate::cache::trust::CacheClient;
 use crate::cache::{blocking, bring, changed};
 use crate::error::NodeError;
 use crate::peer_messages::payloads::Renewal;
@@ -100,7 +100,7 @@ impl SingleFlight {
 pub(crate) async fn want(
     cache: &Arc<Cache>,
     number: u64,
-    reader: &Reader,
+    reader: &CacheClient,
     key: CacheKey,
     function: &str,
     wait: Duration,
@@ -148,7 +148,7 @@ pub(crate) async fn want(
 }
 
 /// Whether a user whom `reader` does not trust has computed a result of `key`.
-fn has_distrusted(cache: &Cache, key: CacheKey, reader: &Reader) -> Result<bool, NodeError> {
+fn has_distrusted(cache: &Cache, key: CacheKey, reader: &CacheClient) -> Result<bool, NodeError> {
     let (known, trust) = (cache.context.store.cache_entry(key)?.unwrap_or_default(), &cache.trust);
     Ok(known.values.values().any(|value| !trust.is_trusted(&value.user, Some(reader))))
 }

@@ -22,11 +22,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use crate::cache::files::RECORD_INLINE_MAX;
 use crate::cache::object_store;
 use crate::cache::single_flight::{self, LookupResult};
-use crate::cache::trust::Reader;
-use crate::cache::{self, Cache, FetchedEntry, NAME_MAX, Offer};
+use crate::cache::trust::CacheClient;
+use crate::cache::{self, Cache, FetchedEntry, NAME_MAX, ResultOffer};
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
-use crate::jobs::processes::{Origin, Peer, RunningJob};
+use crate::jobs::processes::{ProcessOrigin, RunningJob, SocketPeer};
 use crate::spawn;
 use objects::Place;
 
@@ -106,7 +106,7 @@ struct Key {
 
 /// A line that the daemon sends. `id` is missing if the request had no valid ID.
 #[derive(Debug, Serialize)]
-struct Response {
+struct SocketResponse {
     id: Option<u64>,
     #[serde(flatten)]
     said: ResponseBody,
@@ -126,9 +126,9 @@ enum ResponseBody {
 }
 
 /// The code and the message of a rejected request.
-struct Refused(&'static str, String);
+struct SocketError(&'static str, String);
 
-impl From<NodeError> for Refused {
+impl From<NodeError> for SocketError {
     fn from(error: NodeError) -> Self {
         Self("node", error.to_string())
     }
@@ -156,7 +156,7 @@ pub(crate) fn open(path: &Path, is_shared: bool) -> io::Result<UnixListener> {
 pub(crate) async fn serve(cache: Arc<Cache>, listener: UnixListener) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     while let Ok(permit) = room.clone().acquire_owned().await {
-        match listener.accept().await.and_then(|(stream, _)| Ok((Peer::of(&stream)?, stream))) {
+        match listener.accept().await.and_then(|(stream, _)| Ok((SocketPeer::of(&stream)?, stream))) {
             Ok((peer, stream)) => drop(spawn::task(admit(cache.clone(), peer, stream, permit))),
             Err(error) => {
                 tracing::debug!(%error, "cannot accept a connection to the cache socket");
@@ -167,13 +167,15 @@ pub(crate) async fn serve(cache: Arc<Cache>, listener: UnixListener) {
 }
 
 /// Serves jobs of this node, and programs of its owner and of root.
-async fn admit(cache: Arc<Cache>, peer: Peer, stream: UnixStream, permit: OwnedSemaphorePermit) {
+async fn admit(cache: Arc<Cache>, peer: SocketPeer, stream: UnixStream, permit: OwnedSemaphorePermit) {
     let uid = peer.uid;
     let is_owner = uid == 0 || uid == rustix::process::getuid().as_raw();
     match cache.jobs.origin(&peer).await {
-        Origin::Job(job) => program(cache, uid, Some(job), stream, permit).await,
-        Origin::External if is_owner => program(cache, uid, None, stream, permit).await,
-        Origin::External | Origin::UnknownJob => tracing::debug!(uid, "rejected a program that may not use the cache"),
+        ProcessOrigin::Job(job) => program(cache, uid, Some(job), stream, permit).await,
+        ProcessOrigin::External if is_owner => program(cache, uid, None, stream, permit).await,
+        ProcessOrigin::External | ProcessOrigin::UnknownJob => {
+            tracing::debug!(uid, "rejected a program that may not use the cache")
+        }
     }
 }
 
@@ -188,7 +190,7 @@ async fn program(
     let number = rand::random();
     cache.single_flight.begin(number);
     let (read, mut write) = stream.into_split();
-    let (answers, mut queue) = mpsc::channel::<Response>(ANSWERS_MAX);
+    let (answers, mut queue) = mpsc::channel::<SocketResponse>(ANSWERS_MAX);
     let writing = spawn::task(async move {
         while let Some(answer) = queue.recv().await {
             let mut line = serde_json::to_vec(&answer).unwrap_or_default();
@@ -224,7 +226,7 @@ async fn read_lines(program: &Program, mut read: BufReader<tokio::net::unix::Own
             Ok(0) | Err(_) => return,
             Ok(_) if line.len() > LINE_MAX => {
                 let message = format!("the line is longer than {LINE_MAX} bytes; send large results as files");
-                return program.refuse(None, Refused("too_long", message)).await;
+                return program.refuse(None, SocketError("too_long", message)).await;
             }
             Ok(_) => program.take(&line).await,
         }
@@ -239,28 +241,28 @@ struct Program {
     /// The job to which the program belongs. `None` if the owner started it by hand.
     job: Option<Arc<RunningJob>>,
     number: u64,
-    answers: mpsc::Sender<Response>,
+    answers: mpsc::Sender<SocketResponse>,
     asks: Arc<Semaphore>,
     stores: Arc<Semaphore>,
 }
 
 impl Program {
-    async fn respond(&self, id: u64, said: Result<ResponseBody, Refused>) {
+    async fn respond(&self, id: u64, said: Result<ResponseBody, SocketError>) {
         match said {
             // Sending fails if the program has disconnected, which is fine.
-            Ok(said) => drop(self.answers.send(Response { id: Some(id), said }).await),
+            Ok(said) => drop(self.answers.send(SocketResponse { id: Some(id), said }).await),
             Err(refused) => self.refuse(Some(id), refused).await,
         }
     }
 
-    async fn refuse(&self, id: Option<u64>, Refused(code, message): Refused) {
-        let _ = self.answers.send(Response { id, said: ResponseBody::Error { code, message } }).await;
+    async fn refuse(&self, id: Option<u64>, SocketError(code, message): SocketError) {
+        let _ = self.answers.send(SocketResponse { id, said: ResponseBody::Error { code, message } }).await;
     }
 
     async fn take(&self, line: &[u8]) {
         let Request { id, kind } = match serde_json::from_slice(line) {
             Ok(request) => request,
-            Err(error) => return self.refuse(id_in(line), Refused("wrong_line", error.to_string())).await,
+            Err(error) => return self.refuse(id_in(line), SocketError("wrong_line", error.to_string())).await,
         };
         let this = self.clone();
         match kind {
@@ -271,7 +273,7 @@ impl Program {
                 })),
                 Err(_) => {
                     let message = format!("more than {ASKS_MAX} requests of this program are waiting");
-                    self.refuse(Some(id), Refused("too_many", message)).await;
+                    self.refuse(Some(id), SocketError("too_many", message)).await;
                 }
             },
             kind => {
@@ -286,7 +288,7 @@ impl Program {
         }
     }
 
-    async fn change(&self, kind: RequestKind) -> Result<ResponseBody, Refused> {
+    async fn change(&self, kind: RequestKind) -> Result<ResponseBody, SocketError> {
         match kind {
             RequestKind::Ask(ask) => self.ask(ask).await,
             RequestKind::Store(store) => self.store(*store).await,
@@ -305,9 +307,9 @@ impl Program {
     }
 
     /// The user for whom the program works. Only programs of the owner can choose it themselves.
-    fn reader(&self, named: &str) -> Reader {
+    fn reader(&self, named: &str) -> CacheClient {
         let user = self.job.as_ref().map_or(named, |job| &job.user).to_owned();
-        Reader { user, uid: self.uid, is_job: self.job.is_some() }
+        CacheClient { user, uid: self.uid, is_job: self.job.is_some() }
     }
 
     /// The key of the program's lease for `key`.
@@ -315,7 +317,7 @@ impl Program {
         self.cache.trust.lease_key(key, &self.reader(""))
     }
 
-    async fn ask(&self, ask: Ask) -> Result<ResponseBody, Refused> {
+    async fn ask(&self, ask: Ask) -> Result<ResponseBody, SocketError> {
         let key = key_of(&ask.key)?;
         check_name("function", &ask.function)?;
         check_name("project", &ask.project)?;
@@ -361,13 +363,13 @@ impl Program {
         .await
     }
 
-    async fn store(&self, store: Store) -> Result<ResponseBody, Refused> {
+    async fn store(&self, store: Store) -> Result<ResponseBody, SocketError> {
         let key = key_of(&store.key)?;
         let place = self.place(store.place.as_deref());
         let stored = match self.offer(key, store) {
             Ok(offer) => {
                 let reader = self.reader(&offer.user);
-                let kept = cache::keep(&self.cache, offer, reader).await.map_err(Refused::from);
+                let kept = cache::keep(&self.cache, offer, reader).await.map_err(SocketError::from);
                 kept.inspect(|_| self.cache.archives.enqueue_cache_entry(key, place.as_ref()))
             }
             Err(refused) => Err(refused),
@@ -376,7 +378,7 @@ impl Program {
         Ok(ResponseBody::Stored { bytes: stored? })
     }
 
-    fn offer(&self, key: CacheKey, store: Store) -> Result<Offer, Refused> {
+    fn offer(&self, key: CacheKey, store: Store) -> Result<ResultOffer, SocketError> {
         for (what, name) in [("function", &store.function), ("project", &store.project), ("user", &store.user)] {
             check_name(what, name)?;
         }
@@ -400,7 +402,7 @@ impl Program {
             }
             _ => return Err(wrong("a result must have either inline or file")),
         };
-        Ok(Offer {
+        Ok(ResultOffer {
             key,
             function: store.function,
             project: store.project,
@@ -413,12 +415,12 @@ impl Program {
         })
     }
 
-    async fn drop_lease(&self, key: &str) -> Result<ResponseBody, Refused> {
+    async fn drop_lease(&self, key: &str) -> Result<ResponseBody, SocketError> {
         single_flight::release_lease(&self.cache, self.number, self.lease_key(key_of(key)?), false).await;
         Ok(ResponseBody::Dropped {})
     }
 
-    async fn purge(&self, key: &str) -> Result<ResponseBody, Refused> {
+    async fn purge(&self, key: &str) -> Result<ResponseBody, SocketError> {
         let key = key_of(key)?;
         if self.job.is_some() {
             let (cache, reader) = (self.cache.clone(), self.reader(""));
@@ -429,7 +431,7 @@ impl Program {
             });
             if is_of_others.await? {
                 let message = "another user has also computed this result, so only the owner of the node can remove it";
-                return Err(Refused("forbidden", message.to_owned()));
+                return Err(SocketError("forbidden", message.to_owned()));
             }
         }
         cache::purge(&self.cache, key).await?;
@@ -442,15 +444,15 @@ fn lease_of(number: u64) -> String {
     format!("{number:016x}")
 }
 
-fn wrong(message: &str) -> Refused {
-    Refused("wrong_line", message.to_owned())
+fn wrong(message: &str) -> SocketError {
+    SocketError("wrong_line", message.to_owned())
 }
 
-fn key_of(text: &str) -> Result<CacheKey, Refused> {
+fn key_of(text: &str) -> Result<CacheKey, SocketError> {
     text.parse().map_err(|_| wrong("a key is 64 lower-case hexadecimal digits"))
 }
 
-fn check_name(what: &str, name: &str) -> Result<(), Refused> {
+fn check_name(what: &str, name: &str) -> Result<(), SocketError> {
     if name.len() <= NAME_MAX {
         return Ok(());
     }
@@ -485,7 +487,7 @@ mod tests {
             ("Error", ResponseBody::Error { code: "wrong_line", message: "inline is not base64".to_owned() }),
         ];
         let line = |(name, said)| {
-            let answer = Response { id: Some(1), said };
+            let answer = SocketResponse { id: Some(1), said };
             Sample::text(name, &answer, &serde_json::to_string(&answer).unwrap())
         };
         check("node.ResponseBody", &said.map(line));

@@ -29,7 +29,7 @@ pub enum CacheTrust {
 
 /// The user and the program for which a result is requested or stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Reader {
+pub(crate) struct CacheClient {
     pub(crate) user: String,
     /// The user ID of the program.
     pub(crate) uid: u32,
@@ -50,7 +50,7 @@ impl CacheTrust {
 
     /// Whether `reader` loads the results of the user `maker`. `None` stands for the node itself, which never runs
     /// their code.
-    pub(crate) fn is_trusted(&self, maker: &str, reader: Option<&Reader>) -> bool {
+    pub(crate) fn is_trusted(&self, maker: &str, reader: Option<&CacheClient>) -> bool {
         reader.is_none_or(|reader| reader.user == maker) || self.is_trusted_by_all(maker)
     }
 
@@ -67,7 +67,7 @@ impl CacheTrust {
 
     /// The key of the lease for a computation. If only the user's own programs load the result, only these wait for
     /// each other. All programs that the owner has started by hand count as one user.
-    pub(crate) fn lease_key(&self, key: CacheKey, reader: &Reader) -> CacheKey {
+    pub(crate) fn lease_key(&self, key: CacheKey, reader: &CacheClient) -> CacheKey {
         let user = if reader.is_job { reader.user.as_str() } else { "" };
         if self.is_trusted_by_all(user) {
             return key;
@@ -108,8 +108,8 @@ impl fmt::Display for CacheTrust {
 mod tests {
     use super::*;
 
-    fn reader(user: &str) -> Reader {
-        Reader { user: user.to_owned(), uid: 1, is_job: true }
+    fn reader(user: &str) -> CacheClient {
+        CacheClient { user: user.to_owned(), uid: 1, is_job: true }
     }
 
     #[test]

@@ -106,7 +106,7 @@ pub fn collect(cleanup: &Cleanup, retention: Retention, dry_run: bool) -> Result
     let excess = retention.bytes_max.map_or(0, |max| remaining.saturating_sub(max.0));
     if excess > 0 {
         let mut pinned = self::needed(&cleanup.jobs, u64::MAX)?;
-        let kept_entries = |known: cache::Known| known.is_kept.then_some(known.note.content);
+        let kept_entries = |known: cache::KnownResult| known.is_kept.then_some(known.note.content);
         cache::for_each(&cleanup.cache, |known| pinned.extend(kept_entries(known)))?;
         let goes_first = |id: ContentId| pinned.contains(&id) || (dry_run && !needed.contains(&id));
         let sweep = Sweep { until: SweepUntil::Freed(excess), ..sweep };

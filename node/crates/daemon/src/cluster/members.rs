@@ -7,7 +7,7 @@ use proto::ticket::Ticket;
 
 use crate::cluster::exclusion::Membership;
 use crate::error::NodeError;
-use crate::event_loop::Command;
+use crate::event_loop::LoopCommand;
 use crate::peer_requests::{PeerRequest, ask};
 
 /// Maximum time to wait until a removed member has been informed.
@@ -29,7 +29,7 @@ impl Membership {
     /// # Errors
     /// [`NodeError`].
     pub async fn invite(&self, ttl: Duration, revoke: bool) -> Result<Ticket, NodeError> {
-        self.context.event_loop.ask(|reply| Command::Invite { ttl, revoke, reply }).await
+        self.context.event_loop.ask(|reply| LoopCommand::Invite { ttl, revoke, reply }).await
     }
 
     /// Removes a member permanently. It is disconnected at once, and the cluster gets a new secret. Jobs that were
@@ -42,6 +42,6 @@ impl Membership {
         // it.
         let informed = ask(&self.context, node, &PeerRequest::Removed);
         let _ = tokio::time::timeout(REMOVED_MAX, informed).await;
-        Ok(self.context.event_loop.ask(|reply| Command::RemoveMember { node, keep_jobs, reply }).await??)
+        Ok(self.context.event_loop.ask(|reply| LoopCommand::RemoveMember { node, keep_jobs, reply }).await??)
     }
 }

@@ -10,20 +10,20 @@ use tokio::sync::mpsc;
 use crate::spawn;
 use net::{GateRules, Multiaddr, NetClosed, NetHandle};
 
-type Order = Pin<Box<dyn Future<Output = Result<(), NetClosed>> + Send>>;
+type NetOrder = Pin<Box<dyn Future<Output = Result<(), NetClosed>> + Send>>;
 
 /// A queue of orders. It has no limit, because a lost order could let a removed node in. It stays short: the network
 /// takes orders at once, and there are only a few for each change of the members.
 #[derive(Clone)]
 pub(crate) struct NetOrders {
     net: NetHandle,
-    queue: mpsc::UnboundedSender<Order>,
+    queue: mpsc::UnboundedSender<NetOrder>,
 }
 
 impl NetOrders {
     /// Starts the task. It ends when the network is shut down.
     pub(crate) fn start(net: NetHandle) -> Self {
-        let (queue, mut orders) = mpsc::unbounded_channel::<Order>();
+        let (queue, mut orders) = mpsc::unbounded_channel::<NetOrder>();
         spawn::task(async move {
             while let Some(order) = orders.recv().await {
                 if order.await.is_err() {

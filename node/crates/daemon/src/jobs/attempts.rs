@@ -33,7 +33,7 @@ use metrics::last_exit;
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(10);
 
 /// All attempts that the core started on this node and whose end it does not know yet.
-pub(crate) struct Attempts {
+pub(crate) struct LocalAttempts {
     jobs: Arc<Jobs>,
     runner: RunnerHandle,
     table: BTreeMap<AttemptId, Live>,
@@ -43,13 +43,13 @@ pub(crate) struct Attempts {
     spare_dirs: SpareDirs,
     /// Whether the node shuts down with its jobs. Then no further attempt starts.
     is_interrupted: bool,
-    done: mpsc::UnboundedSender<Done>,
+    done: mpsc::UnboundedSender<AttemptUpdate>,
 }
 
 /// An attempt that is being prepared, runs, or whose files are being collected.
 struct Live {
     run: Arc<Run>,
-    stage: Stage,
+    stage: AttemptStage,
     /// The attempt's directory, if a later job may be able to reuse it.
     dir: Option<AttemptDir>,
     /// The task that watches the log and the checkpoints while the process runs.
@@ -80,7 +80,7 @@ impl Live {
     }
 }
 
-enum Stage {
+enum AttemptStage {
     Preparing(AbortHandle),
     /// The runner has received the order.
     Ordered,
@@ -88,7 +88,7 @@ enum Stage {
 }
 
 /// Results of tasks that ran beside the event loop.
-pub(crate) enum Done {
+pub(crate) enum AttemptUpdate {
     /// The preparation has succeeded or failed.
     Prepared(AttemptId, Result<Box<Prepared>, StartFailure>),
     /// A checkpoint has been stored, at this time in milliseconds since 1970.
@@ -113,10 +113,10 @@ impl Jobs {
     }
 }
 
-impl Attempts {
+impl LocalAttempts {
     /// Tasks send their results to `done`, and the event loop passes them to [`Self::on_done`]. The number of results
     /// is bounded by the number of attempts.
-    pub(crate) fn new(jobs: Arc<Jobs>, runner: RunnerHandle, done: mpsc::UnboundedSender<Done>) -> Self {
+    pub(crate) fn new(jobs: Arc<Jobs>, runner: RunnerHandle, done: mpsc::UnboundedSender<AttemptUpdate>) -> Self {
         Self {
             jobs,
             runner,
@@ -147,7 +147,7 @@ impl Attempts {
         let (stage, dir) = match self.prepare_now(&run) {
             Some(Ok(prepared)) => {
                 self.orders.push(prepared.order);
-                (Stage::Ordered, prepared.dir)
+                (AttemptStage::Ordered, prepared.dir)
             }
             Some(Err(failure)) => {
                 if is_node_specific(&failure) {
@@ -157,7 +157,7 @@ impl Attempts {
                 }
                 return;
             }
-            None => (Stage::Preparing(self.prepare_in_task(run.clone())), None),
+            None => (AttemptStage::Preparing(self.prepare_in_task(run.clone())), None),
         };
         self.jobs.track(&run);
         self.table.insert(attempt, Live { run, stage, dir, watch: None });
@@ -186,7 +186,7 @@ impl Attempts {
                 Some(prepared) => prepared,
                 None => prepare::prepare(&jobs, &run).await.map(Prepared::from),
             };
-            let _ = done.send(Done::Prepared(run.attempt, prepared.map(Box::new)));
+            let _ = done.send(AttemptUpdate::Prepared(run.attempt, prepared.map(Box::new)));
         };
         spawn::task(work).abort_handle()
     }
@@ -194,17 +194,17 @@ impl Attempts {
     /// Stops an attempt, as the core has ordered.
     pub(crate) fn halt(&mut self, attempt: AttemptId, reports: &mut Vec<TaskReport>) {
         match self.table.get(&attempt).map(|live| &live.stage) {
-            Some(Stage::Preparing(task)) => {
+            Some(AttemptStage::Preparing(task)) => {
                 task.abort();
                 self.discard(attempt);
                 report_end(never_started(attempt, Ending::Stopped).into(), reports);
             }
-            Some(Stage::Ordered) => {
+            Some(AttemptStage::Ordered) => {
                 // The order to start may be from the same turn. It must reach the runner before the order to stop.
                 self.flush();
                 let _ = self.runner.stop(attempt, STOP_GRACE);
             }
-            Some(Stage::Collecting) | None => {}
+            Some(AttemptStage::Collecting) | None => {}
         }
     }
 
@@ -220,7 +220,7 @@ impl Attempts {
         self.is_interrupted = true;
         let mut unstarted = Vec::new();
         for (&attempt, live) in &self.table {
-            if let Stage::Preparing(task) = &live.stage {
+            if let AttemptStage::Preparing(task) = &live.stage {
                 task.abort();
                 unstarted.push(attempt);
             }
@@ -243,13 +243,13 @@ impl Attempts {
     }
 
     /// Processes the result of a task.
-    pub(crate) fn on_done(&mut self, done: Done, reports: &mut Vec<TaskReport>) {
+    pub(crate) fn on_done(&mut self, done: AttemptUpdate, reports: &mut Vec<TaskReport>) {
         match done {
-            Done::Prepared(attempt, prepared) => {
+            AttemptUpdate::Prepared(attempt, prepared) => {
                 let Some(live) = self.table.get_mut(&attempt) else { return };
                 match prepared {
                     Ok(prepared) => {
-                        live.stage = Stage::Ordered;
+                        live.stage = AttemptStage::Ordered;
                         live.dir = prepared.dir;
                         self.orders.push(prepared.order);
                     }
@@ -271,12 +271,12 @@ impl Attempts {
                     }
                 }
             }
-            Done::Saved(attempt, bundle, saved_unix_ms) => {
+            AttemptUpdate::Saved(attempt, bundle, saved_unix_ms) => {
                 if self.table.contains_key(&attempt) {
                     reports.push(TaskReport::Input(Input::Checkpoint { attempt, bundle, saved_unix_ms }));
                 }
             }
-            Done::Collected(collected) => {
+            AttemptUpdate::Collected(collected) => {
                 let attempt = collected.finished.attempt;
                 self.table.remove(&attempt);
                 self.ended.push((attempt, Remains::Files));
@@ -336,7 +336,7 @@ impl Attempts {
             self.ended.push((ended.attempt, Remains::Nothing));
             return;
         };
-        if matches!(live.stage, Stage::Collecting) {
+        if matches!(live.stage, AttemptStage::Collecting) {
             return;
         }
         if prepare::is_simple(&live.run.spec) && !live.run.spec.capture && !live.run.spec.keep_outputs {
@@ -366,11 +366,11 @@ impl Attempts {
             report_end(collected, reports);
             return;
         }
-        live.stage = Stage::Collecting;
+        live.stage = AttemptStage::Collecting;
         let (jobs, run, done) = (self.jobs.clone(), live.run.clone(), self.done.clone());
         spawn::task(async move {
             let collected = collect::collect(&jobs, &run, ended).await;
-            let _ = done.send(Done::Collected(collected));
+            let _ = done.send(AttemptUpdate::Collected(collected));
         });
     }
 
@@ -406,7 +406,8 @@ impl Attempts {
                 started_unix_ms,
             });
             self.jobs.track(&run);
-            self.table.insert(attempt, Live { run: Arc::new(run), stage: Stage::Ordered, dir: None, watch: None });
+            self.table
+                .insert(attempt, Live { run: Arc::new(run), stage: AttemptStage::Ordered, dir: None, watch: None });
             if let Some(started) = runs {
                 self.measure(&started, false);
             }
@@ -426,7 +427,7 @@ impl Attempts {
         let gone: Vec<AttemptId> = self
             .table
             .iter()
-            .filter(|(attempt, live)| matches!(live.stage, Stage::Ordered) && !known.contains(attempt))
+            .filter(|(attempt, live)| matches!(live.stage, AttemptStage::Ordered) && !known.contains(attempt))
             .map(|(&attempt, _)| attempt)
             .collect();
         for attempt in gone {
@@ -446,7 +447,10 @@ impl Attempts {
 
     /// The jobs whose files are being fetched or whose environment is being built.
     pub(crate) fn preparing(&self) -> impl Iterator<Item = proto::JobId> {
-        self.table.iter().filter(|(_, live)| matches!(live.stage, Stage::Preparing(_))).map(|(attempt, _)| attempt.job)
+        self.table
+            .iter()
+            .filter(|(_, live)| matches!(live.stage, AttemptStage::Preparing(_)))
+            .map(|(attempt, _)| attempt.job)
     }
 
     /// Sends the orders of this turn to the runner.

@@ -37,12 +37,12 @@ pub(crate) struct AttemptDir {
     dir: PathBuf,
     checkpoints: PathBuf,
     /// All entries of the attempt's directory except the log, the directory itself, and the checkpoint directory.
-    entries: Vec<(Place, Stamp)>,
+    entries: Vec<(EntryLocation, FileStamp)>,
 }
 
 /// The location of an entry.
 #[derive(Debug)]
-enum Place {
+enum EntryLocation {
     Top,
     Checkpoints,
     Below(PathBuf),
@@ -52,7 +52,7 @@ enum Place {
 
 /// Metadata of a file that changes when the file is changed.
 #[derive(Debug, PartialEq, Eq)]
-struct Stamp {
+struct FileStamp {
     inode: u64,
     mode: u32,
     owner: (u32, u32),
@@ -64,15 +64,16 @@ struct Stamp {
     changed: Option<(i64, i64)>,
 }
 
-impl Stamp {
-    fn of(meta: &Metadata, place: &Place) -> Self {
+impl FileStamp {
+    fn of(meta: &Metadata, place: &EntryLocation) -> Self {
         Self {
             inode: meta.ino(),
             mode: meta.mode(),
             owner: (meta.uid(), meta.gid()),
             links: meta.nlink(),
-            content: (!matches!(place, Place::Overwritten(_))).then(|| (meta.len(), meta.mtime(), meta.mtime_nsec())),
-            changed: matches!(place, Place::Below(_)).then(|| (meta.ctime(), meta.ctime_nsec())),
+            content: (!matches!(place, EntryLocation::Overwritten(_)))
+                .then(|| (meta.len(), meta.mtime(), meta.mtime_nsec())),
+            changed: matches!(place, EntryLocation::Below(_)).then(|| (meta.ctime(), meta.ctime_nsec())),
         }
     }
 }
@@ -103,7 +104,7 @@ impl AttemptDir {
             // The log must exist now, because creating it later would change the directory.
             job_files::append_to(log, LOG_MODE)?;
         }
-        let mut places = vec![Place::Checkpoints];
+        let mut places = vec![EntryLocation::Checkpoints];
         let mut unread = vec![PathBuf::new()];
         while let Some(below) = unread.pop() {
             for entry in fs::read_dir(self.dir.join(&below))? {
@@ -119,10 +120,10 @@ impl AttemptDir {
                     unread.push(path.clone());
                 }
                 let is_overwritten = overwritten.contains(&entry.path());
-                places.push(if is_overwritten { Place::Overwritten(path) } else { Place::Below(path) });
+                places.push(if is_overwritten { EntryLocation::Overwritten(path) } else { EntryLocation::Below(path) });
             }
         }
-        places.push(Place::Top);
+        places.push(EntryLocation::Top);
         let ago = SystemTime::now().checked_sub(DATED_BACK).and_then(|at| at.duration_since(UNIX_EPOCH).ok());
         let seconds = ago.and_then(|ago| i64::try_from(ago.as_secs()).ok()).unwrap_or(0);
         let ago = Timespec { tv_sec: seconds, tv_nsec: 0 };
@@ -130,24 +131,24 @@ impl AttemptDir {
             let path = self.path(&place);
             let times = Timestamps { last_access: ago, last_modification: ago };
             rustix::fs::utimensat(CWD, &path, &times, AtFlags::SYMLINK_NOFOLLOW)?;
-            let stamp = Stamp::of(&fs::symlink_metadata(&path)?, &place);
+            let stamp = FileStamp::of(&fs::symlink_metadata(&path)?, &place);
             self.entries.push((place, stamp));
         }
         Ok(())
     }
 
-    fn path(&self, place: &Place) -> PathBuf {
+    fn path(&self, place: &EntryLocation) -> PathBuf {
         match place {
-            Place::Top => self.dir.clone(),
-            Place::Checkpoints => self.checkpoints.clone(),
-            Place::Below(path) | Place::Overwritten(path) => self.dir.join(path),
+            EntryLocation::Top => self.dir.clone(),
+            EntryLocation::Checkpoints => self.checkpoints.clone(),
+            EntryLocation::Below(path) | EntryLocation::Overwritten(path) => self.dir.join(path),
         }
     }
 
     /// Whether the attempt has changed nothing except its log, and the track file of a trial.
     pub(crate) fn is_untouched(&self) -> bool {
-        let is_same = |(place, stamp): &(Place, Stamp)| {
-            fs::symlink_metadata(self.path(place)).is_ok_and(|meta| Stamp::of(&meta, place) == *stamp)
+        let is_same = |(place, stamp): &(EntryLocation, FileStamp)| {
+            fs::symlink_metadata(self.path(place)).is_ok_and(|meta| FileStamp::of(&meta, place) == *stamp)
         };
         self.entries.iter().all(is_same)
     }
@@ -175,7 +176,8 @@ impl AttemptDir {
         let mut file = job_files::open(path, OFlags::WRONLY, 0)?;
         // A process of the user may have put a link to another file there since the last trial has ended.
         let meta = file.metadata()?;
-        if !self.entries.iter().any(|(place, stamp)| *stamp == Stamp::of(&meta, place) && self.path(place) == path) {
+        if !self.entries.iter().any(|(place, stamp)| *stamp == FileStamp::of(&meta, place) && self.path(place) == path)
+        {
             return Err(io::Error::other("the file was replaced"));
         }
         // Truncating first would make ext4 write the file to the disk at once, which is slow.

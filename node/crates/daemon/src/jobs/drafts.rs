@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use blobs::BlobError;
-use metrics::{Reader, Series};
+use metrics::{Series, TrackReader};
 use proto::event::Event;
 use proto::job::BundleRef;
 use proto::output_replication::JobArtifacts;
@@ -36,7 +36,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time until journals that could not be published are tried again.
 const RECOVERY_INTERVAL: Duration = Duration::from_secs(10);
 
-type SharedDraft = Arc<Mutex<Draft>>;
+type SharedDraft = Arc<Mutex<TrackDraft>>;
 
 #[derive(Default)]
 pub(super) struct Drafts {
@@ -46,8 +46,8 @@ pub(super) struct Drafts {
     opened: tokio::sync::Notify,
 }
 
-pub(super) struct Draft {
-    pub(super) reader: Reader,
+pub(super) struct TrackDraft {
+    pub(super) reader: TrackReader,
     attempt: AttemptId,
     journal: PathBuf,
     /// The revision with which the draft is published next.
@@ -71,7 +71,7 @@ impl Drafts {
     }
 }
 
-impl Draft {
+impl TrackDraft {
     /// Blocks, like the other methods.
     pub(super) fn add(&mut self, jobs: &Jobs, lines: &str) -> Result<(), NodeError> {
         receive::append(&self.reader, &self.journal, lines)?;
@@ -214,11 +214,11 @@ pub(super) async fn open(
     Ok(draft)
 }
 
-fn load(jobs: &Jobs, attempt: AttemptId, known: AttemptRecord, manifest: Manifest) -> Result<Draft, NodeError> {
+fn load(jobs: &Jobs, attempt: AttemptId, known: AttemptRecord, manifest: Manifest) -> Result<TrackDraft, NodeError> {
     std::fs::create_dir_all(jobs.context.home.drafts()).map_err(|error| disk_error(jobs, error))?;
     let journal = path(jobs, attempt, revision(&known));
-    let mut draft = Draft {
-        reader: Reader::new(&journal, &path(jobs, attempt, SERIES_FILE)),
+    let mut draft = TrackDraft {
+        reader: TrackReader::new(&journal, &path(jobs, attempt, SERIES_FILE)),
         attempt,
         journal,
         revision: revision(&known).max(REVISION_BASE).saturating_add(1),

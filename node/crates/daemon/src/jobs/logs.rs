@@ -57,7 +57,7 @@ pub(crate) fn log_path(home: &Home, attempt: AttemptId) -> PathBuf {
 }
 
 /// Where the log of an attempt is.
-enum Source {
+enum LogLocation {
     Sealed { log: LogRef, worker: NodeId },
     Live { attempt: AttemptId, worker: NodeId },
     Nothing,
@@ -81,9 +81,13 @@ impl Jobs {
         let deadline = Instant::now() + wait.min(WAIT_MAX);
         loop {
             match find(self, job, attempt).await? {
-                Some(Source::Nothing) => return Ok(LogChunk { bytes: Vec::new(), next_offset: offset, eof: true }),
-                Some(Source::Sealed { log, worker }) => return sealed(self, job, worker, &log, (offset, max)).await,
-                Some(Source::Live { attempt, worker }) => {
+                Some(LogLocation::Nothing) => {
+                    return Ok(LogChunk { bytes: Vec::new(), next_offset: offset, eof: true });
+                }
+                Some(LogLocation::Sealed { log, worker }) => {
+                    return sealed(self, job, worker, &log, (offset, max)).await;
+                }
+                Some(LogLocation::Live { attempt, worker }) => {
                     let left = deadline.saturating_duration_since(Instant::now());
                     let chunk = live(self, attempt, worker, offset, max, left).await?;
                     // `None` means that the attempt has just ended on that node. Its record will arrive soon.
@@ -113,13 +117,13 @@ impl Jobs {
     ) -> Result<u64, NodeError> {
         let source = self.job(job)?.and_then(|record| source_of(job, &record, Some(attempt)));
         let len = match source {
-            Some(Source::Sealed { log: LogRef { times: Some(times), .. }, .. }) => {
+            Some(LogLocation::Sealed { log: LogRef { times: Some(times), .. }, .. }) => {
                 let jobs = self.clone();
                 let read = spawn::blocking(move || jobs.context.store.inline(times));
                 let bytes = read.await.map_err(|_| NodeError::Closing)??;
                 bytes.map_or(0, |bytes| log_times::offset_in_sealed(&bytes, unix_ms))
             }
-            Some(Source::Live { attempt, worker }) => length_at(self, attempt, worker, unix_ms).await,
+            Some(LogLocation::Live { attempt, worker }) => length_at(self, attempt, worker, unix_ms).await,
             _ => 0,
         };
         if len == 0 {
@@ -134,7 +138,7 @@ impl Jobs {
 }
 
 /// `None` if no attempt of the job has started yet.
-async fn find(jobs: &Jobs, job: JobId, wanted: Option<AttemptKey>) -> Result<Option<Source>, NodeError> {
+async fn find(jobs: &Jobs, job: JobId, wanted: Option<AttemptKey>) -> Result<Option<LogLocation>, NodeError> {
     let record = jobs.job(job)?;
     if let Some(record) = &record
         && let Some(source) = source_of(job, record, wanted)
@@ -148,11 +152,11 @@ async fn find(jobs: &Jobs, job: JobId, wanted: Option<AttemptKey>) -> Result<Opt
     }
     Ok(explanation
         .and_then(|explanation| explanation.attempt.zip(explanation.worker))
-        .map(|(attempt, worker)| Source::Live { attempt, worker }))
+        .map(|(attempt, worker)| LogLocation::Live { attempt, worker }))
 }
 
 /// Chooses the attempt whose log is shown: the requested one, else the one that decided the outcome, else the last one.
-fn source_of(job: JobId, record: &JobRecord, wanted: Option<AttemptKey>) -> Option<Source> {
+fn source_of(job: JobId, record: &JobRecord, wanted: Option<AttemptKey>) -> Option<LogLocation> {
     let counted = record
         .outcome
         .as_ref()
@@ -164,7 +168,7 @@ fn source_of(job: JobId, record: &JobRecord, wanted: Option<AttemptKey>) -> Opti
         Some(key) => key,
         None if record.outcome.is_some() => match last {
             Some(key) => key,
-            None => return Some(Source::Nothing),
+            None => return Some(LogLocation::Nothing),
         },
         // The job has not ended. Take the running attempt, or else the last one, which may become the result of the
         // job.
@@ -173,11 +177,11 @@ fn source_of(job: JobId, record: &JobRecord, wanted: Option<AttemptKey>) -> Opti
     let attempt = record.attempts.get(&key)?;
     Some(match &attempt.finished {
         Some(finished) => {
-            finished.log.clone().map_or(Source::Nothing, |log| Source::Sealed { log, worker: key.worker })
+            finished.log.clone().map_or(LogLocation::Nothing, |log| LogLocation::Sealed { log, worker: key.worker })
         }
-        None if key.epoch == super::client_runs::EPOCH => Source::Nothing,
-        None if attempt.lost.is_some() && record.outcome.is_some() => Source::Nothing,
-        None => Source::Live { attempt: key.id(job), worker: key.worker },
+        None if key.epoch == super::client_runs::EPOCH => LogLocation::Nothing,
+        None if attempt.lost.is_some() && record.outcome.is_some() => LogLocation::Nothing,
+        None => LogLocation::Live { attempt: key.id(job), worker: key.worker },
     })
 }
 

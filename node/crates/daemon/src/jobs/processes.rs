@@ -37,7 +37,7 @@ const SO_PEERPIDFD: libc::c_int = 77;
 
 /// Where a process that connects to the node comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum ProcessOrigin {
     /// No job of this node has started the process.
     External,
     /// A running job of this node has started the process.
@@ -59,7 +59,7 @@ pub struct RunningJob {
 
 /// The process at the other end of a Unix socket.
 #[derive(Debug)]
-pub struct Peer {
+pub struct SocketPeer {
     pub uid: u32,
     /// `None` if the process runs outside of this container.
     pid: Option<u32>,
@@ -73,7 +73,7 @@ impl RunningJob {
     }
 }
 
-impl Peer {
+impl SocketPeer {
     /// The process at the other end of a TCP connection. Without `pid`, only its user counts.
     #[must_use]
     pub fn of_process(uid: u32, pid: Option<u32>) -> Self {
@@ -117,13 +117,13 @@ fn peer_handle(socket: RawFd) -> Result<OwnedFd, Errno> {
 /// The main processes of all jobs that run on this node.
 #[derive(Debug, Default)]
 pub(crate) struct JobProcesses {
-    known: Mutex<Known>,
+    known: Mutex<KnownProcesses>,
     /// Notified when a job is added.
     added: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct KnownProcesses {
     runner: Option<ProcessId>,
     main: BTreeMap<ProcessId, Arc<Run>>,
 }
@@ -146,12 +146,12 @@ impl JobProcesses {
         self.known().main.values().cloned().collect()
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn known(&self) -> MutexGuard<'_, KnownProcesses> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether a job on this machine has started `peer`. Takes a few microseconds.
-    pub(super) fn is_from_job(&self, peer: &Peer) -> bool {
+    pub(super) fn is_from_job(&self, peer: &SocketPeer) -> bool {
         // If the node does not run as root, its jobs run as the same user.
         let own = rustix::process::getuid();
         let Some(pid) = peer.pid.filter(|_| own.is_root() || peer.uid == own.as_raw()) else { return false };
@@ -169,7 +169,7 @@ impl JobProcesses {
     }
 
     /// The job of a process for which [`Self::is_from_job`] returns true.
-    fn job_of(&self, peer: &Peer, home: &Path) -> Option<Arc<Run>> {
+    fn job_of(&self, peer: &SocketPeer, home: &Path) -> Option<Arc<Run>> {
         let pid = peer.pid?;
         if exec::container::is_inside(pid) {
             // The parent of a container is a process of its engine.
@@ -197,15 +197,15 @@ impl JobProcesses {
 
 impl Jobs {
     /// Whether a job on this machine has started `peer`.
-    pub fn is_from_job(&self, peer: &Peer) -> bool {
+    pub fn is_from_job(&self, peer: &SocketPeer) -> bool {
         self.processes.is_from_job(peer)
     }
 
     /// Finds the job to which `peer` belongs. Waits for a moment if the runner has not reported the job yet.
-    pub async fn origin(&self, peer: &Peer) -> Origin {
+    pub async fn origin(&self, peer: &SocketPeer) -> ProcessOrigin {
         let processes = &self.processes;
         if !processes.is_from_job(peer) {
-            return Origin::External;
+            return ProcessOrigin::External;
         }
         let find = || processes.job_of(peer, self.context.home.dir());
         // The supervisor of a new container has to ask its engine for the processes.
@@ -221,7 +221,7 @@ impl Jobs {
 
 impl JobProcesses {
     /// Calls `find` whenever the runner reports a job, until it succeeds or the time is over.
-    pub(super) async fn wait_for(&self, find: impl Fn() -> Option<Arc<Run>>) -> Origin {
+    pub(super) async fn wait_for(&self, find: impl Fn() -> Option<Arc<Run>>) -> ProcessOrigin {
         let found = async {
             loop {
                 let mut added = std::pin::pin!(self.added.notified());
@@ -233,8 +233,8 @@ impl JobProcesses {
             }
         };
         match tokio::time::timeout(REPORTED_MAX, found).await {
-            Err(_) => Origin::UnknownJob,
-            Ok(run) => Origin::Job(RunningJob::of(&run)),
+            Err(_) => ProcessOrigin::UnknownJob,
+            Ok(run) => ProcessOrigin::Job(RunningJob::of(&run)),
         }
     }
 }
@@ -291,7 +291,7 @@ mod tests {
         child.args(["-c", script]).arg(dir.path().join("s")).stdin(std::process::Stdio::piped());
         let mut child = child.spawn().unwrap();
         let (stream, _) = listener.accept().await.unwrap();
-        let peer = Peer::of(&stream).unwrap();
+        let peer = SocketPeer::of(&stream).unwrap();
         if peer.handle.as_ref().err() == Some(&Errno::NOPROTOOPT) {
             eprintln!("skipped: this test needs Linux 6.5 or later");
             return;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use blobs::BlobError;
 use exec::protocol::LOG_MODE;
-use metrics::{Line, Reader, SERIES_MAX};
+use metrics::{SERIES_MAX, TrackLine, TrackReader};
 use proto::job::Ending;
 use proto::record::AttemptKey;
 use proto::track::{PARAMS_MAX, Tracked, param_size};
@@ -117,7 +117,7 @@ async fn forward(jobs: &Jobs, host: NodeId, attempt: AttemptId, addition: Additi
 pub(crate) async fn serve(jobs: &Arc<Jobs>, attempt: AttemptId, addition: Addition) -> Receipt {
     if let Addition::Lines(lines) = &addition {
         for line in parse(lines, "[\"b\"") {
-            if let Line::Upload(_, Some((content, size))) = line {
+            if let TrackLine::Upload(_, Some((content, size))) = line {
                 let jobs = jobs.clone();
                 // A large file takes longer than the other node waits. Until then, readers fetch it from there.
                 spawn::task(async move { jobs.replication.fetch_blob(content, size).await });
@@ -179,18 +179,18 @@ async fn add_in_turn(jobs: &Arc<Jobs>, attempt: AttemptId, addition: Addition) -
 }
 
 /// Appends lines to a file if they agree with what `reader` has read so far. Blocks.
-pub(super) fn append(reader: &Reader, path: &Path, lines: &str) -> Result<(), NodeError> {
+pub(super) fn append(reader: &TrackReader, path: &Path, lines: &str) -> Result<(), NodeError> {
     check(reader, lines).and_then(|()| check_metric_count(reader, lines)).map_err(NodeError::Invalid)?;
     let written = job_files::append_to(path, LOG_MODE).and_then(|mut file| file.write_all(lines.as_bytes()));
     written.map_err(|source| BlobError::Io { verb: "write to", path: path.to_owned(), source }.into())
 }
 
-fn check(reader: &Reader, lines: &str) -> Result<(), String> {
+fn check(reader: &TrackReader, lines: &str) -> Result<(), String> {
     let (known, mut added) = (&reader.summary().params, BTreeMap::new());
     for line in parse(lines, "[\"p\"").chain(parse(lines, "[\"b\"")) {
         match line {
-            Line::Upload(path, _) => reader.uploads().check(&path)?,
-            Line::Param(key, new) => match known.get(&key).or(added.get(&key)) {
+            TrackLine::Upload(path, _) => reader.uploads().check(&path)?,
+            TrackLine::Param(key, new) => match known.get(&key).or(added.get(&key)) {
                 // Other types than text come from `foundations.log_param`, which allows changes.
                 Some(old) if *old != new && old.starts_with('"') => {
                     return Err(format!(
@@ -212,13 +212,13 @@ fn check(reader: &Reader, lines: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn check_metric_count(reader: &Reader, lines: &str) -> Result<(), String> {
+fn check_metric_count(reader: &TrackReader, lines: &str) -> Result<(), String> {
     let known = &reader.summary().metrics;
     if known.len() + lines.lines().count() <= SERIES_MAX {
         return Ok(());
     }
-    let names =
-        parse(lines, "[\"M\"").filter_map(|line| if let Line::Received(name, _) = line { Some(name) } else { None });
+    let names = parse(lines, "[\"M\"")
+        .filter_map(|line| if let TrackLine::Received(name, _) = line { Some(name) } else { None });
     let new: BTreeSet<String> = names.filter(|name| !known.contains_key(name)).collect();
     if !new.is_empty() && known.len() + new.len() > SERIES_MAX {
         return Err(format!("a run has at most {SERIES_MAX} metrics; use steps instead of new names"));
@@ -226,6 +226,6 @@ fn check_metric_count(reader: &Reader, lines: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn parse<'a>(lines: &'a str, prefix: &'a str) -> impl Iterator<Item = Line> + 'a {
+fn parse<'a>(lines: &'a str, prefix: &'a str) -> impl Iterator<Item = TrackLine> + 'a {
     lines.lines().filter(move |line| line.starts_with(prefix)).filter_map(|line| metrics::parse(line.as_bytes()))
 }

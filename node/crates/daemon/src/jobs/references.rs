@@ -68,7 +68,7 @@ pub(crate) fn needed(jobs: &Jobs, oldest_unix_ms: u64) -> Result<BTreeSet<Conten
     loop {
         let groups = jobs.groups(&filter, BATCH)?;
         for (id, group) in &groups {
-            let limits = Limits { oldest_unix_ms, now_unix_ms, learned_unix_ms: recent_ends.get(id).copied() };
+            let limits = AgeLimits { oldest_unix_ms, now_unix_ms, learned_unix_ms: recent_ends.get(id).copied() };
             add_group(jobs, *id, group, limits, &mut needed)?;
         }
         match groups.last() {
@@ -80,14 +80,14 @@ pub(crate) fn needed(jobs: &Jobs, oldest_unix_ms: u64) -> Result<BTreeSet<Conten
 
 /// Decides whether the files of a job are too old.
 #[derive(Clone, Copy)]
-struct Limits {
+struct AgeLimits {
     oldest_unix_ms: u64,
     now_unix_ms: u64,
     /// When this node learned that the whole group had ended. `None` if that was before the daemon started.
     learned_unix_ms: Option<u64>,
 }
 
-impl Limits {
+impl AgeLimits {
     /// Whether the files of a job must be kept.
     fn want(self, job: &JobRecord) -> bool {
         let Some(outcome) = &job.outcome else { return true };
@@ -109,7 +109,7 @@ fn add_group(
     jobs: &Jobs,
     id: GroupId,
     group: &GroupRecord,
-    limits: Limits,
+    limits: AgeLimits,
     needed: &mut BTreeSet<ContentId>,
 ) -> Result<(), NodeError> {
     let Some(submitted) = &group.submitted else { return Ok(()) };
@@ -206,8 +206,8 @@ mod tests {
         let stamp = Stamp { hlc: Hlc::default(), position: Position { log, seq: 1 }, event: 0 };
         let deleted = Marks { deleted: true, ..Marks::default() };
         let kept = Marks { kept: Some((stamp, true)), ..Marks::default() };
-        let no_limit = Limits { oldest_unix_ms: 0, now_unix_ms: NOW, learned_unix_ms: None };
-        let week = Limits { oldest_unix_ms: NOW - 7 * DAY, ..no_limit };
+        let no_limit = AgeLimits { oldest_unix_ms: 0, now_unix_ms: NOW, learned_unix_ms: None };
+        let week = AgeLimits { oldest_unix_ms: NOW - 7 * DAY, ..no_limit };
         let old = ended(NOW - 8 * DAY, Marks::default());
         assert!(no_limit.want(&old) && !week.want(&old));
         assert!(week.want(&JobRecord::default()), "the job has not ended");
@@ -235,9 +235,9 @@ mod tests {
         ends.note(group, began);
         let learned = ends.unix_ms(began + Duration::from_secs(3_600), NOW).get(&group).copied();
         assert_eq!(learned, Some(NOW - an_hour));
-        let week = Limits { oldest_unix_ms: NOW - 7 * DAY, now_unix_ms: NOW, learned_unix_ms: learned };
+        let week = AgeLimits { oldest_unix_ms: NOW - 7 * DAY, now_unix_ms: NOW, learned_unix_ms: learned };
         assert!(week.want(&ended(an_hour, Marks::default())));
-        assert!(!Limits { learned_unix_ms: None, ..week }.want(&ended(an_hour, Marks::default())));
+        assert!(!AgeLimits { learned_unix_ms: None, ..week }.want(&ended(an_hour, Marks::default())));
     }
 
     #[test]

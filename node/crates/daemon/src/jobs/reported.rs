@@ -27,7 +27,7 @@ const LATEST_MAX: Duration = Duration::from_secs(1);
 const CURRENT_MAX: Duration = Duration::from_secs(60);
 
 /// Where the data points of a job are.
-enum Source {
+enum PointsLocation {
     Sealed(SealedPoints),
     /// On the node where the attempt runs.
     Live(AttemptId, NodeId),
@@ -57,11 +57,11 @@ impl Jobs {
         let cut = bounded(cut);
         let (attempt, worker) = match source(self, job).await? {
             None => return Ok(None),
-            Some(Source::Sealed(points)) => {
+            Some(PointsLocation::Sealed(points)) => {
                 let metric = metric.to_owned();
                 return sealed(self, points, move |series| series.cut(&metric, cut)).await;
             }
-            Some(Source::Live(attempt, worker)) => (attempt, worker),
+            Some(PointsLocation::Live(attempt, worker)) => (attempt, worker),
         };
         if worker == self.context.me {
             let (jobs, metric) = (self.clone(), metric.to_owned());
@@ -88,11 +88,13 @@ impl Jobs {
         let metric = metric.to_owned();
         match source(self, job).await? {
             None => Ok(None),
-            Some(Source::Sealed(points)) => sealed(self, points, move |series| series.range(&metric, range)).await,
-            Some(Source::Live(attempt, worker)) if worker == self.context.me => {
+            Some(PointsLocation::Sealed(points)) => {
+                sealed(self, points, move |series| series.range(&metric, range)).await
+            }
+            Some(PointsLocation::Live(attempt, worker)) if worker == self.context.me => {
                 Ok(live_range(self, attempt, metric, range).await)
             }
-            Some(Source::Live(attempt, worker)) => {
+            Some(PointsLocation::Live(attempt, worker)) => {
                 match ask(&self.context, worker, &PeerRequest::SeriesRange { attempt, metric, range }).await {
                     Some(PeerResponse::Series(page)) => Ok(page),
                     _ => Err(silent(job, worker)),
@@ -125,10 +127,10 @@ pub async fn names(jobs: &Arc<Jobs>, job: JobId, after: &str) -> Result<Names, N
     let after = after.to_owned();
     let (attempt, worker) = match source(jobs, job).await? {
         None => return Ok(Names::default()),
-        Some(Source::Sealed(points)) => {
+        Some(PointsLocation::Sealed(points)) => {
             return sealed(jobs, points, move |series| Ok(series.names_after(&after))).await;
         }
-        Some(Source::Live(attempt, worker)) => (attempt, worker),
+        Some(PointsLocation::Live(attempt, worker)) => (attempt, worker),
     };
     if worker == jobs.context.me {
         let jobs = jobs.clone();
@@ -149,7 +151,7 @@ pub async fn several(
 ) -> Result<BTreeMap<String, Page>, NodeError> {
     match source(jobs, job).await? {
         None => Ok(BTreeMap::new()),
-        Some(Source::Sealed(points)) => {
+        Some(PointsLocation::Sealed(points)) => {
             let read = move |file: &Series| {
                 let page = |(metric, cut): (String, PointSelection)| {
                     Ok(file.cut(&metric, bounded(cut))?.map(|page| (metric, page)))
@@ -158,7 +160,7 @@ pub async fn several(
             };
             sealed(jobs, points, read).await
         }
-        Some(Source::Live(..)) => {
+        Some(PointsLocation::Live(..)) => {
             let mut pages = BTreeMap::new();
             for (metric, cut) in wanted {
                 let page = jobs.series(job, &metric, cut).await?;
@@ -185,23 +187,24 @@ fn silent(job: JobId, worker: NodeId) -> NodeError {
 }
 
 /// `None` if the job has no metrics.
-async fn source(jobs: &Jobs, job: JobId) -> Result<Option<Source>, NodeError> {
+async fn source(jobs: &Jobs, job: JobId) -> Result<Option<PointsLocation>, NodeError> {
     let Some(record) = jobs.job(job)? else { return Ok(None) };
     let Some((key, attempt)) = record.counted() else { return Ok(None) };
     if drafts::has_points(jobs, job, &record).await {
-        return Ok(Some(Source::Live(key.id(job), key.worker)));
+        return Ok(Some(PointsLocation::Live(key.id(job), key.worker)));
     }
     if let Some(files) = attempt.tracked.as_ref().and_then(|tracked| tracked.files)
         && let Some((content, size)) = file(&jobs.replication.fetch_manifest(files.manifest).await?, SERIES_FILE)
     {
-        return Ok(Some(Source::Sealed(SealedPoints::File(content, size))));
+        return Ok(Some(PointsLocation::Sealed(SealedPoints::File(content, size))));
     }
     if let Some(tracked) = attempt.tracked.as_ref().filter(|_| attempt.finished.is_some())
         && Series::is_complete_in(&tracked.summary)
     {
-        return Ok(Some(Source::Sealed(SealedPoints::Summary(Box::new(tracked.summary.clone())))));
+        return Ok(Some(PointsLocation::Sealed(SealedPoints::Summary(Box::new(tracked.summary.clone())))));
     }
-    Ok((attempt.finished.is_none() && key.epoch != client_runs::EPOCH).then(|| Source::Live(key.id(job), key.worker)))
+    Ok((attempt.finished.is_none() && key.epoch != client_runs::EPOCH)
+        .then(|| PointsLocation::Live(key.id(job), key.worker)))
 }
 
 /// Adds the current summary to `record` if the attempt runs on another node and that node responds in time. The log

@@ -7,7 +7,7 @@ use proto::{Capacity, GroupId, GroupSpec, JobId, NodeId};
 
 use crate::context::unix_ms;
 use crate::error::NodeError;
-use crate::event_loop::{Command, ViewSnapshot};
+use crate::event_loop::{LoopCommand, ViewSnapshot};
 use crate::jobs::Jobs;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
 use crate::spawn;
@@ -36,7 +36,7 @@ impl Jobs {
         let group = group.unwrap_or_else(|| GroupId::v7(unix_ms(), rand::random()));
         let inline = self.make_bundle_durable(&spec).await?;
         let spec = Box::new(spec);
-        let held_by = self.context.event_loop.ask(|reply| Command::Submit { group, spec, inline, reply }).await??;
+        let held_by = self.context.event_loop.ask(|reply| LoopCommand::Submit { group, spec, inline, reply }).await??;
         Ok(Accepted { group, held_by })
     }
 
@@ -54,7 +54,7 @@ impl Jobs {
     /// # Errors
     /// [`NodeError`].
     pub async fn explain(&self, job: JobId) -> Result<Option<Explanation>, NodeError> {
-        self.context.event_loop.ask(|reply| Command::Explain { job, reply }).await
+        self.context.event_loop.ask(|reply| LoopCommand::Explain { job, reply }).await
     }
 
     /// Adds the jobs that other nodes prepare to `view`. The log does not contain this short state.
@@ -76,7 +76,7 @@ impl Jobs {
     /// # Errors
     /// [`NodeError`].
     pub async fn pause(&self) -> Result<(), NodeError> {
-        self.context.event_loop.ask(|reply| Command::Pause(true, reply)).await
+        self.context.event_loop.ask(|reply| LoopCommand::Pause(true, reply)).await
     }
 
     /// Accepts jobs again after [`Self::pause`].
@@ -84,7 +84,7 @@ impl Jobs {
     /// # Errors
     /// [`NodeError`].
     pub async fn resume(&self) -> Result<(), NodeError> {
-        self.context.event_loop.ask(|reply| Command::Pause(false, reply)).await
+        self.context.event_loop.ask(|reply| LoopCommand::Pause(false, reply)).await
     }
     /// Changes how much of this machine is offered to jobs, until the next start. Running jobs continue.
     ///
@@ -94,7 +94,7 @@ impl Jobs {
         let machine = self.machine.clone();
         let set = spawn::blocking(move || machine.set_limits(limits));
         let capacity = set.await.map_err(|_| NodeError::Closing)?;
-        self.context.event_loop.ask(Command::RefreshCapacity).await?;
+        self.context.event_loop.ask(LoopCommand::RefreshCapacity).await?;
         Ok(capacity)
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use proto::{GroupId, JobId};
 
 use crate::jobs::Jobs;
-use crate::jobs::processes::{Origin, RunningJob};
+use crate::jobs::processes::{ProcessOrigin, RunningJob};
 use crate::spawn;
 
 const URI_VARIABLE: &str = "MLFLOW_TRACKING_URI";
@@ -75,7 +75,7 @@ impl JobTokens {
 
 impl Jobs {
     /// The job to which this node has given `token`. `None` if it is not the token of a job.
-    pub async fn origin_of_token(&self, token: &str) -> Option<Origin> {
+    pub async fn origin_of_token(&self, token: &str) -> Option<ProcessOrigin> {
         let (job, signature) = token.split_once('.')?;
         // Hashes are compared in constant time.
         if blake3::Hash::from_hex(signature).ok()? != self.programs.tokens.sign(job) {

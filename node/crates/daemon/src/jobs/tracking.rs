@@ -30,7 +30,7 @@ use crate::spawn;
 use crate::task_report::{TaskReport, TrackUpdate};
 use blobs::{BlobError, BlobStore};
 use exec::process::ProcessTable;
-use metrics::{Names, Page, PointRange, PointSelection, Reader, Sealed, Series, TagChange, Uploads};
+use metrics::{Names, Page, PointRange, PointSelection, Sealed, Series, TagChange, TrackReader, Uploads};
 
 /// Interval between two reads of the track files.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -64,7 +64,7 @@ struct Latest {
 
 /// The track file of one running attempt.
 struct Live {
-    reader: Reader,
+    reader: TrackReader,
     revision: u32,
     began: Instant,
     reported_at: Option<Instant>,
@@ -96,8 +96,8 @@ pub fn artifacts_dir(home: &Home, attempt: AttemptId) -> PathBuf {
 
 /// Creates a reader that collects the data points in the file `points`. There is one such file for the running attempt
 /// and one for the sealed result, because both readers may be in use at the same time.
-fn reader(home: &Home, attempt: AttemptId, points: &str) -> Reader {
-    Reader::new(&track_path(home, attempt), &attempt_dir(home, attempt).join(points))
+fn reader(home: &Home, attempt: AttemptId, points: &str) -> TrackReader {
+    TrackReader::new(&track_path(home, attempt), &attempt_dir(home, attempt).join(points))
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -159,7 +159,7 @@ impl Tracks {
         self.with_reader(attempt, |reader| reader.names_after(after)).unwrap_or_default()
     }
 
-    fn with_reader<T>(&self, attempt: AttemptId, read: impl FnOnce(&Reader) -> T) -> Option<T> {
+    fn with_reader<T>(&self, attempt: AttemptId, read: impl FnOnce(&TrackReader) -> T) -> Option<T> {
         if let Some(draft) = self.drafts.get(attempt) {
             return Some(read(&lock(&draft).reader));
         }
@@ -168,7 +168,7 @@ impl Tracks {
 
     /// Calls `work` with everything that a running attempt has written. The attempt is not sealed during the call.
     /// `None` if it does not run here. Blocks.
-    pub(super) fn while_running<T>(&self, attempt: AttemptId, work: impl FnOnce(&Reader) -> T) -> Option<T> {
+    pub(super) fn while_running<T>(&self, attempt: AttemptId, work: impl FnOnce(&TrackReader) -> T) -> Option<T> {
         let live = lock(&self.live).get(&attempt).cloned()?;
         let mut live = lock(&live);
         let _ = live.reader.read();

@@ -79,7 +79,7 @@ pub(super) async fn connect_to_attempt(jobs: &Jobs, attempt: AttemptId) -> io::R
     // The real path may be too long for a socket, and the job could make it a link to a socket of the node.
     let socket = directory.socket(Path::new(SOCKET_NAME))?;
     let stream = UnixStream::connect(format!("/proc/self/fd/{}", socket.as_raw_fd())).await?;
-    if !jobs.processes.is_from_job(&crate::jobs::processes::Peer::of(&stream)?) {
+    if !jobs.processes.is_from_job(&crate::jobs::processes::SocketPeer::of(&stream)?) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     Ok(stream)

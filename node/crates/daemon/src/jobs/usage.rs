@@ -105,7 +105,7 @@ pub(crate) fn note(track: &Path, values: &[(&'static str, f64)], unix_ms: u64) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use metrics::Reader;
+    use metrics::TrackReader;
 
     #[test]
     fn the_usage_of_a_process_includes_its_children_and_only_its_own_gpus() {
@@ -147,7 +147,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let track = dir.path().join("track");
         note(&track, &[("cpu", 1.5), ("memory_bytes", 4096.0)], 1_700_000_000_500).unwrap();
-        let mut reader = Reader::new(&track, &dir.path().join("points"));
+        let mut reader = TrackReader::new(&track, &dir.path().join("points"));
         assert!(reader.read().unwrap() && !reader.take_news());
         let summary = reader.summary();
         assert_eq!((summary.metrics["system/cpu"].count, summary.left_out), (1, 0));

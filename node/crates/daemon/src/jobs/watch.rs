@@ -14,7 +14,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::context::unix_ms;
 use crate::jobs::Jobs;
-use crate::jobs::attempts::Done;
+use crate::jobs::attempts::AttemptUpdate;
 use crate::jobs::collect::store_manifest;
 use crate::jobs::log_times;
 use crate::jobs::logs::{log_len, log_path};
@@ -71,11 +71,11 @@ impl Pace {
 }
 
 /// Records the growth of the log and stores checkpoints, until the task is aborted.
-pub(crate) async fn watch(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::UnboundedSender<Done>) {
+pub(crate) async fn watch(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::UnboundedSender<AttemptUpdate>) {
     tokio::join!(Box::pin(super::workspaces::keeper::keep(jobs.clone(), run.clone())), watch_files(jobs, run, done));
 }
 
-async fn watch_files(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::UnboundedSender<Done>) {
+async fn watch_files(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::UnboundedSender<AttemptUpdate>) {
     let mut looks = tokio::time::interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     looks.tick().await;
@@ -93,7 +93,7 @@ async fn watch_files(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::UnboundedSender
         let Ok((next, len, stored)) = spawn::blocking(work).await else { return };
         (pace, log_len) = (next, len);
         if let Some(bundle) = stored
-            && done.send(Done::Saved(attempt, bundle, unix_ms())).is_err()
+            && done.send(AttemptUpdate::Saved(attempt, bundle, unix_ms())).is_err()
         {
             return;
         }

@@ -50,7 +50,7 @@ pub(super) fn id_of(text: &str) -> u128 {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Link {
+struct ChainLink {
     id: u128,
     request: u128,
 }
@@ -66,7 +66,7 @@ pub(super) trait Batches {
 /// The path that currently wins.
 #[derive(Debug, Default)]
 pub(super) struct Chain {
-    links: Vec<Link>,
+    links: Vec<ChainLink>,
     last: Option<Header>,
 }
 
@@ -127,11 +127,11 @@ impl Chain {
         mut depth: usize,
         mut batch: (u128, Header),
         visited: &mut BTreeSet<u128>,
-    ) -> Result<Option<Vec<Link>>, B::Error> {
+    ) -> Result<Option<Vec<ChainLink>>, B::Error> {
         let mut path = Vec::new();
         while visited.insert(batch.0) {
             let (id, Header { parent, request, .. }) = batch;
-            path.push(Link { id, request });
+            path.push(ChainLink { id, request });
             if self.contains(Cursor { length: depth, last: parent }) {
                 return Ok(Some(path));
             }

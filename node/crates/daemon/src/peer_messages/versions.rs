@@ -29,13 +29,13 @@ pub(crate) enum VersionResponse {
     Holds(Vec<bool>),
     Held,
     Copying(Progress),
-    Chunks(Vec<Chunk>),
+    Chunks(Vec<ChunkDigest>),
     Bytes(Vec<u8>),
     Failed,
 }
 
 /// The length of a chunk, and the start of its hash.
-pub(crate) type Chunk = (u32, [u8; 16]);
+pub(crate) type ChunkDigest = (u32, [u8; 16]);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {

@@ -15,7 +15,7 @@ use proto::blob::FileKind;
 use proto::{ContentId, Manifest, ManifestFile, NodeId};
 
 use crate::context::Context;
-use crate::peer_messages::versions::{Chunk, VersionRequest, VersionResponse};
+use crate::peer_messages::versions::{ChunkDigest, VersionRequest, VersionResponse};
 use crate::peer_messages::{read_message, write_message};
 use crate::peer_requests::{PeerRequest, PeerResponse};
 use crate::spawn;
@@ -56,13 +56,13 @@ pub(super) fn changes(base: &Manifest, files: &Manifest) -> std::vec::IntoIter<C
 }
 
 /// The chunks from `offset` on, which must be the start of one. Blocks.
-fn cut(mut file: &File, offset: u64, count: usize) -> io::Result<Vec<Chunk>> {
+fn cut(mut file: &File, offset: u64, count: usize) -> io::Result<Vec<ChunkDigest>> {
     file.seek(SeekFrom::Start(offset))?;
     let describe = |data: &[u8]| (data.len() as u32, ContentId::of(data).0.first_chunk().copied().unwrap_or_default());
     StreamCDC::new(file, SIZES.0, SIZES.1, SIZES.2).take(count).map(|chunk| Ok(describe(&chunk?.data))).collect()
 }
 
-pub(super) fn page(context: &Context, content: ContentId, offset: u64) -> Option<Vec<Chunk>> {
+pub(super) fn page(context: &Context, content: ContentId, offset: u64) -> Option<Vec<ChunkDigest>> {
     cut(&context.blobs.open_unverified(content).ok()?, offset, PAGE).ok()
 }
 
@@ -102,11 +102,11 @@ pub(super) async fn fetch(
     let file = old.clone();
     let index = on_disk(move || {
         let (chunks, mut offset) = (cut(&file, 0, usize::MAX).ok()?, 0);
-        let place = |chunk: Chunk| {
+        let place = |chunk: ChunkDigest| {
             offset += u64::from(chunk.0);
             (chunk, offset - u64::from(chunk.0))
         };
-        Some(chunks.into_iter().map(place).collect::<HashMap<Chunk, u64>>())
+        Some(chunks.into_iter().map(place).collect::<HashMap<ChunkDigest, u64>>())
     });
     let Some(index) = index.await else { return false };
     for &node in providers {
@@ -127,7 +127,7 @@ pub(super) async fn fetch(
     false
 }
 
-async fn list(stream: &mut BulkStream, change: ChangedFile) -> Option<Vec<Chunk>> {
+async fn list(stream: &mut BulkStream, change: ChangedFile) -> Option<Vec<ChunkDigest>> {
     let (mut chunks, mut offset) = (Vec::new(), 0);
     while offset < change.size {
         let request = VersionRequest::Chunks { content: change.new, offset };

@@ -9,7 +9,7 @@ use blobs::{BlobError, PackError, RESERVE_BYTES, UnpackError};
 use proto::version::{AssetKind, History, Input, Pattern, check_paths, collection};
 use proto::{ContentId, Manifest};
 
-use super::tasks::{Polled, Report};
+use super::tasks::{Polled, ProgressSink};
 use super::{Versions, chunks, lock};
 use crate::blob_link::BlobLink;
 use crate::bundle::read_manifest;
@@ -44,7 +44,7 @@ impl Versions {
         wait: Duration,
     ) -> Result<Polled<ContentId>, NodeError> {
         let (this, key, pattern) = (self.clone(), (path.clone(), pattern.clone()), Pattern::parse(&pattern)?);
-        let work = move |report: Report| {
+        let work = move |report: ProgressSink| {
             blocking(move || {
                 let kept = || this.latest_contents(kind, &name).unwrap_or_default();
                 let imported = this.context.blobs.import(&path, &pattern, kept, |so_far| {
@@ -109,7 +109,7 @@ impl Versions {
         }
         self.note_if_save(series, manifest);
         let (this, series) = (self.clone(), series.to_owned());
-        let work = move |report: Report| async move {
+        let work = move |report: ProgressSink| async move {
             let removals = this.context.blobs.removals();
             let files = link.fetch_manifest(manifest, &this.context.event_loop.providers().await?).await?;
             this.note_if_save(&series, manifest);
@@ -129,7 +129,7 @@ impl Versions {
         link: &BlobLink,
         series: &str,
         (manifest, files): (ContentId, Arc<Manifest>),
-        report: Report,
+        report: ProgressSink,
     ) -> Result<(), NodeError> {
         let (this, listed) = (self.clone(), files.clone());
         let missing = blocking(move || this.missing(&listed)).await?;
@@ -198,7 +198,7 @@ impl Versions {
         self.links.poll(key, wait, move |report| async move { this.link(input, report).await }).await
     }
 
-    async fn link(self: &Arc<Self>, input: Input, report: Report) -> Result<PathBuf, NodeError> {
+    async fn link(self: &Arc<Self>, input: Input, report: ProgressSink) -> Result<PathBuf, NodeError> {
         let (series, pattern) = (collection(input.kind, &input.name), Pattern::parse(&input.pattern)?);
         let unreachable = || NodeError::Unreachable(format!("an undamaged copy of {}@{}", input.name, input.label));
         let name_version = |error| if matches!(error, NodeError::Unreachable(_)) { unreachable() } else { error };

@@ -28,7 +28,7 @@ use crate::replication::Replication;
 pub(crate) use copies::keep_copies;
 pub use lineage::{Lineage, Relation, lineage_events};
 pub use tasks::Polled;
-pub(crate) use tasks::{Report, Tasks};
+pub(crate) use tasks::{ProgressSink, Tasks};
 
 pub struct Versions {
     context: Arc<Context>,

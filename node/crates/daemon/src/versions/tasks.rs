@@ -23,17 +23,17 @@ pub enum Polled<T> {
 
 /// `NodeError` cannot be cloned, so this has what its users distinguish.
 #[derive(Clone)]
-enum Failure {
+enum TaskFailure {
     DiskFull { dir: std::path::PathBuf, need: u64, free: u64 },
     Unreachable(String),
     Invalid(String),
 }
 
-type State<T> = Result<Polled<T>, Failure>;
-type Running<K, T> = Arc<Mutex<BTreeMap<K, watch::Receiver<State<T>>>>>;
+type TaskState<T> = Result<Polled<T>, TaskFailure>;
+type Running<K, T> = Arc<Mutex<BTreeMap<K, watch::Receiver<TaskState<T>>>>>;
 
 /// Reports the progress of a task.
-pub(crate) type Report = Arc<dyn Fn(Progress) + Send + Sync>;
+pub(crate) type ProgressSink = Arc<dyn Fn(Progress) + Send + Sync>;
 
 pub(crate) struct Tasks<K, T>(Running<K, T>);
 
@@ -49,7 +49,7 @@ impl<K: Ord + Clone + Send + 'static, T: Clone + Send + Sync + 'static> Tasks<K,
         &self,
         key: K,
         wait: Duration,
-        work: impl FnOnce(Report) -> F,
+        work: impl FnOnce(ProgressSink) -> F,
     ) -> Result<Polled<T>, NodeError>
     where
         F: Future<Output = Result<T, NodeError>> + Send + 'static,
@@ -61,13 +61,13 @@ impl<K: Ord + Clone + Send + 'static, T: Clone + Send + Sync + 'static> Tasks<K,
         }
         let now = state.borrow().clone();
         now.map_err(|failure| match failure {
-            Failure::DiskFull { dir, need, free } => blobs::BlobError::DiskFull { dir, need, free }.into(),
-            Failure::Unreachable(what) => NodeError::Unreachable(what),
-            Failure::Invalid(text) => NodeError::Invalid(text),
+            TaskFailure::DiskFull { dir, need, free } => blobs::BlobError::DiskFull { dir, need, free }.into(),
+            TaskFailure::Unreachable(what) => NodeError::Unreachable(what),
+            TaskFailure::Invalid(text) => NodeError::Invalid(text),
         })
     }
 
-    fn start<F>(&self, key: K, work: impl FnOnce(Report) -> F) -> Result<watch::Receiver<State<T>>, NodeError>
+    fn start<F>(&self, key: K, work: impl FnOnce(ProgressSink) -> F) -> Result<watch::Receiver<TaskState<T>>, NodeError>
     where
         F: Future<Output = Result<T, NodeError>> + Send + 'static,
     {
@@ -93,10 +93,10 @@ impl<K: Ord + Clone + Send + 'static, T: Clone + Send + Sync + 'static> Tasks<K,
         spawn::task(async move {
             let result = work.await.map(Polled::Done).map_err(|error| match error {
                 NodeError::Blob(blobs::BlobError::DiskFull { dir, need, free }) => {
-                    Failure::DiskFull { dir, need, free }
+                    TaskFailure::DiskFull { dir, need, free }
                 }
-                NodeError::Unreachable(what) => Failure::Unreachable(what),
-                error => Failure::Invalid(error.to_string()),
+                NodeError::Unreachable(what) => TaskFailure::Unreachable(what),
+                error => TaskFailure::Invalid(error.to_string()),
             });
             lock(&all).remove(&key);
             let _ = sender.send(result);

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::{JOBS_DIR, ProcessId, Rights, StartOrder};
 pub use engine::{Engine, EngineError, EngineKind, LocalImage};
-pub use plan::{Mount, Plan};
+pub use plan::{ContainerPlan, Mount};
 pub use probe::probe;
 pub use supervisor::main;
 
@@ -44,7 +44,7 @@ struct Record {
 
 /// How a container has ended. The exit code of its supervisor cannot say all of this.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Report {
+pub struct ContainerReport {
     pub ending: Ending,
     pub usage: Usage,
 }
@@ -81,7 +81,7 @@ pub fn is_inside(pid: u32) -> bool {
 
 /// `None` if the supervisor was killed.
 #[must_use]
-pub fn report(home: &Path, attempt: AttemptId) -> Option<Report> {
+pub fn report(home: &Path, attempt: AttemptId) -> Option<ContainerReport> {
     read(&report_path(home, attempt))
 }
 

@@ -1,4 +1,5 @@
-//! The options of a container. The daemon makes the [`Plan`], and the supervisor creates the container from it.
+//! The options of a container. The daemon makes the [`ContainerPlan`], and the supervisor creates the container from
+//! it.
 //!
 //! An engine may run as root. So users choose no option and no mount, and their variables do not reach the engine's
 //! own process. What they choose, the image and the command, comes after the last option.
@@ -24,7 +25,7 @@ const LINE_MAX: usize = 60_000;
 const HARMLESS_ENDINGS: [&str; 7] = ["_KEY", "_CERT", "_PEM", "_JSON", "_SECRET", "_TOKEN", "_CREDENTIALS"];
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Plan {
+pub struct ContainerPlan {
     pub engine: Engine,
     /// The data directory of the node.
     pub home: PathBuf,
@@ -72,7 +73,7 @@ pub(super) struct Variables {
     pub(super) inherited: Vec<(String, String)>,
 }
 
-impl Plan {
+impl ContainerPlan {
     /// Turns the order of a job into the order of its supervisor. `own` are the variables of the node.
     #[must_use]
     pub fn into_order(self, exe: &str, job: StartOrder, mut own: BTreeMap<String, String>) -> JobOrder {
@@ -211,9 +212,9 @@ fn processes_max() -> u64 {
 mod tests {
     use super::*;
 
-    fn plan(kind: EngineKind) -> Plan {
+    fn plan(kind: EngineKind) -> ContainerPlan {
         let limits = ["memory".to_owned()].into();
-        Plan {
+        ContainerPlan {
             engine: Engine { kind, program: "/x".into(), is_rootless: false, limits, has_init: true, has_gpus: true },
             home: "/home".into(),
             attempt: AttemptId { job: proto::JobId::only(proto::GroupId([1; 16])), epoch: 1, number: 1 },
@@ -245,7 +246,7 @@ mod tests {
     #[test]
     fn a_path_cannot_add_an_option_to_its_mount() {
         let mounts = vec![Mount { source: "/a,source=/".into(), target: "/a".into(), is_writable: false }];
-        assert!(Plan { mounts, ..plan(EngineKind::Docker) }.options().is_err());
+        assert!(ContainerPlan { mounts, ..plan(EngineKind::Docker) }.options().is_err());
     }
 
     #[test]

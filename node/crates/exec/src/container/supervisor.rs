@@ -18,7 +18,9 @@ use rustix::process::{Signal, WaitOptions, waitpid};
 use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{self, SignalKind};
 
-use super::{EngineKind, PROCESS_FILE, Plan, RECORD_FILE, Record, Report, processes, report_path, state_dir};
+use super::{
+    ContainerPlan, ContainerReport, EngineKind, PROCESS_FILE, RECORD_FILE, Record, processes, report_path, state_dir,
+};
 use crate::process::{raw_pid, read_row, signal};
 use crate::protocol::ProcessId;
 use crate::runner::{OomCount, start_confined};
@@ -36,7 +38,7 @@ const FAILED: u8 = 125;
 /// The part of `inspect` that both engines have.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-struct State {
+struct ContainerState {
     running: bool,
     pid: u32,
     exit_code: i32,
@@ -54,7 +56,7 @@ struct Signals {
 }
 
 struct Supervisor<'a> {
-    plan: &'a Plan,
+    plan: &'a ContainerPlan,
     /// The engine's client, which copies the output.
     client: Child,
     attaches: u32,
@@ -73,13 +75,13 @@ struct Supervisor<'a> {
 #[must_use]
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let (Some((plan, inside)), Ok(runtime)) = (Plan::of_process(), runtime) else {
+    let (Some((plan, inside)), Ok(runtime)) = (ContainerPlan::of_process(), runtime) else {
         say("this command is started by fnode submit --image");
         return ExitCode::from(FAILED);
     };
     let report = runtime.block_on(run(&plan, &inside, args.collect())).unwrap_or_else(|why| {
         say(&why);
-        Report { ending: Ending::NotStarted(StartFailure::System(why)), usage: Usage::default() }
+        ContainerReport { ending: Ending::NotStarted(StartFailure::System(why)), usage: Usage::default() }
     });
     // On a full disk, only the exit code is left.
     let _ = write(&report_path(&plan.home, plan.attempt), &report);
@@ -98,7 +100,11 @@ fn write(path: &Path, value: &impl Serialize) -> io::Result<()> {
     fs::File::create_new(path)?.write_all(&serde_json::to_vec(value)?)
 }
 
-async fn run(plan: &Plan, inside: &BTreeMap<String, String>, command: Vec<OsString>) -> Result<Report, String> {
+async fn run(
+    plan: &ContainerPlan,
+    inside: &BTreeMap<String, String>,
+    command: Vec<OsString>,
+) -> Result<ContainerReport, String> {
     let failed = |error: io::Error| format!("cannot start the container: {error}");
     let handle = |signal: Signal| unix::signal(SignalKind::from_raw(signal.as_raw())).map_err(failed);
     let mut signals = Signals {
@@ -129,10 +135,10 @@ async fn run(plan: &Plan, inside: &BTreeMap<String, String>, command: Vec<OsStri
         usage: Usage::default(),
     };
     let ending = supervisor.watch(&mut signals).await;
-    Ok(Report { ending, usage: supervisor.usage })
+    Ok(ContainerReport { ending, usage: supervisor.usage })
 }
 
-fn create(plan: &Plan, inside: &BTreeMap<String, String>, command: &[OsString]) -> Result<(), String> {
+fn create(plan: &ContainerPlan, inside: &BTreeMap<String, String>, command: &[OsString]) -> Result<(), String> {
     let (dir, variables) = (state_dir(&plan.home, plan.attempt), plan.variables(inside)?);
     let file = dir.join("variables");
     let record = Record { engine: plan.engine.clone(), name: plan.name.clone() };
@@ -186,7 +192,7 @@ impl Supervisor<'_> {
         }
     }
 
-    fn state(&self) -> Option<State> {
+    fn state(&self) -> Option<ContainerState> {
         let state = self.plan.engine.query(&["container", "inspect", "--format={{json .State}}", &self.plan.name]);
         serde_json::from_value(state.ok()?).ok()
     }

@@ -28,7 +28,7 @@ impl Lab {
             bin.display()
         );
         program(&bin.join("uv"), &uv);
-        let search = Search { path: bin.clone().into(), ..Search::default() };
+        let search = PythonSearch { path: bin.clone().into(), ..PythonSearch::default() };
         let path = format!("{}:/usr/bin:/bin", bin.display());
         // Starts the tools without the restrictions of a job, because the test is not the program `fnode`.
         program(&dir.path().join("fnode"), "shift 2; exec \"$@\"");
@@ -58,7 +58,7 @@ fn program(path: &Path, script: &str) {
 
 fn wanted(text: &str) -> EnvironmentRequest {
     EnvironmentRequest {
-        kind: Kind::Requirements,
+        kind: RecipeKind::Requirements,
         bytes: text.as_bytes().to_vec(),
         file_name: "requirements.txt".to_owned(),
         project_files: None,

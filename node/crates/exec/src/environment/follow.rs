@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::{EnvironmentError, Outcome, blocking};
+use super::{BuildResult, EnvironmentError, blocking};
 use crate::protocol::LOG_MODE;
 
 /// Time between two updates of a waiting job's log from the log of the build.
@@ -17,7 +17,7 @@ const FOLLOW_EVERY: Duration = Duration::from_millis(100);
 const LOG_COPIED_MAX: u64 = 4 << 20;
 
 /// Waits for the result of a build. Meanwhile copies the new output of the build to `to`.
-pub(super) async fn follow(mut outcome: watch::Receiver<Option<Outcome>>, from: &Path, to: &Path) -> Outcome {
+pub(super) async fn follow(mut outcome: watch::Receiver<Option<BuildResult>>, from: &Path, to: &Path) -> BuildResult {
     let mut copied = 0;
     let mut tick = tokio::time::interval(FOLLOW_EVERY);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

@@ -46,7 +46,7 @@ use self::follow::follow;
 use self::recipe::Recipe;
 use self::store::EnvironmentStore;
 use super::inventory::machine::disk_free;
-use super::inventory::python::{Interpreter, Pythons, Search, full_version};
+use super::inventory::python::{Interpreter, PythonSearch, Pythons, full_version};
 use super::protocol::Account;
 
 pub use self::error::EnvironmentError;
@@ -65,7 +65,7 @@ const BUILDS_MAX: usize = 2;
 const DISK_MIN: ByteSize = ByteSize(256 << 20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum RecipeKind {
     /// A requirements file in the format of pip.
     Requirements,
     /// `uv.lock`, `pylock.toml`, or a fully pinned requirements file.
@@ -78,7 +78,7 @@ pub enum Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EnvironmentRequest {
     /// The format of `bytes`.
-    pub kind: Kind,
+    pub kind: RecipeKind,
     pub bytes: Vec<u8>,
     /// The path of the file in the project, for example `requirements.txt`.
     pub file_name: String,
@@ -131,18 +131,18 @@ impl Environment {
     }
 }
 
-type Outcome = Result<Arc<Environment>, EnvironmentError>;
+type BuildResult = Result<Arc<Environment>, EnvironmentError>;
 
 /// All environments of this node. Clones are cheap.
 #[derive(Clone, Debug)]
 pub struct Environments {
-    inner: Arc<Inner>,
+    inner: Arc<EnvironmentsInner>,
 }
 
 #[derive(Debug)]
-struct Inner {
+struct EnvironmentsInner {
     store: EnvironmentStore,
-    search: Search,
+    search: PythonSearch,
     settings: Settings,
     table: Mutex<BuildTable>,
     builds: Semaphore,
@@ -171,7 +171,7 @@ struct BuildEntry {
 
 #[derive(Debug)]
 enum BuildState {
-    Building { outcome: watch::Receiver<Option<Outcome>>, interest: Weak<Interest> },
+    Building { outcome: watch::Receiver<Option<BuildResult>>, interest: Weak<Interest> },
     Failed { at: Instant, error: EnvironmentError },
 }
 
@@ -195,16 +195,16 @@ impl Environments {
     /// If the directory cannot be created or read.
     pub fn open(dir: &Path, fnode: &Path) -> Result<Self, EnvironmentError> {
         let python_cache = dir.join("pythons.json");
-        Self::open_with(dir, Search::of_this_process(Some(python_cache)), Settings::of_this_process(fnode))
+        Self::open_with(dir, PythonSearch::of_this_process(Some(python_cache)), Settings::of_this_process(fnode))
     }
 
-    fn open_with(dir: &Path, search: Search, settings: Settings) -> Result<Self, EnvironmentError> {
+    fn open_with(dir: &Path, search: PythonSearch, settings: Settings) -> Result<Self, EnvironmentError> {
         let store = EnvironmentStore::new(dir);
         fs::create_dir_all(dir.join("logs"))
             .and_then(|()| store.sweep())
             .map_err(|error| EnvironmentError::io(dir, &error))?;
         let (table, builds, travel) = (Mutex::default(), Semaphore::new(BUILDS_MAX), travel::Travel::default());
-        Ok(Self { inner: Arc::new(Inner { store, search, settings, table, builds, travel }) })
+        Ok(Self { inner: Arc::new(EnvironmentsInner { store, search, settings, table, builds, travel }) })
     }
 
     /// Returns the environment for `wanted`, and builds it if it does not exist yet. Returns `None` if there is nothing
@@ -311,7 +311,10 @@ impl Environments {
     }
 
     /// Joins the running build of this key, or starts a new one.
-    fn join_build(&self, build: Build) -> Result<(Arc<Interest>, watch::Receiver<Option<Outcome>>), EnvironmentError> {
+    fn join_build(
+        &self,
+        build: Build,
+    ) -> Result<(Arc<Interest>, watch::Receiver<Option<BuildResult>>), EnvironmentError> {
         let key = build.key.clone();
         let mut table = self.inner.table();
         table.forget(Instant::now());
@@ -338,7 +341,7 @@ impl Environments {
     }
 }
 
-impl Inner {
+impl EnvironmentsInner {
     fn table(&self) -> MutexGuard<'_, BuildTable> {
         // No code panics while it holds the lock, so a poisoned lock is safe to use.
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
@@ -416,7 +419,7 @@ impl Inner {
         build: Build,
         number: u64,
         place: Arc<tokio::sync::Mutex<()>>,
-        outcome: watch::Sender<Option<Outcome>>,
+        outcome: watch::Sender<Option<BuildResult>>,
     ) {
         let key = build.key.clone();
         let result = self.build(build, place).await;
@@ -436,7 +439,7 @@ impl Inner {
         let _ = outcome.send(Some(result));
     }
 
-    async fn build(self: &Arc<Self>, build: Build, place: Arc<tokio::sync::Mutex<()>>) -> Outcome {
+    async fn build(self: &Arc<Self>, build: Build, place: Arc<tokio::sync::Mutex<()>>) -> BuildResult {
         let build = Arc::new(build);
         let place = Arc::new(place.lock_owned().await);
         let _turn = self.builds.acquire().await.map_err(|_| EnvironmentError::Interrupted)?;
@@ -516,7 +519,7 @@ impl BuildTable {
     }
 
     /// Remembers failures that the packages caused. A full disk or a missing Python is not such a failure.
-    fn note_outcome(&mut self, key: &str, result: &Outcome, now: Instant) {
+    fn note_outcome(&mut self, key: &str, result: &BuildResult, now: Instant) {
         self.failures.retain(|_, (at, _)| now.duration_since(*at) < OPTIONAL_FAILURE_KEPT);
         match result {
             Err(error @ (EnvironmentError::Build { .. } | EnvironmentError::TooLong { .. })) => {

@@ -6,7 +6,7 @@ use std::fs;
 use std::io::Read;
 use std::path::{Component, Path, PathBuf};
 
-use super::{EnvironmentError, EnvironmentRequest, Kind};
+use super::{EnvironmentError, EnvironmentRequest, RecipeKind};
 
 /// Maximum size of a requirements file in bytes. The lock file of a large project has about 5 MB.
 const FILE_MAX: u64 = 16 << 20;
@@ -56,15 +56,15 @@ impl Recipe {
         })?;
         let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         match wanted.kind {
-            Kind::PyProject => from_pyproject(wanted),
-            Kind::Lock if name == "uv.lock" => from_uv_lock(wanted, file).map(Some),
-            Kind::Lock if name.starts_with("pylock.") => {
+            RecipeKind::PyProject => from_pyproject(wanted),
+            RecipeKind::Lock if name == "uv.lock" => from_uv_lock(wanted, file).map(Some),
+            RecipeKind::Lock if name.starts_with("pylock.") => {
                 Ok(Some(Self::of_one_file(Install::PyLock, file, &wanted.bytes)))
             }
-            Kind::Lock if ["poetry.lock", "Pipfile.lock", "pdm.lock"].contains(&name) => {
+            RecipeKind::Lock if ["poetry.lock", "Pipfile.lock", "pdm.lock"].contains(&name) => {
                 Err(EnvironmentError::Unsupported { file: wanted.file_name.clone() })
             }
-            Kind::Lock | Kind::Requirements => from_requirements(wanted, file),
+            RecipeKind::Lock | RecipeKind::Requirements => from_requirements(wanted, file),
         }
     }
 
@@ -127,7 +127,7 @@ fn from_requirements(wanted: &EnvironmentRequest, file: PathBuf) -> Result<Optio
         recipe.normal.insert(path.clone(), normal);
         for line in &lines {
             match classify(line) {
-                Line::Include(target) => {
+                RequirementLine::Include(target) => {
                     let target = inside(&path.parent().unwrap_or(Path::new("")).join(&target))
                         .ok_or_else(|| outside(&path, line))?;
                     if !recipe.files.contains_key(&target) && pending.iter().all(|(waiting, _)| *waiting != target) {
@@ -135,10 +135,10 @@ fn from_requirements(wanted: &EnvironmentRequest, file: PathBuf) -> Result<Optio
                         pending.push((target, bytes));
                     }
                 }
-                Line::Local => (installs, needs_tree) = (true, true),
-                Line::LocalOption => needs_tree = true,
-                Line::Package => installs = true,
-                Line::Option => {}
+                RequirementLine::Local => (installs, needs_tree) = (true, true),
+                RequirementLine::LocalOption => needs_tree = true,
+                RequirementLine::Package => installs = true,
+                RequirementLine::Option => {}
             }
         }
     }
@@ -191,7 +191,7 @@ fn from_uv_lock(wanted: &EnvironmentRequest, file: PathBuf) -> Result<Recipe, En
     Ok(recipe)
 }
 
-enum Line {
+enum RequirementLine {
     /// `-r` or `-c` with a file in the project.
     Include(PathBuf),
     /// A package in the project.
@@ -206,25 +206,29 @@ enum Line {
 
 /// Determines the type of a logical line. Absolute paths and URLs are not part of the project, so only their text is
 /// part of the key.
-fn classify(line: &str) -> Line {
+fn classify(line: &str) -> RequirementLine {
     if let Some(target) = option_value(line, &["-r", "-c"], &["--requirement", "--constraint"]) {
-        return if is_outside_project(target) { Line::Package } else { Line::Include(target.into()) };
+        return if is_outside_project(target) {
+            RequirementLine::Package
+        } else {
+            RequirementLine::Include(target.into())
+        };
     }
     if let Some(target) = option_value(line, &["-e"], &["--editable"]) {
-        return if is_outside_project(target) { Line::Package } else { Line::Local };
+        return if is_outside_project(target) { RequirementLine::Package } else { RequirementLine::Local };
     }
     if let Some(target) = option_value(line, &["-f"], &["--find-links"]) {
-        return if is_outside_project(target) { Line::Option } else { Line::LocalOption };
+        return if is_outside_project(target) { RequirementLine::Option } else { RequirementLine::LocalOption };
     }
     if line.starts_with('-') {
-        return Line::Option;
+        return RequirementLine::Option;
     }
     // The line is `name @ address ; marker`, a path with a slash, or the name of an archive file.
     let target = line.split_once(" @ ").map_or(line, |(_, target)| target).trim();
     let target = target.split([';', ' ', '[']).next().unwrap_or_default();
     let archive = [".whl", ".zip", ".tar.gz", ".tar.bz2", ".tgz"].iter().any(|end| target.ends_with(end));
     let path = target.contains('/') || archive || target.starts_with('.') || target.starts_with("file:");
-    if path && !is_outside_project(target) { Line::Local } else { Line::Package }
+    if path && !is_outside_project(target) { RequirementLine::Local } else { RequirementLine::Package }
 }
 
 /// Whether the line refers to the `foundations` package in any of its names or parts. Nodes provide this package

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn wanted(kind: Kind, file_name: &str, text: &str, project: Option<&Path>) -> EnvironmentRequest {
+fn wanted(kind: RecipeKind, file_name: &str, text: &str, project: Option<&Path>) -> EnvironmentRequest {
     EnvironmentRequest {
         kind,
         bytes: text.as_bytes().to_vec(),
@@ -15,7 +15,7 @@ fn wanted(kind: Kind, file_name: &str, text: &str, project: Option<&Path>) -> En
 }
 
 fn requirements(text: &str, project: Option<&Path>) -> Result<Option<Recipe>, EnvironmentError> {
-    Recipe::read(&wanted(Kind::Requirements, "requirements.txt", text, project))
+    Recipe::read(&wanted(RecipeKind::Requirements, "requirements.txt", text, project))
 }
 
 fn hash(recipe: &Recipe) -> blake3::Hash {
@@ -44,7 +44,7 @@ fn requirements_without_packages_need_no_environment() {
         assert_eq!(requirements(text, None), Ok(None), "{text}");
     }
     let pyproject = "[project]\nname = \"x\"\ndependencies = []\n";
-    assert_eq!(Recipe::read(&wanted(Kind::PyProject, "pyproject.toml", pyproject, None)), Ok(None));
+    assert_eq!(Recipe::read(&wanted(RecipeKind::PyProject, "pyproject.toml", pyproject, None)), Ok(None));
 }
 
 #[test]
@@ -91,16 +91,18 @@ fn includes_outside_the_project_are_rejected() {
         assert!(matches!(refused, Err(EnvironmentError::OutsideProject { .. })), "{text}: {refused:?}");
     }
     assert!(matches!(requirements("-r gone.txt", Some(dir.path())), Err(EnvironmentError::Io { .. })));
-    let absolute = wanted(Kind::Requirements, "/etc/passwd", "a", None);
+    let absolute = wanted(RecipeKind::Requirements, "/etc/passwd", "a", None);
     assert!(matches!(Recipe::read(&absolute), Err(EnvironmentError::OutsideProject { .. })));
-    let binary =
-        EnvironmentRequest { bytes: vec![0xff, 0xfe, 0], ..wanted(Kind::Requirements, "requirements.txt", "", None) };
+    let binary = EnvironmentRequest {
+        bytes: vec![0xff, 0xfe, 0],
+        ..wanted(RecipeKind::Requirements, "requirements.txt", "", None)
+    };
     assert!(matches!(Recipe::read(&binary), Err(EnvironmentError::NotText { .. })));
 }
 
 #[test]
 fn only_the_dependencies_of_a_pyproject_are_used() {
-    let read = |text: &str| Recipe::read(&wanted(Kind::PyProject, "pyproject.toml", text, None));
+    let read = |text: &str| Recipe::read(&wanted(RecipeKind::PyProject, "pyproject.toml", text, None));
     let recipe = read("[project]\nname = 'x'\nversion = '1'\ndependencies = ['numpy>=1', 'torch']\n").unwrap().unwrap();
     assert_eq!(recipe.files[Path::new("pyproject-dependencies.txt")], b"numpy>=1\ntorch\n");
     let renamed = read("[project]\nname = 'y'\ndependencies = ['numpy>=1', 'torch']\n").unwrap().unwrap();
@@ -121,7 +123,7 @@ fn only_the_dependencies_of_a_pyproject_are_used() {
 fn the_type_of_a_lock_file_depends_on_its_name() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("pyproject.toml"), "[project]\nname = 'x'\n").unwrap();
-    let read = |name: &str| Recipe::read(&wanted(Kind::Lock, name, "numpy==1.26\n", Some(dir.path())));
+    let read = |name: &str| Recipe::read(&wanted(RecipeKind::Lock, name, "numpy==1.26\n", Some(dir.path())));
     assert_eq!(read("uv.lock").unwrap().unwrap().install, Install::UvSync);
     assert_eq!(read("pylock.toml").unwrap().unwrap().install, Install::PyLock);
     assert_eq!(read("requirements.lock").unwrap().unwrap().install, Install::Requirements);
@@ -132,7 +134,8 @@ fn the_type_of_a_lock_file_depends_on_its_name() {
 fn a_layered_environment_does_not_install_the_package_that_the_node_provides() {
     let text = "numpy==1.0 # kept\nFoundations==0.1.0\ndessa_foundations>=0.1\n./dist/dessa_foundations-0.1.whl\n\
                 foundations_contrib\nfoundations-of-statistics\n";
-    let layered = EnvironmentRequest { is_layered: true, ..wanted(Kind::Requirements, "requirements.txt", text, None) };
+    let layered =
+        EnvironmentRequest { is_layered: true, ..wanted(RecipeKind::Requirements, "requirements.txt", text, None) };
     let recipe = Recipe::read(&layered).unwrap().unwrap();
     let file = String::from_utf8(recipe.files[Path::new("requirements.txt")].clone()).unwrap();
     assert_eq!(file, "numpy==1.0\nfoundations-of-statistics");

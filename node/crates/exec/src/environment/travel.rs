@@ -21,7 +21,7 @@ use tokio::sync::{OwnedMutexGuard, watch};
 use super::build::Build;
 use super::origin::{self, EnvironmentNeeds, Origin, says_offline};
 use super::store::{KEY_CHARS, PROJECT, VENV};
-use super::{EnvironmentError, Environments, Inner, blocking, copy, packages, recipe};
+use super::{EnvironmentError, Environments, EnvironmentsInner, blocking, copy, packages, recipe};
 use crate::inventory::command;
 use crate::protocol::LOG_MODE;
 
@@ -93,7 +93,7 @@ impl Drop for WaitingBuild<'_> {
 
 /// The progress of the installer.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum InstallStage {
     Creating,
     Installing,
     /// The tool is missing or does not work.
@@ -104,7 +104,7 @@ enum Stage {
 }
 
 /// The lock of the directory of a build. Blocking steps hold it, because they go on after the build was aborted.
-type Place = Arc<OwnedMutexGuard<()>>;
+type BuildLock = Arc<OwnedMutexGuard<()>>;
 
 /// Appends a line to the log of a build. An unwritable log must not stop the build.
 pub fn say(log: &Path, line: &str) {
@@ -158,9 +158,9 @@ impl Environments {
     }
 }
 
-impl Inner {
+impl EnvironmentsInner {
     /// Fills the prepared directory of `build`, and writes its origin. Returns the tool that installed the packages.
-    pub(super) async fn fill(&self, build: &Arc<Build>, place: &Place) -> Result<String, EnvironmentError> {
+    pub(super) async fn fill(&self, build: &Arc<Build>, place: &BuildLock) -> Result<String, EnvironmentError> {
         let asked = Arc::clone(build);
         let needs = blocking(move || needs(&asked)).await?;
         let copied = match &build.sharing.peers {
@@ -187,7 +187,7 @@ impl Inner {
     async fn install_or_copy(
         &self,
         build: &Arc<Build>,
-        place: &Place,
+        place: &BuildLock,
         needs: &EnvironmentNeeds,
         peers: &dyn Peers,
     ) -> Result<Option<Origin>, EnvironmentError> {
@@ -200,7 +200,7 @@ impl Inner {
             start_again(build, place).await?;
         }
         let fetched = {
-            let (stage, watched) = watch::channel(Stage::Creating);
+            let (stage, watched) = watch::channel(InstallStage::Creating);
             let own = install(build, &stage);
             let others = self.ask_if_offline(build, needs, peers, watched);
             tokio::pin!(own, others);
@@ -239,12 +239,13 @@ impl Inner {
         build: &Build,
         needs: &EnvironmentNeeds,
         peers: &dyn Peers,
-        mut stage: watch::Receiver<Stage>,
+        mut stage: watch::Receiver<InstallStage>,
     ) -> Result<Fetched, Option<String>> {
-        let has_failed = |stage: &Stage| matches!(stage, Stage::Unable | Stage::Failed { .. });
-        let _ = stage.wait_for(|stage| *stage != Stage::Creating).await;
+        let has_failed = |stage: &InstallStage| matches!(stage, InstallStage::Unable | InstallStage::Failed { .. });
+        let _ = stage.wait_for(|stage| *stage != InstallStage::Creating).await;
         let _ = tokio::time::timeout(PROBE_AFTER, stage.wait_for(has_failed)).await;
-        let needs_help = |stage: Stage| matches!(stage, Stage::Unable | Stage::Failed { is_offline: true });
+        let needs_help =
+            |stage: InstallStage| matches!(stage, InstallStage::Unable | InstallStage::Failed { is_offline: true });
         let now = *stage.borrow();
         if !needs_help(now) && !self.is_index_missing(build).await {
             // A server that the requirements name may still be out of reach.
@@ -253,7 +254,7 @@ impl Inner {
                 return Err(None);
             }
         }
-        if now != Stage::Unable && needs_help(now) {
+        if now != InstallStage::Unable && needs_help(now) {
             self.note_index(IndexState::Unreachable);
         }
         let log = Build::log_file(&build.store, &build.key);
@@ -274,18 +275,18 @@ impl Inner {
     }
 }
 
-async fn install(build: &Build, stage: &watch::Sender<Stage>) -> Result<(), EnvironmentError> {
+async fn install(build: &Build, stage: &watch::Sender<InstallStage>) -> Result<(), EnvironmentError> {
     build.create().await.inspect_err(|_| {
-        stage.send_replace(Stage::Unable);
+        stage.send_replace(InstallStage::Unable);
     })?;
-    stage.send_replace(Stage::Installing);
+    stage.send_replace(InstallStage::Installing);
     build.install().await.inspect_err(|error| {
-        stage.send_replace(Stage::Failed { is_offline: error.is_offline() });
+        stage.send_replace(InstallStage::Failed { is_offline: error.is_offline() });
     })
 }
 
 /// Removes what an attempt to fill the directory has left.
-async fn start_again(build: &Arc<Build>, place: &Place) -> Result<(), EnvironmentError> {
+async fn start_again(build: &Arc<Build>, place: &BuildLock) -> Result<(), EnvironmentError> {
     let (build, held) = (Arc::clone(build), Arc::clone(place));
     blocking(move || {
         let _held = held;
@@ -295,7 +296,7 @@ async fn start_again(build: &Arc<Build>, place: &Place) -> Result<(), Environmen
 }
 
 /// Puts a copy into the prepared directory of `build`.
-async fn restore(build: &Arc<Build>, place: &Place, fetched: Fetched) -> Result<Origin, EnvironmentError> {
+async fn restore(build: &Arc<Build>, place: &BuildLock, fetched: Fetched) -> Result<Origin, EnvironmentError> {
     let Fetched { origin, place: from, unpack } = fetched;
     let (shared, held) = (Arc::clone(build), Arc::clone(place));
     let put = move || {

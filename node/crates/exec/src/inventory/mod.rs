@@ -23,8 +23,8 @@ use proto::{ByteSize, Capacity};
 use serde::Serialize;
 
 use self::cgroup::Cgroups;
-use self::gpu::{Benchmark, GpuProcess, GpuReport, GpuUsage, Survey};
-use self::python::{Interpreter, Pythons, Search, full_version};
+use self::gpu::{Benchmark, GpuProcess, GpuReport, GpuSurvey, GpuUsage};
+use self::python::{Interpreter, PythonSearch, Pythons, full_version};
 
 /// File in the data directory with the versions of interpreters that had to be executed to find out.
 pub const PYTHON_CACHE_FILE: &str = "pythons.json";
@@ -47,8 +47,8 @@ pub struct Caps {
 pub struct Inventory {
     caps: Caps,
     data_dir: PathBuf,
-    search: Search,
-    survey: Survey,
+    search: PythonSearch,
+    survey: GpuSurvey,
 }
 
 impl Inventory {
@@ -59,8 +59,8 @@ impl Inventory {
         Self {
             caps,
             data_dir: data_dir.to_path_buf(),
-            search: Search::of_this_process(Some(data_dir.join(PYTHON_CACHE_FILE))),
-            survey: Survey::new(data_dir.join(BENCHMARK_CACHE_FILE)),
+            search: PythonSearch::of_this_process(Some(data_dir.join(PYTHON_CACHE_FILE))),
+            survey: GpuSurvey::new(data_dir.join(BENCHMARK_CACHE_FILE)),
         }
     }
 

@@ -40,10 +40,10 @@ pub struct Pythons {
     default: Option<Interpreter>,
 }
 
-/// The directories to search. [`Search::of_this_process`] reads the environment variables, and tests create their own
-/// values.
+/// The directories to search. [`PythonSearch::of_this_process`] reads the environment variables, and tests create their
+/// own values.
 #[derive(Clone, Debug, Default)]
-pub struct Search {
+pub struct PythonSearch {
     /// In the format of `PATH`.
     pub path: OsString,
     /// The root directory of pyenv. Its `shims` are skipped, and its `versions` are searched.
@@ -56,7 +56,7 @@ pub struct Search {
     pub cache: Option<PathBuf>,
 }
 
-impl Search {
+impl PythonSearch {
     /// Uses the environment variables of this process. `cache` is a file in the data directory.
     #[must_use]
     pub fn of_this_process(cache: Option<PathBuf>) -> Self {
@@ -77,7 +77,7 @@ impl Search {
     }
 }
 
-impl Search {
+impl PythonSearch {
     /// The same directories, without those that other users of this machine cannot access.
     #[must_use]
     pub fn for_other_users(&self) -> Self {
@@ -103,7 +103,7 @@ impl Pythons {
     /// Searches for interpreters in `PATH`, then in pyenv's versions, and then in uv's versions. Executes at most one
     /// of them: a plain `python3` whose links do not contain its version. It can be called repeatedly.
     #[must_use]
-    pub fn find(search: &Search) -> Self {
+    pub fn find(search: &PythonSearch) -> Self {
         let mut found = Self::default();
         let shims = search.pyenv_root.as_ref().map(|root| root.join("shims"));
         for dir in env::split_paths(&search.path).take(PLACES_MAX) {
@@ -225,7 +225,7 @@ fn is_executable(path: &Path) -> bool {
 }
 
 /// Examines a plain `python3`. Its links usually end at a name that contains the version.
-fn plain_python(path: &Path, search: &Search) -> Option<Interpreter> {
+fn plain_python(path: &Path, search: &PythonSearch) -> Option<Interpreter> {
     if !is_executable(path) {
         return None;
     }
@@ -247,7 +247,7 @@ fn minor_of(full: &str) -> Option<String> {
 }
 
 /// Finds the `python3` that pyenv's shims would start, without executing them.
-fn pyenv_default(search: &Search) -> Option<Interpreter> {
+fn pyenv_default(search: &PythonSearch) -> Option<Interpreter> {
     let root = search.pyenv_root.as_ref()?;
     let names = match &search.pyenv_version {
         Some(version) => version.replace(':', "\n"),
@@ -296,7 +296,7 @@ mod tests {
         fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
     }
 
-    fn machine(dir: &Path) -> Search {
+    fn machine(dir: &Path) -> PythonSearch {
         program(&dir.join("usr/bin/python3.11"), "");
         program(&dir.join("usr/bin/python3.11-config"), "");
         fs::write(dir.join("usr/bin/python3.5"), "not executable").unwrap();
@@ -311,7 +311,12 @@ mod tests {
         program(&dir.join("pyenv/shims/python3.7"), "#!/bin/sh\nexit 1\n");
         program(&dir.join("uv/cpython-3.13.0-linux-x86_64-gnu/bin/python3.13"), "");
         let path = env::join_paths([dir.join("pyenv/shims"), dir.join("usr/bin")]).unwrap();
-        Search { path, pyenv_root: Some(dir.join("pyenv")), uv_root: Some(dir.join("uv")), ..Search::default() }
+        PythonSearch {
+            path,
+            pyenv_root: Some(dir.join("pyenv")),
+            uv_root: Some(dir.join("uv")),
+            ..PythonSearch::default()
+        }
     }
 
     #[test]
@@ -359,7 +364,8 @@ mod tests {
         assert_eq!(full_version(&python, Some(&cache)).as_deref(), Some("3.14.10"));
         fs::write(&cache, "{torn").unwrap();
         assert_eq!(full_version(&python, Some(&cache)).as_deref(), Some("3.14.10"));
-        let search = Search { path: dir.path().join("bin").into(), cache: Some(cache), ..Search::default() };
+        let search =
+            PythonSearch { path: dir.path().join("bin").into(), cache: Some(cache), ..PythonSearch::default() };
         assert_eq!(Pythons::find(&search).get("").unwrap().version, "3.14");
     }
 
@@ -367,7 +373,7 @@ mod tests {
     fn a_program_that_is_only_named_python_is_not_offered() {
         let dir = tempfile::tempdir().unwrap();
         program(&dir.path().join("python3"), "#!/bin/sh\necho hello\n");
-        let search = Search { path: dir.path().into(), ..Search::default() };
+        let search = PythonSearch { path: dir.path().into(), ..PythonSearch::default() };
         assert_eq!(Pythons::find(&search), Pythons::default());
     }
 

@@ -43,20 +43,20 @@ pub struct Presence {
     input: InputDevices,
     terminals: Terminals,
     searched_at: Instant,
-    gpu: Arc<Shared>,
-    session: Arc<Shared>,
+    gpu: Arc<SourceState>,
+    session: Arc<SourceState>,
 }
 
 /// What the thread of a slow source has found last. The thread ends when this is dropped.
 #[derive(Default)]
-struct Shared {
+struct SourceState {
     is_readable: AtomicBool,
     is_active: AtomicBool,
     /// Whether jobs would be paused now. Otherwise, the thread asks less often.
     is_urgent: AtomicBool,
 }
 
-impl Shared {
+impl SourceState {
     /// Starts a thread that calls the function that `open` returns. Its result is `None` while the source is not readable.
     fn watch<F: FnMut() -> Option<bool>>(open: impl FnOnce() -> Option<F> + Send + 'static) -> Arc<Self> {
         const EVERY: Duration = Duration::from_millis(500);
@@ -96,8 +96,8 @@ impl Presence {
         Self {
             terminals: Terminals::open(&root, &owners),
             searched_at: Instant::now(),
-            gpu: Shared::watch(move || gpu::open(of_gpu)),
-            session: Shared::watch(move || uses_logind.then_some(logind::is_active)),
+            gpu: SourceState::watch(move || gpu::open(of_gpu)),
+            session: SourceState::watch(move || uses_logind.then_some(logind::is_active)),
             input,
             owners,
             root,

@@ -24,7 +24,7 @@ use super::spawn::{ProcessMarks, Spawner, system};
 use super::sys;
 use super::tags::Tags;
 use super::waiting::WaitingOrders;
-use super::warm::{ReusableProcess, Start, WarmStarts};
+use super::warm::{ReusableProcess, StartMode, WarmStarts};
 use crate::process::{ProcessRow, ProcessTable, raw_pid, signal};
 use crate::protocol::{AttemptStatus, Ended, Event, JobOrder, StartOrder, Started};
 
@@ -41,7 +41,7 @@ const WAITING_MAX: usize = LIVE_MAX;
 const ENDED_MAX: usize = 200_000;
 
 /// The table of attempts.
-pub(super) struct Attempts {
+pub(super) struct AttemptTable {
     spawner: Spawner,
     cgroups: Option<Cgroups>,
     cleaner: Cleaner,
@@ -55,8 +55,8 @@ pub(super) struct Attempts {
     draining: BTreeSet<AttemptId>,
     ended: BTreeMap<AttemptId, Ended>,
     timers: BTreeSet<(Instant, AttemptId)>,
-    /// Attempts to stop in the next [`Attempts::settle`]. They are signalled together, so one walk through `/proc` is
-    /// enough.
+    /// Attempts to stop in the next [`AttemptTable::settle`]. They are signalled together, so one walk through `/proc`
+    /// is enough.
     stopping: BTreeSet<AttemptId>,
     pauses: pauses::Pauses,
     orphans: Orphans,
@@ -69,7 +69,7 @@ pub(super) struct Attempts {
     shutting_down: bool,
 }
 
-impl Attempts {
+impl AttemptTable {
     /// Creates an empty table with the endings `ended` of the previous runner.
     pub(super) fn new(spawner: Spawner, cgroups: Option<Cgroups>, tags: Tags, ended: Vec<Ended>) -> Self {
         Self {
@@ -136,7 +136,7 @@ impl Attempts {
         all
     }
 
-    /// The time of the next call of [`Attempts::on_time`].
+    /// The time of the next call of [`AttemptTable::on_time`].
     pub(super) fn next_due(&self) -> Option<Instant> {
         let timer = self.timers.first().map(|&(at, _)| at);
         [timer, self.watchdog.due(), self.warm.next_due(), self.reuse.next_due(), self.pauses.until]
@@ -165,7 +165,7 @@ impl Attempts {
         }
     }
 
-    /// Begins to stop an attempt. The next call of [`Attempts::settle`] sends SIGTERM.
+    /// Begins to stop an attempt. The next call of [`AttemptTable::settle`] sends SIGTERM.
     pub(super) fn stop(&mut self, id: AttemptId, grace: Duration, now: Instant) {
         if let Some(ended) = self.ended.get(&id) {
             self.is_urgent = true;
@@ -311,8 +311,8 @@ impl Attempts {
         }
         let may_wait = !self.shutting_down && self.waiting.len() < WAITING_MAX;
         let start =
-            if may_wait { self.warm.choose(&order, &mut self.spawner, &mut self.tags, now) } else { Start::Cold };
-        if let Start::Later(key) = start {
+            if may_wait { self.warm.choose(&order, &mut self.spawner, &mut self.tags, now) } else { StartMode::Cold };
+        if let StartMode::Later(key) = start {
             self.waiting.hold(order, key);
         } else if let Err(failure) = self.try_start(&order, &start, now) {
             self.refuse(order.start.attempt, failure);
@@ -336,7 +336,7 @@ impl Attempts {
     fn try_start(
         &mut self,
         JobOrder { start: order, rights }: &JobOrder,
-        start: &Start<'_>,
+        start: &StartMode<'_>,
         now: Instant,
     ) -> Result<(), StartFailure> {
         self.check_room()?;
@@ -345,7 +345,7 @@ impl Attempts {
         let place =
             ProcessMarks { tag: self.tags.next(), cgroup: cgroup.as_ref().map(Cgroup::procs), server_socket: None };
         let tag = place.tag;
-        let warm = if let Start::Warm(plan) = start { self.warm.start(plan, place, now) } else { None };
+        let warm = if let StartMode::Warm(plan) = start { self.warm.start(plan, place, now) } else { None };
         let (warm, reusable) = warm.unzip();
         let spawned = warm.map_or_else(|| self.spawner.spawn(order, rights, place), Ok);
         let is_used = spawned.as_ref().is_ok_and(|spawned| spawned.is_in_cgroup);

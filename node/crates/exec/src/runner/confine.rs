@@ -19,7 +19,7 @@ use std::process::{Command, Stdio};
 use libc::{c_int, c_ulong};
 use rustix::fs::{CWD, Mode, OFlags, StatVfsMountFlags, fstatvfs, openat};
 
-use super::launch::Step;
+use super::launch::LaunchStep;
 use super::log::note;
 use crate::protocol::JOBS_DIR;
 
@@ -51,9 +51,9 @@ struct Ruleset {
 pub(super) struct Confinement {
     ruleset: Option<OwnedFd>,
     /// Protects the runner if there is no ruleset.
-    filter: Option<Filter>,
+    filter: Option<SyscallFilter>,
     /// Prevents changes of tags. Jobs with a cgroup need it, too: the tag also decides about their rights.
-    tag_lock: Filter,
+    tag_lock: SyscallFilter,
     view: Option<View>,
     /// The view for jobs of other users. For them, the data directory may be inside a directory that they cannot enter
     /// (`/root`).
@@ -111,16 +111,16 @@ impl Confinement {
 
     fn with(view: Option<View>, view_of_others: Option<View>) -> Self {
         let ruleset = signal_scope().ok();
-        let filter = if ruleset.is_none() { Some(Filter::sparing(std::process::id())) } else { None };
+        let filter = if ruleset.is_none() { Some(SyscallFilter::sparing(std::process::id())) } else { None };
         let is_without_privileges = !rustix::process::geteuid().is_root() && view.is_none();
-        Self { ruleset, filter, tag_lock: Filter::locking_tags(), view, view_of_others, is_without_privileges }
+        Self { ruleset, filter, tag_lock: SyscallFilter::locking_tags(), view, view_of_others, is_without_privileges }
     }
 
     /// The restrictions for kernels without Landlock's signal scope. They protect the process `pid`.
     #[cfg(test)]
     pub(super) fn by_filter(pid: u32) -> Self {
-        let filter = Some(Filter::sparing(pid));
-        Self { filter, tag_lock: Filter::locking_tags(), is_without_privileges: true, ..Self::default() }
+        let filter = Some(SyscallFilter::sparing(pid));
+        Self { filter, tag_lock: SyscallFilter::locking_tags(), is_without_privileges: true, ..Self::default() }
     }
 
     /// Whether each job gets a Landlock domain of its own.
@@ -130,28 +130,36 @@ impl Confinement {
 
     /// Applies the restrictions to the calling process. It runs between clone and exec, so it may only make system
     /// calls.
-    pub(super) fn enter(&self, is_other_user: bool, may_signal: bool, keeps_tag: bool) -> Result<(), (Step, c_int)> {
+    pub(super) fn enter(
+        &self,
+        is_other_user: bool,
+        may_signal: bool,
+        keeps_tag: bool,
+    ) -> Result<(), (LaunchStep, c_int)> {
         // SAFETY: these are system calls with descriptors that `self` keeps open. They do not write to memory.
         #[expect(unsafe_code, reason = "runs between clone and exec, where only system calls are allowed")]
         unsafe {
             let check = |step, result: i64| if result < 0 { Err((step, *libc::__errno_location())) } else { Ok(()) };
             if let Some(view) = if is_other_user { &self.view_of_others } else { &self.view } {
                 if let Some(user) = &view.user {
-                    check(Step::View, libc::setns(user.as_raw_fd(), libc::CLONE_NEWUSER).into())?;
+                    check(LaunchStep::View, libc::setns(user.as_raw_fd(), libc::CLONE_NEWUSER).into())?;
                 }
-                check(Step::View, libc::setns(view.mounts.as_raw_fd(), libc::CLONE_NEWNS).into())?;
+                check(LaunchStep::View, libc::setns(view.mounts.as_raw_fd(), libc::CLONE_NEWNS).into())?;
             }
             if may_signal {
                 return Ok(());
             }
             if self.is_without_privileges {
-                check(Step::Confinement, libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0).into())?;
+                check(LaunchStep::Confinement, libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0).into())?;
             }
             if let Some(ruleset) = &self.ruleset {
-                check(Step::Confinement, libc::syscall(libc::SYS_landlock_restrict_self, ruleset.as_raw_fd(), 0))?;
+                check(
+                    LaunchStep::Confinement,
+                    libc::syscall(libc::SYS_landlock_restrict_self, ruleset.as_raw_fd(), 0),
+                )?;
             }
             let tag_lock = Some(&self.tag_lock).filter(|lock| keeps_tag && !lock.0.is_empty());
-            for Filter(rules) in self.filter.iter().chain(tag_lock) {
+            for SyscallFilter(rules) in self.filter.iter().chain(tag_lock) {
                 let program = libc::sock_fprog { len: rules.len() as u16, filter: rules.as_ptr().cast_mut() };
                 // Errors are ignored. If the kernel has no filters, the job runs without them.
                 libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, 0, &raw const program);
@@ -163,7 +171,7 @@ impl Confinement {
 
 /// A system call filter (seccomp). Child processes inherit it, and no process can remove it.
 #[derive(Default)]
-struct Filter(Vec<libc::sock_filter>);
+struct SyscallFilter(Vec<libc::sock_filter>);
 
 /// Offsets in `struct seccomp_data`. Each argument consists of two halves, the lower half first.
 const NUMBER: u32 = 0;
@@ -200,7 +208,7 @@ fn call(number: libc::c_long, then: u8, otherwise: u8) -> libc::sock_filter {
     equals(number as u32, then, otherwise)
 }
 
-impl Filter {
+impl SyscallFilter {
     /// Creates a filter that prevents changes of the limit on file locks, which contains the tag of the job. Reading
     /// the limit is allowed.
     fn locking_tags() -> Self {

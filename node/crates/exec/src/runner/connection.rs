@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 
 use serde::Serialize;
 
-use crate::protocol::{FRAME_MAX, Frame, HANDSHAKE_MAX, ProtocolError, put_frame, take_frame};
+use crate::protocol::{BufferedFrame, FRAME_MAX, HANDSHAKE_MAX, ProtocolError, put_frame, take_frame};
 
 /// Number of bytes per read. A larger buffer is released when it is empty.
 const CHUNK: usize = 64 << 10;
@@ -67,7 +67,7 @@ impl Connection {
     /// Passes every complete frame to `take`, oldest first. Stops at the first error.
     pub(super) fn frames<T>(
         &mut self,
-        mut take: impl FnMut(Frame<'_>, Option<u16>) -> Result<T, ProtocolError>,
+        mut take: impl FnMut(BufferedFrame<'_>, Option<u16>) -> Result<T, ProtocolError>,
     ) -> Result<Vec<T>, ConnectionError> {
         let max = if self.version.is_some() { FRAME_MAX } else { HANDSHAKE_MAX };
         let (mut messages, mut used) = (Vec::new(), 0);

@@ -20,14 +20,14 @@ pub(super) const LINGER: Duration = Duration::from_secs(10);
 pub(super) struct Daemon {
     /// Whether the runner may restart the daemon.
     respawn: bool,
-    state: State,
+    state: DaemonState,
     backoff: Duration,
     /// The process number of the daemon, if this runner started it and it is alive.
     child: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum DaemonState {
     /// No daemon has connected yet.
     Awaited {
         since: Instant,
@@ -59,25 +59,25 @@ impl Daemon {
     /// The state after a daemon has started this runner and will connect soon. `respawn` says whether the runner may
     /// restart it.
     pub(super) fn awaited(now: Instant, respawn: bool) -> Self {
-        Self { respawn, state: State::Awaited { since: now }, backoff: BACKOFF_MIN, child: None }
+        Self { respawn, state: DaemonState::Awaited { since: now }, backoff: BACKOFF_MIN, child: None }
     }
 
     pub(super) fn on_connected(&mut self, now: Instant) {
-        self.state = State::Connected { since: now };
+        self.state = DaemonState::Connected { since: now };
     }
 
     /// The daemon announced that it exits on purpose.
     pub(super) fn on_goodbye(&mut self) {
-        self.state = State::SaidGoodbye;
+        self.state = DaemonState::SaidGoodbye;
     }
 
     /// The connection to the daemon ended.
     pub(super) fn on_disconnected(&mut self, now: Instant) {
-        if let State::Connected { since } = self.state {
+        if let DaemonState::Connected { since } = self.state {
             if now.duration_since(since) >= HEALTHY_AFTER {
                 self.backoff = BACKOFF_MIN;
             }
-            self.state = State::Lost { since: now, next_try: now + self.backoff };
+            self.state = DaemonState::Lost { since: now, next_try: now + self.backoff };
         }
     }
 
@@ -85,8 +85,8 @@ impl Daemon {
     pub(super) fn on_respawned(&mut self, now: Instant, child: Option<u32>) {
         self.child = child;
         self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
-        if let State::Lost { since, .. } = self.state {
-            self.state = State::Lost { since, next_try: now + self.backoff };
+        if let DaemonState::Lost { since, .. } = self.state {
+            self.state = DaemonState::Lost { since, next_try: now + self.backoff };
         }
     }
 
@@ -96,8 +96,8 @@ impl Daemon {
             return false;
         }
         self.child = None;
-        if let State::Lost { since, .. } = self.state {
-            self.state = State::Lost { since, next_try: now + self.backoff };
+        if let DaemonState::Lost { since, .. } = self.state {
+            self.state = DaemonState::Lost { since, next_try: now + self.backoff };
         }
         true
     }
@@ -115,14 +115,14 @@ impl Daemon {
             end => NextAction::Wait(Some(end)),
         };
         match self.state {
-            State::Connected { .. } => NextAction::Wait(None),
-            State::SaidGoodbye if busy => NextAction::Wait(None),
-            State::SaidGoodbye => NextAction::Exit,
-            State::Awaited { since } => linger(since),
-            State::Lost { since, .. } if !self.respawn => linger(since),
-            State::Lost { .. } if self.child.is_some() => NextAction::Wait(None),
-            State::Lost { next_try, .. } if now >= next_try => NextAction::Respawn,
-            State::Lost { next_try, .. } => NextAction::Wait(Some(next_try)),
+            DaemonState::Connected { .. } => NextAction::Wait(None),
+            DaemonState::SaidGoodbye if busy => NextAction::Wait(None),
+            DaemonState::SaidGoodbye => NextAction::Exit,
+            DaemonState::Awaited { since } => linger(since),
+            DaemonState::Lost { since, .. } if !self.respawn => linger(since),
+            DaemonState::Lost { .. } if self.child.is_some() => NextAction::Wait(None),
+            DaemonState::Lost { next_try, .. } if now >= next_try => NextAction::Respawn,
+            DaemonState::Lost { next_try, .. } => NextAction::Wait(Some(next_try)),
         }
     }
 }

@@ -42,7 +42,7 @@ pub(super) struct Launch<'a> {
 
 /// The step between fork and exec that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum LaunchStep {
     /// The system could not create the process.
     Fork,
     Group,
@@ -68,7 +68,7 @@ pub(super) struct Launched {
 pub(super) struct Stack(Box<[u8]>);
 
 /// The same data as [`Launch`], as plain numbers and pointers for the child.
-struct Plan<'a> {
+struct RawLaunch<'a> {
     programs: &'a [*const c_char],
     arguments: *const *const c_char,
     environment: *const *const c_char,
@@ -81,7 +81,7 @@ struct Plan<'a> {
     may_signal: bool,
     account: Option<&'a Account>,
     is_in_cgroup: bool,
-    failure: Option<(Step, c_int)>,
+    failure: Option<(LaunchStep, c_int)>,
 }
 
 impl Stack {
@@ -97,13 +97,13 @@ impl Stack {
 }
 
 /// Starts the process. Returns as soon as its program is loaded.
-pub(super) fn launch(stack: &mut Stack, launch: &Launch<'_>) -> Result<Launched, (Step, io::Error)> {
+pub(super) fn launch(stack: &mut Stack, launch: &Launch<'_>) -> Result<Launched, (LaunchStep, io::Error)> {
     let pointers = |texts: &[CString]| -> Vec<*const c_char> {
         texts.iter().map(|text| text.as_ptr()).chain([std::ptr::null()]).collect()
     };
     let (arguments, environment) = (pointers(launch.arguments), pointers(launch.environment));
     let programs: Vec<_> = launch.programs.iter().map(|program| program.as_ptr()).collect();
-    let mut plan = Plan {
+    let mut plan = RawLaunch {
         programs: &programs,
         arguments: arguments.as_ptr(),
         environment: environment.as_ptr(),
@@ -138,7 +138,7 @@ pub(super) fn launch(stack: &mut Stack, launch: &Launch<'_>) -> Result<Launched,
         (pid, error)
     };
     match (u32::try_from(pid), plan.failure) {
-        (Err(_), _) => Err((Step::Fork, error)),
+        (Err(_), _) => Err((LaunchStep::Fork, error)),
         (Ok(_), Some((step, errno))) => Err((step, io::Error::from_raw_os_error(errno))),
         (Ok(pid), None) => Ok(Launched { pid, is_in_cgroup: plan.is_in_cgroup }),
     }
@@ -146,33 +146,33 @@ pub(super) fn launch(stack: &mut Stack, launch: &Launch<'_>) -> Result<Launched,
 
 /// The main function of the child.
 extern "C" fn child(plan: *mut c_void) -> c_int {
-    // SAFETY: `launch` passes a pointer to its own `Plan`, and waits until the child no longer uses it.
+    // SAFETY: `launch` passes a pointer to its own `RawLaunch`, and waits until the child no longer uses it.
     #[expect(unsafe_code, reason = "the only way to hand something to a cloned process")]
     unsafe {
-        let plan = &mut *plan.cast::<Plan<'_>>();
+        let plan = &mut *plan.cast::<RawLaunch<'_>>();
         plan.failure = Some(become_program(plan));
         libc::_exit(127)
     }
 }
 
 /// Executes the program of `plan`. Returns only if a step fails.
-fn become_program(plan: &mut Plan<'_>) -> (Step, c_int) {
+fn become_program(plan: &mut RawLaunch<'_>) -> (LaunchStep, c_int) {
     // SAFETY: all calls are system calls with valid pointers from `plan`. None of them allocates memory or takes a
     // lock. The user is changed with direct system calls, because glibc's functions would signal the other threads of
     // the runner.
     #[expect(unsafe_code, reason = "runs between clone and exec, where only system calls are allowed")]
     unsafe {
         let check =
-            |step: Step, result: c_int| if result < 0 { Err((step, *libc::__errno_location())) } else { Ok(()) };
-        let mut steps = || -> Result<(), (Step, c_int)> {
+            |step: LaunchStep, result: c_int| if result < 0 { Err((step, *libc::__errno_location())) } else { Ok(()) };
+        let mut steps = || -> Result<(), (LaunchStep, c_int)> {
             for signal in STANDARD_SIGNALS {
                 let mut action = std::mem::zeroed::<libc::sigaction>();
                 action.sa_sigaction = libc::SIG_DFL;
                 libc::sigaction(signal, &raw const action, std::ptr::null_mut());
             }
-            check(Step::Group, libc::setpgid(0, 0))?;
-            check(Step::Outputs, libc::dup2(plan.stdout, libc::STDOUT_FILENO))?;
-            check(Step::Outputs, libc::dup2(plan.stderr, libc::STDERR_FILENO))?;
+            check(LaunchStep::Group, libc::setpgid(0, 0))?;
+            check(LaunchStep::Outputs, libc::dup2(plan.stdout, libc::STDOUT_FILENO))?;
+            check(LaunchStep::Outputs, libc::dup2(plan.stderr, libc::STDERR_FILENO))?;
             // The program that started the node may have left files open. Kernels before 5.11 ignore this call.
             libc::syscall(libc::SYS_close_range, 3, libc::c_uint::MAX, libc::CLOSE_RANGE_CLOEXEC);
             if let Some(group) = plan.cgroup {
@@ -182,17 +182,17 @@ fn become_program(plan: &mut Plan<'_>) -> (Step, c_int) {
             }
             if let Some(tag) = plan.tag {
                 let limit = libc::rlimit { rlim_cur: tag, rlim_max: tag };
-                check(Step::Limits, libc::setrlimit(libc::RLIMIT_LOCKS, &raw const limit))?;
+                check(LaunchStep::Limits, libc::setrlimit(libc::RLIMIT_LOCKS, &raw const limit))?;
             }
             plan.confinement.enter(plan.account.is_some(), plan.may_signal, plan.tag.is_some())?;
             if let Some(account) = plan.account {
                 let (groups, user, group) = (&account.groups, account.uid, account.gid);
-                let set = |result: i64| check(Step::User, if result < 0 { -1 } else { 0 });
+                let set = |result: i64| check(LaunchStep::User, if result < 0 { -1 } else { 0 });
                 set(libc::syscall(libc::SYS_setgroups, groups.len(), groups.as_ptr()))?;
                 set(libc::syscall(libc::SYS_setresgid, group, group, group))?;
                 set(libc::syscall(libc::SYS_setresuid, user, user, user))?;
             }
-            check(Step::Directory, libc::chdir(plan.directory))?;
+            check(LaunchStep::Directory, libc::chdir(plan.directory))?;
             let mut none = std::mem::zeroed::<libc::sigset_t>();
             libc::sigemptyset(&raw mut none);
             libc::sigprocmask(libc::SIG_SETMASK, &raw const none, std::ptr::null_mut());
@@ -202,11 +202,11 @@ fn become_program(plan: &mut Plan<'_>) -> (Step, c_int) {
                     break;
                 }
             }
-            Err((Step::Program, *libc::__errno_location()))
+            Err((LaunchStep::Program, *libc::__errno_location()))
         };
         match steps() {
             Err(failure) => failure,
-            Ok(()) => (Step::Program, libc::ENOEXEC),
+            Ok(()) => (LaunchStep::Program, libc::ENOEXEC),
         }
     }
 }

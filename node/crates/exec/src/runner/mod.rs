@@ -42,7 +42,7 @@ use std::process::ExitCode;
 use proto::AttemptId;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use self::attempts::Attempts;
+use self::attempts::AttemptTable;
 use self::cgroup::Cgroups;
 use self::confine::Confinement;
 pub(crate) use self::confined::start_confined;
@@ -51,7 +51,7 @@ pub use self::install::{INSTALL_COMMAND, InstallOrder, install_main};
 use self::log::note;
 pub(crate) use self::memory::{OomCount, beyond, proportional_bytes, resident_bytes};
 use self::respawn::DaemonCommand;
-use self::serve::Server;
+use self::serve::RunnerServer;
 use self::spawn::Spawner;
 use self::sys::Signals;
 pub(crate) use self::sys::lock_limit;
@@ -177,8 +177,8 @@ fn run(args: Args) -> Result<(), RunnerFailure> {
     note(format_args!("runner {} of fnode {}", record.process.pid, env!("CARGO_PKG_VERSION")));
     let respawns = std::env::var_os(RESPAWN_VARIABLE).is_none_or(|value| value != "0");
     let daemon = DaemonCommand::new(if respawns { args.daemon } else { Vec::new() }, files.clone());
-    let attempts = Attempts::new(spawner, cgroups, tags, ended);
-    let mut server = Server::new((signals, listener), attempts, record, daemon);
+    let attempts = AttemptTable::new(spawner, cgroups, tags, ended);
+    let mut server = RunnerServer::new((signals, listener), attempts, record, daemon);
     // Returns the memory of code that only the startup needed, such as the command line parser. A failure is harmless.
     let _ = crate::footprint::discard_program_pages();
     crate::footprint::reset_peak_memory();
@@ -228,7 +228,7 @@ fn listen(files: &RunnerFiles) -> io::Result<UnixListener> {
 }
 
 /// Saves the results that the next runner needs, and removes all other files.
-fn finish(files: &RunnerFiles, server: &Server) {
+fn finish(files: &RunnerFiles, server: &RunnerServer) {
     let left = server.attempts.unconfirmed();
     note(format_args!("exits; {} results are saved for the next runner", left.len()));
     if let Err(error) = endings::save(&files.endings(), left) {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use proto::AttemptId;
 use rustix::process::Signal;
 
-use super::{Attempts, Phase, read_table, signal_group};
+use super::{AttemptTable, Phase, read_table, signal_group};
 use crate::process::{read_row, signal};
 use crate::protocol::ProcessId;
 use crate::runner::log::note;
@@ -62,7 +62,7 @@ impl Drop for Guard {
     }
 }
 
-impl Attempts {
+impl AttemptTable {
     /// Pauses exactly the attempts `ids`, for at most `lease`.
     pub(in crate::runner) fn pause(&mut self, ids: &[AttemptId], lease: Duration, now: Instant) {
         let runs = |id: &AttemptId| self.live.get(id).is_some_and(|it| it.phase == Phase::Running && it.exit.is_none());

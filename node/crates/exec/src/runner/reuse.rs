@@ -10,14 +10,14 @@ use proto::AttemptId;
 use proto::job::Usage;
 use rustix::process::Signal;
 
-use super::{Attempt, Attempts, Cgroup, Phase};
+use super::{Attempt, AttemptTable, Cgroup, Phase};
 use crate::process::{TICKS_PER_SECOND, read_row, signal};
 use crate::protocol::{JobOrder, Started};
 use crate::runner::log::unix_ms;
 use crate::runner::memory::{peak_bytes, resident_bytes};
 use crate::runner::sys::Reaped;
 use crate::runner::tags::kill_tagged;
-use crate::runner::warm::{Plan, ReusableProcess};
+use crate::runner::warm::{ReusableProcess, WarmPlan};
 
 /// Maximum time between two jobs of a process. No CPU or memory is reserved for it meanwhile.
 const IDLE_MAX: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ impl Reuse {
         // The job may need the memory that an idle process still holds.
         self.kill_idle(|idle| idle.reusable.group != order.start.attempt.job.group);
         self.next_due()?;
-        let plan = Plan::of(order).ok()?;
+        let plan = WarmPlan::of(order).ok()?;
         let at = self.idle.iter().position(|idle| idle.until.is_some() && idle.reusable.fits(&plan))?;
         let process = self.idle[at].reusable.process;
         // Somebody may have suspended the process while it waited.
@@ -85,7 +85,7 @@ impl Reuse {
     }
 }
 
-impl Attempts {
+impl AttemptTable {
     /// The sockets of servers and reusable processes, on which the event loop must wait.
     pub(in crate::runner) fn warm_sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         self.warm.sockets().chain(self.reuse.busy.values().map(ReusableProcess::as_fd))

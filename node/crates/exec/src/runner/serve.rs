@@ -1,5 +1,5 @@
-//! The event loop of the runner. It handles signals, connections and timers. It blocks only in [`Server::turn`], and
-//! all handlers return immediately.
+//! The event loop of the runner. It handles signals, connections and timers. It blocks only in [`RunnerServer::turn`],
+//! and all handlers return immediately.
 
 use std::io;
 use std::os::fd::AsFd as _;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use super::attempts::Attempts;
+use super::attempts::AttemptTable;
 use super::connection::{Connection, ConnectionError};
 use super::daemon::{Daemon, NextAction};
 use super::files::RunnerRecord;
@@ -27,10 +27,10 @@ const PENDING_MAX: usize = 8;
 const EVENT_DELAY: Duration = Duration::from_millis(2);
 
 /// The state of the event loop.
-pub(super) struct Server {
+pub(super) struct RunnerServer {
     pub(super) signals: Signals,
     pub(super) listener: UnixListener,
-    pub(super) attempts: Attempts,
+    pub(super) attempts: AttemptTable,
     pub(super) record: RunnerRecord,
     pub(super) command: DaemonCommand,
     pub(super) daemon: Daemon,
@@ -54,11 +54,11 @@ struct Ready {
     warm: bool,
 }
 
-impl Server {
+impl RunnerServer {
     /// Creates a server that does not listen yet.
     pub(super) fn new(
         (signals, listener): (Signals, UnixListener),
-        attempts: Attempts,
+        attempts: AttemptTable,
         record: RunnerRecord,
         command: DaemonCommand,
     ) -> Self {

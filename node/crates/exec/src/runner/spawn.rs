@@ -14,7 +14,7 @@ use rustix::fs::{Access, FallocateFlags, access, fallocate};
 use rustix::io::Errno;
 
 use super::confine::Confinement;
-use super::launch::{Launch, Stack, Step, launch};
+use super::launch::{Launch, LaunchStep, Stack, launch};
 use crate::process::{now_ticks, read_row};
 use crate::protocol::{Account, LOG_MODE, MARKER, Output, ProcessId, Rights, StartOrder, TEXT_MAX};
 
@@ -225,9 +225,9 @@ fn find_programs(order: &StartOrder) -> Result<Vec<PathBuf>, StartFailure> {
     for directory in directories.split(':') {
         let program = order.cwd.join(directory).join(name);
         match judge(&program) {
-            Candidate::Executable => found.push(program),
-            Candidate::NotExecutable => not_executable = true,
-            Candidate::Absent => {}
+            ProgramStatus::Executable => found.push(program),
+            ProgramStatus::NotExecutable => not_executable = true,
+            ProgramStatus::Absent => {}
         }
     }
     match found.is_empty() {
@@ -237,19 +237,19 @@ fn find_programs(order: &StartOrder) -> Result<Vec<PathBuf>, StartFailure> {
     }
 }
 
-enum Candidate {
+enum ProgramStatus {
     Executable,
     NotExecutable,
     Absent,
 }
 
-fn judge(program: &Path) -> Candidate {
+fn judge(program: &Path) -> ProgramStatus {
     match access(program, Access::EXEC_OK) {
-        Ok(()) if program.is_file() => Candidate::Executable,
+        Ok(()) if program.is_file() => ProgramStatus::Executable,
         // `EACCES` can also mean that a directory in the path may not be searched. Shells report "not executable" in
         // this case too.
-        Ok(()) | Err(Errno::ACCESS) => Candidate::NotExecutable,
-        Err(_) => Candidate::Absent,
+        Ok(()) | Err(Errno::ACCESS) => ProgramStatus::NotExecutable,
+        Err(_) => ProgramStatus::Absent,
     }
 }
 
@@ -277,16 +277,16 @@ fn open_log(path: &Path, owner: Option<&Account>) -> Result<File, StartFailure> 
 }
 
 /// The reason why the process did not start although the program was found.
-fn explain(step: Step, error: &io::Error, order: &StartOrder) -> StartFailure {
+fn explain(step: LaunchStep, error: &io::Error, order: &StartOrder) -> StartFailure {
     let name = cut(&order.command[0]);
     let what = match step {
-        Step::Program => None,
-        Step::Directory if !order.cwd.is_dir() => None,
-        Step::Directory => Some("its user cannot enter its directory"),
-        Step::Fork => Some("the system cannot create a process"),
-        Step::Group | Step::Outputs | Step::Limits => Some("its process cannot be set up"),
-        Step::View | Step::Confinement => Some("it cannot be isolated"),
-        Step::User => Some("it cannot become its user"),
+        LaunchStep::Program => None,
+        LaunchStep::Directory if !order.cwd.is_dir() => None,
+        LaunchStep::Directory => Some("its user cannot enter its directory"),
+        LaunchStep::Fork => Some("the system cannot create a process"),
+        LaunchStep::Group | LaunchStep::Outputs | LaunchStep::Limits => Some("its process cannot be set up"),
+        LaunchStep::View | LaunchStep::Confinement => Some("it cannot be isolated"),
+        LaunchStep::User => Some("it cannot become its user"),
     };
     if let Some(what) = what {
         return system(&format!("cannot start {name}: {what}: {error}"));

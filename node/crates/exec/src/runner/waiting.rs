@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use proto::AttemptId;
 
-use super::warm::Key;
+use super::warm::WarmKey;
 use crate::protocol::JobOrder;
 
 /// Orders that wait for another attempt, and orders that are ready to start.
@@ -15,7 +15,7 @@ pub(super) struct WaitingOrders {
     orders: BTreeMap<AttemptId, Vec<JobOrder>>,
     ready: VecDeque<JobOrder>,
     /// Orders that wait for a server, oldest first.
-    held: VecDeque<(Key, JobOrder)>,
+    held: VecDeque<(WarmKey, JobOrder)>,
     ids: BTreeSet<AttemptId>,
 }
 
@@ -50,13 +50,13 @@ impl WaitingOrders {
     }
 
     /// Stores `order` until the server of `key` is ready or has failed.
-    pub(super) fn hold(&mut self, order: JobOrder, key: Key) {
+    pub(super) fn hold(&mut self, order: JobOrder, key: WarmKey) {
         self.ids.insert(order.start.attempt);
         self.held.push_back((key, order));
     }
 
     /// Removes and returns the next order that is ready. `is_pending` says whether a server is still busy.
-    pub(super) fn next_ready(&mut self, is_pending: impl Fn(&Key) -> bool) -> Option<JobOrder> {
+    pub(super) fn next_ready(&mut self, is_pending: impl Fn(&WarmKey) -> bool) -> Option<JobOrder> {
         let order = match self.held.iter().position(|(key, _)| !is_pending(key)) {
             Some(at) => self.held.remove(at)?.1,
             None => self.ready.pop_front()?,

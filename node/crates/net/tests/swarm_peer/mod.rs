@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use net::{GateRules, Hello, Identity, Multiaddr, Net, NetConfig, NetEvent, NetHandle, start};
+use net::{GateRules, Hello, Multiaddr, Net, NetConfig, NetEvent, NetHandle, NetIdentity, start};
 use proto::ticket::Secret;
 use proto::{ClusterId, NodeId};
 
@@ -23,7 +23,7 @@ pub(crate) fn secret(number: u32, byte: u8) -> Secret {
     Secret { number, key: [byte; 32] }
 }
 
-pub(crate) fn config(identity: &Identity) -> NetConfig {
+pub(crate) fn config(identity: &NetIdentity) -> NetConfig {
     NetConfig {
         identity: identity.clone(),
         cluster: ClusterId([7; 16]),
@@ -37,7 +37,7 @@ pub(crate) fn config(identity: &Identity) -> NetConfig {
 }
 
 pub(crate) async fn peer() -> Peer {
-    started(config(&Identity::generate())).await
+    started(config(&NetIdentity::generate())).await
 }
 
 pub(crate) async fn started(config: NetConfig) -> Peer {

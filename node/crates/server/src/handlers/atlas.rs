@@ -19,7 +19,7 @@ use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::guard::Caller;
 use crate::listing::ListingQuery;
 use crate::lookup::{job_id, job_records};
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::Done;
 use api::atlas::{
     AtlasArtifact, AtlasDescription, AtlasJob, AtlasListing, AtlasLog, AtlasMetric, AtlasName, AtlasNote,
@@ -51,7 +51,7 @@ const SERIES_MAX: Duration = Duration::from_secs(5);
 const LOG_MAX: usize = 16 << 20;
 const CHUNK: usize = 1 << 20;
 
-pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<Vec<AtlasProject>> {
+pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Vec<AtlasProject>> {
     let handle = api.node.clone();
     let projects = blocking(move || {
         let visible = crate::rights::visible();
@@ -70,7 +70,7 @@ fn project(node: &NodeHandle, summary: &ProjectSummary) -> Result<AtlasProject, 
 }
 
 pub(crate) async fn listing(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(project): Path<String>,
     Query(pairs): Query<Vec<(String, String)>>,
 ) -> ApiResult<AtlasListing> {
@@ -78,7 +78,7 @@ pub(crate) async fn listing(
 }
 
 pub(crate) async fn sorted(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path((project, column, order)): Path<(String, String, String)>,
 ) -> ApiResult<AtlasListing> {
     let query = match order.as_str() {
@@ -248,7 +248,7 @@ async fn find_job(node: &NodeHandle, project: &str, id: &str) -> Result<JobId, A
 }
 
 pub(crate) async fn logs(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path((project, id)): Path<(String, String)>,
 ) -> ApiResult<AtlasLog> {
     let job = find_job(&api.node, &project, &id).await?;
@@ -269,7 +269,7 @@ pub(crate) async fn logs(
 }
 
 pub(crate) async fn delete(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Path((project, id)): Path<(String, String)>,
 ) -> ApiResult<Done> {
     let job = find_job(&shared.api.node, &project, &id).await?;
@@ -277,7 +277,7 @@ pub(crate) async fn delete(
 }
 
 pub(crate) async fn tag(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Path((project, id)): Path<(String, String)>,
     ValidJson(AtlasTagRequest { tag }): ValidJson<AtlasTagRequest>,
 ) -> ApiResult<Done> {
@@ -287,7 +287,7 @@ pub(crate) async fn tag(
 }
 
 pub(crate) async fn untag(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Path((project, id, key)): Path<(String, String, String)>,
 ) -> ApiResult<Done> {
     let job = find_job(&shared.api.node, &project, &id).await?;
@@ -296,7 +296,7 @@ pub(crate) async fn untag(
 }
 
 pub(crate) async fn description(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(project): Path<String>,
 ) -> ApiResult<AtlasDescription> {
     let summary = find(&api.node, &project).await?;
@@ -305,7 +305,7 @@ pub(crate) async fn description(
 }
 
 pub(crate) async fn describe(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Path(project): Path<String>,
     ValidJson(request): ValidJson<AtlasDescription>,
 ) -> ApiResult<AtlasDescription> {
@@ -315,7 +315,7 @@ pub(crate) async fn describe(
     Ok(Json(request))
 }
 
-pub(crate) async fn notes(State(shared): State<Shared>, Path(project): Path<String>) -> ApiResult<Vec<AtlasNote>> {
+pub(crate) async fn notes(State(shared): State<RouterState>, Path(project): Path<String>) -> ApiResult<Vec<AtlasNote>> {
     find(&shared.api.node, &project).await?;
     let Json(ProjectNotes { notes }) = projects::notes(State(shared), Path(project)).await?;
     let atlas_note =
@@ -324,7 +324,7 @@ pub(crate) async fn notes(State(shared): State<Shared>, Path(project): Path<Stri
 }
 
 pub(crate) async fn note(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Path(project): Path<String>,
     caller: Extension<Caller>,
     ValidJson(AtlasNoteRequest { message, author }): ValidJson<AtlasNoteRequest>,
@@ -335,7 +335,7 @@ pub(crate) async fn note(
 }
 
 pub(crate) async fn overview(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(project): Path<String>,
     ValidQuery(query): ValidQuery<AtlasOverviewQuery>,
 ) -> ApiResult<AtlasOverview> {

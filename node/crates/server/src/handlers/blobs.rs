@@ -19,7 +19,7 @@ use super::events::KEEP_ALIVE;
 use crate::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, Raw, ValidQuery};
 use crate::lookup::{has_ended, job_id, job_records};
-use crate::state::Shared;
+use crate::state::RouterState;
 use crate::transfer::{check_room, media_type, output_file, receive, respond, stream};
 use api::blob::{BlobCheck, BlobResponse, BundleResponse, FetchEvent, Outputs, OutputsQuery};
 use api::error::{ErrorBody, ErrorCode};
@@ -30,7 +30,10 @@ use daemon::spawn;
 /// Maximum number of unread progress events.
 const EVENTS_MAX: usize = 16;
 
-pub(crate) async fn bundle(State(Shared { api, .. }): State<Shared>, Raw(bytes): Raw) -> ApiResult<BundleResponse> {
+pub(crate) async fn bundle(
+    State(RouterState { api, .. }): State<RouterState>,
+    Raw(bytes): Raw,
+) -> ApiResult<BundleResponse> {
     let blobs = api.node.blobs().clone();
     let dir = api.node.home().blobs();
     let response = blocking(move || {
@@ -57,7 +60,7 @@ pub(crate) async fn bundle(State(Shared { api, .. }): State<Shared>, Raw(bytes):
 }
 
 pub(crate) async fn put(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(id): Path<String>,
     body: Body,
 ) -> ApiResult<BlobResponse> {
@@ -72,7 +75,7 @@ fn content_id(text: &str) -> Result<ContentId, ApiError> {
 }
 
 pub(crate) async fn get(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(id): Path<String>,
 ) -> Result<Response, ApiError> {
     let (id, blobs) = (content_id(&id)?, api.node.blobs().clone());
@@ -82,7 +85,10 @@ pub(crate) async fn get(
     Ok(stream(opened, "application/octet-stream"))
 }
 
-pub(crate) async fn check(State(Shared { api, .. }): State<Shared>, Path(id): Path<String>) -> ApiResult<BlobCheck> {
+pub(crate) async fn check(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(id): Path<String>,
+) -> ApiResult<BlobCheck> {
     let (id, blobs) = (content_id(&id)?, api.node.blobs().clone());
     let is_whole = blocking(move || blobs.check(id)).await?;
     if !is_whole {
@@ -92,11 +98,11 @@ pub(crate) async fn check(State(Shared { api, .. }): State<Shared>, Path(id): Pa
 }
 
 pub(crate) async fn outputs(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<OutputsQuery>,
 ) -> ApiResult<Outputs> {
-    let Kept { job, bundles } = kept(&api.node, &id, query.whole > 0).await?;
+    let StoredJobFiles { job, bundles } = kept(&api.node, &id, query.whole > 0).await?;
     let mut manifest = Manifest::default();
     let mut removed = Vec::new();
     for bundle in &bundles {
@@ -115,7 +121,7 @@ pub(crate) async fn outputs(
 }
 
 pub(crate) async fn bundle_files(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(id): Path<String>,
 ) -> ApiResult<Outputs> {
     let id = job_id(&api.node, &id).await?;
@@ -135,7 +141,7 @@ pub(crate) async fn bundle_files(
 
 /// Lists the outputs of a job. Unlike [`outputs`], this does not fetch their contents.
 pub(crate) async fn output_files(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(id): Path<String>,
 ) -> ApiResult<Outputs> {
     let (job, bundle, manifest) = manifest_of(&api.node, &id, true).await?;
@@ -149,14 +155,14 @@ pub(crate) async fn output_files(
 }
 
 pub(crate) async fn output_content(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Path((id, path)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
     file_content(&shared.api.node, &id, &path, true).await
 }
 
 pub(crate) async fn bundle_content(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Path((id, path)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
     file_content(&shared.api.node, &id, &path, false).await
@@ -193,11 +199,11 @@ async fn manifest_of(
 /// Fetches the files of a job to this node and streams the progress. The transfer continues if the client
 /// disconnects.
 pub(crate) async fn fetch_outputs(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<OutputsQuery>,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, ApiError> {
-    let Kept { job, bundles } = kept(&api.node, &id, query.whole > 0).await?;
+    let StoredJobFiles { job, bundles } = kept(&api.node, &id, query.whole > 0).await?;
     let (sender, receiver) = mpsc::channel(EVENTS_MAX);
     spawn::task(async move {
         let mut last = FetchEvent { done: true, ..FetchEvent::default() };
@@ -219,14 +225,14 @@ pub(crate) async fn fetch_outputs(
 }
 
 /// The stored files of a job.
-struct Kept {
+struct StoredJobFiles {
     job: JobId,
     /// Bundles with the files. Files in later bundles replace those in earlier ones. There is at least one bundle.
     bundles: Vec<BundleRef>,
 }
 
 /// Finds the files that a job created or changed. With `whole`, the submitted files are included.
-async fn kept(node: &NodeHandle, id: &str, whole: bool) -> Result<Kept, ApiError> {
+async fn kept(node: &NodeHandle, id: &str, whole: bool) -> Result<StoredJobFiles, ApiError> {
     let id = job_id(node, id).await?;
     let (group, job) = job_records(node, id).await?;
     let spec = group.submitted.as_ref().map(|submitted| &submitted.spec);
@@ -245,7 +251,7 @@ async fn kept(node: &NodeHandle, id: &str, whole: bool) -> Result<Kept, ApiError
     let left = left.filter(|left| whole || left.files > 0);
     let bundles: Vec<BundleRef> = given.into_iter().chain(left).collect();
     if !bundles.is_empty() {
-        return Ok(Kept { job: id, bundles });
+        return Ok(StoredJobFiles { job: id, bundles });
     }
     let (code, message, hint) = if has_ended {
         (

@@ -13,7 +13,7 @@ use crate::describe::Names;
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::lookup::view;
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::Done;
 use api::cache::{
     CacheChange, CacheCheckRequest, CacheChecked, CacheCollectRequest, CacheCollected, CacheDamage, CacheDifference,
@@ -33,7 +33,7 @@ const LIMIT_MAX: usize = 10_000;
 /// Maximum number of simultaneous removals. They share disk commits.
 const PURGES_MAX: usize = 64;
 
-pub(crate) async fn stats(State(Shared { api, .. }): State<Shared>) -> ApiResult<CacheStats> {
+pub(crate) async fn stats(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<CacheStats> {
     let mut sizes = sizes(&api.node).await?;
     let ((mut hits, silent), visible) = (api.node.cache().cache_hits().await?, crate::rights::visible());
     hits.retain(|row| visible.allows(&row.project));
@@ -85,7 +85,7 @@ fn sum(all: &[Cached]) -> CacheStats {
 }
 
 pub(crate) async fn list(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     ValidQuery(query): ValidQuery<CacheQuery>,
 ) -> ApiResult<CacheEntries> {
     let CacheQuery { function, project, user, limit } = query;
@@ -101,7 +101,7 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn show(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(key): Path<String>,
 ) -> ApiResult<CacheEntryInfo> {
     let found = find(&api.node, key).await?;
@@ -109,7 +109,10 @@ pub(crate) async fn show(
     Ok(Json(entry_info(&found, &names)))
 }
 
-pub(crate) async fn why(State(Shared { api, .. }): State<Shared>, Path(key): Path<String>) -> ApiResult<CacheWhy> {
+pub(crate) async fn why(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(key): Path<String>,
+) -> ApiResult<CacheWhy> {
     let found = find(&api.node, key).await?;
     let mut why = api.node.cache().why_cached(found).await?;
     why.earlier.take_if(|(earlier, _)| !crate::rights::visible().allows(&earlier.note.project));
@@ -143,7 +146,10 @@ fn differences(now: &Parts, then: &Parts) -> Vec<CacheDifference> {
     differs.collect()
 }
 
-pub(crate) async fn purge(State(Shared { api, .. }): State<Shared>, Path(key): Path<String>) -> ApiResult<Done> {
+pub(crate) async fn purge(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(key): Path<String>,
+) -> ApiResult<Done> {
     let found = find(&api.node, key).await?;
     api.node.cache().purge_cached(found.key).await?;
     Ok(done(
@@ -158,7 +164,7 @@ pub(crate) async fn purge(State(Shared { api, .. }): State<Shared>, Path(key): P
 }
 
 pub(crate) async fn purge_many(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     ValidJson(request): ValidJson<CachePurgeRequest>,
 ) -> ApiResult<CachePurged> {
     let CachePurgeRequest { function, project, user, dry_run } = request;
@@ -183,7 +189,7 @@ pub(crate) async fn purge_many(
 }
 
 pub(crate) async fn keep(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(key): Path<String>,
     ValidJson(CacheKeepRequest { kept }): ValidJson<CacheKeepRequest>,
 ) -> ApiResult<Done> {
@@ -204,7 +210,7 @@ pub(crate) async fn keep(
 }
 
 pub(crate) async fn check(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     ValidJson(CacheCheckRequest { after }): ValidJson<CacheCheckRequest>,
 ) -> ApiResult<CacheChecked> {
     let after = after.map(|key| key.parse::<CacheKey>()).transpose();
@@ -225,7 +231,7 @@ pub(crate) async fn check(
 }
 
 pub(crate) async fn gc(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     ValidJson(request): ValidJson<CacheCollectRequest>,
 ) -> ApiResult<CacheCollected> {
     let CacheCollectRequest { max_bytes, dry_run } = request;

@@ -15,7 +15,7 @@ use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, ValidJson};
 use crate::lookup::view;
 use crate::reasons::add_reasons;
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::error::{ErrorBody, ErrorCode};
 use api::job::JobLine;
 use api::node::{LogInfo, NodeInfo, Status};
@@ -41,7 +41,7 @@ pub(crate) async fn openapi() -> Json<serde_json::Value> {
     Json(document())
 }
 
-pub(crate) async fn node(State(shared): State<Shared>) -> Json<NodeInfo> {
+pub(crate) async fn node(State(shared): State<RouterState>) -> Json<NodeInfo> {
     Json(info(&shared.api))
 }
 
@@ -62,7 +62,7 @@ fn info(api: &Api) -> NodeInfo {
     }
 }
 
-pub(crate) async fn status(State(Shared { api, .. }): State<Shared>) -> ApiResult<Status> {
+pub(crate) async fn status(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Status> {
     let (mut view, names) = view(&api.node).await?;
     api.node.jobs().add_preparing(&mut view).await;
     let handle = api.node.clone();
@@ -110,7 +110,7 @@ fn log(node: &NodeHandle) -> Result<LogInfo, NodeError> {
     })
 }
 
-pub(crate) async fn doctor(State(Shared { api, .. }): State<Shared>) -> ApiResult<Findings> {
+pub(crate) async fn doctor(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Findings> {
     let home = api.node.home().dir().to_owned();
     let output = blocking(move || {
         // The checks run in a separate process, because a GPU driver can hang or crash.
@@ -123,7 +123,7 @@ pub(crate) async fn doctor(State(Shared { api, .. }): State<Shared>) -> ApiResul
 }
 
 /// Writes, reads and deletes a small file in each object store.
-pub(crate) async fn storage(State(Shared { api, .. }): State<Shared>) -> ApiResult<Findings> {
+pub(crate) async fn storage(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Findings> {
     let findings = archive::probe(api.node.archives()).await.into_iter().map(|(subject, place, tried)| {
         let subject = subject.to_owned();
         match tried {
@@ -149,7 +149,7 @@ fn no_doctor(why: &str) -> ApiError {
 }
 
 pub(crate) async fn invite(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     ValidJson(request): ValidJson<InviteRequest>,
 ) -> ApiResult<Invitation> {
     let ttl = Duration::from_secs(request.ttl_s);
@@ -161,7 +161,7 @@ pub(crate) async fn invite(
     Ok(Json(Invitation { ticket: text, cluster_name: ticket.cluster_name, expires_unix_ms: ticket.expires_unix_ms }))
 }
 
-pub(crate) async fn pause(State(Shared { api, .. }): State<Shared>) -> ApiResult<Done> {
+pub(crate) async fn pause(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Done> {
     api.node.jobs().pause().await?;
     Ok(done(
         "pause",
@@ -170,13 +170,13 @@ pub(crate) async fn pause(State(Shared { api, .. }): State<Shared>) -> ApiResult
     ))
 }
 
-pub(crate) async fn resume(State(Shared { api, .. }): State<Shared>) -> ApiResult<Done> {
+pub(crate) async fn resume(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Done> {
     api.node.jobs().resume().await?;
     Ok(done("resume", To::Node(api.node.me()), format!("{} accepts jobs again", api.node.name())))
 }
 
 pub(crate) async fn shutdown(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     ValidJson(request): ValidJson<ShutdownRequest>,
 ) -> ApiResult<Done> {
     api.node.shutdown(request.stop_jobs).await?;
@@ -189,7 +189,7 @@ pub(crate) async fn shutdown(
 }
 
 pub(crate) async fn gc(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     ValidJson(request): ValidJson<CollectRequest>,
 ) -> ApiResult<Collected> {
     let handle = api.node.clone();

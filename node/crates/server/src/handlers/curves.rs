@@ -12,7 +12,7 @@ use metrics::PointRange;
 use crate::describe::{self, Names};
 use crate::error::{ApiError, ApiResult, ValidJson};
 use crate::lookup::{job_records, no_job};
-use crate::state::Shared;
+use crate::state::RouterState;
 
 const POINTS_DEFAULT: u32 = 500;
 const CURVES_MAX: usize = 1_000;
@@ -21,7 +21,7 @@ const ALL_POINTS_MAX: usize = 500_000;
 const JOBS_AT_ONCE: usize = 8;
 
 pub(crate) async fn read(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     ValidJson(mut request): ValidJson<CurvesRequest>,
 ) -> ApiResult<Curves> {
     if request.points == 0 {

@@ -18,7 +18,7 @@ use proto::NodeId;
 use crate::describe::Names;
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::lookup::view;
-use crate::state::Shared;
+use crate::state::RouterState;
 
 /// Maximum number of environments in the list.
 const LISTED_MAX: usize = 1_000;
@@ -28,14 +28,14 @@ const ID_CHARS: usize = 12;
 /// The copies of one environment, the most recently used first. There is at least one.
 type Copies = Vec<(NodeId, StoredEnvironment)>;
 
-struct Survey {
+struct NodeEnvironments {
     /// With their ids, the most recently used first.
     environments: Vec<(String, Copies)>,
     silent: Vec<String>,
     names: Names,
 }
 
-async fn survey(node: &NodeHandle) -> Result<Survey, ApiError> {
+async fn survey(node: &NodeHandle) -> Result<NodeEnvironments, ApiError> {
     let (_, names) = view(node).await?;
     let (mut by_id, mut silent) = (BTreeMap::<String, Copies>::new(), Vec::new());
     for (holder, stored) in node.jobs().survey_environments().await? {
@@ -51,7 +51,7 @@ async fn survey(node: &NodeHandle) -> Result<Survey, ApiError> {
         copies.sort_by_key(|(_, stored)| Reverse(stored.used_unix_s));
     }
     environments.sort_by_key(|(_, copies)| Reverse(copies[0].1.used_unix_s));
-    Ok(Survey { environments, silent, names })
+    Ok(NodeEnvironments { environments, silent, names })
 }
 
 /// Describes `stored`, which the nodes in `copies` have.
@@ -73,18 +73,18 @@ fn summary(id: &str, stored: &StoredEnvironment, copies: &Copies, names: &Names)
     }
 }
 
-pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<EnvironmentList> {
-    let Survey { environments, silent, names } = survey(&api.node).await?;
+pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<EnvironmentList> {
+    let NodeEnvironments { environments, silent, names } = survey(&api.node).await?;
     let environments =
         environments.iter().take(LISTED_MAX).map(|(id, copies)| summary(id, &copies[0].1, copies, &names));
     Ok(Json(EnvironmentList { environments: environments.collect(), silent }))
 }
 
 pub(crate) async fn show(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(prefix): Path<String>,
 ) -> ApiResult<EnvironmentDetails> {
-    let Survey { mut environments, names, .. } = survey(&api.node).await?;
+    let NodeEnvironments { mut environments, names, .. } = survey(&api.node).await?;
     environments
         .retain(|(id, copies)| id.starts_with(&prefix) || copies.iter().any(|(_, it)| it.key.starts_with(&prefix)));
     let (id, copies) = match environments.as_slice() {
@@ -113,10 +113,10 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn gc(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     ValidJson(request): ValidJson<EnvironmentGcRequest>,
 ) -> ApiResult<EnvironmentsRemoved> {
-    let Survey { environments: known, names, .. } = survey(&api.node).await?;
+    let NodeEnvironments { environments: known, names, .. } = survey(&api.node).await?;
     let unused_for = request.older_than_s.map_or(ENVIRONMENT_UNUSED, Duration::from_secs);
     let removed = api.node.jobs().remove_environments(unused_for, request.dry_run).await?;
     let is_removed = |(node, stored): &(NodeId, StoredEnvironment)| {

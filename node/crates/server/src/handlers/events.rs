@@ -14,7 +14,7 @@ use tokio::sync::broadcast::error::RecvError;
 
 use crate::error::ValidQuery;
 use crate::rights::{Level, Rights};
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::job::JobStatus;
 use api::{EventInfo, EventQuery};
 use daemon::{NodeHandle, NodeNews};
@@ -23,7 +23,7 @@ use daemon::{NodeHandle, NodeNews};
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 pub(crate) async fn events(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Extension(rights): Extension<Arc<Rights>>,
     ValidQuery(query): ValidQuery<EventQuery>,
 ) -> Sse<impl Stream<Item = Result<Event, Infallible>>> {

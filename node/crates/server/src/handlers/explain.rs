@@ -13,7 +13,7 @@ use crate::error::{ApiError, ApiResult, Path};
 use crate::explain;
 use crate::lookup::{has_ended, job_id, job_records, view};
 use crate::reasons::{away, explanation_of};
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::explain::JobExplanation;
 use api::job::{JobLine, JobStatus};
 use daemon::{NodeError, NodeHandle};
@@ -22,7 +22,7 @@ use daemon::{NodeError, NodeHandle};
 const SEARCHED_MAX: usize = 1_000;
 
 pub(crate) async fn show(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(id): Path<String>,
 ) -> ApiResult<JobExplanation> {
     let id = job_id(&api.node, &id).await?;

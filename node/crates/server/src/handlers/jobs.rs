@@ -22,10 +22,10 @@ use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::lookup::{has_ended, job_id, job_records, node_id, view};
 use crate::mlflow::{check_unregistered, linked_jobs};
-use crate::order::{Cursor, Order};
+use crate::order::{Cursor, SortOrder};
 use crate::page_size::{LIMIT_MAX, limit};
 use crate::reasons::add_reasons;
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::job::{ArchiveInfo, JobDetails, JobLine, JobPage, JobQuery, JobStatus, MarkRequest, OneJobQuery, WaitQuery};
@@ -71,7 +71,7 @@ pub(super) struct Wanted {
     pub(super) oldest_unix_ms: u64,
     pub(super) limit: usize,
     pub(super) recorded: bool,
-    pub(super) order: Order,
+    pub(super) order: SortOrder,
     /// End of the previous page, if the list is sorted by columns.
     pub(super) cursor: Option<Cursor>,
     /// The jobs that match the filter of the query, if it has one.
@@ -96,7 +96,7 @@ pub(super) struct Seen {
 }
 
 pub(crate) async fn list(
-    State(Shared { api, index, .. }): State<Shared>,
+    State(RouterState { api, index, .. }): State<RouterState>,
     ValidQuery(mut query): ValidQuery<JobQuery>,
 ) -> ApiResult<JobPage> {
     let is_current = query.current != 0;
@@ -140,7 +140,7 @@ pub(crate) async fn list(
 
 fn wanted(query: JobQuery, node: Option<NodeId>, parts: Parts) -> Result<Wanted, ApiError> {
     let states = states(&query.state)?;
-    let order = Order::parse(&query.sort)?;
+    let order = SortOrder::parse(&query.sort)?;
     let (before, cursor) = match query.after.as_str() {
         "" => (None, None),
         text if order.is_default() => (Some(text.parse::<GroupId>().map_err(|_| bad_cursor(text))?), None),
@@ -300,7 +300,7 @@ fn matches(line: &JobLine, states: &BTreeSet<JobStatus>) -> bool {
 }
 
 pub(crate) async fn show(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<OneJobQuery>,
 ) -> ApiResult<JobDetails> {
@@ -402,7 +402,7 @@ async fn details(
 }
 
 pub(crate) async fn wait(
-    State(Shared { api, mut closing, .. }): State<Shared>,
+    State(RouterState { api, mut closing, .. }): State<RouterState>,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<WaitQuery>,
 ) -> ApiResult<JobDetails> {
@@ -411,14 +411,14 @@ pub(crate) async fn wait(
     // Subscribe before reading the record, so that no event is missed.
     let mut news = api.node.news();
     let deadline = Instant::now() + Duration::from_secs(seconds);
-    let mut ended: Option<Ended> = None;
+    let mut ended: Option<EndedJob> = None;
     loop {
         let (group, job) = job_records(&api.node, id).await?;
         let (looked_at, mut every) = (Instant::now(), LOOK_EVERY);
         let is_array = id.member == Member::Only && group.submitted.iter().any(|it| !it.spec.array.is_empty());
         if has_ended(id, &group, job.as_ref()) {
             let view = api.node.view().await?;
-            let ended = ended.get_or_insert_with(|| Ended::new(job.as_ref(), &view));
+            let ended = ended.get_or_insert_with(|| EndedJob::new(job.as_ref(), &view));
             if ended.is_settled(&view) {
                 return Ok(Json(details(&api.node, id, &group, job.as_ref()).await?));
             }
@@ -440,14 +440,14 @@ pub(crate) async fn wait(
 }
 
 /// A job that has ended, while the node waits until a second node has stored the end.
-struct Ended {
+struct EndedJob {
     since: Instant,
     /// Log position of the outcome. For an array, the positions of everything that this node had written when the
     /// array ended.
     written: Vec<Position>,
 }
 
-impl Ended {
+impl EndedJob {
     fn new(job: Option<&JobRecord>, view: &ViewSnapshot) -> Self {
         let outcome = job.and_then(|job| job.outcome.as_ref()).map(|outcome| outcome.position);
         let written = outcome.map_or_else(|| view.written().collect(), |position| vec![position]);
@@ -475,7 +475,10 @@ async fn concerns(news: &mut tokio::sync::broadcast::Receiver<NodeNews>, group: 
     }
 }
 
-pub(crate) async fn stop(State(Shared { api, .. }): State<Shared>, Path(id): Path<String>) -> ApiResult<Done> {
+pub(crate) async fn stop(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(id): Path<String>,
+) -> ApiResult<Done> {
     let id = job_id(&api.node, &id).await?;
     let (group, job) = job_records(&api.node, id).await?;
     if has_ended(id, &group, job.as_ref()) {
@@ -491,7 +494,10 @@ pub(crate) async fn stop(State(Shared { api, .. }): State<Shared>, Path(id): Pat
     Ok(done("stop", To::Job(id), format!("job {id} will be stopped")))
 }
 
-pub(crate) async fn delete(State(Shared { api, .. }): State<Shared>, Path(id): Path<String>) -> ApiResult<Done> {
+pub(crate) async fn delete(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(id): Path<String>,
+) -> ApiResult<Done> {
     let id = job_id(&api.node, &id).await?;
     let (group, job) = job_records(&api.node, id).await?;
     if !has_ended(id, &group, job.as_ref()) {
@@ -514,7 +520,7 @@ pub(crate) async fn delete(State(Shared { api, .. }): State<Shared>, Path(id): P
 }
 
 pub(crate) async fn mark(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(id): Path<String>,
     ValidJson(request): ValidJson<MarkRequest>,
 ) -> ApiResult<Done> {

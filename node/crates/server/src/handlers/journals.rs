@@ -7,7 +7,7 @@ use crate::acting_user;
 use crate::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::guard::Caller;
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::journal::{APPEND_MAX, AppendRequest, JournalInfo, JournalPage, JournalQuery, Journals};
@@ -16,12 +16,12 @@ use daemon::{Cursor, JournalAppend, NodeHandle};
 /// Maximum length of the name of a journal and of the id of a request, in bytes.
 const NAME_MAX: usize = 100;
 
-pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<Journals> {
+pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Journals> {
     Ok(Json(Journals { journals: all(&api.node).await? }))
 }
 
 pub(crate) async fn read(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
     ValidQuery(query): ValidQuery<JournalQuery>,
 ) -> ApiResult<JournalPage> {
@@ -30,7 +30,7 @@ pub(crate) async fn read(
 }
 
 pub(crate) async fn append(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     ValidJson(request): ValidJson<AppendRequest>,
@@ -44,7 +44,7 @@ pub(crate) async fn append(
 }
 
 pub(crate) async fn remove(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> ApiResult<Done> {

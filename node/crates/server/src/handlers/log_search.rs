@@ -11,7 +11,7 @@ use axum::extract::State;
 use super::logs::{CHUNK, find_attempt};
 use crate::error::{ApiResult, Path, ValidQuery};
 use crate::lookup::job_id;
-use crate::state::Shared;
+use crate::state::RouterState;
 
 const MATCHES_MAX: usize = 200;
 /// Maximum number of bytes of the searched text, and of the line before and after it.
@@ -20,7 +20,7 @@ const CONTEXT_MAX: usize = 256;
 const DURATION_MAX: Duration = Duration::from_secs(2);
 
 pub(crate) async fn search(
-    State(Shared { api, closing, .. }): State<Shared>,
+    State(RouterState { api, closing, .. }): State<RouterState>,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<LogSearchQuery>,
 ) -> ApiResult<LogMatches> {
@@ -33,7 +33,8 @@ pub(crate) async fn search(
     let Some(attempt) = find_attempt(&api.node, job, &wanted, closing).await? else {
         return Ok(Json(LogMatches::default()));
     };
-    let mut search = Search { text: query.text.to_ascii_lowercase(), offset: query.offset, ..Search::default() };
+    let mut search =
+        LogScanner { text: query.text.to_ascii_lowercase(), offset: query.offset, ..LogScanner::default() };
     let (started, mut next) = (Instant::now(), query.offset);
     loop {
         let chunk = api.node.jobs().log_chunk(job, Some(attempt), next, CHUNK, Duration::ZERO).await?;
@@ -49,7 +50,7 @@ pub(crate) async fn search(
 }
 
 #[derive(Default)]
-struct Search {
+struct LogScanner {
     /// In lower case.
     text: String,
     /// Bytes that may belong to the next match, and their position in the log.
@@ -58,7 +59,7 @@ struct Search {
     matches: Vec<LogMatch>,
 }
 
-impl Search {
+impl LogScanner {
     fn push(&mut self, bytes: &[u8], is_last: bool) {
         self.pending.extend_from_slice(bytes);
         let lower = self.pending.to_ascii_lowercase();
@@ -91,7 +92,7 @@ mod tests {
     fn each_line_is_found_once_however_the_log_is_divided() {
         let log = format!("an Error, another error\n{}last ERROR", "fine\n".repeat(400));
         for size in [1, 7, 600, 5_000] {
-            let mut search = Search { text: "error".to_owned(), ..Search::default() };
+            let mut search = LogScanner { text: "error".to_owned(), ..LogScanner::default() };
             log.as_bytes().chunks(size).for_each(|bytes| search.push(bytes, false));
             search.push(&[], true);
             let found: Vec<_> = search.matches.iter().map(|found| (found.offset, found.text.as_str())).collect();

@@ -24,7 +24,7 @@ use crate::OFFSET_HEADER;
 use crate::describe;
 use crate::error::{ApiError, Path, ValidQuery};
 use crate::lookup::{has_ended, job_id, job_records};
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::error::{ErrorBody, ErrorCode};
 use api::job::{LogEvent, LogQuery};
 use daemon::{LogChunk, NodeError, NodeHandle};
@@ -43,7 +43,7 @@ const TAIL_MAX: usize = 16 << 20;
 const TAIL_LINES_MAX: u64 = 1_000_000;
 
 /// The log of an attempt while it is being read.
-struct Reading {
+struct LogCursor {
     node: NodeHandle,
     job: JobId,
     attempt: AttemptKey,
@@ -53,7 +53,7 @@ struct Reading {
 }
 
 pub(crate) async fn log(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<LogQuery>,
     headers: HeaderMap,
@@ -69,7 +69,7 @@ pub(crate) async fn log(
         return Ok(nothing());
     };
     let offset = resumed(&headers).unwrap_or(query.offset);
-    let mut reading = Reading { node, job, attempt, offset, follow: query.follow != 0, closing: shared.closing };
+    let mut reading = LogCursor { node, job, attempt, offset, follow: query.follow != 0, closing: shared.closing };
     if query.since_unix_ms > 0 && !reading.skip_until(query.since_unix_ms).await? {
         return Ok(nothing());
     }
@@ -191,7 +191,7 @@ fn parse_attempt(text: &str) -> Result<Option<(u32, u32)>, ApiError> {
     })
 }
 
-impl Reading {
+impl LogCursor {
     async fn next(&mut self) -> Result<LogChunk, NodeError> {
         let wait = if self.follow { WAIT } else { Duration::ZERO };
         let chunk = self.node.jobs().log_chunk(self.job, Some(self.attempt), self.offset, CHUNK, wait).await?;

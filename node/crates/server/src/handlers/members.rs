@@ -16,10 +16,10 @@ use crate::blocking::blocking;
 use crate::describe;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::{job_id, job_records, view};
-use crate::order::{Cursor, Order};
+use crate::order::{Cursor, SortOrder};
 use crate::page_size::limit;
 use crate::reasons::add_reasons;
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::job::{JobPage, JobStatus, MemberQuery};
 use daemon::{NodeError, NodeHandle};
 
@@ -27,7 +27,7 @@ use daemon::{NodeError, NodeHandle};
 const MEMBERS_SCANNED_MAX: usize = 50_000;
 
 pub(crate) async fn list(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<MemberQuery>,
 ) -> ApiResult<JobPage> {
@@ -35,7 +35,7 @@ pub(crate) async fn list(
     let (group, _) = job_records(&api.node, id).await?;
     let (mut view, names) = view(&api.node).await?;
     api.node.jobs().add_preparing(&mut view).await;
-    let order = Order::parse(&query.sort)?;
+    let order = SortOrder::parse(&query.sort)?;
     let (after, cursor) = match query.after.as_str() {
         "" => (None, None),
         text if order.is_default() => (Some(text.parse::<u32>().map_err(|_| bad_cursor(text))?), None),
@@ -65,7 +65,7 @@ pub(super) struct MemberFilter {
     after: Option<u32>,
     pub(super) limit: usize,
     pub(super) recorded: bool,
-    pub(super) order: Order,
+    pub(super) order: SortOrder,
     /// End of the previous page, if the list is sorted by columns.
     pub(super) cursor: Option<Cursor>,
 }

@@ -11,7 +11,7 @@ use crate::done::{To, done};
 use crate::error::{ApiResult, Path, ValidJson, ValidQuery};
 use crate::lookup::{node_id, view};
 use crate::services::origin::stop_services_from;
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::node::{DrainRequest, LabelRequest, NodeStatus, Nodes, RemoveNodeQuery};
@@ -20,19 +20,22 @@ use api::submit::check_label;
 /// Maximum number of labels of a node. Every message about the capacity of the node contains all of them.
 const LABELS_MAX: usize = 64;
 
-pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<Nodes> {
+pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Nodes> {
     let (view, names) = view(&api.node).await?;
     Ok(Json(Nodes { nodes: describe::nodes(&view, &names) }))
 }
 
-pub(crate) async fn show(State(Shared { api, .. }): State<Shared>, Path(node): Path<String>) -> ApiResult<NodeStatus> {
+pub(crate) async fn show(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(node): Path<String>,
+) -> ApiResult<NodeStatus> {
     let (view, names) = view(&api.node).await?;
     let id = node_id(&view, &names, &node)?;
     Ok(Json(describe::node(id, &view.nodes[&id], &view, &names)))
 }
 
 pub(crate) async fn remove(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(node): Path<String>,
     ValidQuery(query): ValidQuery<RemoveNodeQuery>,
 ) -> ApiResult<Done> {
@@ -59,7 +62,7 @@ pub(crate) async fn remove(
 }
 
 pub(crate) async fn drain(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(node): Path<String>,
     ValidJson(request): ValidJson<DrainRequest>,
 ) -> ApiResult<Done> {
@@ -74,7 +77,7 @@ pub(crate) async fn drain(
 }
 
 pub(crate) async fn label(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(node): Path<String>,
     ValidJson(request): ValidJson<LabelRequest>,
 ) -> ApiResult<Done> {

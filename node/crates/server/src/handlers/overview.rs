@@ -21,13 +21,13 @@ use crate::estimate::{Forecast, Resources};
 use crate::explain;
 use crate::lookup::view;
 use crate::reasons::explanation_of;
-use crate::state::Shared;
+use crate::state::RouterState;
 
 /// Maximum time to wait for the latest values of all running jobs. After that, the values in the log are shown.
 const LATEST_TIMEOUT: Duration = Duration::from_millis(200);
 const LATEST_REQUESTS: usize = 32;
 
-pub(crate) async fn show(State(Shared { api, .. }): State<Shared>) -> ApiResult<Overview> {
+pub(crate) async fn show(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Overview> {
     let (node, (mut view, names)) = (&api.node, view(&api.node).await?);
     let unfinished = node.jobs().unfinished().await?;
     if unfinished.waiting_count > 0 {

@@ -15,7 +15,7 @@ use super::events::KEEP_ALIVE;
 use super::track::metric_series;
 use crate::error::{ApiError, Path, ValidQuery};
 use crate::lookup::{has_ended, job_id, job_records};
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::error::{ErrorBody, ErrorCode};
 use api::track::FollowQuery;
 use daemon::NodeHandle;
@@ -36,7 +36,7 @@ struct Following {
 }
 
 pub(crate) async fn follow(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Path((id, key)): Path<(String, String)>,
     ValidQuery(query): ValidQuery<FollowQuery>,
     headers: HeaderMap,

@@ -9,10 +9,10 @@ use serde_json::Value;
 
 use crate::blocking::blocking;
 use crate::error::ApiError;
-use crate::state::Shared;
+use crate::state::RouterState;
 
 /// `submitted` is the number of jobs in the project, with the deleted and archived ones.
-pub(super) async fn counts(shared: &Shared, project: &str, submitted: u64) -> Result<ProjectCounts, ApiError> {
+pub(super) async fn counts(shared: &RouterState, project: &str, submitted: u64) -> Result<ProjectCounts, ApiError> {
     let (found, experiments) = match submitted {
         0 => (None, 0),
         _ => crate::search::jobs_and_experiments(&shared.index, project.to_owned()).await?,

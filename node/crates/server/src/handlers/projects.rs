@@ -13,7 +13,7 @@ use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::guard::Caller;
 use crate::mlflow::linked_jobs;
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::Done;
 use api::error::ErrorBody;
 use api::project::{ProjectInfo, ProjectNoteInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
@@ -26,7 +26,7 @@ const DESCRIPTION_MAX: usize = 4_096;
 /// Maximum number of groups whose jobs are counted by state for a project. This limits the response time.
 const COUNTED_MAX: usize = 10_000;
 
-pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<Projects> {
+pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Projects> {
     let handle = api.node.clone();
     let projects = blocking(move || {
         let summaries = linked_jobs::projects(&handle)?;
@@ -35,7 +35,7 @@ pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<
     Ok(Json(Projects { projects: projects.await? }))
 }
 
-pub(crate) async fn show(State(shared): State<Shared>, Path(name): Path<String>) -> ApiResult<ProjectInfo> {
+pub(crate) async fn show(State(shared): State<RouterState>, Path(name): Path<String>) -> ApiResult<ProjectInfo> {
     let summary = find(&shared.api.node, &name).await?;
     let counts = project_counts::counts(&shared, &name, summary.jobs).await?;
     let handle = shared.api.node.clone();
@@ -58,7 +58,7 @@ pub(crate) async fn find(node: &NodeHandle, name: &str) -> Result<ProjectSummary
 }
 
 pub(crate) async fn describe(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
     ValidJson(request): ValidJson<ProjectRequest>,
 ) -> ApiResult<Done> {
@@ -72,7 +72,7 @@ pub(crate) async fn describe(
 }
 
 pub(crate) async fn notes(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
 ) -> ApiResult<ProjectNotes> {
     let summary = find(&api.node, &name).await?;
@@ -85,7 +85,7 @@ pub(crate) async fn notes(
 }
 
 pub(crate) async fn note(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
     Extension(caller): Extension<Caller>,
     ValidJson(request): ValidJson<ProjectNoteRequest>,

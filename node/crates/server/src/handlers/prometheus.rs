@@ -12,7 +12,7 @@ use crate::blocking::blocking;
 use crate::describe;
 use crate::error::ApiError;
 use crate::lookup::view;
-use crate::state::Shared;
+use crate::state::RouterState;
 
 const PRESENCES: [(PresenceState, &str); 5] = [
     (PresenceState::Alive, "alive"),
@@ -22,7 +22,7 @@ const PRESENCES: [(PresenceState, &str); 5] = [
     (PresenceState::Unknown, "unknown"),
 ];
 
-pub(crate) async fn metrics(State(shared): State<Shared>) -> Result<impl IntoResponse, ApiError> {
+pub(crate) async fn metrics(State(shared): State<RouterState>) -> Result<impl IntoResponse, ApiError> {
     let (node, mut page) = (&shared.api.node, Exposition::default());
     let labels = [("node", node.name()), ("cluster", node.cluster().1), ("version", env!("CARGO_PKG_VERSION"))];
     page.gauge("fnode_info", "Names and version of this node.", &labels, 1);

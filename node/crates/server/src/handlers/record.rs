@@ -11,7 +11,7 @@ use proto::record::JobRecord;
 use crate::blocking::blocking;
 use crate::error::{ApiError, Path};
 use crate::lookup::{job_id, job_records, view};
-use crate::state::Shared;
+use crate::state::RouterState;
 use crate::transfer;
 use api::error::ErrorBody;
 use api::job::JobDetails;
@@ -72,7 +72,7 @@ impl<'a> RuntimeInfos<'a> {
 }
 
 pub(crate) async fn diff(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(id): Path<String>,
 ) -> Result<Response, ApiError> {
     let id = job_id(&api.node, &id).await?;

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::acting_user;
 use crate::error::{ApiError, ApiResult, ValidJson};
 use crate::guard::Caller;
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::error::{ErrorBody, ErrorCode};
 use api::track::{RunRequest, RunResponse};
 use daemon::jobs::external_process;
@@ -27,7 +27,7 @@ const PLACED_MAX: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
 pub(crate) async fn begin(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     ValidJson(request): ValidJson<RunRequest>,
 ) -> ApiResult<RunResponse> {

@@ -6,20 +6,20 @@ use axum::extract::State;
 use crate::blocking::blocking;
 use crate::done::{To, done};
 use crate::error::{ApiResult, Path, Raw};
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::error::ErrorBody;
 use api::submit::check_variable;
 use api::{Done, SecretNames};
 use daemon::NodeError;
 
-pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<SecretNames> {
+pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<SecretNames> {
     let handle = api.node.clone();
     let names = blocking(move || Ok::<_, NodeError>(handle.jobs().secrets().list())).await?;
     Ok(Json(SecretNames { names }))
 }
 
 pub(crate) async fn set(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
     Raw(value): Raw,
 ) -> ApiResult<Done> {
@@ -40,7 +40,10 @@ pub(crate) async fn set(
     ))
 }
 
-pub(crate) async fn remove(State(Shared { api, .. }): State<Shared>, Path(name): Path<String>) -> ApiResult<Done> {
+pub(crate) async fn remove(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(name): Path<String>,
+) -> ApiResult<Done> {
     let (handle, secret) = (api.node.clone(), name.clone());
     if !blocking(move || handle.jobs().secrets().remove(&secret)).await? {
         let message = format!("{} has no secret {name:?}", api.node.name());

@@ -7,7 +7,7 @@ use proto::ByteSize;
 use crate::done::{To, done};
 use crate::error::{ApiResult, ValidJson};
 use crate::explain::cpus;
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::Done;
 use api::error::ErrorBody;
 use api::node::{LimitRequest, SettingInfo, SettingsInfo};
@@ -16,7 +16,7 @@ use exec::inventory::Caps;
 /// Source of values that were changed while the daemon runs.
 const LIMIT_ORIGIN: &str = "fnode limit";
 
-pub(crate) async fn show(State(Shared { api, .. }): State<Shared>) -> Json<SettingsInfo> {
+pub(crate) async fn show(State(RouterState { api, .. }): State<RouterState>) -> Json<SettingsInfo> {
     let (at_start, now) = api.node.jobs().limits();
     let changed = [
         ("cpus", at_start.cpu_milli != now.cpu_milli, now.cpu_milli.map(cpus)),
@@ -34,7 +34,7 @@ pub(crate) async fn show(State(Shared { api, .. }): State<Shared>) -> Json<Setti
 }
 
 pub(crate) async fn limit(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     ValidJson(request): ValidJson<LimitRequest>,
 ) -> ApiResult<Done> {
     if request == LimitRequest::default() {

@@ -13,7 +13,7 @@ use super::record::RuntimeInfos;
 use crate::describe;
 use crate::error::ApiError;
 use crate::mlflow::linked_jobs;
-use crate::order::{self, Row};
+use crate::order::{self, SortRow};
 use api::error::ErrorBody;
 use api::job::{JobLine, JobPage};
 use daemon::{NodeHandle, unix_ms};
@@ -147,8 +147,8 @@ fn counted(scanned: usize) -> Result<usize, ApiError> {
     Err(ErrorBody::bad_input(message, "select fewer jobs by project, state, user, node, name or age").into())
 }
 
-fn row<'a>(line: &'a JobLine, group: &'a GroupRecord, job: Option<&'a JobRecord>, tie: u128) -> Row<'a> {
+fn row<'a>(line: &'a JobLine, group: &'a GroupRecord, job: Option<&'a JobRecord>, tie: u128) -> SortRow<'a> {
     let summary: Option<&Summary> = job.and_then(describe::summary);
     let params_json = group.submitted.as_ref().map_or("", |submitted| &submitted.spec.params_json);
-    Row { line, summary, params_json, tie }
+    SortRow { line, summary, params_json, tie }
 }

@@ -8,7 +8,7 @@ use proto::job::IndexRanges;
 use crate::error::{ApiResult, OptionalJson, Path, ValidJson};
 use crate::guard::Caller;
 use crate::lookup::{has_ended, job_id, job_records, view};
-use crate::state::Shared;
+use crate::state::RouterState;
 use crate::submission::{self, accept, bundle_of, change, check_secrets};
 use crate::trial_spec::spec_of_trial;
 use crate::versions;
@@ -17,7 +17,7 @@ use api::part::PartRequest;
 use api::submit::{RerunRequest, SubmitRequest, SubmitResponse};
 
 pub(crate) async fn submit(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     ValidJson(request): ValidJson<SubmitRequest>,
 ) -> ApiResult<SubmitResponse> {
@@ -25,7 +25,7 @@ pub(crate) async fn submit(
 }
 
 pub(crate) async fn rerun(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     OptionalJson(request): OptionalJson<RerunRequest>,
@@ -80,7 +80,7 @@ pub(crate) async fn rerun(
 
 /// A running job submits a part of itself. Its bundle is used again, so no files are sent.
 pub(crate) async fn part(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     ValidJson(request): ValidJson<PartRequest>,

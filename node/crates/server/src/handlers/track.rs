@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::{job_id, job_records};
-use crate::state::Shared;
+use crate::state::RouterState;
 use crate::transfer::{self, media_type};
 use api::error::ErrorBody;
 use api::track::{
@@ -26,7 +26,7 @@ const POINTS: u32 = 2_000;
 const SHOWN: [&str; 4] = ["image", "audio", "text", "video"];
 
 pub(crate) async fn series(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path((id, key)): Path<(String, String)>,
     ValidQuery(query): ValidQuery<SeriesQuery>,
 ) -> ApiResult<MetricSeries> {
@@ -64,7 +64,7 @@ pub(super) fn values(page: &Page) -> Vec<Value> {
 }
 
 pub(crate) async fn names(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<SeriesNamesQuery>,
 ) -> ApiResult<SeriesNames> {
@@ -84,7 +84,7 @@ pub(super) fn kind_of(note: &ArtifactNote) -> &str {
 }
 
 pub(crate) async fn artifacts(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(id): Path<String>,
 ) -> ApiResult<Artifacts> {
     let id = job_id(&api.node, &id).await?;
@@ -102,7 +102,7 @@ async fn record(node: &NodeHandle, id: JobId) -> Result<Option<JobRecord>, ApiEr
 }
 
 pub(crate) async fn artifact(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path((id, file)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
     let id: JobId = job_id(&api.node, &id).await?;

@@ -11,8 +11,8 @@ use proto::ContentId;
 use proto::record::JobRecord;
 use serde_json::{Value, json};
 
-use super::call::{Call, decode_path};
-use super::error::{Code, Error, Reply, Result, invalid, not_found};
+use super::call::{MlflowCall, decode_path};
+use super::error::{Code, Error, MlflowReply, Result, invalid, not_found};
 use super::run::Records;
 use super::{logged_models, runs};
 use crate::transfer::{self, media_type};
@@ -24,7 +24,7 @@ pub(super) const MODELS_DIR: &str = "mlflow-models";
 /// The path, the hash and the size.
 type File = (String, ContentId, u64);
 
-pub(super) async fn handle(call: &Call, method: &str, path: &str, body: &mut Body) -> Result<Response> {
+pub(super) async fn handle(call: &MlflowCall, method: &str, path: &str, body: &mut Body) -> Result<Response> {
     let is_list = method == "GET" && path.is_empty();
     let full_path = if is_list { call.fields().text("path")?.to_owned() } else { decode_path(path)? };
     let mut located = locate(call, &full_path);
@@ -54,7 +54,7 @@ pub(super) async fn handle(call: &Call, method: &str, path: &str, body: &mut Bod
 }
 
 /// The job, and the path within its artifacts.
-pub(super) fn locate(call: &Call, path: &str) -> Result<(Records, String)> {
+pub(super) fn locate(call: &MlflowCall, path: &str) -> Result<(Records, String)> {
     let (run, path) = resolve(call.node(), path)?;
     Ok((runs::find(call, &run)?, path))
 }
@@ -82,12 +82,12 @@ fn below<'a>(path: &'a str, directory: &str) -> Option<&'a str> {
 }
 
 /// The size of the file `path`, or of the files below it.
-pub(super) async fn total_bytes(call: &Call, run: Records, path: &str) -> Result<u64> {
+pub(super) async fn total_bytes(call: &MlflowCall, run: Records, path: &str) -> Result<u64> {
     Ok(files(call, run, path).await?.iter().fold(0, |sum: u64, (.., size)| sum.saturating_add(*size)))
 }
 
 /// The file `path`, or the files below it.
-async fn files(call: &Call, run: Records, path: &str) -> Result<Vec<File>> {
+async fn files(call: &MlflowCall, run: Records, path: &str) -> Result<Vec<File>> {
     let is_model = below(path, MODELS_DIR).is_some();
     let is_wanted = |(file, ..): &File| {
         (file == path || below(file, path).is_some()) && below(file, MODELS_DIR).is_some() == is_model
@@ -103,7 +103,7 @@ async fn files(call: &Call, run: Records, path: &str) -> Result<Vec<File>> {
 }
 
 /// The entries of a directory, with `prefix` before each name.
-async fn list(call: &Call, run: Records, directory: &str, prefix: &str) -> Result<Vec<Value>> {
+async fn list(call: &MlflowCall, run: Records, directory: &str, prefix: &str) -> Result<Vec<Value>> {
     let mut entries = BTreeMap::new();
     for (path, _, size) in files(call, run, directory).await? {
         let Some(rest) = below(&path, directory) else { continue };
@@ -117,14 +117,14 @@ async fn list(call: &Call, run: Records, directory: &str, prefix: &str) -> Resul
     Ok(entries.into_iter().map(entry).collect())
 }
 
-pub(super) async fn list_of_run(call: &Call) -> Reply {
+pub(super) async fn list_of_run(call: &MlflowCall) -> MlflowReply {
     let (path, run) = (parts(call.fields().text("path")?)?.join("/"), runs::requested(call)?);
     let root = run.artifact_uri();
     let files = list(call, run, &path, format!("{path}/").trim_start_matches('/')).await?;
     Ok(json!({"root_uri": root, "files": files}).to_string())
 }
 
-async fn download(call: &Call, run: Records, path: &str) -> Result<Response> {
+async fn download(call: &MlflowCall, run: Records, path: &str) -> Result<Response> {
     let file = files(call, run, path).await?.into_iter().find(|(file, ..)| file == path);
     let (_, content, size) = file.ok_or_else(|| not_found(format!("there is no artifact {path:?}")))?;
     if call.node().blobs().has(content).is_none() {

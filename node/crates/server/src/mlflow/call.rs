@@ -25,14 +25,14 @@ use crate::rights::{self, Level};
 const BODY_MAX: usize = 4 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub(super) struct Call {
+pub(super) struct MlflowCall {
     pub(super) mlflow: Arc<Mlflow>,
     pub(super) caller: Caller,
     pub(super) body: Bytes,
     fields: Value,
 }
 
-impl Call {
+impl MlflowCall {
     pub(super) fn new(mlflow: Arc<Mlflow>, caller: Caller, uri: &Uri) -> Result<Self> {
         let mut fields = json!({});
         for (name, value) in query(uri)? {

@@ -14,7 +14,7 @@ const MESSAGE_MAX: usize = 1_000;
 
 pub(super) type Result<T, E = Error> = std::result::Result<T, E>;
 /// The JSON text of a response.
-pub(super) type Reply = Result<String>;
+pub(super) type MlflowReply = Result<String>;
 
 #[derive(Debug)]
 pub(super) struct Error(pub(super) Code, pub(super) String);
@@ -40,7 +40,7 @@ pub(super) fn not_found(message: String) -> Error {
 }
 
 /// The response of a handler that has nothing to return.
-pub(super) fn empty() -> Reply {
+pub(super) fn empty() -> MlflowReply {
     Ok("{}".to_owned())
 }
 
@@ -86,7 +86,7 @@ impl IntoResponse for Error {
         };
         let message = &self.1[..self.1.floor_char_boundary(MESSAGE_MAX)];
         let is_refused = matches!(self.0, Code::Forbidden | Code::Unauthenticated);
-        let refused = is_refused.then(|| axum::Extension(crate::error::Refused(message.to_owned())));
+        let refused = is_refused.then(|| axum::Extension(crate::error::RefusalReason(message.to_owned())));
         (status, refused, axum::Json(json!({"error_code": code, "message": message}))).into_response()
     }
 }

@@ -6,11 +6,11 @@ use daemon::{NodeError, NodeHandle, unix_ms};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::call::{Call, check_count, id_of, read, read_all, written};
-use super::error::{Code, Error, Reply, Result, empty, invalid, not_found};
+use super::call::{MlflowCall, check_count, id_of, read, read_all, written};
+use super::error::{Code, Error, MlflowReply, Result, empty, invalid, not_found};
 use super::fields::{Fields, Pairs, pairs_json};
 use super::filter::{Field, FieldValue, Schema};
-use super::search::{Search, Searchable, wants_deleted};
+use super::search::{MlflowSearch, Searchable, wants_deleted};
 use crate::rights::{self, Level};
 
 pub(crate) const COLLECTION: &str = "mlflow-experiment";
@@ -114,7 +114,7 @@ pub(super) fn stored_projects(node: &NodeHandle) -> Result<Vec<String>, NodeErro
     Ok(read_all::<Experiment>(node, COLLECTION)?.into_iter().map(|experiment| experiment.project).collect())
 }
 
-pub(super) async fn find(call: &Call, id: &str) -> Result<Experiment> {
+pub(super) async fn find(call: &MlflowCall, id: &str) -> Result<Experiment> {
     let experiment: Experiment = match read(call.node(), COLLECTION, id)? {
         Some(experiment) => experiment,
         None => call
@@ -134,7 +134,7 @@ fn check_unused(all: &BTreeMap<String, Experiment>, name: &str, own_id: &str) ->
     }
 }
 
-pub(super) async fn create(call: &Call) -> Reply {
+pub(super) async fn create(call: &MlflowCall) -> MlflowReply {
     let fields = call.fields();
     let (name, location) = (fields.name("name", NAME_MAX)?, fields.text("artifact_location")?);
     let _editing = call.lock().await;
@@ -163,12 +163,12 @@ pub(super) async fn create(call: &Call) -> Reply {
     Ok(json!({"experiment_id": experiment.id}).to_string())
 }
 
-pub(super) async fn get(call: &Call) -> Reply {
+pub(super) async fn get(call: &MlflowCall) -> MlflowReply {
     let experiment = find(call, call.fields().required("experiment_id")?).await?;
     Ok(json!({"experiment": experiment.to_json()}).to_string())
 }
 
-pub(super) async fn get_by_name(call: &Call) -> Reply {
+pub(super) async fn get_by_name(call: &MlflowCall) -> MlflowReply {
     let name = call.fields().required("experiment_name")?;
     // A project that was first used later can have the name of a renamed experiment.
     let found =
@@ -178,8 +178,9 @@ pub(super) async fn get_by_name(call: &Call) -> Reply {
     Ok(json!({"experiment": experiment.to_json()}).to_string())
 }
 
-pub(super) async fn search(call: &Call) -> Reply {
-    let (search, deleted) = (Search::new::<Experiment>(call.fields())?, wants_deleted(call.fields(), "view_type")?);
+pub(super) async fn search(call: &MlflowCall) -> MlflowReply {
+    let (search, deleted) =
+        (MlflowSearch::new::<Experiment>(call.fields())?, wants_deleted(call.fields(), "view_type")?);
     let reply = move |node: &NodeHandle| {
         let all = visible(node)?;
         let shown = all.values().filter(|it| deleted.is_none_or(|deleted| deleted == it.is_deleted));
@@ -188,7 +189,7 @@ pub(super) async fn search(call: &Call) -> Reply {
     call.blocking(reply).await
 }
 
-async fn edit(call: &Call, change: impl FnOnce(&mut Experiment) -> Result<()>) -> Reply {
+async fn edit(call: &MlflowCall, change: impl FnOnce(&mut Experiment) -> Result<()>) -> MlflowReply {
     let _editing = call.lock().await;
     let mut experiment = find(call, call.fields().required("experiment_id")?).await?;
     rights::require(&experiment.project, Level::Write)?;
@@ -198,7 +199,7 @@ async fn edit(call: &Call, change: impl FnOnce(&mut Experiment) -> Result<()>) -
     empty()
 }
 
-pub(super) async fn rename(call: &Call) -> Reply {
+pub(super) async fn rename(call: &MlflowCall) -> MlflowReply {
     edit(call, |experiment| {
         call.check_right_in(&experiment.project, &experiment.user, "experiment")?;
         experiment.check_active()?;
@@ -208,7 +209,7 @@ pub(super) async fn rename(call: &Call) -> Reply {
     .await
 }
 
-pub(super) async fn set_deleted(call: &Call, is_deleted: bool) -> Reply {
+pub(super) async fn set_deleted(call: &MlflowCall, is_deleted: bool) -> MlflowReply {
     edit(call, |experiment| {
         if experiment.id == DEFAULT_ID {
             return Err(invalid("Cannot delete the default experiment"));
@@ -220,7 +221,7 @@ pub(super) async fn set_deleted(call: &Call, is_deleted: bool) -> Reply {
 }
 
 /// All users may add tags, because colleagues run the same script. Only the creator may replace them.
-pub(super) async fn set_tag(call: &Call) -> Reply {
+pub(super) async fn set_tag(call: &MlflowCall) -> MlflowReply {
     let (key, value) = call.fields().tag()?;
     edit(call, |experiment| {
         if experiment.tags.insert(key, value.clone()).is_some_and(|old| old != value) && !experiment.user.is_empty() {
@@ -231,7 +232,7 @@ pub(super) async fn set_tag(call: &Call) -> Reply {
     .await
 }
 
-pub(super) async fn delete_tag(call: &Call) -> Reply {
+pub(super) async fn delete_tag(call: &MlflowCall) -> MlflowReply {
     let key = call.fields().required("key")?;
     edit(call, |experiment| {
         call.check_right_in(&experiment.project, &experiment.user, "experiment")?;

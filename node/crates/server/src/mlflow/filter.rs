@@ -100,7 +100,7 @@ fn like(pattern: &str, text: &str) -> bool {
 }
 
 pub(super) fn parse_filter(text: &str, schema: &Schema) -> Result<Vec<Clause>> {
-    let (mut parser, mut clauses) = (Parser(text.trim()), Vec::new());
+    let (mut parser, mut clauses) = (ClauseParser(text.trim()), Vec::new());
     while !parser.0.is_empty() {
         if clauses.len() == CLAUSES_MAX {
             return Err(invalid(format!("a filter has at most {CLAUSES_MAX} comparisons")));
@@ -120,16 +120,16 @@ pub(super) fn parse_filter(text: &str, schema: &Schema) -> Result<Vec<Clause>> {
 
 /// Returns the field, and whether the order is descending.
 pub(super) fn parse_order(text: &str, schema: &Schema) -> Result<(Field, bool)> {
-    let mut parser = Parser(text.trim());
+    let mut parser = ClauseParser(text.trim());
     let field = parser.field(schema)?;
     let is_descending = !parser.keyword("asc") && parser.keyword("desc");
     if parser.0.is_empty() { Ok((field, is_descending)) } else { Err(parser.expected("ASC or DESC")) }
 }
 
 /// The rest of the text. It never starts with a space.
-struct Parser<'a>(&'a str);
+struct ClauseParser<'a>(&'a str);
 
-impl<'a> Parser<'a> {
+impl<'a> ClauseParser<'a> {
     fn expected(&self, what: &str) -> Error {
         invalid(format!("Invalid filter or order: expected {what} at {:?}", self.0))
     }
@@ -216,7 +216,7 @@ impl<'a> Parser<'a> {
             return Ok(FieldValue::Text(self.text()?.into()));
         }
         let text = self.quoted().unwrap_or_else(|| self.take_while(|c| !c.is_whitespace()).to_owned());
-        text.parse().map(FieldValue::Number).map_err(|_| Parser(&text).expected("a number"))
+        text.parse().map(FieldValue::Number).map_err(|_| ClauseParser(&text).expected("a number"))
     }
 
     fn text_test(&mut self) -> Result<Test> {
@@ -227,7 +227,7 @@ impl<'a> Parser<'a> {
             "not" if self.keyword("in") => self.list().map(Test::NotIn),
             "is" if self.keyword("null") => Ok(Test::IsNull(true)),
             "is" if self.keyword("not") && self.keyword("null") => Ok(Test::IsNull(false)),
-            word => Err(Parser(word).expected("=, !=, LIKE, ILIKE, IN, NOT IN or IS NULL")),
+            word => Err(ClauseParser(word).expected("=, !=, LIKE, ILIKE, IN, NOT IN or IS NULL")),
         }
     }
 

@@ -14,12 +14,12 @@ use proto::track::Float;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::call::{Call, decode_path, read, read_all, written};
-use super::error::{Reply, Result, invalid, not_found};
+use super::call::{MlflowCall, decode_path, read, read_all, written};
+use super::error::{MlflowReply, Result, invalid, not_found};
 use super::fields::{Fields, Pairs, pairs_json};
 use super::filter::{Clause, Field, FieldValue, Schema};
 use super::run::{metric_json, run_id};
-use super::search::{Search, Searchable};
+use super::search::{MlflowSearch, Searchable};
 use super::{Mlflow, runs};
 use crate::cached_run::NAME_TAG;
 use crate::rights::{self, Level};
@@ -141,7 +141,7 @@ impl LoggedModel {
         Ok(rights::require(experiment.as_ref().map_or("", |it| &it.project), level)?)
     }
 
-    fn reply(&self) -> Reply {
+    fn reply(&self) -> MlflowReply {
         Ok(json!({"model": self.to_json()}).to_string())
     }
 }
@@ -152,7 +152,7 @@ pub(super) fn stored(node: &NodeHandle, id: &str) -> Result<LoggedModel> {
     read(node, &collection(&experiment), id)?.ok_or_else(|| not_found(format!("Logged model with ID '{id}' not found")))
 }
 
-pub(super) fn find(call: &Call, id: &str) -> Result<LoggedModel> {
+pub(super) fn find(call: &MlflowCall, id: &str) -> Result<LoggedModel> {
     let mut model = stored(call.node(), id)?;
     model.require(call.node(), Level::Read)?;
     if model.is_deleted && !call.fields().flag("allow_deleted") {
@@ -162,7 +162,7 @@ pub(super) fn find(call: &Call, id: &str) -> Result<LoggedModel> {
     Ok(model)
 }
 
-pub(super) async fn create(call: &Call) -> Reply {
+pub(super) async fn create(call: &MlflowCall) -> MlflowReply {
     let (fields, experiment, now) = (call.fields(), runs::chosen_experiment(call).await?, unix_ms());
     let id = format!("m-{:032x}", rand::random::<u128>());
     let location = match experiment.location.trim_end_matches('/') {
@@ -199,12 +199,12 @@ pub(super) async fn create(call: &Call) -> Reply {
     model.reply()
 }
 
-pub(super) async fn get(call: &Call, id: &str) -> Reply {
+pub(super) async fn get(call: &MlflowCall, id: &str) -> MlflowReply {
     let _editing = call.lock().await;
     find(call, id)?.reply()
 }
 
-async fn edit(call: &Call, id: &str, change: impl FnOnce(&mut LoggedModel) -> Result<()>) -> Reply {
+async fn edit(call: &MlflowCall, id: &str, change: impl FnOnce(&mut LoggedModel) -> Result<()>) -> MlflowReply {
     let _editing = call.lock().await;
     let mut model = find(call, id)?;
     model.require(call.node(), Level::Write)?;
@@ -215,7 +215,7 @@ async fn edit(call: &Call, id: &str, change: impl FnOnce(&mut LoggedModel) -> Re
     model.reply()
 }
 
-pub(super) async fn finalize(call: &Call, id: &str) -> Reply {
+pub(super) async fn finalize(call: &MlflowCall, id: &str) -> MlflowReply {
     let Some(status @ ("PENDING" | "READY" | "UPLOAD_FAILED")) =
         call.fields().required("status")?.strip_prefix(STATUS_PREFIX)
     else {
@@ -232,7 +232,7 @@ pub(super) async fn finalize(call: &Call, id: &str) -> Reply {
     .await
 }
 
-pub(super) async fn delete(call: &Call, id: &str) -> Reply {
+pub(super) async fn delete(call: &MlflowCall, id: &str) -> MlflowReply {
     edit(call, id, |model| {
         model.is_deleted = true;
         Ok(())
@@ -240,15 +240,15 @@ pub(super) async fn delete(call: &Call, id: &str) -> Reply {
     .await
 }
 
-pub(super) async fn set_params(call: &Call, id: &str) -> Reply {
+pub(super) async fn set_params(call: &MlflowCall, id: &str) -> MlflowReply {
     edit(call, id, |model| call.fields().pairs("params", Fields::param).map(|params| model.params.extend(params))).await
 }
 
-pub(super) async fn set_tags(call: &Call, id: &str) -> Reply {
+pub(super) async fn set_tags(call: &MlflowCall, id: &str) -> MlflowReply {
     edit(call, id, |model| call.fields().pairs("tags", Fields::tag).map(|tags| model.tags.extend(tags))).await
 }
 
-pub(super) async fn delete_tag(call: &Call, id: &str, key: &str) -> Reply {
+pub(super) async fn delete_tag(call: &MlflowCall, id: &str, key: &str) -> MlflowReply {
     let key = decode_path(key)?;
     edit(call, id, |model| {
         model.tags.remove(&key).map(drop).ok_or_else(|| not_found(format!("No tag with key {key:?}")))
@@ -257,7 +257,7 @@ pub(super) async fn delete_tag(call: &Call, id: &str, key: &str) -> Reply {
 }
 
 /// Lists a registered version in a tag of the model, where clients look for it.
-pub(super) async fn add_version(call: &Call, id: &str, name: &str, number: u64) -> Reply {
+pub(super) async fn add_version(call: &MlflowCall, id: &str, name: &str, number: u64) -> MlflowReply {
     edit(call, id, |model| {
         let tag = model.tags.entry("mlflow.modelVersions".to_owned()).or_default();
         let mut versions: Vec<Value> = serde_json::from_str(tag).unwrap_or_default();
@@ -269,7 +269,7 @@ pub(super) async fn add_version(call: &Call, id: &str, name: &str, number: u64) 
 }
 
 /// Attaches points to models. Points for unknown models and for those of other users stay only in their run.
-pub(super) async fn add_metrics(call: &Call, metrics: Vec<(&str, ModelMetric)>) -> Result<()> {
+pub(super) async fn add_metrics(call: &MlflowCall, metrics: Vec<(&str, ModelMetric)>) -> Result<()> {
     for metrics in metrics.chunk_by(|one, other| one.0 == other.0) {
         let id = metrics[0].0;
         if stored(call.node(), id).and_then(|model| call.check_right(&model.user, "model")).is_err() {
@@ -305,14 +305,14 @@ pub(super) async fn write_metrics(mlflow: &Mlflow) -> Result<()> {
 }
 
 /// A model in a search, with the datasets whose metrics count.
-struct Candidate<'a> {
+struct ModelCandidate<'a> {
     model: LoggedModel,
     for_filter: &'a [(String, String)],
     /// By the key of the metric.
     for_order: &'a BTreeMap<String, (String, String)>,
 }
 
-impl Candidate<'_> {
+impl ModelCandidate<'_> {
     fn filtered_metrics(&self) -> impl Iterator<Item = &ModelMetric> {
         let counts =
             |metric: &&ModelMetric| self.for_filter.is_empty() || self.for_filter.iter().any(|it| metric.is_of(it));
@@ -320,7 +320,7 @@ impl Candidate<'_> {
     }
 }
 
-impl Searchable for Candidate<'_> {
+impl Searchable for ModelCandidate<'_> {
     const SCHEMA: Schema = Schema {
         texts: &["name|model_name", "model_id", "model_type", "status", "source_run_id"],
         numbers: &["creation_time|creation_timestamp", "last_updated_time|last_updated_timestamp|last_update_time"],
@@ -362,7 +362,7 @@ impl Searchable for Candidate<'_> {
     }
 }
 
-pub(super) async fn search(call: &Call) -> Reply {
+pub(super) async fn search(call: &MlflowCall) -> MlflowReply {
     let dataset = |it: Fields<'_>| Ok((it.text("dataset_name")?.to_owned(), it.text("dataset_digest")?.to_owned()));
     let for_filter = call.fields().objects("datasets")?.into_iter().map(dataset).collect::<Result<Vec<_>>>()?;
     let (mut order, mut for_order) = (Vec::new(), BTreeMap::new());
@@ -373,8 +373,10 @@ pub(super) async fn search(call: &Call) -> Reply {
         order.push(format!("{kind}.`{key}` {}", if by.0["ascending"] == false { "DESC" } else { "ASC" }));
         for_order.insert(key.to_owned(), dataset(by)?);
     }
-    let search =
-        Search::with_order::<Candidate<'_>>(call.fields(), &order.iter().map(String::as_str).collect::<Vec<_>>())?;
+    let search = MlflowSearch::with_order::<ModelCandidate<'_>>(
+        call.fields(),
+        &order.iter().map(String::as_str).collect::<Vec<_>>(),
+    )?;
     let (experiments, mlflow) = (runs::searched_experiments(call)?, call.mlflow.clone());
     if experiments.is_empty() {
         return Err(invalid("'experiment_ids' is empty"));
@@ -387,7 +389,7 @@ pub(super) async fn search(call: &Call) -> Reply {
         for experiment in experiments.iter().filter(|id| visible.contains_key(*id)) {
             for mut model in read_all(node, &collection(experiment))? {
                 mlflow.model_metrics.add_to(&mut model);
-                all.push(Candidate { model, for_filter: &for_filter, for_order: &for_order });
+                all.push(ModelCandidate { model, for_filter: &for_filter, for_order: &for_order });
             }
         }
         all.retain(|it| !it.model.is_deleted && (for_filter.is_empty() || it.filtered_metrics().next().is_some()));

@@ -10,8 +10,8 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::call::{Call, id_of, written};
-use super::error::{Reply, Result, empty, invalid, not_found};
+use super::call::{MlflowCall, id_of, written};
+use super::error::{MlflowReply, Result, empty, invalid, not_found};
 use super::fields::{Fields, Pairs, missing};
 use super::logged_models::{self, ModelMetric};
 use super::run::{DATASETS, Records, metric_json, run_id};
@@ -34,20 +34,20 @@ struct ExactValues {
     metrics: Vec<ExactValues>,
 }
 
-pub(super) async fn metric(call: &Call) -> Reply {
+pub(super) async fn metric(call: &MlflowCall) -> MlflowReply {
     let exact = serde_json::from_slice(&call.body).unwrap_or_default();
     log(call, &[call.fields()], &[exact], &[], Pairs::new()).await
 }
 
-pub(super) async fn parameter(call: &Call) -> Reply {
+pub(super) async fn parameter(call: &MlflowCall) -> MlflowReply {
     log(call, &[], &[], &[call.fields()], Pairs::new()).await
 }
 
-pub(super) async fn set_tag(call: &Call) -> Reply {
+pub(super) async fn set_tag(call: &MlflowCall) -> MlflowReply {
     log(call, &[], &[], &[], Pairs::from([call.fields().run_tag()?])).await
 }
 
-pub(super) async fn batch(call: &Call) -> Reply {
+pub(super) async fn batch(call: &MlflowCall) -> MlflowReply {
     let (fields, exact) = (call.fields(), serde_json::from_slice::<ExactValues>(&call.body).unwrap_or_default());
     log(
         call,
@@ -59,7 +59,13 @@ pub(super) async fn batch(call: &Call) -> Reply {
     .await
 }
 
-async fn log(call: &Call, metrics: &[Fields<'_>], exact: &[ExactValues], params: &[Fields<'_>], tags: Pairs) -> Reply {
+async fn log(
+    call: &MlflowCall,
+    metrics: &[Fields<'_>],
+    exact: &[ExactValues],
+    params: &[Fields<'_>],
+    tags: Pairs,
+) -> MlflowReply {
     let mut run = runs::writable(call)?;
     if metrics.iter().any(|metric| metric.0["model_id"].is_string()) {
         run = runs::with_current(call, run, false).await;
@@ -86,7 +92,7 @@ async fn log(call: &Call, metrics: &[Fields<'_>], exact: &[ExactValues], params:
 }
 
 /// Reads the series only if the point is not newer than its last one.
-async fn has_point(call: &Call, run: &Records, key: &str, point: Point) -> bool {
+async fn has_point(call: &MlflowCall, run: &Records, key: &str, point: Point) -> bool {
     let last = crate::describe::summary(&run.job).and_then(|summary| summary.metrics.get(key));
     if last.is_none_or(|last| last.at_unix_ms < point.at_unix_ms) {
         return false;
@@ -110,7 +116,7 @@ fn point(metric: Fields<'_>, exact: Option<&ExactValues>) -> Result<Point> {
     })
 }
 
-pub(super) async fn delete_tag(call: &Call) -> Reply {
+pub(super) async fn delete_tag(call: &MlflowCall) -> MlflowReply {
     let key = call.fields().required("key")?;
     runs::edit(call, |run| {
         if !run.tags().contains_key(key) {
@@ -126,7 +132,7 @@ pub(super) async fn delete_tag(call: &Call) -> Reply {
     .await
 }
 
-pub(super) async fn inputs(call: &Call) -> Reply {
+pub(super) async fn inputs(call: &MlflowCall) -> MlflowReply {
     runs::edit(call, |run| {
         let mut events = Vec::new();
         for fields in call.fields().objects("datasets")? {
@@ -164,7 +170,7 @@ fn dataset(input: Fields<'_>) -> Result<(DatasetInput, Event)> {
     Ok((DatasetInput { id, name, digest, tags: input.pairs("tags", Fields::tag)? }, event))
 }
 
-pub(super) async fn outputs(call: &Call) -> Reply {
+pub(super) async fn outputs(call: &MlflowCall) -> MlflowReply {
     runs::edit(call, |run| {
         for model in call.fields().objects("models")? {
             let output = (model.required("model_id")?.to_owned(), model.integer("step")?.unwrap_or(0));
@@ -177,7 +183,7 @@ pub(super) async fn outputs(call: &Call) -> Reply {
     .await
 }
 
-pub(super) async fn model(call: &Call) -> Reply {
+pub(super) async fn model(call: &MlflowCall) -> MlflowReply {
     let model = serde_json::from_str(call.fields().required("model_json")?).ok().filter(Value::is_object);
     let model = model.ok_or_else(|| invalid("'model_json' is not a JSON object"))?;
     runs::edit(call, |run| {
@@ -193,7 +199,7 @@ pub(super) async fn model(call: &Call) -> Reply {
     .await
 }
 
-pub(super) async fn history(call: &Call) -> Reply {
+pub(super) async fn history(call: &MlflowCall) -> MlflowReply {
     let (fields, run) = (call.fields(), runs::requested(call)?);
     let (key, mut after) = (fields.required("metric_key")?, search::offset(fields)?);
     let limit = fields.unsigned("max_results")?.filter(|&limit| limit > 0).unwrap_or(HISTORY_MAX).min(HISTORY_MAX);

@@ -35,8 +35,8 @@ use crate::error::ApiError;
 use crate::guard::Caller;
 use crate::rights::{self, Level};
 use crate::search::JobIndex;
-use call::Call;
-use error::{Code, Error, Reply, Result};
+use call::MlflowCall;
+use error::{Code, Error, MlflowReply, Result};
 pub(crate) use experiments::COLLECTION as EXPERIMENTS;
 pub(crate) use model_files::model_files;
 pub(crate) use versions::{check_unregistered, registered_sizes};
@@ -117,7 +117,7 @@ impl Mlflow {
         }
         let level = if is_change { Level::Write } else { Level::Read };
         rights::require_scope(level)?;
-        let mut call = Call::new(self, caller, &head.uri)?;
+        let mut call = MlflowCall::new(self, caller, &head.uri)?;
         if let Some(file) = path.strip_prefix(artifacts::PREFIX) {
             return artifacts::handle(&call, method, file, body).await;
         }
@@ -151,7 +151,7 @@ impl Mlflow {
     }
 }
 
-fn find_handler<'a>(call: &'a Call, method: &str, route: &'a str) -> Option<BoxFuture<'a, Reply>> {
+fn find_handler<'a>(call: &'a MlflowCall, method: &str, route: &'a str) -> Option<BoxFuture<'a, MlflowReply>> {
     Some(match (method, route) {
         ("POST", "experiments/create") => experiments::create(call).boxed(),
         ("GET", "experiments/get") => experiments::get(call).boxed(),

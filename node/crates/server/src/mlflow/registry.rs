@@ -5,11 +5,11 @@ use daemon::{NodeError, NodeHandle, unix_ms};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::call::{Call, check_count, id_of, read, read_all, written};
-use super::error::{Code, Error, Reply, Result, invalid, not_found};
+use super::call::{MlflowCall, check_count, id_of, read, read_all, written};
+use super::error::{Code, Error, MlflowReply, Result, invalid, not_found};
 use super::fields::{Fields, Pairs, pairs_json};
 use super::filter::{Field, FieldValue, Schema};
-use super::search::{Search, Searchable};
+use super::search::{MlflowSearch, Searchable};
 use super::versions::Versions;
 
 const COLLECTION: &str = "mlflow-registered";
@@ -43,7 +43,7 @@ impl Model {
         }))
     }
 
-    async fn reply(self, call: &Call) -> Reply {
+    async fn reply(self, call: &MlflowCall) -> MlflowReply {
         call.blocking(move |node| Ok(json!({"registered_model": self.to_json(node)?}).to_string())).await
     }
 }
@@ -85,7 +85,7 @@ pub(super) fn find(node: &NodeHandle, name: &str) -> Result<Model> {
     model.ok_or_else(|| not_found(format!("Registered Model with name={name} not found")))
 }
 
-fn unused_name(call: &Call, field: &str) -> Result<String> {
+fn unused_name(call: &MlflowCall, field: &str) -> Result<String> {
     match call.fields().name(field, NAME_MAX)? {
         name if name.contains(['/', ':']) => {
             Err(invalid(format!("Invalid model name '{name}'; leave out '/' and ':'")))
@@ -97,7 +97,7 @@ fn unused_name(call: &Call, field: &str) -> Result<String> {
     }
 }
 
-pub(super) async fn create(call: &Call) -> Reply {
+pub(super) async fn create(call: &MlflowCall) -> MlflowReply {
     let _editing = call.lock().await;
     let (name, now) = (unused_name(call, "name")?, unix_ms());
     check_count(call.blocking(|node| Ok(all(node)?)).await?.len(), COUNT_MAX, "registered models")?;
@@ -122,12 +122,12 @@ pub(super) async fn create(call: &Call) -> Reply {
     model.reply(call).await
 }
 
-pub(super) async fn get(call: &Call) -> Reply {
+pub(super) async fn get(call: &MlflowCall) -> MlflowReply {
     find(call.node(), call.fields().required("name")?)?.reply(call).await
 }
 
-pub(super) async fn search(call: &Call) -> Reply {
-    let search = Search::new::<Model>(call.fields())?;
+pub(super) async fn search(call: &MlflowCall) -> MlflowReply {
+    let search = MlflowSearch::new::<Model>(call.fields())?;
     call.blocking(move |node| {
         let mut all = super::versions::readable(node, all(node)?)?;
         if search.uses(&Field::Number("last_updated_timestamp")) {
@@ -141,7 +141,7 @@ pub(super) async fn search(call: &Call) -> Reply {
     .await
 }
 
-async fn edit(call: &Call, change: impl FnOnce(&mut Model) -> Result<()>) -> Reply {
+async fn edit(call: &MlflowCall, change: impl FnOnce(&mut Model) -> Result<()>) -> MlflowReply {
     let _editing = call.lock().await;
     let mut model = find(call.node(), call.fields().required("name")?)?;
     call.check_right(&model.user, "registered model")?;
@@ -151,15 +151,15 @@ async fn edit(call: &Call, change: impl FnOnce(&mut Model) -> Result<()>) -> Rep
     model.reply(call).await
 }
 
-pub(super) async fn rename(call: &Call) -> Reply {
+pub(super) async fn rename(call: &MlflowCall) -> MlflowReply {
     edit(call, |model| unused_name(call, "new_name").map(|name| model.name = name)).await
 }
 
-pub(super) async fn update(call: &Call) -> Reply {
+pub(super) async fn update(call: &MlflowCall) -> MlflowReply {
     edit(call, |model| call.fields().text("description").map(|text| text.clone_into(&mut model.description))).await
 }
 
-pub(super) async fn delete(call: &Call) -> Reply {
+pub(super) async fn delete(call: &MlflowCall) -> MlflowReply {
     edit(call, |model| {
         *model = Model { id: model.id.clone(), is_deleted: true, ..Model::default() };
         Ok(())
@@ -167,10 +167,10 @@ pub(super) async fn delete(call: &Call) -> Reply {
     .await
 }
 
-pub(super) async fn set_tag(call: &Call) -> Reply {
+pub(super) async fn set_tag(call: &MlflowCall) -> MlflowReply {
     edit(call, |model| call.fields().tag().map(|tag| model.tags.extend([tag]))).await
 }
 
-pub(super) async fn delete_tag(call: &Call) -> Reply {
+pub(super) async fn delete_tag(call: &MlflowCall) -> MlflowReply {
     edit(call, |model| call.fields().key().map(|key| drop(model.tags.remove(key)))).await
 }

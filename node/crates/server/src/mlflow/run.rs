@@ -1,4 +1,4 @@
-//! A job as an MLflow run. [`Records`] is what the log has about it, and [`Run`] is what clients see.
+//! A job as an MLflow run. [`Records`] is what the log has about it, and [`MlflowRun`] is what clients see.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::experiments::id_of_project;
 use super::fields::{Pairs, number_json, pairs_json};
 use super::filter::{Clause, Field, FieldValue, Schema};
 use super::search::Searchable;
-use crate::cached_run::{DatasetInput, EXPERIMENT_TAG, NAME_TAG, Run};
+use crate::cached_run::{DatasetInput, EXPERIMENT_TAG, MlflowRun, NAME_TAG};
 use crate::describe::{self, Names};
 
 const NOTE_TAG: &str = "mlflow.note.content";
@@ -164,7 +164,7 @@ impl Records {
         tags
     }
 
-    pub(super) fn to_run(&self, node: &NodeHandle) -> Result<Run, NodeError> {
+    pub(super) fn to_run(&self, node: &NodeHandle) -> Result<MlflowRun, NodeError> {
         let (nothing, details) = (Summary::default(), &self.details);
         let summary = describe::summary(&self.job).unwrap_or(&nothing);
         let metrics = summary.metrics.iter().filter_map(|(key, metric)| match metric.last {
@@ -172,7 +172,7 @@ impl Records {
             Scalar::Bool(flag) => Some((key, f64::from(u8::from(flag)), metric)),
             Scalar::Text(_) => None,
         });
-        let mut run = Run {
+        let mut run = MlflowRun {
             id: run_id(self.id),
             name: self.line.name.clone(),
             user: if details.user_id.is_empty() { &self.spec.user } else { &details.user_id }.clone(),
@@ -205,7 +205,11 @@ impl Records {
 }
 
 /// The run of a job for the search index. `None` if the job is no run. Blocks.
-pub(super) fn read_run(node: &NodeHandle, id: JobId, latest: Option<&JobRecord>) -> Result<Option<Run>, NodeError> {
+pub(super) fn read_run(
+    node: &NodeHandle,
+    id: JobId,
+    latest: Option<&JobRecord>,
+) -> Result<Option<MlflowRun>, NodeError> {
     let Some(mut records) = Records::read(node, id)?.filter(|it| !it.details.is_model_only) else { return Ok(None) };
     if let Some(latest) = latest {
         records.job.clone_from(latest);
@@ -251,7 +255,7 @@ fn add_param(key: String, value: Value, params: &mut Pairs) {
     params.insert(key, text);
 }
 
-impl Run {
+impl MlflowRun {
     pub(super) fn info(&self) -> Value {
         let mut info = json!({
             "run_id": self.id, "run_uuid": self.id, "run_name": self.name, "experiment_id": self.experiment,
@@ -274,7 +278,7 @@ impl Run {
     }
 }
 
-impl Searchable for Run {
+impl Searchable for MlflowRun {
     const SCHEMA: Schema = Schema {
         texts: &["run_id", "run_name|run name", "user_id", "status", "artifact_uri"],
         numbers: &["start_time|created", "end_time"],

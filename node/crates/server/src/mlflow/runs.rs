@@ -11,20 +11,20 @@ use proto::job::Ending;
 use proto::{GroupId, GroupSpec, JobId};
 use serde_json::json;
 
-use super::call::Call;
-use super::error::{Reply, Result, empty, invalid, not_found};
+use super::call::MlflowCall;
+use super::error::{MlflowReply, Result, empty, invalid, not_found};
 use super::experiments::{self, DEFAULT_ID, Experiment};
 use super::fields::{Fields, Pairs};
 use super::further_runs::JOB_TAG;
 use super::run::{Details, Records, check_tags, job_id, read_run, run_id};
-use super::search::{Search, wants_deleted};
+use super::search::{MlflowSearch, wants_deleted};
 use super::{linked_jobs, logged_models};
-use crate::cached_run::{EXPERIMENT_TAG, NAME_TAG, Run};
+use crate::cached_run::{EXPERIMENT_TAG, MlflowRun, NAME_TAG};
 use crate::describe::attempt_id;
 use crate::guard::Caller;
 use crate::rights::{self, Level};
 
-pub(super) fn find(call: &Call, run: &str) -> Result<Records> {
+pub(super) fn find(call: &MlflowCall, run: &str) -> Result<Records> {
     let records = job_id(run).map(|id| Records::read(call.node(), id)).transpose()?.flatten();
     let records = records.ok_or_else(|| not_found(format!("Run with id={run} not found")))?;
     rights::require(&records.spec.project, Level::Read)?;
@@ -32,7 +32,7 @@ pub(super) fn find(call: &Call, run: &str) -> Result<Records> {
 }
 
 /// The run that the request names.
-pub(super) fn requested(call: &Call) -> Result<Records> {
+pub(super) fn requested(call: &MlflowCall) -> Result<Records> {
     let fields = call.fields();
     find(
         call,
@@ -45,12 +45,12 @@ pub(super) fn requested(call: &Call) -> Result<Records> {
 }
 
 /// Like [`requested`], if the caller may add to the run.
-pub(super) fn writable(call: &Call) -> Result<Records> {
+pub(super) fn writable(call: &MlflowCall) -> Result<Records> {
     let run = requested(call)?;
     check_writable(call, &run).map(|()| run)
 }
 
-pub(super) fn check_writable(call: &Call, run: &Records) -> Result<()> {
+pub(super) fn check_writable(call: &MlflowCall, run: &Records) -> Result<()> {
     call.check_right_in(&run.spec.project, &run.spec.user, "run")?;
     if run.line.archived {
         return Err(invalid(format!("The run {} must be in the 'active' state; restore it first", run_id(run.id))));
@@ -59,7 +59,7 @@ pub(super) fn check_writable(call: &Call, run: &Records) -> Result<()> {
 }
 
 /// Changes the details of the requested run. `change` returns further events.
-pub(super) async fn edit(call: &Call, change: impl FnOnce(&mut Records) -> Result<Vec<Event>>) -> Reply {
+pub(super) async fn edit(call: &MlflowCall, change: impl FnOnce(&mut Records) -> Result<Vec<Event>>) -> MlflowReply {
     let _editing = call.lock().await;
     let mut run = writable(call)?;
     let before = run.details.clone();
@@ -89,13 +89,13 @@ fn tag_events(job: JobId, details: &mut Details, tags: Pairs) -> Vec<Event> {
 }
 
 /// The job of the caller.
-fn calling_job(call: &Call) -> Result<Option<Records>> {
+fn calling_job(call: &MlflowCall) -> Result<Option<Records>> {
     let Caller::Job(job) = &call.caller else { return Ok(None) };
     Ok(Records::read(call.node(), job.id)?)
 }
 
 /// The experiment for a new run or model. In a job, the default is the project of the job.
-pub(super) async fn chosen_experiment(call: &Call) -> Result<Experiment> {
+pub(super) async fn chosen_experiment(call: &MlflowCall) -> Result<Experiment> {
     let experiment = match (call.fields().text("experiment_id")?, calling_job(call)?) {
         ("" | DEFAULT_ID, Some(job)) => Experiment::of_project(call.node(), &job.spec.project)?,
         (id, _) => experiments::find(call, if id.is_empty() { DEFAULT_ID } else { id }).await?,
@@ -105,7 +105,7 @@ pub(super) async fn chosen_experiment(call: &Call) -> Result<Experiment> {
 }
 
 /// The experiments to search. In a job, the default includes the project of the job.
-pub(super) fn searched_experiments(call: &Call) -> Result<BTreeSet<String>> {
+pub(super) fn searched_experiments(call: &MlflowCall) -> Result<BTreeSet<String>> {
     let mut ids: BTreeSet<String> = call.fields().texts("experiment_ids")?.into_iter().map(str::to_owned).collect();
     if ids.contains(DEFAULT_ID) {
         ids.extend(calling_job(call)?.map(|job| experiments::id_of_project(&job.spec.project)));
@@ -113,7 +113,7 @@ pub(super) fn searched_experiments(call: &Call) -> Result<BTreeSet<String>> {
     Ok(ids)
 }
 
-fn new_details(call: &Call, experiment: &Experiment, id: JobId) -> Result<Details> {
+fn new_details(call: &MlflowCall, experiment: &Experiment, id: JobId) -> Result<Details> {
     let artifact_uri = match experiment.location.trim_end_matches('/') {
         "" => String::new(),
         location => format!("{location}/{}/artifacts", run_id(id)),
@@ -121,7 +121,7 @@ fn new_details(call: &Call, experiment: &Experiment, id: JobId) -> Result<Detail
     Ok(Details { user_id: call.fields().text("user_id")?.to_owned(), artifact_uri, ..Details::default() })
 }
 
-pub(super) async fn create(call: &Call) -> Reply {
+pub(super) async fn create(call: &MlflowCall) -> MlflowReply {
     let (name, mut tags) = (call.fields().text("run_name")?, call.fields().pairs("tags", Fields::run_tag)?);
     if !name.is_empty() && tags.insert(NAME_TAG.to_owned(), name.to_owned()).is_some_and(|tag| tag != name) {
         return Err(invalid("'run_name' and the tag 'mlflow.runName' have different values"));
@@ -135,7 +135,7 @@ pub(super) async fn create(call: &Call) -> Reply {
 }
 
 /// Makes the calling job the new run, if this is the first run of its attempt.
-async fn adopt_job(call: &Call, experiment: &Experiment, tags: &Pairs) -> Result<Option<JobId>> {
+async fn adopt_job(call: &MlflowCall, experiment: &Experiment, tags: &Pairs) -> Result<Option<JobId>> {
     let Some(job) = calling_job(call)?.filter(|job| client_runs::can_be_run(&job.spec)) else { return Ok(None) };
     // This waits until the log has the attempt.
     call.node().jobs().add_lines(job.id, "\n").await?;
@@ -167,7 +167,7 @@ async fn adopt_job(call: &Call, experiment: &Experiment, tags: &Pairs) -> Result
 }
 
 pub(super) async fn create_client_run(
-    call: &Call,
+    call: &MlflowCall,
     experiment: &Experiment,
     mut tags: Pairs,
     is_model_only: bool,
@@ -195,24 +195,24 @@ pub(super) async fn create_client_run(
     Ok(id)
 }
 
-fn reply(call: &Call, run: &Records) -> Reply {
+fn reply(call: &MlflowCall, run: &Records) -> MlflowReply {
     let experiment = Experiment::of_project(call.node(), run.project())?;
     Ok(format!("{{\"run\":{}}}", run.to_run(call.node())?.to_json(experiment.is_deleted)))
 }
 
 /// Adds what the host of the run has not written to the log yet, if it responds.
-pub(super) async fn with_current(call: &Call, mut run: Records, files: bool) -> Records {
+pub(super) async fn with_current(call: &MlflowCall, mut run: Records, files: bool) -> Records {
     if let Ok(job) = reported::with_current(call.node().jobs(), run.id, run.job.clone(), files).await {
         run.job = job;
     }
     run
 }
 
-pub(super) async fn get(call: &Call) -> Reply {
+pub(super) async fn get(call: &MlflowCall) -> MlflowReply {
     reply(call, &with_current(call, requested(call)?, false).await)
 }
 
-pub(super) async fn update(call: &Call) -> Reply {
+pub(super) async fn update(call: &MlflowCall) -> MlflowReply {
     let (fields, run) = (call.fields(), writable(call)?);
     let (status, name, end) = (fields.text("status")?, fields.text("run_name")?, fields.unsigned("end_time")?);
     let ending = match status {
@@ -240,7 +240,7 @@ pub(super) async fn update(call: &Call) -> Reply {
 }
 
 /// A deleted run can be restored, so it is an archived job.
-pub(super) async fn set_deleted(call: &Call, is_deleted: bool) -> Reply {
+pub(super) async fn set_deleted(call: &MlflowCall, is_deleted: bool) -> MlflowReply {
     let run = requested(call)?;
     call.check_right_in(&run.spec.project, &run.spec.user, "run")?;
     if is_deleted && run.job.outcome.is_none() && !client_runs::is_client_run(&run.job) {
@@ -250,8 +250,9 @@ pub(super) async fn set_deleted(call: &Call, is_deleted: bool) -> Reply {
     empty()
 }
 
-pub(super) async fn search(call: &Call) -> Reply {
-    let (search, deleted) = (Search::new::<Run>(call.fields())?, wants_deleted(call.fields(), "run_view_type")?);
+pub(super) async fn search(call: &MlflowCall) -> MlflowReply {
+    let (search, deleted) =
+        (MlflowSearch::new::<MlflowRun>(call.fields())?, wants_deleted(call.fields(), "run_view_type")?);
     let (ids, mut experiments) = (searched_experiments(call)?, call.blocking(experiments::visible).await?);
     experiments.retain(|id, _| ids.contains(id));
     if let Some(job) = calling_job(call)? {
@@ -262,7 +263,7 @@ pub(super) async fn search(call: &Call) -> Reply {
     let runs = crate::search::runs(&call.mlflow.index, call.node().clone(), projects, read_run).await?;
     experiments.retain(|_, experiment| experiment.is_deleted);
     call.blocking(move |_| {
-        let is_deleted = |run: &Run| run.is_deleted || experiments.contains_key(&run.experiment);
+        let is_deleted = |run: &MlflowRun| run.is_deleted || experiments.contains_key(&run.experiment);
         let shown =
             runs.iter().map(|run| &**run).filter(|run| deleted.is_none_or(|deleted| deleted == is_deleted(run)));
         search.reply("runs", shown, |run| Ok(run.to_json(is_deleted(run))))

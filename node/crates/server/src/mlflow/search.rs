@@ -8,7 +8,7 @@ use std::cmp::Ordering;
 
 use serde_json::json;
 
-use super::error::{Reply, Result, invalid};
+use super::error::{MlflowReply, Result, invalid};
 use super::fields::Fields;
 use super::filter::{Clause, Field, FieldValue, Schema, parse_filter, parse_order};
 
@@ -30,14 +30,14 @@ pub(super) trait Searchable {
     }
 }
 
-pub(super) struct Search {
+pub(super) struct MlflowSearch {
     pub(super) clauses: Vec<Clause>,
     order: Vec<(Field, bool)>,
     offset: usize,
     limit: usize,
 }
 
-impl Search {
+impl MlflowSearch {
     pub(super) fn new<T: Searchable>(fields: Fields<'_>) -> Result<Self> {
         Self::with_order::<T>(fields, &fields.texts("order_by")?)
     }
@@ -67,8 +67,8 @@ impl Search {
         &self,
         name: &str,
         all: impl Iterator<Item = &'a T>,
-        to_json: impl Fn(&T) -> Reply,
-    ) -> Reply {
+        to_json: impl Fn(&T) -> MlflowReply,
+    ) -> MlflowReply {
         let matching = all.filter(|object| self.clauses.iter().all(|clause| object.matches(clause)));
         // Most comparisons need only the first field, so it is read once.
         let mut sorted: Vec<_> = matching.map(|object| (object.get(&self.order[0].0), object)).collect();

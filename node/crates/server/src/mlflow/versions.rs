@@ -11,12 +11,12 @@ use proto::event::{Event, Mark};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::call::{Call, check_count, decode_path, read_all, written};
-use super::error::{Code, Error, Reply, Result, empty, invalid, not_found};
+use super::call::{MlflowCall, check_count, decode_path, read_all, written};
+use super::error::{Code, Error, MlflowReply, Result, empty, invalid, not_found};
 use super::fields::{Fields, Pairs, missing, pairs_json};
 use super::filter::{Field, FieldValue, Schema};
 use super::registry::{self, Model};
-use super::search::{Search, Searchable};
+use super::search::{MlflowSearch, Searchable};
 use super::{logged_models, runs};
 use crate::error::ApiError;
 use crate::rights::{self, Level};
@@ -91,12 +91,12 @@ impl Versions {
         Ok(Self { all, aliases: node.documents(&alias_collection(&model))?.into_iter().collect(), model })
     }
 
-    async fn of_name(call: &Call, name: &str) -> Result<Self> {
+    async fn of_name(call: &MlflowCall, name: &str) -> Result<Self> {
         let name = name.to_owned();
         call.blocking(move |node| Self::read(node, registry::find(node, &name)?)).await
     }
 
-    async fn requested(call: &Call) -> Result<Self> {
+    async fn requested(call: &MlflowCall) -> Result<Self> {
         Self::of_name(call, call.fields().required("name")?).await
     }
 
@@ -109,7 +109,7 @@ impl Versions {
         self.existing().find(|version| version.number == number).ok_or_else(missing)
     }
 
-    fn chosen(&self, call: &Call) -> Result<&Version> {
+    fn chosen(&self, call: &MlflowCall) -> Result<&Version> {
         self.numbered(call.fields().unsigned("version")?.ok_or_else(|| missing("version"))?)
     }
 
@@ -152,7 +152,7 @@ impl Versions {
         })
     }
 
-    fn reply(&self, call: &Call, version: &Version) -> Reply {
+    fn reply(&self, call: &MlflowCall, version: &Version) -> MlflowReply {
         let mut json = self.to_json(version);
         if let Ok(mut data) = logged_models::find(call, &version.logged_model).map(|model| model.data_json()) {
             json["model_params"] = data["params"]
@@ -167,7 +167,7 @@ impl Versions {
     }
 
     /// New numbers from [`renumber`] are stored first. They would change again when a higher number is stored.
-    async fn write(&self, call: &Call, changed: &[Version]) -> Result<()> {
+    async fn write(&self, call: &MlflowCall, changed: &[Version]) -> Result<()> {
         let versions = self.all.iter().filter(|version| version.is_renumbered).chain(changed);
         let events = versions
             .map(|version| written(&version_collection(&self.model), &version.id, version))
@@ -206,7 +206,7 @@ fn projects(node: &NodeHandle, model: Model) -> Result<BTreeSet<String>> {
 }
 
 /// Checks the level of the caller for the registered model that the request names, if there is one.
-pub(super) async fn check_level(call: &Call, level: Level) -> Result<()> {
+pub(super) async fn check_level(call: &MlflowCall, level: Level) -> Result<()> {
     let name = call.fields().0["name"].as_str().filter(|_| !rights::acts_for_all()).map(str::to_owned);
     let Some(name) = name.filter(|_| call.node().policy().is_ok_and(|policy| policy.is_set_up())) else {
         return Ok(());
@@ -229,7 +229,7 @@ pub(super) fn readable(node: &NodeHandle, models: Vec<Model>) -> Result<Vec<Mode
     Ok(readable)
 }
 
-pub(super) async fn create(call: &Call) -> Reply {
+pub(super) async fn create(call: &MlflowCall) -> MlflowReply {
     let (fields, versions, now) = (call.fields(), Versions::requested(call).await?, unix_ms());
     check_count(versions.all.len(), VERSIONS_MAX, "versions of a model")?;
     let mut version = Version {
@@ -308,7 +308,7 @@ pub(crate) fn check_unregistered(node: &NodeHandle, id: JobId) -> Result<(), Api
 }
 
 /// The address of the files of a new version. The node never opens it; only clients do.
-async fn locate(call: &Call, version: &mut Version) -> Result<String> {
+async fn locate(call: &MlflowCall, version: &mut Version) -> Result<String> {
     let source = version.source.as_str();
     if decode_path(source).as_deref().unwrap_or(source).split(['/', '\\']).any(|part| part == "..") {
         return Err(invalid(format!("Invalid model version source: '{source}'; it must not contain '..'")));
@@ -340,12 +340,12 @@ async fn locate(call: &Call, version: &mut Version) -> Result<String> {
     Ok(logged.artifact_uri)
 }
 
-pub(super) async fn get(call: &Call) -> Reply {
+pub(super) async fn get(call: &MlflowCall) -> MlflowReply {
     let versions = Versions::requested(call).await?;
     versions.reply(call, versions.chosen(call)?)
 }
 
-pub(super) async fn download_uri(call: &Call) -> Reply {
+pub(super) async fn download_uri(call: &MlflowCall) -> MlflowReply {
     let versions = Versions::requested(call).await?;
     Ok(json!({"artifact_uri": versions.chosen(call)?.location}).to_string())
 }
@@ -356,14 +356,14 @@ fn stage(text: &str) -> Result<&'static str> {
     STAGES.into_iter().find(|stage| stage.eq_ignore_ascii_case(text)).ok_or_else(unknown)
 }
 
-pub(super) async fn get_latest(call: &Call) -> Reply {
+pub(super) async fn get_latest(call: &MlflowCall) -> MlflowReply {
     let stages = call.fields().texts("stages")?.into_iter().map(stage).collect::<Result<Vec<_>>>()?;
     call.node().catch_up().await?;
     let versions = Versions::requested(call).await?;
     Ok(json!({"model_versions": versions.latest_json(&stages)}).to_string())
 }
 
-async fn edit(call: &Call, change: impl FnOnce(&mut Version) -> Result<()>) -> Reply {
+async fn edit(call: &MlflowCall, change: impl FnOnce(&mut Version) -> Result<()>) -> MlflowReply {
     let _editing = call.lock().await;
     let versions = Versions::requested(call).await?;
     let mut version = Version { updated_unix_ms: unix_ms(), ..versions.chosen(call)?.clone() };
@@ -373,11 +373,11 @@ async fn edit(call: &Call, change: impl FnOnce(&mut Version) -> Result<()>) -> R
     versions.reply(call, &version)
 }
 
-pub(super) async fn update(call: &Call) -> Reply {
+pub(super) async fn update(call: &MlflowCall) -> MlflowReply {
     edit(call, |version| call.fields().text("description").map(|text| text.clone_into(&mut version.description))).await
 }
 
-pub(super) async fn delete(call: &Call) -> Reply {
+pub(super) async fn delete(call: &MlflowCall) -> MlflowReply {
     edit(call, |version| {
         version.is_deleted = true;
         version.staged_unix_ms = version.updated_unix_ms;
@@ -386,21 +386,21 @@ pub(super) async fn delete(call: &Call) -> Reply {
     .await
 }
 
-pub(super) async fn set_tag(call: &Call) -> Reply {
+pub(super) async fn set_tag(call: &MlflowCall) -> MlflowReply {
     edit(call, |version| call.fields().tag().map(|tag| version.tags.extend([tag]))).await
 }
 
-pub(super) async fn delete_tag(call: &Call) -> Reply {
+pub(super) async fn delete_tag(call: &MlflowCall) -> MlflowReply {
     edit(call, |version| call.fields().key().map(|key| drop(version.tags.remove(key)))).await
 }
 
 /// The requested model, if the caller may change it.
-async fn writable(call: &Call) -> Result<Versions> {
+async fn writable(call: &MlflowCall) -> Result<Versions> {
     let versions = Versions::requested(call).await?;
     call.check_right(&versions.model.user, "registered model").map(|()| versions)
 }
 
-pub(super) async fn set_stage(call: &Call) -> Reply {
+pub(super) async fn set_stage(call: &MlflowCall) -> MlflowReply {
     let (stage, should_archive) =
         (stage(call.fields().required("stage")?)?, call.fields().flag("archive_existing_versions"));
     if should_archive && matches!(stage, "None" | "Archived") {
@@ -426,14 +426,14 @@ pub(super) async fn set_stage(call: &Call) -> Reply {
     versions.reply(call, &changed[0])
 }
 
-pub(super) async fn get_by_alias(call: &Call) -> Reply {
+pub(super) async fn get_by_alias(call: &MlflowCall) -> MlflowReply {
     // A program that loads a model must not get the version from before a change on another node.
     call.node().catch_up().await?;
     let versions = Versions::requested(call).await?;
     versions.reply(call, versions.aliased(call.fields().required("alias")?)?)
 }
 
-pub(super) async fn set_alias(call: &Call) -> Reply {
+pub(super) async fn set_alias(call: &MlflowCall) -> MlflowReply {
     let (alias, versions) = (call.fields().name("alias", ALIAS_MAX)?, writable(call).await?);
     let is_number = alias.strip_prefix(['v', 'V']).is_some_and(|rest| rest.parse::<u64>().is_ok());
     if is_number
@@ -449,15 +449,15 @@ pub(super) async fn set_alias(call: &Call) -> Reply {
     empty()
 }
 
-pub(super) async fn delete_alias(call: &Call) -> Reply {
+pub(super) async fn delete_alias(call: &MlflowCall) -> MlflowReply {
     let (alias, versions) = (call.fields().name("alias", ALIAS_MAX)?, writable(call).await?);
     call.node().write_document(&alias_collection(&versions.model), alias, None).await?;
     empty()
 }
 
-struct Candidate<'a>(&'a Versions, &'a Version);
+struct VersionCandidate<'a>(&'a Versions, &'a Version);
 
-impl Searchable for Candidate<'_> {
+impl Searchable for VersionCandidate<'_> {
     const SCHEMA: Schema = Schema {
         texts: &["name", "run_id", "source_path", "model_id"],
         numbers: &["version_number", "creation_timestamp", "last_updated_timestamp|timestamp"],
@@ -482,10 +482,10 @@ impl Searchable for Candidate<'_> {
     }
 }
 
-pub(super) async fn search(call: &Call) -> Reply {
+pub(super) async fn search(call: &MlflowCall) -> MlflowReply {
     let order = call.fields().texts("order_by")?;
     let order = if order.is_empty() { vec!["last_updated_timestamp DESC"] } else { order };
-    let search = Search::with_order::<Candidate<'_>>(call.fields(), &order)?;
+    let search = MlflowSearch::with_order::<VersionCandidate<'_>>(call.fields(), &order)?;
     call.blocking(move |node| {
         let mut models = readable(node, registry::all(node)?)?;
         models.retain(|model| {
@@ -493,7 +493,7 @@ pub(super) async fn search(call: &Call) -> Reply {
         });
         let models = models.into_iter().map(|model| Versions::read(node, model)).collect::<Result<Vec<_>>>()?;
         let all: Vec<_> =
-            models.iter().flat_map(|model| model.existing().map(move |it| Candidate(model, it))).collect();
+            models.iter().flat_map(|model| model.existing().map(move |it| VersionCandidate(model, it))).collect();
         search.reply("model_versions", all.iter(), |it| Ok(it.0.to_json(it.1).to_string()))
     })
     .await

@@ -18,14 +18,14 @@ use crate::error::{ApiError, ApiResult, OptionalJson, ValidJson, ValidQuery};
 use crate::guard::Caller;
 use crate::rights::{Level, Rights};
 use crate::sessions::{Person, Purpose, SESSION_LIFETIME};
-use crate::state::Shared;
+use crate::state::RouterState;
 
 const CODE_LIFETIME: Duration = Duration::from_secs(600);
 const INVITATION_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);
 const TOKEN_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 pub(crate) async fn link(
-    State(Shared { api, page, index, .. }): State<Shared>,
+    State(RouterState { api, page, index, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     session: Option<Extension<Person>>,
     OptionalJson(request): OptionalJson<LinkRequest>,
@@ -63,7 +63,7 @@ pub(crate) async fn link(
 }
 
 pub(crate) async fn log_in(
-    State(Shared { api, page, .. }): State<Shared>,
+    State(RouterState { api, page, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     ValidJson(request): ValidJson<LoginRequest>,
 ) -> Result<impl IntoResponse, ApiError> {
@@ -83,7 +83,7 @@ pub(crate) async fn log_in(
 }
 
 pub(crate) async fn show(
-    State(Shared { api, index, .. }): State<Shared>,
+    State(RouterState { api, index, .. }): State<RouterState>,
     Extension(rights): Extension<std::sync::Arc<Rights>>,
     session: Option<Extension<Person>>,
 ) -> ApiResult<SessionInfo> {
@@ -96,13 +96,16 @@ pub(crate) async fn show(
     Ok(Json(SessionInfo { user, role, is_admin: rights.is_admin(), node, cluster }))
 }
 
-pub(crate) async fn log_out(State(Shared { api, page, .. }): State<Shared>, headers: HeaderMap) -> ApiResult<Done> {
+pub(crate) async fn log_out(
+    State(RouterState { api, page, .. }): State<RouterState>,
+    headers: HeaderMap,
+) -> ApiResult<Done> {
     blocking(move || page.sessions.log_out(&headers)).await?;
     Ok(done("remove", To::Node(api.node.me()), "you are logged out"))
 }
 
 pub(crate) async fn end_all(
-    State(Shared { api, page, .. }): State<Shared>,
+    State(RouterState { api, page, .. }): State<RouterState>,
     ValidQuery(query): ValidQuery<EndSessionsQuery>,
 ) -> ApiResult<Done> {
     page.tools.clear();

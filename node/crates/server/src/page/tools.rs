@@ -29,7 +29,7 @@ use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::guard::Caller;
 use crate::lookup::job_id;
 use crate::sessions::new_secret;
-use crate::state::Shared;
+use crate::state::RouterState;
 use crate::submission;
 
 /// Maximum number of host names. The oldest one is dropped for a new one.
@@ -139,7 +139,7 @@ impl Tools {
 }
 
 pub(crate) async fn link(
-    State(Shared { api, page, .. }): State<Shared>,
+    State(RouterState { api, page, .. }): State<RouterState>,
     Path(id): Path<String>,
 ) -> ApiResult<ToolLink> {
     let job = job_id(&api.node, &id).await?;
@@ -158,7 +158,7 @@ pub(crate) async fn link(
 
 /// Submits a job that shows the metrics and event files of other jobs in TensorBoard.
 pub(crate) async fn start_tensorboard(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     caller: Extension<Caller>,
     ValidJson(request): ValidJson<TensorBoardRequest>,
 ) -> ApiResult<SubmitResponse> {

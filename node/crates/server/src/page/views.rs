@@ -8,16 +8,16 @@ use axum::extract::State;
 
 use crate::documents::Collection;
 use crate::error::{ApiResult, Path, ValidJson};
-use crate::state::Shared;
+use crate::state::RouterState;
 
 static VIEWS: Collection<SavedView> = Collection::new("view", 500);
 
-pub(crate) async fn list(State(Shared { api, .. }): State<Shared>) -> ApiResult<SavedViews> {
+pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<SavedViews> {
     Ok(Json(SavedViews { views: VIEWS.list(&api.node)? }))
 }
 
 pub(crate) async fn put(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
     ValidJson(view): ValidJson<SavedView>,
 ) -> ApiResult<Done> {
@@ -29,6 +29,9 @@ pub(crate) async fn put(
     VIEWS.put(&api.node, &name, &view).await
 }
 
-pub(crate) async fn remove(State(Shared { api, .. }): State<Shared>, Path(name): Path<String>) -> ApiResult<Done> {
+pub(crate) async fn remove(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(name): Path<String>,
+) -> ApiResult<Done> {
     VIEWS.remove(&api.node, &name).await
 }

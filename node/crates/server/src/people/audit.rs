@@ -1,7 +1,7 @@
 //! The audit: who has changed what, when and from where, and who was refused.
 //!
 //! A request only adds to a short list in memory. Every two seconds, the lists are appended to pages, which are
-//! documents. Each node has a ring of pages for each [`Kind`], so a flood of one kind cannot displace the others.
+//! documents. Each node has a ring of pages for each [`AuditKind`], so a flood of one kind cannot displace the others.
 
 use std::cmp::Reverse;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,9 +22,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::blocking::blocking;
-use crate::error::{ApiResult, Refused, ValidQuery};
+use crate::error::{ApiResult, RefusalReason, ValidQuery};
 use crate::rights::{Level, Rights};
-use crate::state::Shared;
+use crate::state::RouterState;
 
 const WRITE_EVERY: Duration = Duration::from_secs(2);
 /// A page is full at this size. The last page is written again when entries are added, so it is small.
@@ -39,14 +39,14 @@ const LIMIT_MAX: u32 = 10_000;
 const UNWRITTEN_FILE: &str = "audit-unwritten.json";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum AuditKind {
     Rights,
     Submissions,
     Changes,
     Refusals,
 }
 
-impl Kind {
+impl AuditKind {
     const ALL: [Self; 4] = [Self::Rights, Self::Submissions, Self::Changes, Self::Refusals];
 
     fn of(entry: &AuditEntry) -> Self {
@@ -142,7 +142,7 @@ impl Audit {
     }
 
     fn record(&self, entry: AuditEntry) {
-        let kind = Kind::of(&entry);
+        let kind = AuditKind::of(&entry);
         add(&mut self.unwritten()[kind as usize], entry, kind.detailed_max());
         self.added.notify_one();
     }
@@ -153,7 +153,7 @@ impl Audit {
             self.added.notified().await;
             tokio::time::sleep(WRITE_EVERY).await;
             let mut last_pages = self.last_pages.lock().await;
-            for kind in Kind::ALL {
+            for kind in AuditKind::ALL {
                 let entries = std::mem::take(&mut self.unwritten()[kind as usize]);
                 if !entries.is_empty()
                     && let Err(error) = self.write(kind, &mut last_pages[kind as usize], &entries).await
@@ -165,7 +165,12 @@ impl Audit {
         }
     }
 
-    async fn write(&self, kind: Kind, last: &mut Option<StoredPage>, entries: &[AuditEntry]) -> Result<(), NodeError> {
+    async fn write(
+        &self,
+        kind: AuditKind,
+        last: &mut Option<StoredPage>,
+        entries: &[AuditEntry],
+    ) -> Result<(), NodeError> {
         let collection = kind.collection(self.node.me());
         let mut page = match last.take() {
             Some(page) => page,
@@ -214,7 +219,8 @@ impl<'a> Visit<'a> {
 
     pub(crate) fn end(mut self, response: &Response) {
         self.status = response.status().as_u16();
-        self.refusal = response.extensions().get::<Refused>().map(|refused| refused.0.clone()).unwrap_or_default();
+        self.refusal =
+            response.extensions().get::<RefusalReason>().map(|refused| refused.0.clone()).unwrap_or_default();
     }
 
     fn is_recorded(&self) -> bool {
@@ -260,7 +266,7 @@ impl Drop for Visit<'_> {
 }
 
 pub(crate) async fn list(
-    State(Shared { api, audit, .. }): State<Shared>,
+    State(RouterState { api, audit, .. }): State<RouterState>,
     Extension(rights): Extension<Arc<Rights>>,
     ValidQuery(query): ValidQuery<AuditQuery>,
 ) -> ApiResult<AuditPage> {
@@ -284,7 +290,7 @@ pub(crate) async fn list(
         };
         entries.retain(is_shown);
         for (id, _) in node.nodes()? {
-            for kind in Kind::ALL {
+            for kind in AuditKind::ALL {
                 let all = pages(&node, &kind.collection(id))?.into_iter().flat_map(|page| page.entries);
                 entries.extend(all.filter(is_shown));
             }

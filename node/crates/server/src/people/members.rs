@@ -24,7 +24,7 @@ use super::{Edit, check_count, check_name, set, unset};
 use crate::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::rights::{Level, Rights, note_target};
-use crate::state::Shared;
+use crate::state::RouterState;
 
 const PROJECTS_MAX: usize = 5_000;
 /// In all projects together.
@@ -33,7 +33,7 @@ const MEMBERS_MAX: usize = 20_000;
 const SEARCHED_MAX: usize = 10_000;
 
 pub(crate) async fn list(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(rights): Extension<Arc<Rights>>,
     Path(project): Path<String>,
 ) -> ApiResult<ProjectMembers> {
@@ -52,7 +52,7 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn put(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(rights): Extension<Arc<Rights>>,
     Path((project, user)): Path<(String, String)>,
     ValidJson(request): ValidJson<MemberRequest>,
@@ -135,7 +135,7 @@ fn is_only_used_by(node: &NodeHandle, project: &str, user: &str) -> Result<bool,
 }
 
 pub(crate) async fn remove(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(rights): Extension<Arc<Rights>>,
     Path((project, user)): Path<(String, String)>,
 ) -> ApiResult<Done> {
@@ -149,7 +149,7 @@ pub(crate) async fn remove(
 }
 
 pub(crate) async fn open(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(rights): Extension<Arc<Rights>>,
     Path(project): Path<String>,
 ) -> ApiResult<Done> {
@@ -172,7 +172,7 @@ async fn as_project_admin<'a>(node: &'a NodeHandle, rights: &Rights, project: &s
 }
 
 pub(crate) async fn set_quota(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(rights): Extension<Arc<Rights>>,
     Path(project): Path<String>,
     ValidJson(quota): ValidJson<QuotaInfo>,

@@ -18,7 +18,7 @@ use crate::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::rights::tokens::{id_of, token_of};
 use crate::rights::{Level, Rights, note_target};
-use crate::state::Shared;
+use crate::state::RouterState;
 
 const DAY_S: u64 = 24 * 3_600;
 const TTL_DEFAULT_S: u64 = 90 * DAY_S;
@@ -50,7 +50,7 @@ pub(crate) async fn list(Extension(rights): Extension<Arc<Rights>>) -> ApiResult
 }
 
 pub(crate) async fn create(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(rights): Extension<Arc<Rights>>,
     ValidJson(request): ValidJson<TokenRequest>,
 ) -> ApiResult<NewToken> {
@@ -110,7 +110,7 @@ fn check_manages_tokens(actor: &Actor) -> Result<(), AccessError> {
 }
 
 pub(crate) async fn revoke(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(rights): Extension<Arc<Rights>>,
     Path(id): Path<String>,
 ) -> ApiResult<Done> {

@@ -10,17 +10,17 @@ use tokio::sync::Mutex;
 
 use crate::error::ApiError;
 use crate::mlflow::registered_sizes;
-use crate::storage_quota::Stored;
+use crate::storage_quota::StoredBytes;
 
 /// If reading all versions takes longer than this, the result is shown for a minute. Quotas always use new numbers.
 const SLOW: Duration = Duration::from_millis(500);
 const SHOWN_FOR: Duration = Duration::from_secs(60);
 
-static SHOWN: Mutex<Option<(Instant, Arc<Stored>)>> = Mutex::const_new(None);
+static SHOWN: Mutex<Option<(Instant, Arc<StoredBytes>)>> = Mutex::const_new(None);
 
 pub(super) struct AllUsage {
     ledger: Ledger,
-    stored: Arc<Stored>,
+    stored: Arc<StoredBytes>,
 }
 
 impl AllUsage {
@@ -29,7 +29,7 @@ impl AllUsage {
         if let Some((_, stored)) = shown.as_ref().filter(|(read_at, _)| read_at.elapsed() < SHOWN_FOR) {
             return Ok(Self { ledger, stored: stored.clone() });
         }
-        let (began, stored) = (Instant::now(), Arc::new(Stored::read(node, registered_sizes).await?));
+        let (began, stored) = (Instant::now(), Arc::new(StoredBytes::read(node, registered_sizes).await?));
         *shown = (began.elapsed() > SLOW).then(|| (Instant::now(), stored.clone()));
         Ok(Self { ledger, stored })
     }

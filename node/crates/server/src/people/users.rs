@@ -15,7 +15,7 @@ use super::usage::AllUsage;
 use super::{Edit, check_count, check_name, check_text, set, unset};
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::rights::{Level, Rights, note_target};
-use crate::state::Shared;
+use crate::state::RouterState;
 
 const USERS_MAX: usize = 5_000;
 
@@ -56,7 +56,7 @@ fn unknown(name: &str) -> ApiError {
 }
 
 pub(crate) async fn whoami(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(rights): Extension<Arc<Rights>>,
 ) -> ApiResult<Identity> {
     let usage = AllUsage::read(&api.node).await?;
@@ -72,7 +72,7 @@ pub(crate) async fn whoami(
 }
 
 pub(crate) async fn list(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(rights): Extension<Arc<Rights>>,
 ) -> ApiResult<UserList> {
     let usage = AllUsage::read(&api.node).await?;
@@ -80,7 +80,7 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn show(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(rights): Extension<Arc<Rights>>,
     Path(name): Path<String>,
 ) -> ApiResult<UserInfo> {
@@ -90,7 +90,7 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn add(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(rights): Extension<Arc<Rights>>,
     ValidJson(AddUserRequest { name, settings }): ValidJson<AddUserRequest>,
 ) -> ApiResult<Done> {
@@ -104,7 +104,7 @@ pub(crate) async fn add(
 }
 
 pub(crate) async fn change(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(rights): Extension<Arc<Rights>>,
     Path(name): Path<String>,
     ValidJson(change): ValidJson<UserChange>,
@@ -119,7 +119,7 @@ pub(crate) async fn change(
 
 /// Makes the owner of this node an admin. The owner could write the log anyway, and this way leaves a trace.
 pub(crate) async fn recover(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(rights): Extension<Arc<Rights>>,
 ) -> ApiResult<Done> {
     let (edit, name) = (Edit::begin(&api.node, &rights).await?, &rights.actor.user);
@@ -161,7 +161,7 @@ fn check_not_last_admin(policy: &Policy, name: &str) -> Result<(), ErrorBody> {
 }
 
 pub(crate) async fn remove(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(rights): Extension<Arc<Rights>>,
     Path(name): Path<String>,
 ) -> ApiResult<Done> {

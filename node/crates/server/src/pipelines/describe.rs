@@ -15,14 +15,14 @@ use proto::job::{Dependency, Ending, StartFailure};
 use proto::pipeline::{Condition, PIPELINE_VARIABLE, Round, Step, StepInput};
 use proto::{GroupId, GroupSpec, JobId};
 
-use super::{Stored, all};
+use super::{StoredPipeline, all};
 use crate::blocking::blocking;
 use crate::describe::{Names, job_line};
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::view;
 use crate::reasons::add_reasons;
 use crate::rights;
-use crate::state::Shared;
+use crate::state::RouterState;
 
 const LIMIT_DEFAULT: u32 = 50;
 const LIMIT_MAX: u32 = 200;
@@ -30,7 +30,7 @@ const LIMIT_MAX: u32 = 200;
 const SUBMITTING_MS: u64 = 10_000;
 
 pub(crate) async fn list(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     ValidQuery(query): ValidQuery<PipelineQuery>,
 ) -> ApiResult<Pipelines> {
     let limit = query.limit.unwrap_or(LIMIT_DEFAULT);
@@ -46,7 +46,7 @@ pub(crate) async fn list(
         });
         let mut pipelines = Vec::new();
         for (id, pipeline) in found.by_ref().take(limit as usize) {
-            let stored = Stored::read(&node, id, pipeline)?;
+            let stored = StoredPipeline::read(&node, id, pipeline)?;
             pipelines.push(line(&stored, &steps(&node, &stored, &Names::default())?));
         }
         Ok::<_, NodeError>(Pipelines { pipelines, more: found.next().is_some() })
@@ -55,10 +55,10 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn show(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(id): Path<String>,
 ) -> ApiResult<PipelineDetails> {
-    let stored = Stored::find(&api.node, &id).await?;
+    let stored = StoredPipeline::find(&api.node, &id).await?;
     let (node, meant, visible) = (api.node.clone(), stored.pipeline.clone(), rights::visible());
     let named = if id == meant.name { blocking(move || all(&node)).await? } else { Vec::new() };
     let mut details = details(&api.node, stored).await?;
@@ -70,7 +70,7 @@ pub(crate) async fn show(
     Ok(Json(details))
 }
 
-pub(super) async fn details(node: &NodeHandle, stored: Stored) -> Result<PipelineDetails, ApiError> {
+pub(super) async fn details(node: &NodeHandle, stored: StoredPipeline) -> Result<PipelineDetails, ApiError> {
     let (view, names) = view(node).await?;
     let (handle, known, read) = (node.clone(), names.clone(), stored.clone());
     let mut steps = blocking(move || steps(&handle, &read, &known)).await?;
@@ -89,7 +89,7 @@ pub(crate) fn status_of(node: &NodeHandle, id: GroupId) -> Result<Option<Pipelin
     Ok(Some(line(&stored, &steps(node, &stored, &Names::default())?).state))
 }
 
-fn line(stored: &Stored, steps: &[StepInfo]) -> PipelineLine {
+fn line(stored: &StoredPipeline, steps: &[StepInfo]) -> PipelineLine {
     let mut counts = BTreeMap::new();
     steps.iter().for_each(|step| *counts.entry(step.state.as_str().to_owned()).or_default() += 1);
     let states: Vec<StepStatus> = steps.iter().map(|step| step.state).collect();
@@ -125,7 +125,7 @@ fn status(states: &[StepStatus], is_new: bool) -> PipelineStatus {
 }
 
 /// The steps of the valid round. Blocks.
-pub(super) fn steps(node: &NodeHandle, stored: &Stored, names: &Names) -> Result<Vec<StepInfo>, NodeError> {
+pub(super) fn steps(node: &NodeHandle, stored: &StoredPipeline, names: &Names) -> Result<Vec<StepInfo>, NodeError> {
     let mut infos: Vec<StepInfo> = Vec::new();
     for step in &stored.round.steps {
         let (job, blocker) = match step.job {

@@ -20,7 +20,7 @@ use proto::{GroupId, JobId};
 use crate::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path};
 use crate::rights;
-use crate::state::Shared;
+use crate::state::RouterState;
 
 /// Shorter texts are only compared with names.
 const PREFIX_MIN: usize = 4;
@@ -29,7 +29,7 @@ const NAMED_MAX: usize = 4;
 
 /// A pipeline with all its documents.
 #[derive(Clone)]
-struct Stored {
+struct StoredPipeline {
     id: GroupId,
     pipeline: Pipeline,
     /// The valid round.
@@ -38,7 +38,7 @@ struct Stored {
     documents: Vec<(String, String)>,
 }
 
-impl Stored {
+impl StoredPipeline {
     fn read(node: &NodeHandle, id: GroupId, pipeline: Pipeline) -> Result<Self, NodeError> {
         let documents = node.documents(&collection(id))?;
         let mut earlier = Round::all(&documents);
@@ -82,9 +82,9 @@ pub(crate) fn all(node: &NodeHandle) -> Result<Vec<(GroupId, Pipeline)>, NodeErr
 }
 
 /// Blocks.
-fn read_by_id(node: &NodeHandle, id: GroupId) -> Result<Option<Stored>, NodeError> {
+fn read_by_id(node: &NodeHandle, id: GroupId) -> Result<Option<StoredPipeline>, NodeError> {
     let pipeline = node.document(PIPELINES, &id.to_string())?.and_then(|text| from_text(&text));
-    pipeline.map(|pipeline| Stored::read(node, id, pipeline)).transpose()
+    pipeline.map(|pipeline| StoredPipeline::read(node, id, pipeline)).transpose()
 }
 
 /// The jobs that stop a pipeline. `None` if there is no such pipeline. Blocks.
@@ -155,12 +155,15 @@ fn stops(jobs: impl IntoIterator<Item = GroupId>) -> impl Iterator<Item = Event>
     jobs.into_iter().map(|job| Event::StopRequested { job: JobId::only(job) })
 }
 
-fn done(action: &str, stored: &Stored, text: &str) -> Json<Done> {
+fn done(action: &str, stored: &StoredPipeline, text: &str) -> Json<Done> {
     let done = format!("pipeline {} ({}) {text}", stored.pipeline.name, stored.id);
     Json(Done { action: action.to_owned(), project: stored.pipeline.project.clone(), done, ..Done::default() })
 }
 
-pub(crate) async fn stop(State(Shared { api, .. }): State<Shared>, Path(id): Path<String>) -> ApiResult<Done> {
+pub(crate) async fn stop(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(id): Path<String>,
+) -> ApiResult<Done> {
     let (_turn, stored) = submit::take_turn(&api.node, &id).await?;
     let jobs = stored.unfinished(&api.node)?;
     if jobs.is_empty() {
@@ -171,7 +174,10 @@ pub(crate) async fn stop(State(Shared { api, .. }): State<Shared>, Path(id): Pat
     Ok(done("stop", &stored, "will be stopped"))
 }
 
-pub(crate) async fn remove(State(Shared { api, .. }): State<Shared>, Path(id): Path<String>) -> ApiResult<Done> {
+pub(crate) async fn remove(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(id): Path<String>,
+) -> ApiResult<Done> {
     let (_turn, stored) = submit::take_turn(&api.node, &id).await?;
     if !stored.unfinished(&api.node)?.is_empty() {
         let (message, id) = (format!("pipeline {} has not ended", stored.id), stored.id);

@@ -23,14 +23,14 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::describe::{details, steps};
-use super::{Stored, all, find, search, stops};
+use super::{StoredPipeline, all, find, search, stops};
 use crate::acting_user::user;
 use crate::blocking::blocking;
 use crate::describe::Names;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::guard::Caller;
 use crate::lookup::view;
-use crate::state::Shared;
+use crate::state::RouterState;
 use crate::submission::{accept, checked_spec};
 use crate::turns::{self, ClusterTurn};
 
@@ -57,7 +57,7 @@ struct SavedRequest {
 
 /// A round that was checked, and everything that must be written for it.
 struct Launch {
-    stored: Stored,
+    stored: StoredPipeline,
     requests: BTreeMap<String, SavedRequest>,
     /// What a schedule gives to all steps, such as its tick, and a limit to one project. Retries keep them.
     variables: BTreeMap<String, String>,
@@ -81,18 +81,18 @@ async fn turn(id: GroupId) -> Turn {
 }
 
 /// Finds a pipeline that the caller may change, and waits until no request to any connected node changes it.
-pub(super) async fn take_turn(node: &NodeHandle, text: &str) -> Result<(Turn, Stored), ApiError> {
+pub(super) async fn take_turn(node: &NodeHandle, text: &str) -> Result<(Turn, StoredPipeline), ApiError> {
     node.catch_up().await?;
     let (id, _) = find(node, text).await?;
     let (here, _) = turn(id).await;
     let turn = (here, Some(turns::take(node, &format!("pipeline {id}")).await?));
-    let stored = Stored::find(node, &id.to_string()).await?;
+    let stored = StoredPipeline::find(node, &id.to_string()).await?;
     stored.require_owner()?;
     Ok((turn, stored))
 }
 
 pub(crate) async fn run(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     ValidJson(request): ValidJson<PipelineRequest>,
 ) -> ApiResult<PipelineDetails> {
@@ -115,7 +115,7 @@ async fn start(node: &NodeHandle, caller: &Caller, request: PipelineRequest) -> 
         launch.events = blocking(move || make_room(&handle)).await?;
         return launch.finish(node, turn).await;
     }
-    let stored = Stored::find(node, &id.to_string()).await?;
+    let stored = StoredPipeline::find(node, &id.to_string()).await?;
     stored.require_owner()?;
     Launch::new(stored).checked(node, caller).await?.finish(node, turn).await
 }
@@ -160,7 +160,7 @@ pub(crate) async fn start_scheduled(
 }
 
 pub(crate) async fn retry(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     OptionalJson(request): OptionalJson<RetryRequest>,
@@ -181,7 +181,7 @@ pub(crate) async fn retry(
         crate::submission::work::require_user("the pipeline", &launch.stored.pipeline.user)?;
         reusable = &reusable & &launch.define(definition)?;
     }
-    let Stored { id, round, earlier: rounds, .. } = &mut launch.stored;
+    let StoredPipeline { id, round, earlier: rounds, .. } = &mut launch.stored;
     for name in &request.from {
         if !round.steps.iter().any(|step| step.name == *name) {
             return Err(StepError::new(name, "", "the pipeline has no such step; see fnode pipeline show").into());
@@ -200,7 +200,7 @@ pub(crate) async fn retry(
 }
 
 /// The steps whose jobs have done their work or may still do it. Blocks.
-fn reusable(node: &NodeHandle, stored: &Stored) -> Result<BTreeSet<String>, NodeError> {
+fn reusable(node: &NodeHandle, stored: &StoredPipeline) -> Result<BTreeSet<String>, NodeError> {
     let mut names = BTreeSet::new();
     for (info, step) in steps(node, stored, &Names::default())?.into_iter().zip(&stored.round.steps) {
         let Some(group) = step.job.map(|job| node.group(job)).transpose()?.flatten() else { continue };
@@ -219,7 +219,7 @@ fn make_room(node: &NodeHandle) -> Result<Vec<Event>, ApiError> {
         return Ok(Vec::new());
     }
     for (id, pipeline) in all.into_iter().take(OLDEST_MAX) {
-        let stored = Stored::read(node, id, pipeline)?;
+        let stored = StoredPipeline::read(node, id, pipeline)?;
         if stored.unfinished(node)?.is_empty() {
             return Ok(stored.removal());
         }
@@ -229,7 +229,7 @@ fn make_room(node: &NodeHandle) -> Result<Vec<Event>, ApiError> {
 }
 
 impl Launch {
-    fn new(stored: Stored) -> Self {
+    fn new(stored: StoredPipeline) -> Self {
         let saved = |step: &Step| {
             let (_, text) = stored.documents.iter().find(|(name, _)| *name == request_document(&step.name))?;
             Some((step.name.clone(), from_text(text)?))
@@ -251,7 +251,7 @@ impl Launch {
         let user = user(caller, &request.user).await?;
         let pipeline = Pipeline { name: request.name.clone(), project: request.project.clone(), user };
         let round = Round { unix_ms: id.unix_ms(), ..Round::default() };
-        let mut launch = Self::new(Stored { id, pipeline, round, earlier: Vec::new(), documents: Vec::new() });
+        let mut launch = Self::new(StoredPipeline { id, pipeline, round, earlier: Vec::new(), documents: Vec::new() });
         launch.define(&request.definition)?;
         launch.stored.round.assign(id, &Round::default(), &BTreeSet::new());
         launch.checked(node, caller).await
@@ -259,7 +259,7 @@ impl Launch {
 
     /// Replaces the steps. Returns those whose jobs differ from the earlier ones at most in their files.
     fn define(&mut self, definition: &PipelineDefinition) -> Result<BTreeSet<String>, ApiError> {
-        let Stored { pipeline, round, .. } = &mut self.stored;
+        let StoredPipeline { pipeline, round, .. } = &mut self.stored;
         round.steps = definition.graph()?;
         round.file.clone_from(&definition.file);
         round.params.clone_from(&definition.params);
@@ -292,7 +292,7 @@ impl Launch {
     async fn checked(mut self, node: &NodeHandle, caller: &Caller) -> Result<Self, ApiError> {
         let (view, names) = view(node).await?;
         crate::submission::work::pass_limit(&mut self.variables);
-        let Stored { id, pipeline, round, .. } = &self.stored;
+        let StoredPipeline { id, pipeline, round, .. } = &self.stored;
         // An administrator who may not act for the user submits the jobs as their own.
         let user = user(caller, &pipeline.user).await.unwrap_or_default();
         for step in &round.steps {
@@ -319,7 +319,7 @@ impl Launch {
 
     /// The events that write the documents that have changed. The one by which a pipeline is found comes last.
     fn documents(&self) -> Result<Vec<Event>, ApiError> {
-        let Stored { id, pipeline, round, documents: known, .. } = &self.stored;
+        let StoredPipeline { id, pipeline, round, documents: known, .. } = &self.stored;
         let requests = self.requests.iter().map(|(step, saved)| (request_document(step), to_text(saved)));
         let variables = (!self.variables.is_empty()).then(|| (VARIABLES.to_owned(), to_text(&self.variables)));
         let mut events = Vec::new();

@@ -16,7 +16,7 @@ use proto::version::from_text;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Runs, Stored, all, work};
+use super::{Runs, StoredSchedule, all, work};
 use crate::blocking::blocking;
 use crate::error::ApiError;
 
@@ -103,9 +103,9 @@ impl Clock {
 
     async fn read(&mut self, name: String) {
         let (node, wanted) = (self.node.clone(), name.clone());
-        let Ok(found) = blocking(move || Stored::read(&node, &wanted)).await else { return };
+        let Ok(found) = blocking(move || StoredSchedule::read(&node, &wanted)).await else { return };
         self.watched.remove(&name);
-        if let Some(Stored { schedule, timetable, history, .. }) = found {
+        if let Some(StoredSchedule { schedule, timetable, history, .. }) = found {
             let last_tick = history.last_tick(unix_ms());
             let due_unix_ms = schedule.due_unix_ms(&timetable, last_tick);
             let paused_until = Instant::now();
@@ -210,7 +210,7 @@ async fn fire(node: NodeHandle, name: String, is_patient: bool) -> Result<(), Ap
     }
     // The history of a removed schedule would stay forever.
     if !rows.is_empty()
-        && Stored::find(&node, &stored.name).await.is_ok_and(|now| now.schedule.id == stored.schedule.id)
+        && StoredSchedule::find(&node, &stored.name).await.is_ok_and(|now| now.schedule.id == stored.schedule.id)
     {
         node.write_all(stored.record(rows, &runs)).await?;
     }
@@ -227,9 +227,9 @@ fn must_retry(code: ErrorCode, is_patient: bool) -> bool {
 }
 
 /// Blocks.
-fn decide(node: &NodeHandle, name: &str) -> Result<Option<(Stored, Runs, Orders)>, NodeError> {
-    let Some(stored) = Stored::read(node, name)? else { return Ok(None) };
-    let (Stored { schedule, timetable, history, .. }, now) = (&stored, unix_ms());
+fn decide(node: &NodeHandle, name: &str) -> Result<Option<(StoredSchedule, Runs, Orders)>, NodeError> {
+    let Some(stored) = StoredSchedule::read(node, name)? else { return Ok(None) };
+    let (StoredSchedule { schedule, timetable, history, .. }, now) = (&stored, unix_ms());
     let runs = stored.runs(node, &schedule.due(timetable, history, now))?;
     let orders = schedule.decide(timetable, history, now, |run| runs.state(run));
     Ok(Some((stored, runs, orders)))

@@ -11,18 +11,18 @@ use axum::{Extension, Json};
 use daemon::versions::written;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::event::Event;
-use proto::schedule::{History, SCHEDULES, SCHEDULES_MAX, Schedule, Timetable, Verdict};
+use proto::schedule::{SCHEDULES, SCHEDULES_MAX, Schedule, TickHistory, Timetable, Verdict};
 use proto::version::{from_text, to_text};
 use proto::{GroupId, NodeId};
 use tokio::sync::Mutex;
 
 use super::work::{self, Work};
-use super::{Stored, all, describe};
+use super::{StoredSchedule, all, describe};
 use crate::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::guard::Caller;
 use crate::rights;
-use crate::state::Shared;
+use crate::state::RouterState;
 
 /// Held from reading a schedule until it is written, so that requests to one node lose no change.
 static EDITING: Mutex<()> = Mutex::const_new(());
@@ -30,7 +30,7 @@ static EDITING: Mutex<()> = Mutex::const_new(());
 static RUNNING: Mutex<()> = Mutex::const_new(());
 
 pub(crate) async fn add(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     ValidJson(AddScheduleRequest { name, settings }): ValidJson<AddScheduleRequest>,
 ) -> ApiResult<ScheduleDetails> {
@@ -50,7 +50,7 @@ pub(crate) async fn add(
     let taken = blocking(move || handle.documents(SCHEDULES)).await?.into_iter().collect();
     let name = free_name(&taken, name, work.name().unwrap_or(&schedule.project))?;
     rights::note_target(&name);
-    let stored = Stored { name, schedule, timetable, history: History::default() };
+    let stored = StoredSchedule { name, schedule, timetable, history: TickHistory::default() };
     save(node, &stored, Some(&work), Vec::new()).await?;
     drop(editing);
     let warning = work.keep(node, &stored.name).await?;
@@ -77,7 +77,7 @@ fn free_name(taken: &BTreeMap<String, String>, name: String, default: &str) -> R
 }
 
 pub(crate) async fn change(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     ValidJson(mut settings): ValidJson<ScheduleSettings>,
@@ -97,7 +97,7 @@ pub(crate) async fn change(
     let work = Work::check(node, &caller, &settings, Some(&before.schedule.user)).await?;
     let work = work.map(|work| work.after(old_work.as_ref())).transpose()?;
     let editing = EDITING.lock().await;
-    let (old, handle) = (Stored::find(node, &name).await?, node.clone());
+    let (old, handle) = (StoredSchedule::find(node, &name).await?, node.clone());
     if old.schedule.id != before.schedule.id {
         return Err(conflict(format!("schedule {name} was removed meanwhile"), "try again"));
     }
@@ -115,7 +115,11 @@ pub(crate) async fn change(
 }
 
 /// The changed schedule, and the events that list the ticks of a pause. Blocks.
-fn changed(node: &NodeHandle, old: Stored, settings: &ScheduleSettings) -> Result<(Stored, Vec<Event>), ApiError> {
+fn changed(
+    node: &NodeHandle,
+    old: StoredSchedule,
+    settings: &ScheduleSettings,
+) -> Result<(StoredSchedule, Vec<Event>), ApiError> {
     let mut new = old.clone();
     new.timetable = apply(&mut new.schedule, settings)?;
     if !old.schedule.paused || new.schedule.since_unix_ms == old.schedule.since_unix_ms {
@@ -159,7 +163,12 @@ fn apply(schedule: &mut Schedule, settings: &ScheduleSettings) -> Result<Timetab
 }
 
 /// Writes a schedule after `events`, and after its work if that is new.
-async fn save(node: &NodeHandle, stored: &Stored, work: Option<&Work>, mut events: Vec<Event>) -> Result<(), ApiError> {
+async fn save(
+    node: &NodeHandle,
+    stored: &StoredSchedule,
+    work: Option<&Work>,
+    mut events: Vec<Event>,
+) -> Result<(), ApiError> {
     if work.is_some() {
         events.extend(work::events(node, stored, work).await?);
     }
@@ -168,7 +177,7 @@ async fn save(node: &NodeHandle, stored: &Stored, work: Option<&Work>, mut event
 }
 
 pub(crate) async fn run(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> ApiResult<TickInfo> {
@@ -187,7 +196,10 @@ pub(crate) async fn run(
     blocking(move || describe::tick(&node, &stored, &start.row)).await.map(Json)
 }
 
-pub(crate) async fn remove(State(Shared { api, .. }): State<Shared>, Path(name): Path<String>) -> ApiResult<Done> {
+pub(crate) async fn remove(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(name): Path<String>,
+) -> ApiResult<Done> {
     let node = &api.node;
     let _editing = EDITING.lock().await;
     let stored = own(node, &name).await?;
@@ -213,10 +225,10 @@ pub(crate) async fn pause_from(node: &NodeHandle, removed: NodeId) -> Result<Vec
 }
 
 /// The newest state of a schedule that the caller may change.
-async fn own(node: &NodeHandle, name: &str) -> Result<Stored, ApiError> {
+async fn own(node: &NodeHandle, name: &str) -> Result<StoredSchedule, ApiError> {
     node.check_member()?;
     node.catch_up().await?;
-    let stored = Stored::find(node, name).await?;
+    let stored = StoredSchedule::find(node, name).await?;
     rights::require_owner(&format!("schedule {name}"), &stored.schedule.user, &stored.schedule.project)?;
     Ok(stored)
 }

@@ -13,16 +13,16 @@ use axum::Json;
 use axum::extract::State;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::GroupId;
-use proto::schedule::{History, Row, RunState, Schedule, Timetable, UNFINISHED_MAX, Verdict, firing_order};
+use proto::schedule::{Row, RunState, Schedule, TickHistory, Timetable, UNFINISHED_MAX, Verdict, firing_order};
 use proto::service::Nodes;
 
 use super::work::{self, Work};
-use super::{Stored, all};
+use super::{StoredSchedule, all};
 use crate::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::view;
 use crate::rights;
-use crate::state::Shared;
+use crate::state::RouterState;
 
 /// Number of future ticks in the description of a schedule.
 const NEXT: usize = 3;
@@ -33,7 +33,7 @@ const PREVIEW_DEFAULT: usize = 5;
 const PREVIEW_MAX: usize = 100;
 
 pub(crate) async fn list(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     ValidQuery(query): ValidQuery<ScheduleQuery>,
 ) -> ApiResult<Schedules> {
     let visible = rights::visible();
@@ -46,7 +46,7 @@ pub(crate) async fn list(
             let is_wanted = query.project.is_empty() || schedule.project == query.project;
             if is_wanted
                 && visible.allows(&schedule.project)
-                && let Some(stored) = Stored::read(&api.node, &name)?
+                && let Some(stored) = StoredSchedule::read(&api.node, &name)?
             {
                 schedules.push(info(&api.node, &stored, Work::load(&api.node, &schedule)?.as_ref())?);
             }
@@ -57,10 +57,10 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn show(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
 ) -> ApiResult<ScheduleDetails> {
-    details(&api.node, Stored::find(&api.node, &name).await?, String::new()).await.map(Json)
+    details(&api.node, StoredSchedule::find(&api.node, &name).await?, String::new()).await.map(Json)
 }
 
 pub(crate) async fn preview(ValidQuery(query): ValidQuery<PreviewQuery>) -> ApiResult<SchedulePreview> {
@@ -78,7 +78,11 @@ pub(crate) async fn preview(ValidQuery(query): ValidQuery<PreviewQuery>) -> ApiR
     blocking(compute).await.map(Json)
 }
 
-pub(super) async fn details(node: &NodeHandle, stored: Stored, warning: String) -> Result<ScheduleDetails, ApiError> {
+pub(super) async fn details(
+    node: &NodeHandle,
+    stored: StoredSchedule,
+    warning: String,
+) -> Result<ScheduleDetails, ApiError> {
     let (view, names) = view(node).await?;
     let order = firing_order(stored.schedule.id, Nodes { me: view.me, all: &view.nodes });
     let (first, node) = (names.name(order.first().copied().unwrap_or(view.me)), node.clone());
@@ -97,7 +101,7 @@ pub(super) async fn details(node: &NodeHandle, stored: Stored, warning: String) 
 }
 
 /// The rows of the history, without those that a node with a wrong clock has written for the future.
-fn shown(history: &History) -> impl Iterator<Item = &Row> {
+fn shown(history: &TickHistory) -> impl Iterator<Item = &Row> {
     let latest = unix_ms() + FUTURE_MAX_MS;
     history.rows().into_iter().filter(move |row| row.unix_ms <= latest)
 }
@@ -133,8 +137,8 @@ fn times(schedule: &Schedule, timetable: &Timetable) -> Times {
 }
 
 /// Blocks.
-fn info(node: &NodeHandle, stored: &Stored, work: Option<&Work>) -> Result<ScheduleInfo, NodeError> {
-    let Stored { name, schedule, timetable, history } = stored;
+fn info(node: &NodeHandle, stored: &StoredSchedule, work: Option<&Work>) -> Result<ScheduleInfo, NodeError> {
+    let StoredSchedule { name, schedule, timetable, history } = stored;
     let Times { words, next, .. } = times(schedule, timetable);
     Ok(ScheduleInfo {
         name: name.clone(),
@@ -161,7 +165,7 @@ fn info(node: &NodeHandle, stored: &Stored, work: Option<&Work>) -> Result<Sched
 }
 
 /// Blocks.
-pub(super) fn tick(node: &NodeHandle, stored: &Stored, row: &Row) -> Result<TickInfo, NodeError> {
+pub(super) fn tick(node: &NodeHandle, stored: &StoredSchedule, row: &Row) -> Result<TickInfo, NodeError> {
     let id = stored.schedule.run_id(row);
     // The other side of a partition may have started a tick that this side has skipped.
     let has_run = row.is_started() || (row.several.is_none() && work::state(node, id)? != RunState::Absent);
@@ -177,7 +181,7 @@ pub(super) fn tick(node: &NodeHandle, stored: &Stored, row: &Row) -> Result<Tick
     })
 }
 
-pub(super) fn reason(stored: &Stored, verdict: &Verdict) -> String {
+pub(super) fn reason(stored: &StoredSchedule, verdict: &Verdict) -> String {
     match verdict {
         Verdict::Started => String::new(),
         Verdict::CaughtUp(late_s) => {

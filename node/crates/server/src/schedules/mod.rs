@@ -13,7 +13,7 @@ use daemon::versions::written;
 use daemon::{NodeError, NodeHandle};
 use proto::GroupId;
 use proto::event::Event;
-use proto::schedule::{History, Row, RunState, SCHEDULES, Schedule, TimeError, Timetable};
+use proto::schedule::{Row, RunState, SCHEDULES, Schedule, TickHistory, TimeError, Timetable};
 use proto::version::from_text;
 
 use crate::blocking::blocking;
@@ -21,21 +21,21 @@ use crate::error::ApiError;
 
 /// A schedule with its history, as the log of this node has it.
 #[derive(Clone)]
-struct Stored {
+struct StoredSchedule {
     name: String,
     schedule: Schedule,
     timetable: Timetable,
-    history: History,
+    history: TickHistory,
 }
 
-impl Stored {
+impl StoredSchedule {
     /// Blocks. `None` also if a newer version has written a schedule that this one cannot read.
     fn read(node: &NodeHandle, name: &str) -> Result<Option<Self>, NodeError> {
         let schedule = node.document(SCHEDULES, name)?.and_then(|text| from_text::<Schedule>(&text));
         let Some((Ok(timetable), schedule)) = schedule.map(|schedule| (schedule.timetable(), schedule)) else {
             return Ok(None);
         };
-        let history = History::read(node.documents(&schedule.history_collection())?);
+        let history = TickHistory::read(node.documents(&schedule.history_collection())?);
         Ok(Some(Self { name: name.to_owned(), schedule, timetable, history }))
     }
 
@@ -101,5 +101,5 @@ pub(crate) fn made_with(node: &NodeHandle, token: &str) -> Result<Vec<String>, N
 }
 
 pub(crate) async fn project_of(node: &NodeHandle, name: &str) -> Result<String, ApiError> {
-    Ok(Stored::find(node, name).await?.schedule.project)
+    Ok(StoredSchedule::find(node, name).await?.schedule.project)
 }

@@ -19,7 +19,7 @@ use proto::version::{PINS, Pin, from_text, to_text};
 use proto::{ContentId, DOCUMENT_MAX, GroupId, GroupSpec, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::Stored;
+use super::StoredSchedule;
 use crate::acting_user::user;
 use crate::blocking::blocking;
 use crate::describe::{Names, bare_line};
@@ -40,14 +40,14 @@ const ORIGIN_VARIABLES: [&str; 2] = [LINEAGE_VARIABLE, ONLY_PROJECT_VARIABLE];
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Work {
-    request: Request,
+    request: WorkRequest,
     /// The job without its datasets and models, or one step of the pipeline.
     spec: GroupSpec,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Request {
+enum WorkRequest {
     Job(Box<SubmitRequest>),
     Pipeline(Box<PipelineRequest>),
 }
@@ -68,12 +68,12 @@ impl Work {
             (None, None) => return Ok(None),
             (Some(job), None) => {
                 let job = SubmitRequest { id: String::new(), user: owner.unwrap_or(job.user), ..job };
-                Self { spec: check_job(node, caller, &job).await?, request: Request::Job(Box::new(job)) }
+                Self { spec: check_job(node, caller, &job).await?, request: WorkRequest::Job(Box::new(job)) }
             }
             (None, Some(pipeline)) => {
                 let pipeline = PipelineRequest { id: String::new(), user: owner.unwrap_or(pipeline.user), ..pipeline };
                 let spec = pipelines::submit::check_scheduled(node, caller, &pipeline).await?;
-                Self { spec, request: Request::Pipeline(Box::new(pipeline)) }
+                Self { spec, request: WorkRequest::Pipeline(Box::new(pipeline)) }
             }
             _ => return Err(ErrorBody::bad_input("a schedule cannot run both a job and a pipeline", "give one").into()),
         };
@@ -108,16 +108,16 @@ impl Work {
 
     pub(super) fn name(&self) -> Option<&str> {
         let name = match &self.request {
-            Request::Job(job) => &job.name,
-            Request::Pipeline(pipeline) => &pipeline.name,
+            WorkRequest::Job(job) => &job.name,
+            WorkRequest::Pipeline(pipeline) => &pipeline.name,
         };
         Some(name.as_str()).filter(|name| !name.is_empty())
     }
 
     pub(super) fn command(&self) -> Vec<String> {
         match &self.request {
-            Request::Job(job) => job.command.clone(),
-            Request::Pipeline(pipeline) => vec!["pipeline".to_owned(), pipeline.name.clone()],
+            WorkRequest::Job(job) => job.command.clone(),
+            WorkRequest::Pipeline(pipeline) => vec!["pipeline".to_owned(), pipeline.name.clone()],
         }
     }
 
@@ -125,8 +125,8 @@ impl Work {
     pub(super) fn fill(&self, settings: &mut ScheduleSettings) {
         match &self.request {
             _ if settings.job.is_some() || settings.pipeline.is_some() => {}
-            Request::Job(job) => settings.job = Some(SubmitRequest::clone(job)),
-            Request::Pipeline(pipeline) => settings.pipeline = Some(PipelineRequest::clone(pipeline)),
+            WorkRequest::Job(job) => settings.job = Some(SubmitRequest::clone(job)),
+            WorkRequest::Pipeline(pipeline) => settings.pipeline = Some(PipelineRequest::clone(pipeline)),
         }
     }
 
@@ -167,8 +167,8 @@ impl Work {
 
     fn jobs(&self) -> Vec<&SubmitRequest> {
         match &self.request {
-            Request::Job(job) => vec![&**job],
-            Request::Pipeline(pipeline) => pipeline.definition.steps.iter().map(|step| &step.job).collect(),
+            WorkRequest::Job(job) => vec![&**job],
+            WorkRequest::Pipeline(pipeline) => pipeline.definition.steps.iter().map(|step| &step.job).collect(),
         }
     }
 
@@ -209,7 +209,11 @@ fn pin_owner(name: &str) -> String {
 }
 
 /// The events that make `work` that of the schedule, and pin its files. Without work, they remove both.
-pub(super) async fn events(node: &NodeHandle, stored: &Stored, work: Option<&Work>) -> Result<Vec<Event>, ApiError> {
+pub(super) async fn events(
+    node: &NodeHandle,
+    stored: &StoredSchedule,
+    work: Option<&Work>,
+) -> Result<Vec<Event>, ApiError> {
     let (owner, node) = (pin_owner(&stored.name), node.clone());
     let pin = |manifest| (format!("{owner}/{manifest}"), Some(Pin { manifest, service: owner.clone() }.to_text()));
     let mut pins: BTreeMap<String, Option<String>> = work.into_iter().flat_map(Work::bundles).map(pin).collect();
@@ -223,7 +227,7 @@ pub(super) async fn events(node: &NodeHandle, stored: &Stored, work: Option<&Wor
 }
 
 /// Submits a run, unless another node has done so meanwhile.
-pub(super) async fn start(node: &NodeHandle, stored: &Stored, start: &Start) -> Result<(), ApiError> {
+pub(super) async fn start(node: &NodeHandle, stored: &StoredSchedule, start: &Start) -> Result<(), ApiError> {
     submit(node, stored, start, usable(node, stored).await?).await
 }
 
@@ -231,7 +235,7 @@ pub(super) async fn start(node: &NodeHandle, stored: &Stored, start: &Start) -> 
 pub(super) async fn start_for(
     node: &NodeHandle,
     caller: &Caller,
-    stored: &Stored,
+    stored: &StoredSchedule,
     start: &Start,
 ) -> Result<(), ApiError> {
     let (work, mut settings) = (usable(node, stored).await?, ScheduleSettings::default());
@@ -244,7 +248,7 @@ pub(super) async fn start_for(
 }
 
 /// The work of a schedule, if it may still run.
-async fn usable(node: &NodeHandle, stored: &Stored) -> Result<Work, ApiError> {
+async fn usable(node: &NodeHandle, stored: &StoredSchedule) -> Result<Work, ApiError> {
     let Some(work) = Work::read(node, &stored.schedule).await? else {
         let message = "this node does not know what the schedule runs";
         return Err(ErrorBody::new(ErrorCode::Unreachable, message, "try again, or upgrade it").into());
@@ -257,13 +261,13 @@ async fn usable(node: &NodeHandle, stored: &Stored) -> Result<Work, ApiError> {
     Ok(work)
 }
 
-async fn submit(node: &NodeHandle, stored: &Stored, start: &Start, work: Work) -> Result<(), ApiError> {
+async fn submit(node: &NodeHandle, stored: &StoredSchedule, start: &Start, work: Work) -> Result<(), ApiError> {
     let Work { request, mut spec } = work;
     let rights = submission::work::rights_of(node, &spec)?;
     let tick = stored.timetable.rfc3339(start.row.unix_ms);
     let variables = [(NAME_VARIABLE.to_owned(), stored.name.clone()), (TICK_VARIABLE.to_owned(), tick)];
     match request {
-        Request::Job(job) => {
+        WorkRequest::Job(job) => {
             if let Some(bundle) = spec.bundle {
                 // A missing bundle is a conflict for a client, but here its nodes are away.
                 bundle_of(node, &bundle.manifest.to_string()).await.map_err(|ApiError(error)| match error.code {
@@ -282,7 +286,7 @@ async fn submit(node: &NodeHandle, stored: &Stored, start: &Start, work: Work) -
             let (view, names) = view(node).await?;
             accept(node, Some(start.id), spec, &view, &names).await.map(drop)
         }
-        Request::Pipeline(pipeline) => {
+        WorkRequest::Pipeline(pipeline) => {
             rights::admit(node, &spec).await?;
             if make_way(node, start).await?.is_none() {
                 return Ok(());

@@ -13,7 +13,7 @@ use api::error::ErrorBody;
 use api::job::JobStatus;
 use proto::JobId;
 
-use super::row::{Column, Keys, Row};
+use super::row::{Keys, SearchColumn, SearchRow};
 use crate::cell::Cell;
 
 /// Maximum number of words and symbols. It allows a list of 1,000 ids.
@@ -24,13 +24,13 @@ const SYMBOLS: [&str; 10] = ["<=", ">=", "!=", "==", "=", "<", ">", "~", "(", ")
 /// Shorter words are not compared with ids.
 const ID_PREFIX_MIN: usize = 6;
 
-pub(super) enum Filter {
-    Any(Vec<Filter>),
-    All(Vec<Filter>),
-    Not(Box<Filter>),
-    Exists(Column),
+pub(super) enum SearchFilter {
+    Any(Vec<SearchFilter>),
+    All(Vec<SearchFilter>),
+    Not(Box<SearchFilter>),
+    Exists(SearchColumn),
     Compare {
-        column: Column,
+        column: SearchColumn,
         operator: &'static str,
         text: String,
         number: Option<f64>,
@@ -47,22 +47,22 @@ enum Token {
     Word(String),
 }
 
-struct Parser<'a> {
+struct FilterParser<'a> {
     tokens: Peekable<std::vec::IntoIter<Token>>,
     keys: &'a Keys,
 }
 
-impl Filter {
+impl SearchFilter {
     pub(super) fn parse(text: &str, keys: &Keys) -> Result<Self, ErrorBody> {
         if text.trim().is_empty() {
             return Ok(Self::All(Vec::new()));
         }
-        let mut parser = Parser { tokens: tokens(text)?.into_iter().peekable(), keys };
+        let mut parser = FilterParser { tokens: tokens(text)?.into_iter().peekable(), keys };
         let filter = parser.any(0)?;
         parser.tokens.next().map_or(Ok(filter), |_| Err(invalid("a ) has no matching (")))
     }
 
-    pub(super) fn matches(&self, row: &Row, keys: &Keys) -> bool {
+    pub(super) fn matches(&self, row: &SearchRow, keys: &Keys) -> bool {
         match self {
             Self::Any(filters) => filters.iter().any(|filter| filter.matches(row, keys)),
             Self::All(filters) => filters.iter().all(|filter| filter.matches(row, keys)),
@@ -107,39 +107,39 @@ fn contains(text: &str, part: &str) -> bool {
     part.is_empty() || text.as_bytes().windows(part.len()).any(|window| window.eq_ignore_ascii_case(part.as_bytes()))
 }
 
-impl Parser<'_> {
+impl FilterParser<'_> {
     fn accept(&mut self, symbol: &'static str) -> bool {
         self.tokens.next_if_eq(&Token::Symbol(symbol)).is_some()
     }
 
-    fn any(&mut self, depth: usize) -> Result<Filter, ErrorBody> {
+    fn any(&mut self, depth: usize) -> Result<SearchFilter, ErrorBody> {
         let (mut filters, mut ids) = (Vec::new(), Vec::new());
         loop {
             match self.all(depth)? {
-                Filter::Ids(more) => ids.extend(more),
+                SearchFilter::Ids(more) => ids.extend(more),
                 filter => filters.push(filter),
             }
             if !self.accept("or") {
                 ids.sort_unstable();
-                filters.push(Filter::Ids(ids));
-                return Ok(Filter::Any(filters));
+                filters.push(SearchFilter::Ids(ids));
+                return Ok(SearchFilter::Any(filters));
             }
         }
     }
 
-    fn all(&mut self, depth: usize) -> Result<Filter, ErrorBody> {
+    fn all(&mut self, depth: usize) -> Result<SearchFilter, ErrorBody> {
         let mut filters = vec![self.term(depth)?];
         while !matches!(self.tokens.peek(), None | Some(Token::Symbol("or" | ")"))) {
             self.accept("and");
             filters.push(self.term(depth)?);
         }
-        Ok(if filters.len() == 1 { filters.remove(0) } else { Filter::All(filters) })
+        Ok(if filters.len() == 1 { filters.remove(0) } else { SearchFilter::All(filters) })
     }
 
-    fn term(&mut self, depth: usize) -> Result<Filter, ErrorBody> {
+    fn term(&mut self, depth: usize) -> Result<SearchFilter, ErrorBody> {
         match self.tokens.next() {
             _ if depth > DEPTH_MAX => Err(invalid("it is nested too deeply")),
-            Some(Token::Symbol("not")) => Ok(Filter::Not(Box::new(self.term(depth + 1)?))),
+            Some(Token::Symbol("not")) => Ok(SearchFilter::Not(Box::new(self.term(depth + 1)?))),
             Some(Token::Symbol("(")) => {
                 let filter = self.any(depth + 1)?;
                 if self.accept(")") { Ok(filter) } else { Err(invalid("a ( is not closed")) }
@@ -150,10 +150,13 @@ impl Parser<'_> {
         }
     }
 
-    fn condition(&mut self, word: String) -> Result<Filter, ErrorBody> {
+    fn condition(&mut self, word: String) -> Result<SearchFilter, ErrorBody> {
         let column = self.keys.column(&word);
         let Some(&operator) = SYMBOLS.iter().find(|symbol| !"()".contains(**symbol) && self.accept(symbol)) else {
-            return Ok(column.ok().filter(|_| word.contains(':')).map_or(Filter::Word(word), Filter::Exists));
+            return Ok(column
+                .ok()
+                .filter(|_| word.contains(':'))
+                .map_or(SearchFilter::Word(word), SearchFilter::Exists));
         };
         let Some(Token::Word(text)) = self.tokens.next() else {
             return Err(invalid(&format!("a value is missing after \"{word} {operator}\"")));
@@ -161,20 +164,20 @@ impl Parser<'_> {
         let (column, number) = (column?, text.parse().ok());
         let wrong = |what| invalid(&format!("{text:?} is not {what}"));
         let number = match column {
-            Column::Id if let (Ok(id), "=") = (text.parse(), operator) => return Ok(Filter::Ids(vec![id])),
-            Column::State if !JobStatus::parse_set(&text).is_ok_and(|states| states.len() == 1) => {
+            SearchColumn::Id if let (Ok(id), "=") = (text.parse(), operator) => return Ok(SearchFilter::Ids(vec![id])),
+            SearchColumn::State if !JobStatus::parse_set(&text).is_ok_and(|states| states.len() == 1) => {
                 return Err(wrong("one of queued, running, completed, failed and stopped"));
             }
-            Column::Submitted | Column::Started | Column::Ended => {
+            SearchColumn::Submitted | SearchColumn::Started | SearchColumn::Ended => {
                 Some(number.or_else(|| unix_ms(&text)).ok_or_else(|| wrong("a date such as 2026-12-24"))?)
             }
-            Column::Duration => {
+            SearchColumn::Duration => {
                 let with_unit = humantime::parse_duration(&text).ok().map(|duration| duration.as_millis() as f64);
                 Some(number.or(with_unit).ok_or_else(|| wrong("a duration such as 90s or 2h"))?)
             }
             _ => number,
         };
-        Ok(Filter::Compare { column, operator, text, number })
+        Ok(SearchFilter::Compare { column, operator, text, number })
     }
 }
 

@@ -16,7 +16,7 @@ use proto::{GroupId, JobId, Member};
 use store::GroupFilter;
 use tokio::sync::Mutex;
 
-use super::row::{Keys, Row};
+use super::row::{Keys, SearchRow};
 use crate::blocking::blocking;
 use crate::describe::{self, Names};
 use crate::error::ApiError;
@@ -44,7 +44,7 @@ pub(crate) struct JobIndex {
 
 #[derive(Default)]
 pub(super) struct Table {
-    pub(super) rows: BTreeMap<JobId, Box<Row>>,
+    pub(super) rows: BTreeMap<JobId, Box<SearchRow>>,
     pub(super) keys: Keys,
     /// Whether old jobs are missing.
     pub(super) is_partial: bool,
@@ -172,7 +172,7 @@ impl Table {
         let note = marks.find_map(|marks| marks.note.as_ref()).map_or("", |(_, note)| note);
         let nothing = Summary::default();
         let summary = job.and_then(describe::summary).unwrap_or(&nothing);
-        let mut row = Row::new(id, &line, note, &submitted.spec.params_json, summary, &mut self.keys);
+        let mut row = SearchRow::new(id, &line, note, &submitted.spec.params_json, summary, &mut self.keys);
         if row.state == JobStatus::Running {
             self.running.insert(id);
             row.run.latest = job.cloned().map(Box::new);

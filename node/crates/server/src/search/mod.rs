@@ -16,13 +16,13 @@ use axum::extract::State;
 use daemon::NodeHandle;
 use proto::JobId;
 
-use crate::cached_run::{EXPERIMENT_TAG, ReadRun, Run};
+use crate::cached_run::{EXPERIMENT_TAG, MlflowRun, ReadRun};
 use crate::error::{ApiError, ApiResult, ValidJson};
-use crate::state::Shared;
+use crate::state::RouterState;
 pub(crate) use index::JobIndex;
 
 pub(crate) async fn search(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     ValidJson(request): ValidJson<SearchRequest>,
 ) -> ApiResult<SearchResponse> {
     shared.index.read(move |table| query::run(table, &request)).await.map(Json)
@@ -34,7 +34,7 @@ pub(crate) async fn runs(
     node: NodeHandle,
     projects: BTreeSet<String>,
     read_run: ReadRun,
-) -> Result<Vec<Arc<Run>>, ApiError> {
+) -> Result<Vec<Arc<MlflowRun>>, ApiError> {
     let read = move |table: &index::Table| {
         let experiment = table.keys.column(&format!("tag:{EXPERIMENT_TAG}"))?;
         let rows = table.rows.values().rev().filter(|row| match row.get(experiment) {

@@ -8,9 +8,9 @@ use api::job::{Counts, JobStatus};
 use api::search::{ColumnInfo, SearchGroup, SearchRequest, SearchResponse};
 use serde_json::Value;
 
-use super::filter::Filter;
+use super::filter::SearchFilter;
 use super::index::Table;
-use super::row::{Column, FIELDS, Keys, Row};
+use super::row::{FIELDS, Keys, SearchColumn, SearchRow};
 use crate::cell::Cell;
 use crate::error::ApiError;
 use crate::page_size::limit;
@@ -20,7 +20,7 @@ const GROUPS_MAX: usize = 1_000;
 const COLUMNS_MAX: usize = 2_000;
 
 /// A column, and whether it is sorted in descending order.
-type SortKey = (Column, bool);
+type SortKey = (SearchColumn, bool);
 
 pub(super) fn run(table: &Table, request: &SearchRequest) -> Result<SearchResponse, ApiError> {
     let keys = &table.keys;
@@ -51,12 +51,12 @@ pub(super) fn run(table: &Table, request: &SearchRequest) -> Result<SearchRespon
 }
 
 /// The matching rows, the newest first.
-pub(super) fn select<'a>(table: &'a Table, request: &SearchRequest) -> Result<Vec<&'a Row>, ErrorBody> {
-    let filter = Filter::parse(&request.filter, &table.keys)?;
+pub(super) fn select<'a>(table: &'a Table, request: &SearchRequest) -> Result<Vec<&'a SearchRow>, ErrorBody> {
+    let filter = SearchFilter::parse(&request.filter, &table.keys)?;
     let experiment = table.keys.column(&format!("tag:{}", crate::cached_run::EXPERIMENT_TAG))?;
     let project = Some(Cell::Text(request.project.as_str().into()));
     let visible = crate::rights::visible();
-    let is_wanted = |row: &&Row| {
+    let is_wanted = |row: &&SearchRow| {
         (request.archived || !row.is_archived)
             && visible.allows(&row.project)
             && (request.project.is_empty() || *row.project == request.project || row.get(experiment) == project)
@@ -65,11 +65,11 @@ pub(super) fn select<'a>(table: &'a Table, request: &SearchRequest) -> Result<Ve
     Ok(table.rows.values().rev().map(Box::as_ref).filter(is_wanted).collect())
 }
 
-fn sort_value(row: &Row, column: Column) -> Option<Cell<'_>> {
+fn sort_value(row: &SearchRow, column: SearchColumn) -> Option<Cell<'_>> {
     row.get(column).filter(|cell| !cell.is_nan())
 }
 
-fn sorted<'a>(rows: &[&'a Row], order: &[SortKey]) -> Vec<&'a Row> {
+fn sorted<'a>(rows: &[&'a SearchRow], order: &[SortKey]) -> Vec<&'a SearchRow> {
     let mut rows = rows.to_vec();
     // The sort is stable, so sorting by the last column first gives the order by all of them.
     for &(column, is_descending) in order.iter().rev() {
@@ -80,13 +80,13 @@ fn sorted<'a>(rows: &[&'a Row], order: &[SortKey]) -> Vec<&'a Row> {
     rows
 }
 
-fn groups(sorted: &[&Row], column: Column) -> Vec<SearchGroup> {
+fn groups(sorted: &[&SearchRow], column: SearchColumn) -> Vec<SearchGroup> {
     let groups = sorted.chunk_by(|one, other| sort_value(one, column) == sort_value(other, column));
     let value = |row| sort_value(row, column).map_or(Value::Null, |cell| cell.to_json());
     groups.take(GROUPS_MAX).map(|rows| SearchGroup { value: value(rows[0]), rows: rows.len() as u64 }).collect()
 }
 
-fn count(rows: &[&Row]) -> Counts {
+fn count(rows: &[&SearchRow]) -> Counts {
     let mut counts = Counts { total: rows.len() as u64, ..Counts::default() };
     for row in rows {
         *match row.state {
@@ -101,7 +101,7 @@ fn count(rows: &[&Row]) -> Counts {
     counts
 }
 
-fn describe(rows: &[&Row], keys: &Keys) -> Vec<ColumnInfo> {
+fn describe(rows: &[&SearchRow], keys: &Keys) -> Vec<ColumnInfo> {
     let mut columns = vec![(ColumnInfo::default(), None); keys.names.len()];
     for (key, value) in rows.iter().flat_map(|row| &row.logged) {
         let ((info, first), cell) = (&mut columns[*key as usize], value.cell());
@@ -120,7 +120,7 @@ fn describe(rows: &[&Row], keys: &Keys) -> Vec<ColumnInfo> {
 }
 
 /// With `all`, the row also contains everything that the job has logged.
-fn to_json(row: &Row, columns: &[(&str, Column)], all: Option<&Keys>) -> BTreeMap<String, Value> {
+fn to_json(row: &SearchRow, columns: &[(&str, SearchColumn)], all: Option<&Keys>) -> BTreeMap<String, Value> {
     let cells = columns.iter().filter_map(|&(name, column)| Some((name.to_owned(), row.get(column)?.to_json())));
     let mut json: BTreeMap<_, _> = cells.collect();
     if let Some(keys) = all {
@@ -155,7 +155,7 @@ mod tests {
             let mut metric = MetricSummary::of(Scalar::Number(0.4.into()), 0, 0);
             metric.push(Scalar::Number(loss.into()), 1, 0);
             let summary = Summary { metrics: [("loss".to_owned(), metric)].into(), ..Summary::default() };
-            table.rows.insert(id, Box::new(Row::new(id, &line, "", params, &summary, &mut table.keys)));
+            table.rows.insert(id, Box::new(SearchRow::new(id, &line, "", params, &summary, &mut table.keys)));
         }
         run(&table, &serde_json::from_value(request).unwrap()).map_err(|error| error.0.message)
     }

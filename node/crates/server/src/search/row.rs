@@ -16,33 +16,33 @@ use crate::cell::Cell;
 const TEXT_MAX: usize = 300;
 
 /// The columns that every job has.
-pub(super) const FIELDS: [(&str, Column); 12] = [
-    ("id", Column::Id),
-    ("name", Column::Name),
-    ("project", Column::Project),
-    ("user", Column::User),
-    ("node", Column::Node),
-    ("state", Column::State),
-    ("command", Column::Command),
-    ("note", Column::Note),
-    ("submitted", Column::Submitted),
-    ("started", Column::Started),
-    ("ended", Column::Ended),
-    ("duration", Column::Duration),
+pub(super) const FIELDS: [(&str, SearchColumn); 12] = [
+    ("id", SearchColumn::Id),
+    ("name", SearchColumn::Name),
+    ("project", SearchColumn::Project),
+    ("user", SearchColumn::User),
+    ("node", SearchColumn::Node),
+    ("state", SearchColumn::State),
+    ("command", SearchColumn::Command),
+    ("note", SearchColumn::Note),
+    ("submitted", SearchColumn::Submitted),
+    ("started", SearchColumn::Started),
+    ("ended", SearchColumn::Ended),
+    ("duration", SearchColumn::Duration),
 ];
 
 /// The number of a name such as `metric:loss` in [`Keys`].
-pub(super) type Key = u32;
+pub(super) type KeyId = u32;
 
 /// The names of all metrics, parameters and tags.
 #[derive(Default)]
 pub(super) struct Keys {
-    numbers: HashMap<String, Key>,
+    numbers: HashMap<String, KeyId>,
     pub(super) names: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Column {
+pub(super) enum SearchColumn {
     Id,
     Name,
     Project,
@@ -56,9 +56,9 @@ pub(super) enum Column {
     Ended,
     Duration,
     /// A parameter, a tag, or the last value of a metric.
-    Logged(Key),
-    Min(Key),
-    Max(Key),
+    Logged(KeyId),
+    Min(KeyId),
+    Max(KeyId),
     /// A metric, parameter or tag that no job has.
     Absent,
 }
@@ -68,7 +68,7 @@ pub(super) enum Logged {
     Text(Box<str>),
 }
 
-pub(super) struct Row {
+pub(super) struct SearchRow {
     pub(super) id: JobId,
     pub(super) state: JobStatus,
     pub(super) is_archived: bool,
@@ -84,25 +84,26 @@ pub(super) struct Row {
     ended_unix_ms: Option<u64>,
     duration_ms: Option<u64>,
     /// Sorted by key.
-    pub(super) logged: Box<[(Key, Logged)]>,
+    pub(super) logged: Box<[(KeyId, Logged)]>,
     pub(super) run: CachedRun,
 }
 
 impl Keys {
-    fn add(&mut self, name: String) -> Key {
+    fn add(&mut self, name: String) -> KeyId {
         *self.numbers.entry(name).or_insert_with_key(|name| {
             self.names.push(name.clone());
-            (self.names.len() - 1) as Key
+            (self.names.len() - 1) as KeyId
         })
     }
 
-    pub(super) fn column(&self, name: &str) -> Result<Column, ErrorBody> {
-        let find =
-            |name: &str, column: fn(Key) -> Column| self.numbers.get(name).copied().map_or(Column::Absent, column);
+    pub(super) fn column(&self, name: &str) -> Result<SearchColumn, ErrorBody> {
+        let find = |name: &str, column: fn(KeyId) -> SearchColumn| {
+            self.numbers.get(name).copied().map_or(SearchColumn::Absent, column)
+        };
         match name.split_once(':') {
-            Some(("metric" | "param" | "tag", _)) => Ok(find(name, Column::Logged)),
-            Some(("min", metric)) => Ok(find(&format!("metric:{metric}"), Column::Min)),
-            Some(("max", metric)) => Ok(find(&format!("metric:{metric}"), Column::Max)),
+            Some(("metric" | "param" | "tag", _)) => Ok(find(name, SearchColumn::Logged)),
+            Some(("min", metric)) => Ok(find(&format!("metric:{metric}"), SearchColumn::Min)),
+            Some(("max", metric)) => Ok(find(&format!("metric:{metric}"), SearchColumn::Max)),
             _ => FIELDS.iter().find(|(field, _)| *field == name).map(|(_, column)| *column).ok_or_else(|| {
                 let fields = FIELDS.map(|(field, _)| field).join(", ");
                 let hint = format!("write metric:NAME, min:NAME, max:NAME, param:NAME, tag:NAME, or one of {fields}");
@@ -129,7 +130,7 @@ impl Logged {
     }
 }
 
-impl Row {
+impl SearchRow {
     /// `params_json` contains the parameters of the submission.
     pub(super) fn new(
         id: JobId,
@@ -180,29 +181,29 @@ impl Row {
         }
     }
 
-    pub(super) fn get(&self, column: Column) -> Option<Cell<'_>> {
+    pub(super) fn get(&self, column: SearchColumn) -> Option<Cell<'_>> {
         fn text(text: &str) -> Option<Cell<'_>> {
             (!text.is_empty()).then_some(Cell::Text(Cow::Borrowed(text)))
         }
         let time = |ms: Option<u64>| ms.map(|ms| Cell::Number(ms as f64));
         let logged = |key| self.logged.binary_search_by_key(&key, |(key, _)| *key).ok().map(|at| &self.logged[at].1);
         match column {
-            Column::Id => Some(Cell::Text(self.id.to_string().into())),
-            Column::Name => text(&self.name),
-            Column::Project => text(&self.project),
-            Column::User => text(&self.user),
-            Column::Node => text(&self.node),
-            Column::State => text(self.state.as_str()),
-            Column::Command => text(&self.command),
-            Column::Note => text(&self.note),
-            Column::Submitted => time(Some(self.id.group.unix_ms())),
-            Column::Started => time(self.started_unix_ms),
-            Column::Ended => time(self.ended_unix_ms),
-            Column::Duration => time(self.duration_ms),
-            Column::Logged(key) => logged(key).map(Logged::cell),
-            Column::Min(key) if let Some(Logged::Number { min, .. }) = logged(key) => Some(Cell::Number(*min)),
-            Column::Max(key) if let Some(Logged::Number { max, .. }) = logged(key) => Some(Cell::Number(*max)),
-            Column::Min(_) | Column::Max(_) | Column::Absent => None,
+            SearchColumn::Id => Some(Cell::Text(self.id.to_string().into())),
+            SearchColumn::Name => text(&self.name),
+            SearchColumn::Project => text(&self.project),
+            SearchColumn::User => text(&self.user),
+            SearchColumn::Node => text(&self.node),
+            SearchColumn::State => text(self.state.as_str()),
+            SearchColumn::Command => text(&self.command),
+            SearchColumn::Note => text(&self.note),
+            SearchColumn::Submitted => time(Some(self.id.group.unix_ms())),
+            SearchColumn::Started => time(self.started_unix_ms),
+            SearchColumn::Ended => time(self.ended_unix_ms),
+            SearchColumn::Duration => time(self.duration_ms),
+            SearchColumn::Logged(key) => logged(key).map(Logged::cell),
+            SearchColumn::Min(key) if let Some(Logged::Number { min, .. }) = logged(key) => Some(Cell::Number(*min)),
+            SearchColumn::Max(key) if let Some(Logged::Number { max, .. }) = logged(key) => Some(Cell::Number(*max)),
+            SearchColumn::Min(_) | SearchColumn::Max(_) | SearchColumn::Absent => None,
         }
     }
 
@@ -224,7 +225,7 @@ impl Row {
 }
 
 /// Each field of a nested object is a parameter of its own, such as `param:optimizer.rate`.
-fn add_param(name: String, value: &Value, keys: &mut Keys, logged: &mut Vec<(Key, Logged)>) {
+fn add_param(name: String, value: &Value, keys: &mut Keys, logged: &mut Vec<(KeyId, Logged)>) {
     match value {
         Value::Object(fields) if name.len() < TEXT_MAX => {
             fields.iter().for_each(|(field, value)| add_param(format!("{name}.{field}"), value, keys, logged));

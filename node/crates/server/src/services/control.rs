@@ -24,13 +24,13 @@ use serving::StoredService;
 use tokio::sync::Mutex;
 
 use super::request::{apply_settings, check_name, check_range, inherit, shares};
-use super::revision::Draft;
+use super::revision::RevisionDraft;
 use super::{describe, find, origin};
 use crate::acting_user;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::guard::Caller;
 use crate::rights::{self, Level};
-use crate::state::Shared;
+use crate::state::RouterState;
 use crate::submission;
 
 /// Maximum time to wait until the gateway of this node knows a change.
@@ -40,7 +40,7 @@ const ROUTED_MAX: Duration = Duration::from_secs(2);
 pub(super) static EDITING: Mutex<()> = Mutex::const_new(());
 
 pub(crate) async fn start(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Extension(caller): Extension<Caller>,
     ValidJson(request): ValidJson<StartServiceRequest>,
 ) -> ApiResult<ServiceDetails> {
@@ -59,7 +59,7 @@ pub(crate) async fn start(
         return Err(ErrorBody::bad_input("a new service has only one revision", "leave out the traffic").into());
     }
     node.catch_up().await?;
-    let draft = Draft::new(node, Some(&caller), &service.user, request.revision, None).await?;
+    let draft = RevisionDraft::new(node, Some(&caller), &service.user, request.revision, None).await?;
     let project = [&request.project, &draft.project, &job.project].into_iter().find(|project| !project.is_empty());
     project.map_or("default", String::as_str).clone_into(&mut service.project);
     check_project(&service.project)?;
@@ -94,7 +94,7 @@ fn free_name(node: &NodeHandle, name: String) -> Result<String, ApiError> {
 }
 
 pub(crate) async fn change(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     ValidJson(request): ValidJson<ServiceSettingsRequest>,
@@ -125,7 +125,7 @@ pub(crate) async fn change(
 }
 
 pub(crate) async fn update(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     ValidJson(request): ValidJson<UpdateServiceRequest>,
@@ -155,7 +155,7 @@ pub(super) async fn add_revision(
         Some(caller) => submission::work::user_for(caller, &before.service.user).await?,
         None => before.service.user.clone(),
     };
-    let draft = Draft::new(node, caller, &user, inherit(old, request.revision), newest).await?;
+    let draft = RevisionDraft::new(node, caller, &user, inherit(old, request.revision), newest).await?;
     let unused = before.revisions.keys().next_back().map_or(1, |&last| u64::from(last) + 1);
     let number = node.next_number(&format!("revision {}", before.service.id), unused).await?;
     let number = u32::try_from(number).unwrap_or(u32::MAX);
@@ -178,7 +178,7 @@ pub(super) async fn add_revision(
 }
 
 pub(crate) async fn rollback(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     OptionalJson(request): OptionalJson<RollbackRequest>,
@@ -197,7 +197,7 @@ pub(crate) async fn rollback(
 }
 
 pub(crate) async fn remove(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
 ) -> ApiResult<Done> {
@@ -293,7 +293,7 @@ fn write(collection: &str, name: &str, body: Option<String>) -> Event {
 }
 
 /// Responds when the gateway of this node follows the new settings.
-async fn respond(shared: &Shared, stored: StoredService, token: String) -> ApiResult<ServiceDetails> {
+async fn respond(shared: &RouterState, stored: StoredService, token: String) -> ApiResult<ServiceDetails> {
     let wanted = (stored.service.id, stored.service.stopped, stored.service.token_hash);
     let mut routes = shared.serving.directory().changed();
     let routed =

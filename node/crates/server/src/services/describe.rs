@@ -11,9 +11,9 @@ use crate::describe::Names;
 use crate::error::ApiError;
 use crate::explain;
 use crate::lookup::view;
-use crate::state::Shared;
+use crate::state::RouterState;
 
-pub(super) async fn info(shared: &Shared, stored: &StoredService, names: &Names) -> Result<ServiceInfo, ApiError> {
+pub(super) async fn info(shared: &RouterState, stored: &StoredService, names: &Names) -> Result<ServiceInfo, ApiError> {
     let StoredService { name, service, state, revisions, .. } = stored;
     let main = main_revision(&state.shares).or_else(|| main_revision(&service.traffic));
     Ok(ServiceInfo {
@@ -80,7 +80,7 @@ async fn waits_for(node: &NodeHandle, job: GroupId, names: &Names) -> Result<Opt
     Ok(Some(explain::explanation(id, &found, &node.group(job)?.unwrap_or_default(), names).summary))
 }
 
-pub(super) async fn details(shared: &Shared, stored: &StoredService) -> Result<ServiceDetails, ApiError> {
+pub(super) async fn details(shared: &RouterState, stored: &StoredService) -> Result<ServiceDetails, ApiError> {
     let (node, StoredService { service, state, .. }) = (&shared.api.node, stored);
     let (_, names) = view(node).await?;
     let asked: Vec<_> = state.replicas.iter().map(|replica| status_of(node, *replica)).collect();

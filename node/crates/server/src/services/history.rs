@@ -20,7 +20,7 @@ use super::describe::combine;
 use super::find;
 use super::request::check_range;
 use crate::error::{ApiResult, Path, ValidQuery};
-use crate::state::Shared;
+use crate::state::RouterState;
 
 const INTERVALS_MAX: u64 = 500;
 /// Number of the newest jobs with the tag `monitors` whose metrics are read.
@@ -82,7 +82,7 @@ impl Intervals {
 }
 
 pub(crate) async fn show(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Path(name): Path<String>,
     ValidQuery(query): ValidQuery<HistoryQuery>,
 ) -> ApiResult<ServiceHistory> {

@@ -29,7 +29,7 @@ use crate::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::lookup::view;
 use crate::rights::{self, Level};
-use crate::state::Shared;
+use crate::state::RouterState;
 
 /// A call returns at most this much of a response, and of a stream what arrives within this time.
 const CALL_BODY_MAX: usize = 1 << 20;
@@ -48,7 +48,7 @@ pub(crate) async fn project_of(node: &NodeHandle, name: &str) -> Result<String, 
 }
 
 pub(crate) async fn list(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     ValidQuery(query): ValidQuery<ServiceQuery>,
 ) -> ApiResult<Services> {
     let node = shared.api.node.clone();
@@ -67,12 +67,12 @@ pub(crate) async fn list(
     Ok(Json(Services { services }))
 }
 
-pub(crate) async fn show(State(shared): State<Shared>, Path(name): Path<String>) -> ApiResult<ServiceDetails> {
+pub(crate) async fn show(State(shared): State<RouterState>, Path(name): Path<String>) -> ApiResult<ServiceDetails> {
     describe::details(&shared, &find(&shared.api.node, &name).await?).await.map(Json)
 }
 
 pub(crate) async fn call(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Path(name): Path<String>,
     ValidJson(call): ValidJson<CallRequest>,
 ) -> ApiResult<CallResponse> {

@@ -28,14 +28,14 @@ const REQUIREMENTS: &str = "requirements.txt";
 const SOURCE_CHARS_MAX: usize = 200;
 
 /// A revision that has no number yet.
-pub(super) struct Draft {
+pub(super) struct RevisionDraft {
     revision: Revision,
     config: ReplicaConfig,
     /// The project of its job or model. Empty if it has none.
     pub(super) project: String,
 }
 
-impl Draft {
+impl RevisionDraft {
     /// `request` is complete. `caller` is `None` when an alias has moved: the secrets are then those of `before`.
     pub(super) async fn new(
         node: &NodeHandle,

@@ -17,7 +17,7 @@ use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::guard::Caller;
 use crate::lookup::view;
 use crate::rights;
-use crate::state::Shared;
+use crate::state::RouterState;
 use crate::submission::{self, accept, change, check_secrets, checked_spec};
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
@@ -31,7 +31,7 @@ const OTHER_ROUND_TIMEOUT: Duration = Duration::from_secs(5);
 const OTHER_ROUND_CHECK_EVERY: Duration = Duration::from_millis(20);
 
 pub(crate) async fn start(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     ValidJson(SweepRequest { job, definition }): ValidJson<SweepRequest>,
 ) -> ApiResult<SubmitResponse> {
@@ -59,13 +59,19 @@ pub(crate) async fn start(
     accept(node, Some(group), spec, &view, &names).await
 }
 
-pub(crate) async fn pause(State(Shared { api, .. }): State<Shared>, Path(id): Path<String>) -> ApiResult<Done> {
+pub(crate) async fn pause(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(id): Path<String>,
+) -> ApiResult<Done> {
     let sweep = running(&api.node, &id).await?;
     api.node.write_all(set_paused(&sweep, true)).await?;
     Ok(changed("pause", &sweep, "is paused; running trials continue, and no further trial starts"))
 }
 
-pub(crate) async fn stop(State(Shared { api, .. }): State<Shared>, Path(id): Path<String>) -> ApiResult<Done> {
+pub(crate) async fn stop(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(id): Path<String>,
+) -> ApiResult<Done> {
     let sweep = running(&api.node, &id).await?;
     // A later round would start as soon as the one before it has ended, so it is stopped first.
     let mut stops: Vec<Event> =
@@ -76,7 +82,7 @@ pub(crate) async fn stop(State(Shared { api, .. }): State<Shared>, Path(id): Pat
 }
 
 pub(crate) async fn resume(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     OptionalJson(request): OptionalJson<ResumeRequest>,
@@ -111,7 +117,7 @@ pub(crate) async fn resume(
 }
 
 /// The trials that `resume` runs again. Trials that users have stopped one by one are left alone until the sweep ends.
-async fn to_repeat(shared: Shared, sweep: &Sweep, failed: bool) -> Result<IndexRanges, ApiError> {
+async fn to_repeat(shared: RouterState, sweep: &Sweep, failed: bool) -> Result<IndexRanges, ApiError> {
     if sweep.unfinished().any(|round| round.group.stop.is_some()) {
         return Err(conflict(format!("sweep {} is still being stopped", sweep.label()), "try again when it has ended"));
     }
@@ -141,7 +147,7 @@ fn with_all_pinned(sweep: &Sweep, numbers: &IndexRanges) -> Definition {
 }
 
 pub(crate) async fn extend(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     ValidJson(request): ValidJson<ExtendRequest>,

@@ -12,7 +12,7 @@ use super::rounds::{Round, Sweep};
 use super::trials::{Trial, Trials};
 use crate::describe::Names;
 use crate::error::ApiError;
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::job::{JobDetails, JobStatus};
 use api::sweep::{
     Improvement, ObjectiveInfo, ParameterInfo, ReportInfo, RungInfo, SweepDetails, SweepLine, SweepStatus, TrialCounts,
@@ -38,7 +38,7 @@ pub(super) struct Described<'a> {
 
 impl<'a> Described<'a> {
     /// Blocks.
-    pub(super) fn read(shared: &Shared, sweep: &'a Sweep, names: &'a Names) -> Result<Self, ApiError> {
+    pub(super) fn read(shared: &RouterState, sweep: &'a Sweep, names: &'a Names) -> Result<Self, ApiError> {
         let trials = sweep.rounds.iter().map(|round| shared.trials.read(&shared.api.node, round));
         let mut round_of = vec![0; (sweep.len() as usize).min(proto::job::ARRAY_MAX as usize)];
         for (place, round) in (0..).zip(&sweep.rounds).skip(1) {

@@ -13,7 +13,7 @@ use proto::sweep::Report;
 use crate::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::lookup::{job_id, view};
-use crate::state::Shared;
+use crate::state::RouterState;
 use api::error::ErrorBody;
 use api::sweep::{
     Decision, PreviewRequest, ReportRequest, ReportResponse, SweepDetails, SweepPreview, SweepQuery, Sweeps,
@@ -30,7 +30,10 @@ const LISTED_DEFAULT: u32 = 50;
 const LISTED_MAX: u32 = 500;
 const TRIALS_DEFAULT: u32 = 100;
 
-pub(crate) async fn list(State(shared): State<Shared>, ValidQuery(query): ValidQuery<SweepQuery>) -> ApiResult<Sweeps> {
+pub(crate) async fn list(
+    State(shared): State<RouterState>,
+    ValidQuery(query): ValidQuery<SweepQuery>,
+) -> ApiResult<Sweeps> {
     let limit = limit(query.limit, LISTED_DEFAULT, LISTED_MAX)?;
     let (_, names) = view(&shared.api.node).await?;
     blocking(move || {
@@ -41,14 +44,14 @@ pub(crate) async fn list(State(shared): State<Shared>, ValidQuery(query): ValidQ
     .await
 }
 
-pub(crate) async fn show(State(shared): State<Shared>, Path(id): Path<String>) -> ApiResult<SweepDetails> {
+pub(crate) async fn show(State(shared): State<RouterState>, Path(id): Path<String>) -> ApiResult<SweepDetails> {
     let sweep = Sweep::find(&shared.api.node, &id).await?;
     let (_, names) = view(&shared.api.node).await?;
     blocking(move || Described::read(&shared, &sweep, &names).map(|described| Json(described.details()))).await
 }
 
 pub(crate) async fn trials(
-    State(shared): State<Shared>,
+    State(shared): State<RouterState>,
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<TrialQuery>,
 ) -> ApiResult<TrialPage> {
@@ -71,7 +74,7 @@ pub(crate) async fn preview(ValidJson(request): ValidJson<PreviewRequest>) -> Ap
 }
 
 pub(crate) async fn report(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(id): Path<String>,
     ValidJson(request): ValidJson<ReportRequest>,
 ) -> ApiResult<ReportResponse> {

@@ -42,9 +42,9 @@ pub(super) struct Trial {
 pub(super) type Trials = BTreeMap<u32, Box<Trial>>;
 
 #[derive(Clone, Default)]
-pub(crate) struct TrialCache(Arc<Mutex<VecDeque<Kept>>>);
+pub(crate) struct TrialCache(Arc<Mutex<VecDeque<CachedTrials>>>);
 
-struct Kept {
+struct CachedTrials {
     round: GroupId,
     tally: Tally,
     /// `None` if the round had ended.
@@ -57,7 +57,7 @@ impl TrialCache {
     pub(super) fn read(&self, node: &NodeHandle, round: &Round) -> Result<Arc<Trials>, NodeError> {
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (began, is_finished) = (Instant::now(), round.group.is_finished());
-        let is_current = |kept: &&Kept| match kept.until {
+        let is_current = |kept: &&CachedTrials| match kept.until {
             Some(until) => !is_finished && began < until,
             None => kept.tally == round.group.tally,
         };
@@ -71,9 +71,9 @@ impl TrialCache {
         all.retain(|kept| kept.round != round.id);
         if took > FAST {
             let until = (!is_finished).then(|| Instant::now() + took * KEPT_TIMES);
-            all.push_back(Kept { round: round.id, tally: round.group.tally, until, trials: trials.clone() });
+            all.push_back(CachedTrials { round: round.id, tally: round.group.tally, until, trials: trials.clone() });
         }
-        let size = |all: &VecDeque<Kept>| all.iter().map(|kept| kept.trials.len()).sum::<usize>();
+        let size = |all: &VecDeque<CachedTrials>| all.iter().map(|kept| kept.trials.len()).sum::<usize>();
         while all.len() > KEPT_ROUNDS_MAX || size(&all) > KEPT_TRIALS_MAX {
             all.pop_front();
         }

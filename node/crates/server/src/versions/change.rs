@@ -24,7 +24,7 @@ use tokio::sync::Mutex;
 
 use super::describe::{asset_info, version_info};
 use super::files::{named_job, second_copy};
-use super::{Found, Kind, checked_version, manifest_of, store_manifest};
+use super::{Found, RouteKind, checked_version, manifest_of, store_manifest};
 use crate::acting_user;
 use crate::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
@@ -32,7 +32,7 @@ use crate::guard::Caller;
 use crate::lookup::{has_ended, job_records};
 use crate::mlflow::registered_sizes;
 use crate::rights::{self, Level};
-use crate::state::Shared;
+use crate::state::RouterState;
 use crate::storage_quota;
 
 const NAMES_MAX: usize = 100_000;
@@ -147,9 +147,9 @@ async fn write(node: &NodeHandle, events: Vec<Event>) -> Result<(), ApiError> {
 }
 
 pub(crate) async fn add(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
-    Kind(kind): Kind,
+    RouteKind(kind): RouteKind,
     Path(name): Path<String>,
     ValidJson(request): ValidJson<AddVersionRequest>,
 ) -> ApiResult<AddVersionResponse> {
@@ -279,8 +279,8 @@ fn part_of(mut files: Vec<ManifestFile>, path: &str) -> (Vec<ManifestFile>, bool
 }
 
 pub(crate) async fn change(
-    State(Shared { api, .. }): State<Shared>,
-    Kind(kind): Kind,
+    State(RouterState { api, .. }): State<RouterState>,
+    RouteKind(kind): RouteKind,
     Path(reference): Path<String>,
     ValidJson(request): ValidJson<ChangeAssetRequest>,
 ) -> ApiResult<AssetInfo> {
@@ -295,8 +295,8 @@ pub(crate) async fn change(
 }
 
 pub(crate) async fn remove(
-    State(Shared { api, .. }): State<Shared>,
-    Kind(kind): Kind,
+    State(RouterState { api, .. }): State<RouterState>,
+    RouteKind(kind): RouteKind,
     Path(text): Path<String>,
     ValidQuery(RemoveVersionsQuery { keep }): ValidQuery<RemoveVersionsQuery>,
 ) -> ApiResult<Done> {

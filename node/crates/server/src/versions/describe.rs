@@ -12,11 +12,11 @@ use proto::version::{Asset, AssetKind, History, Link, PINS, Pin, Version, from_t
 use proto::{ContentId, GroupSpec, JobId};
 use serde_json::Value;
 
-use super::{Found, Kind};
+use super::{Found, RouteKind};
 use crate::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::{job_id, job_records, view};
-use crate::state::Shared;
+use crate::state::RouterState;
 
 const PAGE: u32 = 200;
 const PAGE_MAX: u32 = 1_000;
@@ -57,8 +57,8 @@ pub(super) fn asset_info(kind: AssetKind, name: String, asset: Asset, history: &
 }
 
 pub(crate) async fn list(
-    State(Shared { api, .. }): State<Shared>,
-    Kind(kind): Kind,
+    State(RouterState { api, .. }): State<RouterState>,
+    RouteKind(kind): RouteKind,
     ValidQuery(query): ValidQuery<AssetQuery>,
 ) -> ApiResult<Assets> {
     let (limit, search) = (query.limit.unwrap_or(PAGE).min(PAGE_MAX) as usize, query.search.to_lowercase());
@@ -90,8 +90,8 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn show(
-    State(Shared { api, .. }): State<Shared>,
-    Kind(kind): Kind,
+    State(RouterState { api, .. }): State<RouterState>,
+    RouteKind(kind): RouteKind,
     Path(reference): Path<String>,
 ) -> ApiResult<AssetDetails> {
     let node = api.node;
@@ -133,7 +133,10 @@ fn services(node: &NodeHandle, manifest: ContentId) -> Result<Vec<String>, NodeE
     Ok(names.into_iter().collect())
 }
 
-pub(crate) async fn lineage(State(Shared { api, .. }): State<Shared>, Path(id): Path<String>) -> ApiResult<LineageJob> {
+pub(crate) async fn lineage(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(id): Path<String>,
+) -> ApiResult<LineageJob> {
     let id = job_id(&api.node, &id).await?;
     job_records(&api.node, id).await?;
     let job = blocking(move || lineage_job(&api.node, id, &mut Labels::default())).await?;

@@ -17,12 +17,12 @@ use proto::blob::FileKind;
 use proto::version::{Input, Pattern, check_name, collection};
 use proto::{ContentId, JobId, ManifestFile};
 
-use super::{Found, Kind, describe, matching};
+use super::{Found, RouteKind, describe, matching};
 use crate::blocking::blocking;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson, ValidQuery};
 use crate::guard::Caller;
 use crate::lookup::{job_id, job_records};
-use crate::state::Shared;
+use crate::state::RouterState;
 use crate::transfer;
 
 const PAGE: u32 = 200;
@@ -40,8 +40,8 @@ fn split<T>(polled: Polled<T>) -> (TransferProgress, Option<T>) {
 }
 
 pub(crate) async fn list(
-    State(Shared { api, .. }): State<Shared>,
-    Kind(kind): Kind,
+    State(RouterState { api, .. }): State<RouterState>,
+    RouteKind(kind): RouteKind,
     Path(reference): Path<String>,
     ValidQuery(query): ValidQuery<VersionFilesQuery>,
 ) -> ApiResult<VersionFiles> {
@@ -61,8 +61,8 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn content(
-    State(Shared { api, .. }): State<Shared>,
-    Kind(kind): Kind,
+    State(RouterState { api, .. }): State<RouterState>,
+    RouteKind(kind): RouteKind,
     Path((reference, path)): Path<(String, String)>,
 ) -> Result<Response, ApiError> {
     let (node, found) = (&api.node, Found::new(&api.node, kind, &reference).await?);
@@ -88,9 +88,9 @@ pub(super) async fn named_job(node: &NodeHandle, caller: &Caller, text: &str) ->
 }
 
 pub(crate) async fn open(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
-    Kind(kind): Kind,
+    RouteKind(kind): RouteKind,
     Path(reference): Path<String>,
     OptionalJson(request): OptionalJson<UseRequest>,
 ) -> ApiResult<UseResponse> {
@@ -114,8 +114,8 @@ pub(crate) async fn open(
 }
 
 pub(crate) async fn copy(
-    State(Shared { api, .. }): State<Shared>,
-    Kind(kind): Kind,
+    State(RouterState { api, .. }): State<RouterState>,
+    RouteKind(kind): RouteKind,
     Path(reference): Path<String>,
 ) -> ApiResult<CopyResponse> {
     let Found { name, version, .. } = Found::new(&api.node, kind, &reference).await?;
@@ -138,9 +138,9 @@ pub(super) async fn second_copy(
 }
 
 pub(crate) async fn import(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
-    Kind(kind): Kind,
+    RouteKind(kind): RouteKind,
     Path(name): Path<String>,
     ValidJson(ImportRequest { path, device, inode, pattern }): ValidJson<ImportRequest>,
 ) -> ApiResult<ImportResponse> {

@@ -33,9 +33,9 @@ const INPUTS_MAX: usize = 64;
 const COPY_WAIT: Duration = Duration::from_secs(5);
 
 /// Extracts whether a route is about datasets or about models.
-pub(crate) struct Kind(AssetKind);
+pub(crate) struct RouteKind(AssetKind);
 
-impl<S: Send + Sync> FromRequestParts<S> for Kind {
+impl<S: Send + Sync> FromRequestParts<S> for RouteKind {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {

@@ -29,7 +29,7 @@ use crate::error::{ApiError, ApiResult, OptionalJson, Path};
 use crate::guard::{Caller, not_admitted};
 use crate::rights::{Level, Rights};
 use crate::sessions::{Person, Purpose};
-use crate::state::Shared;
+use crate::state::RouterState;
 
 const CODE_LIFETIME: Duration = Duration::from_secs(600);
 const COOKIE_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3_600);
@@ -38,7 +38,7 @@ const COOKIE_PREFIX: &str = "fnode-workspace=";
 const LOGIN_PREFIX: &str = "/_/login/";
 
 pub(crate) async fn link(
-    State(Shared { api, page, .. }): State<Shared>,
+    State(RouterState { api, page, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     session: Option<Extension<Person>>,
     Path(name): Path<String>,
@@ -76,7 +76,12 @@ pub(crate) fn label(headers: &HeaderMap) -> Option<String> {
     label.contains('.').then(|| label.to_owned())
 }
 
-pub(crate) async fn respond(shared: &Shared, users: &Arc<Users>, label: &str, request: Request<Incoming>) -> Response {
+pub(crate) async fn respond(
+    shared: &RouterState,
+    users: &Arc<Users>,
+    label: &str,
+    request: Request<Incoming>,
+) -> Response {
     let is_page = request.headers().get("sec-fetch-mode").is_some_and(|mode| mode == "navigate");
     match admit_and_forward(shared, users, label, request).await {
         Ok(response) => response,
@@ -95,7 +100,7 @@ pub(crate) async fn respond(shared: &Shared, users: &Arc<Users>, label: &str, re
 }
 
 async fn admit_and_forward(
-    shared: &Shared,
+    shared: &RouterState,
     users: &Arc<Users>,
     label: &str,
     mut request: Request<Incoming>,

@@ -27,7 +27,7 @@ use proto::{ContentId, GroupSpec, JobId};
 use crate::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::rights;
-use crate::state::Shared;
+use crate::state::RouterState;
 use crate::submission;
 use crate::transfer::output_file;
 use describe::Surroundings;
@@ -106,7 +106,7 @@ async fn details(node: &NodeHandle, name: &str) -> ApiResult<WorkspaceDetails> {
 }
 
 pub(crate) async fn list(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     ValidQuery(query): ValidQuery<WorkspaceQuery>,
 ) -> ApiResult<Workspaces> {
     let (node, visible, around) = (api.node.clone(), rights::visible(), Surroundings::read(&api.node).await?);
@@ -121,12 +121,12 @@ pub(crate) async fn list(
     Ok(Json(Workspaces { workspaces }))
 }
 
-pub(crate) async fn show(State(shared): State<Shared>, Path(name): Path<String>) -> ApiResult<WorkspaceDetails> {
+pub(crate) async fn show(State(shared): State<RouterState>, Path(name): Path<String>) -> ApiResult<WorkspaceDetails> {
     details(&shared.api.node, &name).await
 }
 
 pub(crate) async fn stop(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
 ) -> ApiResult<WorkspaceDetails> {
     let _turn = CHANGES.lock().await;
@@ -142,7 +142,7 @@ pub(crate) async fn stop(
 
 /// Asks the node of the workspace to save it now. `is_saving` is true until that is done.
 pub(crate) async fn save(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
 ) -> ApiResult<WorkspaceDetails> {
     let _turn = CHANGES.lock().await;
@@ -156,7 +156,7 @@ pub(crate) async fn save(
 }
 
 pub(crate) async fn keep(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
     ValidJson(KeepWorkspaceRequest { for_s }): ValidJson<KeepWorkspaceRequest>,
 ) -> ApiResult<WorkspaceDetails> {
@@ -175,7 +175,10 @@ async fn request(node: &NodeHandle, stored: &StoredWorkspace, requests: Requests
     node.write_document(&collection(stored.workspace.id), REQUESTS, Some(to_text(&requests))).await
 }
 
-pub(crate) async fn remove(State(Shared { api, .. }): State<Shared>, Path(name): Path<String>) -> ApiResult<Done> {
+pub(crate) async fn remove(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(name): Path<String>,
+) -> ApiResult<Done> {
     let _turn = CHANGES.lock().await;
     let stored = find_own(&api.node, &name).await?;
     let collection = collection(stored.workspace.id);
@@ -189,7 +192,7 @@ pub(crate) async fn remove(State(Shared { api, .. }): State<Shared>, Path(name):
 
 /// Brings the files of a save to this node, and lists them.
 pub(crate) async fn files(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Path(name): Path<String>,
     ValidQuery(query): ValidQuery<WorkspaceFilesQuery>,
 ) -> ApiResult<Outputs> {

@@ -23,7 +23,7 @@ use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::guard::Caller;
 use crate::lookup::{node_id, view};
 use crate::rights;
-use crate::state::Shared;
+use crate::state::RouterState;
 use crate::submission::{self, accept, bundle_of, checked_spec};
 
 const WORKSPACES_MAX: usize = 500;
@@ -37,7 +37,7 @@ const DATASETS_MAX: usize = 32;
 const DATASETS_MAX_BYTES: u64 = 4 << 30;
 
 pub(crate) async fn start(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     ValidJson(request): ValidJson<StartWorkspaceRequest>,
 ) -> ApiResult<WorkspaceDetails> {
@@ -81,7 +81,7 @@ pub(crate) async fn start(
 
 /// Stops the workspace, and starts it on another node when it has been saved.
 pub(crate) async fn relocate(
-    State(Shared { api, .. }): State<Shared>,
+    State(RouterState { api, .. }): State<RouterState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     OptionalJson(request): OptionalJson<MoveWorkspaceRequest>,

@@ -1,15 +1,17 @@
 //! Finds the idle replica that must give its GPU to a waiting job. The rule is [`proto::service::gives_back`].
 
 use daemon::{NodeError, NodeHandle};
-use proto::service::{GIVE_BACK_IDLE_MS, Health, Nodes, ReplicaOrigin, ReplicaPhase, Report, SpareReplica, gives_back};
+use proto::service::{
+    GIVE_BACK_IDLE_MS, Health, Nodes, ProbeResult, ReplicaOrigin, ReplicaPhase, SpareReplica, gives_back,
+};
 use proto::{GroupId, GroupSpec, JobId};
 
 use super::probe::replica_status;
 use crate::stored::StoredService;
 
 /// Whether a service has a replica with a GPU that it could do without.
-pub(super) fn has_spare(stored: &StoredService, report: impl Fn(GroupId) -> Option<Report>) -> bool {
-    let is_idle = |report: Report| report.health == Health::Ready && report.idle_ms >= GIVE_BACK_IDLE_MS;
+pub(super) fn has_spare(stored: &StoredService, report: impl Fn(GroupId) -> Option<ProbeResult>) -> bool {
+    let is_idle = |report: ProbeResult| report.health == Health::Ready && report.idle_ms >= GIVE_BACK_IDLE_MS;
     let has_gpu = |number: u32| stored.revisions.get(&number).is_some_and(|one| one.spec.requirement.gpus > 0);
     let mut replicas = stored.state.replicas.iter();
     can_shrink(stored) && replicas.any(|replica| has_gpu(replica.revision) && report(replica.job).is_some_and(is_idle))

@@ -10,7 +10,7 @@ use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Method, Request, header};
 use hyper_util::rt::TokioIo;
-use proto::service::{Health, Report};
+use proto::service::{Health, ProbeResult};
 use proto::{GroupId, JobId};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -61,12 +61,12 @@ pub(super) async fn follow(
     node: NodeHandle,
     job: GroupId,
     mut drains: watch::Receiver<bool>,
-    reports: mpsc::Sender<(GroupId, Report)>,
+    reports: mpsc::Sender<(GroupId, ProbeResult)>,
 ) {
     let (mut connection, mut since) = (None, Instant::now());
     loop {
         let is_draining = *drains.borrow();
-        let report = ask(&node, job, &mut connection, is_draining).await.map_or_else(Report::default, report_of);
+        let report = ask(&node, job, &mut connection, is_draining).await.map_or_else(ProbeResult::default, report_of);
         if reports.send((job, report)).await.is_err() {
             return;
         }
@@ -79,19 +79,19 @@ pub(super) async fn follow(
     }
 }
 
-fn report_of(status: ReplicaStatus) -> Report {
+fn report_of(status: ReplicaStatus) -> ProbeResult {
     let health = match (status.draining, status.ready) {
         (true, _) => Health::Draining,
         (false, true) => Health::Ready,
         (false, false) => Health::Loading,
     };
-    Report {
+    ProbeResult {
         health,
         requests: status.requests.saturating_add(status.background),
         load: status.mean_requests,
         idle_ms: status.idle_ms,
         responses: status.responses.total(),
         errors: status.responses.server_errors,
-        ..Report::default()
+        ..ProbeResult::default()
     }
 }

@@ -8,8 +8,8 @@ use daemon::spawn;
 use daemon::{NodeError, NodeHandle, ViewSnapshot, unix_ms};
 use proto::event::Event;
 use proto::service::{
-    Controller, JobPhase, Nodes, Observed, Orders, Replica, ReplicaJob, ReplicaOrigin, ReplicaPhase, Report, STATES,
-    ServiceState,
+    Controller, JobPhase, Nodes, Observed, Orders, ProbeResult, Replica, ReplicaJob, ReplicaOrigin, ReplicaPhase,
+    STATES, ServiceState,
 };
 use proto::version::to_text;
 use proto::{DocumentKey, GroupId, JobId, Now, Timestamp};
@@ -43,8 +43,8 @@ struct ControlTask {
     stored: Option<StoredService>,
     /// The state that this task has last written or read.
     known_state: Option<ServiceState>,
-    reports: BTreeMap<GroupId, Report>,
-    report_sender: mpsc::Sender<(GroupId, Report)>,
+    reports: BTreeMap<GroupId, ProbeResult>,
+    report_sender: mpsc::Sender<(GroupId, ProbeResult)>,
     /// Tells the probe of each running replica whether to drain it. A probe ends when its sender is dropped.
     probes: BTreeMap<GroupId, watch::Sender<bool>>,
     /// Replicas that this task submits, until the log has them.
@@ -123,8 +123,8 @@ impl ControlTask {
     }
 
     /// Returns whether the report needs a step at once.
-    fn on_report(&mut self, job: GroupId, report: Report) -> bool {
-        let report = Report { at: self.now().at, ..report };
+    fn on_report(&mut self, job: GroupId, report: ProbeResult) -> bool {
+        let report = ProbeResult { at: self.now().at, ..report };
         let before = self.reports.insert(job, report).unwrap_or_default();
         before.health != report.health
     }

@@ -23,10 +23,10 @@ use tokio::time::{sleep, timeout};
 use super::error::GatewayError;
 use super::listener::Client;
 use super::metrics::WaitingRequest;
-use super::targets::{Choice, Revision, Target};
+use super::targets::{Choice, GatewayTarget, Revision};
 use super::upload::{self, BODY_TIME_MAX, Breakage};
-use super::upstream::{Health, Lease, Upstream};
-use super::{Shared, headers};
+use super::upstream::{ConnectionLease, Health, Upstream};
+use super::{GatewayShared, headers};
 use daemon::spawn;
 
 /// Maximum size of a body that is kept, so that its request can be repeated. Larger ones are passed through.
@@ -58,9 +58,9 @@ enum Payload {
 }
 
 /// A request on its way.
-struct Call<'a> {
-    shared: &'a Shared,
-    target: Arc<Target>,
+struct GatewayCall<'a> {
+    shared: &'a GatewayShared,
+    target: Arc<GatewayTarget>,
     head: Parts,
     payload: Payload,
     breakage: Breakage,
@@ -80,8 +80,8 @@ enum Interruption {
 
 /// The path of `request` is the one that the replica gets. `prefix` was removed from it.
 pub(super) async fn dispatch(
-    shared: &Shared,
-    target: Arc<Target>,
+    shared: &GatewayShared,
+    target: Arc<GatewayTarget>,
     client: &Arc<Client>,
     prefix: Option<HeaderValue>,
     request: Request<Body>,
@@ -111,7 +111,7 @@ pub(super) async fn dispatch(
     };
     let is_safe = is_safe_to_repeat(head.method.as_str(), head.uri.path(), target.has_predictions());
     let mut call =
-        Call { shared, target, head, payload, breakage, choice, is_safe, excluded: Vec::new(), revision: None };
+        GatewayCall { shared, target, head, payload, breakage, choice, is_safe, excluded: Vec::new(), revision: None };
     if upgrade.is_none() {
         call.copy_to_shadow();
     }
@@ -141,7 +141,7 @@ pub(super) async fn dispatch(
 }
 
 /// How the revision is chosen, and a cookie for a client that has no session yet.
-fn choose(target: &Target, headers: &HeaderMap) -> Result<(Choice, Option<HeaderValue>), GatewayError> {
+fn choose(target: &GatewayTarget, headers: &HeaderMap) -> Result<(Choice, Option<HeaderValue>), GatewayError> {
     if let Some(pinned) = headers.get(REVISION_HEADER) {
         let number = pinned.to_str().ok().and_then(|number| number.parse().ok());
         return Ok((Choice::Pinned(number.ok_or(GatewayError::UnknownRevision)?), None));
@@ -159,7 +159,7 @@ fn choose(target: &Target, headers: &HeaderMap) -> Result<(Choice, Option<Header
 }
 
 /// Reads a body that has a known size and fits into the memory for bodies.
-async fn read(shared: &Shared, body: Body) -> Result<Payload, GatewayError> {
+async fn read(shared: &GatewayShared, body: Body) -> Result<Payload, GatewayError> {
     let permit = match body.size_hint().exact() {
         Some(0) => return Ok(Payload::Kept { bytes: Bytes::new(), permit: None }),
         Some(size) if size <= SMALL_BODY_MAX => None,
@@ -174,7 +174,12 @@ async fn read(shared: &Shared, body: Body) -> Result<Payload, GatewayError> {
 }
 
 /// Connects both sides of a WebSocket. It counts as a connection of the client and as a request until one side closes.
-fn join(upgrade: OnUpgrade, mut response: Response<Incoming>, lease: Lease, client: Arc<Client>) -> Response<Body> {
+fn join(
+    upgrade: OnUpgrade,
+    mut response: Response<Incoming>,
+    lease: ConnectionLease,
+    client: Arc<Client>,
+) -> Response<Body> {
     let server = hyper::upgrade::on(&mut response);
     spawn::task(async move {
         if let Ok((outer, inner)) = tokio::try_join!(upgrade, server) {
@@ -192,8 +197,8 @@ impl Payload {
     }
 }
 
-impl Call<'_> {
-    async fn run(&mut self) -> Result<(Response<Incoming>, Lease), GatewayError> {
+impl GatewayCall<'_> {
+    async fn run(&mut self) -> Result<(Response<Incoming>, ConnectionLease), GatewayError> {
         let (began, mut attempts) = (Instant::now(), Attempts::default());
         loop {
             let upstream = match self.pick()? {
@@ -278,7 +283,10 @@ impl Call<'_> {
         }
     }
 
-    async fn attempt(&mut self, upstream: &Arc<Upstream>) -> Result<(Response<Incoming>, Lease), Interruption> {
+    async fn attempt(
+        &mut self,
+        upstream: &Arc<Upstream>,
+    ) -> Result<(Response<Incoming>, ConnectionLease), Interruption> {
         let mut lease =
             self.watch(upstream, upstream.lease(), Failure::Unavailable).await?.map_err(Interruption::Failed)?;
         let body = match &mut self.payload {

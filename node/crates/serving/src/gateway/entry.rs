@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::dispatch::dispatch;
 use super::error::{GatewayError, json_response};
 use super::listener::Client;
-use super::targets::{Target, Targets};
-use super::{Shared, access, headers};
+use super::targets::{GatewayTarget, Targets};
+use super::{GatewayShared, access, headers};
 
 /// What the path of a request names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +46,11 @@ fn first_segment(path: &str) -> (&str, &str) {
     path.split_at(path.find('/').unwrap_or(path.len()))
 }
 
-pub(super) async fn respond(shared: &Shared, client: &Arc<Client>, mut request: Request<Body>) -> Response<Body> {
+pub(super) async fn respond(
+    shared: &GatewayShared,
+    client: &Arc<Client>,
+    mut request: Request<Body>,
+) -> Response<Body> {
     let uri = std::mem::take(request.uri_mut());
     let path = uri.path();
     let found = match address(path) {
@@ -81,7 +85,7 @@ pub(super) async fn respond(shared: &Shared, client: &Arc<Client>, mut request: 
     response
 }
 
-fn check(target: &Target, client: &Client, request: &Request<Body>) -> Result<(), GatewayError> {
+fn check(target: &GatewayTarget, client: &Client, request: &Request<Body>) -> Result<(), GatewayError> {
     if headers::bearer_token(request.headers()).is_some_and(|token| target.accepts(token)) {
         return Ok(());
     }
@@ -91,7 +95,7 @@ fn check(target: &Target, client: &Client, request: &Request<Body>) -> Result<()
 }
 
 /// The service of `/projects/PROJECT/MODEL/ENTRYPOINT` or `/projects/PROJECT/ENTRYPOINT`, and the path below it.
-fn of_project<'a>(targets: &Targets, project: &str, rest: &'a str) -> Option<(Arc<Target>, &'a str)> {
+fn of_project<'a>(targets: &Targets, project: &str, rest: &'a str) -> Option<(Arc<GatewayTarget>, &'a str)> {
     let (model, below) = first_segment(rest.trim_start_matches('/'));
     let named = [model.to_owned(), format!("{project}-{model}")].into_iter().filter_map(|name| targets.get(&name));
     match named.into_iter().find(|target| target.project() == project) {
@@ -149,7 +153,7 @@ fn root(
     Ok(json_response(&body))
 }
 
-fn index_entry(target: &Target) -> Value {
+fn index_entry(target: &GatewayTarget) -> Value {
     let is_ready = target.revisions.iter().any(|revision| !revision.replicas.is_empty());
     let (state, reason) = if is_ready { ("READY", "") } else { ("UNAVAILABLE", "no replica is ready") };
     json!({ "name": target.name(), "state": state, "reason": reason })

@@ -24,7 +24,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
 use super::upstream::BUFFER_MAX;
-use super::{Shared, entry};
+use super::{GatewayShared, entry};
 
 /// The default port of the gateway.
 pub const GATEWAY_PORT: u16 = 4683;
@@ -120,7 +120,7 @@ impl Listener {
 }
 
 /// Opens the port unless it is open, and returns its address on loopback.
-pub(super) fn open(shared: &Arc<Shared>) -> SocketAddr {
+pub(super) fn open(shared: &Arc<GatewayShared>) -> SocketAddr {
     let mut port = shared.listener.port();
     if port.close.is_none() && !shared.closing.is_cancelled() {
         let _runtime = shared.runtime.enter();
@@ -162,7 +162,7 @@ fn bind(addr: SocketAddr) -> io::Result<(SocketAddr, Vec<TcpListener>)> {
     Ok((addr, listeners))
 }
 
-async fn accept(shared: Arc<Shared>, listener: TcpListener, close: CancellationToken) {
+async fn accept(shared: Arc<GatewayShared>, listener: TcpListener, close: CancellationToken) {
     let accepting = async {
         while let Ok(permit) = shared.listener.connections.clone().acquire_owned().await {
             match listener.accept().await {
@@ -180,7 +180,7 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, close: CancellationT
 }
 
 async fn serve(
-    shared: Arc<Shared>,
+    shared: Arc<GatewayShared>,
     stream: TcpStream,
     from: SocketAddr,
     permit: OwnedSemaphorePermit,

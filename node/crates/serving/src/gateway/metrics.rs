@@ -13,7 +13,7 @@ use proto::NodeId;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::targets::Target;
+use super::targets::GatewayTarget;
 use super::upload::UPLOADS_MAX;
 
 /// Maximum number of unanswered copies for the shadow revision of a service.
@@ -114,7 +114,7 @@ impl Drop for WaitingRequest {
 }
 
 /// Adds the requests of this gateway, and the queues of the replicas on the node `me`. So sums over all nodes are right.
-pub(super) async fn write(page: &mut Exposition, targets: &[Arc<Target>], me: NodeId) {
+pub(super) async fn write(page: &mut Exposition, targets: &[Arc<GatewayTarget>], me: NodeId) {
     let mut statuses = JoinSet::new();
     for target in targets {
         let (service, stats) = (("service", target.name()), &target.stats);

@@ -44,9 +44,9 @@ const CLOSING_MAX: Duration = Duration::from_secs(2);
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub struct Gateway(Arc<Shared>);
+pub struct Gateway(Arc<GatewayShared>);
 
-struct Shared {
+struct GatewayShared {
     me: NodeId,
     targets: Targets,
     listener: Listener,
@@ -61,7 +61,7 @@ impl Gateway {
     /// Must be called inside a Tokio runtime.
     #[must_use]
     pub fn start(node: NodeHandle, directory: Directory, config: GatewayConfig) -> Self {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(GatewayShared {
             me: node.me(),
             targets: Targets::new(node, directory.clone()),
             listener: Listener::new(config),
@@ -105,7 +105,7 @@ impl Gateway {
 }
 
 /// Keeps the port open while there are services. Without any, this task does not wake up.
-async fn follow(shared: Arc<Shared>, directory: Directory) {
+async fn follow(shared: Arc<GatewayShared>, directory: Directory) {
     let mut changed = directory.changed();
     loop {
         if shared.targets.tidy() {

@@ -34,11 +34,11 @@ pub(super) enum Choice {
 pub(super) struct Targets {
     node: NodeHandle,
     directory: Directory,
-    by_name: RwLock<HashMap<String, Arc<Target>>>,
+    by_name: RwLock<HashMap<String, Arc<GatewayTarget>>>,
     tunnels: Mutex<HashMap<NodeId, Arc<Semaphore>>>,
 }
 
-pub(super) struct Target {
+pub(super) struct GatewayTarget {
     routes: Arc<Routes>,
     /// The newest first.
     pub(super) revisions: Vec<Arc<Revision>>,
@@ -63,23 +63,23 @@ impl Targets {
         Self { node, directory, by_name: RwLock::default(), tunnels: Mutex::default() }
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<Arc<Target>> {
+    pub(super) fn get(&self, name: &str) -> Option<Arc<GatewayTarget>> {
         let routes = self.directory.routes(name)?;
         let known = self.by_name.read().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
         known.filter(|target| Arc::ptr_eq(&target.routes, &routes)).or_else(|| self.renew(name))
     }
 
-    pub(super) fn all(&self) -> Vec<Arc<Target>> {
+    pub(super) fn all(&self) -> Vec<Arc<GatewayTarget>> {
         self.directory.all().keys().filter_map(|name| self.get(name)).collect()
     }
 
     /// The oldest service of a project. One that is not stopped is preferred.
-    pub(super) fn default_of(&self, project: &str) -> Option<Arc<Target>> {
+    pub(super) fn default_of(&self, project: &str) -> Option<Arc<GatewayTarget>> {
         self.get(&self.directory.by_project(project).iter().min_by_key(|routes| routes.stopped)?.name)
     }
 
     /// The service with this name, or else the oldest one that serves a model with this name.
-    pub(super) fn of_model(&self, name: &str) -> Option<Arc<Target>> {
+    pub(super) fn of_model(&self, name: &str) -> Option<Arc<GatewayTarget>> {
         self.get(name).or_else(|| {
             let all = self.directory.all();
             let has_model = |routes: &&Arc<Routes>| {
@@ -104,7 +104,7 @@ impl Targets {
         !all.is_empty()
     }
 
-    fn renew(&self, name: &str) -> Option<Arc<Target>> {
+    fn renew(&self, name: &str) -> Option<Arc<GatewayTarget>> {
         let mut by_name = self.by_name.write().unwrap_or_else(PoisonError::into_inner);
         // They are read under the lock, so that older routes never replace newer ones.
         let routes = self.directory.routes(name)?;
@@ -117,7 +117,7 @@ impl Targets {
         Some(target)
     }
 
-    fn build(&self, routes: Arc<Routes>, old: Option<&Target>) -> Target {
+    fn build(&self, routes: Arc<Routes>, old: Option<&GatewayTarget>) -> GatewayTarget {
         let old_counters = old.into_iter().flat_map(|old| &old.counters);
         let retired = old_counters.filter(|(number, _)| routes.revision(**number).is_none()).rev();
         let mut counters: BTreeMap<_, _> =
@@ -131,10 +131,15 @@ impl Targets {
             let (header, percent) = (number.into(), revision.percent);
             revisions.push(Arc::new(Revision { number, header, percent, replicas, counters: own }));
         }
-        Target { routes, revisions, counters, stats: old.map_or_else(ServiceStats::new, |old| old.stats.clone()) }
+        GatewayTarget {
+            routes,
+            revisions,
+            counters,
+            stats: old.map_or_else(ServiceStats::new, |old| old.stats.clone()),
+        }
     }
 
-    fn upstream(&self, Endpoint { job, node }: Endpoint, old: Option<&Target>) -> Arc<Upstream> {
+    fn upstream(&self, Endpoint { job, node }: Endpoint, old: Option<&GatewayTarget>) -> Arc<Upstream> {
         let known = old.and_then(|old| old.upstreams().find(|upstream| (upstream.job, upstream.worker) == (job, node)));
         known.cloned().unwrap_or_else(|| {
             let max = if node == self.node.me() { LOCAL_TUNNELS_MAX } else { TUNNELS_PER_NODE_MAX };
@@ -145,7 +150,7 @@ impl Targets {
     }
 }
 
-impl Target {
+impl GatewayTarget {
     pub(super) fn name(&self) -> &str {
         &self.routes.name
     }

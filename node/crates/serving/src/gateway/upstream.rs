@@ -76,7 +76,7 @@ struct Connection {
 struct Counted(Arc<Upstream>);
 
 /// A connection for one request. Dropping it closes the connection, which cancels the request.
-pub(super) struct Lease {
+pub(super) struct ConnectionLease {
     counted: Counted,
     connection: Connection,
 }
@@ -84,7 +84,7 @@ pub(super) struct Lease {
 /// The body of a response. When it is complete, its connection can be used again.
 struct Relayed {
     body: Incoming,
-    lease: Option<Lease>,
+    lease: Option<ConnectionLease>,
     is_reusable: bool,
     has_ended: bool,
 }
@@ -141,7 +141,7 @@ impl Upstream {
         self.idle().retain(|(connection, since)| since.elapsed() < IDLE_MAX && !connection.sender.is_closed());
     }
 
-    pub(super) async fn lease(self: &Arc<Self>) -> Result<Lease, Failure> {
+    pub(super) async fn lease(self: &Arc<Self>) -> Result<ConnectionLease, Failure> {
         self.connect(true).await
     }
 
@@ -153,12 +153,12 @@ impl Upstream {
         serde_json::from_slice(&axum::body::to_bytes(lease.relay(body, true), STATUS_BYTES_MAX).await.ok()?).ok()
     }
 
-    async fn connect(self: &Arc<Self>, is_limited: bool) -> Result<Lease, Failure> {
+    async fn connect(self: &Arc<Self>, is_limited: bool) -> Result<ConnectionLease, Failure> {
         self.requests.fetch_add(1, Relaxed);
         let counted = Counted(self.clone());
         while let Some(mut connection) = self.take_idle() {
             if connection.sender.ready().await.is_ok() {
-                return Ok(Lease { counted, connection });
+                return Ok(ConnectionLease { counted, connection });
             }
         }
         let permit = self.tunnels.clone().try_acquire_owned().ok();
@@ -167,7 +167,7 @@ impl Upstream {
         }
         // The future is large and rarely needed. Without the box, every request would carry its size.
         let sender = Box::pin(self.open()).await.ok_or(Failure::Unavailable)?;
-        Ok(Lease { counted, connection: Connection { sender, _permit: permit } })
+        Ok(ConnectionLease { counted, connection: Connection { sender, _permit: permit } })
     }
 
     async fn open(&self) -> Option<SendRequest<Body>> {
@@ -230,7 +230,7 @@ impl Drop for Counted {
     }
 }
 
-impl Lease {
+impl ConnectionLease {
     /// The error contains the body of the request if nothing was sent.
     pub(super) async fn send(&mut self, request: Request<Body>) -> Result<Response<Incoming>, Option<Body>> {
         let response = self.connection.sender.try_send_request(request).await;

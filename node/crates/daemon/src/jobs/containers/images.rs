@@ -16,7 +16,7 @@ use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
 use crate::spawn;
-use crate::versions::{Polled, Progress, Report, written};
+use crate::versions::{Polled, Progress, ProgressSink, written};
 use exec::container::{Engine, EngineError, LocalImage};
 
 const LONG: Duration = Duration::from_secs(3_600);
@@ -68,7 +68,7 @@ impl Jobs {
         self.programs.containers.adds.poll(key, wait, move |report| this.add(new, report)).await
     }
 
-    async fn add(self: Arc<Self>, new: NewImage, report: Report) -> Result<StoredImage, NodeError> {
+    async fn add(self: Arc<Self>, new: NewImage, report: ProgressSink) -> Result<StoredImage, NodeError> {
         let engine = if new.archive.is_none() { self.engine().await } else { Err(String::new()) };
         let (this, wanted) = (self.clone(), new.clone());
         let (all, image) = blocking(move || {

@@ -17,7 +17,7 @@ use proto::{AttemptId, Ending};
 use tokio::sync::Mutex;
 
 use crate::changes::Change;
-use crate::event_loop::Command;
+use crate::event_loop::LoopCommand;
 use crate::jobs::Jobs;
 use crate::spawn;
 use crate::versions::Tasks;
@@ -105,7 +105,7 @@ impl Jobs {
             tracing::info!(?found, "the container engine has changed");
             self.machine.set_engine_labels(found.as_ref().map(labels).unwrap_or_default());
             // If this fails, the next regular refresh reports the labels.
-            let _ = self.context.event_loop.ask(Command::RefreshCapacity).await;
+            let _ = self.context.event_loop.ask(LoopCommand::RefreshCapacity).await;
         }
         found
     }

@@ -14,7 +14,7 @@ use rustix::process::{getegid, geteuid, getgroups};
 
 use crate::jobs::prepare::{attempt_dir, checkpoint_dir, system, work_dir};
 use crate::jobs::{Jobs, tracking};
-use exec::container::{Engine, LocalImage, Mount, Plan};
+use exec::container::{ContainerPlan, Engine, LocalImage, Mount};
 use exec::protocol::{Account, JobOrder, LOG_MODE, PAUSES_ITSELF, StartOrder};
 
 /// Variables of this machine that would be wrong in an image, unless the job sets them itself.
@@ -50,7 +50,7 @@ pub(in crate::jobs) async fn wrap(jobs: &Arc<Jobs>, run: &Run, order: JobOrder) 
     if let Some(environment) = spec.environment.as_ref().filter(|_| !keeps_directory) {
         start.command.splice(..0, ["sh", "-c", INSTALL, &environment.path].map(str::to_owned));
     }
-    let plan = Plan {
+    let plan = ContainerPlan {
         engine,
         home: jobs.context.home.dir().to_owned(),
         attempt: run.attempt,

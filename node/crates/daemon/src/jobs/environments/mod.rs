@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use exec::environment::{
-    Environment, EnvironmentError, EnvironmentRequest, Kind, Listed, OPTIONAL_FAILURE_KEPT, Sharing, say,
+    Environment, EnvironmentError, EnvironmentRequest, Listed, OPTIONAL_FAILURE_KEPT, RecipeKind, Sharing, say,
 };
 use futures::future::join_all;
 use proto::core_io::Run;
@@ -173,9 +173,9 @@ pub(super) async fn build(
 /// The request for the requirements at `path` in the directory `project`, with the default Python.
 fn request(jobs: &Jobs, user: &str, path: &str, bytes: Vec<u8>, project: &Path) -> EnvironmentRequest {
     let kind = match Path::new(path).file_name().and_then(|name| name.to_str()).unwrap_or_default() {
-        "pyproject.toml" => Kind::PyProject,
-        name if name.ends_with(".lock") || name.starts_with("pylock.") => Kind::Lock,
-        _ => Kind::Requirements,
+        "pyproject.toml" => RecipeKind::PyProject,
+        name if name.ends_with(".lock") || name.starts_with("pylock.") => RecipeKind::Lock,
+        _ => RecipeKind::Requirements,
     };
     EnvironmentRequest {
         kind,

@@ -41,7 +41,7 @@ struct Order<'a> {
 }
 
 #[derive(Deserialize)]
-struct Report {
+struct AgentReport {
     tools: Vec<String>,
     inputs: u64,
     is_busy: bool,
@@ -94,8 +94,12 @@ impl Hosted {
         let (now_ms, idle_s) = (millis(began.elapsed()), stored.workspace.idle_s);
         let this = self.clone();
         let gpu_percent = blocking(move || Ok(this.gpu_percent())).await?;
-        let activity =
-            |&Report { inputs, is_busy, cpu_ms, .. }: &Report| Activity { inputs, is_busy, cpu_ms, gpu_percent };
+        let activity = |&AgentReport { inputs, is_busy, cpu_ms, .. }: &AgentReport| Activity {
+            inputs,
+            is_busy,
+            cpu_ms,
+            gpu_percent,
+        };
         clock.observe(now_ms, report.as_ref().map(activity));
         let idleness = clock.judge(now_ms, idle_s, stored.requests.keep_until_unix_ms.saturating_sub(unix_ms()));
         let is_stopping = idleness == Idleness::Stop && stored.fence(&session) == Fence::Open;
@@ -130,7 +134,7 @@ impl Hosted {
         std::future::pending().await
     }
 
-    async fn ask_agent(&self, stored: &StoredWorkspace, session: &Session) -> Option<Report> {
+    async fn ask_agent(&self, stored: &StoredWorkspace, session: &Session) -> Option<AgentReport> {
         // A full disk keeps the session from recording the problem.
         let is_full = self.jobs.context.store.check_room().is_err();
         let order = Order {

@@ -87,7 +87,7 @@ impl GpuReport {
 
 /// Finds the GPUs and remembers the data that this needs.
 #[derive(Debug)]
-pub struct Survey {
+pub struct GpuSurvey {
     root: PathBuf,
     program: ProbeProgram,
     scores_file: PathBuf,
@@ -96,7 +96,7 @@ pub struct Survey {
     visible: Option<String>,
 }
 
-impl Survey {
+impl GpuSurvey {
     /// Creates a survey. Measured scores are stored in `scores_file`.
     #[must_use]
     pub fn new(scores_file: PathBuf) -> Self {
@@ -206,10 +206,10 @@ mod tests {
     #[test]
     fn without_a_gpu_device_no_child_is_started() {
         let dir = tempfile::tempdir().unwrap();
-        let survey = Survey {
+        let survey = GpuSurvey {
             root: dir.path().to_path_buf(),
             program: ProbeProgram::new("/no/such/program", []),
-            ..Survey::new(dir.path().join("scores.json"))
+            ..GpuSurvey::new(dir.path().join("scores.json"))
         };
         assert_eq!(survey.take(Benchmark::Measure), GpuReport::default());
     }
@@ -234,11 +234,11 @@ mod tests {
         for node in ["dri/renderD128", "kfd"] {
             std::fs::write(dir.path().join("dev").join(node), "").unwrap();
         }
-        let survey = Survey {
+        let survey = GpuSurvey {
             root: dir.path().to_path_buf(),
             program: ProbeProgram::new("/no/such/program", []),
             visible: None,
-            ..Survey::new(dir.path().join("scores.json"))
+            ..GpuSurvey::new(dir.path().join("scores.json"))
         };
         let report = survey.take(Benchmark::Measure);
         assert!(report.facts["gpu_vulkan"].contains("/no/such/program"), "{:?}", report.facts);

@@ -55,11 +55,11 @@ type GpuResult = Result<Vec<NvmlGpu>, NvmlError>;
 /// Sends queries to the NVML thread, with a timeout for each.
 #[derive(Debug, Default)]
 pub struct NvmlClient {
-    worker: Mutex<Option<Worker>>,
+    worker: Mutex<Option<NvmlWorker>>,
 }
 
 #[derive(Debug)]
-struct Worker {
+struct NvmlWorker {
     requests: mpsc::SyncSender<()>,
     results: mpsc::Receiver<GpuResult>,
     /// Whether the result of an earlier query has not arrived yet.
@@ -75,7 +75,7 @@ impl NvmlClient {
     pub fn ask(&self, limit: Duration) -> GpuResult {
         let mut slot = self.worker.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let first = slot.is_none();
-        let worker = slot.get_or_insert_with(Worker::start);
+        let worker = slot.get_or_insert_with(NvmlWorker::start);
         let answer = worker.ask(if first { limit * 2 } else { limit });
         if matches!(answer, Err(NvmlError::Unavailable(_))) {
             *slot = None;
@@ -84,7 +84,7 @@ impl NvmlClient {
     }
 }
 
-impl Worker {
+impl NvmlWorker {
     fn start() -> Self {
         let (requests, received) = mpsc::sync_channel::<()>(1);
         let (result, results) = mpsc::sync_channel(1);
@@ -197,7 +197,7 @@ fn process_of(uuid: &str, process: &ProcessInfo) -> GpuProcess {
 mod tests {
     use super::*;
 
-    fn worker(results: Vec<Option<GpuResult>>) -> Worker {
+    fn worker(results: Vec<Option<GpuResult>>) -> NvmlWorker {
         let (requests, asked) = mpsc::sync_channel::<()>(1);
         let (result, received) = mpsc::sync_channel(1);
         thread::spawn(move || {
@@ -210,7 +210,7 @@ mod tests {
             // The channel stays open until the end of the test, as with a thread that hangs in a driver.
             while asked.recv().is_ok() {}
         });
-        Worker { requests, results: received, is_pending: false }
+        NvmlWorker { requests, results: received, is_pending: false }
     }
 
     #[test]

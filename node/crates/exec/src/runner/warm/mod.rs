@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 
 use proto::GroupId;
 
-pub(super) use self::plan::{Key, Plan};
+pub(super) use self::plan::{WarmKey, WarmPlan};
 pub(super) use self::reusable::ReusableProcess;
-use self::server::{Message, Server};
+use self::server::{Message, WarmServer};
 use super::log::note;
 use super::spawn::{ProcessMarks, Spawned, Spawner, outputs};
 use super::tags::Tags;
@@ -37,26 +37,26 @@ const MESSAGES_MAX: usize = 8;
 const EXPLAINED_MAX: usize = 1024;
 
 /// How a job starts.
-pub(super) enum Start<'a> {
+pub(super) enum StartMode<'a> {
     Cold,
     /// A spare process is ready.
-    Warm(Plan<'a>),
+    Warm(WarmPlan<'a>),
     /// The job must wait until [`WarmStarts::is_pending`] is false for this key.
-    Later(Key),
+    Later(WarmKey),
 }
 
 /// All servers of a runner.
 #[derive(Debug, Default)]
 pub(super) struct WarmStarts {
-    slots: Vec<Slot>,
+    slots: Vec<WarmSlot>,
     explained: BTreeSet<GroupId>,
 }
 
 /// The state of one key.
 #[derive(Debug)]
-struct Slot {
-    key: Key,
-    server: Option<Server>,
+struct WarmSlot {
+    key: WarmKey,
+    server: Option<WarmServer>,
     /// The time by which the server must have a spare process. `None` if it has one, or if there is no server.
     deadline: Option<Instant>,
     is_importing: bool,
@@ -76,28 +76,28 @@ impl WarmStarts {
         spawner: &mut Spawner,
         tags: &mut Tags,
         now: Instant,
-    ) -> Start<'a> {
+    ) -> StartMode<'a> {
         let is_quiet = match order.start.env.get(WARM_VARIABLE).map(String::as_str) {
             Some("1") => false,
             Some("auto") => true,
-            _ => return Start::Cold,
+            _ => return StartMode::Cold,
         };
-        let plan = Plan::of(order).map_err(str::to_owned);
+        let plan = WarmPlan::of(order).map_err(str::to_owned);
         plan.and_then(|plan| self.find_server(plan, spawner, tags, now)).unwrap_or_else(|reason| {
             if !is_quiet {
                 self.explain(order, &reason);
             }
-            Start::Cold
+            StartMode::Cold
         })
     }
 
     fn find_server<'a>(
         &mut self,
-        plan: Plan<'a>,
+        plan: WarmPlan<'a>,
         spawner: &mut Spawner,
         tags: &mut Tags,
         now: Instant,
-    ) -> Result<Start<'a>, String> {
+    ) -> Result<StartMode<'a>, String> {
         let at = self.slot_for(plan.key, now).ok_or("all servers of this node are in use")?;
         self.slots[at].last_used = now;
         if let Some(reason) = &self.slots[at].refusal {
@@ -106,14 +106,14 @@ impl WarmStarts {
         if self.slots[at].server.is_none() {
             let tag = std::iter::from_fn(|| tags.next_for_server()).find(|&tag| !self.has_tag(tag));
             let tag = tag.ok_or("this node runs inside a job of another node")?;
-            self.slots[at].server = Some(Server::start(&plan, tag, spawner).ok_or("Python could not be started")?);
+            self.slots[at].server = Some(WarmServer::start(&plan, tag, spawner).ok_or("Python could not be started")?);
             self.slots[at].deadline = Some(now + ANSWER_MAX);
         }
-        Ok(if self.slots[at].deadline.is_some() { Start::Later(plan.key) } else { Start::Warm(plan) })
+        Ok(if self.slots[at].deadline.is_some() { StartMode::Later(plan.key) } else { StartMode::Warm(plan) })
     }
 
     /// The index of the slot of `key`. A new slot may replace the one that has been idle for the longest time.
-    fn slot_for(&mut self, key: Key, now: Instant) -> Option<usize> {
+    fn slot_for(&mut self, key: WarmKey, now: Instant) -> Option<usize> {
         if let Some(at) = self.slots.iter().position(|slot| slot.key == key) {
             return Some(at);
         }
@@ -122,7 +122,7 @@ impl WarmStarts {
             let (oldest, _) = idle.min_by_key(|(_, slot)| slot.last_used)?;
             self.slots.remove(oldest);
         }
-        self.slots.push(Slot {
+        self.slots.push(WarmSlot {
             key,
             server: None,
             deadline: None,
@@ -151,7 +151,7 @@ impl WarmStarts {
     /// Starts the job in the spare process. `None` if it must start cold after all.
     pub(super) fn start(
         &mut self,
-        plan: &Plan<'_>,
+        plan: &WarmPlan<'_>,
         place: ProcessMarks<'_>,
         now: Instant,
     ) -> Option<(Spawned, Option<ReusableProcess>)> {
@@ -166,7 +166,7 @@ impl WarmStarts {
     }
 
     /// Whether the server of `key` will soon have a spare process.
-    pub(super) fn is_pending(&self, key: &Key) -> bool {
+    pub(super) fn is_pending(&self, key: &WarmKey) -> bool {
         self.slots.iter().any(|slot| slot.key == *key && slot.deadline.is_some())
     }
 
@@ -182,10 +182,10 @@ impl WarmStarts {
 
     /// The sockets on which the event loop must wait.
     pub(super) fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.servers().map(Server::as_fd)
+        self.servers().map(WarmServer::as_fd)
     }
 
-    fn servers(&self) -> impl Iterator<Item = &Server> {
+    fn servers(&self) -> impl Iterator<Item = &WarmServer> {
         self.slots.iter().filter_map(|slot| slot.server.as_ref())
     }
 
@@ -193,7 +193,7 @@ impl WarmStarts {
     pub(super) fn receive(&mut self, now: Instant) {
         for slot in &mut self.slots {
             for _ in 0..MESSAGES_MAX {
-                let Some(message) = slot.server.as_ref().and_then(Server::receive) else { break };
+                let Some(message) = slot.server.as_ref().and_then(WarmServer::receive) else { break };
                 slot.on_message(message, now);
             }
         }
@@ -213,7 +213,7 @@ impl WarmStarts {
 
     /// The time of the next call of [`WarmStarts::on_time`].
     pub(super) fn next_due(&self) -> Option<Instant> {
-        let due = |slot: &Slot| if slot.is_idle() { Some(slot.last_used + IDLE_MAX) } else { slot.deadline };
+        let due = |slot: &WarmSlot| if slot.is_idle() { Some(slot.last_used + IDLE_MAX) } else { slot.deadline };
         self.slots.iter().filter_map(due).min()
     }
 
@@ -226,7 +226,7 @@ impl WarmStarts {
     }
 }
 
-impl Slot {
+impl WarmSlot {
     fn is_idle(&self) -> bool {
         self.jobs.is_empty() && self.deadline.is_none()
     }

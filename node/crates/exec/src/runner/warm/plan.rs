@@ -20,12 +20,12 @@ const SHARED_PREFIXES: [&str; 4] = ["FNODE_HOME", "FNODE_USER", "FNODE_JOB_CPUS"
 const SOCKET_VARIABLE: &str = "FNODE_WARM_SOCKET";
 
 /// Jobs with the same key may share a server.
-pub(in crate::runner) type Key = [u8; blake3::OUT_LEN];
+pub(in crate::runner) type WarmKey = [u8; blake3::OUT_LEN];
 
 /// An order that can start warm.
 #[derive(Debug)]
-pub(in crate::runner) struct Plan<'a> {
-    pub(super) key: Key,
+pub(in crate::runner) struct WarmPlan<'a> {
+    pub(super) key: WarmKey,
     pub(super) order: &'a JobOrder,
     /// The program and its options.
     interpreter: &'a [String],
@@ -34,7 +34,7 @@ pub(in crate::runner) struct Plan<'a> {
     directory: String,
 }
 
-impl<'a> Plan<'a> {
+impl<'a> WarmPlan<'a> {
     /// Returns the plan, or the reason why the job must start cold.
     pub(in crate::runner) fn of(order: &'a JobOrder) -> Result<Self, &'static str> {
         let JobOrder { start, rights } = order;
@@ -49,7 +49,7 @@ impl<'a> Plan<'a> {
             return Err("the job needs other rights or outputs than a server has");
         }
         let mut plan =
-            Self { key: Key::default(), order, interpreter, server_path, directory: start.attempt.file_name() };
+            Self { key: WarmKey::default(), order, interpreter, server_path, directory: start.attempt.file_name() };
         let mut hasher = blake3::Hasher::new();
         hasher.update(format!("{interpreter:?}{target:?}{:?}", rights.account).as_bytes());
         for (name, value) in start.env.iter().filter(|(name, _)| is_shared(name)) {
@@ -166,16 +166,16 @@ mod tests {
     #[test]
     fn only_scripts_and_modules_start_warm() {
         for command in ["python a.py", "/usr/bin/python3.12 -u a.py -c", "python3 -m a.b --lr=1"] {
-            assert!(Plan::of(&order(1, command)).is_ok(), "{command}");
+            assert!(WarmPlan::of(&order(1, command)).is_ok(), "{command}");
         }
         for command in ["python", "python -m", "python -c a.py", "python -I a.py", "bin/python a.py", "pythonx a.py"] {
-            assert!(Plan::of(&order(1, command)).is_err(), "{command}");
+            assert!(WarmPlan::of(&order(1, command)).is_err(), "{command}");
         }
     }
 
     #[test]
     fn jobs_share_a_server_only_with_the_same_user_secrets_and_script() {
-        let key = |order: &JobOrder| Plan::of(order).expect("can start warm").key;
+        let key = |order: &JobOrder| WarmPlan::of(order).expect("can start warm").key;
         let first = order(1, "python a.py --lr=1");
         assert_eq!(key(&first), key(&order(2, "python a.py --lr=2")));
         assert_ne!(key(&first), key(&order(1, "python b.py --lr=1")));
@@ -194,7 +194,7 @@ mod tests {
         let mut order = order(1, "python a.py");
         let mut allows_with = |name: &str, value: &str| {
             order.start.env.insert(name.to_owned(), value.to_owned());
-            Plan::of(&order).expect("can start warm").allows_reuse()
+            WarmPlan::of(&order).expect("can start warm").allows_reuse()
         };
         assert!(!allows_with("CUDA_VISIBLE_DEVICES", ""));
         assert!(allows_with(REUSE_VARIABLE, "1"));
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn a_server_gets_neither_the_token_nor_the_code_of_a_job() {
         let order = order(1, "python -u a.py --lr=1");
-        let server = Plan::of(&order).expect("can start warm").server_order(true);
+        let server = WarmPlan::of(&order).expect("can start warm").server_order(true);
         assert_eq!(server.command, ["python", "-u", "/sdk/foundations/_warm", "1", "scoped"]);
         assert_eq!(server.env["PYTHONPATH"], "/sdk");
         assert!(!server.env.contains_key("MLFLOW_TRACKING_TOKEN"));

@@ -8,7 +8,7 @@ use proto::GroupId;
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, recv};
 
-use super::plan::{Key, Plan};
+use super::plan::{WarmKey, WarmPlan};
 use super::server::send;
 use crate::protocol::ProcessId;
 use crate::runner::spawn::outputs;
@@ -23,20 +23,20 @@ const GROWTH_MAX: u64 = 256 << 20;
 pub(in crate::runner) struct ReusableProcess {
     pub(in crate::runner) process: ProcessId,
     pub(in crate::runner) group: GroupId,
-    key: Key,
+    key: WarmKey,
     socket: OwnedFd,
-    history: History,
+    history: ReuseHistory,
 }
 
 /// What the finished jobs have left in a process.
 #[derive(Debug, Default)]
-struct History {
+struct ReuseHistory {
     jobs: u32,
     /// The resident memory after the first job.
     first_bytes: Option<u64>,
 }
 
-impl History {
+impl ReuseHistory {
     /// Counts a job. Returns whether the process may run another one. A `limit_bytes` of 0 means no limit.
     fn add_job(&mut self, resident_bytes: u64, limit_bytes: u64) -> bool {
         self.jobs += 1;
@@ -48,8 +48,14 @@ impl History {
 }
 
 impl ReusableProcess {
-    pub(super) fn new(process: ProcessId, plan: &Plan<'_>, socket: OwnedFd) -> Self {
-        Self { process, group: plan.order.start.attempt.job.group, key: plan.key, socket, history: History::default() }
+    pub(super) fn new(process: ProcessId, plan: &WarmPlan<'_>, socket: OwnedFd) -> Self {
+        Self {
+            process,
+            group: plan.order.start.attempt.job.group,
+            key: plan.key,
+            socket,
+            history: ReuseHistory::default(),
+        }
     }
 
     /// True if the job has succeeded. False if the socket is closed or the message is invalid.
@@ -75,12 +81,12 @@ impl ReusableProcess {
     }
 
     /// Whether the job of `plan` may run in this process.
-    pub(in crate::runner) fn fits(&self, plan: &Plan<'_>) -> bool {
+    pub(in crate::runner) fn fits(&self, plan: &WarmPlan<'_>) -> bool {
         self.key == plan.key && self.group == plan.order.start.attempt.job.group
     }
 
     /// Gives the next job to the process. If this fails, no code of the job has run.
-    pub(in crate::runner) fn hand_over(&self, plan: &Plan<'_>) -> Option<()> {
+    pub(in crate::runner) fn hand_over(&self, plan: &WarmPlan<'_>) -> Option<()> {
         let message = plan.message(self.process.pid, false)?;
         let (log, _) = outputs(&plan.order.start, plan.order.rights.account.as_ref()).ok()?;
         send(&self.socket, &message, log.as_ref(), None).ok().map(drop)
@@ -99,10 +105,10 @@ mod tests {
 
     #[test]
     fn a_process_is_replaced_after_many_jobs_or_when_it_has_grown() {
-        let mut history = History::default();
+        let mut history = ReuseHistory::default();
         assert_eq!((1..).find(|_| !history.add_job(1 << 30, 0)), Some(JOBS_MAX));
         for (limit, growth_max) in [(0, GROWTH_MAX), (100 << 30, GROWTH_MAX), (1_000, 100)] {
-            let mut history = History::default();
+            let mut history = ReuseHistory::default();
             assert!(
                 history.add_job(500, limit) && history.add_job(400, limit) && history.add_job(500 + growth_max, limit)
             );

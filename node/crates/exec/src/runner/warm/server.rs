@@ -14,7 +14,7 @@ use rustix::net::{
 };
 use rustix::process::Signal;
 
-use super::plan::Plan;
+use super::plan::WarmPlan;
 use super::reusable::ReusableProcess;
 use crate::process::{read_row, signal};
 use crate::protocol::{ProcessId, TEXT_MAX};
@@ -24,7 +24,7 @@ use crate::runner::tags::kill_tagged;
 
 /// A running server. Dropping it kills its processes, but not the jobs that have started from it.
 #[derive(Debug)]
-pub(super) struct Server {
+pub(super) struct WarmServer {
     process: ProcessId,
     /// The tag of the server and of its spare process.
     pub(super) tag: u64,
@@ -46,9 +46,9 @@ pub(super) enum Message {
     Broken,
 }
 
-impl Server {
+impl WarmServer {
     /// Starts a server for the jobs that have the key of `plan`.
-    pub(super) fn start(plan: &Plan<'_>, tag: u64, spawner: &mut Spawner) -> Option<Self> {
+    pub(super) fn start(plan: &WarmPlan<'_>, tag: u64, spawner: &mut Spawner) -> Option<Self> {
         let (socket, theirs) = socket_pair()?;
         let place = ProcessMarks { tag: Some(tag), cgroup: None, server_socket: Some(theirs.as_fd()) };
         let order = plan.server_order(spawner.scopes_signals());
@@ -95,7 +95,7 @@ impl Server {
     /// Turns the spare process into the main process of a job. If this fails, no code of the job has run.
     pub(super) fn hand_over(
         &mut self,
-        plan: &Plan<'_>,
+        plan: &WarmPlan<'_>,
         place: ProcessMarks<'_>,
     ) -> Option<(Spawned, Option<ReusableProcess>)> {
         let process = self.verify(self.spare?.pid)?;
@@ -135,13 +135,13 @@ pub(super) fn send(to: &OwnedFd, message: &[u8], log: Option<&File>, socket: Opt
     sendmsg(to, &[IoSlice::new(message)], &mut control, SendFlags::DONTWAIT | SendFlags::NOSIGNAL)
 }
 
-impl AsFd for Server {
+impl AsFd for WarmServer {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
 }
 
-impl Drop for Server {
+impl Drop for WarmServer {
     /// A process that is started during this call becomes an orphan without an owner, and is killed as such.
     fn drop(&mut self) {
         signal(self.process, Signal::KILL);
