@@ -13,7 +13,7 @@ fn main() -> ExitCode {
         Some(arg) if arg == exec::runner::INSTALL_COMMAND => exec::runner::install_main(args),
         Some(arg) if arg == exec::container::COMMAND => exec::container::main(args),
         Some(arg) if arg == "wait-for-process" => daemon::external_process_main(args),
-        Some(arg) if arg == "replica" => node::cli::replica(),
+        Some(arg) if arg == "replica" => replica::main(),
         Some(arg) if arg == "gpu-probe" => node::cli::gpu_probe(args),
         Some(arg) if arg == "sdk-request" => node::cli::sdk_request(args),
         _ => command(&name),

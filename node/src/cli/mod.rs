@@ -35,7 +35,6 @@ mod page;
 mod people;
 mod pipeline;
 mod record;
-mod replica;
 mod rerun;
 mod schedule;
 mod sdk;
@@ -59,7 +58,6 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
 
-pub use self::replica::replica;
 pub use atlas::{atlas_server, foundations, sdk_request};
 
 use args::{Cli, Command, ConfigCommand, SdkCommand, StartArgs};

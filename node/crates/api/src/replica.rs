@@ -8,6 +8,8 @@ use super::service::{EntrypointInfo, TrafficInfo};
 pub const COMMAND: [&str; 2] = ["fnode", "replica"];
 /// The variable of the job that contains the [`ReplicaConfig`] as JSON.
 pub const CONFIG_VARIABLE: &str = "FNODE_REPLICA";
+/// The message of Foundations for a package manifest that cannot be parsed.
+pub const INVALID_MANIFEST: &str = "Manifest file was not a valid YAML file!";
 /// With this variable, the command runs in a container beside the replica, and is reached at this port on loopback.
 pub const CONTAINER_PORT_VARIABLE: &str = "FNODE_CONTAINER_PORT";
 /// The socket on which a replica listens, in the job's `$TMPDIR`.

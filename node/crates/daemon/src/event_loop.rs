@@ -141,7 +141,7 @@ impl EventLoop {
     pub(crate) async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> LoopCommand) -> Result<T, NodeError> {
         let (reply, replied) = oneshot::channel();
         self.0.send(command(reply)).await.map_err(|_| NodeError::Closing)?;
-        let answered = tokio::time::timeout(ANSWER_MAX, answered).await.map_err(|_| NodeError::Timeout)?;
-        answered.map_err(|_| NodeError::Closing)
+        let replied = tokio::time::timeout(ANSWER_MAX, replied).await.map_err(|_| NodeError::Timeout)?;
+        replied.map_err(|_| NodeError::Closing)
     }
 }

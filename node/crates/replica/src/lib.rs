@@ -24,9 +24,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use api::replica::{CONFIG_VARIABLE, MAX_REQUESTS_DEFAULT, ReplicaConfig, TIMEOUT_DEFAULT_S};
 
-/// Reads a YAML document. `None` if it is invalid.
-pub type ParseYaml = fn(&str) -> Option<serde_json::Value>;
-
 /// Why a replica ends.
 #[derive(Debug, thiserror::Error)]
 enum ReplicaError {
@@ -51,10 +48,10 @@ enum ReplicaError {
 
 /// Runs the replica that the environment describes, until it gets `SIGTERM` or fails.
 #[must_use]
-pub fn main(parse_yaml: ParseYaml) -> ExitCode {
+pub fn main() -> ExitCode {
     let run = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(2).build()?;
-        runtime.block_on(server::run(read_config()?, parse_yaml))
+        runtime.block_on(server::run(read_config()?))
     };
     match run() {
         Ok(()) => ExitCode::SUCCESS,

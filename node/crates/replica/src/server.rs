@@ -23,7 +23,7 @@ use crate::pool::{self, Pool};
 use crate::response::{HttpError, ReplicaResponse, UploadRequest, ok};
 use crate::traffic::Traffic;
 use crate::upload::{Upload, UploadTimer};
-use crate::{ParseYaml, ReplicaError, SocketDirectory, lock, routes, sources};
+use crate::{ReplicaError, SocketDirectory, lock, routes, sources};
 
 /// Maximum time for open requests after `SIGTERM`. The runner kills a job 10 seconds after that signal.
 const STOP_TIME: Duration = Duration::from_secs(8);
@@ -53,7 +53,7 @@ impl Drop for Admitted {
     }
 }
 
-pub(crate) async fn run(config: ReplicaConfig, parse_yaml: ParseYaml) -> Result<(), ReplicaError> {
+pub(crate) async fn run(config: ReplicaConfig) -> Result<(), ReplicaError> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let directory = std::env::temp_dir();
     let listen = SocketDirectory::open(&directory)
@@ -69,7 +69,7 @@ pub(crate) async fn run(config: ReplicaConfig, parse_yaml: ParseYaml) -> Result<
             ReplicaKind::Command { command, health_path } => {
                 command::run(&replica, command, health_path, &sockets).await
             }
-            kind => pool::run(&replica, sources::find(kind, &replica.config.service, parse_yaml)?).await,
+            kind => pool::run(&replica, sources::find(kind, &replica.config.service)?).await,
         }
     });
     let result = tokio::select! {

@@ -7,7 +7,7 @@ use api::replica::{ReplicaKind, ServedModel};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::{ParseYaml, ReplicaError};
+use crate::ReplicaError;
 
 const MANIFEST: &str = "foundations_package_manifest.yaml";
 const MLFLOW_MODEL: &str = "MLmodel";
@@ -48,7 +48,7 @@ pub(crate) struct Entrypoint {
     function: String,
 }
 
-pub(crate) fn find(kind: &ReplicaKind, service: &str, parse_yaml: ParseYaml) -> Result<Vec<ModelSource>, ReplicaError> {
+pub(crate) fn find(kind: &ReplicaKind, service: &str) -> Result<Vec<ModelSource>, ReplicaError> {
     let here = std::env::current_dir()?;
     let models = match kind {
         ReplicaKind::Models(models) if !models.is_empty() => models,
@@ -56,14 +56,14 @@ pub(crate) fn find(kind: &ReplicaKind, service: &str, parse_yaml: ParseYaml) -> 
             let missing = |_| ReplicaError::Load(format!("Manifest file, {MANIFEST} not found!"));
             let (format, path) = locate(&here, 2).map_err(missing)?;
             let model = ServedModel { name: service.to_owned(), ..ServedModel::default() };
-            return Ok(vec![read(&model, format, path, parse_yaml)?]);
+            return Ok(vec![read(&model, format, path)?]);
         }
     };
     let mut sources = Vec::new();
     for model in models {
         let wrong = |why| ReplicaError::Load(format!("model {}: {why}", model.name));
         let (format, path) = locate(&here.join(&model.path), 2).map_err(wrong)?;
-        sources.push(read(model, format, path, parse_yaml)?);
+        sources.push(read(model, format, path)?);
     }
     if sources.iter().filter(|source| source.format == Format::Package).count() > 1 {
         let message = "two packages cannot share a replica, because their modules would mix; start a service for each";
@@ -130,21 +130,16 @@ fn format_of_file(path: &Path) -> Option<Format> {
     }
 }
 
-fn read(
-    model: &ServedModel,
-    format: Format,
-    path: PathBuf,
-    parse_yaml: ParseYaml,
-) -> Result<ModelSource, ReplicaError> {
+fn read(model: &ServedModel, format: Format, path: PathBuf) -> Result<ModelSource, ReplicaError> {
     let yaml = |name: &str, invalid: &str| {
         let file = path.join(name);
         let is_small = file.metadata().is_ok_and(|metadata| metadata.len() <= YAML_BYTES_MAX);
-        let document = is_small.then(|| parse_yaml(&std::fs::read_to_string(&file).ok()?)).flatten();
+        let document = is_small.then(|| yaml::parse_to_json(&std::fs::read_to_string(&file).ok()?)).flatten();
         document.ok_or_else(|| ReplicaError::Load(invalid.to_owned()))
     };
     let predict = || vec![Entrypoint { name: PREDICT.to_owned(), ..Entrypoint::default() }];
     let (entrypoints, mlmodel) = match format {
-        Format::Package => (entrypoints(&yaml(MANIFEST, "Manifest file was not a valid YAML file!")?)?, Value::Null),
+        Format::Package => (entrypoints(&yaml(MANIFEST, api::replica::INVALID_MANIFEST)?)?, Value::Null),
         Format::Mlflow => (predict(), yaml(MLFLOW_MODEL, "the file MLmodel is not valid YAML; save the model again")?),
         _ => (predict(), Value::Null),
     };

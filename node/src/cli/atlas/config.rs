@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::console::Console;
 use super::error::AtlasError;
 use super::job_config::shown;
-use super::yaml::{ConfigError, Map, Value, read_map};
+use yaml::{ConfigError, Map, Value, read_map};
 
 /// Names of configurations that need no file.
 const BUILT_IN: [&str; 2] = ["local", "scheduler"];

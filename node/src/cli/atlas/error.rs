@@ -1,9 +1,9 @@
 //! The errors of `foundations` and `atlas-server`. Messages that Foundations also had go to standard output, where
 //! the tools of its users expect them. All others are one line on standard error, as in `fnode`.
 
-use super::yaml::ConfigError;
 use crate::cli::error::{self, CliError};
 use crate::cli::exit::Exit;
+use yaml::ConfigError;
 
 /// The message of Foundations if the server does not respond.
 pub(crate) const NO_SERVER: &str = "Cannot currently find Atlas server. Start Atlas server with `atlas-server start`.";

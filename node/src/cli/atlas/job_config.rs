@@ -4,9 +4,9 @@ use std::path::Path;
 
 use super::job_values::{JobValues, ram_bytes};
 use super::params::float_text;
-use super::yaml::{ConfigError, Map, Value, YamlEntry, read_map};
 use api::submit::GPUS_MAX;
 use server::near::nearest;
+use yaml::{ConfigError, Map, Value, YamlEntry, read_map};
 
 /// Name of the file.
 pub(crate) const FILE: &str = "job.config.yaml";

@@ -23,7 +23,6 @@ mod split;
 mod submission;
 mod submit;
 mod worker_image;
-pub(super) mod yaml;
 
 use std::ffi::OsString;
 use std::process::ExitCode;

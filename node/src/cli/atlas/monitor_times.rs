@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use proto::schedule::Timetable;
 
-use super::yaml::{Map, Value};
 use api::schedule::{OverlapOption, ScheduleSettings};
+use yaml::{Map, Value};
 
 /// The fields from the largest unit to the smallest, each with its value if only larger units are given, and its maximum.
 const FIELDS: [(&str, &str, u32); 8] = [
@@ -104,8 +104,8 @@ fn weekdays(field: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::yaml::parse;
     use super::*;
+    use yaml::parse;
 
     fn read(text: &str) -> Result<ScheduleSettings, String> {
         let Ok(Value::Map(map)) = parse(text, &"test") else { panic!("{text} is no mapping") };

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use serde::Deserialize;
 
-use super::yaml::{Map, Value};
+use yaml::{Map, Value};
 
 /// Path of the parameters in the directory of a job.
 pub(crate) const FILE: &str = "foundations_job_parameters.json";

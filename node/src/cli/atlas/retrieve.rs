@@ -11,7 +11,6 @@ use super::args::{GetArgs, GetTarget};
 use super::config::ConfigDirs;
 use super::error::AtlasError;
 use super::queue::{find, print};
-use super::yaml::{Value, read_map};
 use crate::cli::args::LogsArgs;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
@@ -23,6 +22,7 @@ use crate::cli::time::counted;
 use api::blob::Outputs;
 use api::error::ErrorCode;
 use api::job::JobStatus;
+use yaml::{Value, read_map};
 
 /// Maximum time to wait for a job that has not ended. A script that was killed or that runs in the background of a
 /// shell may be about to end.

@@ -24,12 +24,12 @@ use super::error::{AtlasError, Reported, explain};
 use super::params::line_text;
 use super::server;
 use super::submission::{Submission, SubmittedJob, read_config};
-use super::yaml::read_map;
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::output::{say, write_out};
 use crate::cli::small_runtime;
 use api::submit::SubmitRequest;
+use yaml::read_map;
 
 /// Answers a request of the Python package. `args` are the name of the request and a path.
 #[must_use]

@@ -13,7 +13,6 @@ use super::monitor_times;
 use super::params::AtlasParams;
 use super::queue::print;
 use super::submission::{AtlasTask, CommandLine, Submission};
-use super::yaml::ConfigError;
 use crate::cli::args::RevisionOptions;
 use crate::cli::client::{Client, segment};
 use crate::cli::error::CliError;
@@ -28,6 +27,7 @@ use api::job::JobDetails;
 use api::schedule::{AddScheduleRequest, ScheduleDetails, ScheduleSettings, name_from};
 use api::service::{RevisionRequest, ServiceDetails, StartServiceRequest, UpdateServiceRequest};
 use api::submit::EnvironmentRuleOption;
+use yaml::ConfigError;
 
 pub(super) async fn serve(mut client: Client, command: ServeCommand, console: Console) -> Result<Exit, AtlasError> {
     match command {

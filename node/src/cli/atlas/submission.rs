@@ -15,13 +15,13 @@ use super::job_config::{self, JobConfig};
 use super::job_values::JobValues;
 use super::params::{self, AtlasParams};
 use super::split::split;
-use super::yaml::ConfigError;
 use crate::cli::args::{Cli, Command, SubmitArgs};
 use crate::cli::client::Client;
 use crate::cli::error::{CliError, explain_usage, plain};
 use crate::cli::submit::{Submitted, prepare_job, submit_job};
 use api::node::NodeInfo;
 use api::submit::{CACHE_MODE, SubmitRequest};
+use yaml::ConfigError;
 
 /// Maximum size of parameters in the log. Larger parameters are only in a file of the submitted directory.
 const PARAMS_MAX: usize = 100 << 10;

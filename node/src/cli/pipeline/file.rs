@@ -9,9 +9,9 @@ use proto::pipeline::{Condition, Step, StepError};
 
 use super::options::{self, Mistake, entries, text, texts};
 use crate::cli::args::SubmitArgs;
-use crate::cli::atlas::yaml::{self, Map, Scalars, Value, YamlEntry};
 use crate::cli::error::CliError;
 use crate::cli::values::{self, Pair};
+use yaml::{Map, Scalars, Value, YamlEntry};
 
 /// Maximum size of a text after its parameters were inserted.
 const TEXT_MAX: usize = 64 << 10;

@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 
 use super::file::GRAPH_KEYS;
 use crate::cli::args::SubmitArgs;
-use crate::cli::atlas::yaml::{Value, YamlEntry, truth};
+use yaml::{Value, YamlEntry, truth};
 
 /// Options that make no sense for a single step.
 const LEFT_OUT: [&str; 4] = ["project", "follow", "wait", "propagate"];

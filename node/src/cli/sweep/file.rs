@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use serde_json::Value as Json;
 
 use crate::cli::args::TrialOptions;
-use crate::cli::atlas::yaml::{self, Map, Value, YamlEntry};
 use crate::cli::error::CliError;
 use crate::cli::settings::Variables;
 use crate::cli::values;
 use api::sweep_definition::DefinitionError;
+use yaml::{Map, Value, YamlEntry};
 
 /// The command of a file that has only a `program`.
 const DEFAULT_COMMAND: [&str; 3] = ["${interpreter}", "${program}", "${args}"];

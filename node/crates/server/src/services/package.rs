@@ -1,12 +1,9 @@
 //! Checks the manifest of a Foundations package before a service starts. The messages are those of Foundations. Whether
 //! its modules and functions exist, only a replica can find out.
 
-use std::collections::BTreeSet;
-
 use api::error::ErrorBody;
 use proto::Manifest;
 use proto::blob::FileKind;
-use saphyr_parser::{Event, Parser};
 
 use crate::error::ApiError;
 use daemon::NodeHandle;
@@ -41,36 +38,13 @@ pub(super) fn check(node: &NodeHandle, files: &Manifest) -> Result<(), ApiError>
 
 fn problem(text: &str) -> Option<&'static str> {
     const REQUIRED: [(&str, &str); 4] = [
-        ("entrypoints", "Entrypoints section missing from manifest file!"),
-        ("entrypoints/predict", "Prediction entrypoint missing from manifest file!"),
-        ("entrypoints/predict/module", "Prediction module name missing from manifest file!"),
-        ("entrypoints/predict/function", "Prediction function name missing from manifest file!"),
+        ("/entrypoints", "Entrypoints section missing from manifest file!"),
+        ("/entrypoints/predict", "Prediction entrypoint missing from manifest file!"),
+        ("/entrypoints/predict/module", "Prediction module name missing from manifest file!"),
+        ("/entrypoints/predict/function", "Prediction function name missing from manifest file!"),
     ];
-    let (mut keys, mut parser) = (BTreeSet::new(), Parser::new_from_str(text));
-    // For each open mapping or list, the key whose value is being read.
-    let mut open: Vec<Option<String>> = Vec::new();
-    while let Some(event) = parser.next_event() {
-        match event.map(|(event, _)| event) {
-            Err(_) => return Some("Manifest file was not a valid YAML file!"),
-            // The replica follows references.
-            Ok(Event::Alias(_)) => return None,
-            Ok(Event::StreamEnd) => break,
-            Ok(Event::MappingStart(..) | Event::SequenceStart(..)) => open.push(None),
-            Ok(Event::MappingEnd | Event::SequenceEnd) => {
-                open.pop();
-                open.last_mut().and_then(Option::take);
-            }
-            Ok(Event::Scalar(text, ..)) => {
-                let Some(key) = open.last_mut() else { continue };
-                *key = key.is_none().then(|| text.into_owned());
-                if open.len() < REQUIRED.len() {
-                    keys.extend(open.iter().cloned().collect::<Option<Vec<_>>>().map(|path| path.join("/")));
-                }
-            }
-            Ok(_) => {}
-        }
-    }
-    REQUIRED.into_iter().find(|(key, _)| !keys.contains(*key)).map(|(_, message)| message)
+    let Some(manifest) = yaml::parse_to_json(text) else { return Some(api::replica::INVALID_MANIFEST) };
+    REQUIRED.into_iter().find(|(key, _)| manifest.pointer(key).is_none()).map(|(_, message)| message)
 }
 
 #[cfg(test)]

@@ -10,8 +10,6 @@ use std::path::Path;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span, StrInput, Tag};
 
-use crate::cli::error::plain;
-
 /// Maximum size of a file, in bytes. Configuration is written by hand, so larger files are a mistake.
 const SIZE_MAX: u64 = 1 << 20;
 /// Maximum nesting depth.
@@ -41,7 +39,7 @@ const SYNTAX_ERRORS: [(&str, &str); 13] = [
 
 /// A value of a document.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Value {
+pub enum Value {
     Null,
     Bool(bool),
     Int(i128),
@@ -53,21 +51,21 @@ pub(crate) enum Value {
 
 /// A mapping, in the order of the file.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Map {
-    pub(crate) entries: Vec<YamlEntry>,
+pub struct Map {
+    pub entries: Vec<YamlEntry>,
 }
 
 /// A key with its value and its line. The first line is 1.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct YamlEntry {
-    pub(crate) key: String,
-    pub(crate) line: usize,
-    pub(crate) value: Value,
+pub struct YamlEntry {
+    pub key: String,
+    pub line: usize,
+    pub value: Value,
 }
 
 /// What becomes of numbers, and of words such as `yes`, that have no quotes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scalars {
+pub enum Scalars {
     Typed,
     /// They stay texts, so that `1.10` is not `1.1`. They have types only below this key of an inner mapping.
     AsWritten {
@@ -78,10 +76,10 @@ pub(crate) enum Scalars {
 /// Why a configuration file is invalid: one line that names the file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct ConfigError(pub(crate) String);
+pub struct ConfigError(pub String);
 
 impl Map {
-    pub(crate) fn get(&self, key: &str) -> Option<&YamlEntry> {
+    pub fn get(&self, key: &str) -> Option<&YamlEntry> {
         self.entries.iter().find(|entry| entry.key == key)
     }
 
@@ -121,15 +119,37 @@ impl Value {
     }
 }
 
+impl From<Value> for serde_json::Value {
+    fn from(value: Value) -> Self {
+        match value {
+            Value::Null => Self::Null,
+            Value::Bool(flag) => flag.into(),
+            Value::Int(number) => i64::try_from(number).ok().into(),
+            Value::Float(number) => number.into(),
+            Value::Text(text) => text.into(),
+            Value::List(items) => items.into_iter().map(Self::from).collect(),
+            Value::Map(map) => map.entries.into_iter().map(|entry| (entry.key, Self::from(entry.value))).collect(),
+        }
+    }
+}
+
+/// Parses a document whose lines do not matter. `None` if it is invalid.
+pub fn parse_to_json(text: &str) -> Option<serde_json::Value> {
+    parse(text, &"").ok().map(Into::into)
+}
+
 /// Reads the mapping in a file. An empty file is an empty mapping.
-pub(crate) fn read_map(path: &Path) -> Result<Map, ConfigError> {
+pub fn read_map(path: &Path) -> Result<Map, ConfigError> {
     read_map_with(path, Scalars::Typed)
 }
 
-pub(crate) fn read_map_with(path: &Path, scalars: Scalars) -> Result<Map, ConfigError> {
+pub fn read_map_with(path: &Path, scalars: Scalars) -> Result<Map, ConfigError> {
     let name = path.display();
     let refuse = |what: String| ConfigError(what);
-    let unreadable = |error: std::io::Error| refuse(format!("cannot read {name}: {}", plain(&error)));
+    let unreadable = |error: std::io::Error| {
+        let text = error.to_string().to_lowercase();
+        refuse(format!("cannot read {name}: {}", text.split(" (os error").next().unwrap_or_default()))
+    };
     let file = std::fs::File::open(path).map_err(unreadable)?;
     let mut bytes = Vec::new();
     file.take(SIZE_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
@@ -145,11 +165,11 @@ pub(crate) fn read_map_with(path: &Path, scalars: Scalars) -> Result<Map, Config
 }
 
 /// Parses a document. Errors begin with `name`.
-pub(crate) fn parse(text: &str, name: &dyn fmt::Display) -> Result<Value, ConfigError> {
+pub fn parse(text: &str, name: &dyn fmt::Display) -> Result<Value, ConfigError> {
     parse_with(text, name, Scalars::Typed)
 }
 
-pub(crate) fn parse_with(text: &str, name: &dyn fmt::Display, scalars: Scalars) -> Result<Value, ConfigError> {
+pub fn parse_with(text: &str, name: &dyn fmt::Display, scalars: Scalars) -> Result<Value, ConfigError> {
     let parser = Parser::new_from_str(text);
     let mut reader = YamlReader { parser, text, name, scalars, anchors: BTreeMap::new(), expanded: Size::default() };
     let mut root = None;
@@ -449,7 +469,7 @@ fn is_null(text: &str) -> bool {
 }
 
 /// The meaning of `true`, `False`, `yes`, `off` and the like.
-pub(crate) fn truth(text: &str) -> Option<bool> {
+pub fn truth(text: &str) -> Option<bool> {
     if let Some(Value::Bool(truth)) = scalar(text) { Some(truth) } else { None }
 }
 
