@@ -22,6 +22,7 @@ PROGRAM = pathlib.Path(GIVEN_PROGRAM or TARGET / "debug" / "fnode").resolve()
 BUILT = () if GIVEN_PROGRAM else ("build",)
 SDK = ROOT / "node" / "sdk"
 SCIENCE = TARGET / "science" / "bin" / "python"
+MOTO = TARGET / "moto" / "bin" / "moto_server"
 MLFLOW_VERSIONS = os.environ.get("MLFLOW_VERSIONS", "2.22.5 3.18.0").split()
 # The modules of node/sdk/tests that take longest.
 SLOW_MODULES = "test_warm test_projects test_parallel test_sweeps test_cache_cases test_cache_mutations".split()
@@ -65,7 +66,7 @@ def rust_tests():
     else:
         plain = cargo("test", "--lib", "--bins", "--tests", "--no-fail-fast", "--")
         most, upgrades = [*plain, "--skip", "upgrade::"], [*plain, "upgrade::"]
-    variables = {"FNODE_TEST_MOTO": TARGET / "moto" / "bin" / "moto_server", "FNODE_TEST_IS_BUILT": "1"}
+    variables = {"FNODE_TEST_MOTO": MOTO, "FNODE_TEST_IS_BUILT": "1"}
     long = {"needs": ("build",), "cpus": CPUS, "timeout_s": BUILD_TIMEOUT_S}
     yield Step("Rust tests", most, wants=("install moto",), variables=variables, **long)
     # Cargo locks the target directory while it compiles. `after` keeps the tests from waiting for the slow checks.
@@ -151,8 +152,9 @@ def client_tests(is_thorough):
         yield with_nodes(f"MLflow {version}", ["scripts/test-mlflow"], needs, variables)
     newest = f"mlflow-{MLFLOW_VERSIONS[-1]}"
     pages = [SCIENCE, "-B", "-m", "unittest", "discover", "-v", "-s", "node/tests/docs"]
-    needs, variables = [f"install {newest}"], {"PYTHONPATH": TARGET / newest}
-    yield with_nodes("examples of the documentation", pages, needs, variables, after=("Rust tests",), cpus=2)
+    needs, variables = [f"install {newest}"], {"PYTHONPATH": TARGET / newest, "FNODE_TEST_MOTO": MOTO}
+    more = {"wants": ("install moto",), "after": ("Rust tests",), "cpus": 2}
+    yield with_nodes("examples of the documentation", pages, needs, variables, **more)
     yield sdk_tests("Optuna studies", SCIENCE, ["test_optuna"], needs=(*BUILT, "install science"), strict=False)
     for module in ("requests", "faults", "abuse"):
         command = [sys.executable, "-B", "-m", "unittest", "-v", f"test_{module}"]

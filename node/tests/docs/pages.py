@@ -7,6 +7,7 @@ import shlex
 FENCE = re.compile(r"( *)(```+|~~~+) *(.*)")
 NOT_RUN = re.compile(r"<!-- not run:(.*)-->")
 NEEDS = re.compile(r"<!-- needs:(.*)-->")
+REPLACE = re.compile(r"<!-- replace: (\S+) by (\S+) -->")
 HIDDEN = "<!-- run"
 REASON_WORDS_MIN = 2
 
@@ -78,12 +79,12 @@ class Block:
 
 
 class Page:
-    """The blocks of a page, the text between them, and the Python packages that its examples need."""
+    """The blocks of a page, the text between them, and what its examples need."""
 
     def __init__(self, text):
         self.blocks, self.prose, self.needs = [], [], []
         lines = enumerate(text.splitlines(), 1)
-        reason, previous = "", ""
+        reason, previous, replacements = "", "", []
         for number, line in lines:
             if fence := FENCE.fullmatch(line):
                 indent, ticks, info = fence.groups()
@@ -101,6 +102,8 @@ class Page:
                     raise PageError(number, "say why the block cannot be run")
             elif marker := NEEDS.fullmatch(line):
                 self.needs += marker.group(1).split()
+            elif marker := REPLACE.fullmatch(line):
+                replacements.append((number, *marker.groups()))
             elif line.startswith(("    ", "\t")) and not previous or re.match(r"[> ]*(```|<pre)", line):
                 raise PageError(number, "put the example between lines of backticks")
             else:
@@ -108,6 +111,15 @@ class Page:
             previous = line.strip()
         self.steps = [step for block in self.blocks for step in block.steps()]
         self._check_that_files_are_used()
+        for replacement in replacements:
+            self._replace(*replacement)
+
+    def _replace(self, line, shown, actual):
+        steps = [step for step in self.steps if step.line > line and shown in step.command]
+        if not steps:
+            raise PageError(line, f"no later command contains {shown}")
+        for step in steps:
+            step.command = step.command.replace(shown, actual)
 
     def _check_that_files_are_used(self):
         for block in self.blocks:

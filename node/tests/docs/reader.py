@@ -1,9 +1,11 @@
 """Does what a reader of a page does: types its commands into one shell, in a new home directory with real nodes."""
 
 import functools
+import importlib.util
 import json
 import os
 import re
+import shlex
 import subprocess
 import sys
 import sysconfig
@@ -20,6 +22,9 @@ JOBS_MAX_S = 90
 # The pages use the usual ports. Here, several nodes run at a time.
 USUAL_API = "127.0.0.1:4681"
 ACTUAL_API = """$(grep -o '127\\.0\\.0\\.1:[0-9]*' "$FNODE_HOME/api.json")"""
+STAND_INS = ROOT / "node/tests/docs/stand_ins.sh"
+# A server for S3. It has a Python of its own.
+MOTO = os.path.abspath(os.environ.get("FNODE_TEST_MOTO", ROOT / "target/moto/bin/moto_server"))
 SETTINGS = {
     "USER": "ada",
     "FNODE_LISTEN": "127.0.0.1:0",
@@ -27,6 +32,7 @@ SETTINGS = {
     "FNODE_MDNS": "false",
     "FNODE_CONTAINERS": "off",
     "FNODE_RESPAWN": "0",
+    "FNODE_TEST_MOTO": MOTO,
     "MLFLOW_DISABLE_TELEMETRY": "true",
 }
 
@@ -34,6 +40,10 @@ SETTINGS = {
 @functools.cache
 def program():
     return build("dev")
+
+
+def is_installed(name):
+    return os.path.exists(MOTO) if name == "moto" else importlib.util.find_spec(name) is not None
 
 
 def run(page):
@@ -45,7 +55,7 @@ def run(page):
     lab = Lab(program())
     home = lab.home("home")
     try:
-        environment = _prepare(home, with_packages=bool(page.needs))
+        environment = _prepare(home, with_packages=any(name != "moto" for name in page.needs))
         return _type_in(steps, home, environment) or _failed_jobs(environment)
     finally:
         until("the processes of the page end", 30, lambda: lab.kill("home") or not lab.processes("home"))
@@ -67,7 +77,7 @@ def _prepare(home, with_packages):
 
 
 def _type_in(steps, home, environment):
-    script = "set -o pipefail\n"
+    script = f"set -o pipefail\nsource {shlex.quote(str(STAND_INS))}\n"
     for step in steps:
         script += f'{{ {step.command.replace(USUAL_API, ACTUAL_API)}\n}}\necho "{MARK} $?"\n'
     # A pipe would stay open as long as any program in the background.

@@ -17,12 +17,14 @@ Comments, which the reader does not see:
     <!-- not run: REASON -->  directly above a block. Its syntax is checked, and `fnode` parses its command lines
     <!-- run                  commands that prepare or check an example, up to a line `-->`
     <!-- needs: optuna -->    the page gets the packages of the Python of this test, or is skipped if one is missing
+    <!-- needs: moto -->      the page is skipped without this server for S3, which FNODE_TEST_MOTO names
+    <!-- replace: A by B -->  later commands get B instead of the placeholder A, such as `$server` for a URL
 
+No example leaves this machine. `stand_ins.sh` has an `ssh` that stays here, and servers for the hidden commands.
 Commands and options between backticks in the text must exist.
 """
 
 import concurrent.futures
-import importlib.util
 import os
 import pathlib
 import re
@@ -51,7 +53,7 @@ def mistakes(text):
             wrong.append(f"fnode does not know {word} in `fnode {' '.join(call)}`")
     if wrong or not page.steps:
         return wrong
-    missing = [name for name in page.needs if importlib.util.find_spec(name) is None]
+    missing = [name for name in page.needs if not reader.is_installed(name)]
     if missing:
         raise unittest.SkipTest(f"the examples need {', '.join(missing)}; scripts/test installs that")
     return reader.run(page)
@@ -98,6 +100,9 @@ class Checks(unittest.TestCase):
         self.assert_found("uses train.py", "```python train.py\nprint(1)\n```")
         self.assert_found("say why", "<!-- not run: -->\n```sh\ntrue\n```")
         self.assert_found("directly above", "<!-- not run: needs root -->\nText\n```sh\ntrue\n```")
+
+    def test_a_replacement_needs_a_later_command(self):
+        self.assert_found("contains false", "```sh\nfalse\n```\n<!-- replace: false by true -->")
 
     def test_commands_that_are_not_run_are_parsed(self):
         block = "<!-- not run: needs root -->\n```sh\n{}\n```".format
