@@ -8,6 +8,7 @@ import csv
 import hashlib
 import json
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -20,6 +21,7 @@ import support
 import test_projects
 
 PACKAGE = os.path.join(support.REPOSITORY, "scripts", "package")
+INSTALL_PAGE = os.path.join(support.REPOSITORY, "docs", "install.md")
 TOOLS = ("cargo", "objcopy", "objdump")
 SCRIPT = """
 import foundations
@@ -29,6 +31,13 @@ print("trained")
 """
 # 2020-09-13 12:26:40 UTC. Files in packages have this time.
 TIME = 1_600_000_000
+
+
+def documented(beginning, package):
+    """The words of the command in docs/install.md that begins like this, with the path of our package."""
+    with open(INSTALL_PAGE, encoding="utf-8") as page:
+        (line,) = [line for line in page if line.startswith(beginning)]
+    return [package if word.startswith("fnode-") else word for word in shlex.split(line, comments=True)]
 
 
 @unittest.skipUnless(
@@ -88,7 +97,7 @@ class Packages(support.Case):
         self.command(sys.executable, "-m", "venv", environment)
         programs = os.path.join(environment, "bin")
         python = os.path.join(programs, "python")
-        self.command(python, "-m", "pip", "install", "--no-index", "--disable-pip-version-check", self.wheel)
+        self.command(python, "-m", *documented("pip install", self.wheel), "--no-index", "--disable-pip-version-check")
         fnode = os.path.join(programs, "fnode")
         self.run_a_job(fnode)
 
@@ -120,10 +129,11 @@ class Packages(support.Case):
     def test_an_unpacked_tarball_runs_jobs(self):
         with tarfile.open(self.tarball) as archive:
             self.assertEqual({(entry.mtime, entry.uid, entry.uname) for entry in archive}, {(TIME, 0, "")})
-            archive.extractall(self.dir)
-        (top,) = [name for name in os.listdir(self.dir) if name.startswith("fnode-")]
-        self.run_a_job(self.path(top, "bin", "fnode"))
-        self.command(self.path(top, "bin", "foundations"), "--version")
+        _sudo, *unpack, directory = documented("sudo tar", self.tarball)
+        self.assertEqual(directory, "/usr/local")
+        self.command(*unpack, self.dir)
+        self.run_a_job(self.path("bin", "fnode"))
+        self.command(self.path("bin", "foundations"), "--version")
 
     @unittest.skipUnless(shutil.which("dpkg-deb"), "dpkg-deb is missing")
     def test_an_unpacked_debian_package_runs_jobs(self):
