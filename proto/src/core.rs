@@ -356,12 +356,13 @@ impl Core {
                 self.outbox.push_request(Event::GroupSubmitted { group, spec, inline }, waiting, out);
             }
             Input::Write { request, event } => self.outbox.push_request(event, PendingRequest::Write(request), out),
+            Input::Tracked(event) => self.outbox.push_unless_overloaded(event),
             Input::Stored { ticket, changed } => self.on_stored(now, ticket, changed, out),
             Input::Fetched { position, bundle, complete } => {
                 self.replication.on_fetched(position, bundle, complete, out);
             }
             Input::Kept { artifacts, complete } => {
-                self.output_replication.on_kept(now, &artifacts, complete, &self.view, out)
+                self.output_replication.on_kept(now, &artifacts, complete, &self.view, out);
             }
             Input::Reviewed(artifacts) => self.output_replication.on_reviewed(now, artifacts, &self.view),
             Input::LookedUp { job, group, record } => {

@@ -79,6 +79,9 @@ pub enum Input {
         /// The event to append to the log.
         event: Event,
     },
+    /// A job on this node has reported metrics, parameters or a tag. Nobody waits for this event, so it may share an
+    /// entry with later ones.
+    Tracked(Event),
     /// The entries of an [`Effect::Store`] are on disk, and the records are updated.
     Stored {
         /// The last batch that is stored. All earlier batches are stored as well.

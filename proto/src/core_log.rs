@@ -268,7 +268,7 @@ impl Core {
     /// Whether new events should wait for more events. They never wait if a user waits for one of them.
     fn should_collect_events(&mut self, now: Now) -> bool {
         let is_asked = self.outbox.is_asked();
-        self.collect_events_until = self.pace.waits_until(now.at).filter(|_| !is_asked);
+        self.collect_events_until = self.pace.waits_until(now.at, self.worker.backlog()).filter(|_| !is_asked);
         self.collect_events_until.is_some()
     }
 

@@ -416,8 +416,10 @@ fn events_of_a_busy_node_are_collected_for_ten_milliseconds() {
     }
     let ((first, one), (second, two)) = (end(14), end(15));
     assert_eq!(host.step(14, first), []);
+    let tag = Event::Marked { job: attempt(15, 1, 1).job, mark: crate::event::Mark::Untagged { key: "a".to_owned() } };
+    assert_eq!(host.step(15, Input::Tracked(tag.clone())), [], "nobody waits for the reports of a job");
     assert_eq!(host.step(22, second), []);
-    assert_eq!(host.step(23, Input::Tick), [Done::Stores(vec![one, two])]);
+    assert_eq!(host.step(23, Input::Tick), [Done::Stores(vec![one, tag, two])]);
 }
 
 #[test]

@@ -95,6 +95,14 @@ impl Outbox {
         out.effects.push(Effect::Reply { request, answer: Reply::Refused(refusal) });
     }
 
+    /// Adds an event that a job has caused. It is dropped in the cases in which the change of a user is refused.
+    pub(crate) fn push_unless_overloaded(&mut self, event: Event) {
+        let event = FramedEvent::from(event);
+        if event.frame.fits() && self.bytes <= REFUSE_BYTES {
+            self.queue(event, None);
+        }
+    }
+
     fn queue(&mut self, event: FramedEvent, waiting: Option<PendingRequest>) {
         self.bytes += event.len();
         self.asked += usize::from(waiting.is_some());
@@ -147,6 +155,7 @@ mod tests {
         };
         assert!(bytes > max);
         assert_eq!(outbox.push(described(EVENT_MAX)).map(|dropped| dropped.kind), Some(9));
+        outbox.push_unless_overloaded(described(EVENT_MAX));
         assert!(outbox.is_empty());
     }
 
@@ -172,6 +181,7 @@ mod tests {
         while out.effects.is_empty() {
             outbox.push_request(described(100_000), PendingRequest::Write(RequestId(1)), &mut out);
         }
+        (0..3).for_each(|_| outbox.push_unless_overloaded(described(100_000)));
         assert!(outbox.bytes <= REFUSE_BYTES + 200_000);
         assert_eq!(outbox.push(Event::SecretRotated { number: 1 }), None, "events of the rules are never refused");
     }

@@ -22,6 +22,11 @@ use crate::view::View;
 const DISK_FULL_FOR: Duration = Duration::from_secs(15);
 
 impl Worker {
+    /// The number of accepted attempts that wait for resources.
+    pub(crate) fn backlog(&self) -> usize {
+        self.waiting.order.len()
+    }
+
     /// The resources that running replicas of services have reserved.
     pub(crate) fn used_by_replicas(&self) -> Reservation {
         let mut used = Reservation::default();

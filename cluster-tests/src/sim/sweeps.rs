@@ -170,10 +170,8 @@ impl World {
         let metric = MetricSummary::of(Scalar::Number(loss(spec, step).into()), step.cast_signed(), 0);
         let metrics = BTreeMap::from([("loss".to_owned(), metric)]);
         let summary = Summary { input_params: spec.params_json.clone(), metrics, ..Summary::default() };
-        self.write_at(
-            host,
-            Event::AttemptTracked { attempt, tracked: Box::new(Tracked { revision: 1, summary, files: None }) },
-        )
+        let tracked = Box::new(Tracked { revision: 1, summary, files: None });
+        self.step(host, Input::Tracked(Event::AttemptTracked { attempt, tracked }))
     }
 
     fn write_at(&mut self, host: usize, event: Event) -> Result<(), Violation> {

@@ -400,7 +400,7 @@ impl LoopActor {
         };
         let marks = tags.into_iter().map(|tag| Event::Marked { job: attempt.job, mark: mark(tag) });
         let tracked = tracked.map(|tracked| Event::AttemptTracked { attempt, tracked: Box::new(tracked) });
-        marks.chain(tracked).for_each(|event| self.write(event));
+        self.state.inputs.extend(marks.chain(tracked).map(Input::Tracked));
     }
 
     fn stop_jobs_of_expelled(&mut self) {
