@@ -12,7 +12,7 @@ use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, lchown};
 use std::path::{Component, Path, PathBuf};
 
-use rustix::fs::{CWD, Dir, Mode, OFlags, fchown, openat, readlinkat};
+use rustix::fs::{CWD, Dir, Mode, OFlags, ResolveFlags, fchown, openat, openat2, readlinkat};
 use rustix::io::Errno;
 
 pub use remove::remove_tree;
@@ -43,6 +43,13 @@ pub struct JobDirectory {
 /// Any I/O error. Also if `path` is a link or anything else that is not a regular file.
 pub fn open(path: &Path, flags: OFlags, mode: u32) -> io::Result<File> {
     let (above, below) = split(path);
+    // Most paths contain no link at all, and then one system call is enough. Old kernels do not have it.
+    if below.components().all(|part| matches!(part, Component::Normal(_))) {
+        let mode = if flags.contains(OFlags::CREATE) { Mode::from_raw_mode(mode) } else { Mode::empty() };
+        if let Ok(file) = openat2(CWD, path, flags | SAFE | OFlags::NONBLOCK, mode, ResolveFlags::NO_SYMLINKS) {
+            return regular(file.into());
+        }
+    }
     regular(open_below(
         &File::from(openat(CWD, above, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?),
         below,

@@ -8,6 +8,7 @@ use proto::track::{ErrorNote, NAME_MAX, SYSTEM_PREFIX, Scalar, TEXT_MAX};
 use serde::Deserialize;
 use serde::de::{self, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
+use serde_json::value::RawValue;
 
 use crate::series::Point;
 
@@ -122,7 +123,7 @@ impl<'de> Visitor<'de> for KnownLineVisitor {
                 ))
             }
             "s" => Some(TrackLine::Directory(name(&mut seq)?, need(&mut seq)?)),
-            "r" => Some(TrackLine::Record(need::<Value, _>(&mut seq)?.to_string())),
+            "r" => Some(TrackLine::Record(need::<&RawValue, _>(&mut seq)?.get().to_owned())),
             "e" => {
                 let error: ErrorLine = need(&mut seq)?;
                 Some(TrackLine::Error(ErrorNote {

@@ -343,7 +343,7 @@ impl LocalAttempts {
             self.table.remove(&ended.attempt);
             self.ended.push((ended.attempt, Remains::Nothing));
             let mut collected = Collected::from(finished(ended));
-            collected.runtime_info(self.jobs.runtime_infos.plain(&self.jobs));
+            collected.runtime_info(self.jobs.runtime_infos.plain(&self.jobs, None));
             report_end(collected, reports);
             return;
         }

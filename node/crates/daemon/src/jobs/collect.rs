@@ -11,6 +11,7 @@ use proto::core_io::Run;
 use proto::event::{AttemptFinished, INLINE_MAX, LogRef};
 use proto::job::{BundleRef, Usage};
 use proto::sweep::trial::is_trial;
+use proto::track::Summary;
 use proto::{ContentId, Ending, JobState, Manifest};
 use rustix::fs::OFlags;
 
@@ -82,8 +83,13 @@ pub(crate) fn collect_log_alone(jobs: &Jobs, run: &Run, ended: &Ended) -> Option
         collected.finished.log = Some(log);
         collected.inline = inline;
     }
-    collected.runtime_info(jobs.runtime_infos.plain(jobs));
+    let runtime_info = jobs.runtime_infos.plain(jobs, summary_of_trial(run, collected.update.as_deref_mut()));
+    collected.runtime_info(runtime_info);
     Some(collected)
+}
+
+fn summary_of_trial<'a>(run: &Run, update: Option<&'a mut TrackUpdate>) -> Option<&'a mut Summary> {
+    update?.tracked.as_mut().filter(|_| is_trial(&run.spec)).map(|tracked| &mut tracked.summary)
 }
 
 /// Stores all files of an ended attempt.
@@ -115,7 +121,7 @@ pub(crate) async fn collect(jobs: &Arc<Jobs>, run: &Run, mut ended: Ended) -> Co
     let work = move || {
         let checkpoint = if goes_on { watch::store(&jobs, &run) } else { None };
         let outputs = outputs(&jobs, &run, has_started, has_completed);
-        let update = tracking::seal(&jobs, &run);
+        let mut update = tracking::seal(&jobs, &run);
         if jobs.archives.ignores_named_place(&run, jobs.has_account_of(&run)) {
             note_in_log(
                 &jobs,
@@ -124,7 +130,8 @@ pub(crate) async fn collect(jobs: &Arc<Jobs>, run: &Run, mut ended: Ended) -> Co
             );
         }
         jobs.archives.enqueue_job(&run, jobs.has_account_of(&run));
-        let runtime_info = has_started.then(|| jobs.runtime_infos.of(&jobs, run.attempt));
+        let trial = summary_of_trial(&run, update.as_mut());
+        let runtime_info = has_started.then(|| jobs.runtime_infos.of(&jobs, run.attempt, trial));
         (checkpoint, outputs, log(&jobs, &run), update, runtime_info)
     };
     if let Ok((checkpoint, outputs, log, update, runtime_info)) = spawn::blocking(work).await {

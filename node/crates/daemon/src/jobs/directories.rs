@@ -182,7 +182,7 @@ impl AttemptDir {
         }
         // Truncating first would make ext4 write the file to the disk at once, which is slow.
         file.write_all(bytes)?;
-        file.set_len(bytes.len() as u64)
+        if meta.len() > bytes.len() as u64 { file.set_len(bytes.len() as u64) } else { Ok(()) }
     }
 
     /// Removes the directory.

@@ -2,14 +2,16 @@
 //! information is stored as JSON in a small blob within a log entry. Thousands of jobs have the same information, so it
 //! is written only once, and the record of each job refers to it by its hash.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use api::runtime_info::{LeasedGpu, RuntimeInfo};
 use proto::core_io::Run;
 use proto::event::INLINE_MAX;
+use proto::track::Summary;
 use proto::{AttemptId, ContentId};
+use serde_json::value::RawValue;
 
 use crate::home::Home;
 use crate::jobs::Jobs;
@@ -45,6 +47,17 @@ fn encode(mut info: RuntimeInfo) -> Vec<u8> {
         info.packages_left_out += info.packages.len() - keep.min(info.packages.len() - 1);
         info.packages.truncate(keep.min(info.packages.len() - 1));
     }
+}
+
+/// Removes the packages from the `record` that Python has written, and returns `info` with them. All trials of a sweep
+/// have the same list, which would be most of their data in the log. `None` if there is no list, or if it does not fit.
+fn move_packages(record: &mut String, info: &[u8]) -> Option<Vec<u8>> {
+    let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(record).ok()?;
+    let packages = serde_json::from_str(fields.remove("packages")?.get()).ok()?;
+    let info = RuntimeInfo { packages, packages_left_out: 0, ..serde_json::from_slice(info).ok()? };
+    let bytes = serde_json::to_vec(&info).ok().filter(|bytes| bytes.len() <= INLINE_MAX)?;
+    *record = serde_json::to_string(&fields).ok()?;
+    Some(bytes)
 }
 
 /// The information about this machine. Blocks, because it may run Python to get its version.
@@ -109,22 +122,25 @@ impl RuntimeInfos {
     }
 
     /// The information for an attempt that has nothing special. `None` if it has not been collected yet.
-    pub(crate) fn plain(&self, jobs: &Jobs) -> Option<StoredInfo> {
-        self.plain.get().map(|bytes| self.stored_info(jobs, bytes))
+    pub(crate) fn plain(&self, jobs: &Jobs, trial: Option<&mut Summary>) -> Option<StoredInfo> {
+        self.plain.get().map(|bytes| self.stored_info(jobs, bytes, trial))
     }
 
     /// The information for an attempt that has ended. Blocks.
-    pub(crate) fn of(&self, jobs: &Jobs, attempt: AttemptId) -> StoredInfo {
+    pub(crate) fn of(&self, jobs: &Jobs, attempt: AttemptId, trial: Option<&mut Summary>) -> StoredInfo {
         match job_files::read(&path(&jobs.context.home, attempt)) {
             // The job may be able to change this file, so invalid contents are ignored.
             Ok(own) if own.len() <= INLINE_MAX && serde_json::from_slice::<RuntimeInfo>(&own).is_ok() => {
-                self.stored_info(jobs, &own)
+                self.stored_info(jobs, &own, trial)
             }
-            _ => self.stored_info(jobs, self.plain.get_or_init(|| encode(this_machine(jobs)))),
+            _ => self.stored_info(jobs, self.plain.get_or_init(|| encode(this_machine(jobs))), trial),
         }
     }
 
-    fn stored_info(&self, jobs: &Jobs, bytes: &[u8]) -> StoredInfo {
+    /// `trial` is the last summary of the attempt, if that is a trial. Its packages are moved to the result.
+    fn stored_info(&self, jobs: &Jobs, bytes: &[u8], trial: Option<&mut Summary>) -> StoredInfo {
+        let with_packages = trial.and_then(|summary| move_packages(&mut summary.record, bytes));
+        let bytes = with_packages.as_deref().unwrap_or(bytes);
         let content = ContentId::of(bytes);
         (content, (!self.is_logged(jobs, content)).then(|| self.mark_logged(content, bytes)))
     }
@@ -153,8 +169,6 @@ impl RuntimeInfos {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
     use fixtures::golden::{Sample, check};
 
@@ -181,6 +195,20 @@ mod tests {
         assert_eq!(serde_json::from_slice::<RuntimeInfo>(&bytes).unwrap(), with);
         check("node.RuntimeInfo", &[Sample::text("everything", &with, &String::from_utf8(bytes).unwrap())]);
         assert_eq!(serde_json::from_str::<RuntimeInfo>("{}").unwrap(), RuntimeInfo::default());
+    }
+
+    #[test]
+    fn the_packages_of_a_trial_move_to_its_runtime_information_if_they_fit() {
+        let info = encode(RuntimeInfo { cpu_threads: 8, ..RuntimeInfo::default() });
+        let mut record = r#"{"argv":["a"],"packages":["b==1"]}"#.to_owned();
+        let moved: RuntimeInfo = serde_json::from_slice(&move_packages(&mut record, &info).unwrap()).unwrap();
+        assert_eq!((moved.cpu_threads, moved.packages), (8, vec!["b==1".to_owned()]));
+        assert_eq!(record, r#"{"argv":["a"]}"#);
+        let too_long = format!(r#"{{"packages":["{}"]}}"#, "a".repeat(INLINE_MAX));
+        for text in ["", "{}", r#"{"packages":3}"#, &too_long] {
+            let mut record = text.to_owned();
+            assert_eq!((move_packages(&mut record, &info), record.as_str()), (None, text));
+        }
     }
 
     #[test]

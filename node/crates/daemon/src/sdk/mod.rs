@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use proto::GroupId;
 use rust_embed::RustEmbed;
 
 use bytecode::Compiler;
@@ -29,7 +30,7 @@ use exec::file_stats::{self, FileStat, FileStats};
 #[exclude = "*.pyc"]
 struct Package;
 
-/// Time for which a check of the package is valid for new jobs. A check takes about 0.1 ms.
+/// Time for which a check of the package is valid for new jobs. A check takes a millisecond or more.
 const CHECKED_FOR: Duration = Duration::from_millis(100);
 /// Number of Python jobs after which the package is compiled. That takes about a second, which is about as long as
 /// these jobs have spent on compiling parts of it.
@@ -49,6 +50,8 @@ pub(crate) struct Unpacked {
 struct LastCheck {
     at: Instant,
     files: FileStats,
+    /// The argument of [`Unpacked::path`] at this check.
+    group: Option<GroupId>,
 }
 
 impl Unpacked {
@@ -58,18 +61,21 @@ impl Unpacked {
     /// The I/O error.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         let place = restore(dir, &FileStats::new())?;
-        let last_check = LastCheck { at: Instant::now(), files: file_stats::look(&place)? };
+        let last_check = LastCheck { at: Instant::now(), files: file_stats::look(&place)?, group: None };
         Ok(Self { dir: dir.to_owned(), place, last_check: Mutex::new(last_check), python_jobs: AtomicU64::new(0) })
     }
 
     /// The entry for `PYTHONPATH` of a new job. Files that an earlier job has changed are restored first.
-    pub(crate) fn path(&self) -> &Path {
+    ///
+    /// `reusing` is the group of the job if its jobs reuse their processes. These share the loaded package, so one
+    /// check is enough for all of them.
+    pub(crate) fn path(&self, reusing: Option<GroupId>) -> &Path {
         let mut last = self.lock();
-        if last.at.elapsed() >= CHECKED_FOR {
+        if last.at.elapsed() >= CHECKED_FOR && (reusing.is_none() || reusing != last.group) {
             if let Err(error) = self.check(&mut last.files) {
                 tracing::warn!(%error, "cannot check the Python package foundations; jobs may import changed files");
             }
-            last.at = Instant::now();
+            (last.at, last.group) = (Instant::now(), reusing);
         }
         &self.place
     }
@@ -243,15 +249,15 @@ mod tests {
     fn changes_by_a_job_do_not_affect_later_jobs() {
         let dir = tempfile::tempdir().unwrap();
         let mut package = Unpacked::open(dir.path()).unwrap();
-        let init = package.path().join("foundations/__init__.py");
+        let init = package.path(None).join("foundations/__init__.py");
         let whole = fs::read(&init).unwrap();
-        let compiled = package.path().join("foundations/__pycache__/__init__.cpython-311.pyc");
+        let compiled = package.path(None).join("foundations/__pycache__/__init__.cpython-311.pyc");
         for is_restarted in [false, true] {
             fs::set_permissions(&init, Permissions::from_mode(0o644)).unwrap();
             fs::write(&init, "changed = True").unwrap();
             fs::create_dir_all(compiled.parent().unwrap()).unwrap();
             fs::write(&compiled, "changed too").unwrap();
-            job_files::remove_tree(package.path().join("foundations_orbit")).unwrap();
+            job_files::remove_tree(package.path(None).join("foundations_orbit")).unwrap();
             if is_restarted {
                 package = Unpacked::open(dir.path()).unwrap();
             } else {
@@ -259,7 +265,7 @@ mod tests {
                 let earlier = Instant::now().checked_sub(CHECKED_FOR).unwrap();
                 package.last_check.lock().unwrap().at = earlier;
             }
-            let place = package.path();
+            let place = package.path(None);
             assert_eq!(fs::read(&init).unwrap(), whole);
             assert!(!compiled.exists() && place.join("foundations_orbit/__init__.py").exists());
         }

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use proto::AttemptId;
 use proto::job::Usage;
-use rustix::process::Signal;
+use rustix::process::{Signal, kill_process};
 
 use super::{Attempt, AttemptTable, Cgroup, Phase};
-use crate::process::{TICKS_PER_SECOND, read_row, signal};
+use crate::process::{TICKS_PER_SECOND, raw_pid, read_row, signal};
 use crate::protocol::{JobOrder, Started};
 use crate::runner::log::unix_ms;
 use crate::runner::memory::{peak_bytes, resident_bytes};
@@ -75,8 +75,9 @@ impl Reuse {
         let plan = WarmPlan::of(order).ok()?;
         let at = self.idle.iter().position(|idle| idle.until.is_some() && idle.reusable.fits(&plan))?;
         let process = self.idle[at].reusable.process;
-        // Somebody may have suspended the process while it waited.
-        signal(process, Signal::CONT);
+        // Somebody may have suspended the process while it waited. It is a child that has not been reaped, so its number
+        // is still its own.
+        let _ = kill_process(raw_pid(process.pid)?, Signal::CONT);
         if self.idle[at].reusable.hand_over(&plan).is_none() {
             self.kill_idle(|idle| idle.reusable.process == process);
             return None;
