@@ -1,6 +1,7 @@
 """Sweeps with ``reuse=True`` on a real node: trials share a process, and each one is still a job of its own."""
 
 import json
+import textwrap
 
 import test_projects
 from test_sweeps import Driver
@@ -76,6 +77,8 @@ UNUSUAL = """
             os.setpgid(0, os.getpgid(os.getppid()))
         if kind == "cache":
             foundations.cache(lambda: 1)()
+        if kind == "environ":
+            os.environ = dict(os.environ)
         if kind == "leak":
             sys.leak = b"x" * (300 << 20)
         foundations.log_metrics({"pid": os.getpid(), "left": left})
@@ -87,8 +90,8 @@ UNUSUAL = """
             sys.exit(0)
         return 1
 
-    kinds = "thread child orphan descriptors file stdout logfile atexit group cache leak hang kill exit".split()
-    pinned = [{"kind": kind} for name in kinds for kind in ("", name)] + [{"kind": ""}]
+    kinds = "thread child orphan descriptors file stdout logfile atexit group cache environ leak hang kill exit"
+    pinned = [{"kind": kind} for name in kinds.split() for kind in ("", name)] + [{"kind": ""}]
     foundations.sweep(trial, first_trials=pinned, reuse=True, max_concurrent=1, timeout=10, name="odd").wait()
 """
 
@@ -124,6 +127,7 @@ class Reuse(Driver, test_projects.Nodes):
     def test_trials_have_the_same_records_as_in_new_processes(self):
         self.write("project/helper/part.py", "import itertools\ncount = itertools.count().__next__\n")
         self.write("project/helper/late.py", "")
+        self.write("project/greeter-1.0.dist-info/METADATA", "")
         for number in (0, 1):
             self.write("project/variant{}/model.py".format(number), "NUMBER = {}".format(number))
         self.drive(ORDINARY)
@@ -136,8 +140,33 @@ class Reuse(Driver, test_projects.Nodes):
         self.assertRegex("\n".join(found[20][1]), r"^trial 20 1 0 0\.\d+ \[\]\n\[(True, ){4}True\] 1$")
         self.assertEqual(found[20][5], {"objective": [(0, 20)]})
         self.assertEqual(found[22][5], {"objective": [(0, 22)], "curve": [(0, 22), (1, 23), (2, 24)]})
+        for trial in (new[20], reused[20], reused[21]):
+            job = self.show(trial)
+            self.assertEqual(job["record"].keys(), {"argv", "python_implementation", "python_version"})
+            self.assertIn("greeter==1.0", job["attempts"][0]["runtime_info"]["packages"])
         self.assertEqual((found[21][6], found[7][0], found[7][2]), ("21", "failed", "ValueError: seven"))
         until(lambda: not is_running(int(reused[-1].metrics["pid"])))
+
+    def test_the_module_of_the_function_is_executed_for_each_trial_in_its_directory(self):
+        model = """
+            import os
+            calls = []
+
+            def trial(x):
+                calls.append(x)
+                assert calls == [x] and os.getcwd() == os.path.dirname(__file__)
+                assert __file__ == __spec__.origin == trial.__code__.co_filename
+                if x == 5:
+                    with open(__file__, "a") as file:
+                        file.write("raise ValueError('changed by an earlier trial')")
+                return {"objective": x, "pid": os.getpid()}
+            """
+        self.write("project/model.py", textwrap.dedent(model))
+        options = "search='grid', reuse=True, name='module'"
+        self.drive("import model\nfoundations.sweep(model.trial, {'x': range(12)}, " + options + ").wait()")
+        trials = foundations.get_sweep("module").trials()
+        self.assertEqual([trial.value for trial in trials], list(range(12)))
+        self.assertLess(len({trial.metrics["pid"] for trial in trials}), 6)
 
     def test_a_process_ends_with_a_trial_that_leaves_something_behind(self):
         self.drive(UNUSUAL)

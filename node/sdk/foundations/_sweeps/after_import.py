@@ -6,40 +6,44 @@ import sys
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Callable
+    from typing import Any, Callable, Dict
+
+# The callbacks that wait, by the name of their module.
+_callbacks: Dict[str, Callable[[Any], object]] = {}
 
 
 def after_import(name: str, callback: Callable[[Any], object]) -> None:
-    """Calls `callback` with the module `name`: now if it is imported already, else at the end of its import."""
+    """Calls `callback` with the module `name`: now if it is imported already, else at the end of its import.
+
+    It replaces an earlier callback that still waits for this module.
+    """
     module = sys.modules.get(name)
-    if module is None:
+    if module is not None:
+        callback(module)
+        return
+    _callbacks[name] = callback
+    if _FINDER not in sys.meta_path:
         # Finders that only watch imports stay in front, such as the one for warm starts.
         position = next((index for index, it in enumerate(sys.meta_path) if isinstance(it, type)), 0)
-        sys.meta_path.insert(position, _Finder(name, callback))
-    else:
-        callback(module)
+        sys.meta_path.insert(position, _FINDER)
 
 
 def cancel(name: str) -> None:
-    """Removes the callbacks that still wait for the module `name`."""
-    sys.meta_path[:] = [it for it in sys.meta_path if not (isinstance(it, _Finder) and it._name == name)]
+    """Removes the callback that still waits for the module `name`."""
+    _callbacks.pop(name, None)
 
 
 class _Finder:
     """Lets the other finders find the module, and adds the callback to its loader."""
 
-    def __init__(self, name: str, callback: Callable[[Any], object]) -> None:
-        self._name = name
-        self._callback = callback
-
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> Any:
-        if name != self._name:
+        if name not in _callbacks:
             return None
         others = [finder for finder in sys.meta_path[sys.meta_path.index(self) + 1 :] if hasattr(finder, "find_spec")]
         spec = next(filter(None, (finder.find_spec(name, path, target) for finder in others)), None)
         # A directory with the name of the package has no code, and so nothing to prepare.
         if spec is not None and spec.origin is not None and hasattr(spec.loader, "exec_module"):
-            spec.loader = _Loader(spec.loader, self._callback)
+            spec.loader = _Loader(spec.loader, _callbacks[name])
         return spec
 
 
@@ -55,3 +59,6 @@ class _Loader:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._loader, name)
+
+
+_FINDER: Any = _Finder()

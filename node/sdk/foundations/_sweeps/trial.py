@@ -14,7 +14,7 @@ from .._process.end import begin_submitted_job, finish_submitted_job
 from .._stages import driver_script
 from .._tracking.parameters import load_parameters, log_params
 from . import reports, shipping
-from .after_import import after_import, cancel
+from .after_import import after_import
 from .durations import Durations
 
 TYPE_CHECKING = False
@@ -63,22 +63,19 @@ class Target:
 
 def main() -> None:
     """Runs the trial that this process is. With ``reuse=True``, the node may then give it further trials."""
-    _run_trial()
+    _run_trial(shipping.receive())
     process = getattr(sys.modules.get("_foundations_warm.reuse"), "current", None)
     while process is not None:
         obstacle = process.clean_up(finish_submitted_job)
         if obstacle is not None:
             _console.info("The process of this trial is not reused, because {}.".format(obstacle))
             return
-        for name in ("numpy.random", "torch", "wandb"):
-            cancel(name)
         process.next_job()
         begin_submitted_job()
-        _run_trial()
+        _run_trial(process.load(shipping.receive))
 
 
-def _run_trial() -> None:
-    target: Target = shipping.receive()
+def _run_trial(target: Target) -> None:
     driver_script.use_as_main()
     plain = load_parameters(log_parameters=False)
     params = restore_objects(plain, target.objects)

@@ -146,8 +146,8 @@ def _read_file() -> Dict[str, Any]:
     import json
 
     try:
-        with open(PARAMETERS_FILE, encoding="utf-8") as file:
-            text = file.read()
+        with open(PARAMETERS_FILE, "rb", 0) as file:
+            text = file.read().decode()
     except FileNotFoundError:
         return {}
     except UnicodeDecodeError:

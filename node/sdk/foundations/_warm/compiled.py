@@ -10,11 +10,12 @@ import _imp
 import sys
 import warnings
 from importlib.machinery import SourceFileLoader
+from importlib.util import spec_from_file_location
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from types import CodeType
-    from typing import Any, Callable, Dict, Optional
+    from typing import Any, Callable, Dict, Optional, Tuple
 
 # The start of a report that contains a file. The name of its module, a zero byte and the text follow.
 REPORT = b"#"
@@ -32,6 +33,10 @@ _total = 0
 _taken: Dict[bytes, Optional[CodeType]] = {}
 # Sends a report to the server. It is set in the process of a job.
 send: Optional[Callable[[bytes], None]] = None
+# Whether a reused process has run no code of its job yet. The files and `sys.path` are then as for the job before.
+is_unused = False
+# The name, path and code of the module that the job before has imported in this state.
+_first: Optional[Tuple[str, str, CodeType]] = None
 
 
 def add(report: bytes) -> None:
@@ -52,6 +57,8 @@ def add(report: bytes) -> None:
 
 def take(name: str, path: str, source: bytes) -> Optional[CodeType]:
     """The code of the module `name`, whose file `path` contains `source`. None if the job must compile it."""
+    global is_unused
+    is_unused = False
     report = b"".join((REPORT, name.encode(errors="replace"), b"\0", source))
     if report not in _codes:
         if send is not None and len(report) <= REPORT_MAX and _total < _TOTAL_MAX:
@@ -76,8 +83,24 @@ def renew() -> None:
             _codes[report] = code
 
 
+def move(rename: Callable[[str], str]) -> None:
+    """Notes that the next job of this process has the same files under other paths."""
+    global _first
+    if _first is not None:
+        name, path, code = _first
+        # A file outside of the job's directory can change at any time.
+        _first = (name, rename(path), code) if rename(path) != path else None
+
+
 def find_spec(first: Any, name: str, path: Any, target: Any) -> Any:
     """Asks the finders after `first` for a module that is loaded next. Gives its loader the code, if that is known."""
+    global _first, is_unused
+    is_first, is_unused = is_unused, False
+    if is_first and _first is not None and _first[0] == name:
+        # Searching and reading the file again would take longer than a short trial.
+        _, origin, code = _first
+        _imp._fix_co_filename(code, origin)  # type: ignore[attr-defined]
+        return spec_from_file_location(name, origin, loader=_with_code(SourceFileLoader(name, origin), code))
     for finder in sys.meta_path[sys.meta_path.index(first) + 1 :]:
         if not hasattr(finder, "find_spec"):
             # Only Python itself knows how to use the old kind of finder.
@@ -86,21 +109,28 @@ def find_spec(first: Any, name: str, path: Any, target: Any) -> Any:
         if spec is not None:
             is_unchanged = (SourceFileLoader.get_code, SourceFileLoader.source_to_code) == _METHODS
             if type(spec.loader) is SourceFileLoader and is_unchanged:
-                _prepare(spec.loader, name)
+                found = _prepare(spec.loader, name)
+                if is_first and found is not None:
+                    _first = (name, spec.origin, found)
             return spec
     return None
 
 
-def _prepare(loader: Any, name: str) -> None:
+def _prepare(loader: Any, name: str) -> Optional[CodeType]:
     try:
         # The cache knows an import by this function.
         code = take(name, loader.path, loader.get_data(loader.path))
     except OSError:
-        return
+        return None
+    if code is not None:
+        _with_code(loader, code)
+    return code
 
+
+def _with_code(loader: Any, code: CodeType) -> Any:
     def get_code(_: str) -> Any:
         del loader.get_code
         return code
 
-    if code is not None:
-        loader.get_code = get_code
+    loader.get_code = get_code
+    return loader

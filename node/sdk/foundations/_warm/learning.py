@@ -10,6 +10,7 @@ import _socket
 import os
 import runpy
 import sys
+from _functools import partial
 from posix import fstat, listdir, stat
 
 from . import compiled
@@ -71,6 +72,9 @@ class Reporter:
         self._server_path: Set[str] = set()
         self._names: Dict[str, Set[str]] = {}
         self._has_changed_variables = False
+        self._is_learning = True
+        # Python cannot remove an audit hook, but the function of a `partial` can be replaced.
+        self._hook = partial(self._on_event)
 
     def install(self, server_path: Iterable[str]) -> None:
         """Starts to watch this process. `server_path` are the directories in which the server finds modules."""
@@ -78,17 +82,18 @@ class Reporter:
         compiled.send = self._send_bytes
         sys.meta_path.insert(0, self)  # type: ignore[arg-type]
         # Replacing `os.putenv` instead would change the keys of cached functions that use `os`.
-        sys.addaudithook(self._on_event)
+        sys.addaudithook(self._hook)
 
     def move(self, rename: Callable[[str], str]) -> None:
         """Notes that the directory of the job has another name now, with the same files."""
         self._names = {rename(directory): names for directory, names in self._names.items()}
 
-    def set_variables(self, variables: Dict[str, str]) -> None:
-        """Sets the variables of the next job. This does not count as a change by the job."""
-        has_changed = self._has_changed_variables
-        os.environ.update(variables)
-        self._has_changed_variables = has_changed
+    def stop_learning(self) -> None:
+        """Stops to report imports. The later jobs of a reused process find their packages loaded in it."""
+        if self._is_learning:
+            self._is_learning = False
+            # `slice` takes two arguments, has no effect, and runs no Python code.
+            self._hook.__setstate__((slice, (), None, None))  # type: ignore[attr-defined]
 
     def own_names(self) -> Set[str]:
         """The top-level modules in directories that the server does not search."""
@@ -108,7 +113,7 @@ class Reporter:
         # `importlib.util.find_spec` only asks whether a module exists, unless it is called for `python -m`.
         if caller is not None and caller.f_code.co_name == "_find_and_load_unlocked":
             is_own = name.partition(".")[0] in self.own_names()
-            if name not in self.seen:
+            if self._is_learning and name not in self.seen:
                 self._report_import(name, path, is_own)
             is_compiled = is_own
         else:

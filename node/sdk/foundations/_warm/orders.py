@@ -31,7 +31,7 @@ def receive_job(control: _socket.socket) -> Tuple[str, List[str], Dict[str, str]
             # A message can be meant for an earlier spare process that was killed.
             if int(pid) != os.getpid():
                 continue
-            variables = dict(text.split("=", 1) for text in rest[int(count) :])
+            variables = dict([text.split("=", 1) for text in rest[int(count) :]])
             logs, socket = files, None
             if variables.pop(_SOCKET_VARIABLE, None):
                 logs, socket = files[:-1], _socket.socket(fileno=os.dup2(files[-1], _SOCKET_DESCRIPTOR, False))

@@ -15,6 +15,7 @@ import gc
 import os
 import sys
 import warnings
+from importlib.machinery import FileFinder
 
 from . import compiled
 from .orders import receive_job
@@ -23,13 +24,16 @@ from .preload import is_installed
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     import _socket
-    from typing import Any, Callable, Dict, List, Optional, Tuple
+    from typing import Any, Callable, Dict, List, Optional, Set, Tuple
 
     from .learning import Reporter
     from .preload import Preloader
 
 # These modules remember the job that has used them first.
 _SINGLE_USE = {"mlflow": "MLflow", "wandb": "wandb"}
+
+_ENVIRON: Any = os.environ
+_ENCODING = sys.getfilesystemencoding(), sys.getfilesystemencodeerrors()
 
 _flush_c_streams = ctypes.CDLL(None).fflush
 
@@ -57,6 +61,8 @@ class ReusableProcess:
         self._show_job = show_job
         self._roots = _roots(directory)
         self._path = list(sys.path)
+        # The keys of `sys.path_importer_cache` that are the same for all jobs.
+        self._installed_paths: Set[str] = set()
         self._inodes = self._read_inodes()
         self._last_kept = next(reversed(sys.modules))
         # Weak references to file objects. The garbage collector does not list those of earlier jobs.
@@ -81,6 +87,7 @@ class ReusableProcess:
     def next_job(self) -> None:
         """Reports success, waits for the next job and switches to it. If there is none, the process ends."""
         self._last_kept = next(reversed(sys.modules))
+        self._reporter.stop_learning()
         compiled.renew()
         for timer in (_signal.ITIMER_REAL, _signal.ITIMER_VIRTUAL, _signal.ITIMER_PROF):
             _signal.setitimer(timer, 0)
@@ -101,14 +108,31 @@ class ReusableProcess:
         _reset_peak_memory()
         os.chdir(directory)
         self._move_paths(directory)
-        for name in self._variables.keys() - variables.keys():
-            os.environ.pop(name, None)
-        self._reporter.set_variables(dict(variables.items() - self._variables.items()))
-        self._variables, self._inodes = variables, self._read_inodes()
+        self._set_variables(variables)
+        log = os.fstat(1).st_ino
+        self._inodes = [log, log, *self._inodes[2:]]
         self._show_job(command, variables)
         # This makes Python forget which warnings it has shown.
         with warnings.catch_warnings():
             pass
+
+    def load(self, receive: Callable[[], Any]) -> Any:
+        """Calls `receive`, which imports the module of the job's function. No code of the job must have run yet."""
+        compiled.is_unused = True
+        try:
+            return receive()
+        finally:
+            compiled.is_unused = False
+
+    def _set_variables(self, variables: Dict[str, str]) -> None:
+        for name in self._variables.keys() - variables.keys():
+            os.environ.pop(name, None)
+        for name, text in variables.items() - self._variables.items():
+            # An assignment to `os.environ` does the same, but takes three times as long.
+            key, value = name.encode(*_ENCODING), text.encode(*_ENCODING)
+            os.putenv(key, value)
+            _ENVIRON._data[key] = value
+        self._variables = variables
 
     def _running_obstacle(self) -> Optional[str]:
         if os.getpid() != self._pid:
@@ -125,6 +149,8 @@ class ReusableProcess:
             return "the project contains its own copy of foundations"
         if any(_path_of(sys.modules[name]).endswith(".so") for name in self._own_modules()):
             return "a compiled module of the project cannot be imported twice"
+        if os.environ is not _ENVIRON:
+            return "the trial has replaced os.environ"
         if _has_own_exit_function():
             return "the trial has registered a function with atexit"
         if getattr(sys.modules.get("foundations._cache.cached"), "was_used", False):
@@ -140,10 +166,11 @@ class ReusableProcess:
     def _file_obstacle(self) -> Optional[str]:
         """Forbids reuse if a file in a job's directory is still open, because another job may get that file."""
         # This directory contains the directories and checkpoints of all attempts.
-        jobs = os.path.dirname(os.path.dirname(self._roots[1])) + os.sep
-        for descriptor in os.listdir("/proc/self/fd"):
+        jobs = self._roots[1].rsplit(os.sep, 2)[0] + os.sep
+        # `_stream_obstacle` has checked the outputs and the socket.
+        for descriptor in set(os.listdir("/proc/self/fd")) - {"0", "1", "2", str(self._socket.fileno())}:
             try:
-                path = os.readlink("/proc/self/fd/" + descriptor) if int(descriptor) > 2 else ""
+                path = os.readlink("/proc/self/fd/" + descriptor)
             except FileNotFoundError:
                 # This was the descriptor of the directory itself.
                 continue
@@ -185,22 +212,34 @@ class ReusableProcess:
 
     def _move_paths(self, directory: str) -> None:
         """Points `sys.path` at the new job's directory. Added entries stay only if they belong to packages."""
-        for path in [path for path in sys.path_importer_cache if not is_installed(path + os.sep)]:
-            del sys.path_importer_cache[path]
-        roots = _roots(directory)
-        moves, self._roots = list(zip(self._roots, roots)), roots
+        old_roots, roots = self._roots, _roots(directory)
+        self._roots = roots
 
         def rename(path: str) -> str:
-            return next((new + path[len(old) :] for old, new in moves if path.startswith(old)), path)
+            if not path.startswith(old_roots):
+                return path
+            at = 0 if path.startswith(old_roots[0]) else 1
+            return roots[at] + path[len(old_roots[at]) :]
 
+        finders = sys.path_importer_cache
+        for path in finders.keys() - self._installed_paths:
+            if is_installed(path + os.sep):
+                self._installed_paths.add(path)
+                continue
+            finder, moved = finders.pop(path), rename(path)
+            if type(finder) is FileFinder and moved != path:
+                # This skips the other path hooks. The directory is listed again, because a job may have added files.
+                finder.path, finders[moved] = moved, finder
+                finder.invalidate_caches()
         added = [path for path in sys.path if path not in self._path and is_installed(str(path) + os.sep)]
         sys.path[:] = self._path = [*map(rename, self._path), *added]
         self._reporter.move(rename)
+        compiled.move(rename)
 
 
 def _roots(directory: str) -> Tuple[str, str]:
     """The parent of `directory`, as given and with links resolved. `directory` must be the current directory."""
-    return os.path.dirname(directory) + os.sep, os.path.dirname(os.getcwd()) + os.sep
+    return directory.rpartition(os.sep)[0] + os.sep, os.getcwd().rpartition(os.sep)[0] + os.sep
 
 
 def _path_of(module: Any) -> str:
@@ -236,7 +275,7 @@ def _has_children() -> bool:
 
 def _reset_peak_memory() -> None:
     try:
-        with open("/proc/self/clear_refs", "wb", 0) as file:
+        with _io.FileIO("/proc/self/clear_refs", "w") as file:
             file.write(b"5")
     except OSError:
         # Some containers do not have this file. The job then reports the peak of earlier ones.

@@ -10,6 +10,7 @@ import ctypes
 import os
 import sys
 import time
+from importlib import import_module
 
 from . import reuse
 from .orders import receive_job
@@ -203,6 +204,5 @@ def _reset_modules() -> None:
     if "foundations._cache.storage.writer" in modules:
         modules["foundations._cache.storage.writer"]._pid = os.getpid()  # type: ignore[attr-defined]
     if "foundations" in modules and os.environ.get("FNODE_TRACK"):
-        from importlib import import_module
-
-        import_module("foundations._process.end").record_submitted_job()
+        name = "foundations._process.end"
+        (modules.get(name) or import_module(name)).record_submitted_job()
