@@ -34,7 +34,7 @@ pub struct RuntimeInfo {
     /// ID of the Python environment that was built for the attempt.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub environment: String,
-    /// Packages of that environment, each as `name==version`.
+    /// Packages of that environment, each as `name==version`. For a trial, all that its Python has found.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub packages: Vec<String>,
     /// Number of packages that are missing in the list because it would be too long.

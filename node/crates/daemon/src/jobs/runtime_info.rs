@@ -53,8 +53,9 @@ fn encode(mut info: RuntimeInfo) -> Vec<u8> {
 /// have the same list, which would be most of their data in the log. `None` if there is no list, or if it does not fit.
 fn move_packages(record: &mut String, info: &[u8]) -> Option<Vec<u8>> {
     let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(record).ok()?;
-    let packages = serde_json::from_str(fields.remove("packages")?.get()).ok()?;
-    let info = RuntimeInfo { packages, packages_left_out: 0, ..serde_json::from_slice(info).ok()? };
+    let packages: Vec<String> = serde_json::from_str(fields.remove("packages")?.get()).ok()?;
+    let python = serde_json::from_str(fields.get("python_version").filter(|_| !packages.is_empty())?.get()).ok()?;
+    let info = RuntimeInfo { python, packages, packages_left_out: 0, ..serde_json::from_slice(info).ok()? };
     let bytes = serde_json::to_vec(&info).ok().filter(|bytes| bytes.len() <= INLINE_MAX)?;
     *record = serde_json::to_string(&fields).ok()?;
     Some(bytes)
@@ -200,12 +201,12 @@ mod tests {
     #[test]
     fn the_packages_of_a_trial_move_to_its_runtime_information_if_they_fit() {
         let info = encode(RuntimeInfo { cpu_threads: 8, ..RuntimeInfo::default() });
-        let mut record = r#"{"argv":["a"],"packages":["b==1"]}"#.to_owned();
+        let mut record = r#"{"packages":["b==1"],"python_version":"3.9.1"}"#.to_owned();
         let moved: RuntimeInfo = serde_json::from_slice(&move_packages(&mut record, &info).unwrap()).unwrap();
-        assert_eq!((moved.cpu_threads, moved.packages), (8, vec!["b==1".to_owned()]));
-        assert_eq!(record, r#"{"argv":["a"]}"#);
-        let too_long = format!(r#"{{"packages":["{}"]}}"#, "a".repeat(INLINE_MAX));
-        for text in ["", "{}", r#"{"packages":3}"#, &too_long] {
+        assert_eq!((moved.cpu_threads, moved.python.as_str(), moved.packages), (8, "3.9.1", vec!["b==1".to_owned()]));
+        assert_eq!(record, r#"{"python_version":"3.9.1"}"#);
+        let too_long = format!(r#"{{"packages":["{}"],"python_version":"3"}}"#, "a".repeat(INLINE_MAX));
+        for text in ["", "{}", r#"{"packages":3}"#, r#"{"packages":[],"python_version":"3"}"#, &too_long] {
             let mut record = text.to_owned();
             assert_eq!((move_packages(&mut record, &info), record.as_str()), (None, text));
         }

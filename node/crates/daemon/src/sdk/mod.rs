@@ -32,6 +32,8 @@ struct Package;
 
 /// Time for which a check of the package is valid for new jobs. A check takes a millisecond or more.
 const CHECKED_FOR: Duration = Duration::from_millis(100);
+/// The same for further jobs of a group that reuses its processes. Most of them find the package loaded.
+const CHECKED_FOR_REUSING: Duration = Duration::from_secs(1);
 /// Number of Python jobs after which the package is compiled. That takes about a second, which is about as long as
 /// these jobs have spent on compiling parts of it.
 const COMPILED_AFTER_JOBS: u64 = 5;
@@ -67,11 +69,11 @@ impl Unpacked {
 
     /// The entry for `PYTHONPATH` of a new job. Files that an earlier job has changed are restored first.
     ///
-    /// `reusing` is the group of the job if its jobs reuse their processes. These share the loaded package, so one
-    /// check is enough for all of them.
+    /// `reusing` is the group of the job if its jobs reuse their processes.
     pub(crate) fn path(&self, reusing: Option<GroupId>) -> &Path {
         let mut last = self.lock();
-        if last.at.elapsed() >= CHECKED_FOR && (reusing.is_none() || reusing != last.group) {
+        let is_same_group = reusing.is_some() && reusing == last.group;
+        if last.at.elapsed() >= if is_same_group { CHECKED_FOR_REUSING } else { CHECKED_FOR } {
             if let Err(error) = self.check(&mut last.files) {
                 tracing::warn!(%error, "cannot check the Python package foundations; jobs may import changed files");
             }
