@@ -396,13 +396,7 @@ impl Core {
                 bundles.truncate(BUNDLES_MAX);
                 self.advert.set_bundles(bundles);
             }
-            Input::Leave => {
-                for node in self.view.peers() {
-                    out.send(node, Message::Leaving);
-                }
-                let news = self.membership.leave(now.at);
-                self.on_membership(now, news, out);
-            }
+            Input::Leave => self.on_leave(now, out),
         }
     }
 

@@ -9,6 +9,15 @@ use crate::outbox::Out;
 use crate::time::Timestamp;
 
 impl Core {
+    /// Tells the other nodes that this one shuts down.
+    pub(super) fn on_leave(&mut self, now: Now, out: &mut Out) {
+        for node in self.view.peers() {
+            out.send(node, Message::Leaving);
+        }
+        let news = self.membership.leave(now.at);
+        self.on_membership(now, news, out);
+    }
+
     /// Handles the first message of a node that counts as dead. When a network partition ends, log entries can arrive
     /// before the membership protocol reports the node as alive. Without this rule, this node would take over the
     /// groups of that node, lose them to it again, and so on.
