@@ -106,7 +106,7 @@ struct Key {
 
 /// A line that the daemon sends. `id` is missing if the request had no valid ID.
 #[derive(Debug, Serialize)]
-struct SocketResponse {
+struct Response {
     id: Option<u64>,
     #[serde(flatten)]
     said: ResponseBody,
@@ -190,7 +190,7 @@ async fn program(
     let number = rand::random();
     cache.single_flight.begin(number);
     let (read, mut write) = stream.into_split();
-    let (answers, mut queue) = mpsc::channel::<SocketResponse>(ANSWERS_MAX);
+    let (answers, mut queue) = mpsc::channel::<Response>(ANSWERS_MAX);
     let writing = spawn::task(async move {
         while let Some(answer) = queue.recv().await {
             let mut line = serde_json::to_vec(&answer).unwrap_or_default();
@@ -241,7 +241,7 @@ struct Program {
     /// The job to which the program belongs. `None` if the owner started it by hand.
     job: Option<Arc<RunningJob>>,
     number: u64,
-    answers: mpsc::Sender<SocketResponse>,
+    answers: mpsc::Sender<Response>,
     asks: Arc<Semaphore>,
     stores: Arc<Semaphore>,
 }
@@ -250,13 +250,13 @@ impl Program {
     async fn respond(&self, id: u64, said: Result<ResponseBody, SocketError>) {
         match said {
             // Sending fails if the program has disconnected, which is fine.
-            Ok(said) => drop(self.answers.send(SocketResponse { id: Some(id), said }).await),
+            Ok(said) => drop(self.answers.send(Response { id: Some(id), said }).await),
             Err(refused) => self.refuse(Some(id), refused).await,
         }
     }
 
     async fn refuse(&self, id: Option<u64>, SocketError(code, message): SocketError) {
-        let _ = self.answers.send(SocketResponse { id, said: ResponseBody::Error { code, message } }).await;
+        let _ = self.answers.send(Response { id, said: ResponseBody::Error { code, message } }).await;
     }
 
     async fn take(&self, line: &[u8]) {
@@ -487,7 +487,7 @@ mod tests {
             ("Error", ResponseBody::Error { code: "wrong_line", message: "inline is not base64".to_owned() }),
         ];
         let line = |(name, said)| {
-            let answer = SocketResponse { id: Some(1), said };
+            let answer = Response { id: Some(1), said };
             Sample::text(name, &answer, &serde_json::to_string(&answer).unwrap())
         };
         check("node.ResponseBody", &said.map(line));
