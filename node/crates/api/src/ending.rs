@@ -135,10 +135,7 @@ fn text(ending: &Ending, signal: &str) -> String {
                 format!("no reachable node has the file {} of its bundle", content.short())
             }
             StartFailure::DiskFull => "the disk of the node has no room for its bundle".to_owned(),
-            StartFailure::Environment(log) => {
-                let last = log.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or("no output");
-                format!("the environment could not be built: {}", last.trim())
-            }
+            StartFailure::Environment(log) => format!("the environment could not be built: {}", last_error(log)),
             StartFailure::DataMissing(path) => format!("data path {path:?} does not exist on the node"),
             StartFailure::SecretMissing(name) => {
                 format!("secret {name:?} is not on the node; set it there with: fnode secret set {name}")
@@ -171,6 +168,15 @@ fn signal_name(number: u8) -> String {
     }
 }
 
+/// The last line of an installer's output. uv ends with the causes of its error, so the error itself is added then.
+fn last_error(log: &str) -> String {
+    let mut lines = log.lines().map(str::trim).rev().filter(|line| !line.is_empty());
+    let last = lines.next().unwrap_or("no output");
+    let cause = ["cause: ", "Caused by: ", "╰─▶ "].iter().find_map(|start| last.strip_prefix(start));
+    let error = lines.find_map(|line| line.strip_prefix("error: ").or_else(|| line.strip_prefix("× ")));
+    error.zip(cause).map_or_else(|| last.to_owned(), |(error, cause)| format!("{error}: {cause}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -189,5 +195,7 @@ mod tests {
         let log = "Collecting x\nERROR: No matching distribution found for x\n\n".to_owned();
         let info = EndingInfo::from(&Ending::NotStarted(StartFailure::Environment(log)));
         assert_eq!(info.text, "the environment could not be built: ERROR: No matching distribution found for x");
+        let of_uv = "error: Failed to read `x`\n  cause: Failed to read metadata\n  cause: invalid zip file\n";
+        assert_eq!(last_error(of_uv), "Failed to read `x`: invalid zip file");
     }
 }
