@@ -153,6 +153,8 @@ fn echo() -> io::Result<bool> {
     let socket = UdpSocket::from(socket);
     socket.join_multicast_v4(&MDNS_GROUP, &Ipv4Addr::UNSPECIFIED)?;
     socket.set_multicast_loop_v4(true)?;
+    // Only the copy for this machine is needed, so the packet does not go to the network.
+    socket.set_multicast_ttl_v4(0)?;
     let question = question(std::process::id());
     socket.send_to(&question, (MDNS_GROUP, MDNS_PORT))?;
     let deadline = Instant::now() + ECHO_LIMIT;
