@@ -135,7 +135,7 @@ fn text(ending: &Ending, signal: &str) -> String {
                 format!("no reachable node has the file {} of its bundle", content.short())
             }
             StartFailure::DiskFull => "the disk of the node has no room for its bundle".to_owned(),
-            StartFailure::Environment(log) => format!("the environment could not be built: {}", last_error(log)),
+            StartFailure::Environment(log) => format!("the environment could not be built: {}", installer_error(log)),
             StartFailure::DataMissing(path) => format!("data path {path:?} does not exist on the node"),
             StartFailure::SecretMissing(name) => {
                 format!("secret {name:?} is not on the node; set it there with: fnode secret set {name}")
@@ -168,13 +168,18 @@ fn signal_name(number: u8) -> String {
     }
 }
 
-/// The last line of an installer's output. uv ends with the causes of its error, so the error itself is added then.
-fn last_error(log: &str) -> String {
-    let mut lines = log.lines().map(str::trim).rev().filter(|line| !line.is_empty());
-    let last = lines.next().unwrap_or("no output");
-    let cause = ["cause: ", "Caused by: ", "╰─▶ "].iter().find_map(|start| last.strip_prefix(start));
-    let error = lines.find_map(|line| line.strip_prefix("error: ").or_else(|| line.strip_prefix("× ")));
-    error.zip(cause).map_or_else(|| last.to_owned(), |(error, cause)| format!("{error}: {cause}"))
+/// The last error in the output of pip or uv, in one line. If there is none, the last line.
+#[must_use]
+pub fn installer_error(log: &str) -> String {
+    let lines: Vec<&str> = log.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+    let Some(at) = lines.iter().rposition(|line| line.to_lowercase().starts_with("error:")) else {
+        return (*lines.last().unwrap_or(&"no output")).to_owned();
+    };
+    // uv lists the causes below its error. Often only they name the package.
+    match lines[at..].iter().rev().find_map(|line| line.strip_prefix("cause: ").or(line.strip_prefix("Caused by: "))) {
+        Some(cause) => format!("{}: {cause}", lines[at]),
+        None => lines[at].to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -191,11 +196,11 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_build_shows_the_last_line_of_its_log() {
+    fn a_failed_build_shows_the_last_error_in_its_log() {
         let log = "Collecting x\nERROR: No matching distribution found for x\n\n".to_owned();
         let info = EndingInfo::from(&Ending::NotStarted(StartFailure::Environment(log)));
         assert_eq!(info.text, "the environment could not be built: ERROR: No matching distribution found for x");
-        let of_uv = "error: Failed to read `x`\n  cause: Failed to read metadata\n  cause: invalid zip file\n";
-        assert_eq!(last_error(of_uv), "Failed to read `x`: invalid zip file");
+        let of_uv = "error: Failed to read `x`\n  cause: Failed to read metadata\n  cause: invalid zip file\nhint: a\n";
+        assert_eq!(installer_error(of_uv), "error: Failed to read `x`: invalid zip file");
     }
 }

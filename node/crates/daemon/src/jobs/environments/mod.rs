@@ -153,11 +153,7 @@ pub(super) async fn build(
         Ok(built) => Ok(built),
         Err(error) if rule == EnvironmentRule::Lenient => {
             let why = match &error {
-                EnvironmentError::Build { tail, .. } => {
-                    let says_error = |line: &&str| line.trim_start().to_lowercase().starts_with("error:");
-                    let line = tail.lines().rfind(says_error).or(tail.lines().last());
-                    line.unwrap_or_default().trim().to_owned()
-                }
+                EnvironmentError::Build { tail, .. } => api::ending::installer_error(tail),
                 error => error.to_string(),
             };
             // Users look into the job's log first.
