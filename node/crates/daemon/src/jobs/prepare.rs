@@ -30,7 +30,7 @@ use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::spawn;
 use blobs::UnpackError;
 use exec::environment::Environment;
-use exec::protocol::{JobOrder, LOG_MODE, Output, REUSE_VARIABLE, Rights, StartOrder};
+use exec::protocol::{JobOrder, LOG_MODE, Output, Rights, StartOrder};
 
 /// The parameters file of Foundations, which existing projects read.
 pub(crate) const PARAMS_FILE: &str = "foundations_job_parameters.json";
@@ -489,8 +489,7 @@ fn variables(jobs: &Jobs, run: &Run, user: Option<&User>, extra: BTreeMap<String
     jobs.programs.tokens.add_variables(run.attempt.job, &mut env);
     jobs.programs.tokens.add_lab_variables(run.attempt.job, &spec.project, &mut env);
     let given = env.remove("PYTHONPATH").unwrap_or_default();
-    let reusing = spec.env.contains_key(REUSE_VARIABLE).then_some(run.attempt.job.group);
-    let sdk = jobs.programs.sdk.as_ref().map(|sdk| sdk.path(reusing));
+    let sdk = jobs.programs.sdk.as_ref().map(|sdk| sdk.path());
     super::warm::add_variables(spec, sdk, &mut env);
     let path = python_path(&given, &work_dir(&jobs.context.home, run), sdk);
     if !path.is_empty() {

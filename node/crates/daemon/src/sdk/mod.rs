@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use proto::GroupId;
 use rust_embed::RustEmbed;
 
 use bytecode::Compiler;
@@ -32,8 +31,6 @@ struct Package;
 
 /// Time for which a check of the package is valid for new jobs. A check takes a millisecond or more.
 const CHECKED_FOR: Duration = Duration::from_millis(100);
-/// The same for further jobs of a group that reuses its processes. Most of them find the package loaded.
-const CHECKED_FOR_REUSING: Duration = Duration::from_secs(1);
 /// Number of Python jobs after which the package is compiled. That takes about a second, which is about as long as
 /// these jobs have spent on compiling parts of it.
 const COMPILED_AFTER_JOBS: u64 = 5;
@@ -52,8 +49,6 @@ pub(crate) struct Unpacked {
 struct LastCheck {
     at: Instant,
     files: FileStats,
-    /// The argument of [`Unpacked::path`] at this check.
-    group: Option<GroupId>,
 }
 
 impl Unpacked {
@@ -62,22 +57,19 @@ impl Unpacked {
     /// # Errors
     /// The I/O error.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
-        let place = restore(dir, &FileStats::new())?;
-        let last_check = LastCheck { at: Instant::now(), files: file_stats::look(&place)?, group: None };
+        let place = unpack(dir)?;
+        let last_check = LastCheck { at: Instant::now(), files: file_stats::look(&place)? };
         Ok(Self { dir: dir.to_owned(), place, last_check: Mutex::new(last_check), python_jobs: AtomicU64::new(0) })
     }
 
     /// The entry for `PYTHONPATH` of a new job. Files that an earlier job has changed are restored first.
-    ///
-    /// `reusing` is the group of the job if its jobs reuse their processes.
-    pub(crate) fn path(&self, reusing: Option<GroupId>) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         let mut last = self.lock();
-        let is_same_group = reusing.is_some() && reusing == last.group;
-        if last.at.elapsed() >= if is_same_group { CHECKED_FOR_REUSING } else { CHECKED_FOR } {
+        if last.at.elapsed() >= CHECKED_FOR {
             if let Err(error) = self.check(&mut last.files) {
                 tracing::warn!(%error, "cannot check the Python package foundations; jobs may import changed files");
             }
-            (last.at, last.group) = (Instant::now(), reusing);
+            last.at = Instant::now();
         }
         &self.place
     }
@@ -106,7 +98,7 @@ impl Unpacked {
             let path = self.place.join(&name);
             // A check must not find the file before its stat is known.
             let mut last = self.lock();
-            // This fails if the data directory was removed meanwhile.
+            // The directory may exist already. Other errors also make the write fail.
             let _ = path.parent().map(fs::create_dir);
             let stat = FileStat::from(&write_read_only(&path, &compiled)?.metadata()?);
             last.files.insert(name, stat);
@@ -123,12 +115,25 @@ impl Unpacked {
             return Ok(());
         }
         restore(&self.dir, files)?;
-        *files = file_stats::look(&self.place)?;
+        let before = std::mem::replace(files, file_stats::look(&self.place)?);
+        if files.len() < before.len() {
+            // Compiled modules were removed, so the package is compiled again later.
+            self.python_jobs.store(0, Ordering::Relaxed);
+        }
         Ok(())
     }
 }
 
-/// Like [`unpack`], but also removes all other files, unless they are unchanged since they were listed in `trusted`.
+/// Writes this version of the package to its directory below `dir` and removes all other files from it. Returns the
+/// entry for `PYTHONPATH`.
+///
+/// # Errors
+/// The I/O error. Files are replaced atomically, so they are never incomplete.
+pub fn unpack(dir: &Path) -> io::Result<PathBuf> {
+    restore(dir, &FileStats::new())
+}
+
+/// Like [`unpack`], but keeps the files that are unchanged since they were listed in `trusted`.
 fn restore(dir: &Path, trusted: &FileStats) -> io::Result<PathBuf> {
     let place = dir.join(&version()[..16]);
     fs::create_dir_all(&place)?;
@@ -138,32 +143,19 @@ fn restore(dir: &Path, trusted: &FileStats) -> io::Result<PathBuf> {
             fs::remove_file(place.join(path))?;
         }
     }
-    write_changed(&place).map(|()| place)
-}
-
-/// Writes this version of the package to its directory below `dir`. Returns the entry for `PYTHONPATH`.
-///
-/// # Errors
-/// The I/O error. Files are replaced atomically, so they are never incomplete.
-pub fn unpack(dir: &Path) -> io::Result<PathBuf> {
-    let place = dir.join(&version()[..16]);
-    write_changed(&place).map(|()| place)
-}
-
-fn write_changed(place: &Path) -> io::Result<()> {
     for name in Package::iter() {
         let path = place.join(name.as_ref());
         let Some(file) = Package::get(&name) else { continue };
         if fs::read(&path).is_ok_and(|bytes| bytes == *file.data) {
             continue;
         }
-        fs::create_dir_all(path.parent().unwrap_or(place))?;
+        fs::create_dir_all(path.parent().unwrap_or(&place))?;
         if path.is_dir() {
             job_files::remove_tree(&path)?;
         }
         write_read_only(&path, &file.data)?;
     }
-    Ok(())
+    Ok(place)
 }
 
 /// Replaces a file atomically.
@@ -243,7 +235,9 @@ mod tests {
         let printed = String::from_utf8(done.stdout).unwrap();
         let (changed, unchanged) = printed.trim().split_once('\n').unwrap();
         fs::set_permissions(changed, Permissions::from_mode(0o644)).unwrap();
+        package.python_jobs.store(COMPILED_AFTER_JOBS, Ordering::Relaxed);
         package.check(&mut package.lock().files).unwrap();
+        assert_eq!(package.python_jobs.load(Ordering::Relaxed), 0, "the package is compiled again");
         assert!(!Path::new(changed).exists() && Path::new(unchanged).exists());
     }
 
@@ -251,15 +245,15 @@ mod tests {
     fn changes_by_a_job_do_not_affect_later_jobs() {
         let dir = tempfile::tempdir().unwrap();
         let mut package = Unpacked::open(dir.path()).unwrap();
-        let init = package.path(None).join("foundations/__init__.py");
+        let init = package.path().join("foundations/__init__.py");
         let whole = fs::read(&init).unwrap();
-        let compiled = package.path(None).join("foundations/__pycache__/__init__.cpython-311.pyc");
+        let compiled = package.path().join("foundations/__pycache__/__init__.cpython-311.pyc");
         for is_restarted in [false, true] {
             fs::set_permissions(&init, Permissions::from_mode(0o644)).unwrap();
             fs::write(&init, "changed = True").unwrap();
             fs::create_dir_all(compiled.parent().unwrap()).unwrap();
             fs::write(&compiled, "changed too").unwrap();
-            job_files::remove_tree(package.path(None).join("foundations_orbit")).unwrap();
+            job_files::remove_tree(package.path().join("foundations_orbit")).unwrap();
             if is_restarted {
                 package = Unpacked::open(dir.path()).unwrap();
             } else {
@@ -267,7 +261,7 @@ mod tests {
                 let earlier = Instant::now().checked_sub(CHECKED_FOR).unwrap();
                 package.last_check.lock().unwrap().at = earlier;
             }
-            let place = package.path(None);
+            let place = package.path();
             assert_eq!(fs::read(&init).unwrap(), whole);
             assert!(!compiled.exists() && place.join("foundations_orbit/__init__.py").exists());
         }
