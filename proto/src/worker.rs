@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::capacity::{Capacity, Requirement, Reservation, UnmetRequirement};
+use crate::capacity::{Capacity, Reservation};
 use crate::checkpoint::for_attempt;
 use crate::core_io::{Effect, Now, Run};
 use crate::entry::Position;
@@ -18,10 +18,10 @@ use crate::holders::providers;
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::injected_bug::{self, InjectedBug};
 use crate::job::{Ending, GroupSpec, LostReason, Usage};
-use crate::message::{Accepting, HELD_MAX, Message, Offer, OfferReply};
+use crate::message::Accepting;
 use crate::outbox::Out;
 use crate::pull::Pull;
-use crate::record::{AttemptKey, CheckpointMap, Claim, JobRecord};
+use crate::record::{CheckpointMap, Claim, JobRecord};
 use crate::time::Timestamp;
 use crate::view::View;
 use crate::waiting::AcceptedAttempts;
@@ -38,6 +38,8 @@ const OVERTAKE_MAX: usize = 16;
 
 #[path = "worker_handover.rs"]
 mod handover;
+#[path = "worker_offers.rs"]
+mod offers;
 
 /// The state of the worker.
 #[derive(Debug)]
@@ -176,65 +178,6 @@ impl Worker {
         self.slots.iter().map(|(&attempt, slot)| (attempt, matches!(slot.phase, Phase::Running { .. })))
     }
 
-    pub(crate) fn on_offer(&mut self, now: Now, from: NodeId, offer: Offer, view: &View, out: &mut Out) {
-        let Offer { group, epoch, members, mut checkpoints, spec, position } = offer;
-        let mut reply = OfferReply { group, epoch, accepted: Vec::new(), refused: Vec::new(), lacks: Vec::new() };
-        let welcome = self.fence(group, Claim { epoch, coordinator: from }, view);
-        self.pull.on_reply(from, group);
-        let never = view.lacks(view.me, &spec.requirement, &Reservation::default());
-        let open = welcome
-            && self.accepting_with(view).takes(&spec.requirement)
-            && never.iter().all(UnmetRequirement::is_passing)
-            && self.has_disk_for(now, &spec)
-            && crate::owner::admits(&self.capacity, &spec.user, &spec.requirement)
-            && !self.pull.keeps_room_for_others(&spec);
-        let spec = Arc::new(spec);
-        for (member, number) in members {
-            let job = JobId { group, member };
-            let attempt = AttemptId { job, epoch, number };
-            if welcome && self.knows(attempt, view) {
-                reply.accepted.push((member, number));
-            } else if open && !view.is_stop_requested(job) && self.room(group, &spec.requirement) {
-                self.accept(attempt, &spec, position, checkpoints.remove(&member).unwrap_or_default());
-                // Reserve the GPUs now. Otherwise it is unknown which GPUs are free for the next job.
-                if spec.requirement.gpus > 0 {
-                    self.run_next(now, view, out);
-                }
-                reply.accepted.push((member, number));
-            } else {
-                reply.refused.push((member, number));
-            }
-        }
-        if !reply.refused.is_empty() {
-            self.pull.on_refused(now, from, &spec);
-            reply.lacks = view.lacks(view.me, &spec.requirement, &self.planned());
-            // Report the missing disk space even if it is not the only reason. Then the coordinator does not repeat
-            // this offer at once.
-            if !self.has_disk_for(now, &spec) && !reply.lacks.contains(&UnmetRequirement::Disk) {
-                reply.lacks.push(UnmetRequirement::Disk);
-            }
-        }
-        out.send(from, Message::OfferReply(Box::new(reply)));
-    }
-
-    fn accept(&mut self, attempt: AttemptId, spec: &Arc<GroupSpec>, position: Position, checkpoints: CheckpointMap) {
-        self.waiting.add(attempt, &spec.requirement);
-        self.share(spec, 1);
-        let slot = Slot { spec: spec.clone(), position: Some(position), checkpoints, phase: Phase::Waiting };
-        self.slots.insert(attempt, slot);
-    }
-
-    /// Whether the attempt was accepted before. If it has ended, its end is in the log or will be there soon.
-    fn knows(&self, attempt: AttemptId, view: &View) -> bool {
-        let key = AttemptKey::of(attempt, view.me);
-        let live = view.groups.get(&attempt.job.group);
-        let record = live.and_then(|live| live.jobs.get(&attempt.job.member));
-        self.slots.contains_key(&attempt)
-            || self.ending.contains(&attempt)
-            || record.is_some_and(|record| record.attempts.contains_key(&key))
-            || live.is_some_and(|live| live.ended.contains(attempt.job.member))
-    }
-
     /// Whether there is enough disk space for the files of a job.
     fn has_disk_for(&self, now: Now, spec: &GroupSpec) -> bool {
         self.disk_full_until <= now.at && self.capacity.has_disk_for(spec)
@@ -259,25 +202,6 @@ impl Worker {
         planned.cpu_milli = planned.cpu_milli.saturating_add(waiting_cpus);
         planned.memory.0 = planned.memory.0.saturating_add(self.waiting.memory_bytes);
         planned
-    }
-
-    /// Whether one more job can be accepted. Either there are enough free resources, or it may wait here for a short
-    /// time.
-    fn room(&self, group: GroupId, requirement: &Requirement) -> bool {
-        if self.is_log_behind || self.slots.len() + self.ending.len() >= HELD_MAX {
-            return false;
-        }
-        let gpus_free = requirement.gpus == 0 || self.waiting.gpu_jobs == 0;
-        (gpus_free && self.fits_beside_planned(requirement))
-            || self.waiting_of(group) < self.pull.ahead(group, requirement, &self.capacity)
-    }
-
-    fn fits_beside_planned(&self, requirement: &Requirement) -> bool {
-        let cpu = u64::from(self.used.cpu_milli) + self.waiting.cpu_milli + u64::from(requirement.cpu_milli);
-        let memory = self.used.memory.0.saturating_add(self.waiting.memory_bytes).saturating_add(requirement.memory.0);
-        cpu <= u64::from(self.capacity.cpu_milli)
-            && memory <= self.capacity.memory.0
-            && self.capacity.fits(requirement, &self.used)
     }
 
     pub(crate) fn waiting_of(&self, group: GroupId) -> u64 {

@@ -4,8 +4,10 @@ use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
+use crate::capacity::{Requirement, UnmetRequirement};
 use crate::core_io::Adopted;
 use crate::job::StartFailure;
+use crate::message::{HELD_MAX, Message, Offer, OfferReply};
 use crate::record::{Record, RecordKey, Stamp};
 use crate::size::ByteSize;
 use crate::test_support::{

@@ -1,0 +1,94 @@
+//! Which jobs of an offer a worker accepts: those that fit now, and short ones in advance.
+
+use std::sync::Arc;
+
+use super::{Phase, Slot, Worker};
+use crate::capacity::{Requirement, Reservation, UnmetRequirement};
+use crate::core_io::Now;
+use crate::entry::Position;
+use crate::id::{AttemptId, GroupId, JobId, NodeId};
+use crate::job::GroupSpec;
+use crate::message::{HELD_MAX, Message, Offer, OfferReply};
+use crate::outbox::Out;
+use crate::record::{AttemptKey, CheckpointMap, Claim};
+use crate::view::View;
+
+impl Worker {
+    pub(crate) fn on_offer(&mut self, now: Now, from: NodeId, offer: Offer, view: &View, out: &mut Out) {
+        let Offer { group, epoch, members, mut checkpoints, spec, position } = offer;
+        let mut reply = OfferReply { group, epoch, accepted: Vec::new(), refused: Vec::new(), lacks: Vec::new() };
+        let welcome = self.fence(group, Claim { epoch, coordinator: from }, view);
+        self.pull.on_reply(from, group);
+        let never = view.lacks(view.me, &spec.requirement, &Reservation::default());
+        let open = welcome
+            && self.accepting_with(view).takes(&spec.requirement)
+            && never.iter().all(UnmetRequirement::is_passing)
+            && self.has_disk_for(now, &spec)
+            && crate::owner::admits(&self.capacity, &spec.user, &spec.requirement)
+            && !self.pull.keeps_room_for_others(&spec);
+        let spec = Arc::new(spec);
+        for (member, number) in members {
+            let job = JobId { group, member };
+            let attempt = AttemptId { job, epoch, number };
+            if welcome && self.knows(attempt, view) {
+                reply.accepted.push((member, number));
+            } else if open && !view.is_stop_requested(job) && self.room(group, &spec.requirement) {
+                self.accept(attempt, &spec, position, checkpoints.remove(&member).unwrap_or_default());
+                // Reserve the GPUs now. Otherwise it is unknown which GPUs are free for the next job.
+                if spec.requirement.gpus > 0 {
+                    self.run_next(now, view, out);
+                }
+                reply.accepted.push((member, number));
+            } else {
+                reply.refused.push((member, number));
+            }
+        }
+        if !reply.refused.is_empty() {
+            self.pull.on_refused(now, from, &spec);
+            reply.lacks = view.lacks(view.me, &spec.requirement, &self.planned());
+            // Report the missing disk space even if it is not the only reason. Then the coordinator does not repeat
+            // this offer at once.
+            if !self.has_disk_for(now, &spec) && !reply.lacks.contains(&UnmetRequirement::Disk) {
+                reply.lacks.push(UnmetRequirement::Disk);
+            }
+        }
+        out.send(from, Message::OfferReply(Box::new(reply)));
+    }
+
+    fn accept(&mut self, attempt: AttemptId, spec: &Arc<GroupSpec>, position: Position, checkpoints: CheckpointMap) {
+        self.waiting.add(attempt, &spec.requirement);
+        self.share(spec, 1);
+        let slot = Slot { spec: spec.clone(), position: Some(position), checkpoints, phase: Phase::Waiting };
+        self.slots.insert(attempt, slot);
+    }
+
+    /// Whether the attempt was accepted before. If it has ended, its end is in the log or will be there soon.
+    fn knows(&self, attempt: AttemptId, view: &View) -> bool {
+        let key = AttemptKey::of(attempt, view.me);
+        let live = view.groups.get(&attempt.job.group);
+        let record = live.and_then(|live| live.jobs.get(&attempt.job.member));
+        self.slots.contains_key(&attempt)
+            || self.ending.contains(&attempt)
+            || record.is_some_and(|record| record.attempts.contains_key(&key))
+            || live.is_some_and(|live| live.ended.contains(attempt.job.member))
+    }
+
+    /// Whether one more job can be accepted. Either there are enough free resources, or it may wait here for a short
+    /// time.
+    fn room(&self, group: GroupId, requirement: &Requirement) -> bool {
+        if self.is_log_behind || self.slots.len() + self.ending.len() >= HELD_MAX {
+            return false;
+        }
+        let gpus_free = requirement.gpus == 0 || self.waiting.gpu_jobs == 0;
+        (gpus_free && self.fits_beside_planned(requirement))
+            || self.waiting_of(group) < self.pull.ahead(group, requirement, &self.capacity)
+    }
+
+    fn fits_beside_planned(&self, requirement: &Requirement) -> bool {
+        let cpu = u64::from(self.used.cpu_milli) + self.waiting.cpu_milli + u64::from(requirement.cpu_milli);
+        let memory = self.used.memory.0.saturating_add(self.waiting.memory_bytes).saturating_add(requirement.memory.0);
+        cpu <= u64::from(self.capacity.cpu_milli)
+            && memory <= self.capacity.memory.0
+            && self.capacity.fits(requirement, &self.used)
+    }
+}
