@@ -95,6 +95,27 @@ fn a_desktop_whose_owner_is_present_asks_only_for_the_jobs_of_that_owner() {
 }
 
 #[test]
+fn a_worker_accepts_exactly_as_many_short_jobs_as_it_has_asked_for() {
+    let view = view(&[TWO]);
+    for free in 0..=4 {
+        let mut worker = open(&view);
+        for number in free..4 {
+            occupy(&mut worker, &view, at(0), 10 + number, 1_000);
+        }
+        worker.pull_mut().record_duration(group(1), &spec(1_000), Duration::from_millis(100));
+        worker.pull_mut().on_demands(at(0), TWO, vec![demand(1, 100, 1_000)]);
+        let count = u32::from(free) + 8;
+        assert_eq!(asks(&mut worker, at(0), &view), requests(TWO, 1, count));
+        let members = (0..=count).map(|index| (Member::Index(index), 1)).collect();
+        let (spec, position, checkpoints) = (spec(1_000), position(TWO), BTreeMap::new());
+        let offer = Offer { group: group(1), epoch: 1, members, spec, position, checkpoints };
+        let answered = did(|out| worker.on_offer(at(0), TWO, offer, &view, out));
+        let [(_, Message::OfferReply(reply))] = answered.sends.as_slice() else { panic!("{answered:?}") };
+        assert_eq!(reply.refused, [(Member::Index(count), 1)], "with {free} free CPUs");
+    }
+}
+
+#[test]
 fn a_paused_or_drained_worker_asks_for_nothing() {
     let mut view = view(&[TWO]);
     let mut worker = open(&view);

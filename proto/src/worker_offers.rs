@@ -27,16 +27,21 @@ impl Worker {
             && crate::owner::admits(&self.capacity, &spec.user, &spec.requirement)
             && !self.pull.keeps_room_for_others(&spec);
         let spec = Arc::new(spec);
+        // The jobs of this offer that fit now. They are in the queue only until the end of this step.
+        let mut starting = 0;
         for (member, number) in members {
             let job = JobId { group, member };
             let attempt = AttemptId { job, epoch, number };
             if welcome && self.knows(attempt, view) {
                 reply.accepted.push((member, number));
-            } else if open && !view.is_stop_requested(job) && self.room(group, &spec.requirement) {
+            } else if open && !view.is_stop_requested(job) && self.room(group, &spec.requirement, starting) {
+                let fits = self.fits_beside_planned(&spec.requirement);
                 self.accept(attempt, &spec, position, checkpoints.remove(&member).unwrap_or_default());
                 // Reserve the GPUs now. Otherwise it is unknown which GPUs are free for the next job.
                 if spec.requirement.gpus > 0 {
                     self.run_next(now, view, out);
+                } else if fits {
+                    starting += 1;
                 }
                 reply.accepted.push((member, number));
             } else {
@@ -74,14 +79,14 @@ impl Worker {
     }
 
     /// Whether one more job can be accepted. Either there are enough free resources, or it may wait here for a short
-    /// time.
-    fn room(&self, group: GroupId, requirement: &Requirement) -> bool {
+    /// time. `starting` is the number of its group's queued jobs that will not have to wait.
+    fn room(&self, group: GroupId, requirement: &Requirement, starting: u64) -> bool {
         if self.is_log_behind || self.slots.len() + self.ending.len() >= HELD_MAX {
             return false;
         }
         let gpus_free = requirement.gpus == 0 || self.waiting.gpu_jobs == 0;
         (gpus_free && self.fits_beside_planned(requirement))
-            || self.waiting_of(group) < self.pull.ahead(group, requirement, &self.capacity)
+            || self.waiting_of(group) < starting + self.pull.ahead(group, requirement, &self.capacity)
     }
 
     fn fits_beside_planned(&self, requirement: &Requirement) -> bool {
