@@ -213,6 +213,7 @@ impl LoopActor {
             }
             self.attempts.flush();
         }
+        self.attempts.watch_due();
         self.attempts.forget_recorded(|attempt| !self.core.is_recording(attempt));
         self.replication.set_copies_pending(self.core.copies_pending());
         self.replication.on_entries_written(&self.core.take_new_durable());

@@ -49,14 +49,15 @@ pub fn last_exit(track: &Path) -> io::Result<Option<i32>> {
 /// need files, or if the file cannot be read.
 #[must_use]
 pub fn summarize(track: &Path) -> Option<(Summary, Vec<TagChange>)> {
-    let mut bytes = Vec::new();
+    // An empty buffer would grow in many small reads.
+    let mut bytes = Vec::with_capacity(4 << 10);
     job_files::open(track, OFlags::RDONLY, 0).ok()?.take(SMALL_MAX + 1).read_to_end(&mut bytes).ok()?;
     if bytes.len() as u64 > SMALL_MAX {
         return None;
     }
     // The last line may have no end.
     bytes.push(b'\n');
-    let mut reader = TrackReader { series: Some(Series::in_memory().ok()?), ..TrackReader::new(track, Path::new("")) };
+    let mut reader = TrackReader { stores_points: false, ..TrackReader::new(track, Path::new("")) };
     reader.feed(&bytes).ok()?;
     let summary = reader.summary.bounded();
     (!reader.artifacts_changed && Series::is_complete_in(&summary)).then_some((summary, reader.tags))
@@ -68,6 +69,8 @@ pub struct TrackReader {
     track: PathBuf,
     series_path: PathBuf,
     series: Option<Series>,
+    /// False if only the summary is needed.
+    stores_points: bool,
     offset: u64,
     /// The start of a line whose end has not arrived yet.
     rest: Vec<u8>,
@@ -101,6 +104,7 @@ impl TrackReader {
             track: track.to_owned(),
             series_path: series.to_owned(),
             series: None,
+            stores_points: true,
             offset: 0,
             rest: Vec::new(),
             is_skipping: false,
@@ -246,11 +250,12 @@ impl TrackReader {
     fn on_metric(&mut self, key: String, value: Scalar, step: Option<i64>, at_unix_ms: u64) -> io::Result<()> {
         let known = self.summary.metrics.get_mut(&key);
         let step = step.unwrap_or_else(|| known.as_ref().map_or(0, |known| known.step.saturating_add(1)));
-        let series = match &mut self.series {
-            Some(series) => series,
-            None => self.series.insert(Series::create(&self.series_path)?),
-        };
-        if !series.push(&key, step, at_unix_ms, &value)? {
+        if self.stores_points && self.series.is_none() {
+            self.series = Some(Series::create(&self.series_path)?);
+        }
+        if let Some(series) = &mut self.series
+            && !series.push(&key, step, at_unix_ms, &value)?
+        {
             self.summary.left_out = self.summary.left_out.saturating_add(1);
             return Ok(());
         }

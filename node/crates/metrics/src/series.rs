@@ -159,7 +159,7 @@ impl Series {
         Ok(Self { file, end: 0, index: BTreeMap::new(), waiting: 0 })
     }
 
-    pub(crate) fn in_memory() -> io::Result<Self> {
+    fn in_memory() -> io::Result<Self> {
         Ok(Self {
             file: memfd_create("series", MemfdFlags::CLOEXEC)?.into(),
             end: 0,

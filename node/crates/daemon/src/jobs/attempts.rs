@@ -1,7 +1,7 @@
 //! Runs the attempts of this node: prepares them, hands them to the runner, and collects their files when they end. The
 //! core decides what to run and what an end means; this file only does the work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use proto::core_io::{Adopted, Run};
 use proto::event::AttemptFinished;
 use proto::job::{BundleRef, Ending, LostReason, StartFailure, Usage};
 use proto::verdict::is_node_specific;
-use proto::{AttemptId, Input};
+use proto::{AttemptId, Input, Member};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
@@ -31,6 +31,9 @@ use metrics::last_exit;
 
 /// Time between SIGTERM and SIGKILL when a job is stopped.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(10);
+/// The jobs of an array get their watch task only after this time, because many of them end earlier. The event loop
+/// wakes up at least twice per second, so the task starts before its first check is due.
+const WATCH_AFTER: Duration = Duration::from_millis(250);
 
 /// All attempts that the core started on this node and whose end it does not know yet.
 pub(crate) struct LocalAttempts {
@@ -40,6 +43,8 @@ pub(crate) struct LocalAttempts {
     orders: Vec<JobOrder>,
     /// Attempts that have ended, until their end is durable in the log.
     ended: Vec<(AttemptId, Remains)>,
+    /// Attempts that wait for [`WATCH_AFTER`], with the time of their start, oldest first.
+    unwatched: VecDeque<(Instant, AttemptId)>,
     spare_dirs: SpareDirs,
     /// Whether the node shuts down with its jobs. Then no further attempt starts.
     is_interrupted: bool,
@@ -123,6 +128,7 @@ impl LocalAttempts {
             table: BTreeMap::new(),
             orders: Vec::new(),
             ended: Default::default(),
+            unwatched: VecDeque::new(),
             spare_dirs: SpareDirs::default(),
             is_interrupted: false,
             done,
@@ -295,7 +301,10 @@ impl LocalAttempts {
             match report {
                 Event::Started(started) => {
                     self.measure(&started, true);
-                    self.watch(started.attempt);
+                    match started.attempt.job.member {
+                        Member::Only => self.watch(started.attempt, Instant::now()),
+                        Member::Index(_) => self.unwatched.push_back((Instant::now(), started.attempt)),
+                    }
                     let Started { attempt, started_unix_ms, .. } = started;
                     reports.push(TaskReport::Input(Input::Started { attempt, started_unix_ms }));
                 }
@@ -320,11 +329,18 @@ impl LocalAttempts {
         self.jobs.tracks.measure(started.attempt, meter);
     }
 
-    /// Starts to watch the log and the checkpoints of an attempt whose process runs.
-    fn watch(&mut self, attempt: AttemptId) {
+    /// Starts to watch the jobs of arrays that have run for some time. Called in each turn of the event loop.
+    pub(crate) fn watch_due(&mut self) {
+        while let Some((began, attempt)) = self.unwatched.pop_front_if(|(began, _)| began.elapsed() >= WATCH_AFTER) {
+            self.watch(attempt, began);
+        }
+    }
+
+    /// Starts to watch the log and the checkpoints of an attempt, if its process still runs.
+    fn watch(&mut self, attempt: AttemptId, began: Instant) {
         let Some(live) = self.table.get_mut(&attempt) else { return };
-        if live.watch.is_none() && !prepare::is_bare(&live.run.spec) {
-            let task = watch::watch(self.jobs.clone(), live.run.clone(), self.done.clone());
+        if live.watch.is_none() && matches!(live.stage, AttemptStage::Ordered) && !prepare::is_bare(&live.run.spec) {
+            let task = watch::watch(self.jobs.clone(), live.run.clone(), began, self.done.clone());
             live.watch = Some(spawn::task(task).abort_handle());
         }
     }
@@ -411,7 +427,7 @@ impl LocalAttempts {
             if let Some(started) = runs {
                 self.measure(&started, false);
             }
-            self.watch(attempt);
+            self.watch(attempt, Instant::now());
             if let Some(ended) = ended {
                 self.on_ended(ended, reports);
             }

@@ -79,7 +79,9 @@ pub(crate) fn collect_log_alone(jobs: &Jobs, run: &Run, ended: &Ended) -> Option
     } else {
         jobs.tracks.end(run.attempt);
     }
-    if let Some((log, inline)) = log(jobs, run) {
+    if log_len > 0
+        && let Some((log, inline)) = log(jobs, run)
+    {
         collected.finished.log = Some(log);
         collected.inline = inline;
     }

@@ -1,8 +1,8 @@
 //! Jobs on this node, from the order of the core to the record of their end. Start reading at `attempts.rs`.
 //!
-//! `prepare.rs` makes the directory, the environment and the variables of a job. `watch.rs`, `tracking.rs` and
-//! `usage.rs` observe it while it runs. `collect.rs` stores its files when it has ended. `logs.rs` and `reported.rs`
-//! read logs, metrics and artifacts of all jobs, also from other nodes.
+//! `prepare.rs` makes the directory and the environment of a job, and `variables.rs` its variables. `watch.rs`,
+//! `tracking.rs` and `usage.rs` observe it while it runs. `collect.rs` stores its files when it has ended. `logs.rs`
+//! and `reported.rs` read logs, metrics and artifacts of all jobs, also from other nodes.
 //! `receive.rs`, `drafts.rs` and `client_runs.rs` store what MLflow clients send.
 
 pub(crate) mod accounts;
@@ -34,6 +34,7 @@ pub(crate) mod trials;
 pub mod tunnel;
 pub mod unfinished;
 pub(crate) mod usage;
+mod variables;
 mod warm;
 pub(crate) mod watch;
 pub(crate) mod workspaces;

@@ -1,5 +1,5 @@
-//! Prepares an attempt and makes the order for the runner: data, secrets, bundle, parameters, Python environment and
-//! environment variables. The user documentation describes which files and variables a job finds.
+//! Prepares an attempt and makes the order for the runner: data, secrets, bundle, parameters and Python environment.
+//! The user documentation describes which files a job finds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write as _;
@@ -26,6 +26,7 @@ use crate::jobs::directories::AttemptDir;
 use crate::jobs::runtime_info;
 use crate::jobs::tracking;
 use crate::jobs::trials;
+use crate::jobs::variables::{PATH_DEFAULT, variables};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::spawn;
 use blobs::UnpackError;
@@ -34,31 +35,8 @@ use exec::protocol::{JobOrder, LOG_MODE, Output, Rights, StartOrder};
 
 /// The parameters file of Foundations, which existing projects read.
 pub(crate) const PARAMS_FILE: &str = "foundations_job_parameters.json";
-/// Environment variables of the daemon that jobs inherit. All others are removed.
-const PASSED_ON: [&str; 18] = [
-    "PATH",
-    "HOME",
-    "USER",
-    "LOGNAME",
-    "SHELL",
-    "LANG",
-    "LC_ALL",
-    "TZ",
-    "http_proxy",
-    "https_proxy",
-    "no_proxy",
-    "HTTP_PROXY",
-    "HTTPS_PROXY",
-    "NO_PROXY",
-    "SSL_CERT_FILE",
-    "SSL_CERT_DIR",
-    "LD_LIBRARY_PATH",
-    "CUDA_HOME",
-];
 /// Name of the file that contains the [`Note`], in the attempt's directory.
 const NOTE_FILE: &str = "note";
-/// `PATH` of jobs if the daemon has none.
-const PATH_DEFAULT: &str = "/usr/local/bin:/usr/bin:/bin";
 
 /// Describes an attempt for the next daemon, which must know what runs. A file without sync is enough: it can be lost
 /// only if the machine crashes, and then the attempt is lost, too.
@@ -398,7 +376,8 @@ fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> JobOrder {
     let bare = is_bare(spec);
     let output = if spec.capture { Output::File(dir.join("log")) } else { Output::Null };
     let user = jobs.accounts.of(&spec.user);
-    let env = variables(jobs, run, user.as_ref(), extra);
+    let cwd = work_dir(&jobs.context.home, run);
+    let env = variables(jobs, run, user.as_ref(), &cwd, extra);
     if let Some(sdk) = &jobs.programs.sdk {
         sdk.note_job(&spec.command);
     }
@@ -407,7 +386,7 @@ fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> JobOrder {
     let start = StartOrder {
         attempt: run.attempt,
         command: command(jobs, spec, &env),
-        cwd: work_dir(&jobs.context.home, run),
+        cwd,
         env,
         stdout: output.clone(),
         stderr: output,
@@ -441,70 +420,6 @@ fn command(jobs: &Jobs, spec: &GroupSpec, env: &BTreeMap<String, String>) -> Vec
 
 fn is_on_path(program: &str, env: &BTreeMap<String, String>) -> bool {
     env.get("PATH").is_some_and(|path| std::env::split_paths(path).any(|dir| dir.join(program).exists()))
-}
-
-/// All environment variables of the job. Later values replace earlier ones.
-fn variables(jobs: &Jobs, run: &Run, user: Option<&User>, extra: BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let spec = &run.spec;
-    let dir = attempt_dir(&jobs.context.home, run.attempt);
-    let mut env: BTreeMap<String, String> =
-        PASSED_ON.iter().filter_map(|&name| Some((name.to_owned(), std::env::var(name).ok()?))).collect();
-    env.entry("PATH".to_owned()).or_insert_with(|| PATH_DEFAULT.to_owned());
-    let mut set = |name: &str, value: String| env.insert(name.to_owned(), value);
-    let tmp = if is_bare(spec) { dir.clone() } else { dir.join("tmp") };
-    if let Some(user) = user {
-        set("HOME", user.home.as_ref().unwrap_or(&tmp).display().to_string());
-        set("USER", user.name.clone());
-        set("LOGNAME", user.name.clone());
-    }
-    set("TMPDIR", tmp.display().to_string());
-    set("PYTHONUNBUFFERED", "1".to_owned());
-    set("FNODE_HOME", jobs.context.home.dir().display().to_string());
-    set("FNODE_JOB_ID", run.attempt.job.to_string());
-    set("FNODE_GROUP_ID", run.attempt.job.group.to_string());
-    set("FNODE_ATTEMPT", run.attempt.number.to_string());
-    set("FNODE_EPOCH", run.attempt.epoch.to_string());
-    set("FNODE_PROJECT", spec.project.clone());
-    set("FNODE_USER", spec.user.clone());
-    set("FNODE_BIN", jobs.programs.exe.display().to_string());
-    set("FOUNDATIONS_JOB_ID", run.attempt.job.to_string());
-    set("FOUNDATIONS_PROJECT_NAME", spec.project.clone());
-    set("FOUNDATIONS_USER", spec.user.clone());
-    set("FNODE_NODE", jobs.context.name.clone());
-    set("FNODE_JOB_CPUS", (spec.requirement.cpu_milli.div_ceil(1_000)).to_string());
-    if let Member::Index(index) = run.attempt.job.member {
-        set("FNODE_ARRAY_INDEX", index.to_string());
-    }
-    if !is_bare(spec) {
-        set("FNODE_CHECKPOINT_DIR", checkpoint_dir(&jobs.context.home, run).display().to_string());
-        set("FNODE_TRACK", tracking::track_path(&jobs.context.home, run.attempt).display().to_string());
-        set("FNODE_ARTIFACTS_DIR", tracking::artifacts_dir(&jobs.context.home, run.attempt).display().to_string());
-    }
-    // This is also set if the job has no GPUs: it must see only the GPUs that are reserved for it.
-    let gpus: Vec<&str> = run.reservation.gpus.iter().map(String::as_str).collect();
-    set("CUDA_VISIBLE_DEVICES", gpus.join(","));
-    set("CUDA_DEVICE_ORDER", "PCI_BUS_ID".to_owned());
-    env.extend(extra);
-    env.extend(spec.env.clone());
-    jobs.programs.tokens.add_variables(run.attempt.job, &mut env);
-    jobs.programs.tokens.add_lab_variables(run.attempt.job, &spec.project, &mut env);
-    let given = env.remove("PYTHONPATH").unwrap_or_default();
-    let sdk = jobs.programs.sdk.as_ref().map(|sdk| sdk.path());
-    super::warm::add_variables(spec, sdk, &mut env);
-    let path = python_path(&given, &work_dir(&jobs.context.home, run), sdk);
-    if !path.is_empty() {
-        env.insert("PYTHONPATH".to_owned(), path);
-    }
-    env
-}
-
-/// The job's `PYTHONPATH`. It starts with the entries that the job sets. In these, `.` is replaced by the job's
-/// directory, because programs of the job may run in other directories. The package `foundations` comes last, so that a
-/// job can bring its own copy.
-fn python_path(given: &str, work: &Path, sdk: Option<&Path>) -> String {
-    let own = given.split(':').filter(|part| !part.is_empty());
-    let own = own.map(|part| if part == "." { work.display().to_string() } else { part.to_owned() });
-    own.chain(sdk.map(|sdk| sdk.display().to_string())).collect::<Vec<_>>().join(":")
 }
 
 /// Whether the log already contains the end of this attempt.
@@ -548,15 +463,6 @@ mod tests {
     use fixtures::attack::attack;
     use fixtures::golden::{Sample, check};
     use fixtures::samples;
-
-    #[test]
-    fn a_job_s_directory_is_a_dot_on_python_s_path() {
-        let (work, sdk) = (Path::new("/jobs/1/work"), Path::new("/sdk"));
-        assert_eq!(python_path("", work, Some(sdk)), "/sdk");
-        assert_eq!(python_path("lib:.", work, Some(sdk)), "lib:/jobs/1/work:/sdk");
-        assert_eq!(python_path(".:./lib", work, None), "/jobs/1/work:./lib");
-        assert_eq!(python_path("", work, None), "");
-    }
 
     #[test]
     fn golden_note() {

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use api::runtime_info::{LeasedGpu, RuntimeInfo};
 use proto::core_io::Run;
@@ -31,6 +31,17 @@ pub(crate) struct RuntimeInfos {
     /// The encoded information for attempts without GPUs and without an environment of their own.
     plain: OnceLock<Vec<u8>>,
     logged: Mutex<BTreeSet<ContentId>>,
+    /// The trials of a sweep usually have the same packages, so these are converted only once.
+    last_moved: Mutex<Option<Arc<MovedPackages>>>,
+}
+
+/// The arguments and the results of [`move_packages`].
+struct MovedPackages {
+    record: String,
+    info: Vec<u8>,
+    shortened_record: String,
+    info_with_packages: Vec<u8>,
+    content: ContentId,
 }
 
 /// The hash for the job's record, and the bytes if they must be written into the same log entry.
@@ -49,16 +60,21 @@ fn encode(mut info: RuntimeInfo) -> Vec<u8> {
     }
 }
 
-/// Removes the packages from the `record` that Python has written, and returns `info` with them. All trials of a sweep
-/// have the same list, which would be most of their data in the log. `None` if there is no list, or if it does not fit.
-fn move_packages(record: &mut String, info: &[u8]) -> Option<Vec<u8>> {
+/// Moves the packages from the `record` that Python has written to `info`. All trials of a sweep have the same list,
+/// which would be most of their data in the log. `None` if there is no list, or if it does not fit.
+fn move_packages(record: &str, info: &[u8]) -> Option<MovedPackages> {
     let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(record).ok()?;
     let packages: Vec<String> = serde_json::from_str(fields.remove("packages")?.get()).ok()?;
     let python = serde_json::from_str(fields.get("python_version").filter(|_| !packages.is_empty())?.get()).ok()?;
-    let info = RuntimeInfo { python, packages, packages_left_out: 0, ..serde_json::from_slice(info).ok()? };
-    let bytes = serde_json::to_vec(&info).ok().filter(|bytes| bytes.len() <= INLINE_MAX)?;
-    *record = serde_json::to_string(&fields).ok()?;
-    Some(bytes)
+    let joined = RuntimeInfo { python, packages, packages_left_out: 0, ..serde_json::from_slice(info).ok()? };
+    let joined = serde_json::to_vec(&joined).ok().filter(|bytes| bytes.len() <= INLINE_MAX)?;
+    Some(MovedPackages {
+        record: record.to_owned(),
+        info: info.to_vec(),
+        shortened_record: serde_json::to_string(&fields).ok()?,
+        content: ContentId::of(&joined),
+        info_with_packages: joined,
+    })
 }
 
 /// The information about this machine. Blocks, because it may run Python to get its version.
@@ -140,10 +156,22 @@ impl RuntimeInfos {
 
     /// `trial` is the last summary of the attempt, if that is a trial. Its packages are moved to the result.
     fn stored_info(&self, jobs: &Jobs, bytes: &[u8], trial: Option<&mut Summary>) -> StoredInfo {
-        let with_packages = trial.and_then(|summary| move_packages(&mut summary.record, bytes));
-        let bytes = with_packages.as_deref().unwrap_or(bytes);
-        let content = ContentId::of(bytes);
+        let moved = trial.and_then(|summary| self.take_packages(&mut summary.record, bytes));
+        let (content, bytes) = match &moved {
+            Some(moved) => (moved.content, moved.info_with_packages.as_slice()),
+            None => (ContentId::of(bytes), bytes),
+        };
         (content, (!self.is_logged(jobs, content)).then(|| self.mark_logged(content, bytes)))
+    }
+
+    /// Removes the packages from `record`, if [`move_packages`] succeeds.
+    fn take_packages(&self, record: &mut String, info: &[u8]) -> Option<Arc<MovedPackages>> {
+        let last = || self.last_moved.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = last().clone().filter(|moved| moved.record == *record && moved.info == info);
+        let moved = known.or_else(|| move_packages(record, info).map(Arc::new))?;
+        *last() = Some(moved.clone());
+        *record = moved.shortened_record.clone();
+        Some(moved)
     }
 
     fn mark_logged(&self, content: ContentId, bytes: &[u8]) -> Vec<u8> {
@@ -200,15 +228,22 @@ mod tests {
 
     #[test]
     fn the_packages_of_a_trial_move_to_its_runtime_information_if_they_fit() {
-        let info = encode(RuntimeInfo { cpu_threads: 8, ..RuntimeInfo::default() });
-        let mut record = r#"{"packages":["b==1"],"python_version":"3.9.1"}"#.to_owned();
-        let moved: RuntimeInfo = serde_json::from_slice(&move_packages(&mut record, &info).unwrap()).unwrap();
-        assert_eq!((moved.cpu_threads, moved.python.as_str(), moved.packages), (8, "3.9.1", vec!["b==1".to_owned()]));
-        assert_eq!(record, r#"{"python_version":"3.9.1"}"#);
+        let infos = RuntimeInfos::default();
+        let info = |cpu_threads| encode(RuntimeInfo { cpu_threads, ..RuntimeInfo::default() });
+        for (threads, package) in [(8, "b==1"), (8, "b==1"), (8, "b==2"), (4, "b==2")] {
+            let mut record = format!(r#"{{"packages":["{package}"],"python_version":"3.9.1"}}"#);
+            let moved = infos.take_packages(&mut record, &info(threads)).unwrap();
+            let found: RuntimeInfo = serde_json::from_slice(&moved.info_with_packages).unwrap();
+            assert_eq!((found.cpu_threads, found.python.as_str()), (threads, "3.9.1"));
+            assert_eq!(found.packages, [package]);
+            assert_eq!(moved.content, ContentId::of(&moved.info_with_packages));
+            assert_eq!(record, r#"{"python_version":"3.9.1"}"#);
+        }
         let too_long = format!(r#"{{"packages":["{}"],"python_version":"3"}}"#, "a".repeat(INLINE_MAX));
         for text in ["", "{}", r#"{"packages":3}"#, r#"{"packages":[],"python_version":"3"}"#, &too_long] {
             let mut record = text.to_owned();
-            assert_eq!((move_packages(&mut record, &info), record.as_str()), (None, text));
+            assert!(infos.take_packages(&mut record, &info(8)).is_none());
+            assert_eq!(record, text);
         }
     }
 

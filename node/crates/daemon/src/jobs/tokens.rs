@@ -29,23 +29,17 @@ impl JobTokens {
         }
     }
 
-    /// Adds nothing if the user has chosen a tracking server.
-    pub(super) fn add_variables(&self, job: JobId, env: &mut BTreeMap<String, String>) {
-        if !env.contains_key(URI_VARIABLE) {
-            env.insert(URI_VARIABLE.to_owned(), self.uri.clone());
-            let job = job.to_string();
-            env.entry("MLFLOW_TRACKING_TOKEN".to_owned()).or_insert_with(|| format!("{job}.{}", self.sign(&job)));
-        }
-    }
-
-    /// Adds the variables that programs for ML Lab read, unless the user has set them.
-    pub(super) fn add_lab_variables(&self, job: JobId, project: &str, env: &mut BTreeMap<String, String>) {
-        let token = format!("{job}.{}", self.sign(&job.to_string()));
-        let uri = self.uri.as_str();
-        let values = [project, uri, uri, token.as_str()];
-        for (name, value) in
-            ["LAB_PROJECT", "LAB_ENDPOINT", "LAB_API_ENDPOINT", "LAB_API_TOKEN"].into_iter().zip(values)
-        {
+    /// Adds the variables that MLflow and programs for ML Lab read, unless the user has set them. MLflow gets no token
+    /// if the user has chosen a tracking server.
+    pub(super) fn add_variables(&self, job: JobId, project: &str, env: &mut BTreeMap<String, String>) {
+        let job = job.to_string();
+        let token = [&job, ".", &self.sign(&job).to_hex()].concat();
+        let (uri, token) = (self.uri.as_str(), token.as_str());
+        let mlflow =
+            (!env.contains_key(URI_VARIABLE)).then_some([(URI_VARIABLE, uri), ("MLFLOW_TRACKING_TOKEN", token)]);
+        let lab =
+            [("LAB_PROJECT", project), ("LAB_ENDPOINT", uri), ("LAB_API_ENDPOINT", uri), ("LAB_API_TOKEN", token)];
+        for (name, value) in mlflow.into_iter().flatten().chain(lab) {
             env.entry(name.to_owned()).or_insert_with(|| value.to_owned());
         }
     }

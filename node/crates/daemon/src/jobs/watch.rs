@@ -70,15 +70,16 @@ impl Pace {
     }
 }
 
-/// Records the growth of the log and stores checkpoints, until the task is aborted.
-pub(crate) async fn watch(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::UnboundedSender<AttemptUpdate>) {
-    tokio::join!(Box::pin(super::workspaces::keeper::keep(jobs.clone(), run.clone())), watch_files(jobs, run, done));
+/// Records the growth of the log and stores checkpoints, until the task is aborted. The first check is one interval
+/// after `began`.
+pub(crate) async fn watch(jobs: Arc<Jobs>, run: Arc<Run>, began: Instant, done: mpsc::UnboundedSender<AttemptUpdate>) {
+    let workspace = Box::pin(super::workspaces::keeper::keep(jobs.clone(), run.clone()));
+    tokio::join!(workspace, watch_files(jobs, run, began, done));
 }
 
-async fn watch_files(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::UnboundedSender<AttemptUpdate>) {
-    let mut looks = tokio::time::interval(LOOK_EVERY);
+async fn watch_files(jobs: Arc<Jobs>, run: Arc<Run>, began: Instant, done: mpsc::UnboundedSender<AttemptUpdate>) {
+    let mut looks = tokio::time::interval_at((began + LOOK_EVERY).into(), LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    looks.tick().await;
     let mut pace = Pace::default();
     let mut log_len = 0;
     loop {
