@@ -31,6 +31,8 @@ struct Package;
 
 /// Time for which a check of the package is valid for new jobs. A check takes a millisecond or more.
 const CHECKED_FOR: Duration = Duration::from_millis(100);
+/// A job that starts after this time begins the next check in a thread. While many jobs start, none waits for a check.
+const CHECKED_AHEAD_AFTER: Duration = Duration::from_millis(80);
 /// Number of Python jobs after which the package is compiled. That takes about a second, which is about as long as
 /// these jobs have spent on compiling parts of it.
 const COMPILED_AFTER_JOBS: u64 = 5;
@@ -49,6 +51,8 @@ pub(crate) struct Unpacked {
 struct LastCheck {
     at: Instant,
     files: FileStats,
+    /// Whether a thread has begun the next check.
+    is_followed: bool,
 }
 
 impl Unpacked {
@@ -58,20 +62,35 @@ impl Unpacked {
     /// The I/O error.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         let place = unpack(dir)?;
-        let last_check = LastCheck { at: Instant::now(), files: file_stats::look(&place)? };
+        let last_check = LastCheck { at: Instant::now(), files: file_stats::look(&place)?, is_followed: false };
         Ok(Self { dir: dir.to_owned(), place, last_check: Mutex::new(last_check), python_jobs: AtomicU64::new(0) })
     }
 
     /// The entry for `PYTHONPATH` of a new job. Files that an earlier job has changed are restored first.
-    pub(crate) fn path(&self) -> &Path {
+    pub(crate) fn path(self: &Arc<Self>) -> &Path {
         let mut last = self.lock();
-        if last.at.elapsed() >= CHECKED_FOR {
+        let age = last.at.elapsed();
+        if age >= CHECKED_FOR {
             if let Err(error) = self.check(&mut last.files) {
                 tracing::warn!(%error, "cannot check the Python package foundations; jobs may import changed files");
             }
-            last.at = Instant::now();
+            (last.at, last.is_followed) = (Instant::now(), false);
+        } else if age >= CHECKED_AHEAD_AFTER && !std::mem::replace(&mut last.is_followed, true) {
+            let package = self.clone();
+            // Without the thread, a later job does the check.
+            let _ = std::thread::Builder::new().name("sdk-check".to_owned()).spawn(move || package.check_ahead());
         }
         &self.place
+    }
+
+    /// Renews the last check if no file has changed. Otherwise that check expires, and a job restores the files. Blocks.
+    fn check_ahead(&self) {
+        let began = Instant::now();
+        let found = file_stats::look(&self.place);
+        let mut last = self.lock();
+        if found.is_ok_and(|found| found == last.files) {
+            (last.at, last.is_followed) = (last.at.max(began), false);
+        }
     }
 
     /// Counts a job that is about to start. After a few Python jobs, the package is compiled in a thread.
@@ -242,9 +261,19 @@ mod tests {
     }
 
     #[test]
+    fn a_check_ahead_renews_the_last_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let package = Unpacked::open(dir.path()).unwrap();
+        let before = Instant::now();
+        package.lock().at = before.checked_sub(CHECKED_FOR).unwrap();
+        package.check_ahead();
+        assert!(package.lock().at >= before);
+    }
+
+    #[test]
     fn changes_by_a_job_do_not_affect_later_jobs() {
         let dir = tempfile::tempdir().unwrap();
-        let mut package = Unpacked::open(dir.path()).unwrap();
+        let mut package = Arc::new(Unpacked::open(dir.path()).unwrap());
         let init = package.path().join("foundations/__init__.py");
         let whole = fs::read(&init).unwrap();
         let compiled = package.path().join("foundations/__pycache__/__init__.cpython-311.pyc");
@@ -255,11 +284,12 @@ mod tests {
             fs::write(&compiled, "changed too").unwrap();
             job_files::remove_tree(package.path().join("foundations_orbit")).unwrap();
             if is_restarted {
-                package = Unpacked::open(dir.path()).unwrap();
+                package = Arc::new(Unpacked::open(dir.path()).unwrap());
             } else {
                 // Pretend that the last job started a while ago.
                 let earlier = Instant::now().checked_sub(CHECKED_FOR).unwrap();
-                package.last_check.lock().unwrap().at = earlier;
+                package.lock().at = earlier;
+                package.check_ahead();
             }
             let place = package.path();
             assert_eq!(fs::read(&init).unwrap(), whole);
