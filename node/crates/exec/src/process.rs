@@ -17,6 +17,8 @@ use super::protocol::{MARKER, ProcessId};
 pub const TICKS_PER_SECOND: u64 = 100;
 /// Maximum number of bytes of a process's environment that are searched for the marker.
 const ENVIRON_MAX: u64 = 4 << 20;
+/// Maximum number of bytes that [`read_small`] returns.
+const SMALL_MAX: u64 = 1 << 20;
 /// Maximum number of rounds of SIGKILL for processes of a dead runner. Each round catches processes that were forked
 /// during the previous one.
 const ORPHAN_ROUNDS: u32 = 50;
@@ -30,6 +32,7 @@ pub struct ProcessRow {
     /// The process number of its parent.
     pub parent: u32,
     pub group: u32,
+    pub threads: u64,
     /// Resident memory in pages.
     pub resident_pages: u64,
     /// CPU time of the process and of the children that it waited for, in clock ticks.
@@ -111,6 +114,13 @@ pub fn read_row(pid: u32) -> io::Result<ProcessRow> {
     let mut file = fs::File::open(format!("/proc/{pid}/stat"))?;
     let len = file.read(&mut text)?;
     parse_stat(pid, &text[..len]).ok_or_else(|| io::ErrorKind::InvalidData.into())
+}
+
+/// Reads a small file of `/proc` with few system calls. Such files do not report their size.
+pub(crate) fn read_small(path: &str) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::with_capacity(4 << 10);
+    fs::File::open(path)?.take(SMALL_MAX).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 /// Returns the identity of this process.
@@ -216,6 +226,7 @@ fn parse_stat(pid: u32, text: &[u8]) -> Option<ProcessRow> {
         id: ProcessId { pid, start_time: number(22)? },
         parent: u32::try_from(number(4)?).ok()?,
         group: u32::try_from(number(5)?).ok()?,
+        threads: number(20)?,
         resident_pages: number(24)?,
         cpu_ticks: (14..=17).filter_map(number).fold(0, u64::saturating_add),
         zombie: matches!(fields.first(), Some(&("Z" | "X" | "x"))),
@@ -229,7 +240,15 @@ mod tests {
     use super::*;
 
     fn row(pid: u32, parent: u32, zombie: bool) -> ProcessRow {
-        ProcessRow { id: ProcessId { pid, start_time: 1 }, parent, group: pid, resident_pages: 0, cpu_ticks: 0, zombie }
+        ProcessRow {
+            id: ProcessId { pid, start_time: 1 },
+            parent,
+            group: pid,
+            threads: 1,
+            resident_pages: 0,
+            cpu_ticks: 0,
+            zombie,
+        }
     }
 
     fn pids(rows: &[ProcessRow]) -> Vec<u32> {
@@ -238,10 +257,11 @@ mod tests {
 
     #[test]
     fn a_name_with_spaces_and_parentheses_is_parsed_correctly() {
-        let text = b"42 (a) R (b c) S 7 42 1 0 -1 0 0 0 0 0 1 2 3 4 20 0 1 0 9999 123 77 0 0\n";
+        let text = b"42 (a) R (b c) S 7 42 1 0 -1 0 0 0 0 0 1 2 3 4 20 0 6 0 9999 123 77 0 0\n";
         let row = parse_stat(42, text).expect("valid");
         assert_eq!(row.id, ProcessId { pid: 42, start_time: 9999 });
         assert_eq!((row.parent, row.group, row.resident_pages, row.cpu_ticks, row.zombie), (7, 42, 77, 10, false));
+        assert_eq!(row.threads, 6);
         assert_eq!(parse_stat(42, b"42 (x) S 7"), None);
     }
 

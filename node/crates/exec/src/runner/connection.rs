@@ -1,14 +1,15 @@
 //! A connection to the runner's socket. Converts between bytes and frames, and never blocks.
 
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 
+use rustix::buffer::spare_capacity;
 use serde::Serialize;
 
 use crate::protocol::{BufferedFrame, FRAME_MAX, HANDSHAKE_MAX, ProtocolError, put_frame, take_frame};
 
-/// Number of bytes per read. A larger buffer is released when it is empty.
+/// Minimum room for one read, in bytes. A larger buffer is released when it is empty.
 const CHUNK: usize = 64 << 10;
 /// Maximum number of unsent bytes. A daemon that does not read them is not working. It can reconnect later and request
 /// the list.
@@ -50,13 +51,10 @@ impl Connection {
         self.sent < self.outbox.len()
     }
 
-    /// Reads up to one chunk of available bytes. The limit gives other connections and child processes their turn.
+    /// Reads once from the socket, so that other connections and child processes get their turn.
     pub(super) fn receive(&mut self) -> Result<(), ConnectionError> {
-        let old = self.inbox.len();
-        self.inbox.resize(old + CHUNK, 0);
-        let result = self.stream.read(&mut self.inbox[old..]);
-        self.inbox.truncate(old + result.as_ref().map_or(0, |&len| len));
-        match result {
+        self.inbox.reserve(CHUNK);
+        match rustix::io::read(&self.stream, spare_capacity(&mut self.inbox)).map_err(io::Error::from) {
             Ok(0) => Err(ConnectionError::Closed),
             Ok(_) => Ok(()),
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => Ok(()),

@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use crate::process::ProcessRow;
+use crate::process::{ProcessRow, read_small};
 
 /// Time between two measurements. A job that allocates 10 GB/s exceeds its limit by a few GB at most.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -81,8 +81,9 @@ pub(crate) fn resident_bytes(tree: &[ProcessRow]) -> u64 {
 
 /// The largest resident size of a process in bytes, since it has last reset this value.
 pub(super) fn peak_bytes(pid: u32) -> Option<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?.split_whitespace().next()?;
+    let status = read_small(&format!("/proc/{pid}/status")).ok()?;
+    let value = status.split(|&byte| byte == b'\n').find_map(|line| line.strip_prefix(b"VmHWM:"))?;
+    let kib = std::str::from_utf8(value).ok()?.split_ascii_whitespace().next()?;
     kib.parse::<u64>().ok()?.checked_mul(1024)
 }
 
@@ -107,6 +108,7 @@ mod tests {
             id: ProcessId { pid, start_time: 1 },
             parent: 1,
             group: pid,
+            threads: 1,
             resident_pages,
             cpu_ticks: 0,
             zombie: false,

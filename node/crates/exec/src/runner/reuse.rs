@@ -109,15 +109,15 @@ impl AttemptTable {
         let Some(attempt) = self.live.get(&id) else { return };
         let Ok(row) = read_row(attempt.pid()) else { return };
         let is_running = attempt.phase == Phase::Running && attempt.exit.is_none() && !self.pauses.contains(id);
-        let (leads_group, resident_bytes) = (row.group == row.id.pid && !row.zombie, resident_bytes(&[row]));
-        if !is_running || !leads_group || !reusable.finish_job(resident_bytes, attempt.memory_limit_bytes) {
+        let leads_group = row.group == row.id.pid && !row.zombie;
+        if !is_running || !leads_group || !reusable.finish_job(row, attempt.memory_limit_bytes) {
             return;
         }
         // The process has no children, so only orphans can be left.
         self.find_orphans();
         let Some(attempt) = self.live.get_mut(&id).filter(|_| self.orphans.of(id).next().is_none()) else { return };
         let cpu_ms = row.cpu_ticks * 1_000 / TICKS_PER_SECOND;
-        let memory_max_bytes = peak_bytes(row.id.pid).unwrap_or(resident_bytes);
+        let memory_max_bytes = peak_bytes(row.id.pid).unwrap_or_else(|| resident_bytes(&[row]));
         attempt.exit = Some(Reaped { status: ExitStatus::default(), usage: Usage { cpu_ms, memory_max_bytes } });
         let (cgroup, tag) = (attempt.cgroup.take(), attempt.tag);
         self.reuse.idle.push_back(IdleProcess { reusable, cgroup, tag, cpu_ms, until: Some(now + IDLE_MAX) });

@@ -32,6 +32,8 @@ pub(in crate::runner) struct WarmPlan<'a> {
     server_path: &'a str,
     /// The name of the attempt's directory. Paths that contain it differ from job to job.
     directory: String,
+    /// The variables that a server does not have, or has with another value.
+    own_variables: Vec<(&'a str, &'a str)>,
 }
 
 impl<'a> WarmPlan<'a> {
@@ -48,17 +50,24 @@ impl<'a> WarmPlan<'a> {
         if rights.may_signal || start.stdout != start.stderr {
             return Err("the job needs other rights or outputs than a server has");
         }
-        let mut plan =
-            Self { key: WarmKey::default(), order, interpreter, server_path, directory: start.attempt.file_name() };
-        let mut hasher = blake3::Hasher::new();
-        hasher.update(format!("{interpreter:?}{target:?}{:?}", rights.account).as_bytes());
-        for (name, value) in start.env.iter().filter(|(name, _)| is_shared(name)) {
-            for text in [name, &value.replace(&plan.directory, "")] {
-                hasher.update(&text.len().to_le_bytes()).update(text.as_bytes());
+        let mut shared = format!("{interpreter:?}{target:?}{:?}", rights.account).into_bytes();
+        let mut own_variables = Vec::with_capacity(start.env.len());
+        let directory = start.attempt.file_name();
+        for (name, value) in &start.env {
+            if !is_shared(name) {
+                own_variables.push((name.as_str(), value.as_str()));
+                continue;
+            }
+            let without_directory = value.contains(&directory).then(|| value.replace(&directory, ""));
+            if without_directory.is_some() || name == "PYTHONPATH" {
+                own_variables.push((name.as_str(), value.as_str()));
+            }
+            for text in [name, without_directory.as_ref().unwrap_or(value)] {
+                shared.extend_from_slice(&text.len().to_le_bytes());
+                shared.extend_from_slice(text.as_bytes());
             }
         }
-        plan.key = hasher.finalize().into();
-        Ok(plan)
+        Ok(Self { key: blake3::hash(&shared).into(), order, interpreter, server_path, directory, own_variables })
     }
 
     /// Whether the process of the job may run further jobs. With a GPU it may not, because the next user of the GPU
@@ -94,17 +103,17 @@ impl<'a> WarmPlan<'a> {
     /// the directory, the number of words in the command, these words, and the variables that differ between jobs.
     pub(super) fn message(&self, pid: u32, has_socket: bool) -> Option<Vec<u8>> {
         let start = &self.order.start;
-        let mut fields = vec![pid.to_string(), start.cwd.to_str()?.to_owned(), start.command.len().to_string()];
-        fields.extend(start.command.iter().cloned());
-        for (name, value) in &start.env {
-            if !is_shared(name) || name == "PYTHONPATH" || value.contains(&self.directory) {
-                fields.push(format!("{name}={value}"));
-            }
-        }
-        fields.push(format!("{MARKER}={}", start.attempt));
-        fields.extend(has_socket.then(|| format!("{SOCKET_VARIABLE}=1")));
-        let message = fields.join("\0").into_bytes();
-        (message.len() <= MESSAGE_MAX && !fields.iter().any(|field| field.contains('\0'))).then_some(message)
+        let (pid, words, marker) = (pid.to_string(), start.command.len().to_string(), start.attempt.to_string());
+        let mut parts = vec![pid.as_str(), "\0", start.cwd.to_str()?, "\0", &words];
+        parts.extend(start.command.iter().flat_map(|word| ["\0", word.as_str()]));
+        let added = [(MARKER, marker.as_str())].into_iter().chain(has_socket.then_some((SOCKET_VARIABLE, "1")));
+        let variables = self.own_variables.iter().copied().chain(added);
+        let separators = 2 + start.command.len() + variables.clone().count();
+        parts.extend(variables.flat_map(|(name, value)| ["\0", name, "=", value]));
+        let message = parts.concat().into_bytes();
+        // A zero byte inside of a field would start another field.
+        let has_only_separators = message.iter().filter(|&&byte| byte == 0).count() == separators;
+        (message.len() <= MESSAGE_MAX && has_only_separators).then_some(message)
     }
 }
 
@@ -199,6 +208,21 @@ mod tests {
         assert!(!allows_with("CUDA_VISIBLE_DEVICES", ""));
         assert!(allows_with(REUSE_VARIABLE, "1"));
         assert!(!allows_with("CUDA_VISIBLE_DEVICES", "GPU-1"));
+    }
+
+    #[test]
+    fn a_message_contains_the_variables_that_differ_between_jobs() {
+        let mut order = order(1, "python a.py");
+        let (work, marker) = (order.start.cwd.display().to_string(), order.start.attempt);
+        order.start.env.insert("DATA".to_owned(), format!("{work}/data"));
+        let message = |order: &JobOrder| WarmPlan::of(order).expect("can start warm").message(7, true);
+        let expected = format!(
+            "7|{work}|2|python|a.py|DATA={work}/data|MLFLOW_TRACKING_TOKEN=token-1|PYTHONPATH=lib:{work}:/sdk|\
+             {MARKER}={marker}|{SOCKET_VARIABLE}=1"
+        );
+        assert_eq!(message(&order), Some(expected.replace('|', "\0").into_bytes()));
+        order.start.env.insert("FNODE_NOTE".to_owned(), "a\0SECRET=b".to_owned());
+        assert_eq!(message(&order), None);
     }
 
     #[test]

@@ -10,7 +10,9 @@ use rustix::net::{RecvFlags, recv};
 
 use super::plan::{WarmKey, WarmPlan};
 use super::server::send;
+use crate::process::{ProcessRow, read_small};
 use crate::protocol::ProcessId;
+use crate::runner::memory::resident_bytes;
 use crate::runner::spawn::outputs;
 
 /// Maximum number of jobs in one process. It limits leaks that are not measured, such as those of descriptors.
@@ -69,15 +71,9 @@ impl ReusableProcess {
         }
     }
 
-    /// Counts the job that has succeeded. Returns whether the process may run another one.
-    pub(in crate::runner) fn finish_job(&mut self, resident_bytes: u64, limit_bytes: u64) -> bool {
-        self.history.add_job(resident_bytes, limit_bytes) && self.has_no_children()
-    }
-
-    /// False if the kernel does not list children.
-    fn has_no_children(&self) -> bool {
-        let Ok(mut threads) = fs::read_dir(format!("/proc/{}/task", self.process.pid)) else { return false };
-        threads.all(|thread| thread.and_then(|it| fs::read(it.path().join("children"))).is_ok_and(|it| it.is_empty()))
+    /// Counts the job that has succeeded. Returns whether the process, whose state is `row`, may run another one.
+    pub(in crate::runner) fn finish_job(&mut self, row: ProcessRow, limit_bytes: u64) -> bool {
+        self.history.add_job(resident_bytes(&[row]), limit_bytes) && has_no_children(row)
     }
 
     /// Whether the job of `plan` may run in this process.
@@ -91,6 +87,18 @@ impl ReusableProcess {
         let (log, _) = outputs(&plan.order.start, plan.order.rights.account.as_ref()).ok()?;
         send(&self.socket, &message, log.as_ref(), None).ok().map(drop)
     }
+}
+
+/// False if the kernel does not list children.
+fn has_no_children(row: ProcessRow) -> bool {
+    let pid = row.id.pid;
+    let is_childless =
+        |thread: &str| read_small(&format!("/proc/{pid}/task/{thread}/children")).is_ok_and(|it| it.is_empty());
+    if row.threads == 1 {
+        return is_childless(&pid.to_string());
+    }
+    let Ok(mut threads) = fs::read_dir(format!("/proc/{pid}/task")) else { return false };
+    threads.all(|thread| thread.is_ok_and(|it| is_childless(&it.file_name().to_string_lossy())))
 }
 
 impl AsFd for ReusableProcess {
