@@ -60,7 +60,7 @@ def silence_not_a_job() -> None:
 
 
 def forget_printed_warnings() -> None:
-    """Makes `warning_once` print every warning again. Used by tests."""
+    """Makes `warning_once` print every warning again."""
     _printed.clear()
 
 

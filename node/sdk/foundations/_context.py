@@ -4,6 +4,25 @@ from __future__ import annotations
 
 import os
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Callable, List
+
+# Each of these functions clears what one module remembers about the job.
+_forgetters: List[Callable[[], None]] = []
+
+
+def call_between_jobs(function: Callable[[], None]) -> Callable[[], None]:
+    """A decorator that makes `forget_job` call the function."""
+    _forgetters.append(function)
+    return function
+
+
+def forget_job() -> None:
+    """Clears everything that this process remembers about its job. The environment variables must change separately."""
+    for function in _forgetters:
+        function()
+
 
 def job_id() -> str | None:
     """The id of the job, or None if this process belongs to no job."""

@@ -12,8 +12,8 @@ from contextlib import contextmanager
 
 from . import _client, _console
 from ._cache.storage.fake_daemon import FakeCacheDaemon
+from ._context import forget_job
 from ._json_values import restored
-from ._process.end import forget_job
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import atexit
 import os
 
+from .. import _context
 from . import exit_status
 
 TYPE_CHECKING = False
@@ -100,7 +101,7 @@ def end_job() -> None:
             foundations.log_metric("loss", train(rate))
             foundations.end_job()
     """
-    from .. import _console, _context
+    from .. import _console
 
     if not has_own_job():
         if _context.job_id() is None:
@@ -116,37 +117,21 @@ def end_job() -> None:
             os.environ.pop(name, None)
         else:
             os.environ[name] = value
-    forget_job()
+    _context.forget_job()
     _start_job_when_needed(job.program)
 
 
 def finish_submitted_job() -> None:
     """Finishes the records of the current job, so that this process can run another job."""
     _finish_records()
-    forget_job()
+    _context.forget_job()
 
 
 def begin_submitted_job() -> None:
     """Starts the records of the next job of this process. The environment variables must describe it already."""
-    from .. import _console
-
-    forget_job()
-    _console.forget_printed_warnings()
+    _context.forget_job()
     # The jobs of one process have the same packages and arguments.
     _append(_runtime_line)
-
-
-def forget_job() -> None:
-    """Clears everything that this process remembers about its job. The environment variables must change separately."""
-    from .._stages import record
-    from .._sweeps import reports
-    from .._tracking import artifacts, metrics, track_file
-
-    track_file.close()
-    metrics.forget_tags()
-    artifacts.forget_artifacts()
-    record.forget_runs()
-    reports.forget_reports()
 
 
 def write_exception(exception: exit_status.ExceptionInfo) -> None:
@@ -175,7 +160,6 @@ def _on_exit() -> None:
 
 def _complete_own_job(job: OwnJob, exit_code: int, is_exiting: bool) -> None:
     global _own_job
-    from .. import _context
     from . import completion
 
     _callbacks.append(job.program.save_source)
@@ -236,8 +220,6 @@ def _write_line(kind: str, value: object) -> Optional[bytes]:
 
 
 def _append(line: bytes) -> None:
-    from .. import _console, _context
-    from .._errors import TrackError
     from .._tracking import track_file
 
     try:
@@ -245,7 +227,9 @@ def _append(line: bytes) -> None:
         file = track_file.current() if _context.job_id() is not None else None
         if file is not None:
             file.write(line)
-    except TrackError as error:
+    except OSError as error:
+        from .. import _console
+
         _console.warning(str(error))
 
 

@@ -141,7 +141,8 @@ def qualified_name(stage: Stage) -> str:
     return "{}.{}".format(getattr(function, "__module__", ""), getattr(function, "__qualname__", function))
 
 
-def forget_runs() -> None:
+@_context.call_between_jobs
+def _forget_runs() -> None:
     """Forgets the runs of the job, because this process begins another one."""
     global _is_announced
     _runs.clear()

@@ -12,6 +12,7 @@ import os
 
 from .. import _console, _context
 from .._json_values import is_single, scalar
+from .._process.end import before_end
 from .._tracking.metrics import log_metrics
 
 TYPE_CHECKING = False
@@ -217,7 +218,7 @@ class Reporter:
 
     def _read(self) -> List[Entry]:
         entries: List[Entry] = []
-        if not self._directory or not os.path.exists(self._path):
+        if not self._directory or not os.access(self._path, os.F_OK):
             return entries
         with open(self._path, "rb") as file:
             for line in file:
@@ -247,14 +248,13 @@ def current() -> Reporter:
     """The reporter of this process, which is a trial."""
     global _reporter
     if _reporter is None:
-        from .._process.end import before_end
-
         _reporter = Reporter()
         before_end(_log_earlier_at_end)
     return _reporter
 
 
-def forget_reports() -> None:
+@_context.call_between_jobs
+def _forget_reports() -> None:
     """Forgets the reports, because this process begins another job."""
     global _reporter
     _reporter = None

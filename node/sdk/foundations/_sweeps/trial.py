@@ -71,6 +71,7 @@ def main() -> None:
             _console.info("The process of this trial is not reused, because {}.".format(obstacle))
             return
         process.next_job()
+        _console.forget_printed_warnings()
         begin_submitted_job()
         _run_trial(process.load(shipping.receive))
 

@@ -63,7 +63,8 @@ def save_artifact(filepath: str, key: Optional[str] = None) -> None:
         remove_file(os.path.join(folder, str(previous)))
 
 
-def forget_artifacts() -> None:
+@_context.call_between_jobs
+def _forget_artifacts() -> None:
     """Forgets the artifacts of the job, because this process begins another one."""
     _artifacts.clear()
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import operator
 from time import time
 
-from .. import _console
+from .. import _console, _context
 from .._json_values import is_single, quote, scalar, single_text
 from . import track_file
 
@@ -136,7 +136,8 @@ def set_tag(key: str, value: object = "") -> None:
     file.write(line)
 
 
-def forget_tags() -> None:
+@_context.call_between_jobs
+def _forget_tags() -> None:
     """Forgets the tags of the job, because this process begins another one."""
     _tags.clear()
 

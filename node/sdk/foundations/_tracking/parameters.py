@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 from .. import _console
 from .._errors import ParametersError
 from .._json_values import DEPTH_MAX, json_text, quote
@@ -143,8 +145,6 @@ def _encode(key: object, value: object) -> bytes:
 
 
 def _read_file() -> Dict[str, Any]:
-    import json
-
     try:
         with open(PARAMETERS_FILE, "rb", 0) as file:
             text = file.read().decode()

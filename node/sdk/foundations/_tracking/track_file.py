@@ -10,6 +10,7 @@ from __future__ import annotations
 import errno
 import os
 
+from .._context import call_between_jobs
 from .._errors import TrackError
 
 TYPE_CHECKING = False
@@ -76,6 +77,7 @@ def current() -> Optional[TrackFile]:
     return open_file
 
 
+@call_between_jobs
 def close() -> None:
     """Closes the track file. The next call of `current` opens that of the job in the environment variables."""
     global open_file

@@ -84,6 +84,10 @@ class Reporter:
         # Replacing `os.putenv` instead would change the keys of cached functions that use `os`.
         sys.addaudithook(self._hook)
 
+    def fileno(self) -> int:
+        """The descriptor of the socket for reports."""
+        return _DESCRIPTOR
+
     def move(self, rename: Callable[[str], str]) -> None:
         """Notes that the directory of the job has another name now, with the same files."""
         self._names = {rename(directory): names for directory, names in self._names.items()}

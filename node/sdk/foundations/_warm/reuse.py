@@ -24,7 +24,7 @@ from .preload import is_installed
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     import _socket
-    from typing import Any, Callable, Dict, List, Optional, Set, Tuple
+    from typing import Any, Callable, Dict, Iterable, List, Optional, Set, Tuple
 
     from .learning import Reporter
     from .preload import Preloader
@@ -63,7 +63,8 @@ class ReusableProcess:
         self._path = list(sys.path)
         # The keys of `sys.path_importer_cache` that are the same for all jobs.
         self._installed_paths: Set[str] = set()
-        self._inodes = self._read_inodes()
+        # The descriptors that every job has.
+        self._inodes = {it: os.fstat(it).st_ino for it in (0, 1, 2, socket.fileno(), reporter.fileno())}
         self._last_kept = next(reversed(sys.modules))
         # Weak references to file objects. The garbage collector does not list those of earlier jobs.
         self._files: List[Any] = []
@@ -77,12 +78,12 @@ class ReusableProcess:
 
         :returns: None if the process can be reused. Otherwise the end of the sentence "It is not reused, because".
         """
-        obstacle = self._running_obstacle() or self._module_obstacle() or self._stream_obstacle()
+        obstacle = self._running_obstacle() or self._module_obstacle() or self._stream_obstacle([self._socket.fileno()])
         if obstacle is not None:
             return obstacle
         self._destroy_objects()
         finish_records()
-        return self._stream_obstacle() or self._file_obstacle() or self._logging_obstacle()
+        return self._stream_obstacle(self._inodes) or self._file_obstacle() or self._logging_obstacle()
 
     def next_job(self) -> None:
         """Reports success, waits for the next job and switches to it. If there is none, the process ends."""
@@ -109,8 +110,7 @@ class ReusableProcess:
         os.chdir(directory)
         self._move_paths(directory)
         self._set_variables(variables)
-        log = os.fstat(1).st_ino
-        self._inodes = [log, log, *self._inodes[2:]]
+        self._inodes[1] = self._inodes[2] = os.fstat(1).st_ino
         self._show_job(command, variables)
         # This makes Python forget which warnings it has shown.
         with warnings.catch_warnings():
@@ -125,14 +125,15 @@ class ReusableProcess:
             compiled.is_unused = False
 
     def _set_variables(self, variables: Dict[str, str]) -> None:
-        for name in self._variables.keys() - variables.keys():
+        left, self._variables = self._variables, variables
+        for name, text in variables.items():
+            if left.pop(name, None) != text:
+                # An assignment to `os.environ` does the same, but takes three times as long.
+                key, value = name.encode(*_ENCODING), text.encode(*_ENCODING)
+                os.putenv(key, value)
+                _ENVIRON._data[key] = value
+        for name in left:
             os.environ.pop(name, None)
-        for name, text in variables.items() - self._variables.items():
-            # An assignment to `os.environ` does the same, but takes three times as long.
-            key, value = name.encode(*_ENCODING), text.encode(*_ENCODING)
-            os.putenv(key, value)
-            _ENVIRON._data[key] = value
-        self._variables = variables
 
     def _running_obstacle(self) -> Optional[str]:
         if os.getpid() != self._pid:
@@ -157,18 +158,24 @@ class ReusableProcess:
             return "the trial uses the cache"
         return next(("the trial uses " + label for name, label in _SINGLE_USE.items() if name in sys.modules), None)
 
-    def _stream_obstacle(self) -> Optional[str]:
-        streams: List[Any] = [sys.stdout, sys.stderr]
-        if streams != [sys.__stdout__, sys.__stderr__] or any(stream.closed for stream in streams):
+    def _stream_obstacle(self, descriptors: Iterable[int]) -> Optional[str]:
+        stdout, stderr = sys.stdout, sys.stderr
+        if stdout is not sys.__stdout__ or stderr is not sys.__stderr__ or stdout.closed or stderr.closed:
             return "the trial has replaced or closed sys.stdout or sys.stderr"
-        return "the trial has closed descriptors" if self._read_inodes() != self._inodes else None
+        try:
+            is_same = all([os.fstat(descriptor).st_ino == self._inodes[descriptor] for descriptor in descriptors])
+        except OSError:
+            is_same = False
+        return None if is_same else "the trial has closed descriptors"
 
     def _file_obstacle(self) -> Optional[str]:
         """Forbids reuse if a file in a job's directory is still open, because another job may get that file."""
+        # Since Linux 6.2, this size is the number of open descriptors. `_stream_obstacle` has checked the known ones.
+        if os.stat("/proc/self/fd").st_size == len(self._inodes):
+            return None
         # This directory contains the directories and checkpoints of all attempts.
         jobs = self._roots[1].rsplit(os.sep, 2)[0] + os.sep
-        # `_stream_obstacle` has checked the outputs and the socket.
-        for descriptor in set(os.listdir("/proc/self/fd")) - {"0", "1", "2", str(self._socket.fileno())}:
+        for descriptor in set(os.listdir("/proc/self/fd")) - set(map(str, self._inodes)):
             try:
                 path = os.readlink("/proc/self/fd/" + descriptor)
             except FileNotFoundError:
@@ -183,12 +190,6 @@ class ReusableProcess:
         if self._handlers is None:
             self._handlers = count
         return "each trial adds a logging handler" if count > self._handlers else None
-
-    def _read_inodes(self) -> List[int]:
-        try:
-            return [os.fstat(descriptor).st_ino for descriptor in (1, 2, self._socket.fileno())]
-        except OSError:
-            return []
 
     def _own_modules(self) -> List[str]:
         names = []
