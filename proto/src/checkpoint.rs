@@ -56,15 +56,16 @@ impl Checkpoints {
 }
 
 /// The specification and the checkpoints with which `job` runs. A trial gets its own parameters, and may continue from
-/// the checkpoint of a better trial.
+/// the checkpoint of a better trial. `definition` is the one in `spec`.
 pub(crate) fn for_attempt(
     job: JobId,
     spec: &GroupSpec,
+    definition: Option<&Definition>,
     offered: &CheckpointMap,
     view: &View,
 ) -> (GroupSpec, Option<RunCheckpoint>) {
     let mut spec = spec.clone();
-    if let (Some(definition), Member::Index(number)) = (Definition::of(&spec), job.member) {
+    if let (Some(definition), Member::Index(number)) = (definition, job.member) {
         definition.specialize(job.group, number, &mut spec);
     }
     let inherits = TrialPlan::of(&spec).and_then(|plan| plan.inherits);

@@ -190,6 +190,11 @@ pub enum Effect {
     /// Run an attempt: fetch its files, prepare the environment and start the process. Then report [`Input::Started`]
     /// and later [`Input::Ended`].
     Run(Box<Run>),
+    /// Run an attempt as soon as the process of `after` has ended, if that is possible without the core. Otherwise keep
+    /// it until [`Effect::Release`].
+    RunAfter { run: Box<Run>, after: AttemptId },
+    /// An attempt of [`Effect::RunAfter`] has its resources now. Run it, unless it has started already.
+    Release(AttemptId),
     /// Stop an attempt, even if it is still being prepared. [`Input::Ended`] is still reported.
     Halt(AttemptId),
     /// Copy a bundle from another node to this node's disk, then report [`Input::Fetched`].

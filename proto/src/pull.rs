@@ -156,6 +156,11 @@ impl Pull {
         (abreast * ahead_ms / pace_ms).min(REQUEST_AHEAD_MAX)
     }
 
+    /// The average duration of the last jobs of `group`, if any has ended here.
+    pub(crate) fn pace(&self, group: GroupId) -> Option<Duration> {
+        self.paces.get(&group).copied()
+    }
+
     /// Whether resources are kept free for other jobs than those of `spec`.
     pub(crate) fn keeps_room_for_others(&self, spec: &GroupSpec) -> bool {
         let held = self.held_back_for.and_then(|key| self.demands.get(&key));

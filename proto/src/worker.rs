@@ -22,6 +22,7 @@ use crate::message::Accepting;
 use crate::outbox::Out;
 use crate::pull::Pull;
 use crate::record::{CheckpointMap, Claim, JobRecord};
+use crate::sweep::Definition;
 use crate::time::Timestamp;
 use crate::view::View;
 use crate::waiting::AcceptedAttempts;
@@ -40,6 +41,8 @@ const OVERTAKE_MAX: usize = 16;
 mod handover;
 #[path = "worker_offers.rs"]
 mod offers;
+#[path = "worker_successors.rs"]
+mod successors;
 
 /// The state of the worker.
 #[derive(Debug)]
@@ -53,6 +56,7 @@ pub(crate) struct Worker {
     slots: BTreeMap<AttemptId, Slot>,
     waiting: AcceptedAttempts,
     announced: BTreeSet<AttemptId>,
+    successors: successors::Successors,
     /// Accepted CPUs for each user and project, in thousandths. Waiting jobs are included.
     shares: BTreeMap<String, BTreeMap<String, u64>>,
     fences: BTreeMap<GroupId, Claim>,
@@ -80,6 +84,8 @@ pub(crate) struct Worker {
 #[derive(Debug)]
 struct Slot {
     spec: Arc<GroupSpec>,
+    /// The definition in `spec`, if the attempt is a trial that has been offered. It is parsed once for each offer.
+    definition: Option<Arc<Definition>>,
     /// Position of the submission in the log. `None` for an attempt that was started before the daemon restarted; its
     /// files are already here.
     position: Option<Position>,
@@ -94,6 +100,8 @@ enum Phase {
     Waiting,
     /// The start is written to the log before the process is started; see [`is_suspicious`].
     Announced { reservation: Reservation, until: Timestamp, seq: Option<u64> },
+    /// Passed to the daemon in advance. It gets the reservation of `after`, and may start before the core learns that.
+    Successor { after: AttemptId, halted: bool, has_started: bool },
     /// Passed to the daemon, which prepares and runs it.
     Running { reservation: Reservation, since: Timestamp, halted: bool },
 }
@@ -109,6 +117,7 @@ impl Worker {
             slots: BTreeMap::new(),
             waiting: AcceptedAttempts::default(),
             announced: BTreeSet::new(),
+            successors: successors::Successors::default(),
             shares: BTreeMap::new(),
             fences: BTreeMap::new(),
             pull: Pull::default(),
@@ -175,7 +184,9 @@ impl Worker {
 
     /// All accepted attempts, and whether each was passed to the daemon.
     pub(crate) fn holding(&self) -> impl Iterator<Item = (AttemptId, bool)> + '_ {
-        self.slots.iter().map(|(&attempt, slot)| (attempt, matches!(slot.phase, Phase::Running { .. })))
+        self.slots
+            .iter()
+            .map(|(&attempt, slot)| (attempt, matches!(slot.phase, Phase::Running { .. } | Phase::Successor { .. })))
     }
 
     /// Whether there is enough disk space for the files of a job.
@@ -210,6 +221,7 @@ impl Worker {
 
     /// Starts waiting attempts as long as they fit.
     pub(crate) fn run_next(&mut self, now: Now, view: &View, out: &mut Out) {
+        self.release_successors(now, out);
         let mut at = 0;
         let mut stuck: Option<GroupId> = None;
         while at < self.waiting.order.len().min(OVERTAKE_MAX) {
@@ -237,17 +249,25 @@ impl Worker {
             }
         }
         self.run_announced(now, view, out);
+        self.add_successors(now, view, out);
     }
 
     fn start(&mut self, now: Now, attempt: AttemptId, reservation: Reservation, view: &View, out: &mut Out) {
         let slot = self.slots.get_mut(&attempt).expect("only accepted attempts are started");
         slot.phase = Phase::Running { reservation: reservation.clone(), since: now.at, halted: false };
+        self.successors.on_running(attempt);
+        out.effects.push(Effect::Run(self.run_of(attempt, reservation, view)));
+    }
+
+    /// What the daemon needs to run an attempt that has been offered.
+    fn run_of(&self, attempt: AttemptId, reservation: Reservation, view: &View) -> Box<Run> {
+        let slot = &self.slots[&attempt];
         let position = slot.position.expect("an offered attempt has a position");
         let coordinator = self.fences.get(&attempt.job.group).map(|claim| claim.coordinator);
         let providers = providers(coordinator, position.log.author, &slot.spec, view);
-        let (spec, checkpoint) = for_attempt(attempt.job, &slot.spec, &slot.checkpoints, view);
-        let run = Run { attempt, spec, reservation, position, providers, checkpoint };
-        out.effects.push(Effect::Run(Box::new(run)));
+        let (spec, checkpoint) =
+            for_attempt(attempt.job, &slot.spec, slot.definition.as_deref(), &slot.checkpoints, view);
+        Box::new(Run { attempt, spec, reservation, position, providers, checkpoint })
     }
 
     /// The start of an announced attempt was written to entry `at` of this node's log.
@@ -279,7 +299,10 @@ impl Worker {
     }
 
     pub(crate) fn on_started(&mut self, now: Now, attempt: AttemptId, started_unix_ms: u64) {
-        if self.slots.contains_key(&attempt) {
+        if let Some(slot) = self.slots.get_mut(&attempt) {
+            if let Phase::Successor { has_started, .. } = &mut slot.phase {
+                *has_started = true;
+            }
             self.unreported.insert(attempt, started_unix_ms);
             self.due.push_back((now.at + REPORT_START_AFTER, attempt));
         }
@@ -287,9 +310,13 @@ impl Worker {
 
     pub(crate) fn on_ended(&mut self, now: Now, finished: Box<AttemptFinished>, inline: Vec<Vec<u8>>, out: &mut Out) {
         let group = finished.attempt.job.group;
-        match self.release(finished.attempt) {
+        match self.release(now, finished.attempt, out) {
             Some(Slot { phase: Phase::Running { since, .. }, spec, .. }) => {
                 self.pull.record_duration(group, &spec, now.at - since);
+            }
+            Some(Slot { phase: Phase::Successor { has_started: true, .. }, spec, .. }) => {
+                let took_ms = finished.ended_unix_ms.saturating_sub(finished.started_unix_ms);
+                self.pull.record_duration(group, &spec, Duration::from_millis(took_ms));
             }
             Some(_) => self.waiting.order.retain(|waiting| *waiting != finished.attempt),
             None => {}
@@ -314,15 +341,17 @@ impl Worker {
         }
     }
 
-    /// Releases the resources of an attempt. The caller must update `waiting.order`.
-    fn release(&mut self, attempt: AttemptId) -> Option<Slot> {
+    /// Releases the resources of an attempt, or passes them to its successor. The caller must update `waiting.order`.
+    fn release(&mut self, now: Now, attempt: AttemptId, out: &mut Out) -> Option<Slot> {
         self.unreported.remove(&attempt);
         let slot = self.slots.remove(&attempt)?;
         self.share(&slot.spec, -1);
         match &slot.phase {
             Phase::Running { reservation, .. } | Phase::Announced { reservation, .. } => {
                 self.used.remove(reservation);
+                self.pass_on(now, attempt, reservation, out);
             }
+            Phase::Successor { after, .. } => self.successors.remove(*after),
             Phase::Waiting => self.waiting.subtract(attempt, &slot.spec.requirement),
         }
         Some(slot)
@@ -404,14 +433,14 @@ impl Worker {
     /// Stops an attempt. Returns true if it was not running yet; then it is removed at once.
     fn halt(&mut self, now: Now, attempt: AttemptId, out: &mut Out) -> bool {
         match &mut self.slots.get_mut(&attempt).expect("only accepted attempts are stopped").phase {
-            Phase::Running { halted, .. } => {
+            Phase::Running { halted, .. } | Phase::Successor { halted, .. } => {
                 if !std::mem::replace(halted, true) && !injected_bug::is_injected(InjectedBug::IgnoreStop) {
                     out.effects.push(Effect::Halt(attempt));
                 }
                 false
             }
             Phase::Waiting | Phase::Announced { .. } => {
-                self.release(attempt);
+                self.release(now, attempt, out);
                 self.report(Box::new(ended(attempt, Ending::Stopped, now)), Vec::new(), out);
                 true
             }
@@ -432,6 +461,7 @@ impl Worker {
                 out.events.push(Event::AttemptStarted { attempt, started_unix_ms });
             }
         }
+        self.return_foreign_successors(now, out);
         let slots = &self.slots;
         let alive = |group: &GroupId| view.groups.contains_key(group) || slots.range(of_group(*group)).next().is_some();
         self.fences.retain(|group, _| alive(group));
@@ -471,8 +501,10 @@ impl Worker {
                     sum.add(reservation);
                 }
                 Phase::Waiting => waiting.add(attempt, &slot.spec.requirement),
+                Phase::Successor { .. } => {}
             }
         }
+        self.check_successors();
         assert_eq!(sum, self.used, "the total must match the reservations of all attempts");
         assert_eq!(gpus, sum.gpus.len(), "I3: a GPU is reserved twice");
         assert_eq!(waiting.by_group, self.waiting.by_group, "the number of waiting attempts per group must be correct");

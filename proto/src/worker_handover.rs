@@ -57,9 +57,13 @@ impl Worker {
             self.share(&spec, 1);
             let phase = Phase::Running { reservation, since: now.at, halted: false };
             let checkpoints = CheckpointMap::new();
-            self.slots.insert(attempt, Slot { spec: Arc::from(spec), position: None, checkpoints, phase });
-            self.unreported.insert(attempt, started_unix_ms);
-            self.due.push_front((now.at, attempt));
+            self.slots
+                .insert(attempt, Slot { spec: Arc::from(spec), definition: None, position: None, checkpoints, phase });
+            // An attempt that still waits in the runner has no start time. The runner will report it.
+            if started_unix_ms > 0 {
+                self.unreported.insert(attempt, started_unix_ms);
+                self.due.push_front((now.at, attempt));
+            }
             match view.groups.get(&attempt.job.group) {
                 Some(live) => {
                     if let Some(claim) = live.record.claim {
@@ -124,7 +128,7 @@ impl Worker {
         let record = view.groups.get(&attempt.job.group).and_then(|live| live.jobs.get(&attempt.job.member));
         let is_logged = record.is_some_and(|record| record.attempts.contains_key(&key));
         let coordinator = self.fences.get(&attempt.job.group).map(|claim| claim.coordinator);
-        self.release(attempt);
+        self.release(now, attempt, out);
         match (coordinator, unmet_requirement(&ending)) {
             (Some(coordinator), Some(why)) if !is_logged && !halted => {
                 let named = vec![(attempt.job.member, attempt.number)];

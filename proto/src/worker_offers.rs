@@ -5,12 +5,11 @@ use std::sync::Arc;
 use super::{Phase, Slot, Worker};
 use crate::capacity::{Requirement, Reservation, UnmetRequirement};
 use crate::core_io::Now;
-use crate::entry::Position;
 use crate::id::{AttemptId, GroupId, JobId, NodeId};
-use crate::job::GroupSpec;
 use crate::message::{HELD_MAX, Message, Offer, OfferReply};
 use crate::outbox::Out;
-use crate::record::{AttemptKey, CheckpointMap, Claim};
+use crate::record::{AttemptKey, Claim};
+use crate::sweep::Definition;
 use crate::view::View;
 
 impl Worker {
@@ -26,7 +25,7 @@ impl Worker {
             && self.has_disk_for(now, &spec)
             && crate::owner::admits(&self.capacity, &spec.user, &spec.requirement)
             && !self.pull.keeps_room_for_others(&spec);
-        let spec = Arc::new(spec);
+        let (definition, spec) = (Definition::of(&spec).map(Arc::new), Arc::new(spec));
         // The jobs of this offer that fit now. They are in the queue only until the end of this step.
         let mut starting = 0;
         for (member, number) in members {
@@ -36,7 +35,12 @@ impl Worker {
                 reply.accepted.push((member, number));
             } else if open && !view.is_stop_requested(job) && self.room(group, &spec.requirement, starting) {
                 let fits = self.fits_beside_planned(&spec.requirement);
-                self.accept(attempt, &spec, position, checkpoints.remove(&member).unwrap_or_default());
+                let (definition, checkpoints) = (definition.clone(), checkpoints.remove(&member).unwrap_or_default());
+                let phase = Phase::Waiting;
+                self.accept(
+                    attempt,
+                    Slot { spec: spec.clone(), definition, position: Some(position), checkpoints, phase },
+                );
                 // Reserve the GPUs now. Otherwise it is unknown which GPUs are free for the next job.
                 if spec.requirement.gpus > 0 {
                     self.run_next(now, view, out);
@@ -60,10 +64,9 @@ impl Worker {
         out.send(from, Message::OfferReply(Box::new(reply)));
     }
 
-    fn accept(&mut self, attempt: AttemptId, spec: &Arc<GroupSpec>, position: Position, checkpoints: CheckpointMap) {
-        self.waiting.add(attempt, &spec.requirement);
-        self.share(spec, 1);
-        let slot = Slot { spec: spec.clone(), position: Some(position), checkpoints, phase: Phase::Waiting };
+    fn accept(&mut self, attempt: AttemptId, slot: Slot) {
+        self.waiting.add(attempt, &slot.spec.requirement);
+        self.share(&slot.spec, 1);
         self.slots.insert(attempt, slot);
     }
 

@@ -192,19 +192,21 @@ impl Loaded {
                 }
                 self.schedule(2, at, Input::Stored { ticket, changed });
             }
-            Effect::Run(run) => {
-                let attempt = run.attempt;
-                self.busy_ms += self.length_ms;
-                self.schedule(0, at, Input::Started { attempt, started_unix_ms: self.now_ms });
-                self.schedule(self.length_ms, at, ended(attempt, self.now_ms));
-                self.ended += 1;
-            }
+            Effect::Run(run) => self.start_job(at, run.attempt),
+            Effect::Release(attempt) => self.start_job(at, attempt),
             Effect::WakeAt(time) => {
                 self.nodes[at].wake = time.0;
                 self.schedule(time.0.saturating_sub(self.now_ms).max(1), at, Input::Tick);
             }
             _ => {}
         }
+    }
+
+    fn start_job(&mut self, at: usize, attempt: AttemptId) {
+        self.busy_ms += self.length_ms;
+        self.schedule(0, at, Input::Started { attempt, started_unix_ms: self.now_ms });
+        self.schedule(self.length_ms, at, ended(attempt, self.now_ms));
+        self.ended += 1;
     }
 
     fn entries(&self, from: NodeId, signed: Vec<proto::entry::SignedEntry>, fresh: bool) -> Input {

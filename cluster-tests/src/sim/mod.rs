@@ -25,6 +25,7 @@ mod schedules;
 mod services;
 mod shell;
 mod snapshots;
+mod successors;
 mod sweeps;
 mod trace;
 mod workload;

@@ -10,6 +10,9 @@ use proto::{AttemptId, capacity::Reservation};
 #[derive(Debug, Default)]
 pub(crate) struct Runner {
     pub(crate) processes: BTreeMap<AttemptId, Process>,
+    /// Attempts that were passed in advance and have not started, each with the process that the runner waits for.
+    /// Without one, only the core can release the attempt.
+    pub(crate) successors: BTreeMap<AttemptId, (Run, Option<AttemptId>)>,
     serial: u64,
 }
 
@@ -72,8 +75,9 @@ impl Runner {
         (adopted, ended)
     }
 
-    /// Removes the attempts that a dead daemon was preparing.
+    /// Removes the attempts that a dead daemon was preparing, and its successors.
     pub(crate) fn forget_preparing(&mut self) {
+        self.successors.clear();
         self.processes.retain(|_, process| !matches!(process.phase, Phase::Preparing));
     }
 

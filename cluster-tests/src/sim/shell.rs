@@ -47,6 +47,8 @@ impl World {
                 self.send(host, to, Message::Entries { entries, more });
             }
             Effect::Run(run) => self.start_process(host, *run)?,
+            Effect::RunAfter { run, after } => self.add_successor(host, *run, after),
+            Effect::Release(attempt) => self.release_successor(host, attempt)?,
             Effect::Halt(attempt) => self.halt(host, attempt),
             Effect::Fetch { position, bundle, from } => self.fetch(host, position, bundle, self.index[&from]),
             Effect::Keep { artifacts, providers, skip_if_replicated } => {
@@ -336,7 +338,7 @@ impl World {
         self.after(1_000, SimEvent::Feed { host, life, input });
     }
 
-    fn start_process(&mut self, host: usize, run: Run) -> Result<(), Violation> {
+    pub(crate) fn start_process(&mut self, host: usize, run: Run) -> Result<(), Violation> {
         self.trace(|| format!("{host} -> runs {}", run.attempt));
         self.checks.once.on_run(host, &self.hosts, run.attempt)?;
         if let Some(submission) = self.submissions.get(&run.attempt.job.group) {
@@ -433,6 +435,7 @@ impl World {
     fn halt(&mut self, host: usize, attempt: AttemptId) {
         self.trace(|| format!("{host} -> halts {attempt}"));
         self.coverage.count("halt");
+        self.halt_successor(host, attempt);
         let after = self.rng.random_range(100..400_000);
         if let Some(process) = self.hosts[host].runner.processes.get_mut(&attempt) {
             if matches!(process.phase, Phase::Running { .. }) {
@@ -477,10 +480,7 @@ impl World {
         self.checks.faults.on_process_ended(&finished);
         self.checks.once.on_ended(&finished);
         self.checks.sweeps.on_process_ended(&finished);
-        if self.hosts[host].daemon.as_ref().is_some_and(|daemon| daemon.adopted) {
-            return self.step(host, Input::Ended { finished, inline: Vec::new() });
-        }
-        Ok(())
+        self.report_end(host, finished)
     }
 
     /// The runner reports its attempts to a new daemon.

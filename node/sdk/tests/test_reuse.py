@@ -1,5 +1,6 @@
 """Sweeps with ``reuse=True`` on a real node: trials share a process, and each one is still a job of its own."""
 
+import itertools
 import json
 import textwrap
 
@@ -214,6 +215,32 @@ class Reuse(Driver, test_projects.Nodes):
         self.assertEqual([it.state for it in trials], ["completed", *["pruned"] * 6, "stopped", "pruned", "pruned"])
         self.assertEqual([it.value for it in trials], [0, 1, 2, 3, 4, 5, 6, None, 8, 9])
         self.assertEqual({len(self.show(it)["attempts"]) for it in trials}, {1})
+
+    def test_short_trials_run_once_and_do_not_wait_for_a_long_one(self):
+        self.drive(
+            """
+            import time
+
+            def trial(x):
+                with open(os.environ["EVENTS"], "a", 1) as file:
+                    print("+", x, file=file)
+                    while x == 150 and not os.path.exists(os.environ["GATE"]):
+                        time.sleep(0.01)
+                    print("-", x, file=file)
+                return x
+
+            env = {"GATE": os.path.abspath("gate"), "EVENTS": os.path.abspath("events")}
+            foundations.sweep(trial, {"x": range(300)}, search="grid", reuse=True, name="mixed", cpus=0.5, env=env)
+            """
+        )
+        sweep = foundations.get_sweep("mixed")
+        until(lambda: sweep.details()["trials"]["completed"] == 299)
+        self.write("project/gate", "")
+        self.assertEqual([trial.value for trial in sweep.wait().trials()], list(range(300)))
+        with open(self.path("project/events")) as file:
+            events = [line.split() for line in file]
+        self.assertEqual(sorted(int(x) for sign, x in events if sign == "+"), list(range(300)))
+        self.assertEqual(max(itertools.accumulate(int(sign + "1") for sign, _ in events)), 2)
 
     def test_other_targets_are_refused(self):
         stage = foundations.create_stage(abs)(foundations.Hyperparameter("x"))

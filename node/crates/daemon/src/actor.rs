@@ -232,7 +232,13 @@ impl LoopActor {
             Effect::Run(run) => {
                 let mut reports = Vec::new();
                 self.note_bundle(run.spec.bundle);
-                self.attempts.run(*run, &mut reports);
+                self.attempts.run(run.into(), &mut reports);
+                self.on_reports(reports);
+            }
+            Effect::RunAfter { run, after } => self.attempts.run_after(run.into(), after),
+            Effect::Release(attempt) => {
+                let mut reports = Vec::new();
+                self.attempts.release(attempt, &mut reports);
                 self.on_reports(reports);
             }
             Effect::Halt(attempt) => {

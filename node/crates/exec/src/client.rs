@@ -25,7 +25,7 @@ use super::link::RunnerLink;
 pub use super::link::{RunnerError, RunnerLaunch};
 use super::protocol::{
     AttemptStatus, BATCH_MAX, Event, ITEMS_MAX, JobOrder, ShutdownWhen, ToDaemon, ToRunner, VERSION_WITH_PAUSES,
-    VERSION_WITH_RIGHTS, Welcome, put_frame,
+    VERSION_WITH_RIGHTS, VERSION_WITH_SUCCESSORS, Welcome, put_frame,
 };
 
 /// Maximum number of unsent bytes. The runner always reads, so the limit is only reached if its process is suspended.
@@ -150,6 +150,12 @@ impl RunnerHandle {
     #[must_use]
     pub fn can_pause(&self) -> bool {
         lock(&self.outgoing).version >= VERSION_WITH_PAUSES
+    }
+
+    /// Whether orders may wait for other attempts. Runners of earlier versions cannot release such orders.
+    #[must_use]
+    pub fn takes_successors(&self) -> bool {
+        lock(&self.outgoing).version >= VERSION_WITH_SUCCESSORS
     }
 
     /// Pauses exactly `attempts`, for at most `lease`. All others continue.

@@ -25,11 +25,13 @@ pub const HANDSHAKE: u16 = 0;
 /// Oldest version of all other messages that this build supports.
 pub const VERSION_MIN: u16 = 1;
 /// Newest version of all other messages that this build supports.
-pub const VERSION_MAX: u16 = 3;
+pub const VERSION_MAX: u16 = 4;
 /// First version in which the runner can start jobs as other users ([`ToRunner::StartAs`]).
 pub const VERSION_WITH_RIGHTS: u16 = 2;
 /// First version in which the runner can pause jobs ([`ToRunner::Pause`]).
 pub const VERSION_WITH_PAUSES: u16 = 3;
+/// First version in which an order that waits ([`StartOrder::after`]) can be released, and ends with its connection.
+pub const VERSION_WITH_SUCCESSORS: u16 = 4;
 /// Maximum size of a frame in bytes, without its length field. Three commands with the largest environment that Linux
 /// allows fit in it.
 pub const FRAME_MAX: usize = 8 << 20;
@@ -210,7 +212,8 @@ pub struct StartOrder {
     pub cleanup_dir: Option<PathBuf>,
     /// Starts the attempt only after this other attempt has ended, with any result. The new attempt then uses its
     /// reservation immediately, without a round trip to the daemon. Starts at once if this is `None`, or if the other
-    /// attempt has ended or is unknown.
+    /// attempt has ended or is unknown. A second order with `None` ends the wait. An order that still waits
+    /// when the connection ends is dropped.
     pub after: Option<AttemptId>,
 }
 
@@ -433,7 +436,7 @@ pub fn decode_handshake<T: DeserializeOwned>(frame: BufferedFrame<'_>) -> Result
 pub fn decode_to_runner(frame: BufferedFrame<'_>, agreed: u16) -> Result<ToRunner, ProtocolError> {
     check_version(frame, agreed)?;
     match frame.version {
-        1..=3 => decode(frame.body),
+        1..=4 => decode(frame.body),
         found => Err(ProtocolError::Version { found, wanted: VERSION_MAX }),
     }
 }
@@ -445,7 +448,7 @@ pub fn decode_to_runner(frame: BufferedFrame<'_>, agreed: u16) -> Result<ToRunne
 pub fn decode_to_daemon(frame: BufferedFrame<'_>, agreed: u16) -> Result<ToDaemon, ProtocolError> {
     check_version(frame, agreed)?;
     match frame.version {
-        1..=3 => decode(frame.body),
+        1..=4 => decode(frame.body),
         found => Err(ProtocolError::Version { found, wanted: VERSION_MAX }),
     }
 }

@@ -333,6 +333,29 @@ async fn a_thousand_jobs_end_once_each() {
 }
 
 #[tokio::test]
+async fn a_successor_can_be_released_and_does_not_wait_for_a_new_daemon() {
+    let mut fixture = Fixture::new();
+    let mut daemon = fixture.connect().await;
+    let successor = |number| {
+        let mut order = fixture.sh(number, &format!("echo {number} >> order"));
+        order.after = Some(fixture.attempt(1));
+        order
+    };
+    let (released, again) = (fixture.sh(2, "echo 2 >> order"), fixture.sh(2, "echo 2 >> order"));
+    let first = fixture.sh(1, "while [ ! -e go ]; do sleep 0.01; done");
+    daemon.start([first, successor(2), successor(3), successor(3), released, again]);
+    assert_eq!(daemon.ended(fixture.attempt(2)).await.ending, Ending::Exited { code: 0 });
+    assert!(daemon.list().await.contains(&AttemptStatus::Waiting(fixture.attempt(3))));
+    drop(daemon);
+    let mut daemon = fixture.connect().await;
+    fs::write(fixture.path("go"), "").expect("written");
+    daemon.ended(fixture.attempt(1)).await;
+    let known: Vec<_> = daemon.list().await.iter().map(AttemptStatus::attempt).collect();
+    assert_eq!(known, [fixture.attempt(1), fixture.attempt(2)]);
+    assert_eq!(fs::read_to_string(fixture.path("order")).expect("the file exists"), "2\n");
+}
+
+#[tokio::test]
 async fn a_successor_starts_when_its_predecessor_has_ended() {
     let mut fixture = Fixture::new();
     let mut daemon = fixture.connect().await;

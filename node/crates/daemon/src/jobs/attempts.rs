@@ -29,6 +29,9 @@ use exec::client::RunnerHandle;
 use exec::protocol::{AttemptStatus, Ended, Event, JobOrder, ProcessId, REUSE_VARIABLE, ShutdownWhen, Started};
 use metrics::last_exit;
 
+#[path = "successors.rs"]
+mod successors;
+
 /// Time between SIGTERM and SIGKILL when a job is stopped.
 pub(crate) const STOP_GRACE: Duration = Duration::from_secs(10);
 /// The jobs of an array get their watch task only after this time, because many of them end earlier. The event loop
@@ -40,6 +43,8 @@ pub(crate) struct LocalAttempts {
     jobs: Arc<Jobs>,
     runner: RunnerHandle,
     table: BTreeMap<AttemptId, Live>,
+    /// Successors that are prepared only when the core releases them. They are not in `table`.
+    deferred: BTreeMap<AttemptId, Arc<Run>>,
     orders: Vec<JobOrder>,
     /// Attempts that have ended, until their end is durable in the log.
     ended: Vec<(AttemptId, Remains)>,
@@ -59,6 +64,8 @@ struct Live {
     dir: Option<AttemptDir>,
     /// The task that watches the log and the checkpoints while the process runs.
     watch: Option<AbortHandle>,
+    /// The attempt after which the runner will start this one. `None` when it has started or was released.
+    after: Option<AttemptId>,
 }
 
 /// The state of the directory of an attempt that has ended.
@@ -126,6 +133,7 @@ impl LocalAttempts {
             jobs,
             runner,
             table: BTreeMap::new(),
+            deferred: BTreeMap::new(),
             orders: Vec::new(),
             ended: Default::default(),
             unwatched: VecDeque::new(),
@@ -145,11 +153,11 @@ impl LocalAttempts {
     }
 
     /// Starts an attempt, as the core has ordered.
-    pub(crate) fn run(&mut self, run: Run, reports: &mut Vec<TaskReport>) {
+    pub(crate) fn run(&mut self, run: Arc<Run>, reports: &mut Vec<TaskReport>) {
         if self.is_interrupted {
             return;
         }
-        let (attempt, run) = (run.attempt, Arc::new(run));
+        let attempt = run.attempt;
         let (stage, dir) = match self.prepare_now(&run) {
             Some(Ok(prepared)) => {
                 self.orders.push(prepared.order);
@@ -166,7 +174,7 @@ impl LocalAttempts {
             None => (AttemptStage::Preparing(self.prepare_in_task(run.clone())), None),
         };
         self.jobs.track(&run);
-        self.table.insert(attempt, Live { run, stage, dir, watch: None });
+        self.table.insert(attempt, Live { run, stage, dir, watch: None, after: None });
     }
 
     /// Prepares an attempt without waiting for anything. `None` if the preparation may take long.
@@ -199,6 +207,10 @@ impl LocalAttempts {
 
     /// Stops an attempt, as the core has ordered.
     pub(crate) fn halt(&mut self, attempt: AttemptId, reports: &mut Vec<TaskReport>) {
+        if self.deferred.remove(&attempt).is_some() {
+            self.discard(attempt);
+            return report_end(never_started(attempt, Ending::Stopped).into(), reports);
+        }
         match self.table.get(&attempt).map(|live| &live.stage) {
             Some(AttemptStage::Preparing(task)) => {
                 task.abort();
@@ -300,6 +312,7 @@ impl LocalAttempts {
         for report in progress {
             match report {
                 Event::Started(started) => {
+                    self.end_wait(started.attempt);
                     self.measure(&started, true);
                     match started.attempt.job.member {
                         Member::Only => self.watch(started.attempt, Instant::now()),
@@ -355,7 +368,11 @@ impl LocalAttempts {
         if matches!(live.stage, AttemptStage::Collecting) {
             return;
         }
-        if prepare::is_simple(&live.run.spec) && !live.run.spec.capture && !live.run.spec.keep_outputs {
+        if live.after.is_some() && ended.ending == Ending::Lost(LostReason::RunnerDown) {
+            // A successor that still waited has not run. So it is offered again, even if lost jobs should fail.
+            ended.ending = Ending::Stopped;
+        }
+        if prepare::is_bare(&live.run.spec) {
             self.table.remove(&ended.attempt);
             self.ended.push((ended.attempt, Remains::Nothing));
             let mut collected = Collected::from(finished(ended));
@@ -396,7 +413,7 @@ impl LocalAttempts {
         for status in attempts {
             let mut runs = None;
             let (attempt, started_unix_ms, ended) = match status {
-                // It starts when another attempt ends. The runner remembers this across restarts of the daemon.
+                // It waits for the server of a warm start.
                 AttemptStatus::Waiting(attempt) => (attempt, 0, None),
                 AttemptStatus::Running(started) => {
                     runs = Some(started);
@@ -422,8 +439,8 @@ impl LocalAttempts {
                 started_unix_ms,
             });
             self.jobs.track(&run);
-            self.table
-                .insert(attempt, Live { run: Arc::new(run), stage: AttemptStage::Ordered, dir: None, watch: None });
+            let (run, stage) = (Arc::new(run), AttemptStage::Ordered);
+            self.table.insert(attempt, Live { run, stage, dir: None, watch: None, after: None });
             if let Some(started) = runs {
                 self.measure(&started, false);
             }

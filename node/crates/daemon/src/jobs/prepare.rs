@@ -370,7 +370,8 @@ pub(crate) fn checkpoint_dir(home: &Home, run: &Run) -> PathBuf {
     }
 }
 
-fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> JobOrder {
+/// The order for an attempt whose directory is complete. `extra` are the variables of its secrets and its environment.
+pub(super) fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> JobOrder {
     let spec = &run.spec;
     let dir = attempt_dir(&jobs.context.home, run.attempt);
     let bare = is_bare(spec);

@@ -52,7 +52,7 @@ struct LastCheck {
     at: Instant,
     files: FileStats,
     /// Whether a thread has begun the next check.
-    is_followed: bool,
+    has_next: bool,
 }
 
 impl Unpacked {
@@ -62,7 +62,7 @@ impl Unpacked {
     /// The I/O error.
     pub(crate) fn open(dir: &Path) -> io::Result<Self> {
         let place = unpack(dir)?;
-        let last_check = LastCheck { at: Instant::now(), files: file_stats::look(&place)?, is_followed: false };
+        let last_check = LastCheck { at: Instant::now(), files: file_stats::look(&place)?, has_next: false };
         Ok(Self { dir: dir.to_owned(), place, last_check: Mutex::new(last_check), python_jobs: AtomicU64::new(0) })
     }
 
@@ -74,8 +74,8 @@ impl Unpacked {
             if let Err(error) = self.check(&mut last.files) {
                 tracing::warn!(%error, "cannot check the Python package foundations; jobs may import changed files");
             }
-            (last.at, last.is_followed) = (Instant::now(), false);
-        } else if age >= CHECKED_AHEAD_AFTER && !std::mem::replace(&mut last.is_followed, true) {
+            (last.at, last.has_next) = (Instant::now(), false);
+        } else if age >= CHECKED_AHEAD_AFTER && !std::mem::replace(&mut last.has_next, true) {
             let package = self.clone();
             // Without the thread, a later job does the check.
             let _ = std::thread::Builder::new().name("sdk-check".to_owned()).spawn(move || package.check_ahead());
@@ -89,7 +89,7 @@ impl Unpacked {
         let found = file_stats::look(&self.place);
         let mut last = self.lock();
         if found.is_ok_and(|found| found == last.files) {
-            (last.at, last.is_followed) = (last.at.max(began), false);
+            (last.at, last.has_next) = (last.at.max(began), false);
         }
     }
 

@@ -64,7 +64,7 @@ pub(super) struct AttemptTable {
     watchdog: Watchdog,
     oom_count: OomCount,
     events: Vec<Event>,
-    /// Whether to send the events immediately, because capacity became free or the daemon asked for them.
+    /// Whether to send the events immediately, because an attempt has ended or the daemon asked for them.
     is_urgent: bool,
     shutting_down: bool,
 }
@@ -155,7 +155,11 @@ impl AttemptTable {
         } else if let Some(ended) = self.ended.get(&id) {
             self.is_urgent = true;
             self.events.push(Event::Ended(ended.clone()));
-        } else if !self.waiting.contains(id) {
+        } else if self.waiting.contains(id) {
+            if order.start.after.is_none() {
+                self.waiting.release(id);
+            }
+        } else {
             let is_pending = |after: &AttemptId| self.live.contains_key(after) || self.waiting.contains(*after);
             match order.start.after.filter(is_pending) {
                 Some(after) if self.waiting.len() < WAITING_MAX => self.waiting.add(order, after),
@@ -172,11 +176,24 @@ impl AttemptTable {
             self.events.push(Event::Ended(ended.clone()));
         } else if self.live.contains_key(&id) {
             self.begin_stop(id, Cause::Stopped, grace, now);
-        } else if self.waiting.remove(id) {
+        } else if let Some(order) = self.waiting.remove(id) {
+            self.clean_unstarted(order);
             self.report(never_started(id, Ending::Stopped));
         } else {
             self.is_urgent = true;
             self.events.push(Event::Unknown(id));
+        }
+    }
+
+    /// Drops the orders that wait for another attempt, without an event. When their daemon is gone, the coordinator
+    /// gives their jobs to other nodes.
+    pub(super) fn cancel_successors(&mut self) {
+        self.waiting.take_successors().into_iter().for_each(|order| self.clean_unstarted(order));
+    }
+
+    fn clean_unstarted(&mut self, order: JobOrder) {
+        if let Some(directory) = order.start.cleanup_dir {
+            self.cleaner.remove(directory);
         }
     }
 
@@ -489,9 +506,8 @@ impl AttemptTable {
     }
 
     fn report(&mut self, ended: Ended) {
-        // If a successor waits, it uses the reservation immediately. The event is then not urgent, and can be sent
-        // together with others.
-        self.is_urgent |= !self.waiting.on_ended(ended.attempt);
+        self.is_urgent = true;
+        self.waiting.on_ended(ended.attempt);
         self.events.push(Event::Ended(ended.clone()));
         // An attempt that was rejected because of this limit is reported, but not stored.
         if self.ended.len() < ENDED_MAX + LIVE_MAX {

@@ -101,6 +101,7 @@ impl AttemptTable {
                 self.finish_alive(id, reusable, now);
             }
         }
+        self.start_ready(now);
     }
 
     /// Ends the attempt but keeps its process. If that is unsafe, drops `reusable`. This closes the socket, and the

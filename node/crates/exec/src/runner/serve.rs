@@ -22,8 +22,8 @@ use crate::protocol::{
 
 /// Maximum number of connections without a handshake. When there are more, the oldest is closed.
 const PENDING_MAX: usize = 8;
-/// Maximum delay for events that free no capacity: a start, or an end whose successor already runs. The starts and ends
-/// of short jobs are then sent together, and the daemon wakes up less often.
+/// Maximum delay for the event of a start. The starts and ends of short jobs are then sent together, and the daemon
+/// wakes up less often.
 const EVENT_DELAY: Duration = Duration::from_millis(2);
 
 /// The state of the event loop.
@@ -217,6 +217,7 @@ impl RunnerServer {
         note(format_args!("daemon {} is connected", welcomed.unwrap_or_default()));
         // Remaining messages of the old connection are ignored, because the new daemon requests the complete list.
         self.connection = Some(connection);
+        self.attempts.cancel_successors();
         self.events.clear();
         self.events_due = None;
         self.daemon.on_connected(Instant::now());
@@ -261,7 +262,10 @@ impl RunnerServer {
                 self.attempts.shut_down(now);
                 self.ends_when_idle = true;
             }
-            ToRunner::Goodbye => self.daemon.on_goodbye(),
+            ToRunner::Goodbye => {
+                self.attempts.cancel_successors();
+                self.daemon.on_goodbye();
+            }
         }
         Ok(())
     }
@@ -316,6 +320,7 @@ impl RunnerServer {
     fn disconnect(&mut self, error: &ConnectionError, now: Instant) {
         note(format_args!("the connection to the daemon ended: {error}"));
         self.connection = None;
+        self.attempts.cancel_successors();
         self.daemon.on_disconnected(now);
     }
 

@@ -41,12 +41,33 @@ impl WaitingOrders {
         self.orders.entry(after).or_default().push(order);
     }
 
-    /// Marks the orders that waited for `id` as ready. Returns whether there were any.
-    pub(super) fn on_ended(&mut self, id: AttemptId) -> bool {
-        let orders = self.orders.remove(&id).unwrap_or_default();
-        let before = self.ready.len();
-        self.ready.extend(orders);
-        self.ready.len() > before
+    /// Marks the orders that waited for `id` as ready.
+    pub(super) fn on_ended(&mut self, id: AttemptId) {
+        self.ready.extend(self.orders.remove(&id).into_iter().flatten());
+    }
+
+    /// Marks the order of `id` as ready, if it waits for another attempt.
+    pub(super) fn release(&mut self, id: AttemptId) {
+        let order = self.take_successor(id);
+        self.ready.extend(order);
+    }
+
+    /// Removes and returns all orders that wait for another attempt.
+    pub(super) fn take_successors(&mut self) -> Vec<JobOrder> {
+        let orders: Vec<JobOrder> = std::mem::take(&mut self.orders).into_values().flatten().collect();
+        for order in &orders {
+            self.ids.remove(&order.start.attempt);
+        }
+        orders
+    }
+
+    fn take_successor(&mut self, id: AttemptId) -> Option<JobOrder> {
+        let mut found = None;
+        self.orders.retain(|_, orders| {
+            found = found.take().or_else(|| orders.extract_if(.., |order| order.start.attempt == id).next());
+            !orders.is_empty()
+        });
+        found
     }
 
     /// Stores `order` until the server of `key` is ready or has failed.
@@ -65,17 +86,15 @@ impl WaitingOrders {
         Some(order)
     }
 
-    /// Removes the order of an attempt. Returns whether there was one.
-    pub(super) fn remove(&mut self, id: AttemptId) -> bool {
-        if !self.ids.remove(&id) {
-            return false;
+    /// Removes and returns the order of an attempt.
+    pub(super) fn remove(&mut self, id: AttemptId) -> Option<JobOrder> {
+        self.ids.take(&id)?;
+        if let Some(at) = self.ready.iter().position(|order| order.start.attempt == id) {
+            return self.ready.remove(at);
         }
-        self.ready.retain(|order| order.start.attempt != id);
-        self.held.retain(|(_, order)| order.start.attempt != id);
-        self.orders.retain(|_, orders| {
-            orders.retain(|order| order.start.attempt != id);
-            !orders.is_empty()
-        });
-        true
+        match self.held.iter().position(|(_, order)| order.start.attempt == id) {
+            Some(at) => self.held.remove(at).map(|(_, order)| order),
+            None => self.take_successor(id),
+        }
     }
 }
