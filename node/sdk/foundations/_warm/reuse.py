@@ -60,6 +60,8 @@ class ReusableProcess:
         self._preloader = preloader
         self._show_job = show_job
         self._roots = _roots(directory)
+        # This directory contains the directories and checkpoints of all attempts.
+        self._jobs = tuple(root.rsplit(os.sep, 2)[0] + os.sep for root in self._roots)
         self._path = list(sys.path)
         # The keys of `sys.path_importer_cache` that are the same for all jobs.
         self._installed_paths: Set[str] = set()
@@ -173,20 +175,24 @@ class ReusableProcess:
         # Since Linux 6.2, this size is the number of open descriptors. `_stream_obstacle` has checked the known ones.
         if os.stat("/proc/self/fd").st_size == len(self._inodes):
             return None
-        # This directory contains the directories and checkpoints of all attempts.
-        jobs = self._roots[1].rsplit(os.sep, 2)[0] + os.sep
         for descriptor in set(os.listdir("/proc/self/fd")) - set(map(str, self._inodes)):
             try:
                 path = os.readlink("/proc/self/fd/" + descriptor)
             except FileNotFoundError:
                 # This was the descriptor of the directory itself.
                 continue
-            if path.startswith(jobs):
+            if path.startswith(self._jobs):
                 return "the file {} is still open".format(os.path.basename(path))
         return None
 
     def _logging_obstacle(self) -> Optional[str]:
-        count = len(getattr(sys.modules.get("logging"), "_handlerList", ()))
+        handlers = getattr(sys.modules.get("logging"), "_handlerList", ())
+        for handler in handlers:
+            # A handler that was closed opens its file again for the next message.
+            path = str(getattr(handler(), "baseFilename", ""))
+            if path.startswith(self._jobs):
+                return "a logging handler still writes to {}".format(os.path.basename(path))
+        count = len(handlers)
         if self._handlers is None:
             self._handlers = count
         return "each trial adds a logging handler" if count > self._handlers else None
