@@ -195,6 +195,8 @@ pub enum Effect {
     RunAfter { run: Box<Run>, after: AttemptId },
     /// An attempt of [`Effect::RunAfter`] has its resources now. Run it, unless it has started already.
     Release(AttemptId),
+    /// Report an attempt of [`Effect::RunAfter`] as stopped, unless it has started already.
+    Withdraw(AttemptId),
     /// Stop an attempt, even if it is still being prepared. [`Input::Ended`] is still reported.
     Halt(AttemptId),
     /// Copy a bundle from another node to this node's disk, then report [`Input::Fetched`].

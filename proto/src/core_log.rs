@@ -167,6 +167,9 @@ impl Core {
                 }
                 (RecordKey::Sweep(group), Record::Sweep(sweep)) => {
                     self.coordinator.on_sweep_record(*group, sweep, &self.view);
+                    if sweep.is_paused() {
+                        self.worker.return_group(now, *group, out);
+                    }
                 }
                 (RecordKey::Trial(job), Record::Trial(trial)) => {
                     self.coordinator.on_trial_record(*job, trial.clone());

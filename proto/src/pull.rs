@@ -161,6 +161,11 @@ impl Pull {
         self.paces.get(&group).copied()
     }
 
+    /// Accepts no jobs of `group` in advance until the next one has ended.
+    pub(crate) fn forget_pace(&mut self, group: GroupId) {
+        self.paces.remove(&group);
+    }
+
     /// Whether resources are kept free for other jobs than those of `spec`.
     pub(crate) fn keeps_room_for_others(&self, spec: &GroupSpec) -> bool {
         let held = self.held_back_for.and_then(|key| self.demands.get(&key));

@@ -89,6 +89,7 @@ struct Slot {
     /// Position of the submission in the log. `None` for an attempt that was started before the daemon restarted; its
     /// files are already here.
     position: Option<Position>,
+    accepted_at: Timestamp,
     /// The checkpoints that the coordinator knew.
     checkpoints: CheckpointMap,
     phase: Phase,
@@ -101,7 +102,7 @@ enum Phase {
     /// The start is written to the log before the process is started; see [`is_suspicious`].
     Announced { reservation: Reservation, until: Timestamp, seq: Option<u64> },
     /// Passed to the daemon in advance. It gets the reservation of `after`, and may start before the core learns that.
-    Successor { after: AttemptId, halted: bool, has_started: bool },
+    Successor { after: AttemptId, halted: bool, is_withdrawn: bool },
     /// Passed to the daemon, which prepares and runs it.
     Running { reservation: Reservation, since: Timestamp, halted: bool },
 }
@@ -221,6 +222,10 @@ impl Worker {
 
     /// Starts waiting attempts as long as they fit.
     pub(crate) fn run_next(&mut self, now: Now, view: &View, out: &mut Out) {
+        let accepting = self.accepting_with(view);
+        if accepting != Accepting::Yes {
+            self.return_where(now, out, |_, slot| !accepting.takes(&slot.spec.requirement));
+        }
         self.release_successors(now, out);
         let mut at = 0;
         let mut stuck: Option<GroupId> = None;
@@ -299,10 +304,7 @@ impl Worker {
     }
 
     pub(crate) fn on_started(&mut self, now: Now, attempt: AttemptId, started_unix_ms: u64) {
-        if let Some(slot) = self.slots.get_mut(&attempt) {
-            if let Phase::Successor { has_started, .. } = &mut slot.phase {
-                *has_started = true;
-            }
+        if self.slots.contains_key(&attempt) {
             self.unreported.insert(attempt, started_unix_ms);
             self.due.push_back((now.at + REPORT_START_AFTER, attempt));
         }
@@ -310,11 +312,14 @@ impl Worker {
 
     pub(crate) fn on_ended(&mut self, now: Now, finished: Box<AttemptFinished>, inline: Vec<Vec<u8>>, out: &mut Out) {
         let group = finished.attempt.job.group;
+        let was_stopped_unstarted = finished.ending == Ending::Stopped && finished.started_unix_ms == 0;
         match self.release(now, finished.attempt, out) {
+            // This says nothing about the duration of the group's jobs.
+            Some(Slot { phase: Phase::Running { .. } | Phase::Successor { .. }, .. }) if was_stopped_unstarted => {}
             Some(Slot { phase: Phase::Running { since, .. }, spec, .. }) => {
                 self.pull.record_duration(group, &spec, now.at - since);
             }
-            Some(Slot { phase: Phase::Successor { has_started: true, .. }, spec, .. }) => {
+            Some(Slot { phase: Phase::Successor { .. }, spec, .. }) if finished.started_unix_ms > 0 => {
                 let took_ms = finished.ended_unix_ms.saturating_sub(finished.started_unix_ms);
                 self.pull.record_duration(group, &spec, Duration::from_millis(took_ms));
             }
@@ -461,7 +466,7 @@ impl Worker {
                 out.events.push(Event::AttemptStarted { attempt, started_unix_ms });
             }
         }
-        self.return_foreign_successors(now, out);
+        self.return_overdue(now, out);
         let slots = &self.slots;
         let alive = |group: &GroupId| view.groups.contains_key(group) || slots.range(of_group(*group)).next().is_some();
         self.fences.retain(|group, _| alive(group));

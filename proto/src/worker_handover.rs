@@ -1,6 +1,7 @@
 //! What a worker and the coordinators exchange in addition to offers: jobs that still run after a restart of the
 //! daemon, the list of all jobs of the worker, and jobs that it returns.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use super::{Phase, Slot, Worker, ended, of_group, of_job};
 use crate::capacity::Reservation;
 use crate::core_io::{Adopted, Effect, Now};
 use crate::group_state::unmet_requirement;
-use crate::id::{AttemptId, GroupId, JobId, NodeId};
+use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::job::{Ending, StartFailure};
 use crate::message::{Accepting, HELD_MAX, Message, OfferReply};
 use crate::outbox::Out;
@@ -20,6 +21,9 @@ use crate::view::View;
 /// After a job failed because the disk was full, no jobs are accepted for this time. The free space is measured again
 /// soon after.
 const DISK_FULL_FOR: Duration = Duration::from_secs(15);
+/// A job that was accepted in advance is given back if it has not started after this time. The jobs before it then take
+/// much longer than expected, and other nodes may be idle.
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
 impl Worker {
     /// The number of accepted attempts that wait for resources.
@@ -40,13 +44,63 @@ impl Worker {
 
     /// Gives back the jobs that were accepted in advance and are no longer admitted. They would wait behind paused ones.
     pub(crate) fn return_foreign(&mut self, now: Now, out: &mut Out) {
-        let is_foreign = |slot: &Slot| !owner::admits(&self.capacity, &slot.spec.user, &slot.spec.requirement);
+        self.withdraw_successors(out, |worker, _, slot| !worker.admits(slot));
+        let is_foreign = |slot: &Slot| !self.admits(slot);
         let waiting = self.waiting.order.iter().copied();
         let foreign: Vec<AttemptId> = waiting.filter(|id| self.slots.get(id).is_some_and(is_foreign)).collect();
         for attempt in foreign {
             self.halt(now, attempt, out);
         }
         self.waiting.order.retain(|attempt| self.slots.contains_key(attempt));
+    }
+
+    fn admits(&self, slot: &Slot) -> bool {
+        owner::admits(&self.capacity, &slot.spec.user, &slot.spec.requirement)
+    }
+
+    /// Gives back the jobs that have waited here for [`WAIT_MAX`].
+    pub(super) fn return_overdue(&mut self, now: Now, out: &mut Out) {
+        let is_overdue = |slot: &Slot| slot.accepted_at + WAIT_MAX <= now.at;
+        self.withdraw_successors(out, |_, _, slot| is_overdue(slot));
+        let overdue = self.waiting.order.iter().copied().take_while(|attempt| is_overdue(&self.slots[attempt]));
+        self.return_waiting(now, overdue.collect(), out);
+    }
+
+    /// Gives back the jobs of `group` that have not started, because its sweep was paused.
+    pub(crate) fn return_group(&mut self, now: Now, group: GroupId, out: &mut Out) {
+        self.return_where(now, out, |attempt, _| attempt.job.group == group);
+    }
+
+    /// Gives back the chosen jobs among those that were accepted in advance.
+    pub(super) fn return_where(&mut self, now: Now, out: &mut Out, is_chosen: impl Fn(AttemptId, &Slot) -> bool) {
+        self.withdraw_successors(out, |_, attempt, slot| is_chosen(attempt, slot));
+        let waiting = self.waiting.order.iter().copied().filter(|attempt| is_chosen(*attempt, &self.slots[attempt]));
+        self.return_waiting(now, waiting.collect(), out);
+    }
+
+    /// Refuses attempts from the queue after all. This leaves nothing in the log, unless the coordinator has changed.
+    fn return_waiting(&mut self, now: Now, attempts: Vec<AttemptId>, out: &mut Out) {
+        if attempts.is_empty() {
+            return;
+        }
+        let mut refused: BTreeMap<(NodeId, GroupId, u32), Vec<(Member, u32)>> = BTreeMap::new();
+        for attempt in attempts {
+            let AttemptId { job: JobId { group, member }, epoch, number } = attempt;
+            self.pull.forget_pace(group);
+            match self.fences.get(&group).filter(|claim| claim.epoch == epoch) {
+                Some(claim) => {
+                    refused.entry((claim.coordinator, group, epoch)).or_default().push((member, number));
+                    self.release(now, attempt, out);
+                }
+                // A reply can name only attempts of the current epoch.
+                None => drop(self.halt(now, attempt, out)),
+            }
+        }
+        self.waiting.order.retain(|attempt| self.slots.contains_key(attempt));
+        for ((coordinator, group, epoch), refused) in refused {
+            let reply = OfferReply { group, epoch, accepted: Vec::new(), refused, lacks: Vec::new() };
+            out.send(coordinator, Message::OfferReply(Box::new(reply)));
+        }
     }
 
     /// Takes over the attempts that the runner kept while the daemon was not running. Attempts that should run here
@@ -57,8 +111,17 @@ impl Worker {
             self.share(&spec, 1);
             let phase = Phase::Running { reservation, since: now.at, halted: false };
             let checkpoints = CheckpointMap::new();
-            self.slots
-                .insert(attempt, Slot { spec: Arc::from(spec), definition: None, position: None, checkpoints, phase });
+            self.slots.insert(
+                attempt,
+                Slot {
+                    spec: Arc::from(spec),
+                    definition: None,
+                    position: None,
+                    accepted_at: now.at,
+                    checkpoints,
+                    phase,
+                },
+            );
             // An attempt that still waits in the runner has no start time. The runner will report it.
             if started_unix_ms > 0 {
                 self.unreported.insert(attempt, started_unix_ms);

@@ -35,12 +35,15 @@ impl Worker {
                 reply.accepted.push((member, number));
             } else if open && !view.is_stop_requested(job) && self.room(group, &spec.requirement, starting) {
                 let fits = self.fits_beside_planned(&spec.requirement);
-                let (definition, checkpoints) = (definition.clone(), checkpoints.remove(&member).unwrap_or_default());
-                let phase = Phase::Waiting;
-                self.accept(
-                    attempt,
-                    Slot { spec: spec.clone(), definition, position: Some(position), checkpoints, phase },
-                );
+                let slot = Slot {
+                    spec: spec.clone(),
+                    definition: definition.clone(),
+                    position: Some(position),
+                    accepted_at: now.at,
+                    checkpoints: checkpoints.remove(&member).unwrap_or_default(),
+                    phase: Phase::Waiting,
+                };
+                self.accept(attempt, slot);
                 // Reserve the GPUs now. Otherwise it is unknown which GPUs are free for the next job.
                 if spec.requirement.gpus > 0 {
                     self.run_next(now, view, out);

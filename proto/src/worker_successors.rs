@@ -2,7 +2,8 @@
 //! successor, which the runner starts by itself when that attempt ends. See `docs/design/scheduling.md`.
 //!
 //! A successor has no reservation. It inherits that of its predecessor, or takes free resources before all jobs in the
-//! queue. So it does not wait behind a long job while a CPU is idle.
+//! queue. So it does not wait behind a long job while a CPU is idle. `worker_handover.rs` gives it back if it waits for too
+//! long.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -12,15 +13,12 @@ use super::{Phase, Slot, Worker, is_suspicious, of_group};
 use crate::capacity::Reservation;
 use crate::core_io::{Effect, Now};
 use crate::id::AttemptId;
+use crate::job::OnLost;
 use crate::outbox::Out;
-use crate::owner;
 use crate::view::View;
 
 /// Jobs get successors if they take at most this time. For longer ones, a pause of a millisecond does not matter.
 const SHORT: Duration = Duration::from_millis(25);
-/// A successor that the owner of the machine no longer admits is stopped when its predecessor has run for this time.
-/// Before that, it has probably started already, and would then run twice.
-const RETURNED_AFTER: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Default)]
 pub(super) struct Successors {
@@ -47,13 +45,15 @@ impl Worker {
         while let Some(&attempt) = self.waiting.order.front() {
             let group = attempt.job.group;
             let Some(&after) = self.successors.open.range(of_group(group)).next() else { return };
-            if self.pull.pace(group).is_none_or(|pace| pace > SHORT) || is_suspicious(attempt, view) {
+            // After a crash of the runner, nobody knows whether a successor has started. It must be safe to run it again.
+            let may_repeat = self.slots[&attempt].spec.on_lost == OnLost::Rerun;
+            if self.pull.pace(group).is_none_or(|pace| pace > SHORT) || !may_repeat || is_suspicious(attempt, view) {
                 return;
             }
             self.successors.open.remove(&after);
             let Some(reservation) = self.inheritance(now, after, attempt) else { continue };
             let slot = self.slots.get_mut(&attempt).expect("a waiting attempt has a slot");
-            slot.phase = Phase::Successor { after, halted: false, has_started: false };
+            slot.phase = Phase::Successor { after, halted: false, is_withdrawn: false };
             self.waiting.order.pop_front();
             self.waiting.subtract(attempt, &slot.spec.requirement);
             self.successors.by_predecessor.insert(after, attempt);
@@ -82,7 +82,7 @@ impl Worker {
         let mut next = self.successors.by_predecessor.first_key_value();
         while let Some((&after, attempt)) = next {
             let slot = &self.slots[attempt];
-            let from = match self.capacity.reserve(&slot.spec.requirement, &self.used).filter(|_| self.admits(slot)) {
+            let from = match self.capacity.reserve(&slot.spec.requirement, &self.used) {
                 Some(reservation) => {
                     self.release_successor(now, after, &reservation, out);
                     after
@@ -104,22 +104,18 @@ impl Worker {
         out.effects.push(Effect::Release(attempt));
     }
 
-    /// Gives back the successors that are no longer admitted. They would otherwise start while the owner works.
-    pub(super) fn return_foreign_successors(&mut self, now: Now, out: &mut Out) {
-        let is_foreign = |(after, attempt): &(&AttemptId, &AttemptId)| {
-            matches!(self.slots[*after].phase, Phase::Running { since, .. } if since + RETURNED_AFTER <= now.at)
-                && matches!(self.slots[*attempt].phase, Phase::Successor { has_started: false, .. })
-                && !self.admits(&self.slots[*attempt])
-        };
-        let foreign: Vec<AttemptId> =
-            self.successors.by_predecessor.iter().filter(is_foreign).map(|(_, &it)| it).collect();
-        for attempt in foreign {
-            self.halt(now, attempt, out);
+    /// Gives back the chosen successors. Those that have already started go on.
+    pub(super) fn withdraw_successors(&mut self, out: &mut Out, is_chosen: impl Fn(&Self, AttemptId, &Slot) -> bool) {
+        let all = self.successors.by_predecessor.values().copied();
+        let chosen: Vec<AttemptId> = all.filter(|attempt| is_chosen(self, *attempt, &self.slots[attempt])).collect();
+        for attempt in chosen {
+            if let Some(Slot { phase: Phase::Successor { is_withdrawn, .. }, .. }) = self.slots.get_mut(&attempt)
+                && !std::mem::replace(is_withdrawn, true)
+            {
+                self.pull.forget_pace(attempt.job.group);
+                out.effects.push(Effect::Withdraw(attempt));
+            }
         }
-    }
-
-    fn admits(&self, slot: &Slot) -> bool {
-        owner::admits(&self.capacity, &slot.spec.user, &slot.spec.requirement)
     }
 
     pub(super) fn check_successors(&self) {

@@ -49,6 +49,7 @@ impl World {
             Effect::Run(run) => self.start_process(host, *run)?,
             Effect::RunAfter { run, after } => self.add_successor(host, *run, after),
             Effect::Release(attempt) => self.release_successor(host, attempt)?,
+            Effect::Withdraw(attempt) => self.halt_successor(host, attempt),
             Effect::Halt(attempt) => self.halt(host, attempt),
             Effect::Fetch { position, bundle, from } => self.fetch(host, position, bundle, self.index[&from]),
             Effect::Keep { artifacts, providers, skip_if_replicated } => {

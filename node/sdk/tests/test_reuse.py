@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import os
 import textwrap
 
 import test_projects
@@ -72,6 +73,9 @@ UNUSUAL = """
             sys.stdout = os.fdopen(1, "w", 1)
         if kind == "logfile":
             logging.basicConfig(filename="train.log")
+        if kind == "stdin":
+            sys.kept = open("result.txt", "w")
+            os.close(0)
         if kind == "atexit":
             atexit.register(lambda: print("bye"))
         if kind == "group":
@@ -91,8 +95,8 @@ UNUSUAL = """
             sys.exit(0)
         return 1
 
-    kinds = "thread child orphan descriptors file stdout logfile atexit group cache environ leak hang kill exit"
-    pinned = [{"kind": kind} for name in kinds.split() for kind in ("", name)] + [{"kind": ""}]
+    kinds = "thread child orphan descriptors file stdout logfile stdin atexit group cache environ leak hang"
+    pinned = [{"kind": kind} for name in (kinds + " kill exit").split() for kind in ("", name)] + [{"kind": ""}]
     foundations.sweep(trial, first_trials=pinned, reuse=True, max_concurrent=1, timeout=10, name="odd").wait()
 """
 
@@ -241,6 +245,51 @@ class Reuse(Driver, test_projects.Nodes):
             events = [line.split() for line in file]
         self.assertEqual(sorted(int(x) for sign, x in events if sign == "+"), list(range(300)))
         self.assertEqual(max(itertools.accumulate(int(sign + "1") for sign, _ in events)), 2)
+
+    def test_a_closed_logging_handler_of_the_first_trial_does_not_reach_the_second(self):
+        self.drive(
+            """
+            import logging
+
+            def trial(x):
+                logger, handler = logging.getLogger("train"), logging.FileHandler("train.log")
+                logger.addHandler(handler)
+                logger.warning("started")
+                handler.close()
+                return len(logger.handlers)
+
+            foundations.sweep(trial, {"x": range(4)}, search="grid", reuse=True, name="logs").wait()
+            """
+        )
+        self.assertEqual([trial.value for trial in foundations.get_sweep("logs").trials()], [1] * 4)
+
+    def test_a_pause_holds_back_trials_that_the_node_has_accepted_in_advance(self):
+        self.drive(
+            """
+            import time
+
+            def trial(x):
+                while x >= 100 and not os.path.exists(os.environ["GATE"]):
+                    open(os.environ["GATE"] + "-reached", "w").close()
+                    time.sleep(0.01)
+                return x
+
+            env = {"GATE": os.path.abspath("gate")}
+            foundations.sweep(trial, {"x": range(120)}, search="grid", reuse=True, name="held", env=env)
+            """
+        )
+        sweep = foundations.get_sweep("held")
+        until(lambda: os.path.exists(self.path("project/gate-reached")))
+        sweep.pause()
+        # The node answers after it has acted on the pause.
+        self.fnode("status")
+        self.write("project/gate", "")
+        # The node has one CPU, so this job runs after all trials that it has accepted.
+        self.fnode("submit", "--wait", "--no-bundle", "--", "true")
+        until(lambda: sweep.details()["trials"]["running"] == 0)
+        self.assertEqual(sweep.details()["trials"]["completed"], 101)
+        sweep.resume()
+        self.assertEqual([trial.value for trial in sweep.wait().trials()], list(range(120)))
 
     def test_other_targets_are_refused(self):
         stage = foundations.create_stage(abs)(foundations.Hyperparameter("x"))

@@ -241,6 +241,11 @@ impl LoopActor {
                 self.attempts.release(attempt, &mut reports);
                 self.on_reports(reports);
             }
+            Effect::Withdraw(attempt) => {
+                let mut reports = Vec::new();
+                self.attempts.withdraw(attempt, &mut reports);
+                self.on_reports(reports);
+            }
             Effect::Halt(attempt) => {
                 let mut reports = Vec::new();
                 self.attempts.halt(attempt, &mut reports);

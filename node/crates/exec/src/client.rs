@@ -184,6 +184,16 @@ impl RunnerHandle {
         outgoing.flush()
     }
 
+    /// Stops an attempt if it still waits for its predecessor. Requires [`Self::takes_successors`].
+    ///
+    /// # Errors
+    /// [`RunnerError::Gone`], [`RunnerError::Full`].
+    pub fn withdraw(&self, attempt: AttemptId) -> Result<(), RunnerError> {
+        let mut outgoing = lock(&self.outgoing);
+        outgoing.queue(&ToRunner::Withdraw(attempt))?;
+        outgoing.flush()
+    }
+
     /// Informs the runner that the endings of `attempts` are stored. The message is sent with the next order or the
     /// next [`RunnerEvents::recv`].
     ///

@@ -30,7 +30,7 @@ pub const VERSION_MAX: u16 = 4;
 pub const VERSION_WITH_RIGHTS: u16 = 2;
 /// First version in which the runner can pause jobs ([`ToRunner::Pause`]).
 pub const VERSION_WITH_PAUSES: u16 = 3;
-/// First version in which an order that waits ([`StartOrder::after`]) can be released, and ends with its connection.
+/// First version in which an order that waits ([`StartOrder::after`]) can be released and withdrawn.
 pub const VERSION_WITH_SUCCESSORS: u16 = 4;
 /// Maximum size of a frame in bytes, without its length field. Three commands with the largest environment that Linux
 /// allows fit in it.
@@ -131,6 +131,9 @@ pub enum ToRunner {
         /// They continue after this time, unless the order is repeated.
         lease_ms: u64,
     },
+    /// Like [`ToRunner::Stop`] if the attempt still waits for another one. Otherwise nothing happens. Available since
+    /// version 4.
+    Withdraw(AttemptId),
 }
 
 /// A start order together with the rights of the attempt on this machine.
@@ -642,6 +645,7 @@ mod tests {
         check("runner.ToRunner.StartAs", &sections(&[ToRunner::StartAs(vec![order])], framed));
         let pause = ToRunner::Pause { attempts: vec![attempt()], lease_ms: 60_000 };
         check("runner.ToRunner.Pause", &sections(&[pause], framed));
+        check("runner.ToRunner.Withdraw", &sections(&[ToRunner::Withdraw(attempt())], framed));
         check("runner.Handshake", &[first, Sample::new("Welcome", &welcome, bytes)]);
     }
 

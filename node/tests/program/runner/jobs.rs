@@ -333,7 +333,7 @@ async fn a_thousand_jobs_end_once_each() {
 }
 
 #[tokio::test]
-async fn a_successor_can_be_released_and_does_not_wait_for_a_new_daemon() {
+async fn a_successor_can_be_released_or_withdrawn_and_ends_with_its_daemon() {
     let mut fixture = Fixture::new();
     let mut daemon = fixture.connect().await;
     let successor = |number| {
@@ -343,15 +343,18 @@ async fn a_successor_can_be_released_and_does_not_wait_for_a_new_daemon() {
     };
     let (released, again) = (fixture.sh(2, "echo 2 >> order"), fixture.sh(2, "echo 2 >> order"));
     let first = fixture.sh(1, "while [ ! -e go ]; do sleep 0.01; done");
-    daemon.start([first, successor(2), successor(3), successor(3), released, again]);
+    daemon.start([first, successor(2), successor(3), successor(3), successor(4), released, again]);
     assert_eq!(daemon.ended(fixture.attempt(2)).await.ending, Ending::Exited { code: 0 });
+    daemon.handle.withdraw(fixture.attempt(1)).expect("sent");
+    daemon.handle.withdraw(fixture.attempt(4)).expect("sent");
+    assert_eq!(daemon.ended(fixture.attempt(4)).await.ending, Ending::Stopped);
     assert!(daemon.list().await.contains(&AttemptStatus::Waiting(fixture.attempt(3))));
     drop(daemon);
     let mut daemon = fixture.connect().await;
     fs::write(fixture.path("go"), "").expect("written");
-    daemon.ended(fixture.attempt(1)).await;
+    assert_eq!(daemon.ended(fixture.attempt(1)).await.ending, Ending::Exited { code: 0 }, "it had started");
     let known: Vec<_> = daemon.list().await.iter().map(AttemptStatus::attempt).collect();
-    assert_eq!(known, [fixture.attempt(1), fixture.attempt(2)]);
+    assert_eq!(known, [1, 2, 4].map(|number| fixture.attempt(number)));
     assert_eq!(fs::read_to_string(fixture.path("order")).expect("the file exists"), "2\n");
 }
 

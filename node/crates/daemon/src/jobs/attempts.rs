@@ -368,10 +368,6 @@ impl LocalAttempts {
         if matches!(live.stage, AttemptStage::Collecting) {
             return;
         }
-        if live.after.is_some() && ended.ending == Ending::Lost(LostReason::RunnerDown) {
-            // A successor that still waited has not run. So it is offered again, even if lost jobs should fail.
-            ended.ending = Ending::Stopped;
-        }
         if prepare::is_bare(&live.run.spec) {
             self.table.remove(&ended.attempt);
             self.ended.push((ended.attempt, Remains::Nothing));

@@ -40,6 +40,17 @@ impl LocalAttempts {
         }
     }
 
+    /// Stops a successor, unless it has started. Only the runner knows that exactly.
+    pub(crate) fn withdraw(&mut self, attempt: AttemptId, reports: &mut Vec<TaskReport>) {
+        if self.deferred.contains_key(&attempt) {
+            self.halt(attempt, reports);
+        } else if self.is_in_runner(attempt) {
+            self.flush();
+            // Without a connection, the runner has dropped the order already.
+            let _ = self.runner.withdraw(attempt);
+        }
+    }
+
     /// Makes an ordinary attempt of a successor that has started or was released. Returns its predecessor.
     pub(super) fn end_wait(&mut self, attempt: AttemptId) -> Option<AttemptId> {
         let live = self.table.get_mut(&attempt)?;

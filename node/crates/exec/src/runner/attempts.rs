@@ -185,6 +185,13 @@ impl AttemptTable {
         }
     }
 
+    /// Stops an attempt if it still waits for its predecessor.
+    pub(super) fn withdraw(&mut self, id: AttemptId, now: Instant) {
+        if self.waiting.is_successor(id) {
+            self.stop(id, Duration::ZERO, now);
+        }
+    }
+
     /// Drops the orders that wait for another attempt, without an event. When their daemon is gone, the coordinator
     /// gives their jobs to other nodes.
     pub(super) fn cancel_successors(&mut self) {

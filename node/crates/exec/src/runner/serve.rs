@@ -249,6 +249,7 @@ impl RunnerServer {
             ToRunner::Pause { attempts, lease_ms } => {
                 self.attempts.pause(&attempts, Duration::from_millis(lease_ms), now);
             }
+            ToRunner::Withdraw(attempt) => self.attempts.withdraw(attempt, now),
             ToRunner::List => return self.send_list(),
             ToRunner::Forget(attempts) => {
                 self.attempts.forget(&attempts);

@@ -30,6 +30,11 @@ impl WaitingOrders {
         self.ids.contains(&id)
     }
 
+    /// Whether the order for this attempt waits for another attempt.
+    pub(super) fn is_successor(&self, id: AttemptId) -> bool {
+        self.orders.values().flatten().any(|order| order.start.attempt == id)
+    }
+
     /// The attempts of all orders, sorted.
     pub(super) fn ids(&self) -> impl Iterator<Item = AttemptId> + '_ {
         self.ids.iter().copied()
