@@ -147,7 +147,8 @@ impl LoopActor {
                 break;
             }
             let wake = self.state.wake.map(|at| self.started + Duration::from_millis(at.0));
-            let wake = wake.into_iter().chain(self.state.closing.as_ref().map(|closing| closing.deadline)).min();
+            let wake = wake.into_iter().chain(self.attempts.check_package_for_successors().map(Instant::from_std));
+            let wake = wake.chain(self.state.closing.as_ref().map(|closing| closing.deadline)).min();
             tokio::select! {
                 command = self.commands.recv() => match command {
                     Some(command) => self.on_command(command),

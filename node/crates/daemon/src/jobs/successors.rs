@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use proto::AttemptId;
 use proto::core_io::Run;
@@ -49,6 +50,14 @@ impl LocalAttempts {
             // Without a connection, the runner has dropped the order already.
             let _ = self.runner.withdraw(attempt);
         }
+    }
+
+    /// Checks the Python package while a successor waits, because it can start at any moment. Returns the time at which
+    /// this must be called again.
+    pub(crate) fn check_package_for_successors(&self) -> Option<Instant> {
+        let sdk = self.jobs.programs.sdk.as_ref()?;
+        let is_waiting = |live: &Live| live.after.is_some() && matches!(live.stage, AttemptStage::Ordered);
+        self.table.values().any(is_waiting).then(|| sdk.checked_until())
     }
 
     /// Makes an ordinary attempt of a successor that has started or was released. Returns its predecessor.

@@ -83,6 +83,12 @@ impl Unpacked {
         &self.place
     }
 
+    /// Checks the package like [`Self::path`], and returns the time at which that check expires.
+    pub(crate) fn checked_until(self: &Arc<Self>) -> Instant {
+        self.path();
+        self.lock().at + CHECKED_FOR
+    }
+
     /// Renews the last check if no file has changed. Otherwise that check expires, and a job restores the files. Blocks.
     fn check_ahead(&self) {
         let began = Instant::now();
@@ -291,7 +297,9 @@ mod tests {
                 package.lock().at = earlier;
                 package.check_ahead();
             }
-            let place = package.path();
+            let before = Instant::now();
+            let (until, place) = (package.checked_until(), &package.place);
+            assert!(is_restarted || until >= before + CHECKED_FOR);
             assert_eq!(fs::read(&init).unwrap(), whole);
             assert!(!compiled.exists() && place.join("foundations_orbit/__init__.py").exists());
         }
