@@ -10,11 +10,13 @@ use crate::blob::ContentId;
 use crate::capacity::Requirement;
 use crate::id::{JobId, Member, NodeId};
 pub use crate::indices::{ARRAY_MAX, IndexRanges, ParseRangesError};
+use crate::job_options::JobOptions;
 use crate::size::ByteSize;
 
 /// The specification of a group of jobs. It contains everything that is needed to run them, on any node and at any
-/// time.
+/// time. Its stored layout is fixed. New options go into [`JobOptions`], whose file completes the encoding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct GroupSpec {
     /// Operating system user name on the submitting node.
     pub user: String,
@@ -60,6 +62,8 @@ pub struct GroupSpec {
     pub parent: Option<JobId>,
     /// Number of input bytes that are already on each node. This is only a hint for placement.
     pub near: BTreeMap<NodeId, ByteSize>,
+    #[serde(skip)]
+    pub options: JobOptions,
 }
 
 /// The state of a git checkout at the time of submission. Each text is reported by git and has at most
@@ -296,6 +300,7 @@ impl GroupSpec {
             checkout: None,
             parent: None,
             near: BTreeMap::new(),
+            options: JobOptions::default(),
         }
     }
 

@@ -1,0 +1,154 @@
+//! The options of a job that came after the stored layout of [`GroupSpec`] was fixed, and how they are stored.
+//!
+//! In memory they are typed fields. In the stored form, each is a JSON text in the map of variables, under a key that
+//! begins with `=`, which no variable can have. Older nodes therefore store, show and coordinate such a job, and their
+//! snapshots have the same bytes. They do not run it, because it requires a [`Feature`].
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::feature::Feature;
+use crate::id::JobId;
+use crate::job::GroupSpec;
+use crate::record::Checkpoint;
+use crate::version::{from_text, to_text};
+
+const KEY_PREFIX: &str = "=";
+/// Time between SIGTERM and SIGKILL unless a job has its own.
+pub const GRACE_DEFAULT: Duration = Duration::from_secs(10);
+
+/// The signal that a job gets before its timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimeoutWarning {
+    /// Linux signal number.
+    pub signal: u8,
+    /// Time before the timeout, in seconds.
+    pub before_s: u64,
+}
+
+/// The earlier job that a job continues.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resume {
+    pub job: JobId,
+    /// Its checkpoints, the newest first.
+    pub checkpoints: Vec<Checkpoint>,
+}
+
+macro_rules! options {
+    ($($(#[$doc:meta])* $name:ident: $type:ty => $feature:ident,)*) => {
+        /// Change them with [`GroupSpec::edit_options`]. The name of a field is its stored key, and never changes.
+        #[derive(Clone, Debug, Default, PartialEq, Eq)]
+        pub struct JobOptions {
+            $($(#[$doc])* pub $name: Option<$type>,)*
+            /// The stored texts that this software cannot read. It keeps them, and refuses to start the job.
+            pub unknown: BTreeMap<String, String>,
+        }
+
+        impl JobOptions {
+            fn read(mut unknown: BTreeMap<String, String>) -> Self {
+                Self { $($name: take(&mut unknown, stringify!($name)),)* unknown }
+            }
+
+            fn texts(&self) -> BTreeMap<String, String> {
+                let mut texts = self.unknown.clone();
+                $(texts.extend(self.$name.as_ref().map(|value| (stringify!($name).to_owned(), to_text(value))));)*
+                texts
+            }
+
+            fn features(&self) -> Vec<(Feature, bool)> {
+                vec![$((Feature::$feature, self.$name.is_some())),*]
+            }
+        }
+    };
+}
+
+options! {
+    /// The checkpoint directory, relative to the directory of the job. `None`: a directory outside of it.
+    checkpoint: String => SaveOptions,
+    /// Time between SIGTERM and SIGKILL, in seconds.
+    grace_s: u64 => SaveOptions,
+    warning: TimeoutWarning => SaveOptions,
+    resume: Resume => SaveOptions,
+}
+
+/// Takes a value only if storing it gives the same text again, because nodes compare their snapshots by hash.
+fn take<T: Serialize + DeserializeOwned>(texts: &mut BTreeMap<String, String>, name: &str) -> Option<T> {
+    let text = texts.get(name)?;
+    let value = from_text(text).filter(|value| to_text(value) == *text)?;
+    texts.remove(name);
+    Some(value)
+}
+
+impl JobOptions {
+    /// Time between SIGTERM and SIGKILL.
+    #[must_use]
+    pub fn grace(&self) -> Duration {
+        self.grace_s.map_or(GRACE_DEFAULT, Duration::from_secs)
+    }
+}
+
+impl GroupSpec {
+    /// Changes the options, and the features that the job requires because of them.
+    pub fn edit_options(&mut self, edit: impl FnOnce(&mut JobOptions)) {
+        edit(&mut self.options);
+        let features = self.options.features();
+        for &(feature, _) in &features {
+            feature.require(&mut self.requirement, features.contains(&(feature, true)));
+        }
+    }
+}
+
+impl Serialize for GroupSpec {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.options == JobOptions::default() {
+            return Self::serialize(self, serializer);
+        }
+        let mut stored = self.clone();
+        stored.env.extend(self.options.texts().into_iter().map(|(name, text)| (format!("{KEY_PREFIX}{name}"), text)));
+        Self::serialize(&stored, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for GroupSpec {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut spec = Self::deserialize(deserializer)?;
+        let texts = spec.env.extract_if(.., |key, _| key.starts_with(KEY_PREFIX));
+        spec.options = JobOptions::read(texts.map(|(key, text)| (key[KEY_PREFIX.len()..].to_owned(), text)).collect());
+        Ok(spec)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::{decode_body, encode_body};
+    use crate::test_support::spec;
+
+    #[test]
+    fn options_are_no_variables_and_require_their_feature() {
+        let mut given = spec(1);
+        given.edit_options(|options| options.grace_s = Some(300));
+        let read: GroupSpec = decode_body(&encode_body(&given)).unwrap();
+        assert_eq!((&read, read.options.grace().as_secs()), (&given, 300));
+        assert!(read.env.is_empty() && read.requirement.labels.len() == 1);
+        given.edit_options(|options| options.grace_s = None);
+        assert_eq!(encode_body(&given), encode_body(&spec(1)));
+    }
+
+    #[test]
+    fn options_of_newer_software_are_kept_byte_for_byte_and_are_not_absent() {
+        for (key, text) in
+            [("=nodes", "4"), ("=grace_s", "\"5m\""), ("=warning", r#"{"signal":1,"before_s":2,"to":0}"#)]
+        {
+            let mut newer = spec(1);
+            newer.env.insert(key.to_owned(), text.to_owned());
+            let bytes = encode_body(&newer);
+            let read: GroupSpec = decode_body(&bytes).unwrap();
+            assert!(read.env.is_empty() && read.options.unknown.contains_key(&key[1..]), "{key}");
+            assert_eq!(encode_body(&read), bytes);
+        }
+    }
+}
