@@ -1,13 +1,20 @@
 //! Blobs, which are identified by their BLAKE3 hash, and manifests, which describe a directory as a list of blobs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fmt;
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, Enveloped};
 use crate::id::{ParseIdError, hex, unhex};
+
+/// A byte of a name that is not UTF-8 is stored as the character with this number plus the byte. These characters are
+/// at the end of Unicode's last area for private use.
+const ESCAPE_BASE: u32 = 0x10_FF00;
 
 /// The id of a blob: the BLAKE3 hash of its bytes. Text form: 64 lowercase hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -27,7 +34,8 @@ pub struct Manifest {
 /// One entry of a [`Manifest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManifestFile {
-    /// Relative to the root of the bundle, with `/` as separator. No part is `.`, `..` or empty.
+    /// Relative to the root of the bundle, with `/` as separator. No part is `.`, `..` or empty. [`os_path`] gives
+    /// the name on a disk.
     pub path: String,
     pub kind: FileKind,
 }
@@ -43,7 +51,7 @@ pub enum FileKind {
         /// Whether the owner may execute it. Other permissions are not stored.
         executable: bool,
     },
-    /// A symbolic link with this target. The target must be inside the bundle.
+    /// A symbolic link with this target, which may be outside the bundle. Nodes never follow it.
     Link(String),
     /// An empty directory.
     EmptyDirectory,
@@ -52,7 +60,7 @@ pub enum FileKind {
 /// Why a manifest is invalid. It is checked before any file is written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ManifestError {
-    /// The path is absolute or empty, or contains an empty part, `.`, `..`, a NUL byte or a backslash.
+    /// The path is absolute or empty, or contains an empty part, `.`, `..` or a NUL byte.
     #[error("path {0:?} is invalid or outside the bundle")]
     Path(String),
     /// The path is not in order or appears twice, or it is both present and removed.
@@ -64,7 +72,7 @@ pub enum ManifestError {
     /// A file or link has the path of a directory.
     #[error("path {0:?} is both a file and a directory")]
     FileAndDirectory(String),
-    /// The target of a link is absolute or outside the bundle.
+    /// The target of a link is empty, or is outside the bundle where that is not allowed.
     #[error("link {path:?} leads out of the bundle to {target:?}")]
     Link {
         /// Path of the link.
@@ -123,8 +131,9 @@ impl Manifest {
         }
         for file in &over.files {
             let path = file.path.as_str();
-            let below = format!("{path}/");
-            files.retain(|other, _| !other.starts_with(&below));
+            for below in self.below(path) {
+                files.remove(below.path.as_str());
+            }
             for (at, _) in path.match_indices('/') {
                 files.remove(&path[..at]);
             }
@@ -133,34 +142,83 @@ impl Manifest {
         Self { files: files.into_values().cloned().collect(), removed: Vec::new() }
     }
 
-    /// Checks everything that is required to unpack the manifest safely: order, valid paths, no paths that differ only
-    /// in case, and no links to the outside.
+    /// The entry with this path.
+    #[must_use]
+    pub fn get(&self, path: &str) -> Option<&ManifestFile> {
+        self.files.binary_search_by(|file| file.path.as_str().cmp(path)).ok().map(|at| &self.files[at])
+    }
+
+    /// The entries below the directory `path`.
+    #[must_use]
+    pub fn below(&self, path: &str) -> &[ManifestFile] {
+        let start = format!("{path}/");
+        let rest = &self.files[self.files.partition_point(|file| file.path < start)..];
+        &rest[..rest.partition_point(|file| file.path.starts_with(&start))]
+    }
+
+    /// Turns absolute links into relative ones if they lead into `root`, which the manifest has as the directory
+    /// `inside`. An empty `inside` is the top. The links then work wherever the files are unpacked.
+    pub fn make_links_relative(&mut self, root: &Path, inside: &str) {
+        for file in &mut self.files {
+            if let FileKind::Link(target) = &mut file.kind
+                && let Ok(rest) = os_path(target).strip_prefix(root)
+            {
+                *target = relative_target(&file.path, &format!("{inside}/{}", path_text(rest)));
+            }
+        }
+    }
+
+    /// Checks everything that is required to unpack the manifest safely: order, valid paths, and no entry below a file
+    /// or a link.
     ///
     /// # Errors
     /// The first [`ManifestError`] that is found.
     pub fn check(&self) -> Result<(), ManifestError> {
-        let mut folded = BTreeSet::new();
-        let mut previous: Option<&str> = None;
-        for file in &self.files {
+        for (at, file) in self.files.iter().enumerate() {
             if !is_plain(&file.path) {
                 return Err(ManifestError::Path(file.path.clone()));
             }
-            if previous.is_some_and(|previous| previous >= file.path.as_str()) {
+            if at > 0 && self.files[at - 1].path >= file.path {
                 return Err(ManifestError::Order(file.path.clone()));
             }
-            previous = Some(&file.path);
-            if !folded.insert(file.path.to_lowercase()) {
-                return Err(ManifestError::CaseTwins(file.path.clone()));
-            }
-            if let FileKind::Link(target) = &file.kind {
-                check_link(&file.path, target)?;
+            if let FileKind::Link(target) = &file.kind
+                && (target.is_empty() || target.contains('\0'))
+            {
+                return Err(ManifestError::Link { path: file.path.clone(), target: target.clone() });
             }
         }
-        self.check_removed()?;
-        self.check_directories(&folded)
+        match self.files.iter().find(|file| !self.below(&file.path).is_empty()) {
+            Some(file) => Err(ManifestError::FileAndDirectory(file.path.clone())),
+            None => self.check_removed(),
+        }
     }
 
-    /// A removed path may differ from an existing one only in case, because the file may have been renamed in this way.
+    /// Like [`Self::check`], but also refuses what nodes without [`crate::feature::Feature::AnyNames`] cannot unpack:
+    /// links to the outside, paths that differ only in case, backslashes, and names that are not UTF-8.
+    ///
+    /// # Errors
+    /// The first [`ManifestError`] that is found.
+    pub fn check_portable(&self) -> Result<(), ManifestError> {
+        self.check()?;
+        let mut spellings = BTreeMap::new();
+        for ManifestFile { path, kind } in &self.files {
+            if path.contains('\\') || path.contains(is_escape) {
+                return Err(ManifestError::Path(path.clone()));
+            }
+            for spelled in path.match_indices('/').map(|(at, _)| &path[..at]).chain([path.as_str()]) {
+                if *spellings.entry(spelled.to_lowercase()).or_insert(spelled) != spelled {
+                    return Err(ManifestError::CaseTwins(spelled.to_owned()));
+                }
+            }
+            if let FileKind::Link(target) = kind
+                && (!stays_inside(path, target) || target.contains(is_escape))
+            {
+                return Err(ManifestError::Link { path: path.clone(), target: target.clone() });
+            }
+        }
+        Ok(())
+    }
+
     fn check_removed(&self) -> Result<(), ManifestError> {
         for (at, path) in self.removed.iter().enumerate() {
             if !is_plain(path) {
@@ -173,57 +231,69 @@ impl Manifest {
         }
         Ok(())
     }
-
-    /// Checks that no file has the path of a directory, also if they differ in case.
-    fn check_directories(&self, folded: &BTreeSet<String>) -> Result<(), ManifestError> {
-        for file in &self.files {
-            let lower = file.path.to_lowercase();
-            for (at, _) in lower.match_indices('/') {
-                if folded.contains(&lower[..at]) {
-                    return Err(ManifestError::FileAndDirectory(lower[..at].to_owned()));
-                }
-            }
-        }
-        self.check_directory_cases()
-    }
-
-    /// Checks that no two directories differ only in case. `Data/a` and `data/b` would be in the same directory on a
-    /// case-insensitive file system.
-    fn check_directory_cases(&self) -> Result<(), ManifestError> {
-        let mut seen = std::collections::BTreeMap::new();
-        for file in &self.files {
-            for (at, _) in file.path.match_indices('/') {
-                let directory = &file.path[..at];
-                if *seen.entry(directory.to_lowercase()).or_insert(directory) != directory {
-                    return Err(ManifestError::CaseTwins(directory.to_owned()));
-                }
-            }
-        }
-        Ok(())
-    }
 }
 
-/// Whether every part of `path` is an ordinary name.
+/// The text of a path or of a link's target in a manifest. Each sequence of bytes has its own text.
+#[must_use]
+pub fn path_text(path: &Path) -> String {
+    let escaped = |byte: u8| char::from_u32(ESCAPE_BASE + u32::from(byte)).unwrap_or(char::REPLACEMENT_CHARACTER);
+    let mut text = String::with_capacity(path.as_os_str().len());
+    for chunk in path.as_os_str().as_bytes().utf8_chunks() {
+        for character in chunk.valid().chars() {
+            match is_escape(character) {
+                true => text.extend(character.to_string().bytes().map(escaped)),
+                false => text.push(character),
+            }
+        }
+        text.extend(chunk.invalid().iter().copied().map(escaped));
+    }
+    text
+}
+
+/// The reverse of [`path_text`].
+#[must_use]
+pub fn os_path(text: &str) -> PathBuf {
+    let mut bytes = Vec::with_capacity(text.len());
+    for character in text.chars() {
+        match is_escape(character) {
+            true => bytes.push(u32::from(character).to_le_bytes()[0]),
+            false => bytes.extend(character.encode_utf8(&mut [0; 4]).bytes()),
+        }
+    }
+    OsString::from_vec(bytes).into()
+}
+
+/// ASCII is never escaped, so no escape stands for `/`, `.` or NUL.
+fn is_escape(character: char) -> bool {
+    u32::from(character) >= ESCAPE_BASE + 0x80
+}
+
+/// Whether every part of `path` is an ordinary name. A second spelling of the same bytes is not.
 fn is_plain(path: &str) -> bool {
-    !path.contains(['\0', '\\']) && path.split('/').all(|part| !part.is_empty() && part != "." && part != "..")
+    let is_only_spelling = !path.contains(is_escape) || path_text(&os_path(path)) == path;
+    is_only_spelling && !path.contains('\0') && path.split('/').all(|part| !matches!(part, "" | "." | ".."))
 }
 
-/// Checks that a link stays inside the bundle. The target may start with `..`, but must not leave the root. `..` after
-/// a name is refused: the name could itself be a link, and then the text does not show where `..` leads.
-fn check_link(path: &str, target: &str) -> Result<(), ManifestError> {
-    let refuse = || ManifestError::Link { path: path.to_owned(), target: target.to_owned() };
-    if target.is_empty() || target.starts_with('/') || target.contains('\0') {
-        return Err(refuse());
-    }
-    let mut climbable = path.matches('/').count();
-    for part in target.split('/') {
-        climbable = match part {
-            "" | "." => climbable,
-            ".." => climbable.checked_sub(1).ok_or_else(refuse)?,
-            _ => 0,
-        };
-    }
-    Ok(())
+/// Whether the text of a link shows that it stays inside the bundle. The target may start with `..`. It must not have
+/// `..` after a name: the name could itself be a link, and then the text does not show where `..` leads.
+#[must_use]
+pub fn stays_inside(path: &str, target: &str) -> bool {
+    let climb = |climbable: usize, part: &str| match part {
+        "" | "." => Some(climbable),
+        ".." => climbable.checked_sub(1),
+        _ => Some(0),
+    };
+    !target.starts_with('/') && target.split('/').try_fold(path.matches('/').count(), climb).is_some()
+}
+
+/// The shortest target with which the link `path` leads to `to`. Both are relative to the same directory.
+#[must_use]
+pub fn relative_target(path: &str, to: &str) -> String {
+    let from: Vec<&str> = path.rsplit_once('/').map_or(Vec::new(), |(directory, _)| directory.split('/').collect());
+    let to: Vec<&str> = to.split('/').filter(|part| !part.is_empty()).collect();
+    let shared = from.iter().zip(&to).take_while(|(one, other)| one == other).count();
+    let parts = [vec![".."; from.len() - shared], to[shared..].to_vec()].concat();
+    if parts.is_empty() { ".".to_owned() } else { parts.join("/") }
 }
 
 impl fmt::Display for ContentId {
@@ -311,7 +381,7 @@ mod tests {
 
     #[test]
     fn paths_that_leave_the_bundle_are_refused() {
-        for path in ["", "/etc/passwd", "../x", "a/../b", "a//b", "./a", "a/", "a\0", "a\\b"] {
+        for path in ["", "/etc/passwd", "../x", "a/../b", "a//b", "./a", "a/", "a\0", "\u{10ffc3}\u{10ffa9}"] {
             assert_eq!(of(vec![file(path)]).check(), Err(ManifestError::Path(path.to_owned())));
         }
     }
@@ -321,18 +391,43 @@ mod tests {
         let check = |files| of(files).check();
         assert_eq!(check(vec![file("b"), file("a")]), Err(ManifestError::Order("a".to_owned())));
         assert_eq!(check(vec![file("a"), file("a")]), Err(ManifestError::Order("a".to_owned())));
-        assert_eq!(check(vec![file("A"), file("a")]), Err(ManifestError::CaseTwins("a".to_owned())));
-        assert_eq!(check(vec![file("D/a"), file("d/b")]), Err(ManifestError::CaseTwins("d".to_owned())));
+        let apart = vec![link("a", "/"), file("a.b"), file("a/etc/x")];
+        assert_eq!(check(apart), Err(ManifestError::FileAndDirectory("a".to_owned())));
         assert_eq!(check(vec![file("a"), file("a/b")]), Err(ManifestError::FileAndDirectory("a".to_owned())));
         assert_eq!(check(vec![link("a", "b"), file("a/b")]), Err(ManifestError::FileAndDirectory("a".to_owned())));
     }
 
     #[test]
-    fn links_that_leave_the_bundle_are_refused() {
-        for (path, target) in
-            [("a", "/etc"), ("a", ".."), ("a/b", "../../x"), ("a", ""), ("a", "b/../../c"), ("x/a", "b/..")]
-        {
-            assert!(of(vec![link(path, target)]).check().is_err(), "{path} -> {target}");
+    fn every_name_and_link_of_linux_is_valid_but_not_portable() {
+        let links = [("a", "/etc"), ("a", ".."), ("a/b", "../../x"), ("a", "b/../../c"), ("x/a", "b/..")];
+        let names = [vec!["A", "a"], vec!["D/a", "d/b"], vec!["A", "a/b"], vec!["a\\b"], vec!["caf\u{10ffe9}"]];
+        let names = names.map(|paths| paths.into_iter().map(file).collect());
+        for files in links.map(|(path, target)| vec![link(path, target)]).into_iter().chain(names) {
+            let manifest = of(files);
+            assert!(manifest.check().is_ok() && manifest.check_portable().is_err(), "{manifest:?}");
         }
+        assert!(of(vec![link("a", "")]).check().is_err());
+    }
+
+    #[test]
+    fn any_bytes_of_a_name_come_back_from_their_text() {
+        use rand::{RngExt as _, SeedableRng as _};
+        let mut random = rand::rngs::StdRng::seed_from_u64(7);
+        let pieces: [&[u8]; 7] = [b"a", b"\\", b"\xff", b"\xc3", b"\xa9", "é".as_bytes(), "\u{10ffe9}".as_bytes()];
+        for _ in 0..2_000 {
+            let bytes: Vec<u8> = (0..5).flat_map(|_| pieces[random.random_range(0..pieces.len())]).copied().collect();
+            let path = PathBuf::from(OsString::from_vec(bytes));
+            assert!(os_path(&path_text(&path)) == path && is_plain(&path_text(&path)), "{path:?}");
+        }
+        assert_eq!(path_text(Path::new("é/a\\b")), "é/a\\b");
+    }
+
+    #[test]
+    fn absolute_links_into_the_directory_become_relative() {
+        let given = [("a", "/job/x"), ("c/b", "/job"), ("c/d/e", "/job/d/f"), ("g", "/jobs/x"), ("h", "x")];
+        let mut manifest = of(given.map(|(path, target)| link(path, target)).to_vec());
+        manifest.make_links_relative(Path::new("/job"), "c");
+        let made = [("a", "c/x"), ("c/b", "."), ("c/d/e", "f"), ("g", "/jobs/x"), ("h", "x")];
+        assert_eq!(manifest.files, made.map(|(path, target)| link(path, target)));
     }
 }
