@@ -254,7 +254,7 @@ pub struct Run {
 #[derive(Clone, Debug, PartialEq)]
 pub struct RunCheckpoint {
     /// The saved checkpoint directories, newest first, each with the node that saved it.
-    pub bundles: Vec<(NodeId, BundleRef)>,
+    pub bundles: Vec<(NodeId, crate::record::Checkpoint)>,
     /// Nodes that may have them, the most likely one first.
     pub providers: Vec<NodeId>,
 }

@@ -125,7 +125,9 @@ impl JobArtifacts {
         record.outcome.is_none().then_some(Self::outputs_of(job, key.worker, checkpoint.bundle))
     }
 
-    pub(crate) fn outputs_of(job: JobId, worker: NodeId, outputs: BundleRef) -> Self {
+    /// One bundle of a job that `worker` has made.
+    #[must_use]
+    pub fn outputs_of(job: JobId, worker: NodeId, outputs: BundleRef) -> Self {
         Self { job, worker, log: None, outputs: Some(outputs), tracked: None, bundle: None }
     }
 

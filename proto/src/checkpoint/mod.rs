@@ -1,17 +1,27 @@
 //! Checkpoints of running attempts. The worker numbers them and writes them to the log. A second node copies them
-//! ([`crate::output_replication`]), and the next attempt gets them. Only [`crate::core`] calls this module.
+//! ([`crate::output_replication`]), and the next attempt gets them. `saves.rs` decides when a directory is a checkpoint,
+//! and `files.rs` how a checkpoint is laid out and how it becomes a result.
+
+pub mod files;
+pub mod saves;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::core_io::RunCheckpoint;
 use crate::event::Event;
 use crate::id::{AttemptId, JobId, Member, NodeId};
-use crate::job::{BundleRef, GroupSpec};
+use crate::job::{BundleRef, Ending, GroupSpec, JobState};
 use crate::outbox::Out;
 use crate::output_replication::{JobArtifacts, providers};
-use crate::record::{AttemptKey, CHECKPOINTS_MAX, Checkpoint, CheckpointMap};
+use crate::record::{AttemptKey, CHECKPOINTS_MAX, Checkpoint, CheckpointMap, JobRecord};
 use crate::sweep::{Definition, TrialPlan};
 use crate::view::View;
+
+/// An attempt that fails within this time after its start may have failed to load its checkpoint.
+const LOADING_MAX: Duration = Duration::from_secs(300);
+/// Stands for the node that has saved a checkpoint which a trial takes from another trial.
+pub const INHERITED: NodeId = NodeId([0; 32]);
 
 /// The last checkpoint of each attempt that this node wrote to its log, until the attempt ends.
 #[derive(Debug, Default)]
@@ -74,8 +84,41 @@ pub(crate) fn for_attempt(
         inherits.filter(|inherits| is_newest(inherits.after_attempt)).and_then(|inherits| inherits.checkpoint);
     let Some((worker, bundle)) = inherited else { return (spec, for_run(job, offered, view)) };
     let providers = providers(&JobArtifacts::outputs_of(job, worker, bundle), view);
-    // No node has this checkpoint in the directory of this job, so none is named as the one that saved it.
-    (spec, Some(RunCheckpoint { bundles: vec![(NodeId([0; 32]), bundle)], providers }))
+    (spec, Some(RunCheckpoint { bundles: vec![(INHERITED, Checkpoint { bundle, saved_unix_ms: 0 })], providers }))
+}
+
+/// The checkpoints from which a job can continue, in the order in which they are tried. Its own come before those of
+/// the job that it resumes.
+#[must_use]
+pub fn known(spec: &GroupSpec, record: &JobRecord) -> Vec<Checkpoint> {
+    let resumed = spec.options.resume.iter().flat_map(|resume| &resume.checkpoints);
+    let mut all: Vec<Checkpoint> = record.checkpoints.values().rev().chain(resumed).copied().collect();
+    all.dedup_by_key(|checkpoint| checkpoint.bundle);
+    all.truncate(CHECKPOINTS_MAX);
+    all
+}
+
+/// The checkpoints whose files are kept as long as the job's outputs are. A completed job needs no fallback.
+pub fn kept(record: &JobRecord) -> impl Iterator<Item = &Checkpoint> {
+    record.checkpoints.values().rev().take(if record.state() == JobState::Completed { 1 } else { CHECKPOINTS_MAX })
+}
+
+/// What happens after an attempt has failed with a checkpoint that may be broken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fallback {
+    /// The worker records this checkpoint again, with its original time. The next attempt then gets it first.
+    pub checkpoint: Checkpoint,
+    /// Whether it is the older one. Then the failure uses no retry. If both fail, the newer one comes first again.
+    pub is_older: bool,
+}
+
+/// The fallback for an attempt that has saved nothing after its restore. `None` if its end is no reason for one.
+#[must_use]
+pub fn fallback(known: &[Checkpoint], ending: &Ending, ran_ms: u64) -> Option<Fallback> {
+    let has_failed = matches!(ending, Ending::Exited { code: 1.. } | Ending::Signalled { .. });
+    let [tried, other] = known else { return None };
+    let is_older = other.saved_unix_ms < tried.saved_unix_ms;
+    (has_failed && Duration::from_millis(ran_ms) < LOADING_MAX).then_some(Fallback { checkpoint: *other, is_older })
 }
 
 /// The checkpoints for the next attempt of `job`. Combines those that the coordinator `offered` with those that this
@@ -86,8 +129,8 @@ fn for_run(job: JobId, offered: &CheckpointMap, view: &View) -> Option<RunCheckp
     known.extend(offered);
     let (&(key, _), newest) = known.last_key_value()?;
     let left = JobArtifacts::outputs_of(job, key.worker, newest.bundle);
-    let bundle = |(&(key, _), checkpoint): (&(AttemptKey, u32), &Checkpoint)| (key.worker, checkpoint.bundle);
-    let bundles: Vec<(NodeId, BundleRef)> = known.iter().rev().map(bundle).take(CHECKPOINTS_MAX).collect();
+    let bundle = |(&(key, _), checkpoint): (&(AttemptKey, u32), &Checkpoint)| (key.worker, *checkpoint);
+    let bundles: Vec<(NodeId, Checkpoint)> = known.iter().rev().map(bundle).take(CHECKPOINTS_MAX).collect();
     Some(RunCheckpoint { bundles, providers: providers(&left, view) })
 }
 
@@ -96,7 +139,8 @@ mod tests {
     use super::*;
     use crate::ContentId;
     use crate::id::GroupId;
-    use crate::record::{AttemptRecord, JobRecord};
+    use crate::job_options::Resume;
+    use crate::record::AttemptRecord;
 
     const ME: NodeId = NodeId([1; 32]);
 
@@ -156,15 +200,32 @@ mod tests {
     }
 
     #[test]
+    fn failures_after_a_restore_try_the_older_checkpoint_and_then_count() {
+        let [older, newer] = [1, 2].map(|at| Checkpoint { bundle: bundle(at), saved_unix_ms: at.into() });
+        let (mut spec, mut record) = (crate::test_support::spec(1), JobRecord::default());
+        spec.options.resume = Some(Resume { job: attempt(1).job, checkpoints: vec![newer, older] });
+        let failed = Ending::Exited { code: 1 };
+        for (number, checkpoint, is_older) in [(1, older, true), (2, newer, false), (3, older, true)] {
+            let next = fallback(&known(&spec, &record), &failed, 900);
+            assert_eq!(next, Some(Fallback { checkpoint, is_older }));
+            record.checkpoints.insert((AttemptKey::of(attempt(number), ME), 1), checkpoint);
+        }
+        assert_eq!(fallback(&[newer], &failed, 900), None, "starting from nothing would lose all work");
+        assert_eq!(fallback(&[newer, older], &failed, 300_000), None);
+        assert_eq!(fallback(&[newer, older], &Ending::TimedOut, 900), None);
+    }
+
+    #[test]
     fn the_next_attempt_gets_the_newest_checkpoint_first() {
         let (job, none) = (attempt(2).job, CheckpointMap::new());
         let run = for_run(job, &none, &view(&[(3, 3), (4, 4)])).expect("there are two");
-        assert_eq!(run.bundles, [(ME, bundle(4)), (ME, bundle(3))]);
+        let bundles = |run: RunCheckpoint| run.bundles.iter().map(|(node, it)| (*node, it.bundle)).collect::<Vec<_>>();
+        assert_eq!(bundles(run), [(ME, bundle(4)), (ME, bundle(3))]);
         assert_eq!(for_run(job, &none, &view(&[])), None);
         // The offer arrived before the records that it is based on.
         let other = AttemptKey { epoch: 1, number: 2, worker: NodeId([7; 32]) };
         let offered = CheckpointMap::from([((other, 1), Checkpoint { bundle: bundle(9), saved_unix_ms: 1 })]);
         let run = for_run(job, &offered, &view(&[(3, 3), (4, 4)])).expect("there are three");
-        assert_eq!(run.bundles, [(NodeId([7; 32]), bundle(9)), (ME, bundle(4))]);
+        assert_eq!(bundles(run), [(NodeId([7; 32]), bundle(9)), (ME, bundle(4))]);
     }
 }

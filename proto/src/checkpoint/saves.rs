@@ -1,0 +1,277 @@
+//! Decides when a checkpoint directory contains a complete save. The worker lists the directory every second.
+//!
+//! A job that creates a marker says so itself. For all other jobs, a save is complete when no file is open for writing
+//! and none has changed for [`QUIET`]. A job that saves more often never rests that long. Its saves are recognized by
+//! their repetition: a file that is written again begins the next save.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::LOADING_MAX;
+use super::files::{COMPLETE_MARKER, STORED_MARKER};
+
+/// Time without a change after which a save is complete. The listing every second makes it 7 s.
+const QUIET: Duration = Duration::from_millis(6_500);
+/// Time after which a save is complete although it lacks a usual file, or although the directory never rests.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Minimum interval between two checkpoints that differ only in logs.
+const LOGS_EVERY: Duration = Duration::from_secs(30);
+/// A large file that has shrunk by more than a tenth was probably cut off.
+const LARGE_BYTES: u64 = 1 << 20;
+/// A change this long after a signal, in milliseconds, is an answer to it.
+const ANSWER_MS: u64 = 20;
+/// Programs keep such files open and append to them, so they belong to no save.
+const LOG_ENDINGS: [&str; 9] =
+    [".log", "log.txt", ".out", ".err", ".csv", ".jsonl", ".wandb", ".lock", ".foundations_reports"];
+/// In a name with one of these words, the numbers count saves, unless the name also has one of [`PART_WORDS`].
+const SAVE_WORDS: [&str; 5] = ["checkpoint", "ckpt", "step", "epoch", "iter"];
+const PART_WORDS: [&str; 4] = ["-of-", "shard", "rank", "part"];
+
+/// What shows that a file or a link has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileVersion {
+    pub size: u64,
+    pub inode: u64,
+    /// Time of its last change, in nanoseconds since 1970.
+    pub changed_unix_ns: i64,
+}
+
+/// The files and links of a directory, by path.
+pub type DirectoryListing = BTreeMap<String, FileVersion>;
+
+/// How the processes of an attempt have ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProcessEnd {
+    /// With exit code 0, and by themselves.
+    Succeeded,
+    /// With another exit code, and by themselves.
+    Failed,
+    /// After a signal of the node at this time, in milliseconds since 1970, and within their grace period.
+    Interrupted(u64),
+    /// By another signal, at any point of their work.
+    Killed,
+    /// With their machine, which may not have written the files to its disk.
+    Vanished,
+}
+
+/// Follows the checkpoint directory of one attempt.
+#[derive(Debug, Default)]
+pub struct SaveWatch {
+    seen: DirectoryListing,
+    open: BTreeSet<String>,
+    /// The paths of the save in progress, by their [`role`].
+    current: BTreeMap<String, String>,
+    /// The role of the file that has changed last.
+    newest: String,
+    /// The roles that every save had, with their last sizes, and the role with which the first save ended.
+    usual: BTreeMap<String, u64>,
+    closing: Option<String>,
+    saves: u32,
+    /// The times of the first and the last change that no checkpoint has.
+    unsaved: Option<(Duration, Duration)>,
+    /// Whether a new save has begun since that first change.
+    has_repeated: bool,
+    logs_changed_at: Option<Duration>,
+    stored_at: Option<Duration>,
+    /// The size of the largest restored file, until the job writes one of half that size.
+    restored_bytes: Option<u64>,
+}
+
+/// Whether a file may grow while a checkpoint is stored.
+#[must_use]
+pub fn is_log(path: &str) -> bool {
+    path.contains("tfevents") || LOG_ENDINGS.iter().any(|ending| path.ends_with(ending))
+}
+
+/// Whether two listings have the same save.
+#[must_use]
+pub fn is_same_save(one: &DirectoryListing, other: &DirectoryListing) -> bool {
+    data(one).eq(data(other))
+}
+
+fn data(files: &DirectoryListing) -> impl Iterator<Item = (&String, &FileVersion)> {
+    files.iter().filter(|(path, _)| !is_log(path) && *path != COMPLETE_MARKER && *path != STORED_MARKER)
+}
+
+/// The path without the numbers that count saves. `checkpoint-500/model` and `checkpoint-600/model` have one role.
+fn role(path: &str) -> String {
+    let has = |name: &str, words: &[&str]| words.iter().any(|word| name.contains(word));
+    let name = |name: &str| match has(name, &SAVE_WORDS) && !has(name, &PART_WORDS) {
+        true => name.replace(|character: char| character.is_ascii_digit(), ""),
+        false => name.to_owned(),
+    };
+    path.split('/').map(name).collect::<Vec<_>>().join("/")
+}
+
+impl SaveWatch {
+    /// Begins with the files of a restored checkpoint.
+    #[must_use]
+    pub fn restored(files: DirectoryListing) -> Self {
+        let usual = data(&files).map(|(path, file)| (role(path), file.size)).collect();
+        let restored_bytes = data(&files).map(|(_, file)| file.size).max();
+        Self { seen: files, usual, saves: 1, restored_bytes, ..Self::default() }
+    }
+
+    /// Whether the job has saved nothing since its restore. Programs write small files, such as their settings, before
+    /// they load a checkpoint.
+    #[must_use]
+    pub fn is_as_restored(&self) -> bool {
+        self.restored_bytes.is_some()
+    }
+
+    /// Takes the listing at the time `now` of a monotonic clock. `is_open` says whether a file is open for writing.
+    pub fn look(&mut self, now: Duration, files: DirectoryListing, is_open: impl Fn(&str) -> bool) {
+        let before = std::mem::replace(&mut self.seen, files.clone());
+        let mut changed: Vec<_> = data(&files).filter(|(path, file)| before.get(*path) != Some(file)).collect();
+        changed.sort_by_key(|(_, file)| file.changed_unix_ns);
+        for &(path, file) in &changed {
+            let role = role(path);
+            let has_grown = before.get(path).is_some_and(|old| old.inode == file.inode && old.size < file.size);
+            let goes_on = has_grown || self.open.contains(path);
+            if self.current.get(&role).is_some_and(|earlier| earlier != path || !goes_on) {
+                self.end_save(&before);
+                self.has_repeated = true;
+            }
+            self.current.insert(role.clone(), path.clone());
+            self.newest = role;
+            self.restored_bytes.take_if(|restored| file.size >= *restored / 2);
+        }
+        let was_open = !self.open.is_empty();
+        self.open.extend(changed.iter().map(|(path, _)| (*path).clone()));
+        self.open.retain(|path| files.contains_key(path) && is_open(path));
+        if was_open || !is_same_save(&before, &files) {
+            self.unsaved = Some((self.unsaved.map_or(now, |(first, _)| first), now));
+        }
+        if files.iter().any(|(path, file)| is_log(path) && before.get(path) != Some(file)) {
+            self.logs_changed_at.get_or_insert(now);
+        }
+    }
+
+    /// Learns from the save in progress, whose files were `files` when it was complete.
+    fn end_save(&mut self, files: &DirectoryListing) {
+        let current = std::mem::take(&mut self.current).into_iter();
+        let mut sizes: BTreeMap<_, _> =
+            current.filter_map(|(role, path)| Some((role, files.get(&path)?.size))).collect();
+        if sizes.is_empty() {
+            return;
+        }
+        if sizes.keys().any(|role| self.usual.contains_key(role)) {
+            sizes.retain(|role, _| self.usual.contains_key(role));
+            self.saves = self.saves.saturating_add(1);
+        } else {
+            self.saves = 1;
+        }
+        self.closing.take_if(|role| !sizes.contains_key(role));
+        self.closing.get_or_insert_with(|| self.newest.clone());
+        self.usual = sizes;
+    }
+
+    /// Whether the save in progress has some of the usual files, but not all.
+    fn lacks_files(&self) -> bool {
+        let written = self.usual.keys().filter(|role| self.current.contains_key(*role)).count();
+        (1..self.usual.len()).contains(&written)
+    }
+
+    fn has_cut_file(&self) -> bool {
+        self.current.iter().filter_map(|(role, path)| self.usual.get(role).zip(self.seen.get(path))).any(
+            |(&usual, file)| (file.size == 0 && usual > 0) || (usual >= LARGE_BYTES && file.size < usual - usual / 10),
+        )
+    }
+
+    /// Whether the job says with markers when its saves are complete.
+    #[must_use]
+    pub fn uses_markers(&self) -> bool {
+        self.seen.contains_key(COMPLETE_MARKER) || self.seen.contains_key(STORED_MARKER)
+    }
+
+    /// Whether there is a new marker, and the job has changed no file after it.
+    fn is_marked(&self) -> bool {
+        let Some(marker) = self.seen.get(COMPLETE_MARKER) else { return false };
+        data(&self.seen).all(|(_, file)| file.changed_unix_ns <= marker.changed_unix_ns)
+    }
+
+    /// Whether a checkpoint would have anything new. Logs count only for a job that does not save again and again,
+    /// because a checkpoint with new logs would displace the save before the last one.
+    #[must_use]
+    pub fn has_news(&self) -> bool {
+        self.unsaved.is_some() || (self.logs_changed_at.is_some() && self.saves <= 1)
+    }
+
+    /// Whether the last listing should be stored as a checkpoint now.
+    #[must_use]
+    pub fn is_due(&self, now: Duration) -> bool {
+        if self.uses_markers() {
+            return self.is_marked();
+        }
+        // Such a checkpoint would displace the one to which the job falls back if it cannot load the newest.
+        if self.is_as_restored() && now < LOADING_MAX && !self.current.keys().any(|role| self.usual.contains_key(role))
+        {
+            return false;
+        }
+        let Some((first, last)) = self.unsaved else {
+            let has_waited = self.logs_changed_at.is_some_and(|at| at + QUIET <= now);
+            return self.has_news() && has_waited && self.stored_at.is_none_or(|at| at + LOGS_EVERY <= now);
+        };
+        let is_partial = self.saves >= 2 && self.lacks_files();
+        let has_rested = last + if is_partial { PATIENCE } else { QUIET } <= now;
+        let is_closed = self.has_repeated && self.closing.as_ref() == Some(&self.newest);
+        let is_between_saves = !self.lacks_files() && first + if is_closed { QUIET } else { PATIENCE } <= now;
+        self.open.is_empty() && !self.seen.is_empty() && (has_rested || is_between_saves)
+    }
+
+    /// Why changes have had no checkpoint for a long time. `None` if that is not so.
+    #[must_use]
+    pub fn obstacle(&self, now: Duration) -> Option<String> {
+        if self.seen.contains_key(COMPLETE_MARKER) && !self.is_marked() {
+            return Some(format!("files have changed after {COMPLETE_MARKER}; wait until the node has removed it"));
+        }
+        let (first, last) = self.unsaved?;
+        match self.open.first() {
+            _ if self.uses_markers() => (last + PATIENCE <= now)
+                .then(|| format!("the job has used {COMPLETE_MARKER} before, but has not marked this save")),
+            Some(path) => (first + PATIENCE <= now)
+                .then(|| format!("{path} is open for writing; close it, or create {COMPLETE_MARKER} after each save")),
+            None => (first + 2 * PATIENCE <= now && now < last + QUIET)
+                .then(|| format!("its files change all the time; create {COMPLETE_MARKER} after each save")),
+        }
+    }
+
+    /// The time of the last change of a save, in milliseconds since 1970. `None` if only logs are new.
+    #[must_use]
+    pub fn saved_unix_ms(&self) -> Option<u64> {
+        let newest = data(&self.seen).map(|(_, file)| file.changed_unix_ns).max().filter(|_| self.unsaved.is_some())?;
+        Some(u64::try_from(newest / 1_000_000).unwrap_or(0))
+    }
+
+    /// Records that the last listing is a checkpoint.
+    pub fn on_stored(&mut self, now: Duration) {
+        self.end_save(&self.seen.clone());
+        (self.unsaved, self.has_repeated, self.logs_changed_at, self.stored_at) = (None, false, None, Some(now));
+    }
+
+    /// Takes the listing after the processes have ended, and returns whether it has a complete save.
+    pub fn look_at_end(&mut self, now: Duration, files: DirectoryListing, end: ProcessEnd, ended_unix_ms: u64) -> bool {
+        let was_writing = self.open.iter().any(|path| files.contains_key(path));
+        self.look(now, files, |_| false);
+        let Some(saved_unix_ms) = self.saved_unix_ms() else { return end != ProcessEnd::Vanished };
+        let rest = Duration::from_millis(ended_unix_ms.saturating_sub(saved_unix_ms));
+        let is_recent = rest < QUIET;
+        let looks_complete = !self.lacks_files() && !self.has_cut_file();
+        match end {
+            ProcessEnd::Succeeded => true,
+            // Linux writes changed files to the disk within half a minute.
+            ProcessEnd::Vanished if rest < PATIENCE => false,
+            _ if self.uses_markers() => self.is_marked(),
+            ProcessEnd::Interrupted(at) if at + ANSWER_MS < saved_unix_ms => !self.has_cut_file(),
+            ProcessEnd::Failed => !is_recent || looks_complete,
+            ProcessEnd::Interrupted(_) => !was_writing && (!is_recent || looks_complete),
+            ProcessEnd::Killed | ProcessEnd::Vanished => {
+                !was_writing && (!is_recent || (looks_complete && self.saves > 0))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "saves_tests.rs"]
+mod tests;

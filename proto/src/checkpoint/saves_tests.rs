@@ -1,0 +1,169 @@
+//! Tests of the rules about complete saves, with a job whose writes follow a script.
+
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::*;
+
+/// A job and its worker, which looks every second.
+#[derive(Default)]
+struct Training {
+    watch: SaveWatch,
+    files: DirectoryListing,
+    open: BTreeSet<String>,
+    now_s: u64,
+    writes: i64,
+    /// The time and the files of each checkpoint.
+    stored: Vec<(u64, DirectoryListing)>,
+}
+
+impl Training {
+    /// The size stands for the content.
+    fn write(&mut self, path: &str, size: u64) -> &mut Self {
+        self.writes += 1;
+        let changed_unix_ns = self.now_s.cast_signed() * 1_000_000_000 + self.writes;
+        self.files.insert(path.to_owned(), FileVersion { size, inode: self.writes.cast_unsigned(), changed_unix_ns });
+        self
+    }
+
+    fn pass(&mut self, seconds: u64) -> &mut Self {
+        for _ in 0..seconds {
+            self.now_s += 1;
+            let now = Duration::from_secs(self.now_s);
+            self.watch.look(now, self.files.clone(), |path| self.open.contains(path));
+            if self.watch.is_due(now) {
+                self.watch.on_stored(now);
+                self.stored.push((self.now_s, self.files.clone()));
+                let marker = self.files.remove(COMPLETE_MARKER);
+                self.files.extend(marker.map(|marker| (STORED_MARKER.to_owned(), marker)));
+            }
+        }
+        self
+    }
+
+    fn times(&self) -> Vec<u64> {
+        self.stored.iter().map(|(at, _)| *at).collect()
+    }
+
+    fn end(&mut self, end: ProcessEnd) -> bool {
+        self.watch.look_at_end(Duration::from_secs(self.now_s), self.files.clone(), end, self.now_s * 1_000)
+    }
+
+    fn obstacle(&self) -> String {
+        self.watch.obstacle(Duration::from_secs(self.now_s)).unwrap_or_default()
+    }
+}
+
+#[test]
+fn a_save_with_a_pause_is_stored_whole_within_eight_seconds() {
+    let mut job = Training::default();
+    job.pass(20).write("model", 1).pass(5).write("optimizer", 1).pass(100);
+    assert_eq!((job.times(), job.stored[0].1.len()), (vec![33], 2));
+}
+
+#[test]
+fn no_checkpoint_mixes_two_saves_whatever_the_pauses_are() {
+    let mut random = rand::rngs::StdRng::seed_from_u64(1);
+    for case in 0..400 {
+        let (mut job, numbered) = (Training::default(), case % 2 == 0);
+        let names = &["weights", "optimizer", "state"][..random.random_range(1..=3)];
+        let between = [1, 2, 5, 9, 40][random.random_range(0..5)];
+        for save in 1..=12 {
+            for name in names {
+                let path = if numbered { format!("checkpoint-{save}/{name}") } else { (*name).to_owned() };
+                job.pass(random.random_range(0..=5)).write(&path, save);
+            }
+            job.pass(between);
+        }
+        assert!(job.stored.len() >= 2, "case {case}");
+        for (_, files) in &job.stored {
+            let last = files.values().map(|file| file.size).max();
+            assert_eq!(files.values().filter(|file| Some(file.size) == last).count(), names.len(), "case {case}");
+        }
+    }
+}
+
+#[test]
+fn shards_are_parts_of_one_save() {
+    let mut job = Training::default();
+    for shard in 1..=8 {
+        job.write(&format!("checkpoint-5/ckpt-{shard}-of-8"), 1).pass(3);
+    }
+    assert_eq!(job.pass(9).times(), [29]);
+}
+
+#[test]
+fn a_save_that_lacks_a_usual_file_gets_more_time() {
+    let mut job = Training::default();
+    for save in 1..=2 {
+        job.write("model", save).write("optimizer", save).pass(20);
+    }
+    job.write("model", 3).pass(30).write("optimizer", 3).pass(10).write("model", 4).pass(70);
+    assert_eq!(job.times(), [8, 28, 78, 141]);
+}
+
+#[test]
+fn an_open_file_prevents_a_checkpoint_but_a_log_does_not() {
+    let mut job = Training::default();
+    job.open.extend(["model".to_owned(), "runs/events.out.tfevents.1".to_owned()]);
+    job.write("model", 1).pass(90);
+    assert!(job.stored.is_empty() && job.obstacle().starts_with("model is open for writing"));
+    job.open.remove("model");
+    for second in 0..10 {
+        job.write("runs/events.out.tfevents.1", second).pass(1);
+    }
+    assert_eq!((job.times(), job.obstacle()), (vec![98], String::new()));
+}
+
+#[test]
+fn growing_results_are_stored_unless_they_would_displace_saves() {
+    let checkpoints = |saves: u64| {
+        let mut job = Training::default();
+        (0..saves).for_each(|save| drop(job.write("model", save).pass(10)));
+        (0..70).for_each(|line| drop(job.write("results.jsonl", line).pass(1)));
+        job.stored.len() as u64 - saves
+    };
+    assert_eq!([0, 1, 2].map(checkpoints), [3, 2, 0]);
+}
+
+#[test]
+fn settings_that_a_resumed_job_writes_at_its_start_are_no_save() {
+    let mut job = Training::default();
+    job.write("last.ckpt", 1_000);
+    job.watch = SaveWatch::restored(job.files.clone());
+    job.write("version_1/hparams.yaml", 9).pass(100);
+    assert!(job.stored.is_empty() && job.watch.is_as_restored());
+    job.write("last.ckpt", 1_000).pass(10);
+    assert!(job.times() == [108] && !job.watch.is_as_restored());
+}
+
+#[test]
+fn after_the_first_marker_only_markers_count() {
+    let mut job = Training::default();
+    job.write("model", 1).write(COMPLETE_MARKER, 0).pass(1).write("model", 2).pass(100);
+    assert!(job.obstacle().contains("has not marked this save"));
+    job.write(COMPLETE_MARKER, 0).pass(5).write(COMPLETE_MARKER, 0).write("model", 3).pass(20);
+    assert_eq!(job.times(), [1, 102]);
+    assert!(job.obstacle().starts_with("files have changed after") && !job.end(ProcessEnd::Failed));
+}
+
+#[test]
+fn the_end_of_an_attempt_does_not_make_half_a_save_a_checkpoint() {
+    use ProcessEnd::{Failed, Interrupted, Killed, Succeeded, Vanished};
+    let after = |earlier: bool, last: &[(&str, u64)], end| {
+        let mut job = Training::default();
+        if earlier {
+            job.write("model", 9 << 20).write("optimizer", 1);
+        }
+        job.pass(20);
+        last.iter().for_each(|(path, size)| drop(job.write(path, *size)));
+        job.pass(2).end(end)
+    };
+    let (half, whole, cut) =
+        ([("model", 9 << 20)], [("model", 9 << 20), ("optimizer", 2)], [("optimizer", 2), ("model", 5)]);
+    for end in [Failed, Interrupted(21_000), Killed] {
+        assert_eq!([&half[..], &whole, &cut].map(|last| after(true, last, end)), [false, true, false], "{end:?}");
+    }
+    assert!(after(true, &half, Interrupted(19_000)), "the job has saved because of the signal");
+    assert!(after(true, &half, Succeeded) && !after(true, &whole, Vanished));
+    assert!(after(false, &half, Failed) && !after(false, &half, Killed), "nothing shows what a first save needs");
+}
