@@ -4,6 +4,7 @@
 //! Used for logs, metrics, outputs, artifacts and checkpoints.
 
 mod remove;
+mod writers;
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, Metadata, Permissions};
@@ -16,6 +17,7 @@ use rustix::fs::{CWD, Dir, Mode, OFlags, ResolveFlags, fchown, openat, openat2, 
 use rustix::io::Errno;
 
 pub use remove::remove_tree;
+pub use writers::is_open_for_writing;
 
 /// Number of path components at the end of a path that a job can replace. The directory above them belongs to the node.
 const NAMES: usize = 2;
@@ -150,6 +152,12 @@ pub fn take_over(dir: &Path, mode: u32) -> io::Result<u64> {
     Ok(bytes)
 }
 
+/// A path that leads to an open file, whatever a job does to its name.
+#[must_use]
+pub fn path_of(file: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file)).into()
+}
+
 /// Splits `path` into the part that is safe and the part that a job can change.
 fn split(path: &Path) -> (&Path, &Path) {
     let above = path.ancestors().take(NAMES + 1).last().unwrap_or(path);
@@ -193,6 +201,39 @@ impl JobDirectory {
         let owner = directory.metadata()?.uid();
         let user = (owner != rustix::process::geteuid().as_raw()).then_some(owner);
         Ok(Self { directory, user })
+    }
+
+    /// Opens the directory at the relative path `path`.
+    ///
+    /// # Errors
+    /// Any I/O error. Also if a component of the path is a link.
+    pub fn below(&self, path: &Path) -> io::Result<Self> {
+        Ok(Self {
+            directory: open_below(&self.directory, path, OFlags::RDONLY | OFlags::DIRECTORY, 0)?,
+            user: self.user,
+        })
+    }
+
+    /// Renames an entry at the top of this directory.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    pub fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        Ok(rustix::fs::renameat(&self.directory, from, &self.directory, to)?)
+    }
+
+    /// Gives the owner of the file or directory `path` the permission to read it, which a job may have removed.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    pub fn allow_reading(&self, path: &Path) -> io::Result<()> {
+        let entry = open_below(&self.directory, path, OFlags::PATH, 0)?;
+        let found = entry.metadata()?;
+        let needed = if found.is_dir() { 0o500 } else { 0o400 };
+        if found.is_symlink() || found.mode() & needed == needed || self.user.is_some() {
+            return Ok(());
+        }
+        fs::set_permissions(path_of(&entry), Permissions::from_mode(found.mode() & 0o777 | needed))
     }
 
     /// Opens the regular file at the relative path `path`. Fails if the job's user is not allowed to read it.
