@@ -34,11 +34,11 @@ pub fn archive(from: &Path, to: &Path, max: u64) -> Result<Archived, PackError> 
         Ok(())
     })?;
     for found in all {
-        let (source, target) = (from.join(&found.path), to.join(&found.path));
+        let (source, target) = (found.file(from), found.file(to));
         let copied = match (found.kind, target.parent().map(fs::create_dir_all)) {
             (_, Some(Err(error))) => Err(error),
             (WalkedKind::EmptyDirectory, _) => fs::create_dir_all(&target).map(|()| 0),
-            (WalkedKind::Link(to), _) => symlink(to, &target).map(|()| 0),
+            (WalkedKind::Link(to), _) => symlink(proto::blob::os_path(&to), &target).map(|()| 0),
             (WalkedKind::File { .. }, _) => copy_within(&source, &target, max - archived.bytes),
         };
         match copied {

@@ -5,16 +5,17 @@ use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use proto::blob::ManifestError;
+use proto::blob::path_text;
 use proto::version::Pattern;
 use proto::{ByteSize, ContentId, Manifest, codec};
 
 use super::error::{BlobError, PackError};
+use super::links::{OutsideLinks, list};
 use super::pack::{FILES_PER_THREAD, PackProgress, encoded_len_max, set_content, skeleton, unreadable};
 use super::stat_cache::{Stamp, StatCache, now_ns};
 use super::store::{BlobStore, in_parallel};
 use super::survey::{DirSurvey, hash};
-use super::walk::{Rules, WalkedEntry, WalkedKind, kind_of, walk};
+use super::walk::{WalkedEntry, WalkedKind, kind_of};
 
 /// Maximum number of entries in a version.
 pub const DATA_FILES_MAX: usize = 1_000_000;
@@ -41,12 +42,11 @@ impl Listing {
         let (taken_ns, root) = (now_ns(), fs::canonicalize(path).map_err(failed)?);
         let meta = fs::metadata(&root).map_err(failed)?;
         let mut found = if meta.is_dir() {
-            walk(&root, Rules::Bundle, Err)?
+            list(&root, OutsideLinks::Followed)?
         } else {
             // A link keeps its own name.
-            let name = path.file_name().and_then(|name| name.to_str());
-            let name = name.ok_or_else(|| PackError::NotUtf8(path.to_owned()))?;
-            vec![WalkedEntry { path: name.to_owned(), kind: kind_of(path, &meta, || fs::read_link(&root))? }]
+            let name = path_text(path.file_name().map_or(path, Path::new));
+            vec![WalkedEntry::new(name, kind_of(path, &meta, || fs::read_link(&root))?)]
         };
         found.retain(|entry| pattern.matches(&entry.path));
         if found.is_empty() {
@@ -56,10 +56,6 @@ impl Listing {
         if !is_small_enough(&manifest) {
             return Err(PackError::TooManyFiles { path: root, max: DATA_FILES_MAX });
         }
-        manifest.check().map_err(|error| match error {
-            ManifestError::Link { path, target } => PackError::LinkLeaves { path: root.join(path), target },
-            source => PackError::Names { dir: root.clone(), source },
-        })?;
         Ok(Self {
             root,
             is_file: !meta.is_dir(),
@@ -97,7 +93,7 @@ impl Listing {
         let bytes_total = unread.iter().map(|&index| found[index].size()).sum();
         let mut so_far = PackProgress { files_total: unread.len(), bytes_total, ..PackProgress::default() };
         let work = |&index: &usize| {
-            let path = if is_file { root.clone() } else { root.join(&found[index].path) };
+            let path = if is_file { root.clone() } else { found[index].file(root) };
             (index, read(&path).map_err(|error| unreadable(error, &path)))
         };
         progress(so_far);

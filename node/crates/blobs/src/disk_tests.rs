@@ -233,14 +233,6 @@ fn errors_about_unsupported_files_contain_a_solution() {
     refuses(message(bench.pack(&bench.dir("e", &[]))), &["holds no files"]);
     refuses(message(bench.pack(&bench.dir("i", &[(".git/HEAD", "x")]))), &["holds no files"]);
 
-    for (name, target) in [("l1", "/etc/passwd"), ("l2", "../x"), ("l3", "sub/../../x")] {
-        let dir = bench.dir(name, &[("sub/x", "x")]);
-        symlink(target, dir.join("link")).unwrap();
-        refuses(message(bench.pack(&dir)), &["link", target, "copy the target in"]);
-        fs::write(dir.join(".fnodeignore"), "link").unwrap();
-        bench.pack(&dir).unwrap();
-    }
-
     let dir = bench.dir("fifo", &[("x", "x")]);
     rustix::fs::mkfifoat(rustix::fs::CWD, dir.join("pipe"), rustix::fs::Mode::RUSR).unwrap();
     refuses(message(bench.pack(&dir)), &["pipe", "named pipe", ".fnodeignore"]);
@@ -248,12 +240,6 @@ fn errors_about_unsupported_files_contain_a_solution() {
     let _socket = std::os::unix::net::UnixListener::bind(dir.join("sock")).unwrap();
     refuses(message(bench.pack(&dir)), &["socket"]);
 
-    use std::os::unix::ffi::OsStrExt;
-    let dir = bench.dir("utf8", &[("x", "x")]);
-    fs::write(dir.join(std::ffi::OsStr::from_bytes(b"bad\xff")), "x").unwrap();
-    refuses(message(bench.pack(&dir)), &["bad\u{fffd}", "not UTF-8"]);
-    let dir = bench.dir("case", &[("Data", "x"), ("data", "x")]);
-    refuses(message(bench.pack(&dir)), &["differ only in case", "rename"]);
     let dir = bench.dir("glob", &[("x", "x"), (".fnodeignore", "ok\n[z-a]\n")]);
     refuses(message(bench.pack(&dir)), &[".fnodeignore", "[z-a]"]);
 
@@ -410,10 +396,8 @@ fn an_invalid_bundle_leaves_no_files() {
         vec![file("/etc/x", content, 1)],
         vec![file("../x", content, 1)],
         vec![file("a/../../x", content, 1)],
-        vec![link("a", "/etc")],
-        vec![link("a", "../..")],
+        vec![link("a", "/tmp"), file("a/x", content, 1)],
         vec![link("a", "b"), file("a/x", content, 1)],
-        vec![file("A", content, 1), file("a", content, 1)],
         vec![file("b", content, 1), file("a", content, 1)],
         vec![file("a", content, 1), file("b", content, 2)],
         vec![file("a", content, 1), file("b", ContentId::of(b"absent"), 6)],
@@ -440,8 +424,8 @@ fn outputs_are_the_files_that_the_job_created_or_changed() {
     let packed = bench.pack(&dir).unwrap();
     let work = bench.tmp.path().join("work");
     bench.store.unpack(&packed.manifest, &work).unwrap();
-    let collect = |limit| bench.store.collect_outputs(&work, Some(&packed.manifest), limit).unwrap();
-    let untouched = collect(u64::MAX);
+    let collect = || bench.store.collect_outputs(&work, Some(&packed.manifest)).unwrap();
+    let untouched = collect();
     assert_eq!((untouched.manifest, untouched.skipped), (Manifest::default(), Vec::new()));
 
     // The length and the restored modification time are the same. Only the change time differs.
@@ -459,24 +443,45 @@ fn outputs_are_the_files_that_the_job_created_or_changed() {
     symlink("results/model", work.join("best")).unwrap();
     rustix::fs::mkfifoat(rustix::fs::CWD, work.join("pipe"), rustix::fs::Mode::RUSR).unwrap();
 
-    let outputs = collect(u64::MAX);
-    assert_eq!(paths(&outputs.manifest), ["best", "edited", "results/metrics", "results/model"]);
-    assert_eq!(outputs.manifest.removed, ["gone"]);
-    assert_eq!((outputs.total_bytes, outputs.new_bytes), (1008, 1008));
+    let outputs = collect();
+    assert_eq!(paths(&outputs.manifest), ["best", "edited", "out", "results/metrics", "results/model", "touched"]);
+    assert_eq!((outputs.manifest.removed.as_slice(), outputs.total_bytes), (&["gone".to_owned()][..], 1009));
     let skipped: Vec<_> = outputs.skipped.iter().map(|s| (s.path.as_str(), s.reason)).collect();
-    assert_eq!(skipped, [("pipe", SkipReason::CannotTravel), ("out", SkipReason::LinkLeaves)]);
+    assert_eq!(skipped, [("pipe", SkipReason::CannotTravel)]);
     bench.store.unpack(&outputs.manifest, &bench.tmp.path().join("results")).unwrap();
+}
 
-    let limited = collect(10);
-    assert_eq!(paths(&limited.manifest), ["best", "edited", "results/metrics"]);
-    assert!(limited.skipped.iter().any(|s| s.path == "results/model" && s.size == 1000));
+#[test]
+fn every_name_and_link_is_packed_unpacked_and_collected() {
+    let bench = bench();
+    let dir = bench.dir("odd", &[("X", "1"), ("x", "2"), ("D/a\\b", "3"), ("d/line\nbreak", "4")]);
+    let latin = proto::blob::os_path("caf\u{10ffe9}");
+    fs::create_dir(dir.join(&latin)).unwrap();
+    fs::write(dir.join(&latin).join(&latin), "5").unwrap();
+    symlink(Path::new("/mnt").join(&latin), dir.join("data")).unwrap();
+    let (packed, again) = (bench.pack(&dir).unwrap().manifest, bench.tmp.path().join("again"));
+    bench.store.unpack(&packed, &again).unwrap();
+    assert_eq!(fs::read(again.join(&latin).join(&latin)).unwrap(), b"5");
+    assert_eq!((packed.files.len(), &bench.store.collect_outputs(&again, None).unwrap().manifest), (6, &packed));
+}
 
-    let scratch = bench.dir("scratch", &[("new", "n")]);
-    assert_eq!(paths(&bench.store.collect_outputs(&scratch, None, 10).unwrap().manifest), ["new"]);
-
-    fs::write(work.join("given"), "by the node").unwrap();
-    let others = bench.store.collect_outputs_except(&work, Some(&packed.manifest), u64::MAX, &["given"]).unwrap();
-    assert_eq!((others.manifest, bench.store.has(ContentId::of(b"by the node"))), (outputs.manifest, None));
+#[test]
+fn large_outputs_need_no_room_and_can_be_collected_again() {
+    let bench = bench();
+    let store = BlobStore::open_with(&bench.tmp.path().join("full"), Arc::new(|_: &Path| Ok(RESERVE_BYTES))).unwrap();
+    let (path, bytes) = (bench.dir("work", &[]), vec![7; 3 << 20]);
+    fs::write(path.join("model"), &bytes).unwrap();
+    fs::set_permissions(path.join("model"), Permissions::from_mode(0o000)).unwrap();
+    let dir = job_files::JobDirectory::open(&path).unwrap();
+    let how = super::Collecting { dir: &dir, path: &path, original: None, is_ignored: &|_| false, has_ended: true };
+    for _ in 0..2 {
+        let stored = store.collect(how).unwrap().manifest;
+        assert_eq!(stored.contents().collect::<Vec<_>>(), [(ContentId::of(&bytes), 3 << 20)]);
+    }
+    assert_eq!(fs::metadata(path.join("model")).unwrap().nlink(), 2, "it is not a copy");
+    let mut writer = File::create(path.join("open")).unwrap();
+    std::io::Write::write_all(&mut writer, &[8; 2 << 20]).unwrap();
+    assert!(store.collect(how).is_err(), "a file that somebody can still change must be copied");
 }
 
 #[test]
@@ -504,7 +509,7 @@ fn only_files_that_the_job_removed_are_listed_as_removed() {
     fs::remove_dir_all(work.join("now_link")).unwrap();
     symlink("link", work.join("now_link")).unwrap();
 
-    let outputs = bench.store.collect_outputs(&work, Some(&packed.manifest), u64::MAX).unwrap().manifest;
+    let outputs = bench.store.collect_outputs(&work, Some(&packed.manifest)).unwrap().manifest;
     assert_eq!(outputs.check(), Ok(()));
     assert_eq!(paths(&outputs), ["OLD", "d", "now_link"]);
     assert_eq!(outputs.removed, ["Old", "d/x", "d/y/z", "empty", "node_modules/gone", "now_dir", "now_link/x"]);

@@ -73,9 +73,6 @@ pub enum PackError {
         /// Available space.
         free: ByteSize,
     },
-    /// The name cannot be stored in a manifest.
-    #[error("{} has a name that is not UTF-8; rename it, or leave it out with .fnodeignore", .0.display())]
-    NotUtf8(PathBuf),
     /// The file is a socket, a pipe or a device.
     #[error("{} is a {kind}, which is not supported; remove it, or leave it out with .fnodeignore", path.display())]
     Special {
@@ -83,16 +80,9 @@ pub enum PackError {
         /// The type of the file: `socket`, `named pipe` or `device`.
         kind: &'static str,
     },
-    /// The target of a symbolic link would not exist on another node.
-    #[error(
-        "{} links to {target:?}, outside the directory; copy the target in, use a relative link inside the directory, \
-         or leave it out with .fnodeignore", path.display()
-    )]
-    LinkLeaves {
-        path: PathBuf,
-        /// The target of the link.
-        target: String,
-    },
+    /// The target of a symbolic link cannot be stored.
+    #[error("{} links to {target:?}, which {problem}; correct the link, or leave it out with .fnodeignore", path.display())]
+    Link { path: PathBuf, target: String, problem: &'static str },
     /// The user has no permission to read a file or directory.
     #[error("cannot read {}: {source}; change its permissions, or leave it out with .fnodeignore", path.display())]
     Unreadable {
@@ -115,13 +105,6 @@ pub enum PackError {
         path: PathBuf,
         /// Maximum number of entries in a bundle.
         max: usize,
-    },
-    /// Some names cannot be unpacked on all systems.
-    #[error("{}: {source}; rename it, or leave it out with .fnodeignore", dir.display())]
-    Names {
-        dir: PathBuf,
-        /// The problem with the names.
-        source: ManifestError,
     },
     /// An error of the blob store.
     #[error(transparent)]

@@ -14,7 +14,7 @@ use super::space::statvfs_free;
 use super::store::{BlobStore, last_used};
 
 /// Blobs that were used within this time are never removed. They may belong to a job that is being submitted.
-const YOUNG: Duration = Duration::from_secs(600);
+pub(super) const YOUNG: Duration = Duration::from_secs(600);
 
 /// The disk usage of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

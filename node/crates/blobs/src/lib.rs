@@ -10,13 +10,16 @@
 //! The methods of [`BlobStore`] block on the disk, so call them on blocking threads. [`fetch()`] and [`serve()`] are
 //! futures that move their own disk access to such threads.
 
+mod adopt;
 mod archive;
+mod checkpoints;
 mod data;
 mod durable;
 mod error;
 mod fetch;
 mod gc;
 mod linked;
+mod links;
 mod outputs;
 mod pack;
 mod partial;
@@ -45,17 +48,19 @@ mod disk_tests;
 mod transfer_tests;
 
 pub use archive::{Archived, archive};
+pub use checkpoints::NotedCheckpoint;
 pub use data::{DATA_FILES_MAX, is_small_enough, survey_data};
 pub use error::{BlobError, PackError, UnpackError};
 pub use fetch::{FetchError, FetchProgress, Fetched, OpenStream, Patience, ProviderFailure, Wanted, fetch, fetch_with};
 pub use gc::{BlobUsage, Freed, Sweep, SweepUntil};
-pub use outputs::{Outputs, SkipReason, Skipped};
+pub use outputs::{Collecting, Outputs, SkipReason, Skipped};
 pub use pack::{PackProgress, Packed};
 pub use serve::{ServeError, serve};
 pub use small::SmallBundle;
 pub use space::{FreeSpace, RESERVE_BYTES};
 pub use store::BlobStore;
 pub use survey::{DirSurvey, survey};
+pub use walk::seen_by_git;
 pub use wire::PROTOCOL;
 
 #[cfg(test)]

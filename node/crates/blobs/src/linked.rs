@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use proto::blob::FileKind;
+use proto::blob::{FileKind, os_path};
 use proto::{ContentId, Manifest, ManifestFile};
 use rustix::fs::{CWD, OFlags, RenameFlags, renameat_with};
 
@@ -77,7 +77,7 @@ impl BlobStore {
         let _ = job_files::remove_tree(&aside);
         let fill = || {
             for dir in directories(files) {
-                let dir = aside.join(dir);
+                let dir = aside.join(os_path(dir));
                 fs::create_dir_all(&dir).map_err(at("create", &dir))?;
             }
             files.files.iter().try_for_each(|file| self.link_file(&aside, file))?;
@@ -93,10 +93,10 @@ impl BlobStore {
     }
 
     fn link_file(&self, root: &Path, file: &ManifestFile) -> Result<(), UnpackError> {
-        let path = root.join(&file.path);
+        let path = root.join(os_path(&file.path));
         let made = match &file.kind {
             FileKind::EmptyDirectory => Ok(()),
-            FileKind::Link(target) => symlink(target, &path),
+            FileKind::Link(target) => symlink(os_path(target), &path),
             &FileKind::File { content, .. } => match fs::hard_link(self.blob_path(content), &path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     self.remove(content)?;
@@ -115,7 +115,7 @@ impl BlobStore {
         let mut damaged = None;
         let check = |file: &ManifestFile| match file.kind {
             FileKind::File { content, size, .. } => {
-                (!has_content(&root.join(&file.path), content, size)).then_some(content)
+                (!has_content(&root.join(os_path(&file.path)), content, size)).then_some(content)
             }
             _ => None,
         };
@@ -124,7 +124,7 @@ impl BlobStore {
             let file = &files.files[index];
             if self.check(id)? {
                 // Only the permissions were changed, or the manifest has a wrong size.
-                let (path, have) = (root.join(&file.path), self.has(id).unwrap_or(0));
+                let (path, have) = (root.join(os_path(&file.path)), self.has(id).unwrap_or(0));
                 if let FileKind::File { size, .. } = file.kind
                     && size != have
                 {
@@ -152,8 +152,8 @@ impl BlobStore {
         let Some((opened, files)) = is_linked_directory(root).then(read).flatten() else { return Vec::new() };
         let (all, mut added) = (directories(&files), Vec::new());
         for dir in &all {
-            for name in opened.names(Path::new(dir)).unwrap_or_default() {
-                let path = Path::new(dir).join(name).to_string_lossy().into_owned();
+            for name in opened.names(&os_path(dir)).unwrap_or_default() {
+                let path = proto::blob::path_text(&os_path(dir).join(name));
                 if !all.contains(path.as_str()) && files.files.binary_search_by(|it| it.path.cmp(&path)).is_err() {
                     added.push(path);
                 }
@@ -208,10 +208,12 @@ fn is_intact(root: &Path, files: &Manifest, since_ns: i64) -> bool {
         fs::symlink_metadata(path).is_ok_and(|meta| changed_ns(meta) < since_ns)
     };
     let check = |file: &ManifestFile| {
-        let (FileKind::File { content, size, .. }, path) = (&file.kind, root.join(&file.path)) else { return true };
+        let (FileKind::File { content, size, .. }, path) = (&file.kind, root.join(os_path(&file.path))) else {
+            return true;
+        };
         is_unchanged(&path) || has_content(&path, *content, *size)
     };
-    directories(files).into_iter().all(|dir| is_unchanged(&root.join(dir)))
+    directories(files).into_iter().all(|dir| is_unchanged(&root.join(os_path(dir))))
         && in_parallel(&files.files, 64, check, |_, is_good| is_good.then_some(()).ok_or(())).is_ok()
 }
 

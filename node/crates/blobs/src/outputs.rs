@@ -1,22 +1,24 @@
-//! [`BlobStore::collect_outputs`] stores all files that a job created or changed in its directory. The result is a
-//! manifest, which also lists the files that the job removed.
+//! [`BlobStore::collect`] stores all files that a job wrote into a directory. The result is a manifest, which also
+//! lists the files that the job removed.
 //!
-//! A file is not read again if its stat (size, mtime, ctime, inode) is the same as immediately after unpacking (see
-//! `stat_cache.rs`). This is safe, because unpacking sets the modification times to the past. Any later write changes
-//! the mtime. A program that restores the mtime still changes the ctime. Without recorded stats, the files are hashed.
+//! A file is not read again if its stat (size, mtime, ctime, inode) is the same as after unpacking or at the last call
+//! (see `stat_cache.rs`). This is safe, because unpacking sets the modification times to the past. Any later write
+//! changes the mtime. A program that restores the mtime still changes the ctime. Without recorded stats, the files are
+//! hashed.
 
-use std::collections::BTreeMap;
 use std::fs;
-use std::io::{ErrorKind, Read as _};
-use std::path::Path;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 
-use proto::blob::FileKind;
-use proto::{ContentId, Manifest, ManifestFile, codec};
+use proto::blob::{FileKind, os_path};
+use proto::{ContentId, Manifest, ManifestFile};
 
+use super::data::{DATA_FILES_MAX, is_small_enough};
 use super::error::{BlobError, PackError};
-use super::pack::{FILES_MAX, encoded_len_max, skeleton};
-use super::stat_cache::StatCache;
-use super::store::BlobStore;
+use super::linked::is_linked_directory;
+use super::pack::{FILES_PER_THREAD, set_content, skeleton};
+use super::stat_cache::{Stamp, StatCache, now_ns};
+use super::store::{BlobStore, in_parallel};
 use super::tree::WHOLE_MAX;
 use super::walk::{WalkedEntry, WalkedKind, walk_job};
 use job_files::JobDirectory;
@@ -32,8 +34,6 @@ pub struct Outputs {
     pub manifest: Manifest,
     /// Total size of the files in bytes.
     pub total_bytes: u64,
-    /// The part of these bytes that was not in the store before.
-    pub new_bytes: u64,
     /// Files that were not collected, by path. At most 1,000 entries.
     pub skipped: Vec<Skipped>,
     /// Number of further files that were not collected.
@@ -43,7 +43,7 @@ pub struct Outputs {
 /// A file that was not collected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Skipped {
-    /// The path in the job's directory. If it is not UTF-8, the full path with replaced characters.
+    /// The path in the job's directory.
     pub path: String,
     /// Length in bytes. 0 if it is not a regular file.
     pub size: u64,
@@ -53,15 +53,12 @@ pub struct Skipped {
 /// Reasons why a file was not collected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SkipReason {
-    /// The limit for the job's outputs was reached.
+    /// The limit for the save of a workspace was reached.
     #[error("exceeds the output limit")]
     Limit,
     /// A manifest cannot contain this name or type of file.
     #[error("its name or type is not supported")]
     CannotTravel,
-    /// A symbolic link to a target outside the directory.
-    #[error("a link out of the job's directory")]
-    LinkLeaves,
     /// The file is not readable, or was removed in the meantime.
     #[error("could not be read")]
     Unreadable,
@@ -76,109 +73,126 @@ pub enum SkipReason {
     InInput,
 }
 
+/// A directory of a job, and how to store it.
+#[derive(Clone, Copy)]
+pub struct Collecting<'a> {
+    pub dir: &'a JobDirectory,
+    /// The path at which it was unpacked or collected before.
+    pub path: &'a Path,
+    /// The bundle that was unpacked there. Files that the job has not written since then are left out.
+    pub original: Option<&'a Manifest>,
+    /// Paths that are neither stored nor listed.
+    pub is_ignored: &'a (dyn Fn(&str) -> bool + Sync),
+    /// Whether nothing will write to the directory again. Large files are then not copied, but become the blobs.
+    pub has_ended: bool,
+}
+
 impl BlobStore {
-    /// Stores the files that the job in `dir` created or changed since `original` was unpacked there. If `original` is
-    /// `None`, all files are new.
-    ///
-    /// Files are collected in the order of their paths, up to a total of `limit_bytes`. A file that exceeds the limit
-    /// is skipped, but smaller files after it are still collected. Caches that match the default patterns are excluded.
-    /// `.fnodeignore` has no effect, because it selects the files to submit, and not the results.
+    /// Like [`Self::collect`], for all of a directory that is still in use.
     ///
     /// # Errors
-    /// [`PackError::NotFound`] or [`PackError::Unreadable`] for `dir` itself, and [`PackError::Store`] if the disk is
-    /// full. The outputs stay in `dir` in this case.
-    pub fn collect_outputs(
-        &self,
-        dir: &Path,
-        original: Option<&Manifest>,
-        limit_bytes: u64,
-    ) -> Result<Outputs, PackError> {
-        self.collect_outputs_except(dir, original, limit_bytes, &[])
+    /// The same as for [`Self::collect`].
+    pub fn collect_outputs(&self, path: &Path, original: Option<&Manifest>) -> Result<Outputs, PackError> {
+        let dir = JobDirectory::open(path).map_err(|source| PackError::Unreadable { path: path.to_owned(), source })?;
+        self.collect(Collecting { dir: &dir, path, original, is_ignored: &|_| false, has_ended: false })
     }
 
-    /// Like [`Self::collect_outputs`], but the files with the paths in `ignored` are neither stored nor listed.
+    /// Stores the files that a job has written. `.fnodeignore` has no effect, because it selects the files to submit,
+    /// and not the results. Only what has no content or belongs to another user is skipped.
     ///
     /// # Errors
-    /// The same as for [`Self::collect_outputs`].
-    pub fn collect_outputs_except(
-        &self,
-        dir: &Path,
-        original: Option<&Manifest>,
-        limit_bytes: u64,
-        ignored: &[&str],
-    ) -> Result<Outputs, PackError> {
-        let made = JobDirectory::open(dir).map_err(|source| match source.kind() {
-            ErrorKind::NotFound => PackError::NotFound(dir.to_owned()),
-            _ => PackError::Unreadable { path: dir.to_owned(), source },
-        })?;
-        let mut outputs = Outputs::default();
-        let found = walk_job(&made, |odd| {
-            let (path, reason) = skip_reason(odd)?;
+    /// [`PackError`], for example if the disk is full. The files stay in the directory, and a later call can succeed.
+    pub fn collect(&self, how: Collecting<'_>) -> Result<Outputs, PackError> {
+        let (mut outputs, taken_ns) = (Outputs::default(), now_ns());
+        let mut found = walk_job(how.dir, how.has_ended, |odd| {
+            let (path, reason) = match odd {
+                PackError::Unreadable { ref source, .. } if !is_lasting(source) => return Err(odd),
+                odd => skip_reason(odd)?,
+            };
             outputs.skip(path.to_string_lossy().into_owned(), 0, reason);
             Ok(())
         })?;
-        let original: BTreeMap<&str, &FileKind> =
-            original.iter().flat_map(|manifest| &manifest.files).map(|file| (file.path.as_str(), &file.kind)).collect();
-        // Unpacking saves the cache under the canonical path. If the job replaced a directory in the path, the cache is
-        // missing or does not match any file.
-        let real = || fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
-        let cache = if original.is_empty() { StatCache::default() } else { StatCache::load(self, &real()) };
-        outputs.manifest.removed = removed(&made, &found, &original);
-        let mut encoded_len = encoded_len_max(&outputs.manifest);
-        for entry in found.iter().filter(|entry| !ignored.contains(&entry.path.as_str())) {
-            if is_unchanged(&made, entry, original.get(entry.path.as_str()).copied(), &cache) {
-                continue;
-            }
-            let mut one = skeleton(std::slice::from_ref(entry));
-            encoded_len += encoded_len_max(&one);
-            if let Err(reason) = outputs.admits(&mut one, encoded_len) {
-                outputs.skip(entry.path.clone(), entry.size(), reason);
-                continue;
-            }
-            let Some(file) = one.files.pop() else { continue };
-            self.collect(&made, file, original.get(entry.path.as_str()).copied(), limit_bytes, &mut outputs)?;
+        let (real, nothing) = (canonical(how.path), Manifest::default());
+        let (original, cache) = (how.original.unwrap_or(&nothing), StatCache::load(self, &real));
+        let removed = removed(how.dir, &found, original);
+        let is_input = |kind: &WalkedKind| matches!(kind, WalkedKind::Link(to) if is_linked_directory(Path::new(to)));
+        found.retain(|entry| {
+            !(how.is_ignored)(&entry.path) && !is_input(&entry.kind) && !is_unchanged(entry, original, &cache)
+        });
+        let mut manifest = Manifest { removed, ..skeleton(&found) };
+        if !is_small_enough(&manifest) {
+            return Err(PackError::TooManyFiles { path: how.path.to_owned(), max: DATA_FILES_MAX });
         }
-        outputs.drop_clashes();
-        outputs.total_bytes = outputs.manifest.total_bytes();
-        Ok(outputs)
+        let mut fresh = StatCache::default();
+        for (index, stored) in self.store_files(how, &found, &cache)? {
+            let (entry, file) = (&found[index], &mut manifest.files[index]);
+            let Some((id, stamp)) = stored else {
+                outputs.skip(std::mem::take(&mut file.path), entry.size(), SkipReason::Unreadable);
+                continue;
+            };
+            set_content(file, id, stamp.size);
+            fresh.note(&entry.path, stamp, id, taken_ns);
+            if original.get(&entry.path) == Some(file) && !is_written(entry, &cache) {
+                file.path.clear();
+            }
+        }
+        manifest.files.retain(|file| !file.path.is_empty());
+        if how.original.is_none() && !how.has_ended {
+            // Without the cache, the next call only reads all files again.
+            let _ = fresh.save(self, &real);
+        }
+        Ok(Outputs { total_bytes: manifest.total_bytes(), manifest, ..outputs })
     }
 
-    /// Stores one entry, unless it exceeds the limit or has not changed.
-    fn collect(
+    /// The position in `found` of each regular file, with its hash and its stat unless it can never be read.
+    #[expect(clippy::type_complexity, reason = "it is used in one place")]
+    fn store_files(
         &self,
-        made: &JobDirectory,
-        mut file: ManifestFile,
-        was: Option<&FileKind>,
-        limit_bytes: u64,
-        outputs: &mut Outputs,
-    ) -> Result<(), BlobError> {
-        if let FileKind::File { content, size, .. } = &mut file.kind {
-            if outputs.total_bytes.saturating_add(*size) > limit_bytes {
-                outputs.skip(file.path, *size, SkipReason::Limit);
-                return Ok(());
-            }
-            let path = Path::new(&file.path);
-            match self.ingest_opened(path, || made.read(path)) {
-                Ok(stored) => {
-                    (*content, *size) = (stored.id, stored.stamp.size);
-                    outputs.new_bytes += if stored.is_new { *size } else { 0 };
-                }
-                Err(error) if error.is_disk_full() => return Err(error),
-                Err(error) => {
-                    let changing = matches!(error, BlobError::Changing(_));
-                    let reason = if changing { SkipReason::Changing } else { SkipReason::Unreadable };
-                    outputs.skip(file.path, *size, reason);
-                    return Ok(());
-                }
-            }
-            if was == Some(&file.kind) {
-                return Ok(());
+        how: Collecting<'_>,
+        found: &[WalkedEntry],
+        cache: &StatCache,
+    ) -> Result<Vec<(usize, Option<(ContentId, Stamp)>)>, BlobError> {
+        let (mut stored, mut unread) = (Vec::new(), Vec::new());
+        for (index, entry) in found.iter().enumerate() {
+            let WalkedKind::File { stamp, .. } = entry.kind else { continue };
+            match cache.get(&entry.path, &stamp).filter(|&id| self.has_intact(id) == Some(stamp.size)) {
+                Some(id) => stored.push((index, Some((id, stamp)))),
+                None => unread.push(index),
             }
         }
-        outputs.total_bytes += size_of(&file);
-        outputs.manifest.files.push(file);
-        Ok(())
+        let sizes = || unread.iter().map(|&index| found[index].size());
+        if !how.has_ended {
+            // Copying only some of the files would fill the disk for nothing.
+            drop(self.inner.space.reserve(self.dir(), sizes().sum())?);
+        }
+        let each = if sizes().any(|size| size > 16 * WHOLE_MAX) { 1 } else { FILES_PER_THREAD };
+        let store = |&index: &usize| {
+            let path = os_path(&found[index].path);
+            if how.has_ended {
+                let _ = how.dir.allow_reading(&path);
+            }
+            match how.dir.read(&path) {
+                Ok(file) => self.store_opened(file, &path, how.has_ended).map(Some),
+                Err(error) if is_lasting(&error) => Ok(None),
+                Err(source) => Err(BlobError::Io { verb: "read", path, source }),
+            }
+        };
+        in_parallel(&unread, each, store, |at, result| result.map(|file| stored.push((unread[at], file))))?;
+        Ok(stored)
     }
+}
+
+/// Whether the file is gone, or belongs to somebody else. Waiting would not help then.
+fn is_lasting(error: &std::io::Error) -> bool {
+    use ErrorKind::{InvalidInput, NotADirectory, NotFound, PermissionDenied};
+    let is_link = error.raw_os_error() == Some(rustix::io::Errno::LOOP.raw_os_error());
+    is_link || matches!(error.kind(), NotFound | NotADirectory | PermissionDenied | InvalidInput)
+}
+
+/// Unpacking saves its cache under the canonical path. The directory itself may have been moved since then.
+fn canonical(path: &Path) -> PathBuf {
+    let parent = path.parent().and_then(|parent| fs::canonicalize(parent).ok());
+    parent.zip(path.file_name()).map_or_else(|| path.to_owned(), |(parent, name)| parent.join(name))
 }
 
 impl Outputs {
@@ -187,42 +201,6 @@ impl Outputs {
             self.skipped.push(Skipped { path, size, reason });
         } else {
             self.skipped_more += 1;
-        }
-    }
-
-    /// Whether another entry can be added. Checks its name, and whether the manifest has space. `one` contains only
-    /// this entry.
-    pub(super) fn admits(&self, one: &mut Manifest, encoded_len: usize) -> Result<(), SkipReason> {
-        use proto::blob::ManifestError;
-        match one.check() {
-            Ok(()) => {}
-            Err(ManifestError::Link { .. }) => return Err(SkipReason::LinkLeaves),
-            Err(_) => return Err(SkipReason::CannotTravel),
-        }
-        let full = self.manifest.files.len() >= FILES_MAX || encoded_len > codec::BODY_MAX;
-        if full { Err(SkipReason::Limit) } else { Ok(()) }
-    }
-
-    /// Removes entries whose names differ only in upper and lower case, because not all systems can unpack them. The
-    /// first one is kept.
-    pub(super) fn drop_clashes(&mut self) {
-        if self.manifest.check().is_ok() {
-            return;
-        }
-        let mut kept = BTreeMap::new();
-        let files = std::mem::take(&mut self.manifest.files);
-        for file in files {
-            let lower = file.path.to_lowercase();
-            let parents = file.path.match_indices('/').map(|(at, _)| &file.path[..at]);
-            let clashes = |path: &str| kept.get(&path.to_lowercase()).is_some_and(|seen: &String| seen != path);
-            if kept.contains_key(&lower) || parents.clone().any(clashes) {
-                self.skip(file.path.clone(), size_of(&file), SkipReason::CannotTravel);
-                continue;
-            }
-            let spelled: Vec<String> = parents.map(str::to_owned).collect();
-            kept.extend(spelled.into_iter().map(|path| (path.to_lowercase(), path)));
-            kept.insert(lower, file.path.clone());
-            self.manifest.files.push(file);
         }
     }
 }
@@ -236,49 +214,44 @@ pub(super) fn size_of(file: &ManifestFile) -> u64 {
 
 /// Returns the entries of `original` that no longer exist. Entries that were only not visited, for example in
 /// unreadable directories or caches, still exist.
-fn removed(made: &JobDirectory, found: &[WalkedEntry], original: &BTreeMap<&str, &FileKind>) -> Vec<String> {
+fn removed(made: &JobDirectory, found: &[WalkedEntry], original: &Manifest) -> Vec<String> {
     let is_found = |path: &str| found.binary_search_by(|entry| entry.path.as_str().cmp(path)).is_ok();
-    let gone = original.iter().filter(|&(path, was)| !is_found(path) && is_gone(made, path, was));
-    gone.map(|(path, _)| (*path).to_owned()).collect()
+    let gone = original.files.iter().filter(|was| !is_found(&was.path) && is_gone(made, &was.path, &was.kind));
+    gone.map(|was| was.path.clone()).collect()
 }
 
 /// Whether an entry no longer exists. If a link replaced its directory, the entry counts as removed, because the file
 /// behind the link is another one.
 fn is_gone(made: &JobDirectory, path: &str, was: &FileKind) -> bool {
-    match made.metadata(Path::new(path)) {
+    match made.metadata(&os_path(path)) {
         Ok(metadata) => metadata.is_dir() && !matches!(was, FileKind::EmptyDirectory),
         Err(error) => matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory),
     }
 }
 
-/// Whether an entry is unchanged, as far as this can be decided without storing it.
-fn is_unchanged(made: &JobDirectory, entry: &WalkedEntry, was: Option<&FileKind>, cache: &StatCache) -> bool {
-    let hashes_to = |content: ContentId| {
-        // The file is read in place, because storing it would copy it first.
-        let mut bytes = Vec::new();
-        let read = made.read(Path::new(&entry.path)).and_then(|file| file.take(WHOLE_MAX + 1).read_to_end(&mut bytes));
-        read.is_ok() && ContentId::of(&bytes) == content
-    };
-    match (&entry.kind, was) {
+/// Whether an entry is as it was unpacked, as far as this can be decided without reading it.
+fn is_unchanged(entry: &WalkedEntry, original: &Manifest, cache: &StatCache) -> bool {
+    match (&entry.kind, original.get(&entry.path).map(|was| &was.kind)) {
         (WalkedKind::EmptyDirectory, Some(FileKind::EmptyDirectory)) => true,
         (WalkedKind::Link(now), Some(FileKind::Link(then))) => now == then,
-        (WalkedKind::File { stamp, executable: now }, Some(FileKind::File { content, size, executable: then })) => {
-            now == then
-                && stamp.size == *size
-                && match cache.get(&entry.path, stamp) {
-                    Some(known) => known == *content,
-                    None => *size <= WHOLE_MAX && hashes_to(*content),
-                }
+        (WalkedKind::File { stamp, executable: now }, Some(FileKind::File { content, executable: then, .. })) => {
+            now == then && cache.get(&entry.path, stamp) == Some(*content)
         }
         _ => false,
     }
 }
 
+/// Whether the job has written a file of its bundle. It is then an output, also if its content is the same.
+fn is_written(entry: &WalkedEntry, cache: &StatCache) -> bool {
+    let WalkedKind::File { stamp, .. } = &entry.kind else { return false };
+    cache.stamp(&entry.path).map_or(!stamp.has_whole_second(), |unpacked| !unpacked.has_same_bytes(stamp))
+}
+
 /// Returns the path of a file that cannot be collected, and the reason. Errors that affect the whole directory are
 /// returned as errors.
-pub(super) fn skip_reason(odd: PackError) -> Result<(std::path::PathBuf, SkipReason), PackError> {
+pub(super) fn skip_reason(odd: PackError) -> Result<(PathBuf, SkipReason), PackError> {
     match odd {
-        PackError::NotUtf8(path) | PackError::Special { path, .. } => Ok((path, SkipReason::CannotTravel)),
+        PackError::Special { path, .. } => Ok((path, SkipReason::CannotTravel)),
         PackError::Unreadable { path, .. } => Ok((path, SkipReason::Unreadable)),
         other => Err(other),
     }

@@ -6,15 +6,16 @@ use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use proto::blob::{FileKind, ManifestError};
+use proto::blob::FileKind;
 use proto::{ContentId, Manifest, ManifestFile, codec};
 use rustix::fs::OFlags;
 
 use super::error::{BlobError, PackError, at};
+use super::links::{OutsideLinks, list};
 use super::stat_cache::{Stamp, StatCache, now_ns};
 use super::store::{BlobStore, in_parallel};
 use super::tree::{self, WHOLE_MAX};
-use super::walk::{Rules, WalkedEntry, WalkedKind, walk};
+use super::walk::{WalkedEntry, WalkedKind};
 
 /// Maximum number of entries in a bundle. The messages in `proto` are designed for it.
 pub(super) const FILES_MAX: usize = 100_000;
@@ -86,7 +87,7 @@ impl BlobStore {
     pub fn pack(&self, dir: &Path, mut progress: impl FnMut(PackProgress)) -> Result<Packed, PackError> {
         let dir = existing_directory(dir)?;
         let taken_ns = now_ns();
-        let found = walk(&dir, Rules::Bundle, Err)?;
+        let found = list(&dir, OutsideLinks::Kept)?;
         if found.is_empty() {
             return Err(PackError::Empty(dir));
         }
@@ -142,9 +143,9 @@ impl BlobStore {
         // copy. Each file then reserves its own bytes.
         drop(self.inner.space.reserve(self.dir(), need)?);
         let mut new_bytes = 0;
-        let ingest = |&index: &usize| (index, self.ingest(&dir.join(&found[index].path)));
+        let ingest = |&index: &usize| (index, self.ingest(&found[index].file(dir)));
         in_parallel(to_read, FILES_PER_THREAD, ingest, |_, (index, result)| {
-            let file = result.map_err(|error| unreadable(error, &dir.join(&found[index].path)))?;
+            let file = result.map_err(|error| unreadable(error, &found[index].file(dir)))?;
             new_bytes += if file.is_new { file.stamp.size } else { 0 };
             set_content(&mut manifest.files[index], file.id, file.stamp.size);
             done(index, &file);
@@ -199,7 +200,12 @@ impl BlobStore {
 
     /// Copies the file while calculating its hash. If the file system can share the disk blocks, only calculates the
     /// hash. Both need one pass, which also creates the hash tree.
-    fn take_in_large(&self, file: &mut File, size: u64, path: &Path) -> Result<Option<(ContentId, bool)>, BlobError> {
+    pub(super) fn take_in_large(
+        &self,
+        file: &mut File,
+        size: u64,
+        path: &Path,
+    ) -> Result<Option<(ContentId, bool)>, BlobError> {
         let temp = self.temp_file()?;
         let outboard = self.temp_file()?;
         let mut writer = BufWriter::with_capacity(1 << 16, &outboard.file);
@@ -298,10 +304,7 @@ pub(super) fn check_names(dir: &Path, manifest: &Manifest) -> Result<(), PackErr
     if manifest.files.len() > FILES_MAX || encoded_len_max(manifest) > codec::BODY_MAX {
         return Err(PackError::TooManyFiles { path: dir.to_owned(), max: FILES_MAX });
     }
-    manifest.check().map_err(|error| match error {
-        ManifestError::Link { path, target } => PackError::LinkLeaves { path: dir.join(path), target },
-        source => PackError::Names { dir: dir.to_owned(), source },
-    })
+    Ok(())
 }
 
 /// An upper bound for the length of the encoded manifest in bytes.

@@ -8,13 +8,14 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, symlink};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use proto::blob::FileKind;
+use proto::blob::{FileKind, os_path};
 use proto::codec;
 use proto::{ContentId, Manifest};
 
 use super::error::{UnpackError, at};
 use super::fetch::lock;
 use super::store::BlobStore;
+use super::unpack::unpacked_time;
 
 /// Maximum number of files in a cached bundle.
 const FILES_MAX: usize = 64;
@@ -86,18 +87,18 @@ impl SmallBundle {
         fs::create_dir(dest).map_err(at("create", dest))?;
         let mut made = BTreeSet::new();
         for (file, bytes) in self.manifest.files.iter().zip(&self.contents) {
-            let path = dest.join(&file.path);
+            let path = dest.join(os_path(&file.path));
             let directory = match &file.kind {
                 FileKind::EmptyDirectory => Some(file.path.as_str()),
                 _ => file.path.rsplit_once('/').map(|(directory, _)| directory),
             };
             if let Some(directory) = directory.filter(|&directory| made.insert(directory)) {
-                let path = dest.join(directory);
+                let path = dest.join(os_path(directory));
                 fs::create_dir_all(&path).map_err(at("create", &path))?;
             }
             match &file.kind {
                 FileKind::EmptyDirectory => {}
-                FileKind::Link(target) => symlink(target, &path).map_err(at("create", &path))?,
+                FileKind::Link(target) => symlink(os_path(target), &path).map_err(at("create", &path))?,
                 FileKind::File { executable, .. } => {
                     let mode = if *executable { 0o755 } else { 0o644 };
                     let mut open = OpenOptions::new();
@@ -106,6 +107,7 @@ impl SmallBundle {
                     file.write_all(bytes).map_err(at("write", &path))?;
                     // The umask may have removed permissions.
                     file.set_permissions(Permissions::from_mode(mode)).map_err(at("set mode of", &path))?;
+                    file.set_modified(unpacked_time()).map_err(at("date", &path))?;
                 }
             }
         }
@@ -143,11 +145,11 @@ mod tests {
             assert!(dest.join("empty").is_dir() && dest.join("deep/er/b").is_file());
             assert_eq!(fs::metadata(dest.join("run.sh")).unwrap().permissions().mode() & 0o777, 0o755);
             let manifest = store.small_bundle(id).unwrap().manifest.clone();
-            let outputs = store.collect_outputs(&dest, Some(&manifest), u64::MAX).unwrap();
+            let outputs = store.collect_outputs(&dest, Some(&manifest)).unwrap();
             assert_eq!(outputs.manifest, Manifest::default(), "nothing was changed");
             // A change counts even if the length and the name stay the same.
             fs::write(dest.join("run.sh"), "fals").unwrap();
-            let outputs = store.collect_outputs(&dest, Some(&manifest), u64::MAX).unwrap();
+            let outputs = store.collect_outputs(&dest, Some(&manifest)).unwrap();
             assert_eq!(outputs.manifest.files.iter().map(|file| file.path.as_str()).collect::<Vec<_>>(), ["run.sh"]);
         }
     }

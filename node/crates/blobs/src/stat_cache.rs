@@ -59,6 +59,11 @@ impl Stamp {
         (self.size, self.mtime_ns, self.inode) == (other.size, other.mtime_ns, other.inode)
     }
 
+    /// Whether the modification time is a whole second, as after unpacking.
+    pub(super) fn has_whole_second(&self) -> bool {
+        self.mtime_ns % 1_000_000_000 == 0
+    }
+
     /// Whether a write immediately after `taken_ns` would change the modification time.
     pub(super) fn shows_next_write(&self, taken_ns: i64) -> bool {
         !Self { ctime_ns: self.mtime_ns, ..*self }.is_racy(taken_ns)
@@ -101,6 +106,11 @@ impl StatCache {
     /// Returns the hash of `path` if its stat is still `stamp`.
     pub(super) fn get(&self, path: &str, stamp: &Stamp) -> Option<ContentId> {
         self.entries.get(path).filter(|(seen, _)| seen == stamp).map(|&(_, id)| id)
+    }
+
+    /// The recorded stat of `path`.
+    pub(super) fn stamp(&self, path: &str) -> Option<&Stamp> {
+        self.entries.get(path).map(|(stamp, _)| stamp)
     }
 
     /// Records a file whose stat was read at `taken_ns` or later. Does nothing if the file is too new.

@@ -63,6 +63,8 @@ pub(super) struct BlobStoreInner {
     pub(super) small: SmallBundles,
     pub(super) linked: LinkedDirectories,
     pub(super) verified: VerifiedBlobs,
+    pub(super) reused: super::checkpoints::ReusedBlobs,
+    pub(super) checkpoint_noted: tokio::sync::Notify,
     pub(super) serving: Semaphore,
     /// The directories in `blobs/` whose names are known to be durable. There are at most 256.
     pub(super) durable_prefixes: Mutex<BTreeSet<PathBuf>>,
@@ -106,6 +108,8 @@ impl BlobStore {
             small: SmallBundles::default(),
             linked: LinkedDirectories::default(),
             verified: VerifiedBlobs::default(),
+            reused: Default::default(),
+            checkpoint_noted: Default::default(),
             serving: Semaphore::new(SERVE_MAX),
             durable_prefixes: Mutex::default(),
             names: AtomicU64::new(0),
@@ -260,7 +264,10 @@ impl BlobStore {
     /// it. A blob that was written to, or truncated by an unnoticed crash, is removed.
     pub fn renew(&self, id: ContentId, size: u64) -> bool {
         match self.has_intact(id) {
-            Some(have) if have == size => self.touch(id),
+            Some(have) if have == size => {
+                self.inner.reused.note(id, size);
+                self.touch(id)
+            }
             Some(_) => {
                 // The caller's size may be the wrong one, so the hash decides.
                 let _ = self.check(id);

@@ -10,11 +10,12 @@ use proto::{ByteSize, ContentId, Manifest, codec};
 use rustix::fs::OFlags;
 
 use super::error::{BlobError, PackError, at};
+use super::links::{OutsideLinks, list};
 use super::pack::{FILES_PER_THREAD, PackProgress, READS_MAX, check_names, existing_directory, set_content, skeleton};
 use super::stat_cache::{Stamp, StatCache, now_ns};
 use super::store::in_parallel;
 use super::tree::WHOLE_MAX;
-use super::walk::{Rules, WalkedEntry, WalkedKind, walk};
+use super::walk::{WalkedEntry, WalkedKind};
 
 /// The result of [`survey`].
 #[derive(Debug)]
@@ -42,7 +43,7 @@ pub fn survey(
 ) -> Result<DirSurvey, PackError> {
     let dir = existing_directory(dir)?;
     let taken_ns = now_ns();
-    let found = walk(&dir, Rules::Bundle, Err)?;
+    let found = list(&dir, OutsideLinks::Kept)?;
     if found.is_empty() {
         return Err(PackError::Empty(dir));
     }
@@ -70,7 +71,7 @@ pub fn survey(
         return Err(PackError::NoRoom { dir, need: ByteSize(need), free: ByteSize(free) });
     }
     progress(so_far);
-    let work = |&index: &usize| (index, hash(&dir.join(&found[index].path)));
+    let work = |&index: &usize| (index, hash(&found[index].file(&dir)));
     in_parallel(&to_read, FILES_PER_THREAD, work, |_, (index, hashed)| {
         let (stamp, id) = hashed.map_err(|error| about(error, &dir, &found[index]))?;
         fresh.note(&found[index].path, stamp, id, taken_ns);
@@ -120,7 +121,7 @@ fn hash_file(file: &mut File, size: u64) -> io::Result<ContentId> {
 /// An I/O error here always concerns the user's own file.
 fn about(error: BlobError, dir: &Path, found: &WalkedEntry) -> PackError {
     match error {
-        BlobError::Io { source, .. } => PackError::Unreadable { path: dir.join(&found.path), source },
+        BlobError::Io { source, .. } => PackError::Unreadable { path: found.file(dir), source },
         other => PackError::Store(other),
     }
 }

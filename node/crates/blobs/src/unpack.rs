@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
-use proto::blob::FileKind;
+use proto::blob::{FileKind, os_path};
 use proto::{ContentId, Manifest, ManifestFile};
 
 use super::error::{UnpackError, at};
@@ -21,9 +21,13 @@ use super::verified::{hash_from_start, hash_of};
 
 /// Minimum number of files per thread. Below this, another thread is not worth its start.
 const FILES_PER_THREAD: usize = 64;
-/// The modification time of unpacked files is set this far into the past. Any later write by the job then changes the
-/// time. [`BlobStore::collect_outputs`] therefore does not need to read unchanged files.
-const DATED_BACK: Duration = Duration::from_secs(1);
+
+/// The modification time of unpacked files: a whole second in the past. Any later write by the job changes the time,
+/// also if it writes the same content. [`BlobStore::collect_outputs`] therefore does not need to read unchanged files.
+pub(super) fn unpacked_time() -> SystemTime {
+    let now_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    SystemTime::UNIX_EPOCH + Duration::from_secs(now_s.saturating_sub(1))
+}
 
 impl BlobStore {
     /// Creates the directory `dest` with the files of the bundle. Files share disk blocks with the blobs if the file
@@ -86,16 +90,11 @@ impl BlobStore {
                 _ => file.path.rsplit_once('/').map(|(directory, _)| directory),
             };
             if let Some(directory) = directory.filter(|&directory| made.insert(directory)) {
-                let path = root.join(directory);
+                let path = root.join(os_path(directory));
                 fs::create_dir_all(&path).map_err(at("create", &path))?;
             }
         }
-        let writer = Writer {
-            store: self,
-            root,
-            dated: SystemTime::now().checked_sub(DATED_BACK).unwrap_or(SystemTime::UNIX_EPOCH),
-            can_share: AtomicBool::new(true),
-        };
+        let writer = Writer { store: self, root, dated: unpacked_time(), can_share: AtomicBool::new(true) };
         let mut cache = StatCache::default();
         in_parallel(
             &manifest.files,
@@ -124,11 +123,11 @@ struct Writer<'a> {
 impl Writer<'_> {
     /// Writes one entry of the manifest. Returns the stamp and the content id of a file.
     fn write(&self, entry: &ManifestFile) -> Result<Option<(Stamp, ContentId)>, UnpackError> {
-        let path = self.root.join(&entry.path);
+        let path = self.root.join(os_path(&entry.path));
         match &entry.kind {
             FileKind::EmptyDirectory => Ok(None),
             FileKind::Link(target) => {
-                symlink(target, &path).map_err(at("create", &path))?;
+                symlink(os_path(target), &path).map_err(at("create", &path))?;
                 Ok(None)
             }
             &FileKind::File { content, size, executable } => {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use ignore::{DirEntry, WalkBuilder};
+use proto::blob::{os_path, path_text};
 
 use super::error::PackError;
 use super::linked::is_linked_directory;
@@ -37,6 +38,8 @@ const DEFAULTS: [&str; 10] = [
 const DEFAULT_FILE: &str = ".DS_Store";
 /// Directories that contain this file are excluded too. They are virtual environments (PEP 405).
 const VENV_MARK: &str = "pyvenv.cfg";
+/// Directories that are not outputs, because tools make them again.
+const TOOL_CACHES: [&str; 2] = [".mypy_cache", ".pytest_cache"];
 /// Directories with longer paths are not visited. This is Linux's `PATH_MAX`, and programs cannot open longer paths.
 const PATH_LEN_MAX: usize = 4_096;
 
@@ -55,6 +58,19 @@ pub(super) struct WalkedEntry {
     /// Path relative to the root, separated by `/`.
     pub(super) path: String,
     pub(super) kind: WalkedKind,
+    /// The file to read, if a link was followed to it.
+    pub(super) source: Option<PathBuf>,
+}
+
+impl WalkedEntry {
+    pub(super) fn new(path: String, kind: WalkedKind) -> Self {
+        Self { path, kind, source: None }
+    }
+
+    /// Where the content of an entry of `root` is.
+    pub(super) fn file(&self, root: &Path) -> PathBuf {
+        self.source.clone().unwrap_or_else(|| root.join(os_path(&self.path)))
+    }
 }
 
 pub(super) enum WalkedKind {
@@ -89,10 +105,7 @@ pub(super) fn walk(
         }
         // All paths start with `root`. If one does not, the complete path is used.
         let relative = entry.path().strip_prefix(root).unwrap_or(entry.path());
-        let Some(path) = relative.to_str().map(str::to_owned) else {
-            odd(PackError::NotUtf8(entry.path().to_owned()))?;
-            continue;
-        };
+        let path = path_text(relative);
         if let Some((parent, _)) = path.rsplit_once('/') {
             inhabited.insert(parent.to_owned());
         }
@@ -101,7 +114,7 @@ pub(super) fn walk(
             continue;
         }
         match look_at(&entry) {
-            Ok(kind) => found.push(WalkedEntry { path, kind }),
+            Ok(kind) => found.push(WalkedEntry::new(path, kind)),
             Err(error) => odd(error)?,
         }
     }
@@ -109,14 +122,26 @@ pub(super) fn walk(
     Ok(found)
 }
 
-/// Like [`walk`], for the directory of a job, which the job may still be changing. Only the default patterns are
-/// excluded, because a result must not be lost only because its directory is not submitted. The paths in errors are
-/// also relative.
+/// The paths below `root` that git does not ignore, also if `root` is not in a repository.
+#[must_use]
+pub fn seen_by_git(root: &Path) -> BTreeSet<String> {
+    let mut builder = walker(root, Rules::Bundle);
+    builder.git_ignore(true).git_exclude(true).git_global(true).require_git(false);
+    // The rules of directories above count only inside a repository.
+    builder.parents(root.ancestors().any(|dir| dir.join(".git").exists()));
+    builder.build().flatten().filter_map(|entry| Some(path_text(entry.path().strip_prefix(root).ok()?))).collect()
+}
+
+/// Like [`walk`], for the directory of a job, which the job may still be changing. Only virtual environments and the
+/// caches of Python's tools are excluded, because a result must not be lost only because its directory is not
+/// submitted. With `unlocks`, the permission to read is restored where it is missing. The paths in errors are also
+/// relative.
 pub(super) fn walk_job(
     root: &JobDirectory,
+    unlocks: bool,
     odd: impl FnMut(PackError) -> Result<(), PackError>,
 ) -> Result<Vec<WalkedEntry>, PackError> {
-    walk_inside(root, &DEFAULTS, Some(VENV_MARK), |_, name| is_left_out_file(name.as_bytes()), odd)
+    walk_inside(root, &TOOL_CACHES, Some(VENV_MARK), unlocks, odd)
 }
 
 /// Like [`walk_job`], but excludes only the byte code that Python makes again.
@@ -124,27 +149,28 @@ pub(super) fn walk_all_of_job(
     root: &JobDirectory,
     odd: impl FnMut(PackError) -> Result<(), PackError>,
 ) -> Result<Vec<WalkedEntry>, PackError> {
-    let is_cache = |directory: &str| directory.rsplit('/').next() == Some("__pycache__");
-    let mut found = walk_inside(root, &[], None, |directory, name| is_cache(directory) && name.ends_with(".pyc"), odd)?;
-    found.retain(|entry| !(matches!(entry.kind, WalkedKind::EmptyDirectory) && is_cache(&entry.path)));
-    Ok(found)
+    walk_inside(root, &[], None, false, odd)
 }
 
-/// Leaves out the directories that have one of the `excluded` names, or that contain the file `mark`.
-/// `is_excluded_file` gets the directory and the name of each file.
+/// Leaves out byte code, and the directories that have one of the `excluded` names or that contain the file `mark`.
 fn walk_inside(
     root: &JobDirectory,
     excluded: &[&str],
     mark: Option<&str>,
-    is_excluded_file: impl Fn(&str, &str) -> bool,
+    unlocks: bool,
     mut odd: impl FnMut(PackError) -> Result<(), PackError>,
 ) -> Result<Vec<WalkedEntry>, PackError> {
+    let is_cache = |directory: &str| directory.rsplit('/').next() == Some("__pycache__");
     let mut found = Vec::new();
     let mut directories = BTreeSet::new();
     let mut inhabited = BTreeSet::new();
     let mut pending = vec![String::new()];
     while let Some(directory) = pending.pop() {
-        let names = match root.names(Path::new(&directory)) {
+        if unlocks {
+            // If this fails and matters, reading the names reports it.
+            let _ = root.allow_reading(&os_path(&directory));
+        }
+        let names = match root.names(&os_path(&directory)) {
             Ok(names) => names,
             Err(source) => {
                 odd(PackError::Unreadable { path: directory.into(), source })?;
@@ -156,22 +182,19 @@ fn walk_inside(
                 continue;
             }
             inhabited.extend(directory.rsplit_once('/').map(|(parent, _)| parent.to_owned()));
-            directories.insert(directory.clone());
+            directories.extend((!is_cache(&directory)).then(|| directory.clone()));
         }
         for name in names {
-            let Some(name) = name.to_str() else {
-                odd(PackError::NotUtf8(Path::new(&directory).join(name)))?;
-                continue;
-            };
+            let name = &*path_text(Path::new(&name));
             let path = if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") };
             match look_inside(root, &path) {
                 Ok(None) if excluded.contains(&name) => {}
                 Ok(None) if path.len() < PATH_LEN_MAX => pending.push(path),
                 Ok(None) => odd(PackError::Special { path: path.into(), kind: "directory with a long path" })?,
-                Ok(Some(_)) if is_excluded_file(&directory, name) => {}
+                Ok(Some(_)) if is_cache(&directory) && name.ends_with(".pyc") => {}
                 Ok(Some(kind)) => {
                     inhabited.insert(directory.clone());
-                    found.push(WalkedEntry { path, kind });
+                    found.push(WalkedEntry::new(path, kind));
                 }
                 Err(error) => {
                     inhabited.insert(directory.clone());
@@ -187,7 +210,7 @@ fn walk_inside(
 /// Adds the empty directories, and sorts the entries.
 fn add_empty(found: &mut Vec<WalkedEntry>, directories: BTreeSet<String>, inhabited: &BTreeSet<String>) {
     let empty = directories.into_iter().filter(|path| !inhabited.contains(path));
-    found.extend(empty.map(|path| WalkedEntry { path, kind: WalkedKind::EmptyDirectory }));
+    found.extend(empty.map(|path| WalkedEntry::new(path, WalkedKind::EmptyDirectory)));
     found.sort_unstable_by(|a, b| a.path.cmp(&b.path));
 }
 
@@ -237,7 +260,7 @@ fn look_at(entry: &DirEntry) -> Result<WalkedKind, PackError> {
 
 /// The same for an entry of a job's directory. Returns `None` for a directory.
 fn look_inside(root: &JobDirectory, path: &str) -> Result<Option<WalkedKind>, PackError> {
-    let path = Path::new(path);
+    let path = &*os_path(path);
     let meta = root.metadata(path).map_err(|source| PackError::Unreadable { path: path.to_owned(), source })?;
     if meta.is_dir() { Ok(None) } else { kind_of(path, &meta, || root.link_target(path)).map(Some) }
 }
@@ -254,8 +277,7 @@ pub(super) fn kind_of(
     }
     if kind.is_symlink() {
         let target = read_link().map_err(|source| PackError::Unreadable { path: path.to_owned(), source })?;
-        let target = target.into_os_string().into_string();
-        return target.map(WalkedKind::Link).map_err(|_| PackError::NotUtf8(path.to_owned()));
+        return Ok(WalkedKind::Link(path_text(&target)));
     }
     let kind = if kind.is_socket() {
         "socket"

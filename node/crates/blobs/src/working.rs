@@ -120,7 +120,6 @@ impl BlobStore {
         }
         let mut outputs = saving.outputs;
         (outputs.total_bytes, outputs.manifest.files) = (chosen.bytes, chosen.files.into_values().collect());
-        outputs.drop_clashes();
         Ok(outputs)
     }
 
@@ -157,7 +156,7 @@ impl BlobStore {
     fn describe(&self, entry: &WalkedEntry) -> Result<Manifest, BlobError> {
         let mut one = skeleton(std::slice::from_ref(entry));
         if let WalkedKind::Link(target) = &entry.kind
-            && one.check().is_err()
+            && one.check_portable().is_err()
         {
             let (content, size) = (self.put_bytes(target.as_bytes())?, target.len() as u64);
             let kind = FileKind::File { content, size, executable: false };
@@ -245,7 +244,7 @@ impl Chosen {
     /// The only file of `one`, if the save has room for it and for its name.
     fn admit(&self, mut one: Manifest, limits: SaveLimits) -> Result<ManifestFile, SkipReason> {
         let encoded_len = encoded_len_max(&one);
-        one.check().map_err(|_| SkipReason::CannotTravel)?;
+        one.check_portable().map_err(|_| SkipReason::CannotTravel)?;
         let file = one.files.pop().ok_or(SkipReason::CannotTravel)?;
         let differs = |(lower, spelled): (String, String)| self.spellings.get(&lower).is_some_and(|it| *it != spelled);
         if spellings(&file.path).any(differs) {

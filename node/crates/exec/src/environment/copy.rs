@@ -58,7 +58,7 @@ pub(super) fn examine(place: &Path, key: &str, own: Glibc) -> (Glibc, Option<Str
         Ok(files) => files,
         Err(error) => return (own, Some(error.to_string())),
     };
-    let mut obstacle = files.check().err().map(|error| error.to_string());
+    let mut obstacle = files.check_portable().err().map(|error| error.to_string());
     let mut glibc = (0, 0);
     let read =
         |path: &str| job_files::read(&place.join(path)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
