@@ -10,11 +10,13 @@
 //! skipped.
 
 mod cell;
+mod history;
 mod line;
 mod reader;
 mod series;
 mod uploads;
 
+pub use history::continue_track;
 pub use line::{PROGRESS_METRIC, TrackLine, parse};
 pub use reader::{Sealed, TagChange, TrackReader, last_exit, summarize};
 pub use series::{Names, Page, Point, PointRange, PointSelection, SERIES_MAX, Series, SeriesError};

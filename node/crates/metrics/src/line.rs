@@ -62,6 +62,8 @@ pub enum TrackLine {
     Error(ErrorNote),
     /// `["x", code]`: the exit code of a script that is not a child process of the runner.
     Exit(i32),
+    /// `["R"]`: the lines before it come from earlier attempts.
+    Resumed,
 }
 
 /// Parses a line. Returns `None` if it is invalid or its type is unknown.
@@ -133,6 +135,7 @@ impl<'de> Visitor<'de> for KnownLineVisitor {
                 }))
             }
             "x" => Some(TrackLine::Exit(need(&mut seq)?)),
+            "R" => Some(TrackLine::Resumed),
             _ => None,
         };
         // Additional elements are ignored, so that newer programs can extend a line.

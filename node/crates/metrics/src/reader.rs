@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use proto::track::{ArtifactNote, MetricSummary, SYSTEM_PREFIX, Scalar, Summary};
 use rustix::fs::OFlags;
 
+use super::history::Replacements;
 use super::line::{LINE_MAX, PROGRESS_METRIC, TrackLine, parse};
 use super::series::{Names, Page, Point, PointRange, PointSelection, Series, SeriesError};
 use super::uploads::Uploads;
@@ -81,6 +82,7 @@ pub struct TrackReader {
     uploads: Uploads,
     artifacts_changed: bool,
     has_news: bool,
+    replacements: Replacements,
 }
 
 /// The final content of a track file.
@@ -113,6 +115,7 @@ impl TrackReader {
             uploads: Uploads::default(),
             artifacts_changed: false,
             has_news: false,
+            replacements: Replacements::default(),
         }
     }
 
@@ -127,6 +130,11 @@ impl TrackReader {
             Err(error) => return Err(error),
         };
         let len = file.metadata()?.len().min(FILE_MAX);
+        if len <= self.offset + TURN_MAX as u64 && std::mem::take(&mut self.replacements.must_read_again) {
+            let mut replacements = std::mem::take(&mut self.replacements);
+            replacements.attempt = 0;
+            *self = Self { replacements, tags: self.take_tags(), ..Self::new(&self.track, &self.series_path) };
+        }
         if len <= self.offset {
             return Ok(false);
         }
@@ -143,7 +151,7 @@ impl TrackReader {
             left -= count;
             self.feed(&block[..count])?;
         }
-        Ok(true)
+        if self.replacements.must_read_again && self.offset >= len { self.read() } else { Ok(true) }
     }
 
     /// Continues after data that was sealed earlier. Call this before the first line is read.
@@ -216,7 +224,17 @@ impl TrackReader {
         // contains them.
         self.has_news |= !matches!(&parsed, Some(TrackLine::Reading { key, .. }) if key != PROGRESS_METRIC);
         let summary = &mut self.summary;
+        let point = match &parsed {
+            Some(TrackLine::Metric { key, step: Some(step), .. } | TrackLine::Received(key, Point { step, .. })) => {
+                Some((key, *step, summary.metrics.get(key).map(|known| known.step)))
+            }
+            _ => None,
+        };
+        if point.is_some_and(|(key, step, last)| self.replacements.is_replaced(key, step, last)) {
+            return Ok(());
+        }
         match parsed {
+            Some(TrackLine::Resumed) => self.replacements.attempt = self.replacements.attempt.saturating_add(1),
             // Only the node may write these metrics. Otherwise a job could forge its measurements.
             Some(TrackLine::Metric { key, .. }) if key.starts_with(SYSTEM_PREFIX) => {
                 summary.reserved = summary.reserved.saturating_add(1);
