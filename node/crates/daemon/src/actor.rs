@@ -38,7 +38,7 @@ use crate::cluster::peers::Peers;
 use crate::context::{CLUSTER_LOG_TARGET, Context, NodeNews, unix_ms};
 use crate::event_loop::{CommandInbox, LoopCommand, ViewSnapshot};
 use crate::jobs::Jobs;
-use crate::jobs::attempts::{AttemptUpdate, LocalAttempts, STOP_GRACE};
+use crate::jobs::attempts::{AttemptUpdate, LocalAttempts};
 use crate::jobs::directories::take_unneeded_dirs;
 use crate::machine::Machine;
 use crate::peer_messages::encode_control_message;
@@ -62,8 +62,8 @@ const COMMIT_RETRY: Duration = Duration::from_secs(2);
 const REFRESH_EVERY: Duration = Duration::from_secs(10);
 /// Maximum time to inform the runner that this node shuts down.
 const GOODBYE_MAX: Duration = Duration::from_secs(5);
-/// Maximum time to wait until the ends of interrupted jobs are in the log. Their processes get `STOP_GRACE` to exit.
-const INTERRUPT_MAX: Duration = STOP_GRACE.saturating_add(Duration::from_secs(3));
+/// Maximum time to wait until the ends of interrupted jobs are in the log, after their grace period.
+const INTERRUPT_MAX: Duration = Duration::from_secs(3);
 /// Maximum number of streams that are served to peers at the same time. Further streams are closed at once.
 pub(crate) const SERVED_MAX: usize = 256;
 
@@ -518,7 +518,7 @@ impl LoopActor {
         let mut deadline = Instant::now();
         if has_stopped_jobs {
             self.state.inputs.push(Input::Accepting(Accepting::Paused));
-            deadline += INTERRUPT_MAX;
+            deadline += self.attempts.longest_grace() + INTERRUPT_MAX;
         }
         self.state.closing = Some(Closing { has_stopped_jobs, stop_jobs, deadline, replies: vec![reply] });
     }
@@ -528,7 +528,8 @@ impl LoopActor {
         let view = self.core.view();
         let is_replicated =
             view.peers().next().is_none() || self.core.durable().of(view.me).all(|head| view.held.covers(head));
-        closing.deadline <= Instant::now() || (self.attempts.is_empty() && is_replicated)
+        let is_late = closing.deadline <= Instant::now() && !(closing.has_stopped_jobs && self.attempts.is_storing());
+        is_late || (self.attempts.is_empty() && is_replicated)
     }
 
     /// Ends the work of the node after the last turn. Only here may the loop wait.

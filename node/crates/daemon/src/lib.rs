@@ -65,7 +65,7 @@ pub use jobs::owner::WhenIdle;
 pub use jobs::requests::Accepted;
 pub use jobs::secrets::{SECRET_MAX, SecretError, Secrets};
 pub use journals::Journals;
-pub use peer_messages::payloads::{Cursor, JournalAppend};
+pub use peer_messages::payloads::{Cursor, JournalAppend, StorageNotices};
 pub use private_files::write_private;
 pub use replication::Replication;
 pub use start::{Running, StartError, start};

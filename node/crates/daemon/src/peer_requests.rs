@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::context::Context;
 use crate::peer_messages::environments::{EnvironmentAnswer, EnvironmentQuestion};
 use crate::peer_messages::payloads::{
-    Addition, AppendOutcome, Archived, HeldRequest, HitRow, JournalAppend, Receipt, Renewal,
+    Addition, AppendOutcome, Archived, HeldRequest, HitRow, JournalAppend, Receipt, Renewal, StorageNotices,
 };
 use crate::peer_messages::versions::{VersionRequest, VersionResponse};
 use crate::peer_messages::{read_message, write_message};
@@ -102,6 +102,8 @@ pub(crate) enum PeerRequest {
     JournalLength(String),
     Version(VersionRequest),
     Environment(EnvironmentQuestion),
+    /// The jobs whose files the receiving node cannot store.
+    StorageNotices,
 }
 
 /// The response to a [`PeerRequest`]. It does not implement `Debug` outside of tests, because it can contain secrets.
@@ -138,6 +140,7 @@ pub(crate) enum PeerResponse {
     JournalLength(usize),
     Version(VersionResponse),
     Environment(EnvironmentAnswer),
+    StorageNotices(Vec<(JobId, StorageNotices)>),
 }
 
 /// Sends a request to `node`. `None` if it does not respond in time.
@@ -217,6 +220,7 @@ mod tests {
             ("JournalLength", &PeerRequest::JournalLength("studies".to_owned())),
             ("Version", &PeerRequest::Version(VersionRequest::Holds(Vec::new()))),
             ("Environment", &PeerRequest::Environment(EnvironmentQuestion::List)),
+            ("StorageNotices", &PeerRequest::StorageNotices),
         ];
         let samples =
             [samples.as_slice(), &[("Lease", &lease), ("Renew", &renew), ("Release", &release)], &more].concat();
@@ -286,6 +290,7 @@ mod tests {
             ("JournalLength", &PeerResponse::JournalLength(3)),
             ("Version", &PeerResponse::Version(VersionResponse::Held)),
             ("Environment", &PeerResponse::Environment(EnvironmentAnswer::Busy)),
+            ("StorageNotices", &PeerResponse::StorageNotices(vec![(attempt.job, StorageNotices::default())])),
         ];
         let samples = [samples.as_slice(), &[("Lease", &lease), ("Noted", &PeerResponse::Noted)], &more].concat();
         let samples: Vec<Sample> = samples.iter().map(|(name, word)| Sample::new(name, word, written(word))).collect();

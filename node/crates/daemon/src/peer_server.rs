@@ -100,6 +100,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::Environment(question) => {
             PeerResponse::Environment(crate::jobs::environments::respond(&node.jobs, question).await)
         }
+        PeerRequest::StorageNotices => PeerResponse::StorageNotices(node.jobs.storing.notices()),
         PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
         PeerRequest::TrackedNow { attempt, files } => {
             let jobs = node.jobs.clone();

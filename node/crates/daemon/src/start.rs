@@ -188,7 +188,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     // A damaged incarnation file must not lead to a number that was already used. The log contains the last one, too.
     let lived = recovered.heads.keys().filter(|log| log.author == me).map(|log| log.incarnation + 1).max();
     let incarnation = store.bump_incarnation(unix_ms().max(lived.unwrap_or(0)))?;
-    let labels = config.labels.clone();
+    let labels = config.labels.clone().into_iter().chain(proto::feature::Feature::labels()).collect();
     let caps = Caps { cpu_milli: config.cpu_milli_max, memory: config.memory_max, gpus: config.gpus_max };
     let machine = Machine::probe(caps, config.home.dir(), labels);
     let blobs = BlobStore::open(&config.home.blobs())?;
@@ -308,6 +308,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let ended = spawn::task(actor.run());
     spawn::task(crate::cleanup::run_garbage_collection(node.cleanup.clone(), config.retention));
     spawn::task(crate::cleanup::saves::free_dropped_saves(node.cleanup.clone()));
+    spawn::task(crate::cleanup::checkpoints::free_replaced_checkpoints(node.cleanup.clone()));
     spawn::task(crate::cleanup::memory::release_program_pages());
     spawn::task(crate::cleanup::memory::release_free_memory());
     let listener = socket::open(&config.home.cache_socket(), node.jobs.accounts().are_used());

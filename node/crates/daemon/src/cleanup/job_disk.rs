@@ -40,7 +40,8 @@ fn too_large(cleanup: &Cleanup, max: ByteSize, stopped: &BTreeSet<JobId>) -> BTr
     let mut jobs = BTreeSet::new();
     for run in cleanup.jobs.running() {
         let dirs = [attempt_dir(&cleanup.context.home, run.attempt), checkpoint_dir(&cleanup.context.home, &run)];
-        let used = ByteSize(dirs.iter().map(|dir| bytes_below(dir, None, &mut BTreeSet::new())).sum());
+        let separate = dirs.iter().filter(|dir| **dir == dirs[0] || !dir.starts_with(&dirs[0]));
+        let used = ByteSize(separate.map(|dir| bytes_below(dir, None, &mut BTreeSet::new())).sum());
         if used > max && jobs.insert(run.attempt.job) && !stopped.contains(&run.attempt.job) {
             let text = format!("stopping the job: its files take {used}, but this node allows {max} (job_disk_max)");
             note_in_log(&cleanup.jobs, &run, &text);

@@ -9,6 +9,7 @@
 //!
 //! Environments are removed if no job has used them for a month. The next job that needs one builds it again.
 
+pub(crate) mod checkpoints;
 pub mod disk_usage;
 pub(crate) mod job_disk;
 pub(crate) mod memory;

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use proto::core_io::{Adopted, Run};
 use proto::event::AttemptFinished;
-use proto::job::{BundleRef, Ending, LostReason, StartFailure, Usage};
+use proto::job::{Ending, LostReason, StartFailure, Usage};
+use proto::record::Checkpoint;
 use proto::verdict::is_node_specific;
 use proto::{AttemptId, Input, Member};
 use tokio::sync::mpsc;
@@ -20,6 +21,7 @@ use crate::jobs::collect::{self, Collected};
 use crate::jobs::directories::{AttemptDir, SpareDirs};
 use crate::jobs::prepare;
 use crate::jobs::prepare::Prepared;
+use crate::jobs::storing::Storing;
 use crate::jobs::tracking;
 use crate::jobs::usage::Meter;
 use crate::jobs::watch;
@@ -32,8 +34,6 @@ use metrics::last_exit;
 #[path = "successors.rs"]
 mod successors;
 
-/// Time between SIGTERM and SIGKILL when a job is stopped.
-pub(crate) const STOP_GRACE: Duration = Duration::from_secs(10);
 /// The jobs of an array get their watch task only after this time, because many of them end earlier. The event loop
 /// wakes up at least twice per second, so the task starts before its first check is due.
 const WATCH_AFTER: Duration = Duration::from_millis(250);
@@ -66,6 +66,7 @@ struct Live {
     watch: Option<AbortHandle>,
     /// The attempt after which the runner will start this one. `None` when it has started or was released.
     after: Option<AttemptId>,
+    storing: Arc<Storing>,
 }
 
 /// The state of the directory of an attempt that has ended.
@@ -103,20 +104,27 @@ enum AttemptStage {
 pub(crate) enum AttemptUpdate {
     /// The preparation has succeeded or failed.
     Prepared(AttemptId, Result<Box<Prepared>, StartFailure>),
-    /// A checkpoint has been stored, at this time in milliseconds since 1970.
-    Saved(AttemptId, BundleRef, u64),
+    /// A checkpoint has been stored.
+    Saved(AttemptId, Checkpoint),
     /// The files of an ended attempt have been stored.
     Collected(Collected),
 }
 
 /// Reports the end of an attempt. Its last metrics come first: whoever sees the end also sees all results.
 fn report_end(collected: Collected, reports: &mut Vec<TaskReport>) {
-    let Collected { finished, inline, update, .. } = collected;
+    let Collected { finished, inline, update } = collected;
     reports.extend(update.map(TaskReport::Tracked));
     reports.push(TaskReport::Input(Input::Ended { finished, inline }));
 }
 
 impl Jobs {
+    /// Sends SIGTERM to the processes of an attempt, and SIGKILL after its grace period.
+    pub(super) fn stop_processes(&self, runner: &RunnerHandle, run: &Run) {
+        self.storing.of(run.attempt).note_signal();
+        // This fails only without a runner, and then the attempt is lost.
+        let _ = runner.stop(run.attempt, run.spec.options.grace());
+    }
+
     /// Starts to read the metrics and parameters of an attempt. Bare attempts cannot write any.
     fn track(&self, run: &Run) {
         if !prepare::is_bare(&run.spec) {
@@ -157,7 +165,7 @@ impl LocalAttempts {
         if self.is_interrupted {
             return;
         }
-        let attempt = run.attempt;
+        let (attempt, storing) = (run.attempt, self.jobs.storing.of(run.attempt));
         let (stage, dir) = match self.prepare_now(&run) {
             Some(Ok(prepared)) => {
                 self.orders.push(prepared.order);
@@ -174,12 +182,12 @@ impl LocalAttempts {
             None => (AttemptStage::Preparing(self.prepare_in_task(run.clone())), None),
         };
         self.jobs.track(&run);
-        self.table.insert(attempt, Live { run, stage, dir, watch: None, after: None });
+        self.table.insert(attempt, Live { run, stage, dir, watch: None, after: None, storing });
     }
 
     /// Prepares an attempt without waiting for anything. `None` if the preparation may take long.
     fn prepare_now(&mut self, run: &Run) -> Option<Result<Prepared, StartFailure>> {
-        if run.checkpoint.is_some() || !self.jobs.accounts.is_known(&run.spec.user) {
+        if prepare::may_continue(run) || !self.jobs.accounts.is_known(&run.spec.user) {
             return None;
         }
         let jobs = &self.jobs;
@@ -211,18 +219,18 @@ impl LocalAttempts {
             self.discard(attempt);
             return report_end(never_started(attempt, Ending::Stopped).into(), reports);
         }
-        match self.table.get(&attempt).map(|live| &live.stage) {
-            Some(AttemptStage::Preparing(task)) => {
+        match self.table.get(&attempt).map(|live| (&live.stage, live.run.clone())) {
+            Some((AttemptStage::Preparing(task), _)) => {
                 task.abort();
                 self.discard(attempt);
                 report_end(never_started(attempt, Ending::Stopped).into(), reports);
             }
-            Some(AttemptStage::Ordered) => {
+            Some((AttemptStage::Ordered, run)) => {
                 // The order to start may be from the same turn. It must reach the runner before the order to stop.
                 self.flush();
-                let _ = self.runner.stop(attempt, STOP_GRACE);
+                self.jobs.stop_processes(&self.runner, &run);
             }
-            Some(AttemptStage::Collecting) | None => {}
+            Some((AttemptStage::Collecting, _)) | None => {}
         }
     }
 
@@ -238,6 +246,7 @@ impl LocalAttempts {
         self.is_interrupted = true;
         let mut unstarted = Vec::new();
         for (&attempt, live) in &self.table {
+            live.storing.note_signal();
             if let AttemptStage::Preparing(task) = &live.stage {
                 task.abort();
                 unstarted.push(attempt);
@@ -245,6 +254,17 @@ impl LocalAttempts {
         }
         unstarted.into_iter().for_each(|attempt| self.discard(attempt));
         true
+    }
+
+    /// The longest grace period of all attempts.
+    pub(crate) fn longest_grace(&self) -> Duration {
+        self.table.values().map(|live| live.run.spec.options.grace()).max().unwrap_or_default()
+    }
+
+    /// Whether files of an ended attempt are being stored, and do not wait for room.
+    pub(crate) fn is_storing(&self) -> bool {
+        let is_stuck = |live: &Live| !tracking::lock(&live.storing.notices).outputs.is_empty();
+        self.table.values().any(|live| matches!(live.stage, AttemptStage::Collecting) && !is_stuck(live))
     }
 
     /// Whether all attempts have ended, and their ends are durable in the log.
@@ -289,7 +309,7 @@ impl LocalAttempts {
                     }
                 }
             }
-            AttemptUpdate::Saved(attempt, bundle, saved_unix_ms) => {
+            AttemptUpdate::Saved(attempt, Checkpoint { bundle, saved_unix_ms }) => {
                 if self.table.contains_key(&attempt) {
                     reports.push(TaskReport::Input(Input::Checkpoint { attempt, bundle, saved_unix_ms }));
                 }
@@ -298,10 +318,6 @@ impl LocalAttempts {
                 let attempt = collected.finished.attempt;
                 self.table.remove(&attempt);
                 self.ended.push((attempt, Remains::Files));
-                if let Some(bundle) = collected.checkpoint {
-                    let saved_unix_ms = collected.finished.ended_unix_ms;
-                    reports.push(TaskReport::Input(Input::Checkpoint { attempt, bundle, saved_unix_ms }));
-                }
                 report_end(collected, reports);
             }
         }
@@ -332,6 +348,7 @@ impl LocalAttempts {
     fn measure(&self, started: &Started, is_new: bool) {
         let Some(live) = self.table.get(&started.attempt) else { return };
         self.jobs.processes.add(started.process, live.run.clone());
+        let _ = live.storing.started.set(*started);
         let external = live.run.spec.external_process.as_ref();
         let process = external
             .map_or(started.process, |external| ProcessId { pid: external.pid, start_time: external.start_time });
@@ -385,7 +402,6 @@ impl LocalAttempts {
             }
         }
         live.end_watch();
-        // The next attempt of a failed job uses the same checkpoint directory, so no other job may get it.
         let dir = live.dir.take().filter(|_| ended.ending == Ending::Exited { code: 0 });
         if let Some(dir) = dir.filter(AttemptDir::is_untouched)
             && let Some(collected) = collect::collect_log_alone(&self.jobs, &live.run, &ended)
@@ -397,16 +413,22 @@ impl LocalAttempts {
         }
         live.stage = AttemptStage::Collecting;
         let (jobs, run, done) = (self.jobs.clone(), live.run.clone(), self.done.clone());
+        // The attempts of a job have the same checkpoint directory, and the last one of them uses it.
+        if !self.table.keys().any(|other| other.job == ended.attempt.job && *other > ended.attempt) {
+            super::checkpoints::put_aside(&jobs.context.home, &run);
+        }
         spawn::task(async move {
-            let collected = collect::collect(&jobs, &run, ended).await;
-            let _ = done.send(AttemptUpdate::Collected(collected));
+            if let Some(collected) = collect::collect(&jobs, &run, ended, &done).await {
+                let _ = done.send(AttemptUpdate::Collected(collected));
+            }
         });
     }
 
-    /// Continues with the attempts that the runner holds when the daemon starts.
+    /// Continues with the attempts that the runner holds when the daemon starts, and with those that have left files.
     pub(crate) fn adopt(&mut self, attempts: Vec<AttemptStatus>, reports: &mut Vec<TaskReport>) -> Vec<Adopted> {
         let mut adopted = Vec::new();
-        for status in attempts {
+        let leftovers = super::leftovers::find(&self.jobs, &attempts);
+        for status in attempts.into_iter().chain(leftovers) {
             let mut runs = None;
             let (attempt, started_unix_ms, ended) = match status {
                 // It waits for the server of a warm start.
@@ -435,8 +457,8 @@ impl LocalAttempts {
                 started_unix_ms,
             });
             self.jobs.track(&run);
-            let (run, stage) = (Arc::new(run), AttemptStage::Ordered);
-            self.table.insert(attempt, Live { run, stage, dir: None, watch: None, after: None });
+            let (run, stage, storing) = (Arc::new(run), AttemptStage::Ordered, self.jobs.storing.of(attempt));
+            self.table.insert(attempt, Live { run, stage, dir: None, watch: None, after: None, storing });
             if let Some(started) = runs {
                 self.measure(&started, false);
             }

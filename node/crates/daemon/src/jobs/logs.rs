@@ -141,6 +141,11 @@ impl Jobs {
 async fn find(jobs: &Jobs, job: JobId, wanted: Option<AttemptKey>) -> Result<Option<LogLocation>, NodeError> {
     let record = jobs.job(job)?;
     if let Some(record) = &record
+        && let Some(saved) = saved_log(jobs, job, record, wanted).await
+    {
+        return Ok(Some(saved));
+    }
+    if let Some(record) = &record
         && let Some(source) = source_of(job, record, wanted)
     {
         return Ok(Some(source));
@@ -153,6 +158,21 @@ async fn find(jobs: &Jobs, job: JobId, wanted: Option<AttemptKey>) -> Result<Opt
     Ok(explanation
         .and_then(|explanation| explanation.attempt.zip(explanation.worker))
         .map(|(attempt, worker)| LogLocation::Live { attempt, worker }))
+}
+
+/// What a checkpoint has of the log of a lost attempt, unless its node can give all of it.
+async fn saved_log(jobs: &Jobs, job: JobId, record: &JobRecord, wanted: Option<AttemptKey>) -> Option<LogLocation> {
+    let key = wanted.or_else(|| Some(record.counted()?.0))?;
+    let attempt = record.attempts.get(&key)?;
+    let is_away =
+        async || jobs.context.event_loop.name_of(key.worker).await.is_ok_and(|(_, is_connected)| !is_connected);
+    let is_missing = match &attempt.finished {
+        _ if record.checkpoints.is_empty() => false,
+        Some(finished) => finished.log.is_none() && matches!(finished.ending, proto::Ending::Lost(_)),
+        None => attempt.lost.is_some() && (record.outcome.is_some() || is_away().await),
+    };
+    let log = if is_missing { jobs.log_in_checkpoint(key.id(job), record).await } else { None };
+    Some(LogLocation::Sealed { log: log?, worker: key.worker })
 }
 
 /// Chooses the attempt whose log is shown: the requested one, else the one that decided the outcome, else the last one.

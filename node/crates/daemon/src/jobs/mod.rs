@@ -1,7 +1,8 @@
 //! Jobs on this node, from the order of the core to the record of their end. Start reading at `attempts.rs`.
 //!
 //! `prepare.rs` makes the directory and the environment of a job, and `variables.rs` its variables. `watch.rs`,
-//! `tracking.rs` and `usage.rs` observe it while it runs. `collect.rs` stores its files when it has ended. `logs.rs`
+//! `tracking.rs` and `usage.rs` observe it while it runs, and `checkpoints` stores its saves. `collect.rs` stores its
+//! files when it has ended. `logs.rs`
 //! and `reported.rs` read logs, metrics and artifacts of all jobs, also from other nodes.
 //! `receive.rs`, `drafts.rs` and `client_runs.rs` store what MLflow clients send.
 
@@ -15,6 +16,7 @@ pub(crate) mod directories;
 pub(crate) mod drafts;
 pub mod environments;
 pub mod external_process;
+mod leftovers;
 pub(crate) mod log_times;
 pub(crate) mod logs;
 pub(crate) mod owner;
@@ -28,6 +30,7 @@ pub(crate) mod requests;
 pub(crate) mod runtime_info;
 pub(crate) mod secrets;
 mod steps;
+pub(crate) mod storing;
 pub(crate) mod tokens;
 pub mod tracking;
 pub(crate) mod trials;
@@ -36,6 +39,7 @@ pub mod unfinished;
 pub(crate) mod usage;
 mod variables;
 mod warm;
+mod warning;
 pub(crate) mod watch;
 pub(crate) mod workspaces;
 
@@ -77,6 +81,7 @@ pub struct Jobs {
     accounts: Accounts,
     processes: JobProcesses,
     tracks: Tracks,
+    pub(crate) storing: storing::AllStoring,
     runtime_infos: RuntimeInfos,
     workspaces: workspaces::Workspaces,
     programs: Programs,
@@ -117,6 +122,7 @@ impl Jobs {
             accounts,
             processes: JobProcesses::default(),
             tracks: Tracks::default(),
+            storing: Default::default(),
             runtime_infos: RuntimeInfos::default(),
             workspaces: workspaces::Workspaces::default(),
             programs,

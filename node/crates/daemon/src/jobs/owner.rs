@@ -15,7 +15,6 @@ use proto::owner::{ACTIVE_FACT, ACTIVITY_FACT, Desktop, POLICY_FACT, Policy, pau
 use proto::{AttemptId, GroupSpec, Input, Timestamp};
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::attempts::STOP_GRACE;
 use super::references::millis;
 use super::{Jobs, accounts, collect};
 use crate::task_report::TaskReport;
@@ -178,14 +177,13 @@ impl Watcher {
                     format!("the owner of {} needs it, so the job moves to another node", self.jobs.context.name);
                 collect::note_in_log(&self.jobs, run, &text);
             }
-            // This fails only without a runner, and then the attempt is lost.
-            let _ = self.runner.stop(run.attempt, STOP_GRACE);
+            self.jobs.stop_processes(&self.runner, run);
         }
     }
 }
 
 impl Jobs {
-    /// Whether the owner is present and the job is foreign. If it was stopped, it probably moves to another node.
+    /// Whether the owner is present and the job is foreign, so that its processes stand still.
     pub(super) fn yields_to_owner(&self, run: &Run) -> bool {
         self.machine.capacity().facts.get(ACTIVE_FACT).is_some_and(|owners| pauses(owners, &run.spec))
     }

@@ -20,8 +20,7 @@ use crate::error::NodeError;
 use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::accounts::{self, User};
-use crate::jobs::attempts::STOP_GRACE;
-use crate::jobs::checkpoints;
+use crate::jobs::checkpoints::restore;
 use crate::jobs::directories::AttemptDir;
 use crate::jobs::runtime_info;
 use crate::jobs::tracking;
@@ -73,6 +72,9 @@ pub(crate) fn is_simple(spec: &GroupSpec) -> bool {
 /// Whether nothing except the bundle must be fetched, built or looked up for the job.
 fn is_plain(spec: &GroupSpec) -> bool {
     spec.environment.is_none()
+        && spec.options.checkpoint.is_none()
+        && spec.options.resume.is_none()
+        && spec.options.unknown.is_empty()
         && !spec.env.contains_key(proto::workspace::WORKSPACE_VARIABLE)
         && spec.secrets.is_empty()
         && !proto::image::has_image(spec)
@@ -86,7 +88,7 @@ fn is_plain(spec: &GroupSpec) -> bool {
 /// Whether the job is simple and leaves neither a log nor outputs. Such a job gets only one empty directory, because
 /// that can be created and removed quickly.
 pub(crate) fn is_bare(spec: &GroupSpec) -> bool {
-    is_simple(spec) && !spec.capture && !spec.keep_outputs
+    is_simple(spec) && !spec.capture && !spec.keep_outputs && spec.options.warning.is_none()
 }
 
 /// A prepared attempt.
@@ -176,6 +178,22 @@ fn close_to_other_users(jobs: &Jobs, run: &Run, dir: &Path) -> std::io::Result<(
     if is_bare(&run.spec) { Ok(()) } else { close(&checkpoint_dir(&jobs.context.home, run)) }
 }
 
+/// Whether the attempt may continue from a checkpoint, or has its checkpoints among its other files. It then needs a new
+/// directory.
+pub(crate) fn may_continue(run: &Run) -> bool {
+    run.checkpoint.is_some() || run.spec.options.resume.is_some() || run.spec.options.checkpoint.is_some()
+}
+
+/// Writes the parameters file. The bundle may have a link with its name, which must not be followed.
+fn write_params(spec: &GroupSpec, work: &Path) -> Result<(), StartFailure> {
+    if spec.params_json.is_empty() {
+        return Ok(());
+    }
+    let (path, text) = (work.join(PARAMS_FILE), spec.params_json.as_bytes());
+    let write = || std::fs::File::create_new(&path)?.write_all(text);
+    write().or_else(|_| std::fs::remove_file(&path).and_then(|()| write())).map_err(|error| system(&error))
+}
+
 /// Whether the job needs nothing but its bundle.
 pub(crate) fn needs_only_files(run: &Run) -> bool {
     run.spec.bundle.is_some() && is_plain(&run.spec) && run.checkpoint.is_none()
@@ -191,9 +209,7 @@ pub(crate) async fn from_memory(jobs: &Arc<Jobs>, run: &Run) -> Option<Result<Pr
             make_dirs(&jobs, &run)?;
             let work = work_dir(&jobs.context.home, &run);
             bundle.unpack(&work).map_err(unpack_failure)?;
-            if !run.spec.params_json.is_empty() {
-                std::fs::write(work.join(PARAMS_FILE), &run.spec.params_json).map_err(|error| system(&error))?;
-            }
+            write_params(&run.spec, &work)?;
             with_new_dir(&jobs, &run)
         };
         Some(prepare())
@@ -205,22 +221,24 @@ pub(crate) async fn from_memory(jobs: &Arc<Jobs>, run: &Run) -> Option<Result<Pr
 /// Prepares an attempt that may need to fetch files or to build an environment.
 pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, StartFailure> {
     let spec = &run.spec;
+    if let Some(name) = spec.options.unknown.keys().next() {
+        return Err(StartFailure::System(format!(
+            "{} cannot read the job's option {name}; upgrade it",
+            jobs.context.name
+        )));
+    }
     if let Some(missing) = spec.requirement.data.iter().find(|path| !Path::new(path).exists()) {
         return Err(StartFailure::DataMissing(missing.clone()));
     }
     let mut env = secrets(jobs, run).await?;
     make_dirs(jobs, run)?;
     super::steps::check(jobs, run).await?;
-    if let Some(checkpoint) = &run.checkpoint {
-        checkpoints::restore(jobs, run, checkpoint).await?;
-    }
     let work = work_dir(&jobs.context.home, run);
     if let Some(bundle) = spec.bundle {
         unpack_bundle(jobs, run, bundle.manifest, &work).await?;
     }
-    if !spec.params_json.is_empty() {
-        std::fs::write(work.join(PARAMS_FILE), &spec.params_json).map_err(|error| system(&error))?;
-    }
+    write_params(spec, &work)?;
+    restore::restore(jobs, run).await?;
     super::steps::provide_inputs(jobs, spec, &work).await?;
     let environment = match spec.environment.as_ref().filter(|_| !proto::image::has_image(spec)) {
         Some(wanted) => super::environments::build(jobs, run, wanted, &work).await?,
@@ -237,7 +255,10 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     // If this fails, only the runtime information is missing in the job's record.
     let _ = spawn::blocking(note).await;
     let (shared_jobs, given) = (jobs.clone(), run.clone());
-    let give = spawn::blocking(move || give_to_user(&shared_jobs, &given)).await;
+    let give = spawn::blocking(move || {
+        give_to_user(&shared_jobs, &given).map(|()| restore::begin_watch(&shared_jobs, &given))
+    })
+    .await;
     give.map_err(|_| StartFailure::System("an internal error occurred while the job was prepared".to_owned()))??;
     super::containers::wrap(jobs, run, order(jobs, run, env)).await
 }
@@ -350,17 +371,22 @@ fn make_dirs(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
             std::fs::create_dir_all(dir.join("work"))?;
         }
         job_files::repair_directory(&home.checkpoints())?;
-        std::fs::create_dir_all(checkpoint_dir(home, run))?;
+        if run.spec.options.checkpoint.is_none() {
+            std::fs::create_dir_all(checkpoint_dir(home, run))?;
+        }
         trials::record_params(home, run)?;
         std::fs::write(dir.join(NOTE_FILE), signed_note(jobs, run))
     };
     make().map_err(|error| system(&error))
 }
 
-/// The checkpoint directory of a job. It outlives the attempt, so the next attempt of the job on this node finds it.
+/// The checkpoint directory of an attempt that runs.
 pub(crate) fn checkpoint_dir(home: &Home, run: &Run) -> PathBuf {
     if let Some(workspace) = proto::workspace::WorkspaceOrigin::of(&run.spec) {
         return home.checkpoints().join(workspace.directory(run.attempt));
+    }
+    if let Some(path) = &run.spec.options.checkpoint {
+        return work_dir(home, run).join(proto::blob::os_path(path));
     }
     let job = run.attempt.job;
     let dir = home.checkpoints().join(job.group.to_string());
@@ -378,7 +404,11 @@ pub(super) fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> 
     let output = if spec.capture { Output::File(dir.join("log")) } else { Output::Null };
     let user = jobs.accounts.of(&spec.user);
     let cwd = work_dir(&jobs.context.home, run);
-    let env = variables(jobs, run, user.as_ref(), &cwd, extra);
+    let mut env = variables(jobs, run, user.as_ref(), &cwd, extra);
+    if let Some(grace_s) = spec.options.grace_s {
+        // `torchrun` would kill its workers after 30 s.
+        env.entry("TORCH_ELASTIC_SHUTDOWN_TIMEOUT".to_owned()).or_insert_with(|| grace_s.to_string());
+    }
     if let Some(sdk) = &jobs.programs.sdk {
         sdk.note_job(&spec.command);
     }
@@ -394,7 +424,7 @@ pub(super) fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> 
         memory_limit_bytes: spec.requirement.memory.0,
         cpu_milli: spec.requirement.cpu_milli,
         timeout_s: spec.timeout_s,
-        grace_ms: u64::try_from(STOP_GRACE.as_millis()).unwrap_or(u64::MAX),
+        grace_ms: u64::try_from(spec.options.grace().as_millis()).unwrap_or(u64::MAX),
         cleanup_dir: bare.then_some(dir),
         after: None,
     };

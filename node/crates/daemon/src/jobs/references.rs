@@ -140,6 +140,10 @@ fn add_group(
         if let Some(bundle) = submitted.spec.bundle {
             add_bundle(&jobs.context.blobs, bundle.manifest, needed);
         }
+        let resumed = submitted.spec.options.resume.iter().flat_map(|resume| &resume.checkpoints);
+        for checkpoint in resumed.filter(|_| group.tally.completed == 0) {
+            add_bundle(&jobs.context.blobs, checkpoint.bundle.manifest, needed);
+        }
         needed.extend(submitted.spec.environment.iter().map(|environment| environment.content));
     }
     Ok(())
@@ -153,8 +157,7 @@ fn add_job(blobs: &BlobStore, job: &JobRecord, needed: &mut BTreeSet<ContentId>)
     for tracked in job.attempts.values().filter_map(|attempt| attempt.tracked.as_ref()?.files) {
         add_bundle(blobs, tracked.manifest, needed);
     }
-    // Checkpoints are not needed any more when the job has ended.
-    for checkpoint in job.checkpoints.values().filter(|_| job.outcome.is_none()) {
+    for checkpoint in proto::checkpoint::kept(job) {
         add_bundle(blobs, checkpoint.bundle.manifest, needed);
     }
     for finished in job.attempts.values().filter_map(|attempt| attempt.finished.as_ref()) {

@@ -23,8 +23,8 @@ impl LocalAttempts {
         };
         order.start.after = Some(after);
         self.orders.push(order);
-        self.table
-            .insert(run.attempt, Live { run, stage: AttemptStage::Ordered, dir, watch: None, after: Some(after) });
+        let (stage, storing) = (AttemptStage::Ordered, self.jobs.storing.of(run.attempt));
+        self.table.insert(run.attempt, Live { run, stage, dir, watch: None, after: Some(after), storing });
     }
 
     /// Makes sure that a successor no longer waits for its predecessor.

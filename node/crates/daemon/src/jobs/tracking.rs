@@ -5,6 +5,7 @@
 //! other nodes ask for them. When the attempt ends, its data points and artifacts are stored in one bundle.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -28,7 +29,7 @@ use crate::jobs::prepare::attempt_dir;
 use crate::jobs::usage::{self, Meter};
 use crate::spawn;
 use crate::task_report::{TaskReport, TrackUpdate};
-use blobs::{BlobError, BlobStore};
+use blobs::{BlobError, BlobStore, PackError};
 use exec::process::ProcessTable;
 use metrics::{Names, Page, PointRange, PointSelection, Sealed, Series, TagChange, TrackReader, Uploads};
 
@@ -41,8 +42,6 @@ pub(super) const LATEST_KEPT: Duration = Duration::from_secs(600);
 const SEALED_KEPT: Duration = Duration::from_secs(5);
 /// Minimum interval between two times at which the artifacts of a running attempt are stored.
 const STORE_EVERY: Duration = Duration::from_secs(5);
-/// Maximum size of an attempt's artifacts. Files beyond it are not stored.
-const ARTIFACTS_MAX_BYTES: u64 = 64 << 30;
 /// Name of the file with the data points, in the bundle of an attempt.
 pub(crate) const SERIES_FILE: &str = "series";
 
@@ -288,7 +287,10 @@ fn read_new_lines(jobs: &Jobs, attempt: AttemptId, live: &mut Live, store_every:
     let has_stored = live.artifacts_dirty && store_every.is_some_and(is_time);
     if has_stored {
         live.artifacts_dirty = false;
-        live.files = store_files(jobs, attempt, None, live.reader.uploads());
+        match store_files(jobs, attempt, None, live.reader.uploads()) {
+            Ok(files) => live.files = files,
+            Err(error) => tracing::warn!(%attempt, %error, "cannot store the artifacts before the end of the job"),
+        }
         live.stored = Some(Instant::now());
     }
     if has_news || has_stored {
@@ -326,27 +328,30 @@ fn last_revision(jobs: &Jobs, attempt: AttemptId) -> u32 {
 
 /// Reads the complete track file of an attempt that has ended, and stores its data points and artifacts. `None` if it
 /// has reported nothing. Blocks.
-pub(crate) fn seal(jobs: &Jobs, run: &Run) -> Option<TrackUpdate> {
+pub(crate) fn seal(jobs: &Jobs, run: &Run) -> Result<Option<TrackUpdate>, PackError> {
     let attempt = run.attempt;
     let last = jobs.tracks.end(attempt);
     if !track_path(&jobs.context.home, attempt).exists() {
-        return None;
+        return Ok(None);
     }
     // This reads the file again from the start with another reader, because somebody may still use the first one.
     let Sealed { summary, tags, series, uploads } = match reader(&jobs.context.home, attempt, SERIES_FILE).seal() {
         Ok(sealed) => sealed,
+        Err(source) if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+            return Err(BlobError::Io { verb: "write", path: attempt_dir(&jobs.context.home, attempt), source }.into());
+        }
         Err(error) => {
             tracing::warn!(%attempt, %error, "cannot read the last metrics and parameters that the job has logged");
-            return None;
+            return Ok(None);
         }
     };
     let summary = summary.bounded();
     // Writing, syncing and replicating a file takes longer than a short trial. But an archive has no summary.
     let is_archived = || jobs.archives.is_archived(run, jobs.has_account_of(run));
     let series = series.filter(|_| !is_trial(&run.spec) || !Series::is_complete_in(&summary) || is_archived());
-    let files = store_files(jobs, attempt, series.as_deref(), &uploads);
+    let files = store_files(jobs, attempt, series.as_deref(), &uploads)?;
     let revision = last.max(last_revision(jobs, attempt)).saturating_add(1);
-    Some(last_update(jobs, attempt, Tracked { revision, summary, files }, tags))
+    Ok(Some(last_update(jobs, attempt, Tracked { revision, summary, files }, tags)))
 }
 
 /// Like [`seal`], but fast enough for the event loop. It is for a trial that this daemon has started and that has left
@@ -362,21 +367,21 @@ fn last_update(jobs: &Jobs, attempt: AttemptId, tracked: Tracked, tags: Vec<TagC
     TrackUpdate { attempt, tracked: Some(tracked), tags }
 }
 
-/// Stores the data points and the artifacts as one durable bundle. `None` if there are no files, or if the disk is
-/// full.
-fn store_files(jobs: &Jobs, attempt: AttemptId, series: Option<&Path>, uploads: &Uploads) -> Option<BundleRef> {
-    let mut files = Vec::new();
-    let dir = artifacts_dir(&jobs.context.home, attempt);
-    if dir.is_dir() {
-        match jobs.context.blobs.collect_outputs(&dir, None, ARTIFACTS_MAX_BYTES) {
-            // Files that are still being copied have temporary names.
-            Ok(outputs) => files.extend(outputs.manifest.files.into_iter().filter(|file| !is_part(&file.path))),
-            Err(error) => tracing::warn!(%attempt, %error, "cannot store the artifacts"),
-        }
-    }
+/// Stores the data points and the artifacts as one durable bundle. `None` if there are no files.
+fn store_files(
+    jobs: &Jobs,
+    attempt: AttemptId,
+    series: Option<&Path>,
+    uploads: &Uploads,
+) -> Result<Option<BundleRef>, PackError> {
+    let (blobs, dir) = (&jobs.context.blobs, artifacts_dir(&jobs.context.home, attempt));
+    let is_there = job_files::JobDirectory::open(&dir).is_ok();
+    let mut files = if is_there { blobs.collect_outputs(&dir, None)?.manifest.files } else { Vec::new() };
+    // Files that are still being copied have temporary names.
+    files.retain(|file| !is_part(&file.path));
     uploads.apply(&mut files);
-    let series = series.and_then(|path| jobs.context.blobs.put_file_of_job(path).ok());
-    store_bundle(&jobs.context.blobs, files, series).ok()?
+    let series = series.map(|path| blobs.put_file_of_job(path)).transpose()?;
+    Ok(store_bundle(blobs, files, series)?)
 }
 
 /// Makes a durable bundle of artifacts and data points. `None` if there are neither.

@@ -1,25 +1,22 @@
 //! The files by which the attempt of a trial differs from that of other jobs: its parameters are recorded before it
-//! starts, a marker says that it was asked to pause, and its last checkpoint is one of its outputs.
+//! starts, and a marker says that it was asked to pause.
 
 use std::io::{self, Write as _};
 
 use proto::core_io::Run;
 use proto::sweep::trial::{OBJECTIVE_VARIABLE, is_trial};
-use proto::{AttemptId, Ending, Manifest, ManifestFile};
+use proto::{AttemptId, Ending};
 use serde_json::{Value, json};
 
-use crate::context::{Context, unix_ms};
+use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::home::Home;
-use crate::jobs::prepare::{attempt_dir, checkpoint_dir};
+use crate::jobs::prepare::attempt_dir;
 use crate::jobs::tracking::track_path;
-use crate::jobs::watch::CHECKPOINT_MAX_BYTES;
 use exec::protocol::LOG_MODE;
 
 /// A file in the attempt's directory. It survives a restart of the daemon.
 const PAUSED_FILE: &str = "paused";
-/// The directory among the outputs of a trial that contains its last checkpoint.
-const CHECKPOINT_OUTPUT: &str = "checkpoint";
 
 /// Writes the parameters of a trial to its track file, so that its record has them whatever its program logs.
 pub(crate) fn record_params(home: &Home, run: &Run) -> io::Result<()> {
@@ -51,28 +48,6 @@ pub(crate) fn note_paused(home: &Home, attempt: AttemptId) -> Result<(), NodeErr
 pub(crate) fn has_paused(home: &Home, run: &Run, ending: &Ending) -> bool {
     let is_marked = || attempt_dir(home, run.attempt).join(PAUSED_FILE).exists();
     *ending == Ending::Exited { code: 0 } && is_trial(&run.spec) && is_marked()
-}
-
-/// Adds the checkpoint of a completed trial to its outputs, because it is usually the trained model.
-///
-/// # Errors
-/// Why that is impossible, for the log of the job.
-pub(crate) fn add_checkpoint(context: &Context, run: &Run, outputs: &mut Manifest) -> Result<(), String> {
-    let dir = checkpoint_dir(&context.home, run);
-    if !is_trial(&run.spec) || !std::fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_some()) {
-        return Ok(());
-    }
-    let stored = context.blobs.collect_outputs(&dir, None, CHECKPOINT_MAX_BYTES).map_err(|error| error.to_string())?;
-    if let Some(skipped) = stored.skipped.first() {
-        return Err(format!("{} ({})", skipped.path, skipped.reason));
-    }
-    let moved = |file: ManifestFile| ManifestFile { path: format!("{CHECKPOINT_OUTPUT}/{}", file.path), ..file };
-    let mut joined = outputs.clone();
-    joined.files.extend(stored.manifest.files.into_iter().map(moved));
-    joined.files.sort_by(|one, other| one.path.cmp(&other.path));
-    joined.check().map_err(|_| format!("the trial has made other files with the name {CHECKPOINT_OUTPUT}"))?;
-    *outputs = joined;
-    Ok(())
 }
 
 fn unwritable(error: io::Error) -> NodeError {

@@ -124,3 +124,12 @@ pub(crate) enum AppendOutcome {
     /// Contains the complete message.
     Refused(String),
 }
+
+/// Why files of a job are not stored. Each text is empty if there is no such problem.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StorageNotices {
+    /// The processes have ended, and the job waits until its files are stored.
+    pub outputs: String,
+    /// The job runs, and its last save is in no checkpoint.
+    pub checkpoint: String,
+}

@@ -147,8 +147,21 @@ pub(crate) async fn keep(
     if let Some(log) = &artifacts.log {
         replication.copying.link.fetch(&[(log.content, log.size)], providers).await?;
     }
+    let record = context.job(artifacts.job)?.filter(|_| artifacts.bundle.is_none()).unwrap_or_default();
+    let last = record.checkpoints.values().next_back().map(|checkpoint| checkpoint.bundle);
+    if let Some(checkpoint) = artifacts.outputs.filter(|outputs| record.outcome.is_none() || last == Some(*outputs)) {
+        context.blobs.note_checkpoint(artifacts.job, checkpoint.manifest);
+    }
     for bundle in bundles_of(artifacts) {
         replication.copying.link.fetch_bundle(bundle.manifest, providers).await?;
+    }
+    // The outputs of an ended job have the files of its last checkpoint. Resuming it also needs the manifest and the
+    // metrics. Earlier releases have not kept these, so their lack is no error.
+    if let Some(last) = last.filter(|_| record.outcome.is_some())
+        && let Ok(files) = replication.copying.link.fetch_bundle(last.manifest, providers).await
+    {
+        let blobs = context.blobs.clone();
+        let _ = spawn::blocking(move || blobs.sync(&contents(last.manifest, &files))).await;
     }
     let (blobs, request) = (context.blobs.clone(), HeldRequest::about(artifacts));
     let sync = move || match request.found(&blobs) {

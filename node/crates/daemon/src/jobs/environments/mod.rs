@@ -137,7 +137,9 @@ pub(super) async fn build(
     work: &Path,
 ) -> Result<Option<Arc<Environment>>, StartFailure> {
     let (rule, user) = (wanted.rule, &run.spec.user);
-    let bytes = std::fs::read(work.join(&wanted.path)).map_err(|error| system(&error))?;
+    // A link of the bundle could lead to a file that only the node may read.
+    let file = job_files::JobDirectory::open(work).and_then(|dir| dir.read(&proto::blob::os_path(&wanted.path)));
+    let bytes = file.and_then(|file| std::fs::read(job_files::path_of(&file))).map_err(|error| system(&error))?;
     let is_layered = rule != EnvironmentRule::Exact;
     let order =
         run.spec.bundle.map(|bundle| BuildOrder { bundle: bundle.manifest, path: wanted.path.clone(), is_layered });

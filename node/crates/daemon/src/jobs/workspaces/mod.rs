@@ -193,7 +193,7 @@ impl Hosted {
         let _files = self.lock_files().await;
         self.save_earlier(&current()?).await.map_err(failure)?;
         let (stored, context) = (current()?, &self.jobs.context);
-        let empty = || store_manifest(&context.blobs, &Manifest::default()).map(|bundle| bundle.manifest);
+        let empty = || store_manifest(&context.blobs, &Manifest::default()).ok().map(|bundle| bundle.manifest);
         let files = stored.next_files().or_else(empty).ok_or(StartFailure::DiskFull)?;
         let manifest = self.restore(files).await?;
         let mut session = stored.history.successor(self.attempt, context.me, unix_ms());

@@ -52,7 +52,7 @@ impl Hosted {
             return Ok((None, self.problem(&saved)));
         }
         let full = || NodeError::Invalid(format!("the disk of {} is full", context.name));
-        let bundle = store_manifest(&context.blobs, &saved.manifest).ok_or_else(full)?;
+        let bundle = store_manifest(&context.blobs, &saved.manifest).map_err(|_| full())?;
         Ok((Some(describe(bundle.manifest, &saved.manifest, 1)), self.problem(&saved)))
     }
 

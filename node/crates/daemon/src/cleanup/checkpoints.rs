@@ -1,0 +1,87 @@
+//! Frees the files of checkpoints that newer ones have replaced, while their jobs run and whatever limits are
+//! configured. Only blobs of such checkpoints are removed, and only if nothing else refers to them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use blobs::{Freed, NotedCheckpoint};
+use proto::checkpoint::kept;
+use proto::{ContentId, JobId};
+
+use super::Cleanup;
+use crate::cache;
+use crate::error::{NodeError, blocking};
+use crate::jobs::references::needed;
+
+/// Interval between two looks while this node has checkpoints of unfinished jobs.
+const EVERY: Duration = Duration::from_secs(2);
+/// The newest checkpoint of a job is kept for this time although no record names it, because the record may follow.
+const RECORD_WITHIN: Duration = Duration::from_secs(60);
+/// Time until the files of a checkpoint that were still in use are tried again.
+const RETRY_AFTER: Duration = Duration::from_secs(120);
+/// A removal reads the records of all jobs. The pause after it is this many times as long as it took.
+const PAUSE_FACTOR: u32 = 20;
+
+/// The newest checkpoint of each job, if its record may still follow.
+fn unrecorded(noted: &[NotedCheckpoint]) -> Vec<ContentId> {
+    let is_newest = |one: &NotedCheckpoint| noted.iter().all(|other| other.job != one.job || other.age >= one.age);
+    noted.iter().filter(|one| one.age < RECORD_WITHIN && is_newest(one)).map(|one| one.manifest).collect()
+}
+
+/// Removes the replaced checkpoints that are not in `tried`, and adds them there. Returns whether any are left. Blocks.
+fn remove_replaced(cleanup: &Cleanup, tried: &mut BTreeMap<ContentId, Instant>) -> Result<bool, NodeError> {
+    let (blobs, mut replaced) = (&cleanup.context.blobs, BTreeMap::<JobId, Vec<ContentId>>::new());
+    let noted = blobs.noted_checkpoints();
+    tried.retain(|_, at| at.elapsed() < RETRY_AFTER);
+    let fresh = unrecorded(&noted);
+    for &NotedCheckpoint { job, manifest, .. } in noted.iter().filter(|it| !tried.contains_key(&it.manifest)) {
+        let record = cleanup.context.job(job)?.unwrap_or_default();
+        if !kept(&record).any(|checkpoint| checkpoint.bundle.manifest == manifest) {
+            replaced.entry(job).or_default().extend((!fresh.contains(&manifest)).then_some(manifest));
+        } else if record.state() == proto::JobState::Completed
+            || (record.outcome.is_some() && !fresh.contains(&manifest))
+        {
+            blobs.forget_checkpoint(manifest);
+        }
+    }
+    replaced.retain(|_, manifests| !manifests.is_empty());
+    if replaced.is_empty() {
+        return Ok(!noted.is_empty());
+    }
+    let (mut kept, mut freed) = (needed(&cleanup.jobs, 0)?, Freed::default());
+    cache::for_each_content(&cleanup.cache, |content| kept.extend([content]))?;
+    for (job, manifests) in replaced {
+        let remove = || {
+            // Checkpoints that were stored while the records were read share files with the replaced ones.
+            let others = blobs.noted_checkpoints().into_iter().map(|other| other.manifest);
+            let is_new = |other: &ContentId| noted.iter().all(|earlier| earlier.manifest != *other);
+            for other in others.filter(is_new).chain(fresh.iter().copied()) {
+                kept.extend(blobs.files_of_save(other)?);
+            }
+            tried.extend(manifests.iter().map(|&manifest| (manifest, Instant::now())));
+            manifests.iter().try_for_each(|&manifest| blobs.remove_checkpoint(manifest, &kept, &mut freed))
+        };
+        cleanup.jobs.storing.while_idle(job, remove).transpose()?;
+    }
+    tracing::debug!(blobs = freed.blobs, bytes = freed.bytes, "removed files of replaced checkpoints");
+    Ok(true)
+}
+
+/// Runs until the node shuts down.
+pub(crate) async fn free_replaced_checkpoints(cleanup: Arc<Cleanup>) {
+    let mut tried = BTreeMap::new();
+    loop {
+        let (shared, began, mut known) = (cleanup.clone(), Instant::now(), std::mem::take(&mut tried));
+        match blocking(move || Ok((remove_replaced(&shared, &mut known)?, known))).await {
+            Ok((true, known)) => tried = known,
+            Ok((false, _)) => {
+                cleanup.context.blobs.checkpoint_noted().await;
+                continue;
+            }
+            Err(NodeError::Closing) => return,
+            Err(error) => tracing::warn!(%error, "cannot remove the files of replaced checkpoints"),
+        }
+        tokio::time::sleep(EVERY.max(began.elapsed() * PAUSE_FACTOR)).await;
+    }
+}

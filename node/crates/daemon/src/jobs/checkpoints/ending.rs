@@ -1,0 +1,133 @@
+//! What the checkpoint directory leaves when an attempt has ended: a last checkpoint, or a fallback to the one before,
+//! and files among the outputs.
+
+use blobs::PackError;
+use proto::checkpoint::files::{free_path, output_path, placed, saved_files};
+use proto::checkpoint::saves::ProcessEnd;
+use proto::checkpoint::{Fallback, fallback};
+use proto::core_io::Run;
+use proto::event::AttemptFinished;
+use proto::job::LostReason;
+use proto::record::Checkpoint;
+use proto::sweep::trial::is_trial;
+use proto::{Ending, Manifest};
+
+use super::store::{collect, make_links_relative, newest, record};
+use super::{has_checkpoints, list, open};
+use crate::bundle::read_manifest;
+use crate::jobs::Jobs;
+use crate::jobs::prepare::checkpoint_dir;
+use crate::jobs::tracking::lock;
+
+/// What the directory of an ended attempt contains.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LastSave {
+    /// The attempt has no such directory, or has never run.
+    #[default]
+    None,
+    Complete,
+    /// It may be half of a save.
+    Incomplete,
+    /// What was restored. The attempt may have failed to load it.
+    Suspect(Fallback),
+}
+
+/// The stored files of the directory.
+#[derive(Default)]
+pub(crate) struct StoredSave {
+    /// The checkpoint to record.
+    pub(crate) checkpoint: Option<Checkpoint>,
+    /// The files of the job's last checkpoint.
+    complete: Manifest,
+    /// The files that the attempt has written after it.
+    incomplete: Manifest,
+}
+
+/// How the processes have ended. `signalled_unix_ms` is when this daemon has asked them to.
+fn process_end(run: &Run, finished: &AttemptFinished, signalled_unix_ms: Option<u64>) -> ProcessEnd {
+    let timeout_unix_ms = finished.started_unix_ms.saturating_add(run.spec.timeout_s.saturating_mul(1_000));
+    let interrupted = match finished.ending {
+        Ending::Exited { code: 0 } => return ProcessEnd::Succeeded,
+        // A shell reports the signal that has killed its child as a code above 128.
+        Ending::Exited { code: ..=128 } => return ProcessEnd::Failed,
+        Ending::Lost(LostReason::NodeDown | LostReason::NotFound) => return ProcessEnd::Vanished,
+        Ending::TimedOut => Some(timeout_unix_ms),
+        Ending::Stopped | Ending::Lost(_) => signalled_unix_ms,
+        _ => None,
+    };
+    let is_in_time =
+        |at: &u64| u128::from(finished.ended_unix_ms.saturating_sub(*at)) < run.spec.options.grace().as_millis();
+    interrupted.filter(is_in_time).map_or(ProcessEnd::Killed, ProcessEnd::Interrupted)
+}
+
+/// Looks at the directory for the last time. Blocks.
+pub(crate) fn examine(jobs: &Jobs, run: &Run, finished: &AttemptFinished) -> LastSave {
+    if !has_checkpoints(run) || matches!(finished.ending, Ending::NotStarted(_)) {
+        return LastSave::None;
+    }
+    let Ok((dir, _)) = open(&jobs.context.home, run) else { return LastSave::None };
+    let storing = jobs.storing.of(run.attempt);
+    let (end, mut saving) = (process_end(run, finished, storing.signalled_unix_ms()), lock(&storing.saving));
+    let now = saving.began.elapsed();
+    let is_complete = saving.watch.look_at_end(now, list(&dir), end, finished.ended_unix_ms);
+    let ran_ms = finished.ended_unix_ms.saturating_sub(finished.started_unix_ms);
+    // The scheduler of a sweep knows from which step a trial continues.
+    let may_fall_back = saving.watch.is_as_restored() && !is_trial(&run.spec);
+    match fallback(&saving.restored_from, &finished.ending, ran_ms).filter(|_| may_fall_back) {
+        Some(fallback) => LastSave::Suspect(fallback),
+        None if is_complete => LastSave::Complete,
+        None => LastSave::Incomplete,
+    }
+}
+
+/// Stores the directory. A completed job gets a checkpoint also if only its logs have changed. Blocks.
+///
+/// # Errors
+/// The disk is full. A later call can succeed.
+pub(crate) fn store_last(jobs: &Jobs, run: &Run, last: LastSave, has_completed: bool) -> Result<StoredSave, PackError> {
+    let opened = open(&jobs.context.home, run).ok().filter(|_| last != LastSave::None);
+    let Some((dir, is_aside)) = opened else { return Ok(StoredSave::default()) };
+    let (blobs, storing) = (&jobs.context.blobs, jobs.storing.of(run.attempt));
+    let mut saving = lock(&storing.saving);
+    let files = collect(jobs, run, &dir, is_aside, true)?;
+    if last == LastSave::Complete && !files.files.is_empty() {
+        if has_completed || is_trial(&run.spec) || saving.watch.has_news() {
+            record(jobs, run, &mut saving, &files)?;
+        }
+        // The core ignores a checkpoint that the attempt has recorded before.
+        let checkpoint = saving.last.filter(|last| !saving.restored_from.contains(last));
+        return Ok(StoredSave { checkpoint, complete: saved_files(&files), incomplete: Manifest::default() });
+    }
+    let job = jobs.context.job(run.attempt.job).ok().flatten().unwrap_or_default();
+    let before = newest(jobs, run, &saving, &job).filter(|_| !has_completed).unwrap_or_default();
+    let mut incomplete = saved_files(&files);
+    incomplete.files.retain(|file| before.get(&file.path) != Some(file));
+    let checkpoint = if let LastSave::Suspect(fallback) = last { Some(fallback.checkpoint) } else { None };
+    let chosen = checkpoint.map_or(Some(before), |it| read_manifest(blobs, it.bundle.manifest).ok());
+    // If another node has the files, readers add them to the outputs (`results.rs`).
+    let here = chosen.filter(|chosen| chosen.contents().all(|(content, _)| blobs.has(content).is_some()));
+    Ok(StoredSave { checkpoint, complete: saved_files(&here.unwrap_or_default()), incomplete })
+}
+
+impl StoredSave {
+    /// Adds the files to the outputs. Only the last attempt of a job has the checkpoint there, because outputs are
+    /// never freed while a job runs. Also returns the directory with the files of an incomplete save, if there are any.
+    pub(crate) fn add_to(
+        &self,
+        jobs: &Jobs,
+        run: &Run,
+        outputs: Manifest,
+        is_last: bool,
+    ) -> (Manifest, Option<String>) {
+        let (path, mut outputs) = (output_path(&run.spec, &outputs), outputs);
+        if is_last && !self.complete.files.is_empty() {
+            outputs = placed(&outputs, &path, &self.complete);
+            make_links_relative(&mut outputs, &checkpoint_dir(&jobs.context.home, run), &path);
+        }
+        if self.incomplete.files.is_empty() {
+            return (outputs, None);
+        }
+        let aside = free_path(&format!("{path}-incomplete"), &outputs);
+        (placed(&outputs, &aside, &self.incomplete), Some(aside))
+    }
+}

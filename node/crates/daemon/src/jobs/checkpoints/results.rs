@@ -1,0 +1,58 @@
+//! Finds in the checkpoints of a job what a lost attempt could not report: its log, and its last save as an output.
+
+use proto::checkpoint::files::{log_path, output_path, placed, saved_files};
+use proto::checkpoint::known;
+use proto::checkpoint::saves::is_log;
+use proto::event::LogRef;
+use proto::job::BundleRef;
+use proto::record::JobRecord;
+use proto::{AttemptId, GroupSpec, JobState, Manifest, codec};
+
+use crate::error::NodeError;
+use crate::jobs::{Jobs, reported};
+
+impl Jobs {
+    /// The outputs of a job that has ended, with its last checkpoint among them. The worker of the last attempt puts
+    /// it there, unless the job has ended while no attempt ran, or with the loss of its node.
+    ///
+    /// # Errors
+    /// The disk is full.
+    pub async fn results(&self, spec: &GroupSpec, record: &JobRecord) -> Result<Option<BundleRef>, NodeError> {
+        let outputs = record.counted().and_then(|(_, attempt)| attempt.finished.as_ref()?.outputs);
+        if !matches!(record.state(), JobState::Failed | JobState::Stopped) || !spec.keep_outputs {
+            return Ok(outputs);
+        }
+        for checkpoint in known(spec, record) {
+            let Ok(saved) = self.replication.fetch_manifest(checkpoint.bundle.manifest).await else { continue };
+            let made = match outputs {
+                Some(outputs) => self.replication.fetch_manifest(outputs.manifest).await.ok(),
+                None => Some(Manifest::default()),
+            };
+            let (saved, Some(made)) = (saved_files(&saved), made) else { break };
+            let there: std::collections::BTreeSet<_> = made.contents().collect();
+            let mut data = saved.clone();
+            data.files.retain(|file| !is_log(&file.path));
+            if !there.is_empty() && data.contents().all(|file| there.contains(&file)) {
+                break;
+            }
+            let all = placed(&made, &output_path(spec, &made), &saved);
+            let (manifest, files) = (self.context.blobs.put_bytes(&codec::encode(&all))?, all.files.len());
+            let files = u32::try_from(files).unwrap_or(u32::MAX);
+            return Ok(Some(BundleRef { manifest, total_bytes: all.total_bytes(), files }));
+        }
+        Ok(outputs)
+    }
+
+    /// The log of an attempt up to its last checkpoint. It is on this node afterwards.
+    pub(in crate::jobs) async fn log_in_checkpoint(&self, attempt: AttemptId, record: &JobRecord) -> Option<LogRef> {
+        for checkpoint in record.checkpoints.values().rev() {
+            if let Ok(files) = self.replication.fetch_manifest(checkpoint.bundle.manifest).await
+                && let Some((content, size)) = reported::file(&files, &log_path(attempt))
+                && self.replication.fetch_blob(content, size).await.is_ok()
+            {
+                return Some(LogRef { content, size, times: None });
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,201 @@
+//! Stores the checkpoint directory of a running attempt whenever it has a complete save. The core announces the
+//! checkpoint, and a second node copies it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use blobs::{Collecting, PackError};
+use job_files::JobDirectory;
+use proto::blob::{FileKind, os_path};
+use proto::checkpoint::files::{self, COMPLETE_MARKER, STORED_MARKER, TRACK};
+use proto::checkpoint::known;
+use proto::checkpoint::saves::{DirectoryListing, is_same_save};
+use proto::core_io::Run;
+use proto::job::BundleRef;
+use proto::output_replication::JobArtifacts;
+use proto::record::{AttemptKey, Checkpoint, JobRecord};
+use proto::{AttemptId, Manifest, ManifestFile, codec};
+use tokio::sync::mpsc;
+
+use super::{Saving, has_checkpoints, list, open};
+use crate::bundle::read_manifest;
+use crate::context::unix_ms;
+use crate::jobs::Jobs;
+use crate::jobs::attempts::AttemptUpdate;
+use crate::jobs::collect::{note_in_log, note_skipped, store_manifest};
+use crate::jobs::logs::log_path;
+use crate::jobs::prepare::checkpoint_dir;
+use crate::jobs::tracking::{lock, track_path};
+use crate::spawn;
+
+/// Minimum interval between two listings.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Listing many files is slow. The pause is at least this many times as long as the last listing.
+const PAUSE_FACTOR: u32 = 5;
+/// Time until a checkpoint that could not be stored is tried again.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// A second node gets this time to copy a checkpoint, plus one second for each [`COPY_BYTES_PER_S`].
+const COPY_PATIENCE: Duration = Duration::from_secs(20);
+const COPY_BYTES_PER_S: u64 = 5 << 20;
+
+/// Stores checkpoints until the task is aborted.
+pub(crate) async fn keep_storing(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::UnboundedSender<AttemptUpdate>) {
+    let (storing, mut pause) = (jobs.storing.of(run.attempt), LOOK_EVERY);
+    let mut uncopied: Option<(BundleRef, Instant)> = None;
+    let mut failure: Option<String> = None;
+    while has_checkpoints(&run) {
+        tokio::time::sleep(pause).await;
+        let (shared, began) = ((jobs.clone(), run.clone(), storing.clone()), Instant::now());
+        let looked = spawn::blocking(move || look(&shared.0, &shared.1, &mut lock(&shared.2.saving))).await;
+        let Ok((due, obstacle)) = looked else { return };
+        pause = LOOK_EVERY.max(began.elapsed() * PAUSE_FACTOR);
+        if let Some((dir, listing)) = due {
+            // The record names two checkpoints. If saves were stored faster than they are copied, no other node would
+            // have either of them.
+            if let Some((bundle, since)) = uncopied
+                && is_being_copied(&jobs, run.attempt, bundle, since).await
+            {
+                continue;
+            }
+            let (jobs, run, storing, done) = (jobs.clone(), run.clone(), storing.clone(), done.clone());
+            let work = move || {
+                let mut saving = lock(&storing.saving);
+                let stored = store(&jobs, &run, &mut saving, (&dir, &listing))?;
+                // This is sent under the lock, so it arrives before the end of the attempt.
+                stored
+                    .into_iter()
+                    .for_each(|checkpoint| drop(done.send(AttemptUpdate::Saved(run.attempt, checkpoint))));
+                Ok::<_, PackError>(stored)
+            };
+            let Ok(stored) = spawn::blocking(work).await else { return };
+            failure = stored.as_ref().err().map(ToString::to_string);
+            uncopied = stored.ok().flatten().map(|stored| (stored.bundle, Instant::now())).or(uncopied);
+            pause = if failure.is_some() { RETRY_AFTER } else { pause };
+        }
+        let problem = failure.clone().or(obstacle).unwrap_or_default();
+        let before = std::mem::replace(&mut lock(&storing.notices).checkpoint, problem.clone());
+        if before.is_empty() && !problem.is_empty() {
+            note_in_log(&jobs, &run, &format!("no checkpoint is stored of the last save: {problem}"));
+        }
+    }
+}
+
+/// Whether no second node has a checkpoint that was stored at `since`, and one may still get it.
+pub(crate) async fn is_being_copied(jobs: &Jobs, attempt: AttemptId, bundle: BundleRef, since: Instant) -> bool {
+    let is_in_time = since.elapsed() < COPY_PATIENCE + Duration::from_secs(bundle.total_bytes / COPY_BYTES_PER_S);
+    let artifacts = JobArtifacts::outputs_of(attempt.job, jobs.context.me, bundle);
+    is_in_time
+        && jobs.context.event_loop.providers().await.is_ok_and(|others| !others.is_empty())
+        && jobs.replication.holders_of(&artifacts).await.is_ok_and(|holders| holders.len() < 2)
+}
+
+/// Returns the directory if it should be stored now, and else why it has not been stored for long. Blocks.
+fn look(jobs: &Jobs, run: &Run, saving: &mut Saving) -> (Option<(JobDirectory, DirectoryListing)>, Option<String>) {
+    if jobs.yields_to_owner(run) {
+        // A job may be paused in the middle of a save. That time is no rest.
+        saving.began = (saving.began + LOOK_EVERY).min(Instant::now());
+        return (None, None);
+    }
+    let Ok((dir, _)) = open(&jobs.context.home, run) else { return (None, None) };
+    let (listing, now) = (list(&dir), saving.began.elapsed());
+    let is_open =
+        |path: &str| dir.read(&os_path(path)).is_ok_and(|file| job_files::is_open_for_writing(&file) == Some(true));
+    saving.watch.look(now, listing.clone(), is_open);
+    if saving.watch.is_due(now) { (Some((dir, listing)), None) } else { (None, saving.watch.obstacle(now)) }
+}
+
+/// Stores the save that `listing` shows. `None` if it has changed meanwhile, or if the last checkpoint has it. Blocks.
+fn store(
+    jobs: &Jobs,
+    run: &Run,
+    saving: &mut Saving,
+    (dir, listing): (&JobDirectory, &DirectoryListing),
+) -> Result<Option<Checkpoint>, PackError> {
+    if !is_same_save(listing, &list(dir)) {
+        return Ok(None);
+    }
+    let files = collect(jobs, run, dir, false, saving.last.is_none())?;
+    if !is_same_save(listing, &list(dir)) {
+        let mixed = jobs.context.blobs.put_bytes(&codec::encode(&files))?;
+        jobs.context.blobs.note_checkpoint(run.attempt.job, mixed);
+        return Ok(None);
+    }
+    let stored = record(jobs, run, saving, &files)?;
+    saving.watch.on_stored(saving.began.elapsed());
+    // This fails if the job uses no marker.
+    let _ = dir.rename(COMPLETE_MARKER, STORED_MARKER);
+    Ok(stored)
+}
+
+/// Stores the files of the directory. `explains` says whether the log names those that cannot be stored. Blocks.
+pub(super) fn collect(
+    jobs: &Jobs,
+    run: &Run,
+    dir: &JobDirectory,
+    has_ended: bool,
+    explains: bool,
+) -> Result<Manifest, PackError> {
+    let path = checkpoint_dir(&jobs.context.home, run);
+    let how = Collecting { dir, path: &path, original: None, is_ignored: &|_| false, has_ended };
+    let outputs = jobs.context.blobs.collect(how)?;
+    if explains {
+        note_skipped(jobs, run, "not in the checkpoint", &outputs);
+    }
+    let mut files = files::without_history(&outputs.manifest);
+    make_links_relative(&mut files, &path, "");
+    let Some(marker) = files.get(COMPLETE_MARKER).cloned() else { return Ok(files) };
+    let renamed = vec![ManifestFile { path: STORED_MARKER.to_owned(), ..marker }];
+    Ok(files.overlaid(&Manifest { files: renamed, removed: vec![COMPLETE_MARKER.to_owned()] }))
+}
+
+/// A program may have resolved the links in the path of its directory. The directory itself may have been moved.
+pub(crate) fn make_links_relative(files: &mut Manifest, root: &std::path::Path, inside: &str) {
+    files.make_links_relative(root, inside);
+    if let Some((Ok(parent), name)) = root.parent().map(std::fs::canonicalize).zip(root.file_name()) {
+        files.make_links_relative(&parent.join(name), inside);
+    }
+}
+
+/// The checkpoint from which the job would continue now. Blocks.
+pub(super) fn newest(jobs: &Jobs, run: &Run, saving: &Saving, record: &JobRecord) -> Option<Manifest> {
+    let checkpoint = saving.last.or_else(|| known(&run.spec, record).first().copied())?;
+    read_manifest(&jobs.context.blobs, checkpoint.bundle.manifest).ok()
+}
+
+/// Makes a durable checkpoint of `saved` and of the metrics and logs so far. `None` if it would have nothing new. Blocks.
+pub(super) fn record(
+    jobs: &Jobs,
+    run: &Run,
+    saving: &mut Saving,
+    saved: &Manifest,
+) -> Result<Option<Checkpoint>, PackError> {
+    let (context, job) = (&jobs.context, run.attempt.job);
+    let record = context.job(job).ok().flatten().unwrap_or_default();
+    let (before, shown) = (newest(jobs, run, saving, &record).unwrap_or_default(), files::saved_files(saved));
+    if shown.files.is_empty() || files::without_history(&before) == *saved {
+        return Ok(None);
+    }
+    let has_log = |attempt: AttemptId| {
+        let is_it = |key: &AttemptKey| key.id(job) == attempt;
+        record.attempts.iter().any(|(key, it)| is_it(key) && it.finished.as_ref().is_some_and(|it| it.log.is_some()))
+    };
+    let lost = files::logs(&before).filter(|(of, _)| of.job == job && *of != run.attempt && !has_log(*of));
+    let mut history = Manifest { files: lost.map(|(_, file)| file.clone()).collect(), removed: Vec::new() };
+    history
+        .files
+        .retain(|file| matches!(file.kind, FileKind::File { content, .. } if context.blobs.has(content).is_some()));
+    let own = [
+        (TRACK.to_owned(), track_path(&context.home, run.attempt)),
+        (files::log_path(run.attempt), log_path(&context.home, run.attempt)),
+    ];
+    for (path, file) in own.into_iter().filter(|(_, file)| file.symlink_metadata().is_ok_and(|meta| meta.is_file())) {
+        let (content, size) = context.blobs.put_growing(&file)?;
+        history.files.push(ManifestFile { path, kind: FileKind::File { content, size, executable: false } });
+    }
+    let manifest = store_manifest(&context.blobs, &saved.overlaid(&history))?.manifest;
+    jobs.context.blobs.note_checkpoint(job, manifest);
+    let files = u32::try_from(shown.files.len()).unwrap_or(u32::MAX);
+    let bundle = BundleRef { manifest, total_bytes: shown.total_bytes(), files };
+    saving.last = Some(Checkpoint { bundle, saved_unix_ms: saving.watch.saved_unix_ms().unwrap_or_else(unix_ms) });
+    Ok(saving.last)
+}
