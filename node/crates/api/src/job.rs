@@ -89,10 +89,14 @@ pub struct JobLine {
     /// How the job ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ending: Option<EndingInfo>,
-    /// Why a queued job has not started, or what happens to a running job whose node cannot be reached. A list has it
-    /// only if the query has `reasons=1`.
+    /// Why a queued job has not started, what happens to a running job whose node cannot be reached, or why files of a
+    /// running job are not stored. A list has it only if the query has `reasons=1`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
+    /// Whether the processes of the job have ended, and it stays `running` until its files can be stored. `reason`
+    /// says why they cannot.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub waits_for_storage: bool,
     /// Why a running job is paused for the owner of its node. Empty if it is not.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub paused: String,
@@ -233,6 +237,18 @@ pub struct JobDetails {
     pub indices: String,
     /// Maximum duration of an attempt, in seconds. 0: no limit.
     pub timeout_s: u64,
+    /// Time between SIGTERM and SIGKILL, in seconds. Absent if it is the default of 10 s.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace_s: Option<u64>,
+    /// Signal that warns the job before its timeout.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signal: Option<super::submit::SignalInfo>,
+    /// Directory of the project in which the job saves its checkpoints.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint_path: Option<String>,
+    /// Id of the job from whose checkpoint this one continues.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resumes: Option<String>,
     /// Number of times to retry a failed job.
     pub retries: u32,
     /// What happens when the node of the job is lost.
@@ -260,7 +276,7 @@ pub struct JobDetails {
     /// Files that the job created or changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outputs: Option<BundleInfo>,
-    /// The checkpoint from which the next attempt continues if the current one is lost.
+    /// The checkpoint from which the next attempt, or a resumed job, continues. Absent if the job has completed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointInfo>,
     /// Names of reachable nodes that have the outputs and the log of the job, or its last checkpoint while it runs.
@@ -301,12 +317,16 @@ impl From<&proto::GroupSpec> for JobDetails {
             gpus: requirement.gpus,
             gpu_memory_bytes: requirement.gpu_memory.0,
             python: requirement.python.clone(),
-            labels: requirement.labels.clone(),
+            labels: proto::feature::user_labels(&requirement.labels),
             nodes: requirement.nodes.clone(),
             data: requirement.data.clone(),
             secrets: spec.secrets.clone(),
             indices: spec.array.to_string(),
             timeout_s: spec.timeout_s,
+            grace_s: spec.options.grace_s,
+            signal: spec.options.warning.map(Into::into),
+            checkpoint_path: spec.options.checkpoint.clone(),
+            resumes: spec.options.resume.as_ref().map(|resume| resume.job.to_string()),
             retries: spec.retries,
             on_lost: spec.on_lost.into(),
             priority: spec.priority,

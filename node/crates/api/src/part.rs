@@ -56,6 +56,7 @@ impl PartRequest {
             ..spec.clone()
         };
         proto::sweep::trial::detach(&mut part);
+        part.edit_options(|options| (options.checkpoint, options.warning, options.resume) = (None, None, None));
         part.env.extend(self.env.clone());
         let bytes: usize = part.env.iter().map(|(key, value)| key.len() + value.len()).sum();
         if bytes > SPEC_BYTES_MAX {

@@ -2,6 +2,7 @@
 //! [`GroupSpec`] from a request. Everything in the log has therefore passed its checks, whichever client sent it.
 
 mod fields;
+mod saving;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +21,7 @@ use fields::check_python;
 pub use fields::{CACHE_MODE, WARM_START, check_label, check_places, check_project, check_variable, parse_array};
 pub(crate) use fields::{check_command, check_text};
 use objects::VARIABLES;
+pub use saving::{SignalInfo, signal_name};
 
 /// Maximum number of CPUs, in thousandths. No machine has more, so a larger number is a typing error.
 pub const CPU_MILLI_MAX: u32 = 16_384 * 1_000;
@@ -109,6 +111,15 @@ pub struct SubmitRequest {
     /// Whether the command replaces the entry point of the image. By default, it is passed to the entry point.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub no_entrypoint: bool,
+    /// Directory of the project in which the job saves its checkpoints, such as `outputs`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<String>,
+    /// Time between SIGTERM and SIGKILL, in seconds. The default is 10.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grace_s: Option<u64>,
+    /// Signal that warns the job before its timeout.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub signal: Option<SignalInfo>,
 }
 
 /// What to change when a job is submitted again. Fields that are absent do not change.
@@ -137,6 +148,9 @@ pub struct RerunRequest {
     pub environment: Option<EnvironmentInfo>,
     /// Git checkout that belongs to `bundle`.
     pub checkout: Option<CheckoutInfo>,
+    /// Whether the new job continues from the last checkpoint of the earlier one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub resume: bool,
 }
 
 /// What happens to a job whose node is lost.
@@ -289,6 +303,9 @@ impl Default for SubmitRequest {
             checkout: None,
             image: None,
             no_entrypoint: false,
+            checkpoint: None,
+            grace_s: None,
+            signal: None,
         }
     }
 }
@@ -306,6 +323,7 @@ impl SubmitRequest {
         check_project(&self.project)?;
         check_text("the job's name", &self.name)?;
         self.check_amounts()?;
+        self.options()?;
         for (key, value) in &self.labels {
             check_label(key, value)?;
         }
@@ -415,7 +433,7 @@ impl SubmitRequest {
     pub fn to_spec(&self, resolved: Resolved) -> Result<GroupSpec, ErrorBody> {
         self.check()?;
         let after = self.after.iter().zip(resolved.after);
-        Ok(GroupSpec {
+        let mut spec = GroupSpec {
             user: resolved.user,
             project: self.project.clone(),
             name: self.name.clone(),
@@ -441,7 +459,11 @@ impl SubmitRequest {
             checkout: self.checkout.as_ref().map(CheckoutInfo::to_spec).transpose()?,
             parent: None,
             near: BTreeMap::new(),
-        })
+            options: Default::default(),
+        };
+        let given = self.options()?;
+        spec.edit_options(|options| *options = given);
+        Ok(spec)
     }
 
     /// Requirements of each job.

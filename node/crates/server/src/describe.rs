@@ -94,7 +94,7 @@ pub(crate) fn node(id: NodeId, seen: &NodeView, view: &ViewSnapshot, names: &Nam
         },
         version: advert.map(|advert| advert.software.clone()).or(recorded).unwrap_or_default(),
         addrs: advert.map(|advert| advert.addrs.clone()).unwrap_or_default(),
-        labels: capacity.labels.clone(),
+        labels: proto::feature::user_labels(&capacity.labels),
         cpu_milli: capacity.cpu_milli,
         cpu_free_milli: capacity.cpu_milli.saturating_sub(used.cpu_milli),
         memory_bytes: capacity.memory.0,
@@ -328,7 +328,8 @@ pub(crate) fn recorded(
 }
 
 fn checkpoint(job: &JobRecord, names: &Names) -> Option<CheckpointInfo> {
-    let (&(key, _), checkpoint) = job.checkpoints.last_key_value().filter(|_| job.outcome.is_none())?;
+    let (&(key, _), checkpoint) =
+        job.checkpoints.last_key_value().filter(|_| job.state() != proto::JobState::Completed)?;
     Some(CheckpointInfo {
         attempt: attempt_id(&key),
         node: names.of(key.worker),

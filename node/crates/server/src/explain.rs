@@ -199,6 +199,9 @@ fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> String {
             let engine = required.labels.get(key).filter(|value| !value.is_empty());
             format!("has no container engine that works ({})", engine.map_or("Podman or Docker", String::as_str))
         }
+        UnmetRequirement::Label(key) if let Some(purpose) = proto::feature::Feature::purpose_of(key) => {
+            format!("needs an upgrade of fnode for {purpose}")
+        }
         UnmetRequirement::Label(key) if key == GPUS_LABEL => "cannot give GPUs to containers".to_owned(),
         UnmetRequirement::Label(key) if key == ARCHITECTURE_LABEL => {
             format!("cannot run images for {}", required.labels.get(key).map_or("", String::as_str))

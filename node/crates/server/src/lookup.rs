@@ -195,3 +195,13 @@ pub(crate) fn node_id(view: &ViewSnapshot, names: &Names, text: &str) -> Result<
         }
     }
 }
+
+/// The outputs of a job, with its last checkpoint.
+pub(crate) async fn results(
+    node: &NodeHandle,
+    group: &GroupRecord,
+    job: Option<&JobRecord>,
+) -> Result<Option<proto::job::BundleRef>, ApiError> {
+    let Some((submitted, job)) = group.submitted.as_ref().zip(job) else { return Ok(None) };
+    Ok(node.jobs().results(&submitted.spec, job).await?)
+}

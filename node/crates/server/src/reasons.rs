@@ -1,7 +1,9 @@
 //! Finds out why jobs wait or are paused, for lists of jobs and of the steps of pipelines. `explain.rs` has the texts.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use api::job::{JobLine, JobStatus};
-use daemon::{NodeError, NodeHandle, ViewSnapshot};
+use daemon::{NodeError, NodeHandle, StorageNotices, ViewSnapshot};
 use proto::explain::Explanation;
 use proto::job::OnLost;
 use proto::record::GroupRecord;
@@ -47,10 +49,32 @@ pub(crate) async fn add_reasons(
     view: &ViewSnapshot,
     names: &Names,
 ) -> Result<(), ApiError> {
+    let running = jobs.iter().filter(|line| line.state == JobStatus::Running);
+    let workers = running.flat_map(|line| match &line.node {
+        Some(worker) => Vec::from_iter(worker.id.parse::<NodeId>()),
+        None => view.nodes.iter().filter(|(_, seen)| seen.used().cpu_milli > 0).map(|(&worker, _)| worker).collect(),
+    });
+    let is_reachable =
+        |worker: &NodeId| *worker == view.me || view.nodes.get(worker).is_some_and(|seen| seen.connected);
+    let workers: BTreeSet<NodeId> = workers.filter(is_reachable).collect();
+    let asked = futures::future::join_all(workers.into_iter().map(|worker| node.jobs().storage_notices(worker)));
+    let notices: BTreeMap<JobId, StorageNotices> = asked.await.into_iter().flatten().collect();
     for line in jobs {
         let Ok(id) = line.id.parse::<JobId>() else { continue };
         let preparer = view.preparing.range(id..).next().filter(|(job, _)| job.group == id.group);
+        let notice = notices
+            .range(id..)
+            .next()
+            .filter(|(job, _)| **job == id || (job.group == id.group && line.array.is_some()));
         line.reason = match line.state {
+            JobStatus::Running if let Some((job, StorageNotices { outputs, checkpoint })) = notice => {
+                line.waits_for_storage = !outputs.is_empty();
+                let subject = if *job == id { "the job".to_owned() } else { format!("job {job}") };
+                match line.waits_for_storage {
+                    true => format!("{subject} has ended, but {outputs}"),
+                    false => format!("{subject} has no checkpoint of its last save: {checkpoint}"),
+                }
+            }
             JobStatus::Preparing if let Some((_, &worker)) = preparer => {
                 line.node = Some(names.of(worker));
                 "fetches files or installs packages".to_owned()

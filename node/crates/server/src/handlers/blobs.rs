@@ -10,7 +10,6 @@ use axum::response::sse::{Event, KeepAlive};
 use axum::response::{Response, Sse};
 use futures::{Stream, StreamExt as _};
 use proto::job::BundleRef;
-use proto::record::JobRecord;
 use proto::{ContentId, JobId, Manifest, Member};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -18,7 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::events::KEEP_ALIVE;
 use crate::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, Raw, ValidQuery};
-use crate::lookup::{has_ended, job_id, job_records};
+use crate::lookup::{has_ended, job_id, job_records, results};
 use crate::state::RouterState;
 use crate::transfer::{check_room, media_type, output_file, receive, respond, stream};
 use api::blob::{BlobCheck, BlobResponse, BundleResponse, FetchEvent, Outputs, OutputsQuery};
@@ -189,7 +188,7 @@ async fn manifest_of(
     let id = job_id(node, id).await?;
     let (group, job) = job_records(node, id).await?;
     let bundle = match is_output {
-        true => job.as_ref().and_then(|job| job.counted()?.1.finished.as_ref()?.outputs),
+        true => results(node, &group, job.as_ref()).await?,
         false => group.submitted.and_then(|submitted| submitted.spec.bundle),
     };
     let Some(bundle) = bundle else { return Ok((id, None, Manifest::default())) };
@@ -244,7 +243,7 @@ async fn kept(node: &NodeHandle, id: &str, whole: bool) -> Result<StoredJobFiles
         )
         .into());
     }
-    let left = job.as_ref().and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_ref()?.outputs);
+    let left = results(node, &group, job.as_ref()).await?;
     let has_ended = has_ended(id, &group, job.as_ref());
     let given = spec.and_then(|spec| spec.bundle).filter(|_| whole && has_ended);
     // If a job only removed files, its bundle has no files.

@@ -179,7 +179,11 @@ pub(crate) async fn shutdown(
     State(RouterState { api, .. }): State<RouterState>,
     ValidJson(request): ValidJson<ShutdownRequest>,
 ) -> ApiResult<Done> {
-    api.node.shutdown(request.stop_jobs).await?;
+    match api.node.shutdown(request.stop_jobs).await {
+        // Jobs may take their whole grace period to save their work.
+        Err(daemon::NodeError::Timeout) if request.stop_jobs => {}
+        result => result?,
+    }
     let jobs = if request.stop_jobs {
         "its jobs are interrupted and will start again on another node, or here after the next start (fnode stop ends a job permanently)"
     } else {

@@ -32,7 +32,8 @@ pub(crate) async fn rerun(
 ) -> ApiResult<SubmitResponse> {
     api.node.check_member()?;
     let id = job_id(&api.node, &id).await?;
-    let (group, _) = job_records(&api.node, id).await?;
+    let (group, job) = job_records(&api.node, id).await?;
+    let has_ended = has_ended(id, &group, job.as_ref());
     let (view, names) = view(&api.node).await?;
     let Some(submitted) = group.submitted else {
         return Err(
@@ -57,7 +58,10 @@ pub(crate) async fn rerun(
             (spec.name, spec.array) = (format!("{}-trial-{index}", spec.name), IndexRanges::default());
         }
     }
-    change(&api.node, &mut spec, request).await?;
+    let resume =
+        if request.resume { Some(resume_of(&api.node, (id, has_ended), &submitted.spec, job).await?) } else { None };
+    spec.edit_options(|options| options.resume = resume);
+    change(&api.node, &mut spec, RerunRequest { resume: false, ..request }).await?;
     check_secrets(&spec.secrets, &api.node, &caller)?;
     versions::check_inputs(&api.node, &spec).await?;
     versions::check_repeatable(&api.node, &spec).await?;
@@ -76,6 +80,43 @@ pub(crate) async fn rerun(
         "the new job does not wait for the dependencies of the old one (--after)".clone_into(&mut response.0.warning);
     }
     Ok(response)
+}
+
+/// The checkpoints from which a new job continues the job `id`.
+async fn resume_of(
+    node: &daemon::NodeHandle,
+    (id, has_ended): (proto::JobId, bool),
+    spec: &proto::GroupSpec,
+    record: Option<proto::record::JobRecord>,
+) -> Result<proto::job_options::Resume, ErrorBody> {
+    let refuse = |what: &str, hint: String| ErrorBody::new(ErrorCode::Conflict, format!("job {id} {what}"), hint);
+    if !spec.contains(id.member) {
+        return Err(refuse(
+            "is an array, and each of its jobs has its own checkpoints",
+            format!("name one, as in {id}/1"),
+        ));
+    }
+    if !has_ended {
+        return Err(refuse("has not ended", format!("stop it first: fnode stop {id}")));
+    }
+    let record = record.unwrap_or_default();
+    let mut checkpoints = proto::checkpoint::known(spec, &record);
+    if record.state() == proto::JobState::Completed {
+        checkpoints.truncate(1);
+    }
+    if checkpoints.is_empty() {
+        return Err(refuse(
+            "has no checkpoint",
+            "leave out --resume; jobs save into $FNODE_CHECKPOINT_DIR or --checkpoint DIR".to_owned(),
+        ));
+    }
+    for checkpoint in &checkpoints {
+        if node.fetch_manifest(checkpoint.bundle.manifest).await.is_ok() {
+            return Ok(proto::job_options::Resume { job: id, checkpoints });
+        }
+    }
+    let hint = "try again when more nodes are up (fnode status), unless fnode gc has removed it".to_owned();
+    Err(refuse("has its checkpoint on no node that can be reached", hint))
 }
 
 /// A running job submits a part of itself. Its bundle is used again, so no files are sent.

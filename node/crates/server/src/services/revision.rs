@@ -203,7 +203,7 @@ async fn take_job(
         JobState::Failed => return Err(refuse("has failed", "serve a job that has completed").into()),
         _ => return Err(refuse("has not ended", "wait for it with: fnode job wait").into()),
     }
-    let outputs = record.counted().and_then(|(_, attempt)| attempt.finished.as_ref()?.outputs);
+    let outputs = node.jobs().results(&job, &record).await?;
     let mut files = Manifest::default();
     for part in job.bundle.into_iter().chain(outputs) {
         let part = node.fetch_bundle(part.manifest).await?;
@@ -214,6 +214,7 @@ async fn take_job(
     if let Some(environment) = &mut spec.environment {
         environment.content = file_in(&files, &environment.path).unwrap_or(environment.content);
     }
+    crate::submission::fit_to_files(spec, &files)?;
     spec.bundle = Some(store(node, files).await?);
     Ok((id, job.project.clone()))
 }

@@ -16,6 +16,7 @@ use daemon::{NodeError, NodeHandle, ViewSnapshot};
 use proto::blob::FileKind;
 use proto::capacity::UnmetRequirement;
 use proto::explain::Explanation;
+use proto::feature::{Feature, user_labels};
 use proto::job::{BundleRef, GroupSpec};
 use proto::{ContentId, GroupId, JobId, Manifest, Member};
 
@@ -86,7 +87,10 @@ pub(crate) async fn spec_for_any_project(
     check_diff(request, bundle.as_ref())?;
     check_secrets(&request.secrets, node, caller)?;
     let user = user(caller, &request.user).await?;
-    let mut spec = request.to_spec(Resolved { bundle: bundle.map(|(bundle, _)| bundle), after, user })?;
+    let mut spec = request.to_spec(Resolved { bundle: bundle.as_ref().map(|(bundle, _)| *bundle), after, user })?;
+    if let Some((_, files)) = &bundle {
+        fit_to_files(&mut spec, files)?;
+    }
     if let Some((&old, _)) = view.nodes.iter().find(|(_, seen)| seen.is_older() && !request.inputs.is_empty()) {
         let message = format!("{} has a version of fnode that cannot give datasets to jobs", names.name(old));
         return Err(ErrorBody::new(ErrorCode::Conflict, message, "upgrade or remove that node").into());
@@ -95,6 +99,22 @@ pub(crate) async fn spec_for_any_project(
     crate::images::add_requested(node, &mut spec, request).await?;
     set_lineage(node, &mut spec, caller)?;
     Ok((group, spec))
+}
+
+/// Checks that the checkpoint directory can be made among the files of a job, and keeps the job from nodes that cannot
+/// unpack them.
+pub(crate) fn fit_to_files(spec: &mut GroupSpec, files: &Manifest) -> Result<(), ErrorBody> {
+    Feature::AnyNames.require(&mut spec.requirement, files.check_portable().is_err());
+    let path = spec.options.checkpoint.as_deref().unwrap_or_default();
+    let mut on_the_way =
+        path.match_indices('/').map(|(at, _)| &path[..at]).chain([path]).filter_map(|it| files.get(it));
+    match on_the_way.find(|entry| entry.kind != FileKind::EmptyDirectory) {
+        Some(entry) => {
+            let hint = "give --checkpoint a directory of the project, or leave that one out with .fnodeignore";
+            Err(ErrorBody::bad_input(format!("{} is a file or a link, and cannot hold checkpoints", entry.path), hint))
+        }
+        None => Ok(()),
+    }
 }
 
 /// Applies the changes of a request to the specification of the earlier job. They are checked like a new submission.
@@ -117,6 +137,7 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: Rer
         gpus: if request.gpus.is_none() { gpus.max(u32::from(gpu_memory_bytes > 0)) } else { gpus },
         gpu_memory_bytes,
         timeout_s: request.timeout_s.unwrap_or(spec.timeout_s),
+        signal: spec.options.warning.map(Into::into),
         bundle: request.bundle.unwrap_or_default(),
         environment: request.environment,
         checkout: request.checkout,
@@ -128,12 +149,14 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: Rer
     };
     check_environment(&changed, bundle.as_ref())?;
     check_diff(&changed, bundle.as_ref())?;
-    let new = changed.to_spec(Resolved { bundle: bundle.map(|(bundle, _)| bundle), ..Resolved::default() })?;
+    let new =
+        changed.to_spec(Resolved { bundle: bundle.as_ref().map(|(bundle, _)| *bundle), ..Resolved::default() })?;
     (required.cpu_milli, required.memory) = (new.requirement.cpu_milli, new.requirement.memory);
     (required.gpus, required.gpu_memory) = (new.requirement.gpus, new.requirement.gpu_memory);
     (spec.name, spec.command, spec.params_json) = (new.name, new.command, new.params_json);
     spec.timeout_s = new.timeout_s;
-    if new.bundle.is_some() {
+    if let Some((_, files)) = &bundle {
+        fit_to_files(spec, files)?;
         (spec.bundle, spec.environment, spec.checkout) = (new.bundle, new.environment, new.checkout);
     }
     if let Some(image) = proto::image::of(spec) {
@@ -260,9 +283,10 @@ fn check_places(request: &SubmitRequest, view: &ViewSnapshot, names: &Names) -> 
     for wanted in &request.nodes {
         node_id(view, names, wanted)?;
     }
-    let keys: BTreeSet<&String> = view.nodes.values().flat_map(|seen| seen.capacity.labels.keys()).collect();
-    if let Some(unknown) = request.labels.keys().find(|key| !keys.contains(key)) {
-        let existing: Vec<&str> = keys.into_iter().take(10).map(String::as_str).collect();
+    let keys: BTreeSet<String> =
+        view.nodes.values().flat_map(|seen| user_labels(&seen.capacity.labels).into_keys()).collect();
+    if let Some(unknown) = request.labels.keys().find(|key| !keys.contains(*key)) {
+        let existing: Vec<&str> = keys.iter().take(10).map(String::as_str).collect();
         let existing = if existing.is_empty() { "none".to_owned() } else { existing.join(", ") };
         let message = format!("no node has a label {unknown:?}; existing labels: {existing}");
         let hint = format!("add it to a node first: fnode node label NODE {unknown}=VALUE");

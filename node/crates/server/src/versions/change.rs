@@ -239,7 +239,7 @@ async fn files_of_job(node: &NodeHandle, id: JobId, path: &str) -> Result<Versio
     };
     let path: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let path = path.join("/");
-    let outputs = job.counted().and_then(|(_, attempt)| attempt.finished.as_ref()?.outputs);
+    let outputs = crate::lookup::results(node, &group, Some(&job)).await?;
     let mut files = BTreeMap::new();
     for bundle in group.submitted.and_then(|submitted| submitted.spec.bundle).into_iter().chain(outputs) {
         let layer = node.fetch_manifest(bundle.manifest).await?;

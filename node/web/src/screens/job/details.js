@@ -54,6 +54,7 @@ function recordFacts(job) {
     Remote: checkout?.remote,
     Environment: job.environment?.path,
     Checkpoint: checkpoint && `${bytes(checkpoint.total_bytes)}, saved ${exactTime(checkpoint.saved_unix_ms)}`,
+    Resumes: job.resumes && html`<a class="link" href=${jobHref(job.resumes)}>${job.resumes}</a>`,
     'Files are on': job.held_by && (job.held_by.join(', ') || 'no reachable node'),
     Archive: archive && [archive.place, archive.pending && 'not uploaded yet', archive.why].filter(Boolean).join(', '),
     Coordinator: job.coordinator?.name,
