@@ -16,6 +16,7 @@ use proto::blob::FileKind;
 use proto::{ContentId, Manifest, ManifestFile, codec};
 
 use super::active_environment::{ActiveEnvironment, REQUIREMENTS_FILE};
+use super::bundle_warnings;
 use super::checkout;
 use super::client::Client;
 use super::error::CliError;
@@ -48,6 +49,8 @@ pub(crate) struct Sent {
     environments: Vec<EnvironmentInfo>,
     /// The git checkout that contains the directory.
     pub(crate) checkout: Option<CheckoutInfo>,
+    /// The links that lead out of the directory, with their targets.
+    pub(crate) outside_links: Vec<(String, String)>,
 }
 
 /// Sends the directory `dir` to the daemon as a bundle. The packages of `active` replace those that `dir` lists.
@@ -66,6 +69,7 @@ pub(crate) async fn send(
             bar.set_position(bytes_done);
         })?;
     bar.finish_and_clear();
+    bundle_warnings::warn_about_ignored(&surveyed.dir, &surveyed.manifest);
     let looked = looking.join().ok().flatten();
     let mut generated = BTreeMap::new();
     let checkout = looked.map(|looked| {
@@ -96,7 +100,9 @@ pub(crate) async fn send(
         answer.missing.remove(at);
     }
     sent_bytes += upload(client, &surveyed, &answer, is_quiet).await?;
-    Ok(Sent { answer, sent_bytes, manifest_bytes, environments: environments(&surveyed.manifest), checkout })
+    let (environments, outside_links) =
+        (environments(&surveyed.manifest), bundle_warnings::outside_links(&surveyed.manifest));
+    Ok(Sent { answer, sent_bytes, manifest_bytes, environments, checkout, outside_links })
 }
 
 /// Adds a file that is not in the directory to the bundle. Returns its content id.
@@ -133,7 +139,7 @@ pub(crate) async fn upload(
     let mut places: BTreeMap<String, (PathBuf, u64)> = BTreeMap::new();
     for file in &surveyed.manifest.files {
         if let FileKind::File { content, size, .. } = file.kind {
-            places.insert(content.to_string(), (surveyed.dir.join(&file.path), size));
+            places.insert(content.to_string(), (surveyed.dir.join(proto::blob::os_path(&file.path)), size));
         }
     }
     let wanted = response.missing.iter().filter_map(|id| places.get(id).map(|place| (id, place)));
@@ -291,7 +297,14 @@ mod tests {
         let answer = BundleResponse { manifest: String::new(), files: 0, total_bytes: 0, missing: Vec::new() };
         let sent = |files: &[(&str, u64)]| {
             let environments = environments(&manifest(files));
-            Sent { answer: answer.clone(), sent_bytes: 0, manifest_bytes: 0, environments, checkout: None }
+            Sent {
+                answer: answer.clone(),
+                sent_bytes: 0,
+                manifest_bytes: 0,
+                environments,
+                checkout: None,
+                outside_links: Vec::new(),
+            }
         };
         let path = |sent: &Sent, rule| sent.environment(rule).map(|info| (info.path, info.rule));
         let below = sent(&[("config/requirements.txt", 9)]);
