@@ -5,6 +5,8 @@ use crate::lab::{LATE, Lab, SOON, wait_for};
 use proto::GroupId;
 use proto::record::rank;
 
+const CONTINUING: &str = "fnode: continuing from a checkpoint with";
+
 /// The node that stores the second copy of a job's files: the highest-ranked one other than `worker`.
 fn keeper(lab: &Lab, job: &str, worker: usize, nodes: usize) -> usize {
     let group: GroupId = job.parse().expect("a job's id");
@@ -302,7 +304,7 @@ fn a_job_whose_machine_is_lost_goes_on_from_its_last_checkpoint() {
     }
     let record = lab.wait_ended(0, &job, LATE);
     assert_eq!(record["ending"]["exit_code"], 3, "{record}");
-    assert_eq!(lab.logs(0, &job), "attempt 2 goes on from 5\n6\n");
+    assert_eq!(lab.logs(0, &job), format!("attempt 1 goes on from 0\n{CONTINUING} 2 B\nattempt 2 goes on from 5\n6\n"));
 }
 
 #[test]
@@ -323,7 +325,7 @@ fn a_retry_on_another_node_gets_the_checkpoint() {
     lab.touch("gate");
     let record = lab.wait_ended(1, &job, SOON);
     assert_eq!(list(&record, "attempts").len(), 2, "{record}");
-    assert_eq!(lab.logs(1, &job), "attempt 1 on n0\n");
+    assert_eq!(lab.logs(1, &job), format!("{CONTINUING} 16 B\nattempt 1 on n0\n"));
 }
 
 #[test]

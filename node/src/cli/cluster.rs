@@ -43,8 +43,17 @@ pub(crate) async fn shutdown(client: Client, args: &ShutdownArgs, output: Printe
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    if tokio::time::timeout(GONE_MAX, exited).await.is_err() {
-        return Err(client.broken(format!("is still running after {} s (process {})", GONE_MAX.as_secs(), info.pid)));
+    let mut exited = std::pin::pin!(exited);
+    if tokio::time::timeout(GONE_MAX, &mut exited).await.is_err() {
+        if !args.jobs {
+            return Err(client.broken(format!(
+                "is still running after {} s (process {})",
+                GONE_MAX.as_secs(),
+                info.pid
+            )));
+        }
+        say("fnode: waiting until the jobs have saved their work; Ctrl-C does not cancel the shutdown");
+        exited.await;
     }
     print_done(&done, output)
 }

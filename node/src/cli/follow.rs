@@ -27,8 +27,9 @@ use server::ATTEMPT_HEADER;
 const RECONNECT_MAX: Duration = Duration::from_secs(30);
 /// Interval between two attempts to connect.
 const RECONNECT_EVERY: Duration = Duration::from_millis(200);
-/// Maximum duration of a request for the end of a job, in seconds. It is then repeated.
-const WAIT_S: u64 = 30;
+/// Maximum duration of a request for the end of a job, in seconds. It is then repeated. The answer shows if files
+/// wait for room.
+const WAIT_S: u64 = 5;
 
 /// Where to start reading a log.
 #[derive(Clone, Debug, Default)]
@@ -100,6 +101,9 @@ pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Printer) -
         Ok(job) => job,
         Err(error) => return Err(super::pipeline::suggest_step(&mut client, &id, error).await),
     };
+    if args.attempt.is_none() && args.tail.is_none() {
+        print_earlier_logs(&mut client, &job, &start, output).await?;
+    }
     if args.follow {
         return match interruptible(follow(&mut client, &job.line.id, &start, output, &mut || Ok(()))).await {
             Some(followed) => {
@@ -129,6 +133,34 @@ pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Printer) -
         say(&format!("fnode: job {} {why}", job.line.id));
     }
     Ok(Exit::Done)
+}
+
+/// Prints the logs of the attempts before the one that counts, so that a resumed job has one history. Standard error
+/// gets a line about the end of each.
+async fn print_earlier_logs(
+    client: &mut Client,
+    job: &JobDetails,
+    start: &LogStart,
+    output: Printer,
+) -> Result<(), CliError> {
+    let main = job.attempts.iter().position(|attempt| attempt.counts).unwrap_or(job.attempts.len().saturating_sub(1));
+    for attempt in job.attempts[..main].iter().filter(|attempt| attempt.started_unix_ms.is_some()) {
+        let (start, mut position) = (LogStart { attempt: attempt.id.clone(), ..start.clone() }, LogPosition::default());
+        let rest = match print_log(client, &job.line.id, &start, &mut position, None, output).await {
+            Err(CliError::Refused(body)) => format!("; {}", body.message),
+            Ok(false) => continue,
+            Ok(true) if attempt.log_bytes.is_none() && attempt.ending.iter().any(|it| it.reason.is_lost()) => {
+                "; its output after the last checkpoint comes back with that node".to_owned()
+            }
+            printed => printed.map(|_| String::new())?,
+        };
+        if !output.is_json() {
+            write_out(if position.is_line_open { b"\n" } else { b"" })?;
+            let ending = attempt.ending.as_ref().map_or("still runs", |ending| &ending.text);
+            say(&format!("fnode: attempt {} on {}: {ending}{rest}", attempt.id, attempt.node.name));
+        }
+    }
+    Ok(())
 }
 
 /// Prints why a job failed. The log often ends without the reason, for example if the kernel killed the process.
@@ -234,12 +266,16 @@ pub(crate) async fn wait(
     id: &str,
     deadline: Option<Instant>,
 ) -> Result<Option<JobDetails>, CliError> {
+    let mut is_explained = false;
     loop {
         let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         let seconds = left.map_or(WAIT_S, |left| left.as_secs().clamp(1, WAIT_S));
         let response = client.get::<JobDetails>(&format!("/jobs/{}/wait?timeout_s={seconds}", segment(id))).await;
         match response {
             Ok(job) if job.line.state.is_final() => return Ok(Some(job)),
+            Ok(job) if job.line.waits_for_storage && !std::mem::replace(&mut is_explained, true) => {
+                say(&format!("fnode: still waiting: {}", job.line.reason));
+            }
             Ok(_) if left.is_some_and(|left| left.is_zero()) => return Ok(None),
             Ok(_) => {}
             Err(error) if is_passing(&error) => reconnect(client, error).await?,

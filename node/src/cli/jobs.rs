@@ -151,6 +151,9 @@ fn detail(job: &JobLine) -> String {
     let detail = match (&job.array, &job.ending) {
         (Some(counts), _) if job.reason.is_empty() => counts_text(counts),
         (Some(counts), _) => format!("{}; {}", counts_text(counts), job.reason),
+        (None, _) if job.waits_for_storage => {
+            "has ended, but its files are not stored yet; see fnode job show".to_owned()
+        }
         (None, _) if !job.reason.is_empty() => job.reason.clone(),
         (None, Some(ending)) if job.state == JobStatus::Failed => cut(&ending.text, COMMAND_MAX),
         _ => String::new(),
@@ -212,14 +215,6 @@ fn job_text(job: &JobDetails) -> String {
         texts.collect::<Vec<_>>().join("\n")
     };
     let size = |bytes: u64| if bytes == 0 { String::new() } else { ByteSize(bytes).to_string() };
-    let bundle = |bundle: &api::blob::BundleInfo| {
-        format!(
-            "{}, {}, {}",
-            counted(bundle.files, "file"),
-            ByteSize(bundle.total_bytes),
-            &bundle.manifest[..bundle.manifest.len().min(10)]
-        )
-    };
     let after: Vec<String> =
         job.after.iter().map(|after| format!("{}:{}", after.job, super::output::serde_text(&after.trigger))).collect();
     let count = |count: u32| if count == 0 { String::new() } else { count.to_string() };
@@ -255,14 +250,18 @@ fn job_text(job: &JobDetails) -> String {
         ("artifacts", track::artifacts(job)),
         ("error", line.tracking.error.as_ref().map(track::error).unwrap_or_default()),
         ("timeout", if job.timeout_s == 0 { String::new() } else { length(job.timeout_s * 1_000) }),
+        ("signal", job.signal.as_ref().map(signal_text).unwrap_or_default()),
+        ("grace", job.grace_s.map(|grace_s| length(grace_s * 1_000)).unwrap_or_default()),
         ("retries", count(job.retries)),
         ("priority", if job.priority == 0 { String::new() } else { job.priority.to_string() }),
         ("code", job.checkout.as_ref().map(|checkout| record::checkout(&line.id, checkout)).unwrap_or_default()),
-        ("bundle", job.bundle.as_ref().map(bundle).unwrap_or_default()),
+        ("bundle", job.bundle.as_ref().map(bundle_text).unwrap_or_default()),
         ("image", job.image.clone().unwrap_or_default()),
         ("environment", job.environment.as_ref().map(|environment| environment.path.clone()).unwrap_or_default()),
         ("ran with", runtime_info.map(record::runtime_info).unwrap_or_default()),
-        ("outputs", job.outputs.as_ref().map(bundle).unwrap_or_default()),
+        ("outputs", job.outputs.as_ref().map(bundle_text).unwrap_or_default()),
+        ("resumes", job.resumes.clone().unwrap_or_default()),
+        ("saves in", job.checkpoint_path.clone().unwrap_or_default()),
         ("checkpoint", job.checkpoint.as_ref().map(checkpoint_text).unwrap_or_default()),
         ("held by", job.held_by.as_deref().map(held_by).unwrap_or_default()),
         ("archive", job.archive.as_ref().map(archive).unwrap_or_default()),
@@ -272,6 +271,15 @@ fn job_text(job: &JobDetails) -> String {
         ("marks", marks_text(job)),
         ("attempts", job.attempts.iter().map(|attempt| attempt_text(attempt, &size)).collect::<Vec<_>>().join("\n")),
     ])
+}
+
+fn bundle_text(bundle: &api::blob::BundleInfo) -> String {
+    let id = &bundle.manifest[..bundle.manifest.len().min(10)];
+    format!("{}, {}, {id}", counted(bundle.files, "file"), ByteSize(bundle.total_bytes))
+}
+
+fn signal_text(signal: &api::submit::SignalInfo) -> String {
+    format!("{}, {} before the timeout", signal.name, length(signal.before_s * 1_000))
 }
 
 /// The state of a job, and how it ended.

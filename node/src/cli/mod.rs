@@ -9,6 +9,7 @@ mod active_environment;
 mod args;
 mod atlas;
 mod bundle;
+mod bundle_warnings;
 mod cache;
 mod checkout;
 mod client;

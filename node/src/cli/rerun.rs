@@ -24,6 +24,7 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer)
         gpus: args.gpus,
         gpu_memory_bytes: args.gpu_memory.map(|memory| memory.0),
         timeout_s: args.timeout.map(|timeout| timeout.as_secs().max(1)),
+        resume: args.resume,
         ..RerunRequest::default()
     };
     if let Some(dir) = &args.fresh {
@@ -32,11 +33,15 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer)
         say(&format!("fnode: the job runs with {} of {}", counted(sent.answer.files, "file"), shown.display()));
         request.environment = environment;
         (request.bundle, request.checkout) = (Some(sent.answer.manifest), sent.checkout);
-    } else if earlier.bundle.is_some() {
+    }
+    let response: SubmitResponse = client.post(&format!("/jobs/{}/rerun", segment(&id)), &request).await?;
+    if args.fresh.is_none() && earlier.bundle.is_some() {
         let submitted = date(earlier.line.submitted_unix_ms);
         say(&format!("fnode: the job runs with the files of {submitted}; for those of a directory, use --fresh DIR"));
     }
-    let response: SubmitResponse = client.post(&format!("/jobs/{}/rerun", segment(&id)), &request).await?;
+    if !args.resume && earlier.checkpoint.is_some() {
+        say("fnode: the job starts from the beginning; to continue from the checkpoint instead, use --resume");
+    }
     if !response.warning.is_empty() {
         say(&format!("fnode: warning: {}", response.warning));
     }

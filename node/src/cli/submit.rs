@@ -112,6 +112,7 @@ pub(crate) async fn prepare_job(
             request.python.clone_from(&active.python);
         }
         let bundle = bundle::send(client, &args.dir, active.as_ref(), is_quiet).await?;
+        super::bundle_warnings::warn_about_links(&bundle.outside_links, &args.data);
         request.bundle.clone_from(&bundle.answer.manifest);
         request.checkout.clone_from(&bundle.checkout);
         if !args.no_env {
@@ -257,6 +258,9 @@ pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
         checkout: None,
         image: args.image.clone(),
         no_entrypoint: args.no_entrypoint,
+        checkpoint: args.checkpoint.clone(),
+        grace_s: args.grace.map(|grace| grace.as_secs().max(1)),
+        signal: args.signal.clone(),
     })
 }
 

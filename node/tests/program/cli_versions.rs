@@ -77,8 +77,8 @@ fn versions_are_added_named_copied_and_removed() {
         assert!(refused.err.contains(hint), "{}", refused.err);
     }
     node.refused(&["dataset", "remove", "images"], 2, "images names all its versions");
-    std::os::unix::fs::symlink("/etc/passwd", node.file("images/leak")).unwrap();
-    assert!(node.run(&["dataset", "add", "images", "images"]).err.contains("outside the directory"));
+    std::os::unix::fs::symlink("/no/such/file", node.file("images/leak")).unwrap();
+    assert!(node.run(&["dataset", "add", "images", "images"]).err.contains("which cannot be read"));
     fs::remove_file(node.file("images/leak")).unwrap();
 
     assert_eq!(node.ok(&["dataset", "remove", "images", "--keep", "1"]).trim(), "removed images@v2");

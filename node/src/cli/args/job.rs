@@ -270,6 +270,9 @@ pub(crate) struct RerunArgs {
     /// Use the files that are now in this directory, not those of the earlier job [default: the current directory]
     #[arg(long, value_name = "DIR", num_args = 0..=1, default_missing_value = ".")]
     pub(crate) fresh: Option<PathBuf>,
+    /// Continue from the last checkpoint of the earlier job, for example after a timeout or a stop
+    #[arg(long)]
+    pub(crate) resume: bool,
     /// Number of CPUs [default: as before]
     #[arg(long, value_name = "N", value_parser = values::cpus, allow_hyphen_values = true)]
     pub(crate) cpus: Option<u32>,

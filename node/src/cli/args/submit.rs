@@ -7,7 +7,7 @@ use clap::Args;
 use proto::ByteSize;
 
 use crate::cli::values::{self, Pair};
-use api::submit::{EnvironmentRuleOption, OnLostOption, TriggerOption};
+use api::submit::{EnvironmentRuleOption, OnLostOption, SignalInfo, TriggerOption};
 
 pub(crate) const EXAMPLES: &str = "\
 The job runs in its own copy of DIR, on the node that fits best. Files that match .fnodeignore (gitignore
@@ -18,6 +18,7 @@ EXAMPLES:
   fnode submit -- python train.py --epochs 10
   fnode submit --gpus 1 --memory 16GiB --follow ~/mnist -- python train.py
   fnode submit --image pytorch/pytorch --gpus 1 -- python train.py
+  fnode submit --checkpoint outputs --timeout 3d --signal USR1@10m -- python train.py
   fnode submit --array 1-100 --name sweep -- sh -c 'python train.py --seed $FNODE_ARRAY_INDEX'
   fnode submit --no-bundle --wait --propagate -- nvidia-smi";
 
@@ -155,6 +156,18 @@ pub(crate) struct SubmitArgs {
     #[arg(long = "after", value_name = "JOB[:TRIGGER]", value_parser = values::after, help_heading = "Scheduling")]
     pub(crate) after: Vec<(String, TriggerOption)>,
 
+    /// Directory of the project in which the job saves, for example outputs. It is copied to a second node after each
+    /// save, and restored if the job runs again [default: $FNODE_CHECKPOINT_DIR]
+    #[arg(long, value_name = "DIR", help_heading = "Saving work")]
+    pub(crate) checkpoint: Option<String>,
+    /// Time to save between SIGTERM and SIGKILL when the job is stopped, moved or timed out [default: 10s]
+    #[arg(long, value_name = "DURATION", value_parser = values::duration, allow_hyphen_values = true,
+          help_heading = "Saving work")]
+    pub(crate) grace: Option<Duration>,
+    /// Send a signal before the timeout, for example USR1@10m. A job that has got it never counts as completed
+    #[arg(long, value_name = "SIGNAL@DURATION", value_parser = parse_signal, help_heading = "Saving work")]
+    pub(crate) signal: Option<SignalInfo>,
+
     /// Print the output until the job ends. Ctrl-C does not stop the job
     #[arg(long, short, help_heading = "After the submission")]
     pub(crate) follow: bool,
@@ -164,6 +177,13 @@ pub(crate) struct SubmitArgs {
     /// Wait, and exit with the exit code of the job
     #[arg(long, help_heading = "After the submission")]
     pub(crate) propagate: bool,
+}
+
+/// Slurm's prefix `B:` for batch scripts is accepted, and its default of one minute is used.
+fn parse_signal(text: &str) -> Result<SignalInfo, String> {
+    let text = text.trim().trim_start_matches("B:");
+    let (name, before) = text.split_once('@').unwrap_or((text, "1m"));
+    Ok(SignalInfo { name: name.to_owned(), before_s: values::duration(before)?.as_secs().max(1) })
 }
 
 fn parse_on_lost(text: &str) -> Result<OnLostOption, String> {
