@@ -72,6 +72,7 @@ if TYPE_CHECKING:
     from ._stages.stage import Hyperparameter, create_stage
     from ._sweeps.handle import Sweep, Trial, get_sweep
     from ._sweeps.hyperparameters import DiscreteHyperparameter, FloatingHyperparameter, IntegerHyperparameter
+    from ._checkpoints import checkpoint_complete
     from ._sweeps.reports import checkpoint_dir, report
     from ._sweeps.start import sweep
     from ._tracking.artifacts import save_artifact
@@ -118,6 +119,7 @@ _NAMES = {
     "_stages.stage": ("Hyperparameter", "create_stage"),
     "_sweeps.handle": ("Sweep", "Trial", "get_sweep"),
     "_sweeps.hyperparameters": ("DiscreteHyperparameter", "FloatingHyperparameter", "IntegerHyperparameter"),
+    "_checkpoints": ("checkpoint_complete",),
     "_sweeps.reports": ("checkpoint_dir", "report"),
     "_sweeps.start": ("sweep",),
     "_tracking.artifacts": ("save_artifact",),

@@ -28,6 +28,7 @@ PUBLIC = """
     log_metrics log_param log_params parameters progress prototype save_artifact set_environment set_job_resources
     pipelines
     set_project_name set_tag set_tensorboard_logdir submit testing track_production_metrics wait_on_deployment_set
+    checkpoint_complete
     Sweep Trial checkpoint_dir get_sweep report sweep tune CommandError ServiceError datasets models services schedules
 """
 
