@@ -95,6 +95,11 @@ class Lab:
         self.nodes.append(node)
         self.run(node, *command, *argv, input=ticket)
 
+    def restart(self, node):
+        """Starts a node again that was killed."""
+        self.down.discard(node)
+        self.run(node, "start", "--detach", "--name", node, "--listen", "127.0.0.1:0", "--api", "127.0.0.1:0", "--no-mdns")
+
     def alive(self, node):
         """Names of the nodes that `node` sees alive, itself included."""
         return [seen["name"] for seen in self.json(node, "status")["nodes"] if seen["presence"] == "alive"]

@@ -170,6 +170,18 @@ def client_tests(is_thorough):
     yield with_nodes("HTTP API, random requests", fuzz, ["install schemathesis"])
 
 
+def training_tests(is_thorough):
+    """The files and checkpoints of jobs. Only the thorough run installs torch, which takes 7 GB."""
+    unittest, where = ["-B", "-m", "unittest", "-v"], {"directory": "node/tests/training"}
+    for module in ("checkpoints", "files"):
+        yield with_nodes(f"training, {module}", [sys.executable, *unittest, f"test_{module}"], **where)
+    if is_thorough:
+        yield tool("training")
+        python, needs = TARGET / "training" / "bin" / "python", ["install training"]
+        yield with_nodes("training with Lightning", [python, *unittest, "with_lightning"], needs, **where)
+        yield with_nodes("demonstration of a training", ["scripts/demo", "--train"], needs, cpus=2, timeout_s=3600)
+
+
 def random_faults(is_thorough):
     # It has five busy nodes, which would slow down the nodes of the Rust tests.
     command = ["scripts/torture", "--minutes", "10" if is_thorough else "2", "--seed", "1"]
@@ -195,6 +207,7 @@ def all_steps(is_thorough):
         *rust_tests(),
         *random_faults(is_thorough),
         *client_tests(is_thorough),
+        *training_tests(is_thorough),
         *python_tests_without_a_node(),
         *python_tests(),
         *dependency_checks(),
@@ -204,7 +217,7 @@ def all_steps(is_thorough):
 def main():
     parser = argparse.ArgumentParser(prog="scripts/test", description="Runs all checks and tests.")
     parser.add_argument("words", nargs="*", metavar="WORD", help="run only the steps whose names contain a word")
-    parser.add_argument("--thorough", action="store_true", help="try more random requests and faults")
+    parser.add_argument("--thorough", action="store_true", help="try real trainings, more random requests and faults")
     parser.add_argument("--list", action="store_true", help="only print the names of the steps")
     # One more than there are processors, because tests often wait.
     jobs = "number of processors to keep busy [default: %(default)s]"

@@ -1,0 +1,85 @@
+"""Real nodes for the tests about the files and the checkpoints of jobs. FNODE_BIN names a built program."""
+
+import json
+import pathlib
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts"))
+
+from lab import Lab, build, until
+
+PATIENCE_S = 120
+
+
+class NodesCase(unittest.TestCase):
+    """Each test has its own nodes and a project directory. Node `a` takes the commands."""
+
+    def start(self, *names):
+        self.lab = Lab(build("dev"))
+        self.addCleanup(self.lab.close)
+        self.project = self.lab.base / "project"
+        self.write("README", "a project")
+        for name in names:
+            self.lab.start(name, "--cpus", "4", "--gpus", "0")
+        self.lab.meet()
+
+    def write(self, path, text):
+        (self.project / path).parent.mkdir(parents=True, exist_ok=True)
+        (self.project / path).write_text(text)
+
+    def fnode(self, *argv):
+        """Runs a command that may fail."""
+        command = [self.lab.program, "--home", self.lab.home("a"), *argv]
+        options = {"env": self.lab.environment, "cwd": self.project, "timeout": PATIENCE_S}
+        return subprocess.run(command, capture_output=True, text=True, errors="replace", check=False, **options)
+
+    def ok(self, *argv):
+        return self.lab.run("a", *argv, cwd=self.project)
+
+    def submit(self, script, *options):
+        """In the script, `gate NAME` waits until the test calls `open_gate(NAME)`."""
+        gate = f'gate() {{ until [ -e "{self.lab.base}/$1" ]; do sleep 0.05; done; }}; C=$FNODE_CHECKPOINT_DIR'
+        return self.lab.json("a", "submit", *options, "--", "bash", "-c", f"{gate}\n{script}", cwd=self.project)["id"]
+
+    def open_gate(self, name):
+        (self.lab.base / name).touch()
+
+    def job(self, job):
+        return self.lab.json("a", "job", "show", job)
+
+    def until(self, what, poll):
+        return until(what, PATIENCE_S, poll)
+
+    def ended(self, job):
+        return self.until("the end", lambda: (now := self.job(job))["state"] in ("completed", "failed", "stopped") and now)
+
+    def printed(self, job, text):
+        self.until(f"{text!r} in the log", lambda: text in self.ok("logs", job))
+
+    def lines(self, job):
+        """What the job itself has printed."""
+        return [line for line in self.ok("logs", job).splitlines() if not line.startswith("fnode: ")]
+
+    def get(self, job):
+        to = self.lab.base / f"got-{job}"
+        self.ok("job", "get", job, "--to", to)
+        return to
+
+    def copied(self, job):
+        """Waits until two nodes have the last checkpoint or the outputs."""
+        return self.until("a second copy", lambda: len((now := self.job(job)).get("held_by", [])) == 2 and now)
+
+    def curve(self, job, metric):
+        points = map(json.loads, self.ok("export", "--series", "--format", "json").splitlines())
+        return [(point["step"], point["value"]) for point in points if (point["job"], point["key"]) == (job, metric)]
+
+    def large_blobs(self, node):
+        sizes = []
+        for path in (self.lab.home(node) / "blobs" / "blobs").glob("*/*"):
+            try:
+                sizes.append(path.stat().st_size)
+            except FileNotFoundError:
+                continue
+        return [size for size in sizes if size > 1 << 20]
