@@ -1,0 +1,4 @@
+entrypoints:
+  predict:
+    module: writer
+    function: predict

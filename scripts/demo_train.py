@@ -1,0 +1,66 @@
+"""`scripts/demo --train`: a training with Transformers loses its node, continues on another one, and is served."""
+
+import json
+import os
+import subprocess
+import sys
+from collections.abc import Callable
+from typing import Any
+
+from lab import ROOT, Failed, Lab, until
+
+PROJECT = ROOT / "scripts" / "demo-project-gpt2"
+STEPS = 60
+PROMPT = "After a crash, each checkpoint is kept"
+# Maximum time for each stage on a slow machine, in seconds.
+PATIENCE_S = 1200
+
+
+def install(lab: Lab) -> None:
+    """Gives the nodes one Python with torch and Transformers, which is smaller than an environment on each node."""
+    if subprocess.run([sys.executable, ROOT / "scripts" / "test-tools", "training"], check=False).returncode != 0:
+        raise Failed("cannot install torch and Transformers, which need a package index and 7 GB")
+    programs = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "training" / "bin"
+    lab.environment["PATH"] = f"{programs}{os.pathsep}{lab.environment['PATH']}"
+    lab.environment.setdefault("HF_HOME", str(lab.base / "huggingface"))
+
+
+def demonstrate(lab: Lab, node: str, say: Callable[[str], None], run_shown: Callable[..., None]) -> None:
+    """`node` takes the submission, and runs no jobs."""
+
+    def job() -> Any:
+        details = lab.json(node, "job", "show", "train")
+        if details["state"] in ("failed", "stopped"):
+            raise Failed(f"the training has {details['state']}:\n{lab.run(node, 'logs', 'train')}")
+        return details
+
+    say("Fine-tune distilgpt2 with the Trainer of Transformers. The script saves into outputs/, as it does by hand.")
+    options = ["--name", "train", "--checkpoint", "outputs"]
+    run_shown(lab, node, "submit", *options, str(PROJECT), "--", "python3", "train.py")
+    saved = until("a checkpoint on two nodes", PATIENCE_S, lambda: len((now := job()).get("held_by", [])) == 2 and now)
+    if saved["state"] != "running":
+        raise Failed("the training has ended before its first checkpoint was stored")
+    lost, megabytes = saved["node"]["name"], saved["checkpoint"]["total_bytes"] // 10**6
+    print(f"  a checkpoint of {megabytes} MB is on {' and '.join(saved['held_by'])}")
+    run_shown(lab, node, "job", "files", "train", "outputs")
+
+    say(f"Kill {lost}, which trains (kill -9). The job continues on another node.")
+    lab.kill(lost)
+    ended = until("the end of the training", PATIENCE_S, lambda: (now := job())["state"] == "completed" and now)
+    for attempt in ended["attempts"]:
+        print(f"  attempt {attempt['id']} on {attempt['node']['name']}: {attempt['ending']['text']}")
+    show_curve(lab, node)
+
+    say("Register the model, serve it, and call it.")
+    run_shown(lab, node, "model", "add", "writer", "model", "--from-job", "train")
+    run_shown(lab, node, "service", "start", "writer", "--model", "writer", "--no-env")
+    answer = json.loads(lab.run(node, "service", "call", "writer", "predict", json.dumps({"prompt": PROMPT})))
+    print(f"  {PROMPT!r} -> {answer['text']!r}")
+
+
+def show_curve(lab: Lab, node: str) -> None:
+    rows = map(json.loads, lab.run(node, "export", "--series", "--format", "json").splitlines())
+    points = [row for row in rows if row["key"] == "loss"]
+    if [point["step"] for point in points] != list(range(1, STEPS + 1)):
+        raise Failed(f"the curve is broken; it has the steps {[point['step'] for point in points]}")
+    print(f"  one curve from step 1 to {STEPS}: loss", " ".join(f"{point['value']:.2f}" for point in points[::6]))
