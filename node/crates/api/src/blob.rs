@@ -65,6 +65,15 @@ pub struct OutputsQuery {
     pub whole: u8,
 }
 
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct FetchOutputsQuery {
+    /// `1`: also fetch the submitted files.
+    pub whole: u8,
+    /// Fetch only this file, or the files below this directory. Submitted files are included.
+    pub path: String,
+}
+
 /// The files that a job created or changed. They are now on the answering node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Outputs {

@@ -7,6 +7,7 @@
 pub mod atlas;
 pub mod blob;
 pub mod cache;
+pub mod directory;
 pub mod ending;
 pub mod environment;
 pub mod error;

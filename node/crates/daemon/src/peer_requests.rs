@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
 use crate::peer_messages::environments::{EnvironmentAnswer, EnvironmentQuestion};
+use crate::peer_messages::files::FilesRequest;
 use crate::peer_messages::payloads::{
     Addition, AppendOutcome, Archived, HeldRequest, HitRow, JournalAppend, Receipt, Renewal, StorageNotices,
 };
@@ -102,6 +103,8 @@ pub(crate) enum PeerRequest {
     JournalLength(String),
     Version(VersionRequest),
     Environment(EnvironmentQuestion),
+    /// Files of an attempt that runs on the receiving node. The replies have a type of their own.
+    Files(FilesRequest),
     /// The jobs whose files the receiving node cannot store.
     StorageNotices,
 }
@@ -220,6 +223,7 @@ mod tests {
             ("JournalLength", &PeerRequest::JournalLength("studies".to_owned())),
             ("Version", &PeerRequest::Version(VersionRequest::Holds(Vec::new()))),
             ("Environment", &PeerRequest::Environment(EnvironmentQuestion::List)),
+            ("Files", &PeerRequest::Files(FilesRequest::Read { attempt, path: "loss.csv".to_owned(), offset: 7 })),
             ("StorageNotices", &PeerRequest::StorageNotices),
         ];
         let samples =

@@ -11,7 +11,7 @@ use crate::archive::restore;
 use crate::cache::{evict, single_flight};
 use crate::cluster::exclusion::Exclusion;
 use crate::handle::NodeHandle;
-use crate::jobs::{receive, reported, tracking};
+use crate::jobs::{live_files, receive, reported, tracking};
 use crate::journals::ordering;
 use crate::peer_messages::{read_message, write_message};
 use crate::peer_requests::{PeerRequest, PeerResponse};
@@ -27,6 +27,9 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     while let Ok(question) = read_message::<PeerRequest>(&mut stream).await {
+        if let PeerRequest::Files(request) = question {
+            return live_files::serve::respond(&node.jobs, request, &mut stream).await;
+        }
         let Some(answer) = respond(&node, from, question).await else { return };
         if write_message(&mut stream, &answer).await.is_err() {
             return;
@@ -39,7 +42,7 @@ async fn blocking<T: Default + Send + 'static>(work: impl FnOnce() -> T + Send +
     spawn::blocking(work).await.unwrap_or_default()
 }
 
-/// `None` if the node shuts down.
+/// `None` if the node shuts down, and for a request with a series of replies.
 async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Option<PeerResponse> {
     Some(match question {
         PeerRequest::Secrets(names) => PeerResponse::Secrets(node.jobs.secrets().known(&names)),
@@ -100,6 +103,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::Environment(question) => {
             PeerResponse::Environment(crate::jobs::environments::respond(&node.jobs, question).await)
         }
+        PeerRequest::Files(_) => return None,
         PeerRequest::StorageNotices => PeerResponse::StorageNotices(node.jobs.storing.notices()),
         PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
         PeerRequest::TrackedNow { attempt, files } => {

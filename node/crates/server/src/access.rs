@@ -156,6 +156,8 @@ const RIGHTS: &[(&str, &str, Right)] = {
         ("GET", "/api/fnode/v1/jobs/{id}/log/search", Reader),
         ("GET", "/api/fnode/v1/jobs/{id}/files", Reader),
         ("GET", "/api/fnode/v1/jobs/{id}/files/{file}", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/directory", Reader),
+        ("GET", "/api/fnode/v1/jobs/{id}/directory/{file}", Reader),
         ("GET", "/api/fnode/v1/jobs/{id}/bundle/{file}", Reader),
         ("POST", "/api/fnode/v1/jobs/{id}/tool", JobUser),
         ("POST", "/api/fnode/v1/tensorboards", AnyUser),

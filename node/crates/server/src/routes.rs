@@ -14,8 +14,8 @@ use utoipa::ToSchema;
 
 use super::error::ApiError;
 use super::handlers::{
-    atlas, blobs, cache, cluster, curves, events, explain, jobs, journals, log_search, logs, members, nodes, overview,
-    points, projects, prometheus, record, runs, secrets, settings, submit, track,
+    atlas, blobs, cache, cluster, curves, directory, events, explain, jobs, journals, log_search, logs, members, nodes,
+    overview, points, projects, prometheus, record, runs, secrets, settings, submit, track,
 };
 use super::openapi::{Describe, Described};
 use super::page::{assets, login, tools, views};
@@ -29,11 +29,12 @@ use api::atlas::{
     AtlasDescription, AtlasListing, AtlasLog, AtlasNote, AtlasNoteRequest, AtlasOverview, AtlasOverviewQuery,
     AtlasProject, AtlasQuery, AtlasTagRequest,
 };
-use api::blob::{BlobCheck, BlobResponse, BundleResponse, FetchEvent, Outputs, OutputsQuery};
+use api::blob::{BlobCheck, BlobResponse, BundleResponse, FetchEvent, FetchOutputsQuery, Outputs, OutputsQuery};
 use api::cache::{
     CacheCheckRequest, CacheChecked, CacheCollectRequest, CacheCollected, CacheEntries, CacheEntryInfo,
     CacheKeepRequest, CachePurgeRequest, CachePurged, CacheQuery, CacheStats, CacheWhy,
 };
+use api::directory::{DirectoryFileQuery, DirectoryPage, DirectoryQuery};
 use api::error::{ErrorBody, ErrorCode};
 use api::explain::JobExplanation;
 use api::image::{AddImageRequest, AddImageResponse, Images, RemoveImageQuery};
@@ -240,7 +241,7 @@ fn own_routes() -> Vec<Route> {
     use Method as M;
     let mut events = Route::new(M::GET, "/events", "Stream events of the cluster", events::events).asks::<EventQuery>();
     events.response = ResponseKind::Events(Described::of::<EventInfo>);
-    let mut fetch = Route::new(M::GET, "/jobs/{id}/outputs/fetch", "Fetch the outputs of a job to this node and stream the progress", blobs::fetch_outputs).asks::<OutputsQuery>();
+    let mut fetch = Route::new(M::GET, "/jobs/{id}/outputs/fetch", "Fetch the outputs of a job to this node and stream the progress", blobs::fetch_outputs).asks::<FetchOutputsQuery>();
     fetch.response = ResponseKind::Events(Described::of::<FetchEvent>);
     let mut log = Route::new(M::GET, "/jobs/{id}/log", "Get or follow the log of a job", logs::log).asks::<LogQuery>();
     log.response = ResponseKind::Log(Described::of::<LogEvent>);
@@ -316,6 +317,8 @@ fn page_routes() -> Vec<Route> {
         Route::new(M::GET, "/jobs/{id}/log/search", "Find lines in the log of a job", log_search::search).asks::<LogSearchQuery>().gives::<LogMatches>(),
         Route::new(M::GET, "/jobs/{id}/files", "List the outputs of a job without fetching them", blobs::output_files).gives::<Outputs>(),
         Route::new(M::GET, "/jobs/{id}/files/{file}", "Get the content of an output", blobs::output_content),
+        Route::new(M::GET, "/jobs/{id}/directory", "List the directory of a job, also while it runs", directory::list).asks::<DirectoryQuery>().gives::<DirectoryPage>(),
+        Route::new(M::GET, "/jobs/{id}/directory/{file}", "Get a file of a job, also while it runs. The body ends early if the job overwrites the file meanwhile", directory::content).asks::<DirectoryFileQuery>(),
         Route::new(M::GET, "/jobs/{id}/bundle/{file}", "Get the content of a submitted file", blobs::bundle_content),
         Route::new(M::POST, "/jobs/{id}/tool", "Get the host name of the web server that a job runs", tools::link).gives::<ToolLink>(),
         Route::new(M::POST, "/tensorboards", "Submit a job that shows other jobs in TensorBoard", tools::start_tensorboard).takes::<TensorBoardRequest>().gives::<SubmitResponse>(),

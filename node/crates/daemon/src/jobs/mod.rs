@@ -2,8 +2,8 @@
 //!
 //! `prepare.rs` makes the directory and the environment of a job, and `variables.rs` its variables. `watch.rs`,
 //! `tracking.rs` and `usage.rs` observe it while it runs, and `checkpoints` stores its saves. `collect.rs` stores its
-//! files when it has ended. `logs.rs`
-//! and `reported.rs` read logs, metrics and artifacts of all jobs, also from other nodes.
+//! files when it has ended. `logs.rs` and `reported.rs` read logs, metrics and artifacts of all jobs, also from other
+//! nodes. `live_files` reads the directories of running jobs.
 //! `receive.rs`, `drafts.rs` and `client_runs.rs` store what MLflow clients send.
 
 pub(crate) mod accounts;
@@ -17,6 +17,7 @@ pub(crate) mod drafts;
 pub mod environments;
 pub mod external_process;
 mod leftovers;
+pub mod live_files;
 pub(crate) mod log_times;
 pub(crate) mod logs;
 pub(crate) mod owner;

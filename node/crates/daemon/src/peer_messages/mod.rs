@@ -4,6 +4,7 @@
 //! This file has the format of messages on a stream. Requests for logs (`jobs/logs.rs`) and all other requests use it.
 
 pub(crate) mod environments;
+pub(crate) mod files;
 pub(crate) mod payloads;
 pub(crate) mod versions;
 

@@ -4,7 +4,7 @@ use proto::ContentId;
 
 use crate::error::NodeError;
 use crate::replication::Replication;
-use blobs::FetchProgress;
+use blobs::{FetchProgress, Wanted};
 
 impl Replication {
     /// Fetches a manifest and all its files from any nodes that have them.
@@ -36,6 +36,20 @@ impl Replication {
     pub async fn fetch_manifest(&self, manifest: ContentId) -> Result<proto::Manifest, NodeError> {
         let providers = self.context.event_loop.providers().await?;
         self.context.blob_link.fetch_manifest(manifest, &providers).await
+    }
+
+    /// Fetches the missing ones of these blobs (hash, and size in bytes), and reports the progress.
+    ///
+    /// # Errors
+    /// [`NodeError::Unreachable`].
+    pub async fn fetch_blobs(
+        &self,
+        contents: &[(ContentId, u64)],
+        progress: impl Fn(FetchProgress) + Send + Sync,
+    ) -> Result<(), NodeError> {
+        let providers = self.context.event_loop.providers().await?;
+        let wanted = contents.iter().map(|&(id, size)| Wanted { id, size: Some(size) }).collect();
+        self.context.blob_link.fetch_with_progress(wanted, &providers, progress).await
     }
 
     /// Fetches one blob to this node.

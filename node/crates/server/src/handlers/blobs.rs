@@ -8,19 +8,21 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::response::sse::{Event, KeepAlive};
 use axum::response::{Response, Sse};
+use futures::future::Either;
 use futures::{Stream, StreamExt as _};
 use proto::job::BundleRef;
 use proto::{ContentId, JobId, Manifest, Member};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::directory::stored_below;
 use super::events::KEEP_ALIVE;
 use crate::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, Raw, ValidQuery};
 use crate::lookup::{has_ended, job_id, job_records, results};
 use crate::state::RouterState;
 use crate::transfer::{check_room, media_type, output_file, receive, respond, stream};
-use api::blob::{BlobCheck, BlobResponse, BundleResponse, FetchEvent, Outputs, OutputsQuery};
+use api::blob::{BlobCheck, BlobResponse, BundleResponse, FetchEvent, FetchOutputsQuery, Outputs, OutputsQuery};
 use api::error::{ErrorBody, ErrorCode};
 use blobs::{BlobError, FetchProgress};
 use daemon::NodeHandle;
@@ -200,23 +202,31 @@ async fn manifest_of(
 pub(crate) async fn fetch_outputs(
     State(RouterState { api, .. }): State<RouterState>,
     Path(id): Path<String>,
-    ValidQuery(query): ValidQuery<OutputsQuery>,
+    ValidQuery(query): ValidQuery<FetchOutputsQuery>,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, ApiError> {
-    let StoredJobFiles { job, bundles } = kept(&api.node, &id, query.whole > 0).await?;
+    let wanted = match query.path.as_str() {
+        "" => Either::Left(kept(&api.node, &id, query.whole > 0).await?),
+        path => Either::Right(stored_below(&api.node, &id, path).await?),
+    };
     let (sender, receiver) = mpsc::channel(EVENTS_MAX);
     spawn::task(async move {
-        let mut last = FetchEvent { done: true, ..FetchEvent::default() };
-        for bundle in bundles {
-            let progress = |progress: FetchProgress| {
-                let FetchProgress { bytes_done, bytes_total, .. } = progress;
-                // If the client is slow, this event is dropped. The next one has newer numbers.
-                let _ = sender.try_send(FetchEvent { bytes_done, bytes_total, ..FetchEvent::default() });
-            };
-            if let Err(error) = api.node.archives().fetch_job_bundle(job, bundle, progress).await {
-                last = FetchEvent { error: Some(ApiError::from(error).0), ..FetchEvent::default() };
-                break;
+        let progress = |FetchProgress { bytes_done, bytes_total, .. }| {
+            // If the client is slow, this event is dropped. The next one has newer numbers.
+            let _ = sender.try_send(FetchEvent { bytes_done, bytes_total, ..FetchEvent::default() });
+        };
+        let fetch = async {
+            match wanted {
+                Either::Left(StoredJobFiles { job, bundles }) => {
+                    for bundle in bundles {
+                        api.node.archives().fetch_job_bundle(job, bundle, progress).await?;
+                    }
+                    Ok(())
+                }
+                Either::Right((stored, contents)) => stored.fetch(&api.node, &contents, progress).await,
             }
-        }
+        };
+        let error = fetch.await.err().map(|error| ApiError::from(error).0);
+        let last = FetchEvent { done: error.is_none(), error, ..FetchEvent::default() };
         let _ = sender.send(last).await;
     });
     let event = |event: FetchEvent| Ok(Event::default().json_data(&event).unwrap_or_default());
@@ -245,7 +255,7 @@ async fn kept(node: &NodeHandle, id: &str, whole: bool) -> Result<StoredJobFiles
     }
     let left = results(node, &group, job.as_ref()).await?;
     let has_ended = has_ended(id, &group, job.as_ref());
-    let given = spec.and_then(|spec| spec.bundle).filter(|_| whole && has_ended);
+    let given = spec.and_then(|spec| spec.bundle).filter(|_| whole && (has_ended || left.is_some()));
     // If a job only removed files, its bundle has no files.
     let left = left.filter(|left| whole || left.files > 0);
     let bundles: Vec<BundleRef> = given.into_iter().chain(left).collect();

@@ -7,6 +7,7 @@ pub(crate) mod cache;
 pub(crate) mod cluster;
 mod current;
 pub(crate) mod curves;
+pub(crate) mod directory;
 pub(crate) mod environments;
 pub(crate) mod events;
 pub(crate) mod explain;

@@ -1,0 +1,62 @@
+//! The directory of a job in the API: its files while it runs, and its stored files after its end.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::blob::OutputFile;
+
+/// Maximum number of files in one response, and the default.
+pub const PAGE_FILES_MAX: u32 = 10_000;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct DirectoryQuery {
+    /// List only this file, or the files below this directory. The path must exist.
+    pub path: String,
+    /// List only paths that contain this text.
+    pub contains: String,
+    /// `1`: leave out the submitted files that the job has not changed.
+    pub changed: u8,
+    /// The value of `next` in the previous response.
+    pub after: String,
+    /// Maximum number of files, up to 10000. `0` means 10000.
+    pub limit: u32,
+}
+
+/// A part of the list of a job's files.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DirectoryPage {
+    /// Id of the job.
+    pub job: String,
+    /// The running attempt whose files these are. Missing if they are stored files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attempt: Option<String>,
+    /// Files, links and empty directories, sorted by path.
+    pub files: Vec<DirectoryEntry>,
+    /// The value of `after` for the next request. Missing at the end of the list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+/// An entry of a job's directory. The files of a running job have no content id.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DirectoryEntry {
+    #[serde(flatten)]
+    pub file: OutputFile,
+    /// Whether the job has created or changed the file.
+    pub is_changed: bool,
+    /// Time of the last write. Missing for stored files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub modified_unix_ms: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct DirectoryFileQuery {
+    /// The value of `attempt` in the list. The request fails with `conflict` if this attempt no longer runs.
+    pub attempt: String,
+    /// Number of bytes to skip, to follow a file that grows. It requires `attempt`.
+    pub offset: u64,
+    /// Ignored. With a new value, a browser loads the file again.
+    pub v: String,
+}

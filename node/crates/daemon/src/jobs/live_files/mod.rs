@@ -1,0 +1,206 @@
+//! Lists and reads the files of a running attempt, from any node. Nothing is stored: the bytes go from the job's
+//! directory to the reader.
+//!
+//! This file asks. `serve.rs` answers on the node of the attempt, and `directory.rs` decides what belongs to the job.
+
+mod directory;
+pub(crate) mod serve;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use net::{BulkProtocol, BulkStream};
+use proto::record::JobRecord;
+use proto::{AttemptId, JobId, JobState, NodeId};
+use tokio::io::{AsyncReadExt as _, DuplexStream};
+use tokio::time::timeout;
+use tokio_util::either::Either;
+
+use crate::error::NodeError;
+use crate::jobs::{Jobs, client_runs};
+pub use crate::peer_messages::files::{FileSelection, LiveEntry, LiveFileProblem, LiveKind};
+use crate::peer_messages::files::{FilesReply, FilesRequest};
+use crate::peer_messages::{read_message, write_message};
+use crate::peer_requests::{PeerRequest, ask};
+use crate::spawn;
+use serve::CHUNK_BYTES;
+
+/// Maximum time to wait for the next reply. A node that is busy with a large file or directory sends empty replies.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// An attempt whose files are in its directory, and its node.
+#[derive(Clone, Copy, Debug)]
+pub struct LiveAttempt {
+    pub attempt: AttemptId,
+    pub worker: NodeId,
+}
+
+/// Why the files of a running attempt cannot be listed or read.
+#[derive(Debug, thiserror::Error)]
+pub enum LiveFileError {
+    #[error("the node of the job has answered: {0:?}")]
+    Problem(LiveFileProblem),
+    /// The node with this name does not know the request.
+    #[error("node {0} is too old to show the files of running jobs")]
+    OldWorker(String),
+    #[error(transparent)]
+    Node(#[from] NodeError),
+}
+
+/// The replies to one request.
+struct Replies {
+    jobs: Arc<Jobs>,
+    live: LiveAttempt,
+    stream: Either<DuplexStream, BulkStream>,
+}
+
+/// The content that a file had when it was opened.
+pub struct LiveFile {
+    replies: Replies,
+    bytes_left: u64,
+}
+
+impl Jobs {
+    /// The attempt that has the current files of a job in its directory. `None` if the job does not run.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn live_attempt(&self, job: JobId) -> Result<Option<LiveAttempt>, NodeError> {
+        let record = self.job(job)?;
+        if let Some((key, attempt)) = record.as_ref().and_then(JobRecord::counted) {
+            let is_live = attempt.is_running() && key.epoch != client_runs::EPOCH;
+            return Ok(is_live.then(|| LiveAttempt { attempt: key.id(job), worker: key.worker }));
+        }
+        // The coordinator knows of a start before the log has it.
+        let running = self.explain(job).await?.filter(|explanation| explanation.state == JobState::Running);
+        Ok(running.and_then(|running| Some(LiveAttempt { attempt: running.attempt?, worker: running.worker? })))
+    }
+
+    /// Lists files of a running attempt, sorted by path.
+    ///
+    /// # Errors
+    /// [`LiveFileError`].
+    pub async fn list_live_files(
+        self: &Arc<Self>,
+        live: LiveAttempt,
+        selection: FileSelection,
+    ) -> Result<Vec<LiveEntry>, LiveFileError> {
+        let limit = selection.limit as usize;
+        let (mut replies, mut reply) =
+            request(self, live, FilesRequest::List { attempt: live.attempt, selection }).await?;
+        let mut entries = Vec::new();
+        loop {
+            match reply {
+                FilesReply::Entries(more) if entries.len() + more.len() <= limit => entries.extend(more),
+                FilesReply::Done => return Ok(entries),
+                other => return Err(replies.failure(Some(other)).await),
+            }
+            reply = replies.next().await?;
+        }
+    }
+
+    /// Opens a file of a running attempt at `offset`. It stays readable if the job replaces it, removes it, or ends.
+    ///
+    /// # Errors
+    /// [`LiveFileError`].
+    pub async fn open_live_file(
+        self: &Arc<Self>,
+        live: LiveAttempt,
+        path: String,
+        offset: u64,
+    ) -> Result<LiveFile, LiveFileError> {
+        match request(self, live, FilesRequest::Read { attempt: live.attempt, path, offset }).await? {
+            (replies, FilesReply::Opened { bytes }) => Ok(LiveFile { replies, bytes_left: bytes }),
+            (mut replies, other) => Err(replies.failure(Some(other)).await),
+        }
+    }
+}
+
+impl LiveFile {
+    #[must_use]
+    pub fn bytes_left(&self) -> u64 {
+        self.bytes_left
+    }
+
+    /// The next bytes, or `None` at the end. The last bytes arrive only if none of the earlier ones has changed.
+    ///
+    /// # Errors
+    /// [`LiveFileError`].
+    pub async fn next_chunk(&mut self) -> Result<Option<Bytes>, LiveFileError> {
+        while self.bytes_left > 0 {
+            let len = match self.replies.next().await? {
+                FilesReply::Data(0) => continue,
+                FilesReply::Data(len) if u64::from(len) <= self.bytes_left.min(CHUNK_BYTES as u64) => len,
+                other => return Err(self.replies.failure(Some(other)).await),
+            };
+            let mut chunk = vec![0; len as usize];
+            if !matches!(timeout(SILENCE_MAX, self.replies.stream.read_exact(&mut chunk)).await, Ok(Ok(_))) {
+                return Err(self.replies.failure(None).await);
+            }
+            self.bytes_left -= u64::from(len);
+            return Ok(Some(chunk.into()));
+        }
+        Ok(None)
+    }
+}
+
+impl Replies {
+    async fn read(&mut self) -> io::Result<FilesReply> {
+        timeout(SILENCE_MAX, read_message(&mut self.stream)).await?
+    }
+
+    async fn next(&mut self) -> Result<FilesReply, LiveFileError> {
+        match self.read().await {
+            Ok(reply) => Ok(reply),
+            Err(_) => Err(self.failure(None).await),
+        }
+    }
+
+    /// The error for a reply that is missing, or is not the expected one.
+    async fn failure(&mut self, reply: Option<FilesReply>) -> LiveFileError {
+        match reply {
+            Some(FilesReply::Failed(problem)) => LiveFileError::Problem(problem),
+            _ => out_of_reach(&self.jobs, self.live).await,
+        }
+    }
+}
+
+/// Sends a request and reads the first reply.
+async fn request(
+    jobs: &Arc<Jobs>,
+    live: LiveAttempt,
+    request: FilesRequest,
+) -> Result<(Replies, FilesReply), LiveFileError> {
+    let stream = if live.worker == jobs.context.me {
+        let (jobs, (near, mut far)) = (jobs.clone(), tokio::io::duplex(CHUNK_BYTES));
+        spawn::task(async move { serve::respond(&jobs, request, &mut far).await });
+        Either::Left(near)
+    } else {
+        let send = async {
+            let mut stream = jobs.context.net.open_bulk(live.worker, BulkProtocol::Ask).await.ok()?;
+            write_message(&mut stream, &PeerRequest::Files(request)).await.ok().map(|()| stream)
+        };
+        let Ok(Some(stream)) = timeout(SILENCE_MAX, send).await else { return Err(out_of_reach(jobs, live).await) };
+        Either::Right(stream)
+    };
+    let mut replies = Replies { jobs: jobs.clone(), live, stream };
+    let is_closed = match replies.read().await {
+        Ok(reply) => return Ok((replies, reply)),
+        Err(error) => error.kind() != io::ErrorKind::TimedOut,
+    };
+    // A node closes the stream of a request that it does not know. Unlike a node that is down, it answers older ones.
+    if is_closed && ask(&jobs.context, live.worker, &PeerRequest::CopiesPending).await.is_some() {
+        return Err(LiveFileError::OldWorker(jobs.context.event_loop.name_of(live.worker).await?.0));
+    }
+    Err(out_of_reach(jobs, live).await)
+}
+
+async fn out_of_reach(jobs: &Jobs, live: LiveAttempt) -> LiveFileError {
+    let what = format!("the directory of job {}", live.attempt.job);
+    match jobs.context.event_loop.name_of(live.worker).await {
+        Ok((node, _)) => NodeError::OutOfReach { what, node }.into(),
+        Err(error) => error.into(),
+    }
+}
