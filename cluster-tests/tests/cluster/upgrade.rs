@@ -41,6 +41,26 @@ fn a_job_runs_on_while_the_program_of_its_node_is_replaced() {
 }
 
 #[test]
+fn a_node_that_cannot_show_the_files_of_a_running_job_is_named() {
+    let Some(older) = older() else { return };
+    let mut lab = Lab::empty();
+    lab.add(&older);
+    lab.add(&Launch::default());
+    lab.wait_for_members(&[0, 1]);
+    let job = lab.submit_id(1, &["--node", lab.name(0)], "sleep 600");
+    lab.wait_state(1, &job, SOON, &["running"]);
+    let listed = lab.fnode(1, &["job", "files", &job]);
+    // The older program may know the request already.
+    let line = format!("fnode: node {} is too old to show the files of running jobs; upgrade", lab.name(0));
+    assert!(listed.stderr.starts_with(&line) || listed.stderr.ends_with("the job still runs\n"), "{}", listed.stderr);
+
+    lab.shutdown(0);
+    lab.upgrade(0);
+    lab.restart(0);
+    wait_for("the files are listed", READY_MAX, || (lab.fnode(1, &["job", "files", &job]).code == 0).then_some(()));
+}
+
+#[test]
 fn nodes_of_two_versions_run_and_show_each_others_jobs() {
     let Some(older) = older() else { return };
     let mut lab = Lab::empty();

@@ -1,16 +1,15 @@
-//! `fnode job get`: copies the files of a job to a directory. The files are written to a temporary directory, which
-//! is then renamed. A directory with the requested name is therefore always complete.
+//! `fnode job get`: copies the files of a job to a directory. The files are written to a temporary directory first, so
+//! a file with the requested name is always complete. This file copies stored files, and `get_live.rs` those of a
+//! running job.
 
 use std::fs;
-use std::io::Write as _;
-use std::os::unix::fs::{OpenOptionsExt as _, symlink};
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use http_body_util::BodyExt as _;
 use hyper::Method;
 use indicatif::ProgressBar;
-use proto::blob::FileKind;
-use proto::{ByteSize, Manifest, ManifestFile};
+use proto::ByteSize;
 use serde::Serialize;
 
 use super::args::GetArgs;
@@ -19,9 +18,13 @@ use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::find_job::find_job;
-use super::output::{Printer, harmless_path};
+use super::get_live::{self, LiveCopy};
+use super::job_files::{JobFiles, RESTARTS_MAX, list, restarts_too_often};
+use super::output::{Printer, clean};
+use super::place::{Aside, check_free, create, make_room};
 use super::time::counted;
 use api::blob::{BlobCheck, FetchEvent, OutputFile, OutputKind, Outputs};
+use api::error::ErrorCode;
 
 /// The output of the command.
 #[derive(Serialize)]
@@ -32,57 +35,86 @@ struct Got {
     total_bytes: u64,
     /// Submitted files that the job removed.
     removed: Vec<String>,
+    /// The running attempt whose files these are. `None` for stored files.
+    attempt: Option<String>,
 }
 
 pub(crate) async fn get(mut client: Client, args: &GetArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
-    let outputs = outputs(&mut client, &id, args.whole, output.is_json()).await?;
-    let dest = args.to.clone().unwrap_or_else(|| PathBuf::from(outputs.job.replace('/', ".")));
-    check_free(&dest)?;
-    let aside = copy(&mut client, &outputs, args.whole, &dest, output.is_json()).await?;
-    // This only replaces an empty directory.
-    fs::rename(aside.files(), &dest).map_err(|source| file_error(&dest, source))?;
-    let got = Got {
-        job: outputs.job,
-        dir: dest.display().to_string(),
-        files: outputs.files.len(),
-        total_bytes: outputs.total_bytes,
-        removed: outputs.removed,
-    };
-    output.print(&got, |got| {
-        format!(
-            "copied {}, {} of job {} to {}",
-            counted(got.files, "file"),
-            ByteSize(got.total_bytes),
-            got.job,
-            got.dir
-        )
-    })?;
-    Ok(Exit::Done)
+    for _ in 0..RESTARTS_MAX {
+        let Some(got) = get_once(&mut client, &id, args, output.is_json()).await? else { continue };
+        output.print(&got, |got| {
+            let (files, size) = (counted(got.files, "file"), ByteSize(got.total_bytes));
+            let state = if got.attempt.is_some() { "running " } else { "" };
+            format!("copied {files}, {size} of {state}job {} to {}", got.job, got.dir)
+        })?;
+        return Ok(Exit::Done);
+    }
+    Err(restarts_too_often(&id))
 }
 
-/// A temporary directory beside the destination. Dropping it removes the files that were not moved.
-pub(crate) struct Aside(tempfile::TempDir);
-
-impl Aside {
-    /// The directory with the files.
-    pub(crate) fn files(&self) -> PathBuf {
-        self.0.path().join("files")
+/// `None` if the attempt has ended meanwhile. Nothing is kept then, so that files of two states are not mixed.
+async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool) -> Result<Option<Got>, CliError> {
+    if args.paths.is_empty() {
+        match outputs(client, id, args.whole, is_quiet).await {
+            Err(error) if error.has_code(ErrorCode::Conflict) => {}
+            outputs => return get_stored(client, outputs?, args, is_quiet).await.map(Some),
+        }
     }
+    let listed = list(client, id, &args.paths, args.paths.is_empty() && !args.whole).await?;
+    if let Some(attempt) = &listed.attempt {
+        let dest = destination(&listed.job, args)?;
+        let copy = get_live::copy(client, &listed, attempt, &dest, is_quiet).await?;
+        let Some(LiveCopy { aside, files, total_bytes }) = copy else { return Ok(None) };
+        aside.move_to(&dest)?;
+        let JobFiles { job, attempt, .. } = listed;
+        return Ok(Some(Got {
+            job,
+            dir: dest.display().to_string(),
+            files,
+            total_bytes,
+            removed: Vec::new(),
+            attempt,
+        }));
+    }
+    if args.paths.is_empty() {
+        let outputs = outputs(client, id, args.whole, is_quiet).await?;
+        return get_stored(client, outputs, args, is_quiet).await.map(Some);
+    }
+    let JobFiles { job, total_bytes, files, .. } = listed;
+    let files = files.into_iter().map(|entry| entry.file).collect();
+    for path in &args.paths {
+        fetch_to_node(client, &job, ("path", path), is_quiet).await?;
+    }
+    let outputs = Outputs { job, manifest: String::new(), total_bytes, files, removed: Vec::new() };
+    get_stored(client, outputs, args, is_quiet).await.map(Some)
+}
+
+async fn get_stored(client: &mut Client, outputs: Outputs, args: &GetArgs, is_quiet: bool) -> Result<Got, CliError> {
+    let dest = destination(&outputs.job, args)?;
+    copy(client, &outputs, args.whole || !args.paths.is_empty(), &dest, is_quiet).await?.move_to(&dest)?;
+    let Outputs { job, files, total_bytes, removed, .. } = outputs;
+    Ok(Got { job, dir: dest.display().to_string(), files: files.len(), total_bytes, removed, attempt: None })
+}
+
+fn destination(job: &str, args: &GetArgs) -> Result<PathBuf, CliError> {
+    let dest = args.to.clone().unwrap_or_else(|| PathBuf::from(job.replace('/', ".")));
+    if args.paths.is_empty() || !dest.is_dir() {
+        check_free(&dest)?;
+    }
+    Ok(dest)
 }
 
 /// The list of files that a job created or changed. With `whole`, it includes the submitted files. The daemon has
 /// fetched all of them.
 pub(crate) async fn outputs(client: &mut Client, job: &str, whole: bool, is_quiet: bool) -> Result<Outputs, CliError> {
-    fetch_to_node(client, job, whole, is_quiet).await?;
-    let outputs: Outputs = client.get(&format!("/jobs/{}/outputs{}", segment(job), whole_query(whole))).await?;
-    // Check the paths, because a response must not write files outside of the directory.
-    check_paths(&outputs).map_err(|error| client.broken(format!("returned an invalid path ({error})")))?;
-    Ok(outputs)
+    let (key, value) = whole_parameter(whole);
+    fetch_to_node(client, job, (key, value), is_quiet).await?;
+    client.get(&format!("/jobs/{}/outputs{}", segment(job), query(&[(key, value.to_owned())]))).await
 }
 
-/// Copies the files to a temporary directory beside `dest`, on the same file system. `whole` must have the same value
-/// as for [`outputs`].
+/// Copies the files to a temporary directory on the file system of `dest`. `whole` must have the same value as for
+/// [`outputs`].
 pub(crate) async fn copy(
     client: &mut Client,
     outputs: &Outputs,
@@ -90,31 +122,37 @@ pub(crate) async fn copy(
     dest: &Path,
     is_quiet: bool,
 ) -> Result<Aside, CliError> {
-    let parent = dest.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let unwritable = |source| file_error(dest, source);
-    fs::create_dir_all(parent).map_err(unwritable)?;
-    let aside = Aside(tempfile::Builder::new().prefix(".fnode-get-").tempdir_in(parent).map_err(unwritable)?);
+    let mut aside = Aside::new(dest)?;
     let root = aside.files();
-    fs::create_dir(&root).map_err(unwritable)?;
     let bar = bar("fetching", is_quiet);
     bar.set_length(outputs.total_bytes);
-    for file in &outputs.files {
-        if !write(client, &root, file, &bar).await? {
-            replace_damaged(client, (&outputs.job, whole), &root, file, is_quiet).await?;
+    for file in outputs.files.iter().filter(|file| file.kind == OutputKind::File) {
+        let written = match write(client, &root, file, &bar).await? {
+            Ok(false) => replace_damaged(client, (&outputs.job, whole), &root, file, is_quiet).await?,
+            written => written.map(drop),
+        };
+        if let Err(error) = written {
+            bar.suspend(|| aside.failures.add_unwritable(&file.path, &error));
         }
     }
     bar.finish_and_clear();
+    aside.add_others(&outputs.files);
     Ok(aside)
 }
 
-fn whole_query(whole: bool) -> String {
-    query(&[("whole", if whole { "1".to_owned() } else { String::new() })])
+fn whole_parameter(whole: bool) -> (&'static str, &'static str) {
+    ("whole", if whole { "1" } else { "" })
 }
 
 /// Lets the daemon fetch the files from other nodes. This has no time limit, because it can take long. Existing files
-/// are not fetched again.
-async fn fetch_to_node(client: &mut Client, job: &str, whole: bool, is_quiet: bool) -> Result<(), CliError> {
-    let route = format!("/jobs/{}/outputs/fetch{}", segment(job), whole_query(whole));
+/// are not fetched again. The parameter selects the files.
+async fn fetch_to_node(
+    client: &mut Client,
+    job: &str,
+    (key, value): (&str, &str),
+    is_quiet: bool,
+) -> Result<(), CliError> {
+    let route = format!("/jobs/{}/outputs/fetch{}", segment(job), query(&[(key, value.to_owned())]));
     let mut body = client.send_bytes(Method::GET, &route, "application/json", bytes::Bytes::new()).await?.into_body();
     let bar = bar("from other nodes", is_quiet);
     let mut text = Vec::new();
@@ -148,82 +186,44 @@ async fn replace_damaged(
     root: &Path,
     file: &OutputFile,
     is_quiet: bool,
-) -> Result<(), CliError> {
-    let broken = || format!("has a damaged copy of {}, and no other node has an intact one", file.path);
+) -> Result<io::Result<()>, CliError> {
+    let broken = || format!("has a damaged copy of {}, and no other node has an intact one", clean(&file.path, &[]));
     let check: BlobCheck = client.post(&format!("/blobs/{}/check", segment(&file.content)), &()).await?;
-    let path = root.join(harmless_path(&file.path));
-    fs::remove_file(&path).map_err(|source| file_error(&path, source))?;
-    if check.is_whole || fetch_to_node(client, job, whole, is_quiet).await.is_err() {
+    if check.is_whole || fetch_to_node(client, job, whole_parameter(whole), is_quiet).await.is_err() {
         return Err(client.broken(broken()));
     }
-    if write(client, root, file, &ProgressBar::hidden()).await? { Ok(()) } else { Err(client.broken(broken())) }
-}
-
-pub(crate) fn check_free(dest: &Path) -> Result<(), CliError> {
-    let is_free = match fs::read_dir(dest) {
-        Ok(mut entries) => entries.next().is_none(),
-        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
-    };
-    if is_free {
-        return Ok(());
-    }
-    Err(CliError::usage(format!("{} already exists", dest.display()), "choose another directory with --to DIR"))
-}
-
-pub(crate) fn check_paths(outputs: &Outputs) -> Result<(), proto::blob::ManifestError> {
-    let kind = |file: &OutputFile| match file.kind {
-        OutputKind::File => {
-            FileKind::File { content: proto::ContentId([0; 32]), size: file.size_bytes, executable: file.executable }
-        }
-        OutputKind::Link => FileKind::Link(file.target.clone()),
-        OutputKind::EmptyDirectory => FileKind::EmptyDirectory,
-    };
-    let files = outputs.files.iter().map(|file| ManifestFile { path: file.path.clone(), kind: kind(file) });
-    Manifest { files: files.collect(), removed: outputs.removed.clone() }.check()
-}
-
-/// Writes a file. Returns false if its content does not match the hash.
-async fn write(client: &mut Client, root: &Path, file: &OutputFile, bar: &ProgressBar) -> Result<bool, CliError> {
-    let path = root.join(harmless_path(&file.path));
-    let unwritable = |source| file_error(&path, source);
-    if let Some(parent) = path.parent() {
-        fs::create_dir_all(parent).map_err(unwritable)?;
-    }
-    match file.kind {
-        OutputKind::EmptyDirectory => fs::create_dir_all(&path).map(|()| true).map_err(unwritable),
-        OutputKind::Link => symlink(harmless_path(&file.target), &path).map(|()| true).map_err(unwritable),
-        OutputKind::File => {
-            let mode = if file.executable { 0o777 } else { 0o666 };
-            let mut open = fs::OpenOptions::new();
-            let mut to = open.write(true).create_new(true).mode(mode).open(&path).map_err(unwritable)?;
-            fetch(client, file, &mut to, &path, bar).await
-        }
+    match write(client, root, file, &ProgressBar::hidden()).await? {
+        Ok(false) => Err(client.broken(broken())),
+        written => Ok(written.map(drop)),
     }
 }
 
-/// Downloads a file. Returns false if its content does not match the hash.
-async fn fetch(
+/// Leaves the complete file, or none. The inner result is about the user's disk. It is false if the content does not
+/// match the hash.
+async fn write(
     client: &mut Client,
+    root: &Path,
     file: &OutputFile,
-    to: &mut fs::File,
-    path: &Path,
     bar: &ProgressBar,
-) -> Result<bool, CliError> {
+) -> Result<io::Result<bool>, CliError> {
+    let (mut to, path) = match make_room(root, &file.path).and_then(|path| Ok((create(&path, file.executable)?, path)))
+    {
+        Ok(created) => created,
+        Err(error) => return Ok(Err(error)),
+    };
     let route = format!("/blobs/{}", segment(&file.content));
     let response = client.send_bytes(Method::GET, &route, "application/json", bytes::Bytes::new()).await?;
     let mut body = response.into_body();
     let mut hasher = blake3::Hasher::new();
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|_| client.broken(format!("closed the connection while it sent {}", file.path)))?;
+        let frame = frame.map_err(|_| client.broken(format!("closed the connection while it sent {:?}", file.path)))?;
         let Ok(data) = frame.into_data() else { continue };
         hasher.update(&data);
-        to.write_all(&data).map_err(|source| file_error(path, source))?;
+        if let Err(error) = to.write_all(&data) {
+            return Ok(fs::remove_file(path).and(Err(error)));
+        }
         bar.inc(data.len() as u64);
     }
-    Ok(hasher.finalize().to_hex().as_str() == file.content)
-}
-
-pub(crate) fn file_error(path: &Path, source: std::io::Error) -> CliError {
-    let remedy = "free some space or choose another directory with --to DIR";
-    CliError::File { verb: "write", path: path.to_owned(), source, remedy }
+    let is_intact = hasher.finalize().to_hex().as_str() == file.content;
+    Ok(if is_intact { Ok(true) } else { fs::remove_file(path).map(|()| false) })
 }

@@ -7,7 +7,7 @@ use super::client::Client;
 use super::error::CliError;
 use super::exit::Exit;
 use super::output::Printer;
-use super::{compare, follow, get, graph, jobs, record, rerun};
+use super::{compare, follow, get, graph, job_files, jobs, record, rerun};
 
 pub(crate) async fn job(client: Client, command: JobCommand, output: Printer) -> Result<Exit, CliError> {
     match command {
@@ -20,6 +20,7 @@ pub(crate) async fn job(client: Client, command: JobCommand, output: Printer) ->
         JobCommand::Wait(args) => follow::wait_to_end(client, &args.jobs, args.timeout, args.propagate, output).await,
         JobCommand::Stop(args) => jobs::stop(client, &args, output).await,
         JobCommand::Rerun(args) => rerun::rerun(client, &args, output).await,
+        JobCommand::Files(args) => job_files::files(client, &args, output).await,
         JobCommand::Get(args) => get::get(client, &args, output).await,
         JobCommand::Archive(args) => {
             jobs::mark(client, &args, |on| MarkRequest { archived: Some(on), ..MarkRequest::default() }, output).await

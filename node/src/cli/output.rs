@@ -135,14 +135,6 @@ fn is_harmful(c: char) -> bool {
     (c.is_control() && !matches!(c, '\n' | '\t')) || turns_text
 }
 
-/// Escapes control characters in the path of a job's file before it is written to a directory, because scripts and
-/// editors print names without changes.
-pub(crate) fn harmless_path(path: &str) -> String {
-    let escaped =
-        |c: char| if c.is_control() || is_harmful(c) { c.escape_unicode().to_string() } else { c.to_string() };
-    path.chars().map(escaped).collect()
-}
-
 /// Escapes everything in a text that a terminal would execute. With `keeps_colours`, colours are preserved, because
 /// tables have them.
 pub(super) fn for_people(text: &str, keeps_colours: bool) -> String {
@@ -280,7 +272,6 @@ mod tests {
             for_people("\u{1b}[1;31mred\u{1b}[0m\u{1b}[2J\u{1b}[", true),
             "\u{1b}[1;31mred\u{1b}[0m\\u{1b}[2J\\u{1b}["
         );
-        assert_eq!(harmless_path("ä b/\u{1b}[2J\n"), "ä b/\\u{1b}[2J\\u{a}");
         assert_eq!(json_for_terminal("{\"a\":\"\u{9b}2J\"}"), "{\"a\":\"\\u009b2J\"}");
     }
 

@@ -84,7 +84,7 @@ fn a_directory_is_uploaded_once_and_outputs_can_be_downloaded() {
     let got = node.json(&["job", "get", id, "--to", to.to_str().unwrap()]);
     assert_eq!(got["files"], 2);
     assert_eq!(std::fs::read_to_string(to.join("model.bin")).unwrap(), "trained\n");
-    assert!(to.join("a\\u{1b}[2Jb").exists(), "control characters in names are escaped");
+    assert!(to.join("a\u{1b}[2Jb").exists(), "names are written as they are");
     let line = format!("{} already exists; choose another directory with --to DIR", to.display());
     node.refused(&["job", "get", id, "--to", to.to_str().unwrap()], 2, &line);
     let none = node.submit(&["--no-outputs"], &["sh", "-c", "echo > made"]);

@@ -9,6 +9,7 @@ mod cli_atlas_server;
 mod cli_cache;
 mod cli_daemon;
 mod cli_errors;
+mod cli_files;
 mod cli_foundations;
 mod cli_foundations_python;
 mod cli_preparing;

@@ -100,11 +100,19 @@ pub(crate) enum JobCommand {
             fnode job rerun 0193c2 --fresh          the code that is now in the current directory\n  \
             fnode job rerun 0193c2/7                only this job of the array")]
     Rerun(RerunArgs),
-    /// Copy the files that a job created or changed into a directory
+    /// List the files of a job, while it runs or after its end
     #[command(after_help = "\
             EXAMPLES:\n  \
-            fnode job get 0193c2                 into ./0193c2…/\n  \
+            fnode job files 0193c2\n  \
+            fnode job files 0193c2 checkpoint    only this directory\n  \
+            fnode job files 0193c2 --changed --json | jq -r '.files[].path'")]
+    Files(FilesArgs),
+    /// Copy files of a job into a directory, while it runs or after its end
+    #[command(after_help = "\
+            EXAMPLES:\n  \
+            fnode job get 0193c2                 what it created or changed, into ./0193c2…/\n  \
             fnode job get 0193c2 --to results\n  \
+            fnode job get 0193c2 checkpoint logs/loss.csv --to .\n  \
             fnode job get 0193c2 --whole\n  \
             fnode job get 0193c2/7 --to seven --json")]
     Get(GetArgs),
@@ -317,14 +325,31 @@ pub(crate) struct WaitArgs {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct FilesArgs {
+    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array
+    #[arg(value_name = "JOB")]
+    pub(crate) job: String,
+    /// Files or directories to list [default: all]
+    #[arg(value_name = "PATH", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) paths: Vec<String>,
+    /// List only the files that the job created or changed
+    #[arg(long)]
+    pub(crate) changed: bool,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct GetArgs {
     /// Id, unique prefix or name of the job. Add /INDEX for a job of an array
     #[arg(value_name = "JOB")]
     pub(crate) job: String,
-    /// Directory for the files. It must be empty or not exist [default: the id of the job]
+    /// Files or directories to copy. They keep their paths [default: what the job created or changed]
+    #[arg(value_name = "PATH", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) paths: Vec<String>,
+    /// Directory for the files. Without PATH, it must be empty or not exist. With PATH, files in it are replaced
+    /// [default: the id of the job]
     #[arg(long, value_name = "DIR")]
     pub(crate) to: Option<PathBuf>,
-    /// Also copy the submitted files, to get the whole directory as it was at the end of the job
+    /// Also copy the submitted files, to get the whole directory of the job
     #[arg(long)]
     pub(crate) whole: bool,
 }

@@ -1,7 +1,5 @@
 //! `foundations get` and `foundations retrieve`: copy the directory or the outputs of a job, or print its log.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 
 use proto::ByteSize;
@@ -16,7 +14,7 @@ use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::follow;
-use crate::cli::get::{copy, file_error, outputs};
+use crate::cli::get::{copy, outputs};
 use crate::cli::output::{Printer, say};
 use crate::cli::time::counted;
 use api::blob::Outputs;
@@ -114,7 +112,7 @@ async fn files(mut client: Client, args: &GetArgs, env: &str, job: &str, root: &
     let own = if id.starts_with(job) { &id } else { job };
     let dest = args.save_dir.clone().unwrap_or_else(|| PathBuf::from(own.replace('/', ".")));
     let aside = copy(&mut client, &found, whole, &dest, false).await.map_err(with_own_hint)?;
-    merge(&aside.files(), &dest).map_err(|source| with_own_hint(file_error(&dest, source)))?;
+    aside.move_to(&dest).map_err(with_own_hint)?;
     print(&format!("Successfully retrieved Job {job} from archive store"))?;
     let size = ByteSize(found.total_bytes);
     let files = counted(found.files.len(), "file");
@@ -158,23 +156,6 @@ fn keep_below(outputs: &mut Outputs, source: &str) {
     outputs.total_bytes = outputs.files.iter().map(|file| file.size_bytes).sum();
 }
 
-/// Moves the content of `from` to `to`, which may already contain files. Files with the same name are replaced.
-fn merge(from: &Path, to: &Path) -> io::Result<()> {
-    if !to.exists() {
-        return fs::rename(from, to);
-    }
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let place = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() && place.is_dir() {
-            merge(&entry.path(), &place)?;
-        } else {
-            fs::rename(entry.path(), &place)?;
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -211,22 +192,5 @@ mod tests {
         begin_at(&mut outputs, "./models/");
         let paths: Vec<&str> = outputs.files.iter().map(|file| file.path.as_str()).collect();
         assert_eq!(paths, ["a", "b/c"]);
-    }
-
-    #[test]
-    fn files_are_merged_into_an_existing_directory() {
-        let dir = tempfile::tempdir().unwrap();
-        let (from, to) = (dir.path().join("from"), dir.path().join("to"));
-        let write = |path: &Path, text: &str| {
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, text).unwrap();
-        };
-        write(&from.join("a/new"), "1");
-        write(&from.join("a/same"), "new");
-        write(&to.join("a/same"), "old");
-        write(&to.join("a/other"), "stays");
-        merge(&from, &to).unwrap();
-        let read = |name: &str| fs::read_to_string(to.join("a").join(name)).unwrap();
-        assert_eq!((read("new"), read("same"), read("other")), ("1".into(), "new".into(), "stays".into()));
     }
 }

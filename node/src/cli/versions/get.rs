@@ -1,9 +1,10 @@
 //! `fnode dataset get`. The files are written to a directory beside the destination, which is renamed when all hashes are
 //! correct. After an interruption, the next call finds that directory and continues.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, symlink};
+use std::io::{self, BufRead as _, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use http_body_util::BodyExt as _;
@@ -11,7 +12,7 @@ use hyper::Method;
 use indicatif::ProgressBar;
 use proto::blob::FileKind;
 use proto::version::{AssetKind, Pattern};
-use proto::{ByteSize, ContentId, Manifest, codec};
+use proto::{ByteSize, ContentId, Manifest, ManifestFile, codec};
 use serde::Serialize;
 
 use super::{advance, calling_job, exact, route};
@@ -19,8 +20,8 @@ use crate::cli::args::GetVersionArgs;
 use crate::cli::bundle::bar;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
-use crate::cli::get::{check_free, file_error};
-use crate::cli::output::{Printer, harmless_path};
+use crate::cli::output::{Printer, clean};
+use crate::cli::place::{Failures, check_free, create, file_error, make_directory, make_room, os_path};
 use crate::cli::time::counted;
 use api::version::{UseRequest, UseResponse, VersionInfo};
 
@@ -67,10 +68,11 @@ pub(super) async fn get(
         let aside = parent.join(format!(".fnode-get-{}", ContentId::of(key.as_bytes()).short()));
         make_private(&aside).map_err(unwritable)?;
         let copying = bar("copying", output.is_json());
-        copy(client, &files, Path::new(&path), &aside.join("files"), &copying).await?;
+        let failures = copy(client, &files, Path::new(&path), &aside.join("files"), &copying).await?;
         copying.finish_and_clear();
         fs::rename(aside.join("files"), &dest).map_err(unwritable)?;
         let _ = fs::remove_dir(aside);
+        failures.check(&dest)?;
     }
     let (dir, total_bytes) = (dest.display().to_string(), files.total_bytes());
     output.print(&Got { name, version, dir, files: files.files.len(), total_bytes, is_link }, |got| {
@@ -79,11 +81,10 @@ pub(super) async fn get(
     })
 }
 
-/// The verified list of files. Its paths are checked, because it must not lead out of the directory.
+/// The verified list of files.
 async fn manifest(client: &mut Client, hash: &str, pattern: &str) -> Result<Manifest, CliError> {
     let bytes = client.get_bytes(&format!("/blobs/{hash}")).await?;
     let files = codec::decode::<Manifest>(&bytes).ok().filter(|_| ContentId::of(&bytes).to_string() == hash);
-    let files = files.filter(|files| files.check().is_ok());
     let mut files = files.ok_or_else(|| client.broken("returned an invalid list of files".to_owned()))?;
     let pattern = Pattern::parse(pattern).map_err(|error| CliError::Wrong(error.to_string()))?;
     files.files.retain(|file| pattern.matches(&file.path));
@@ -99,62 +100,109 @@ fn make_private(dir: &Path) -> io::Result<()> {
     }
 }
 
+/// A full disk ends the copy, because the next call continues it. Other entries that cannot be written are left out.
 async fn copy(
     client: &mut Client,
     files: &Manifest,
     from: &Path,
     to: &Path,
     bar: &ProgressBar,
-) -> Result<(), CliError> {
+) -> Result<Failures, CliError> {
+    make_directory(to).map_err(|source| file_error(to, source))?;
     bar.set_length(files.total_bytes());
-    let mut buffer = vec![0; 256 << 10];
-    for entry in &files.files {
-        let path = to.join(harmless_path(&entry.path));
-        let unwritable = |source| file_error(&path, source);
-        let dir = if entry.kind == FileKind::EmptyDirectory { &path } else { path.parent().unwrap_or(to) };
-        fs::create_dir_all(dir).map_err(unwritable)?;
-        let FileKind::File { content, size, executable } = entry.kind else { continue };
-        let is_complete = path.metadata().is_ok_and(|meta| meta.len() == size)
-            && File::open(&path)
-                .is_ok_and(|file| blake3::Hasher::new().update_reader(file).is_ok_and(|it| it.finalize() == content.0));
-        if is_complete {
-            bar.inc(size);
-            continue;
-        }
-        let mode = if executable { 0o777 } else { 0o666 };
-        let mut file =
-            File::options().write(true).create(true).truncate(true).mode(mode).open(&path).map_err(unwritable)?;
-        let mut hasher = blake3::Hasher::new();
-        let mut write = |bytes: &[u8]| {
-            hasher.update(bytes);
-            bar.inc(bytes.len() as u64);
-            file.write_all(bytes).map_err(unwritable)
+    let (mut failures, mut inodes) = (Failures::default(), BTreeSet::new());
+    let (regular, others): (Vec<_>, Vec<_>) =
+        files.files.iter().partition(|it| matches!(it.kind, FileKind::File { .. }));
+    for entry in regular.into_iter().chain(others) {
+        let place = make_room(to, &entry.path).and_then(|path| match path.symlink_metadata() {
+            // The file system takes this name for one that was just written.
+            Ok(meta) if inodes.contains(&meta.ino()) => Err(io::ErrorKind::AlreadyExists.into()),
+            _ => Ok(path),
+        });
+        let written = match place {
+            Ok(path) => write(client, entry, from, &path, bar).await?.and_then(|()| path.symlink_metadata()),
+            Err(error) => Err(error),
         };
-        // If a read fails, the hash shows it.
-        if let Ok(mut source) = File::open(from.join(&entry.path)) {
-            while let Ok(count @ 1..) = source.read(&mut buffer) {
-                write(&buffer[..count])?;
+        match written {
+            Ok(meta) => drop(inodes.insert(meta.ino())),
+            Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
+                return Err(file_error(to, error));
             }
-        } else {
-            let route = format!("/blobs/{content}");
-            let mut body =
-                client.send_bytes(Method::GET, &route, "application/json", bytes::Bytes::new()).await?.into_body();
-            while let Some(Ok(frame)) = body.frame().await {
-                write(frame.data_ref().map_or(&[], |data| data))?;
-            }
-        }
-        if hasher.finalize() != content.0 {
-            let _ = client.post::<serde_json::Value>(&format!("/blobs/{content}/check"), &()).await;
-            return Err(client.broken(format!("sent a damaged copy of {}; repeat the command", entry.path)));
+            Err(error) => bar.suspend(|| failures.add_unwritable(&entry.path, &error)),
         }
     }
-    // Links come last, so that no file is written through one.
-    for entry in &files.files {
-        if let FileKind::Link(target) = &entry.kind {
-            let path = to.join(harmless_path(&entry.path));
-            let _ = fs::remove_file(&path);
-            symlink(harmless_path(target), &path).map_err(|source| file_error(&path, source))?;
+    Ok(failures)
+}
+
+/// Writes an entry, unless an earlier call has done that. The inner result is about the user's disk.
+async fn write(
+    client: &mut Client,
+    entry: &ManifestFile,
+    from: &Path,
+    path: &Path,
+    bar: &ProgressBar,
+) -> Result<io::Result<()>, CliError> {
+    let is_complete = |content: ContentId, size| {
+        path.symlink_metadata().is_ok_and(|meta| meta.is_file() && meta.len() == size)
+            && File::open(path)
+                .is_ok_and(|file| blake3::Hasher::new().update_reader(file).is_ok_and(|it| it.finalize() == content.0))
+    };
+    match &entry.kind {
+        FileKind::EmptyDirectory => Ok(make_directory(path)),
+        FileKind::Link(target) => {
+            let _ = fs::remove_file(path);
+            Ok(symlink(os_path(target), path))
+        }
+        &FileKind::File { content, size, .. } if is_complete(content, size) => {
+            bar.inc(size);
+            Ok(Ok(()))
+        }
+        &FileKind::File { content, executable, .. } => {
+            let _ = fs::remove_file(path);
+            let written = match create(path, executable) {
+                Ok(file) => fill(client, (&entry.path, content), from, file, bar).await?,
+                Err(error) => Err(error),
+            };
+            Ok(written.inspect_err(|_| drop(fs::remove_file(path))))
         }
     }
-    Ok(())
+}
+
+/// Copies the content from the node's directory `from`, or else gets it from the daemon.
+async fn fill(
+    client: &mut Client,
+    (listed, content): (&str, ContentId),
+    from: &Path,
+    mut file: File,
+    bar: &ProgressBar,
+) -> Result<io::Result<()>, CliError> {
+    let (mut hasher, mut written) = (blake3::Hasher::new(), Ok(()));
+    let mut write = |bytes: &[u8]| {
+        hasher.update(bytes);
+        bar.inc(bytes.len() as u64);
+        written = file.write_all(bytes);
+        written.is_ok()
+    };
+    // If a read fails, the hash shows it.
+    if let Ok(source) = File::open(from.join(os_path(listed))) {
+        let mut source = io::BufReader::with_capacity(256 << 10, source);
+        while let Ok(bytes @ [_, ..]) = source.fill_buf()
+            && write(bytes)
+        {
+            let count = bytes.len();
+            source.consume(count);
+        }
+    } else {
+        let route = format!("/blobs/{content}");
+        let mut body =
+            client.send_bytes(Method::GET, &route, "application/json", bytes::Bytes::new()).await?.into_body();
+        while let Some(Ok(frame)) = body.frame().await
+            && write(frame.data_ref().map_or(&[], |data| data))
+        {}
+    }
+    if written.is_ok() && hasher.finalize() != content.0 {
+        let _ = client.post::<serde_json::Value>(&format!("/blobs/{content}/check"), &()).await;
+        return Err(client.broken(format!("sent a damaged copy of {}; repeat the command", clean(listed, &[]))));
+    }
+    Ok(written)
 }

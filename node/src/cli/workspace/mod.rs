@@ -23,7 +23,7 @@ use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, print_done, say};
 use super::time::counted;
-use super::{cluster, follow, get, page};
+use super::{cluster, follow, get, page, place};
 
 /// Time after which a waiting command says what it waits for.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
@@ -170,7 +170,7 @@ fn open(client: &Client, link: &WorkspaceLink, only_prints: bool, output: Printe
 }
 
 async fn copy(mut client: Client, name: &str, save: String, to: PathBuf, output: Printer) -> Result<Exit, CliError> {
-    get::check_free(&to)?;
+    place::check_free(&to)?;
     if save.is_empty() {
         let details = client.post(&route(name, "/saves"), &()).await?;
         for warning in wait(&mut client, details, |info| info.is_saving, output).await?.workspace.warnings {
@@ -186,9 +186,7 @@ async fn copy(mut client: Client, name: &str, save: String, to: PathBuf, output:
     };
     files.files.retain(|file| !file.path.starts_with(".venv/"));
     files.total_bytes = files.files.iter().map(|file| file.size_bytes).sum();
-    get::check_paths(&files).map_err(|error| client.broken(format!("returned an invalid path ({error})")))?;
-    let aside = get::copy(&mut client, &files, false, &to, output.is_json()).await?;
-    std::fs::rename(aside.files(), &to).map_err(|source| get::file_error(&to, source))?;
+    get::copy(&mut client, &files, false, &to, output.is_json()).await?.move_to(&to)?;
     let (count, size, dir) = (files.files.len(), ByteSize(files.total_bytes), to.display().to_string());
     let got = serde_json::json!({ "workspace": name, "dir": dir, "files": count, "total_bytes": size.0 });
     output.print(&got, |_| format!("copied {}, {size} of workspace {name} to {dir}", counted(count, "file")))?;
