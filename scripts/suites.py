@@ -156,6 +156,7 @@ def client_tests(is_thorough):
     more = {"wants": ("install moto",), "after": ("Rust tests",), "cpus": 2}
     yield with_nodes("examples of the documentation", pages, needs, variables, **more)
     yield sdk_tests("Optuna studies", SCIENCE, ["test_optuna"], needs=(*BUILT, "install science"), strict=False)
+    yield sdk_tests("TensorBoard", SCIENCE, ["test_tensorboard"], needs=(*BUILT, "install science"), strict=False)
     for module in ("requests", "faults", "abuse"):
         command = [sys.executable, "-B", "-m", "unittest", "-v", f"test_{module}"]
         yield with_nodes(f"gateway of services, {module}", command, directory="node/tests/gateway")

@@ -134,6 +134,22 @@ scenario('a job shows its parameters, artifacts, code, changes and machine', asy
   await see('Kernel');
 });
 
+scenario('the files of a running job are shown while they grow, and stay after its end', async () => {
+  const script = `echo epoch 1 > notes.txt; ${waitFor('epoch')}; echo epoch 2 >> notes.txt; ${waitFor('last')}`;
+  const id = await node.submit('growing', `echo w > $FNODE_CHECKPOINT_DIR/weights; ${script}`);
+  await open(`/job/${id}`);
+  await follow('Files');
+  await see('checkpoint/weights');
+  await follow(/notes.txt/);
+  await texts('.source div', ['epoch 1']);
+  release('epoch');
+  await texts('.source div', ['epoch 1', 'epoch 2']);
+  assert.equal(await download(() => follow('Download')), 'epoch 1\nepoch 2\n');
+  release('last');
+  await becomes(() => role('link', 'Download').getAttribute('href'), `/api/fnode/v1/jobs/${id}/files/notes.txt`);
+  await texts('.source div', ['epoch 1', 'epoch 2']);
+});
+
 scenario('HTML of a job runs without an origin, and audio can be played', async () => {
   const sound =
     'import wave; w = wave.open("b.wav", "w"); w.setparams((1, 1, 8000, 0, "NONE", "")); w.writeframes(bytes(8000))';

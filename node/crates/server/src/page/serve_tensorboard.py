@@ -1,16 +1,20 @@
-"""Shows jobs in TensorBoard: their metrics, and the event files among their artifacts and outputs.
+"""Shows jobs in TensorBoard: their metrics, and the event files among their artifacts and in their directories.
 
 The web page submits this script as a job. The arguments are the ids of the jobs to show.
 """
+
+from __future__ import annotations
 
 import os
 import pathlib
 import sys
 import time
+from collections.abc import Iterator
+from typing import Any
 
 from foundations import _client
-from foundations._client import segment
-from foundations._errors import RefusedError
+from foundations._client import query, segment
+from foundations._errors import DaemonError
 from tensorboard import program
 from tensorboard.compat.proto.event_pb2 import Event
 from tensorboard.summary.writer.event_file_writer import EventFileWriter
@@ -46,8 +50,12 @@ class Run:
         self.writer.flush()
         for file in job.get("artifacts", []):
             self.copy_events("artifacts", file["filename"], file["content"])
-        for file in self.get("/files")["files"] if "outputs" in job else []:
-            self.copy_events("files", file["path"], file.get("content"))
+        if "outputs" in job or (job["state"] == "running" and not job.get("array")):
+            for file in self.event_files():
+                if file["attempt"]:
+                    self.follow_events(file["path"], file["size_bytes"], file["attempt"])
+                else:
+                    self.copy_events("files", file["path"], file["content"])
         self.has_ended = job["state"] in ("completed", "failed", "stopped")
 
     def copy_metric(self, key):
@@ -57,6 +65,28 @@ class Run:
             if isinstance(value, (int, float)):
                 summary = {"value": [{"tag": key, "simple_value": float(value)}]}
                 self.writer.add_event(Event(step=step, wall_time=seconds, summary=summary))
+
+    def event_files(self) -> Iterator[dict[str, Any]]:
+        """The event files that the job has written, each with the running attempt that has it."""
+        page: dict[str, Any] = {"next": ""}
+        while "next" in page:
+            page = self.get("/directory?" + query({"contains": "tfevents", "changed": "1", "after": page["next"]}))
+            yield from (dict(file, attempt=page.get("attempt")) for file in page["files"] if file["kind"] == "file")
+
+    def follow_events(self, name: str, size: int, attempt: str) -> None:
+        """Appends the new bytes of a running attempt's file. TensorBoard waits for the rest of an incomplete event."""
+        target = self.directory / "files" / name
+        target.parent.mkdir(parents=True, exist_ok=True)
+        offset = target.stat().st_size if self.contents.pop(target, None) == attempt else 0
+        if offset != size:
+            offset = offset if offset < size else 0
+            parameters = query({"attempt": attempt, "offset": str(offset)})
+            with target.open("ab" if offset else "wb") as file:
+                file.writelines(self.client.download(f"{self.path}/directory/{segment(name)}?{parameters}"))
+        else:
+            target.touch()
+        # After a failed transfer, this entry is missing, and the next update begins at the first byte.
+        self.contents[target] = attempt
 
     def copy_events(self, kind, name, content):
         target = self.directory / kind / name
@@ -93,7 +123,7 @@ def update(runs):
         try:
             if not run.has_ended:
                 run.update()
-        except RefusedError as error:
+        except DaemonError as error:
             print("cannot read {}: {}".format(run.directory.name, error))
 
 
@@ -102,7 +132,8 @@ def main():
     runs = [Run(job_id) for job_id in sys.argv[1:]]
     update(runs)
     board = program.TensorBoard(server_class=Server)
-    board.configure(logdir=os.path.abspath("runs"), load_fast="false")
+    # Without `reload_multifile`, TensorBoard follows only the newest event file of a directory.
+    board.configure(logdir=os.path.abspath("runs"), load_fast="false", reload_multifile=True)
     board.launch()
     print("TensorBoard is ready. It ends after {} minutes without a request.".format(IDLE_MAX_S // 60))
     while time.monotonic() - Server.last_request < IDLE_MAX_S:

@@ -1,8 +1,9 @@
-// The tabs with files: the artifacts and outputs of a job, and the code that was submitted with it.
+// The tabs with files: the artifacts and outputs of a job, also while it runs, and the code that was submitted with it.
 
 import { html, useState } from '../../vendor/preact.js';
 import { API, get, path } from '../../core/api.js';
 import { bytes, count } from '../../core/format.js';
+import { hasEnded } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { hrefWith, param, setParams } from '../../core/route.js';
 import { Button, Empty, ErrorNotice, Notice, Pending, SearchInput, Section } from '../../ui/basics.js';
@@ -11,6 +12,8 @@ import { seriesOf } from './image-series.js';
 import { Preview } from './preview.js';
 
 const LISTED_MAX = 300;
+/** Number of files that are loaded of a running job, and the interval of that. */
+const [LIVE_MAX, LIVE_EVERY_MS] = [2000, 3000];
 const TITLES = { artifacts: 'Artifacts', files: 'Created or changed', bundle: 'Submitted files', diff: 'Git' };
 
 function describe(job, source, name, size, content) {
@@ -23,15 +26,30 @@ function useListing(job, source, bundle) {
   return { ...query, files: files.map((file) => describe(job, source, file.path, file.size_bytes, file.content)) };
 }
 
+/** The files that a running job has written so far. They have the ids that they will have as outputs. */
+function useLiveListing(job, isLive) {
+  const url = `${path`/jobs/${job.id}/directory`}?changed=1&limit=${LIVE_MAX}`;
+  const query = useQuery(isLive && url, (signal) => get(url, signal), { every: LIVE_EVERY_MS });
+  const live = ({ path: name, size_bytes, modified_unix_ms }) => ({
+    ...describe(job, 'files', name, size_bytes, `${modified_unix_ms}-${size_bytes}`),
+    url: path`/jobs/${job.id}/directory/${name}`,
+  });
+  return { ...query, files: (query.data?.files ?? []).filter((file) => file.kind === 'file').map(live) };
+}
+
 export function Files({ job }) {
-  const outputs = useListing(job, 'files', job.outputs);
+  const isLive = job.state === 'running' && !job.array;
+  const [stored, live] = [useListing(job, 'files', job.outputs), useLiveListing(job, isLive)];
+  const outputs = isLive ? live : stored;
+  const cut = `These are the first ${count(LIVE_MAX)} files. To list all: fnode job files ${job.id}`;
   const artifacts = (job.artifacts ?? []).map((file) =>
     describe(job, 'artifacts', file.filename, file.size, file.content),
   );
   return html`
+    ${outputs.data?.next && html`<${Notice}>${cut}<//>`}
     <${Browser} ...${outputs} files=${[...artifacts, ...outputs.files]}>
-      <${Empty} title="This job has no files">
-        <p>Files that it writes appear here after its end. Artifacts appear while it runs.</p>
+      <${Empty} title=${hasEnded(job) ? 'This job has no files' : 'This job has no files yet'}>
+        <p>The files that it writes and its artifacts appear here while it runs.</p>
         <${Command} text='foundations.save_artifact("plot.png")' />
       <//>
     <//>
@@ -98,7 +116,7 @@ function Browser({ files, first = files[0], error, isStale, children }) {
       </div>
       <${Section} title=${current.name} note=${bytes(current.size)} actions=${download}>
         <${Slider} series=${seriesOf(files, current)} current=${current} />
-        <div class="preview"><${Preview} key=${current.id + current.content} ...${current} /></div>
+        <div class="preview"><${Preview} key=${current.id} ...${current} /></div>
       <//>
     </div>
   `;

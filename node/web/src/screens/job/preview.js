@@ -26,11 +26,11 @@ export function Preview({ name, url, size, content }) {
   if (/\.(wav|mp3|ogg|flac)$/i.test(name)) return html`<audio src=${src} controls />`;
   if (/\.mp4$/i.test(name)) return html`<video src=${src} controls />`;
   if (/\.html?$/i.test(name)) return html`<iframe sandbox="allow-scripts" src=${src} title=${name} />`;
-  return html`<${TextPreview} name=${name} url=${url} />`;
+  return html`<${TextPreview} name=${name} url=${url} content=${content} />`;
 }
 
-function TextPreview({ name, url }) {
-  const { data, error } = useQuery(url, (signal) => readBytes(url, TEXT_BYTES_MAX, signal));
+function TextPreview({ name, url, content }) {
+  const { data, error } = useQuery([url, content], (signal) => readBytes(url, TEXT_BYTES_MAX, signal));
   return useMemo(() => data && renderText(name, data), [data]) ?? html`<${Pending} error=${error} />`;
 }
 
