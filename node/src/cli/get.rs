@@ -20,11 +20,12 @@ use super::exit::Exit;
 use super::find_job::find_job;
 use super::get_live::{self, LiveCopy};
 use super::job_files::{JobFiles, RESTARTS_MAX, list, restarts_too_often};
-use super::output::{Printer, clean};
+use super::output::{Printer, clean, say};
 use super::place::{Aside, check_free, create, make_room};
 use super::time::counted;
 use api::blob::{BlobCheck, FetchEvent, OutputFile, OutputKind, Outputs};
 use api::error::ErrorCode;
+use api::job::JobDetails;
 
 /// The output of the command.
 #[derive(Serialize)]
@@ -64,6 +65,10 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
     let listed = list(client, id, &args.paths, args.paths.is_empty() && !args.whole).await?;
     if let Some(attempt) = &listed.attempt {
         let dest = destination(&listed.job, args)?;
+        let JobDetails { line, .. } = client.get(&format!("/jobs/{}", segment(id))).await?;
+        if line.waits_for_storage {
+            say(&format!("fnode: {}", clean(&line.reason, &[])));
+        }
         let copy = get_live::copy(client, &listed, attempt, &dest, is_quiet).await?;
         let Some(LiveCopy { aside, files, total_bytes }) = copy else { return Ok(None) };
         aside.move_to(&dest)?;

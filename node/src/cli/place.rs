@@ -8,6 +8,7 @@ use std::path::{Component, Path, PathBuf};
 
 use api::blob::{OutputFile, OutputKind};
 use api::error::{ErrorBody, ErrorCode};
+use proto::blob::os_path;
 
 use super::error::{CliError, plain};
 use super::output::{clean, say};
@@ -15,11 +16,6 @@ use super::time::counted;
 
 /// Maximum number of files whose failure is printed. On a full disk, all of them fail for the same reason.
 const FAILURES_SHOWN: usize = 10;
-
-/// The file name that a listed path or the target of a link stands for.
-pub(crate) fn os_path(listed: &str) -> PathBuf {
-    PathBuf::from(listed)
-}
 
 /// Creates the directories above a listed path, and returns its place below `root`.
 pub(crate) fn make_room(root: &Path, listed: &str) -> io::Result<PathBuf> {

@@ -60,7 +60,7 @@ pub use small::SmallBundle;
 pub use space::{FreeSpace, RESERVE_BYTES};
 pub use store::BlobStore;
 pub use survey::{DirSurvey, survey};
-pub use walk::seen_by_git;
+pub use walk::{LEFT_OUT, VENV_MARK, seen_by_git};
 pub use wire::PROTOCOL;
 
 #[cfg(test)]

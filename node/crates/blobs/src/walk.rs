@@ -21,7 +21,7 @@ use job_files::JobDirectory;
 const IGNORE_FILE: &str = ".fnodeignore";
 /// Names of directories that are excluded by default, because other tools create them again. A pattern with `!` in the
 /// root's `.fnodeignore` includes them.
-const DEFAULTS: [&str; 10] = [
+pub const LEFT_OUT: [&str; 10] = [
     ".git",
     ".hg",
     ".svn",
@@ -37,7 +37,7 @@ const DEFAULTS: [&str; 10] = [
 /// Files with this name are excluded too.
 const DEFAULT_FILE: &str = ".DS_Store";
 /// Directories that contain this file are excluded too. They are virtual environments (PEP 405).
-const VENV_MARK: &str = "pyvenv.cfg";
+pub const VENV_MARK: &str = "pyvenv.cfg";
 /// Directories that are not outputs, because tools make them again.
 const TOOL_CACHES: [&str; 2] = [".mypy_cache", ".pytest_cache"];
 /// Directories with longer paths are not visited. This is Linux's `PATH_MAX`, and programs cannot open longer paths.
@@ -234,7 +234,7 @@ fn is_left_out(entry: &DirEntry, included: &Gitignore) -> bool {
     let is_dir = entry.file_type().is_some_and(|kind| kind.is_dir());
     let name = entry.file_name();
     let by_default = if is_dir {
-        DEFAULTS.iter().any(|&default| name == default) || entry.path().join(VENV_MARK).is_file()
+        LEFT_OUT.iter().any(|&default| name == default) || entry.path().join(VENV_MARK).is_file()
     } else {
         is_left_out_file(name.as_encoded_bytes()) || is_link_to_input(entry)
     };

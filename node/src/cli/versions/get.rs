@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use http_body_util::BodyExt as _;
 use hyper::Method;
 use indicatif::ProgressBar;
-use proto::blob::FileKind;
+use proto::blob::{FileKind, os_path};
 use proto::version::{AssetKind, Pattern};
 use proto::{ByteSize, ContentId, Manifest, ManifestFile, codec};
 use serde::Serialize;
@@ -21,7 +21,7 @@ use crate::cli::bundle::bar;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::output::{Printer, clean};
-use crate::cli::place::{Failures, check_free, create, file_error, make_directory, make_room, os_path};
+use crate::cli::place::{Failures, check_free, create, file_error, make_directory, make_room};
 use crate::cli::time::counted;
 use api::version::{UseRequest, UseResponse, VersionInfo};
 

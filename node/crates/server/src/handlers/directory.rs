@@ -18,11 +18,12 @@ use futures::StreamExt as _;
 use proto::blob::FileKind;
 use proto::job::BundleRef;
 use proto::record::JobRecord;
+use proto::version::is_within;
 use proto::workspace::WorkspaceOrigin;
 use proto::{ContentId, GroupSpec, JobId, Manifest, ManifestFile, Member};
 
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
-use crate::lookup::{has_ended, job_id, job_records, no_job};
+use crate::lookup::{has_ended, job_id, job_records, no_job, results};
 use crate::rights::foreign::may_see_bundle;
 use crate::state::RouterState;
 use crate::submission::work::require_rights_of;
@@ -159,7 +160,7 @@ async fn source(node: &NodeHandle, id: JobId) -> Result<FileSource, ApiError> {
         let message = format!("job {id} does not run yet, so it has no files");
         return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("see why: fnode job explain {id}")).into());
     }
-    let outputs = finished.and_then(|finished| finished.outputs);
+    let outputs = results(node, &group, job.as_ref()).await?;
     Ok(FileSource::Stored(StoredDirectory { job: id, submitted: spec.bundle, outputs }))
 }
 
@@ -183,7 +184,7 @@ impl StoredDirectory {
         path: &str,
         is_changed_only: bool,
     ) -> Result<BTreeMap<String, (FileKind, bool)>, ApiError> {
-        let is_inside = |file: &ManifestFile| path.is_empty() || is_at_or_below(&file.path, path);
+        let is_inside = |file: &ManifestFile| path.is_empty() || is_within(&file.path, path);
         let Manifest { files: outputs, removed } = self.manifest(node, self.outputs).await?;
         let outputs = outputs.into_iter().filter(is_inside);
         let mut files: BTreeMap<_, _> = outputs.map(|file| (file.path, (file.kind, true))).collect();
@@ -247,10 +248,6 @@ pub(super) async fn stored_below(
         _ => None,
     });
     Ok((stored, contents.collect()))
-}
-
-fn is_at_or_below(path: &str, top: &str) -> bool {
-    path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// A path as lists have it: without `.` and empty parts.

@@ -8,32 +8,19 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use blobs::{LEFT_OUT, VENV_MARK};
 use job_files::JobDirectory;
-use proto::blob::FileKind;
+use proto::blob::{FileKind, os_path, path_text};
+use proto::checkpoint::files::{COMPLETE_MARKER, STORED_MARKER};
 use proto::core_io::Run;
 use proto::record::AttemptKey;
 use proto::{AttemptId, ContentId, Manifest};
 
 use crate::bundle::read_manifest;
 use crate::context::unix_ms;
-use crate::jobs::{Jobs, prepare};
+use crate::jobs::{Jobs, checkpoints, prepare};
 use crate::peer_messages::files::{FileSelection, LiveEntry, LiveFileProblem, LiveKind};
 
-/// Directories that never become outputs. `.git` can contain the credentials with which the job has cloned it.
-const LEFT_OUT: [&str; 10] = [
-    ".git",
-    ".hg",
-    ".svn",
-    "__pycache__",
-    ".venv",
-    ".mypy_cache",
-    ".pytest_cache",
-    ".ipynb_checkpoints",
-    "node_modules",
-    ".fnode",
-];
-/// A directory with this file is a virtual environment, and is not listed either.
-const VENV_MARK: &str = "pyvenv.cfg";
 /// Linux's `PATH_MAX`. Deeper directories are not visited.
 const PATH_BYTES_MAX: usize = 4_096;
 /// One reply has entries with about this many bytes of text, and needs at most this many visits.
@@ -43,16 +30,6 @@ const REPLY_VISITS: usize = 1_000;
 const START_ERROR_MS: u64 = 500;
 /// Maximum size of a submitted file that is hashed to see whether the job has changed it.
 const HASHED_BYTES_MAX: u64 = 16 << 20;
-
-/// The file name that a listed path stands for.
-fn os_path(listed: &str) -> PathBuf {
-    PathBuf::from(listed)
-}
-
-/// The text with which a file name is listed.
-fn path_text(path: &Path) -> String {
-    path.to_string_lossy().into_owned()
-}
 
 impl From<io::Error> for LiveFileProblem {
     fn from(error: io::Error) -> Self {
@@ -92,12 +69,11 @@ impl LiveDirectory {
     pub(super) fn open(jobs: &Jobs, attempt: AttemptId) -> Result<Self, LiveFileProblem> {
         let run = prepare::recall(jobs, attempt).ok_or(LiveFileProblem::Ended)?;
         let home = &jobs.context.home;
-        let (work_dir, checkpoint_dir) = (prepare::work_dir(home, &run), prepare::checkpoint_dir(home, &run));
-        let work = JobDirectory::open(&work_dir)?;
+        let work = JobDirectory::open(&prepare::work_dir(home, &run))?;
         let mut names = std::iter::once("checkpoint".to_owned()).chain((2..100).map(|n| format!("checkpoint-{n}")));
         let name = names.find(|name| work.metadata(Path::new(name)).is_err());
-        let name = name.filter(|_| !checkpoint_dir.starts_with(&work_dir));
-        let checkpoint = name.and_then(|name| Some((name, JobDirectory::open(&checkpoint_dir).ok()?)));
+        let name = name.filter(|_| run.spec.options.checkpoint.is_none());
+        let checkpoint = name.and_then(|name| Some((name, checkpoints::open(home, &run).ok()?.0)));
         Ok(Self { run, work, checkpoint })
     }
 
@@ -129,6 +105,7 @@ impl LiveDirectory {
     }
 }
 
+/// Directories of tools are not shown. `.git` can contain the credentials with which the job has cloned it.
 fn is_left_out(name: &OsStr) -> bool {
     LEFT_OUT.iter().any(|left_out| name == *left_out)
 }
@@ -198,7 +175,9 @@ impl LiveListing {
     fn visit(&mut self, path: String) -> io::Result<Option<LiveEntry>> {
         let (directory, below) = self.directory.locate(&path)?;
         let meta = directory.metadata(&below)?;
-        let kind = if meta.is_file() {
+        let kind = if below.file_name().is_some_and(|name| name == COMPLETE_MARKER || name == STORED_MARKER) {
+            return Ok(None);
+        } else if meta.is_file() {
             LiveKind::File { size: meta.len(), executable: meta.mode() & 0o100 != 0 }
         } else if meta.is_symlink() {
             let target = directory.link_target(&below)?;
@@ -228,8 +207,7 @@ impl LiveListing {
 
     /// Whether the entry is as the node has made it before the start.
     fn is_given(&self, path: &str, kind: &LiveKind, meta: &Metadata) -> bool {
-        let at = self.submitted.files.binary_search_by(|file| file.path.as_str().cmp(path));
-        match (kind, at.ok().map(|at| &self.submitted.files[at].kind)) {
+        match (kind, self.submitted.get(path).map(|file| &file.kind)) {
             (LiveKind::File { size, .. }, Some(FileKind::File { content, size: given, .. })) => {
                 size == given && self.has_content(path, meta, *content)
             }
