@@ -10,6 +10,7 @@ pub mod file_stats;
 pub mod footprint;
 pub mod inventory;
 mod link;
+pub mod memory;
 pub mod presence;
 pub mod process;
 pub mod protocol;

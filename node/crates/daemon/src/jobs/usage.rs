@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use exec::inventory::gpu::GpuUsage;
+use exec::memory::MemoryGauge;
 use exec::process::{ProcessRow, ProcessTable, TICKS_PER_SECOND};
 use exec::protocol::{LOG_MODE, ProcessId};
 use proto::AttemptId;
@@ -26,6 +27,7 @@ pub(crate) struct Meter {
     gpus: BTreeSet<String>,
     /// The data directory and the attempt, if it runs in a container. Then only the processes inside count.
     container: Option<(PathBuf, AttemptId)>,
+    memory: MemoryGauge,
     next: Instant,
     /// Time of the last measurement, and the CPU time that was used until then. `None` if it is unknown, because the
     /// process was started earlier.
@@ -35,7 +37,8 @@ pub(crate) struct Meter {
 impl Meter {
     /// Creates a meter for a process. `is_new` says whether the process has just started.
     pub(crate) fn new(process: ProcessId, gpus: BTreeSet<String>, is_new: bool, now: Instant) -> Self {
-        Self { process, gpus, container: None, next: now + FIRST, last: is_new.then_some((now, 0)) }
+        let memory = MemoryGauge::default();
+        Self { process, gpus, container: None, memory, next: now + FIRST, last: is_new.then_some((now, 0)) }
     }
 
     pub(crate) fn with_container(self, container: Option<(PathBuf, AttemptId)>) -> Self {
@@ -59,7 +62,6 @@ impl Meter {
             return Vec::new();
         }
         let ticks = tree.iter().map(|row| row.cpu_ticks).sum::<u64>();
-        let pages = tree.iter().map(|row| row.resident_pages).sum::<u64>();
         let mut values = Vec::new();
         if let Some((at, before)) = self.last.replace((now, ticks)) {
             let seconds = now.duration_since(at).as_secs_f64();
@@ -67,7 +69,7 @@ impl Meter {
             let used = ticks.saturating_sub(before) as f64 / TICKS_PER_SECOND as f64;
             values.push(("cpu", if seconds > 0.0 { (used / seconds * 1_000.0).round() / 1_000.0 } else { 0.0 }));
         }
-        values.push(("memory_bytes", (pages * rustix::param::page_size() as u64) as f64));
+        values.push(("memory_bytes", self.memory.read(&tree, None).used as f64));
         let leased: Vec<&GpuUsage> = gpus.iter().filter(|gpu| self.gpus.contains(&gpu.uuid)).collect();
         if !leased.is_empty() {
             let percents: Vec<f64> = leased.iter().filter_map(|gpu| gpu.percent.map(f64::from)).collect();
@@ -126,7 +128,7 @@ mod tests {
         let values = meter.read(now, &ProcessTable::read().unwrap(), &gpus);
         let value = |name: &str| values.iter().find(|(known, _)| *known == name).map(|(_, value)| *value);
         assert!(value("cpu").is_some_and(|cpu| cpu >= 0.2), "{values:?}");
-        assert!(value("memory_bytes").is_some_and(|bytes| bytes > 100_000.0), "{values:?}");
+        assert!(value("memory_bytes").is_some_and(|bytes| bytes > 10_000.0), "{values:?}");
         assert_eq!((value("gpu_percent"), value("gpu_memory_bytes")), (Some(50.0), Some(7.0)));
         assert!(!meter.is_due(now) && meter.is_due(now + EVERY));
         let mut adopted = Meter::new(process, BTreeSet::new(), false, start);

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use proto::job::Usage;
 use rustix::process::Signal;
 
+use crate::memory::MemoryGauge;
 use crate::process::{ProcessRow, ProcessTable, TICKS_PER_SECOND, exists, signal};
 use crate::protocol::ProcessId;
-use crate::runner::{beyond, proportional_bytes, resident_bytes};
 
 /// Maximum number of rounds of SIGSTOP. Each one catches processes that were started during the previous one.
 const ROUNDS: usize = 10;
@@ -55,12 +55,11 @@ pub(super) fn resume(first: ProcessId) {
 }
 
 /// Updates `usage`. Returns whether the container uses more memory than `limit`.
-pub(super) fn measure(first: ProcessId, limit: Option<u64>, usage: &mut Usage) -> bool {
+pub(super) fn measure(first: ProcessId, limit: Option<u64>, gauge: &mut MemoryGauge, usage: &mut Usage) -> bool {
     let rows = tree(first);
     let ticks: u64 = rows.iter().map(|row| row.cpu_ticks).sum();
     usage.cpu_ms = usage.cpu_ms.max(ticks * 1_000 / TICKS_PER_SECOND);
-    let over = limit.and_then(|limit| beyond(limit, &rows, proportional_bytes));
-    let bytes = over.unwrap_or_else(|| resident_bytes(&rows).min(limit.unwrap_or(u64::MAX)));
+    let bytes = gauge.read(&rows, limit).used;
     usage.memory_max_bytes = usage.memory_max_bytes.max(bytes);
-    over.is_some()
+    limit.is_some_and(|limit| bytes > limit)
 }

@@ -21,6 +21,7 @@ use tokio::signal::unix::{self, SignalKind};
 use super::{
     ContainerPlan, ContainerReport, EngineKind, PROCESS_FILE, RECORD_FILE, Record, processes, report_path, state_dir,
 };
+use crate::memory::MemoryGauge;
 use crate::process::{raw_pid, read_row, signal};
 use crate::protocol::ProcessId;
 use crate::runner::{OomCount, start_confined};
@@ -158,7 +159,7 @@ impl Supervisor<'_> {
     async fn watch(&mut self, signals: &mut Signals) -> Ending {
         let is_limited_here = self.plan.memory_bytes > 0 && !self.plan.engine.limits.contains("memory");
         let limit = Some(self.plan.memory_bytes).filter(|_| is_limited_here);
-        let mut pause = WATCH_EVERY;
+        let (mut pause, mut gauge) = (WATCH_EVERY, MemoryGauge::default());
         loop {
             tokio::select! {
                 biased;
@@ -174,7 +175,7 @@ impl Supervisor<'_> {
             self.reap_proxy();
             let began = Instant::now();
             if let Some(first) = self.first {
-                self.is_out_of_memory |= processes::measure(first, limit, &mut self.usage);
+                self.is_out_of_memory |= processes::measure(first, limit, &mut gauge, &mut self.usage);
                 if self.deadline.is_some() && self.proxy.is_none() && !std::mem::replace(&mut self.is_terminated, true)
                 {
                     processes::terminate(first, self.plan.engine.has_init);

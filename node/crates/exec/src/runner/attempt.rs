@@ -10,7 +10,9 @@ use rustix::process::Signal;
 
 use super::cgroup::Cgroup;
 use super::log::unix_ms;
+use super::memory::MemoryHistory;
 use super::sys::Reaped;
+use crate::process::ProcessRow;
 use crate::protocol::{Ended, StartOrder, Started};
 
 /// First pause between two rounds of SIGKILL. It doubles up to [`ROUND_MAX`].
@@ -36,8 +38,7 @@ pub(super) struct Attempt {
     pub(super) grace: Duration,
     /// Memory limit in bytes. 0 means no limit.
     pub(super) memory_limit_bytes: u64,
-    /// Largest memory size of all processes that the watchdog measured, in bytes.
-    pub(super) memory_seen_bytes: u64,
+    pub(super) memory: MemoryHistory,
     pub(super) cgroup: Option<Cgroup>,
     /// The tag that all its processes carry (see `tags.rs`).
     pub(super) tag: Option<u64>,
@@ -92,7 +93,7 @@ impl Attempt {
             timer: if timeout.is_zero() { None } else { now.checked_add(timeout) },
             grace: Duration::from_millis(order.grace_ms),
             memory_limit_bytes: order.memory_limit_bytes,
-            memory_seen_bytes: 0,
+            memory: MemoryHistory::new(now),
             cgroup,
             tag,
             oom_count,
@@ -108,10 +109,16 @@ impl Attempt {
         self.started.process.pid
     }
 
-    /// Whether the watchdog must measure its memory.
+    /// Whether the watchdog must measure its memory. The supervisor of a container does that itself.
     pub(super) fn is_watched(&self) -> bool {
-        let is_limited = self.cgroup.as_ref().is_some_and(|group| group.is_limited);
-        self.memory_limit_bytes > 0 && !is_limited && self.exit.is_none()
+        self.exit.is_none() && !self.is_supervisor
+    }
+
+    /// Measures the memory of `tree`, its processes. Returns whether the runner must kill it for exceeding its limit.
+    pub(super) fn measure_memory(&mut self, tree: &[ProcessRow], now: Instant) -> bool {
+        let limited = self.cgroup.as_ref().filter(|group| group.is_limited);
+        let limit = Some(self.memory_limit_bytes).filter(|&limit| limit > 0 && limited.is_none());
+        self.memory.measure(tree, limited.and_then(Cgroup::memory_used), limit, now)
     }
 
     /// Begins to stop it for the reason `cause`. Returns whether to send SIGTERM now. Repeated calls can only shorten
@@ -158,8 +165,8 @@ impl Attempt {
     pub(super) fn ended(&self, oom_count: impl FnOnce() -> u64) -> Ended {
         let mut usage = self.exit.map_or_else(Usage::default, |exit| exit.usage);
         usage.cpu_ms = usage.cpu_ms.saturating_sub(self.earlier_cpu_ms);
-        let peak = self.cgroup.as_ref().map_or(0, Cgroup::memory_peak);
-        usage.memory_max_bytes = usage.memory_max_bytes.max(self.memory_seen_bytes).max(peak);
+        let peak = self.memory.peak(usage.memory_max_bytes);
+        usage.memory_max_bytes = self.cgroup.as_ref().map_or(peak, |group| group.memory_peak(peak));
         Ended {
             attempt: self.started.attempt,
             ending: self.ending(oom_count),
@@ -219,7 +226,7 @@ mod tests {
             timer: Some(now + Duration::from_secs(60)),
             grace: Duration::from_secs(5),
             memory_limit_bytes: 0,
-            memory_seen_bytes: 0,
+            memory: MemoryHistory::new(now),
             cgroup: None,
             tag: None,
             oom_count: 7,

@@ -18,7 +18,7 @@ use super::attempt::{Attempt, Cause, Phase};
 use super::cgroup::{Cgroup, Cgroups};
 use super::cleaner::Cleaner;
 use super::log::{note, unix_ms};
-use super::memory::{OomCount, Watchdog, beyond, proportional_bytes, resident_bytes};
+use super::memory::{OomCount, Watchdog};
 use super::orphans::{Marks, Orphans};
 use super::spawn::{ProcessMarks, Spawner, system};
 use super::sys;
@@ -523,28 +523,20 @@ impl AttemptTable {
     }
 
     fn watch_memory(&mut self, now: Instant) {
+        let watched = || self.live.iter().filter(|(_, attempt)| attempt.is_watched());
+        let more = watched().next().is_some();
+        let mut due: Vec<_> = watched().filter(|(_, attempt)| attempt.memory.is_due(now)).map(|(&id, _)| id).collect();
+        if due.is_empty() {
+            return self.watchdog.on_measured(now, Duration::ZERO, more);
+        }
         let clock = Instant::now();
         self.find_orphans();
         let table = read_table();
-        let mut beyond_limit = Vec::new();
-        let mut seen = Vec::new();
-        for (&id, attempt) in self.live.iter().filter(|(_, attempt)| attempt.is_watched()) {
-            let tree = self.tree(id, attempt, &table);
-            let over = beyond(attempt.memory_limit_bytes, &tree, proportional_bytes);
-            if over.is_some() {
-                beyond_limit.push(id);
-            }
-            // The resident sizes of a process tree count shared pages more than once. Above the limit they are
-            // therefore not a valid peak.
-            seen.push((id, over.unwrap_or_else(|| resident_bytes(&tree).min(attempt.memory_limit_bytes))));
-        }
-        let more = !seen.is_empty();
-        for (id, bytes) in seen {
-            let attempt = self.live.get_mut(&id).expect("listed above");
-            attempt.memory_seen_bytes = attempt.memory_seen_bytes.max(bytes);
-        }
-        self.kill_round(&beyond_limit, Some(Cause::OutOfMemory), now);
+        let trees: BTreeMap<_, _> = due.iter().map(|&id| (id, self.tree(id, &self.live[&id], &table))).collect();
+        // Each attempt limits the cost of its own measurement, so a large one does not delay the checks of others.
         self.watchdog.on_measured(now, clock.elapsed(), more);
+        due.retain(|id| self.live.get_mut(id).is_some_and(|attempt| attempt.measure_memory(&trees[id], now)));
+        self.kill_round(&due, Some(Cause::OutOfMemory), now);
     }
 
     fn set_timer(&mut self, id: AttemptId, timer: Option<Instant>) {

@@ -218,13 +218,20 @@ impl Cgroup {
         self.number("memory.events", "oom_kill").unwrap_or(0)
     }
 
-    /// Peak memory usage in bytes. 0 if the kernel does not report it (before Linux 5.19) or the cgroup has no limit.
-    pub(super) fn memory_peak(&self) -> u64 {
-        if !self.is_limited {
-            return 0;
+    /// The memory in bytes that the kernel cannot take back from the cgroup.
+    pub(super) fn memory_used(&self) -> Option<u64> {
+        Some(self.number("memory.stat", "anon")? + self.number("memory.stat", "shmem")?)
+    }
+
+    /// Corrects the `measured` peak with the kernel's own, which exists since Linux 5.19. That one includes cached
+    /// files, so it is only an upper bound, unless the cgroup has run out of memory.
+    pub(super) fn memory_peak(&self, measured: u64) -> u64 {
+        let text = if self.is_limited { fs::read_to_string(self.path.join("memory.peak")).ok() } else { None };
+        match text.and_then(|text| text.trim().parse::<u64>().ok()) {
+            Some(peak) if self.oom_kills() > 0 => peak,
+            Some(peak) => peak.min(measured),
+            None => measured,
         }
-        let text = fs::read_to_string(self.path.join("memory.peak")).unwrap_or_default();
-        text.trim().parse().unwrap_or(0)
     }
 
     /// Removes the cgroup. If it is not empty, the next runner removes it.
@@ -318,10 +325,13 @@ mod tests {
         let read = |name: &str| fs::read_to_string(group.path.join(name)).expect("there");
         assert_eq!((read("memory.max"), read("memory.oom.group")), ("1048576".to_owned(), "1".to_owned()));
         assert_eq!(read("cpu.weight"), "250");
-        assert_eq!((group.oom_kills(), group.is_populated(), group.memory_peak()), (0, false, 0));
+        assert_eq!((group.oom_kills(), group.is_populated(), group.memory_peak(7)), (0, false, 7));
+        fs::write(group.path.join("memory.stat"), "anon 5\nfile 900\nshmem 2\nanon_thp 4\n").expect("written");
+        fs::write(group.path.join("memory.peak"), "905\n").expect("written");
+        assert_eq!((group.memory_used(), group.memory_peak(7), group.memory_peak(2_000)), (Some(7), 7, 905));
         fs::write(group.path.join("memory.events"), "low 0\noom 3\noom_kill 2\noom_group_kill 1\n").expect("written");
         fs::write(group.path.join("cgroup.events"), "populated 1\nfrozen 0\n").expect("written");
-        assert_eq!((group.oom_kills(), group.is_populated()), (2, true));
+        assert_eq!((group.oom_kills(), group.is_populated(), group.memory_peak(7)), (2, true, 905));
     }
 
     #[test]

@@ -1,13 +1,17 @@
-//! Enforces memory limits if cgroups cannot. The watchdog measures all limited attempts several times per second. This
-//! file also reads the kernel's number of out-of-memory kills. It only measures, and `attempts.rs` kills.
+//! Follows the memory of attempts, for their peak usage and to enforce limits if cgroups cannot. This file also reads the
+//! kernel's number of out-of-memory kills. It only measures, and `attempts.rs` kills.
 
 use std::fs;
 use std::time::{Duration, Instant};
 
-use crate::process::{ProcessRow, read_small};
+use crate::memory::{MemoryGauge, MemoryUse};
+use crate::process::ProcessRow;
 
 /// Time between two measurements. A job that allocates 10 GB/s exceeds its limit by a few GB at most.
 const INTERVAL: Duration = Duration::from_millis(250);
+/// If the runner enforces no limit, the time between two measurements is this part of the attempt's age.
+const AGE_SHARE: u32 = 8;
+const INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// Measuring may use at most 1 / `COST_SHARE` of the time.
 const COST_SHARE: u32 = 50;
 /// Maximum age of the kernel's number when an attempt starts. Reading it takes up to a tenth of the start time.
@@ -17,6 +21,16 @@ const OOM_COUNT_AGE: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Watchdog {
     due: Option<Instant>,
+}
+
+/// The measurements of one attempt.
+#[derive(Debug)]
+pub(super) struct MemoryHistory {
+    gauge: MemoryGauge,
+    since: Instant,
+    next: Instant,
+    /// The largest values so far.
+    highest: MemoryUse,
 }
 
 /// The kernel's number of processes that it killed for lack of memory, and when it was read.
@@ -31,15 +45,55 @@ impl Watchdog {
         self.due.get_or_insert(now + INTERVAL);
     }
 
-    /// The time of the next measurement. `None` if no limited attempt runs.
+    /// The time of the next measurement. `None` if no attempt runs.
     pub(super) fn due(&self) -> Option<Instant> {
         self.due
     }
 
     /// Schedules the next measurement. The last one took the time `cost` and ended at `now`. `more` says whether
-    /// limited attempts still run.
+    /// attempts still run.
     pub(super) fn on_measured(&mut self, now: Instant, cost: Duration, more: bool) {
         self.due = more.then(|| now + INTERVAL.max(cost * COST_SHARE));
+    }
+}
+
+impl MemoryHistory {
+    pub(super) fn new(now: Instant) -> Self {
+        // Short jobs are not measured, because they would all pay for it.
+        Self { gauge: MemoryGauge::default(), since: now, next: now + INTERVAL / 2, highest: MemoryUse::default() }
+    }
+
+    pub(super) fn is_due(&self, now: Instant) -> bool {
+        self.next <= now
+    }
+
+    /// Measures the processes of the attempt. `charged` is the figure of its cgroup, if the kernel counts its memory.
+    /// Returns whether it exceeds `limit`.
+    pub(super) fn measure(
+        &mut self,
+        tree: &[ProcessRow],
+        charged: Option<u64>,
+        limit: Option<u64>,
+        now: Instant,
+    ) -> bool {
+        let found = self.gauge.read(tree, limit);
+        self.add(MemoryUse { used: charged.unwrap_or(found.used), ..found });
+        let pause = if limit.is_some() { Duration::ZERO } else { now.duration_since(self.since) / AGE_SHARE };
+        self.next = now + pause.min(INTERVAL_MAX);
+        limit.is_some_and(|limit| found.used > limit)
+    }
+
+    pub(super) fn add(&mut self, found: MemoryUse) {
+        self.highest.used = self.highest.used.max(found.used);
+        self.highest.mapped = self.highest.mapped.max(found.mapped);
+    }
+
+    /// The peak usage in bytes. `resident_max` is the kernel's peak of the largest process. It shows what happened
+    /// between two measurements, but includes mapped files. So it counts only if these cannot explain it, even if they
+    /// have doubled since they were measured.
+    pub(super) fn peak(&self, resident_max: u64) -> u64 {
+        let MemoryUse { used, mapped } = self.highest;
+        if resident_max > used + 2 * mapped { resident_max - mapped } else { used }
     }
 }
 
@@ -61,77 +115,21 @@ impl OomCount {
     }
 }
 
-/// Returns the memory of a process tree in bytes if it exceeds `limit`. Resident sizes count shared pages once per
-/// process, which is far too much for forked data loaders. If the resident size exceeds the limit, the proportional
-/// size is used instead. It counts each page once, but is more expensive to read.
-pub(crate) fn beyond(limit: u64, tree: &[ProcessRow], proportional: impl Fn(u32) -> Option<u64>) -> Option<u64> {
-    let resident = resident_bytes(tree);
-    if resident <= limit {
-        return None;
-    }
-    let page = page_bytes();
-    let used = tree.iter().map(|row| proportional(row.id.pid).unwrap_or(row.resident_pages * page)).sum();
-    (used > limit).then_some(used)
-}
-
-/// Sum of the resident sizes of a process tree in bytes.
-pub(crate) fn resident_bytes(tree: &[ProcessRow]) -> u64 {
-    tree.iter().map(|row| row.resident_pages).sum::<u64>() * page_bytes()
-}
-
-/// The largest resident size of a process in bytes, since it has last reset this value.
-pub(super) fn peak_bytes(pid: u32) -> Option<u64> {
-    let status = read_small(&format!("/proc/{pid}/status")).ok()?;
-    let value = status.split(|&byte| byte == b'\n').find_map(|line| line.strip_prefix(b"VmHWM:"))?;
-    let kib = std::str::from_utf8(value).ok()?.split_ascii_whitespace().next()?;
-    kib.parse::<u64>().ok()?.checked_mul(1024)
-}
-
-/// The memory of a process in bytes, in which each shared page is divided by the number of processes that share it.
-pub(crate) fn proportional_bytes(pid: u32) -> Option<u64> {
-    let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("Pss:"))?;
-    line.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok().map(|kib| kib * 1024)
-}
-
-fn page_bytes() -> u64 {
-    rustix::param::page_size() as u64
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::ProcessId;
 
-    fn process(pid: u32, resident_pages: u64) -> ProcessRow {
-        ProcessRow {
-            id: ProcessId { pid, start_time: 1 },
-            parent: 1,
-            group: pid,
-            threads: 1,
-            resident_pages,
-            cpu_ticks: 0,
-            zombie: false,
-        }
+    #[test]
+    fn the_peak_includes_a_short_spike_but_no_mapped_files() {
+        let mut history = MemoryHistory::new(Instant::now());
+        assert_eq!(history.peak(30), 30, "nothing else is known");
+        history.add(MemoryUse { used: 20, mapped: 100 });
+        history.add(MemoryUse { used: 10, mapped: 5 });
+        assert_eq!([0, 120, 200, 900].map(|resident_max| history.peak(resident_max)), [20, 20, 20, 800]);
     }
 
     #[test]
-    fn shared_pages_count_once() {
-        let page = page_bytes();
-        let tree = [process(2, 100), process(3, 100)];
-        assert_eq!(beyond(200 * page, &tree, |_| unreachable!("the resident size is below the limit")), None);
-        assert_eq!(beyond(150 * page, &tree, |_| Some(60 * page)), None);
-        assert_eq!(beyond(150 * page, &tree, |_| Some(80 * page)), Some(160 * page));
-        assert_eq!(beyond(150 * page, &tree, |_| None), Some(200 * page));
-    }
-
-    #[test]
-    fn this_process_has_a_proportional_size() {
-        assert!(proportional_bytes(std::process::id()).is_none_or(|bytes| bytes > 100_000));
-    }
-
-    #[test]
-    fn expensive_measurements_are_rare_and_stop_with_the_last_limited_attempt() {
+    fn expensive_measurements_are_rare_and_stop_with_the_last_attempt() {
         let now = Instant::now();
         let mut watchdog = Watchdog::default();
         watchdog.wake(now);

@@ -49,7 +49,7 @@ pub(crate) use self::confined::start_confined;
 pub use self::files::{RunnerFiles, RunnerRecord};
 pub use self::install::{INSTALL_COMMAND, InstallOrder, install_main};
 use self::log::note;
-pub(crate) use self::memory::{OomCount, beyond, proportional_bytes, resident_bytes};
+pub(crate) use self::memory::OomCount;
 use self::respawn::DaemonCommand;
 use self::serve::RunnerServer;
 use self::spawn::Spawner;

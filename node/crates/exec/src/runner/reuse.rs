@@ -11,10 +11,10 @@ use proto::job::Usage;
 use rustix::process::{Signal, kill_process};
 
 use super::{Attempt, AttemptTable, Cgroup, Phase};
+use crate::memory::{MemoryUse, ResidentSizes};
 use crate::process::{TICKS_PER_SECOND, raw_pid, read_row, signal};
 use crate::protocol::{JobOrder, Started};
 use crate::runner::log::unix_ms;
-use crate::runner::memory::{peak_bytes, resident_bytes};
 use crate::runner::sys::Reaped;
 use crate::runner::tags::kill_tagged;
 use crate::runner::warm::{ReusableProcess, WarmPlan};
@@ -118,7 +118,8 @@ impl AttemptTable {
         self.find_orphans();
         let Some(attempt) = self.live.get_mut(&id).filter(|_| self.orphans.of(id).next().is_none()) else { return };
         let cpu_ms = row.cpu_ticks * 1_000 / TICKS_PER_SECOND;
-        let memory_max_bytes = peak_bytes(row.id.pid).unwrap_or_else(|| resident_bytes(&[row]));
+        let ResidentSizes { anonymous, shared, files, peak: memory_max_bytes } = ResidentSizes::of(row.id.pid);
+        attempt.memory.add(MemoryUse { used: anonymous, mapped: files + shared });
         attempt.exit = Some(Reaped { status: ExitStatus::default(), usage: Usage { cpu_ms, memory_max_bytes } });
         let (cgroup, tag) = (attempt.cgroup.take(), attempt.tag);
         self.reuse.idle.push_back(IdleProcess { reusable, cgroup, tag, cpu_ms, until: Some(now + IDLE_MAX) });

@@ -12,7 +12,6 @@ use super::plan::{WarmKey, WarmPlan};
 use super::server::send;
 use crate::process::{ProcessRow, read_small};
 use crate::protocol::ProcessId;
-use crate::runner::memory::resident_bytes;
 use crate::runner::spawn::outputs;
 
 /// Maximum number of jobs in one process. It limits leaks that are not measured, such as those of descriptors.
@@ -73,7 +72,8 @@ impl ReusableProcess {
 
     /// Counts the job that has succeeded. Returns whether the process, whose state is `row`, may run another one.
     pub(in crate::runner) fn finish_job(&mut self, row: ProcessRow, limit_bytes: u64) -> bool {
-        self.history.add_job(resident_bytes(&[row]), limit_bytes) && has_no_children(row)
+        self.history.add_job(row.resident_pages * rustix::param::page_size() as u64, limit_bytes)
+            && has_no_children(row)
     }
 
     /// Whether the job of `plan` may run in this process.
