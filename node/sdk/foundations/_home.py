@@ -13,6 +13,8 @@ if TYPE_CHECKING:
 SYSTEM_HOME = "/var/lib/fnode"
 # Socket of such a daemon for the other users of the machine.
 SHARED_SOCKET = "/run/fnode/api.sock"
+# The `TMPDIR` of a job starts with one of these. It leads through a link into the directory of the job.
+SHORT_PATHS = ("/dev/shm/.fn", "/tmp/.fn")
 
 
 class Address:

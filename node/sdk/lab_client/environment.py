@@ -152,6 +152,10 @@ class Environment:
         address = _home.find().addr or "127.0.0.1:4681"
         os.environ.update(MLFLOW_TRACKING_URI=uri or "http://" + address, MLFLOW_EXPERIMENT_ID=experiment)
         os.environ.pop("MLFLOW_EXPERIMENT_NAME", None)
+        # Calls to the node must not go through a proxy. In a job, the node has seen to that.
+        hosts, host = os.environ.get("no_proxy") or os.environ.get("NO_PROXY", ""), address.rpartition(":")[0]
+        if not uri and hosts != "*" and host not in hosts.split(","):
+            os.environ["no_proxy"] = "{},{}".format(hosts, host).lstrip(",")
 
     def cleanup(
         self,

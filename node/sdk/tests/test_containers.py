@@ -267,6 +267,13 @@ class Scenarios:
             self.assertIn("double", self.fnode("cache", "list"))
         self.assert_no_container()
 
+    def test_a_job_has_a_short_tmpdir_and_its_files_in_the_home_last(self):
+        for user in [{}, {"FNODE_USER": "stranger"}] if self.uid == 0 else [{}]:
+            for script in ("echo model > ~/x", "cat ~/x && touch $TMPDIR/x && ls $PWD/../tmp && echo $TMPDIR"):
+                job = self.submit(script, **user)
+                self.assertEqual(self.ended(job)["state"], "completed", self.fnode("logs", job))
+            self.assertEqual(self.fnode("logs", job).split(), ["model", "x", "/tmp/job"])
+
     def test_a_job_above_its_memory_is_out_of_memory(self):
         script = "a=x; for i in $(busybox seq 26); do a=$a$a; done; sleep 100; exit"
         shown = self.ended(self.submit(script, "--no-bundle", "--memory", "32MiB"))
@@ -350,7 +357,7 @@ class Scenarios:
 
 
 class RootPodman(Scenarios, unittest.TestCase):
-    engine, uid, chosen = "podman", 0, ["its_files", "workspace"]
+    engine, uid, chosen = "podman", 0, ["its_files", "tmpdir", "workspace"]
 
 
 class RootlessPodman(Scenarios, unittest.TestCase):

@@ -199,11 +199,13 @@ class Experiments(test_services.OneNode):
         self.assertEqual(len(foundations.get_sweep("grid").trials("completed")), 3)
 
     def test_setup_mlflow_names_the_node_and_the_project(self):
-        from urllib.request import ProxyHandler, build_opener
+        from urllib.request import build_opener
 
+        os.environ.update(http_proxy="http://proxy.invalid", no_proxy=".lab")
         Environment("lab").setup_mlflow()
+        self.assertEqual(os.environ["no_proxy"], ".lab,127.0.0.1")
         url = "{MLFLOW_TRACKING_URI}/api/2.0/mlflow/experiments/get?experiment_id={MLFLOW_EXPERIMENT_ID}"
-        with build_opener(ProxyHandler({})).open(url.format(**os.environ)) as response:
+        with build_opener().open(url.format(**os.environ)) as response:
             self.assertEqual(json.load(response)["experiment"]["name"], "lab")
 
 

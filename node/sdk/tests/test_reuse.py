@@ -34,6 +34,7 @@ ORDINARY = """
         print("trial", x, len(calls), helper.part.count(), random.random(), os.listdir(tempfile.gettempdir()))
         paths = [os.getcwd(), helper.late.__file__, __file__, tempfile.gettempdir(), os.environ["FNODE_TRACK"]]
         own = os.path.dirname(os.getcwd())
+        paths[3] = os.path.realpath(paths[3])
         print([path.startswith(own) for path in paths], own.count(".{}.".format(os.environ["FNODE_TRIAL"])))
         foundations.log_param("double", 2 * x)
         foundations.set_tag("kind", "short")

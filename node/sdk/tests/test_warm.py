@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -180,7 +181,8 @@ class WarmStarts(test_projects.Nodes):
         def result(job_id):
             job, log = self.finish(job_id)
             start, _, log = log.partition("\n")
-            return start, (log.replace(job_id, "JOB"), job["state"], job.get("ending"), sorted(job.get("metrics", ())))
+            log = re.sub(r"/\.fn\w+/\w+/", "/LINK/", log.replace(job_id, "JOB"))
+            return start, (log, job["state"], job.get("ending"), sorted(job.get("metrics", ())))
 
         commands = {name: ("cases.py", "case{}".format(number), "a b") for number, name in enumerate(CASES)}
         commands["module"] = ("-m", "cases", "case0")

@@ -7,6 +7,7 @@ mod desktop;
 mod sharing;
 
 mod containers;
+mod job_variables;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -72,6 +73,7 @@ pub(crate) struct Settings {
     cache_max: Setting<Option<ByteSize>>,
     page: Setting<Option<LabConfig>>,
     job_disk_max: Setting<Option<ByteSize>>,
+    env: Setting<BTreeMap<String, String>>,
     copy_rate: Setting<ByteSize>,
     archive: Setting<Option<Place>>,
     cache_store: Setting<Option<Place>>,
@@ -106,6 +108,7 @@ struct ConfigFile {
     page_cert: Option<PathBuf>,
     page_key: Option<PathBuf>,
     job_disk_max: Option<toml::Value>,
+    env: Option<BTreeMap<String, toml::Value>>,
     copy_rate: Option<toml::Value>,
     archive: Option<String>,
     cache_store: Option<String>,
@@ -211,6 +214,7 @@ impl Settings {
                 values::size,
                 file.job_disk_max,
             )?,
+            env: source.job_variables(file.env)?,
             copy_rate: source.copy_rate(file.copy_rate)?,
             archive,
             cache_store,
@@ -246,6 +250,7 @@ impl Settings {
                 cache_max: self.cache_max.value,
             },
             job_disk_max: self.job_disk_max.value,
+            job_variables: self.env.value,
             copy_rate: self.copy_rate.value,
             places: Places { archive: self.archive.value, cache: self.cache_store.value },
             job_users: self.jobs_as.value,
@@ -307,6 +312,7 @@ impl Settings {
                 self.page.value.as_ref().map_or("off".to_owned(), |page| page.addr.to_string()),
                 &self.page.origin,
             ),
+            shown("env", job_variables::names(&self.env.value), &self.env.origin),
             shown("copy_rate", self.copy_rate.value.to_string(), &self.copy_rate.origin),
             shown("archive", place(&self.archive.value), &self.archive.origin),
             shown("cache_store", place(&self.cache_store.value), &self.cache_store.origin),

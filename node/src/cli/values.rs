@@ -146,16 +146,31 @@ pub(crate) fn since(text: &str) -> Result<u64, String> {
     if at > now { Err(format!("{} is in the future", date(at))) } else { Ok(at) }
 }
 
-/// Parses an environment variable `KEY=VALUE`.
+/// Parses an environment variable `KEY=VALUE`. `KEY` alone has the value that it has in this process.
 pub(crate) fn variable(text: &str) -> Result<Pair, String> {
-    let (key, value) = text
-        .split_once('=')
-        .ok_or_else(|| "there is no =; write KEY=VALUE (for a Python environment, use --active-env)".to_owned())?;
+    let Some((key, value)) = text.split_once('=') else { return own_variable(text) };
     check_variable(key).map_err(line)?;
     if value.contains('\0') {
         return Err("the value holds a NUL byte".to_owned());
     }
     Ok((key.to_owned(), value.to_owned()))
+}
+
+fn own_variable(key: &str) -> Result<Pair, String> {
+    let Some(value) = std::env::var_os(key) else {
+        return Err(
+            "no such variable is set here; export it, or write KEY=VALUE (for a Python environment, use --active-env)"
+                .to_owned(),
+        );
+    };
+    check_variable(key).map_err(line)?;
+    let value = value.into_string().map_err(|_| "its value is not UTF-8; write KEY=VALUE".to_owned())?;
+    if daemon::is_credential(key) {
+        eprintln!(
+            "fnode: warning: everybody who can see the job can read {key}; use fnode secret set and --secret {key}"
+        );
+    }
+    Ok((key.to_owned(), value))
 }
 
 /// Parses the key of a cached result, or the beginning of one.
@@ -322,7 +337,7 @@ mod tests {
     #[test]
     fn pairs_need_a_key() {
         assert_eq!(variable("A=b=c"), Ok(("A".to_owned(), "b=c".to_owned())));
-        assert!(variable("A").is_err() && variable("=b").is_err() && variable("FNODE_X=1").is_err());
+        assert!(variable("NOT_SET_ANYWHERE").is_err() && variable("=b").is_err() && variable("FNODE_X=1").is_err());
         assert_eq!(required_label("gpu"), Ok(("gpu".to_owned(), String::new())));
         assert!(label("gpu").is_err() && required_label("=x").is_err());
     }

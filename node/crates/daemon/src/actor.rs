@@ -177,7 +177,9 @@ impl LoopActor {
             }
             self.admission.save_when_safe(&self.core);
         }
+        let jobs = self.jobs.clone();
         self.close().await;
+        jobs.remove_unused_short_paths();
     }
 
     /// Takes further events that have already arrived. Many inputs then share one commit, one message and one order to
@@ -813,6 +815,8 @@ impl LoopActor {
     fn refresh(&mut self) {
         self.refresh_capacity();
         self.attempts.remove_unused_dirs();
+        let jobs = self.jobs.clone();
+        spawn::blocking(move || jobs.remove_unused_short_paths());
     }
 
     fn refresh_capacity(&mut self) {

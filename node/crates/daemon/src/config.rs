@@ -51,6 +51,8 @@ pub struct Config {
     pub copy_rate: ByteSize,
     /// Maximum size of the files of one running job. `None` for no limit.
     pub job_disk_max: Option<ByteSize>,
+    /// Variables for all jobs on this node.
+    pub job_variables: BTreeMap<String, String>,
     /// Object stores to which this node writes.
     pub places: Places,
     /// When snapshots of the log are made, and how long the log entries that they contain are kept.
@@ -89,6 +91,7 @@ impl Config {
             retention: Retention::default(),
             copy_rate: COPY_RATE,
             job_disk_max: None,
+            job_variables: BTreeMap::new(),
             places: Places::default(),
             snapshot_rules: SnapshotRules::default(),
             job_users: JobUsers::Node,

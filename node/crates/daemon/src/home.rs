@@ -7,6 +7,9 @@ use exec::protocol::JOBS_DIR;
 /// Name of the directory for checkpoints.
 pub(crate) const CHECKPOINTS_DIR: &str = "checkpoints";
 
+/// Name of the directory for the homes of jobs.
+pub(crate) const HOMES_DIR: &str = "homes";
+
 /// Name of the directory for the artifacts of an attempt, in its directory and in the bundle that stores them.
 pub(crate) const ARTIFACTS_DIR: &str = "artifacts";
 
@@ -121,6 +124,18 @@ impl Home {
     #[must_use]
     pub fn checkpoints(&self) -> PathBuf {
         self.jobs().join(CHECKPOINTS_DIR)
+    }
+
+    /// One home for each user whose jobs have no other. Like checkpoints, they are where jobs can write.
+    #[must_use]
+    pub fn homes(&self) -> PathBuf {
+        self.jobs().join(HOMES_DIR)
+    }
+
+    /// A link to the directory with the short paths of attempts.
+    #[must_use]
+    pub fn short_paths(&self) -> PathBuf {
+        self.run().join("short-paths")
     }
 
     /// Cached results on this machine, which the Python package reads without the daemon.

@@ -60,6 +60,7 @@ pub use handle::{NodeHandle, Resolved};
 pub use home::Home;
 pub use jobs::accounts::JobUsers;
 pub use jobs::external_process::main as external_process_main;
+pub use jobs::inherited::is_credential;
 pub use jobs::logs::LogChunk;
 pub use jobs::owner::WhenIdle;
 pub use jobs::requests::Accepted;

@@ -219,7 +219,9 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let sdk =
         sdk.map_err(|error| notices.push(format!("jobs cannot import the Python package foundations: {error}"))).ok();
     let containers = crate::jobs::containers::Containers::new(config.containers.clone());
-    let programs = Programs { exe: config.exe.clone(), sdk, tokens: JobTokens::new(config.api, &seed), containers };
+    let (tokens, variables) =
+        (JobTokens::new(config.api, &seed), crate::jobs::inherited::variables(&config.job_variables));
+    let programs = Programs { exe: config.exe.clone(), sdk, tokens, containers, variables };
     let replication = Arc::new(Replication::new(context.clone(), config.copy_rate));
     let archives = Arc::new(open_archives(&config, &context, &replication, Signer::from_seed(seed))?);
     let environments = Environments::open(&config.home.environments(), &config.exe)?;

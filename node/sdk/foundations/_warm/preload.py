@@ -15,9 +15,13 @@ if TYPE_CHECKING:
 # The directory that contains the package `foundations`.
 _SDK = os.path.dirname(os.path.dirname(os.path.dirname(__file__))) + os.sep
 _JOBS = os.path.join(os.path.realpath(os.environ.get("FNODE_HOME", os.sep)), "jobs", "")
+# `pip install --user` may put packages there.
+_HOMES = os.path.join(_JOBS, "homes", "")
+# As in `foundations._home`, which a server must not import for every job.
+SHORT_PATHS = ("/dev/shm/.fn", "/tmp/.fn")
 _STANDARD_LIBRARY = os.path.dirname(os.__file__) + os.sep
 # The server does not have these variables, because they differ from job to job.
-_JOB_VARIABLES = ("FNODE_", "FOUNDATIONS_", "MLFLOW_TRACKING_TOKEN")
+_JOB_VARIABLES = ("FNODE_", "FOUNDATIONS_", "MLFLOW_TRACKING_TOKEN", "MASTER_PORT")
 # The memory allocator of pyarrow has such a thread, and works without it after a fork.
 _HARMLESS_THREADS = (b"jemalloc_bg_thd\n",)
 _HARMLESS_FILES = (os.devnull, "/dev/urandom")
@@ -33,7 +37,7 @@ class UnsafeModuleError(Exception):
 
 def is_installed(path: str) -> bool:
     """Whether a file belongs to Python or to an installed package. Users edit other files at any time."""
-    if path.startswith(_JOBS):
+    if path.startswith((_JOBS, *SHORT_PATHS)) and not path.startswith(_HOMES):
         return False
     return path.startswith((_SDK, _STANDARD_LIBRARY)) or "/site-packages/" in path or "/dist-packages/" in path
 

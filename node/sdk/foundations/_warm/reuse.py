@@ -19,7 +19,7 @@ from importlib.machinery import FileFinder
 
 from . import compiled
 from .orders import receive_job
-from .preload import is_installed
+from .preload import SHORT_PATHS, is_installed
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ class ReusableProcess:
         self._show_job = show_job
         self._roots = _roots(directory)
         # This directory contains the directories and checkpoints of all attempts.
-        self._jobs = tuple(root.rsplit(os.sep, 2)[0] + os.sep for root in self._roots)
+        self._jobs = (*(root.rsplit(os.sep, 2)[0] + os.sep for root in self._roots), *SHORT_PATHS)
         self._path = list(sys.path)
         # The keys of `sys.path_importer_cache` that are the same for all jobs.
         self._installed_paths: Set[str] = set()

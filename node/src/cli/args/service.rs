@@ -208,8 +208,8 @@ pub(crate) struct ReplicaOptions {
     /// Name or id of a node that may run replicas; repeatable
     #[arg(long = "node", value_name = "NODE")]
     pub(crate) nodes: Vec<String>,
-    /// Environment variable; repeatable
-    #[arg(long = "env", value_name = "KEY=VALUE", value_parser = values::variable)]
+    /// Environment variable; KEY alone passes your own value; repeatable
+    #[arg(long = "env", value_name = "KEY[=VALUE]", value_parser = values::variable)]
     pub(crate) env: Vec<Pair>,
     /// Secret that replicas receive as an environment variable (see fnode secret set); repeatable
     #[arg(long = "secret", value_name = "NAME", value_parser = values::secret_name)]

@@ -83,8 +83,8 @@ pub(crate) struct SubmitArgs {
     #[arg(long = "model", value_name = "[PATH=]REFERENCE[:PATTERN]", value_parser = super::model_input,
           help_heading = "Environment and files")]
     pub(crate) models: Vec<api::version::InputRequest>,
-    /// Environment variable for the job; repeatable
-    #[arg(long = "env", value_name = "KEY=VALUE", value_parser = values::variable,
+    /// Environment variable for the job; KEY alone passes your own value; repeatable
+    #[arg(long = "env", value_name = "KEY[=VALUE]", value_parser = values::variable,
           help_heading = "Environment and files")]
     pub(crate) env: Vec<Pair>,
     /// Secret that the job receives as an environment variable (see fnode secret set); repeatable

@@ -196,8 +196,8 @@ pub(crate) struct TrialOptions {
     #[arg(long = "model", value_name = "[PATH=]REFERENCE[:PATTERN]", value_parser = super::model_input,
           help_heading = "Environment and files")]
     pub(crate) models: Vec<api::version::InputRequest>,
-    /// Environment variable for the trials; repeatable
-    #[arg(long = "env", value_name = "KEY=VALUE", value_parser = values::variable,
+    /// Environment variable for the trials; KEY alone passes your own value; repeatable
+    #[arg(long = "env", value_name = "KEY[=VALUE]", value_parser = values::variable,
           help_heading = "Environment and files")]
     pub(crate) env: Vec<Pair>,
     /// Start Python trials from a process that has already imported their packages

@@ -183,8 +183,8 @@ pub(crate) struct WorkspaceStartArgs {
     #[arg(long = "model", value_name = "REFERENCE[:PATTERN]", value_parser = super::model_input,
           help_heading = "Environment and files")]
     pub(crate) models: Vec<InputRequest>,
-    /// Environment variable; repeatable
-    #[arg(long = "env", value_name = "KEY=VALUE", value_parser = values::variable,
+    /// Environment variable; KEY alone passes your own value; repeatable
+    #[arg(long = "env", value_name = "KEY[=VALUE]", value_parser = values::variable,
           help_heading = "Environment and files")]
     pub(crate) env: Vec<Pair>,
     /// Secret that it receives as an environment variable (see fnode secret set); repeatable

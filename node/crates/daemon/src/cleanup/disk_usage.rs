@@ -24,11 +24,13 @@ pub fn disk_usage(home: &Home) -> Vec<DiskUse> {
     let environments = home.environments();
     let downloads = environments.join("cache");
     let logs = vec![home.daemon_log(), home.run().join("runner.log")];
+    let homes = home.homes();
     let parts = [
         ("files of jobs and large cached results", vec![home.blobs()]),
         ("small cached results", vec![home.cache()]),
         ("log of the cluster", vec![home.store()]),
         ("directories of running jobs", vec![home.jobs()]),
+        ("home directories of jobs", vec![homes.clone()]),
         ("logs of this node", logs),
         ("Python environments", vec![environments]),
         ("downloaded Python packages", vec![downloads.clone()]),
@@ -37,7 +39,11 @@ pub fn disk_usage(home: &Home) -> Vec<DiskUse> {
     let mut usage: Vec<DiskUse> = parts
         .into_iter()
         .map(|(what, roots)| {
-            let skipped = if roots.contains(&downloads) { None } else { Some(&*downloads) };
+            // These two lie inside of other parts.
+            let skipped = [&downloads, &homes]
+                .into_iter()
+                .find(|inner| roots.iter().any(|root| inner.parent() == Some(root.as_path())));
+            let skipped = skipped.map(PathBuf::as_path);
             DiskUse { what, bytes: roots.iter().map(|root| bytes_below(root, skipped, &mut seen)).sum() }
         })
         .collect();

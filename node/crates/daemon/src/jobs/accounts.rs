@@ -20,7 +20,7 @@ use crate::home::Home;
 use exec::protocol::Account;
 
 /// Lowest user ID of people. Lower ones belong to services of the machine, and jobs must not get their rights.
-const PEOPLE_MIN: u32 = 1_000;
+pub(super) const PEOPLE_MIN: u32 = 1_000;
 /// First user ID for submitters that this machine does not know. Neither people nor containers use IDs in this range
 /// (see systemd's table of UIDs).
 const STRANGERS_MIN: u32 = 0x7000_0000;
@@ -53,7 +53,7 @@ pub enum JobUsers {
 pub(crate) struct User {
     pub(crate) account: Account,
     pub(crate) name: String,
-    /// The home directory. `None` for users that this machine does not know.
+    /// The home directory. `None` if the user has none here, or cannot write to it.
     pub(crate) home: Option<PathBuf>,
 }
 
@@ -100,7 +100,7 @@ impl Accounts {
         if self.is_known(name) {
             return self.known().get(name).and_then(|(_, user)| user.clone());
         }
-        let user = choose(self.rule, name, look_up(name), self.strangers);
+        let user = choose(self.rule, name, look_up(name).map(without_unusable_home), self.strangers);
         let mut known = self.known();
         if known.len() >= NAMES_MAX {
             known.clear();
@@ -129,6 +129,17 @@ fn choose(rule: JobUsers, name: &str, found: Option<User>, strangers: (u32, u32)
     let number = hash.as_bytes().iter().take(4).fold(0_u32, |number, &byte| number << 8 | u32::from(byte));
     let uid = first + number % count;
     Some(User { account: Account { uid, gid: uid, groups: Vec::new() }, name: name.to_owned(), home: None })
+}
+
+fn without_unusable_home(mut user: User) -> User {
+    let Account { uid, groups, .. } = &user.account;
+    user.home.take_if(|home| match fs::metadata(home) {
+        Ok(meta) if meta.uid() == *uid => meta.mode() & 0o200 == 0,
+        Ok(meta) => !groups.contains(&meta.gid()) || meta.mode() & 0o020 == 0,
+        // A file server may show the home to its user, but not to root.
+        Err(error) => error.kind() != io::ErrorKind::PermissionDenied,
+    });
+    user
 }
 
 /// Whether the user ID `uid` exists, according to the text of `/proc/self/uid_map`.

@@ -16,7 +16,7 @@ use proto::sweep::trial::is_trial;
 use proto::{GroupId, Member};
 use rustix::fs::{AtFlags, CWD, OFlags, Timespec, Timestamps};
 
-use crate::home::{CHECKPOINTS_DIR, Home};
+use crate::home::{CHECKPOINTS_DIR, HOMES_DIR, Home};
 use crate::jobs::logs;
 use crate::jobs::prepare;
 use exec::protocol::LOG_MODE;
@@ -237,7 +237,8 @@ impl SpareDirs {
 /// remain after a crash of the machine. Moving them is fast, also if they contain many files, and frees their names for
 /// new attempts.
 pub(crate) fn take_unneeded_dirs(jobs: &Path, held: &[String]) -> Option<PathBuf> {
-    let is_held = |name: &OsStr| name == CHECKPOINTS_DIR || held.iter().any(|held| name == held.as_str());
+    let is_held =
+        |name: &OsStr| name == CHECKPOINTS_DIR || name == HOMES_DIR || held.iter().any(|held| name == held.as_str());
     let entries = fs::read_dir(jobs).into_iter().flatten().flatten();
     let unneeded: Vec<OsString> = entries.map(|entry| entry.file_name()).filter(|name| !is_held(name)).collect();
     if unneeded.is_empty() {

@@ -16,6 +16,9 @@ pub(crate) mod directories;
 pub(crate) mod drafts;
 pub mod environments;
 pub mod external_process;
+mod frameworks;
+mod homes;
+pub(crate) mod inherited;
 mod leftovers;
 pub mod live_files;
 pub(crate) mod log_times;
@@ -30,6 +33,7 @@ pub mod reported;
 pub(crate) mod requests;
 pub(crate) mod runtime_info;
 pub(crate) mod secrets;
+mod short_paths;
 mod steps;
 pub(crate) mod storing;
 pub(crate) mod tokens;
@@ -44,6 +48,7 @@ mod warning;
 pub(crate) mod watch;
 pub(crate) mod workspaces;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,6 +91,9 @@ pub struct Jobs {
     runtime_infos: RuntimeInfos,
     workspaces: workspaces::Workspaces,
     programs: Programs,
+    short_paths: short_paths::ShortPaths,
+    /// The home of the node's user. `None` if jobs cannot write to it.
+    own_home: Option<PathBuf>,
 }
 
 /// Programs and packages that jobs can use.
@@ -97,6 +105,8 @@ pub(crate) struct Programs {
     pub(crate) sdk: Option<Arc<crate::sdk::Unpacked>>,
     pub(crate) tokens: tokens::JobTokens,
     pub(crate) containers: containers::Containers,
+    /// The variables that all jobs get from this node.
+    pub(crate) variables: BTreeMap<String, String>,
 }
 
 impl Jobs {
@@ -110,6 +120,8 @@ impl Jobs {
         programs: Programs,
     ) -> Self {
         Self {
+            short_paths: short_paths::ShortPaths::new(context.home.clone()),
+            own_home: homes::of_node(&context.home),
             secrets: Secrets::new(context.home.secrets()),
             versions: Arc::new(Versions::new(context.clone(), replication.clone())),
             context,
@@ -147,6 +159,11 @@ impl Jobs {
     /// The attempts whose processes run now.
     pub(crate) fn running(&self) -> Vec<Arc<Run>> {
         self.processes.all()
+    }
+
+    /// Removes the short paths of attempts that have ended. Blocks.
+    pub(crate) fn remove_unused_short_paths(&self) {
+        self.short_paths.remove_unused();
     }
 
     /// Secrets that users stored on this node.

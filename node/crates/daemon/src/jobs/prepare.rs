@@ -25,7 +25,7 @@ use crate::jobs::directories::AttemptDir;
 use crate::jobs::runtime_info;
 use crate::jobs::tracking;
 use crate::jobs::trials;
-use crate::jobs::variables::{PATH_DEFAULT, variables};
+use crate::jobs::variables::variables;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::spawn;
 use blobs::UnpackError;
@@ -245,7 +245,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
         None => None,
     };
     match &environment {
-        Some(built) => env.extend(variables_of(built)),
+        Some(built) => env.extend(variables_of(jobs, built)),
         None if !spec.requirement.python.is_empty() => env.extend(python_alone(jobs, run).await?),
         None => {}
     }
@@ -314,9 +314,9 @@ pub(crate) fn unpack_failure(error: UnpackError) -> StartFailure {
 }
 
 /// The variables for a job that runs in the environment `built`.
-fn variables_of(built: &Environment) -> BTreeMap<String, String> {
+fn variables_of(jobs: &Jobs, built: &Environment) -> BTreeMap<String, String> {
     let mut env = utf8(&built.env);
-    let path = std::env::var_os("PATH").unwrap_or_else(|| PATH_DEFAULT.into());
+    let path = std::ffi::OsString::from(&jobs.programs.variables["PATH"]);
     env.insert("PATH".to_owned(), built.path(&path).to_string_lossy().into_owned());
     env
 }
@@ -344,7 +344,7 @@ async fn python_alone(jobs: &Arc<Jobs>, run: &Run) -> Result<BTreeMap<String, St
         Ok(())
     };
     write().map_err(|error| system(&error))?;
-    let path = std::env::var("PATH").unwrap_or_else(|_| PATH_DEFAULT.to_owned());
+    let path = &jobs.programs.variables["PATH"];
     Ok(BTreeMap::from([("PATH".to_owned(), format!("{}:{path}", bin.display()))]))
 }
 

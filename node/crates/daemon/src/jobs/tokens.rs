@@ -3,7 +3,7 @@
 //! Another key that is derived in the same way signs the notes of attempts (`prepare.rs`).
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use proto::{GroupId, JobId};
@@ -16,6 +16,8 @@ const URI_VARIABLE: &str = "MLFLOW_TRACKING_URI";
 
 pub(crate) struct JobTokens {
     uri: String,
+    /// The host in `uri`.
+    pub(super) host: IpAddr,
     key: [u8; 32],
     note_key: [u8; 32],
 }
@@ -24,6 +26,7 @@ impl JobTokens {
     pub(crate) fn new(api: SocketAddr, node_key: &[u8]) -> Self {
         Self {
             uri: format!("http://{api}"),
+            host: api.ip(),
             key: blake3::derive_key("fnode job tokens 1", node_key),
             note_key: blake3::derive_key("fnode attempt notes 1", node_key),
         }

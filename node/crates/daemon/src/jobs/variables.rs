@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 
 use proto::Member;
 use proto::core_io::Run;
@@ -10,39 +9,7 @@ use proto::core_io::Run;
 use crate::jobs::Jobs;
 use crate::jobs::accounts::User;
 use crate::jobs::prepare::{attempt_dir, checkpoint_dir, is_bare};
-use crate::jobs::tracking;
-
-/// Environment variables of the daemon that jobs inherit. All others are removed.
-const PASSED_ON: [&str; 18] = [
-    "PATH",
-    "HOME",
-    "USER",
-    "LOGNAME",
-    "SHELL",
-    "LANG",
-    "LC_ALL",
-    "TZ",
-    "http_proxy",
-    "https_proxy",
-    "no_proxy",
-    "HTTP_PROXY",
-    "HTTPS_PROXY",
-    "NO_PROXY",
-    "SSL_CERT_FILE",
-    "SSL_CERT_DIR",
-    "LD_LIBRARY_PATH",
-    "CUDA_HOME",
-];
-/// `PATH` of jobs if the daemon has none.
-pub(super) const PATH_DEFAULT: &str = "/usr/local/bin:/usr/bin:/bin";
-
-/// The values of [`PASSED_ON`]. They do not change while the daemon runs.
-static INHERITED: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
-    let mut env: BTreeMap<String, String> =
-        PASSED_ON.iter().filter_map(|&name| Some((name.to_owned(), std::env::var(name).ok()?))).collect();
-    env.entry("PATH".to_owned()).or_insert_with(|| PATH_DEFAULT.to_owned());
-    env
-});
+use crate::jobs::{frameworks, homes, tracking};
 
 /// All environment variables of the job, which runs in the directory `work`. Later values replace earlier ones.
 pub(super) fn variables(
@@ -53,12 +20,14 @@ pub(super) fn variables(
     extra: BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
     let (spec, home, job) = (&run.spec, &jobs.context.home, run.attempt.job);
-    let (dir, is_bare) = (attempt_dir(home, run.attempt), is_bare(spec));
-    let mut env = INHERITED.clone();
+    let dir = jobs.short_paths.make(run.attempt).unwrap_or_else(|| attempt_dir(home, run.attempt));
+    let is_bare = is_bare(spec);
+    let mut env = jobs.programs.variables.clone();
     let mut set = |name: &str, value: String| env.insert(name.to_owned(), value);
     let tmp = text(if is_bare { dir } else { dir.join("tmp") });
+    let of_account = user.map_or(&jobs.own_home, |user| &user.home).clone();
+    set("HOME", of_account.or_else(|| homes::kept(home, &spec.user, user)).map_or_else(|| tmp.clone(), text));
     if let Some(user) = user {
-        set("HOME", user.home.clone().map_or_else(|| tmp.clone(), text));
         set("USER", user.name.clone());
         set("LOGNAME", user.name.clone());
     }
@@ -93,6 +62,7 @@ pub(super) fn variables(
     env.extend(extra);
     env.extend(spec.env.iter().map(|(name, value)| (name.clone(), value.clone())));
     jobs.programs.tokens.add_variables(job, &spec.project, &mut env);
+    frameworks::add_variables(&spec.requirement, jobs.programs.tokens.host, &mut env);
     let given = env.remove("PYTHONPATH").unwrap_or_default();
     let sdk = jobs.programs.sdk.as_ref().map(|sdk| sdk.path());
     super::warm::add_variables(spec, sdk, &mut env);

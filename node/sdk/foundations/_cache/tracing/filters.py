@@ -10,6 +10,7 @@ import os
 import re
 import sys
 
+from ..._home import SHORT_PATHS, SYSTEM_HOME
 from ..code import packages
 from .pause import pause_tracing
 
@@ -28,6 +29,8 @@ _SYSTEM_DIRECTORIES = (
     "/var/lib/",
     "/var/cache/",
 )
+# The files of jobs are inputs, although they may lie in these directories.
+_JOB_DIRECTORIES = (*SHORT_PATHS, SYSTEM_HOME + "/jobs/")
 _PYTHON_DIRECTORIES = tuple(
     os.path.join(prefix, name) + os.sep
     for prefix in sorted({sys.prefix, sys.base_prefix, sys.exec_prefix})
@@ -35,7 +38,7 @@ _PYTHON_DIRECTORIES = tuple(
 )
 _LOCATION_VARIABLES = frozenset(
     "HOME PWD OLDPWD SHLVL USER LOGNAME USERNAME HOSTNAME PATH TERM COLUMNS LINES SHELL DISPLAY TMPDIR TMP TEMP EDITOR "
-    "PYTHONPATH PYTHONHASHSEED VIRTUAL_ENV CUDA_VISIBLE_DEVICES _".split()
+    "PYTHONPATH PYTHONHASHSEED VIRTUAL_ENV CUDA_VISIBLE_DEVICES MASTER_PORT _".split()
 )
 # Variables of this package and of programs that start other programs.
 IGNORED_VARIABLE_PREFIXES = ("FNODE_", "FOUNDATIONS_", "SLURM_", "SSH_", "XDG_", "CONDA_", "MLFLOW_TRACKING_TOKEN")
@@ -51,7 +54,8 @@ def is_system_path(path: str) -> bool:
 
     Keys contain their versions.
     """
-    return path.startswith((*_SYSTEM_DIRECTORIES, *_PYTHON_DIRECTORIES)) or packages.of_file(path, "") is not None
+    is_of_system = path.startswith((*_SYSTEM_DIRECTORIES, *_PYTHON_DIRECTORIES))
+    return (is_of_system and not path.startswith(_JOB_DIRECTORIES)) or packages.of_file(path, "") is not None
 
 
 def input_path(path: Any) -> Optional[Tuple[str, bool]]:

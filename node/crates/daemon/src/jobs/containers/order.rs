@@ -2,7 +2,7 @@
 //! datasets and paths in the responses of the node stay valid.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api::replica::{CONFIG_VARIABLE, CONTAINER_PORT_VARIABLE, ReplicaConfig, ReplicaKind, expand};
@@ -13,13 +13,14 @@ use proto::version::from_text;
 use rustix::process::{getegid, geteuid, getgroups};
 
 use crate::jobs::prepare::{attempt_dir, checkpoint_dir, system, work_dir};
-use crate::jobs::{Jobs, tracking};
+use crate::jobs::{Jobs, homes, tracking};
 use exec::container::{ContainerPlan, Engine, LocalImage, Mount};
 use exec::protocol::{Account, JobOrder, LOG_MODE, PAUSES_ITSELF, StartOrder};
 
 /// Variables of this machine that would be wrong in an image, unless the job sets them itself.
-const OF_MACHINE: [&str; 9] =
-    ["PATH", "HOME", "SHELL", "LANG", "LC_ALL", "SSL_CERT_FILE", "SSL_CERT_DIR", "LD_LIBRARY_PATH", "CUDA_HOME"];
+const OF_MACHINE: [&str; 6] = ["PATH", "SHELL", "LANG", "LC_ALL", "LD_LIBRARY_PATH", "CUDA_HOME"];
+/// `TMPDIR` inside. The short path of the machine does not exist there.
+const TEMPORARY: &str = "/tmp/job";
 /// The variables that a replica needs to pass requests on.
 const OF_PROXY: [&str; 4] = [CONFIG_VARIABLE, "TMPDIR", "FNODE_TRACK", "FNODE_PROJECT"];
 /// Installs the requirements in `$0`, as the workers of Foundations did, and runs the command in any case.
@@ -37,7 +38,9 @@ pub(in crate::jobs) async fn wrap(jobs: &Arc<Jobs>, run: &Run, order: JobOrder) 
     let image = proto::image::of(&run.spec).ok_or_else(|| StartFailure::System("the image is invalid".to_owned()))?;
     let (engine, local) = jobs.load_image(&image).await?;
     let user = user(&engine, order.rights.account.clone());
-    let mut start = StartOrder { env: variables(run, &order, &local, &user), ..order.start.clone() };
+    let kept_home = homes::kept(&jobs.context.home, &run.spec.user, jobs.accounts.of(&run.spec.user).as_ref());
+    let env = variables(jobs, run, &order, &local, &user, kept_home.as_deref());
+    let mut start = StartOrder { env, ..order.start.clone() };
     let (exe, spec) = (jobs.programs.exe.display().to_string(), &run.spec);
     let is_own_program = start.command.first() == Some(&exe);
     if !is_own_program {
@@ -59,7 +62,7 @@ pub(in crate::jobs) async fn wrap(jobs: &Arc<Jobs>, run: &Run, order: JobOrder) 
         no_entrypoint: image.no_entrypoint || (is_own_program && proxy.is_none()),
         user,
         directory: (!keeps_directory).then(|| start.cwd.clone()),
-        mounts: mounts(jobs, run).map_err(|error| system(&error))?,
+        mounts: mounts(jobs, run, kept_home).map_err(|error| system(&error))?,
         cpu_milli: start.cpu_milli,
         memory_bytes: start.memory_limit_bytes,
         gpus: run.reservation.gpus.iter().cloned().collect(),
@@ -85,16 +88,30 @@ fn user(engine: &Engine, account: Option<Account>) -> Account {
     }
 }
 
-fn variables(run: &Run, order: &JobOrder, image: &LocalImage, user: &Account) -> BTreeMap<String, String> {
+fn variables(
+    jobs: &Jobs,
+    run: &Run,
+    order: &JobOrder,
+    image: &LocalImage,
+    user: &Account,
+    home: Option<&Path>,
+) -> BTreeMap<String, String> {
     let (spec, mut env) = (&run.spec, order.start.env.clone());
-    env.retain(|name, _| {
-        !OF_MACHINE.contains(&name.as_str()) || spec.env.contains_key(name) || spec.secrets.contains(name)
+    let is_given = |name: &str| spec.env.contains_key(name) || spec.secrets.iter().any(|secret| secret == name);
+    let is_mounted =
+        |path: &str| jobs.programs.containers.config.mounts.iter().any(|dir| Path::new(path).starts_with(dir));
+    env.retain(|name, value| {
+        let is_missing_path =
+            jobs.programs.variables.contains_key(name) && value.starts_with('/') && !is_mounted(value);
+        is_given(name) || !(OF_MACHINE.contains(&name.as_str()) || is_missing_path)
     });
     // The image does not know the user. Many packages need a name, and a home in which they can write.
     env.entry("USER".to_owned()).or_insert_with(|| spec.user.clone());
-    if let Some(temporary) = env.get("TMPDIR").cloned().filter(|_| user.uid != 0) {
-        env.entry("HOME".to_owned()).or_insert(temporary);
-    }
+    let home = home.map_or_else(|| TEMPORARY.to_owned(), |home| home.display().to_string());
+    // That home outlasts the job. What `pip install --user` adds must not reach the jobs of other images.
+    let packages = format!("{}/.local", if user.uid == 0 { "/root" } else { TEMPORARY });
+    let own = [("HOME", home), ("TMPDIR", TEMPORARY.to_owned()), ("PYTHONUSERBASE", packages)];
+    env.extend(own.into_iter().filter(|(name, _)| !is_given(name)).map(|(name, value)| (name.to_owned(), value)));
     if let Some(path) = env.get_mut("PYTHONPATH").filter(|_| !image.python_path.is_empty()) {
         path.extend([":", &image.python_path]);
     }
@@ -135,7 +152,7 @@ fn serve(image: &Image, order: &JobOrder, start: &mut StartOrder) -> std::io::Re
 }
 
 /// What an ordinary job sees of the data directory, but not the directories of other jobs.
-fn mounts(jobs: &Jobs, run: &Run) -> std::io::Result<Vec<Mount>> {
+fn mounts(jobs: &Jobs, run: &Run, kept_home: Option<PathBuf>) -> std::io::Result<Vec<Mount>> {
     let home = &jobs.context.home;
     let (dir, work) = (attempt_dir(home, run.attempt), work_dir(home, run));
     let (track, artifacts) = (tracking::track_path(home, run.attempt), tracking::artifacts_dir(home, run.attempt));
@@ -144,8 +161,10 @@ fn mounts(jobs: &Jobs, run: &Run) -> std::io::Result<Vec<Mount>> {
     let mut readable = vec![dir.clone(), home.run(), home.sdk(), home.blobs(), jobs.programs.exe.clone()];
     readable.extend(jobs.programs.containers.config.mounts.iter().cloned());
     let writable = [work.clone(), dir.join("tmp"), track, artifacts, checkpoint_dir(home, run), home.cache()];
+    let writable = writable.into_iter().chain(kept_home);
     let same = |is_writable| move |path: PathBuf| Mount { source: path.clone(), target: path, is_writable };
     let mounts = readable.into_iter().filter(|path| path.exists()).map(same(false)).chain(writable.map(same(true)));
     // Images that keep their own working directory find the files of the job here.
-    Ok(mounts.chain([Mount { source: work, target: PathBuf::from("/job"), is_writable: true }]).collect())
+    let fixed = [(work, "/job"), (dir.join("tmp"), TEMPORARY)];
+    Ok(mounts.chain(fixed.map(|(source, target)| Mount { source, target: target.into(), is_writable: true })).collect())
 }

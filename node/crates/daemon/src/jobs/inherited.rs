@@ -1,0 +1,58 @@
+//! The variables that all jobs get from their node: some of the daemon's own, and the table `env` of its configuration.
+
+use std::collections::BTreeMap;
+
+/// Variables of the daemon that jobs inherit.
+const NAMES: [&str; 26] = [
+    "PATH",
+    "USER",
+    "LOGNAME",
+    "SHELL",
+    "LANG",
+    "LC_ALL",
+    "TZ",
+    "http_proxy",
+    "https_proxy",
+    "no_proxy",
+    "HTTP_PROXY",
+    "HTTPS_PROXY",
+    "NO_PROXY",
+    "SSL_CERT_FILE",
+    "SSL_CERT_DIR",
+    "REQUESTS_CA_BUNDLE",
+    "CURL_CA_BUNDLE",
+    "AWS_CA_BUNDLE",
+    "GIT_SSL_CAINFO",
+    "GRPC_DEFAULT_SSL_ROOTS_FILE_PATH",
+    "NODE_EXTRA_CA_CERTS",
+    "PIP_CERT",
+    "LD_LIBRARY_PATH",
+    "CUDA_HOME",
+    "HSA_OVERRIDE_GFX_VERSION",
+    "GLOO_SOCKET_IFNAME",
+];
+/// Jobs also inherit the variables with these prefixes, except credentials.
+const PREFIXES: [&str; 3] = ["HF_", "NCCL_", "TORCH_NCCL_"];
+/// `PATH` of jobs if the daemon has none.
+const PATH_DEFAULT: &str = "/usr/local/bin:/usr/bin:/bin";
+
+/// `configured` replaces the variables of the daemon. The result always has `PATH`.
+pub(crate) fn variables(configured: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let own = std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    let mut env: BTreeMap<String, String> = own.filter(|(name, _)| is_inherited(name)).collect();
+    env.entry("PATH".to_owned()).or_insert_with(|| PATH_DEFAULT.to_owned());
+    env.extend(configured.clone());
+    env
+}
+
+fn is_inherited(name: &str) -> bool {
+    NAMES.contains(&name) || (PREFIXES.iter().any(|prefix| name.starts_with(prefix)) && !is_credential(name))
+}
+
+/// Whether the name of a variable suggests that its value is secret.
+#[must_use]
+pub fn is_credential(name: &str) -> bool {
+    let has = |words: &[&str]| name.split('_').any(|word| words.contains(&word));
+    // `HF_HUB_DISABLE_IMPLICIT_TOKEN` is a switch.
+    has(&["TOKEN", "TOKENS", "SECRET", "PASSWORD", "KEY", "CREDENTIALS"]) && !has(&["DISABLE"])
+}
