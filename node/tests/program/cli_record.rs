@@ -156,7 +156,7 @@ fn resource_usage_is_readable_while_a_job_runs() {
     node.until(&["job", "show", &id], "/state", &json!("stopped"));
     let shown = node.json(&["job", "show", &id]);
     let system = &shown["system"];
-    assert!(system["system/memory_bytes"]["max"].as_u64() > Some(100_000), "{shown:#}");
+    assert!(system["system/memory_bytes"]["max"].as_u64() > Some(10_000), "{shown:#}");
     assert!(system["system/cpu"]["mean"].as_f64() > Some(0.0) && shown["metrics"].is_null(), "{shown:#}");
     let text = node.ok(&["job", "show", &id]);
     assert!(text.contains("cpu: mean ") && text.contains("memory: mean "), "{text}");

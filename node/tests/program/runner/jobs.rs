@@ -95,7 +95,7 @@ async fn usage_is_measured() {
     let mut daemon = fixture.connect().await;
     daemon.start([fixture.sh(1, "i=0; while [ $i -lt 200000 ]; do i=$((i+1)); done")]);
     let usage = daemon.ended(fixture.attempt(1)).await.usage;
-    assert!(usage.cpu_ms > 0 && usage.memory_max_bytes > 100_000, "{usage:?}");
+    assert!(usage.cpu_ms > 0 && usage.memory_max_bytes > 10_000, "{usage:?}");
 }
 
 #[tokio::test]

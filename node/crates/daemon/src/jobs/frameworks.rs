@@ -19,7 +19,7 @@ const THREAD_VARIABLES: [&str; 6] = [
     "POLARS_MAX_THREADS",
     "TF_NUM_INTRAOP_THREADS",
 ];
-/// The values of `MASTER_PORT`. They are above Ray's ports, and below PyTorch's default and those of outgoing connections.
+/// The values of `MASTER_PORT`. They are below PyTorch's default, and below the ports of outgoing connections.
 const PORTS: Range<u16> = 20_000..29_400;
 /// Maximum number of ports that are tried for one job.
 const PORT_TRIES: usize = 16;

@@ -1,5 +1,5 @@
-//! Follows the memory of attempts, for their peak usage and to enforce limits if cgroups cannot. This file also reads the
-//! kernel's number of out-of-memory kills. It only measures, and `attempts.rs` kills.
+//! Follows the memory of attempts, for their peak usage and to enforce limits if cgroups cannot. This file also reads
+//! the kernel's number of out-of-memory kills. It only measures, and `attempts.rs` kills.
 
 use std::fs;
 use std::time::{Duration, Instant};
