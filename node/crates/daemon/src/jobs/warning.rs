@@ -75,7 +75,9 @@ fn warn(jobs: &Jobs, run: &Run, (warning, started): (TimeoutWarning, Started), e
         return false;
     }
     note_in_log(jobs, run, &format!("sending SIG{name}, because the timeout is near"));
-    processes.iter().for_each(|row| drop(signal(row.id, number)));
+    for row in &processes {
+        signal(row.id, number);
+    }
     true
 }
 
