@@ -111,6 +111,8 @@ def other_pythons():
 
 
 def python_tests():
+    missing = "" if succeeds("git", "cat-file", "-e", "01e73e6") else "the list of older files is not in this checkout"
+    yield Step("lints and types of Python", ["scripts/lint-python"], cpus=0, skip=missing)
     yield compile_package("compile the package", sys.executable)
     modules = sorted(path.stem for path in SDK.glob("tests/test_*.py"))
     for module in dict.fromkeys([*SLOW_MODULES, *modules]):
