@@ -342,6 +342,7 @@ impl World {
     pub(crate) fn start_process(&mut self, host: usize, run: Run) -> Result<(), Violation> {
         self.trace(|| format!("{host} -> runs {}", run.attempt));
         self.checks.once.on_run(host, &self.hosts, run.attempt)?;
+        self.checks.checkpoints.on_run(&run)?;
         if let Some(submission) = self.submissions.get(&run.attempt.job.group) {
             self.checks.sweeps.on_run(&run, &submission.spec, &self.hosts)?;
         }
@@ -413,6 +414,7 @@ impl World {
         let manifest = ContentId::of(attempt.file_name().as_bytes());
         let bundle = BundleRef { manifest, total_bytes: 1, files: 1 };
         self.hosts[host].disk.bundles.insert(manifest);
+        self.checks.checkpoints.on_saved(manifest, attempt);
         self.step(host, Input::Checkpoint { attempt, bundle, saved_unix_ms })
     }
 

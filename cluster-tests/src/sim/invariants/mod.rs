@@ -1,5 +1,6 @@
 //! The invariants of the simulation, with one file each. Most are checked after every step, and some at the end.
 
+mod checkpoints;
 mod i10_sweeps;
 pub(crate) mod i11_services;
 pub(crate) mod i12_versions;
@@ -27,7 +28,7 @@ use super::plan::Plan;
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// `I1` to `I13`, `once`, `limits`, or `core` if a check in the core itself panicked.
+    /// `I1` to `I13`, `once`, `checkpoints`, `limits`, or `core` if a check in the core itself panicked.
     pub invariant: &'static str,
     /// A description of the violation.
     pub what: String,
@@ -46,6 +47,7 @@ pub(crate) struct Checks {
     pub(crate) copies: i9_copies::Copies,
     pub(crate) sweeps: i10_sweeps::Sweeps,
     pub(crate) once: once::Once,
+    pub(crate) checkpoints: checkpoints::Checkpoints,
 }
 
 impl Checks {
@@ -61,6 +63,7 @@ impl Checks {
             copies: i9_copies::Copies::default(),
             sweeps: i10_sweeps::Sweeps::new(plan.calm),
             once: once::Once::new(plan.calm),
+            checkpoints: checkpoints::Checkpoints::default(),
         }
     }
 
