@@ -67,10 +67,12 @@ pub struct SaveWatch {
     usual: BTreeMap<String, u64>,
     closing: Option<String>,
     saves: u32,
-    /// The times of the first and the last change that no checkpoint has.
+    /// The times of the first and the last of the latest changes without a rest, if no checkpoint has them.
     unsaved: Option<(Duration, Duration)>,
     /// Whether a new save has begun since that first change.
     has_repeated: bool,
+    /// When a large or open file that not every save has was last written. More files of its save may follow.
+    unusual_at: Option<Duration>,
     logs_changed_at: Option<Duration>,
     stored_at: Option<Duration>,
     /// The size of the largest restored file, until the job writes one of half that size.
@@ -137,10 +139,16 @@ impl SaveWatch {
             self.restored_bytes.take_if(|restored| file.size >= *restored / 2);
         }
         let was_open = !self.open.is_empty();
+        let large = changed.iter().filter(|(_, file)| file.size >= LARGE_BYTES).map(|(path, _)| *path);
+        if large.chain(&self.open).any(|path| !self.usual.contains_key(&role(path))) {
+            self.unusual_at = Some(now);
+        }
         self.open.extend(changed.iter().map(|(path, _)| (*path).clone()));
         self.open.retain(|path| files.contains_key(path) && is_open(path));
         if was_open || !is_same_save(&before, &files) {
-            self.unsaved = Some((self.unsaved.map_or(now, |(first, _)| first), now));
+            let first =
+                self.unsaved.filter(|&(_, last)| was_open || now < last + QUIET).map_or(now, |(first, _)| first);
+            self.unsaved = Some((first, now));
         }
         if files.iter().any(|(path, file)| is_log(path) && before.get(path) != Some(file)) {
             self.logs_changed_at.get_or_insert(now);
@@ -215,7 +223,8 @@ impl SaveWatch {
         let is_partial = self.saves >= 2 && self.lacks_files();
         let has_rested = last + if is_partial { PATIENCE } else { QUIET } <= now;
         let is_closed = self.has_repeated && self.closing.as_ref() == Some(&self.newest);
-        let is_between_saves = !self.lacks_files() && first + if is_closed { QUIET } else { PATIENCE } <= now;
+        let is_settled = !self.lacks_files() && self.unusual_at.is_none_or(|at| at + QUIET <= now);
+        let is_between_saves = is_settled && first + if is_closed { QUIET } else { PATIENCE } <= now;
         self.open.is_empty() && !self.seen.is_empty() && (has_rested || is_between_saves)
     }
 

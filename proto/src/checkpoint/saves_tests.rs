@@ -92,6 +92,31 @@ fn shards_are_parts_of_one_save() {
 }
 
 #[test]
+fn a_save_that_takes_minutes_is_stored_whole_also_beside_a_file_that_changes_all_the_time() {
+    for has_status in [false, true] {
+        let mut job = Training::default();
+        for second in 0..200 {
+            if second % 3 == 0 && (30..150).contains(&second) {
+                job.write(&format!("shard-{second}"), 9 << 20);
+            }
+            if has_status {
+                job.write("status", 1);
+            }
+            job.pass(1);
+        }
+        let shards = job.stored.iter().map(|(_, files)| files.keys().filter(|path| *path != "status").count());
+        assert_eq!(shards.filter(|&count| count > 0).collect::<BTreeSet<_>>(), BTreeSet::from([40]), "{has_status}");
+    }
+}
+
+#[test]
+fn small_results_that_never_rest_are_stored_every_minute() {
+    let mut job = Training::default();
+    (0..70).fold(&mut job, |job, item| job.write(&format!("result-{item}"), 9).pass(2));
+    assert_eq!(job.times(), [61, 123]);
+}
+
+#[test]
 fn a_save_that_lacks_a_usual_file_gets_more_time() {
     let mut job = Training::default();
     for save in 1..=2 {
@@ -118,8 +143,8 @@ fn an_open_file_prevents_a_checkpoint_but_a_log_does_not() {
 fn growing_results_are_stored_unless_they_would_displace_saves() {
     let checkpoints = |saves: u64| {
         let mut job = Training::default();
-        (0..saves).for_each(|save| drop(job.write("model", save).pass(10)));
-        (0..70).for_each(|line| drop(job.write("results.jsonl", line).pass(1)));
+        (0..saves).fold(&mut job, |job, save| job.write("model", save).pass(10));
+        (0..70).fold(&mut job, |job, line| job.write("results.jsonl", line).pass(1));
         job.stored.len() as u64 - saves
     };
     assert_eq!([0, 1, 2].map(checkpoints), [3, 2, 0]);
@@ -155,8 +180,7 @@ fn the_end_of_an_attempt_does_not_make_half_a_save_a_checkpoint() {
             job.write("model", 9 << 20).write("optimizer", 1);
         }
         job.pass(20);
-        last.iter().for_each(|(path, size)| drop(job.write(path, *size)));
-        job.pass(2).end(end)
+        last.iter().fold(&mut job, |job, (path, size)| job.write(path, *size)).pass(2).end(end)
     };
     let (half, whole, cut) =
         ([("model", 9 << 20)], [("model", 9 << 20), ("optimizer", 2)], [("optimizer", 2), ("model", 5)]);
