@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io;
+use std::iter;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{MutexGuard, PoisonError};
@@ -11,9 +12,12 @@ use proto::ContentId;
 
 use super::error::{BlobError, at};
 use super::store::{BlobStore, MODE_DURABLE, in_parallel};
+use super::tree::WHOLE_MAX;
 
 /// Above this number of files, one `syncfs` is used instead of one `fdatasync` per file.
 const SYNC_EACH_MAX: usize = 64;
+/// Minimum number of blobs per thread that reads or changes their modes.
+const BLOBS_PER_THREAD: usize = 512;
 
 impl BlobStore {
     /// Makes the blobs durable. When this function returns, their content and names survive a power failure. Blobs that
@@ -23,12 +27,12 @@ impl BlobStore {
     /// [`BlobError::Missing`] if one is not stored, or [`BlobError::Io`].
     pub fn sync(&self, ids: &[ContentId]) -> Result<(), BlobError> {
         let mut fresh = Vec::new();
-        for &id in ids {
-            let meta = fs::metadata(self.blob_path(id)).map_err(|_| BlobError::Missing(id))?;
-            if meta.mode() & 0o777 != MODE_DURABLE {
-                fresh.push(id);
-            }
-        }
+        let look = |&id: &ContentId| fs::metadata(self.blob_path(id)).map(|meta| (meta.mode() & 0o777, meta.len()));
+        in_parallel(ids, BLOBS_PER_THREAD, look, |index, found| {
+            let (mode, size) = found.map_err(|_| BlobError::Missing(ids[index]))?;
+            fresh.extend((mode != MODE_DURABLE).then_some((ids[index], size)));
+            Ok::<_, BlobError>(())
+        })?;
         fresh.sort_unstable();
         fresh.dedup();
         if fresh.is_empty() {
@@ -38,18 +42,19 @@ impl BlobStore {
             let dir = File::open(self.dir()).map_err(at("open", self.dir()))?;
             rustix::fs::syncfs(&dir).map_err(|errno| at("sync", self.dir())(errno.into()))?;
         } else {
-            self.sync_each(&fresh)?;
+            self.sync_each(&fresh.iter().map(|&(id, _)| id).collect::<Vec<_>>())?;
         }
-        for id in fresh {
-            for path in [self.blob_path(id), self.outboard_path(id)] {
+        let mark = |&(id, size): &(ContentId, u64)| {
+            for path in iter::once(self.blob_path(id)).chain((size > WHOLE_MAX).then(|| self.outboard_path(id))) {
                 // The mode itself is not synced. If a crash loses it, the blob is verified once more than necessary.
                 match fs::set_permissions(&path, Permissions::from_mode(MODE_DURABLE)) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(at("mark", &path)(error)),
                     _ => {}
                 }
             }
-        }
-        Ok(())
+            Ok(())
+        };
+        in_parallel(&fresh, BLOBS_PER_THREAD, mark, |_, result| result)
     }
 
     /// Syncs each blob and its hash tree, and then their directories. Several threads are used, because the file system

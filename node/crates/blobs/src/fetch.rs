@@ -193,17 +193,17 @@ pub async fn fetch_with<O: OpenStream>(
         let reserved = store.inner.space.reserve(store.dir(), known.saturating_sub(held))?;
         let plan = FetchPlan::new(&mine, order.len().min(PROVIDERS_MAX));
         Session::new(store, opener, patience, plan, reserved, &tally, &progress).run(&order).await?;
+        rest.retain(|id, _| !guard.ids.contains(id));
     }
 }
 
 /// Returns the blobs of `wanted` that are not stored. Updates the access times of the others, so that they are not
 /// removed.
 fn absent(store: &BlobStore, mut wanted: Vec<Wanted>) -> Vec<Wanted> {
-    wanted.retain(|wanted| match wanted.size {
+    wanted.retain(|wanted| match (store.touched_size(wanted.id), wanted.size) {
+        (Some(have), Some(size)) if have != size => !store.renew(wanted.id, size),
         // Readers verify a blob themselves, and can name the damaged file.
-        Some(size) if store.has(wanted.id) == Some(size) => !store.touch(wanted.id),
-        Some(size) => !store.renew(wanted.id, size),
-        None => !store.touch(wanted.id),
+        (have, _) => have.is_none(),
     });
     wanted
 }

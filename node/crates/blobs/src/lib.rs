@@ -12,6 +12,7 @@
 
 mod adopt;
 mod archive;
+mod batch;
 mod checkpoints;
 mod data;
 mod durable;
@@ -41,6 +42,7 @@ mod walk;
 mod whole;
 mod wire;
 mod working;
+mod writeback;
 
 #[cfg(test)]
 mod disk_tests;

@@ -16,6 +16,7 @@ use super::stat_cache::{Stamp, StatCache, now_ns};
 use super::store::{BlobStore, in_parallel};
 use super::tree::{self, WHOLE_MAX};
 use super::walk::{WalkedEntry, WalkedKind};
+use super::writeback::WriteBehind;
 
 /// Maximum number of entries in a bundle. The messages in `proto` are designed for it.
 pub(super) const FILES_MAX: usize = 100_000;
@@ -210,11 +211,11 @@ impl BlobStore {
         let outboard = self.temp_file()?;
         let mut writer = BufWriter::with_capacity(1 << 16, &outboard.file);
         let hashed = if rustix::fs::ioctl_ficlone(&temp.file, &*file).is_ok() {
-            tree::hash_tree(ahead(&temp.file), size, &mut writer)
+            tree::hash_tree(&temp.file, size, &mut writer)
         } else {
             let reservation = self.inner.space.reserve(self.dir(), size)?;
-            let copying = Copying { from: file, to: &temp.file };
-            let hashed = tree::hash_tree(ahead(copying), size, &mut writer);
+            let copying = WriteBehind::new(Copying { from: file, to: &temp.file }, &temp.file);
+            let hashed = tree::hash_tree(copying, size, &mut writer);
             drop(reservation);
             hashed
         };
@@ -236,8 +237,7 @@ impl BlobStore {
     }
 }
 
-/// Adds a buffer for larger reads. Hash trees read only 16 KiB at a time. The buffer still fits in the cache of one
-/// core.
+/// Adds a buffer for larger reads. It still fits in the cache of one core.
 pub(super) fn ahead<R: Read>(inner: R) -> BufReader<R> {
     BufReader::with_capacity(128 << 10, inner)
 }

@@ -18,9 +18,10 @@ use proto::ContentId;
 use super::error::{BlobError, at};
 use super::store::BlobStore;
 use super::tree::{self, GROUP_BYTES, PAIR_BYTES};
+use super::writeback::write_and_evict;
 
-/// Size of the pieces that are verified when a download is resumed. Including the buffered hash pairs, at most 1.25 MiB
-/// per transfer must be sent again.
+/// Size of the pieces that are written together, and that are verified when a download is resumed. Including the
+/// buffered hash pairs, at most 1.25 MiB per transfer must be sent again.
 const PIECE_BYTES: u64 = 16 * GROUP_BYTES;
 /// Number of buffered hash pairs. Neighbouring pairs are then written together. They cover 1 MiB of the blob.
 const PAIRS_MAX: usize = 64;
@@ -90,26 +91,33 @@ impl Partial {
     /// if this is not the end of the range. Blocks while it reads from `encoded`.
     pub(super) fn receive(&self, encoded: impl Read, range: &Range<u64>) -> (u64, Result<(), Stopped>) {
         let chunks = tree::chunks(range, self.size);
-        let items = DecodeResponseIter::new(self.id.0.into(), tree::shape(self.size), encoded, &chunks);
+        let mut items = DecodeResponseIter::new(self.id.0.into(), tree::shape(self.size), encoded, &chunks);
         let mut pairs = Pairs { partial: self, held: Vec::with_capacity(PAIRS_MAX) };
-        let mut end = range.start;
-        for item in items {
-            let step = match item {
-                Ok(BaoContentItem::Parent(parent)) => pairs.hold(parent.node, parent.pair),
-                Ok(BaoContentItem::Leaf(leaf)) => self.write(&self.data, leaf.offset, &leaf.data).map(|()| {
-                    end = leaf.offset + leaf.data.len() as u64;
-                }),
-                Err(DecodeError::ParentHashMismatch(_) | DecodeError::LeafHashMismatch(_)) => {
-                    Err(Stopped::HashMismatch)
-                }
-                Err(_) => Err(Stopped::Short),
-            };
-            if let Err(stopped) = step {
-                // The verified part is kept.
-                return (end, pairs.write().and(Err(stopped)));
+        let (mut end, mut leaves) = (range.start, Vec::with_capacity(PIECE_BYTES as usize));
+        let decoded = items.try_for_each(|item| match item {
+            Ok(BaoContentItem::Parent(parent)) => pairs.hold(parent.node, parent.pair),
+            Ok(BaoContentItem::Leaf(leaf)) => {
+                leaves.extend_from_slice(&leaf.data);
+                if (leaves.len() as u64) < PIECE_BYTES { Ok(()) } else { self.write_leaves(&mut end, &mut leaves) }
             }
+            Err(DecodeError::ParentHashMismatch(_) | DecodeError::LeafHashMismatch(_)) => Err(Stopped::HashMismatch),
+            Err(_) => Err(Stopped::Short),
+        });
+        // After an error, the verified part is kept.
+        let written = pairs.write().and_then(|()| self.write_leaves(&mut end, &mut leaves));
+        (end, written.and(decoded))
+    }
+
+    /// Writes verified data at `end`, and advances `end`.
+    fn write_leaves(&self, end: &mut u64, leaves: &mut Vec<u8>) -> Result<(), Stopped> {
+        let range = *end..*end + leaves.len() as u64;
+        self.write(&self.data, range.start, leaves)?;
+        leaves.clear();
+        *end = range.end;
+        if self.store.is_for_copies {
+            write_and_evict(&self.data, range);
         }
-        (end, pairs.write())
+        Ok(())
     }
 
     fn write(&self, file: &File, offset: u64, bytes: &[u8]) -> Result<(), Stopped> {

@@ -2,40 +2,74 @@
 //! hashing and writing therefore run in parallel, and no side can be more than a few chunks ahead.
 
 use std::io::{self, Read, Write};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::time::timeout;
+
+use super::fetch::lock;
 
 /// Size of a chunk in bytes. Larger chunks would leave the CPU cache before they are hashed.
 const CHUNK: usize = 256 << 10;
 /// Maximum number of chunks in a channel. This is 1 MiB per transfer.
 const CHUNKS_MAX: usize = 4;
 
+/// The chunks of one transfer that can be used again. The allocator would return their memory to the system each time.
+#[derive(Clone, Default)]
+struct SpareChunks(Arc<Mutex<Vec<Vec<u8>>>>);
+
+/// The end of a channel that takes chunks.
+pub(super) struct ChunkSender {
+    chunks: Sender<Vec<u8>>,
+    spare: SpareChunks,
+}
+
+/// The end of a channel that returns chunks.
+pub(super) struct ChunkReceiver {
+    chunks: Receiver<Vec<u8>>,
+    spare: SpareChunks,
+}
+
 /// The blocking reader of an incoming transfer. It returns the end of the data when the sender is dropped.
 pub(super) struct ChunkReader {
-    chunks: Receiver<Bytes>,
-    current: Bytes,
+    receiver: ChunkReceiver,
+    current: io::Cursor<Vec<u8>>,
 }
 
 /// The blocking writer of an outgoing transfer. It returns an error when the receiver is dropped.
 pub(super) struct ChunkWriter {
-    chunks: Sender<Bytes>,
-    current: BytesMut,
+    sender: ChunkSender,
+    current: Vec<u8>,
+}
+
+impl SpareChunks {
+    /// A chunk with any content.
+    fn take(&self) -> Vec<u8> {
+        lock(&self.0).pop().unwrap_or_default()
+    }
+
+    fn put(&self, chunk: Vec<u8>) {
+        lock(&self.0).push(chunk);
+    }
+}
+
+fn chunk_channel() -> (ChunkSender, ChunkReceiver) {
+    let ((sender, receiver), spare) = (channel(CHUNKS_MAX), SpareChunks::default());
+    (ChunkSender { chunks: sender, spare: spare.clone() }, ChunkReceiver { chunks: receiver, spare })
 }
 
 /// Creates a channel from a stream to the disk.
-pub(super) fn inbound() -> (Sender<Bytes>, ChunkReader) {
-    let (send, chunks) = channel(CHUNKS_MAX);
-    (send, ChunkReader { chunks, current: Bytes::new() })
+pub(super) fn inbound() -> (ChunkSender, ChunkReader) {
+    let (sender, receiver) = chunk_channel();
+    (sender, ChunkReader { receiver, current: io::Cursor::default() })
 }
 
 /// Creates a channel from the disk to a stream.
-pub(super) fn outbound() -> (ChunkWriter, Receiver<Bytes>) {
-    let (chunks, receive) = channel(CHUNKS_MAX);
-    (ChunkWriter { chunks, current: BytesMut::new() }, receive)
+pub(super) fn outbound() -> (ChunkWriter, ChunkReceiver) {
+    let (sender, receiver) = chunk_channel();
+    (ChunkWriter { sender, current: Vec::new() }, receiver)
 }
 
 /// Reads exactly `len` bytes from `stream` and sends them to `chunks`. Calls `arrived` for each chunk. If the receiver
@@ -44,27 +78,30 @@ pub(super) fn outbound() -> (ChunkWriter, Receiver<Bytes>) {
 pub(super) async fn copy_from_stream(
     stream: &mut (impl AsyncRead + Unpin),
     mut len: u64,
-    chunks: Sender<Bytes>,
+    ChunkSender { chunks, spare }: ChunkSender,
     patience: Duration,
     mut arrived: impl FnMut(u64),
 ) -> io::Result<()> {
     while len > 0 {
         let size = usize::try_from(len).map_or(CHUNK, |len| len.min(CHUNK));
-        let mut chunk = BytesMut::with_capacity(size);
-        let mut limited = stream.take(size as u64);
+        // With uninitialised memory, the network layer would clear the rest of the chunk before each read.
+        let (mut chunk, mut count) = (spare.take(), 0);
+        chunk.resize(size, 0);
         let filled = timeout(patience, async {
-            while chunk.len() < size {
-                if limited.read_buf(&mut chunk).await? == 0 {
-                    return Err(io::Error::from(io::ErrorKind::UnexpectedEof));
+            while count < size {
+                match stream.read(&mut chunk[count..]).await? {
+                    0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof)),
+                    read => count += read,
                 }
             }
             Ok(())
         })
         .await;
+        chunk.truncate(count);
         len -= chunk.len() as u64;
         arrived(chunk.len() as u64);
         // Data that arrived before an error is used too, because it is verified piece by piece.
-        if !chunk.is_empty() && chunks.send(chunk.freeze()).await.is_err() {
+        if !chunk.is_empty() && chunks.send(chunk).await.is_err() {
             return Ok(());
         }
         filled.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
@@ -74,44 +111,43 @@ pub(super) async fn copy_from_stream(
 
 /// Writes everything from `chunks` to `stream`. Each chunk may take up to `patience`.
 pub(super) async fn copy_to_stream(
-    mut chunks: Receiver<Bytes>,
+    ChunkReceiver { mut chunks, spare }: ChunkReceiver,
     stream: &mut (impl AsyncWrite + Unpin),
     patience: Duration,
 ) -> io::Result<()> {
     while let Some(chunk) = chunks.recv().await {
         timeout(patience, stream.write_all(&chunk)).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+        spare.put(chunk);
     }
     timeout(patience, stream.flush()).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }
 
 impl Read for ChunkReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.current.is_empty() {
-            match self.chunks.blocking_recv() {
-                Some(chunk) => self.current = chunk,
-                None => return Ok(0),
-            }
+        if self.current.position() == self.current.get_ref().len() as u64 {
+            let Some(chunk) = self.receiver.chunks.blocking_recv() else { return Ok(0) };
+            self.receiver.spare.put(std::mem::replace(&mut self.current, io::Cursor::new(chunk)).into_inner());
         }
-        let count = buffer.len().min(self.current.len());
-        self.current.copy_to_slice(&mut buffer[..count]);
-        Ok(count)
+        Read::read(&mut self.current, buffer)
     }
 }
 
 impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.current.extend_from_slice(bytes);
-        if self.current.len() >= CHUNK {
+        let count = bytes.len().min(CHUNK - self.current.len());
+        self.current.extend_from_slice(&bytes[..count]);
+        if self.current.len() == CHUNK {
             self.flush()?;
         }
-        Ok(bytes.len())
+        Ok(count)
     }
 
     fn flush(&mut self) -> io::Result<()> {
         if self.current.is_empty() {
             return Ok(());
         }
-        let full = std::mem::replace(&mut self.current, BytesMut::with_capacity(CHUNK + (16 << 10))).freeze();
-        self.chunks.blocking_send(full).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        let full = std::mem::replace(&mut self.current, self.sender.spare.take());
+        self.current.clear();
+        self.sender.chunks.blocking_send(full).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 }

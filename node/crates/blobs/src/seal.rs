@@ -43,7 +43,8 @@ impl BlobStore {
     /// Like [`BlobStore::has`], but a blob that may have been written to is hashed. A damaged one is removed.
     #[must_use]
     pub fn has_intact(&self, id: ContentId) -> Option<u64> {
-        self.sealed_size(id).or_else(|| self.has(id).filter(|_| self.open_blob(id).is_ok()))
+        let meta = fs::symlink_metadata(self.blob_path(id)).ok().filter(fs::Metadata::is_file)?;
+        (meta.mtime_nsec() == seal_of(id) || self.open_blob(id).is_ok()).then_some(meta.len())
     }
 }
 

@@ -7,14 +7,12 @@ use std::time::Duration;
 
 use bao_tree::io::outboard::PostOrderOutboard;
 use bao_tree::io::sync::encode_ranges;
-use bytes::Bytes;
 use proto::ContentId;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::sync::mpsc::Receiver;
 use tokio::time::timeout;
 
 use super::error::BlobError;
-use super::pipe::{ChunkWriter, copy_to_stream, outbound};
+use super::pipe::{ChunkReceiver, ChunkWriter, copy_to_stream, outbound};
 use super::store::BlobStore;
 use super::tree::{self, WHOLE_MAX};
 use super::wire::{REQUEST_MAX, Request, Response, UNSIZED_MAX, WHOLE_IDS_MAX, frame};
@@ -96,7 +94,7 @@ async fn refuse(stream: &mut (impl AsyncWrite + Unpin), request: &Request) -> io
     written.await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }
 
-async fn send(stream: &mut (impl AsyncWrite + Unpin), chunks: Receiver<Bytes>) -> io::Result<()> {
+async fn send(stream: &mut (impl AsyncWrite + Unpin), chunks: ChunkReceiver) -> io::Result<()> {
     copy_to_stream(chunks, stream, WRITE_MAX).await
 }
 

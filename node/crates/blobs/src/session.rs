@@ -13,9 +13,10 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use proto::{ContentId, NodeId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
+use super::batch::{BatchWriter, StoredBlobs};
 use super::error::BlobError;
 use super::fetch::{
     FetchError, FetchProgress, OpenStream, PROVIDERS_MAX, Patience, ProviderFailure, Tally, Wanted, joined, lock,
@@ -33,8 +34,6 @@ use frames::read_message;
 const REOPEN_MAX: u32 = 3;
 /// Maximum number of consecutive `Busy` responses before a provider is given up.
 const BUSY_MAX: u32 = 20;
-/// Maximum number of small blobs per provider that were received but not yet written. They need at most 16 MiB.
-const SMALL_MAX: usize = 16;
 /// Memory is allocated in steps of this size while a small blob arrives. A wrong length in a response then costs no
 /// memory.
 const STEP: u64 = 256 << 10;
@@ -318,26 +317,20 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
         (end, result)
     }
 
-    /// Fetches many small blobs with one request. Each blob is hashed and written on a blocking thread while the next
-    /// one arrives.
+    /// Fetches many small blobs with one request.
     async fn fetch_batch(
         &self,
         node: NodeId,
         stream: &mut Stream<O>,
         batch: Vec<Wanted>,
     ) -> (Vec<Work>, Result<RequestOutcome, StopCause>) {
-        let (send, receive) = mpsc::channel(SMALL_MAX);
-        let store = self.store.clone();
-        let disk = tokio::task::spawn_blocking(move || store_small(&store, receive));
+        let mut writer = BatchWriter::new(self.store.clone());
         let sent = self.ask(stream, &Request::Whole(batch.iter().map(|wanted| wanted.id).collect())).await;
         let received = match sent {
-            Ok(()) => self.receive_batch(node, stream, &batch, send).await,
-            Err(failure) => {
-                drop(send);
-                Err(failure)
-            }
+            Ok(()) => self.receive_batch(node, stream, &batch, &mut writer).await,
+            Err(failure) => Err(failure),
         };
-        let (stored, stopped) = joined(disk).await;
+        let StoredBlobs { sizes: stored, failure } = writer.finish().await;
         let bytes: u64 = stored.values().sum();
         self.reserved.written(bytes);
         self.tally.bytes_done.fetch_add(bytes, Ordering::Relaxed);
@@ -345,11 +338,12 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
         self.tally.blobs_done.fetch_add(stored.len() as u64, Ordering::Relaxed);
         let left: Vec<Wanted> = batch.into_iter().filter(|wanted| !stored.contains_key(&wanted.id)).collect();
         let left = if left.is_empty() { Vec::new() } else { vec![Work::Batch(left)] };
-        match (stopped, received) {
-            (Err(ended), _) => (left, Err(ended)),
-            (Ok(()), Err(failure)) => (left, Err(StopCause::Provider(failure))),
-            (Ok(()), Ok(outcome)) => (left, Ok(outcome)),
-        }
+        let outcome = match failure {
+            Some((_, Stopped::Disk(error))) => Err(StopCause::Local(error)),
+            Some((id, _)) => Err(StopCause::Provider(ProviderFailure::WrongBytes(id))),
+            None => received.map_err(StopCause::Provider),
+        };
+        (left, outcome)
     }
 
     /// Reads the responses for a batch, and passes the blobs on.
@@ -358,15 +352,15 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
         node: NodeId,
         stream: &mut Stream<O>,
         batch: &[Wanted],
-        send: mpsc::Sender<(ContentId, Vec<u8>)>,
+        writer: &mut BatchWriter,
     ) -> Result<RequestOutcome, ProviderFailure> {
         let mut outcome = RequestOutcome::Served;
         for &Wanted { id, size: expected } in batch {
             match self.answer(stream).await? {
                 Response::Data { size } if expected.map_or(size <= UNSIZED_MAX, |expected| expected == size) => {
                     let bytes = self.read_whole(stream, size).await?;
-                    if send.send((id, bytes)).await.is_err() {
-                        return Ok(outcome); // The writing thread has stopped and reports the reason.
+                    if !writer.push(id, bytes).await {
+                        return Ok(outcome); // The writer reports the reason.
                     }
                 }
                 Response::Data { size: declared } | Response::OtherSize { size: declared } => {
@@ -395,24 +389,6 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
         }
         Ok(bytes)
     }
-}
-
-/// Writes the blobs of a batch to the disk. Returns the sizes of the stored blobs, and the error if it stopped early.
-fn store_small(
-    store: &BlobStore,
-    mut blobs: mpsc::Receiver<(ContentId, Vec<u8>)>,
-) -> (BTreeMap<ContentId, u64>, Result<(), StopCause>) {
-    let mut stored = BTreeMap::new();
-    while let Some((id, bytes)) = blobs.blocking_recv() {
-        if ContentId::of(&bytes) != id {
-            return (stored, Err(StopCause::Provider(ProviderFailure::WrongBytes(id))));
-        }
-        if let Err(error) = store.put_hashed(id, &bytes) {
-            return (stored, Err(StopCause::Local(error)));
-        }
-        stored.insert(id, bytes.len() as u64);
-    }
-    (stored, Ok(()))
 }
 
 fn broken(error: io::Error) -> ProviderFailure {

@@ -24,7 +24,7 @@ use rustix::fs::OFlags;
 use tokio::sync::Semaphore;
 
 use super::error::{BlobError, at};
-use super::fetch::Fetches;
+use super::fetch::{Fetches, lock};
 use super::linked::LinkedDirectories;
 use super::seal::seal;
 use super::small::SmallBundles;
@@ -50,6 +50,8 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 #[derive(Clone)]
 pub struct BlobStore {
     pub(super) inner: Arc<BlobStoreInner>,
+    /// See [`BlobStore::for_copies`].
+    pub(super) is_for_copies: bool,
 }
 
 pub(super) struct BlobStoreInner {
@@ -114,7 +116,7 @@ impl BlobStore {
             durable_prefixes: Mutex::default(),
             names: AtomicU64::new(0),
         };
-        let store = Self { inner: Arc::new(inner) };
+        let store = Self { inner: Arc::new(inner), is_for_copies: false };
         store.lay_out()?;
         store.recover()?;
         Ok(store)
@@ -151,7 +153,9 @@ impl BlobStore {
             io::ErrorKind::NotFound => BlobError::Missing(id),
             _ => at("open", &path)(source),
         })?;
-        self.touch(id);
+        if file.metadata().is_ok_and(|meta| needs_touch(&meta)) {
+            self.touch(id);
+        }
         Ok(file)
     }
 
@@ -160,14 +164,15 @@ impl BlobStore {
     /// # Errors
     /// [`BlobError::Missing`], [`BlobError::TooLarge`], [`BlobError::Corrupt`] or [`BlobError::Io`].
     pub fn read_small(&self, id: ContentId, max: u64) -> Result<Vec<u8>, BlobError> {
-        let mut file = self.open_unverified(id)?;
+        let file = self.open_unverified(id)?;
         let path = self.blob_path(id);
         let size = file.metadata().map_err(at("read", &path))?.len();
         if size > max {
             return Err(BlobError::TooLarge { id, size, max });
         }
         let mut bytes = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
-        file.read_to_end(&mut bytes).map_err(at("read", &path))?;
+        // With a limit, one system call is enough.
+        file.take(size).read_to_end(&mut bytes).map_err(at("read", &path))?;
         if ContentId::of(&bytes) != id {
             self.remove(id)?;
             return Err(BlobError::Corrupt(id));
@@ -203,9 +208,12 @@ impl BlobStore {
         let file = job_files::open(&temp.path, OFlags::RDONLY, 0).map_err(at("open", path))?;
         file.set_permissions(Permissions::from_mode(MODE_FRESH)).map_err(at("mark", path))?;
         let size = file.metadata().map_err(at("read", path))?.len();
-        let id = hash_of(file).map_err(at("read", path))?;
-        // The hash tree is created when another node requests the blob for the first time, because most cached results
-        // are never fetched. An existing blob may be damaged, while these bytes are intact.
+        let id = if size > WHOLE_MAX {
+            self.hash_and_keep_tree(file, size, |_| true).map_err(|error| self.full(error, size))?
+        } else {
+            hash_of(file).map_err(at("read", path))?
+        };
+        // An existing blob may be damaged, while these bytes are intact.
         if !(self.renew(id, size) && self.check(id)?) {
             self.commit(&temp.path, id)?;
         }
@@ -231,6 +239,8 @@ impl BlobStore {
             self.write_outboard(id, bytes, size)?;
         }
         self.commit(&temp.path, id)?;
+        // Nothing is left to remove, and trying it would lock `tmp/` for all other threads.
+        temp.path.clear();
         drop(reservation);
         Ok(true)
     }
@@ -239,11 +249,15 @@ impl BlobStore {
     /// first. The modification time is not changed, because programs that map a blob use it to detect changes of the
     /// file.
     pub(super) fn touch(&self, id: ContentId) -> bool {
+        self.touched_size(id).is_some()
+    }
+
+    /// [`Self::has`] and [`Self::touch`] with one `stat`.
+    pub(super) fn touched_size(&self, id: ContentId) -> Option<u64> {
         let _gate = self.inner.gate.read().unwrap_or_else(PoisonError::into_inner);
         let path = self.blob_path(id);
-        let Ok(meta) = fs::symlink_metadata(&path) else { return false };
-        let age = last_used(&meta).and_then(|at| SystemTime::now().duration_since(at).ok());
-        if age.is_none_or(|age| age > TOUCH_AFTER) {
+        let meta = fs::symlink_metadata(&path).ok().filter(fs::Metadata::is_file)?;
+        if needs_touch(&meta) {
             use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT};
             let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
             let as_it_is = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
@@ -257,7 +271,7 @@ impl BlobStore {
             let touched = || fs::symlink_metadata(&path).ok().map(|meta| Stamp::of(&meta));
             self.inner.verified.note_touched(id, &Stamp::of(&meta), touched);
         }
-        true
+        Some(meta.len())
     }
 
     /// Whether the blob is stored with `size` bytes. If so, updates its access time, so a sweep by age does not remove
@@ -365,13 +379,22 @@ impl BlobStore {
 
     /// Calculates the hash of `data`, and stores the hash tree if the hash is `id`. Returns the hash.
     fn write_outboard(&self, id: ContentId, data: impl Read, size: u64) -> Result<ContentId, BlobError> {
+        self.hash_and_keep_tree(data, size, |found| found == id)
+    }
+
+    fn hash_and_keep_tree(
+        &self,
+        data: impl Read,
+        size: u64,
+        is_wanted: impl FnOnce(ContentId) -> bool,
+    ) -> Result<ContentId, BlobError> {
         let temp = self.temp_file()?;
         let mut writer = BufWriter::new(&temp.file);
         let found = tree::hash_tree(data, size, &mut writer).map_err(at("hash", &temp.path))?;
         writer.flush().map_err(at("write", &temp.path))?;
         drop(writer);
-        if found == id {
-            let path = self.outboard_path(id);
+        if is_wanted(found) {
+            let path = self.outboard_path(found);
             fs::rename(&temp.path, &path).map_err(at("name", &path))?;
         }
         Ok(found)
@@ -411,8 +434,12 @@ impl BlobStore {
     }
 
     pub(super) fn blob_path(&self, id: ContentId) -> PathBuf {
-        let name = id.to_string();
-        self.inner.dir.join("blobs").join(&name[..2]).join(name)
+        // A directory with many files needs millions of these paths, and `to_string` is ten times slower.
+        let name = blake3::Hash::from_bytes(id.0).to_hex();
+        let mut path = PathBuf::with_capacity(self.inner.dir.as_os_str().len() + 2 * name.len());
+        path.push(&self.inner.dir);
+        path.extend(["blobs", &name[..2], &name]);
+        path
     }
 
     pub(super) fn outboard_path(&self, id: ContentId) -> PathBuf {
@@ -502,6 +529,10 @@ pub(super) fn last_used(meta: &fs::Metadata) -> Option<SystemTime> {
     Some(meta.accessed().map_or(written, |read| read.max(written)))
 }
 
+fn needs_touch(meta: &fs::Metadata) -> bool {
+    last_used(meta).and_then(|at| SystemTime::now().duration_since(at).ok()).is_none_or(|age| age > TOUCH_AFTER)
+}
+
 /// Renames `from` to `to`. Fails with `AlreadyExists` if `to` exists.
 fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
     use rustix::fs::{CWD, RenameFlags, renameat_with};
@@ -515,6 +546,8 @@ fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Maximum number of threads for disk work. With more threads, requests would only wait for the disk.
 const THREADS_MAX: usize = 4;
+/// With many items, a thread takes and reports up to this number at a time. Otherwise it wakes the caller for each one.
+const RUN_MAX: usize = 64;
 
 /// Runs `work` on each item in a few threads. Each thread gets at least `each` items. Passes the results to `done` on
 /// the caller's thread, in the order of their completion. Stops at the first error of `done`.
@@ -532,16 +565,18 @@ pub(super) fn in_parallel<T: Sync, R: Send, E>(
     if threads < 2 {
         return items.iter().enumerate().try_for_each(|(at, item)| done(at, work(item)));
     }
-    let next = AtomicU64::new(0);
+    let runs = Mutex::new(items.chunks((items.len() / (threads * RUN_MAX)).clamp(1, RUN_MAX)).scan(0, |start, run| {
+        *start += run.len();
+        Some((*start - run.len(), run))
+    }));
     let (send, results) = std::sync::mpsc::sync_channel(2 * threads);
     std::thread::scope(|scope| {
         for _ in 0..threads {
-            let (send, next, work) = (send.clone(), &next, &work);
+            let (send, runs, work) = (send.clone(), &runs, &work);
             scope.spawn(move || {
                 loop {
-                    let at = usize::try_from(next.fetch_add(1, Ordering::Relaxed)).unwrap_or(usize::MAX);
-                    let Some(item) = items.get(at) else { return };
-                    if send.send((at, work(item))).is_err() {
+                    let Some((start, run)) = lock(runs).next() else { return };
+                    if send.send((start..).zip(run.iter().map(work)).collect::<Vec<_>>()).is_err() {
                         return; // The caller stopped after an error.
                     }
                 }
@@ -550,6 +585,6 @@ pub(super) fn in_parallel<T: Sync, R: Send, E>(
         drop(send);
         // The iterator takes the receiver. After an error, the channel is therefore closed before the scope waits for
         // its threads.
-        results.into_iter().try_for_each(|(at, result)| done(at, result))
+        results.into_iter().flatten().try_for_each(|(at, result)| done(at, result))
     })
 }

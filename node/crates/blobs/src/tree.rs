@@ -6,9 +6,12 @@
 
 use std::io::{self, Read, Write};
 use std::ops::Range;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread::{self, Scope};
 
 use bao_tree::iter::BaoChunk;
 use bao_tree::{BaoTree, BlockSize, ChunkNum, ChunkRanges};
+use blake3::hazmat::{ChainingValue, HasherExt as _, Mode, merge_subtrees_non_root, merge_subtrees_root};
 use proto::ContentId;
 
 /// Size of the leaves: 2^4 chunks of 1 KiB, as in iroh. The CPU can hash one leaf with one wide SIMD pass.
@@ -19,6 +22,12 @@ pub(super) const GROUP_BYTES: u64 = 16 << 10;
 pub(super) const WHOLE_MAX: u64 = 1 << 20;
 /// Size of a pair of hashes in bytes.
 pub(super) const PAIR_BYTES: u64 = 64;
+/// Number of bytes that a thread hashes at a time.
+const BLOCK_BYTES: u64 = 32 * GROUP_BYTES;
+/// Maximum number of threads that hash one blob. One reader cannot supply more of them.
+const HASHERS_MAX: usize = 4;
+/// Maximum number of blocks that wait for each of these threads.
+const BLOCKS_EACH: usize = 4;
 
 /// The shape of the tree for a blob of `size` bytes.
 pub(super) fn shape(size: u64) -> BaoTree {
@@ -51,13 +60,101 @@ pub(super) fn encoded_len(bytes: &Range<u64>, size: u64) -> u64 {
         .sum()
 }
 
-/// Hashes exactly `size` bytes of `data` and writes the outboard. Needs one pass and constant memory.
+/// Hashes exactly `size` bytes of `data` and writes the outboard. Needs one pass and constant memory. The caller's thread
+/// reads in large blocks, while other threads hash them.
 ///
 /// # Errors
 /// `UnexpectedEof` if there are fewer bytes, or any error of the reader or writer.
-pub(super) fn hash_tree(data: impl Read, size: u64, outboard: impl Write) -> io::Result<ContentId> {
-    let root = bao_tree::io::sync::outboard_post_order(data, shape(size), outboard)?;
-    Ok(ContentId(*root.as_bytes()))
+pub(super) fn hash_tree(data: impl Read, size: u64, mut outboard: impl Write) -> io::Result<ContentId> {
+    if size <= BLOCK_BYTES {
+        let root = bao_tree::io::sync::outboard_post_order(data, shape(size), outboard)?;
+        return Ok(ContentId(*root.as_bytes()));
+    }
+    thread::scope(|scope| {
+        let (mut leaves, mut stack) = (LeafHashes::start(scope, data, size)?, Vec::new());
+        for item in shape(size).post_order_chunks_iter() {
+            let hash = match item {
+                BaoChunk::Leaf { .. } => leaves.next_hash()?,
+                BaoChunk::Parent { is_root, .. } => {
+                    let (right, left) = stack.pop().zip(stack.pop()).expect("a parent follows its children");
+                    outboard.write_all([left, right].as_flattened())?;
+                    if is_root {
+                        *merge_subtrees_root(&left, &right, Mode::Hash).as_bytes()
+                    } else {
+                        merge_subtrees_non_root(&left, &right, Mode::Hash)
+                    }
+                }
+            };
+            stack.push(hash);
+        }
+        Ok(ContentId(stack.pop().expect("the root comes last")))
+    })
+}
+
+/// The channels to one thread. It gets a block with its offset, and returns the block with the hashes of its leaves.
+struct HashThread {
+    blocks: Sender<(u64, Vec<u8>)>,
+    results: Receiver<(Vec<u8>, Vec<ChainingValue>)>,
+}
+
+/// The hashes of the leaves of a blob, in order. The threads get its blocks in turn, and end when this value is dropped.
+struct LeafHashes<R> {
+    data: R,
+    size: u64,
+    threads: Vec<HashThread>,
+    /// Numbers of blocks that were read, and that have returned.
+    sent: usize,
+    received: usize,
+    hashes: std::vec::IntoIter<ChainingValue>,
+}
+
+impl<R: Read> LeafHashes<R> {
+    fn start<'scope>(scope: &'scope Scope<'scope, '_>, data: R, size: u64) -> io::Result<Self> {
+        let count = thread::available_parallelism().map_or(1, usize::from).min(HASHERS_MAX);
+        let spawn = |_| {
+            let ((blocks, inbox), (outbox, results)) = (channel::<(u64, Vec<u8>)>(), channel());
+            thread::Builder::new().spawn_scoped(scope, move || {
+                for (offset, block) in inbox {
+                    let hashes = hash_leaves(offset, &block);
+                    // The reader may have stopped after an error.
+                    let _ = outbox.send((block, hashes));
+                }
+            })?;
+            Ok(HashThread { blocks, results })
+        };
+        let threads = (0..count).map(spawn).collect::<io::Result<_>>()?;
+        let mut leaves = Self { data, size, threads, sent: 0, received: 0, hashes: Vec::new().into_iter() };
+        (0..count * BLOCKS_EACH).try_for_each(|_| leaves.read_block(Vec::new()))?;
+        Ok(leaves)
+    }
+
+    fn read_block(&mut self, mut block: Vec<u8>) -> io::Result<()> {
+        let offset = self.sent as u64 * BLOCK_BYTES;
+        if offset < self.size {
+            block.resize((self.size - offset).min(BLOCK_BYTES) as usize, 0);
+            self.data.read_exact(&mut block)?;
+            self.threads[self.sent % self.threads.len()].blocks.send((offset, block)).map_err(io::Error::other)?;
+            self.sent += 1;
+        }
+        Ok(())
+    }
+
+    fn next_hash(&mut self) -> io::Result<ChainingValue> {
+        loop {
+            if let Some(hash) = self.hashes.next() {
+                return Ok(hash);
+            }
+            let thread = &self.threads[self.received % self.threads.len()];
+            let (block, hashes) = thread.results.recv().map_err(io::Error::other)?;
+            (self.hashes, self.received) = (hashes.into_iter(), self.received + 1);
+            self.read_block(block)?;
+        }
+    }
+}
+
+fn hash_leaves(offset: u64, block: &[u8]) -> Vec<ChainingValue> {
+    let leaves = block.chunks(GROUP_BYTES as usize).zip((offset..).step_by(GROUP_BYTES as usize));
+    leaves.map(|(leaf, at)| blake3::Hasher::new().set_input_offset(at).update(leaf).finalize_non_root()).collect()
 }
 
 #[cfg(test)]
@@ -81,6 +178,20 @@ mod tests {
                 assert_eq!(encoded.len() as u64, encoded_len(&range, size), "{range:?} of {size}");
             }
         }
+    }
+
+    #[test]
+    fn threads_write_the_same_outboard_as_the_library() {
+        let data: Vec<u8> = (0..40 * BLOCK_BYTES).map(|at| (at % 251) as u8).collect();
+        for size in [BLOCK_BYTES + 1, 2 * BLOCK_BYTES, 37 * BLOCK_BYTES + GROUP_BYTES + 5] {
+            let (mut ours, mut theirs, mut rest) = (Vec::new(), Vec::new(), &data[..]);
+            let id = hash_tree(&mut rest, size, &mut ours).unwrap();
+            assert_eq!((data.len() - rest.len()) as u64, size, "nothing is read after the end");
+            let root = bao_tree::io::sync::outboard_post_order(&data[..], shape(size), &mut theirs).unwrap();
+            assert!(id.0 == *root.as_bytes() && ours == theirs, "{size}");
+        }
+        let short = hash_tree(&data[..], data.len() as u64 + 1, io::sink()).unwrap_err();
+        assert_eq!(short.kind(), io::ErrorKind::UnexpectedEof);
     }
 
     #[test]

@@ -71,13 +71,13 @@ impl BlobStore {
     fn check_contents(&self, manifest: &Manifest) -> Result<(), UnpackError> {
         for file in &manifest.files {
             let FileKind::File { content: id, size: declared, .. } = file.kind else { continue };
-            match self.has(id) {
-                Some(have) if have == declared => self.touch(id),
+            match self.touched_size(id) {
+                Some(have) if have == declared => {}
                 // The length of the file has changed, so the check has removed the blob.
                 Some(_) if !self.check(id)? => return Err(UnpackError::Missing { path: file.path.clone(), id }),
                 Some(have) => return Err(UnpackError::Size { path: file.path.clone(), id, have, declared }),
                 None => return Err(UnpackError::Missing { path: file.path.clone(), id }),
-            };
+            }
         }
         Ok(())
     }

@@ -1,0 +1,105 @@
+//! Stores many small blobs at once: those of an upload, and those of a fetch while more of them arrive.
+//!
+//! Creating a file takes longer than receiving it, so several threads write. Each gets a group of blobs at a time,
+//! because waking a thread for each blob costs as much as writing it.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use proto::ContentId;
+use tokio::task::{JoinHandle, spawn_blocking};
+
+use super::error::BlobError;
+use super::fetch::joined;
+use super::pack::FILES_PER_THREAD;
+use super::partial::Stopped;
+use super::store::{BlobStore, in_parallel};
+
+/// A group is complete when it has this number of blobs, or of bytes.
+const GROUP_BLOBS: usize = 128;
+const GROUP_BYTES: usize = 1 << 20;
+/// Maximum number of groups that are written at the same time. They need at most 8 MiB.
+const WRITERS_MAX: usize = 4;
+
+impl BlobStore {
+    /// Like [`Self::put_bytes`] for each of `contents`, in several threads.
+    ///
+    /// # Errors
+    /// The same as for [`Self::put_bytes`]. Some of the blobs may be stored in this case.
+    pub fn put_all(&self, contents: &[&[u8]]) -> Result<Vec<ContentId>, BlobError> {
+        let mut ids = vec![ContentId([0; 32]); contents.len()];
+        let put = |bytes: &&[u8]| self.put_bytes(bytes);
+        in_parallel(contents, FILES_PER_THREAD, put, |index, id| id.map(|id| ids[index] = id))?;
+        Ok(ids)
+    }
+}
+
+/// The result of writing blobs.
+#[derive(Default)]
+pub(super) struct StoredBlobs {
+    pub(super) sizes: BTreeMap<ContentId, u64>,
+    /// The first blob that could not be stored, and the reason.
+    pub(super) failure: Option<(ContentId, Stopped)>,
+}
+
+/// Verifies and stores the blobs of a fetch on blocking threads.
+pub(super) struct BatchWriter {
+    store: BlobStore,
+    group: Vec<(ContentId, Vec<u8>)>,
+    group_bytes: usize,
+    writers: VecDeque<JoinHandle<StoredBlobs>>,
+    stored: StoredBlobs,
+}
+
+impl BatchWriter {
+    pub(super) fn new(store: BlobStore) -> Self {
+        Self { store, group: Vec::new(), group_bytes: 0, writers: VecDeque::new(), stored: StoredBlobs::default() }
+    }
+
+    /// Adds a blob that is not verified yet. Returns `false` if an earlier one could not be stored.
+    pub(super) async fn push(&mut self, id: ContentId, bytes: Vec<u8>) -> bool {
+        self.group_bytes += bytes.len();
+        self.group.push((id, bytes));
+        if self.group.len() >= GROUP_BLOBS || self.group_bytes >= GROUP_BYTES {
+            self.start_group();
+            self.wait_for_writers(WRITERS_MAX - 1).await;
+        }
+        self.stored.failure.is_none()
+    }
+
+    pub(super) async fn finish(mut self) -> StoredBlobs {
+        self.start_group();
+        self.wait_for_writers(0).await;
+        self.stored
+    }
+
+    fn start_group(&mut self) {
+        let (store, group) = (self.store.clone(), std::mem::take(&mut self.group));
+        self.group_bytes = 0;
+        self.writers.push_back(spawn_blocking(move || write(&store, group)));
+    }
+
+    async fn wait_for_writers(&mut self, left: usize) {
+        while self.writers.len() > left
+            && let Some(writer) = self.writers.pop_front()
+        {
+            let StoredBlobs { sizes, failure } = joined(writer).await;
+            self.stored.sizes.extend(sizes);
+            self.stored.failure = self.stored.failure.take().or(failure);
+        }
+    }
+}
+
+fn write(store: &BlobStore, group: Vec<(ContentId, Vec<u8>)>) -> StoredBlobs {
+    let mut sizes = BTreeMap::new();
+    let failure = group.into_iter().find_map(|(id, bytes)| {
+        if ContentId::of(&bytes) != id {
+            return Some((id, Stopped::HashMismatch));
+        }
+        if let Err(error) = store.put_hashed(id, &bytes) {
+            return Some((id, Stopped::Disk(error)));
+        }
+        sizes.insert(id, bytes.len() as u64);
+        None
+    });
+    StoredBlobs { sizes, failure }
+}
