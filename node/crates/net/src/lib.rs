@@ -26,6 +26,7 @@ mod identity;
 mod links;
 mod outbox;
 mod start;
+mod streams;
 mod transport;
 
 pub use addrs::{multiaddr_of, socket_of};

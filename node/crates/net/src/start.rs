@@ -44,6 +44,8 @@ const NEGOTIATING_MAX: usize = 512;
 /// Idle timeout of the control swarm. It has no effect while a control handler keeps its connection alive. libp2p's
 /// default is shorter.
 const CONTROL_IDLE_MAX: Duration = Duration::from_secs(30);
+/// Size of the read buffer of a bulk connection in bytes. Control connections have none, because their frames are small.
+const BULK_READ_BUFFER: usize = 128 << 10;
 
 /// The configuration of the network.
 #[derive(Clone, Debug)]
@@ -99,7 +101,7 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
     spawn("fnode-bulk", move |ready| async move {
         let (gate, shared, listen) = bulk_parts;
         let streams = BulkBehaviour { limits: limits(), streams: BulkStreams::new(inbound) };
-        let mut swarm = build_swarm(&gate, shared.local, streams, IDLE_MAX);
+        let mut swarm = build_swarm(&gate, shared.local, streams, IDLE_MAX, BULK_READ_BUFFER);
         let listening = listen_on(&mut swarm, &listen).await;
         *shared.bulk_addrs.write().unwrap_or_else(std::sync::PoisonError::into_inner) =
             addrs::advertised_addrs(swarm.listeners());
@@ -119,7 +121,7 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
         let mdns = config.mdns.then(|| start_mdns(shared.local)).flatten();
         let control = Control::new(shared.local, config.cluster, shared.outboxes.clone());
         let behaviour = Behaviour::new(control, limits(), mdns);
-        let mut swarm = build_swarm(&gate, shared.local, behaviour, CONTROL_IDLE_MAX);
+        let mut swarm = build_swarm(&gate, shared.local, behaviour, CONTROL_IDLE_MAX, 0);
         let listening = listen_on(&mut swarm, &config.listen).await;
         let hello = Hello {
             cluster: config.cluster,
@@ -189,11 +191,17 @@ fn close(runtime: Runtime) {
     drop(runtime);
 }
 
-fn build_swarm<B: swarm::NetworkBehaviour>(gate: &Gate, local: NodeId, behaviour: B, idle: Duration) -> Swarm<B> {
+fn build_swarm<B: swarm::NetworkBehaviour>(
+    gate: &Gate,
+    local: NodeId,
+    behaviour: B,
+    idle: Duration,
+    read_buffer: usize,
+) -> Swarm<B> {
     let config = swarm::Config::with_tokio_executor()
         .with_idle_connection_timeout(idle)
         .with_max_negotiating_inbound_streams(NEGOTIATING_MAX);
-    Swarm::new(transport::build(gate.clone()), behaviour, peer_id_of(local), config)
+    Swarm::new(transport::build(gate.clone(), read_buffer), behaviour, peer_id_of(local), config)
 }
 
 /// Incoming handshakes are not limited here but in the transport (`handshakes.rs`), because libp2p would reject the

@@ -13,13 +13,16 @@ use libp2p::core::transport::timeout::{TransportTimeout, TransportTimeoutError};
 use libp2p::core::transport::{Boxed, Transport as _, TransportError};
 use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade, UpgradeInfo, Version};
 use libp2p::futures::future::{Ready, ready};
+use libp2p::futures::io::BufReader;
 use libp2p::futures::{AsyncRead, AsyncWrite};
-use libp2p::{PeerId, tcp, yamux};
+use libp2p::{PeerId, tcp};
 use rustix::net::sockopt;
+use yamux::Mode;
 
 use super::addrs;
 use super::gate::{Gate, GateError, Rejection};
 use super::handshakes::{Guarded, Handshakes};
+use super::streams::{YAMUX, YamuxStreams};
 
 /// Maximum time to establish a connection to one address, from the first packet until it is usable. A local network
 /// needs milliseconds, and the handshake takes less than a second even on a busy machine.
@@ -32,9 +35,6 @@ const UNACKED_MAX_MS: u32 = 15_000;
 /// notice a lost connection.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum number of streams per connection. yamux resets further ones. The bulk plane opens at most this many streams
-/// to one peer.
-const STREAMS_MAX: usize = 1_024;
 
 /// Used in place of a multiplexer name. It means that the responding member has removed the dialling node from the
 /// cluster.
@@ -72,11 +72,10 @@ pub(super) enum Obstacle {
     BadAddress,
 }
 
-pub(super) fn build(gate: Gate) -> Boxed<(PeerId, StreamMuxerBox)> {
-    let mut yamux = yamux::Config::default();
-    yamux.set_max_num_streams(STREAMS_MAX);
+/// `read_buffer` is the size of the buffer of each connection. Without one, noise reads 8 KiB with each system call.
+pub(super) fn build(gate: Gate, read_buffer: usize) -> Boxed<(PeerId, StreamMuxerBox)> {
     let rules = gate.clone();
-    let muxer = move |peer: &PeerId, _: &ConnectedPoint| Muxer { yamux, refusal: rules.refusal(peer) };
+    let muxer = move |peer: &PeerId, _: &ConnectedPoint| Muxer { refusal: rules.refusal(peer) };
     let handshakes = Handshakes::default();
     let begun = handshakes.clone();
     let reached = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
@@ -84,6 +83,7 @@ pub(super) fn build(gate: Gate) -> Boxed<(PeerId, StreamMuxerBox)> {
             Some(from) => begun.begin(watched(stream), from),
             None => Guarded::outgoing(watched(stream)),
         })
+        .map(move |stream, _| BufReader::with_capacity(read_buffer, stream))
         .upgrade(Version::V1)
         .authenticate(gate)
         .multiplex_ext(muxer)
@@ -149,7 +149,6 @@ fn after_gate(error: impl Error + Send + Sync + 'static) -> ReachError {
 /// yamux. The rejected node then knows the reason, and gets no connection.
 #[derive(Clone)]
 struct Muxer {
-    yamux: yamux::Config,
     /// The reason why this node rejects the other side. `None` if it does not.
     refusal: Option<Rejection>,
 }
@@ -165,8 +164,6 @@ enum MuxerError {
     /// This node rejects the other side.
     #[error("the peer is not admitted")]
     PeerRefused,
-    #[error(transparent)]
-    Yamux(#[from] io::Error),
 }
 
 impl Muxer {
@@ -189,7 +186,7 @@ impl UpgradeInfo for Muxer {
 
     fn protocol_info(&self) -> Self::InfoIter {
         match self.refusal {
-            None => self.yamux.protocol_info().chain([REMOVED, TICKET_NEEDED]).collect::<Vec<_>>(),
+            None => vec![YAMUX, REMOVED, TICKET_NEEDED],
             Some(Rejection::Removed) => vec![REMOVED],
             Some(Rejection::TicketNeeded) => vec![TICKET_NEEDED],
         }
@@ -198,7 +195,7 @@ impl UpgradeInfo for Muxer {
 }
 
 impl<C: AsyncRead + AsyncWrite + Send + Unpin + 'static> InboundConnectionUpgrade<C> for Muxer {
-    type Output = yamux::Muxer<C>;
+    type Output = YamuxStreams<C>;
     type Error = MuxerError;
     type Future = Ready<Result<Self::Output, MuxerError>>;
 
@@ -206,12 +203,12 @@ impl<C: AsyncRead + AsyncWrite + Send + Unpin + 'static> InboundConnectionUpgrad
         if let Some(error) = self.refusal(info) {
             return ready(Err(error));
         }
-        ready(self.yamux.upgrade_inbound(socket, info).into_inner().map_err(MuxerError::Yamux))
+        ready(Ok(YamuxStreams::new(socket, Mode::Server)))
     }
 }
 
 impl<C: AsyncRead + AsyncWrite + Send + Unpin + 'static> OutboundConnectionUpgrade<C> for Muxer {
-    type Output = yamux::Muxer<C>;
+    type Output = YamuxStreams<C>;
     type Error = MuxerError;
     type Future = Ready<Result<Self::Output, MuxerError>>;
 
@@ -219,7 +216,7 @@ impl<C: AsyncRead + AsyncWrite + Send + Unpin + 'static> OutboundConnectionUpgra
         if let Some(error) = self.refusal(info) {
             return ready(Err(error));
         }
-        ready(self.yamux.upgrade_outbound(socket, info).into_inner().map_err(MuxerError::Yamux))
+        ready(Ok(YamuxStreams::new(socket, Mode::Client)))
     }
 }
 
@@ -243,7 +240,7 @@ mod tests {
 
     #[test]
     fn a_node_does_not_mistake_its_own_rejection_for_its_removal() {
-        let muxer = |refusal| Muxer { yamux: yamux::Config::default(), refusal };
+        let muxer = |refusal| Muxer { refusal };
         assert!(matches!(muxer(None).refusal(REMOVED), Some(MuxerError::Removed)));
         assert!(matches!(muxer(None).refusal(TICKET_NEEDED), Some(MuxerError::TicketNeeded)));
         assert!(matches!(muxer(Some(Rejection::Removed)).refusal(REMOVED), Some(MuxerError::PeerRefused)));
