@@ -25,7 +25,7 @@ use super::error::CliError;
 use super::values;
 use api::node::SettingInfo;
 use daemon::jobs::containers::ContainerConfig;
-use daemon::{API_PORT, COPY_RATE, COPY_RATE_MIN, CacheTrust, Config, Home, JobUsers, P2P_PORT, Places, Retention};
+use daemon::{API_PORT, COPY_RATE_MIN, CacheTrust, Config, Home, JobUsers, P2P_PORT, Places, Retention};
 use exec::container::EngineKind;
 use objects::Place;
 use server::{LabConfig, Sharing, Users, default_gateway};
@@ -74,7 +74,7 @@ pub(crate) struct Settings {
     page: Setting<Option<LabConfig>>,
     job_disk_max: Setting<Option<ByteSize>>,
     env: Setting<BTreeMap<String, String>>,
-    copy_rate: Setting<ByteSize>,
+    copy_rate: Setting<Option<ByteSize>>,
     archive: Setting<Option<Place>>,
     cache_store: Setting<Option<Place>>,
     log_snapshot_every: Setting<u64>,
@@ -313,7 +313,7 @@ impl Settings {
                 &self.page.origin,
             ),
             shown("env", job_variables::names(&self.env.value), &self.env.origin),
-            shown("copy_rate", self.copy_rate.value.to_string(), &self.copy_rate.origin),
+            shown("copy_rate", self.copy_rate.value.map_or_else(never, |max| max.to_string()), &self.copy_rate.origin),
             shown("archive", place(&self.archive.value), &self.archive.origin),
             shown("cache_store", place(&self.cache_store.value), &self.cache_store.origin),
             shown("log_snapshot_every", self.log_snapshot_every.value.to_string(), &self.log_snapshot_every.origin),
@@ -398,13 +398,12 @@ impl SettingSources<'_> {
     }
 
     /// Maximum number of bytes per second for copies in the background.
-    fn copy_rate(&self, in_file: Option<toml::Value>) -> Result<Setting<ByteSize>, CliError> {
+    fn copy_rate(&self, in_file: Option<toml::Value>) -> Result<Setting<Option<ByteSize>>, CliError> {
         let parse = |text: &str| match values::size(text)? {
             rate if rate < COPY_RATE_MIN => Err(format!("write a size of at least {COPY_RATE_MIN} per second")),
             rate => Ok(rate),
         };
-        let in_file = in_file.map(|value| parse(&plain(&value)));
-        self.pick("copy_rate", None, ("", "FNODE_COPY_RATE"), parse, in_file, || COPY_RATE)
+        self.cap("copy_rate", None, ("", "FNODE_COPY_RATE"), parse, in_file)
     }
 
     /// A limit for the resources or files of the node. `None`: no limit.

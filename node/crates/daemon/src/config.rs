@@ -9,7 +9,6 @@ use proto::ByteSize;
 use proto::snapshotting::SnapshotRules;
 
 use crate::archive::Places;
-use crate::blob_link::rate::COPY_RATE;
 use crate::cache::trust::CacheTrust;
 use crate::cleanup::Retention;
 use crate::home::Home;
@@ -48,7 +47,7 @@ pub struct Config {
     pub retention: Retention,
     /// Maximum bytes per second at which second copies of files are fetched. Files that a job or a user waits for are
     /// not limited.
-    pub copy_rate: ByteSize,
+    pub copy_rate: Option<ByteSize>,
     /// Maximum size of the files of one running job. `None` for no limit.
     pub job_disk_max: Option<ByteSize>,
     /// Variables for all jobs on this node.
@@ -89,7 +88,7 @@ impl Config {
             memory_max: None,
             gpus_max: Some(0),
             retention: Retention::default(),
-            copy_rate: COPY_RATE,
+            copy_rate: None,
             job_disk_max: None,
             job_variables: BTreeMap::new(),
             places: Places::default(),

@@ -45,7 +45,7 @@ mod unfinished;
 pub mod versions;
 
 pub use archive::Places;
-pub use blob_link::rate::{COPY_RATE, COPY_RATE_MIN};
+pub use blob_link::rate::COPY_RATE_MIN;
 pub use cache::trust::CacheTrust;
 pub use changes::{Change, Transition};
 pub use cleanup::Retention;

@@ -206,7 +206,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         me,
         name: config.name.clone(),
         cluster: (cluster.id, cluster.name.clone()),
-        blob_link: BlobLink { blobs: blobs.clone(), store: store.clone(), net: net.clone(), limit: None },
+        blob_link: BlobLink::new(blobs.clone(), store.clone(), net.clone(), config.copy_rate),
         store,
         blobs,
         net,
@@ -222,7 +222,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let (tokens, variables) =
         (JobTokens::new(config.api, &seed), crate::jobs::inherited::variables(&config.job_variables));
     let programs = Programs { exe: config.exe.clone(), sdk, tokens, containers, variables };
-    let replication = Arc::new(Replication::new(context.clone(), config.copy_rate));
+    let replication = Arc::new(Replication::new(context.clone()));
     let archives = Arc::new(open_archives(&config, &context, &replication, Signer::from_seed(seed))?);
     let environments = Environments::open(&config.home.environments(), &config.exe)?;
     let jobs = Arc::new(Jobs::new(
@@ -543,8 +543,8 @@ async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBu
         let node = node.clone();
         spawn::task(async move {
             match protocol {
-                net::BulkProtocol::Blobs => {
-                    if let Err(error) = blobs::serve(stream, node.blobs()).await {
+                net::BulkProtocol::Blobs | net::BulkProtocol::Copies => {
+                    if let Err(error) = node.context.blob_link.serve(protocol, stream).await {
                         tracing::debug!(peer = %from.short(), %error, "a blob transfer ended early");
                     }
                 }

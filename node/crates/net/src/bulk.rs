@@ -56,6 +56,8 @@ pub enum BulkProtocol {
     Tunnel,
     /// Requests between nodes.
     Ask,
+    /// Like [`Self::Blobs`], for copies that nobody waits for. The sender lets other traffic go first.
+    Copies,
 }
 
 /// Reasons why a bulk stream could not be opened.

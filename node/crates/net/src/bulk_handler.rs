@@ -56,7 +56,7 @@ pub(super) struct BulkName {
 }
 
 impl BulkProtocol {
-    const ALL: [Self; 4] = [Self::Blobs, Self::Tail, Self::Tunnel, Self::Ask];
+    const ALL: [Self; 5] = [Self::Blobs, Self::Tail, Self::Tunnel, Self::Ask, Self::Copies];
 
     /// The protocol name and version on the wire.
     #[must_use]
@@ -66,6 +66,7 @@ impl BulkProtocol {
             Self::Tail => "/fnode/tail/1",
             Self::Tunnel => "/fnode/tunnel/1",
             Self::Ask => "/fnode/ask/1",
+            Self::Copies => "/fnode/copies/1",
         }
     }
 
@@ -75,6 +76,7 @@ impl BulkProtocol {
             Self::Tail => &[Self::Tail],
             Self::Tunnel => &[Self::Tunnel],
             Self::Ask => &[Self::Ask],
+            Self::Copies => &[Self::Copies],
         }
     }
 }

@@ -2,20 +2,22 @@
 //! network. Features use the link in the `Context`.
 
 pub(crate) mod rate;
+mod share;
+mod traffic;
 
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use proto::event::INLINE_MAX;
-use proto::{ContentId, Manifest, NodeId};
+use proto::{ByteSize, ContentId, Manifest, NodeId};
 
-use crate::blob_link::rate::{Limited, RateLimit};
+use crate::blob_link::traffic::{BackgroundFetch, PacedStream, Role, Traffic};
 use crate::bundle::read_manifest;
 use crate::error::NodeError;
 use crate::spawn;
-use blobs::{BlobStore, FetchProgress, OpenStream, UnpackError, Wanted, fetch};
-use net::{BulkProtocol, BulkStream, NetHandle};
+use blobs::{BlobStore, FetchProgress, OpenStream, ServeError, UnpackError, Wanted, fetch};
+use net::{BulkError, BulkProtocol, BulkStream, NetHandle};
 use store::Store;
 
 /// Maximum number of times that damaged files of a bundle are fetched again before the attempt fails.
@@ -27,23 +29,57 @@ pub(crate) struct BlobLink {
     pub(crate) blobs: BlobStore,
     pub(crate) store: Store,
     pub(crate) net: NetHandle,
-    /// Limits the speed. Only set for copies that nobody waits for.
-    pub(crate) limit: Option<Arc<RateLimit>>,
+    traffic: Arc<Traffic>,
+    /// Whether this link fetches copies that nobody waits for.
+    is_background: bool,
 }
 
-/// Opens streams to the blob stores of other nodes.
-struct Opener(NetHandle, Option<Arc<RateLimit>>);
+/// Opens the streams of one fetch to the blob stores of other nodes.
+struct Opener<'a> {
+    link: &'a BlobLink,
+    background: Option<Arc<BackgroundFetch>>,
+}
 
-impl OpenStream for Opener {
-    type Stream = Limited<BulkStream>;
+impl OpenStream for Opener<'_> {
+    type Stream = PacedStream<BulkStream>;
 
-    async fn open(&self, to: NodeId) -> io::Result<Limited<BulkStream>> {
-        let stream = self.0.open_bulk(to, BulkProtocol::Blobs).await.map_err(io::Error::other)?;
-        Ok(Limited::new(stream, self.1.clone()))
+    async fn open(&self, to: NodeId) -> io::Result<Self::Stream> {
+        let BlobLink { net, traffic, .. } = self.link;
+        let Some(fetch) = self.background.clone().filter(|fetch| !fetch.is_awaited()) else {
+            let stream = net.open_bulk(to, BulkProtocol::Blobs).await.map_err(io::Error::other)?;
+            return Ok(traffic.pace(stream, Role::Foreground));
+        };
+        let stream = match net.open_bulk(to, BulkProtocol::Copies).await {
+            // A node of an earlier release sends all blobs alike.
+            Err(BulkError::UnsupportedProtocol) => net.open_bulk(to, BulkProtocol::Blobs).await,
+            opened => opened,
+        };
+        Ok(traffic.pace(stream.map_err(io::Error::other)?, Role::FetchesCopy(fetch)))
     }
 }
 
 impl BlobLink {
+    /// Copies in the background are fetched with at most `copy_rate` bytes per second.
+    pub(crate) fn new(blobs: BlobStore, store: Store, net: NetHandle, copy_rate: Option<ByteSize>) -> Self {
+        Self { blobs, store, net, traffic: Arc::new(Traffic::new(copy_rate)), is_background: false }
+    }
+
+    /// A link for second copies that a user waits for.
+    pub(crate) fn for_copies(&self) -> Self {
+        Self { blobs: self.blobs.for_copies(), ..self.clone() }
+    }
+
+    /// A link for second copies that nobody waits for. They give way to other traffic.
+    pub(crate) fn in_background(&self) -> Self {
+        Self { is_background: true, ..self.for_copies() }
+    }
+
+    /// Sends the blobs that another node requests on `stream`.
+    pub(crate) async fn serve(&self, protocol: BulkProtocol, stream: BulkStream) -> Result<(), ServeError> {
+        let role = if protocol == BulkProtocol::Copies { Role::SendsCopy } else { Role::Foreground };
+        blobs::serve(self.traffic.pace(stream, role), &self.blobs).await
+    }
+
     /// Fetches those blobs of `wanted` (hash, and size in bytes) that are missing on this node.
     pub(crate) async fn fetch(&self, wanted: &[(ContentId, u64)], providers: &[NodeId]) -> Result<(), NodeError> {
         let wanted: Vec<Wanted> = wanted.iter().map(|&(id, size)| Wanted { id, size: Some(size) }).collect();
@@ -65,7 +101,14 @@ impl BlobLink {
         let look = move || wanted.into_iter().filter(|wanted| !is_here(wanted)).collect::<Vec<Wanted>>();
         let missing = spawn::blocking(look).await.map_err(|_| NodeError::Closing)?;
         let Some(first) = missing.first().map(|wanted| wanted.id) else { return Ok(()) };
-        let opener = Opener(self.net.clone(), self.limit.clone());
+        let ids = missing.iter().map(|wanted| wanted.id);
+        let background = if self.is_background {
+            Some(self.traffic.begin_background(ids))
+        } else {
+            self.traffic.hurry(ids);
+            None
+        };
+        let opener = Opener { link: self, background };
         fetch(&self.blobs, &missing, providers, &opener, progress)
             .await
             .map(drop)

@@ -10,12 +10,10 @@ use proto::event::INLINE_MAX;
 use proto::job::BundleRef;
 use proto::output_replication::JobArtifacts;
 use proto::record::JobRecord;
-use proto::{ByteSize, ContentId, JobId, NodeId};
+use proto::{ContentId, JobId, NodeId};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 use crate::blob_link::BlobLink;
-use crate::blob_link::rate::RateLimit;
 use crate::bundle::{contents, read_manifest};
 use crate::context::Context;
 use crate::error::NodeError;
@@ -37,16 +35,15 @@ const BATCH: usize = 500;
 
 /// State that all background copies share.
 pub(crate) struct Copying {
-    /// Fetches files, but not faster than the owner allows.
+    /// Fetches files, and gives way to other traffic.
     link: BlobLink,
     /// Number of copies that this node still has to make.
     pending: AtomicUsize,
 }
 
 impl Copying {
-    pub(crate) fn new(link: &BlobLink, rate: ByteSize) -> Self {
-        let limit = Some(Arc::new(RateLimit::new(rate, Instant::now())));
-        Self { link: BlobLink { limit, ..link.clone() }, pending: AtomicUsize::new(0) }
+    pub(crate) fn new(link: &BlobLink) -> Self {
+        Self { link: link.in_background(), pending: AtomicUsize::new(0) }
     }
 
     pub(crate) fn pending(&self) -> u64 {

@@ -8,7 +8,6 @@ pub(crate) mod snapshots;
 
 use std::sync::Arc;
 
-use proto::ByteSize;
 use proto::log::VersionVector;
 use tokio::sync::watch;
 
@@ -24,10 +23,9 @@ pub struct Replication {
 }
 
 impl Replication {
-    /// Copies that nobody waits for are made with at most `copy_rate` bytes per second.
-    pub(crate) fn new(context: Arc<Context>, copy_rate: ByteSize) -> Self {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
         Self {
-            copying: Copying::new(&context.blob_link, copy_rate),
+            copying: Copying::new(&context.blob_link),
             context,
             written: watch::Sender::new(VersionVector::default()),
         }

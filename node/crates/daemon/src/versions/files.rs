@@ -94,7 +94,7 @@ impl Versions {
         wait: Duration,
     ) -> Result<Polled<()>, NodeError> {
         self.held().1.remove(&manifest);
-        self.hold(series, manifest, wait).await
+        self.hold_with(self.context.blob_link.for_copies(), series, manifest, wait).await
     }
 
     pub(super) async fn hold_with(
