@@ -16,6 +16,7 @@ use proto::blob::FileKind;
 use proto::{ContentId, Manifest, ManifestFile, codec};
 
 use super::active_environment::{ActiveEnvironment, REQUIREMENTS_FILE};
+use super::batches;
 use super::bundle_warnings;
 use super::checkout;
 use super::client::Client;
@@ -146,9 +147,10 @@ pub(crate) async fn upload(
     let total: u64 = wanted.clone().map(|(_, (_, size))| size).sum();
     let bar = bar("sending", is_quiet);
     bar.set_length(total);
-    for (id, (path, size)) in wanted {
-        let stored = put(client, id, path, *size, &bar).await.map_err(|error| changed(error, path))?;
-        if stored.content != *id {
+    let wanted = wanted.map(|(id, (path, size))| (id.as_str(), path.as_path(), *size));
+    for (id, path, size) in batches::send(client, wanted, response.batch_bytes_max, &bar).await? {
+        let stored = put(client, id, path, size, &bar).await.map_err(|error| changed(error, path))?;
+        if stored.content != id {
             return Err(client.broken(format!("stored {} with another hash", path.display())));
         }
     }
@@ -294,7 +296,13 @@ mod tests {
 
     #[test]
     fn requirements_below_config_count_for_projects_of_foundations() {
-        let answer = BundleResponse { manifest: String::new(), files: 0, total_bytes: 0, missing: Vec::new() };
+        let answer = BundleResponse {
+            manifest: String::new(),
+            files: 0,
+            total_bytes: 0,
+            missing: Vec::new(),
+            batch_bytes_max: 0,
+        };
         let sent = |files: &[(&str, u64)]| {
             let environments = environments(&manifest(files));
             Sent {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::body::Incoming;
+use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
@@ -162,6 +162,8 @@ impl Client {
             Some(sender) if !sender.is_closed() => sender,
             _ => self.connect().await?,
         };
+        // A streamed file may have any size, so its upload may take any time.
+        let limit = if body.size_hint().exact().is_some() { ANSWER_MAX } else { Duration::MAX };
         let mut request = Request::new(body);
         *request.method_mut() = method;
         *request.uri_mut() = format!("{API_PREFIX}{path}")
@@ -177,7 +179,7 @@ impl Client {
             sender.ready().await?;
             sender.send_request(request).await
         };
-        let response = match tokio::time::timeout(ANSWER_MAX, sent).await {
+        let response = match tokio::time::timeout(limit, sent).await {
             Ok(Ok(response)) => response,
             Ok(Err(_)) => return Err(self.broken("closed the connection".to_owned())),
             Err(_) => return Err(self.broken(format!("did not respond within {} s", ANSWER_MAX.as_secs()))),

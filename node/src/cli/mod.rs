@@ -8,6 +8,7 @@
 mod active_environment;
 mod args;
 mod atlas;
+mod batches;
 mod bundle;
 mod bundle_warnings;
 mod cache;

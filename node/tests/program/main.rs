@@ -28,3 +28,4 @@ mod http_services;
 mod job_rights;
 mod node_pair;
 mod runner;
+mod transfers;

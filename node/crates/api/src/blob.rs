@@ -5,6 +5,11 @@ use utoipa::ToSchema;
 
 use super::error::ErrorBody;
 
+/// Maximum size in bytes of the body of `POST /blobs`.
+pub const BATCH_BYTES_MAX: usize = 8 << 20;
+/// Maximum number of blobs in it.
+pub const BATCH_BLOBS_MAX: usize = 4_096;
+
 /// The files of a new bundle that the node does not have yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BundleResponse {
@@ -16,6 +21,16 @@ pub struct BundleResponse {
     pub files: u32,
     /// Content ids of files that the client must send with `PUT /blobs/{id}` before it can use the bundle.
     pub missing: Vec<String>,
+    /// Maximum size of a body for `POST /blobs`, which takes many small files at once. 0 if the node lacks this route.
+    #[serde(default)]
+    pub batch_bytes_max: u64,
+}
+
+/// The blobs that `POST /blobs` has stored. In its body, each blob follows its length as 4 bytes in little-endian order.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BlobBatchResponse {
+    /// Content ids, in the order of the request.
+    pub contents: Vec<String>,
 }
 
 /// The bundle of a job.

@@ -101,6 +101,7 @@ const RIGHTS: &[(&str, &str, Right)] = {
         ("GET", "/api/fnode/v1/images", Reader),
         ("POST", "/api/fnode/v1/images", AnyUser),
         ("DELETE", "/api/fnode/v1/images/{name}", AnyUser),
+        ("POST", "/api/fnode/v1/blobs", AnyUser),
         ("GET", "/api/fnode/v1/blobs/{id}", Reader),
         ("PUT", "/api/fnode/v1/blobs/{id}", AnyUser),
         ("POST", "/api/fnode/v1/blobs/{id}/check", AnyUser),

@@ -29,7 +29,10 @@ use api::atlas::{
     AtlasDescription, AtlasListing, AtlasLog, AtlasNote, AtlasNoteRequest, AtlasOverview, AtlasOverviewQuery,
     AtlasProject, AtlasQuery, AtlasTagRequest,
 };
-use api::blob::{BlobCheck, BlobResponse, BundleResponse, FetchEvent, FetchOutputsQuery, Outputs, OutputsQuery};
+use api::blob::{
+    BATCH_BYTES_MAX, BlobBatchResponse, BlobCheck, BlobResponse, BundleResponse, FetchEvent, FetchOutputsQuery,
+    Outputs, OutputsQuery,
+};
 use api::cache::{
     CacheCheckRequest, CacheChecked, CacheCollectRequest, CacheCollected, CacheEntries, CacheEntryInfo,
     CacheKeepRequest, CachePurgeRequest, CachePurged, CacheQuery, CacheStats, CacheWhy,
@@ -270,6 +273,7 @@ fn own_routes() -> Vec<Route> {
         Route::new(M::PUT, "/nodes/{node}/drained", "Drain a node, or let it accept jobs again", nodes::drain).takes::<DrainRequest>().gives::<Done>(),
         Route::new(M::PATCH, "/nodes/{node}/labels", "Change the labels of a node", nodes::label).takes::<LabelRequest>().gives::<Done>(),
         Route::new(M::POST, "/bundles", "Register the manifest of a bundle and get the ids of its missing files", blobs::bundle).takes_bytes(BODY_MAX + 64).gives::<BundleResponse>(),
+        Route::new(M::POST, "/blobs", "Store many small blobs. Each follows its length as 4 bytes in little-endian order", blobs::put_batch).takes_bytes(BATCH_BYTES_MAX).gives::<BlobBatchResponse>(),
         Route::new(M::GET, "/blobs/{id}", "Get the content of a blob that is on this node", blobs::get),
         Route::new(M::POST, "/blobs/{id}/check", "Verify the hash of a blob and remove a damaged one, so that it is fetched again", blobs::check).gives::<BlobCheck>(),
         Route::new(M::PUT, "/blobs/{id}", "Store a blob under its content id", blobs::put).takes_bytes(usize::MAX).gives::<BlobResponse>(),

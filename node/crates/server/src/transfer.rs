@@ -72,7 +72,7 @@ pub(crate) async fn receive(
             Ok::<_, ApiError>((blobs.put_bytes(&held)?, held.len() as u64))
         }
         Some(file) => {
-            let (found, size) = blobs.put_file(file.path())?;
+            let (found, size) = blobs.take_file(file.path())?;
             check_content(wanted, found)?;
             Ok((found, size))
         }
@@ -81,7 +81,7 @@ pub(crate) async fn receive(
 }
 
 fn new_file(home: &Home) -> Result<tempfile::NamedTempFile, ApiError> {
-    // The file is in the data directory, so that the store can share its disk blocks if the file system supports it.
+    // The file is in the data directory, so that the store can take it without a copy.
     tempfile::Builder::new().prefix("upload-").tempfile_in(home.run()).map_err(|source| upload_error(home, source))
 }
 

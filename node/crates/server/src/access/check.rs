@@ -27,7 +27,8 @@ use crate::routes::{Route, described_routes};
 
 /// Routes that only carry data for another request, or that a program calls all the time. The audit records them
 /// only if they are refused.
-const QUIET: [&str; 7] = ["/bundles", "/blobs/{id}", "/check", "/reports", "/calls", "/copies", "/sweep-previews"];
+const QUIET: [&str; 8] =
+    ["/bundles", "/blobs", "/blobs/{id}", "/check", "/reports", "/calls", "/copies", "/sweep-previews"];
 
 /// Checks whether a caller may use a route. Cheap to clone.
 #[derive(Clone)]

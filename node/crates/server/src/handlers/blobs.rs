@@ -22,7 +22,10 @@ use crate::error::{ApiError, ApiResult, Path, Raw, ValidQuery};
 use crate::lookup::{has_ended, job_id, job_records, results};
 use crate::state::RouterState;
 use crate::transfer::{check_room, media_type, output_file, receive, respond, stream};
-use api::blob::{BlobCheck, BlobResponse, BundleResponse, FetchEvent, FetchOutputsQuery, Outputs, OutputsQuery};
+use api::blob::{
+    BATCH_BLOBS_MAX, BATCH_BYTES_MAX, BlobBatchResponse, BlobCheck, BlobResponse, BundleResponse, FetchEvent,
+    FetchOutputsQuery, Outputs, OutputsQuery,
+};
 use api::error::{ErrorBody, ErrorCode};
 use blobs::{BlobError, FetchProgress};
 use daemon::NodeHandle;
@@ -55,6 +58,7 @@ pub(crate) async fn bundle(
             total_bytes: manifest.total_bytes(),
             files: u32::try_from(manifest.files.len()).unwrap_or(u32::MAX),
             missing: missing.keys().map(ToString::to_string).collect(),
+            batch_bytes_max: BATCH_BYTES_MAX as u64,
         })
     });
     Ok(Json(response.await?))
@@ -67,6 +71,29 @@ pub(crate) async fn put(
 ) -> ApiResult<BlobResponse> {
     let (content, size_bytes) = receive(&api.node, body, Some(content_id(&id)?)).await?;
     Ok(Json(BlobResponse { content: content.to_string(), size_bytes }))
+}
+
+pub(crate) async fn put_batch(
+    State(RouterState { api, .. }): State<RouterState>,
+    Raw(bytes): Raw,
+) -> ApiResult<BlobBatchResponse> {
+    let blobs = api.node.blobs().clone();
+    blocking(move || {
+        let (mut contents, mut rest) = (Vec::new(), &bytes[..]);
+        while !rest.is_empty() {
+            let next = rest.split_first_chunk().filter(|_| contents.len() < BATCH_BLOBS_MAX);
+            let next = next.and_then(|(len, rest)| rest.split_at_checked(u32::from_le_bytes(*len) as usize));
+            let (content, after) = next.ok_or_else(|| {
+                let message = format!("the body is not a list of at most {BATCH_BLOBS_MAX} blobs");
+                ErrorBody::bad_input(message, "put its length before each blob, as 4 bytes in little-endian order")
+            })?;
+            contents.push(content);
+            rest = after;
+        }
+        let contents = blobs.put_all(&contents)?.iter().map(ToString::to_string).collect();
+        Ok::<_, ApiError>(Json(BlobBatchResponse { contents }))
+    })
+    .await
 }
 
 fn content_id(text: &str) -> Result<ContentId, ApiError> {
