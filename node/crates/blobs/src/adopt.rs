@@ -11,7 +11,7 @@ use rustix::fs::{AtFlags, CWD, fchown, linkat};
 use rustix::process::{getegid, geteuid};
 
 use super::error::{BlobError, at};
-use super::pack::{READS_MAX, ahead};
+use super::pack::READS_MAX;
 use super::stat_cache::Stamp;
 use super::store::BlobStore;
 use super::tree::{self, WHOLE_MAX};
@@ -83,7 +83,7 @@ impl BlobStore {
             // The disk works while the processor hashes. Linux reports a failed write only to the first sync.
             let syncing = scope.spawn(|| file.sync_data());
             let mut writer = BufWriter::with_capacity(1 << 16, &outboard.file);
-            let id = tree::hash_tree(ahead(file), size, &mut writer)?;
+            let id = tree::hash_tree(file, size, &mut writer)?;
             writer.flush().and(syncing.join().unwrap_or(Ok(()))).map(|()| id)
         });
         let id = hashed.map_err(|error| self.full(at("store", path)(error), size))?;
