@@ -60,7 +60,7 @@ fn files_are_listed_and_fetched_on_another_node_before_and_after_the_end() {
     write(&alpha.file("code/train.py"), "pass\n");
     write(&alpha.file("code/seed"), "1\n");
     let script = "mkdir -p logs/empty .git; echo 0.5 > logs/loss; echo 2 > seed; echo x > logs.txt; chmod +x logs.txt
-        echo secret > .git/config; ln -s logs/loss latest; mkfifo pipe";
+        echo url = https://token@git.example/x > .git/config; ln -s logs/loss latest; mkfifo pipe";
     let job = Waiting::submit(&alpha, &["code", "--node", "beta"], script);
     let id = job.id.as_str();
     let changed = ["latest", "logs.txt", "logs/empty", "logs/loss", "seed"];

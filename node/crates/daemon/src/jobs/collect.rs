@@ -276,8 +276,13 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_save: bool) -> Result<
     };
     // The node has written the parameters file, so it is not an output.
     let saved = run.spec.options.checkpoint.as_ref().filter(|_| has_save);
-    let is_ignored =
-        |path: &str| path == prepare::PARAMS_FILE || saved.is_some_and(|dir| proto::version::is_within(path, dir));
+    let is_ignored = |path: &str| {
+        let is_secret = has_git_credentials(&dir, path);
+        if is_secret {
+            note_in_log(jobs, run, &format!("output not stored: {path} (it has credentials)"));
+        }
+        is_secret || path == prepare::PARAMS_FILE || saved.is_some_and(|dir| proto::version::is_within(path, dir))
+    };
     let how = Collecting { dir: &dir, path: &path, original, is_ignored: &is_ignored, has_ended: true };
     let mut outputs = jobs.context.blobs.collect(how)?;
     // Missing files count as removed by the job only if its directory was filled from its bundle. This is not so if the
@@ -286,6 +291,17 @@ fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_save: bool) -> Result<
         outputs.manifest.removed.clear();
     }
     Ok(outputs)
+}
+
+/// Whether `path` is the configuration of a clone, in which git has written down a token that the job has given it.
+fn has_git_credentials(dir: &JobDirectory, path: &str) -> bool {
+    let has_token = |line: &str| {
+        let host = line.split_once("http").and_then(|(_, url)| url.split('/').nth(2));
+        host.is_some_and(|host| host.contains('@')) || line.to_lowercase().contains("extraheader")
+    };
+    let is_config = path.ends_with("/config") && path.split('/').any(|name| name == ".git");
+    let read = || std::io::read_to_string(std::io::Read::take(dir.read(&proto::blob::os_path(path))?, 1 << 20));
+    is_config && read().is_ok_and(|text| text.lines().any(has_token))
 }
 
 /// Names the files that have no content or belong to another user in the job's log.
