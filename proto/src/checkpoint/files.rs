@@ -3,7 +3,8 @@
 //! Beside the files of the job, a checkpoint has the job's metrics and logs up to that moment. They are copied and freed
 //! together with it, and users never see them as files.
 
-use crate::blob::{Manifest, ManifestFile};
+use super::saves::is_log;
+use crate::blob::{FileKind, Manifest, ManifestFile};
 use crate::id::AttemptId;
 use crate::job::GroupSpec;
 use crate::version::is_within;
@@ -46,6 +47,12 @@ pub fn saved_files(checkpoint: &Manifest) -> Manifest {
     saved
 }
 
+/// Whether the job has saved more than logs and empty directories.
+#[must_use]
+pub fn has_save(checkpoint: &Manifest) -> bool {
+    saved_files(checkpoint).files.iter().any(|file| file.kind != FileKind::EmptyDirectory && !is_log(&file.path))
+}
+
 /// The path at which the outputs of a job get its checkpoint.
 #[must_use]
 pub fn output_path(spec: &GroupSpec, outputs: &Manifest) -> String {
@@ -73,7 +80,6 @@ pub fn placed(outputs: &Manifest, path: &str, files: &Manifest) -> Manifest {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::blob::FileKind;
     use crate::test_support::{attempt, spec};
 
     fn manifest(paths: &[&str]) -> Manifest {
@@ -87,6 +93,7 @@ mod tests {
         let stored = manifest(&[&log, TRACK, STORED_MARKER, "model"]);
         assert_eq!(without_history(&stored), manifest(&[STORED_MARKER, "model"]));
         assert_eq!(saved_files(&stored), manifest(&["model"]));
+        assert!(has_save(&stored) && !has_save(&manifest(&[TRACK, STORED_MARKER, "train.log"])));
         assert_eq!(logs(&stored).map(|(attempt, _)| attempt).collect::<Vec<_>>(), [attempt(7, 1, 2)]);
     }
 

@@ -40,7 +40,10 @@ impl Checkpoints {
         out: &mut Out,
     ) {
         let live = view.groups.get(&attempt.job.group);
-        let Some(live) = live.filter(|_| !view.has_outcome(attempt.job)) else { return };
+        let Some(live) = live.filter(|_| !view.has_outcome(attempt.job)) else {
+            // The job was stopped while this node was away, and can be resumed. Earlier numbers are not known any more.
+            return out.events.push(Event::CheckpointSaved { attempt, number: u32::MAX, bundle, saved_unix_ms });
+        };
         let key = AttemptKey::of(attempt, view.me);
         let record = live.jobs.get(&attempt.job.member);
         let logged = record.and_then(|record| {
@@ -52,7 +55,7 @@ impl Checkpoints {
         if last.is_some_and(|(_, last_bundle)| last_bundle == bundle) {
             return;
         }
-        let number = last.map_or(1, |(number, _)| number + 1);
+        let number = last.map_or(1, |(number, _)| number.saturating_add(1));
         self.reported.insert(attempt, (number, bundle));
         out.events.push(Event::CheckpointSaved { attempt, number, bundle, saved_unix_ms });
     }
@@ -190,6 +193,11 @@ mod tests {
             [checkpoint_event(3, 1)],
             "a return to an earlier content is a new checkpoint"
         );
+    }
+
+    #[test]
+    fn a_save_that_is_found_after_the_end_of_its_job_is_the_last_checkpoint() {
+        assert_eq!(saved(&mut Checkpoints::default(), 1, &View::new(ME)), [checkpoint_event(u32::MAX, 1)]);
     }
 
     #[test]

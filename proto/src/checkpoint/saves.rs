@@ -252,6 +252,13 @@ impl SaveWatch {
         Some(u64::try_from(newest / 1_000_000).unwrap_or(0))
     }
 
+    /// Whether the job's first save has changed until shortly before this time. Nothing shows whether it is complete.
+    #[must_use]
+    pub fn is_first_save_recent(&self, unix_ms: u64) -> bool {
+        let is_recent = |saved| Duration::from_millis(unix_ms.saturating_sub(saved)) < QUIET;
+        self.saves == 0 && !self.uses_markers() && self.saved_unix_ms().is_some_and(is_recent)
+    }
+
     /// Records that the last listing is a checkpoint.
     pub fn on_stored(&mut self, now: Duration) {
         self.end_save(&self.seen.clone());
@@ -265,7 +272,9 @@ impl SaveWatch {
         let Some(saved_unix_ms) = self.saved_unix_ms() else { return end != ProcessEnd::Vanished };
         let rest = Duration::from_millis(ended_unix_ms.saturating_sub(saved_unix_ms));
         let is_recent = rest < QUIET;
-        let looks_complete = !self.lacks_files() && !self.has_cut_file();
+        // The number of files also counts if their names change with each save.
+        let is_short = (1..self.usual.len()).contains(&self.current.len());
+        let looks_complete = !self.lacks_files() && !is_short && !self.has_cut_file();
         match end {
             ProcessEnd::Succeeded => true,
             // Linux writes changed files to the disk within half a minute.

@@ -162,6 +162,17 @@ fn settings_that_a_resumed_job_writes_at_its_start_are_no_save() {
 }
 
 #[test]
+fn an_interrupted_save_is_recognized_whatever_its_directory_is_called() {
+    for (written, is_complete) in [(2, false), (3, true)] {
+        let mut job = Training::default();
+        for (save, count) in [(1, 3), (2, 3), (3, written)] {
+            ["a", "b", "c"][..count].iter().fold(job.pass(9), |job, name| job.write(&format!("{save}/{name}"), 1));
+        }
+        assert_eq!(job.pass(2).end(ProcessEnd::Interrupted(29_000)), is_complete);
+    }
+}
+
+#[test]
 fn after_the_first_marker_only_markers_count() {
     let mut job = Training::default();
     job.write("model", 1).write(COMPLETE_MARKER, 0).pass(1).write("model", 2).pass(100);
