@@ -15,7 +15,7 @@ use proto::record::{AttemptKey, Checkpoint};
 use proto::sweep::trial::is_trial;
 use proto::track::Summary;
 use proto::verdict::{JobVerdict, judge};
-use proto::{ContentId, Ending, JobState, Manifest};
+use proto::{AttemptId, ContentId, Ending, JobState, Manifest};
 use rustix::fs::OFlags;
 use tokio::sync::mpsc;
 
@@ -244,10 +244,12 @@ fn store_files(
     let bundle = if is_empty { None } else { Some(store_manifest(&jobs.context.blobs, &manifest)?) };
     note_skipped(jobs, run, "output not stored", &made);
     if let Some(path) = incomplete.filter(|_| last == LastSave::Incomplete) {
+        let AttemptId { job, epoch, number } = run.attempt;
+        let get = format!("fnode job get {job} --attempt {epoch}.{number}");
         note_in_log(
             jobs,
             run,
-            &format!("the last save may be incomplete, so it is no checkpoint; its files are in {path}"),
+            &format!("the last save may be incomplete, so it is no checkpoint; {get} has it in {path}"),
         );
     }
     Ok((bundle, save.checkpoint))

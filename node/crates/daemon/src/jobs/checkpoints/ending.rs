@@ -2,7 +2,7 @@
 //! and files among the outputs.
 
 use blobs::PackError;
-use proto::checkpoint::files::{free_path, output_path, placed, saved_files};
+use proto::checkpoint::files::{free_path, has_save, output_path, placed, saved_files};
 use proto::checkpoint::saves::ProcessEnd;
 use proto::checkpoint::{Fallback, fallback};
 use proto::core_io::Run;
@@ -16,6 +16,7 @@ use super::store::{collect, make_links_relative, newest, record};
 use super::{has_checkpoints, list, open};
 use crate::bundle::read_manifest;
 use crate::jobs::Jobs;
+use crate::jobs::collect::note_in_log;
 use crate::jobs::prepare::checkpoint_dir;
 use crate::jobs::tracking::lock;
 
@@ -65,11 +66,20 @@ pub(crate) fn examine(jobs: &Jobs, run: &Run, finished: &AttemptFinished) -> Las
     if !has_checkpoints(run) || matches!(finished.ending, Ending::NotStarted(_)) {
         return LastSave::None;
     }
-    let Ok((dir, _)) = open(&jobs.context.home, run) else { return LastSave::None };
+    let opened = open(&jobs.context.home, run).ok().map(|(dir, _)| list(&dir));
     let storing = jobs.storing.of(run.attempt);
     let (end, mut saving) = (process_end(run, finished, storing.signalled_unix_ms()), lock(&storing.saving));
+    let is_unused = saving.last.is_none() && opened.as_ref().is_none_or(|files| files.is_empty());
+    if let Some(path) = run.spec.options.checkpoint.as_ref().filter(|_| is_unused) {
+        note_in_log(jobs, run, &format!("the job has saved nothing in {path}, the directory that --checkpoint names"));
+    }
+    let Some(files) = opened else { return LastSave::None };
     let now = saving.began.elapsed();
-    let is_complete = saving.watch.look_at_end(now, list(&dir), end, finished.ended_unix_ms);
+    let is_complete = saving.watch.look_at_end(now, files, end, finished.ended_unix_ms);
+    let is_cut_off = matches!(end, ProcessEnd::Interrupted(_)) && !is_trial(&run.spec);
+    if is_complete && is_cut_off && saving.watch.is_first_save_recent(finished.ended_unix_ms) {
+        note_in_log(jobs, run, "the only save is from the last seconds; it is the checkpoint, but may lack files");
+    }
     let ran_ms = finished.ended_unix_ms.saturating_sub(finished.started_unix_ms);
     // The scheduler of a sweep knows from which step a trial continues.
     let may_fall_back = saving.watch.is_as_restored() && !is_trial(&run.spec);
@@ -90,7 +100,9 @@ pub(crate) fn store_last(jobs: &Jobs, run: &Run, last: LastSave, has_completed: 
     let (blobs, storing) = (&jobs.context.blobs, jobs.storing.of(run.attempt));
     let mut saving = lock(&storing.saving);
     let files = collect(jobs, run, &dir, is_aside, true)?;
-    if last == LastSave::Complete && !files.files.is_empty() {
+    let job = jobs.context.job(run.attempt.job).ok().flatten().unwrap_or_default();
+    let before = newest(jobs, run, &saving, &job).filter(|_| !has_completed).unwrap_or_default();
+    if last == LastSave::Complete && !files.files.is_empty() && (has_save(&files) || !has_save(&before)) {
         if has_completed || is_trial(&run.spec) || saving.watch.has_news() {
             record(jobs, run, &mut saving, &files)?;
         }
@@ -98,8 +110,6 @@ pub(crate) fn store_last(jobs: &Jobs, run: &Run, last: LastSave, has_completed: 
         let checkpoint = saving.last.filter(|last| !saving.restored_from.contains(last));
         return Ok(StoredSave { checkpoint, complete: saved_files(&files), incomplete: Manifest::default() });
     }
-    let job = jobs.context.job(run.attempt.job).ok().flatten().unwrap_or_default();
-    let before = newest(jobs, run, &saving, &job).filter(|_| !has_completed).unwrap_or_default();
     let mut incomplete = saved_files(&files);
     incomplete.files.retain(|file| before.get(&file.path) != Some(file));
     let checkpoint = if let LastSave::Suspect(fallback) = last { Some(fallback.checkpoint) } else { None };

@@ -32,7 +32,9 @@ impl Jobs {
             let there: std::collections::BTreeSet<_> = made.contents().collect();
             let mut data = saved.clone();
             data.files.retain(|file| !is_log(&file.path));
-            if !there.is_empty() && data.contents().all(|file| there.contains(&file)) {
+            // What the worker has put there is at least as new.
+            let is_placed = spec.options.checkpoint.as_ref().is_some_and(|path| !made.below(path).is_empty());
+            if is_placed || (!there.is_empty() && data.contents().all(|file| there.contains(&file))) {
                 break;
             }
             let all = placed(&made, &output_path(spec, &made), &saved);

@@ -96,7 +96,13 @@ fn look(jobs: &Jobs, run: &Run, saving: &mut Saving) -> (Option<(JobDirectory, D
         saving.began = (saving.began + LOOK_EVERY).min(Instant::now());
         return (None, None);
     }
-    let Ok((dir, _)) = open(&jobs.context.home, run) else { return (None, None) };
+    let Ok((dir, _)) = open(&jobs.context.home, run) else {
+        let is_link = checkpoint_dir(&jobs.context.home, run).is_symlink();
+        return (
+            None,
+            is_link.then(|| "the checkpoint directory is a link; give its target to --checkpoint".to_owned()),
+        );
+    };
     let (listing, now) = (list(&dir), saving.began.elapsed());
     let is_open =
         |path: &str| dir.read(&os_path(path)).is_ok_and(|file| job_files::is_open_for_writing(&file) == Some(true));
@@ -172,7 +178,9 @@ pub(super) fn record(
     let (context, job) = (&jobs.context, run.attempt.job);
     let record = context.job(job).ok().flatten().unwrap_or_default();
     let (before, shown) = (newest(jobs, run, saving, &record).unwrap_or_default(), files::saved_files(saved));
-    if shown.files.is_empty() || files::without_history(&before) == *saved {
+    // A job may remove its save before it writes the next one.
+    let has_lost_save = files::has_save(&before) && !files::has_save(saved);
+    if shown.files.is_empty() || has_lost_save || files::without_history(&before) == *saved {
         return Ok(None);
     }
     let has_log = |attempt: AttemptId| {
