@@ -40,6 +40,28 @@ struct Got {
     attempt: Option<String>,
 }
 
+/// Which stored files of a job are meant.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct WantedFiles<'a> {
+    /// The submitted files, too.
+    pub(crate) whole: bool,
+    /// Empty for the result of the job.
+    pub(crate) attempt: &'a str,
+}
+
+impl WantedFiles<'_> {
+    fn of(args: &GetArgs) -> WantedFiles<'_> {
+        WantedFiles {
+            whole: args.whole || !args.paths.is_empty(),
+            attempt: args.attempt.as_deref().unwrap_or_default(),
+        }
+    }
+
+    fn query(self) -> String {
+        query(&[("whole", if self.whole { "1" } else { "" }.to_owned()), ("attempt", self.attempt.to_owned())])
+    }
+}
+
 pub(crate) async fn get(mut client: Client, args: &GetArgs, output: Printer) -> Result<Exit, CliError> {
     let id = find_job(&mut client, &args.job).await?;
     for _ in 0..RESTARTS_MAX {
@@ -57,7 +79,7 @@ pub(crate) async fn get(mut client: Client, args: &GetArgs, output: Printer) -> 
 /// `None` if the attempt has ended meanwhile. Nothing is kept then, so that files of two states are not mixed.
 async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool) -> Result<Option<Got>, CliError> {
     if args.paths.is_empty() {
-        match outputs(client, id, args.whole, is_quiet).await {
+        match outputs(client, id, WantedFiles::of(args), is_quiet).await {
             Err(error) if error.has_code(ErrorCode::Conflict) => {}
             outputs => return get_stored(client, outputs?, args, is_quiet).await.map(Some),
         }
@@ -83,13 +105,13 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
         }));
     }
     if args.paths.is_empty() {
-        let outputs = outputs(client, id, args.whole, is_quiet).await?;
+        let outputs = outputs(client, id, WantedFiles::of(args), is_quiet).await?;
         return get_stored(client, outputs, args, is_quiet).await.map(Some);
     }
     let JobFiles { job, total_bytes, files, .. } = listed;
     let files = files.into_iter().map(|entry| entry.file).collect();
     for path in &args.paths {
-        fetch_to_node(client, &job, ("path", path), is_quiet).await?;
+        fetch_to_node(client, &job, &query(&[("path", path.clone())]), is_quiet).await?;
     }
     let outputs = Outputs { job, manifest: String::new(), total_bytes, files, removed: Vec::new() };
     get_stored(client, outputs, args, is_quiet).await.map(Some)
@@ -97,7 +119,7 @@ async fn get_once(client: &mut Client, id: &str, args: &GetArgs, is_quiet: bool)
 
 async fn get_stored(client: &mut Client, outputs: Outputs, args: &GetArgs, is_quiet: bool) -> Result<Got, CliError> {
     let dest = destination(&outputs.job, args)?;
-    copy(client, &outputs, args.whole || !args.paths.is_empty(), &dest, is_quiet).await?.move_to(&dest)?;
+    copy(client, &outputs, WantedFiles::of(args), &dest, is_quiet).await?.move_to(&dest)?;
     let Outputs { job, files, total_bytes, removed, .. } = outputs;
     Ok(Got { job, dir: dest.display().to_string(), files: files.len(), total_bytes, removed, attempt: None })
 }
@@ -110,20 +132,23 @@ fn destination(job: &str, args: &GetArgs) -> Result<PathBuf, CliError> {
     Ok(dest)
 }
 
-/// The list of files that a job created or changed. With `whole`, it includes the submitted files. The daemon has
-/// fetched all of them.
-pub(crate) async fn outputs(client: &mut Client, job: &str, whole: bool, is_quiet: bool) -> Result<Outputs, CliError> {
-    let (key, value) = whole_parameter(whole);
-    fetch_to_node(client, job, (key, value), is_quiet).await?;
-    client.get(&format!("/jobs/{}/outputs{}", segment(job), query(&[(key, value.to_owned())]))).await
+/// The list of files that a job created or changed. The daemon has fetched all of them.
+pub(crate) async fn outputs(
+    client: &mut Client,
+    job: &str,
+    wanted: WantedFiles<'_>,
+    is_quiet: bool,
+) -> Result<Outputs, CliError> {
+    fetch_to_node(client, job, &wanted.query(), is_quiet).await?;
+    client.get(&format!("/jobs/{}/outputs{}", segment(job), wanted.query())).await
 }
 
-/// Copies the files to a temporary directory on the file system of `dest`. `whole` must have the same value as for
+/// Copies the files to a temporary directory on the file system of `dest`. `wanted` must have the same value as for
 /// [`outputs`].
 pub(crate) async fn copy(
     client: &mut Client,
     outputs: &Outputs,
-    whole: bool,
+    wanted: WantedFiles<'_>,
     dest: &Path,
     is_quiet: bool,
 ) -> Result<Aside, CliError> {
@@ -133,7 +158,7 @@ pub(crate) async fn copy(
     bar.set_length(outputs.total_bytes);
     for file in outputs.files.iter().filter(|file| file.kind == OutputKind::File) {
         let written = match write(client, &root, file, &bar).await? {
-            Ok(false) => replace_damaged(client, (&outputs.job, whole), &root, file, is_quiet).await?,
+            Ok(false) => replace_damaged(client, (&outputs.job, wanted), &root, file, is_quiet).await?,
             written => written.map(drop),
         };
         if let Err(error) = written {
@@ -145,19 +170,10 @@ pub(crate) async fn copy(
     Ok(aside)
 }
 
-fn whole_parameter(whole: bool) -> (&'static str, &'static str) {
-    ("whole", if whole { "1" } else { "" })
-}
-
 /// Lets the daemon fetch the files from other nodes. This has no time limit, because it can take long. Existing files
-/// are not fetched again. The parameter selects the files.
-async fn fetch_to_node(
-    client: &mut Client,
-    job: &str,
-    (key, value): (&str, &str),
-    is_quiet: bool,
-) -> Result<(), CliError> {
-    let route = format!("/jobs/{}/outputs/fetch{}", segment(job), query(&[(key, value.to_owned())]));
+/// are not fetched again. The query selects the files.
+async fn fetch_to_node(client: &mut Client, job: &str, query: &str, is_quiet: bool) -> Result<(), CliError> {
+    let route = format!("/jobs/{}/outputs/fetch{query}", segment(job));
     let mut body = client.send_bytes(Method::GET, &route, "application/json", bytes::Bytes::new()).await?.into_body();
     let bar = bar("from other nodes", is_quiet);
     let mut text = Vec::new();
@@ -187,14 +203,14 @@ async fn fetch_to_node(
 /// Replaces a damaged file. The daemon removes its copy and fetches the file from another node.
 async fn replace_damaged(
     client: &mut Client,
-    (job, whole): (&str, bool),
+    (job, wanted): (&str, WantedFiles<'_>),
     root: &Path,
     file: &OutputFile,
     is_quiet: bool,
 ) -> Result<io::Result<()>, CliError> {
     let broken = || format!("has a damaged copy of {}, and no other node has an intact one", clean(&file.path, &[]));
     let check: BlobCheck = client.post(&format!("/blobs/{}/check", segment(&file.content)), &()).await?;
-    if check.is_whole || fetch_to_node(client, job, whole_parameter(whole), is_quiet).await.is_err() {
+    if check.is_whole || fetch_to_node(client, job, &wanted.query(), is_quiet).await.is_err() {
         return Err(client.broken(broken()));
     }
     match write(client, root, file, &ProgressBar::hidden()).await? {

@@ -49,6 +49,17 @@ class Saves(NodesCase):
         job = self.submit(f"[ -e $C/model ] || {{ {saves}; }}; cat $C/model; grep -q good $C/model", "--retries", "1")
         self.assertEqual((self.ended(job)["state"], self.lines(job)), ("completed", ["broken", "good"]))
 
+    def test_a_directory_with_only_a_log_does_not_replace_a_save(self):
+        self.start("a")
+        job = self.submit(f"echo 1 | tee $C/model $C/train.log; {MARK}; rm $C/model; {MARK}; exit 1")
+        self.ended(job)
+        self.assertEqual((self.get(job) / "checkpoint" / "model").read_text(), "1\n")
+
+    def test_a_directory_without_a_save_is_named(self):
+        self.start("a")
+        job = self.submit("mkdir outputs; echo 1 > outputs/model", "--checkpoint", "output")
+        self.printed(job, "has saved nothing in output,")
+
     def test_replaced_checkpoints_are_freed_on_both_nodes_while_the_job_runs(self):
         self.start("a", "b")
         script = f"for save in 1 2 3 4 5; do head -c 5000000 /dev/urandom > $C/model; {MARK}; done; echo saved; gate end"
@@ -98,6 +109,28 @@ class Results(NodesCase):
         self.ok("stop", job)
         self.ended(job)
         self.assertEqual((self.get(job) / "checkpoint" / "model.pt").read_text(), "weights\n")
+
+    def test_a_job_that_is_stopped_while_its_node_is_away_has_its_newest_save(self):
+        self.start("a", "b")
+        script = f"cat $C/model && exit; trap 'echo 2 > $C/model; {MARK.split(';')[0]}; exit' TERM; echo 1 > $C/model; {MARK}; gate never"
+        job = self.submit(script, "--checkpoint", "outputs", "--node", "b")
+        self.copied(job)
+        self.lab.run("b", "shutdown")
+        self.ok("stop", job)
+        self.ended(job)
+        self.lab.restart("b")
+        self.until("its outputs", lambda: self.job(job).get("outputs"))
+        self.assertEqual((self.get(job) / "outputs" / "model").read_text(), "2\n")
+        resumed = self.ended(self.lab.json("a", "job", "rerun", job, "--resume")["id"])
+        self.assertEqual(self.lines(resumed["id"]), ["2"])
+
+    def test_the_outputs_of_an_earlier_attempt_can_be_fetched(self):
+        self.start("a")
+        job = self.submit("echo $FNODE_ATTEMPT > result; [ $FNODE_ATTEMPT = 2 ]", "--retries", "1")
+        self.ended(job)
+        self.ok("job", "get", job, "--attempt", "1.1", "--to", self.lab.base / "first")
+        self.assertEqual([(got / "result").read_text() for got in (self.lab.base / "first", self.get(job))], ["1\n", "2\n"])
+        self.assertIn("no stored files of an attempt 1.7", self.fnode("job", "get", job, "--attempt", "1.7").stderr)
 
     def test_an_unchanged_script_is_resumed_after_a_stop_with_time_to_save(self):
         self.start("a")

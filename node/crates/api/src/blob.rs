@@ -78,6 +78,8 @@ pub struct BlobCheck {
 pub struct OutputsQuery {
     /// `1`: also include the submitted files that the job did not change or remove.
     pub whole: u8,
+    /// `EPOCH.NUMBER`: the outputs of this attempt, instead of those of the job.
+    pub attempt: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -85,6 +87,8 @@ pub struct OutputsQuery {
 pub struct FetchOutputsQuery {
     /// `1`: also fetch the submitted files.
     pub whole: u8,
+    /// `EPOCH.NUMBER`: the outputs of this attempt, instead of those of the job.
+    pub attempt: String,
     /// Fetch only this file, or the files below this directory. Submitted files are included.
     pub path: String,
 }

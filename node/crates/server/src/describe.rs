@@ -354,6 +354,11 @@ fn attempts(job: &JobRecord, names: &Names) -> Vec<AttemptInfo> {
         let finished: Option<&AttemptFinished> = attempt.finished.as_deref();
         let lost = attempt.lost.map(Ending::Lost);
         let ending = finished.map(|finished| &finished.ending).or(lost.as_ref());
+        let mut described = ending.map(EndingInfo::from);
+        let has_gone_on = job.attempts.keys().any(|later| later.number > key.number);
+        if let Some(it) = described.as_mut().filter(|_| has_gone_on && ending == Some(&Ending::Stopped)) {
+            "ended, and the job went on; its log says why".clone_into(&mut it.text);
+        }
         AttemptInfo {
             id: attempt_id(key),
             node: names.of(key.worker),
@@ -361,7 +366,7 @@ fn attempts(job: &JobRecord, names: &Names) -> Vec<AttemptInfo> {
             ended_unix_ms: finished
                 .filter(|finished| !matches!(finished.ending, Ending::Lost(_)))
                 .map(|finished| finished.ended_unix_ms),
-            ending: ending.map(EndingInfo::from),
+            ending: described,
             counts: counts == Some(*key),
             cpu_ms: finished.map_or(0, |finished| finished.usage.cpu_ms),
             memory_max_bytes: finished.map_or(0, |finished| finished.usage.memory_max_bytes),

@@ -352,6 +352,9 @@ pub(crate) struct GetArgs {
     /// Also copy the submitted files, to get the whole directory of the job
     #[arg(long)]
     pub(crate) whole: bool,
+    /// Copy what an earlier attempt has left. fnode job show lists the attempts
+    #[arg(long, value_name = "EPOCH.NUMBER", conflicts_with = "paths")]
+    pub(crate) attempt: Option<String>,
 }
 
 #[derive(Debug, Args)]

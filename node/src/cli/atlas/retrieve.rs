@@ -14,7 +14,7 @@ use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::follow;
-use crate::cli::get::{copy, outputs};
+use crate::cli::get::{WantedFiles, copy, outputs};
 use crate::cli::output::{Printer, say};
 use crate::cli::time::counted;
 use api::blob::Outputs;
@@ -92,7 +92,8 @@ async fn files(mut client: Client, args: &GetArgs, env: &str, job: &str, root: &
         AtlasError::Foundations(format!("Error: Could not download Job {job}"))
     };
     let whole = args.what == GetTarget::Job;
-    let mut found = match outputs(&mut client, &id, whole, false).await {
+    let wanted = WantedFiles { whole, attempt: "" };
+    let mut found = match outputs(&mut client, &id, wanted, false).await {
         Err(error @ CliError::Refused(_)) if !error.has_code(ErrorCode::ShuttingDown) => {
             return Err(could_not(&error.to_string()));
         }
@@ -111,7 +112,7 @@ async fn files(mut client: Client, args: &GetArgs, env: &str, job: &str, root: &
     // has this name.
     let own = if id.starts_with(job) { &id } else { job };
     let dest = args.save_dir.clone().unwrap_or_else(|| PathBuf::from(own.replace('/', ".")));
-    let aside = copy(&mut client, &found, whole, &dest, false).await.map_err(with_own_hint)?;
+    let aside = copy(&mut client, &found, wanted, &dest, false).await.map_err(with_own_hint)?;
     aside.move_to(&dest).map_err(with_own_hint)?;
     print(&format!("Successfully retrieved Job {job} from archive store"))?;
     let size = ByteSize(found.total_bytes);

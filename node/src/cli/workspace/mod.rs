@@ -186,7 +186,7 @@ async fn copy(mut client: Client, name: &str, save: String, to: PathBuf, output:
     };
     files.files.retain(|file| !file.path.starts_with(".venv/"));
     files.total_bytes = files.files.iter().map(|file| file.size_bytes).sum();
-    get::copy(&mut client, &files, false, &to, output.is_json()).await?.move_to(&to)?;
+    get::copy(&mut client, &files, get::WantedFiles::default(), &to, output.is_json()).await?.move_to(&to)?;
     let (count, size, dir) = (files.files.len(), ByteSize(files.total_bytes), to.display().to_string());
     let got = serde_json::json!({ "workspace": name, "dir": dir, "files": count, "total_bytes": size.0 });
     output.print(&got, |_| format!("copied {}, {size} of workspace {name} to {dir}", counted(count, "file")))?;

@@ -11,12 +11,14 @@ use axum::response::{Response, Sse};
 use futures::future::Either;
 use futures::{Stream, StreamExt as _};
 use proto::job::BundleRef;
+use proto::record::JobRecord;
 use proto::{ContentId, JobId, Manifest, Member};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::directory::stored_below;
 use super::events::KEEP_ALIVE;
+use super::logs::{by_name, parse_attempt};
 use crate::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, Raw, ValidQuery};
 use crate::lookup::{has_ended, job_id, job_records, results};
@@ -130,7 +132,7 @@ pub(crate) async fn outputs(
     Path(id): Path<String>,
     ValidQuery(query): ValidQuery<OutputsQuery>,
 ) -> ApiResult<Outputs> {
-    let StoredJobFiles { job, bundles } = kept(&api.node, &id, query.whole > 0).await?;
+    let StoredJobFiles { job, bundles } = kept(&api.node, &id, query.whole > 0, &query.attempt).await?;
     let mut manifest = Manifest::default();
     let mut removed = Vec::new();
     for bundle in &bundles {
@@ -232,7 +234,7 @@ pub(crate) async fn fetch_outputs(
     ValidQuery(query): ValidQuery<FetchOutputsQuery>,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, ApiError> {
     let wanted = match query.path.as_str() {
-        "" => Either::Left(kept(&api.node, &id, query.whole > 0).await?),
+        "" => Either::Left(kept(&api.node, &id, query.whole > 0, &query.attempt).await?),
         path => Either::Right(stored_below(&api.node, &id, path).await?),
     };
     let (sender, receiver) = mpsc::channel(EVENTS_MAX);
@@ -268,7 +270,7 @@ struct StoredJobFiles {
 }
 
 /// Finds the files that a job created or changed. With `whole`, the submitted files are included.
-async fn kept(node: &NodeHandle, id: &str, whole: bool) -> Result<StoredJobFiles, ApiError> {
+async fn kept(node: &NodeHandle, id: &str, whole: bool, attempt: &str) -> Result<StoredJobFiles, ApiError> {
     let id = job_id(node, id).await?;
     let (group, job) = job_records(node, id).await?;
     let spec = group.submitted.as_ref().map(|submitted| &submitted.spec);
@@ -280,7 +282,15 @@ async fn kept(node: &NodeHandle, id: &str, whole: bool) -> Result<StoredJobFiles
         )
         .into());
     }
-    let left = results(node, &group, job.as_ref()).await?;
+    let left = match parse_attempt(attempt)? {
+        None => results(node, &group, job.as_ref()).await?,
+        Some(name) => {
+            let outputs = |job: &JobRecord| job.attempts[&by_name(job, name)?].finished.as_ref()?.outputs;
+            let message = format!("job {id} has no stored files of an attempt {attempt}");
+            let missing = ErrorBody::not_found(message, format!("see its attempts: fnode job show {id}"));
+            Some(job.as_ref().and_then(outputs).ok_or(missing)?)
+        }
+    };
     let has_ended = has_ended(id, &group, job.as_ref());
     let given = spec.and_then(|spec| spec.bundle).filter(|_| whole && (has_ended || left.is_some()));
     // If a job only removed files, its bundle has no files.

@@ -176,11 +176,11 @@ async fn current(
     Ok(preparing.or(last))
 }
 
-fn by_name(record: &JobRecord, (epoch, number): (u32, u32)) -> Option<AttemptKey> {
+pub(super) fn by_name(record: &JobRecord, (epoch, number): (u32, u32)) -> Option<AttemptKey> {
     record.attempts.keys().copied().find(|key| key.epoch == epoch && key.number == number)
 }
 
-fn parse_attempt(text: &str) -> Result<Option<(u32, u32)>, ApiError> {
+pub(super) fn parse_attempt(text: &str) -> Result<Option<(u32, u32)>, ApiError> {
     if text.is_empty() {
         return Ok(None);
     }

@@ -107,7 +107,7 @@ async fn resume_of(
     if checkpoints.is_empty() {
         return Err(refuse(
             "has no checkpoint",
-            "leave out --resume; jobs save into $FNODE_CHECKPOINT_DIR or --checkpoint DIR".to_owned(),
+            format!("to continue from other files, get them with fnode job get {id}, and submit them with the code"),
         ));
     }
     for checkpoint in &checkpoints {
