@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use libp2p::futures::StreamExt as _;
 use libp2p::identity::{Keypair, ed25519};
 use libp2p::swarm::{SwarmEvent, dummy};
-use libp2p::{Swarm, SwarmBuilder, noise, tcp, yamux};
+use libp2p::{Swarm, SwarmBuilder, noise, tcp};
 use net::{BulkError, BulkProtocol, DialError, GateRules, Multiaddr, NetEvent, NetIdentity, peer_id_of};
 use swarm_peer::{DEADLINE, Peer, config, pair, peer, secret, started};
 
@@ -23,7 +23,7 @@ fn stranger(keys: Keypair, prologue: Option<Vec<u8>>) -> Swarm<dummy::Behaviour>
     };
     SwarmBuilder::with_existing_identity(keys)
         .with_tokio()
-        .with_tcp(tcp::Config::default(), secure, yamux::Config::default)
+        .with_tcp(tcp::Config::default(), secure, libp2p_yamux::Config::default)
         .unwrap()
         .with_behaviour(|_| dummy::Behaviour)
         .unwrap()
