@@ -18,7 +18,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const LOGS_EVERY: Duration = Duration::from_secs(30);
 /// A large file that has shrunk by more than a tenth was probably cut off.
 const LARGE_BYTES: u64 = 1 << 20;
-/// A change this long after a signal, in milliseconds, is an answer to it.
+/// The time of a change can be this much too early, in milliseconds, because file systems use a coarse clock.
+const TICK_MS: u64 = 10;
+/// A change this long after a signal, in milliseconds, is not the end of a write that the signal has cut off.
 const ANSWER_MS: u64 = 20;
 /// Programs keep such files open and append to them, so they belong to no save.
 const LOG_ENDINGS: [&str; 9] =
@@ -180,10 +182,13 @@ impl SaveWatch {
         (1..self.usual.len()).contains(&written)
     }
 
-    fn has_cut_file(&self) -> bool {
-        self.current.iter().filter_map(|(role, path)| self.usual.get(role).zip(self.seen.get(path))).any(
-            |(&usual, file)| (file.size == 0 && usual > 0) || (usual >= LARGE_BYTES && file.size < usual - usual / 10),
-        )
+    /// With `is_strict`, a large file must not have shrunk at all.
+    fn has_cut_file(&self, is_strict: bool) -> bool {
+        let is_cut = |(&usual, file): (&u64, &FileVersion)| {
+            let least = if is_strict { usual } else { usual - usual / 10 };
+            (file.size == 0 && usual > 0) || (usual >= LARGE_BYTES && file.size < least)
+        };
+        self.current.iter().filter_map(|(role, path)| self.usual.get(role).zip(self.seen.get(path))).any(is_cut)
     }
 
     /// Whether the job says with markers when its saves are complete.
@@ -268,23 +273,26 @@ impl SaveWatch {
     /// Takes the listing after the processes have ended, and returns whether it has a complete save.
     pub fn look_at_end(&mut self, now: Duration, files: DirectoryListing, end: ProcessEnd, ended_unix_ms: u64) -> bool {
         let was_writing = self.open.iter().any(|path| files.contains_key(path));
+        // Nobody has seen whether the job has closed these files, or has died while it wrote them.
+        let is_unseen = !is_same_save(&self.seen, &files);
         self.look(now, files, |_| false);
         let Some(saved_unix_ms) = self.saved_unix_ms() else { return end != ProcessEnd::Vanished };
         let rest = Duration::from_millis(ended_unix_ms.saturating_sub(saved_unix_ms));
         let is_recent = rest < QUIET;
         // The number of files also counts if their names change with each save.
         let is_short = (1..self.usual.len()).contains(&self.current.len());
-        let looks_complete = !self.lacks_files() && !is_short && !self.has_cut_file();
+        let looks_complete = !self.lacks_files() && !is_short && !self.has_cut_file(is_unseen || was_writing);
         match end {
             ProcessEnd::Succeeded => true,
             // Linux writes changed files to the disk within half a minute.
             ProcessEnd::Vanished if rest < PATIENCE => false,
             _ if self.uses_markers() => self.is_marked(),
-            ProcessEnd::Interrupted(at) if at + ANSWER_MS < saved_unix_ms => !self.has_cut_file(),
+            ProcessEnd::Interrupted(at) if at + ANSWER_MS < saved_unix_ms => !self.has_cut_file(false),
+            ProcessEnd::Interrupted(at) if at <= saved_unix_ms + TICK_MS && !was_writing => !self.has_cut_file(true),
             ProcessEnd::Failed => !is_recent || looks_complete,
             ProcessEnd::Interrupted(_) => !was_writing && (!is_recent || looks_complete),
             ProcessEnd::Killed | ProcessEnd::Vanished => {
-                !was_writing && (!is_recent || (looks_complete && self.saves > 0))
+                !was_writing && (!is_recent || (looks_complete && !is_unseen && self.saves > 0))
             }
         }
     }

@@ -173,6 +173,17 @@ fn an_interrupted_save_is_recognized_whatever_its_directory_is_called() {
 }
 
 #[test]
+fn a_write_at_the_very_end_counts_only_if_it_is_whole_and_the_job_was_not_killed() {
+    use ProcessEnd::{Failed, Interrupted, Killed};
+    let after = |size, end| Training::default().write("model", 9 << 20).pass(20).write("model", size).end(end);
+    let ends = [Failed, Interrupted(20_005), Interrupted(20_500), Killed];
+    assert_eq!(ends.map(|end| after(9 << 20, end)), [true, true, true, false]);
+    assert_eq!(ends.map(|end| after((9 << 20) - 1, end)), [false; 4]);
+    let mut job = Training::default();
+    assert!(job.write("last", 9).write("best", 9).pass(20).write("last", 9).end(Interrupted(20_005)), "a quick answer");
+}
+
+#[test]
 fn after_the_first_marker_only_markers_count() {
     let mut job = Training::default();
     job.write("model", 1).write(COMPLETE_MARKER, 0).pass(1).write("model", 2).pass(100);
