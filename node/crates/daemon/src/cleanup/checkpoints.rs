@@ -5,12 +5,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use blobs::{Freed, NotedCheckpoint};
+use blobs::{BlobStore, Freed, NotedCheckpoint};
 use proto::checkpoint::kept;
-use proto::{ContentId, JobId};
+use proto::record::JobRecord;
+use proto::{ContentId, JobId, JobState};
 
 use super::Cleanup;
+use crate::bundle::read_manifest;
 use crate::cache;
+use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
 use crate::jobs::references::needed;
 
@@ -18,6 +21,8 @@ use crate::jobs::references::needed;
 const EVERY: Duration = Duration::from_secs(2);
 /// The newest checkpoint of a job is kept for this time although no record names it, because the record may follow.
 const RECORD_WITHIN: Duration = Duration::from_secs(60);
+/// Time after the end of a job, in milliseconds, after which another node must have got the copy of its outputs.
+const OUTPUTS_WITHIN_MS: u64 = 3_600_000;
 /// Time until the files of a checkpoint that were still in use are tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(120);
 /// A removal reads the records of all jobs. The pause after it is this many times as long as it took.
@@ -29,6 +34,16 @@ fn unrecorded(noted: &[NotedCheckpoint]) -> Vec<ContentId> {
     noted.iter().filter(|one| one.age < RECORD_WITHIN && is_newest(one)).map(|one| one.manifest).collect()
 }
 
+/// Whether a job has just completed, and its outputs are not here. A checkpoint may be the only second copy of its work.
+fn awaits_outputs(blobs: &BlobStore, record: &JobRecord) -> bool {
+    let finished = record.counted().and_then(|(_, attempt)| attempt.finished.as_ref());
+    let recent = finished.filter(|it| unix_ms().saturating_sub(it.ended_unix_ms) < OUTPUTS_WITHIN_MS);
+    let Some(outputs) = recent.and_then(|it| it.outputs).filter(|_| record.state() == JobState::Completed) else {
+        return false;
+    };
+    !read_manifest(blobs, outputs.manifest).is_ok_and(|files| files.contents().all(|(id, _)| blobs.has(id).is_some()))
+}
+
 /// Removes the replaced checkpoints that are not in `tried`, and adds them there. Returns whether any are left. Blocks.
 fn remove_replaced(cleanup: &Cleanup, tried: &mut BTreeMap<ContentId, Instant>) -> Result<bool, NodeError> {
     let (blobs, mut replaced) = (&cleanup.context.blobs, BTreeMap::<JobId, Vec<ContentId>>::new());
@@ -38,10 +53,9 @@ fn remove_replaced(cleanup: &Cleanup, tried: &mut BTreeMap<ContentId, Instant>) 
     for &NotedCheckpoint { job, manifest, .. } in noted.iter().filter(|it| !tried.contains_key(&it.manifest)) {
         let record = cleanup.context.job(job)?.unwrap_or_default();
         if !kept(&record).any(|checkpoint| checkpoint.bundle.manifest == manifest) {
-            replaced.entry(job).or_default().extend((!fresh.contains(&manifest)).then_some(manifest));
-        } else if record.state() == proto::JobState::Completed
-            || (record.outcome.is_some() && !fresh.contains(&manifest))
-        {
+            let is_needed = fresh.contains(&manifest) || awaits_outputs(blobs, &record);
+            replaced.entry(job).or_default().extend((!is_needed).then_some(manifest));
+        } else if record.state() == JobState::Completed || (record.outcome.is_some() && !fresh.contains(&manifest)) {
             blobs.forget_checkpoint(manifest);
         }
     }
