@@ -55,6 +55,13 @@ class Saves(NodesCase):
         self.ended(job)
         self.assertEqual((self.get(job) / "checkpoint" / "model").read_text(), "1\n")
 
+    def test_restored_files_and_directories_have_their_times(self):
+        self.start("a")
+        save = "mkdir $C/9 $C/10; touch -d @1000 $C/9/model; touch -d @2000 $C/10/model"
+        job = self.submit(f"cd $C; [ -e 9 ] || {{ {save}; {MARK}; exit 1; }}; stat -c %Y 9 10 9/model", "--retries", "1")
+        self.ended(job)
+        self.assertEqual(self.lines(job), ["1000", "2000", "1000"])
+
     def test_a_directory_without_a_save_is_named(self):
         self.start("a")
         job = self.submit("mkdir outputs; echo 1 > outputs/model", "--checkpoint", "output")

@@ -13,6 +13,8 @@ use crate::version::is_within;
 const HISTORY: &str = ".fnode-history";
 /// The copy of the track file.
 pub const TRACK: &str = ".fnode-history/track";
+/// The times of the last writes, one for each entry of [`without_history`]. Frameworks find their newest save by them.
+pub const TIMES: &str = ".fnode-history/times";
 /// A job creates this file to say that its save is complete.
 pub const COMPLETE_MARKER: &str = ".fnode-complete";
 /// The node gives the marker this name when it has stored the save. The file shows that the job uses markers.

@@ -6,6 +6,7 @@ pub(super) mod ending;
 pub(super) mod restore;
 mod results;
 pub(super) mod store;
+mod times;
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;

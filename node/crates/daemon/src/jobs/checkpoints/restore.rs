@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use exec::protocol::LOG_MODE;
 use proto::blob::os_path;
-use proto::checkpoint::files::{TRACK, saved_files, without_history};
+use proto::checkpoint::files::{TIMES, TRACK, saved_files, without_history};
 use proto::checkpoint::saves::SaveWatch;
 use proto::checkpoint::{INHERITED, known};
 use proto::core_io::Run;
@@ -15,7 +15,7 @@ use proto::job::StartFailure;
 use proto::record::Checkpoint;
 use proto::{ByteSize, Manifest, NodeId, codec};
 
-use super::{has_checkpoints, list, open};
+use super::{has_checkpoints, list, open, times};
 use crate::error::NodeError;
 use crate::jobs::collect::note_in_log;
 use crate::jobs::prepare::{checkpoint_dir, system, unpack_failure, work_dir};
@@ -143,6 +143,10 @@ fn continue_history(
     (checkpoint, manifest): (Checkpoint, &Manifest),
     tried_first: Vec<Checkpoint>,
 ) -> std::io::Result<()> {
+    if let Some((content, size)) = reported::file(manifest, TIMES) {
+        let times = jobs.context.blobs.read_small(content, size).map_err(std::io::Error::other)?;
+        times::apply(&checkpoint_dir(&jobs.context.home, run), &without_history(manifest), &times)?;
+    }
     if let Some((track, _)) = reported::file(manifest, TRACK) {
         let earlier = BufReader::new(jobs.context.blobs.open_blob(track).map_err(std::io::Error::other)?);
         let mut track = BufWriter::new(job_files::append_to(&track_path(&jobs.context.home, run.attempt), LOG_MODE)?);

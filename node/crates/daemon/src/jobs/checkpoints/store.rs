@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use blobs::{Collecting, PackError};
 use job_files::JobDirectory;
 use proto::blob::{FileKind, os_path};
-use proto::checkpoint::files::{self, COMPLETE_MARKER, STORED_MARKER, TRACK};
+use proto::checkpoint::files::{self, COMPLETE_MARKER, STORED_MARKER, TIMES, TRACK};
 use proto::checkpoint::known;
 use proto::checkpoint::saves::{DirectoryListing, is_same_save};
 use proto::core_io::Run;
@@ -17,7 +17,7 @@ use proto::record::{AttemptKey, Checkpoint, JobRecord};
 use proto::{AttemptId, Manifest, ManifestFile, codec};
 use tokio::sync::mpsc;
 
-use super::{Saving, has_checkpoints, list, open};
+use super::{Saving, has_checkpoints, list, open, times};
 use crate::bundle::read_manifest;
 use crate::context::unix_ms;
 use crate::jobs::Jobs;
@@ -199,6 +199,12 @@ pub(super) fn record(
     for (path, file) in own.into_iter().filter(|(_, file)| file.symlink_metadata().is_ok_and(|meta| meta.is_file())) {
         let (content, size) = context.blobs.put_growing(&file)?;
         history.files.push(ManifestFile { path, kind: FileKind::File { content, size, executable: false } });
+    }
+    if let Ok((dir, _)) = open(&context.home, run) {
+        let times = times::read(&dir, saved);
+        let kind =
+            FileKind::File { content: context.blobs.put_bytes(&times)?, size: times.len() as u64, executable: false };
+        history.files.push(ManifestFile { path: TIMES.to_owned(), kind });
     }
     let manifest = store_manifest(&context.blobs, &saved.overlaid(&history))?.manifest;
     jobs.context.blobs.note_checkpoint(job, manifest);
