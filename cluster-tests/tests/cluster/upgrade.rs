@@ -61,6 +61,24 @@ fn a_node_that_cannot_show_the_files_of_a_running_job_is_named() {
 }
 
 #[test]
+fn an_older_node_passes_on_a_job_with_new_options_and_runs_it_after_its_upgrade() {
+    let Some(older) = older() else { return };
+    let mut lab = Lab::empty();
+    lab.add(&older);
+    lab.add(&Launch::default());
+    lab.wait_for_members(&[0, 1]);
+    let job = lab.submit_id(1, &["--node", lab.name(0), "--checkpoint", "outputs"], "ls");
+    let plain = lab.submit_id(1, &["--node", lab.name(0)], "true");
+    lab.wait_ended(0, &plain, SOON);
+
+    lab.shutdown(0);
+    lab.upgrade(0);
+    lab.restart(0);
+    lab.wait_ended(0, &job, READY_MAX);
+    assert!(lab.logs(0, &job).starts_with("outputs\n"), "only a node that knows the option makes the directory");
+}
+
+#[test]
 fn nodes_of_two_versions_run_and_show_each_others_jobs() {
     let Some(older) = older() else { return };
     let mut lab = Lab::empty();
