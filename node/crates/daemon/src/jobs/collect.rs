@@ -322,9 +322,12 @@ pub(crate) fn store_manifest(blobs: &BlobStore, manifest: &Manifest) -> Result<B
     Ok(BundleRef { manifest: id, total_bytes: manifest.total_bytes(), files })
 }
 
+/// A log, and its files that go into the log entry.
+type StoredLog = (LogRef, Vec<Vec<u8>>);
+
 /// Stores the log of the attempt. A small log is stored in the log entry with the attempt's end, so that every node has
 /// it. A larger log becomes a blob.
-fn log(jobs: &Jobs, run: &Run) -> Result<Option<(LogRef, Vec<Vec<u8>>)>, BlobError> {
+fn log(jobs: &Jobs, run: &Run) -> Result<Option<StoredLog>, BlobError> {
     let path = logs::log_path(&jobs.context.home, run.attempt);
     let len = logs::log_len(&path);
     if len == 0 {
