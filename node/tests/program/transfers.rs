@@ -34,7 +34,7 @@ fn a_batch_of_blobs_is_stored_unless_it_is_malformed() {
     let ids = [&b"ab"[..], b""].map(|bytes| proto::ContentId::of(bytes).to_string());
     assert_eq!(node.http("POST /blobs", b"\x02\0\0\0ab\0\0\0\0").json(), json!({"contents": ids}));
     assert_eq!(node.http(&format!("GET /blobs/{}", ids[0]), b"").body, b"ab");
-    for body in [&b"\x02\0"[..], b"\x03\0\0\0ab", &[0; 4 * (api::blob::BATCH_BLOBS_MAX + 1)]] {
+    for body in [&b""[..], b"\x02\0", b"\x03\0\0\0ab", &[0; 4 * (api::blob::BATCH_BLOBS_MAX + 1)]] {
         let refused = node.http("POST /blobs", body);
         let message = "the body is not a list of at most 4096 blobs";
         assert_eq!((refused.status, &refused.json()["error"]["message"]), (400, &json!(message)));

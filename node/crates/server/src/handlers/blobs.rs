@@ -82,7 +82,7 @@ pub(crate) async fn put_batch(
     let blobs = api.node.blobs().clone();
     blocking(move || {
         let (mut contents, mut rest) = (Vec::new(), &bytes[..]);
-        while !rest.is_empty() {
+        while contents.is_empty() || !rest.is_empty() {
             let next = rest.split_first_chunk().filter(|_| contents.len() < BATCH_BLOBS_MAX);
             let next = next.and_then(|(len, rest)| rest.split_at_checked(u32::from_le_bytes(*len) as usize));
             let (content, after) = next.ok_or_else(|| {
