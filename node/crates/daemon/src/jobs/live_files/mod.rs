@@ -6,12 +6,12 @@
 mod directory;
 pub(crate) mod serve;
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use net::{BulkProtocol, BulkStream};
+use proto::feature::Feature;
 use proto::record::JobRecord;
 use proto::{AttemptId, JobId, JobState, NodeId};
 use tokio::io::{AsyncReadExt as _, DuplexStream};
@@ -23,7 +23,7 @@ use crate::jobs::{Jobs, client_runs};
 pub use crate::peer_messages::files::{FileSelection, LiveEntry, LiveFileProblem, LiveKind};
 use crate::peer_messages::files::{FilesReply, FilesRequest};
 use crate::peer_messages::{read_message, write_message};
-use crate::peer_requests::{PeerRequest, ask};
+use crate::peer_requests::PeerRequest;
 use crate::spawn;
 use serve::CHUNK_BYTES;
 
@@ -147,14 +147,10 @@ impl LiveFile {
 }
 
 impl Replies {
-    async fn read(&mut self) -> io::Result<FilesReply> {
-        timeout(SILENCE_MAX, read_message(&mut self.stream)).await?
-    }
-
     async fn next(&mut self) -> Result<FilesReply, LiveFileError> {
-        match self.read().await {
-            Ok(reply) => Ok(reply),
-            Err(_) => Err(self.failure(None).await),
+        match timeout(SILENCE_MAX, read_message(&mut self.stream)).await {
+            Ok(Ok(reply)) => Ok(reply),
+            _ => Err(self.failure(None).await),
         }
     }
 
@@ -186,21 +182,21 @@ async fn request(
         Either::Right(stream)
     };
     let mut replies = Replies { jobs: jobs.clone(), live, stream };
-    let is_closed = match replies.read().await {
-        Ok(reply) => return Ok((replies, reply)),
-        Err(error) => error.kind() != io::ErrorKind::TimedOut,
-    };
-    // A node closes the stream of a request that it does not know. Unlike a node that is down, it answers older ones.
-    if is_closed && ask(&jobs.context, live.worker, &PeerRequest::CopiesPending).await.is_some() {
-        return Err(LiveFileError::OldWorker(jobs.context.event_loop.name_of(live.worker).await?.0));
-    }
-    Err(out_of_reach(jobs, live).await)
+    let reply = replies.next().await?;
+    Ok((replies, reply))
 }
 
+/// The error for a worker that has not answered.
 async fn out_of_reach(jobs: &Jobs, live: LiveAttempt) -> LiveFileError {
-    let what = format!("the directory of job {}", live.attempt.job);
-    match jobs.context.event_loop.name_of(live.worker).await {
-        Ok((node, _)) => NodeError::OutOfReach { what, node }.into(),
-        Err(error) => error.into(),
-    }
+    let explain = async {
+        let (node, is_connected) = jobs.context.event_loop.name_of(live.worker).await?;
+        let view = jobs.context.event_loop.view().await?;
+        // Releases without this request announce no features.
+        let mut labels = view.nodes.get(&live.worker).into_iter().flat_map(|seen| seen.capacity.labels.keys());
+        if is_connected && !labels.any(|label| Feature::purpose_of(label).is_some()) {
+            return Ok(LiveFileError::OldWorker(node));
+        }
+        Err(NodeError::OutOfReach { what: format!("the directory of job {}", live.attempt.job), node })
+    };
+    explain.await.unwrap_or_else(LiveFileError::Node)
 }
