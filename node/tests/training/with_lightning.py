@@ -17,6 +17,8 @@ class Lightning(NodesCase):
         self.ok("pause")
         self.write("train.py", (pathlib.Path(__file__).parent / "lightning_project" / "train.py").read_text())
         self.undisturbed = self.submit("exec python3 train.py", "--checkpoint", "outputs")
+        # Lightning fails if two jobs create its experiment at the same moment.
+        self.printed(self.undisturbed, "epoch 0")
         self.wait = self.lab.base / "wait"
         self.wait.touch()
         self.disturbed = self.submit("exec python3 train.py", "--checkpoint", "outputs", "--env", f"WAIT_IF={self.wait}")
