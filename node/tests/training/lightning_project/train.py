@@ -34,7 +34,7 @@ if __name__ == "__main__":
     data = torch.utils.data.TensorDataset(rows, rows.sum(1, keepdim=True).sin())
     model = Regression()
     options = {"max_epochs": 6, "log_every_n_steps": 1, "enable_progress_bar": False, "accelerator": "cpu"}
-    trainer = lightning.Trainer(logger=MLFlowLogger(), callbacks=[ModelCheckpoint("outputs", save_last="link")], **options)
+    trainer = lightning.Trainer(logger=MLFlowLogger(), callbacks=[ModelCheckpoint("outputs", save_last="link", enable_version_counter=False)], **options)
     trainer.fit(model, torch.utils.data.DataLoader(data, batch_size=16, num_workers=2), ckpt_path="last")
     with open("weights.txt", "w") as file:
         file.write(repr([parameter.tolist() for parameter in model.parameters()]))
