@@ -221,8 +221,10 @@ class Scenarios:
         self.until(lambda: line in self.call(self.program, "--home", "worker", "logs", job).stdout)
 
     def assert_no_container(self):
+        # A daemon that has just started tries its engine with a container. This command waits for the end of that.
+        self.assertRegex(self.json("image", "list")["engine"], self.engine)
         self.until(lambda: not list(self.dir.glob("worker/containers/*")))
-        self.assertEqual(self.call(self.engine, "ps", "--all", "--quiet").stdout, "")
+        self.assertEqual(self.call(self.engine, "ps", "--all", "--format={{.Image}} {{.Status}}").stdout, "")
 
     def process_of(self, job, words):
         mark = f"FNODE_JOB_ID={job}".encode()

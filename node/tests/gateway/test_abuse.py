@@ -84,14 +84,19 @@ class Abuse(RemoteCase):
                 self.connect(url).sendall(b"GET /ser")
             for _ in range(30):
                 self.send("POST", url, token, CHUNKED)
-            begun = [self.send("POST", url, token, CHUNKED, body="1\r\na\r\n") for _ in range(30)]
+            begun = [self.send("POST", url, token, CHUNKED, body="1\r\na\r\n") for _ in range(UPLOADS_MAX)]
         until("the uploads have their places", 10, lambda: self.in_progress("open") >= UPLOADS_MAX)
+        with as_stranger():
+            begun += [self.send("POST", url, token, CHUNKED, body="1\r\na\r\n") for _ in range(30 - UPLOADS_MAX)]
         reply = call(url)
         self.assertEqual(reply.status, 200, reply.body)
         self.assertLess(reply.seconds, 2)
+        until("the other uploads wait in the gateway", 10, lambda: self.in_progress("open") == UPLOADS_MAX)
+        # An upload gives up its place before its response. If all ended at once, they would exceed --max-requests.
         for raw in begun:
             raw.sendall(b"0\r\n\r\n")
-        self.assertEqual([reply_to(raw)[1]["body"] for raw in begun], ["a"] * 30)
+            status, seen = reply_to(raw)
+            self.assertEqual((status, seen.get("body")), (200, "a"), seen)
 
 
 class Removal(unittest.TestCase):
