@@ -37,8 +37,8 @@ sys.path.insert(0, str(ROOT / "scripts"))
 import reader  # noqa: E402
 from pages import Page, PageError, first_missing  # noqa: E402
 
-# The pages in docs/design are for contributors.
-PATHS = [ROOT / "README.md", *sorted(path for path in ROOT.glob("docs/**/*.md") if path.parent.name != "design")]
+# The pages in docs/design are for contributors, and those in docs/reference are generated.
+PATHS = [ROOT / "README.md", *sorted(ROOT.glob("docs/*.md"))]
 
 
 def mistakes(text):

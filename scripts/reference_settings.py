@@ -1,0 +1,81 @@
+"""The reference of the settings of a node, for scripts/reference.
+
+The program names its keys, defaults, variables and options. It describes only the settings that have an option, so
+the other descriptions are here. A new setting without a description is an error.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+
+from lab import Failed
+from reference_cli import Program, read_help
+from reference_markdown import code, table
+
+INTRODUCTION = """\
+A node takes each value from the first place that has it: an option of `fnode start`, a variable, the key in
+`config.toml`, or the default. [Configuration](../configuration.md) has an example of the file."""
+
+MEANINGS = {
+    "mdns": "Find nodes of this cluster on the local network. The option turns this off",
+    "job_disk_max": "Stop a running job whose files are larger than this size",
+    "page": "ADDRESS:PORT at which [invited people](../page-access.md#for-people-without-an-account) open the web page",
+    "page_cert": "File with the TLS certificate for `page`. Without it, the node signs one itself",
+    "page_key": "File with the key of that certificate",
+    "env": "Table of [variables for all jobs](../configuration.md#variables-for-jobs) on this node",
+    "copy_rate": "Maximum bytes per second for [background copies](../configuration.md#network-traffic-of-copies)",
+    "log_snapshot_every": "Number of new log entries after which a snapshot is made",
+    "log_horizon": "Time for which log entries stay after a snapshot covers them",
+    "jobs_as": "[Account of jobs](../isolation.md#who-a-job-runs-as) on a node that runs as root: "
+    "`submitter`, `unprivileged` or `node`",
+    "containers": "Engine for [containers](../containers.md): `auto`, `podman`, `docker`, or `off` to forbid them",
+    "container_mounts": 'Directories of this machine that all containers may read, such as `["/data"]`',
+    "cache_trust": "[Whose cached results](../security.md#whose-cached-results-are-loaded) programs load: "
+    "`everyone`, `same-user` or a list of users. With `users`, the default is `same-user`",
+    "socket": "Unix socket for the [other users](../access.md#let-colleagues-in) of this machine",
+}
+# The program prints these defaults with the values of the machine on which it runs.
+DEFAULTS = {"name": "the host name", "owner": "the user of the node"}
+
+
+def _keys(program: Program) -> list[str]:
+    """The error about an unknown key lists all keys of the file."""
+    home = program.directory / "unknown-key"
+    home.mkdir()
+    (home / "config.toml").write_text("unknown = 0\n")
+    error = program.run("fnode", "--home", str(home), "config", "show").stderr
+    keys = re.findall(r"`(\w+)`", error.partition("expected one of")[2])
+    if not keys:
+        raise Failed(f"fnode no longer lists its settings for an unknown key; adapt {__file__}")
+    return keys
+
+
+def _show(program: Program, **variables: str) -> tuple[str, str]:
+    done = program.run("fnode", "--home", "defaults", "--json", "config", "show", **variables)
+    return done.stdout, done.stderr
+
+
+def _variable(program: Program, key: str) -> str:
+    """A variable exists if the program names it, as the source of a value or in an error."""
+    name = f"FNODE_{key.upper()}"
+    return name if name in "".join(_show(program, **{name: "?"})) else ""
+
+
+def page(program: Program) -> list[str]:
+    defaults = {setting["name"]: setting["value"] for setting in json.loads(_show(program)[0])}
+    defaults.update(DEFAULTS)
+    options = {
+        next(word for word in name.split() if word.startswith("--")): about
+        for name, about in read_help(program, ["fnode", "start"]).options.items()
+    }
+    rows = []
+    for key in sorted(_keys(program)):
+        words = key.replace("_", "-")
+        spellings = (f"--{words}", f"--no-{words}", f"--{words.rstrip('s')}")
+        option = next((name for name in spellings if name in options), "")
+        meaning = MEANINGS.get(key) or re.sub(r" \[default: .*\]|; repeatable", "", options.get(option, ""))
+        if not meaning:
+            raise Failed(f"the setting {key} has no description; add one to MEANINGS in {__file__}")
+        rows.append((code(key), code(option), code(_variable(program, key)), defaults.get(key, ""), meaning))
+    return ["# The settings of a node", INTRODUCTION, table(["key", "option", "variable", "default", "meaning"], rows)]
