@@ -111,8 +111,8 @@ def _failed_jobs(environment):
 
     if "no daemon is running" in fnode("status").stderr:
         return []
-    unfinished = "not (state = completed or state = failed or state = stopped)"
-    until("the jobs of the page end", JOBS_MAX_S, lambda: not jobs(unfinished))
+    others = "not (state = completed or state = failed or state = stopped)"
+    until("the jobs of the page end", JOBS_MAX_S, lambda: all(job["state"] == "skipped" for job in jobs(others)))
     return [f"{job['command']} has failed:\n{fnode('logs', job['id']).stdout}" for job in jobs("state = failed")]
 
 
