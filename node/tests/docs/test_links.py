@@ -1,0 +1,63 @@
+"""Checks that the relative links of all pages lead somewhere, and that the index names every page. It needs no node."""
+
+import collections
+import pathlib
+import re
+import tempfile
+import unittest
+
+ROOT = pathlib.Path(__file__).resolve().parents[3]
+PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"), *ROOT.glob("node/sdk/*.md")])
+
+
+def prose(page):
+    """The text of a page without its examples and comments."""
+    return re.sub(r"^ *```.*?^ *```|^<!--.*?-->", "", page.read_text("utf-8"), flags=re.MULTILINE | re.DOTALL)
+
+
+def anchors(page):
+    """The anchors that GitHub gives to the headings of a page. A repeated heading gets a number."""
+    headings = re.findall(r"^#+ (.*)", prose(page), flags=re.MULTILINE)
+    counts = collections.Counter(re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings)
+    return {f"{name}-{repeat}" if repeat else name for name, count in counts.items() for repeat in range(count)}
+
+
+def links(page):
+    """The file and the anchor of each relative link and image."""
+    for target in re.findall(r"\]\(([^)\s]+)\)", re.sub(r"`[^`]*`", "", prose(page))):
+        if not re.match(r"\w+:", target):
+            path, _, anchor = target.partition("#")
+            yield (page.parent / path).resolve() if path else page, anchor
+
+
+def broken_links(page):
+    found = set(links(page))
+    known = {path: anchors(path) for path in {path for path, anchor in found if anchor and path.is_file()}}
+    good = {(path, anchor) for path, anchor in found if (anchor in known.get(path, ()) if anchor else path.exists())}
+    return sorted(f"{path.name}#{anchor}".rstrip("#") for path, anchor in found - good)
+
+
+class Links(unittest.TestCase):
+    maxDiff = None
+
+    def test_all_relative_links_and_anchors_exist(self):
+        self.assertEqual([f"{page.relative_to(ROOT)}: {link}" for page in PAGES for link in broken_links(page)], [])
+
+    def test_the_index_names_every_page(self):
+        """ARCHITECTURE.md is the index of the design pages."""
+        indexes = [ROOT / "docs/README.md", ROOT / "ARCHITECTURE.md"]
+        for index, design in zip(indexes, (False, True)):
+            named = {index, *(path for path, _ in links(index))}
+            pages = [page for page in ROOT.glob("docs/**/*.md") if (page.parent.name == "design") == design]
+            with self.subTest(index.name):
+                self.assertEqual([page.name for page in pages if page not in named], [], f"add these pages to {index}")
+
+    def test_a_missing_file_or_heading_is_found(self):
+        with tempfile.TemporaryDirectory() as directory:
+            page = pathlib.Path(directory, "page.md")
+            page.write_text(
+                "# One `two`?\n## One two\n```sh\n# comment\n[a](in-code.md)\n```\n"
+                "[a](#one-two) [`b`](page.md#one-two-1) [c](https://example.org) `[d](quoted.md)`\n"
+                "[e](#comment) ![f](gone.png) [g](gone.md#one-two)\n"
+            )
+            self.assertEqual(broken_links(page), ["gone.md#one-two", "gone.png", "page.md#comment"])
