@@ -18,28 +18,48 @@ class Failed(Exception):
     """A command or a check failed."""
 
 
-def build(profile="release", config=(), options=()):
+def check_rust():
+    """Exits with a message unless this machine has a Rust that can build the program."""
+    wanted = workspace_setting("rust-version")
+    remedy = f"install Rust {wanted} or newer (https://rustup.rs), or a package of fnode as docs/install.md says"
+    if not shutil.which("cargo"):
+        sys.exit(f"cannot build fnode without cargo; {remedy}")
+    shown = subprocess.run(["cargo", "--version"], stdout=subprocess.PIPE, text=True, check=False).stdout
+    found = re.match(r"cargo (\d+)\.(\d+)", shown)
+    if not found:
+        sys.exit(f"cannot build fnode, because cargo --version fails; {remedy}")
+    if [int(part) for part in found.groups()] < [int(part) for part in wanted.split(".")[:2]]:
+        sys.exit(f"cannot build fnode with {found[0]}, which is too old; run rustup update, or {remedy}")
+
+
+def build_command(profile):
+    """With the profile dev, this command builds nothing that the tests do not need as well."""
+    return ["cargo", "build", "--profile", profile, "--locked", "-p", "node", "--bin", "fnode"]
+
+
+def build(profile="release"):
     """Returns the path of the program. Builds it if necessary, unless FNODE_BIN names one."""
     given = os.environ.get("FNODE_BIN")
     if given:
         return pathlib.Path(given).resolve()
+    check_rust()
     print("building the program; the first time takes minutes", file=sys.stderr, flush=True)
-    command = ["cargo", "build", "--profile", profile, "--locked", "-p", "node", "--bin", "fnode", *options]
-    for value in config:
-        command += ["--config", value]
+    command = build_command(profile)
     if not sys.stderr.isatty():
         command.append("--quiet")
-    if not shutil.which("cargo"):
-        sys.exit("cannot build fnode without cargo; install Rust (https://rustup.rs), or fnode as docs/install.md says")
     if subprocess.run(command, cwd=ROOT, check=False).returncode != 0:
         sys.exit("fnode was not built; the reason is above")
     target = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
     return (ROOT / target / ("debug" if profile == "dev" else profile) / "fnode").resolve()
 
 
+def workspace_setting(name):
+    return re.search(rf'^{name} = "(.*)"$', (ROOT / "Cargo.toml").read_text(), re.MULTILINE).group(1)
+
+
 def version():
     """The version of the program in this checkout."""
-    return re.search(r'^version = "(.*)"$', (ROOT / "Cargo.toml").read_text(), re.MULTILINE).group(1)
+    return workspace_setting("version")
 
 
 def until(what, seconds, poll):
