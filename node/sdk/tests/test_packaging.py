@@ -1,10 +1,11 @@
-"""Installs the packages of scripts/package like a user, without the internet.
+"""Installs the packages of scripts/package like a user, and checks how the scripts build the program.
 
 The tests need the program fnode, like `test_projects`.
 """
 
 import base64
 import csv
+import functools
 import hashlib
 import json
 import os
@@ -20,8 +21,12 @@ import zipfile
 import support
 import test_projects
 
+sys.path.insert(0, os.path.join(support.REPOSITORY, "scripts"))
+import lab  # noqa: E402
+
 PACKAGE = os.path.join(support.REPOSITORY, "scripts", "package")
 INSTALL_PAGE = os.path.join(support.REPOSITORY, "docs", "install.md")
+COMMANDS = ("fnode", "foundations", "atlas-server")
 TOOLS = ("cargo", "objcopy", "objdump")
 SCRIPT = """
 import foundations
@@ -51,8 +56,8 @@ class Packages(support.Case):
         folder = tempfile.TemporaryDirectory()
         cls.addClassCleanup(folder.cleanup)
         program = os.path.join(folder.name, "fnode")
-        # Debug information is most of a test build.
-        subprocess.run(["objcopy", "--strip-debug", test_projects.PROGRAM, program], check=True)
+        # Debug information and symbols are most of a test build.
+        subprocess.run(["objcopy", "--strip-all", test_projects.PROGRAM, program], check=True)
         formats = ["wheel", "tarball"] + (["deb"] if shutil.which("dpkg-deb") else [])
         done = subprocess.run(
             [sys.executable, PACKAGE, "--binary", program, "--output", folder.name, *formats],
@@ -97,7 +102,7 @@ class Packages(support.Case):
         self.command(sys.executable, "-m", "venv", environment)
         programs = os.path.join(environment, "bin")
         python = os.path.join(programs, "python")
-        self.command(python, "-m", *documented("pip install", self.wheel), "--no-index", "--disable-pip-version-check")
+        self.command(python, "-m", *documented("pip install fnode-", self.wheel), "--no-index", "--disable-pip-version-check")
         fnode = os.path.join(programs, "fnode")
         self.run_a_job(fnode)
 
@@ -116,7 +121,7 @@ class Packages(support.Case):
             names = wheel.namelist()
             record = next(name for name in names if name.endswith(".dist-info/RECORD"))
             lines = list(csv.reader(wheel.read(record).decode().splitlines()))
-            self.assertEqual([line[0] for line in lines], names)
+            self.assertCountEqual([line[0] for line in lines], names)
             for name, digest, size in lines[:-1]:
                 content = wheel.read(name)
                 expected = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).decode().rstrip("=")
@@ -125,6 +130,15 @@ class Packages(support.Case):
             self.assertEqual({entry.date_time for entry in wheel.infolist()}, {(2020, 9, 13, 12, 26, 40)})
             licences = next(name for name in names if name.endswith("/THIRD-PARTY-LICENSES.txt"))
             self.assertIn("Mozilla Public License", wheel.read(licences).decode(), "the licence of foca")
+
+    def test_the_wheel_has_the_python_packages_the_commands_and_nothing_else(self):
+        sources = {path.relative_to(support.SDK) for path in lab.ROOT.glob("node/sdk/*/**/*") if path.is_file()}
+        packages = [path for path in sources if path.parts[0] not in ("tests", "benches") and path.suffix != ".pyc"]
+        scripts = ["fnode-{}.data/scripts/{}".format(lab.version(), name) for name in COMMANDS]
+        with zipfile.ZipFile(self.wheel) as wheel:
+            names = {name for name in wheel.namelist() if ".dist-info/" not in name}
+        self.assertEqual(names, {*map(str, packages), *scripts})
+        self.assertRegex(self.wheel, r"-py3-none-manylinux_2_\d+_")
 
     def test_an_unpacked_tarball_runs_jobs(self):
         with tarfile.open(self.tarball) as archive:
@@ -144,6 +158,43 @@ class Packages(support.Case):
         with open(self.path("root", "usr", "lib", "systemd", "system", "fnode.service")) as unit:
             self.assertRegex(unit.read(), r"(?m)^ExecStart=/usr/bin/fnode ")
         self.assertTrue(os.path.isfile(self.path("root", "usr/lib/python3/dist-packages/foundations/__init__.py")))
+
+
+def compilations(command):
+    """Everything that this command of cargo compiles, with the settings and dependencies. Compiles nothing."""
+    options = {"cwd": support.REPOSITORY, "env": dict(os.environ, RUSTC_BOOTSTRAP="1")}
+    units = json.loads(subprocess.check_output([*command, "-Zunstable-options", "--unit-graph"], **options))["units"]
+
+    @functools.lru_cache(maxsize=None)
+    def describe(index):
+        unit = units[index]
+        # The profile test inherits from dev, and the name of a profile causes no compilation.
+        settings = [unit["pkg_id"], unit["target"], unit["mode"], unit["features"], dict(unit["profile"], name="")]
+        dependencies = frozenset(describe(other["index"]) for other in unit["dependencies"])
+        return unit["target"]["name"], hash((json.dumps(settings), dependencies))
+
+    return set(map(describe, range(len(units))))
+
+
+class Builds(unittest.TestCase):
+    @unittest.skipUnless(shutil.which("cargo"), "cargo is missing")
+    def test_the_demo_compiles_only_what_the_tests_compile(self):
+        tests = compilations(["cargo", "test", "--no-run", "--locked", "--workspace"])
+        twice = sorted(name for name, _ in compilations(lab.build_command("dev")) - tests)
+        self.assertEqual(twice, [], "a test turns on a feature of a library; turn it on for the program as well")
+
+    def test_a_missing_broken_or_old_rust_is_named_with_the_remedy(self):
+        cases = {None: "without cargo", "exit 1": "cargo --version fails", "echo cargo 1.9.0": "cargo 1.9, which is too"}
+        for cargo, cause in cases.items():
+            with self.subTest(cause), tempfile.TemporaryDirectory() as folder:
+                if cargo:
+                    with open(os.path.join(folder, "cargo"), "w") as file:
+                        file.write("#!/bin/sh\n" + cargo)
+                    os.chmod(file.name, 0o755)
+                command = [sys.executable, PACKAGE, "wheel"]
+                done = subprocess.run(command, env={"PATH": folder}, capture_output=True, text=True)
+                self.assertEqual(done.returncode, 1)
+                self.assertRegex(done.stderr, r"\Acannot build fnode.*{}.*install Rust 1\.\d+ or newer.*\n\Z".format(cause))
 
 
 if __name__ == "__main__":
