@@ -19,6 +19,9 @@ REPOSITORY = os.path.dirname(os.path.dirname(SDK))
 # Without this variable, the import of the package would start a job for the tests.
 os.environ["FOUNDATIONS_COMMAND_LINE"] = "True"
 sys.path.insert(0, SDK)
+sys.path.append(os.path.join(REPOSITORY, "scripts"))
+
+import tiers  # noqa: E402, F401
 
 PREFIX = "/api/fnode/v1"
 # Maximum time in seconds for a child process on a busy machine.

@@ -18,6 +18,7 @@ from queue import Queue
 
 import cache_cases
 import cache_runner
+from support import tiers
 
 FILES = [module.name for module in pkgutil.iter_modules(cache_cases.__path__, "cache_cases.")]
 PROJECTS = [project for name in FILES for project in importlib.import_module(name).PROJECTS]
@@ -131,7 +132,7 @@ def run_group(projects, root):
 
 class Cases(unittest.TestCase):
     def test_each_change_is_a_hit_or_a_miss_as_expected(self):
-        projects = [project for project in PROJECTS if installed(project)]
+        projects = tiers.sample([project for project in PROJECTS if installed(project)])
         with tempfile.TemporaryDirectory() as root:
             found = run_all(projects, root)
         wrong = {}

@@ -23,6 +23,7 @@ import unittest
 
 import support
 import test_projects
+from support import tiers
 
 IS_ROOT = os.geteuid() == 0
 NOBODY = 65534
@@ -87,6 +88,7 @@ def processes():
     return found
 
 
+@tiers.slow
 class Scenarios:
     """A node `worker` with an engine, and a node `desk` without one. Subclasses choose the engine."""
 
@@ -237,6 +239,7 @@ class Scenarios:
                 os.kill(pid, signal.SIGKILL)
                 self.until(lambda pid=pid: not processes().get(pid, [b""])[0])
 
+    @tiers.gate
     def test_a_job_has_its_files_secrets_and_user_and_tracks_its_results(self):
         (self.dir / "code").mkdir()
         (self.dir / "code/train.py").write_text(TRACKED)
@@ -358,6 +361,7 @@ class Scenarios:
         self.assertEqual((len(layers("worker")), len(layers("desk"))), (1, 1))
 
 
+@tiers.slow
 class RootPodman(Scenarios, unittest.TestCase):
     engine, uid, chosen = "podman", 0, ["its_files", "tmpdir", "workspace"]
 
@@ -366,6 +370,7 @@ class RootlessPodman(Scenarios, unittest.TestCase):
     engine, uid, chosen = "podman", NOBODY if IS_ROOT else os.geteuid(), ["its_files", "memory", "survives"]
 
 
+@tiers.slow
 class Docker(Scenarios, unittest.TestCase):
     engine, uid, chosen = "docker", 0, ["memory", "left", "service", "a_tag"]
 

@@ -14,6 +14,7 @@ import unittest
 
 import test_pipelines
 import test_projects
+from support import tiers
 
 START, WAIT_S = test_pipelines.START, test_pipelines.WAIT_S
 
@@ -39,6 +40,7 @@ int nvmlDeviceGetProcessUtilization(void *device, struct sample *out, unsigned *
 """
 
 
+@tiers.slow
 class Desktop(test_pipelines.Base):
     def setUp(self):
         test_projects.Nodes.setUp(self)
@@ -100,6 +102,7 @@ class Desktop(test_pipelines.Base):
             time.sleep(0.005)
         return time.monotonic() - started
 
+    @tiers.gate
     def test_typing_pauses_foreign_jobs_and_keeps_new_ones_out(self):
         type_a_line = self.terminal()
         self.start("--when-idle", "1h")

@@ -11,6 +11,7 @@ import unittest
 import support
 import test_projects
 from test_warm import until
+from support import tiers
 
 MIB = 1 << 20
 IS_ROOT = os.geteuid() == 0
@@ -74,6 +75,7 @@ class Proxy(http.server.BaseHTTPRequestHandler):
         pass
 
 
+@tiers.slow
 class JobProcess(test_projects.Nodes):
     def setUp(self):
         super().setUp()
@@ -111,6 +113,7 @@ class JobProcess(test_projects.Nodes):
         self.call("job", "wait", job)
         return json.loads(self.fnode("--json", "job", "show", job))
 
+    @tiers.gate
     def test_all_kinds_of_jobs_have_a_short_empty_tmpdir_and_a_port_of_their_own(self):
         self.start()
         self.write("project/sockets.py", SOCKETS)
@@ -215,6 +218,7 @@ class JobProcess(test_projects.Nodes):
         self.assertEqual(proxy.seen, ["http://hub.invalid/model"])
         self.assertEqual(self.variables("--env", "no_proxy=*")["no_proxy"], "*")
 
+    @tiers.gate
     def test_settings_of_the_node_reach_jobs_but_its_tokens_do_not(self):
         passed = {"HF_HOME": "/data/hf", "NCCL_IB_PKEY": "1", "REQUESTS_CA_BUNDLE": "/etc/lab.pem"}
         hidden = {"HF_TOKEN": "made-up", "HF_TOKEN_PATH": "/x", "HF_API_KEY": "made-up", "OTHER": "1"}

@@ -10,6 +10,7 @@ import unittest.mock
 
 import support
 import test_services
+from support import tiers
 
 import foundations
 from foundations import _client, datasets, models
@@ -69,7 +70,9 @@ class Figure:
 
 
 @unittest.skipUnless(test_services.HAS_SKLEARN, "scikit-learn is not installed")
+@tiers.slow
 class Journey(test_services.OneNode):
+    @tiers.gate
     def test_from_data_to_a_scheduled_job_on_three_nodes(self):
         from sklearn.linear_model import LinearRegression
 
@@ -209,6 +212,7 @@ class Experiments(test_services.OneNode):
             self.assertEqual(json.load(response)["experiment"]["name"], "lab")
 
 
+@tiers.slow
 class Deployments(test_services.OneNode):
     def test_jobs(self):
         env = Environment("lab")

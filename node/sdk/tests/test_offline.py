@@ -15,6 +15,7 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
 import support
 import test_projects
+from support import tiers
 
 UV = shutil.which("uv") or shutil.which(os.path.join(support.REPOSITORY, "target", "uv", "bin", "uv"))
 PASSWORD = "open-sesame"
@@ -40,6 +41,7 @@ class Index(SimpleHTTPRequestHandler):
         return
 
 
+@tiers.slow
 class OfflineLab(test_projects.Nodes):
     def setUp(self):
         super().setUp()
@@ -110,6 +112,7 @@ class OfflineLab(test_projects.Nodes):
             self.assertRegex(log, r"greetings from {}/environments/\w+/venv True".format(self.path(node)))
         return log
 
+    @tiers.gate
     def test_a_node_without_an_index_has_another_one_download_and_the_cluster_keeps_the_packages(self):
         self.start("gate", self.index_port, with_uv=False)
         self.start("dark", self.black_hole.getsockname()[1], with_uv=True)

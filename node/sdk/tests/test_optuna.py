@@ -11,6 +11,7 @@ import unittest
 
 import support
 import test_parallel
+from support import tiers
 
 import foundations
 from foundations import _client
@@ -111,6 +112,7 @@ class Studies(test_parallel.Parallel):
 
 
 @needs_optuna
+@tiers.slow
 class OnOneNode(Studies):
     NODES = ("one",)
     CPUS = "2"
@@ -119,6 +121,7 @@ class OnOneNode(Studies):
         command = [sys.executable, "-m", "foundations.optuna", *arguments]
         return subprocess.check_output(command, env=dict(os.environ, PYTHONPATH=support.SDK), universal_newlines=True)
 
+    @tiers.gate
     def test_a_study_equals_one_in_memory_and_can_be_exported_and_deleted(self):
         studies = []
         for storage in (None, foundations.optuna.Storage(distribute=False)):
@@ -191,6 +194,7 @@ class OnOneNode(Studies):
 
 
 @needs_optuna
+@tiers.slow
 class OnThreeNodes(Studies):
     def client(self, name):
         return _client.Client(_client.SocketTransport(self.address(name)))
@@ -251,6 +255,7 @@ class OnThreeNodes(Studies):
 
 
 @needs_optuna
+@tiers.slow
 class InAPartition(Studies):
     NODES = ("one", "two")
 

@@ -15,6 +15,7 @@ from unittest import mock
 
 import support
 import test_projects
+from support import tiers
 
 import foundations
 from foundations import _client
@@ -234,6 +235,7 @@ class Parallel(test_projects.Nodes):
         self.assertEqual(json.loads(self.fnode("cache", "list", "--json"))["entries"], [])
 
 
+@tiers.slow
 class OnThreeNodes(Parallel):
     MEETING = """
         rows = stage(stages.load)(4)
@@ -242,6 +244,7 @@ class OnThreeNodes(Parallel):
         last.persist()
     """
 
+    @tiers.gate
     def test_independent_stages_run_at_the_same_time_on_all_nodes(self):
         job = self.run_driver(textwrap.dedent(self.MEETING) + "met[0].persist()\nmet[1].persist()\nlast.run()\n")
         sys.path.insert(0, os.getcwd())
@@ -408,6 +411,7 @@ class OnThreeNodes(Parallel):
         self.assertEqual(results[last["uuid"]]["stage_output"], [1, 2])
 
 
+@tiers.slow
 class OnNodesWithTwoProcessors(Parallel):
     CPUS = "2"
 
@@ -427,6 +431,7 @@ class OnNodesWithTwoProcessors(Parallel):
         self.assertEqual([stage["job"] is None for stage in sizes].count(True), 1)
 
 
+@tiers.slow
 class OnOneProcessor(Parallel):
     NODES = ("one",)
 
@@ -447,6 +452,7 @@ class OnOneProcessor(Parallel):
         self.check_clean(job)
 
 
+@tiers.slow
 class AfterTheLossOfANode(Parallel):
     """The first node only submits. The tests kill the node that runs the job of the graph."""
 

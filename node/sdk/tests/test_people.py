@@ -9,6 +9,7 @@ import time
 
 import support
 import test_projects
+from support import tiers
 
 from foundations import _client
 from foundations._errors import DaemonError, RefusedError
@@ -103,6 +104,7 @@ class Lab(test_projects.Nodes):
         return f"until [ -e {self.path(name)} ]; do sleep 0.05; done"
 
 
+@tiers.slow
 class TwoNodes(Lab):
     """Rights are set on the node `one`, and checked on `two`."""
 
@@ -118,6 +120,7 @@ class TwoNodes(Lab):
     def sync(self):
         self.until(lambda: not self.get("/jobs?current=1", node="two").get("behind"))
 
+    @tiers.gate
     def test_the_table_of_permissions(self):
         self.add_token("reads", user="ada", project="secret", scope="read")
         self.add_token("writes", user="ada", project="secret")
@@ -363,6 +366,7 @@ class TwoNodes(Lab):
         bob, ada = (now - then for now, then in zip(completed(), before))
         self.assertTrue(1.5 * bob < ada, (bob, ada))
 
+    @tiers.gate
     def test_tokens_end_everywhere_and_the_audit_says_who_did_what(self):
         self.tokens["ci"] = token = self.cli("token", "create", "ci", "--project", "secret", who="bob").strip()
         self.add_token("short", user="bob", ttl_s=1)
@@ -416,6 +420,7 @@ class TwoNodes(Lab):
         self.assertEqual({entry["user"] for entry in self.get("/audit", who="eve")["entries"]}, {"eve"})
 
 
+@tiers.slow
 class OneNode(Lab):
     def setUp(self):
         super().setUp()
@@ -434,6 +439,7 @@ class OneNode(Lab):
             self.ok("POST", "/schedules", {"name": name, "settings": settings})
         self.assertEqual([it["name"] for it in self.get("/schedules?after=a&limit=1")["schedules"]], ["b"])
 
+    @tiers.gate
     def test_quotas_refuse_or_let_wait_also_after_a_restart(self):
         self.add_users("ada")
         self.cli("user", "edit", "ada", "--cpus", "1", "--queued", "2")

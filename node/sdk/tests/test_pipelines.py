@@ -8,6 +8,7 @@ import time
 
 import support
 import test_projects
+from support import tiers
 
 import foundations
 from foundations import _client, pipelines
@@ -71,6 +72,7 @@ class Base(test_projects.Nodes):
         return {name: step["job"] and step["job"]["id"] for name, step in pipeline.steps.items()}
 
 
+@tiers.slow
 class OneNode(Base):
     def add_dataset(self, text):
         self.fnode("dataset", "add", "base", self.write("base.txt", text))
@@ -108,6 +110,7 @@ class OneNode(Base):
         pipeline.retry(start_at="publish").wait(WAIT_S)
         self.assertEqual([name for name, step in pipeline.steps.items() if not step["is_reused"]], ["publish"])
 
+    @tiers.gate
     def test_conditions_on_parameters_and_metrics(self):
         log = "import foundations; foundations.log_metric('accuracy', 0.8)"
         steps = {
@@ -142,6 +145,7 @@ class OneNode(Base):
         self.assertRaises(foundations.NotFoundError, pipelines.get, pipeline.id)
 
 
+@tiers.slow
 class TwoNodes(Base):
     def setUp(self):
         super().setUp()
@@ -158,6 +162,7 @@ class TwoNodes(Base):
         os.environ["FNODE_HOME"] = home
         support.start_anew()
 
+    @tiers.gate
     def test_outputs_travel_and_the_submitting_node_is_not_needed(self):
         go = self.path("go")
         steps = {

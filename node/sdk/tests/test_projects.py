@@ -13,6 +13,7 @@ import sys
 import unittest
 
 import support
+from support import tiers
 
 import foundations
 from foundations import _client
@@ -95,6 +96,7 @@ class Nodes(support.Case):
         return [line for line in done.stdout.splitlines() if not line.startswith("Foundations ")]
 
 
+@tiers.slow
 class Projects(Nodes):
     def setUp(self):
         super().setUp()
@@ -113,6 +115,7 @@ class Projects(Nodes):
         os.chdir(copy)
         return copy
 
+    @tiers.gate
     def test_a_deployed_driver_with_stages(self):
         self.project("v1_stages")
         with self.printed():
@@ -136,6 +139,7 @@ class Projects(Nodes):
         self.assertEqual(job.get_job_status(), "completed", job.get_job_logs())
         self.assertEqual(job.get_metric("score"), 22.5)
 
+    @tiers.gate
     def test_jobs_and_scripts_share_cached_results(self):
         self.project("v1_stages")
         text = self.read("v1_stages", "project_code", "driver.py").replace("score.run(", "score.enable_caching().run(")
@@ -267,6 +271,7 @@ class Projects(Nodes):
             foundations.create_syncable_directory("checkpoints", "downloaded", source_job_id=job_id)
         self.assertAlmostEqual(float(self.read("v3_submit", "downloaded", "last.txt")), 1.0)
 
+    @tiers.gate
     def test_a_script_is_tracked(self):
         self.project("execution")
         del os.environ["FOUNDATIONS_COMMAND_LINE"]
@@ -310,6 +315,7 @@ class Projects(Nodes):
         self.assertEqual(waiting.get_true_job_status(), "failed")
 
 
+@tiers.slow
 class TwoUsers(Nodes):
     """Two users with their own nodes, and each with a checkout of the same project."""
 
@@ -368,6 +374,7 @@ print(outcome.value[0], outcome.hit)
         self.assertEqual(self.run_lab("bob", "other", self.LAB), ["21 False"])
 
 
+@tiers.slow
 class ProjectsOfACluster(Projects):
     """The same tests with a paused node, so that the jobs run on the two other nodes of its cluster."""
 

@@ -8,6 +8,7 @@ import textwrap
 import test_projects
 from test_sweeps import Driver
 from test_warm import is_running, until
+from support import tiers
 
 import foundations
 from foundations import _client
@@ -102,6 +103,7 @@ UNUSUAL = """
 """
 
 
+@tiers.slow
 class Reuse(Driver, test_projects.Nodes):
     def setUp(self):
         super().setUp()
@@ -130,6 +132,7 @@ class Reuse(Driver, test_projects.Nodes):
                 output = file.read()
         return trial.state, log.splitlines()[:2], log.splitlines()[-1], job["params"], job["tags"], values, output
 
+    @tiers.gate
     def test_trials_have_the_same_records_as_in_new_processes(self):
         self.write("project/helper/part.py", "import itertools\ncount = itertools.count().__next__\n")
         self.write("project/helper/late.py", "")

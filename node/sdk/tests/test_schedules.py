@@ -12,6 +12,7 @@ import unittest
 import support
 import test_projects
 import test_services
+from support import tiers
 
 import foundations
 from foundations import datasets, schedules
@@ -23,11 +24,13 @@ RARELY = "0 0 29 2 *"
 MISSED = "no node could start it before the next tick"
 
 
+@tiers.slow
 class OneNode(test_services.OneNode):
     def log(self, job):
         self.fnode("job", "wait", job)
         return self.fnode("logs", job).strip()
 
+    @tiers.gate
     def test_a_schedule_is_added_edited_paused_and_removed(self):
         self.write("report/run.sh", "echo $FNODE_SCHEDULE $FNODE_SCHEDULE_TICK $WORD $(cat datasets/orders/*)")
         self.write("report/large", os.urandom(50_000).hex())
@@ -133,6 +136,7 @@ class OneNode(test_services.OneNode):
         self.assertIn("has no monitor drift", self.foundations("monitor", "pause", "churn", "drift", code=1))
 
 
+@tiers.slow
 class ThreeNodes(support.Case):
     def setUp(self):
         super().setUp()

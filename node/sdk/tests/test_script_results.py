@@ -12,6 +12,7 @@ import unittest
 
 import support
 from test_projects import PROGRAM, Nodes
+from support import tiers
 
 import foundations
 from foundations._jobs import data_frames
@@ -36,6 +37,7 @@ print(os.environ["FNODE_JOB_ID"])
 LONG = TRAIN + "sys.stdout.flush()\nsys.stdin.read()\n"
 
 
+@tiers.slow
 class ResultsOfScripts(Nodes):
     def setUp(self):
         super().setUp()
@@ -101,6 +103,7 @@ class ResultsOfScripts(Nodes):
         self.assertEqual(done.returncode, 0, done.stdout.decode())
         return self.read(to, "model.txt")
 
+    @tiers.gate
     def test_every_node_has_the_results_at_the_end_of_a_script(self):
         for number in range(SCRIPTS):
             with self.subTest(number=number):

@@ -13,6 +13,7 @@ import zipfile
 
 import support
 import test_projects
+from support import tiers
 
 import foundations
 from foundations import datasets, models, services
@@ -128,6 +129,7 @@ class Versions(OneNode):
             self.assertIsNone(env.get_file("datasets/images.zip.v1"))
 
 
+@tiers.slow
 class Services(OneNode):
     def package(self, factor):
         self.write("package/foundations_package_manifest.yaml", MANIFEST)
@@ -136,6 +138,7 @@ class Services(OneNode):
         )
         return "package"
 
+    @tiers.gate
     def test_the_life_of_a_service(self):
         text = self.fnode("service", "start", "times", self.package(2), "--public", "--env", "A=a")
         self.assertRegex(text, r"token +\S+ +\(shown only now\)\n.*curl .*/services/times/predict .*\"x\"")
@@ -216,6 +219,7 @@ class Services(OneNode):
 
 
 @unittest.skipUnless(HAS_SKLEARN, "scikit-learn is not installed")
+@tiers.slow
 class ModelPackage(OneNode):
     def test_the_mnist_project_is_trained_served_evaluated_and_retrained(self):
         from sklearn.datasets import load_digits

@@ -12,6 +12,7 @@ import unittest
 import support
 import test_parallel
 import test_projects
+from support import tiers
 
 import foundations
 from foundations import _client, testing, tune
@@ -203,6 +204,7 @@ class Driver:
         return [json.loads(line) for line in self.run_script("driver.py")]
 
 
+@tiers.slow
 class Searches(Driver, test_projects.Nodes):
     def setUp(self):
         super().setUp()
@@ -234,6 +236,7 @@ class Searches(Driver, test_projects.Nodes):
         first.extend(params=[{"x": 5}])
         self.assertEqual([it.value for it in first.wait().trials(first=2)], [3, 3])
 
+    @tiers.gate
     @unittest.skipUnless(HAS_CLOUDPICKLE, "cloudpickle is not installed")
     def test_lambdas_and_values_from_the_main_block(self):
         values = self.drive(
@@ -417,6 +420,7 @@ def init(config, mode):
         self.assertEqual(done.stdout, "{'name': 'adam', 'mom': 0.5}\nfinished\n", done.stderr)
 
 
+@tiers.slow
 class Generators(Driver, test_parallel.Parallel):
     SCRIPT = """
         import random, stages

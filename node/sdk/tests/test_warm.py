@@ -11,6 +11,7 @@ import unittest
 
 import support
 import test_projects
+from support import tiers
 
 # Each case is the body of a function in the script below. Its output and its ending must not depend on the start.
 CASES = {
@@ -121,6 +122,7 @@ def is_running(pid):
     return state(pid) != "Z"
 
 
+@tiers.slow
 class WarmStarts(test_projects.Nodes):
     def setUp(self):
         super().setUp()
@@ -167,6 +169,7 @@ class WarmStarts(test_projects.Nodes):
         variables = ("PYTHONPATH=" + self.path("site-packages"), "PYTHONDONTWRITEBYTECODE=1")
         return ("--warm", "--env", variables[0], "--env", variables[1])
 
+    @tiers.gate
     def test_cold_and_warm_jobs_give_equal_results(self):
         text = SCRIPT
         for number, body in enumerate(CASES.values()):

@@ -12,6 +12,7 @@ import urllib.parse
 
 import support
 import test_projects
+from support import tiers
 
 # A tool that runs the body of a request in a shell, and shows the headers that it gets.
 SHELL = """
@@ -58,6 +59,7 @@ class Browser:
         return json.loads(self.request("/_/state")[2])
 
 
+@tiers.slow
 class Workspaces(test_projects.Nodes):
     def setUp(self):
         super().setUp()
@@ -106,6 +108,7 @@ class Workspaces(test_projects.Nodes):
         self.assertNotEqual(done.returncode, 0, done.stdout)
         return done.stderr
 
+    @tiers.gate
     def test_files_and_datasets_move_with_it_and_earlier_saves_can_be_restored(self):
         self.join("beta")
         self.on("alpha", "dataset", "add", "numbers", self.write("numbers.txt", "1 2"), "--project", "demo")

@@ -13,6 +13,7 @@ import urllib.parse
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parents[2] / "scripts"))
 
+import tiers  # noqa: E402, F401
 from lab import Lab, build, until  # noqa: E402
 
 MANIFEST = """entrypoints:

@@ -9,7 +9,7 @@ import socket
 import sys
 import urllib.parse
 
-from support import HERE, Load, RemoteCase, call, connect, until
+from support import HERE, Load, RemoteCase, call, connect, tiers, until
 
 SERVER = [sys.executable, "-c", (HERE / "server.py").read_text()]
 
@@ -18,7 +18,9 @@ def versions(replies):
     return collections.Counter(reply.body["version"] for reply in replies if reply.status == 200)
 
 
+@tiers.slow
 class Requests(RemoteCase):
+    @tiers.gate
     def test_headers_events_and_websockets_of_a_command(self):
         url = self.start("echo", command=SERVER)
         address = urllib.parse.urlsplit(url)
@@ -52,6 +54,7 @@ class Requests(RemoteCase):
         in_progress = 'fnode_service_in_progress{service="echo",version="1"}'
         until("the WebSocket is closed", 10, lambda: self.cluster.metrics("gate")[in_progress] == 0)
 
+    @tiers.gate
     def test_addresses_access_and_metrics(self):
         url = self.start("open", "--public", "--project", "lab")
         root, token = url.split("/services")[0], {"Authorization": f"Bearer {self.started['token']}"}
@@ -116,6 +119,7 @@ class Requests(RemoteCase):
             self.assertEqual(set(versions(load.more(10))), {"two"})
         self.assertEqual(load.failures(), [])
 
+    @tiers.gate
     def test_shadow_canary_and_sessions(self):
         url = self.start("split")
         self.update("split", "two", "--shadow")

@@ -8,6 +8,7 @@ import subprocess
 import unittest
 
 import requests
+import tiers
 from lab import ROOT
 from support import DEADLINE_S, Cluster
 
@@ -16,6 +17,7 @@ TABLE = (ROOT / "node/crates/server/src/mlflow/mod.rs").read_text()
 ROUTES = re.findall(r'"([A-Z]+)", "([a-z/-]+)"\) =>', TABLE)
 
 
+@tiers.slow
 class Access(unittest.TestCase):
     def setUp(self):
         self.lab = lab = Cluster()

@@ -4,6 +4,7 @@ import os
 import signal
 
 import requests
+import tiers
 from support import Case, start_pair, values, wait
 
 ACROSS_A_RESTART = """
@@ -18,6 +19,7 @@ with mlflow.start_run():
 """
 
 
+@tiers.slow
 class Faults(Case):
     def cluster(self):
         return start_pair(self.addCleanup)

@@ -3,6 +3,7 @@
 import os
 from unittest import mock
 
+import tiers
 from support import Case, mlflow, values, wait
 
 BOTH = """
@@ -39,7 +40,9 @@ os.kill(os.getpid(), 9)
 """
 
 
+@tiers.slow
 class Jobs(Case):
+    @tiers.gate
     def test_the_first_run_of_a_job_is_the_job(self):
         run = self.submit(BOTH, "--node", "b")
         second, first = self.a.search_runs([self.experiment])

@@ -1,9 +1,11 @@
 """Extreme input, and edits that alternate between nodes."""
 
 from mlflow.entities import Metric
+import tiers
 from support import Case
 
 
+@tiers.slow
 class Limits(Case):
     def test_an_edit_does_not_undo_the_one_before_on_another_node(self):
         self.a.create_registered_model(self.name)

@@ -4,12 +4,15 @@ import math
 import os
 import random
 
+import tiers
 from support import Case, mlflow, values, wait
 
 Metric, ViewType = mlflow.entities.Metric, mlflow.entities.ViewType
 
 
+@tiers.slow
 class Tracking(Case):
+    @tiers.gate
     def test_a_run_is_a_job_on_every_node(self):
         with mlflow.start_run(run_name="first", description="a note") as active:
             run = active.info.run_id
@@ -108,6 +111,7 @@ class Tracking(Case):
         self.assertEqual(len(self.a.search_runs([first])), 1)
         self.assertEqual(self.a.get_experiment("0").name, "Default")
 
+    @tiers.gate
     def test_search_filters_orders_and_pages(self):
         def names(text="", **more):
             return "".join(run.info.run_name for run in self.a.search_runs([self.experiment], text, **more))
@@ -124,6 +128,7 @@ class Tracking(Case):
         self.assertEqual(names(page_token=self.a.search_runs([self.experiment], max_results=2).token), "cba")
         wait("the other node has the metrics", lambda: self.b.search_runs([self.experiment], "metrics.loss = 3"))
 
+    @tiers.gate
     def test_artifacts_go_up_and_down_on_different_nodes(self):
         run, files = self.new_run(), {"ä b+&.bin": os.urandom(3 << 20), "empty": b""}
         for name, content in files.items():

@@ -8,6 +8,7 @@ import unittest
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[3] / "scripts"))
 
+import tiers  # noqa: F401
 from lab import Lab, build, until
 
 PATIENCE_S = 120

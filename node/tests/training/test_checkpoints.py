@@ -2,7 +2,7 @@
 
 import unittest
 
-from nodes import NodesCase
+from nodes import NodesCase, tiers
 
 MARK = 'touch $C/.fnode-complete; while [ -e $C/.fnode-complete ]; do sleep 0.05; done'
 # Saves after step 3, and then goes on until step 5. A later attempt ends at step 8.
@@ -21,7 +21,9 @@ if not first:
 """
 
 
+@tiers.slow
 class Saves(NodesCase):
+    @tiers.gate
     def test_half_of_a_save_is_no_checkpoint(self):
         self.start("a", "b")
         script = "cat $C/* && exit; exec 3> $C/model; echo model >&3; echo open; gate close; exec 3>&-; sleep 3\n"
@@ -91,7 +93,9 @@ class Saves(NodesCase):
         self.ended(job)
 
 
+@tiers.slow
 class Results(NodesCase):
+    @tiers.gate
     def test_the_last_checkpoint_is_fetched_registered_archived_and_kept(self):
         self.start("a")
         archive = self.lab.base / "archive"
@@ -164,6 +168,7 @@ class Results(NodesCase):
         self.assertIn("add --timeout", self.fnode("submit", "--signal", "USR1@1m", "--", "true").stderr)
 
 
+@tiers.slow
 class History(NodesCase):
     def test_a_job_that_loses_its_node_has_one_curve_and_all_logs(self):
         self.start("a", "b", "c")

@@ -4,7 +4,7 @@ import os
 import subprocess
 import unittest
 
-from nodes import NodesCase
+from nodes import NodesCase, tiers
 
 ODD_FILES = r"""
 echo 1 > X.npy; echo 2 > x.npy; echo 3 > 'back\slash'; echo 4 > $'line\nbreak'; echo 5 > $'caf\xe9'
@@ -14,7 +14,9 @@ mkfifo pipe; echo 8 > $C/epoch-1.ckpt; ln -s $C/epoch-1.ckpt $C/last.ckpt
 """
 
 
+@tiers.slow
 class Outputs(NodesCase):
+    @tiers.gate
     def test_every_name_and_link_comes_back_from_another_node(self):
         self.start("a", "b")
         job = self.submit(ODD_FILES, "--node", "b")
@@ -65,7 +67,9 @@ class Outputs(NodesCase):
         subprocess.run(["sha256sum", "--check", "--quiet"], input=self.lines(job)[0], text=True, cwd=self.get(job), check=True)
 
 
+@tiers.slow
 class Inputs(NodesCase):
+    @tiers.gate
     def test_links_of_a_project_work_in_its_job(self):
         self.start("a")
         data = self.lab.base / "mounted"

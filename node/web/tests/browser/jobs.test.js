@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { logCurve } from '../support/lab.js';
-import { becomes, startSuite } from '../support/suite.js';
+import { becomes, isThorough, startSuite } from '../support/suite.js';
 
 const suite = await startSuite();
 const { node, scenario, page, role, field, open, press, follow, see, texts, keys, confirm, download } = suite;
@@ -16,7 +16,7 @@ for (const [name, rate, model] of [
   const params = JSON.stringify({ rate, model, seed: 7 });
   ids[name] = await node.ended(node.submit(name, logCurve('loss', 11, `${rate} + 1 - s / 10`), { params }));
 }
-await node.fill('many', 1200);
+if (isThorough) await node.fill('many', 1200);
 
 const names = (...expected) => texts('tr.job .job-link a', expected);
 const columns = (...expected) => texts('.differences thead a', expected);
@@ -50,7 +50,7 @@ scenario(
     await press('Clear all');
     await names('bee', 'cat', 'ant');
   },
-  { allow: /status of 400/ },
+  { allow: /status of 400/, gate: true },
 );
 
 scenario('columns are chosen, ordered and pinned, rows are grouped, and the view is saved', async () => {

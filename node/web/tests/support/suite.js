@@ -6,6 +6,9 @@ import { after, test } from 'node:test';
 import { launch, logIn, newPage, visit } from './browser.js';
 import { eventually, Lab } from './lab.js';
 
+/** Otherwise only the scenarios with `gate` run. See scripts/tiers.py. */
+export const isThorough = (process.env.FNODE_TEST_TIER ?? 'thorough') === 'thorough';
+
 /** Waits until `read` returns `expected`. */
 export const becomes = (read, expected) => eventually(async () => assert.deepEqual(await read(), expected));
 
@@ -45,7 +48,8 @@ export async function startSuite(options) {
   after(() => browser.close());
   const { page, messages } = await newPage(browser);
   await logIn(page, await node.link({ user: 'ada' }));
-  function scenario(name, run, { allow } = {}) {
+  function scenario(name, run, { allow, gate } = {}) {
+    if (!gate && !isThorough) return;
     test(name, async () => {
       await page.goto(node.url);
       await page.locator('.top-bar').waitFor();
