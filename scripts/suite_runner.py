@@ -2,6 +2,7 @@
 
 import collections
 import dataclasses
+import enum
 import os
 import re
 import signal
@@ -12,17 +13,29 @@ import time
 PROGRESS_S = 60
 # Time for a step to stop its nodes after an interrupt.
 CLEANUP_S = 20
+# Size in characters of the output of failed steps that is repeated at the end. CI may keep only the last 12 KB.
+RECAP_MAX = 8000
+
+
+class Tier(enum.IntEnum):
+    """Each tier contains the ones before it."""
+
+    QUICK, GATE, THOROUGH = range(3)
 
 
 @dataclasses.dataclass
 class Step:
     name: str
     command: list
+    # The first tier that runs it.
+    tier: Tier = Tier.GATE
     # Steps that must have passed. Otherwise this one is skipped.
     needs: tuple = ()
     # Steps that must have ended, if they run at all. Their result does not matter.
     after: tuple = ()
-    # Steps that are run before this one. It can do without them.
+    # The name of a step and a pattern. That step must have printed a line that matches, or have ended.
+    after_line: tuple = ()
+    # Steps that are run before this one, unless they belong to a later tier. It can do without them.
     wants: tuple = ()
     # Number of processors that it keeps busy. Steps with 0 do not wait for a free one.
     cpus: int = 1
@@ -91,6 +104,10 @@ def stop(attempts):
         attempt.process.wait()
 
 
+def without_passes(output):
+    return re.sub(r"^(?: *PASS \[.*| *✔ .*|.* \.\.\. ok)\n", "", output, flags=re.MULTILINE).rstrip()
+
+
 def count_tests(output):
     """Counts the results in the output of cargo-nextest, cargo test, unittest or node --test."""
     counts = collections.Counter()
@@ -117,18 +134,32 @@ def count_tests(output):
     return +counts
 
 
-def select(steps, words):
-    """Returns the steps whose names contain one of the words, and the steps that they need or want."""
+def failed_tests(output):
+    """The names of the tests that have failed, in the output of cargo-nextest, cargo test, unittest or node --test."""
+    patterns = (
+        r"^ *(?:TRY \d+ )?(?:FAIL|TIMEOUT|TMT|SIG[A-Z]+) \[.*?\] +(?:\(.*?\) )?(.*)",
+        r"^test (\S+) \.\.\. FAILED",
+        r"^(?:FAIL|ERROR): (\w+ \(\S+\))",
+        r"^ *✖ (.*) \([\d.]+ms\)$",
+    )
+    return list(dict.fromkeys(name for pattern in patterns for name in re.findall(pattern, output, re.MULTILINE)))
+
+
+def select(steps, words, tier):
+    """Returns the steps of a tier, or those of any tier whose names contain a word, with what they need or want."""
     by_name = {step.name: step for step in steps}
     for step in steps:
-        unknown = {*step.needs, *step.wants, *step.after} - set(by_name)
+        unknown = {*step.needs, *step.wants, *step.after, *step.after_line[:1]} - set(by_name)
         assert not unknown, f"{step.name} waits for steps that do not exist: {unknown}"
-    waiting = [name for name in by_name if not words or any(word.lower() in name.lower() for word in words)]
+        assert all(by_name[name].tier <= step.tier for name in step.needs), f"{step.name} needs a step of a later tier"
+    named = [name for name in by_name if any(word.lower() in name.lower() for word in words)]
+    waiting = named if words else [step.name for step in steps if step.tier <= tier]
     selected = set()
     while waiting:
         step = by_name[waiting.pop()]
         selected.add(step.name)
-        waiting += {*step.needs, *step.wants} - selected
+        wanted = {name for name in step.wants if by_name[name].tier <= max(tier, step.tier)}
+        waiting += {*step.needs, *wanted} - selected
     return [step for step in steps if step.name in selected]
 
 
@@ -142,6 +173,8 @@ class Run:
         self.has_passed = {}
         self.counts = collections.Counter()
         self.failures, self.flaky = [], []
+        # The first attempts of the steps that have failed or were flaky, by the name of the step.
+        self.first_failures = {}
         self.began = self.printed_at = time.monotonic()
 
     def run(self):
@@ -160,17 +193,36 @@ class Run:
                     self.show_progress()
         finally:
             stop(self.running)
-        print()
-        for title, names in (("FLAKY", self.flaky), ("failed", self.failures)):
-            for name in names:
-                print(f"{title}: {name}")
-        print(f"{self.counts['passed']} passed, {self.counts['failed']} failed, {self.counts['skipped']} skipped")
+        self.summarize()
         return not self.failures
+
+    def summarize(self):
+        recalled = self.failures or list(self.first_failures.values())
+        for attempt in recalled:
+            lines = without_passes(attempt.output())[-RECAP_MAX // len(recalled) :]
+            print(f"\n---- last output of {attempt.step.name}\n{lines}")
+        print()
+        for name in self.flaky:
+            print(f"FLAKY, a bug: passed only on its retry: {name}")
+        for attempt in self.failures:
+            names = failed_tests(attempt.output())
+            names = [name for name in names if f"{attempt.step.name}: {name}" not in self.flaky]
+            shown = ", ".join(names[:3]) + (f" and {len(names) - 3} more" if names[3:] else "")
+            print(f"failed: {attempt.step.name}{': ' if names else ''}{shown}")
+        print(f"{self.counts['passed']} passed, {self.counts['failed']} failed, {self.counts['skipped']} skipped")
+
+    def is_ready(self, step):
+        if any(name not in self.has_passed for name in self.names & {*step.needs, *step.wants, *step.after}):
+            return False
+        name, pattern = step.after_line or (None, None)
+        outputs = (attempt.output() for attempt in self.running if attempt.step.name == name)
+        is_over = name not in self.names or name in self.has_passed
+        return is_over or any(re.search(pattern, output, re.MULTILINE) for output in outputs)
 
     def start_steps(self):
         before, is_full = len(self.waiting), False
         for step in list(self.waiting):
-            if any(name not in self.has_passed for name in self.names & {*step.needs, *step.wants, *step.after}):
+            if not self.is_ready(step):
                 continue
             reasons = [f'it needs "{name}"' for name in step.needs if not self.has_passed[name]]
             busy = sum(attempt.step.cpus for attempt in self.running)
@@ -198,8 +250,8 @@ class Run:
         # nextest repeats single tests by itself.
         flaky = list(dict.fromkeys(re.findall(r"^ *FLAKY .*\] +(?:\(.*?\) )?(.*)", output, re.MULTILINE)))
         if code != 0 or flaky:
-            shown = re.sub(r"^ *PASS \[.*\n", "", output, flags=re.MULTILINE).rstrip()
-            print(f"\n---- output of {step.name}\n{shown}\n---- end of {attempt.log}\n")
+            self.first_failures.setdefault(step.name, attempt)
+            print(f"\n---- output of {step.name}\n{without_passes(output)}\n---- end of {attempt.log}\n")
         if code != 0 and step.retry and not attempt.is_retry:
             self.say("again", f"{step.name}: failed after {attempt.seconds():.0f} s")
             self.running.append(Attempt(step, self.logs, is_retry=True))
@@ -209,12 +261,15 @@ class Run:
         if code != 0:
             # It may have ended before it counted its tests.
             counts["failed"] = max(1, counts["failed"])
-            self.failures.append(step.name)
+            self.failures.append(attempt)
         elif not counts and not step.if_it_fails:
             counts["passed"] = 1
-        if code == 0 and attempt.is_retry:
-            flaky.append(step.name)
-        self.flaky += flaky
+        if attempt.is_retry:
+            # A retry that has failed proves nothing about the tests that it does not name, unless it has counted them.
+            before, still = failed_tests(self.first_failures[step.name].output()), failed_tests(output)
+            flaky = [name for name in before if name not in still and (code == 0 or counts["passed"])]
+            flaky = flaky or (["the whole step"] if code == 0 else [])
+        self.flaky += [f"{step.name}: {name}" for name in flaky]
         self.counts += counts
         self.has_passed[step.name] = code == 0
         self.say("FAILED" if code else "FLAKY" if flaky else "ok", f"{step.name}: {text}{attempt.seconds():.0f} s")

@@ -1,18 +1,33 @@
 """The steps of scripts/test. To add a suite, add a `Step` to `client_tests`, and its packages to scripts/test-tools.
 
 Steps start in the order of `all_steps`. Long ones come first, so that no processor is idle at the end.
+
+A step belongs to the gate unless it names another tier. Within a step, FNODE_TEST_TIER chooses the tests: see tiers.py
+for Python and .config/nextest.toml for Rust. The gate has a real test of each feature in these steps:
+
+    Rust tests          the command line, the HTTP API, the routes of Atlas, jobs, arrays, dependencies, secrets, users
+                        and isolation, environments, the cache, sweeps, datasets and models, services, webhooks;
+                        joining, removal, lost nodes, partitions, snapshots, second copies, archives; the simulator
+    Python package      the feature that the module names, such as containers, pipelines, schedules or workspaces
+    training            checkpoints, and the inputs and outputs of jobs
+    gateway, replicas   requests to services, canaries, packages and commands; model files are in the journey of ML Lab
+    web page            the table of jobs, in a browser
+    releases            the data directories and the names of earlier releases
+    the others          what they name: MLflow, Optuna, TensorBoard, the README, the references, the demonstration
 """
 
 import argparse
 import os
 import pathlib
+import re
 import shutil
 import signal
 import subprocess
 import sys
 
-from suite_runner import Run, Step, select
+from suite_runner import Run, Step, Tier, select
 
+QUICK, GATE, THOROUGH = Tier
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 CPUS = len(os.sched_getaffinity(0))
@@ -26,6 +41,11 @@ MOTO = TARGET / "moto" / "bin" / "moto_server"
 MLFLOW_VERSIONS = os.environ.get("MLFLOW_VERSIONS", "2.22.5 3.18.0").split()
 # The modules of node/sdk/tests that take longest.
 SLOW_MODULES = "test_warm test_projects test_parallel test_sweeps test_cache_cases test_cache_mutations".split()
+# The exceptions to the rule in `module_tier`.
+MODULE_TIERS = {
+    **dict.fromkeys(["test_cache_cases", "test_notebook"], GATE),
+    **dict.fromkeys(["test_cache_fuzz", "test_cache_mutations", "test_packaging"], THOROUGH),
+}
 BUILD_TIMEOUT_S = 3600
 
 
@@ -41,57 +61,72 @@ def tool(name, if_it_fails="it cannot be installed", **more):
     return Step(f"install {name}", ["scripts/test-tools", name], cpus=0, if_it_fails=if_it_fails, **more)
 
 
-def background(name, command, **more):
-    return Step(name, command, cpus=0, background=True, timeout_s=BUILD_TIMEOUT_S, **more)
+def background(name, command, timeout_s=BUILD_TIMEOUT_S, **more):
+    return Step(name, command, cpus=0, background=True, timeout_s=timeout_s, **more)
 
 
 def preparations():
-    yield Step("format", ["cargo", "fmt", "--all", "--check"], cpus=0)
-    yield Step("build", cargo("test", "--no-run"), cpus=CPUS, timeout_s=BUILD_TIMEOUT_S)
+    yield Step("format", ["cargo", "fmt", "--all", "--check"], QUICK, cpus=0)
+    yield Step("build", cargo("test", "--no-run"), QUICK, cpus=CPUS, timeout_s=BUILD_TIMEOUT_S)
+    yield Step("lints and types of Python", ["scripts/lint", "python"], QUICK, cpus=0)
+    yield tool("web", tier=QUICK, skip="" if shutil.which("npm") else "it needs npm")
+    yield Step("lints of JavaScript", ["scripts/lint", "javascript"], QUICK, needs=("install web",), cpus=0)
     yield tool("moto", "it cannot be installed, so the tests of s3:// skip")
     yield tool("jupyter", "it cannot be installed, so notebooks are only tested in an imitation of IPython")
-    yield tool("jupyterlab", "it cannot be installed, so workspaces are not tested in a browser")
+    yield tool("jupyterlab", "it cannot be installed, so workspaces are not tested in a browser", tier=THOROUGH)
     yield tool("science")
-    yield tool("schemathesis")
-    yield tool("serving")
+    for name in ("schemathesis", "serving"):
+        yield tool(name, tier=THOROUGH)
     for version in MLFLOW_VERSIONS:
-        yield tool(f"mlflow-{version}", needs=("install science",))
+        yield tool(f"mlflow-{version}", tier=mlflow_tier(version), needs=("install science",))
 
 
-def rust_tests():
+def mlflow_tier(version):
+    return GATE if version == MLFLOW_VERSIONS[-1] else THOROUGH
+
+
+def rust_tests(tier):
     if succeeds("cargo", "nextest", "--version"):
         # Many tests wait for timeouts of real nodes, so more of them run than there are processors.
-        nextest = cargo("nextest run", "--test-threads", str(CPUS + 2), "-E")
-        most, upgrades = [*nextest, "not test(upgrade::)"], [*nextest, "test(upgrade::)"]
+        nextest = cargo("nextest run", "--test-threads", str(CPUS + 2))
+        profile = "default" if tier == THOROUGH else tier.name.lower()
+        most = [*nextest, "--profile", profile, "-E", "not test(upgrade::)"]
+        upgrades = [*nextest, "-E", "test(upgrade::)"]
     else:
-        plain = cargo("test", "--lib", "--bins", "--tests", "--no-fail-fast", "--")
-        most, upgrades = [*plain, "--skip", "upgrade::"], [*plain, "upgrade::"]
+        # Cargo alone cannot choose single tests for the gate, so that runs all of them.
+        plain, everything = cargo("test", "--lib", "--no-fail-fast"), ["--bins", "--tests"]
+        chosen = ["--test=proto", "--test=tidy"] if tier == QUICK else everything
+        most, upgrades = [*plain, *chosen, "--", "--skip", "upgrade::"], [*plain, *everything, "--", "upgrade::"]
     variables = {"FNODE_TEST_MOTO": MOTO, "FNODE_TEST_IS_BUILT": "1"}
     long = {"needs": ("build",), "cpus": CPUS, "timeout_s": BUILD_TIMEOUT_S}
-    yield Step("Rust tests", most, wants=("install moto",), variables=variables, **long)
-    # Cargo locks the target directory while it compiles. `after` keeps the tests from waiting for the slow checks.
-    yield Step("Rust doc tests", cargo("test", "--doc", "--quiet"), needs=("build",), after=("install moto",), cpus=0)
+    yield Step("Rust tests", most, QUICK, wants=("install moto",), variables=variables, **long)
+    # Cargo locks the target directory while it compiles. This order keeps the tests from waiting for the slow checks.
+    begun = {"after_line": ("Rust tests", r"^ *(Starting|running) \d+ test")}
     clippy = cargo("clippy", "--all-targets", "--quiet", "--", "-D", "warnings")
-    yield background("lints", clippy, after=("Rust doc tests",))
+    yield background("lints of Rust", clippy, tier=QUICK, **begun)
+    late = {"tier": THOROUGH, "needs": ("build",)}
+    yield background("Rust doc tests", cargo("test", "--doc", "--quiet"), after=("lints of Rust",), **late, **begun)
     yield background(
         "doc links",
         cargo("doc", "--no-deps", "--document-private-items", "--quiet"),
-        after=("lints",),
+        tier=THOROUGH,
+        after=("lints of Rust", "Rust doc tests"),
         variables={"RUSTDOCFLAGS": "-D warnings -A rustdoc::private_intra_doc_links"},
     )
-    missing = "" if succeeds("scripts/build-older", "--is-there") else "its commit is not in this checkout"
-    yield background("an earlier version", ["scripts/build-older"], needs=("build",), skip=missing)
-    last = {"needs": ("an earlier version",), "after": ("doc links",), "variables": variables}
-    yield Step("Rust tests of upgrades", upgrades, **last)
+    missing = "" if succeeds("scripts/build-older", "--is-there") else "their commits are not in this checkout"
+    yield background("earlier versions", ["scripts/build-older"], skip=missing, timeout_s=3 * BUILD_TIMEOUT_S, **late)
+    last = {"needs": ("earlier versions",), "after": ("doc links",), "variables": variables}
+    yield Step("Rust tests of upgrades", upgrades, THOROUGH, **last)
     if seeds := os.environ.get("FNODE_SIM_SEEDS"):
         sim = ["cargo", "run", "--locked", "--quiet", "-p", "cluster-tests", "--bin", "sim", "--", "--seeds", seeds]
-        yield Step(f"simulator, seeds {seeds}", sim, needs=("build",), after=("doc links",), timeout_s=24 * 3600)
+        more = {"needs": ("build",), "after": ("lints of Rust", "doc links"), "timeout_s": 24 * 3600}
+        yield Step(f"simulator, seeds {seeds}", sim, QUICK, **more)
 
 
-def compile_package(name, python):
+def compile_package(name, python, tier):
     """The tests write no compiled files, so each of their processes would compile the package again."""
     command = [python, "-m", "compileall", "-q", *sorted(SDK.glob("foundations*/"))]
-    return Step(name, command, cpus=0, if_it_fails="the package cannot be compiled")
+    return Step(name, command, tier, cpus=0, if_it_fails="the package cannot be compiled")
 
 
 def sdk_tests(name, python, modules, wants=("compile the package",), variables=(), strict=True, **more):
@@ -110,13 +145,18 @@ def other_pythons():
             yield f"3.{minor}", python
 
 
+def module_tier(module):
+    """Modules of node/sdk/tests are quick unless they use one of those that start the program."""
+    text = (SDK / "tests" / f"{module}.py").read_text("utf-8")
+    uses_program = re.search(r"FNODE_TEST_BIN|\btest_(projects|parallel|pipelines|services)\b", text)
+    return MODULE_TIERS.get(module, GATE if uses_program else QUICK)
+
+
 def python_tests():
-    missing = "" if succeeds("git", "cat-file", "-e", "01e73e6") else "the list of older files is not in this checkout"
-    yield Step("lints and types of Python", ["scripts/lint-python"], cpus=0, skip=missing)
-    yield compile_package("compile the package", sys.executable)
+    yield compile_package("compile the package", sys.executable, QUICK)
     modules = sorted(path.stem for path in SDK.glob("tests/test_*.py"))
     for module in dict.fromkeys([*SLOW_MODULES, *modules]):
-        more = {"needs": BUILT}
+        more = {"needs": BUILT, "tier": module_tier(module)}
         if module == "test_notebook":
             more["wants"] = ("compile the package", "install jupyter")
             more["variables"] = {"FNODE_TEST_JUPYTER": TARGET / "jupyter" / "bin" / "python"}
@@ -133,10 +173,10 @@ def python_tests_without_a_node():
         strict=False,
     )
     for version, python in other_pythons():
-        compiled = compile_package(f"compile the package for {version}", python)
+        compiled = compile_package(f"compile the package for {version}", python, THOROUGH)
         yield compiled
         modules = ["test_cache_key", "test_cache", "test_parameters"]
-        yield sdk_tests(f"Python {version} without a node", python, modules, wants=(compiled.name,))
+        yield sdk_tests(f"Python {version} without a node", python, modules, wants=(compiled.name,), tier=THOROUGH)
 
 
 def with_nodes(name, command, needs=(), variables=(), **more):
@@ -144,58 +184,84 @@ def with_nodes(name, command, needs=(), variables=(), **more):
     return Step(name, command, needs=(*BUILT, *needs), retry=True, variables=variables, **more)
 
 
+def discover(directory, *more, python=sys.executable):
+    return [python, "-B", "-m", "unittest", "discover", "-v", "-s", directory, *more]
+
+
+def modules_of(directory, title, in_gate):
+    """A step for each module of a directory. The modules that are not named belong to the thorough run."""
+    for path in sorted((ROOT / directory).glob("test_*.py")):
+        name, command = path.stem.removeprefix("test_"), [sys.executable, "-B", "-m", "unittest", "-v", path.stem]
+        yield with_nodes(f"{title}, {name}", command, tier=GATE if name in in_gate else THOROUGH, directory=directory)
+
+
+def web_tests():
+    web, node = ROOT / "node" / "web", ["node", "--test", "--test-concurrency=1", "--test-reporter=spec"]
+    units = sorted(web.glob("tests/unit/*.test.js"))
+    yield Step("web page, unit tests", [*node, *units], QUICK, needs=("install web",), directory=web)
+    more = {"directory": web, "skip": "" if shutil.which("chromium") else "it needs chromium"}
+    for path in sorted(set(web.glob("tests/*/*.test.js")) - set(units)):
+        name = path.name.removesuffix(".test.js")
+        more.update(tier=GATE if name == "jobs" else THOROUGH, wants=("install jupyterlab",) * (name == "workspace"))
+        yield with_nodes(f"web page, {name}", [*node, path], ["install web"], **more)
+
+
 def client_tests(is_thorough):
     """Suites in which other programs use real nodes."""
-    missing = "" if shutil.which("chromium") and shutil.which("npm") else "it needs chromium and npm"
-    npm = ["sh", "-c", "npm ci --no-audit --no-fund --silent && npm test"]
-    yield with_nodes("web page", npm, directory="node/web", skip=missing, wants=("install jupyterlab",))
     for version in MLFLOW_VERSIONS:
         needs, variables = [f"install mlflow-{version}"], {"MLFLOW_VERSIONS": version}
-        yield with_nodes(f"MLflow {version}", ["scripts/test-mlflow"], needs, variables)
+        yield with_nodes(f"MLflow {version}", ["scripts/test-mlflow"], needs, variables, tier=mlflow_tier(version))
     newest = f"mlflow-{MLFLOW_VERSIONS[-1]}"
-    pages = [SCIENCE, "-B", "-m", "unittest", "discover", "-v", "-s", "node/tests/docs"]
     needs, variables = [f"install {newest}"], {"PYTHONPATH": TARGET / newest, "FNODE_TEST_MOTO": MOTO}
-    more = {"wants": ("install moto",), "after": ("Rust tests",), "cpus": 2}
+    pages = discover("node/tests/docs", python=SCIENCE)
+    yield with_nodes("examples of the README", [*pages, "-k", "test_README"], needs, variables)
+    more = {"tier": THOROUGH, "wants": ("install moto",), "after": ("Rust tests",), "cpus": 2}
     yield with_nodes("examples of the documentation", pages, needs, variables, **more)
+    yield with_nodes("references are current", ["scripts/reference", "--check"])
+    yield with_nodes("releases", discover("node/tests/releases"), wants=("earlier versions",))
     yield sdk_tests("Optuna studies", SCIENCE, ["test_optuna"], needs=(*BUILT, "install science"), strict=False)
     yield sdk_tests("TensorBoard", SCIENCE, ["test_tensorboard"], needs=(*BUILT, "install science"), strict=False)
-    for module in ("requests", "faults", "abuse"):
-        command = [sys.executable, "-B", "-m", "unittest", "-v", f"test_{module}"]
-        yield with_nodes(f"gateway of services, {module}", command, directory="node/tests/gateway")
+    yield from modules_of("node/tests/gateway", "gateway of services", ["requests"])
     modules, needs = ["test_services.ModelPackage", "test_orbit"], (*BUILT, "install science")
     yield sdk_tests("the MNIST package and data contracts", SCIENCE, modules, needs=needs, strict=False)
     yield sdk_tests("the journey of ML Lab", SCIENCE, ["test_ml_lab.Journey"], needs=needs, strict=False)
+    replicas = [sys.executable, "-B", "-m", "unittest", "-v", "test_commands", "test_packages.Routes"]
+    yield with_nodes("replicas of commands and packages", replicas, directory="node/tests/replica")
     # The clients are installed without compiled files. Python writes those that it needs.
     replicas = [TARGET / "serving" / "bin" / "python", "-m", "unittest", "discover", "-v", "-s", "node/tests/replica"]
-    yield with_nodes("replicas, model files and clients of model servers", replicas, ["install serving"])
+    yield with_nodes("replicas, model files and clients of model servers", replicas, ["install serving"], tier=THOROUGH)
     yield with_nodes("demonstration of a service", [SCIENCE, "scripts/demo", "--serve"], ["install science"])
     fuzz = ["scripts/fuzz-http", "--cases", "100" if is_thorough else "30"]
-    yield with_nodes("HTTP API, random requests", fuzz, ["install schemathesis"])
+    yield with_nodes("HTTP API, random requests", fuzz, ["install schemathesis"], tier=THOROUGH)
 
 
-def training_tests(is_thorough):
+def training_tests():
     """The files and checkpoints of jobs. Only the thorough run installs torch, which takes 7 GB."""
-    unittest, where = ["-B", "-m", "unittest", "-v"], {"directory": "node/tests/training"}
-    for module in ("checkpoints", "files"):
-        yield with_nodes(f"training, {module}", [sys.executable, *unittest, f"test_{module}"], **where)
-    if is_thorough:
-        yield tool("training")
-        python, needs = TARGET / "training" / "bin" / "python", ["install training"]
-        yield with_nodes("training with Lightning", [python, *unittest, "with_lightning"], needs, **where)
-        yield with_nodes("demonstration of a training", ["scripts/demo", "--train"], needs, cpus=2, timeout_s=3600)
+    yield from modules_of("node/tests/training", "training", ["checkpoints", "files"])
+    yield tool("training", tier=THOROUGH)
+    lightning = [TARGET / "training" / "bin" / "python", "-B", "-m", "unittest", "-v", "with_lightning"]
+    more = {"needs": ["install training"], "tier": THOROUGH}
+    yield with_nodes("training with Lightning", lightning, directory="node/tests/training", **more)
+    yield with_nodes("demonstration of a training", ["scripts/demo", "--train"], cpus=2, timeout_s=3600, **more)
 
 
 def random_faults(is_thorough):
     # It has five busy nodes, which would slow down the nodes of the Rust tests.
     command = ["scripts/torture", "--minutes", "10" if is_thorough else "2", "--seed", "1"]
-    yield with_nodes("random faults", command, after=("Rust tests",), cpus=2)
+    yield with_nodes("random faults", command, tier=THOROUGH, after=("Rust tests",), cpus=2)
+
+
+def installations():
+    # They compile the program, which would slow down every test that waits for a node.
+    yield Step("installations from git", discover("node/tests/install"), THOROUGH, cpus=CPUS + 1, timeout_s=90 * 60)
 
 
 def dependency_checks():
     # Without a prebuilt cargo-deny, this compiles for minutes.
-    yield tool("cargo-deny", "it cannot be installed (cargo install --locked cargo-deny)", after=("build",))
+    if_it_fails = "it cannot be installed (cargo install --locked cargo-deny)"
+    yield tool("cargo-deny", if_it_fails, tier=THOROUGH, after=("build",))
     deny = ["cargo", "deny", "--locked"]
-    options = {"cpus": 0, "variables": {"PATH": f"{TARGET / 'tools' / 'bin'}:{os.environ['PATH']}"}}
+    options = {"tier": THOROUGH, "cpus": 0, "variables": {"PATH": f"{TARGET / 'tools' / 'bin'}:{os.environ['PATH']}"}}
     installed = {"needs": ("install cargo-deny",), **options}
     yield Step("licences, bans and sources", [*deny, "check", "licenses", "bans", "sources"], **installed)
     # The database is a git repository, which not every machine reaches.
@@ -204,32 +270,40 @@ def dependency_checks():
     yield Step("advisories", [*deny, "check", "--disable-fetch", "advisories"], needs=("fetch advisories",), **options)
 
 
-def all_steps(is_thorough):
-    return [
+def all_steps(tier):
+    steps = [
         *preparations(),
-        *rust_tests(),
-        *random_faults(is_thorough),
-        *client_tests(is_thorough),
-        *training_tests(is_thorough),
+        *rust_tests(tier),
+        *random_faults(tier == THOROUGH),
+        *web_tests(),
+        *client_tests(tier == THOROUGH),
+        *training_tests(),
         *python_tests_without_a_node(),
         *python_tests(),
         *dependency_checks(),
+        *installations(),
     ]
+    for step in steps:
+        step.variables = {**step.variables, "FNODE_TEST_TIER": max(tier, step.tier).name.lower()}
+    return steps
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="scripts/test", description="Runs all checks and tests.")
-    parser.add_argument("words", nargs="*", metavar="WORD", help="run only the steps whose names contain a word")
-    parser.add_argument("--thorough", action="store_true", help="try real trainings, more random requests and faults")
+    description = "Runs the gate: format, lints, unit tests, and a real test of every feature."
+    parser = argparse.ArgumentParser(prog="scripts/test", description=description)
+    parser.add_argument("words", nargs="*", metavar="WORD", help="run the steps of any tier whose names contain a word")
+    tiers, choice = parser.add_mutually_exclusive_group(), {"dest": "tier", "action": "store_const", "default": GATE}
+    tiers.add_argument("--quick", const=QUICK, help="run only lints, unit tests, golden files and some seeds", **choice)
+    tiers.add_argument("--thorough", const=THOROUGH, help="run everything, which takes hours", **choice)
     parser.add_argument("--list", action="store_true", help="only print the names of the steps")
     # One more than there are processors, because tests often wait.
     jobs = "number of processors to keep busy [default: %(default)s]"
     parser.add_argument("--jobs", type=int, default=CPUS + 1, metavar="N", help=jobs)
     args = parser.parse_args()
     os.chdir(ROOT)
-    steps = select(all_steps(args.thorough), args.words)
+    steps = select(all_steps(args.tier), args.words, args.tier)
     if not steps:
-        parser.error("no step has such a name; see scripts/test --list")
+        parser.error("no step has such a name; see scripts/test --thorough --list")
     if args.list:
         print("\n".join(step.name for step in steps))
         return 0
