@@ -7,68 +7,36 @@
 //! list of effects. This crate does no I/O, reads no clock and creates no random seeds. The daemon and the simulator
 //! run the same code.
 
-mod advert;
-mod assignment;
-mod backlog;
-pub mod blob;
-pub mod cache_entry;
-pub mod capacity;
 pub mod checkpoint;
-pub mod codec;
-mod coordinator;
+mod cluster;
 pub mod core;
-pub mod core_io;
-pub mod dependency;
-pub mod document;
-pub mod entry;
-pub mod event;
-pub mod explain;
-pub mod feature;
-mod group_state;
-mod holders;
-pub mod id;
-pub mod image;
-mod indices;
+mod history;
 pub mod injected_bug;
-pub mod job;
-pub mod job_options;
-mod job_table;
-pub mod keyring;
-pub mod lease;
-pub mod log;
-pub mod members;
-pub mod membership;
-pub mod message;
-mod outbox;
-pub mod output_replication;
-pub mod owner;
-mod pace;
+mod model;
 pub mod people;
 pub mod pipeline;
-mod placement;
-pub mod project;
-mod pull;
-pub mod record;
-mod relay;
-mod replication;
 pub mod schedule;
+mod scheduling;
 pub mod service;
-pub mod size;
-pub mod snapshot;
-pub mod snapshotting;
+mod storage;
 pub mod sweep;
 #[cfg(test)]
 mod test_support;
-pub mod ticket;
-pub mod time;
-pub mod track;
-mod vector_digests;
-pub mod verdict;
 pub mod version;
-pub mod view;
-mod waiting;
-mod worker;
 pub mod workspace;
+
+// The folders only group the modules. Paths do not name them, as in `proto::job::GroupSpec`.
+pub use self::core::core_io;
+use cluster::advert;
+pub use cluster::{feature, keyring, membership, message, ticket, view};
+pub use history::{entry, event, log, record, snapshot, snapshotting};
+use history::{outbox, pace, relay, replication, vector_digests};
+use model::indices;
+pub use model::{blob, capacity, codec, document, id, job, job_options, members, project, size, time, track};
+use scheduling::{assignment, backlog, coordinator, group_state, job_table, placement, pull, waiting, worker};
+pub use scheduling::{dependency, explain, owner, verdict};
+use storage::holders;
+pub use storage::{cache_entry, image, lease, output_replication};
 
 pub use blob::{ContentId, Manifest, ManifestFile};
 pub use cache_entry::{CacheEntry, CacheKey, CacheRecord};

@@ -191,5 +191,4 @@ pub fn patience(mut took_ms: Vec<u64>) -> Option<Duration> {
 }
 
 #[cfg(test)]
-#[path = "lease_tests.rs"]
 mod tests;

@@ -307,5 +307,4 @@ fn send(to: NodeId, message: SnapshotMessage, out: &mut Out) {
 }
 
 #[cfg(test)]
-#[path = "snapshotting_tests.rs"]
 mod tests;

@@ -49,9 +49,8 @@ use crate::time::{Hlc, Timestamp};
 use crate::view::{LiveGroup, View};
 use crate::worker::Worker;
 
-#[path = "core_log.rs"]
+pub mod core_io;
 mod core_log;
-#[path = "core_members.rs"]
 mod core_members;
 
 /// Interval between ticks while jobs or requests are in progress.
@@ -590,5 +589,4 @@ fn take_over_orphan(group: GroupId, live: &LiveGroup, view: &View, taking: &mut 
 }
 
 #[cfg(test)]
-#[path = "core_tests.rs"]
 mod tests;

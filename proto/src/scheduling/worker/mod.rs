@@ -37,11 +37,8 @@ const SUSPICIOUS_EPOCH: u32 = 3;
 /// not fit yet.
 const OVERTAKE_MAX: usize = 16;
 
-#[path = "worker_handover.rs"]
 mod handover;
-#[path = "worker_offers.rs"]
 mod offers;
-#[path = "worker_successors.rs"]
 mod successors;
 
 /// The state of the worker.
@@ -556,5 +553,4 @@ fn ended(attempt: AttemptId, ending: Ending, now: Now) -> AttemptFinished {
 }
 
 #[cfg(test)]
-#[path = "worker_tests.rs"]
 mod tests;

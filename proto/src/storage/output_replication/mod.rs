@@ -364,5 +364,4 @@ impl Default for GroupScan {
 }
 
 #[cfg(test)]
-#[path = "output_replication_tests.rs"]
 mod tests;

@@ -138,5 +138,4 @@ fn ending_of(attempt: &AttemptRecord) -> Option<&Ending> {
 }
 
 #[cfg(test)]
-#[path = "verdict_tests.rs"]
 mod tests;

@@ -297,5 +297,4 @@ pub(crate) fn unmet_requirement(ending: &Ending) -> Option<UnmetRequirement> {
 }
 
 #[cfg(test)]
-#[path = "group_state_tests.rs"]
 mod tests;

@@ -499,5 +499,4 @@ fn send_fresh(peers: &[NodeId], batch: Vec<crate::entry::SignedEntry>, out: &mut
 }
 
 #[cfg(test)]
-#[path = "replication_tests.rs"]
 mod tests;

@@ -131,5 +131,4 @@ impl Worker {
 }
 
 #[cfg(test)]
-#[path = "worker_successors_tests.rs"]
 mod tests;

@@ -524,5 +524,4 @@ impl LiveGroup {
 }
 
 #[cfg(test)]
-#[path = "coordinator_tests.rs"]
 mod tests;

@@ -582,12 +582,10 @@ impl Marks {
     }
 }
 
-#[path = "record_merge.rs"]
 mod merge;
 
 pub(crate) use merge::latest_of;
 pub use merge::merge;
 
 #[cfg(test)]
-#[path = "record_tests.rs"]
 mod tests;

@@ -288,5 +288,4 @@ fn turn(demand: &Demand, pull: &Pull, worker: &Worker, view: &View) -> (u64, u64
 }
 
 #[cfg(test)]
-#[path = "pull_tests.rs"]
 mod tests;

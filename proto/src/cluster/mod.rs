@@ -1,0 +1,9 @@
+//! The nodes of a cluster: who is a member, who is alive, what each can do, and the messages between them.
+
+pub(crate) mod advert;
+pub mod feature;
+pub mod keyring;
+pub mod membership;
+pub mod message;
+pub mod ticket;
+pub mod view;

@@ -1,0 +1,14 @@
+//! The replicated log: its entries and events, the records that follow from them, snapshots, and how all reach other
+//! nodes.
+
+pub mod entry;
+pub mod event;
+pub mod log;
+pub(crate) mod outbox;
+pub(crate) mod pace;
+pub mod record;
+pub(crate) mod relay;
+pub(crate) mod replication;
+pub mod snapshot;
+pub mod snapshotting;
+pub(crate) mod vector_digests;

@@ -1,0 +1,15 @@
+//! The data types that all features share: ids, jobs, resources, files and times.
+
+pub mod blob;
+pub mod capacity;
+pub mod codec;
+pub mod document;
+pub mod id;
+pub(crate) mod indices;
+pub mod job;
+pub mod job_options;
+pub mod members;
+pub mod project;
+pub mod size;
+pub mod time;
+pub mod track;

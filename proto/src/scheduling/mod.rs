@@ -1,0 +1,15 @@
+//! Where jobs run, and how they end. The coordinator places the jobs of a group, and workers run them.
+
+pub(crate) mod assignment;
+pub(crate) mod backlog;
+pub(crate) mod coordinator;
+pub mod dependency;
+pub mod explain;
+pub(crate) mod group_state;
+pub(crate) mod job_table;
+pub mod owner;
+pub(crate) mod placement;
+pub(crate) mod pull;
+pub mod verdict;
+pub(crate) mod waiting;
+pub(crate) mod worker;
