@@ -38,8 +38,8 @@ use crate::cluster::peers::Peers;
 use crate::context::{CLUSTER_LOG_TARGET, Context, NodeNews, unix_ms};
 use crate::event_loop::{CommandInbox, LoopCommand, ViewSnapshot};
 use crate::jobs::Jobs;
-use crate::jobs::attempts::{AttemptUpdate, LocalAttempts};
-use crate::jobs::directories::take_unneeded_dirs;
+use crate::jobs::prepare::directories::take_unneeded_dirs;
+use crate::jobs::running::attempts::{AttemptUpdate, LocalAttempts};
 use crate::machine::Machine;
 use crate::peer_messages::encode_control_message;
 use crate::replication::Replication;
@@ -696,7 +696,7 @@ impl LoopActor {
         crate::cache::follow(&self.cache, changed);
         self.archives.follow(changed);
         self.jobs.follow(changed);
-        self.state.inputs.extend(crate::jobs::drafts::published_files(changed).map(Input::Reviewed));
+        self.state.inputs.extend(crate::jobs::clients::drafts::published_files(changed).map(Input::Reviewed));
         self.context.changes.note(changed, self.core.view());
         for (key, record) in changed {
             match (key, record) {
@@ -719,7 +719,7 @@ impl LoopActor {
                     let group = self.core.view().groups.get(&job.group);
                     let submitted = group.and_then(|group| group.record.submitted.as_ref());
                     let state = submitted.map_or_else(
-                        || crate::jobs::client_runs::state(record),
+                        || crate::jobs::clients::client_runs::state(record),
                         |submitted| visible_state(&submitted.spec, *job, record),
                     );
                     if self.state.job_states.insert(*job, state) != Some(state) {

@@ -61,7 +61,7 @@ pub struct Config {
     /// Which users' cached results the programs on this node may load.
     pub cache_trust: CacheTrust,
     /// If set, the owner of this machine comes first.
-    pub when_idle: Option<crate::jobs::owner::WhenIdle>,
+    pub when_idle: Option<crate::desktop::WhenIdle>,
     /// Which container engines may be used.
     pub containers: ContainerConfig,
     /// Path of this program, which is also used to start the runner.

@@ -35,9 +35,9 @@ use crate::event_loop::EventLoop;
 use crate::handle::NodeHandle;
 use crate::home::Home;
 use crate::jobs::accounts::{self, Accounts};
-use crate::jobs::attempts::LocalAttempts;
-use crate::jobs::tokens::JobTokens;
-use crate::jobs::tracking;
+use crate::jobs::clients::tokens::JobTokens;
+use crate::jobs::results::tracking;
+use crate::jobs::running::attempts::LocalAttempts;
 use crate::jobs::{Jobs, Programs};
 use crate::journals::Journals;
 use crate::machine::Machine;
@@ -220,7 +220,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         sdk.map_err(|error| notices.push(format!("jobs cannot import the Python package foundations: {error}"))).ok();
     let containers = crate::jobs::containers::Containers::new(config.containers.clone());
     let (tokens, variables) =
-        (JobTokens::new(config.api, &seed), crate::jobs::inherited::variables(&config.job_variables));
+        (JobTokens::new(config.api, &seed), crate::jobs::prepare::inherited::variables(&config.job_variables));
     let programs = Programs { exe: config.exe.clone(), sdk, tokens, containers, variables };
     let replication = Arc::new(Replication::new(context.clone()));
     let archives = Arc::new(open_archives(&config, &context, &replication, Signer::from_seed(seed))?);
@@ -302,7 +302,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     };
     if let Some(when_idle) = config.when_idle.clone() {
         let runner = actor.attempts.runner().clone();
-        crate::jobs::owner::watch(when_idle, node.jobs.clone(), runner, actor.reports.0.clone());
+        crate::desktop::watch(when_idle, node.jobs.clone(), runner, actor.reports.0.clone());
     }
     spawn::task(tracking::watch(node.jobs.clone(), actor.reports.0.clone()));
     let jobs = node.jobs.clone();
@@ -322,8 +322,8 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     if let Some(max) = config.job_disk_max {
         spawn::task(crate::cleanup::job_disk::enforce(node.cleanup.clone(), max));
     }
-    crate::jobs::drafts::recover_all(&node.jobs).await;
-    spawn::task(crate::jobs::drafts::publish_when_due(node.jobs.clone()));
+    crate::jobs::clients::drafts::recover_all(&node.jobs).await;
+    spawn::task(crate::jobs::clients::drafts::publish_when_due(node.jobs.clone()));
     spawn::task(crate::versions::keep_copies(node.versions().clone()));
     spawn::task(crate::jobs::workspaces::upkeep::keep_up(node.jobs.clone()));
     spawn::task(node.jobs.clone().manage_containers());
@@ -533,7 +533,7 @@ fn runner_launch(config: &Config) -> Result<RunnerLaunch, StartError> {
 async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBulk>) {
     let others = Arc::new(Semaphore::new(SERVED_MAX));
     // A busy service keeps many tunnels open. They must not block the transfers of files.
-    let tunnels = Arc::new(Semaphore::new(crate::jobs::tunnel::served_max()));
+    let tunnels = Arc::new(Semaphore::new(crate::jobs::running::tunnel::served_max()));
     while let Some(net::InboundBulk { from, protocol, stream }) = inbound.recv().await {
         let served = if protocol == net::BulkProtocol::Tunnel { &tunnels } else { &others };
         let Ok(permit) = served.clone().try_acquire_owned() else {
@@ -548,10 +548,10 @@ async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBu
                         tracing::debug!(peer = %from.short(), %error, "a blob transfer ended early");
                     }
                 }
-                net::BulkProtocol::Tail => crate::jobs::logs::serve(node.jobs.clone(), stream).await,
+                net::BulkProtocol::Tail => crate::jobs::results::logs::serve(node.jobs.clone(), stream).await,
                 net::BulkProtocol::Ask => crate::peer_server::serve(node, from, stream).await,
                 net::BulkProtocol::Tunnel => {
-                    if let Err(error) = crate::jobs::tunnel::serve(node.jobs.clone(), stream).await {
+                    if let Err(error) = crate::jobs::running::tunnel::serve(node.jobs.clone(), stream).await {
                         tracing::debug!(peer = %from.short(), %error, "a tunnel ended early");
                     }
                 }

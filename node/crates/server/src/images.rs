@@ -15,12 +15,13 @@ use proto::GroupSpec;
 use proto::image::{ENGINE_LABEL, IMAGES, Image, Reference, StoredImage};
 use proto::job::EnvironmentRule;
 
-use crate::acting_user::user;
-use crate::blocking::blocking;
+use crate::auth::acting_user::user;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
+use crate::auth::rights;
+use crate::auth::rights::Level;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
-use crate::guard::Caller;
 use crate::lookup::view;
-use crate::rights::{self, Level};
 use crate::state::RouterState;
 
 /// Maximum time until a request to add an image gets a response.

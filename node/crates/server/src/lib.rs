@@ -11,48 +11,33 @@
 //! Handlers make no decisions about jobs, members or log entries. They reach the store, the network and the runner
 //! only through [`NodeHandle`].
 
-mod access;
-mod accounts;
-mod acting_user;
-mod blocking;
-mod cached_run;
-mod cell;
+mod auth;
+mod columns;
+mod controllers;
 mod describe;
 mod documents;
 mod done;
 mod error;
-mod estimate;
 mod explain;
-mod gateway_access;
-mod guard;
 mod handlers;
+mod http;
 mod images;
-mod listener;
-mod listing;
-mod local_caller;
 mod lookup;
 mod mlflow;
 pub mod near;
-mod openapi;
-mod order;
-mod owner;
 mod page;
 mod page_size;
 mod people;
 mod pipelines;
 mod reasons;
-mod responder;
-mod rights;
 mod routes;
 mod schedules;
 mod search;
 mod services;
-mod sessions;
 mod state;
 mod storage_quota;
 mod submission;
 mod sweeps;
-mod tcp_holder;
 mod transfer;
 mod trial_spec;
 mod turns;
@@ -64,11 +49,11 @@ use std::sync::Arc;
 
 use daemon::NodeHandle;
 
-pub use accounts::{Users, name_of};
-pub use gateway_access::default_gateway;
-pub use guard::is_proof;
-pub use listener::{ApiFile, ApiListener, ListenError, Sharing};
-pub use openapi::document;
+pub use auth::accounts::{Users, name_of};
+pub use auth::guard::is_proof;
+pub use http::gateway_access::default_gateway;
+pub use http::listener::{ApiFile, ApiListener, ListenError, Sharing};
+pub use http::openapi::document;
 pub use page::tls::LabConfig;
 pub use routes::described_routes;
 

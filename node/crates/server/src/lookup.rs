@@ -8,11 +8,12 @@ use proto::record::{GroupRecord, JobRecord};
 use proto::{GroupId, JobId, Member, NodeId};
 use store::GroupFilter;
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
+use crate::auth::rights;
+use crate::auth::rights::Level;
 use crate::describe::{self, Names};
 use crate::error::ApiError;
 use crate::explain::clock_time;
-use crate::rights::{self, Level};
 
 /// Maximum number of submissions that are searched for a name, the newest first. Names have no index. An older job
 /// can still be found by its id.

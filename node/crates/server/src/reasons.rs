@@ -9,7 +9,7 @@ use proto::job::OnLost;
 use proto::record::GroupRecord;
 use proto::{JobId, Member, NodeId};
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::describe::Names;
 use crate::error::ApiError;
 use crate::explain;

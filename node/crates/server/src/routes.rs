@@ -14,10 +14,8 @@ use utoipa::ToSchema;
 
 use super::error::ApiError;
 use super::handlers::{
-    atlas, blobs, cache, cluster, curves, directory, events, explain, jobs, journals, log_search, logs, members, nodes,
-    overview, points, projects, prometheus, record, runs, secrets, settings, submit, track,
+    atlas, blobs, cache, cluster, events, jobs, journals, nodes, overview, projects, prometheus, secrets, settings,
 };
-use super::openapi::{Describe, Described};
 use super::page::{assets, login, tools, views};
 use super::people::{self, audit, tokens, users};
 use super::search;
@@ -25,6 +23,10 @@ use super::state::RouterState;
 use super::sweeps::{self, control};
 use super::versions::{change, describe, files};
 use super::{API_PREFIX, ATLAS_PREFIX, services, webhooks};
+use crate::handlers::jobs::{
+    curves, directory, explain, log_search, logs, members, points, record, runs, submit, track,
+};
+use crate::http::openapi::{Describe, Described};
 use api::atlas::{
     AtlasDescription, AtlasListing, AtlasLog, AtlasNote, AtlasNoteRequest, AtlasOverview, AtlasOverviewQuery,
     AtlasProject, AtlasQuery, AtlasTagRequest,

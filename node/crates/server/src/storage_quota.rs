@@ -6,7 +6,7 @@ use daemon::{NodeError, NodeHandle};
 use proto::people::{AccessError, Holder};
 use proto::version::AssetKind;
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::error::ApiError;
 
 /// Reads the user, the project and the size of each model version in the registry of MLflow. It is a parameter, because

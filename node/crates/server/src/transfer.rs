@@ -15,7 +15,7 @@ use proto::ContentId;
 use proto::blob::FileKind;
 use tokio_util::io::ReaderStream;
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::error::ApiError;
 
 /// Maximum size of an uploaded blob that is held in memory. A larger one is written to a file.

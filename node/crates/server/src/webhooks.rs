@@ -67,7 +67,7 @@ pub(crate) async fn put(
         return Err(ErrorBody::bad_input("the webhook has no events", "choose at least one").into());
     }
     if !webhook.project.is_empty() {
-        crate::rights::require(&webhook.project, crate::rights::Level::Read)?;
+        crate::auth::rights::require(&webhook.project, crate::auth::rights::Level::Read)?;
     }
     WEBHOOKS.put(&api.node, &name, &webhook).await
 }

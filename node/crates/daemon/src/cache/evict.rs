@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use crate::cache::Cache;
 use crate::cache::files::Held;
 use crate::error::NodeError;
-use crate::jobs::references;
+use crate::jobs::results::references;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use blobs::{BlobStore, Freed};
 

@@ -15,7 +15,7 @@ use crate::bundle::read_manifest;
 use crate::cache;
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
-use crate::jobs::references::needed;
+use crate::jobs::results::references::needed;
 
 /// Interval between two looks while this node has checkpoints of unfinished jobs.
 const EVERY: Duration = Duration::from_secs(2);

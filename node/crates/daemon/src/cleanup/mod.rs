@@ -26,7 +26,7 @@ use crate::cache::{self, Cache};
 use crate::context::{Context, unix_ms};
 use crate::error::NodeError;
 use crate::jobs::Jobs;
-use crate::jobs::references::{millis, needed};
+use crate::jobs::results::references::{millis, needed};
 use crate::spawn;
 
 /// Blobs that were used within this time are not removed. They may belong to a bundle whose job is just being

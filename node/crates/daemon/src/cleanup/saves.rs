@@ -15,7 +15,7 @@ use super::{Cleanup, UNUSED_FOR};
 use crate::cache;
 use crate::changes::Change;
 use crate::error::{NodeError, blocking};
-use crate::jobs::references::needed;
+use crate::jobs::results::references::needed;
 
 const EVERY: Duration = Duration::from_secs(300);
 /// Changes within this time cause only one look.

@@ -7,45 +7,17 @@
 //! `receive.rs`, `drafts.rs` and `client_runs.rs` store what MLflow clients send.
 
 pub(crate) mod accounts;
-pub(crate) mod attempts;
 pub(crate) mod checkpoints;
-pub mod client_runs;
-pub(crate) mod collect;
+pub mod clients;
 pub mod containers;
-pub(crate) mod directories;
-pub(crate) mod drafts;
 pub mod environments;
-pub mod external_process;
-mod frameworks;
-mod homes;
-pub(crate) mod inherited;
-mod leftovers;
 pub mod live_files;
-pub(crate) mod log_times;
-pub(crate) mod logs;
-pub(crate) mod owner;
 pub(crate) mod prepare;
-pub mod processes;
-pub mod receive;
 mod records;
-pub(crate) mod references;
-pub mod reported;
 pub(crate) mod requests;
-pub(crate) mod runtime_info;
-pub(crate) mod secrets;
-mod short_paths;
-mod steps;
-pub(crate) mod storing;
-pub(crate) mod tokens;
-pub mod tracking;
-pub(crate) mod trials;
-pub mod tunnel;
+pub mod results;
+pub mod running;
 pub mod unfinished;
-pub(crate) mod usage;
-mod variables;
-mod warm;
-mod warning;
-pub(crate) mod watch;
 pub(crate) mod workspaces;
 
 use std::collections::BTreeMap;
@@ -60,16 +32,16 @@ use proto::record::{Record, RecordKey};
 use crate::archive::Archives;
 use crate::context::Context;
 use crate::jobs::accounts::Accounts;
-use crate::jobs::client_runs::OpenRuns;
-use crate::jobs::processes::JobProcesses;
-use crate::jobs::references::RecentEnds;
-use crate::jobs::runtime_info::RuntimeInfos;
-use crate::jobs::secrets::Secrets;
-use crate::jobs::tracking::Tracks;
 use crate::machine::Machine;
 use crate::replication::Replication;
+use crate::secrets::Secrets;
 use crate::versions::Versions;
+use clients::client_runs::OpenRuns;
 use exec::environment::{EnvironmentError, Environments, Listed};
+use results::references::RecentEnds;
+use results::runtime_info::RuntimeInfos;
+use results::tracking::Tracks;
+use running::processes::JobProcesses;
 
 /// The state of the jobs on this node that the event loop, the HTTP API and other nodes can ask for. The attempts
 /// themselves belong to the event loop (`attempts.rs`).
@@ -87,11 +59,11 @@ pub struct Jobs {
     accounts: Accounts,
     processes: JobProcesses,
     tracks: Tracks,
-    pub(crate) storing: storing::AllStoring,
+    pub(crate) storing: results::storing::AllStoring,
     runtime_infos: RuntimeInfos,
     workspaces: workspaces::Workspaces,
     programs: Programs,
-    short_paths: short_paths::ShortPaths,
+    short_paths: prepare::short_paths::ShortPaths,
     /// The home of the node's user. `None` if jobs cannot write to it.
     own_home: Option<PathBuf>,
 }
@@ -103,7 +75,7 @@ pub(crate) struct Programs {
     /// The Python package `foundations`, which is added to the `PYTHONPATH` of jobs. `None` if it could not be
     /// unpacked.
     pub(crate) sdk: Option<Arc<crate::sdk::Unpacked>>,
-    pub(crate) tokens: tokens::JobTokens,
+    pub(crate) tokens: clients::tokens::JobTokens,
     pub(crate) containers: containers::Containers,
     /// The variables that all jobs get from this node.
     pub(crate) variables: BTreeMap<String, String>,
@@ -120,8 +92,8 @@ impl Jobs {
         programs: Programs,
     ) -> Self {
         Self {
-            short_paths: short_paths::ShortPaths::new(context.home.clone()),
-            own_home: homes::of_node(&context.home),
+            short_paths: prepare::short_paths::ShortPaths::new(context.home.clone()),
+            own_home: prepare::homes::of_node(&context.home),
             secrets: Secrets::new(context.home.secrets()),
             versions: Arc::new(Versions::new(context.clone(), replication.clone())),
             context,
@@ -197,7 +169,7 @@ impl Jobs {
         unused_for: Duration,
         dry_run: bool,
     ) -> Result<Vec<Listed>, EnvironmentError> {
-        let in_use = runtime_info::environments_in_use(&self.context.home);
+        let in_use = results::runtime_info::environments_in_use(&self.context.home);
         self.environments.gc(unused_for, &in_use, dry_run)
     }
 }

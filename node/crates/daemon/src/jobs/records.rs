@@ -6,7 +6,8 @@ use proto::{GroupId, JobId, Member};
 use store::GroupFilter;
 
 use crate::error::NodeError;
-use crate::jobs::{Jobs, client_runs};
+use crate::jobs::Jobs;
+use crate::jobs::clients::client_runs;
 
 impl Jobs {
     pub(crate) fn group(&self, group: GroupId) -> Result<Option<GroupRecord>, NodeError> {

@@ -11,13 +11,14 @@ use proto::record::{GroupRecord, JobRecord};
 use proto::{GroupId, JobId, Member};
 use tokio::time::Instant;
 
-use super::{jobs, projects, track};
+use super::{jobs, projects};
 use crate::API_PREFIX;
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
+use crate::columns::listing::ListingQuery;
 use crate::describe::{self, Names};
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
-use crate::guard::Caller;
-use crate::listing::ListingQuery;
+use crate::handlers::jobs::track;
 use crate::lookup::{job_id, job_records};
 use crate::state::RouterState;
 use api::Done;
@@ -29,7 +30,7 @@ use api::atlas::{
 use api::error::ErrorBody;
 use api::job::{JobLine, JobStatus, MarkRequest};
 use api::project::{ProjectNoteInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest};
-use daemon::jobs::reported;
+use daemon::jobs::results::reported;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use metrics::PointSelection;
 use store::{GroupFilter, ProjectSummary};
@@ -54,7 +55,7 @@ const CHUNK: usize = 1 << 20;
 pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Vec<AtlasProject>> {
     let handle = api.node.clone();
     let projects = blocking(move || {
-        let visible = crate::rights::visible();
+        let visible = crate::auth::rights::visible();
         let summaries = handle.projects()?.into_iter().filter(|summary| visible.allows(&summary.name));
         summaries.map(|summary| project(&handle, &summary)).collect::<Result<Vec<_>, NodeError>>()
     });
@@ -226,7 +227,7 @@ fn artifacts(id: &str, job: &JobRecord) -> Vec<AtlasArtifact> {
         .map(|note| AtlasArtifact {
             filename: note.file.clone(),
             uri: format!("{API_PREFIX}/jobs/{}/artifacts/{}", escaped(id), escaped(&note.file)),
-            artifact_type: match super::track::kind_of(note) {
+            artifact_type: match crate::handlers::jobs::track::kind_of(note) {
                 kind @ ("image" | "audio") => kind,
                 _ => "unknown",
             }

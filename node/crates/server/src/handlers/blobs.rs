@@ -16,11 +16,11 @@ use proto::{ContentId, JobId, Manifest, Member};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::directory::stored_below;
 use super::events::KEEP_ALIVE;
-use super::logs::{by_name, parse_attempt};
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, Raw, ValidQuery};
+use crate::handlers::jobs::directory::stored_below;
+use crate::handlers::jobs::logs::{by_name, parse_attempt};
 use crate::lookup::{has_ended, job_id, job_records, results};
 use crate::state::RouterState;
 use crate::transfer::{check_room, media_type, output_file, receive, respond, stream};

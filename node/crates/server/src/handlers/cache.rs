@@ -8,7 +8,7 @@ use axum::extract::State;
 use futures::{StreamExt as _, TryStreamExt as _};
 use proto::{ByteSize, CacheKey};
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::describe::Names;
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
@@ -35,7 +35,7 @@ const PURGES_MAX: usize = 64;
 
 pub(crate) async fn stats(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<CacheStats> {
     let mut sizes = sizes(&api.node).await?;
-    let ((mut hits, silent), visible) = (api.node.cache().cache_hits().await?, crate::rights::visible());
+    let ((mut hits, silent), visible) = (api.node.cache().cache_hits().await?, crate::auth::rights::visible());
     hits.retain(|row| visible.allows(&row.project));
     sizes.uses.retain(|used| visible.allows(&used.project));
     let (_, names) = view(&api.node).await?;
@@ -91,7 +91,7 @@ pub(crate) async fn list(
     let CacheQuery { function, project, user, limit } = query;
     let limit = if limit == 0 { LIMIT } else { (limit as usize).min(LIMIT_MAX) };
     let (node, wanted) = (api.node.clone(), EntryFilter { function, project, user });
-    let visible = crate::rights::visible();
+    let visible = crate::auth::rights::visible();
     let searched = if visible.is_everything() { limit } else { usize::MAX };
     let mut found = blocking(move || node.cache().cached(&wanted, searched)).await?;
     found.retain(|entry| visible.allows(&entry.note.project));
@@ -115,7 +115,7 @@ pub(crate) async fn why(
 ) -> ApiResult<CacheWhy> {
     let found = find(&api.node, key).await?;
     let mut why = api.node.cache().why_cached(found).await?;
-    why.earlier.take_if(|(earlier, _)| !crate::rights::visible().allows(&earlier.note.project));
+    why.earlier.take_if(|(earlier, _)| !crate::auth::rights::visible().allows(&earlier.note.project));
     let (_, names) = view(&api.node).await?;
     let differs = why.earlier.as_ref().map(|(_, then)| differences(&why.parts, then)).unwrap_or_default();
     let earlier = why.earlier.map(|(earlier, _)| entry_info(&earlier, &names));
@@ -244,7 +244,9 @@ async fn find(node: &NodeHandle, key: String) -> Result<Cached, ApiError> {
     let (handle, prefix) = (node.clone(), key.to_lowercase());
     let mut found = blocking(move || handle.cache().cached_with_prefix(&prefix, 3)).await?;
     match (found.pop(), found.pop()) {
-        (Some(entry), None) => crate::rights::require(&entry.note.project, crate::rights::Level::Read).map(|()| entry),
+        (Some(entry), None) => {
+            crate::auth::rights::require(&entry.note.project, crate::auth::rights::Level::Read).map(|()| entry)
+        }
         (Some(one), Some(other)) => {
             let message = format!("{key} is the beginning of several keys, such as {} and {}", other.key, one.key);
             Err(ErrorBody::new(ErrorCode::Ambiguous, message, "write more characters of the key").into())

@@ -8,7 +8,7 @@ use axum::extract::State;
 use proto::{ByteSize, JobId};
 
 use crate::Api;
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::describe;
 use crate::document;
 use crate::done::{To, done};
@@ -73,7 +73,7 @@ pub(crate) async fn status(State(RouterState { api, .. }): State<RouterState>) -
     let counts = api.node.jobs().unfinished().await?;
     let preparing_count = counts.waiting_count.min(view.preparing.len() as u64);
     let (mut unfinished, log) = blocking(move || {
-        let (preparing, visible) = (describe::preparing(&view), crate::rights::visible());
+        let (preparing, visible) = (describe::preparing(&view), crate::auth::rights::visible());
         let mut lines: Vec<JobLine> = Vec::new();
         for (group, record) in handle.groups(&filter, UNFINISHED_MAX)? {
             let Some(submitted) = record.submitted.as_ref().filter(|_| visible.allows_group(&record)) else { continue };

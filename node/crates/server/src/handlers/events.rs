@@ -12,8 +12,8 @@ use axum::response::sse::{Event, KeepAlive};
 use futures::Stream;
 use tokio::sync::broadcast::error::RecvError;
 
+use crate::auth::rights::{Level, Rights};
 use crate::error::ValidQuery;
-use crate::rights::{Level, Rights};
 use crate::state::RouterState;
 use api::job::JobStatus;
 use api::{EventInfo, EventQuery};

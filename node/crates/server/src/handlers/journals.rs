@@ -3,10 +3,10 @@
 use axum::extract::State;
 use axum::{Extension, Json};
 
-use crate::acting_user;
-use crate::blocking::blocking;
+use crate::auth::acting_user;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
-use crate::guard::Caller;
 use crate::state::RouterState;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
@@ -51,7 +51,7 @@ pub(crate) async fn remove(
     let Some(journal) = all(&api.node).await?.into_iter().find(|journal| journal.name == name) else {
         return Err(ErrorBody::not_found(format!("there is no journal {name:?}"), "see the list").into());
     };
-    if !crate::rights::acts_for_all() && acting_user::user(&caller, "").await? != journal.user {
+    if !crate::auth::rights::acts_for_all() && acting_user::user(&caller, "").await? != journal.user {
         let message = format!("journal {name:?} belongs to {}", journal.user);
         return Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask that user, or the owner of this node").into());
     }

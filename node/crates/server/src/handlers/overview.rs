@@ -8,16 +8,16 @@ use api::node::{AcceptingState, PresenceState};
 use api::overview::{ActiveJob, JobBrief, Overview, WaitingJob};
 use axum::Json;
 use axum::extract::State;
-use daemon::jobs::reported;
+use daemon::jobs::results::reported;
 use daemon::{NodeHandle, unix_ms};
 use futures::StreamExt as _;
 use metrics::PointRange;
 use proto::{GroupSpec, JobId, Member};
 use tokio::time::{Instant, timeout_at};
 
+use crate::describe::estimate::{Forecast, Resources};
 use crate::describe::{self, Names, brief};
 use crate::error::{ApiError, ApiResult};
-use crate::estimate::{Forecast, Resources};
 use crate::explain;
 use crate::lookup::view;
 use crate::reasons::explanation_of;
@@ -58,7 +58,7 @@ pub(crate) async fn show(State(RouterState { api, .. }): State<RouterState>) -> 
         }
     }
     // The forecast and the counts include the jobs of closed projects.
-    let visible = crate::rights::visible();
+    let visible = crate::auth::rights::visible();
     overview.running.retain(|running| visible.allows(&running.job.project));
     overview.waiting.retain(|waiting| visible.allows(&waiting.job.project));
     Ok(Json(overview))

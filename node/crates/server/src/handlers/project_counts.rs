@@ -7,7 +7,7 @@ use proto::service::SERVICES;
 use proto::version::AssetKind;
 use serde_json::Value;
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::error::ApiError;
 use crate::state::RouterState;
 

@@ -7,11 +7,11 @@ use proto::record::Stamp;
 use proto::{NOTE_MAX, NOTES_MAX, ProjectNote};
 
 use super::project_counts;
-use crate::acting_user;
-use crate::blocking::blocking;
+use crate::auth::acting_user;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
-use crate::guard::Caller;
 use crate::mlflow::linked_jobs;
 use crate::state::RouterState;
 use api::Done;
@@ -44,7 +44,7 @@ pub(crate) async fn show(State(shared): State<RouterState>, Path(name): Path<Str
 
 /// Finds a project by name.
 pub(crate) async fn find(node: &NodeHandle, name: &str) -> Result<ProjectSummary, ApiError> {
-    crate::rights::require(name, crate::rights::Level::Read)?;
+    crate::auth::rights::require(name, crate::auth::rights::Level::Read)?;
     let (handle, wanted) = (node.clone(), name.to_owned());
     let found = blocking(move || {
         let known = linked_jobs::projects(&handle)?.into_iter().find(|project| project.name == wanted);

@@ -8,7 +8,7 @@ use axum::response::IntoResponse;
 use serving::gateway::Exposition;
 
 use super::{cache, projects};
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::describe;
 use crate::error::ApiError;
 use crate::lookup::view;
@@ -52,7 +52,7 @@ pub(crate) async fn metrics(State(shared): State<RouterState>) -> Result<impl In
     let cached = cache::sizes(node).await?;
     page.gauge("fnode_cache_entries", "Cached results on this node.", &[], cached.here_entries);
     page.gauge("fnode_cache_bytes", "Size of the cached results on this node.", &[], cached.here_bytes);
-    let visible = crate::rights::visible();
+    let visible = crate::auth::rights::visible();
     shared.serving.gateway().write_metrics(&mut page, |project| visible.allows(project)).await;
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], page.into_text()))
 }

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::done::{To, done};
 use crate::error::{ApiResult, Path, Raw};
 use crate::state::RouterState;

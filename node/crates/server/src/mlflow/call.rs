@@ -18,8 +18,9 @@ use serde_json::{Value, json};
 use super::Mlflow;
 use super::error::{Code, Error, Result, invalid};
 use super::fields::Fields;
-use crate::guard::Caller;
-use crate::rights::{self, Level};
+use crate::auth::guard::Caller;
+use crate::auth::rights;
+use crate::auth::rights::Level;
 
 /// Clients split batches at 1 MB, but indent them and escape their characters.
 const BODY_MAX: usize = 4 << 20;
@@ -73,7 +74,7 @@ impl MlflowCall {
 
     /// The user to whom new objects belong.
     pub(super) async fn user(&self) -> Result<String> {
-        Ok(crate::acting_user::user(&self.caller, "").await?)
+        Ok(crate::auth::acting_user::user(&self.caller, "").await?)
     }
 
     /// Fails unless the caller may change an object of `user`. An object without a user belongs to the admins.

@@ -11,7 +11,8 @@ use super::error::{Code, Error, MlflowReply, Result, empty, invalid, not_found};
 use super::fields::{Fields, Pairs, pairs_json};
 use super::filter::{Field, FieldValue, Schema};
 use super::search::{MlflowSearch, Searchable, wants_deleted};
-use crate::rights::{self, Level};
+use crate::auth::rights;
+use crate::auth::rights::Level;
 
 pub(crate) const COLLECTION: &str = "mlflow-experiment";
 pub(super) const DEFAULT_ID: &str = "0";

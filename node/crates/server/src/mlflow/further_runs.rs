@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use api::job::JobStatus;
-use daemon::jobs::client_runs::is_client_run;
-use daemon::jobs::receive::Addition;
+use daemon::jobs::clients::client_runs::is_client_run;
+use daemon::jobs::clients::receive::Addition;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::JobId;
 use proto::job::Ending;
@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 
 use super::Mlflow;
 use super::run::Records;
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 
 /// The job that created a run, if the run is not that job itself.
 pub(super) const JOB_TAG: &str = "fnode.job";

@@ -51,7 +51,7 @@ pub(crate) fn projects(node: &NodeHandle) -> Result<Vec<ProjectSummary>, NodeErr
             projects.insert(at, ProjectSummary { name, ..ProjectSummary::default() });
         }
     }
-    let visible = crate::rights::visible();
+    let visible = crate::auth::rights::visible();
     projects.retain(|project| visible.allows(&project.name));
     Ok(projects)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use daemon::jobs::receive::Addition;
+use daemon::jobs::clients::receive::Addition;
 use daemon::spawn;
 use daemon::{NodeHandle, unix_ms};
 use metrics::Point;
@@ -21,8 +21,9 @@ use super::filter::{Clause, Field, FieldValue, Schema};
 use super::run::{metric_json, run_id};
 use super::search::{MlflowSearch, Searchable};
 use super::{Mlflow, runs};
-use crate::cached_run::NAME_TAG;
-use crate::rights::{self, Level};
+use crate::auth::rights;
+use crate::auth::rights::Level;
+use crate::describe::cached_run::NAME_TAG;
 
 /// The experiment of each model. The models themselves are in a collection for each experiment.
 const EXPERIMENTS: &str = "mlflow-model";

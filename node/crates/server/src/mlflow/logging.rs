@@ -16,7 +16,7 @@ use super::fields::{Fields, Pairs, missing};
 use super::logged_models::{self, ModelMetric};
 use super::run::{DATASETS, Records, metric_json, run_id};
 use super::{runs, search};
-use crate::cached_run::DatasetInput;
+use crate::describe::cached_run::DatasetInput;
 
 /// Maximum number of points in one response. Clients ask for this many.
 const HISTORY_MAX: u64 = 25_000;

@@ -31,9 +31,10 @@ use daemon::NodeHandle;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
+use crate::auth::guard::Caller;
+use crate::auth::rights;
+use crate::auth::rights::Level;
 use crate::error::ApiError;
-use crate::guard::Caller;
-use crate::rights::{self, Level};
 use crate::search::JobIndex;
 use call::MlflowCall;
 use error::{Code, Error, MlflowReply, Result};

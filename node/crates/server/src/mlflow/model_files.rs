@@ -2,14 +2,14 @@
 
 use api::error::ErrorBody;
 use daemon::NodeHandle;
-use daemon::jobs::reported::with_current;
+use daemon::jobs::results::reported::with_current;
 use proto::record::JobRecord;
 use proto::{ContentId, JobId};
 
 use super::artifacts::{MODELS_DIR, resolve};
 use super::error::{Error, Result, not_found};
 use super::{logged_models, run, versions};
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::error::ApiError;
 
 pub(crate) struct ModelFiles {

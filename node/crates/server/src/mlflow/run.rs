@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::job::{JobLine, JobStatus};
-use daemon::jobs::client_runs::{RUN_DOCUMENTS, is_client_run};
+use daemon::jobs::clients::client_runs::{RUN_DOCUMENTS, is_client_run};
 use daemon::{NodeError, NodeHandle};
 use proto::event::{Event, Mark};
 use proto::record::{GroupRecord, JobRecord};
@@ -19,7 +19,7 @@ use super::experiments::id_of_project;
 use super::fields::{Pairs, number_json, pairs_json};
 use super::filter::{Clause, Field, FieldValue, Schema};
 use super::search::Searchable;
-use crate::cached_run::{DatasetInput, EXPERIMENT_TAG, MlflowRun, NAME_TAG};
+use crate::describe::cached_run::{DatasetInput, EXPERIMENT_TAG, MlflowRun, NAME_TAG};
 use crate::describe::{self, Names};
 
 const NOTE_TAG: &str = "mlflow.note.content";

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use api::submit::NAME_MAX;
-use daemon::jobs::receive::Addition;
-use daemon::jobs::{client_runs, reported};
+use daemon::jobs::clients::client_runs;
+use daemon::jobs::clients::receive::Addition;
+use daemon::jobs::results::reported;
 use daemon::unix_ms;
 use proto::event::{Event, Mark};
 use proto::job::Ending;
@@ -19,10 +20,11 @@ use super::further_runs::JOB_TAG;
 use super::run::{Details, Records, check_tags, job_id, read_run, run_id};
 use super::search::{MlflowSearch, wants_deleted};
 use super::{linked_jobs, logged_models};
-use crate::cached_run::{EXPERIMENT_TAG, MlflowRun, NAME_TAG};
+use crate::auth::guard::Caller;
+use crate::auth::rights;
+use crate::auth::rights::Level;
 use crate::describe::attempt_id;
-use crate::guard::Caller;
-use crate::rights::{self, Level};
+use crate::describe::cached_run::{EXPERIMENT_TAG, MlflowRun, NAME_TAG};
 
 pub(super) fn find(call: &MlflowCall, run: &str) -> Result<Records> {
     let records = job_id(run).map(|id| Records::read(call.node(), id)).transpose()?.flatten();

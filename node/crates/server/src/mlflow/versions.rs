@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::error::{ErrorBody, ErrorCode};
-use daemon::jobs::receive::Addition;
+use daemon::jobs::clients::receive::Addition;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::JobId;
 use proto::event::{Event, Mark};
@@ -18,8 +18,9 @@ use super::filter::{Field, FieldValue, Schema};
 use super::registry::{self, Model};
 use super::search::{MlflowSearch, Searchable};
 use super::{logged_models, runs};
+use crate::auth::rights;
+use crate::auth::rights::Level;
 use crate::error::ApiError;
-use crate::rights::{self, Level};
 use crate::storage_quota;
 
 const STAGES: [&str; 4] = ["None", "Staging", "Production", "Archived"];

@@ -11,13 +11,13 @@ use axum::http::header::SET_COOKIE;
 use axum::response::IntoResponse;
 use axum::{Extension, Json};
 
-use crate::acting_user;
-use crate::blocking::blocking;
+use crate::auth::acting_user;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
+use crate::auth::rights::{Level, Rights};
+use crate::auth::sessions::{Person, Purpose, SESSION_LIFETIME};
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, OptionalJson, ValidJson, ValidQuery};
-use crate::guard::Caller;
-use crate::rights::{Level, Rights};
-use crate::sessions::{Person, Purpose, SESSION_LIFETIME};
 use crate::state::RouterState;
 
 const CODE_LIFETIME: Duration = Duration::from_secs(600);
@@ -71,7 +71,7 @@ pub(crate) async fn log_in(
     let (cookie, key) = match request.token.trim() {
         "" => blocking(move || page.sessions.log_in(&request.code)).await?,
         token => {
-            let person = crate::rights::tokens::person(&api.node, token).await?;
+            let person = crate::auth::rights::tokens::person(&api.node, token).await?;
             api.node.policy()?.check_enabled(&person.user)?;
             blocking(move || page.sessions.begin(person)).await?
         }

@@ -9,7 +9,7 @@ pub(crate) mod tls;
 pub(crate) mod tools;
 pub(crate) mod views;
 
-use crate::sessions::Sessions;
+use crate::auth::sessions::Sessions;
 
 /// The state of the page on this node.
 pub(crate) struct Page {

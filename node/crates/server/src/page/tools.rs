@@ -24,11 +24,11 @@ use proto::blob::FileKind;
 use proto::{ContentId, JobId, Manifest, ManifestFile};
 use tokio::sync::{Notify, Semaphore};
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
+use crate::auth::sessions::new_secret;
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
-use crate::guard::Caller;
 use crate::lookup::job_id;
-use crate::sessions::new_secret;
 use crate::state::RouterState;
 use crate::submission;
 

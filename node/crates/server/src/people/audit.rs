@@ -21,9 +21,9 @@ use proto::version::{from_text, to_text};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
+use crate::auth::rights::{Level, Rights};
 use crate::error::{ApiResult, RefusalReason, ValidQuery};
-use crate::rights::{Level, Rights};
 use crate::state::RouterState;
 
 const WRITE_EVERY: Duration = Duration::from_secs(2);

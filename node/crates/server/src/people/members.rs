@@ -21,9 +21,9 @@ use store::GroupFilter;
 use super::usage::AllUsage;
 use super::users::is_added;
 use super::{Edit, check_count, check_name, set, unset};
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
+use crate::auth::rights::{Level, Rights, note_target};
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
-use crate::rights::{Level, Rights, note_target};
 use crate::state::RouterState;
 
 const PROJECTS_MAX: usize = 5_000;

@@ -17,8 +17,8 @@ use proto::people::{Key, PEOPLE};
 use proto::version::to_text;
 use serde::Serialize;
 
+use crate::auth::rights::{Rights, note_target};
 use crate::error::{ApiError, ApiResult};
-use crate::rights::{Rights, note_target};
 
 /// Maximum length of the name of a user, in characters.
 const NAME_MAX: usize = 64;

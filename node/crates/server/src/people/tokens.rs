@@ -14,10 +14,10 @@ use proto::people::{AccessError, Actor, Key, TOKEN_PREFIX, Token, token_hash};
 
 use super::users::is_added;
 use super::{Edit, check_count, check_text, set, unset};
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
+use crate::auth::rights::tokens::{id_of, token_of};
+use crate::auth::rights::{Level, Rights, note_target};
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
-use crate::rights::tokens::{id_of, token_of};
-use crate::rights::{Level, Rights, note_target};
 use crate::state::RouterState;
 
 const DAY_S: u64 = 24 * 3_600;

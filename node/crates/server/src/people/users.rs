@@ -13,8 +13,8 @@ use proto::version::to_text;
 
 use super::usage::AllUsage;
 use super::{Edit, check_count, check_name, check_text, set, unset};
+use crate::auth::rights::{Level, Rights, note_target};
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
-use crate::rights::{Level, Rights, note_target};
 use crate::state::RouterState;
 
 const USERS_MAX: usize = 5_000;

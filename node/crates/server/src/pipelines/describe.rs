@@ -16,12 +16,12 @@ use proto::pipeline::{Condition, PIPELINE_VARIABLE, Round, Step, StepInput};
 use proto::{GroupId, GroupSpec, JobId};
 
 use super::{StoredPipeline, all};
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
+use crate::auth::rights;
 use crate::describe::{Names, job_line};
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::view;
 use crate::reasons::add_reasons;
-use crate::rights;
 use crate::state::RouterState;
 
 const LIMIT_DEFAULT: u32 = 50;

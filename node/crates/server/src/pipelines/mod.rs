@@ -17,9 +17,9 @@ use proto::pipeline::{PIPELINES, Pipeline, Round, collection};
 use proto::version::from_text;
 use proto::{GroupId, JobId};
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
+use crate::auth::rights;
 use crate::error::{ApiError, ApiResult, Path};
-use crate::rights;
 use crate::state::RouterState;
 
 /// Shorter texts are only compared with names.

@@ -24,11 +24,11 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use super::describe::{details, steps};
 use super::{StoredPipeline, all, find, search, stops};
-use crate::acting_user::user;
-use crate::blocking::blocking;
+use crate::auth::acting_user::user;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
 use crate::describe::Names;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
-use crate::guard::Caller;
 use crate::lookup::view;
 use crate::state::RouterState;
 use crate::submission::{accept, checked_spec};
@@ -110,7 +110,7 @@ async fn start(node: &NodeHandle, caller: &Caller, request: PipelineRequest) -> 
     let turn = turn(id).await;
     if search(node, &id.to_string(), |_| true)?.is_none() {
         let mut launch = Launch::first(node, caller, id, &request).await?;
-        crate::rights::note_target(id);
+        crate::auth::rights::note_target(id);
         let handle = node.clone();
         launch.events = blocking(move || make_room(&handle)).await?;
         return launch.finish(node, turn).await;
@@ -247,7 +247,7 @@ impl Launch {
         request: &PipelineRequest,
     ) -> Result<Self, ApiError> {
         request.check_names()?;
-        crate::rights::require(&request.project, crate::rights::Level::Write)?;
+        crate::auth::rights::require(&request.project, crate::auth::rights::Level::Write)?;
         let user = user(caller, &request.user).await?;
         let pipeline = Pipeline { name: request.name.clone(), project: request.project.clone(), user };
         let round = Round { unix_ms: id.unix_ms(), ..Round::default() };
@@ -359,7 +359,7 @@ async fn check_together(node: &NodeHandle, jobs: &[(Step, GroupSpec)]) -> Result
     let [(_, first), _, ..] = jobs else { return Ok(()) };
     let count: u64 = jobs.iter().map(|(_, spec)| spec.len()).sum();
     let array = IndexRanges::from_range(1, u32::try_from(count).unwrap_or(u32::MAX));
-    crate::rights::check_submission(node, &GroupSpec { array, ..first.clone() }).await
+    crate::auth::rights::check_submission(node, &GroupSpec { array, ..first.clone() }).await
 }
 
 /// Submits the steps of each depth together. Returns the warnings.

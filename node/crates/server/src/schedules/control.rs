@@ -18,10 +18,10 @@ use tokio::sync::Mutex;
 
 use super::work::{self, Work};
 use super::{StoredSchedule, all, describe};
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
+use crate::auth::rights;
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
-use crate::guard::Caller;
-use crate::rights;
 use crate::state::RouterState;
 
 /// Held from reading a schedule until it is written, so that requests to one node lose no change.

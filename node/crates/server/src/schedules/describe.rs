@@ -18,10 +18,10 @@ use proto::service::Nodes;
 
 use super::work::{self, Work};
 use super::{StoredSchedule, all};
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
+use crate::auth::rights;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::view;
-use crate::rights;
 use crate::state::RouterState;
 
 /// Number of future ticks in the description of a schedule.

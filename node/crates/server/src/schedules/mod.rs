@@ -1,10 +1,9 @@
 //! The routes about schedules, and the task that starts their runs. `control.rs` changes schedules, `describe.rs` shows
 //! them, `work.rs` checks and submits what they run, and `clock.rs` waits for their ticks.
 
-pub(crate) mod clock;
 pub(crate) mod control;
 pub(crate) mod describe;
-mod work;
+pub(crate) mod work;
 
 use std::collections::BTreeMap;
 
@@ -16,21 +15,21 @@ use proto::event::Event;
 use proto::schedule::{Row, RunState, SCHEDULES, Schedule, TickHistory, TimeError, Timetable};
 use proto::version::from_text;
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::error::ApiError;
 
 /// A schedule with its history, as the log of this node has it.
 #[derive(Clone)]
-struct StoredSchedule {
-    name: String,
-    schedule: Schedule,
-    timetable: Timetable,
-    history: TickHistory,
+pub(crate) struct StoredSchedule {
+    pub(crate) name: String,
+    pub(crate) schedule: Schedule,
+    pub(crate) timetable: Timetable,
+    pub(crate) history: TickHistory,
 }
 
 impl StoredSchedule {
     /// Blocks. `None` also if a newer version has written a schedule that this one cannot read.
-    fn read(node: &NodeHandle, name: &str) -> Result<Option<Self>, NodeError> {
+    pub(crate) fn read(node: &NodeHandle, name: &str) -> Result<Option<Self>, NodeError> {
         let schedule = node.document(SCHEDULES, name)?.and_then(|text| from_text::<Schedule>(&text));
         let Some((Ok(timetable), schedule)) = schedule.map(|schedule| (schedule.timetable(), schedule)) else {
             return Ok(None);
@@ -39,22 +38,22 @@ impl StoredSchedule {
         Ok(Some(Self { name: name.to_owned(), schedule, timetable, history }))
     }
 
-    async fn find(node: &NodeHandle, name: &str) -> Result<Self, ApiError> {
+    pub(crate) async fn find(node: &NodeHandle, name: &str) -> Result<Self, ApiError> {
         let (node, wanted) = (node.clone(), name.to_owned());
         let found = blocking(move || Self::read(&node, &wanted)).await?;
         let missing = || ErrorBody::not_found(format!("there is no schedule {name:?}"), "see fnode schedule list");
         let found = found.ok_or_else(missing)?;
-        crate::rights::require(&found.schedule.project, crate::rights::Level::Read).map(|()| found)
+        crate::auth::rights::require(&found.schedule.project, crate::auth::rights::Level::Read).map(|()| found)
     }
 
     /// The states of the runs of its history, and of the ticks in `more`. Blocks.
-    fn runs(&self, node: &NodeHandle, more: &[Row]) -> Result<Runs, NodeError> {
+    pub(crate) fn runs(&self, node: &NodeHandle, more: &[Row]) -> Result<Runs, NodeError> {
         let ids = self.history.rows().into_iter().chain(more).map(|row| self.schedule.run_id(row));
         ids.map(|id| Ok((id, work::state(node, id)?))).collect::<Result<_, _>>().map(Runs)
     }
 
     /// The events that add rows to the history.
-    fn record(&mut self, rows: impl IntoIterator<Item = Row>, runs: &Runs) -> Vec<Event> {
+    pub(crate) fn record(&mut self, rows: impl IntoIterator<Item = Row>, runs: &Runs) -> Vec<Event> {
         let Self { schedule, history, .. } = self;
         let event = |row| {
             let (slot, text) = history.add(row, |old| runs.state(schedule.run_id(old)) == RunState::Unfinished);
@@ -65,10 +64,10 @@ impl StoredSchedule {
 }
 
 #[derive(Default)]
-struct Runs(BTreeMap<GroupId, RunState>);
+pub(crate) struct Runs(BTreeMap<GroupId, RunState>);
 
 impl Runs {
-    fn state(&self, run: GroupId) -> RunState {
+    pub(crate) fn state(&self, run: GroupId) -> RunState {
         self.0.get(&run).copied().unwrap_or(RunState::Absent)
     }
 }
@@ -80,7 +79,7 @@ impl From<TimeError> for ApiError {
 }
 
 /// All schedules, sorted by name. Blocks.
-fn all(node: &NodeHandle) -> Result<Vec<(String, Schedule)>, NodeError> {
+pub(crate) fn all(node: &NodeHandle) -> Result<Vec<(String, Schedule)>, NodeError> {
     Ok(node.documents(SCHEDULES)?.into_iter().filter_map(|(name, text)| Some((name, from_text(&text)?))).collect())
 }
 

@@ -20,14 +20,14 @@ use proto::{ContentId, DOCUMENT_MAX, GroupId, GroupSpec, JobId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::StoredSchedule;
-use crate::acting_user::user;
-use crate::blocking::blocking;
+use crate::auth::acting_user::user;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
+use crate::auth::rights;
 use crate::describe::{Names, bare_line};
 use crate::error::ApiError;
-use crate::guard::Caller;
 use crate::lookup::view;
 use crate::pipelines;
-use crate::rights;
 use crate::submission::{self, accept, bundle_of, checked_spec};
 use crate::versions;
 
@@ -227,7 +227,7 @@ pub(super) async fn events(
 }
 
 /// Submits a run, unless another node has done so meanwhile.
-pub(super) async fn start(node: &NodeHandle, stored: &StoredSchedule, start: &Start) -> Result<(), ApiError> {
+pub(crate) async fn start(node: &NodeHandle, stored: &StoredSchedule, start: &Start) -> Result<(), ApiError> {
     submit(node, stored, start, usable(node, stored).await?).await
 }
 

@@ -14,7 +14,7 @@ use api::job::JobStatus;
 use proto::JobId;
 
 use super::row::{Keys, SearchColumn, SearchRow};
-use crate::cell::Cell;
+use crate::columns::cell::Cell;
 
 /// Maximum number of words and symbols. It allows a list of 1,000 ids.
 const TOKENS_MAX: usize = 4_100;

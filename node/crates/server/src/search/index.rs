@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::job::JobStatus;
-use daemon::jobs::reported;
+use daemon::jobs::results::reported;
 use daemon::spawn;
 use daemon::{NodeError, NodeHandle};
 use futures::StreamExt as _;
@@ -17,7 +17,7 @@ use store::GroupFilter;
 use tokio::sync::Mutex;
 
 use super::row::{Keys, SearchRow};
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::describe::{self, Names};
 use crate::error::ApiError;
 use crate::lookup::view;

@@ -16,7 +16,7 @@ use axum::extract::State;
 use daemon::NodeHandle;
 use proto::JobId;
 
-use crate::cached_run::{EXPERIMENT_TAG, MlflowRun, ReadRun};
+use crate::describe::cached_run::{EXPERIMENT_TAG, MlflowRun, ReadRun};
 use crate::error::{ApiError, ApiResult, ValidJson};
 use crate::state::RouterState;
 pub(crate) use index::JobIndex;
@@ -38,10 +38,10 @@ pub(crate) async fn runs(
     let read = move |table: &index::Table| {
         let experiment = table.keys.column(&format!("tag:{EXPERIMENT_TAG}"))?;
         let rows = table.rows.values().rev().filter(|row| match row.get(experiment) {
-            Some(crate::cell::Cell::Text(project)) => projects.contains(&*project),
+            Some(crate::columns::cell::Cell::Text(project)) => projects.contains(&*project),
             _ => projects.contains(&*row.project),
         });
-        let visible = crate::rights::visible();
+        let visible = crate::auth::rights::visible();
         let rows = rows.filter(|row| visible.allows(&row.project));
         Ok(rows.filter_map(|row| row.run.get(&node, row.id, read_run).transpose()).collect::<Result<_, _>>()?)
     };

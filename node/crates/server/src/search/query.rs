@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::filter::SearchFilter;
 use super::index::Table;
 use super::row::{FIELDS, Keys, SearchColumn, SearchRow};
-use crate::cell::Cell;
+use crate::columns::cell::Cell;
 use crate::error::ApiError;
 use crate::page_size::limit;
 
@@ -53,9 +53,9 @@ pub(super) fn run(table: &Table, request: &SearchRequest) -> Result<SearchRespon
 /// The matching rows, the newest first.
 pub(super) fn select<'a>(table: &'a Table, request: &SearchRequest) -> Result<Vec<&'a SearchRow>, ErrorBody> {
     let filter = SearchFilter::parse(&request.filter, &table.keys)?;
-    let experiment = table.keys.column(&format!("tag:{}", crate::cached_run::EXPERIMENT_TAG))?;
+    let experiment = table.keys.column(&format!("tag:{}", crate::describe::cached_run::EXPERIMENT_TAG))?;
     let project = Some(Cell::Text(request.project.as_str().into()));
-    let visible = crate::rights::visible();
+    let visible = crate::auth::rights::visible();
     let is_wanted = |row: &&SearchRow| {
         (request.archived || !row.is_archived)
             && visible.allows(&row.project)

@@ -9,8 +9,8 @@ use proto::JobId;
 use proto::track::{SYSTEM_PREFIX, Scalar, Summary};
 use serde_json::Value;
 
-use crate::cached_run::CachedRun;
-use crate::cell::Cell;
+use crate::columns::cell::Cell;
+use crate::describe::cached_run::CachedRun;
 
 /// Maximum number of characters of a text in the index. The job itself has the whole text.
 const TEXT_MAX: usize = 300;
@@ -123,7 +123,7 @@ impl Logged {
 
     fn of_param(value: &Value) -> Self {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        match crate::order::param_number(&text) {
+        match crate::columns::order::param_number(&text) {
             Some(number) => Self::Number { last: number, min: number, max: number },
             None => Self::Text(shortened(&text)),
         }

@@ -26,10 +26,11 @@ use tokio::sync::Mutex;
 use super::request::{apply_settings, check_name, check_range, inherit, shares};
 use super::revision::RevisionDraft;
 use super::{describe, find, origin};
-use crate::acting_user;
+use crate::auth::acting_user;
+use crate::auth::guard::Caller;
+use crate::auth::rights;
+use crate::auth::rights::Level;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
-use crate::guard::Caller;
-use crate::rights::{self, Level};
 use crate::state::RouterState;
 use crate::submission;
 
@@ -142,7 +143,7 @@ pub(crate) async fn update(
 }
 
 /// `caller` is `None` when an alias has moved.
-pub(super) async fn add_revision(
+pub(crate) async fn add_revision(
     node: &NodeHandle,
     caller: Option<&Caller>,
     before: &StoredService,

@@ -9,7 +9,8 @@ use api::replica::{
 use api::service::{HistoryQuery, ProductionPoint, RevisionHistory, ServiceHistory, TrafficInfo};
 use axum::Json;
 use axum::extract::State;
-use daemon::jobs::reported::{self, POINTS_MAX};
+use daemon::jobs::results::reported;
+use daemon::jobs::results::reported::POINTS_MAX;
 use daemon::{NodeHandle, unix_ms};
 use futures::StreamExt as _;
 use metrics::{Page, PointRange, PointSelection};

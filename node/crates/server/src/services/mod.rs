@@ -4,12 +4,11 @@
 
 pub(crate) mod control;
 mod describe;
-pub(crate) mod follow;
 pub(crate) mod history;
 pub(crate) mod origin;
 mod package;
 mod request;
-mod revision;
+pub(crate) mod revision;
 
 use std::time::Instant;
 
@@ -25,17 +24,18 @@ use futures::StreamExt as _;
 use proto::service::SERVICES;
 use serving::StoredService;
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
+use crate::auth::rights;
+use crate::auth::rights::Level;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::lookup::view;
-use crate::rights::{self, Level};
 use crate::state::RouterState;
 
 /// A call returns at most this much of a response, and of a stream what arrives within this time.
 const CALL_BODY_MAX: usize = 1 << 20;
 const CALL_BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
-async fn find(node: &NodeHandle, name: &str) -> Result<StoredService, ApiError> {
+pub(crate) async fn find(node: &NodeHandle, name: &str) -> Result<StoredService, ApiError> {
     let (node, wanted) = (node.clone(), name.to_owned());
     let found = blocking(move || StoredService::read(&node, &wanted)).await?;
     let found =

@@ -8,9 +8,9 @@ use proto::{GroupSpec, NodeId};
 use serving::StoredService;
 
 use super::control::{EDITING, save};
+use crate::auth::guard::Caller;
+use crate::auth::rights;
 use crate::error::ApiError;
-use crate::guard::Caller;
-use crate::rights;
 use crate::submission::{self, set_lineage};
 
 /// Lists this node and the origin of a calling job in `spec`. Without a caller, an alias has moved: the code is then

@@ -13,11 +13,11 @@ use proto::{DOCUMENT_MAX, GroupSpec, JobId, JobState, Manifest};
 
 use super::package::{self, PACKAGE_MANIFEST, file_in};
 use super::request::check_revision;
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
+use crate::auth::rights;
 use crate::error::ApiError;
-use crate::guard::Caller;
 use crate::lookup::{check_readable, job_id, job_records, view};
-use crate::rights;
 use crate::submission::{bundle_of, spec_for_any_project};
 use crate::versions::{ResolvedInput, add_inputs, resolve_input};
 
@@ -153,7 +153,7 @@ async fn base_spec(
     job: &SubmitRequest,
 ) -> Result<GroupSpec, ApiError> {
     let request = SubmitRequest {
-        user: crate::acting_user::user(caller.unwrap_or(&Caller::Loopback), user).await.unwrap_or_default(),
+        user: crate::auth::acting_user::user(caller.unwrap_or(&Caller::Loopback), user).await.unwrap_or_default(),
         project: "default".to_owned(),
         command: COMMAND.map(str::to_owned).to_vec(),
         cpu_milli: if job.cpu_milli == 0 { SubmitRequest::default().cpu_milli } else { job.cpu_milli },
@@ -243,7 +243,7 @@ async fn store(node: &NodeHandle, files: Manifest) -> Result<proto::job::BundleR
     Ok(bundle_of(node, &id.to_string()).await?.0)
 }
 
-pub(super) async fn resolve_models(node: &NodeHandle, references: &[String]) -> Result<Vec<ResolvedInput>, ApiError> {
+pub(crate) async fn resolve_models(node: &NodeHandle, references: &[String]) -> Result<Vec<ResolvedInput>, ApiError> {
     let mut models = Vec::new();
     for reference in references {
         let request = InputRequest { kind: AssetKind::Model, reference: reference.clone(), ..InputRequest::default() };
@@ -315,7 +315,7 @@ async fn take_model_files(
     }
     // A model can be in another project than the code that has made it.
     if let Some(maker) = maker.filter(|maker| maker.environment.is_some())
-        && crate::rights::visible().allows(&maker.project)
+        && crate::auth::rights::visible().allows(&maker.project)
         && rights::foreign::may_see_bundle(&maker)
         && let Some(bundle) = maker.bundle
         // The files of an old job may be gone. The packages of the node must do then.

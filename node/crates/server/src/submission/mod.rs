@@ -20,14 +20,14 @@ use proto::feature::{Feature, user_labels};
 use proto::job::{BundleRef, GroupSpec};
 use proto::{ContentId, GroupId, JobId, Manifest, Member};
 
-use crate::acting_user::user;
-use crate::blocking::blocking;
+use crate::auth::acting_user::user;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
+use crate::auth::rights;
 use crate::describe::Names;
 use crate::error::{ApiError, ApiResult};
 use crate::explain;
-use crate::guard::Caller;
 use crate::lookup::{job_id, node_id, view};
-use crate::rights;
 use crate::versions;
 
 /// Maximum time to wait until the nodes report whether they have the required data, and the interval for checking

@@ -13,11 +13,11 @@ use proto::GroupSpec;
 use proto::people::ONLY_PROJECT_VARIABLE;
 
 use super::{may_use_secrets, set_lineage};
-use crate::acting_user::user;
+use crate::auth::acting_user::user;
+use crate::auth::guard::Caller;
+use crate::auth::rights::tokens::{TOKEN_VARIABLE, token_of};
+use crate::auth::rights::{Rights, current, may_name, visible, with_rights};
 use crate::error::ApiError;
-use crate::guard::Caller;
-use crate::rights::tokens::{TOKEN_VARIABLE, token_of};
-use crate::rights::{Rights, current, may_name, visible, with_rights};
 use crate::versions::check_inputs_readable;
 
 /// The only project that the caller can use.

@@ -11,12 +11,12 @@ use proto::{GroupId, GroupSpec, JobId};
 
 use super::describe::Described;
 use super::rounds::{Round, SWEEP_DOCUMENTS, Sweep};
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
+use crate::auth::rights;
 use crate::done::{To, done};
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
-use crate::guard::Caller;
 use crate::lookup::view;
-use crate::rights;
 use crate::state::RouterState;
 use crate::submission::{self, accept, change, check_secrets, checked_spec};
 use api::Done;

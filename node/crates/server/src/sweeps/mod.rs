@@ -10,7 +10,7 @@ use axum::Json;
 use axum::extract::State;
 use proto::sweep::Report;
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
 use crate::lookup::{job_id, view};
 use crate::state::RouterState;

@@ -7,7 +7,7 @@ use proto::sweep::history::TrialSource as _;
 use proto::sweep::{Definition, ROUNDS_MAX, SweepRecord, round_group};
 use proto::{GroupId, GroupSpec, JobId, Member};
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::error::ApiError;
 use crate::lookup::job_id;
 use api::error::{ErrorBody, ErrorCode};
@@ -96,7 +96,7 @@ impl Sweep {
 
     /// The newest sweeps of a project, or of all if `project` is empty. Archived ones are left out.
     pub(super) fn newest(node: &NodeHandle, project: &str, limit: usize) -> Result<Vec<Self>, NodeError> {
-        let visible = crate::rights::visible();
+        let visible = crate::auth::rights::visible();
         let listed = node.documents(SWEEP_DOCUMENTS)?.into_iter().rev().filter(|(_, of)| visible.allows(of));
         let ids = listed.filter(|(_, of)| project.is_empty() || of == project).filter_map(|(id, _)| id.parse().ok());
         let sweeps = ids.filter_map(|id| Self::read(node, id).transpose());

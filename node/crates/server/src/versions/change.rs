@@ -25,13 +25,14 @@ use tokio::sync::Mutex;
 use super::describe::{asset_info, version_info};
 use super::files::{named_job, second_copy};
 use super::{Found, RouteKind, checked_version, manifest_of, store_manifest};
-use crate::acting_user;
-use crate::blocking::blocking;
+use crate::auth::acting_user;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
+use crate::auth::rights;
+use crate::auth::rights::Level;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
-use crate::guard::Caller;
 use crate::lookup::{has_ended, job_records};
 use crate::mlflow::registered_sizes;
-use crate::rights::{self, Level};
 use crate::state::RouterState;
 use crate::storage_quota;
 

@@ -13,7 +13,7 @@ use proto::{ContentId, GroupSpec, JobId};
 use serde_json::Value;
 
 use super::{Found, RouteKind};
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::{job_id, job_records, view};
 use crate::state::RouterState;
@@ -63,7 +63,7 @@ pub(crate) async fn list(
 ) -> ApiResult<Assets> {
     let (limit, search) = (query.limit.unwrap_or(PAGE).min(PAGE_MAX) as usize, query.search.to_lowercase());
     blocking(move || {
-        let (mut page, visible) = (Assets::default(), crate::rights::visible());
+        let (mut page, visible) = (Assets::default(), crate::auth::rights::visible());
         for (name, asset) in api.node.versions().assets(kind)? {
             let is_found = [&name, &asset.description]
                 .into_iter()
@@ -180,8 +180,9 @@ pub(crate) fn links(node: &NodeHandle, id: JobId, spec: &GroupSpec) -> Result<[V
 
 /// `None` if the job is not known, was deleted, or is in a project that the caller cannot read. Blocks.
 fn lineage_job(node: &NodeHandle, id: JobId, labels: &mut Labels) -> Result<Option<LineageJob>, NodeError> {
-    let group =
-        node.group(id.group)?.filter(|group| !group.marks.deleted && crate::rights::visible().allows_group(group));
+    let group = node
+        .group(id.group)?
+        .filter(|group| !group.marks.deleted && crate::auth::rights::visible().allows_group(group));
     let Some(submitted) = group.and_then(|group| group.submitted) else { return Ok(None) };
     // A trial has its own command and parameters.
     let spec = crate::trial_spec::spec_of_trial(node, id, &submitted.spec)

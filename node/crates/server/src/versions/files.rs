@@ -18,9 +18,9 @@ use proto::version::{Input, Pattern, check_name, collection};
 use proto::{ContentId, JobId, ManifestFile};
 
 use super::{Found, RouteKind, describe, matching};
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson, ValidQuery};
-use crate::guard::Caller;
 use crate::lookup::{job_id, job_records};
 use crate::state::RouterState;
 use crate::transfer;
@@ -102,7 +102,7 @@ pub(crate) async fn open(
     if let Some(id) = named_job(node, &caller, &request.job).await?
         && let Some(submitted) = job_records(node, id).await?.0.submitted
     {
-        crate::rights::require_owner(&format!("job {id}"), &submitted.spec.user, &submitted.spec.project)?;
+        crate::auth::rights::require_owner(&format!("job {id}"), &submitted.spec.user, &submitted.spec.project)?;
         let versions = node.versions().clone();
         if !blocking(move || versions.lineage(id, &submitted.spec)).await?.read.contains(&input.link()) {
             node.write_all(lineage_events(id, Relation::Read, &input.link())).await?;

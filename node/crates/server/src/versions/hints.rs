@@ -4,7 +4,7 @@ use api::error::ErrorCode;
 use daemon::NodeHandle;
 use proto::version::{AssetKind, Reference};
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::error::ApiError;
 
 /// Adds to the hint of an error about the reference `text`.

@@ -23,9 +23,10 @@ use proto::version::{
 use proto::{GroupId, GroupSpec, JobId, Manifest, ManifestFile, codec};
 
 use crate::API_PREFIX;
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
+use crate::auth::rights;
+use crate::auth::rights::Level;
 use crate::error::ApiError;
-use crate::rights::{self, Level};
 
 /// Maximum number of inputs of a job.
 const INPUTS_MAX: usize = 64;

@@ -22,13 +22,13 @@ use proto::JobId;
 use proto::workspace::{StoredWorkspace, is_name};
 
 use super::{describe, find, find_own, require_rights, spec_of};
-use crate::accounts::Users;
-use crate::acting_user;
-use crate::blocking::blocking;
+use crate::auth::accounts::Users;
+use crate::auth::acting_user;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::{Caller, not_admitted};
+use crate::auth::rights::{Level, Rights};
+use crate::auth::sessions::{Person, Purpose};
 use crate::error::{ApiError, ApiResult, OptionalJson, Path};
-use crate::guard::{Caller, not_admitted};
-use crate::rights::{Level, Rights};
-use crate::sessions::{Person, Purpose};
 use crate::state::RouterState;
 
 const CODE_LIFETIME: Duration = Duration::from_secs(600);

@@ -10,7 +10,7 @@ use proto::version::from_text;
 use proto::workspace::{DISK_FULL, Listed, Named, Session, StoredWorkspace, Workspace};
 use proto::{Ending, JobId, NodeId};
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
 use crate::describe::Names;
 use crate::error::ApiError;
 use crate::explain;
@@ -211,7 +211,7 @@ pub(super) async fn info(
 pub(super) async fn details(node: &NodeHandle, stored: &StoredWorkspace) -> Result<WorkspaceDetails, ApiError> {
     let around = Surroundings::read(node).await?;
     let mut request = request_of(&stored.workspace);
-    crate::rights::foreign::shorten_references(&mut request);
+    crate::auth::rights::foreign::shorten_references(&mut request);
     Ok(WorkspaceDetails {
         workspace: info(node, stored, &around).await?,
         save_every_s: stored.workspace.save_every_s,

@@ -24,9 +24,9 @@ use proto::version::to_text;
 use proto::workspace::{AGENT, REQUESTS, Requests, StoredWorkspace, collection, name_events};
 use proto::{ContentId, GroupSpec, JobId};
 
-use crate::blocking::blocking;
+use crate::auth::blocking::blocking;
+use crate::auth::rights;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
-use crate::rights;
 use crate::state::RouterState;
 use crate::submission;
 use crate::transfer::output_file;

@@ -16,13 +16,13 @@ use proto::{DOCUMENT_MAX, GroupId, JobId, NodeId};
 
 use super::describe::{self, Surroundings, request_of};
 use super::{CHANGES, details, find_own, find_save, read, require_rights, spec_of, stop_event};
-use crate::acting_user::user;
-use crate::blocking::blocking;
+use crate::auth::acting_user::user;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
+use crate::auth::rights;
 use crate::describe::Names;
 use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
-use crate::guard::Caller;
 use crate::lookup::{node_id, view};
-use crate::rights;
 use crate::state::RouterState;
 use crate::submission::{self, accept, bundle_of, checked_spec};
 

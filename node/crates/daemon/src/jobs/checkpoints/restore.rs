@@ -17,10 +17,12 @@ use proto::{ByteSize, Manifest, NodeId, codec};
 
 use super::{has_checkpoints, list, open, times};
 use crate::error::NodeError;
-use crate::jobs::collect::note_in_log;
+use crate::jobs::Jobs;
+use crate::jobs::prepare::trials;
 use crate::jobs::prepare::{checkpoint_dir, system, unpack_failure, work_dir};
-use crate::jobs::tracking::{lock, track_path};
-use crate::jobs::{Jobs, reported, trials};
+use crate::jobs::results::collect::note_in_log;
+use crate::jobs::results::reported;
+use crate::jobs::results::tracking::{lock, track_path};
 use crate::spawn;
 
 /// Fills the checkpoint directory with the newest checkpoint that is available. The bundle must be unpacked.

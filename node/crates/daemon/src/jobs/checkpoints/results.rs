@@ -9,7 +9,8 @@ use proto::record::JobRecord;
 use proto::{AttemptId, GroupSpec, JobState, Manifest, codec};
 
 use crate::error::NodeError;
-use crate::jobs::{Jobs, reported};
+use crate::jobs::Jobs;
+use crate::jobs::results::reported;
 
 impl Jobs {
     /// The outputs of a job that has ended, with its last checkpoint among them. The worker of the last attempt puts

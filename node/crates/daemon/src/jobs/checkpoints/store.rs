@@ -21,11 +21,11 @@ use super::{Saving, has_checkpoints, list, open, times};
 use crate::bundle::read_manifest;
 use crate::context::unix_ms;
 use crate::jobs::Jobs;
-use crate::jobs::attempts::AttemptUpdate;
-use crate::jobs::collect::{note_in_log, note_skipped, store_manifest};
-use crate::jobs::logs::log_path;
 use crate::jobs::prepare::checkpoint_dir;
-use crate::jobs::tracking::{lock, track_path};
+use crate::jobs::results::collect::{note_in_log, note_skipped, store_manifest};
+use crate::jobs::results::logs::log_path;
+use crate::jobs::results::tracking::{lock, track_path};
+use crate::jobs::running::attempts::AttemptUpdate;
 use crate::spawn;
 
 /// Minimum interval between two listings.

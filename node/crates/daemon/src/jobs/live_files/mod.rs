@@ -19,7 +19,8 @@ use tokio::time::timeout;
 use tokio_util::either::Either;
 
 use crate::error::NodeError;
-use crate::jobs::{Jobs, client_runs};
+use crate::jobs::Jobs;
+use crate::jobs::clients::client_runs;
 pub use crate::peer_messages::files::{FileSelection, LiveEntry, LiveFileProblem, LiveKind};
 use crate::peer_messages::files::{FilesReply, FilesRequest};
 use crate::peer_messages::{read_message, write_message};

@@ -19,8 +19,9 @@ use super::Hosted;
 use crate::changes::Change;
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
-use crate::jobs::references::millis;
-use crate::jobs::{Jobs, tunnel};
+use crate::jobs::Jobs;
+use crate::jobs::results::references::millis;
+use crate::jobs::running::tunnel;
 
 const LOOK_EVERY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 const AGENT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -19,9 +19,9 @@ use crate::bundle::read_manifest;
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
-use crate::jobs::collect::store_manifest;
 use crate::jobs::prepare::{system, unpack_failure};
-use crate::jobs::tracking::lock;
+use crate::jobs::results::collect::store_manifest;
+use crate::jobs::results::tracking::lock;
 use crate::versions::written;
 
 #[derive(Default)]

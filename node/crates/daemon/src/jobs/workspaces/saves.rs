@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::Hosted;
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
-use crate::jobs::collect::store_manifest;
+use crate::jobs::results::collect::store_manifest;
 use crate::versions::Polled;
 
 const SAVE_MAX_BYTES: u64 = 32 << 30;

@@ -9,7 +9,7 @@ use proto::workspace::{Session, StoredWorkspace, collection};
 use super::Hosted;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
-use crate::jobs::tracking::lock;
+use crate::jobs::results::tracking::lock;
 use crate::versions::Polled;
 
 const EVERY: Duration = Duration::from_secs(10);

@@ -1,0 +1,65 @@
+//! Variables that make frameworks fit into their job: the number of threads, a port for distributed training, and the
+//! exception from proxies for calls to the node. `variables.rs` adds them last.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::ops::Range;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use proto::capacity::Requirement;
+
+/// OpenBLAS, MKL, torch, numexpr and Arrow follow the first one. Their own variables are left out on purpose: they
+/// would overrule a user who sets only `OMP_NUM_THREADS`, and joblib could not divide the CPUs among its workers.
+const THREAD_VARIABLES: [&str; 6] = [
+    "OMP_NUM_THREADS",
+    "LOKY_MAX_CPU_COUNT",
+    "NUMBA_NUM_THREADS",
+    "RAYON_NUM_THREADS",
+    "POLARS_MAX_THREADS",
+    "TF_NUM_INTRAOP_THREADS",
+];
+/// The values of `MASTER_PORT`. They are below PyTorch's default, and below the ports of outgoing connections.
+const PORTS: Range<u16> = 20_000..29_400;
+/// Maximum number of ports that are tried for one job.
+const PORT_TRIES: usize = 16;
+
+/// Counts the ports that were handed out. It starts anywhere, because jobs of an earlier daemon may still run.
+static NEXT_PORT: LazyLock<AtomicU32> = LazyLock::new(|| AtomicU32::new(rand::random()));
+
+/// Adds the variables that `env` does not have yet. `node` is the address of the node's API.
+pub(crate) fn add_variables(requirement: &Requirement, node: IpAddr, env: &mut BTreeMap<String, String>) {
+    let cpus = requirement.cpu_milli.div_ceil(1_000).max(1);
+    for name in THREAD_VARIABLES {
+        env.entry(name.to_owned()).or_insert_with(|| cpus.to_string());
+    }
+    // Jobs that name a master must agree on its port.
+    if !env.contains_key("MASTER_ADDR") {
+        let may_be_distributed = cpus > 1 || requirement.gpus > 0;
+        env.entry("MASTER_PORT".to_owned()).or_insert_with(|| next_port(may_be_distributed).to_string());
+    }
+    bypass_proxies(node, env);
+}
+
+/// With `must_be_free`, skips ports that are in use. That takes too long to do it for each small job.
+fn next_port(must_be_free: bool) -> u16 {
+    let next = || PORTS.start + (NEXT_PORT.fetch_add(1, Ordering::Relaxed) % u32::from(PORTS.end - PORTS.start)) as u16;
+    let is_usable = |port: &u16| !must_be_free || TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
+    std::iter::repeat_with(next).take(PORT_TRIES).find(is_usable).unwrap_or_else(next)
+}
+
+/// Programs differ in the spelling that they prefer, so both get the hosts of both. They are set even without a
+/// proxy, because the job or a container engine may still choose one.
+fn bypass_proxies(node: IpAddr, env: &mut BTreeMap<String, String>) {
+    let (names, node) = (["no_proxy", "NO_PROXY"], node.to_string());
+    let given = names.iter().filter_map(|name| env.get(*name)).flat_map(|hosts| hosts.split(','));
+    let mut hosts = Vec::new();
+    for host in given.map(str::trim).chain(["localhost", "127.0.0.1", &node]) {
+        if !host.is_empty() && !hosts.contains(&host) {
+            hosts.push(host);
+        }
+    }
+    // Most programs understand the star only if it stands alone.
+    let hosts = if hosts.contains(&"*") { "*".to_owned() } else { hosts.join(",") };
+    env.extend(names.map(|name| (name.to_owned(), hosts.clone())));
+}

@@ -1,0 +1,515 @@
+//! Prepares an attempt and makes the order for the runner: data, secrets, bundle, parameters and Python environment.
+//! The user documentation describes which files a job finds.
+
+pub(crate) mod directories;
+pub(crate) mod frameworks;
+pub(crate) mod homes;
+pub(crate) mod inherited;
+pub(crate) mod short_paths;
+pub(crate) mod steps;
+pub(crate) mod trials;
+pub(crate) mod variables;
+pub(crate) mod warm;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use proto::capacity::{Requirement, Reservation};
+use proto::codec::Enveloped;
+use proto::core_io::Run;
+use proto::entry::Position;
+use proto::job::{ExternalProcess, StartFailure};
+use proto::record::{AttemptKey, Record, RecordKey, Submitted};
+use proto::{AttemptId, GroupId, GroupSpec, Member, NodeId, codec};
+use serde::{Deserialize, Serialize};
+
+use crate::error::NodeError;
+use crate::home::Home;
+use crate::jobs::Jobs;
+use crate::jobs::accounts::{self, User};
+use crate::jobs::checkpoints::restore;
+use crate::jobs::results::runtime_info;
+use crate::jobs::results::tracking;
+use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::spawn;
+use blobs::UnpackError;
+use directories::AttemptDir;
+use exec::environment::Environment;
+use exec::protocol::{JobOrder, LOG_MODE, Output, Rights, StartOrder};
+use variables::variables;
+
+/// The parameters file of Foundations, which existing projects read.
+pub(crate) const PARAMS_FILE: &str = "foundations_job_parameters.json";
+/// Name of the file that contains the [`Note`], in the attempt's directory.
+const NOTE_FILE: &str = "note";
+
+/// Describes an attempt for the next daemon, which must know what runs. A file without sync is enough: it can be lost
+/// only if the machine crashes, and then the attempt is lost, too.
+///
+/// The note decides as which user the job may act, and many jobs can write to their own directory. A signature of the
+/// node therefore follows the note in its file.
+#[derive(Debug, Serialize, Deserialize)]
+struct Note {
+    spec: GroupSpec,
+    reservation: Reservation,
+    position: Position,
+}
+
+impl Enveloped for Note {
+    const KIND: u16 = 40;
+}
+
+/// The directory of an attempt.
+pub(crate) fn attempt_dir(home: &Home, attempt: AttemptId) -> PathBuf {
+    home.jobs().join(attempt.file_name())
+}
+
+/// The working directory of the job's command.
+pub(crate) fn work_dir(home: &Home, run: &Run) -> PathBuf {
+    let dir = attempt_dir(home, run.attempt);
+    if is_bare(&run.spec) { dir } else { dir.join("work") }
+}
+
+/// Whether nothing must be fetched, built or looked up for the job.
+pub(crate) fn is_simple(spec: &GroupSpec) -> bool {
+    spec.bundle.is_none() && spec.params_json.is_empty() && is_plain(spec)
+}
+
+/// Whether nothing except the bundle must be fetched, built or looked up for the job.
+fn is_plain(spec: &GroupSpec) -> bool {
+    spec.environment.is_none()
+        && spec.options.checkpoint.is_none()
+        && spec.options.resume.is_none()
+        && spec.options.unknown.is_empty()
+        && !spec.env.contains_key(proto::workspace::WORKSPACE_VARIABLE)
+        && spec.secrets.is_empty()
+        && !proto::image::has_image(spec)
+        && !spec.env.contains_key(proto::version::INPUTS_VARIABLE)
+        && !spec.env.contains_key(proto::pipeline::PLAN_VARIABLE)
+        && spec.requirement.data.is_empty()
+        && spec.requirement.python.is_empty()
+        && spec.requirement.gpus == 0
+}
+
+/// Whether the job is simple and leaves neither a log nor outputs. Such a job gets only one empty directory, because
+/// that can be created and removed quickly.
+pub(crate) fn is_bare(spec: &GroupSpec) -> bool {
+    is_simple(spec) && !spec.capture && !spec.keep_outputs && spec.options.warning.is_none()
+}
+
+/// A prepared attempt.
+pub(crate) struct Prepared {
+    pub(crate) order: JobOrder,
+    /// The attempt's directory, if a later job may be able to reuse it.
+    pub(crate) dir: Option<AttemptDir>,
+}
+
+impl From<JobOrder> for Prepared {
+    fn from(order: JobOrder) -> Self {
+        Self { order, dir: None }
+    }
+}
+
+/// Prepares an attempt for which [`is_simple`] is true.
+pub(crate) fn prepare_simple(jobs: &Jobs, run: &Run) -> Result<Prepared, StartFailure> {
+    make_dirs(jobs, run)?;
+    with_new_dir(jobs, run)
+}
+
+/// Prepares an attempt in the unchanged directory of an earlier job of the same array. `None` if it needs a new one.
+pub(crate) fn prepare_in(jobs: &Jobs, run: &Run, dir: AttemptDir) -> Option<Prepared> {
+    if let Some(line) = trials::params_line(run) {
+        let contents = [signed_note(jobs, run), run.spec.params_json.clone().into(), format!("{line}\n").into()];
+        let paths = files_of_trial(&jobs.context.home, run);
+        if let Err(error) = paths.iter().zip(contents).try_for_each(|(path, bytes)| dir.overwrite(path, &bytes)) {
+            tracing::debug!(attempt = %run.attempt, %error, "cannot reuse the directory of an earlier trial");
+            dir.remove();
+            return None;
+        }
+    }
+    Some(Prepared { order: order(jobs, run, BTreeMap::new()), dir: Some(dir) })
+}
+
+/// The files in which the trials of a sweep differ: the note, the parameters and the track file.
+pub(crate) fn files_of_trial(home: &Home, run: &Run) -> [PathBuf; 3] {
+    let note = attempt_dir(home, run.attempt).join(NOTE_FILE);
+    [note, work_dir(home, run).join(PARAMS_FILE), tracking::track_path(home, run.attempt)]
+}
+
+fn signed_note(jobs: &Jobs, run: &Run) -> Vec<u8> {
+    let note = Note { spec: run.spec.clone(), reservation: run.reservation.clone(), position: run.position };
+    jobs.programs.tokens.sign_note(run.attempt.job.group, codec::encode(&note))
+}
+
+/// Completes the preparation of an attempt whose new directory contains all files.
+fn with_new_dir(jobs: &Jobs, run: &Run) -> Result<Prepared, StartFailure> {
+    give_to_user(jobs, run)?;
+    let is_archived = jobs.archives.is_archived(run, jobs.has_account_of(run));
+    let dir = if is_archived { None } else { AttemptDir::remember(&jobs.context.home, run) };
+    Ok(Prepared { order: order(jobs, run, BTreeMap::new()), dir })
+}
+
+/// Makes the job's user the owner of everything that the job may write. The node reads and writes the other files in
+/// the attempt's directory, so they stay its own: a user could replace them by links to files of the node.
+fn give_to_user(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
+    let dir = attempt_dir(&jobs.context.home, run.attempt);
+    let Some(User { account, .. }) = jobs.accounts.of(&run.spec.user) else {
+        return close_to_other_users(jobs, run, &dir).map_err(|error| system(&error));
+    };
+    let give = || {
+        if is_bare(&run.spec) {
+            return accounts::give(&dir, &account);
+        }
+        std::fs::create_dir_all(tracking::artifacts_dir(&jobs.context.home, run.attempt))?;
+        for name in [dir.join("work"), dir.join("tmp"), tracking::artifacts_dir(&jobs.context.home, run.attempt)] {
+            accounts::give(&name, &account)?;
+        }
+        accounts::give(&checkpoint_dir(&jobs.context.home, run), &account)?;
+        // Other users may list the directory of the attempt, but must not read its arguments and variables.
+        std::fs::set_permissions(dir.join(NOTE_FILE), std::fs::Permissions::from_mode(LOG_MODE))?;
+        let track = tracking::track_path(&jobs.context.home, run.attempt);
+        std::fs::OpenOptions::new().create(true).append(true).mode(LOG_MODE).open(&track)?;
+        std::os::unix::fs::chown(track, Some(account.uid), Some(account.gid))
+    };
+    give().map_err(|error| system(&error))
+}
+
+/// Closes the directories of a job that runs as root, if other jobs of this node run as other users.
+fn close_to_other_users(jobs: &Jobs, run: &Run, dir: &Path) -> std::io::Result<()> {
+    if !jobs.accounts.are_used() {
+        return Ok(());
+    }
+    let close = |dir: &Path| std::fs::set_permissions(dir, std::fs::Permissions::from_mode(job_files::OWN));
+    close(dir)?;
+    if is_bare(&run.spec) { Ok(()) } else { close(&checkpoint_dir(&jobs.context.home, run)) }
+}
+
+/// Whether the attempt may continue from a checkpoint, or has its checkpoints among its other files. It then needs a new
+/// directory.
+pub(crate) fn may_continue(run: &Run) -> bool {
+    run.checkpoint.is_some() || run.spec.options.resume.is_some() || run.spec.options.checkpoint.is_some()
+}
+
+/// Writes the parameters file. The bundle may have a link with its name, which must not be followed.
+fn write_params(spec: &GroupSpec, work: &Path) -> Result<(), StartFailure> {
+    if spec.params_json.is_empty() {
+        return Ok(());
+    }
+    let (path, text) = (work.join(PARAMS_FILE), spec.params_json.as_bytes());
+    let write = || std::fs::File::create_new(&path)?.write_all(text);
+    write().or_else(|_| std::fs::remove_file(&path).and_then(|()| write())).map_err(|error| system(&error))
+}
+
+/// Whether the job needs nothing but its bundle.
+pub(crate) fn needs_only_files(run: &Run) -> bool {
+    run.spec.bundle.is_some() && is_plain(&run.spec) && run.checkpoint.is_none()
+}
+
+/// Prepares an attempt for which [`needs_only_files`] is true, from a small bundle that is cached in memory. `None` if
+/// the bundle is large, or if some of its files are missing on this node.
+pub(crate) async fn from_memory(jobs: &Arc<Jobs>, run: &Run) -> Option<Result<Prepared, StartFailure>> {
+    let (jobs, run) = (jobs.clone(), run.clone());
+    let work = move || {
+        let bundle = jobs.context.blobs.small_bundle(run.spec.bundle?.manifest)?;
+        let prepare = || {
+            make_dirs(&jobs, &run)?;
+            let work = work_dir(&jobs.context.home, &run);
+            bundle.unpack(&work).map_err(unpack_failure)?;
+            write_params(&run.spec, &work)?;
+            with_new_dir(&jobs, &run)
+        };
+        Some(prepare())
+    };
+    let ended = || Some(Err(StartFailure::System("an internal error occurred while the job was prepared".to_owned())));
+    spawn::blocking(work).await.unwrap_or_else(|_| ended())
+}
+
+/// Prepares an attempt that may need to fetch files or to build an environment.
+pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, StartFailure> {
+    let spec = &run.spec;
+    if let Some(name) = spec.options.unknown.keys().next() {
+        return Err(StartFailure::System(format!(
+            "{} cannot read the job's option {name}; upgrade it",
+            jobs.context.name
+        )));
+    }
+    if let Some(missing) = spec.requirement.data.iter().find(|path| !Path::new(path).exists()) {
+        return Err(StartFailure::DataMissing(missing.clone()));
+    }
+    let mut env = secrets(jobs, run).await?;
+    make_dirs(jobs, run)?;
+    steps::check(jobs, run).await?;
+    let work = work_dir(&jobs.context.home, run);
+    if let Some(bundle) = spec.bundle {
+        unpack_bundle(jobs, run, bundle.manifest, &work).await?;
+    }
+    write_params(spec, &work)?;
+    restore::restore(jobs, run).await?;
+    steps::provide_inputs(jobs, spec, &work).await?;
+    let environment = match spec.environment.as_ref().filter(|_| !proto::image::has_image(spec)) {
+        Some(wanted) => super::environments::build(jobs, run, wanted, &work).await?,
+        None => None,
+    };
+    match &environment {
+        Some(built) => env.extend(variables_of(jobs, built)),
+        None if !spec.requirement.python.is_empty() => env.extend(python_alone(jobs, run).await?),
+        None => {}
+    }
+    super::workspaces::begin(jobs, run).await?;
+    let (shared_jobs, noted) = (jobs.clone(), run.clone());
+    let note = move || runtime_info::note(&shared_jobs, &noted, environment.as_deref());
+    // If this fails, only the runtime information is missing in the job's record.
+    let _ = spawn::blocking(note).await;
+    let (shared_jobs, given) = (jobs.clone(), run.clone());
+    let give = spawn::blocking(move || {
+        give_to_user(&shared_jobs, &given).map(|()| restore::begin_watch(&shared_jobs, &given))
+    })
+    .await;
+    give.map_err(|_| StartFailure::System("an internal error occurred while the job was prepared".to_owned()))??;
+    super::containers::wrap(jobs, run, order(jobs, run, env)).await
+}
+
+/// The values of the job's secrets. They come from this node, from the node where the job was submitted, or from any
+/// other node that has them.
+async fn secrets(jobs: &Jobs, run: &Run) -> Result<BTreeMap<String, String>, StartFailure> {
+    let wanted = &run.spec.secrets;
+    let mut values = jobs.secrets.known(wanted);
+    let submitter = run.position.log.author;
+    // If a job submits another job, the secrets are usually on the node where the first one was submitted.
+    let above = run.spec.parent.and_then(|parent| submitter_of(jobs, parent.group));
+    let first: BTreeSet<NodeId> = [Some(submitter), above].into_iter().flatten().collect();
+    let others = run.providers.iter().copied().filter(|node| !first.contains(node));
+    for node in first.iter().copied().chain(others).filter(|&node| node != jobs.context.me) {
+        let missing: Vec<String> = wanted.iter().filter(|name| !values.contains_key(*name)).cloned().collect();
+        if missing.is_empty() {
+            break;
+        }
+        if let Some(PeerResponse::Secrets(received)) = ask(&jobs.context, node, &PeerRequest::Secrets(missing)).await {
+            // Ignore secrets that were not requested: they must not become variables of the job.
+            values.extend(received.into_iter().filter(|(name, _)| wanted.contains(name)));
+        }
+    }
+    match wanted.iter().find(|name| !values.contains_key(*name)) {
+        Some(missing) => Err(StartFailure::SecretMissing(missing.clone())),
+        None => Ok(values),
+    }
+}
+
+fn submitter_of(jobs: &Jobs, group: GroupId) -> Option<NodeId> {
+    match jobs.context.store.record(&RecordKey::Group(group)) {
+        Ok(Some(Record::Group(record))) => record.submitted.map(|submitted| submitted.position.log.author),
+        _ => None,
+    }
+}
+
+/// Unpacks a bundle. Its files come from this disk, from a log entry, or from other nodes.
+async fn unpack_bundle(jobs: &Arc<Jobs>, run: &Run, id: proto::ContentId, work: &Path) -> Result<(), StartFailure> {
+    match jobs.context.blob_link.unpack_bundle(id, &run.providers, work).await {
+        Ok(unpacked) => unpacked.map_err(unpack_failure),
+        Err(NodeError::Blob(error)) if error.is_disk_full() => Err(StartFailure::DiskFull),
+        Err(_) => Err(StartFailure::BundleMissing(id)),
+    }
+}
+
+/// Converts an error that occurred while files were unpacked.
+pub(crate) fn unpack_failure(error: UnpackError) -> StartFailure {
+    match error {
+        UnpackError::Store(error) if error.is_disk_full() => StartFailure::DiskFull,
+        error => StartFailure::System(error.to_string()),
+    }
+}
+
+/// The variables for a job that runs in the environment `built`.
+fn variables_of(jobs: &Jobs, built: &Environment) -> BTreeMap<String, String> {
+    let mut env = utf8(&built.env);
+    let path = std::ffi::OsString::from(&jobs.programs.variables["PATH"]);
+    env.insert("PATH".to_owned(), built.path(&path).to_string_lossy().into_owned());
+    env
+}
+
+/// Makes the requested Python version the first one on the job's `PATH`. This uses scripts instead of links, because
+/// the interpreter of a virtual environment finds its packages by the path with which it was called.
+async fn python_alone(jobs: &Arc<Jobs>, run: &Run) -> Result<BTreeMap<String, String>, StartFailure> {
+    let version = &run.spec.requirement.python;
+    let (environments, requested) = (jobs.environments.clone(), version.clone());
+    let is_for_others = jobs.accounts.of(&run.spec.user).is_some();
+    let found = spawn::blocking(move || environments.interpreter(&requested, is_for_others)).await;
+    let found =
+        found.map_err(|_| StartFailure::System("an internal error occurred while Python was searched".to_owned()))?;
+    let found = found.map_err(|error| StartFailure::Environment(error.to_string()))?;
+    let bin = attempt_dir(&jobs.context.home, run.attempt).join("bin");
+    let quoted = found.display().to_string().replace('\'', r"'\''");
+    let script = format!("#!/bin/sh\nexec '{quoted}' \"$@\"\n");
+    let write = || {
+        std::fs::create_dir_all(&bin)?;
+        for name in ["python".to_owned(), "python3".to_owned(), format!("python{version}")] {
+            let mut open = std::fs::OpenOptions::new();
+            let mut file = open.write(true).create(true).truncate(true).mode(0o755).open(bin.join(name))?;
+            file.write_all(script.as_bytes())?;
+        }
+        Ok(())
+    };
+    write().map_err(|error| system(&error))?;
+    let path = &jobs.programs.variables["PATH"];
+    Ok(BTreeMap::from([("PATH".to_owned(), format!("{}:{path}", bin.display()))]))
+}
+
+/// Paths of environments are valid UTF-8, because the path of the data directory is checked when it is created.
+fn utf8(env: &BTreeMap<String, std::ffi::OsString>) -> BTreeMap<String, String> {
+    env.iter().map(|(name, value)| (name.clone(), value.to_string_lossy().into_owned())).collect()
+}
+
+fn make_dirs(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
+    let home = &jobs.context.home;
+    let dir = attempt_dir(home, run.attempt);
+    let make = || {
+        std::fs::create_dir_all(&dir).or_else(|_| {
+            // The owner may have made `jobs` a link to another disk.
+            job_files::repair_directory(&home.jobs().canonicalize()?)?;
+            std::fs::create_dir_all(&dir)
+        })?;
+        if is_bare(&run.spec) {
+            return Ok(());
+        }
+        std::fs::create_dir_all(dir.join("tmp"))?;
+        // A bundle is unpacked elsewhere and then renamed to this path, which must not exist then.
+        if run.spec.bundle.is_none() {
+            std::fs::create_dir_all(dir.join("work"))?;
+        }
+        job_files::repair_directory(&home.checkpoints())?;
+        if run.spec.options.checkpoint.is_none() {
+            std::fs::create_dir_all(checkpoint_dir(home, run))?;
+        }
+        trials::record_params(home, run)?;
+        std::fs::write(dir.join(NOTE_FILE), signed_note(jobs, run))
+    };
+    make().map_err(|error| system(&error))
+}
+
+/// The checkpoint directory of an attempt that runs.
+pub(crate) fn checkpoint_dir(home: &Home, run: &Run) -> PathBuf {
+    if let Some(workspace) = proto::workspace::WorkspaceOrigin::of(&run.spec) {
+        return home.checkpoints().join(workspace.directory(run.attempt));
+    }
+    if let Some(path) = &run.spec.options.checkpoint {
+        return work_dir(home, run).join(proto::blob::os_path(path));
+    }
+    let job = run.attempt.job;
+    let dir = home.checkpoints().join(job.group.to_string());
+    match job.member {
+        Member::Only => dir,
+        Member::Index(index) => dir.join(index.to_string()),
+    }
+}
+
+/// The order for an attempt whose directory is complete. `extra` are the variables of its secrets and its environment.
+pub(super) fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> JobOrder {
+    let spec = &run.spec;
+    let dir = attempt_dir(&jobs.context.home, run.attempt);
+    let bare = is_bare(spec);
+    let output = if spec.capture { Output::File(dir.join("log")) } else { Output::Null };
+    let user = jobs.accounts.of(&spec.user);
+    let cwd = work_dir(&jobs.context.home, run);
+    let mut env = variables(jobs, run, user.as_ref(), &cwd, extra);
+    if let Some(grace_s) = spec.options.grace_s {
+        // `torchrun` would kill its workers after 30 s.
+        env.entry("TORCH_ELASTIC_SHUTDOWN_TIMEOUT".to_owned()).or_insert_with(|| grace_s.to_string());
+    }
+    if let Some(sdk) = &jobs.programs.sdk {
+        sdk.note_job(&spec.command);
+    }
+    // The process that waits for an external process must be allowed to pass signals on to it.
+    let rights = Rights { account: user.map(|user| user.account), may_signal: spec.external_process.is_some() };
+    let start = StartOrder {
+        attempt: run.attempt,
+        command: command(jobs, spec, &env),
+        cwd,
+        env,
+        stdout: output.clone(),
+        stderr: output,
+        memory_limit_bytes: spec.requirement.memory.0,
+        cpu_milli: spec.requirement.cpu_milli,
+        timeout_s: spec.timeout_s,
+        grace_ms: u64::try_from(spec.options.grace().as_millis()).unwrap_or(u64::MAX),
+        cleanup_dir: bare.then_some(dir),
+        after: None,
+    };
+    JobOrder { start, rights }
+}
+
+/// The command that the runner starts. For an external process, which runs already, it is a process that waits for it.
+fn command(jobs: &Jobs, spec: &GroupSpec, env: &BTreeMap<String, String>) -> Vec<String> {
+    match &spec.external_process {
+        // Debian and Ubuntu have no program `python`, but many projects and all of Foundations use this name.
+        None if spec.command.first().is_some_and(|program| program == "python" && !is_on_path(program, env)) => {
+            [&["python3".to_owned()], &spec.command[1..]].concat()
+        }
+        None if spec.command == api::replica::COMMAND => {
+            vec![jobs.programs.exe.display().to_string(), spec.command[1].clone()]
+        }
+        None => spec.command.clone(),
+        Some(ExternalProcess { pid, start_time, directory }) => {
+            let exe = jobs.programs.exe.display().to_string();
+            vec![exe, "wait-for-process".to_owned(), pid.to_string(), start_time.to_string(), directory.clone()]
+        }
+    }
+}
+
+fn is_on_path(program: &str, env: &BTreeMap<String, String>) -> bool {
+    env.get("PATH").is_some_and(|path| std::env::split_paths(path).any(|dir| dir.join(program).exists()))
+}
+
+/// Whether the log already contains the end of this attempt.
+pub(crate) fn is_recorded(jobs: &Jobs, attempt: AttemptId) -> bool {
+    let key = AttemptKey::of(attempt, jobs.context.me);
+    match jobs.context.store.record(&RecordKey::Job(attempt.job)) {
+        Ok(Some(Record::Job(record))) => record.attempts.get(&key).is_some_and(|known| known.finished.is_some()),
+        _ => false,
+    }
+}
+
+/// Finds out what an attempt of an earlier daemon runs. This is in its note. Bare attempts have no note, so the
+/// submission is used. The same holds if the note was changed. `None` if neither exists.
+pub(crate) fn recall(jobs: &Jobs, attempt: AttemptId) -> Option<Run> {
+    let path = attempt_dir(&jobs.context.home, attempt).join(NOTE_FILE);
+    let signed = job_files::read(&path).unwrap_or_default();
+    let note = jobs.programs.tokens.verify_note(attempt.job.group, &signed);
+    if let Some(Note { spec, reservation, position }) = note.and_then(|note| codec::decode(note).ok()) {
+        return Some(Run { attempt, spec, reservation, position, providers: Vec::new(), checkpoint: None });
+    }
+    let Ok(Some(Record::Group(record))) = jobs.context.store.record(&RecordKey::Group(attempt.job.group)) else {
+        return None;
+    };
+    let Submitted { spec, position, .. } = record.submitted?;
+    let Requirement { cpu_milli, memory, .. } = spec.requirement;
+    let reservation = Reservation { cpu_milli, memory, ..Reservation::default() };
+    Some(Run { attempt, spec: (*spec).clone(), reservation, position, providers: Vec::new(), checkpoint: None })
+}
+
+pub(crate) fn system(error: &std::io::Error) -> StartFailure {
+    if error.raw_os_error() == Some(rustix::io::Errno::NOSPC.raw_os_error()) {
+        StartFailure::DiskFull
+    } else {
+        StartFailure::System(error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use fixtures::attack::attack;
+    use fixtures::golden::{Sample, check};
+    use fixtures::samples;
+
+    #[test]
+    fn golden_note() {
+        let (spec, reservation, position) = (samples::spec(), samples::reservation(), samples::position());
+        let note = Note { spec, reservation, position };
+        let bytes = codec::encode(&note);
+        check("node.Note", &[Sample::new("beside an attempt", &note, bytes.clone())]);
+        attack("Note", &bytes, |bytes| codec::decode::<Note>(bytes).is_ok());
+    }
+}

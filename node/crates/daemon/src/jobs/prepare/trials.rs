@@ -1,0 +1,55 @@
+//! The files by which the attempt of a trial differs from that of other jobs: its parameters are recorded before it
+//! starts, and a marker says that it was asked to pause.
+
+use std::io::{self, Write as _};
+
+use proto::core_io::Run;
+use proto::sweep::trial::{OBJECTIVE_VARIABLE, is_trial};
+use proto::{AttemptId, Ending};
+use serde_json::{Value, json};
+
+use crate::context::unix_ms;
+use crate::error::NodeError;
+use crate::home::Home;
+use crate::jobs::prepare::attempt_dir;
+use crate::jobs::results::tracking::track_path;
+use exec::protocol::LOG_MODE;
+
+/// A file in the attempt's directory. It survives a restart of the daemon.
+const PAUSED_FILE: &str = "paused";
+
+/// Writes the parameters of a trial to its track file, so that its record has them whatever its program logs.
+pub(crate) fn record_params(home: &Home, run: &Run) -> io::Result<()> {
+    params_line(run).map_or(Ok(()), |line| append(home, run.attempt, &line))
+}
+
+/// The first line of the track file. `None` unless `run` is a trial.
+pub(crate) fn params_line(run: &Run) -> Option<Value> {
+    let params = is_trial(&run.spec).then(|| serde_json::from_str::<Value>(&run.spec.params_json).ok())??;
+    Some(json!(["P", params]))
+}
+
+/// Logs the objective for a program that does not use the Python package.
+pub(crate) fn log_objective(home: &Home, run: &Run, step: u64, value: f64) -> Result<(), NodeError> {
+    let Some(metric) = run.spec.env.get(OBJECTIVE_VARIABLE) else { return Ok(()) };
+    let step = i64::try_from(step).unwrap_or(i64::MAX);
+    append(home, run.attempt, &json!(["M", metric, value.to_bits(), step, unix_ms()])).map_err(unwritable)
+}
+
+fn append(home: &Home, attempt: AttemptId, line: &Value) -> io::Result<()> {
+    job_files::append_to(&track_path(home, attempt), LOG_MODE)?.write_all(format!("{line}\n").as_bytes())
+}
+
+pub(crate) fn note_paused(home: &Home, attempt: AttemptId) -> Result<(), NodeError> {
+    job_files::append_to(&attempt_dir(home, attempt).join(PAUSED_FILE), LOG_MODE).map(drop).map_err(unwritable)
+}
+
+/// Whether the attempt has ended because it was asked to pause.
+pub(crate) fn has_paused(home: &Home, run: &Run, ending: &Ending) -> bool {
+    let is_marked = || attempt_dir(home, run.attempt).join(PAUSED_FILE).exists();
+    *ending == Ending::Exited { code: 0 } && is_trial(&run.spec) && is_marked()
+}
+
+fn unwritable(error: io::Error) -> NodeError {
+    NodeError::Invalid(format!("cannot write to the directory of the trial: {error}; check the disk with fnode doctor"))
+}

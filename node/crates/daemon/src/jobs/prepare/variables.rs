@@ -1,0 +1,102 @@
+//! The environment variables of a job. The user documentation lists them.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use proto::Member;
+use proto::core_io::Run;
+
+use crate::jobs::Jobs;
+use crate::jobs::accounts::User;
+use crate::jobs::prepare::{attempt_dir, checkpoint_dir, is_bare};
+use crate::jobs::prepare::{frameworks, homes};
+use crate::jobs::results::tracking;
+
+/// All environment variables of the job, which runs in the directory `work`. Later values replace earlier ones.
+pub(crate) fn variables(
+    jobs: &Jobs,
+    run: &Run,
+    user: Option<&User>,
+    work: &Path,
+    extra: BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    let (spec, home, job) = (&run.spec, &jobs.context.home, run.attempt.job);
+    let dir = jobs.short_paths.make(run.attempt).unwrap_or_else(|| attempt_dir(home, run.attempt));
+    let is_bare = is_bare(spec);
+    let mut env = jobs.programs.variables.clone();
+    let mut set = |name: &str, value: String| env.insert(name.to_owned(), value);
+    let tmp = text(if is_bare { dir } else { dir.join("tmp") });
+    let of_account = user.map_or(&jobs.own_home, |user| &user.home).clone();
+    set("HOME", of_account.or_else(|| homes::kept(home, &spec.user, user)).map_or_else(|| tmp.clone(), text));
+    if let Some(user) = user {
+        set("USER", user.name.clone());
+        set("LOGNAME", user.name.clone());
+    }
+    let job_id = job.to_string();
+    set("TMPDIR", tmp);
+    set("PYTHONUNBUFFERED", "1".to_owned());
+    set("FNODE_HOME", text(home.dir()));
+    set("FNODE_JOB_ID", job_id.clone());
+    set("FNODE_GROUP_ID", job.group.to_string());
+    set("FNODE_ATTEMPT", run.attempt.number.to_string());
+    set("FNODE_EPOCH", run.attempt.epoch.to_string());
+    set("FNODE_PROJECT", spec.project.clone());
+    set("FNODE_USER", spec.user.clone());
+    set("FNODE_BIN", text(&jobs.programs.exe));
+    set("FOUNDATIONS_JOB_ID", job_id);
+    set("FOUNDATIONS_PROJECT_NAME", spec.project.clone());
+    set("FOUNDATIONS_USER", spec.user.clone());
+    set("FNODE_NODE", jobs.context.name.clone());
+    set("FNODE_JOB_CPUS", (spec.requirement.cpu_milli.div_ceil(1_000)).to_string());
+    if let Member::Index(index) = job.member {
+        set("FNODE_ARRAY_INDEX", index.to_string());
+    }
+    if !is_bare {
+        set("FNODE_CHECKPOINT_DIR", text(checkpoint_dir(home, run)));
+        set("FNODE_TRACK", text(tracking::track_path(home, run.attempt)));
+        set("FNODE_ARTIFACTS_DIR", text(tracking::artifacts_dir(home, run.attempt)));
+    }
+    // This is also set if the job has no GPUs: it must see only the GPUs that are reserved for it.
+    let gpus: Vec<&str> = run.reservation.gpus.iter().map(String::as_str).collect();
+    set("CUDA_VISIBLE_DEVICES", gpus.join(","));
+    set("CUDA_DEVICE_ORDER", "PCI_BUS_ID".to_owned());
+    env.extend(extra);
+    env.extend(spec.env.iter().map(|(name, value)| (name.clone(), value.clone())));
+    jobs.programs.tokens.add_variables(job, &spec.project, &mut env);
+    frameworks::add_variables(&spec.requirement, jobs.programs.tokens.host, &mut env);
+    let given = env.remove("PYTHONPATH").unwrap_or_default();
+    let sdk = jobs.programs.sdk.as_ref().map(|sdk| sdk.path());
+    super::warm::add_variables(spec, sdk, &mut env);
+    let path = python_path(&given, work, sdk);
+    if !path.is_empty() {
+        env.insert("PYTHONPATH".to_owned(), path);
+    }
+    env
+}
+
+/// The job's `PYTHONPATH`. It starts with the entries that the job sets. In these, `.` is replaced by the job's
+/// directory, because programs of the job may run in other directories. The package `foundations` comes last, so that a
+/// job can bring its own copy.
+fn python_path(given: &str, work: &Path, sdk: Option<&Path>) -> String {
+    let own = given.split(':').filter(|part| !part.is_empty());
+    let own = own.map(|part| if part == "." { text(work) } else { part.to_owned() });
+    own.chain(sdk.map(text)).collect::<Vec<_>>().join(":")
+}
+
+fn text(path: impl Into<PathBuf>) -> String {
+    path.into().into_os_string().into_string().unwrap_or_else(|path| path.to_string_lossy().into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_s_directory_is_a_dot_on_python_s_path() {
+        let (work, sdk) = (Path::new("/jobs/1/work"), Path::new("/sdk"));
+        assert_eq!(python_path("", work, Some(sdk)), "/sdk");
+        assert_eq!(python_path("lib:.", work, Some(sdk)), "lib:/jobs/1/work:/sdk");
+        assert_eq!(python_path(".:./lib", work, None), "/jobs/1/work:./lib");
+        assert_eq!(python_path("", work, None), "");
+    }
+}

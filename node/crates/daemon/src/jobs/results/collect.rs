@@ -1,0 +1,374 @@
+//! Stores the files of an attempt that has ended: its outputs and its log become blobs. The attempt's directory is kept
+//! until its end is durable in the log (see `attempts.rs`). After a crash before that, the files are collected again.
+
+use std::io::{Read as _, Write as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use job_files::JobDirectory;
+use proto::codec;
+use proto::core_io::Run;
+use proto::event::{AttemptFinished, INLINE_MAX, LogRef};
+use proto::job::{BundleRef, LostReason, Usage};
+use proto::record::{AttemptKey, Checkpoint};
+use proto::sweep::trial::is_trial;
+use proto::track::Summary;
+use proto::verdict::{JobVerdict, judge};
+use proto::{AttemptId, ContentId, Ending, JobState, Manifest};
+use rustix::fs::OFlags;
+use tokio::sync::mpsc;
+
+use crate::bundle;
+use crate::jobs::checkpoints::ending::{self, LastSave};
+use crate::jobs::checkpoints::store::{is_being_copied, make_links_relative};
+use crate::jobs::prepare::trials;
+use crate::jobs::results::tracking;
+use crate::jobs::results::tracking::lock;
+use crate::jobs::results::{log_times, logs, runtime_info};
+use crate::jobs::running::attempts::{AttemptUpdate, finished};
+use crate::jobs::running::{leftovers, warning};
+use crate::jobs::{Jobs, prepare};
+use crate::spawn;
+use crate::task_report::TrackUpdate;
+use blobs::{BlobError, BlobStore, Collecting, Outputs, PackError};
+use exec::protocol::{Ended, LOG_MODE};
+
+/// Minimum time until files that could not be stored are tried again.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The pause is at least this many times as long as the last try.
+const PAUSE_FACTOR: u32 = 5;
+/// Interval at which a node that shuts down checks whether a second node has the last checkpoint.
+const COPY_CHECK_EVERY: Duration = Duration::from_millis(200);
+
+/// The end of an attempt, with the small files that are stored in the same log entry.
+pub(crate) struct Collected {
+    pub(crate) finished: Box<AttemptFinished>,
+    pub(crate) inline: Vec<Vec<u8>>,
+    /// The last metrics, parameters and tags that the attempt reported.
+    pub(crate) update: Option<Box<TrackUpdate>>,
+}
+
+impl From<AttemptFinished> for Collected {
+    /// For an attempt that has left no files.
+    fn from(finished: AttemptFinished) -> Self {
+        Self { finished: Box::new(finished), inline: Vec::new(), update: None }
+    }
+}
+
+impl Collected {
+    /// Adds the runtime information. Its bytes are added only if no log entry contains them yet.
+    pub(crate) fn runtime_info(&mut self, info: Option<runtime_info::StoredInfo>) {
+        if let Some((content, bytes)) = info {
+            self.finished.runtime_info = Some(content);
+            self.inline.extend(bytes);
+        }
+    }
+}
+
+/// Collects the result at once, without a background task. The attempt must have written only its log and, for a trial,
+/// its track file. `None` if a file is too large, or if the runtime information is not ready yet.
+pub(crate) fn collect_log_alone(jobs: &Jobs, run: &Run, ended: &Ended) -> Option<Collected> {
+    let log_len = logs::log_len(&logs::log_path(&jobs.context.home, run.attempt));
+    if log_len > INLINE_MAX as u64 {
+        return None;
+    }
+    if !jobs.runtime_infos.has_plain() {
+        return None;
+    }
+    let mut collected = Collected::from(finished(ended.clone()));
+    if is_trial(&run.spec) {
+        collected.update = Some(Box::new(tracking::seal_without_files(jobs, run.attempt)?));
+    } else {
+        jobs.tracks.end(run.attempt);
+    }
+    if log_len > 0
+        && let Some((log, inline)) = log(jobs, run).ok()?
+    {
+        collected.finished.log = Some(log);
+        collected.inline = inline;
+    }
+    let runtime_info = jobs.runtime_infos.plain(jobs, summary_of_trial(run, collected.update.as_deref_mut()));
+    collected.runtime_info(runtime_info);
+    Some(collected)
+}
+
+fn summary_of_trial<'a>(run: &Run, update: Option<&'a mut TrackUpdate>) -> Option<&'a mut Summary> {
+    update?.tracked.as_mut().filter(|_| is_trial(&run.spec)).map(|tracked| &mut tracked.summary)
+}
+
+/// Stores all files of an ended attempt. Its end is not reported before, however long that takes. Its last checkpoint
+/// is sent to `done`. `None` if the node shuts down.
+pub(crate) async fn collect(
+    jobs: &Arc<Jobs>,
+    run: &Arc<Run>,
+    mut ended: Ended,
+    done: &mpsc::UnboundedSender<AttemptUpdate>,
+) -> Option<Collected> {
+    if proto::image::has_image(&run.spec) {
+        jobs.end_container(&mut ended).await;
+    }
+    let is_replaced = crate::jobs::workspaces::finish(jobs, run).await;
+    let reported = finished(ended.clone());
+    let decide = move |jobs: &Jobs, run: &Run| Ok(decide_ending(jobs, run, reported.clone(), is_replaced));
+    let (result, last) = until_stored(jobs, run, &ended, decide).await?;
+    let (mut collected, has_started) = (Collected::from(result.clone()), result.started_unix_ms > 0);
+    let files = move |jobs: &Jobs, run: &Run| store_files(jobs, run, &result, last);
+    let (outputs, checkpoint) = until_stored(jobs, run, &ended, files).await?;
+    collected.finished.outputs = outputs;
+    if let Some(checkpoint) = checkpoint {
+        done.send(AttemptUpdate::Saved(run.attempt, checkpoint)).ok()?;
+        // The node is about to leave, and the job continues elsewhere.
+        let (is_leaving, since) = (ended.ending == Ending::Lost(LostReason::RunnerDown), Instant::now());
+        while is_leaving && is_being_copied(jobs, run.attempt, checkpoint.bundle, since).await {
+            tokio::time::sleep(COPY_CHECK_EVERY).await;
+        }
+    }
+    let rest = move |jobs: &Jobs, run: &Run| {
+        let (mut update, log) = (tracking::seal(jobs, run)?, log(jobs, run)?);
+        jobs.archives.enqueue_job(run, jobs.has_account_of(run));
+        let trial = summary_of_trial(run, update.as_mut());
+        let runtime_info = has_started.then(|| jobs.runtime_infos.of(jobs, run.attempt, trial));
+        Ok((log, update, runtime_info))
+    };
+    let (log, update, runtime_info) = until_stored(jobs, run, &ended, rest).await?;
+    collected.update = update.map(Box::new);
+    if let Some((log, inline)) = log {
+        collected.finished.log = Some(log);
+        collected.inline = inline;
+    }
+    collected.runtime_info(runtime_info);
+    Some(collected)
+}
+
+/// Repeats `work` on a blocking thread until it succeeds, and tells users why it does not.
+async fn until_stored<T: Send + 'static>(
+    jobs: &Arc<Jobs>,
+    run: &Arc<Run>,
+    ended: &Ended,
+    work: impl Fn(&Jobs, &Run) -> Result<T, PackError> + Send + Sync + 'static,
+) -> Option<T> {
+    let (work, storing) = (Arc::new(work), jobs.storing.of(run.attempt));
+    let dir = prepare::attempt_dir(&jobs.context.home, run.attempt);
+    loop {
+        let (began, shared) = (Instant::now(), (jobs.clone(), run.clone(), ended.clone(), work.clone()));
+        let attempt = move || {
+            let (jobs, run, ended, work) = shared;
+            work(&jobs, &run).inspect_err(|_| {
+                // Temporary files are no outputs, and may be what fills the disk.
+                let _ = job_files::remove_tree(prepare::attempt_dir(&jobs.context.home, run.attempt).join("tmp"));
+                leftovers::remember_end(&jobs, &ended);
+            })
+        };
+        let why = match spawn::blocking(attempt).await {
+            Ok(Ok(stored)) => {
+                lock(&storing.notices).outputs.clear();
+                return Some(stored);
+            }
+            Ok(Err(PackError::TooManyFiles { .. })) => "there are too many; pack some into an archive".to_owned(),
+            Ok(Err(error)) => error.to_string(),
+            Err(error) if error.is_panic() => "an internal error occurred; please report this bug".to_owned(),
+            Err(_) => return None,
+        };
+        let text =
+            format!("its files are not stored yet, and stay in {} on {}: {why}", dir.display(), jobs.context.name);
+        if std::mem::replace(&mut lock(&storing.notices).outputs, text.clone()).is_empty() {
+            jobs.context.notice(format!("job {} has ended, but {text}", run.attempt.job));
+            note_in_log(jobs, run, &format!("the job has ended, but {text}"));
+        }
+        tokio::time::sleep(RETRY_AFTER.max(began.elapsed() * PAUSE_FACTOR)).await;
+    }
+}
+
+/// The result as the log gets it, and what the checkpoint directory contains. Blocks.
+fn decide_ending(
+    jobs: &Jobs,
+    run: &Run,
+    mut result: AttemptFinished,
+    is_replaced: bool,
+) -> (AttemptFinished, LastSave) {
+    let last = ending::examine(jobs, run, &result);
+    if run.spec.external_process.is_some() {
+        // The process that waited for the external one used almost nothing. The usage of the external process itself is
+        // in its metrics.
+        result.usage = Usage::default();
+    }
+    // A stopped attempt leaves its job unfinished, and does not count as a failure.
+    if is_replaced || trials::has_paused(&jobs.context.home, run, &result.ending) {
+        result.ending = Ending::Stopped;
+    } else if matches!(last, LastSave::Suspect(fallback) if fallback.is_older) {
+        let code = result.ending.exit_code();
+        note_in_log(jobs, run, &format!("failed with code {code} right after a restore; trying the checkpoint before"));
+        result.ending = Ending::Stopped;
+    } else if result.ending == (Ending::Exited { code: 0 })
+        && run.spec.options.warning.is_some()
+        && warning::was_warned(&jobs.context.home, run.attempt)
+    {
+        note_in_log(jobs, run, "the job has ended after the warning about its timeout, so it counts as timed out");
+        result.ending = Ending::TimedOut;
+    }
+    if jobs.archives.ignores_named_place(run, jobs.has_account_of(run)) {
+        note_in_log(jobs, run, "--archive was ignored: only the node's own user can name a directory; use a bucket");
+    }
+    (result, last)
+}
+
+/// Whether the job ends with this attempt, as far as this node knows. Blocks.
+fn is_last_attempt(jobs: &Jobs, run: &Run, result: &AttemptFinished) -> bool {
+    let job = run.attempt.job;
+    let mut record = jobs.context.job(job).ok().flatten().unwrap_or_default();
+    let is_stopped =
+        record.stop.is_some() || jobs.context.group(job.group).ok().flatten().is_some_and(|it| it.stop.is_some());
+    record.attempts.entry(AttemptKey::of(run.attempt, jobs.context.me)).or_default().finished =
+        Some(result.clone().into());
+    let decided = (run.attempt, jobs.context.me);
+    matches!(judge(&run.spec, job, &record, is_stopped), JobVerdict::Done { attempt, .. } if attempt == Some(decided))
+}
+
+/// Stores the outputs and the checkpoint directory. Blocks.
+fn store_files(
+    jobs: &Jobs,
+    run: &Run,
+    result: &AttemptFinished,
+    last: LastSave,
+) -> Result<(Option<BundleRef>, Option<Checkpoint>), PackError> {
+    let has_completed = result.ending.state() == JobState::Completed;
+    if has_completed && !run.spec.keep_outputs {
+        return Ok((None, None));
+    }
+    let save = ending::store_last(jobs, run, last, has_completed)?;
+    if !run.spec.keep_outputs {
+        return Ok((None, save.checkpoint));
+    }
+    let made = outputs(jobs, run, result.started_unix_ms > 0, last != LastSave::None)?;
+    let is_last = has_completed || (last != LastSave::None && is_last_attempt(jobs, run, result));
+    let (mut manifest, incomplete) = save.add_to(jobs, run, made.manifest.clone(), is_last);
+    make_links_relative(&mut manifest, &prepare::work_dir(&jobs.context.home, run), "");
+    let is_empty = manifest.files.is_empty() && manifest.removed.is_empty();
+    let bundle = if is_empty { None } else { Some(store_manifest(&jobs.context.blobs, &manifest)?) };
+    note_skipped(jobs, run, "output not stored", &made);
+    if let Some(path) = incomplete.filter(|_| last == LastSave::Incomplete) {
+        let AttemptId { job, epoch, number } = run.attempt;
+        let get = format!("fnode job get {job} --attempt {epoch}.{number}");
+        note_in_log(
+            jobs,
+            run,
+            &format!("the last save may be incomplete, so it is no checkpoint; {get} has it in {path}"),
+        );
+    }
+    Ok((bundle, save.checkpoint))
+}
+
+/// The files in the working directory. With `has_save`, a checkpoint directory in it was stored separately.
+fn outputs(jobs: &Jobs, run: &Run, has_started: bool, has_save: bool) -> Result<Outputs, PackError> {
+    let small = run.spec.bundle.and_then(|bundle| jobs.context.blobs.small_bundle(bundle.manifest));
+    let read = || run.spec.bundle.and_then(|bundle| bundle::read_manifest(&jobs.context.blobs, bundle.manifest).ok());
+    let large = if small.is_none() { read() } else { None };
+    let original = small.as_ref().map(|bundle| &bundle.manifest).or(large.as_ref());
+    let path = prepare::work_dir(&jobs.context.home, run);
+    let dir = match JobDirectory::open(&path) {
+        Ok(dir) => dir,
+        Err(source) if path.symlink_metadata().is_ok_and(|meta| meta.is_dir()) => {
+            // The job may have closed its directory.
+            let _ = job_files::repair_directory(&path);
+            JobDirectory::open(&path).map_err(|_| PackError::Unreadable { path: path.clone(), source })?
+        }
+        Err(_) => {
+            if has_started {
+                note_in_log(jobs, run, "cannot store the outputs: the job has removed or replaced its directory");
+            }
+            return Ok(Outputs::default());
+        }
+    };
+    // The node has written the parameters file, so it is not an output.
+    let saved = run.spec.options.checkpoint.as_ref().filter(|_| has_save);
+    let is_ignored = |path: &str| {
+        let is_secret = has_git_credentials(&dir, path);
+        if is_secret {
+            note_in_log(jobs, run, &format!("output not stored: {path} (it has credentials)"));
+        }
+        is_secret || path == prepare::PARAMS_FILE || saved.is_some_and(|dir| proto::version::is_within(path, dir))
+    };
+    let how = Collecting { dir: &dir, path: &path, original, is_ignored: &is_ignored, has_ended: true };
+    let mut outputs = jobs.context.blobs.collect(how)?;
+    // Missing files count as removed by the job only if its directory was filled from its bundle. This is not so if the
+    // preparation failed, or for external processes.
+    if !has_started || run.spec.external_process.is_some() {
+        outputs.manifest.removed.clear();
+    }
+    Ok(outputs)
+}
+
+/// Whether `path` is the configuration of a clone, in which git has written down a token that the job has given it.
+fn has_git_credentials(dir: &JobDirectory, path: &str) -> bool {
+    let has_token = |line: &str| {
+        let host = line.split_once("http").and_then(|(_, url)| url.split('/').nth(2));
+        host.is_some_and(|host| host.contains('@')) || line.to_lowercase().contains("extraheader")
+    };
+    let is_config = path.ends_with("/config") && path.split('/').any(|name| name == ".git");
+    let read = || std::io::read_to_string(std::io::Read::take(dir.read(&proto::blob::os_path(path))?, 1 << 20));
+    is_config && read().is_ok_and(|text| text.lines().any(has_token))
+}
+
+/// Names the files that have no content or belong to another user in the job's log.
+pub(crate) fn note_skipped(jobs: &Jobs, run: &Run, what: &str, outputs: &Outputs) {
+    for skipped in &outputs.skipped {
+        note_in_log(jobs, run, &format!("{what}: {} ({})", skipped.path, skipped.reason));
+    }
+}
+
+/// Stores a manifest, and makes it and its files durable. The files must already be in the blob store.
+pub(crate) fn store_manifest(blobs: &BlobStore, manifest: &Manifest) -> Result<BundleRef, PackError> {
+    let too_many = |_| PackError::TooManyFiles { path: "the directory".into(), max: blobs::DATA_FILES_MAX };
+    let id = blobs.put_bytes(&codec::encode_bounded(manifest).map_err(too_many)?)?;
+    blobs.sync(&bundle::contents(id, manifest))?;
+    let files = u32::try_from(manifest.files.len()).unwrap_or(u32::MAX);
+    Ok(BundleRef { manifest: id, total_bytes: manifest.total_bytes(), files })
+}
+
+/// A log, and its files that go into the log entry.
+type StoredLog = (LogRef, Vec<Vec<u8>>);
+
+/// Stores the log of the attempt. A small log is stored in the log entry with the attempt's end, so that every node has
+/// it. A larger log becomes a blob.
+fn log(jobs: &Jobs, run: &Run) -> Result<Option<StoredLog>, BlobError> {
+    let path = logs::log_path(&jobs.context.home, run.attempt);
+    let len = logs::log_len(&path);
+    if len == 0 {
+        return Ok(None);
+    }
+    if len <= INLINE_MAX as u64 {
+        let mut bytes = Vec::new();
+        let file = job_files::open(&path, OFlags::RDONLY, 0);
+        let is_read = file.and_then(|file| file.take(INLINE_MAX as u64 + 1).read_to_end(&mut bytes)).is_ok();
+        if is_read && bytes.len() <= INLINE_MAX {
+            let log = LogRef { content: ContentId::of(&bytes), size: bytes.len() as u64, times: None };
+            return Ok(Some(with_times(log, vec![bytes], &path)));
+        }
+    }
+    let (content, size) = jobs.context.blobs.put_growing(&path)?;
+    let log = LogRef { content, size, times: None };
+    if log.is_inline() {
+        // The log was larger when its length was read above: a job can truncate its own log.
+        let bytes = jobs.context.blobs.read_small(content, INLINE_MAX as u64)?;
+        return Ok(Some(with_times(log, vec![bytes], &path)));
+    }
+    jobs.context.blobs.sync(&[content])?;
+    Ok(Some(with_times(log, Vec::new(), &path)))
+}
+
+/// Adds the times at which the lines of the log were written.
+fn with_times(log: LogRef, mut inline: Vec<Vec<u8>>, path: &Path) -> (LogRef, Vec<Vec<u8>>) {
+    let Some(times) = log_times::seal(path) else { return (log, inline) };
+    let log = LogRef { times: Some(ContentId::of(&times)), ..log };
+    inline.push(times);
+    (log, inline)
+}
+
+/// Writes a line into the job's log, because users look there first.
+pub(crate) fn note_in_log(jobs: &Jobs, run: &Run, text: &str) {
+    let path = logs::log_path(&jobs.context.home, run.attempt);
+    if let Ok(mut file) = job_files::append_to(&path, LOG_MODE) {
+        let _ = writeln!(file, "fnode: {text}");
+    }
+}

@@ -1,0 +1,294 @@
+//! Reads metrics and artifacts of jobs on any node. If an attempt still runs, the node where it runs is asked. If it
+//! has ended, they are read from its bundle, which may have to be fetched first.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use proto::blob::FileKind;
+use proto::record::JobRecord;
+use proto::track::{Summary, Tracked};
+use proto::{AttemptId, ContentId, JobId, Manifest, NodeId};
+
+use crate::error::NodeError;
+use crate::home::ARTIFACTS_DIR;
+use crate::jobs::Jobs;
+use crate::jobs::clients::{client_runs, drafts};
+use crate::jobs::results::tracking;
+use crate::jobs::results::tracking::SERIES_FILE;
+use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_within};
+use crate::spawn;
+use metrics::{Names, Page, PointRange, PointSelection, Series, SeriesError};
+
+/// Maximum number of data points in one response.
+pub const POINTS_MAX: usize = 5_000;
+
+/// Maximum time to wait for the current summary from another node. After that, the summary in the log is shown.
+const LATEST_MAX: Duration = Duration::from_secs(1);
+/// Maximum time to wait until another node has stored the latest artifacts of a running job.
+const CURRENT_MAX: Duration = Duration::from_secs(60);
+
+/// Where the data points of a job are.
+enum PointsLocation {
+    Sealed(SealedPoints),
+    /// On the node where the attempt runs.
+    Live(AttemptId, NodeId),
+}
+
+/// The data points of an attempt that has ended.
+enum SealedPoints {
+    /// In the bundle of the job: the hash and the size of the file.
+    File(ContentId, u64),
+    /// In the log. A trial with one point for each metric has no file.
+    Summary(Box<Summary>),
+}
+
+impl Jobs {
+    /// Points of one metric of a job, starting after the point with the number `after`. Returns about `points` of them
+    /// at most: longer series are divided into ranges, of which only the minimum and the maximum are returned. `None`
+    /// if the job has no metric with this name. Works on every node.
+    ///
+    /// # Errors
+    /// [`NodeError::Unreachable`].
+    pub async fn series(
+        self: &Arc<Self>,
+        job: JobId,
+        metric: &str,
+        cut: PointSelection,
+    ) -> Result<Option<Page>, NodeError> {
+        let cut = bounded(cut);
+        let (attempt, worker) = match source(self, job).await? {
+            None => return Ok(None),
+            Some(PointsLocation::Sealed(points)) => {
+                let metric = metric.to_owned();
+                return sealed(self, points, move |series| series.cut(&metric, cut)).await;
+            }
+            Some(PointsLocation::Live(attempt, worker)) => (attempt, worker),
+        };
+        if worker == self.context.me {
+            let (jobs, metric) = (self.clone(), metric.to_owned());
+            let read = move || jobs.tracks.page(attempt, &metric, cut);
+            return spawn::blocking(read).await.map_err(|_| NodeError::Closing);
+        }
+        let question = PeerRequest::Series { attempt, metric: metric.to_owned(), cut };
+        match ask(&self.context, worker, &question).await {
+            Some(PeerResponse::Series(page)) => Ok(page),
+            _ => Err(silent(job, worker)),
+        }
+    }
+
+    /// Like [`Self::series`], for a range of steps or times.
+    ///
+    /// # Errors
+    /// [`NodeError::Unreachable`].
+    pub async fn series_range(
+        self: &Arc<Self>,
+        job: JobId,
+        metric: &str,
+        range: PointRange,
+    ) -> Result<Option<Page>, NodeError> {
+        let metric = metric.to_owned();
+        match source(self, job).await? {
+            None => Ok(None),
+            Some(PointsLocation::Sealed(points)) => {
+                sealed(self, points, move |series| series.range(&metric, range)).await
+            }
+            Some(PointsLocation::Live(attempt, worker)) if worker == self.context.me => {
+                Ok(live_range(self, attempt, metric, range).await)
+            }
+            Some(PointsLocation::Live(attempt, worker)) => {
+                match ask(&self.context, worker, &PeerRequest::SeriesRange { attempt, metric, range }).await {
+                    Some(PeerResponse::Series(page)) => Ok(page),
+                    _ => Err(silent(job, worker)),
+                }
+            }
+        }
+    }
+
+    /// Path, content ID and size of each file in a job's artifacts, as far as they are stored.
+    ///
+    /// # Errors
+    /// [`NodeError::Unreachable`].
+    pub async fn artifacts(&self, record: &JobRecord) -> Result<Vec<(String, ContentId, u64)>, NodeError> {
+        let Some((_, attempt)) = record.counted() else { return Ok(Vec::new()) };
+        let Some(files) = attempt.tracked.as_ref().and_then(|tracked| tracked.files) else { return Ok(Vec::new()) };
+        let manifest = self.replication.fetch_manifest(files.manifest).await?;
+        let artifact = |file: &proto::ManifestFile| match file.kind {
+            FileKind::File { content, size, .. } => {
+                let path = file.path.strip_prefix(ARTIFACTS_DIR)?.strip_prefix('/')?;
+                Some((path.to_owned(), content, size))
+            }
+            _ => None,
+        };
+        Ok(manifest.files.iter().filter_map(artifact).collect())
+    }
+}
+
+/// Names of a job's metrics that come after `after`, as many as fit into one response.
+pub async fn names(jobs: &Arc<Jobs>, job: JobId, after: &str) -> Result<Names, NodeError> {
+    let after = after.to_owned();
+    let (attempt, worker) = match source(jobs, job).await? {
+        None => return Ok(Names::default()),
+        Some(PointsLocation::Sealed(points)) => {
+            return sealed(jobs, points, move |series| Ok(series.names_after(&after))).await;
+        }
+        Some(PointsLocation::Live(attempt, worker)) => (attempt, worker),
+    };
+    if worker == jobs.context.me {
+        let jobs = jobs.clone();
+        let read = move || jobs.tracks.names(attempt, &after);
+        return spawn::blocking(read).await.map_err(|_| NodeError::Closing);
+    }
+    match ask(&jobs.context, worker, &PeerRequest::SeriesNames { attempt, after }).await {
+        Some(PeerResponse::SeriesNames(names)) => Ok(names),
+        _ => Err(silent(job, worker)),
+    }
+}
+
+/// Data points of several metrics of a job. Metrics that the job does not have are missing in the result.
+pub async fn several(
+    jobs: &Arc<Jobs>,
+    job: JobId,
+    wanted: Vec<(String, PointSelection)>,
+) -> Result<BTreeMap<String, Page>, NodeError> {
+    match source(jobs, job).await? {
+        None => Ok(BTreeMap::new()),
+        Some(PointsLocation::Sealed(points)) => {
+            let read = move |file: &Series| {
+                let page = |(metric, cut): (String, PointSelection)| {
+                    Ok(file.cut(&metric, bounded(cut))?.map(|page| (metric, page)))
+                };
+                wanted.into_iter().filter_map(|one| page(one).transpose()).collect()
+            };
+            sealed(jobs, points, read).await
+        }
+        Some(PointsLocation::Live(..)) => {
+            let mut pages = BTreeMap::new();
+            for (metric, cut) in wanted {
+                let page = jobs.series(job, &metric, cut).await?;
+                pages.extend(page.map(|page| (metric, page)));
+            }
+            Ok(pages)
+        }
+    }
+}
+
+/// A range of a metric of an attempt that runs on this node.
+pub(crate) async fn live_range(
+    jobs: &Arc<Jobs>,
+    attempt: AttemptId,
+    metric: String,
+    range: PointRange,
+) -> Option<Page> {
+    let (jobs, range) = (jobs.clone(), PointRange { points: range.points.min(POINTS_MAX as u32), ..range });
+    spawn::blocking(move || jobs.tracks.range(attempt, &metric, range)).await.unwrap_or_default()
+}
+
+fn silent(job: JobId, worker: NodeId) -> NodeError {
+    NodeError::Unreachable(format!("points of {job}, which runs on node {}", worker.short()))
+}
+
+/// `None` if the job has no metrics.
+async fn source(jobs: &Jobs, job: JobId) -> Result<Option<PointsLocation>, NodeError> {
+    let Some(record) = jobs.job(job)? else { return Ok(None) };
+    let Some((key, attempt)) = record.counted() else { return Ok(None) };
+    if drafts::has_points(jobs, job, &record).await {
+        return Ok(Some(PointsLocation::Live(key.id(job), key.worker)));
+    }
+    if let Some(files) = attempt.tracked.as_ref().and_then(|tracked| tracked.files)
+        && let Some((content, size)) = file(&jobs.replication.fetch_manifest(files.manifest).await?, SERIES_FILE)
+    {
+        return Ok(Some(PointsLocation::Sealed(SealedPoints::File(content, size))));
+    }
+    if let Some(tracked) = attempt.tracked.as_ref().filter(|_| attempt.finished.is_some())
+        && Series::is_complete_in(&tracked.summary)
+    {
+        return Ok(Some(PointsLocation::Sealed(SealedPoints::Summary(Box::new(tracked.summary.clone())))));
+    }
+    Ok((attempt.finished.is_none() && key.epoch != client_runs::EPOCH)
+        .then(|| PointsLocation::Live(key.id(job), key.worker)))
+}
+
+/// Adds the current summary to `record` if the attempt runs on another node and that node responds in time. The log
+/// gets summaries only from time to time.
+pub async fn with_latest(jobs: &Jobs, job: JobId, mut record: JobRecord) -> JobRecord {
+    let remote = record.running().next_back().copied().filter(|key| key.worker != jobs.context.me);
+    let Some(key) = remote else { return record };
+    let question = PeerRequest::Tracked(key.id(job));
+    let answer = tokio::time::timeout(LATEST_MAX, ask(&jobs.context, key.worker, &question)).await;
+    if let Ok(Some(PeerResponse::Tracked(Some(latest)))) = answer
+        && let Some(attempt) = record.attempts.get_mut(&key)
+    {
+        attempt.tracked = Some(latest);
+    }
+    record
+}
+
+/// Adds the summary of the running attempt to `record`, including the latest lines. With `files`, its current artifacts
+/// are stored first.
+///
+/// # Errors
+/// [`NodeError::Unreachable`] if the node where the attempt runs does not respond.
+pub async fn with_current(
+    jobs: &Arc<Jobs>,
+    job: JobId,
+    mut record: JobRecord,
+    files: bool,
+) -> Result<JobRecord, NodeError> {
+    let key = match record.running().next_back().filter(|key| key.epoch != client_runs::EPOCH) {
+        Some(key) => Some(*key),
+        None => drafts::likely_attempt(jobs, job, &record).await,
+    };
+    let Some(key) = key else { return Ok(record) };
+    let attempt = key.id(job);
+    let current = if key.worker == jobs.context.me {
+        let jobs = jobs.clone();
+        let read = move || tracking::current(&jobs, attempt, files);
+        let read = spawn::blocking(read).await.map_err(|_| NodeError::Closing)?;
+        read.map(|latest| Box::new(Tracked::clone(&latest)))
+    } else {
+        match ask_within(&jobs.context, key.worker, &PeerRequest::TrackedNow { attempt, files }, CURRENT_MAX).await {
+            Some(PeerResponse::Tracked(current)) => current,
+            _ => return Err(silent(job, key.worker)),
+        }
+    };
+    if let Some(attempt) = record.attempts.get_mut(&key)
+        && current.is_some()
+    {
+        attempt.tracked = current;
+    }
+    Ok(record)
+}
+
+/// Limits the number of data points in a request.
+pub(crate) fn bounded(cut: PointSelection) -> PointSelection {
+    PointSelection { points: cut.points.clamp(2, POINTS_MAX as u32), ..cut }
+}
+
+async fn sealed<T: Send + 'static>(
+    jobs: &Jobs,
+    points: SealedPoints,
+    read: impl FnOnce(&Series) -> Result<T, SeriesError> + Send + 'static,
+) -> Result<T, NodeError> {
+    if let SealedPoints::File(content, size) = points
+        && jobs.context.blobs.open_blob_async(content).await.is_err()
+    {
+        jobs.replication.fetch_blob(content, size).await?;
+    }
+    let blobs = jobs.context.blobs.clone();
+    let read = move || {
+        let series = match points {
+            SealedPoints::File(content, _) => Series::open(blobs.open_blob(content)?),
+            SealedPoints::Summary(summary) => Series::of_summary(&summary),
+        };
+        series.and_then(|series| read(&series)).map_err(|error| NodeError::Unknown(error.to_string()))
+    };
+    spawn::blocking(read).await.map_err(|_| NodeError::Closing)?
+}
+
+pub(crate) fn file(manifest: &Manifest, path: &str) -> Option<(ContentId, u64)> {
+    manifest.files.iter().find_map(|file| match file.kind {
+        FileKind::File { content, size, .. } if file.path == path => Some((content, size)),
+        _ => None,
+    })
+}

@@ -1,0 +1,259 @@
+//! Records the environment in which attempts run: the machine, the GPUs, the Python environment and its packages. The
+//! information is stored as JSON in a small blob within a log entry. Thousands of jobs have the same information, so it
+//! is written only once, and the record of each job refers to it by its hash.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+use api::runtime_info::{LeasedGpu, RuntimeInfo};
+use proto::core_io::Run;
+use proto::event::INLINE_MAX;
+use proto::track::Summary;
+use proto::{AttemptId, ContentId};
+use serde_json::value::RawValue;
+
+use crate::home::Home;
+use crate::jobs::Jobs;
+use crate::jobs::prepare::attempt_dir;
+use exec::environment::{Environment, packages};
+use exec::inventory::machine::memory_total;
+
+/// Maximum number of hashes that are remembered as written. Beyond it, they are looked up in the log again.
+const LOGGED_MAX: usize = 1_024;
+/// Name of the file in an attempt's directory. It exists only if the attempt has more than the information about the
+/// machine.
+const FILE: &str = "runtime_info";
+
+/// The runtime information that the log already contains.
+#[derive(Default)]
+pub(crate) struct RuntimeInfos {
+    /// The encoded information for attempts without GPUs and without an environment of their own.
+    plain: OnceLock<Vec<u8>>,
+    logged: Mutex<BTreeSet<ContentId>>,
+    /// The trials of a sweep usually have the same packages, so these are converted only once.
+    last_moved: Mutex<Option<Arc<MovedPackages>>>,
+}
+
+/// The arguments and the results of [`move_packages`].
+struct MovedPackages {
+    record: String,
+    info: Vec<u8>,
+    shortened_record: String,
+    info_with_packages: Vec<u8>,
+    content: ContentId,
+}
+
+/// The hash for the job's record, and the bytes if they must be written into the same log entry.
+pub(crate) type StoredInfo = (ContentId, Option<Vec<u8>>);
+
+/// Encodes the information. Removes packages until it fits into a log entry.
+fn encode(mut info: RuntimeInfo) -> Vec<u8> {
+    loop {
+        let bytes = serde_json::to_vec(&info).unwrap_or_default();
+        if bytes.len() <= INLINE_MAX || info.packages.is_empty() {
+            return bytes;
+        }
+        let keep = info.packages.len() * INLINE_MAX / bytes.len();
+        info.packages_left_out += info.packages.len() - keep.min(info.packages.len() - 1);
+        info.packages.truncate(keep.min(info.packages.len() - 1));
+    }
+}
+
+/// Moves the packages from the `record` that Python has written to `info`. All trials of a sweep have the same list,
+/// which would be most of their data in the log. `None` if there is no list, or if it does not fit.
+fn move_packages(record: &str, info: &[u8]) -> Option<MovedPackages> {
+    let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(record).ok()?;
+    let packages: Vec<String> = serde_json::from_str(fields.remove("packages")?.get()).ok()?;
+    let python = serde_json::from_str(fields.get("python_version").filter(|_| !packages.is_empty())?.get()).ok()?;
+    let joined = RuntimeInfo { python, packages, packages_left_out: 0, ..serde_json::from_slice(info).ok()? };
+    let joined = serde_json::to_vec(&joined).ok().filter(|bytes| bytes.len() <= INLINE_MAX)?;
+    Some(MovedPackages {
+        record: record.to_owned(),
+        info: info.to_vec(),
+        shortened_record: serde_json::to_string(&fields).ok()?,
+        content: ContentId::of(&joined),
+        info_with_packages: joined,
+    })
+}
+
+/// The information about this machine. Blocks, because it may run Python to get its version.
+fn this_machine(jobs: &Jobs) -> RuntimeInfo {
+    RuntimeInfo {
+        memory_bytes: memory_total(Path::new("/")),
+        python: jobs.machine.python(),
+        ..RuntimeInfo::of_facts(&jobs.machine.capacity().facts)
+    }
+}
+
+/// Ids of the Python environments in which jobs of this node run. Blocks.
+pub(crate) fn environments_in_use(home: &Home) -> BTreeSet<String> {
+    let dirs = std::fs::read_dir(home.jobs()).into_iter().flatten().flatten();
+    let infos = dirs.filter_map(|dir| {
+        let bytes = job_files::read(&dir.path().join(FILE)).ok()?;
+        serde_json::from_slice::<RuntimeInfo>(&bytes).ok()
+    });
+    infos.map(|info| info.environment).filter(|id| !id.is_empty()).collect()
+}
+
+fn path(home: &Home, attempt: AttemptId) -> PathBuf {
+    attempt_dir(home, attempt).join(FILE)
+}
+
+/// Writes the runtime information of an attempt that is about to start, so that it survives a restart of the daemon.
+/// Blocks.
+pub(crate) fn note(jobs: &Jobs, run: &Run, environment: Option<&Environment>) {
+    let requested = &run.spec.requirement.python;
+    if environment.is_none() && run.reservation.gpus.is_empty() && requested.is_empty() {
+        return;
+    }
+    let mut with = this_machine(jobs);
+    if !requested.is_empty() {
+        with.python.clone_from(requested);
+    }
+    let known = jobs.machine.capacity().gpus;
+    let leased = known.into_iter().filter(|gpu| run.reservation.gpus.contains(&gpu.uuid));
+    with.gpus = leased
+        .map(|gpu| LeasedGpu { uuid: gpu.uuid, name: gpu.name, memory_bytes: gpu.memory.0, driver: gpu.driver })
+        .collect();
+    if let Some(environment) = environment {
+        with.environment.clone_from(&environment.id);
+        with.packages = packages::packages(&environment.root);
+        with.python = packages::python_version(&environment.root);
+    }
+    if let Err(error) = std::fs::write(path(&jobs.context.home, run.attempt), encode(with)) {
+        tracing::warn!(attempt = %run.attempt, %error, "cannot write the runtime information of an attempt");
+    }
+}
+
+impl RuntimeInfos {
+    /// Collects the information for attempts that have nothing special. Blocks.
+    pub(crate) fn warm(&self, jobs: &Jobs) {
+        let plain = self.plain.get_or_init(|| encode(this_machine(jobs)));
+        self.is_logged(jobs, ContentId::of(plain));
+    }
+
+    /// Whether [`Self::warm`] has finished.
+    pub(crate) fn has_plain(&self) -> bool {
+        self.plain.get().is_some()
+    }
+
+    /// The information for an attempt that has nothing special. `None` if it has not been collected yet.
+    pub(crate) fn plain(&self, jobs: &Jobs, trial: Option<&mut Summary>) -> Option<StoredInfo> {
+        self.plain.get().map(|bytes| self.stored_info(jobs, bytes, trial))
+    }
+
+    /// The information for an attempt that has ended. Blocks.
+    pub(crate) fn of(&self, jobs: &Jobs, attempt: AttemptId, trial: Option<&mut Summary>) -> StoredInfo {
+        match job_files::read(&path(&jobs.context.home, attempt)) {
+            // The job may be able to change this file, so invalid contents are ignored.
+            Ok(own) if own.len() <= INLINE_MAX && serde_json::from_slice::<RuntimeInfo>(&own).is_ok() => {
+                self.stored_info(jobs, &own, trial)
+            }
+            _ => self.stored_info(jobs, self.plain.get_or_init(|| encode(this_machine(jobs))), trial),
+        }
+    }
+
+    /// `trial` is the last summary of the attempt, if that is a trial. Its packages are moved to the result.
+    fn stored_info(&self, jobs: &Jobs, bytes: &[u8], trial: Option<&mut Summary>) -> StoredInfo {
+        let moved = trial.and_then(|summary| self.take_packages(&mut summary.record, bytes));
+        let (content, bytes) = match &moved {
+            Some(moved) => (moved.content, moved.info_with_packages.as_slice()),
+            None => (ContentId::of(bytes), bytes),
+        };
+        (content, (!self.is_logged(jobs, content)).then(|| self.mark_logged(content, bytes)))
+    }
+
+    /// Removes the packages from `record`, if [`move_packages`] succeeds.
+    fn take_packages(&self, record: &mut String, info: &[u8]) -> Option<Arc<MovedPackages>> {
+        let last = || self.last_moved.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = last().clone().filter(|moved| moved.record == *record && moved.info == info);
+        let moved = known.or_else(|| move_packages(record, info).map(Arc::new))?;
+        *last() = Some(moved.clone());
+        *record = moved.shortened_record.clone();
+        Some(moved)
+    }
+
+    fn mark_logged(&self, content: ContentId, bytes: &[u8]) -> Vec<u8> {
+        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        if logged.len() >= LOGGED_MAX {
+            logged.clear();
+        }
+        logged.insert(content);
+        bytes.to_vec()
+    }
+
+    /// Whether a log entry contains this information, or will contain it soon.
+    fn is_logged(&self, jobs: &Jobs, content: ContentId) -> bool {
+        if self.logged.lock().unwrap_or_else(PoisonError::into_inner).contains(&content) {
+            return true;
+        }
+        let is_there = matches!(jobs.context.store.inline(content), Ok(Some(_)));
+        if is_there {
+            self.mark_logged(content, &[]);
+        }
+        is_there
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use fixtures::golden::{Sample, check};
+
+    #[test]
+    fn golden_runtime_info() {
+        let gpu = LeasedGpu {
+            uuid: "GPU-1".to_owned(),
+            name: "NVIDIA H200".to_owned(),
+            memory_bytes: 1,
+            driver: "550".to_owned(),
+        };
+        let facts = ["hostname", "os", "kernel", "architecture", "cpu", "fnode"].map(|key| (key.into(), key.into()));
+        let with = RuntimeInfo {
+            cpu_threads: 8,
+            memory_bytes: 1 << 34,
+            python: "3.11.7".to_owned(),
+            gpus: vec![gpu],
+            environment: "e1".to_owned(),
+            packages: vec!["numpy==2.0.0".to_owned()],
+            packages_left_out: 1,
+            ..RuntimeInfo::of_facts(&BTreeMap::from(facts))
+        };
+        let bytes = encode(with.clone());
+        assert_eq!(serde_json::from_slice::<RuntimeInfo>(&bytes).unwrap(), with);
+        check("node.RuntimeInfo", &[Sample::text("everything", &with, &String::from_utf8(bytes).unwrap())]);
+        assert_eq!(serde_json::from_str::<RuntimeInfo>("{}").unwrap(), RuntimeInfo::default());
+    }
+
+    #[test]
+    fn the_packages_of_a_trial_move_to_its_runtime_information_if_they_fit() {
+        let infos = RuntimeInfos::default();
+        let info = |cpu_threads| encode(RuntimeInfo { cpu_threads, ..RuntimeInfo::default() });
+        for (threads, package) in [(8, "b==1"), (8, "b==1"), (8, "b==2"), (4, "b==2")] {
+            let mut record = format!(r#"{{"packages":["{package}"],"python_version":"3.9.1"}}"#);
+            let moved = infos.take_packages(&mut record, &info(threads)).unwrap();
+            let found: RuntimeInfo = serde_json::from_slice(&moved.info_with_packages).unwrap();
+            assert_eq!((found.cpu_threads, found.python.as_str()), (threads, "3.9.1"));
+            assert_eq!(found.packages, [package]);
+            assert_eq!(moved.content, ContentId::of(&moved.info_with_packages));
+            assert_eq!(record, r#"{"python_version":"3.9.1"}"#);
+        }
+        let too_long = format!(r#"{{"packages":["{}"],"python_version":"3"}}"#, "a".repeat(INLINE_MAX));
+        for text in ["", "{}", r#"{"packages":3}"#, r#"{"packages":[],"python_version":"3"}"#, &too_long] {
+            let mut record = text.to_owned();
+            assert!(infos.take_packages(&mut record, &info(8)).is_none());
+            assert_eq!(record, text);
+        }
+    }
+
+    #[test]
+    fn packages_that_do_not_fit_are_counted() {
+        let packages: Vec<String> = (0..2_000).map(|at| format!("package-{at}==1.0.{at}")).collect();
+        let bytes = encode(RuntimeInfo { packages: packages.clone(), ..RuntimeInfo::default() });
+        assert!(bytes.len() <= INLINE_MAX && bytes.len() > INLINE_MAX / 2, "{}", bytes.len());
+        let with: RuntimeInfo = serde_json::from_slice(&bytes).unwrap();
+        assert_eq!(with.packages.len() + with.packages_left_out, packages.len());
+        assert_eq!(with.packages, packages[..with.packages.len()]);
+    }
+}

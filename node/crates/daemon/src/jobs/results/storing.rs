@@ -1,0 +1,94 @@
+//! The state of storing the files of each attempt on this node, and what users must know about it. Other nodes ask for
+//! these notices, because a node with a full disk cannot write them to the log.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::time::Duration;
+
+use exec::protocol::Started;
+use proto::{AttemptId, JobId, NodeId};
+
+use crate::context::unix_ms;
+use crate::jobs::Jobs;
+use crate::jobs::checkpoints::Saving;
+use crate::jobs::results::tracking::lock;
+use crate::peer_messages::payloads::StorageNotices;
+use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
+
+/// Maximum time to wait for the notices of another node.
+const ANSWER_MAX: Duration = Duration::from_millis(500);
+/// Maximum number of jobs in one answer, and maximum length of each text in characters.
+const JOBS_MAX: usize = 32;
+const TEXT_MAX: usize = 900;
+
+/// The state of one attempt. It exists as long as the event loop has the attempt.
+#[derive(Default)]
+pub(crate) struct Storing {
+    /// Locked while files are stored.
+    pub(crate) saving: Mutex<Saving>,
+    pub(crate) notices: Mutex<StorageNotices>,
+    pub(crate) started: OnceLock<Started>,
+    signalled_unix_ms: OnceLock<u64>,
+}
+
+#[derive(Default)]
+pub(crate) struct AllStoring(Mutex<BTreeMap<AttemptId, Weak<Storing>>>);
+
+impl Storing {
+    /// Records that the processes are about to get SIGTERM.
+    pub(crate) fn note_signal(&self) {
+        self.signalled_unix_ms.get_or_init(unix_ms);
+    }
+
+    pub(crate) fn signalled_unix_ms(&self) -> Option<u64> {
+        self.signalled_unix_ms.get().copied()
+    }
+}
+
+impl AllStoring {
+    pub(crate) fn of(&self, attempt: AttemptId) -> Arc<Storing> {
+        let mut all = lock(&self.0);
+        all.get(&attempt).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let storing = Arc::default();
+            all.retain(|_, other| other.strong_count() > 0);
+            all.insert(attempt, Arc::downgrade(&storing));
+            storing
+        })
+    }
+
+    fn all(&self) -> Vec<(AttemptId, Arc<Storing>)> {
+        lock(&self.0).iter().filter_map(|(&attempt, storing)| Some((attempt, storing.upgrade()?))).collect()
+    }
+
+    /// Calls `work` unless files of `job` are being stored, and keeps its attempts from storing any meanwhile. Such
+    /// files may be blobs that no record names yet.
+    pub(crate) fn while_idle<T>(&self, job: JobId, work: impl FnOnce() -> T) -> Option<T> {
+        let of_job: Vec<_> = self.all().into_iter().filter(|(attempt, _)| attempt.job == job).collect();
+        let _locks = of_job.iter().map(|(_, storing)| storing.saving.try_lock().ok()).collect::<Option<Vec<_>>>()?;
+        Some(work())
+    }
+
+    /// The jobs on this node whose files cannot be stored.
+    pub(crate) fn notices(&self) -> Vec<(JobId, StorageNotices)> {
+        let cut = |text: &str| text.chars().filter(|character| !character.is_control()).take(TEXT_MAX).collect();
+        let notices = self.all().into_iter().filter_map(|(attempt, storing)| {
+            let notices = lock(&storing.notices);
+            let shown = StorageNotices { outputs: cut(&notices.outputs), checkpoint: cut(&notices.checkpoint) };
+            (shown != StorageNotices::default()).then_some((attempt.job, shown))
+        });
+        notices.take(JOBS_MAX).collect()
+    }
+}
+
+impl Jobs {
+    /// The jobs on `worker` whose files cannot be stored. Empty if that node does not answer.
+    pub async fn storage_notices(&self, worker: NodeId) -> Vec<(JobId, StorageNotices)> {
+        if worker == self.context.me {
+            return self.storing.notices();
+        }
+        match ask_within(&self.context, worker, &PeerRequest::StorageNotices, ANSWER_MAX).await {
+            Some(PeerResponse::StorageNotices(notices)) => notices,
+            _ => Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,443 @@
+//! Reads the track files of the attempts on this node. A job writes its metrics, parameters and tags into its track
+//! file.
+//!
+//! While an attempt runs, summaries are written to the log from time to time. The data points stay on this node, which
+//! other nodes ask for them. When the attempt ends, its data points and artifacts are stored in one bundle.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use proto::blob::FileKind;
+use proto::codec;
+use proto::core_io::Run;
+use proto::job::BundleRef;
+use proto::record::{AttemptKey, JobRecord, Record, RecordKey};
+use proto::sweep::trial::is_trial;
+use proto::track::{Tracked, summary_pause};
+use proto::{AttemptId, ContentId, JobId, Manifest, ManifestFile, NodeId};
+use tokio::sync::mpsc;
+
+use crate::bundle::contents;
+use crate::context::unix_ms;
+use crate::home::{ARTIFACTS_DIR, Home};
+use crate::jobs::Jobs;
+use crate::jobs::clients::drafts;
+use crate::jobs::clients::drafts::Drafts;
+use crate::jobs::prepare::attempt_dir;
+use crate::jobs::running::usage;
+use crate::jobs::running::usage::Meter;
+use crate::spawn;
+use crate::task_report::{TaskReport, TrackUpdate};
+use blobs::{BlobError, BlobStore, PackError};
+use exec::process::ProcessTable;
+use metrics::{Names, Page, PointRange, PointSelection, Sealed, Series, TagChange, TrackReader, Uploads};
+
+/// Interval between two reads of the track files.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How long a summary is kept in memory if it may reach the log much later, or never.
+pub(crate) const LATEST_KEPT: Duration = Duration::from_secs(600);
+/// How long the summary of a sealed attempt is kept in memory. It is written to the log at once, and a node can end
+/// hundreds of attempts per second.
+const SEALED_KEPT: Duration = Duration::from_secs(5);
+/// Minimum interval between two times at which the artifacts of a running attempt are stored.
+const STORE_EVERY: Duration = Duration::from_secs(5);
+/// Name of the file with the data points, in the bundle of an attempt.
+pub(crate) const SERIES_FILE: &str = "series";
+
+/// The track files of all running attempts.
+#[derive(Default)]
+pub(crate) struct Tracks {
+    live: Mutex<BTreeMap<AttemptId, Arc<Mutex<Live>>>>,
+    /// The current summaries. They are not in `live`, because its locks are held while files are read.
+    latest: Mutex<BTreeMap<AttemptId, Latest>>,
+    pub(crate) drafts: Drafts,
+}
+
+/// The current summary of one attempt.
+struct Latest {
+    tracked: Arc<Tracked>,
+    /// `None` while the attempt or its draft can change on this node.
+    expires_at: Option<Instant>,
+}
+
+/// The track file of one running attempt.
+struct Live {
+    reader: TrackReader,
+    revision: u32,
+    began: Instant,
+    reported_at: Option<Instant>,
+    stored: Option<Instant>,
+    is_dirty: bool,
+    artifacts_dirty: bool,
+    /// The attempt has ended. [`seal`] writes its last summary.
+    is_over: bool,
+    files: Option<BundleRef>,
+    /// Measures the resource usage while the process runs.
+    meter: Option<Meter>,
+}
+
+impl Live {
+    fn tracked(&self) -> Tracked {
+        Tracked { revision: self.revision, summary: self.reader.summary().bounded(), files: self.files }
+    }
+}
+
+/// The path of the track file, into which a job writes its metrics, parameters and tags.
+pub fn track_path(home: &Home, attempt: AttemptId) -> PathBuf {
+    attempt_dir(home, attempt).join("track")
+}
+
+/// The directory into which a job puts its artifacts.
+pub fn artifacts_dir(home: &Home, attempt: AttemptId) -> PathBuf {
+    attempt_dir(home, attempt).join(ARTIFACTS_DIR)
+}
+
+/// Creates a reader that collects the data points in the file `points`. There is one such file for the running attempt
+/// and one for the sealed result, because both readers may be in use at the same time.
+fn reader(home: &Home, attempt: AttemptId, points: &str) -> TrackReader {
+    TrackReader::new(&track_path(home, attempt), &attempt_dir(home, attempt).join(points))
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Tracks {
+    /// Reads the track file of `attempt` from now on. The file need not exist yet.
+    pub(crate) fn begin(&self, home: &Home, attempt: AttemptId) {
+        let live = || Live {
+            reader: reader(home, attempt, "points"),
+            revision: 0,
+            began: Instant::now(),
+            reported_at: None,
+            stored: None,
+            is_dirty: false,
+            artifacts_dirty: false,
+            is_over: false,
+            files: None,
+            meter: None,
+        };
+        lock(&self.live).entry(attempt).or_insert_with(|| Arc::new(Mutex::new(live())));
+    }
+
+    /// Starts to measure the resource usage of `attempt`, whose process runs now.
+    pub(crate) fn measure(&self, attempt: AttemptId, meter: Meter) {
+        if let Some(live) = lock(&self.live).get(&attempt).cloned() {
+            lock(&live).meter.get_or_insert(meter);
+        }
+    }
+
+    /// Stops reading the track file of `attempt`. Returns the revision of its last summary, or 0 if there was none.
+    pub(crate) fn end(&self, attempt: AttemptId) -> u32 {
+        let live = lock(&self.live).remove(&attempt);
+        if let Some(latest) = lock(&self.latest).get_mut(&attempt) {
+            latest.expires_at.get_or_insert(Instant::now() + LATEST_KEPT);
+        }
+        // If the file is being read at this moment, the lock waits for that.
+        live.map_or(0, |live| {
+            let mut live = lock(&live);
+            live.is_over = true;
+            live.revision
+        })
+    }
+
+    /// Data points of one metric of a running attempt. `None` if the attempt does not run here or has no such metric.
+    /// Blocks.
+    pub(crate) fn page(&self, attempt: AttemptId, key: &str, cut: PointSelection) -> Option<Page> {
+        self.with_reader(attempt, |reader| reader.page(key, cut).ok()?)?
+    }
+
+    /// Like [`Self::page`], for a range of steps or times.
+    pub(crate) fn range(&self, attempt: AttemptId, key: &str, range: PointRange) -> Option<Page> {
+        self.with_reader(attempt, |reader| reader.range(key, range).ok()?)?
+    }
+
+    /// Names of the metrics of a running attempt that come after `after` in the alphabet. Blocks.
+    pub(crate) fn names(&self, attempt: AttemptId, after: &str) -> Names {
+        self.with_reader(attempt, |reader| reader.names_after(after)).unwrap_or_default()
+    }
+
+    fn with_reader<T>(&self, attempt: AttemptId, read: impl FnOnce(&TrackReader) -> T) -> Option<T> {
+        if let Some(draft) = self.drafts.get(attempt) {
+            return Some(read(&lock(&draft).reader));
+        }
+        self.while_running(attempt, read)
+    }
+
+    /// Calls `work` with everything that a running attempt has written. The attempt is not sealed during the call.
+    /// `None` if it does not run here. Blocks.
+    pub(crate) fn while_running<T>(&self, attempt: AttemptId, work: impl FnOnce(&TrackReader) -> T) -> Option<T> {
+        let live = lock(&self.live).get(&attempt).cloned()?;
+        let mut live = lock(&live);
+        let _ = live.reader.read();
+        (!live.is_over).then(|| work(&live.reader))
+    }
+
+    /// The current summary of an attempt that runs here. `None` if it has reported nothing or does not run here.
+    pub(crate) fn latest(&self, attempt: AttemptId) -> Option<Arc<Tracked>> {
+        lock(&self.latest).get(&attempt).map(|latest| latest.tracked.clone())
+    }
+
+    /// Adds the current summaries of the attempts on this node to the record of their job. The log gets summaries only
+    /// from time to time.
+    pub(crate) fn add_latest_summaries(&self, me: NodeId, job: JobId, record: &mut JobRecord) {
+        for (key, attempt) in &mut record.attempts {
+            let runs_here = key.worker == me && attempt.finished.is_none();
+            let is_newer = |latest: &Arc<Tracked>| runs_here || drafts::is_ahead(latest, attempt);
+            if let Some(latest) = self.latest(key.id(job)).filter(is_newer) {
+                attempt.tracked = Some(Box::new(Tracked::clone(&latest)));
+            }
+        }
+    }
+
+    /// Without `kept_for`, the summary is kept until the attempt ends.
+    pub(crate) fn note_latest(&self, attempt: AttemptId, tracked: Tracked, kept_for: Option<Duration>) {
+        let expires_at = kept_for.map(|kept_for| Instant::now() + kept_for);
+        lock(&self.latest).insert(attempt, Latest { tracked: Arc::new(tracked), expires_at });
+    }
+
+    pub(crate) fn forget_latest(&self, attempt: AttemptId) {
+        lock(&self.latest).remove(&attempt);
+    }
+
+    fn forget_expired(&self, now: Instant) {
+        lock(&self.latest).retain(|_, latest| latest.expires_at.is_none_or(|at| now < at));
+    }
+
+    fn all(&self) -> Vec<(AttemptId, Arc<Mutex<Live>>)> {
+        lock(&self.live).iter().map(|(&attempt, live)| (attempt, live.clone())).collect()
+    }
+}
+
+/// Reads the track files periodically and sends updates to the event loop, until the node shuts down.
+pub(crate) async fn watch(jobs: Arc<Jobs>, loop_inbox: mpsc::UnboundedSender<TaskReport>) {
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        jobs.tracks.forget_expired(Instant::now());
+        let all = jobs.tracks.all();
+        if all.is_empty() {
+            continue;
+        }
+        let jobs = jobs.clone();
+        let look = move || {
+            measure(&jobs, &all);
+            let updates = all.iter().filter_map(|(attempt, live)| look(&jobs, *attempt, &mut lock(live)));
+            updates.collect::<Vec<_>>()
+        };
+        let Ok(updates) = spawn::blocking(look).await else { continue };
+        for update in updates {
+            if loop_inbox.send(TaskReport::Tracked(Box::new(update))).is_err() {
+                return;
+            }
+        }
+    }
+}
+
+/// Measures the resource usage of the attempts for which the next measurement is due.
+fn measure(jobs: &Jobs, all: &[(AttemptId, Arc<Mutex<Live>>)]) {
+    let now = Instant::now();
+    let is_due = |live: &Live| !live.is_over && live.meter.as_ref().is_some_and(|meter| meter.is_due(now));
+    let due: Vec<_> = all.iter().filter(|(_, live)| is_due(&lock(live))).collect();
+    if due.is_empty() {
+        return;
+    }
+    let Ok(table) = ProcessTable::read() else { return };
+    let wants_gpus = due.iter().any(|(_, live)| lock(live).meter.as_ref().is_some_and(Meter::has_gpus));
+    let gpus = if wants_gpus { jobs.machine.gpu_usage() } else { Vec::new() };
+    for (attempt, live) in due {
+        let mut live = lock(live);
+        let values = live.meter.as_mut().map(|meter| meter.read(now, &table, &gpus)).unwrap_or_default();
+        // This check needs the lock: nothing may be added after the attempt has ended.
+        if !live.is_over
+            && !values.is_empty()
+            && let Err(error) = usage::note(&track_path(&jobs.context.home, *attempt), &values, unix_ms())
+        {
+            tracing::debug!(%attempt, %error, "cannot write the resource usage of an attempt");
+        }
+    }
+}
+
+fn look(jobs: &Jobs, attempt: AttemptId, live: &mut Live) -> Option<TrackUpdate> {
+    if live.is_over {
+        return None;
+    }
+    read_new_lines(jobs, attempt, live, Some(STORE_EVERY));
+    let tags = live.reader.take_tags();
+    let is_due = |reported: Instant| reported.elapsed() >= summary_pause(live.began.elapsed());
+    let tracked = (live.is_dirty && live.reported_at.is_none_or(is_due)).then(|| {
+        live.is_dirty = false;
+        live.reported_at = Some(Instant::now());
+        live.revision = live.revision.max(last_revision(jobs, attempt)) + 1;
+        live.tracked()
+    });
+    (tracked.is_some() || !tags.is_empty()).then_some(TrackUpdate { attempt, tracked, tags })
+}
+
+/// Reads the lines that the attempt has written. Stores its artifacts if they have changed and if the last time was at
+/// least `store_every` ago. With `None`, the artifacts are not stored.
+fn read_new_lines(jobs: &Jobs, attempt: AttemptId, live: &mut Live, store_every: Option<Duration>) {
+    if let Err(error) = live.reader.read() {
+        tracing::warn!(%attempt, %error, "cannot read the metrics and parameters that the job has logged");
+    }
+    let has_news = live.reader.take_news();
+    live.is_dirty |= has_news;
+    live.artifacts_dirty |= live.reader.take_artifacts_changed();
+    let is_time = |every| live.stored.is_none_or(|stored| stored.elapsed() >= every);
+    let has_stored = live.artifacts_dirty && store_every.is_some_and(is_time);
+    if has_stored {
+        live.artifacts_dirty = false;
+        match store_files(jobs, attempt, None, live.reader.uploads()) {
+            Ok(files) => live.files = files,
+            Err(error) => tracing::warn!(%attempt, %error, "cannot store the artifacts before the end of the job"),
+        }
+        live.stored = Some(Instant::now());
+    }
+    if has_news || has_stored {
+        jobs.tracks.note_latest(attempt, live.tracked(), None);
+    }
+}
+
+/// The current summary of an attempt that runs here, including the latest lines. With `files`, the artifacts are stored
+/// first. `None` if the attempt has reported nothing or does not run here. Blocks.
+pub(crate) fn current(jobs: &Jobs, attempt: AttemptId, files: bool) -> Option<Arc<Tracked>> {
+    if let Some(draft) = jobs.tracks.drafts.get(attempt).filter(|_| files) {
+        lock(&draft).store_artifacts(jobs);
+    }
+    let live = lock(&jobs.tracks.live).get(&attempt).cloned();
+    if let Some(live) = live {
+        let mut live = lock(&live);
+        if !live.is_over {
+            read_new_lines(jobs, attempt, &mut live, files.then_some(Duration::ZERO));
+        }
+    }
+    jobs.tracks.latest(attempt)
+}
+
+/// The revision of the summary in the log. It may have been written before this daemon started.
+fn last_revision(jobs: &Jobs, attempt: AttemptId) -> u32 {
+    let key = AttemptKey::of(attempt, jobs.context.me);
+    match jobs.context.store.record(&RecordKey::Job(attempt.job)) {
+        Ok(Some(Record::Job(record))) => {
+            let tracked = record.attempts.get(&key).and_then(|known| known.tracked.as_ref());
+            tracked.map_or(0, |tracked| tracked.revision)
+        }
+        _ => 0,
+    }
+}
+
+/// Reads the complete track file of an attempt that has ended, and stores its data points and artifacts. `None` if it
+/// has reported nothing. Blocks.
+pub(crate) fn seal(jobs: &Jobs, run: &Run) -> Result<Option<TrackUpdate>, PackError> {
+    let attempt = run.attempt;
+    let last = jobs.tracks.end(attempt);
+    if !track_path(&jobs.context.home, attempt).exists() {
+        return Ok(None);
+    }
+    // This reads the file again from the start with another reader, because somebody may still use the first one.
+    let Sealed { summary, tags, series, uploads } = match reader(&jobs.context.home, attempt, SERIES_FILE).seal() {
+        Ok(sealed) => sealed,
+        Err(source) if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+            return Err(BlobError::Io { verb: "write", path: attempt_dir(&jobs.context.home, attempt), source }.into());
+        }
+        Err(error) => {
+            tracing::warn!(%attempt, %error, "cannot read the last metrics and parameters that the job has logged");
+            return Ok(None);
+        }
+    };
+    let summary = summary.bounded();
+    // Writing, syncing and replicating a file takes longer than a short trial. But an archive has no summary.
+    let is_archived = || jobs.archives.is_archived(run, jobs.has_account_of(run));
+    let series = series.filter(|_| !is_trial(&run.spec) || !Series::is_complete_in(&summary) || is_archived());
+    let files = store_files(jobs, attempt, series.as_deref(), &uploads)?;
+    let revision = last.max(last_revision(jobs, attempt)).saturating_add(1);
+    Ok(Some(last_update(jobs, attempt, Tracked { revision, summary, files }, tags)))
+}
+
+/// Like [`seal`], but fast enough for the event loop. It is for a trial that this daemon has started and that has left
+/// no files. `None` if its metrics need a file; nothing has changed then.
+pub(crate) fn seal_without_files(jobs: &Jobs, attempt: AttemptId) -> Option<TrackUpdate> {
+    let (summary, tags) = metrics::summarize(&track_path(&jobs.context.home, attempt))?;
+    let revision = jobs.tracks.end(attempt).saturating_add(1);
+    Some(last_update(jobs, attempt, Tracked { revision, summary, files: None }, tags))
+}
+
+fn last_update(jobs: &Jobs, attempt: AttemptId, tracked: Tracked, tags: Vec<TagChange>) -> TrackUpdate {
+    jobs.tracks.note_latest(attempt, tracked.clone(), Some(SEALED_KEPT));
+    TrackUpdate { attempt, tracked: Some(tracked), tags }
+}
+
+/// Stores the data points and the artifacts as one durable bundle. `None` if there are no files.
+fn store_files(
+    jobs: &Jobs,
+    attempt: AttemptId,
+    series: Option<&Path>,
+    uploads: &Uploads,
+) -> Result<Option<BundleRef>, PackError> {
+    let (blobs, dir) = (&jobs.context.blobs, artifacts_dir(&jobs.context.home, attempt));
+    let is_there = job_files::JobDirectory::open(&dir).is_ok();
+    let mut files = if is_there { blobs.collect_outputs(&dir, None)?.manifest.files } else { Vec::new() };
+    // Files that are still being copied have temporary names.
+    files.retain(|file| !is_part(&file.path));
+    uploads.apply(&mut files);
+    let series = series.map(|path| blobs.put_file_of_job(path)).transpose()?;
+    Ok(store_bundle(blobs, files, series)?)
+}
+
+/// Makes a durable bundle of artifacts and data points. `None` if there are neither.
+pub(crate) fn store_bundle(
+    blobs: &BlobStore,
+    mut files: Vec<ManifestFile>,
+    series: Option<(ContentId, u64)>,
+) -> Result<Option<BundleRef>, BlobError> {
+    files.iter_mut().for_each(|file| file.path = format!("{ARTIFACTS_DIR}/{}", file.path));
+    if let Some((content, size)) = series {
+        let kind = FileKind::File { content, size, executable: false };
+        files.push(ManifestFile { path: SERIES_FILE.to_owned(), kind });
+    }
+    if files.is_empty() {
+        return Ok(None);
+    }
+    files.sort_by(|one, other| one.path.cmp(&other.path));
+    let manifest = Manifest { files, removed: Vec::new() };
+    let id = blobs.put_bytes(&codec::encode(&manifest))?;
+    // An upload may still be only on the node that received it.
+    let mut local = contents(id, &manifest);
+    local.retain(|&content| blobs.has(content).is_some());
+    blobs.sync(&local)?;
+    let files = u32::try_from(manifest.files.len()).unwrap_or(u32::MAX);
+    Ok(Some(BundleRef { manifest: id, total_bytes: manifest.total_bytes(), files }))
+}
+
+fn is_part(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    name.starts_with('.') && name.ends_with(".part")
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::GroupId;
+    use proto::track::Summary;
+
+    use super::*;
+
+    #[test]
+    fn the_summary_of_a_sealed_attempt_is_forgotten_first() {
+        let attempt = |number| AttemptId { job: JobId::only(GroupId([0; 16])), epoch: 1, number };
+        let (tracks, tracked) = (Tracks::default(), Tracked { revision: 1, summary: Summary::default(), files: None });
+        let [running, unsealed, sealed] = [1, 2, 3].map(attempt);
+        tracks.note_latest(running, tracked.clone(), None);
+        tracks.note_latest(unsealed, tracked.clone(), None);
+        tracks.note_latest(sealed, tracked, Some(SEALED_KEPT));
+        tracks.end(unsealed);
+        tracks.end(sealed);
+        let kept_after = |time| {
+            tracks.forget_expired(Instant::now() + time);
+            [running, unsealed, sealed].map(|attempt| tracks.latest(attempt).is_some())
+        };
+        assert_eq!(kept_after(SEALED_KEPT), [true, true, false]);
+        assert_eq!(kept_after(LATEST_KEPT), [true, false, false]);
+    }
+}

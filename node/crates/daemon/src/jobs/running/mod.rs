@@ -1,0 +1,10 @@
+//! Attempts from their order to their end, and their processes. Start reading at `attempts/mod.rs`.
+
+pub(crate) mod attempts;
+pub mod external_process;
+pub(crate) mod leftovers;
+pub mod processes;
+pub mod tunnel;
+pub(crate) mod usage;
+pub(crate) mod warning;
+pub(crate) mod watch;

@@ -1,0 +1,104 @@
+//! Sends a job the signal that it has asked for before its timeout (`--signal`).
+//!
+//! Most signals end a process that does not expect them, such as a shell or `torchrun` around the training. So only the
+//! processes that handle the signal get it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use exec::process::{ProcessRow, ProcessTable, signal};
+use exec::protocol::{LOG_MODE, Started};
+use proto::AttemptId;
+use proto::core_io::Run;
+use proto::job_options::TimeoutWarning;
+use rustix::process::Signal;
+
+use crate::context::unix_ms;
+use crate::home::Home;
+use crate::jobs::Jobs;
+use crate::jobs::prepare::attempt_dir;
+use crate::jobs::results::collect::note_in_log;
+use crate::spawn;
+
+/// A file in the attempt's directory. It survives a restart of the daemon.
+const WARNED_FILE: &str = "warned";
+/// The flag of a process that has not run another program since its parent forked it (`PF_FORKNOEXEC`).
+const ONLY_FORKED: u64 = 0x40;
+/// While no process handles the signal, the job may still be starting.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Whether the attempt has got its warning. It is then interrupted, whatever its exit code says.
+pub(crate) fn was_warned(home: &Home, attempt: AttemptId) -> bool {
+    attempt_dir(home, attempt).join(WARNED_FILE).exists()
+}
+
+/// Waits for the time of the warning, and sends it.
+pub(crate) async fn warn_before_timeout(jobs: Arc<Jobs>, run: Arc<Run>) {
+    let started = jobs.storing.of(run.attempt).started.get().copied();
+    let (Some(warning), Some(started)) = (run.spec.options.warning, started) else { return };
+    let due_unix_ms = started.started_unix_ms + run.spec.timeout_s.saturating_sub(warning.before_s) * 1_000;
+    tokio::time::sleep(Duration::from_millis(due_unix_ms.saturating_sub(unix_ms()))).await;
+    let mut is_first = true;
+    while !was_warned(&jobs.context.home, run.attempt) {
+        let (jobs, run, explains) = (jobs.clone(), run.clone(), std::mem::take(&mut is_first));
+        if spawn::blocking(move || warn(&jobs, &run, (warning, started), explains)).await.unwrap_or(true) {
+            return;
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+}
+
+/// Returns whether a process has got the signal. Blocks.
+fn warn(jobs: &Jobs, run: &Run, (warning, started): (TimeoutWarning, Started), explains: bool) -> bool {
+    let (home, name) = (&jobs.context.home, api::submit::signal_name(warning.signal));
+    let Some(number) = Signal::from_named_raw(warning.signal.into()) else { return true };
+    let inside = exec::container::first_process(home.dir(), run.attempt).filter(|_| proto::image::has_image(&run.spec));
+    let first = inside.unwrap_or(started.process).pid;
+    let mut processes = ProcessTable::read().unwrap_or_default().below(&[first].into());
+    // The first process of a container passes signals on to its child.
+    if inside.is_some() && processes.len() > 1 && is_init(first) {
+        processes.retain(|row| row.id.pid != first);
+    }
+    processes.retain(|row| handles(row, warning.signal));
+    let handlers: BTreeSet<u32> = processes.iter().map(|row| row.id.pid).collect();
+    // The workers of a data loader have inherited the handler of the training.
+    processes.retain(|row| !(handlers.contains(&row.parent) && is_only_forked(row)));
+    if processes.is_empty() {
+        if explains {
+            note_in_log(jobs, run, &format!("SIG{name} was not sent, because no process of the job handles it"));
+        }
+        return false;
+    }
+    // The cause is recorded first, so that exit code 0 cannot complete the job.
+    if job_files::append_to(&attempt_dir(home, run.attempt).join(WARNED_FILE), LOG_MODE).is_err() {
+        return false;
+    }
+    note_in_log(jobs, run, &format!("sending SIG{name}, because the timeout is near"));
+    for row in &processes {
+        signal(row.id, number);
+    }
+    true
+}
+
+fn of_process(pid: u32, file: &str) -> String {
+    std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default()
+}
+
+/// Whether the process has a handler for the signal, or waits for it.
+fn handles(row: &ProcessRow, signal: u8) -> bool {
+    let status = of_process(row.id.pid, "status");
+    let masks = status.lines().filter_map(|line| line.strip_prefix("SigCgt:").or_else(|| line.strip_prefix("SigBlk:")));
+    masks.filter_map(|mask| u64::from_str_radix(mask.trim(), 16).ok()).any(|mask| mask >> (signal - 1) & 1 == 1)
+}
+
+fn is_only_forked(row: &ProcessRow) -> bool {
+    let stat = of_process(row.id.pid, "stat");
+    let flags = stat.rsplit_once(") ").and_then(|(_, fields)| fields.split(' ').nth(6)?.parse::<u64>().ok());
+    flags.is_some_and(|flags| flags & ONLY_FORKED != 0)
+}
+
+fn is_init(pid: u32) -> bool {
+    let name = of_process(pid, "comm");
+    name.contains("init") || name.starts_with("tini")
+}

@@ -1,0 +1,50 @@
+//! Observes a running attempt: the growth of its log, its checkpoints, and the time for its warning. There is one task
+//! per attempt.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use proto::core_io::Run;
+use tokio::sync::mpsc;
+use tokio::time::MissedTickBehavior;
+
+use crate::context::unix_ms;
+use crate::jobs::Jobs;
+use crate::jobs::checkpoints::store::keep_storing;
+use crate::jobs::results::log_times;
+use crate::jobs::results::logs::{log_len, log_path};
+use crate::jobs::running::attempts::AttemptUpdate;
+use crate::jobs::running::warning::warn_before_timeout;
+use crate::spawn;
+
+/// Interval between two checks of the log.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Runs until the task is aborted. The first check of the log is one interval after `began`.
+pub(crate) async fn watch(jobs: Arc<Jobs>, run: Arc<Run>, began: Instant, done: mpsc::UnboundedSender<AttemptUpdate>) {
+    let workspace = Box::pin(crate::jobs::workspaces::keeper::keep(jobs.clone(), run.clone()));
+    let checkpoints = Box::pin(keep_storing(jobs.clone(), run.clone(), done));
+    tokio::join!(workspace, checkpoints, warn_before_timeout(jobs.clone(), run.clone()), watch_log(jobs, run, began));
+}
+
+async fn watch_log(jobs: Arc<Jobs>, run: Arc<Run>, began: Instant) {
+    let mut looks = tokio::time::interval_at((began + LOOK_EVERY).into(), LOOK_EVERY);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut known = 0;
+    loop {
+        looks.tick().await;
+        let (jobs, run) = (jobs.clone(), run.clone());
+        let Ok(len) = spawn::blocking(move || note_log(&jobs, &run, known)).await else { return };
+        known = len;
+    }
+}
+
+/// Records the new length of the log if it differs from `known`. Returns the current length.
+fn note_log(jobs: &Jobs, run: &Run, known: u64) -> u64 {
+    let path = log_path(&jobs.context.home, run.attempt);
+    let len = log_len(&path);
+    if len != known {
+        log_times::note(&path, unix_ms(), len);
+    }
+    len
+}

@@ -1,0 +1,52 @@
+//! Finds the person who has sent a token, and the token from which a job comes. The routes that manage tokens are in
+//! `people/tokens.rs`.
+
+use api::error::{ErrorBody, ErrorCode};
+use api::page::Role;
+use daemon::{NodeError, NodeHandle, unix_ms};
+use proto::GroupSpec;
+use proto::people::token_hash;
+use tokio::sync::Semaphore;
+
+use crate::auth::sessions::Person;
+use crate::error::ApiError;
+
+/// Number of characters of the hash that identify a token.
+const ID_LENGTH: usize = 12;
+/// Anybody can send an unknown token, so only one of them at a time causes requests to other nodes.
+static SEARCHES: Semaphore = Semaphore::const_new(1);
+/// The variable with the id of the token from which work comes, directly or through other jobs.
+pub(crate) const TOKEN_VARIABLE: &str = "FNODE_FROM_TOKEN";
+
+pub(crate) fn token_of(spec: &GroupSpec) -> Option<&str> {
+    spec.env.get(TOKEN_VARIABLE).map(String::as_str)
+}
+
+pub(crate) fn id_of(hash: &str) -> &str {
+    hash.get(..ID_LENGTH).unwrap_or(hash)
+}
+
+/// Whether the token with this id has expired or was revoked.
+pub(crate) fn has_ended(node: &NodeHandle, id: &str) -> Result<bool, NodeError> {
+    let policy = node.policy()?;
+    let found = policy.tokens.range(id.to_owned()..).next().filter(|(hash, _)| id_of(hash) == id);
+    Ok(found.is_none_or(|(hash, _)| policy.token(hash, unix_ms()).is_none()))
+}
+
+/// The person who has sent a token.
+pub(crate) async fn person(node: &NodeHandle, token: &str) -> Result<Person, ApiError> {
+    let hash = token_hash(token);
+    // The token may have been created on another node a moment ago.
+    if !node.policy()?.tokens.contains_key(&hash)
+        && let Ok(_turn) = SEARCHES.try_acquire()
+    {
+        node.catch_up().await?;
+    }
+    let user = node.policy()?.token(&hash, unix_ms()).ok_or_else(invalid_token)?.user.clone();
+    Ok(Person { user, role: Role::Submit, is_local_user: false, token: Some(hash) })
+}
+
+pub(super) fn invalid_token() -> ApiError {
+    let hint = "unset FNODE_TOKEN, or get a new token: fnode token create";
+    ErrorBody::new(ErrorCode::Unauthorized, "the token is unknown, has expired or was revoked", hint).into()
+}

@@ -1,0 +1,81 @@
+//! Updates the services that follow their models, when an alias moves or a model gets a new version. Only the
+//! controller of a service does this.
+
+use std::time::Duration;
+
+use api::service::UpdateServiceRequest;
+use daemon::{Change, NodeHandle};
+use proto::service::{Nodes, SERVICES, Service};
+use proto::version::{AssetKind, from_text};
+use serving::StoredService;
+use tokio::sync::broadcast::error::RecvError;
+
+use crate::auth::rights;
+use crate::error::ApiError;
+use crate::services::control::add_revision;
+use crate::services::find;
+use crate::services::revision::resolve_models;
+use crate::submission;
+
+/// Interval for looking again while a service follows. It repeats failed updates, and finds MLflow's aliases.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+
+/// Runs until the node shuts down.
+pub(crate) async fn run(node: NodeHandle) {
+    let mut changes = node.changes();
+    loop {
+        let documents = node.documents(SERVICES).unwrap_or_default();
+        let follows = |text: &str| from_text::<Service>(text).is_some_and(|service| service.follow && !service.stopped);
+        let names: Vec<String> =
+            documents.into_iter().filter(|(_, text)| follows(text)).map(|(name, _)| name).collect();
+        for name in &names {
+            if let Err(ApiError(error)) = follow(&node, name).await {
+                tracing::debug!(service = name, error = error.message, "cannot follow the models of a service");
+            }
+        }
+        let next = tokio::time::Instant::now() + LOOK_EVERY;
+        loop {
+            let change = tokio::select! {
+                change = changes.recv() => change,
+                () = tokio::time::sleep_until(next), if !names.is_empty() => break,
+            };
+            match change {
+                Ok(Change::Document(key)) if key.collection == SERVICES => break,
+                Ok(Change::Document(key))
+                    if key.collection.starts_with(AssetKind::Model.plural()) && !names.is_empty() =>
+                {
+                    break;
+                }
+                Ok(Change::Anything) | Err(RecvError::Lagged(_)) => break,
+                Ok(_) => {}
+                Err(RecvError::Closed) => return,
+            }
+        }
+    }
+}
+
+async fn follow(node: &NodeHandle, name: &str) -> Result<(), ApiError> {
+    let view = node.view().await?;
+    let is_controller = Nodes { me: view.me, all: &view.nodes }.controller(name) == view.me;
+    if !is_controller || !has_moved(node, &find(node, name).await?).await? {
+        return Ok(());
+    }
+    // The previous controller may have made the revision.
+    node.catch_up().await?;
+    let stored = find(node, name).await?;
+    if let Some(newest) = stored.revisions.values().next_back()
+        && has_moved(node, &stored).await?
+    {
+        let update = add_revision(node, None, &stored, UpdateServiceRequest::default());
+        rights::with_rights(submission::work::rights_of(node, &newest.spec)?, update).await?;
+    }
+    Ok(())
+}
+
+/// Compares with the newest revision, and not with the one that serves. So a rollback or a rejection lasts.
+async fn has_moved(node: &NodeHandle, stored: &StoredService) -> Result<bool, ApiError> {
+    let Some(newest) = stored.revisions.values().next_back() else { return Ok(false) };
+    let references: Vec<String> = newest.models.iter().map(|model| model.reference.clone()).collect();
+    let resolved = resolve_models(node, &references).await?;
+    Ok(resolved.iter().zip(&newest.models).any(|(now, then)| now.input.manifest != then.manifest))
+}

@@ -1,0 +1,441 @@
+//! Converts records and views of the cluster into the JSON types of the API. Every handler that shows a job or a node
+//! uses these functions. They do no I/O.
+
+pub(crate) mod cached_run;
+pub(crate) mod estimate;
+pub(crate) mod owner;
+
+use std::collections::BTreeMap;
+
+use proto::event::AttemptFinished;
+use proto::job::{BundleRef, Ending, GroupSpec};
+use proto::membership::Liveness;
+use proto::message::Accepting;
+use proto::record::{AttemptKey, AttemptRecord, GroupRecord, JobRecord, Marks, NodeRecord, Tally};
+use proto::verdict::visible_state;
+use proto::view::NodeView;
+use proto::{ContentId, GroupId, JobId, Member, NodeId};
+
+use crate::auth::rights;
+use api::blob::BundleInfo;
+use api::ending::EndingInfo;
+use api::job::{AttemptInfo, CheckpointInfo, Counts, JobDetails, JobLine, JobStatus};
+use api::node::{AcceptingState, GpuInfo, NodeRef, NodeStatus, PresenceState};
+use api::overview::JobBrief;
+use api::record::{CheckoutInfo, RecordInfo};
+use api::runtime_info::RuntimeInfo;
+use api::submit::{DependencyInfo, EnvironmentInfo};
+use api::track::TrackingInfo;
+use daemon::ViewSnapshot;
+use owner::Present;
+/// Maximum number of characters of a command that stands for a name.
+const COMMAND_MAX: usize = 80;
+
+/// Names of all nodes, including removed ones, and the owners who are at their desktops.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Names(BTreeMap<NodeId, String>, BTreeMap<NodeId, Present>);
+
+impl Names {
+    /// Takes the names from the records of the log, and newer ones from what the nodes report about themselves.
+    pub(crate) fn new(records: &[(NodeId, NodeRecord)], view: &ViewSnapshot) -> Self {
+        let recorded = records
+            .iter()
+            .filter_map(|(node, record)| record.joined.as_ref().map(|(_, name, _)| (*node, name.clone())));
+        let reported = view.nodes.iter().filter_map(|(node, seen)| {
+            seen.advert.as_ref().filter(|advert| !advert.name.is_empty()).map(|advert| (*node, advert.name.clone()))
+        });
+        let present = view.nodes.iter().filter_map(|(node, seen)| Some((*node, Present::of(&seen.capacity)?)));
+        Self(recorded.chain(reported).collect(), present.collect())
+    }
+
+    pub(crate) fn has_present_owners(&self) -> bool {
+        !self.1.is_empty()
+    }
+
+    pub(crate) fn present_at(&self, node: NodeId) -> Option<&Present> {
+        self.1.get(&node)
+    }
+
+    /// Why a job that runs on `node` is paused. Empty if it is not.
+    pub(crate) fn pause(&self, node: NodeId, spec: &GroupSpec) -> String {
+        self.present_at(node).and_then(|present| present.pause(&self.name(node), spec)).unwrap_or_default()
+    }
+
+    pub(crate) fn of(&self, node: NodeId) -> NodeRef {
+        NodeRef { id: node.to_string(), name: self.name(node) }
+    }
+
+    /// Name of the node, or its short id if the name is not known.
+    pub(crate) fn name(&self, node: NodeId) -> String {
+        self.0.get(&node).cloned().unwrap_or_else(|| node.short())
+    }
+}
+
+/// The status of a node, as this node sees it.
+pub(crate) fn node(id: NodeId, seen: &NodeView, view: &ViewSnapshot, names: &Names) -> NodeStatus {
+    let is_me = id == view.me;
+    let presence = match (seen.refused_at, seen.liveness) {
+        _ if is_me => PresenceState::Alive,
+        (Some(_), _) => PresenceState::DaemonDown,
+        (None, Some(Liveness::Alive)) => PresenceState::Alive,
+        (None, Some(Liveness::Suspect)) => PresenceState::Suspect,
+        (None, Some(Liveness::Down)) => PresenceState::Down,
+        (None, None) => PresenceState::Unknown,
+    };
+    let (capacity, used) = (&seen.capacity, seen.used());
+    let advert = seen.advert.as_ref();
+    let recorded = seen.record.joined.as_ref().map(|(_, _, software)| software.clone());
+    NodeStatus {
+        id: id.to_string(),
+        name: names.name(id),
+        is_me,
+        presence,
+        accepting: match seen.accepting() {
+            Accepting::Yes => AcceptingState::Yes,
+            Accepting::Starting => AcceptingState::Starting,
+            Accepting::Paused => AcceptingState::Paused,
+            Accepting::Draining => AcceptingState::Draining,
+        },
+        version: advert.map(|advert| advert.software.clone()).or(recorded).unwrap_or_default(),
+        addrs: advert.map(|advert| advert.addrs.clone()).unwrap_or_default(),
+        labels: proto::feature::user_labels(&capacity.labels),
+        cpu_milli: capacity.cpu_milli,
+        cpu_free_milli: capacity.cpu_milli.saturating_sub(used.cpu_milli),
+        memory_bytes: capacity.memory.0,
+        memory_free_bytes: capacity.memory.0.saturating_sub(used.memory.0),
+        disk_free_bytes: capacity.disk_free.0,
+        gpus: capacity.gpus.iter().map(|gpu| gpu_info(gpu, used.gpus.contains(&gpu.uuid))).collect(),
+        pythons: capacity.pythons.clone(),
+        facts: capacity.facts.clone(),
+        holds_log: is_me || (view.own_seq > 0 && seen.acked_seq >= view.own_seq),
+    }
+}
+
+fn gpu_info(gpu: &proto::Gpu, is_leased: bool) -> GpuInfo {
+    GpuInfo {
+        uuid: gpu.uuid.clone(),
+        name: gpu.name.clone(),
+        pci: gpu.pci.clone(),
+        driver: gpu.driver.clone(),
+        cuda: gpu.cuda.clone(),
+        memory_bytes: gpu.memory.0,
+        memory_free_bytes: gpu.memory_free.0,
+        gflops: gpu.gflops,
+        gbytes_per_s: gpu.gbytes_per_s,
+        is_leased,
+    }
+}
+
+/// Every node. The answering node comes first, the others are sorted by name.
+pub(crate) fn nodes(view: &ViewSnapshot, names: &Names) -> Vec<NodeStatus> {
+    let members = view.nodes.iter().filter(|(id, _)| !view.outsiders.contains(id));
+    let mut nodes: Vec<NodeStatus> = members.map(|(&id, seen)| node(id, seen, view, names)).collect();
+    nodes.sort_by(|a, b| (!a.is_me, &a.name, &a.id).cmp(&(!b.is_me, &b.name, &b.id)));
+    nodes
+}
+
+/// Number of jobs of a group by state.
+pub(crate) fn counts(total: u64, tally: Tally, preparing: u64) -> Counts {
+    let begun = u64::from(tally.running) + u64::from(tally.ended());
+    let waiting = total.saturating_sub(begun);
+    let preparing = preparing.min(waiting);
+    Counts {
+        total,
+        queued: waiting - preparing,
+        preparing,
+        running: tally.running.into(),
+        completed: tally.completed.into(),
+        failed: tally.failed.into(),
+        stopped: tally.stopped.into(),
+    }
+}
+
+/// A row of a job list: a job, or a whole array if `id` has no index. `preparing` is the number of its jobs that
+/// nodes are known to prepare. `None` if this node has not received the submission yet.
+pub(crate) fn job_line(
+    id: JobId,
+    group: &GroupRecord,
+    job: Option<&JobRecord>,
+    preparing: u64,
+    names: &Names,
+) -> Option<JobLine> {
+    bare_line(id, group, job, preparing, names).map(|line| JobLine { tracking: tracking(job), ..line })
+}
+
+/// The parameters, metrics and artifacts that the job logged.
+pub(crate) fn tracking(job: Option<&JobRecord>) -> TrackingInfo {
+    job.and_then(summary).map(TrackingInfo::from).unwrap_or_default()
+}
+
+/// What the attempt that users see has logged.
+pub(crate) fn summary(job: &JobRecord) -> Option<&proto::track::Summary> {
+    Some(&job.counted()?.1.tracked.as_ref()?.summary)
+}
+
+/// `None` unless the job runs and its progress is known.
+pub(crate) fn progress(spec: &GroupSpec, job: &JobRecord) -> Option<api::overview::Progress> {
+    let (_, attempt) = job.counted().filter(|(_, attempt)| attempt.is_running())?;
+    estimate::progress(summary(job)?, &spec.params_json, attempt.started_unix_ms?, daemon::unix_ms())
+}
+
+/// Like [`job_line`], but without the logged data. Its conversion takes most of the time.
+pub(crate) fn bare_line(
+    id: JobId,
+    group: &GroupRecord,
+    job: Option<&JobRecord>,
+    preparing: u64,
+    names: &Names,
+) -> Option<JobLine> {
+    let spec = &*group.submitted.as_ref()?.spec;
+    let is_whole_array = id.member == Member::Only && !spec.array.is_empty();
+    let mut line = JobLine {
+        id: id.to_string(),
+        project: spec.project.clone(),
+        name: spec.name.clone(),
+        user: spec.user.clone(),
+        command: spec.command.clone(),
+        parent: spec.parent.map(|parent| parent.to_string()),
+        submitted_unix_ms: id.group.unix_ms(),
+        archived: is_archived(&group.marks),
+        tags: tags(&group.marks),
+        ..JobLine::default()
+    };
+    if is_whole_array {
+        let counts = counts(spec.len(), group.tally, preparing);
+        line.state = counts.state();
+        line.array = Some(counts);
+        return Some(line);
+    }
+    let Some(job) = job else {
+        line.state = if preparing > 0 { JobStatus::Preparing } else { JobStatus::Queued };
+        return Some(line);
+    };
+    line.state = match visible_state(spec, id, job).into() {
+        JobStatus::Queued if preparing > 0 => JobStatus::Preparing,
+        state => state,
+    };
+    if matches!(id.member, Member::Index(_)) {
+        line.archived |= is_archived(&job.marks);
+        line.tags.extend(tags(&job.marks));
+    }
+    // The name in the specification cannot change, but MLflow clients can rename runs.
+    if let Some(name) = line.tags.remove(cached_run::NAME_TAG) {
+        line.name = name.replace(char::is_control, " ");
+    }
+    if let Some((key, attempt)) = job.counted() {
+        line.node = Some(names.of(key.worker));
+        if attempt.is_running() && job.outcome.is_none() {
+            line.paused = names.pause(key.worker, spec);
+        }
+        let finished = attempt.finished.as_deref();
+        line.started_unix_ms = started(attempt);
+        line.ended_unix_ms = finished.map(|finished| finished.ended_unix_ms);
+    }
+    if let Some(outcome) = &job.outcome {
+        line.ending = Some(EndingInfo::from(&outcome.ending));
+        line.ended_unix_ms = line.ended_unix_ms.or(Some(outcome.hlc.unix_ms));
+    }
+    Some(line)
+}
+
+/// Whether only this node is known to have stored the end of the job.
+pub(crate) fn is_provisional(job: &JobRecord, view: &ViewSnapshot) -> bool {
+    job.outcome.as_ref().is_some_and(|outcome| !view.is_held(outcome.position))
+}
+
+fn started(attempt: &AttemptRecord) -> Option<u64> {
+    let finished = attempt.finished.as_ref().map(|finished| finished.started_unix_ms);
+    attempt.started_unix_ms.or(finished).filter(|&started| started > 0)
+}
+
+fn is_archived(marks: &Marks) -> bool {
+    marks.archived.is_some_and(|(_, archived)| archived)
+}
+
+fn tags(marks: &Marks) -> BTreeMap<String, String> {
+    let present = |(key, (_, value)): (&String, &(_, Option<String>))| Some((key.clone(), value.clone()?));
+    marks.tags.iter().filter_map(present).collect()
+}
+
+/// All details of a job.
+pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&JobRecord>, names: &Names) -> JobDetails {
+    let Some(submitted) = &group.submitted else { return JobDetails { line, ..JobDetails::default() } };
+    let spec = &*submitted.spec;
+    // The marks of a single job are stored with its group.
+    let own = job.filter(|_| matches!(id.member, Member::Index(_))).map(|job| &job.marks);
+    let kept = |marks: &Marks| marks.kept.is_some_and(|(_, kept)| kept);
+    let note = |marks: &Marks| marks.note.as_ref().map(|(_, note)| note.clone()).filter(|note| !note.is_empty());
+    let outputs = job.and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_ref()?.outputs);
+    JobDetails {
+        sweep: proto::sweep::Definition::of(spec).map(|definition| definition.sweep(id.group).to_string()),
+        env: spec
+            .env
+            .clone()
+            .into_iter()
+            .filter(|(name, _)| name != proto::pipeline::PLAN_VARIABLE && name != rights::foreign::BUNDLE_FROM_VARIABLE)
+            .filter(|(name, _)| name != proto::version::INPUTS_VARIABLE && name != proto::image::IMAGE_VARIABLE)
+            .filter(|(name, _)| ![daemon::LINEAGE_VARIABLE, proto::sweep::DEFINITION_VARIABLE].contains(&name.as_str()))
+            .collect(),
+        after: after(spec),
+        artifacts: Vec::new(),
+        bundle: spec.bundle.map(bundle),
+        checkout: checkout(spec, &line),
+        image: proto::image::of(spec).map(|image| image.reference()),
+        environment: spec.environment.as_ref().map(|environment| EnvironmentInfo {
+            path: environment.path.clone(),
+            content: environment.content.to_string(),
+            python: environment.python.clone(),
+            rule: environment.rule.into(),
+        }),
+        // Outputs without files only contain the names of removed files.
+        outputs: outputs.filter(|outputs| outputs.files > 0).map(bundle),
+        checkpoint: job.and_then(|job| checkpoint(job, names)),
+        progress: job.and_then(|job| progress(spec, job)),
+        held_by: None,
+        archive: None,
+        coordinator: group.claim.map(|claim| names.of(claim.coordinator)),
+        stop_requested: group.stop.is_some() || job.is_some_and(|job| job.stop.is_some()),
+        kept: kept(&group.marks) || own.is_some_and(kept),
+        note: own.and_then(note).or_else(|| note(&group.marks)).unwrap_or_default(),
+        attempts: job.map(|job| attempts(job, names)).unwrap_or_default(),
+        line,
+        ..JobDetails::from(spec)
+    }
+}
+
+/// The checkout that the job was submitted from. A script that was not started by `fnode` logs its own checkout.
+fn checkout(spec: &GroupSpec, line: &JobLine) -> Option<CheckoutInfo> {
+    let logged = || line.tracking.record.as_ref().and_then(CheckoutInfo::of_record);
+    spec.checkout.as_ref().map(CheckoutInfo::from).or_else(logged)
+}
+
+/// The code and environment of a job. `runtime_info` reads the file with this content id.
+pub(crate) fn recorded(
+    line: &JobLine,
+    group: &GroupRecord,
+    job: Option<&JobRecord>,
+    runtime_info: impl FnOnce(ContentId) -> Option<RuntimeInfo>,
+) -> RecordInfo {
+    let Some(submitted) = &group.submitted else { return RecordInfo::default() };
+    let finished = job.and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_deref());
+    let note = |marks: &Marks| marks.note.as_ref().map(|(_, note)| note.clone()).filter(|note| !note.is_empty());
+    let bundle = submitted.spec.bundle.filter(|_| rights::foreign::may_see_bundle(&submitted.spec));
+    RecordInfo {
+        checkout: checkout(&submitted.spec, line),
+        runtime_info: finished.and_then(|finished| finished.runtime_info).and_then(runtime_info),
+        cpu_ms: finished.map_or(0, |finished| finished.usage.cpu_ms),
+        memory_max_bytes: finished.map_or(0, |finished| finished.usage.memory_max_bytes),
+        params_json: submitted.spec.params_json.clone(),
+        bundle: bundle.map(|bundle| bundle.manifest.to_string()).unwrap_or_default(),
+        note: job.and_then(|job| note(&job.marks)).or_else(|| note(&group.marks)).unwrap_or_default(),
+    }
+}
+
+fn checkpoint(job: &JobRecord, names: &Names) -> Option<CheckpointInfo> {
+    let (&(key, _), checkpoint) =
+        job.checkpoints.last_key_value().filter(|_| job.state() != proto::JobState::Completed)?;
+    Some(CheckpointInfo {
+        attempt: attempt_id(&key),
+        node: names.of(key.worker),
+        saved_unix_ms: checkpoint.saved_unix_ms,
+        total_bytes: checkpoint.bundle.total_bytes,
+        files: checkpoint.bundle.files,
+    })
+}
+
+fn after(spec: &GroupSpec) -> Vec<DependencyInfo> {
+    let info = |on: &proto::job::Dependency| DependencyInfo { job: on.on.to_string(), trigger: on.trigger.into() };
+    spec.after.iter().map(info).collect()
+}
+
+pub(crate) fn bundle(bundle: BundleRef) -> BundleInfo {
+    BundleInfo { manifest: bundle.manifest.to_string(), total_bytes: bundle.total_bytes, files: bundle.files }
+}
+
+fn attempts(job: &JobRecord, names: &Names) -> Vec<AttemptInfo> {
+    let counts = job.outcome.is_some().then(|| job.counted().map(|(key, _)| key)).flatten();
+    let info = |(key, attempt): (&AttemptKey, &AttemptRecord)| {
+        let finished: Option<&AttemptFinished> = attempt.finished.as_deref();
+        let lost = attempt.lost.map(Ending::Lost);
+        let ending = finished.map(|finished| &finished.ending).or(lost.as_ref());
+        let mut described = ending.map(EndingInfo::from);
+        let has_gone_on = job.attempts.keys().any(|later| later.number > key.number);
+        if let Some(it) = described.as_mut().filter(|_| has_gone_on && ending == Some(&Ending::Stopped)) {
+            "ended, and the job went on; its log says why".clone_into(&mut it.text);
+        }
+        AttemptInfo {
+            id: attempt_id(key),
+            node: names.of(key.worker),
+            started_unix_ms: started(attempt),
+            ended_unix_ms: finished
+                .filter(|finished| !matches!(finished.ending, Ending::Lost(_)))
+                .map(|finished| finished.ended_unix_ms),
+            ending: described,
+            counts: counts == Some(*key),
+            cpu_ms: finished.map_or(0, |finished| finished.usage.cpu_ms),
+            memory_max_bytes: finished.map_or(0, |finished| finished.usage.memory_max_bytes),
+            runtime_info: None,
+            log_bytes: finished.and_then(|finished| finished.log.as_ref()).map(|log| log.size),
+        }
+    };
+    job.attempts.iter().map(info).collect()
+}
+
+/// An attempt id, `EPOCH.NUMBER`.
+pub(crate) fn attempt_id(key: &AttemptKey) -> String {
+    format!("{}.{}", key.epoch, key.number)
+}
+
+/// The jobs that nodes are known to prepare, by group.
+pub(crate) fn preparing(view: &ViewSnapshot) -> BTreeMap<GroupId, Vec<Member>> {
+    let mut by_group: BTreeMap<GroupId, Vec<Member>> = BTreeMap::new();
+    for job in view.preparing.keys() {
+        by_group.entry(job.group).or_default().push(job.member);
+    }
+    by_group
+}
+
+pub(crate) fn brief(id: JobId, spec: &GroupSpec) -> JobBrief {
+    let command = || spec.command.join(" ").chars().take(COMMAND_MAX).collect();
+    JobBrief {
+        id: id.to_string(),
+        name: if spec.name.is_empty() { command() } else { spec.name.clone() },
+        project: spec.project.clone(),
+        user: spec.user.clone(),
+        submitted_unix_ms: id.group.unix_ms(),
+        cpu_milli: spec.requirement.cpu_milli,
+        memory_bytes: spec.requirement.memory.0,
+        gpus: spec.requirement.gpus,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lost_attempt_has_no_duration() {
+        // The worker only knows when it wrote its last entry before it went down.
+        let finished = |ending: Ending| AttemptFinished { ending, ..fixtures::samples::finished() };
+        let attempt = |ending| AttemptRecord {
+            started_unix_ms: Some(1_000),
+            finished: Some(Box::new(finished(ending))),
+            ..AttemptRecord::default()
+        };
+        let key = |number| AttemptKey { epoch: 1, number, worker: NodeId([1; 32]) };
+        let lost = Ending::Lost(proto::job::LostReason::NotFound);
+        let known = [(key(1), attempt(lost)), (key(2), attempt(Ending::Exited { code: 0 }))];
+        let job = JobRecord { attempts: known.into_iter().collect(), ..JobRecord::default() };
+        let ends: Vec<bool> =
+            attempts(&job, &Names::default()).iter().map(|attempt| attempt.ended_unix_ms.is_some()).collect();
+        assert_eq!(ends, [false, true]);
+    }
+
+    #[test]
+    fn the_counts_of_an_array_add_up() {
+        let tally = Tally { running: 2, completed: 3, failed: 1, stopped: 0 };
+        let counts = counts(10, tally, 9);
+        assert_eq!((counts.queued, counts.preparing, counts.running), (0, 4, 2));
+        assert_eq!(counts.state(), JobStatus::Running);
+    }
+}

@@ -1,0 +1,73 @@
+//! Handler for charts: a range of several metrics of several jobs in one request.
+
+use api::error::ErrorBody;
+use api::search::{Curve, Curves, CurvesRequest};
+use axum::Json;
+use axum::extract::State;
+use daemon::NodeHandle;
+use daemon::jobs::results::reported::POINTS_MAX;
+use futures::StreamExt as _;
+use metrics::PointRange;
+
+use crate::describe::{self, Names};
+use crate::error::{ApiError, ApiResult, ValidJson};
+use crate::lookup::{job_records, no_job};
+use crate::state::RouterState;
+
+const POINTS_DEFAULT: u32 = 500;
+const CURVES_MAX: usize = 1_000;
+const ALL_POINTS_MAX: usize = 500_000;
+/// Number of jobs that are read at the same time.
+const JOBS_AT_ONCE: usize = 8;
+
+pub(crate) async fn read(
+    State(RouterState { api, .. }): State<RouterState>,
+    ValidJson(mut request): ValidJson<CurvesRequest>,
+) -> ApiResult<Curves> {
+    if request.points == 0 {
+        request.points = POINTS_DEFAULT;
+    }
+    let (count, points) = (request.jobs.len() * request.keys.len().max(1), request.points as usize);
+    if count > CURVES_MAX || points > POINTS_MAX || count * points > ALL_POINTS_MAX {
+        let hint =
+            format!("request at most {CURVES_MAX} curves, {POINTS_MAX} points each and {ALL_POINTS_MAX} in total");
+        return Err(ErrorBody::bad_input(format!("{count} curves with {points} points are too much"), hint).into());
+    }
+    let reads: Vec<_> = request.jobs.iter().map(|job| curves_of(&api.node, job, &request)).collect();
+    let results: Vec<_> = futures::stream::iter(reads).buffered(JOBS_AT_ONCE).collect().await;
+    let mut response = Curves::default();
+    for (job, result) in request.jobs.iter().zip(results) {
+        match result {
+            Ok(curves) => response.curves.extend(curves),
+            Err(error) => drop(response.errors.insert(job.clone(), error.0.message)),
+        }
+    }
+    Ok(Json(response))
+}
+
+async fn curves_of(node: &NodeHandle, job: &str, request: &CurvesRequest) -> Result<Vec<Curve>, ApiError> {
+    let id = job.parse().map_err(|_| no_job(job))?;
+    let (group, record) = job_records(node, id).await?;
+    let line = describe::bare_line(id, &group, record.as_ref(), 0, &Names::default()).unwrap_or_default();
+    let start_ms = line.started_unix_ms.unwrap_or(line.submitted_unix_ms) as f64;
+    let position = |value: f64| if request.by_time { start_ms + value * 1_000.0 } else { value };
+    let range = PointRange {
+        by_time: request.by_time,
+        from: request.from.map_or(i64::MIN, |from| position(from).ceil() as i64),
+        to: request.to.map_or(i64::MAX, |to| position(to).floor() as i64),
+        points: request.points,
+    };
+    let mut curves = Vec::new();
+    for key in &request.keys {
+        let Some(page) = node.jobs().series_range(id, key, range).await? else { continue };
+        curves.push(Curve {
+            job: job.to_owned(),
+            key: key.clone(),
+            count: page.count,
+            steps: page.points.iter().map(|point| point.step).collect(),
+            seconds: page.points.iter().map(|point| (point.at_unix_ms as f64 - start_ms) / 1_000.0).collect(),
+            values: page.points.iter().map(|point| Some(point.value).filter(|value| value.is_finite())).collect(),
+        });
+    }
+    Ok(curves)
+}

@@ -1,0 +1,300 @@
+//! Handlers for the directory of a job. The files of a running job come from its node. After its end, they are its
+//! outputs on top of the submitted files.
+
+use std::collections::BTreeMap;
+
+use api::blob::OutputFile;
+use api::directory::{DirectoryEntry, DirectoryFileQuery, DirectoryPage, DirectoryQuery, PAGE_FILES_MAX};
+use api::error::{ErrorBody, ErrorCode};
+use axum::Json;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use axum::response::{IntoResponse as _, Response};
+use blobs::FetchProgress;
+use daemon::jobs::live_files::{FileSelection, LiveAttempt, LiveEntry, LiveFileError, LiveFileProblem, LiveKind};
+use daemon::{NodeError, NodeHandle};
+use futures::StreamExt as _;
+use proto::blob::FileKind;
+use proto::job::BundleRef;
+use proto::record::JobRecord;
+use proto::version::is_within;
+use proto::workspace::WorkspaceOrigin;
+use proto::{ContentId, GroupSpec, JobId, Manifest, ManifestFile, Member};
+
+use crate::auth::rights::foreign::may_see_bundle;
+use crate::error::{ApiError, ApiResult, Path, ValidQuery};
+use crate::lookup::{has_ended, job_id, job_records, no_job, results};
+use crate::state::RouterState;
+use crate::submission::work::require_rights_of;
+use crate::transfer::{media_type, output_file, respond};
+
+/// Where the files of a job are.
+enum FileSource {
+    Live(LiveAttempt),
+    Stored(StoredDirectory),
+}
+
+/// The directory of a job that does not run.
+pub(crate) struct StoredDirectory {
+    job: JobId,
+    submitted: Option<BundleRef>,
+    outputs: Option<BundleRef>,
+}
+
+pub(crate) async fn list(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(id): Path<String>,
+    ValidQuery(query): ValidQuery<DirectoryQuery>,
+) -> ApiResult<DirectoryPage> {
+    let (node, job) = (&api.node, job_id(&api.node, &id).await?);
+    let limit = if query.limit == 0 { PAGE_FILES_MAX } else { query.limit.min(PAGE_FILES_MAX) };
+    let selection = FileSelection {
+        path: plain_path(&query.path)?,
+        contains: query.contains,
+        is_changed_only: query.changed > 0,
+        after: query.after,
+        // A further entry shows that the list continues.
+        limit: limit + 1,
+    };
+    let mut page = match list_once(node, job, &selection).await {
+        Err(error) if is_ending(node, &error).await => list_once(node, job, &selection).await,
+        page => page,
+    }?;
+    let is_filtered = selection.is_changed_only || !selection.contains.is_empty() || !selection.after.is_empty();
+    if page.files.is_empty() && !selection.path.is_empty() && !is_filtered {
+        return Err(no_file(job, &selection.path));
+    }
+    if page.files.len() > limit as usize {
+        page.files.pop();
+        page.next = page.files.last().map(|entry| entry.file.path.clone());
+    }
+    Ok(Json(page))
+}
+
+/// The content of a file. If the job overwrites the file while it is sent, the body ends before its announced length.
+pub(crate) async fn content(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path((id, path)): Path<(String, String)>,
+    ValidQuery(query): ValidQuery<DirectoryFileQuery>,
+) -> Result<Response, ApiError> {
+    let (node, job, path) = (&api.node, job_id(&api.node, &id).await?, plain_path(&path)?);
+    if query.offset > 0 && query.attempt.is_empty() {
+        return Err(ErrorBody::bad_input("offset requires attempt", "take it from the list of the files").into());
+    }
+    match content_once(node, job, &path, &query).await {
+        Err(error) if is_ending(node, &error).await => content_once(node, job, &path, &query).await,
+        response => response,
+    }
+}
+
+/// Whether a request is worth repeating, because another node may have recorded a start or an end that was not here.
+async fn is_ending(node: &NodeHandle, error: &ApiError) -> bool {
+    error.0.code == ErrorCode::Conflict && node.catch_up().await.is_ok()
+}
+
+async fn list_once(node: &NodeHandle, job: JobId, selection: &FileSelection) -> Result<DirectoryPage, ApiError> {
+    let (attempt, files) = match source(node, job).await? {
+        FileSource::Live(live) => {
+            let entries = node.jobs().list_live_files(live, selection.clone()).await;
+            let entries = entries.map_err(|error| explain(error, job, &selection.path))?;
+            (Some(attempt_name(live)), entries.into_iter().map(live_entry).collect())
+        }
+        FileSource::Stored(stored) => {
+            let files = stored.files(node, &selection.path, selection.is_changed_only).await?.into_iter();
+            let files = files.filter(|(path, _)| *path > selection.after && path.contains(&selection.contains));
+            let entry = |(path, (kind, is_changed))| DirectoryEntry {
+                file: output_file(&ManifestFile { path, kind }),
+                is_changed,
+                modified_unix_ms: None,
+            };
+            (None, files.take(selection.limit as usize).map(entry).collect())
+        }
+    };
+    Ok(DirectoryPage { job: job.to_string(), attempt, files, next: None })
+}
+
+async fn content_once(
+    node: &NodeHandle,
+    job: JobId,
+    path: &str,
+    query: &DirectoryFileQuery,
+) -> Result<Response, ApiError> {
+    let failed = |error| explain(error, job, path);
+    let live = match source(node, job).await? {
+        FileSource::Live(live) if query.attempt.is_empty() || query.attempt == attempt_name(live) => live,
+        FileSource::Stored(stored) if query.attempt.is_empty() => {
+            let Some((FileKind::File { content, size, .. }, _)) = stored.files(node, path, false).await?.remove(path)
+            else {
+                return Err(no_file(job, path));
+            };
+            stored.fetch(node, &[(content, size)], |_| {}).await?;
+            return respond(node, content, media_type(path)).await;
+        }
+        _ => return Err(failed(LiveFileError::Problem(LiveFileProblem::Ended))),
+    };
+    let mut file = node.jobs().open_live_file(live, path.to_owned(), query.offset).await.map_err(failed)?;
+    let headers = [(CONTENT_TYPE, media_type(path).to_owned()), (CONTENT_LENGTH, file.bytes_left().to_string())];
+    // A small file is complete before the status is sent, so its error has a message.
+    let first = file.next_chunk().await.map_err(failed)?;
+    let rest = futures::stream::try_unfold(file, |mut file| async move {
+        Ok::<_, LiveFileError>(file.next_chunk().await?.map(|chunk| (chunk, file)))
+    });
+    Ok((headers, Body::from_stream(futures::stream::iter(first.map(Ok)).chain(rest))).into_response())
+}
+
+async fn source(node: &NodeHandle, id: JobId) -> Result<FileSource, ApiError> {
+    // The attempt comes first. If it ends just now, the records are then not older.
+    let live = node.jobs().live_attempt(id).await?;
+    let (group, job) = job_records(node, id).await?;
+    let spec = &group.submitted.as_ref().ok_or_else(|| no_job(&id.to_string()))?.spec;
+    if !spec.array.is_empty() && id.member == Member::Only {
+        let message = format!("job {id} is an array, and each of its jobs has its own files");
+        return Err(ErrorBody::bad_input(message, format!("name one of its jobs, such as {id}/1")).into());
+    }
+    if let Some(live) = live {
+        return check_live_readable(node, id, spec).map(|()| FileSource::Live(live));
+    }
+    let finished = job.as_ref().and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_ref());
+    if finished.is_none() && !has_ended(id, &group, job.as_ref()) {
+        let message = format!("job {id} does not run yet, so it has no files");
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("see why: fnode job explain {id}")).into());
+    }
+    let outputs = results(node, &group, job.as_ref()).await?;
+    Ok(FileSource::Stored(StoredDirectory { job: id, submitted: spec.bundle, outputs }))
+}
+
+/// The readers of a project see in a running job only what they will see after its end.
+fn check_live_readable(node: &NodeHandle, id: JobId, spec: &GroupSpec) -> Result<(), ApiError> {
+    if !may_see_bundle(spec) {
+        let message = format!("the directory of job {id} has files of a project that you cannot read");
+        return Err(ErrorBody::new(ErrorCode::Forbidden, message, "get its outputs after its end").into());
+    }
+    if spec.keep_outputs && WorkspaceOrigin::of(spec).is_none() {
+        return Ok(());
+    }
+    require_rights_of(node, &format!("job {id} keeps no outputs and"), spec)
+}
+
+impl StoredDirectory {
+    /// The entries at or below `path`, and for each one whether it is an output.
+    async fn files(
+        &self,
+        node: &NodeHandle,
+        path: &str,
+        is_changed_only: bool,
+    ) -> Result<BTreeMap<String, (FileKind, bool)>, ApiError> {
+        let is_inside = |file: &ManifestFile| path.is_empty() || is_within(&file.path, path);
+        let Manifest { files: outputs, removed } = self.manifest(node, self.outputs).await?;
+        let outputs = outputs.into_iter().filter(is_inside);
+        let mut files: BTreeMap<_, _> = outputs.map(|file| (file.path, (file.kind, true))).collect();
+        let needs_submitted =
+            if is_changed_only { files.is_empty() && !path.is_empty() } else { !files.contains_key(path) };
+        if needs_submitted {
+            for file in self.manifest(node, self.submitted).await?.files.into_iter().filter(is_inside) {
+                let below = format!("{}/", file.path);
+                let has_content = files.range(below.clone()..).next().is_some_and(|(it, _)| it.starts_with(&below));
+                if !has_content && removed.binary_search(&file.path).is_err() {
+                    files.entry(file.path).or_insert((file.kind, false));
+                }
+            }
+        }
+        if files.is_empty() && !path.is_empty() {
+            return Err(no_file(self.job, path));
+        }
+        files.retain(|_, (_, is_changed)| *is_changed || !is_changed_only);
+        Ok(files)
+    }
+
+    /// Fetches these blobs to this node. If no node has them, the job is restored from its archive.
+    pub(crate) async fn fetch(
+        &self,
+        node: &NodeHandle,
+        contents: &[(ContentId, u64)],
+        progress: impl Fn(FetchProgress) + Send + Sync,
+    ) -> Result<(), NodeError> {
+        let mut fetched = node.replication().fetch_blobs(contents, &progress).await;
+        if let (Err(NodeError::Unreachable(_)), Some(outputs)) = (&fetched, self.outputs) {
+            node.archives().fetch_job_bundle(self.job, outputs, &progress).await?;
+            fetched = node.replication().fetch_blobs(contents, &progress).await;
+        }
+        fetched
+    }
+
+    async fn manifest(&self, node: &NodeHandle, bundle: Option<BundleRef>) -> Result<Manifest, NodeError> {
+        let Some(bundle) = bundle else { return Ok(Manifest::default()) };
+        match node.fetch_manifest(bundle.manifest).await {
+            Err(NodeError::Unreachable(_)) => node.archives().fetch_job_bundle(self.job, bundle, |_| {}).await,
+            manifest => manifest,
+        }
+    }
+}
+
+/// The blobs of the stored files at or below `path`.
+pub(crate) async fn stored_below(
+    node: &NodeHandle,
+    id: &str,
+    path: &str,
+) -> Result<(StoredDirectory, Vec<(ContentId, u64)>), ApiError> {
+    let job = job_id(node, id).await?;
+    let FileSource::Stored(stored) = source(node, job).await? else {
+        return Err(
+            ErrorBody::new(ErrorCode::Conflict, format!("job {job} has not ended"), "read its directory").into()
+        );
+    };
+    let files = stored.files(node, &plain_path(path)?, false).await?.into_values();
+    let contents = files.filter_map(|(kind, _)| match kind {
+        FileKind::File { content, size, .. } => Some((content, size)),
+        _ => None,
+    });
+    Ok((stored, contents.collect()))
+}
+
+/// A path as lists have it: without `.` and empty parts.
+fn plain_path(given: &str) -> Result<String, ApiError> {
+    let parts: Vec<&str> = given.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
+    if given.starts_with('/') || parts.contains(&"..") {
+        let message = format!("{given:?} is not inside the directory of the job");
+        return Err(ErrorBody::bad_input(message, "write the path as fnode job files shows it").into());
+    }
+    Ok(parts.join("/"))
+}
+
+fn attempt_name(live: LiveAttempt) -> String {
+    format!("{}.{}", live.attempt.epoch, live.attempt.number)
+}
+
+fn live_entry(LiveEntry { path, kind, modified_unix_ms, is_changed }: LiveEntry) -> DirectoryEntry {
+    let kind = match kind {
+        LiveKind::File { size, executable } => FileKind::File { content: ContentId([0; 32]), size, executable },
+        LiveKind::Link(target) => FileKind::Link(target),
+        LiveKind::EmptyDirectory => FileKind::EmptyDirectory,
+    };
+    let file = OutputFile { content: String::new(), ..output_file(&ManifestFile { path, kind }) };
+    DirectoryEntry { file, is_changed, modified_unix_ms: Some(modified_unix_ms) }
+}
+
+fn no_file(job: JobId, path: &str) -> ApiError {
+    ErrorBody::not_found(format!("job {job} has no file {path:?}"), format!("list its files: fnode job files {job}"))
+        .into()
+}
+
+fn explain(error: LiveFileError, job: JobId, path: &str) -> ApiError {
+    let (code, message, hint) = match error {
+        LiveFileError::Node(error) => return error.into(),
+        LiveFileError::Problem(LiveFileProblem::Missing) => return no_file(job, path),
+        LiveFileError::Problem(LiveFileProblem::Ended) => {
+            (ErrorCode::Conflict, format!("the attempt of job {job} has just ended"), "list its files again")
+        }
+        LiveFileError::Problem(LiveFileProblem::Rewritten) => {
+            (ErrorCode::Busy, format!("job {job} has overwritten {path:?} while it was read"), "try again")
+        }
+        LiveFileError::Problem(LiveFileProblem::Unreadable(why)) => {
+            (ErrorCode::Forbidden, format!("cannot read {path:?} of job {job}: {why}"), "let the job make it readable")
+        }
+        old @ LiveFileError::OldWorker(_) => {
+            (ErrorCode::Conflict, old.to_string(), "upgrade fnode on that node, or wait for the end of the job")
+        }
+    };
+    ErrorBody::new(code, message, hint).into()
+}

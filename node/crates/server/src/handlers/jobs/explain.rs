@@ -1,0 +1,94 @@
+//! Handler that explains why a job waits.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use axum::extract::State;
+use proto::record::{GroupRecord, JobRecord};
+use proto::{JobId, Member};
+
+use crate::auth::blocking::blocking;
+use crate::describe::{self, Names};
+use crate::error::{ApiError, ApiResult, Path};
+use crate::explain;
+use crate::lookup::{has_ended, job_id, job_records, view};
+use crate::reasons::{away, explanation_of};
+use crate::state::RouterState;
+use api::explain::JobExplanation;
+use api::job::{JobLine, JobStatus};
+use daemon::{NodeError, NodeHandle};
+
+/// Maximum number of jobs of an array among which the first waiting one is searched.
+const SEARCHED_MAX: usize = 1_000;
+
+pub(crate) async fn show(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(id): Path<String>,
+) -> ApiResult<JobExplanation> {
+    let id = job_id(&api.node, &id).await?;
+    let (group, job) = job_records(&api.node, id).await?;
+    let (view, names) = view(&api.node).await?;
+    let member = first_waiting(&api.node, id, &group).await?;
+    let job = if member == id { job } else { api.node.job(member)? };
+    let id = member;
+    match explanation_of(&api.node, id, &group).await? {
+        Some(explanation) if !has_ended(id, &group, job.as_ref()) => {
+            let mut explanation = explain::explanation(id, &explanation, &group, &names);
+            let line = describe::job_line(id, &group, job.as_ref(), 0, &names).unwrap_or_default();
+            if !line.paused.is_empty() {
+                "it continues when the owner is idle, or moves to a node with room".clone_into(&mut explanation.help);
+            }
+            let away = away(&api.node, id, &JobLine { node: explanation.worker.clone(), ..line }, &view)?;
+            if explanation.state != JobStatus::Queued && !away.is_empty() {
+                explanation.summary = away;
+            }
+            if explanation.state == JobStatus::Queued
+                && let Some(reason) = crate::sweeps::held_back_reason(&api.node, id)?
+            {
+                (explanation.summary, explanation.help) = reason;
+            }
+            Ok(Json(explanation))
+        }
+        _ => Ok(Json(ended_explanation(id, &group, job.as_ref(), &names))),
+    }
+}
+
+/// Selects the job for which the explanation of an array is given: the first one that has not started, or else the
+/// first one that has not ended.
+async fn first_waiting(node: &NodeHandle, id: JobId, group: &GroupRecord) -> Result<JobId, ApiError> {
+    let Some(submitted) = &group.submitted else { return Ok(id) };
+    if id.member != Member::Only || submitted.spec.array.is_empty() || group.is_finished() {
+        return Ok(id);
+    }
+    let (handle, members) = (node.clone(), submitted.spec.array.clone());
+    let first = blocking(move || {
+        let begun = handle.jobs_of(id.group, None, SEARCHED_MAX)?;
+        let runs = begun.iter().find(|(_, job)| job.outcome.is_none()).map(|(member, _)| *member);
+        let begun: BTreeSet<Member> = begun.into_iter().map(|(member, _)| member).collect();
+        let mut indices = members.iter().map(Member::Index);
+        Ok::<_, NodeError>(indices.find(|member| !begun.contains(member)).or(runs))
+    });
+    Ok(JobId { group: id.group, member: first.await?.unwrap_or(id.member) })
+}
+
+fn ended_explanation(id: JobId, group: &GroupRecord, job: Option<&JobRecord>, names: &Names) -> JobExplanation {
+    let line = describe::job_line(id, group, job, 0, names).unwrap_or_default();
+    let how = line.ending.as_ref().map(|ending| ending.text.clone());
+    JobExplanation {
+        job: id.to_string(),
+        state: line.state,
+        summary: match how {
+            Some(how) => format!("it has ended: {how}"),
+            None => format!("it is {}", line.state.as_str()),
+        },
+        help: String::new(),
+        coordinator: group.claim.map(|claim| names.of(claim.coordinator)),
+        coordinator_up: true,
+        worker: line.node,
+        waits_for: Vec::new(),
+        fits_somewhere: true,
+        nodes: Vec::new(),
+        files_on: Vec::new(),
+        quota: String::new(),
+    }
+}

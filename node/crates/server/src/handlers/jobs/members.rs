@@ -1,0 +1,134 @@
+//! Lists the jobs of an array.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+
+use axum::Json;
+use axum::extract::State;
+use proto::record::{GroupRecord, JobRecord};
+use proto::{GroupId, JobId, Member};
+
+use super::current::with_latest_metrics;
+use super::record::RuntimeInfos;
+use super::sorted;
+use crate::auth::blocking::blocking;
+use crate::columns::order::{Cursor, SortOrder};
+use crate::describe;
+use crate::error::{ApiError, ApiResult, Path, ValidQuery};
+use crate::handlers::jobs::{BATCH, ListContext, bad_cursor, states};
+use crate::lookup::{job_id, job_records, view};
+use crate::page_size::limit;
+use crate::reasons::add_reasons;
+use crate::state::RouterState;
+use api::job::{JobPage, JobStatus, MemberQuery};
+use daemon::{NodeError, NodeHandle};
+
+/// Maximum number of jobs that are examined for one page.
+const MEMBERS_SCANNED_MAX: usize = 50_000;
+
+pub(crate) async fn list(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(id): Path<String>,
+    ValidQuery(query): ValidQuery<MemberQuery>,
+) -> ApiResult<JobPage> {
+    let id = job_id(&api.node, &id).await?;
+    let (group, _) = job_records(&api.node, id).await?;
+    let (mut view, names) = view(&api.node).await?;
+    api.node.jobs().add_preparing(&mut view).await;
+    let order = SortOrder::parse(&query.sort)?;
+    let (after, cursor) = match query.after.as_str() {
+        "" => (None, None),
+        text if order.is_default() => (Some(text.parse::<u32>().map_err(|_| bad_cursor(text))?), None),
+        text => (None, order.cursor(text)?),
+    };
+    let (states, limit, recorded) = (states(&query.state)?, limit(query.limit)?, query.record != 0);
+    let preparing: BTreeSet<Member> =
+        describe::preparing(&view).remove(&id.group).unwrap_or_default().into_iter().collect();
+    let known = (query.reasons != 0).then(|| (view.clone(), names.clone()));
+    let handle = api.node.clone();
+    let filter = MemberFilter { states, after, limit, recorded, order, cursor };
+    let seeing = ListContext { preparing: BTreeMap::new(), view, names };
+    let listed = move || match filter.order.is_default() {
+        true => member_page(&handle, id.group, &group, &preparing, &filter, &seeing).map_err(ApiError::from),
+        false => sorted::members(&handle, id.group, &group, &preparing, &filter, &seeing),
+    };
+    let mut page = blocking(listed).await?;
+    if let Some((view, names)) = known {
+        add_reasons(&api.node, &mut page.jobs, &view, &names).await?;
+    }
+    Ok(Json(if query.current == 0 { page } else { with_latest_metrics(&api.node, page).await }))
+}
+
+/// A [`MemberQuery`] with parsed and resolved values.
+pub(crate) struct MemberFilter {
+    pub(crate) states: BTreeSet<JobStatus>,
+    after: Option<u32>,
+    pub(crate) limit: usize,
+    pub(crate) recorded: bool,
+    pub(crate) order: SortOrder,
+    /// End of the previous page, if the list is sorted by columns.
+    pub(crate) cursor: Option<Cursor>,
+}
+
+fn member_page(
+    node: &NodeHandle,
+    id: GroupId,
+    group: &GroupRecord,
+    preparing: &BTreeSet<Member>,
+    filter: &MemberFilter,
+    ListContext { view, names, .. }: &ListContext,
+) -> Result<JobPage, NodeError> {
+    let mut page = JobPage::default();
+    let mut runtime_infos = RuntimeInfos::new(node);
+    let mut scanned = 0;
+    each_member(node, id, group, filter.after, |member, job| {
+        scanned += 1;
+        let known = u64::from(preparing.contains(&member));
+        let line = describe::job_line(JobId { group: id, member }, group, job.as_ref(), known, names);
+        let Some(mut line) = line else { return Ok(ControlFlow::Continue(())) };
+        line.provisional = job.as_ref().is_some_and(|job| describe::is_provisional(job, view));
+        if filter.recorded {
+            line.recorded = Some(describe::recorded(&line, group, job.as_ref(), |content| runtime_infos.get(content)));
+        }
+        let is_deleted = job.is_some_and(|job| job.marks.deleted);
+        if !is_deleted && (filter.states.is_empty() || filter.states.contains(&line.state)) {
+            page.jobs.push(line);
+        }
+        if page.jobs.len() < filter.limit && scanned < MEMBERS_SCANNED_MAX {
+            return Ok::<_, NodeError>(ControlFlow::Continue(()));
+        }
+        if let Member::Index(index) = member {
+            page.next = index.to_string();
+        }
+        Ok(ControlFlow::Break(()))
+    })?;
+    Ok(page)
+}
+
+/// Calls `each` for the members of an array after `after`, in order, until it returns `Break`. The record is `None`
+/// for jobs that have not started.
+pub(crate) fn each_member<E: From<NodeError>>(
+    node: &NodeHandle,
+    id: GroupId,
+    group: &GroupRecord,
+    after: Option<u32>,
+    mut each: impl FnMut(Member, Option<JobRecord>) -> Result<ControlFlow<()>, E>,
+) -> Result<(), E> {
+    let Some(submitted) = &group.submitted else { return Ok(()) };
+    let mut records: BTreeMap<Member, JobRecord> = BTreeMap::new();
+    let mut read_to = after.map(Member::Index);
+    let mut all_read = false;
+    for member in submitted.spec.members().filter(|member| after.is_none_or(|after| *member > Member::Index(after))) {
+        // Records are sorted by member. A member without a record is queued.
+        while !all_read && read_to.is_none_or(|read_to| read_to < member) {
+            let batch = node.jobs_of(id, read_to, BATCH)?;
+            all_read = batch.len() < BATCH;
+            read_to = batch.last().map(|(member, _)| *member).or(read_to);
+            records.extend(batch);
+        }
+        if each(member, records.remove(&member))?.is_break() {
+            break;
+        }
+    }
+    Ok(())
+}

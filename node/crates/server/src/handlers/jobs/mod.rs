@@ -1,0 +1,601 @@
+//! Handlers for jobs: lists, details, waiting for the end, and changes by users.
+
+pub(crate) mod current;
+pub(crate) mod curves;
+pub(crate) mod directory;
+pub(crate) mod explain;
+pub(crate) mod log_search;
+pub(crate) mod logs;
+pub(crate) mod members;
+pub(crate) mod points;
+pub(crate) mod record;
+pub(crate) mod runs;
+pub(crate) mod sorted;
+pub(crate) mod submit;
+pub(crate) mod track;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use proto::entry::Position;
+use proto::event::{Event, Mark};
+use proto::output_replication::JobArtifacts;
+use proto::record::{GroupRecord, JobRecord};
+use proto::sweep::is_sweep;
+use proto::{GroupId, JobId, Member, NodeId};
+use tokio::time::Instant;
+
+use super::projects;
+use crate::auth::blocking::blocking;
+use crate::columns::order::{Cursor, SortOrder};
+use crate::describe::{self, Names};
+use crate::done::{To, done};
+use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
+use crate::lookup::{has_ended, job_id, job_records, node_id, view};
+use crate::mlflow::{check_unregistered, linked_jobs};
+use crate::page_size::{LIMIT_MAX, limit};
+use crate::reasons::add_reasons;
+use crate::state::RouterState;
+use api::Done;
+use api::error::{ErrorBody, ErrorCode};
+use api::job::{ArchiveInfo, JobDetails, JobLine, JobPage, JobQuery, JobStatus, MarkRequest, OneJobQuery, WaitQuery};
+use api::record::RecordInfo;
+use api::submit::check_label;
+use current::with_latest_metrics;
+use daemon::archive::Archived;
+use daemon::jobs::clients::client_runs;
+use daemon::jobs::clients::receive::Addition;
+use daemon::jobs::results::reported;
+use daemon::{NodeError, NodeHandle, NodeNews, ViewSnapshot, unix_ms};
+use record::RuntimeInfos;
+use store::{GroupFilter, Parts};
+
+/// Number of groups that are read from the store at a time.
+pub(super) const BATCH: usize = 200;
+/// Maximum number of groups that are examined for a page. Without this limit, a filter without matches would read the
+/// whole history in one request.
+const SCANNED_MAX: usize = 20_000;
+/// Maximum size of a note or of the value of a tag, in bytes.
+const NOTE_MAX: usize = 4_096;
+/// Maximum number of parts that are deleted together with a job.
+const PARTS_MAX: usize = 10_000;
+/// Maximum number of tags of a job.
+const TAGS_MAX: usize = 64;
+/// Default and maximum time to wait for a job, in seconds.
+const WAIT: u64 = 30;
+const WAIT_MAX: u64 = 60;
+/// Interval for reading the record of the job while a client waits. Normally an event arrives earlier.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Interval for checking whether a second node has stored the outcome. There is no event for this, and it takes only
+/// a few round trips.
+const HOLD_LOOK_EVERY: Duration = Duration::from_millis(5);
+/// Minimum time between two checks of an array, because hundreds of its jobs may end in each second.
+const ARRAY_LOOK_EVERY: Duration = Duration::from_millis(10);
+/// Maximum time to wait for that, the same as for a submission. After it, the response says that the outcome is
+/// provisional.
+const HOLD_MAX: Duration = Duration::from_secs(5);
+
+/// A [`JobQuery`] with parsed and resolved values.
+pub(super) struct Wanted {
+    pub(super) filter: GroupFilter,
+    states: BTreeSet<JobStatus>,
+    node: Option<NodeId>,
+    name: String,
+    pub(super) oldest_unix_ms: u64,
+    pub(super) limit: usize,
+    pub(super) recorded: bool,
+    pub(super) order: SortOrder,
+    /// End of the previous page, if the list is sorted by columns.
+    pub(super) cursor: Option<Cursor>,
+    /// The jobs that match the filter of the query, if it has one.
+    pub(super) matching: Option<BTreeSet<JobId>>,
+}
+
+/// The state of the cluster that is needed to list jobs.
+pub(super) struct ListContext {
+    pub(super) view: ViewSnapshot,
+    pub(super) names: Names,
+    pub(super) preparing: BTreeMap<GroupId, Vec<Member>>,
+}
+
+/// A group and the data that a list needs.
+pub(super) struct Seen {
+    /// The row of the list, without the data that the job logged.
+    pub(super) line: JobLine,
+    /// The nodes on which its jobs ran.
+    nodes: BTreeSet<NodeId>,
+    /// The record of the job. `None` for an array.
+    pub(super) job: Option<JobRecord>,
+}
+
+pub(crate) async fn list(
+    State(RouterState { api, index, .. }): State<RouterState>,
+    ValidQuery(mut query): ValidQuery<JobQuery>,
+) -> ApiResult<JobPage> {
+    let is_current = query.current != 0;
+    let behind = if is_current { api.node.catch_up().await? } else { Vec::new() };
+    let (mut view, names) = view(&api.node).await?;
+    api.node.jobs().add_preparing(&mut view).await;
+    let behind = behind.into_iter().map(|node| names.name(node)).collect();
+    if !query.project.is_empty() {
+        projects::find(&api.node, &query.project).await?;
+    }
+    let node = match query.node.as_str() {
+        "" => None,
+        text => Some(node_id(&view, &names, text)?),
+    };
+    let parts = match query.parent.as_str() {
+        "" if query.parts => Parts::Shown,
+        "" => Parts::Hidden,
+        text => Parts::Of(job_id(&api.node, text).await?),
+    };
+    let (has_reasons, known) = (query.reasons != 0, (view.clone(), names.clone()));
+    let mut matching = None;
+    if !query.filter.is_empty() {
+        matching = Some(crate::search::matching(&index, query.filter.clone()).await?);
+        if query.sort.is_empty() {
+            query.sort = "-submitted".to_owned();
+        }
+    }
+    let wanted = Wanted { matching, ..wanted(query, node, parts)? };
+    let handle = api.node.clone();
+    let seeing = ListContext { preparing: describe::preparing(&view), view, names };
+    let listed = move || match wanted.order.is_default() {
+        true => page(&handle, &wanted, &seeing).map_err(ApiError::from),
+        false => sorted::page(&handle, &wanted, &seeing),
+    };
+    let mut page = JobPage { behind, ..blocking(listed).await? };
+    if has_reasons {
+        add_reasons(&api.node, &mut page.jobs, &known.0, &known.1).await?;
+    }
+    Ok(Json(if is_current { with_latest_metrics(&api.node, page).await } else { page }))
+}
+
+fn wanted(query: JobQuery, node: Option<NodeId>, parts: Parts) -> Result<Wanted, ApiError> {
+    let states = states(&query.state)?;
+    let order = SortOrder::parse(&query.sort)?;
+    let (before, cursor) = match query.after.as_str() {
+        "" => (None, None),
+        text if order.is_default() => (Some(text.parse::<GroupId>().map_err(|_| bad_cursor(text))?), None),
+        text => (None, order.cursor(text)?),
+    };
+    let some = |text: String| if text.is_empty() { None } else { Some(text) };
+    // There is an index of unfinished groups. It can be used if only unfinished states are requested.
+    let unfinished = !states.is_empty() && states.iter().all(|state| !state.is_final());
+    Ok(Wanted {
+        filter: GroupFilter {
+            project: some(query.project),
+            user: some(query.user),
+            unfinished,
+            hidden: query.all,
+            parts,
+            before,
+        },
+        states,
+        node,
+        name: query.name,
+        oldest_unix_ms: match (query.within_s, parts) {
+            // A part is never older than its job.
+            (0, Parts::Of(parent)) => parent.group.unix_ms(),
+            (0, _) => 0,
+            (within_s, _) => unix_ms().saturating_sub(within_s.saturating_mul(1_000)),
+        },
+        limit: limit(query.limit)?,
+        recorded: query.record != 0,
+        order,
+        cursor,
+        matching: None,
+    })
+}
+
+pub(super) fn states(text: &str) -> Result<BTreeSet<JobStatus>, ApiError> {
+    if text.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    JobStatus::parse_set(text).map_err(|part| {
+        let hint = "write queued, preparing, running, completed, failed, stopped, unfinished or ended";
+        ApiError(ErrorBody::bad_input(format!("{part:?} is not a state"), hint))
+    })
+}
+
+pub(super) fn bad_cursor(text: &str) -> ApiError {
+    ApiError(ErrorBody::bad_input(format!("{text:?} is not a valid value of after"), "use next of the previous page"))
+}
+
+fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> Result<JobPage, NodeError> {
+    let mut page = JobPage::default();
+    let mut filter = wanted.filter.clone();
+    let mut runtime_infos = RuntimeInfos::new(node);
+    let mut scanned = 0;
+    loop {
+        let groups = linked_jobs::groups(node, &filter, BATCH)?;
+        let is_last = groups.len() < BATCH;
+        for (group, record) in groups {
+            if group.unix_ms() < wanted.oldest_unix_ms {
+                return Ok(page);
+            }
+            scanned += 1;
+            filter.before = Some(group);
+            let Some(seen) = look(node, group, &record, seeing)? else { continue };
+            if fits(&seen, group, &record, wanted, seeing) {
+                let line = JobLine { tracking: describe::tracking(seen.job.as_ref()), ..seen.line };
+                let recorded = wanted.recorded.then(|| recorded(node, (group, &record), &line, &mut runtime_infos));
+                page.jobs.push(JobLine { recorded: recorded.transpose()?, ..line });
+            }
+            if page.jobs.len() >= wanted.limit || scanned >= SCANNED_MAX {
+                page.next = group.to_string();
+                return Ok(page);
+            }
+        }
+        if is_last {
+            return Ok(page);
+        }
+    }
+}
+
+/// Whether a group matches the filters that the store cannot check.
+pub(super) fn fits(seen: &Seen, group: GroupId, record: &GroupRecord, wanted: &Wanted, seeing: &ListContext) -> bool {
+    let is_here = |wanted| wanted == seeing.view.me && seeing.preparing.contains_key(&group);
+    // An MLflow client may have renamed the job.
+    let submitted_name = record.submitted.as_ref().map(|submitted| &submitted.spec.name);
+    (wanted.states.is_empty() || matches(&seen.line, &wanted.states))
+        && (wanted.name.is_empty() || seen.line.name == wanted.name || submitted_name == Some(&wanted.name))
+        && !record.marks.deleted
+        && crate::auth::rights::visible().allows_group(record)
+        && wanted.node.is_none_or(|wanted| seen.nodes.contains(&wanted) || is_here(wanted))
+}
+
+/// The record of a single job, or of an array as a whole.
+pub(super) fn recorded(
+    node: &NodeHandle,
+    (group, record): (GroupId, &GroupRecord),
+    line: &JobLine,
+    runtime_infos: &mut RuntimeInfos<'_>,
+) -> Result<RecordInfo, NodeError> {
+    let job = if line.array.is_none() { node.job(JobId::only(group))? } else { None };
+    Ok(describe::recorded(line, record, job.as_ref(), |content| runtime_infos.get(content)))
+}
+
+/// Reads the data of a group that a list needs.
+pub(super) fn look(
+    node: &NodeHandle,
+    group: GroupId,
+    record: &GroupRecord,
+    seeing: &ListContext,
+) -> Result<Option<Seen>, NodeError> {
+    let id = JobId::only(group);
+    let workers = |job: &JobRecord| job.attempts.keys().map(|key| key.worker).collect::<Vec<_>>();
+    let is_array = record.submitted.as_ref().is_some_and(|submitted| !submitted.spec.array.is_empty());
+    let is_provisional = |job: &JobRecord| describe::is_provisional(job, &seeing.view);
+    let (job, nodes, provisional) = if is_array {
+        // Only the first thousand jobs of an array are read. More would make lists slow.
+        let jobs = node.jobs_of(group, None, LIMIT_MAX as usize)?;
+        let provisional = record.is_finished() && jobs.iter().any(|(_, job)| is_provisional(job));
+        (None, jobs.iter().flat_map(|(_, job)| workers(job)).collect(), provisional)
+    } else {
+        let job = node.job(id)?;
+        let nodes = job.iter().flat_map(workers).collect();
+        let provisional = job.as_ref().is_some_and(is_provisional);
+        (job, nodes, provisional)
+    };
+    let preparing = seeing.preparing.get(&group).map_or(0, Vec::len) as u64;
+    let line = describe::bare_line(id, record, job.as_ref(), preparing, &seeing.names);
+    Ok(line.map(|line| Seen { line: JobLine { provisional, ..line }, nodes, job }))
+}
+
+/// The data that a list needs of one job of an array.
+pub(super) fn look_at_member(
+    id: JobId,
+    record: &GroupRecord,
+    job: Option<JobRecord>,
+    seeing: &ListContext,
+) -> Option<Seen> {
+    let is_prepared = seeing.preparing.get(&id.group).is_some_and(|members| members.contains(&id.member));
+    let line = describe::bare_line(id, record, job.as_ref(), is_prepared.into(), &seeing.names)?;
+    let provisional = job.as_ref().is_some_and(|job| describe::is_provisional(job, &seeing.view));
+    let nodes = job.iter().flat_map(|job| job.attempts.keys().map(|key| key.worker)).collect();
+    Some(Seen { line: JobLine { provisional, ..line }, nodes, job })
+}
+
+/// Whether the job has one of the states. An array matches if one of its jobs does.
+fn matches(line: &JobLine, states: &BTreeSet<JobStatus>) -> bool {
+    let Some(counts) = &line.array else { return states.contains(&line.state) };
+    states.iter().any(|state| {
+        0 < match state {
+            JobStatus::Queued => counts.queued,
+            JobStatus::Preparing => counts.preparing,
+            JobStatus::Running => counts.running,
+            JobStatus::Completed => counts.completed,
+            JobStatus::Failed => counts.failed,
+            JobStatus::Stopped => counts.stopped,
+        }
+    })
+}
+
+pub(crate) async fn show(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(id): Path<String>,
+    ValidQuery(query): ValidQuery<OneJobQuery>,
+) -> ApiResult<JobDetails> {
+    if query.current != 0 {
+        api.node.catch_up().await?;
+    }
+    let id = job_id(&api.node, &id).await?;
+    let (group, mut job) = job_records(&api.node, id).await?;
+    if let Some(known) = job.take() {
+        job = Some(match query.current {
+            0 => reported::with_latest(api.node.jobs(), id, known).await,
+            _ => reported::with_current(api.node.jobs(), id, known, true).await?,
+        });
+    }
+    let mut details = details(&api.node, id, &group, job.as_ref()).await?;
+    details.artifacts = match track::of(&api.node, job.as_ref()).await {
+        Err(refusal) if query.current != 0 => return Err(refusal),
+        // The artifacts may be on an unreachable node. The other details are still useful.
+        artifacts => artifacts.unwrap_or_default(),
+    };
+    record::add_runtime_info(&api.node, job.as_ref(), &mut details).await?;
+    if let Some(spec) = group.submitted.as_ref().map(|submitted| submitted.spec.clone()) {
+        let node = api.node.clone();
+        [details.read, details.made] = blocking(move || crate::versions::describe::links(&node, id, &spec)).await?;
+    }
+    let left = job.as_ref().and_then(|job| JobArtifacts::of(id, job).or_else(|| JobArtifacts::checkpoint_of(id, job)));
+    if let Some(left) = left {
+        let holders = api.node.replication().holders_of(&left).await?;
+        let (_, names) = view(&api.node).await?;
+        details.held_by = Some(holders.into_iter().map(|node| names.name(node)).collect());
+    }
+    if let Some(job) = &job {
+        details.archive = archive(api.node.archives().archived(id, job).await?);
+    }
+    Ok(Json(details))
+}
+
+fn archive(archived: Archived) -> Option<ArchiveInfo> {
+    match archived {
+        Archived::No => None,
+        Archived::Done { place, unix_ms } => {
+            Some(ArchiveInfo { place, archived_unix_ms: Some(unix_ms), ..ArchiveInfo::default() })
+        }
+        Archived::Queued { place, why } => {
+            Some(ArchiveInfo { place, pending: true, why: why.unwrap_or_default(), ..ArchiveInfo::default() })
+        }
+        Archived::Unknown { place, why } => Some(ArchiveInfo { place, why, ..ArchiveInfo::default() }),
+    }
+}
+
+/// Collects the details of a job. The coordinator knows the state of unfinished jobs best, so it is asked for it.
+async fn details(
+    node: &NodeHandle,
+    id: JobId,
+    group: &GroupRecord,
+    job: Option<&JobRecord>,
+) -> Result<JobDetails, ApiError> {
+    let (mut view, names) = view(node).await?;
+    if !group.is_finished() && job.is_none_or(|job| job.state() == proto::JobState::Queued) {
+        node.jobs().add_preparing(&mut view).await;
+    }
+    let known = describe::preparing(&view).remove(&id.group).unwrap_or_default();
+    let preparing = match id.member {
+        Member::Only => known.len(),
+        member => known.iter().filter(|&&known| known == member).count(),
+    };
+    let line = describe::job_line(id, group, job, preparing as u64, &names);
+    let mut details = describe::job(line.unwrap_or_default(), id, group, job, &names);
+    if let Some(submitted) = group.submitted.as_ref().filter(|it| is_sweep(&it.spec) && id.member != Member::Only) {
+        let trial = crate::trial_spec::spec_of_trial(node, id, &submitted.spec)?;
+        (details.line.command, details.params_json) = (trial.command, trial.params_json);
+        crate::sweeps::mark_pauses(&mut details);
+    }
+    details.line.provisional = match job {
+        Some(job) => describe::is_provisional(job, &view),
+        None if details.line.array.is_some() => {
+            let (handle, record) = (node.clone(), group.clone());
+            let seeing = ListContext {
+                view: view.clone(),
+                names: names.clone(),
+                preparing: BTreeMap::from([(id.group, known)]),
+            };
+            let seen = blocking(move || look(&handle, id.group, &record, &seeing)).await?;
+            seen.is_some_and(|seen| seen.line.provisional)
+        }
+        None => false,
+    };
+    if !details.line.state.is_final()
+        && details.line.array.is_none()
+        && let Some(explanation) = node.explain(id).await?
+        // The job may have ended since its record was read. Whoever sees the end must also see the results.
+        && !JobStatus::from(explanation.state).is_final()
+    {
+        details.line.state = if preparing > 0 { JobStatus::Preparing } else { explanation.state.into() };
+        details.line.node = details.line.node.or(explanation.worker.map(|node| names.of(node)));
+    }
+    add_reasons(node, std::slice::from_mut(&mut details.line), &view, &names).await?;
+    Ok(details)
+}
+
+pub(crate) async fn wait(
+    State(RouterState { api, mut closing, .. }): State<RouterState>,
+    Path(id): Path<String>,
+    ValidQuery(query): ValidQuery<WaitQuery>,
+) -> ApiResult<JobDetails> {
+    let seconds = if query.timeout_s == 0 { WAIT } else { query.timeout_s.min(WAIT_MAX) };
+    let id = job_id(&api.node, &id).await?;
+    // Subscribe before reading the record, so that no event is missed.
+    let mut news = api.node.news();
+    let deadline = Instant::now() + Duration::from_secs(seconds);
+    let mut ended: Option<EndedJob> = None;
+    loop {
+        let (group, job) = job_records(&api.node, id).await?;
+        let (looked_at, mut every) = (Instant::now(), LOOK_EVERY);
+        let is_array = id.member == Member::Only && group.submitted.iter().any(|it| !it.spec.array.is_empty());
+        if has_ended(id, &group, job.as_ref()) {
+            let view = api.node.view().await?;
+            let ended = ended.get_or_insert_with(|| EndedJob::new(job.as_ref(), &view));
+            if ended.is_settled(&view) {
+                return Ok(Json(details(&api.node, id, &group, job.as_ref()).await?));
+            }
+            every = HOLD_LOOK_EVERY;
+        }
+        if Instant::now() >= deadline {
+            return Ok(Json(details(&api.node, id, &group, job.as_ref()).await?));
+        }
+        if is_array {
+            tokio::time::sleep_until(looked_at + ARRAY_LOOK_EVERY).await;
+        }
+        let look = (Instant::now() + every).min(deadline);
+        tokio::select! {
+            _ = closing.wait_for(|&closing| closing) => return Err(NodeError::Closing.into()),
+            () = tokio::time::sleep_until(look) => {}
+            () = concerns(&mut news, id.group) => {}
+        }
+    }
+}
+
+/// A job that has ended, while the node waits until a second node has stored the end.
+struct EndedJob {
+    since: Instant,
+    /// Log position of the outcome. For an array, the positions of everything that this node had written when the
+    /// array ended.
+    written: Vec<Position>,
+}
+
+impl EndedJob {
+    fn new(job: Option<&JobRecord>, view: &ViewSnapshot) -> Self {
+        let outcome = job.and_then(|job| job.outcome.as_ref()).map(|outcome| outcome.position);
+        let written = outcome.map_or_else(|| view.written().collect(), |position| vec![position]);
+        Self { since: Instant::now(), written }
+    }
+
+    /// Whether the outcome is final, or waiting longer would not help.
+    fn is_settled(&self, view: &ViewSnapshot) -> bool {
+        let is_final = self.written.iter().all(|&position| view.is_held(position));
+        is_final || view.is_alone || self.since.elapsed() >= HOLD_MAX
+    }
+}
+
+/// Waits for an event about `group`. Also returns if events were missed.
+async fn concerns(news: &mut tokio::sync::broadcast::Receiver<NodeNews>, group: GroupId) {
+    let prefix = group.to_string();
+    loop {
+        match news.recv().await {
+            Ok(NodeNews::Job { job, .. }) if job.starts_with(&prefix) => return,
+            Ok(_) => {}
+            Err(tokio::sync::broadcast::error::RecvError::Lagged(_)) => return,
+            // The node shuts down. The caller stops at its deadline.
+            Err(tokio::sync::broadcast::error::RecvError::Closed) => std::future::pending().await,
+        }
+    }
+}
+
+pub(crate) async fn stop(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(id): Path<String>,
+) -> ApiResult<Done> {
+    let id = job_id(&api.node, &id).await?;
+    let (group, job) = job_records(&api.node, id).await?;
+    if has_ended(id, &group, job.as_ref()) {
+        let line = describe::job_line(id, &group, job.as_ref(), 0, &Names::default()).unwrap_or_default();
+        let message = format!("job {id} has already ended: {}", line.state.as_str());
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("see fnode job show {id}")).into());
+    }
+    if job.as_ref().is_some_and(client_runs::is_client_run) {
+        api.node.jobs().add_to_job(id, Addition::End(proto::job::Ending::Stopped, unix_ms())).await?;
+        return Ok(done("stop", To::Job(id), format!("run {id} is marked as stopped; its program may still run")));
+    }
+    api.node.write(Event::StopRequested { job: id }).await?;
+    Ok(done("stop", To::Job(id), format!("job {id} will be stopped")))
+}
+
+pub(crate) async fn delete(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(id): Path<String>,
+) -> ApiResult<Done> {
+    let id = job_id(&api.node, &id).await?;
+    let (group, job) = job_records(&api.node, id).await?;
+    if !has_ended(id, &group, job.as_ref()) {
+        let message = format!("job {id} has not ended");
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("stop it first: fnode stop {id}")).into());
+    }
+    let handle = api.node.clone();
+    blocking(move || crate::sweeps::check_deletable(&handle, id).and_then(|()| check_unregistered(&handle, id)))
+        .await?;
+    // The files of its parts were only needed by this job.
+    let filter = GroupFilter { hidden: true, parts: Parts::Of(id), ..GroupFilter::default() };
+    let handle = api.node.clone();
+    for (part, record) in blocking(move || handle.groups(&filter, PARTS_MAX)).await? {
+        if record.is_finished() {
+            api.node.write(Event::Marked { job: JobId::only(part), mark: Mark::Deleted }).await?;
+        }
+    }
+    api.node.write(Event::Marked { job: id, mark: Mark::Deleted }).await?;
+    Ok(done("delete", To::Job(id), format!("job {id} was deleted; fnode gc removes its files from the disk")))
+}
+
+pub(crate) async fn mark(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(id): Path<String>,
+    ValidJson(request): ValidJson<MarkRequest>,
+) -> ApiResult<Done> {
+    let id = job_id(&api.node, &id).await?;
+    let (group, job) = job_records(&api.node, id).await?;
+    let line = describe::job_line(id, &group, job.as_ref(), 0, &Names::default()).unwrap_or_default();
+    let marks = marks(request, &line)?;
+    if marks.contains(&Mark::Archived(true)) && !has_ended(id, &group, job.as_ref()) {
+        // An archived job is in no list, so users would not notice that it still runs.
+        let message = format!("job {id} has not ended, and archived jobs are hidden from lists");
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("stop it first: fnode stop {id}")).into());
+    }
+    let texts: Vec<String> = marks.iter().map(mark_text).collect();
+    for mark in marks {
+        api.node.write(Event::Marked { job: id, mark }).await?;
+    }
+    Ok(done("mark", To::Job(id), format!("job {id} is {}", texts.join(", "))))
+}
+
+fn marks(request: MarkRequest, line: &JobLine) -> Result<Vec<Mark>, ErrorBody> {
+    let mut marks = Vec::new();
+    marks.extend(request.archived.map(Mark::Archived));
+    marks.extend(request.kept.map(Mark::Kept));
+    if let Some(note) = request.note {
+        if note.len() > NOTE_MAX {
+            return Err(ErrorBody::bad_input(format!("the note is longer than {NOTE_MAX} bytes"), "shorten it"));
+        }
+        marks.push(Mark::Noted(note));
+    }
+    for key in request.untag {
+        if !line.tags.contains_key(&key) {
+            let hint = format!("see fnode job show {}", line.id);
+            return Err(ErrorBody::not_found(format!("the job has no tag {key:?}"), hint));
+        }
+        marks.push(Mark::Untagged { key });
+    }
+    if line.tags.len() + request.tags.len() > TAGS_MAX {
+        return Err(ErrorBody::bad_input(format!("a job has at most {TAGS_MAX} tags"), "remove some with --remove"));
+    }
+    for (key, value) in request.tags {
+        check_label(&key, &value)?;
+        marks.push(Mark::Tagged { key, value });
+    }
+    if marks.is_empty() {
+        return Err(ErrorBody::bad_input("the request changes nothing", "set archived, kept, note, tags or untag"));
+    }
+    Ok(marks)
+}
+
+fn mark_text(mark: &Mark) -> String {
+    match mark {
+        Mark::Archived(true) => "archived".to_owned(),
+        Mark::Archived(false) => "shown in lists again".to_owned(),
+        Mark::Deleted => "deleted".to_owned(),
+        Mark::Tagged { key, value } if value.is_empty() => format!("tagged {key}"),
+        Mark::Tagged { key, value } => format!("tagged {key}={value}"),
+        Mark::Untagged { key } => format!("no longer tagged {key}"),
+        Mark::Noted(note) if note.is_empty() => "without a note".to_owned(),
+        Mark::Noted(_) => "noted".to_owned(),
+        Mark::Kept(true) => "protected from fnode gc".to_owned(),
+        Mark::Kept(false) => "no longer protected from fnode gc".to_owned(),
+    }
+}

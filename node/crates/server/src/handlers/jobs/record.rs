@@ -1,0 +1,104 @@
+//! The record of a job: machine and packages of its attempts, and the uncommitted changes of its checkout.
+
+use std::collections::BTreeMap;
+
+use axum::extract::State;
+use axum::http::header;
+use axum::response::{IntoResponse as _, Response};
+use proto::ContentId;
+use proto::record::JobRecord;
+
+use crate::auth::blocking::blocking;
+use crate::error::{ApiError, Path};
+use crate::lookup::{job_id, job_records, view};
+use crate::state::RouterState;
+use crate::transfer;
+use api::error::ErrorBody;
+use api::job::JobDetails;
+use api::record::record_diff;
+use api::runtime_info::RuntimeInfo;
+use api::track::TrackingInfo;
+use daemon::{NodeError, NodeHandle};
+
+/// Media type of a diff.
+const DIFF_TYPE: &str = "text/x-diff; charset=utf-8";
+
+/// Adds the runtime information to each attempt of `word`. While an attempt runs, this is the current state of its
+/// node.
+pub(crate) async fn add_runtime_info(
+    node: &NodeHandle,
+    job: Option<&JobRecord>,
+    details: &mut JobDetails,
+) -> Result<(), ApiError> {
+    let Some(job) = job else { return Ok(()) };
+    let named: Vec<_> = job
+        .attempts
+        .values()
+        .map(|attempt| attempt.finished.as_ref().and_then(|finished| finished.runtime_info))
+        .collect();
+    let handle = node.clone();
+    let stored = blocking(move || {
+        let read =
+            |content| Ok::<_, NodeError>(handle.inline(content)?.and_then(|text| serde_json::from_slice(&text).ok()));
+        named.into_iter().map(|named| named.map_or(Ok(None), read)).collect::<Result<Vec<Option<RuntimeInfo>>, _>>()
+    });
+    let stored = stored.await?;
+    let (view, _) = view(node).await?;
+    for ((attempt, (key, record)), stored) in details.attempts.iter_mut().zip(&job.attempts).zip(stored) {
+        let runs = record.finished.is_none() && record.lost.is_none();
+        let now =
+            || view.nodes.get(&key.worker).filter(|_| runs).map(|seen| RuntimeInfo::of_facts(&seen.capacity.facts));
+        attempt.runtime_info = stored.or_else(now);
+    }
+    Ok(())
+}
+
+/// Reads the runtime information of attempts. It stores each one, because many attempts share the same. Its methods
+/// block.
+pub(crate) struct RuntimeInfos<'a> {
+    node: &'a NodeHandle,
+    known: BTreeMap<ContentId, Option<RuntimeInfo>>,
+}
+
+impl<'a> RuntimeInfos<'a> {
+    pub(crate) fn new(node: &'a NodeHandle) -> Self {
+        Self { node, known: BTreeMap::new() }
+    }
+
+    pub(crate) fn get(&mut self, content: ContentId) -> Option<RuntimeInfo> {
+        let read = || self.node.inline(content).ok().flatten().and_then(|text| serde_json::from_slice(&text).ok());
+        self.known.entry(content).or_insert_with(read).clone()
+    }
+}
+
+pub(crate) async fn diff(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path(id): Path<String>,
+) -> Result<Response, ApiError> {
+    let id = job_id(&api.node, &id).await?;
+    let (group, job) = job_records(&api.node, id).await?;
+    let checkout = group.submitted.as_ref().and_then(|submitted| submitted.spec.checkout.as_ref());
+    if let Some(diff) = checkout.and_then(|checkout| checkout.diff) {
+        if api.node.blobs().has(diff.content).is_none() {
+            api.node.fetch_blob(diff.content, diff.size).await?;
+        }
+        return transfer::respond(&api.node, diff.content, DIFF_TYPE).await;
+    }
+    let tracked = job.as_ref().and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.tracked.as_ref());
+    let record = tracked.and_then(|tracked| TrackingInfo::from(&tracked.summary).record).unwrap_or_default();
+    match record_diff(&record) {
+        "" => {
+            let has_new = checkout.is_some_and(|checkout| checkout.is_dirty);
+            let (message, hint) = if has_new {
+                let message =
+                    format!("the only uncommitted changes of job {id} are new files, which are not in the diff");
+                (message, format!("they are in its bundle: GET /jobs/{id}/bundle"))
+            } else {
+                let message = format!("job {id} was submitted without uncommitted changes");
+                (message, "see its commit with: fnode job show".to_owned())
+            };
+            Err(ErrorBody::not_found(message, hint).into())
+        }
+        text => Ok(([(header::CONTENT_TYPE, DIFF_TYPE)], text.to_owned()).into_response()),
+    }
+}

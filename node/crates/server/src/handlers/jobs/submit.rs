@@ -1,0 +1,154 @@
+//! Handlers that submit a job, repeat one, or add a part to one. The checks are in `submission/`.
+
+use axum::Extension;
+use axum::extract::State;
+use proto::Member;
+use proto::job::IndexRanges;
+
+use crate::auth::guard::Caller;
+use crate::error::{ApiResult, OptionalJson, Path, ValidJson};
+use crate::lookup::{has_ended, job_id, job_records, view};
+use crate::state::RouterState;
+use crate::submission::{self, accept, bundle_of, change, check_secrets};
+use crate::trial_spec::spec_of_trial;
+use crate::versions;
+use api::error::{ErrorBody, ErrorCode};
+use api::part::PartRequest;
+use api::submit::{RerunRequest, SubmitRequest, SubmitResponse};
+
+pub(crate) async fn submit(
+    State(RouterState { api, .. }): State<RouterState>,
+    Extension(caller): Extension<Caller>,
+    ValidJson(request): ValidJson<SubmitRequest>,
+) -> ApiResult<SubmitResponse> {
+    submission::submit(&api.node, &caller, &request).await
+}
+
+pub(crate) async fn rerun(
+    State(RouterState { api, .. }): State<RouterState>,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<String>,
+    OptionalJson(request): OptionalJson<RerunRequest>,
+) -> ApiResult<SubmitResponse> {
+    api.node.check_member()?;
+    let id = job_id(&api.node, &id).await?;
+    let (group, job) = job_records(&api.node, id).await?;
+    let has_ended = has_ended(id, &group, job.as_ref());
+    let (view, names) = view(&api.node).await?;
+    let Some(submitted) = group.submitted else {
+        return Err(
+            ErrorBody::not_found(format!("job {id} is not known on this node yet"), "try again in a moment").into()
+        );
+    };
+    let mut spec = spec_of_trial(&api.node, id, &submitted.spec)?;
+    if proto::sweep::is_sweep(&spec) {
+        let hint =
+            "repeat its failed trials with fnode sweep resume --failed, or start it again with fnode sweep start";
+        return Err(ErrorBody::new(ErrorCode::Conflict, format!("job {id} is a sweep"), hint).into());
+    }
+    if spec.external_process.is_some() {
+        let message = format!("job {id} was a script that fnode did not start, so the cluster cannot start it again");
+        let hint = "start the script again, or submit its directory with: fnode submit";
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());
+    }
+    if let Member::Index(index) = id.member {
+        spec.array = IndexRanges::from_indices([index]);
+        // With the name of the sweep, the new job would hide the trial.
+        if proto::sweep::is_sweep(&submitted.spec) && !spec.name.is_empty() {
+            (spec.name, spec.array) = (format!("{}-trial-{index}", spec.name), IndexRanges::default());
+        }
+    }
+    let resume =
+        if request.resume { Some(resume_of(&api.node, (id, has_ended), &submitted.spec, job).await?) } else { None };
+    spec.edit_options(|options| options.resume = resume);
+    change(&api.node, &mut spec, RerunRequest { resume: false, ..request }).await?;
+    check_secrets(&spec.secrets, &api.node, &caller)?;
+    versions::check_inputs(&api.node, &spec).await?;
+    versions::check_repeatable(&api.node, &spec).await?;
+    // The dependencies have ended, or may never succeed.
+    let waited = !std::mem::take(&mut spec.after).is_empty();
+    submission::work::adopt(&api.node, &caller, &mut spec).await?;
+    // Only the owner of the node repeats a job in the name of its user.
+    if let Caller::User { name } = caller {
+        spec.user = name;
+    }
+    if let Some(bundle) = spec.bundle {
+        bundle_of(&api.node, &bundle.manifest.to_string()).await?;
+    }
+    let mut response = accept(&api.node, None, spec, &view, &names).await?;
+    if waited && response.warning.is_empty() {
+        "the new job does not wait for the dependencies of the old one (--after)".clone_into(&mut response.0.warning);
+    }
+    Ok(response)
+}
+
+/// The checkpoints from which a new job continues the job `id`.
+async fn resume_of(
+    node: &daemon::NodeHandle,
+    (id, has_ended): (proto::JobId, bool),
+    spec: &proto::GroupSpec,
+    record: Option<proto::record::JobRecord>,
+) -> Result<proto::job_options::Resume, ErrorBody> {
+    let refuse = |what: &str, hint: String| ErrorBody::new(ErrorCode::Conflict, format!("job {id} {what}"), hint);
+    if !spec.contains(id.member) {
+        return Err(refuse(
+            "is an array, and each of its jobs has its own checkpoints",
+            format!("name one, as in {id}/1"),
+        ));
+    }
+    if !has_ended {
+        return Err(refuse("has not ended", format!("stop it first: fnode stop {id}")));
+    }
+    let record = record.unwrap_or_default();
+    let mut checkpoints = proto::checkpoint::known(spec, &record);
+    if record.state() == proto::JobState::Completed {
+        checkpoints.truncate(1);
+    }
+    if checkpoints.is_empty() {
+        return Err(refuse(
+            "has no checkpoint",
+            format!("to continue from other files, get them with fnode job get {id}, and submit them with the code"),
+        ));
+    }
+    for checkpoint in &checkpoints {
+        if node.fetch_manifest(checkpoint.bundle.manifest).await.is_ok() {
+            return Ok(proto::job_options::Resume { job: id, checkpoints });
+        }
+    }
+    let hint = "try again when more nodes are up (fnode status), unless fnode gc has removed it".to_owned();
+    Err(refuse("has its checkpoint on no node that can be reached", hint))
+}
+
+/// A running job submits a part of itself. Its bundle is used again, so no files are sent.
+pub(crate) async fn part(
+    State(RouterState { api, .. }): State<RouterState>,
+    Extension(caller): Extension<Caller>,
+    Path(id): Path<String>,
+    ValidJson(request): ValidJson<PartRequest>,
+) -> ApiResult<SubmitResponse> {
+    let node = &api.node;
+    node.check_member()?;
+    let id = job_id(node, &id).await?;
+    let (group, job) = job_records(node, id).await?;
+    let Some(submitted) = &group.submitted else {
+        return Err(
+            ErrorBody::not_found(format!("job {id} is not known on this node yet"), "try again in a moment").into()
+        );
+    };
+    if has_ended(id, &group, job.as_ref()) {
+        let message = format!("job {id} has ended, so it cannot have more parts");
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, "submit a separate job with: fnode submit").into());
+    }
+    if submitted.spec.external_process.is_some() {
+        let message = format!("job {id} is a script that fnode did not start, so it has no directory for other jobs");
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, "submit its directory with: fnode submit").into());
+    }
+    let near = node.cache().near(request.reads()?).await?;
+    let mut spec = request.to_spec(id, &spec_of_trial(node, id, &submitted.spec)?, near)?;
+    submission::work::adopt(node, &caller, &mut spec).await?;
+    if let Some(bundle) = spec.bundle {
+        bundle_of(node, &bundle.manifest.to_string()).await?;
+    }
+    let (view, names) = view(node).await?;
+    accept(node, None, spec, &view, &names).await
+}

@@ -1,0 +1,546 @@
+//! The listeners of the API: a Unix socket in the data directory, loopback TCP, and a second Unix socket if other
+//! users of the machine have access. The TCP port is opened before the node starts, so that a port conflict is
+//! reported first.
+//!
+//! The kernel reports the user of each connection. Connections of the owner have their own limit, so that other users
+//! and jobs cannot lock the owner out. Unauthenticated clients have strict limits in size and time.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write as _};
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, UnixListener};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio_util::task::TaskTracker;
+
+use super::responder::{LocalCaller, Responder, STRANGER_HEAD_MAX};
+use crate::Api;
+use crate::auth::accounts::{Users, own_name};
+use crate::auth::guard::{Caller, Guard};
+use crate::auth::local_caller::{caller, is_owner, local_caller};
+use crate::auth::sessions::Sessions;
+use crate::auth::tcp_holder::holder;
+use crate::page::Page;
+use crate::page::tls::{LabConfig, LabListener};
+use crate::people::audit::Audit;
+use crate::search::JobIndex;
+use crate::state::RouterState;
+use daemon::jobs::running::processes::SocketPeer;
+use daemon::{Home, NodeHandle};
+
+/// Connections on the socket in the data directory. This is enough for all terminals of a busy user and for the jobs.
+const OWNER_SOCKET_LIMITS: ListenerLimits = ListenerLimits { owner: 256, others: 256, each: 64 };
+/// Connections on the socket for other users.
+const SHARED_SOCKET_LIMITS: ListenerLimits = ListenerLimits { owner: 16, others: 160, each: 16 };
+/// Connections on loopback. Each MLflow client keeps one open, and up to 20 while it transfers files.
+const LOOPBACK_LIMITS: ListenerLimits = ListenerLimits { owner: 192, others: 96, each: 48 };
+/// Connections of other machines to the page for the lab.
+const LAB_LIMITS: ListenerLimits = ListenerLimits { owner: 0, others: 256, each: 32 };
+/// Time to wait after a failure to accept a connection, for example because too many files are open.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Time for unfinished responses when the node shuts down.
+const CLOSING_MAX: Duration = Duration::from_secs(2);
+
+/// Content of `api.json` in the data directory (mode 0600): the address of the API on loopback and its token.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ApiFile {
+    /// Address on loopback, `127.0.0.1:PORT`.
+    pub addr: String,
+    /// The value that `Authorization: Bearer` must have.
+    pub token: String,
+    /// Version of the daemon's software.
+    pub version: String,
+    /// Process id of the daemon.
+    pub pid: u32,
+    /// Path of the API's Unix socket. Absent if the path would be too long for a socket.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub socket: Option<PathBuf>,
+    /// Path of the `fnode` program, for programs that start it.
+    #[serde(default)]
+    pub binary: PathBuf,
+}
+
+/// Access for other people than the owner.
+#[derive(Clone, Debug, Default)]
+pub struct Sharing {
+    /// Users with access. Empty by default. There is no second socket then.
+    pub users: Users,
+    /// Path of the socket that every user of the machine can connect to.
+    pub socket: PathBuf,
+    /// The page for invited people on other machines. `None` by default.
+    pub lab: Option<LabConfig>,
+    /// The address at which services answer. `None`: a free port on loopback.
+    pub gateway: Option<SocketAddr>,
+}
+
+/// The open listeners of the API.
+pub struct ApiListener {
+    tcp: TcpListener,
+    unix: Option<UnixListener>,
+    shared: Option<UnixListener>,
+    lab: Option<LabListener>,
+    sharing: Sharing,
+    addr: SocketAddr,
+    home: Home,
+    token: String,
+}
+
+/// Why the API cannot listen.
+#[derive(Debug, thiserror::Error)]
+pub enum ListenError {
+    /// The address can be reached from other machines.
+    #[error(
+        "the API would listen on {0}, which other machines reach; \
+         give a loopback address such as 127.0.0.1:4681 with --api"
+    )]
+    NotLoopback(SocketAddr),
+    /// Another program listens on the port.
+    #[error(
+        "port {} on {} is in use by {}; stop that program, or choose another port with --api PORT (0: any free port)",
+        addr.port(), addr.ip(), holder
+    )]
+    PortInUse {
+        addr: SocketAddr,
+        /// The process with the port, if the kernel reports it.
+        holder: String,
+    },
+    /// The operating system refused to listen.
+    #[error("cannot listen on {addr}: {source}; give another address with --api")]
+    Listen { addr: SocketAddr, source: io::Error },
+    /// The page for the lab cannot be opened.
+    #[error("cannot serve the page on {addr}: {source}; check the settings page, page_cert and page_key")]
+    Lab { addr: SocketAddr, source: io::Error },
+    /// Another node uses the socket for other users.
+    #[error("{} is in use by another node of this machine; set another path in FNODE_SOCKET", .0.display())]
+    SocketInUse(PathBuf),
+    /// The socket for other users cannot be opened.
+    #[error(
+        "cannot listen on {} for other users: {source}; run the node as root, or set another path in FNODE_SOCKET",
+        path.display()
+    )]
+    Shared { path: PathBuf, source: io::Error },
+    /// A file of the data directory cannot be written.
+    #[error("cannot {verb} {}: {source}; give this user write access, or start with another --home", path.display())]
+    File {
+        /// The failed operation.
+        verb: &'static str,
+        path: PathBuf,
+        source: io::Error,
+    },
+}
+
+impl ApiFile {
+    /// Reads the file in the data directory `home`. `None` if it does not exist or cannot be read.
+    #[must_use]
+    pub fn read(home: &Path) -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(Home::new(home).api()).ok()?).ok()
+    }
+
+    /// Replaces the file. Only its owner can read it.
+    fn write(&self, path: &Path) -> Result<(), ListenError> {
+        let aside = path.with_extension("new");
+        let write = || {
+            let mut file =
+                std::fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
+            serde_json::to_writer(&mut file, self)?;
+            file.write_all(b"\n")?;
+            std::fs::rename(&aside, path)
+        };
+        write().map_err(|source| ListenError::File { verb: "write", path: path.to_owned(), source })
+    }
+}
+
+impl ApiListener {
+    /// Opens the TCP port at `addr`. The port may be 0. This does not change the data directory, because it may still
+    /// belong to another daemon.
+    ///
+    /// # Errors
+    /// [`ListenError`], one line.
+    pub async fn open(home: &Home, addr: SocketAddr, sharing: Sharing) -> Result<Self, ListenError> {
+        if !addr.ip().is_loopback() {
+            return Err(ListenError::NotLoopback(addr));
+        }
+        let tcp = TcpListener::bind(addr).await.map_err(|source| match source.kind() {
+            io::ErrorKind::AddrInUse => port_in_use(addr),
+            _ => ListenError::Listen { addr, source },
+        })?;
+        let addr = tcp.local_addr().map_err(|source| ListenError::Listen { addr, source })?;
+        // The token changes with each start. Clients may have sent the old one to a program that took the port of a
+        // stopped daemon.
+        let token = proto::ContentId(rand::random()).to_string();
+        Ok(Self { tcp, unix: None, shared: None, lab: None, sharing, addr, home: home.clone(), token })
+    }
+
+    /// Opens the Unix sockets and writes `api.json`. After that, the command line finds the node. Call this only when
+    /// the node has locked its data directory. `ips` are the addresses at which other machines reach this one.
+    ///
+    /// # Errors
+    /// [`ListenError`], one line.
+    pub fn publish(&mut self, ips: &[IpAddr]) -> Result<(), ListenError> {
+        if let Some(config) = &self.sharing.lab {
+            let lab = LabListener::open(config, self.home.dir(), ips);
+            self.lab = Some(lab.map_err(|source| ListenError::Lab { addr: config.addr, source })?);
+        }
+        self.unix = self.open_socket()?;
+        self.shared = if self.sharing.users.is_empty() { None } else { Some(open_shared(&self.sharing.socket)?) };
+        let version = env!("CARGO_PKG_VERSION").to_owned();
+        let file = ApiFile {
+            addr: self.addr.to_string(),
+            token: self.token.clone(),
+            version,
+            pid: std::process::id(),
+            socket: self.socket(),
+            binary: std::env::current_exe().unwrap_or_default(),
+        };
+        file.write(&self.home.api())
+    }
+
+    /// `None` if the path of the data directory is too long for a socket. The command line then uses loopback.
+    fn open_socket(&self) -> Result<Option<UnixListener>, ListenError> {
+        let path = self.home.api_socket();
+        let failed = |source| ListenError::File { verb: "listen on", path: path.clone(), source };
+        match std::fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
+            _ => {}
+        }
+        let listener = match UnixListener::bind(&path) {
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => return Ok(None),
+            bound => bound.map_err(failed)?,
+        };
+        // The directory has mode 0700. Other users who still reach the socket are jobs that run as another user, or
+        // they are refused.
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o666)).map_err(failed)?;
+        Ok(Some(listener))
+    }
+
+    /// The address on loopback, with the actual port.
+    #[must_use]
+    pub fn addr(&self) -> SocketAddr {
+        self.addr
+    }
+
+    /// Path of the Unix socket, if it is open.
+    #[must_use]
+    pub fn socket(&self) -> Option<PathBuf> {
+        self.unix.as_ref().map(|_| self.home.api_socket())
+    }
+
+    /// Serves requests until `closing` becomes true. Unfinished responses then have two more seconds.
+    pub async fn serve(self, api: Api, closing: watch::Receiver<bool>) {
+        let node = api.node.clone();
+        let sessions = Arc::new(Sessions::open(self.home.dir().join("sessions.json"), &node.me().short()));
+        let guard = Guard { sessions: sessions.clone(), token: self.token, addr: self.addr };
+        let page = Arc::new(Page {
+            sessions,
+            tools: Default::default(),
+            lab: self.lab.as_ref().map(|lab| lab.address.clone()),
+        });
+        let index = JobIndex::new(node.clone());
+        // These tasks end when the set is dropped.
+        let mut tasks = tokio::task::JoinSet::new();
+        tasks.spawn(index.clone().drop_when_idle());
+        tasks.spawn(crate::webhooks::run(node.clone()));
+        tasks.spawn(crate::controllers::clock::run(node.clone()));
+        tasks.spawn(crate::controllers::follow::run(node.clone()));
+        let users = Arc::new(self.sharing.users);
+        let gateway = crate::http::gateway_access::config(self.sharing.gateway, users.clone(), node.clone());
+        let serving = serving::Serving::start(node.clone(), gateway);
+        let (trials, audit) = (Default::default(), Audit::new(node.clone()));
+        tasks.spawn(audit.clone().run());
+        if api.facts.is_new_cluster {
+            crate::people::record_founder(&node, own_name()).await;
+        }
+        let shared = RouterState {
+            api,
+            page,
+            index,
+            audit: audit.clone(),
+            trials,
+            serving: serving.clone(),
+            closing: closing.clone(),
+        };
+        let responder = Arc::new(Responder::new(guard, users.clone(), shared));
+        tasks.spawn(responder.mlflow.clone().end_abandoned_runs());
+        let server = HttpServer { responder, node, users, connections: TaskTracker::new(), closing };
+        let unix = async {
+            match &self.unix {
+                Some(listener) => server.accept_unix(listener, OWNER_SOCKET_LIMITS).await,
+                None => server.closed().await,
+            }
+        };
+        let shared = async {
+            match &self.shared {
+                Some(listener) => server.accept_unix(listener, SHARED_SOCKET_LIMITS).await,
+                None => server.closed().await,
+            }
+        };
+        tokio::join!(unix, shared, server.accept_tcp(&self.tcp), server.accept_lab(self.lab.as_ref()));
+        server.connections.close();
+        let _ = tokio::join!(tokio::time::timeout(CLOSING_MAX, server.connections.wait()), serving.close());
+        audit.close();
+        // The next start also removes stale sockets.
+        if self.unix.is_some() {
+            let _ = std::fs::remove_file(self.home.api_socket());
+        }
+        if self.shared.is_some() {
+            let _ = std::fs::remove_file(&self.sharing.socket);
+        }
+    }
+}
+
+fn port_in_use(addr: SocketAddr) -> ListenError {
+    let holder = holder(addr, None).map_or_else(|| "another program".to_owned(), |holder| holder.to_string());
+    ListenError::PortInUse { addr, holder }
+}
+
+/// Opens the socket for other users of the machine. The kernel reports the user of each connection.
+fn open_shared(path: &Path) -> Result<UnixListener, ListenError> {
+    let failed = |source| ListenError::Shared { path: path.to_owned(), source };
+    let open_to = |path: &Path, mode| std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode));
+    if std::os::unix::net::UnixStream::connect(path).is_ok() {
+        return Err(ListenError::SocketInUse(path.to_owned()));
+    }
+    if let Some(dir) = path.parent().filter(|dir| !dir.exists()) {
+        std::fs::create_dir_all(dir).and_then(|()| open_to(dir, 0o755)).map_err(failed)?;
+    }
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
+        _ => {}
+    }
+    let listener = UnixListener::bind(path).map_err(failed)?;
+    open_to(path, 0o666).map_err(failed)?;
+    Ok(listener)
+}
+
+/// Maximum numbers of simultaneous connections of a listener.
+#[derive(Clone, Copy)]
+struct ListenerLimits {
+    /// Connections of the owner and root. Further ones wait.
+    owner: usize,
+    /// Connections of all others. Further ones are closed.
+    others: usize,
+    /// Connections of each other user.
+    each: usize,
+}
+
+/// The group in which a connection is counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Holders {
+    Owner,
+    /// All jobs that run as this user.
+    Jobs(u32),
+    User(u32),
+    /// Another machine.
+    Address(IpAddr),
+    /// The kernel does not report the user.
+    Unknown,
+}
+
+impl Holders {
+    fn user(uid: u32) -> Self {
+        if is_owner(uid) { Self::Owner } else { Self::User(uid) }
+    }
+}
+
+/// The connections of a listener, with their limits.
+#[derive(Clone)]
+struct Slots {
+    limits: ListenerLimits,
+    owner: Arc<Semaphore>,
+    others: Arc<Mutex<BTreeMap<Holders, usize>>>,
+}
+
+/// Permission for one connection. Dropping it frees the slot.
+enum ConnectionSlot {
+    Owner { _permit: OwnedSemaphorePermit },
+    Other { slots: Slots, holders: Holders },
+}
+
+impl Slots {
+    fn new(limits: ListenerLimits) -> Self {
+        Self { limits, owner: Arc::new(Semaphore::new(limits.owner)), others: Arc::default() }
+    }
+
+    /// Reserves a slot for a connection. `None` if there are too many connections.
+    async fn take(&self, holders: Holders) -> Option<ConnectionSlot> {
+        if holders == Holders::Owner {
+            return self
+                .owner
+                .clone()
+                .acquire_owned()
+                .await
+                .ok()
+                .map(|permit| ConnectionSlot::Owner { _permit: permit });
+        }
+        let mut taken = self.others.lock().unwrap_or_else(PoisonError::into_inner);
+        let all: usize = taken.values().sum();
+        let count = taken.get(&holders).copied().unwrap_or(0);
+        if all >= self.limits.others || count >= self.limits.each {
+            return None;
+        }
+        taken.insert(holders, count + 1);
+        Some(ConnectionSlot::Other { slots: self.clone(), holders })
+    }
+}
+
+impl Drop for ConnectionSlot {
+    fn drop(&mut self) {
+        let Self::Other { slots, holders } = self else { return };
+        let mut taken = slots.others.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(count) = taken.get_mut(holders) {
+            *count -= 1;
+            if *count == 0 {
+                taken.remove(holders);
+            }
+        }
+    }
+}
+
+struct HttpServer {
+    node: NodeHandle,
+    responder: Arc<Responder>,
+    users: Arc<Users>,
+    connections: TaskTracker,
+    closing: watch::Receiver<bool>,
+}
+
+impl HttpServer {
+    async fn closed(&self) {
+        let _ = self.closing.clone().wait_for(|&closing| closing).await;
+    }
+
+    async fn accept_unix(&self, listener: &UnixListener, limits: ListenerLimits) {
+        let slots = Slots::new(limits);
+        loop {
+            let accepted = tokio::select! {
+                () = self.closed() => return,
+                accepted = listener.accept() => accepted,
+            };
+            let (stream, peer) = match accepted.and_then(|(stream, _)| Ok((SocketPeer::of(&stream)?, stream))) {
+                Ok((peer, stream)) => (stream, peer),
+                Err(error) => {
+                    not_accepted(&error).await;
+                    continue;
+                }
+            };
+            let holders =
+                if self.node.jobs().is_from_job(&peer) { Holders::Jobs(peer.uid) } else { Holders::user(peer.uid) };
+            if let Some(slot) = self.slot(&slots, holders).await {
+                self.spawn(stream, caller(peer, self.users.clone(), self.node.clone()), None, slot);
+            }
+        }
+    }
+
+    async fn accept_tcp(&self, listener: &TcpListener) {
+        let slots = Slots::new(LOOPBACK_LIMITS);
+        // Some sandboxes do not report the users of sockets.
+        let has_holders = listener.local_addr().is_ok_and(|addr| holder(addr, None).is_some());
+        loop {
+            let accepted = tokio::select! {
+                () = self.closed() => return,
+                accepted = listener.accept() => accepted,
+            };
+            match accepted {
+                Ok((stream, from)) => {
+                    let holder = holder(from, stream.local_addr().ok());
+                    let holders = holder.map_or(Holders::Unknown, |holder| Holders::user(holder.uid));
+                    let Some(slot) = self.slot(&slots, holders).await else { continue };
+                    // Small responses must not wait for a full TCP segment.
+                    let _ = stream.set_nodelay(true);
+                    let holder = holder.filter(|holder| holder.is_connected);
+                    let local = has_holders.then(|| LocalCaller {
+                        uid: holder.map(|holder| holder.uid),
+                        program: local_caller(holder, self.users.clone(), self.node.clone()).boxed().shared(),
+                    });
+                    self.spawn(stream, std::future::ready(Caller::Anonymous { is_tls: false }), local, slot);
+                }
+                Err(error) => not_accepted(&error).await,
+            }
+        }
+    }
+
+    async fn accept_lab(&self, listener: Option<&LabListener>) {
+        let Some(LabListener { tcp, tls, .. }) = listener else { return };
+        let slots = Slots::new(LAB_LIMITS);
+        loop {
+            let accepted = tokio::select! {
+                () = self.closed() => return,
+                accepted = tcp.accept() => accepted,
+            };
+            match accepted {
+                Ok((stream, from)) => {
+                    let Some(slot) = self.slot(&slots, Holders::Address(from.ip())).await else { continue };
+                    let _ = stream.set_nodelay(true);
+                    let (handshake, responder) = (tls.accept(stream), self.responder.clone());
+                    self.connections.spawn(async move {
+                        if let Ok(Ok(stream)) = tokio::time::timeout(STRANGER_HEAD_MAX, handshake).await {
+                            responder.serve(stream, Caller::Anonymous { is_tls: true }, None, Some(from.ip())).await;
+                        }
+                        drop(slot);
+                    });
+                }
+                Err(error) => not_accepted(&error).await,
+            }
+        }
+    }
+
+    /// Reserves a slot for a connection. `None` if there are too many connections, or if the node shuts down.
+    async fn slot(&self, slots: &Slots, holders: Holders) -> Option<ConnectionSlot> {
+        tokio::select! {
+            () = self.closed() => None,
+            slot = slots.take(holders) => slot,
+        }
+    }
+
+    /// Serves a connection in its own task, which holds `slot` until the end.
+    fn spawn<S>(
+        &self,
+        stream: S,
+        caller: impl Future<Output = Caller> + Send + 'static,
+        local: Option<LocalCaller>,
+        slot: ConnectionSlot,
+    ) where
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
+        let responder = self.responder.clone();
+        self.connections.spawn(async move {
+            responder.serve(stream, caller.await, local, None).await;
+            drop(slot);
+        });
+    }
+}
+
+async fn not_accepted(error: &io::Error) {
+    tracing::debug!(%error, "cannot accept a connection to the API");
+    tokio::time::sleep(ACCEPT_PAUSE).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use fixtures::attack::attack_lenient;
+    use fixtures::golden::{Sample, check};
+
+    #[test]
+    fn golden_api_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = Home::new(dir.path()).api();
+        let (addr, token) = ("127.0.0.1:4681".to_owned(), "0f".repeat(32));
+        let file =
+            ApiFile { addr, token, version: "0.1.0".to_owned(), pid: 4_711, socket: None, binary: "/bin/fnode".into() };
+        file.write(&path).unwrap();
+        let text = std::fs::read_to_string(&path).unwrap();
+        check("http.ApiFile", &[Sample::text("api.json", &file, &text)]);
+        attack_lenient("api.json", text.as_bytes(), 20, |bytes| {
+            std::fs::write(&path, bytes).unwrap();
+            ApiFile::read(dir.path()).is_some()
+        });
+    }
+}

@@ -1,0 +1,298 @@
+//! Serves one connection: authenticates each request, checks the access rights, calls the handler, and adds the
+//! headers that every response has.
+
+use std::convert::Infallible;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::error::{ErrorBody, ErrorCode};
+use axum::Router;
+use axum::body::{Body, HttpBody as _};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, Request, Uri};
+use axum::response::{IntoResponse as _, Response};
+use daemon::jobs::running::processes::{ProcessOrigin, RunningJob};
+use futures::{FutureExt as _, StreamExt as _};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use proto::people::TOKEN_PREFIX;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use crate::CHALLENGE_HEADER;
+use crate::PROOF_HEADER;
+use crate::VERSION_HEADER;
+use crate::auth::accounts::Users;
+use crate::auth::blocking::blocking;
+use crate::auth::guard::{Caller, Guard, not_admitted};
+use crate::auth::rights;
+use crate::auth::rights::Rights;
+use crate::auth::sessions::Person;
+use crate::error::ApiError;
+use crate::http::access::{Access, Found};
+use crate::mlflow::{self, Mlflow};
+use crate::page::assets;
+use crate::people::audit::Visit;
+use crate::routes::router;
+use crate::state::RouterState;
+
+/// Maximum time to send the headers of a request. This is also the maximum time between two requests on a connection.
+const HEAD_MAX: Duration = Duration::from_secs(30);
+/// The same time for unknown callers.
+pub(crate) const STRANGER_HEAD_MAX: Duration = Duration::from_secs(5);
+/// Size of the buffer for unread data of a connection, in bytes. Larger request headers are refused.
+const BUFFER_MAX: usize = 64 << 10;
+
+/// The other end of a connection on loopback, on systems where the kernel reports it.
+#[derive(Clone)]
+pub(crate) struct LocalCaller {
+    /// `None` if the client has already closed the connection.
+    pub(crate) uid: Option<u32>,
+    /// The program is searched once, when a request first needs it.
+    pub(crate) program: futures::future::Shared<futures::future::BoxFuture<'static, Option<Caller>>>,
+}
+
+pub(crate) struct Responder {
+    pub(crate) mlflow: Arc<Mlflow>,
+    guard: Guard,
+    users: Arc<Users>,
+    access: Access,
+    router: Router,
+    shared: RouterState,
+}
+
+impl Responder {
+    pub(crate) fn new(guard: Guard, users: Arc<Users>, shared: RouterState) -> Self {
+        let mlflow = Mlflow::new(shared.api.node.clone(), shared.index.clone());
+        Self {
+            mlflow,
+            guard,
+            users,
+            access: Access::new(shared.api.node.clone()),
+            router: router(shared.clone()),
+            shared,
+        }
+    }
+
+    /// Returns when the client has closed the connection, or when the node shuts down. `ip` is the address of another
+    /// machine.
+    pub(crate) async fn serve<S>(
+        self: Arc<Self>,
+        stream: S,
+        caller: Caller,
+        local: Option<LocalCaller>,
+        ip: Option<IpAddr>,
+    ) where
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
+        let is_known = matches!(caller, Caller::Owner { .. } | Caller::User { .. } | Caller::Job(_));
+        let mut closing = self.shared.closing.clone();
+        let near = if matches!(caller, Caller::Anonymous { .. }) { "loopback" } else { "socket" };
+        let from: Arc<str> = ip.map_or_else(|| near.into(), |ip| ip.to_string().into());
+        let service =
+            service_fn(move |request| self.clone().respond(caller.clone(), local.clone(), from.clone(), request));
+        let mut http = http1::Builder::new();
+        http.timer(TokioTimer::new()).header_read_timeout(if is_known { HEAD_MAX } else { STRANGER_HEAD_MAX });
+        http.max_buf_size(BUFFER_MAX);
+        let mut connection = Box::pin(http.serve_connection(TokioIo::new(stream), service).with_upgrades());
+        let result = tokio::select! {
+            result = connection.as_mut() => result,
+            () = async { drop(closing.wait_for(|&closing| closing).await) } => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+        };
+        if let Err(error) = result {
+            tracing::trace!(%error, "a connection to the API failed");
+        }
+    }
+
+    async fn respond(
+        self: Arc<Self>,
+        caller: Caller,
+        local: Option<LocalCaller>,
+        from: Arc<str>,
+        request: Request<Incoming>,
+    ) -> Result<Response, Infallible> {
+        let headers = request.headers();
+        let is_loopback = caller == Caller::Anonymous { is_tls: false };
+        if let Some(job) = self.shared.page.tools.find(headers).filter(|_| is_loopback) {
+            return Ok(self.shared.page.tools.forward(&self.shared.api.node, job, request).await.into_response());
+        }
+        if let Some(label) = crate::workspaces::browser::label(headers).filter(|_| is_loopback) {
+            return Ok(crate::workspaces::browser::respond(&self.shared, &self.users, &label, request).await);
+        }
+        let challenge = headers.get(CHALLENGE_HEADER).filter(|_| is_loopback);
+        let proof = challenge.and_then(|challenge| self.guard.answer_challenge(challenge.as_bytes()));
+        // Only browsers send `Sec-Fetch-Site`. For programs on this machine, compression would only cost time.
+        let encodings = headers.get("accept-encoding").and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let wants_gzip = encodings.contains("gzip") && headers.contains_key("sec-fetch-site");
+        let has_tried = headers.contains_key("authorization") || !matches!(caller, Caller::Anonymous { .. });
+        let action = format!("{} {}", request.method(), request.uri().path());
+        let mut visit = Visit::new(&self.shared.audit, &from, action, has_tried);
+        let mut response = if mlflow::serves(request.uri().path()) {
+            self.call_mlflow(caller, local, request, &mut visit).await
+        } else {
+            self.call_handler(caller, request, &mut visit).await.into_response()
+        };
+        visit.end(&response);
+        for (name, value) in [
+            (VERSION_HEADER, env!("CARGO_PKG_VERSION")),
+            ("x-content-type-options", "nosniff"),
+            ("cache-control", "no-store"),
+            ("content-security-policy", assets::SANDBOX_POLICY),
+            ("cross-origin-resource-policy", "same-origin"),
+            ("referrer-policy", "same-origin"),
+        ] {
+            response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
+        }
+        if let Some(proof) = proof.and_then(|proof| HeaderValue::from_str(&proof).ok()) {
+            response.headers_mut().insert(PROOF_HEADER, proof);
+        }
+        Ok(if wants_gzip { assets::compress(response).await } else { response })
+    }
+
+    async fn call_mlflow(
+        &self,
+        caller: Caller,
+        local: Option<LocalCaller>,
+        request: Request<Incoming>,
+        visit: &mut Visit<'_>,
+    ) -> Response {
+        let (head, body) = request.into_parts();
+        let (mlflow, body) = (self.mlflow.clone(), Body::new(body));
+        let known = self.mlflow_caller(caller, local, &head).await.and_then(|(caller, person)| {
+            Ok((Arc::new(Rights::new(&self.shared.api.node, &caller, person.as_ref())?), caller))
+        });
+        match known {
+            Ok((rights, caller)) => {
+                visit.action = visit.action.replacen("/api/2.0/", "", 1);
+                (visit.is_change, visit.rights) = (mlflow::is_audited(&head), Some(rights.clone()));
+                rights::with_rights(rights, mlflow.respond(Ok(caller), head, body)).await
+            }
+            Err(error) => mlflow.respond(Err(error), head, body).await,
+        }
+    }
+
+    /// MLflow clients cannot use a Unix socket. On loopback, they get the same rights without a token.
+    async fn mlflow_caller(
+        &self,
+        mut caller: Caller,
+        local: Option<LocalCaller>,
+        head: &Parts,
+    ) -> Result<(Caller, Option<Person>), ApiError> {
+        let Parts { uri, headers, .. } = head;
+        if caller == (Caller::Anonymous { is_tls: false }) {
+            self.guard.check_names(false, uri, headers)?;
+            let token = headers.get("authorization").and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+            // A browser runs as its user, but acts for any web site.
+            let is_browser =
+                ["origin", "referer", "sec-fetch-site", "cookie"].iter().any(|name| headers.contains_key(*name));
+            caller = match (self.shared.api.node.jobs().origin_of_token(token.unwrap_or_default()).await, local) {
+                (Some(ProcessOrigin::Job(job)), local) => self.caller_with_token(job, local).await?,
+                (Some(_), _) => Caller::UnknownJob,
+                (None, Some(local)) if token.is_none() && !is_browser => local.program.await.unwrap_or(caller),
+                _ => caller,
+            };
+        }
+        self.authenticate(caller, uri, headers).await
+    }
+
+    /// The caller that has sent the token of `job`.
+    async fn caller_with_token(&self, job: Arc<RunningJob>, local: Option<LocalCaller>) -> Result<Caller, ApiError> {
+        let is_allowed = match local.map(|local| local.uid) {
+            Some(Some(uid)) => self.shared.api.node.jobs().may_use_token_of(&job, uid).await,
+            Some(None) => false,
+            None => true,
+        };
+        if is_allowed {
+            return Ok(Caller::Job(job));
+        }
+        let message = format!("the token belongs to job {}, which runs as another user", job.id);
+        Err(ErrorBody::new(ErrorCode::Forbidden, message, "unset MLFLOW_TRACKING_TOKEN").into())
+    }
+
+    /// Like [`Guard::check`]. Also knows the tokens of the cluster, and refuses the sessions and tokens of an account
+    /// that has lost its access.
+    async fn authenticate(
+        &self,
+        caller: Caller,
+        uri: &Uri,
+        headers: &HeaderMap,
+    ) -> Result<(Caller, Option<Person>), ApiError> {
+        let token = headers.get("authorization").and_then(|value| value.to_str().ok()?.strip_prefix("Bearer "));
+        // A job always acts as itself, also if it has inherited `FNODE_TOKEN`.
+        let is_job = matches!(caller, Caller::Job(_) | Caller::UnknownJob);
+        if let Some(token) = token.filter(|token| token.starts_with(TOKEN_PREFIX) && !is_job) {
+            if let Caller::Anonymous { is_tls } = caller {
+                self.guard.check_names(is_tls, uri, headers)?;
+            }
+            let person = rights::tokens::person(&self.shared.api.node, token).await?;
+            return Ok((Caller::User { name: person.user.clone() }, Some(person)));
+        }
+        let (caller, person) = self.guard.check(caller, uri, headers)?;
+        if let Some(person) = person.as_ref().filter(|person| person.is_local_user) {
+            let (users, name) = (self.users.clone(), person.user.clone());
+            blocking(move || if users.admits_name(&name) { Ok(()) } else { Err(not_admitted()) }).await?;
+        }
+        Ok((caller, person))
+    }
+
+    /// Checks the rights for a request, and returns its route.
+    async fn authorize(
+        &self,
+        (caller, rights): (&Caller, &Arc<Rights>),
+        head: &mut Parts,
+        visit: &mut Visit<'_>,
+    ) -> Result<Option<Found>, ApiError> {
+        visit.rights = Some(rights.clone());
+        // The guard lets unknown callers through only where no right is needed.
+        if matches!(caller, Caller::Anonymous { .. }) {
+            return Ok(None);
+        }
+        let Some(found) = self.access.find(&head.method, &head.uri).await? else {
+            return Ok(rights.policy.check_enabled(&rights.actor.user).map(|()| None)?);
+        };
+        (visit.action, visit.is_change) = (found.action(), found.is_change());
+        rights.note_target(found.target());
+        rights::with_rights(rights.clone(), self.access.check(caller, rights, &found, &mut head.uri)).await?;
+        Ok(Some(found))
+    }
+
+    async fn call_handler(
+        &self,
+        caller: Caller,
+        request: Request<Incoming>,
+        visit: &mut Visit<'_>,
+    ) -> Result<Response, ApiError> {
+        let (mut head, body) = request.into_parts();
+        let (caller, person) = self.authenticate(caller, &head.uri, &head.headers).await?;
+        let ended = person.as_ref().map(|person| self.guard.sessions.ended(person.user.clone()));
+        let rights = Arc::new(Rights::new(&self.shared.api.node, &caller, person.as_ref())?);
+        let found = self.authorize((&caller, &rights), &mut head, visit).await?;
+        let is_anonymous = matches!(caller, Caller::Anonymous { .. });
+        let mut request = Request::from_parts(head, body);
+        request.extensions_mut().insert(caller);
+        request.extensions_mut().insert(rights.clone());
+        if let Some(person) = person {
+            request.extensions_mut().insert(person);
+        }
+        let response = rights::with_rights(rights.clone(), TowerToHyperService::new(self.router.clone()).call(request));
+        // A stranger must not occupy a connection with a body that never ends.
+        let Ok(response) = match is_anonymous {
+            true => tokio::time::timeout(HEAD_MAX, response).await.map_err(|_| daemon::NodeError::Timeout)?,
+            false => response.await,
+        };
+        // A stream, such as the log of a running job, must not outlive the session or the right that has opened it.
+        let is_admin_owner = rights.actor.node_account.is_some() && rights.is_admin();
+        if response.body().size_hint().exact().is_some() || (is_admin_owner && ended.is_none()) {
+            return Ok(response);
+        }
+        let ended = ended.map_or_else(|| std::future::pending().boxed(), |ended| ended.boxed());
+        let end = futures::future::select(ended, self.access.clone().lost(rights, found).boxed());
+        Ok(response.map(|body| Body::from_stream(body.into_data_stream().take_until(end))))
+    }
+}
