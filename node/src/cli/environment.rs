@@ -12,7 +12,7 @@ use super::cluster::confirmed;
 use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, fields, table};
-use super::time::{ago, counted, now_unix_ms};
+use crate::cli::output::time::{ago, counted, now_unix_ms};
 
 /// Number of names in a row of the list.
 const NODES_SHOWN: usize = 4;

@@ -9,12 +9,12 @@ use hyper::Method;
 use proto::{ByteSize, ContentId};
 
 use super::args::ImageCommand;
-use super::bundle;
 use super::client::{Client, segment};
 use super::error::{CliError, plain};
 use super::exit::Exit;
 use super::output::{Printer, fields, print_done, say, table};
-use super::time::{ago, counted, now_unix_ms};
+use crate::cli::output::time::{ago, counted, now_unix_ms};
+use crate::cli::submit::bundle;
 
 pub(super) async fn image(mut client: Client, command: ImageCommand, output: Printer) -> Result<Exit, CliError> {
     match command {

@@ -5,54 +5,27 @@
 //!
 //! The command line asks questions only on a terminal, and every result is also available with `--json`.
 
-mod active_environment;
 mod args;
 mod atlas;
-mod batches;
-mod bundle;
-mod bundle_warnings;
 mod cache;
-mod checkout;
 mod client;
 mod cluster;
-mod columns;
-mod compare;
-mod config;
 mod environment;
 mod error;
 pub mod exit;
-mod export;
-mod find_job;
-mod follow;
-mod gc;
-mod get;
-mod get_live;
-mod graph;
 mod guess;
 mod image;
-mod job_command;
-mod job_files;
 mod jobs;
-mod join;
 mod output;
 mod page;
-mod people;
 mod pipeline;
-mod place;
-mod record;
-mod rerun;
 mod schedule;
 mod sdk;
 mod service;
 mod settings;
-mod sheet;
-mod start;
 mod submit;
 mod sweep;
-mod time;
-mod track;
 mod values;
-mod verify;
 mod versions;
 mod webhook;
 mod workspace;
@@ -132,13 +105,13 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
     }
     let home = home(cli.common.home.as_deref(), &variables)?;
     match cli.command {
-        Command::Start(args) => start::start(Settings::read(home, &args, &variables)?, &args, output),
+        Command::Start(args) => cluster::start::start(Settings::read(home, &args, &variables)?, &args, output),
         Command::Config(args) => {
             let ConfigCommand::Show = args.command;
             // Another node that serves the whole machine has its own settings.
             let client = Client::new(&home.value);
             let next = Settings::read(home, &StartArgs::default(), &variables)?.shown();
-            small_runtime()?.block_on(config::show(client, next, output))
+            small_runtime()?.block_on(cluster::config::show(client, next, output))
         }
         Command::Sdk(args) => {
             let SdkCommand::Install(args) = args.command;
@@ -187,10 +160,10 @@ async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, 
     match command {
         Command::Submit(args) => submit::submit(client, &args, output).await,
         Command::Jobs(args) => jobs::list(client, &args, output).await,
-        Command::Export(args) => export::export(client, &args, output).await,
-        Command::Job(args) => job_command::job(client, args.command, output).await,
+        Command::Export(args) => jobs::export::export(client, &args, output).await,
+        Command::Job(args) => jobs::job_command::job(client, args.command, output).await,
         Command::Stop(args) => jobs::stop(client, &args, output).await,
-        Command::Logs(args) => follow::logs(client, &args, output).await,
+        Command::Logs(args) => jobs::follow::logs(client, &args, output).await,
         Command::Pipeline(command) => pipeline::pipeline(client, command, output).await,
         Command::Sweep(command) => sweep::sweep(client, command, output).await,
         Command::Schedule(command) => schedule::schedule(client, command, output).await,
@@ -203,19 +176,19 @@ async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, 
         Command::Cache(args) => cache::cache(client, args.command, output).await,
         Command::Project(args) => cluster::project(client, args.command, output).await,
         Command::Image(command) => image::image(client, command, output).await,
-        Command::Whoami => people::whoami(client, output).await,
-        Command::User(command) => people::user(client, command, output).await,
-        Command::Token(command) => people::token(client, command, output).await,
-        Command::Audit(args) => people::audit(client, args, output).await,
+        Command::Whoami => cluster::people::whoami(client, output).await,
+        Command::User(command) => cluster::people::user(client, command, output).await,
+        Command::Token(command) => cluster::people::token(client, command, output).await,
+        Command::Audit(args) => cluster::people::audit(client, args, output).await,
         Command::Secret(args) => cluster::secret(client, args.command, output).await,
         Command::Invite(args) => cluster::invite(client, &args, output).await,
         Command::Pause => cluster::pause(client, "/pause", output).await,
         Command::Resume => cluster::pause(client, "/resume", output).await,
-        Command::Limit(args) => config::limit(client, &args, output).await,
+        Command::Limit(args) => cluster::config::limit(client, &args, output).await,
         Command::Page(args) => page::page(client, &args, output).await,
         Command::Webhook(command) => webhook::webhook(client, command, output).await,
         Command::Env(command) => environment::env(client, command, output).await,
-        Command::Gc(args) => gc::gc(client, &args, output).await,
+        Command::Gc(args) => cluster::gc::gc(client, &args, output).await,
         Command::Version => cluster::version(client, output).await,
         // The other commands do not need the daemon and were executed before.
         Command::Start(_)

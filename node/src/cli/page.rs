@@ -12,7 +12,7 @@ use super::client::{Client, query};
 use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, say};
-use super::time::date;
+use crate::cli::output::time::date;
 
 pub(crate) async fn page(mut client: Client, args: &PageArgs, output: Printer) -> Result<Exit, CliError> {
     if let Some(user) = &args.end {

@@ -62,7 +62,7 @@ pub(crate) fn install(args: &SdkInstallArgs, output: Printer) -> Result<Exit, Cl
     let installed = InstalledSdk { directory, files: written.len(), commands };
     output.print(&installed, |installed| {
         let directory = installed.directory.display();
-        let files = super::time::counted(installed.files, "file");
+        let files = crate::cli::output::time::counted(installed.files, "file");
         let commands: Vec<String> = installed.commands.iter().map(|path| path.display().to_string()).collect();
         let commands = if commands.is_empty() { String::new() } else { format!("; commands: {}", commands.join(", ")) };
         format!(

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proto::ByteSize;
 
-use super::time::{date, now_unix_ms};
+use crate::cli::output::time::{date, now_unix_ms};
 use api::error::ErrorBody;
 use api::submit::{
     CPU_MILLI_MAX, GPU_MEMORY_MAX, GPUS_MAX, MEMORY_MAX, TIMEOUT_MAX_S, TriggerOption, check_label, check_project,

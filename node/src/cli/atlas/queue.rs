@@ -9,7 +9,7 @@ use super::error::AtlasError;
 use crate::cli::client::{Client, query, segment};
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
-use crate::cli::follow;
+use crate::cli::jobs::follow;
 use crate::cli::output::Printer;
 use api::Done;
 use api::error::ErrorCode;

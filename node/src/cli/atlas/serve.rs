@@ -17,7 +17,7 @@ use crate::cli::args::RevisionOptions;
 use crate::cli::client::{Client, segment};
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
-use crate::cli::find_job::find_job;
+use crate::cli::jobs::find_job::find_job;
 use crate::cli::schedule;
 use crate::cli::service::describe::curl_line;
 use crate::cli::service::wait::{Waited, wait_for_revision};

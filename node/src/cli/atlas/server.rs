@@ -6,12 +6,13 @@ use super::error::AtlasError;
 use super::queue::print;
 use crate::cli::args::{ShutdownArgs, StartArgs};
 use crate::cli::client::Client;
+use crate::cli::cluster::start;
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
+use crate::cli::output::time::counted;
 use crate::cli::output::{Printer, say};
 use crate::cli::settings::{Setting, SettingOrigin, Settings};
-use crate::cli::time::counted;
-use crate::cli::{cluster, small_runtime, start, values};
+use crate::cli::{cluster, small_runtime, values};
 use api::node::NodeInfo;
 use daemon::Home;
 

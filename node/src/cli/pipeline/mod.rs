@@ -18,11 +18,11 @@ use super::args::{PipelineCommand, PipelineFollowArgs, PipelineRetryArgs, Pipeli
 use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
-use super::follow::{is_passing, reconnect};
 use super::output::{Printer, print_done, say};
 use super::submit::prepare_job;
-use super::time::now_unix_ms;
 use super::values::Pair;
+use crate::cli::jobs::follow::{is_passing, reconnect};
+use crate::cli::output::time::now_unix_ms;
 pub(super) use file::Choices;
 use file::PipelineFile;
 

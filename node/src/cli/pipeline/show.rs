@@ -14,9 +14,9 @@ use crate::cli::args::PipelineFollowArgs;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
-use crate::cli::follow::{interruptible, is_passing, reconnect};
+use crate::cli::jobs::follow::{interruptible, is_passing, reconnect};
+use crate::cli::output::time::{ago, counted, length, now_unix_ms};
 use crate::cli::output::{Printer, fields, say, serde_text, table};
-use crate::cli::time::{ago, counted, length, now_unix_ms};
 
 /// Seconds for which a request waits for the end of a step, while the progress is shown and while it is not.
 const WATCH_S: u64 = 1;

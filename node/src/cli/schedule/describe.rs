@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use comfy_table::Cell;
 
+use crate::cli::output::time::{counted, date, exact, length, now_unix_ms};
 use crate::cli::output::{Printer, fields, serde_text, table};
-use crate::cli::time::{counted, date, exact, length, now_unix_ms};
 use api::schedule::{ScheduleDetails, ScheduleInfo, SchedulePreview, TickInfo, TickTime};
 
 /// Number of rows of the history that are shown by default.

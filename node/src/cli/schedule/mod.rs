@@ -10,8 +10,9 @@ use super::args::{ScheduleAddArgs, ScheduleCommand, ScheduleEditArgs};
 use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
-use super::follow::{self, LogStart};
 use super::output::{Printer, fields, print_done, say};
+use crate::cli::jobs::follow;
+use crate::cli::jobs::follow::LogStart;
 use api::Done;
 use api::schedule::{
     AddScheduleRequest, ScheduleDetails, SchedulePreview, ScheduleSettings, Schedules, TickInfo, check_name,

@@ -3,8 +3,8 @@
 use comfy_table::{Cell, Color};
 use serde_json::{Map, Value};
 
+use crate::cli::output::time::{ago, now_unix_ms};
 use crate::cli::output::{Printer, fields, serde_text, table};
-use crate::cli::time::{ago, now_unix_ms};
 use api::service::{ReplicaInfo, RevisionInfo, ServiceDetails, ServiceInfo, ServiceStatus, TrafficInfo};
 
 /// Maximum length of an example body. Longer ones do not fit into a line.

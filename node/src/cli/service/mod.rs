@@ -18,7 +18,8 @@ use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, print_done, say};
-use super::{follow, page};
+use super::page;
+use crate::cli::jobs::follow;
 use api::Done;
 use api::error::ErrorCode;
 use api::service::{

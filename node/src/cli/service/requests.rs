@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::cli::args::{PolicyOptions, ReplicaOptions, RevisionOptions, ScalingOptions};
-use crate::cli::bundle;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
-use crate::cli::find_job::find_job;
+use crate::cli::jobs::find_job::find_job;
 use crate::cli::output::say;
+use crate::cli::submit::bundle;
 use api::node::NodeInfo;
 use api::service::{RevisionRequest, ServiceSettingsRequest};
 use api::submit::{EnvironmentRuleOption, SubmitRequest, check_project};

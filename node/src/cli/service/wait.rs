@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::details;
 use crate::cli::client::{Client, segment};
 use crate::cli::error::CliError;
-use crate::cli::follow::{interruptible, is_passing, reconnect};
+use crate::cli::jobs::follow::{interruptible, is_passing, reconnect};
 use crate::cli::output::{for_people, say, serde_text};
 use api::service::{ReplicaInfo, ReplicaState, ServiceDetails, ServiceStatus};
 

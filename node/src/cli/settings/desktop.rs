@@ -9,7 +9,7 @@ use proto::owner::Policy;
 use super::{ConfigFile, OneOrMore, Setting, SettingSources, plain, shown};
 use crate::cli::args::StartArgs;
 use crate::cli::error::CliError;
-use crate::cli::time::exact;
+use crate::cli::output::time::exact;
 use crate::cli::values;
 
 const MOVE_AFTER: Duration = Duration::from_secs(600);

@@ -17,10 +17,10 @@ use super::args::{SweepCommand, SweepExtendArgs, SweepListArgs, SweepReportArgs,
 use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
-use super::follow::{is_passing, reconnect};
 use super::output::{Printer, print_done, say, table};
-use super::rerun::send_fresh_files;
-use super::time::{ago, now_unix_ms};
+use crate::cli::jobs::follow::{is_passing, reconnect};
+use crate::cli::jobs::rerun::send_fresh_files;
+use crate::cli::output::time::{ago, now_unix_ms};
 use api::Done;
 use api::job::JobDetails;
 use api::sweep::{

@@ -5,10 +5,10 @@ use comfy_table::{Cell, Color};
 use super::{chart, trials, word};
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
+use crate::cli::jobs::track::shortened;
+use crate::cli::jobs::track::shown;
+use crate::cli::output::time::{counted, length, now_unix_ms};
 use crate::cli::output::{Printer, clean, table};
-use crate::cli::time::{counted, length, now_unix_ms};
-use crate::cli::track::shortened;
-use crate::cli::track::shown;
 use api::sweep::{
     ParameterInfo, RungInfo, SweepDetails, SweepLine, SweepStatus, TrialCounts, TrialInfo, TrialQuery, TrialStatus,
 };

@@ -12,9 +12,9 @@ use crate::cli::args::{SubmitArgs, SweepStartArgs, TrialOptions};
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
+use crate::cli::output::time::counted;
 use crate::cli::output::{Printer, fields, say, table_as_titled};
 use crate::cli::submit::{self, Submitted};
-use crate::cli::time::counted;
 use api::sweep::{PreviewRequest, SweepPreview, SweepRequest};
 use api::sweep_definition;
 

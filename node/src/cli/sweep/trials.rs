@@ -11,11 +11,11 @@ use crate::cli::args::{ExportFormat, SweepBestArgs, SweepExportArgs, SweepTrials
 use crate::cli::client::{Client, query};
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
-use crate::cli::export::{ExportTarget, Spool, print_exported};
+use crate::cli::jobs::export::{ExportTarget, Spool, print_exported};
+use crate::cli::jobs::track::shown;
+use crate::cli::output::sheet::{ColumnKind, SheetColumn};
+use crate::cli::output::time::{length, now_unix_ms};
 use crate::cli::output::{Printer, fields, say, table_as_titled};
-use crate::cli::sheet::{ColumnKind, SheetColumn};
-use crate::cli::time::{length, now_unix_ms};
-use crate::cli::track::shown;
 use api::error::ErrorBody;
 use api::sweep::{SweepLine, TrialInfo, TrialPage, TrialQuery, TrialSort, TrialStatus};
 

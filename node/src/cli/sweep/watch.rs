@@ -13,9 +13,9 @@ use crate::cli::args::SweepFollowArgs;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
-use crate::cli::follow::{interruptible, is_passing, reconnect};
+use crate::cli::jobs::follow::{interruptible, is_passing, reconnect};
+use crate::cli::output::time::length;
 use crate::cli::output::{Printer, for_people, say, write_out};
-use crate::cli::time::length;
 use api::sweep::{SweepDetails, SweepLine, SweepStatus, TrialCounts};
 
 /// Seconds between two requests for the progress, and between two requests for the end only.

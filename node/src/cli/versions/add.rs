@@ -9,12 +9,13 @@ use proto::version::{AssetKind, Pattern};
 
 use super::{advance, calling_job, download, route, show};
 use crate::cli::args::AddArgs;
-use crate::cli::bundle::{self, bar};
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
-use crate::cli::find_job::find_job;
+use crate::cli::jobs::find_job::find_job;
 use crate::cli::named_user;
 use crate::cli::output::{Printer, fields};
+use crate::cli::submit::bundle;
+use crate::cli::submit::bundle::bar;
 use api::blob::BundleResponse;
 use api::error::ErrorCode;
 use api::node::NodeInfo;

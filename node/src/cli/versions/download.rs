@@ -19,8 +19,8 @@ use hyper_util::rt::TokioExecutor;
 use proto::ContentId;
 use tokio::time::timeout;
 
-use crate::cli::bundle::{bar, cache_file};
 use crate::cli::error::CliError;
+use crate::cli::submit::bundle::{bar, cache_file};
 use api::error::{ErrorBody, ErrorCode};
 
 const REDIRECTS_MAX: usize = 10;

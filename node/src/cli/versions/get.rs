@@ -17,12 +17,12 @@ use serde::Serialize;
 
 use super::{advance, calling_job, exact, route};
 use crate::cli::args::GetVersionArgs;
-use crate::cli::bundle::bar;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
+use crate::cli::output::place::{Failures, check_free, create, file_error, make_directory, make_room};
+use crate::cli::output::time::counted;
 use crate::cli::output::{Printer, clean};
-use crate::cli::place::{Failures, check_free, create, file_error, make_directory, make_room};
-use crate::cli::time::counted;
+use crate::cli::submit::bundle::bar;
 use api::version::{UseRequest, UseResponse, VersionInfo};
 
 /// The output of the command.

@@ -7,8 +7,8 @@ use proto::ByteSize;
 use proto::version::AssetKind;
 use serde_json::Value;
 
+use crate::cli::output::time::{ago, counted, date, now_unix_ms};
 use crate::cli::output::{fields, table};
-use crate::cli::time::{ago, counted, date, now_unix_ms};
 use api::version::{AssetDetails, AssetInfo, LineageJob, VersionFiles, VersionInfo, VersionLink};
 
 /// Number of versions and of jobs in the text. `--json` has more.

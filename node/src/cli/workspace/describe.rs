@@ -6,8 +6,8 @@ use api::workspace::{SaveInfo, WorkspaceDetails, WorkspaceInfo, WorkspaceStatus}
 use comfy_table::{Cell, Color};
 use proto::ByteSize;
 
+use crate::cli::output::time::{ago, counted, date, exact, now_unix_ms};
 use crate::cli::output::{Printer, fields, serde_text, table};
-use crate::cli::time::{ago, counted, date, exact, now_unix_ms};
 
 pub(super) fn list(workspaces: &[WorkspaceInfo], output: Printer) -> String {
     if workspaces.is_empty() {

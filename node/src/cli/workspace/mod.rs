@@ -22,8 +22,10 @@ use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, print_done, say};
-use super::time::counted;
-use super::{cluster, follow, get, page, place};
+use super::{cluster, page};
+use crate::cli::jobs::{follow, get};
+use crate::cli::output::place;
+use crate::cli::output::time::counted;
 
 /// Time after which a waiting command says what it waits for.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(2);

@@ -12,7 +12,8 @@ use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::output::{Printer, say};
 use crate::cli::service::requests::project_of;
-use crate::cli::{bundle, image, named_user, project_of_job};
+use crate::cli::submit::bundle;
+use crate::cli::{image, named_user, project_of_job};
 
 #[derive(Serialize)]
 struct Started {

@@ -1,0 +1,166 @@
+//! `fnode job compare`: a table of the differences between jobs in parameters, metrics, tags, code, packages, files
+//! and machines.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use comfy_table::Cell;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::columns;
+use super::find_job::find_job;
+use crate::cli::args::CompareArgs;
+use crate::cli::client::{Client, segment};
+use crate::cli::error::CliError;
+use crate::cli::exit::Exit;
+use crate::cli::output::{Printer, table_as_titled};
+use api::blob::Outputs;
+use api::job::JobDetails;
+use api::record::RecordInfo;
+
+/// Maximum length of a value in tables. `--json` prints complete values.
+const VALUE_MAX: usize = 40;
+/// Number of digits of hashes and commits in tables.
+const HASH_SHOWN: usize = 10;
+/// Columns that are different for every job and therefore not compared.
+const OWN: [&str; 4] = ["job", "submitted_unix_ms", "started_unix_ms", "ended_unix_ms"];
+
+/// The output of the command.
+#[derive(Debug, Serialize)]
+struct Comparison {
+    /// Ids of the jobs, in the order of the arguments.
+    jobs: Vec<String>,
+    rows: Vec<CompareRow>,
+}
+
+/// A property with its values in all jobs.
+#[derive(Debug, PartialEq, Serialize)]
+struct CompareRow {
+    name: String,
+    /// `null` if the job does not have this property.
+    values: Vec<Value>,
+    differs: bool,
+}
+
+/// The properties of a job by name.
+type Values = BTreeMap<String, Value>;
+
+pub(crate) async fn compare(mut client: Client, args: &CompareArgs, output: Printer) -> Result<Exit, CliError> {
+    let mut jobs: Vec<JobDetails> = Vec::new();
+    for id in &args.jobs {
+        let id = find_job(&mut client, id).await?;
+        jobs.push(client.get(&format!("/jobs/{}", segment(&id))).await?);
+    }
+    let mut all: Vec<Values> = jobs.iter().map(values).collect();
+    let manifests: BTreeSet<_> = jobs.iter().map(|job| job.bundle.as_ref().map(|bundle| &bundle.manifest)).collect();
+    // If the manifests are equal, all files are equal.
+    if manifests.len() > 1 {
+        for (job, values) in jobs.iter().zip(&mut all) {
+            if job.bundle.is_some() {
+                let files: Outputs = client.get(&format!("/jobs/{}/bundle", segment(&job.line.id))).await?;
+                values.extend(files.files.into_iter().map(|file| {
+                    let what = if file.content.is_empty() { file.target } else { file.content };
+                    (format!("file {}", file.path), Value::from(what))
+                }));
+            }
+        }
+    }
+    let rows = rows(&all).into_iter().filter(|row| args.all || row.differs).collect();
+    let comparison = Comparison { jobs: jobs.iter().map(|job| job.line.id.clone()).collect(), rows };
+    output.print(&comparison, |comparison| text(comparison, &jobs))?;
+    Ok(Exit::Done)
+}
+
+/// The properties of a job that are compared.
+fn values(job: &JobDetails) -> Values {
+    let attempt = job.attempts.iter().find(|attempt| attempt.counts).or(job.attempts.last());
+    let recorded = RecordInfo {
+        checkout: job.checkout.clone(),
+        runtime_info: attempt.and_then(|attempt| attempt.runtime_info.clone()),
+        cpu_ms: attempt.map_or(0, |attempt| attempt.cpu_ms),
+        memory_max_bytes: attempt.map_or(0, |attempt| attempt.memory_max_bytes),
+        params_json: job.params_json.clone(),
+        bundle: job.bundle.as_ref().map(|bundle| bundle.manifest.clone()).unwrap_or_default(),
+        note: job.note.clone(),
+    };
+    let row = columns::row(&job.line, &recorded);
+    let mut values: Values = row.into_iter().filter(|(name, _)| !OWN.contains(&name.as_str())).collect();
+    let logged = job.line.tracking.record.as_ref().and_then(|record| record.get("packages")).and_then(Value::as_array);
+    let logged = logged.into_iter().flatten().filter_map(Value::as_str);
+    let built = recorded.runtime_info.iter().flat_map(|with| &with.packages).map(String::as_str);
+    values.extend(logged.chain(built).filter_map(|package| {
+        let (name, version) = package.split_once("==")?;
+        Some((format!("package {name}"), Value::from(version)))
+    }));
+    values
+}
+
+/// A row for every property of any job. The order is that of the fixed columns, then by name.
+fn rows(all: &[Values]) -> Vec<CompareRow> {
+    let names: BTreeSet<&String> = all.iter().flat_map(Values::keys).collect();
+    let place = |name: &str| columns::FIXED.iter().position(|fixed| *fixed == name).unwrap_or(usize::MAX);
+    let mut names: Vec<&String> = names.into_iter().collect();
+    names.sort_by_key(|name| place(name));
+    let row = |name: &String| {
+        let values: Vec<Value> = all.iter().map(|values| values.get(name).cloned().unwrap_or_default()).collect();
+        CompareRow { name: name.clone(), differs: values.windows(2).any(|pair| pair[0] != pair[1]), values }
+    };
+    names.into_iter().map(row).collect()
+}
+
+fn text(comparison: &Comparison, jobs: &[JobDetails]) -> String {
+    if comparison.rows.is_empty() {
+        return "there are no differences; use --all to show all values".to_owned();
+    }
+    let lines: Vec<_> = jobs.iter().map(|job| job.line.clone()).collect();
+    let titles: Vec<String> = std::iter::once("WHAT".to_owned()).chain(crate::cli::jobs::shown_ids(&lines)).collect();
+    let rows = comparison.rows.iter().map(|row| {
+        let cells = row.values.iter().map(|value| Cell::new(shown(&row.name, value)));
+        std::iter::once(Cell::new(&row.name)).chain(cells).collect()
+    });
+    table_as_titled(&titles, rows)
+}
+
+fn shown(name: &str, value: &Value) -> String {
+    let is_hash = name.starts_with("file ") || ["git_commit", "git_diff", "bundle", "environment"].contains(&name);
+    let max = if is_hash { HASH_SHOWN } else { VALUE_MAX };
+    let text = match value {
+        Value::Null => return "-".to_owned(),
+        value => columns::text(value).replace(|c: char| c.is_control(), " "),
+    };
+    match text.char_indices().nth(max) {
+        Some((end, _)) if is_hash => text[..end].to_owned(),
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn rows_show_differences_and_missing_values() {
+        let one = Values::from([("params.lr".to_owned(), json!(1)), ("user".to_owned(), json!("ada"))]);
+        let two = Values::from([("user".to_owned(), json!("ada")), ("file a".to_owned(), json!("00"))]);
+        let row = |name: &str, values: [Value; 2], differs| CompareRow {
+            name: name.to_owned(),
+            values: values.into(),
+            differs,
+        };
+        let wanted = [
+            row("user", [json!("ada"), json!("ada")], false),
+            row("file a", [Value::Null, json!("00")], true),
+            row("params.lr", [json!(1), Value::Null], true),
+        ];
+        assert_eq!(rows(&[one, two]), wanted);
+    }
+
+    #[test]
+    fn long_values_and_hashes_are_shortened() {
+        assert_eq!(shown("git_commit", &json!("0123456789abcdef")), "0123456789");
+        assert_eq!(shown("command", &json!("x".repeat(50))).chars().count(), VALUE_MAX + 1);
+        assert_eq!((shown("x", &Value::Null), shown("x", &json!({"f": "nan"}))), ("-".to_owned(), "NaN".to_owned()));
+    }
+}

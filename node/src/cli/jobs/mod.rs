@@ -1,0 +1,513 @@
+//! Commands for jobs: lists, details, explanations and changes.
+
+pub(crate) mod columns;
+pub(crate) mod compare;
+pub(crate) mod export;
+pub(crate) mod find_job;
+pub(crate) mod follow;
+pub(crate) mod get;
+pub(crate) mod get_live;
+pub(crate) mod graph;
+pub(crate) mod job_command;
+pub(crate) mod job_files;
+pub(crate) mod record;
+pub(crate) mod rerun;
+pub(crate) mod track;
+
+use std::collections::BTreeSet;
+
+use comfy_table::Cell;
+use hyper::Method;
+use proto::ByteSize;
+
+use super::args::{ExplainArgs, FilterArgs, ListArgs, MarkArgs, NoteArgs, StopArgs, TagArgs};
+use super::client::{Client, query, segment};
+use super::error::CliError;
+use super::exit::Exit;
+use super::output::{Printer, fields, print_done, say, table};
+use crate::cli::output::time::{ago, counted, date, length, now_unix_ms};
+use api::Done;
+use api::explain::JobExplanation;
+use api::job::{
+    ArchiveInfo, AttemptInfo, CheckpointInfo, Counts, JobDetails, JobLine, JobPage, JobStatus, MarkRequest,
+};
+use find_job::find_job;
+
+/// Number of jobs per request.
+const PAGE: u32 = 1_000;
+/// Maximum length of a command in lists. `job show` prints the whole command.
+const COMMAND_MAX: usize = 40;
+/// Number of characters of a job id in lists. They contain the time in milliseconds and twelve random bits.
+const ID_SHOWN: usize = 18;
+
+pub(crate) async fn list(mut client: Client, args: &ListArgs, output: Printer) -> Result<Exit, CliError> {
+    let mut all = JobPage::default();
+    let wanted = args.limit as usize;
+    let above = match args.array.as_ref().or(args.parent.as_ref()) {
+        Some(job) => find_job(&mut client, job).await?,
+        None => String::new(),
+    };
+    loop {
+        let left = u32::try_from(wanted - all.jobs.len()).unwrap_or(PAGE).min(PAGE);
+        let page: JobPage = client.get(&page_path(args, &above, left, &all.next)).await?;
+        all.jobs.extend(page.jobs);
+        all.next = page.next;
+        if all.next.is_empty() || all.jobs.len() >= wanted {
+            break;
+        }
+    }
+    let mentions = |kind| args.sort.iter().chain(&args.condition).any(|text| text.contains(kind));
+    output.print(&all, |all| match (args.params || mentions("param:"), args.metrics || mentions("metric:")) {
+        (false, false) => lines_table(&all.jobs, output),
+        (params, metrics) => tracking_table(&all.jobs, params, metrics, output),
+    })?;
+    if !all.next.is_empty() && !output.is_json() {
+        say(&format!("fnode: there are more jobs; show them with --limit {}", wanted.saturating_mul(2)));
+    }
+    Ok(Exit::Done)
+}
+
+/// The path of a page. `above` is the id of the array or of the parent if the arguments name one.
+fn page_path(args: &ListArgs, above: &str, limit: u32, after: &str) -> String {
+    let sort = args.sort.clone().unwrap_or_default();
+    let more = [("sort", sort), ("limit", limit.to_string()), ("after", after.to_owned()), ("reasons", "1".to_owned())];
+    match &args.array {
+        Some(_) => {
+            let state = ("state", args.filter.state.clone().unwrap_or_default());
+            format!("/jobs/{}/members{}", segment(above), query(&[&[state], &more[..]].concat()))
+        }
+        None => {
+            let parts = if args.parts { "true".to_owned() } else { String::new() };
+            let parts = vec![
+                ("parts", parts),
+                ("parent", above.to_owned()),
+                ("filter", args.condition.clone().unwrap_or_default()),
+            ];
+            format!("/jobs{}", query(&[filter_pairs(&args.filter), parts, more.to_vec()].concat()))
+        }
+    }
+}
+
+fn progress_text(progress: api::overview::Progress) -> String {
+    let left = progress.left_ms.map(|ms| format!(", about {} left", length(ms))).unwrap_or_default();
+    format!("{} %{left}", progress.per_mille / 10)
+}
+
+/// The query parameters for the filter.
+pub(super) fn filter_pairs(filter: &FilterArgs) -> Vec<(&'static str, String)> {
+    let text = |given: &Option<String>| given.clone().unwrap_or_default();
+    vec![
+        ("state", text(&filter.state)),
+        ("project", text(&filter.project)),
+        ("node", text(&filter.node)),
+        ("name", text(&filter.name)),
+        ("user", text(&filter.user)),
+        ("within_s", filter.age.map_or_else(String::new, |age| age.as_secs().max(1).to_string())),
+        ("all", if filter.all { "true".to_owned() } else { String::new() }),
+    ]
+}
+
+/// A table of jobs. An array is one row.
+pub(crate) fn lines_table(jobs: &[JobLine], output: Printer) -> String {
+    let now = now_unix_ms();
+    let short: Vec<String> = shown_ids(jobs);
+    let rows = jobs.iter().zip(short).map(|(job, id)| {
+        let state = state_cell(job, output);
+        let duration = job.duration_ms(now).map(length).unwrap_or_default();
+        vec![
+            Cell::new(id),
+            Cell::new(&job.project),
+            Cell::new(&job.name),
+            state,
+            Cell::new(detail(job)),
+            Cell::new(job.node.as_ref().map(|node| node.name.clone()).unwrap_or_default()),
+            Cell::new(format!("{} ago", ago(job.submitted_unix_ms, now))),
+            Cell::new(duration),
+            Cell::new(command(&job.command)),
+        ]
+    });
+    table(&["job", "project", "name", "state", "detail", "node", "submitted", "took", "command"], rows)
+}
+
+/// A table of jobs with their parameters or metrics.
+fn tracking_table(jobs: &[JobLine], params: bool, metrics: bool, output: Printer) -> String {
+    let (names, cells) = track::columns(jobs, params, metrics);
+    let rows = jobs.iter().zip(shown_ids(jobs)).zip(cells).map(|((job, id), cells)| {
+        let first = [Cell::new(id), Cell::new(&job.project), Cell::new(&job.name), state_cell(job, output)];
+        first.into_iter().chain(cells).collect::<Vec<_>>()
+    });
+    let titles: Vec<&str> =
+        ["job", "project", "name", "state"].into_iter().chain(names.iter().map(String::as_str)).collect();
+    table(&titles, rows)
+}
+
+/// Shortens the ids of jobs. If two of them would be equal, all ids are complete.
+pub(super) fn shown_ids(jobs: &[JobLine]) -> Vec<String> {
+    let cut = |id: &str| {
+        let (group, member) = id.split_once('/').map_or((id, ""), |(group, member)| (group, member));
+        let group = group.get(..ID_SHOWN).unwrap_or(group);
+        if member.is_empty() { group.to_owned() } else { format!("{group}/{member}") }
+    };
+    let groups: BTreeSet<&str> = jobs.iter().map(|job| job.id.split('/').next().unwrap_or_default()).collect();
+    let cuts: BTreeSet<String> = groups.iter().map(|id| cut(id)).collect();
+    if cuts.len() < groups.len() {
+        return jobs.iter().map(|job| job.id.clone()).collect();
+    }
+    jobs.iter().map(|job| cut(&job.id)).collect()
+}
+
+fn state_cell(job: &JobLine, output: Printer) -> Cell {
+    if job.paused.is_empty() { output.state(job.state) } else { output.cell("paused", comfy_table::Color::Yellow) }
+}
+
+fn detail(job: &JobLine) -> String {
+    let detail = match (&job.array, &job.ending) {
+        (Some(counts), _) if job.reason.is_empty() => counts_text(counts),
+        (Some(counts), _) => format!("{}; {}", counts_text(counts), job.reason),
+        (None, _) if job.waits_for_storage => {
+            "has ended, but its files are not stored yet; see fnode job show".to_owned()
+        }
+        (None, _) if !job.reason.is_empty() => job.reason.clone(),
+        (None, Some(ending)) if job.state == JobStatus::Failed => cut(&ending.text, COMMAND_MAX),
+        _ => String::new(),
+    };
+    format!("{detail}{}", alone(job)).trim_start().to_owned()
+}
+
+/// A note for a result that only this node has stored. It can still change.
+pub(crate) fn alone(job: &JobLine) -> &'static str {
+    if job.provisional { " (only stored on this node)" } else { "" }
+}
+
+/// The number of jobs by state, such as `12/100 completed, 3 running`.
+fn counts_text(counts: &Counts) -> String {
+    let mut parts = vec![format!("{}/{} completed", counts.completed, counts.total)];
+    let named = [
+        (counts.queued, "queued"),
+        (counts.preparing, "preparing"),
+        (counts.running, "running"),
+        (counts.failed, "failed"),
+        (counts.stopped, "stopped"),
+    ];
+    parts.extend(named.iter().filter(|(count, _)| *count > 0).map(|(count, name)| format!("{count} {name}")));
+    parts.join(", ")
+}
+
+fn command(words: &[String]) -> String {
+    cut(&words.join(" ").replace(['\n', '\t'], " "), COMMAND_MAX)
+}
+
+fn cut(text: &str, max: usize) -> String {
+    if text.chars().count() <= max {
+        return text.to_owned();
+    }
+    text.chars().take(max - 1).chain(['…']).collect()
+}
+
+pub(crate) async fn show(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, CliError> {
+    let id = find_job(&mut client, &args.job).await?;
+    let job: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
+    output.print(&job, job_text)?;
+    Ok(Exit::Done)
+}
+
+/// The parent of a replica is its service, whose id no command takes.
+fn parent_text(line: &JobLine) -> String {
+    let is_replica = line.parent.is_some() && line.command == api::replica::COMMAND;
+    match line.name.rsplit_once('@').filter(|_| is_replica) {
+        Some((service, revision)) => format!("service {service}, revision {revision}"),
+        None => line.parent.clone().unwrap_or_default(),
+    }
+}
+
+fn job_text(job: &JobDetails) -> String {
+    let line = &job.line;
+    let pairs = |map: &std::collections::BTreeMap<String, String>| {
+        let texts =
+            map.iter().map(|(key, value)| if value.is_empty() { key.clone() } else { format!("{key}={value}") });
+        texts.collect::<Vec<_>>().join("\n")
+    };
+    let size = |bytes: u64| if bytes == 0 { String::new() } else { ByteSize(bytes).to_string() };
+    let after: Vec<String> =
+        job.after.iter().map(|after| format!("{}:{}", after.job, super::output::serde_text(&after.trigger))).collect();
+    let count = |count: u32| if count == 0 { String::new() } else { count.to_string() };
+    let runtime_info = job.attempts.last().and_then(|last| last.runtime_info.as_ref());
+    fields(&[
+        ("job", line.id.clone()),
+        ("project", line.project.clone()),
+        ("name", line.name.clone()),
+        ("user", line.user.clone()),
+        ("part of", parent_text(line)),
+        ("state", state_text(line)),
+        ("progress", job.progress.map(progress_text).unwrap_or_default()),
+        ("node", line.node.as_ref().map(|node| node.name.clone()).unwrap_or_default()),
+        ("command", line.command.join(" ")),
+        ("indices", job.indices.clone()),
+        ("submitted", date(line.submitted_unix_ms)),
+        ("started", line.started_unix_ms.map(date).unwrap_or_default()),
+        ("ended", line.ended_unix_ms.map(date).unwrap_or_default()),
+        ("needs", needs(job)),
+        ("labels", pairs(&job.labels)),
+        ("nodes", job.nodes.iter().cloned().collect::<Vec<_>>().join("\n")),
+        ("data", job.data.iter().cloned().collect::<Vec<_>>().join("\n")),
+        ("read", super::versions::links_text(&job.read)),
+        ("made", super::versions::links_text(&job.made)),
+        ("after", after.join("\n")),
+        ("env", pairs(&job.env)),
+        ("secrets", job.secrets.iter().cloned().collect::<Vec<_>>().join(" ")),
+        ("params given", job.params_json.clone()),
+        ("params", track::params(job)),
+        ("metrics", track::metrics(job)),
+        ("left out", track::left_out(job)),
+        ("used", track::system(job)),
+        ("artifacts", track::artifacts(job)),
+        ("error", line.tracking.error.as_ref().map(track::error).unwrap_or_default()),
+        ("timeout", if job.timeout_s == 0 { String::new() } else { length(job.timeout_s * 1_000) }),
+        ("signal", job.signal.as_ref().map(signal_text).unwrap_or_default()),
+        ("grace", job.grace_s.map(|grace_s| length(grace_s * 1_000)).unwrap_or_default()),
+        ("retries", count(job.retries)),
+        ("priority", if job.priority == 0 { String::new() } else { job.priority.to_string() }),
+        ("code", job.checkout.as_ref().map(|checkout| record::checkout(&line.id, checkout)).unwrap_or_default()),
+        ("bundle", job.bundle.as_ref().map(bundle_text).unwrap_or_default()),
+        ("image", job.image.clone().unwrap_or_default()),
+        ("environment", job.environment.as_ref().map(|environment| environment.path.clone()).unwrap_or_default()),
+        ("ran with", runtime_info.map(record::runtime_info).unwrap_or_default()),
+        ("outputs", job.outputs.as_ref().map(bundle_text).unwrap_or_default()),
+        ("resumes", job.resumes.clone().unwrap_or_default()),
+        ("saves in", job.checkpoint_path.clone().unwrap_or_default()),
+        ("checkpoint", job.checkpoint.as_ref().map(checkpoint_text).unwrap_or_default()),
+        ("held by", job.held_by.as_deref().map(held_by).unwrap_or_default()),
+        ("archive", job.archive.as_ref().map(archive).unwrap_or_default()),
+        ("coordinator", job.coordinator.as_ref().map(|node| node.name.clone()).unwrap_or_default()),
+        ("tags", pairs(&line.tags)),
+        ("note", job.note.clone()),
+        ("marks", marks_text(job)),
+        ("attempts", job.attempts.iter().map(|attempt| attempt_text(attempt, &size)).collect::<Vec<_>>().join("\n")),
+    ])
+}
+
+fn bundle_text(bundle: &api::blob::BundleInfo) -> String {
+    let id = &bundle.manifest[..bundle.manifest.len().min(10)];
+    format!("{}, {}, {id}", counted(bundle.files, "file"), ByteSize(bundle.total_bytes))
+}
+
+fn signal_text(signal: &api::submit::SignalInfo) -> String {
+    format!("{}, {} before the timeout", signal.name, length(signal.before_s * 1_000))
+}
+
+/// The state of a job, and how it ended.
+fn state_text(line: &JobLine) -> String {
+    let state = line.state.as_str();
+    let text = match (&line.ending, &line.array) {
+        (_, Some(counts)) if line.reason.is_empty() => format!("{state}: {}", counts_text(counts)),
+        (_, Some(counts)) => format!("{state}: {}; {}", counts_text(counts), line.reason),
+        (None, None) if !line.reason.is_empty() => format!("{state}: {}", line.reason),
+        (Some(ending), _) if ending.text != state => format!("{state}: {}", ending.text),
+        _ => state.to_owned(),
+    };
+    format!("{text}{}", alone(line))
+}
+
+/// The checkpoint from which the job would continue.
+fn checkpoint_text(checkpoint: &CheckpointInfo) -> String {
+    let CheckpointInfo { attempt, node, saved_unix_ms, total_bytes, files } = checkpoint;
+    let at = date(*saved_unix_ms);
+    format!("{}, {} of attempt {attempt} on {}, {at}", counted(*files, "file"), ByteSize(*total_bytes), node.name)
+}
+
+/// The nodes that have stored the outputs of the job.
+fn held_by(names: &[String]) -> String {
+    match names {
+        [] => "no reachable node; see fnode status".to_owned(),
+        [one] => format!("1 node: {one}; if this node is lost, the files of the job are lost"),
+        several => format!("{} nodes: {}", several.len(), several.join(", ")),
+    }
+}
+
+/// The archive of the job, or why it does not exist yet.
+fn archive(archive: &ArchiveInfo) -> String {
+    let ArchiveInfo { place, archived_unix_ms, pending, why } = archive;
+    match (archived_unix_ms, pending, why.as_str()) {
+        (Some(at), ..) => format!("{place}, {}", date(*at)),
+        (None, true, "") => format!("{place}, upload is pending"),
+        (None, true, why) => format!("not archived yet, will be retried: {why}"),
+        (None, false, why) => format!("currently unknown: {why}"),
+    }
+}
+
+fn marks_text(job: &JobDetails) -> String {
+    let marks = [(job.line.archived, "archived"), (job.kept, "kept"), (job.stop_requested, "asked to stop")];
+    marks.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect::<Vec<_>>().join(", ")
+}
+
+fn needs(job: &JobDetails) -> String {
+    let mut parts = vec![format!("{} CPUs", f64::from(job.cpu_milli) / 1_000.0)];
+    if job.memory_bytes > 0 {
+        parts.push(format!("{} memory", memory_text(job.memory_bytes)));
+    }
+    if job.gpus > 0 {
+        let memory =
+            if job.gpu_memory_bytes > 0 { format!(" with {}", ByteSize(job.gpu_memory_bytes)) } else { String::new() };
+        parts.push(format!("{} GPUs{memory}", job.gpus));
+    }
+    if !job.python.is_empty() {
+        parts.push(format!("Python {}", job.python));
+    }
+    parts.join(", ")
+}
+
+/// Prints a size in the unit that the user probably used: 3 GB must not become 2.8 GiB.
+fn memory_text(bytes: u64) -> String {
+    const TENTH_OF_GB: u64 = 100_000_000;
+    if bytes > 0 && bytes.is_multiple_of(TENTH_OF_GB) {
+        return format!("{} GB", bytes as f64 / 1e9);
+    }
+    ByteSize(bytes).to_string()
+}
+
+fn attempt_text(attempt: &AttemptInfo, size: &impl Fn(u64) -> String) -> String {
+    let how = attempt.ending.as_ref().map_or_else(|| "running".to_owned(), |ending| ending.text.clone());
+    let duration = match (attempt.started_unix_ms, attempt.ended_unix_ms) {
+        (Some(started), Some(ended)) => format!(", took {}", length(ended.saturating_sub(started))),
+        _ => String::new(),
+    };
+    let used = if attempt.cpu_ms > 0 { format!(", CPU {}", length(attempt.cpu_ms)) } else { String::new() };
+    let memory = match size(attempt.memory_max_bytes) {
+        text if text.is_empty() => text,
+        text => format!(", at most {text}"),
+    };
+    format!("{} on {}: {how}{duration}{used}{memory}", attempt.id, attempt.node.name)
+}
+
+pub(crate) async fn explain(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, CliError> {
+    let id = find_job(&mut client, &args.job).await?;
+    let explanation: JobExplanation = client.get(&format!("/jobs/{}/explanation", segment(&id))).await?;
+    output.print(&explanation, explanation_text)?;
+    Ok(Exit::Done)
+}
+
+fn explanation_text(explanation: &JobExplanation) -> String {
+    let mut text = fields(&[
+        ("job", explanation.job.clone()),
+        ("state", explanation.state.as_str().to_owned()),
+        ("why", explanation.summary.clone()),
+        ("help", explanation.help.clone()),
+        ("coordinator", explanation.coordinator.as_ref().map(|node| node.name.clone()).unwrap_or_default()),
+        ("waits for", explanation.waits_for.join("\n")),
+    ]);
+    if explanation.state == JobStatus::Queued && !explanation.nodes.is_empty() {
+        let rows = explanation.nodes.iter().map(|near| {
+            let lacks = if near.lacks.is_empty() { "fits now".to_owned() } else { near.lacks.join(", ") };
+            let fits_later = match (near.lacks.is_empty(), near.is_passing) {
+                (true, _) => "",
+                (false, true) => "yes",
+                (false, false) => "no",
+            };
+            vec![Cell::new(&near.node.name), Cell::new(fits_later), Cell::new(lacks)]
+        });
+        text.push('\n');
+        text.push_str(&table(&["node", "fits later", "missing"], rows));
+    }
+    text
+}
+
+pub(crate) async fn stop(mut client: Client, args: &StopArgs, output: Printer) -> Result<Exit, CliError> {
+    let mut failed = None;
+    for id in &args.jobs {
+        let id = find_job(&mut client, id).await?;
+        match client.post::<Done>(&format!("/jobs/{}/stop", segment(&id)), &()).await {
+            Ok(done) => print_result(&done, args.jobs.len(), output)?,
+            // A failure must not prevent the other jobs from being stopped.
+            Err(error @ CliError::Refused(_)) if args.jobs.len() > 1 => {
+                say(&format!("fnode: {error}"));
+                failed = Some(Exit::Failed);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(failed.unwrap_or(Exit::Done))
+}
+
+/// Prints one JSON value, or one per line if several jobs are changed.
+fn print_result(done: &Done, of: usize, output: Printer) -> Result<(), CliError> {
+    if of == 1 || !output.is_json() { print_done(done, output).map(drop) } else { output.print_json_line(done) }
+}
+
+pub(crate) async fn mark(
+    mut client: Client,
+    args: &MarkArgs,
+    request: impl Fn(bool) -> MarkRequest,
+    output: Printer,
+) -> Result<Exit, CliError> {
+    for id in &args.jobs {
+        let done = patch(&mut client, id, &request(!args.undo)).await?;
+        print_result(&done, args.jobs.len(), output)?;
+    }
+    Ok(Exit::Done)
+}
+
+async fn patch(client: &mut Client, id: &str, request: &MarkRequest) -> Result<Done, CliError> {
+    let id = find_job(client, id).await?;
+    client.json(Method::PATCH, &format!("/jobs/{}/marks", segment(&id)), Some(request)).await
+}
+
+pub(crate) async fn delete(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, CliError> {
+    let id = find_job(&mut client, &args.job).await?;
+    let done: Done = client.json(Method::DELETE, &format!("/jobs/{}", segment(&id)), None::<&()>).await?;
+    print_done(&done, output)
+}
+
+pub(crate) async fn tag(mut client: Client, args: TagArgs, output: Printer) -> Result<Exit, CliError> {
+    let request = MarkRequest {
+        tags: args.tags.into_iter().collect(),
+        untag: args.remove.into_iter().collect(),
+        ..MarkRequest::default()
+    };
+    let done = patch(&mut client, &args.job, &request).await?;
+    print_done(&done, output)
+}
+
+pub(crate) async fn note(mut client: Client, args: NoteArgs, output: Printer) -> Result<Exit, CliError> {
+    let request = MarkRequest { note: Some(args.text), ..MarkRequest::default() };
+    let done = patch(&mut client, &args.job, &request).await?;
+    print_done(&done, output)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(id: &str) -> JobLine {
+        JobLine { id: id.to_owned(), ..JobLine::default() }
+    }
+
+    #[test]
+    fn memory_is_shown_in_the_unit_of_the_request() {
+        let shown = [3_000_000_000, 1_500_000_000, 100_000_000, 2 << 30, 64 << 20].map(memory_text);
+        assert_eq!(shown, ["3 GB", "1.5 GB", "0.1 GB", "2.0 GiB", "64.0 MiB"]);
+    }
+
+    #[test]
+    fn ids_are_shortened_only_if_they_stay_unique() {
+        let (a, b) = ("01935f3a-0b1c-7aaa-8000-000000000001", "01935f3a-0b1c-7bbb-8000-000000000001");
+        assert_eq!(shown_ids(&[line(a), line(b)]), ["01935f3a-0b1c-7aaa", "01935f3a-0b1c-7bbb"]);
+        let twin = "01935f3a-0b1c-7aaa-8000-000000000002";
+        assert_eq!(shown_ids(&[line(a), line(twin)]), [a, twin]);
+        assert_eq!(shown_ids(&[line(&format!("{a}/7"))]), ["01935f3a-0b1c-7aaa/7"]);
+    }
+
+    #[test]
+    fn an_array_is_one_row_with_counts() {
+        let counts = Counts { total: 100, completed: 85, running: 3, queued: 12, ..Counts::default() };
+        assert_eq!(counts_text(&counts), "85/100 completed, 12 queued, 3 running");
+        let array = JobLine { array: Some(counts), state: JobStatus::Running, ..line("x") };
+        let text = lines_table(&[array], Printer::new(false));
+        assert_eq!(text.lines().count(), 2, "{text}");
+    }
+
+    #[test]
+    fn long_commands_are_shortened_between_characters() {
+        assert_eq!(cut("äöü", 3), "äöü");
+        assert_eq!(cut("äöüx", 3), "äö…");
+    }
+}

@@ -1,0 +1,234 @@
+//! Finds the git checkout of a submitted directory: commit, branch, remote and uncommitted changes. `bundle.rs` calls
+//! this while it hashes the files. If git is missing, slow or fails, only this information is missing. All calls of
+//! git run at the same time and take at most [`GIT_MAX`].
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use proto::Manifest;
+use proto::job::CHECKOUT_TEXT_MAX;
+
+use api::record::CheckoutInfo;
+use exec::inventory::command::{self, OUTPUT_MAX};
+
+/// Maximum time to wait for git.
+const GIT_MAX: Duration = Duration::from_secs(1);
+/// Path of the uncommitted changes in the bundle. As a part of the bundle, they are copied and deleted together with
+/// the code.
+pub(crate) const DIFF_FILE: &str = ".fnode.diff";
+
+/// The information from git.
+#[derive(Debug, Default)]
+pub(crate) struct CheckoutScan {
+    pub(crate) word: CheckoutInfo,
+    /// Changes of tracked files, at most [`OUTPUT_MAX`] bytes.
+    diff: String,
+    is_cut: bool,
+    /// Untracked files.
+    untracked: Vec<String>,
+    /// Tracked files that match `.fnodeignore`. `None` if git did not report them.
+    stays: Option<BTreeSet<String>>,
+}
+
+/// Starts to collect the information about `dir` in other threads. The result is `None` if the directory is not in a
+/// checkout.
+pub(crate) fn begin(dir: &Path) -> JoinHandle<Option<CheckoutScan>> {
+    let dir = std::fs::canonicalize(dir).unwrap_or_else(|_| dir.to_owned());
+    std::thread::spawn(move || look(&dir))
+}
+
+fn look(dir: &Path) -> Option<CheckoutScan> {
+    // Most directories are not in a checkout. For those, git is not started.
+    if !dir.ancestors().any(|dir| dir.join(".git").exists()) {
+        return None;
+    }
+    std::thread::scope(|scope| {
+        let aside = |words: &'static [&'static str]| scope.spawn(move || git(dir, words));
+        let untracked = aside(&["ls-files", "-z", "--others", "--exclude-standard"]);
+        // `.fnodeignore` has the syntax of `.gitignore`. The diff must not show the content of ignored files, not
+        // even of deleted ones.
+        let stays = aside(&["ls-files", "-z", "--cached", "--ignored", "--exclude-per-directory=.fnodeignore"]);
+        let config = aside(&["config", "--get-regexp", r"^(remote\.origin\.url|user\.name|user\.email)$"]);
+        let diff = aside(&[
+            "diff",
+            "--no-ext-diff",
+            "--no-textconv",
+            "--no-color",
+            "--no-renames",
+            // With binary files, so that the diff can be applied.
+            "--binary",
+            "--src-prefix=a/",
+            "--dst-prefix=b/",
+            "--relative",
+            "HEAD",
+            "--",
+            ".",
+        ]);
+        let head = git(dir, &["rev-parse", "HEAD", "--abbrev-ref", "HEAD"])?;
+        let mut lines = head.lines();
+        let (commit, branch) = (lines.next()?, lines.next().unwrap_or_default());
+        let untracked = untracked.join().ok().flatten();
+        let stays = stays.join().ok().flatten();
+        let config = config.join().ok().flatten().unwrap_or_default();
+        let diff = diff.join().ok().flatten();
+        let is_unknown = diff.is_none() || untracked.is_none();
+        let diff = diff.unwrap_or_default();
+        let word = CheckoutInfo {
+            commit: bounded(commit),
+            branch: if branch == "HEAD" { String::new() } else { bounded(branch) },
+            remote: bounded(&without_password(setting(&config, "remote.origin.url"))),
+            author: bounded(&author(setting(&config, "user.name"), setting(&config, "user.email"))),
+            // If git did not respond in time, the checkout counts as changed. Otherwise, `bundle.rs` decides this
+            // from the files of the bundle.
+            is_dirty: is_unknown,
+            diff: None,
+        };
+        let untracked = names(&untracked.unwrap_or_default()).collect();
+        let stays = stays.map(|stays| names(&stays).collect());
+        Some(CheckoutScan { word, is_cut: diff.len() as u64 >= OUTPUT_MAX, diff, untracked, stays })
+    })
+}
+
+/// Splits the output of git with the option `-z`.
+fn names(text: &str) -> impl Iterator<Item = String> {
+    text.split('\0').filter(|name| !name.is_empty()).map(str::to_owned)
+}
+
+/// The output of git. `None` if git failed or took too long.
+fn git(dir: &Path, words: &[&str]) -> Option<String> {
+    let mut command = Command::new("git");
+    // Git must not write files, ask questions or run helper programs of the repository.
+    command.args(["-c", "core.fsmonitor=false", "-c", "core.quotepath=off"]).args(words).current_dir(dir);
+    command.env("GIT_OPTIONAL_LOCKS", "0").env("GIT_TERMINAL_PROMPT", "0");
+    command::run(&mut command, GIT_MAX).ok()?.success()
+}
+
+fn setting<'a>(config: &'a str, name: &str) -> &'a str {
+    let value = |line: &'a str| line.strip_prefix(name)?.strip_prefix(' ');
+    config.lines().filter_map(value).next_back().unwrap_or_default()
+}
+
+fn author(name: &str, email: &str) -> String {
+    match (name, email) {
+        (name, "") => name.to_owned(),
+        (name, email) => format!("{name} <{email}>").trim_start().to_owned(),
+    }
+}
+
+/// Removes the user, the password and tokens from a URL, because all users of the cluster can see it.
+fn without_password(remote: &str) -> String {
+    let Some((scheme, rest)) = remote.split_once("://") else { return remote.to_owned() };
+    let rest = rest.split(['?', '#']).next().unwrap_or_default();
+    let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let host = host.rsplit('@').next().unwrap_or_default();
+    format!("{scheme}://{host}{path}")
+}
+
+/// Removes control characters and limits the length.
+fn bounded(text: &str) -> String {
+    let text: String = text.trim().chars().filter(|c| !c.is_control()).collect();
+    let end = (0..=CHECKOUT_TEXT_MAX.min(text.len())).rev().find(|&end| text.is_char_boundary(end)).unwrap_or(0);
+    text[..end].to_owned()
+}
+
+impl CheckoutScan {
+    /// The uncommitted changes of files in the bundle, and whether they were truncated. Changes of files that match
+    /// `.fnodeignore` are left out.
+    pub(crate) fn diff_of(&self, manifest: &Manifest) -> Option<(String, bool)> {
+        let stays = |path: &str| self.stays.as_ref().is_none_or(|stays| stays.contains(path));
+        let diff =
+            only(&self.diff, |path, is_deletion| if is_deletion { !stays(path) } else { travels(manifest, path) });
+        (!diff.is_empty()).then_some((diff, self.is_cut))
+    }
+
+    /// Whether the bundle contains an untracked file.
+    pub(crate) fn has_new_files(&self, manifest: &Manifest) -> bool {
+        self.untracked.iter().any(|path| travels(manifest, path))
+    }
+}
+
+fn travels(manifest: &Manifest, path: &str) -> bool {
+    manifest.files.binary_search_by(|file| file.path.as_str().cmp(path)).is_ok()
+}
+
+/// The sections of `diff` for which `is_wanted` returns true. Its arguments are the path and whether the file was
+/// deleted.
+fn only(diff: &str, is_wanted: impl Fn(&str, bool) -> bool) -> String {
+    let mut kept = String::new();
+    let starts = diff.match_indices("diff --git ").map(|(at, _)| at);
+    let starts: Vec<usize> = starts.filter(|&at| at == 0 || diff.as_bytes()[at - 1] == b'\n').collect();
+    for (index, &start) in starts.iter().enumerate() {
+        let section = &diff[start..starts.get(index + 1).copied().unwrap_or(diff.len())];
+        let is_deletion = section.lines().nth(1).is_some_and(|line| line.starts_with("deleted file mode"));
+        if path_of(section).is_some_and(|path| is_wanted(path, is_deletion)) {
+            kept.push_str(section);
+        }
+    }
+    kept
+}
+
+/// The path of a section. `None` for names that git has to quote.
+fn path_of(section: &str) -> Option<&str> {
+    // The line has `a/PATH b/PATH`. Both paths are the same, because renames are disabled.
+    let names = section.lines().next()?.strip_prefix("diff --git a/")?;
+    let path = names.get(..names.len().checked_sub(3)? / 2)?;
+    (names.get(path.len()..)?.strip_prefix(" b/")? == path).then_some(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::ManifestFile;
+    use proto::blob::FileKind;
+
+    use super::*;
+
+    #[test]
+    fn only_user_and_token_are_removed_from_a_url() {
+        for (remote, shown) in [
+            ("https://ada:s3cret@git.example.org:8443/a/b.git", "https://git.example.org:8443/a/b.git"),
+            ("https://token@host/a@b", "https://host/a@b"),
+            ("https://host/a.git?private_token=x", "https://host/a.git"),
+            ("git@host:a/b.git", "git@host:a/b.git"),
+            ("/srv/git/a", "/srv/git/a"),
+        ] {
+            assert_eq!(without_password(remote), shown);
+        }
+    }
+
+    #[test]
+    fn the_diff_has_only_files_of_the_bundle() {
+        let section = |path: &str, rest: &str| format!("diff --git a/{path} b/{path}\n{rest}\n+diff --git a/x b/x\n");
+        let (code, secret) = (section("a b/train.py", "index 1..2"), section("secret.env", "index 1..2"));
+        let gone = section("old.py", "deleted file mode 100644");
+        let diff = format!("{code}{secret}{gone}{}", section("token.txt", "deleted file mode 100644"));
+        let file = ManifestFile { path: "a b/train.py".to_owned(), kind: FileKind::EmptyDirectory };
+        let stays = BTreeSet::from(["token.txt".to_owned()]);
+        let looked = CheckoutScan {
+            diff,
+            stays: Some(stays),
+            untracked: vec!["a b/new.py".to_owned()],
+            ..CheckoutScan::default()
+        };
+        let manifest = Manifest { files: vec![file], ..Manifest::default() };
+        assert_eq!(looked.diff_of(&manifest), Some((format!("{code}{gone}"), false)));
+        assert!(!looked.has_new_files(&manifest), "ignored new files do not count");
+        let unknown = CheckoutScan { diff: format!("{secret}{gone}"), ..CheckoutScan::default() };
+        assert_eq!(unknown.diff_of(&manifest), None, "without the list of ignored files, deleted files are left out");
+        let none = CheckoutScan { diff: secret, ..CheckoutScan::default() };
+        assert_eq!(none.diff_of(&manifest), None);
+        assert_eq!(only("diff --git \"a/\\\"\" \"b/\\\"\"\nindex", |_, _| true), "");
+    }
+
+    #[test]
+    fn texts_from_git_are_limited_to_one_line() {
+        let config = "remote.origin.url https://x/y\nuser.name Ada L\nuser.email ada@x\n";
+        let (name, email) = (setting(config, "user.name"), setting(config, "user.email"));
+        assert_eq!(author(name, email), "Ada L <ada@x>");
+        assert_eq!((author("", "ada@x"), author("Ada", "")), ("<ada@x>".to_owned(), "Ada".to_owned()));
+        assert_eq!(bounded(" a\nb "), "ab");
+        assert_eq!(bounded(&"ä".repeat(CHECKOUT_TEXT_MAX)).len(), CHECKOUT_TEXT_MAX);
+    }
+}
