@@ -1,0 +1,113 @@
+"""Records what a release offers and stores, from its real program. README.md describes the files."""
+
+import argparse
+import json
+import lzma
+import os
+import pathlib
+import subprocess
+import sys
+import tarfile
+import tempfile
+
+import answers
+import history
+import names
+from nodes import HERE, RELEASES, ROOT, Nodes, until
+
+# The node records its host, its user and its paths. In these namespaces, none of them is that of the real machine.
+# Python's activation scripts are hidden, because a workspace would save copies of them.
+ANONYMOUS = """
+    hostname lab && ip link set lo up && mount -t tmpfs none /tmp && cp "$1" /tmp/fnode
+    echo owner:x:0:0::/tmp:/bin/sh > /tmp/passwd && mount --bind /tmp/passwd /etc/passwd
+    echo 00000000-0000-4000-8000-000000000000 > /tmp/boot && mount --bind /tmp/boot /proc/sys/kernel/random/boot_id
+    mkdir /tmp/bin && ln -s /usr/bin/python3 /tmp/bin/python
+    for scripts in /usr/lib/python3*/venv/scripts; do mount -t tmpfs none "$scripts"; done
+    shift && exec env -i PATH=/usr/bin:/bin:/tmp/bin HOME=/tmp USER=owner LANG=C.UTF-8 "$@"
+"""
+# A node makes these again at its start.
+NOT_STORED = {"run", "sdk", "api.json", "peers.json", "daemon.log"}
+
+
+def record_names(release, program):
+    with tempfile.TemporaryDirectory() as source:
+        archive = subprocess.check_output(["git", "archive", f"{release}:node/sdk"], cwd=ROOT)
+        subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
+        found = names.collect(program, source)
+    for earlier in RELEASES[: RELEASES.index(release)]:
+        known = json.loads((HERE / earlier / "names.json").read_text())
+        for kind in ("commands", "python"):
+            found[kind] = {name: words for name, words in found[kind].items() if known[kind].get(name) != words}
+    (HERE / release / "names.json").write_text(names.dumps(found))
+
+
+def record_data(release, program):
+    nodes = Nodes(program)
+    try:
+        nodes.start("a")
+        history.before_snapshot(nodes, release)
+        compact(nodes)
+        history.after_snapshot(nodes, release)
+        history.wait_until_idle(nodes)
+        # The answers must come from the disk, as those of a later version do.
+        restart(nodes)
+        recorded = answers.record(nodes, release)
+        shut_down(nodes)
+        (HERE / release / "answers.json.xz").write_bytes(lzma.compress(json.dumps(recorded, indent=1).encode()))
+        pack(nodes.home("a"), HERE / release / "home.tar.xz")
+    finally:
+        nodes.close()
+
+
+def compact(nodes):
+    """Lets the node make a snapshot, and delete every segment of the log that it had before."""
+    segments = list(nodes.home("a").glob("store/**/*.seg"))
+    assert segments, "the log has no files"
+    settings = nodes.home("a") / "config.toml"
+    settings.write_text('log_snapshot_every = 20\nlog_horizon = "1s"\n')
+    restart(nodes)
+    until("the old segments are deleted", lambda: not any(segment.exists() for segment in segments))
+    settings.unlink()
+    restart(nodes)
+
+
+def shut_down(nodes):
+    nodes.run("a", "shutdown", "--jobs")
+    until("the node is gone", lambda: not nodes.processes("a"))
+    nodes.down.add("a")
+
+
+def restart(nodes):
+    shut_down(nodes)
+    nodes.restart("a")
+
+
+def pack(home, path):
+    def anonymous(member):
+        member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
+        return member
+
+    with tarfile.open(path, "w:xz") as archive:
+        for entry in sorted(home.iterdir()):
+            if entry.name not in NOT_STORED:
+                archive.add(entry, entry.name, filter=anonymous)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("what", choices=["names", "data"])
+    parser.add_argument("release", choices=RELEASES)
+    parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
+    given = parser.parse_args()
+    (HERE / given.release).mkdir(exist_ok=True)
+    if given.inside:
+        return record_data(given.release, pathlib.Path("/tmp/fnode"))
+    program = subprocess.check_output([ROOT / "scripts/build-older", given.release], text=True).strip()
+    if given.what == "names":
+        return record_names(given.release, program)
+    unshare = ["unshare", "--map-root-user", "--mount", "--uts", "--net", "sh", "-ec", ANONYMOUS, "sh", program]
+    os.execvp("unshare", [*unshare, sys.executable, "-B", str(HERE / "record.py"), *sys.argv[1:], "--inside"])
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,109 @@
+"""Clusters in which the real programs of the releases work together with the current one."""
+
+import os
+import subprocess
+import unittest
+
+from history import PIPELINE, SWEEP
+from nodes import FIRST, ROOT, SECOND, Nodes, current_program, until
+
+CONDITION = """
+steps:
+  check:
+    command: [python3, -c, "import foundations; foundations.log_metric('accuracy', 0.5)"]
+    nodes: [new]
+  publish:
+    command: [touch, MARK]
+    inputs: [check]
+    if: check.accuracy >= 0.9
+    cpus: 2
+"""
+
+
+@unittest.skipUnless(os.environ.get("FNODE_TEST_TIER") == "thorough", "needs FNODE_TEST_TIER=thorough")
+class MixedClusters(unittest.TestCase):
+    def setUp(self):
+        self.nodes = Nodes(current_program())
+        self.addCleanup(self.nodes.close)
+
+    def start(self, node, release, *options):
+        if release:
+            built = subprocess.check_output([ROOT / "scripts/build-older", release], text=True)
+            self.nodes.programs[node] = built.strip()
+        self.nodes.start(node, *options)
+        self.nodes.meet()
+
+    def upgrade(self, node):
+        self.nodes.run(node, "shutdown")
+        del self.nodes.programs[node]
+        self.nodes.restart(node)
+        self.nodes.meet()
+
+    def steps(self, node, pipeline):
+        return {step["name"]: step for step in self.nodes.json(node, "pipeline", "show", pipeline)["steps"]}
+
+    def ended(self, node, kind, name):
+        def poll():
+            return [it for it in self.nodes.json(node, kind, "list")[f"{kind}s"] if it["name"] == name]
+
+        return until(f"{kind} {name} has ended on {node}", lambda: [it for it in poll() if it.get("ended_unix_ms")])[0]
+
+    def test_a_step_with_a_condition_waits_for_the_upgrade_of_the_only_node_with_room(self):
+        self.start("new", None, "--cpus", "1")
+        self.start("veteran", FIRST)
+        mark = self.nodes.base / "published"
+        self.nodes.write("pipeline.yaml", CONDITION.replace("MARK", str(mark)))
+        self.nodes.run("new", "pipeline", "run", "pipeline.yaml", "--name", "guarded")
+        until("the first step ends", lambda: self.steps("new", "guarded")["check"]["state"] == "completed")
+        # This job is behind the step in the queue, so the node has had its chance to take the step.
+        self.nodes.submit("new", "true", "--cpus", "2", "--wait")
+        self.assertFalse(mark.exists(), "the step has run although its condition is false")
+        explanation = self.nodes.run("new", "job", "explain", "guarded.publish")
+        self.assertRegex(explanation, "veteran.*upgrade|upgrade.*veteran")
+
+        self.upgrade("veteran")
+        self.assertEqual(self.ended("new", "pipeline", "guarded")["counts"], {"completed": 1, "skipped": 1})
+        self.assertFalse(mark.exists())
+
+    def test_the_second_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
+        self.start("old", SECOND)
+        self.start("new", None)
+        for origin, worker in (("old", "new"), ("new", "old")):
+            self.nodes.write("pipeline.yaml", f"defaults: {{nodes: [{worker}]}}{PIPELINE}")
+            self.nodes.write("sweep.yaml", SWEEP)
+            self.nodes.run(origin, "pipeline", "run", "pipeline.yaml", "--name", origin)
+            self.nodes.run(origin, "sweep", "start", "sweep.yaml", "--name", origin, "--node", worker)
+            for reader in (origin, worker):
+                with self.subTest(origin=origin, reader=reader):
+                    self.assertEqual(self.ended(reader, "pipeline", origin)["counts"], {"completed": 2, "skipped": 1})
+                    self.assertEqual(self.steps(reader, origin)["fit"]["job"]["node"]["name"], worker)
+                    self.assertEqual(self.ended(reader, "sweep", origin)["state"], "completed")
+                    trials = self.nodes.json(reader, "sweep", "trials", origin)["trials"]
+                    found = sorted((trial["value"], trial["state"], trial["node"]) for trial in trials)
+                    self.assertEqual(found, [(value, "completed", worker) for value in (1, 2, 3)])
+
+    def check_upgrade_from(self, release):
+        names, gate = ("a", "b", "c"), self.nodes.base / "gate"
+        for node in names:
+            self.start(node, release)
+        script = f"echo start; until [ -e {gate} ]; do sleep 0.05; done; echo end | tee result.txt"
+        running = self.nodes.submit("a", script, "--node", "b")
+        queued = self.nodes.submit("a", "echo queued", "--after", running)
+        self.nodes.reached("a", running, "running")
+        for node in names:
+            self.upgrade(node)
+            self.nodes.submit(node, "true", "--node", "c", "--wait")
+        gate.touch()
+        for node in names:
+            job = self.nodes.reached(node, running, "completed")
+            self.assertEqual(len(job["attempts"]), 1, job["attempts"])
+            self.assertEqual(self.nodes.run(node, "logs", running), "start\nend\n")
+            self.nodes.reached(node, queued, "completed")
+            self.nodes.run(node, "job", "get", running, "--to", self.nodes.base / f"from-{node}")
+            self.assertEqual((self.nodes.base / f"from-{node}/result.txt").read_text(), "end\n")
+
+    def test_a_job_runs_on_while_a_cluster_of_the_first_release_is_upgraded(self):
+        self.check_upgrade_from(FIRST)
+
+    def test_a_job_runs_on_while_a_cluster_of_the_second_release_is_upgraded(self):
+        self.check_upgrade_from(SECOND)
