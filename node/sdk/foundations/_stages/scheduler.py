@@ -38,8 +38,6 @@ if TYPE_CHECKING:
 PARTS_MAX = 32
 # Time in seconds that a part may be queued before this process runs its stage.
 _QUEUED_MAX_S = 0.3
-# The same if large arguments would have to be copied here. A busy node may need seconds to start a part.
-_QUEUED_MAX_FAR_S = 10.0
 # Interval in seconds for checking parts that have started. They can be queued again if their node is lost.
 _STARTED_CHECK_INTERVAL_S = 2.0
 # Interval in seconds for checking queued parts while this process has nothing to do.
@@ -235,8 +233,6 @@ class ParallelRun(GraphRun):
                 job.next_check = now + (0.0 if is_queued else _STARTED_CHECK_INTERVAL_S)
                 if not is_queued or self._parts.get(job.stage.uuid()) is not job:
                     continue
-                if now < job.submitted_at + _QUEUED_MAX_FAR_S and self._has_large_remote_inputs(job.stage):
-                    continue
                 self._abandon(job)
                 self._wait_for_local_run(job.stage)
             job.stop()
@@ -312,7 +308,7 @@ class ParallelRun(GraphRun):
 
     def _has_large_remote_inputs(self, stage: Stage) -> bool:
         remote = [needed.uuid() for needed in argument_stages(stage) if needed.uuid() not in self._results]
-        return sum(self._sent[uuid][1] for uuid in remote if uuid in self._sent) > _REMOTE_INPUT_MAX_BYTES
+        return sum(self._sent[uuid][1] for uuid in remote) > _REMOTE_INPUT_MAX_BYTES
 
     def _submit_ready_stages(self) -> None:
         for stage in self._ready_stages():
