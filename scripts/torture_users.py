@@ -188,7 +188,9 @@ class Users:
         directory.mkdir()
         (directory / "data").write_bytes(data)
         outputs = {"part": hashlib.sha256(data[:PART_BYTES]).hexdigest()}
-        script = f"sha256sum < data | cut -c 1-64; head -c {PART_BYTES} data > part"
+        # The job waits for room on a full disk. Otherwise it would complete with an output that it could not write.
+        write = f"until head -c {PART_BYTES} data > part; do sleep 0.2; done 2>/dev/null"
+        script = f"sha256sum < data | cut -c 1-64; {write}"
         return directory, script, hashlib.sha256(data).hexdigest(), outputs
 
     def submit_directory(self, rng):
@@ -287,8 +289,9 @@ def check_results(job, api):
     found = []
     for member, log in job.members().items() if job.state != "stopped" else ():
         shown = api.read_with_retry(job.path(member) + "/log").decode(errors="replace")
-        # Whether a value was computed or found depends on who asked first.
-        shown = "".join(line for line in shown.splitlines(True) if not line.startswith("computed "))
+        # Whether a value was computed or found depends on who asked first. A full disk delays the storing of files.
+        varying = ("computed ", "fnode: the job has ended, but its files are not stored yet")
+        shown = "".join(line for line in shown.splitlines(True) if not line.startswith(varying))
         if shown != log:
             found.append(f"the log of {job.id}{member} is {shown[:100]!r} instead of {log[:100]!r}")
         if job.outputs:
