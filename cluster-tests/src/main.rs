@@ -30,6 +30,9 @@ struct Args {
     /// Run a schedule
     #[arg(long, conflicts_with_all = ["large", "sweeps", "services"])]
     schedules: bool,
+    /// Let hosts begin with earlier releases, and upgrade them
+    #[arg(long, conflicts_with_all = ["large", "sweeps", "services", "schedules"])]
+    upgrades: bool,
     /// Run without any faults
     #[arg(long)]
     without_faults: bool,
@@ -100,6 +103,7 @@ fn main() -> ExitCode {
             None if args.sweeps => Plan::sweeps(seed),
             None if args.services => Plan::services(seed),
             None if args.schedules => Plan::schedules(seed),
+            None if args.upgrades => Plan::upgrades(seed),
             None => Plan::of(seed),
         };
         let plan = if args.without_faults { plan.without_faults() } else { plan };
@@ -204,7 +208,12 @@ fn print_failure(plan: &Plan, args: &Args) -> ExitCode {
     let faults = if args.without_faults { " --without-faults" } else { "" };
     let name = Large::ALL.iter().find(|(large, _)| Some(*large) == args.large).map(|(_, name)| name);
     let what = name.map_or_else(|| format!("--seed {}", plan.seed), |name| format!("--large {name}"));
-    let kinds = [(args.sweeps, " --sweeps"), (args.services, " --services"), (args.schedules, " --schedules")];
+    let kinds = [
+        (args.sweeps, " --sweeps"),
+        (args.services, " --services"),
+        (args.schedules, " --schedules"),
+        (args.upgrades, " --upgrades"),
+    ];
     let kind = kinds.into_iter().find(|(is_chosen, _)| *is_chosen).map_or("", |(_, flag)| flag);
     println!("reproduce: cargo run -p cluster-tests --bin sim -- {what}{kind}{faults}");
     ExitCode::FAILURE

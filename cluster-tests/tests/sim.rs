@@ -10,25 +10,49 @@ use cluster_tests::sim::coverage::Coverage;
 use cluster_tests::sim::{Large, Plan, run};
 use proto::injected_bug::INJECTED_BUGS;
 
-/// Seeds for CI. Run more with `cargo run -p cluster-tests --bin sim -- --seeds A..B`.
-const SEEDS: Range<u64> = 0..500;
-/// Regression seeds outside of that range.
+/// Regression seeds outside of the range of [`seeds`].
 const COMMITTED: [u64; 3] = [2_176, 2_271, 5_853];
+/// Number of seeds that reach every rare path.
+const ALL_SEEDS: u64 = 500;
 /// Seeds within which each injected bug must be found.
 const SEEDS_TO_FIND: &str = "0..600";
 
+/// The seeds of this tier of `scripts/test`. Run more with `cargo run -p cluster-tests --bin sim -- --seeds A..B`.
+fn seeds() -> Range<u64> {
+    match std::env::var("FNODE_TEST_TIER").as_deref() {
+        Ok("quick") => 0..20,
+        Ok("gate") => 0..100,
+        _ => 0..ALL_SEEDS,
+    }
+}
+
+#[test]
+fn every_invariant_holds_while_hosts_are_upgraded() {
+    let mut coverage = Coverage::default();
+    for seed in 0..seeds().end / 5 {
+        match run(&Plan::upgrades(seed), 0) {
+            Ok(report) => coverage.add(&report.coverage),
+            Err(failure) => panic!(
+                "seed {seed} broke {}\nreproduce: cargo run -p cluster-tests --bin sim -- --upgrades --seed {seed}",
+                failure.violation
+            ),
+        }
+    }
+    assert!(coverage.of("host upgraded") > 0);
+}
+
 #[test]
 fn every_invariant_holds_in_every_seed() {
-    let began = Instant::now();
-    let next = AtomicU64::new(SEEDS.start);
+    let (began, seeds) = (Instant::now(), seeds());
+    let next = AtomicU64::new(seeds.start);
     let worker = || {
         let mut coverage = Coverage::default();
         let mut steps = 0;
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            let committed = usize::try_from(seed.saturating_sub(SEEDS.end)).ok().and_then(|at| COMMITTED.get(at));
+            let committed = usize::try_from(seed.saturating_sub(seeds.end)).ok().and_then(|at| COMMITTED.get(at));
             let seed = match committed {
-                _ if seed < SEEDS.end => seed,
+                _ if seed < seeds.end => seed,
                 Some(&committed) => committed,
                 None => return (coverage, steps),
             };
@@ -53,8 +77,10 @@ fn every_invariant_holds_in_every_seed() {
             steps += stepped;
         }
     });
-    println!("{coverage}{} seeds, {steps} steps, {:.1} s", SEEDS.end, began.elapsed().as_secs_f64());
-    assert_eq!(coverage.missing(), Vec::<&str>::new(), "rare paths that no seed reached");
+    println!("{coverage}{} seeds, {steps} steps, {:.1} s", seeds.end, began.elapsed().as_secs_f64());
+    if seeds.end == ALL_SEEDS {
+        assert_eq!(coverage.missing(), Vec::<&str>::new(), "rare paths that no seed reached");
+    }
 }
 
 #[test]
@@ -180,6 +206,7 @@ fn expect_found(name: &str, invariant: &str) {
         "I10" => &["--sweeps", "--seeds", SEEDS_TO_FIND],
         "I11" | "I12" => &["--services", "--seeds", SEEDS_TO_FIND],
         "I13" => &["--schedules", "--seeds", SEEDS_TO_FIND],
+        "I14" => &["--upgrades", "--seeds", SEEDS_TO_FIND],
         _ => &["--seeds", SEEDS_TO_FIND],
     };
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))

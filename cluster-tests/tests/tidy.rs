@@ -7,14 +7,12 @@ use std::path::{Path, PathBuf};
 
 /// Longest file, without the tests at its end.
 const FILE_LINES_MAX: usize = 600;
+/// Most source files side by side.
+const FILES_PER_FOLDER_MAX: usize = 28;
 /// Longest function: a screen.
 const FUNCTION_LINES_MAX: usize = 70;
 /// Most files that may define a type with the same name.
 const FILES_PER_TYPE_NAME_MAX: usize = 2;
-
-/// Files that may be longer, with the reason.
-const LONG_FILES: &[(&str, &str)] =
-    &[("node/crates/daemon/src/actor.rs", "the one loop: an arm for everything that can happen")];
 
 /// Functions that may be longer: file, name, reason.
 const LONG_FUNCTIONS: &[(&str, &str, &str)] = &[
@@ -34,6 +32,7 @@ const BELOW_FEATURES: &[&str] = &[
     "spawn",
     "home",
     "private_files",
+    "secrets",
     "sdk",
     "machine",
     "error",
@@ -52,7 +51,7 @@ const BELOW_FEATURES: &[&str] = &[
 ];
 
 /// The modules of the daemon that use features. No feature uses them, and each uses only those before it.
-const ABOVE_FEATURES: &[&str] = &["config", "handle", "people", "peer_server", "actor", "start"];
+const ABOVE_FEATURES: &[&str] = &["desktop", "config", "handle", "people", "peer_server", "actor", "start"];
 
 /// Which feature uses which other one, and why. There must be no cycle.
 const FEATURE_USES: &[(&str, &str, &str)] = &[
@@ -310,11 +309,10 @@ fn first_segments(text: &str) -> Vec<&str> {
 #[test]
 fn the_event_loop_waits_only_for_its_next_event() {
     let sources = sources();
-    let source =
-        sources.iter().find(|source| source.path == "node/crates/daemon/src/actor.rs").expect("the event loop");
+    let files = sources.iter().filter(|source| source.path.starts_with("node/crates/daemon/src/actor/"));
     let waiting: Vec<&str> =
-        source.code().filter_map(|(_, line)| words(line.split_once("async fn ")?.1).next()).collect();
-    assert_eq!(waiting, ["run", "close", "sleep_until"], "do slow work in a task that reports back to the loop");
+        files.flat_map(Source::code).filter_map(|(_, line)| words(line.split_once("async fn ")?.1).next()).collect();
+    assert_eq!(waiting, ["run", "sleep_until", "close"], "do slow work in a task that reports back to the loop");
 }
 
 #[test]
@@ -323,7 +321,7 @@ fn files_and_functions_fit() {
     for source in &sources() {
         let lines = source.body().lines().count();
         let is_test = source.path.contains("/tests/") || source.path.ends_with("_tests.rs");
-        if lines > FILE_LINES_MAX && !is_test && !LONG_FILES.iter().any(|(path, _)| *path == source.path) {
+        if lines > FILE_LINES_MAX && !is_test {
             found.push(format!("{}: {lines} lines, more than {FILE_LINES_MAX}", source.path));
         }
         for (name, at, lines) in functions(&source.text) {
@@ -335,6 +333,30 @@ fn files_and_functions_fit() {
         }
     }
     assert_none("too long (list an exception with its reason in tidy.rs)", &found);
+}
+
+#[test]
+fn folders_fit() {
+    let (sources, mut counts) = (sources(), BTreeMap::new());
+    for (folder, _) in sources.iter().filter(|it| it.path.contains("/src/")).filter_map(|it| it.path.rsplit_once('/')) {
+        *counts.entry(folder).or_insert(0) += 1;
+    }
+    counts.retain(|_, files| *files > FILES_PER_FOLDER_MAX);
+    assert!(counts.is_empty(), "group the files of these folders: {counts:?}");
+}
+
+/// What a job is and needs is typed. `stored_spec.rs` alone knows how that is stored among the variables.
+#[test]
+fn no_variable_of_the_node_is_put_into_a_specification() {
+    let mut found = Vec::new();
+    for source in sources().iter().filter(|source| source.path.contains("/src/") && !source.path.ends_with("tests.rs"))
+    {
+        let lines = source.code().filter(|(_, line)| {
+            line.contains("spec.env.insert(") || (line.contains("spec.env") && line.contains("FNODE_"))
+        });
+        found.extend(lines.map(|(at, _)| format!("{}:{at}", source.path)));
+    }
+    assert_none("use a role or an option of the job instead", &found);
 }
 
 /// Every function with its name, first line and number of lines. Relies on rustfmt: a body ends with a brace as

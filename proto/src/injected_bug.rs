@@ -49,10 +49,12 @@ pub enum InjectedBug {
     SameLabels = 18,
     /// I13: makes the id of a run from the clock of the node, and not from the tick.
     IdFromClock = 19,
+    /// I14: places and coordinates jobs without a look at the features of nodes.
+    IgnoreFeatures = 20,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 19] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 20] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -72,6 +74,7 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 19] = [
     (InjectedBug::ForgetReplicas, "forget-replicas", "I11"),
     (InjectedBug::SameLabels, "same-labels", "I12"),
     (InjectedBug::IdFromClock, "id-from-clock", "I13"),
+    (InjectedBug::IgnoreFeatures, "ignore-features", "I14"),
 ];
 
 #[cfg(debug_assertions)]

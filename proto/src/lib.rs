@@ -32,7 +32,10 @@ pub use cluster::{feature, keyring, membership, message, ticket, view};
 pub use history::{entry, event, log, record, snapshot, snapshotting};
 use history::{outbox, pace, relay, replication, vector_digests};
 use model::indices;
-pub use model::{blob, capacity, codec, document, id, job, job_options, members, project, size, time, track};
+pub use model::{
+    blob, capacity, codec, document, fields, id, job, job_options, members, project, role, size, stored_spec, time,
+    track,
+};
 use scheduling::{assignment, backlog, coordinator, group_state, job_table, placement, pull, waiting, worker};
 pub use scheduling::{dependency, explain, owner, verdict};
 use storage::holders;
@@ -47,5 +50,6 @@ pub use document::{DOCUMENT_MAX, DOCUMENT_NAME_MAX, DocumentKey, DocumentRecord}
 pub use id::{AttemptId, ClusterId, GroupId, JobId, Member, NodeId};
 pub use job::{Ending, GroupSpec, JobState};
 pub use project::{NOTE_MAX, NOTE_USER_MAX, NOTES_MAX, ProjectNote, ProjectRecord};
+pub use role::{JobOrigin, JobRole};
 pub use size::ByteSize;
 pub use time::{Hlc, Timestamp};

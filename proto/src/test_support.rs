@@ -124,7 +124,7 @@ pub(crate) fn edit_group(view: &mut View, group: GroupId, edit: impl FnOnce(&mut
 
 /// The number of jobs in each final state.
 pub(crate) fn tally(completed: u32, failed: u32, stopped: u32) -> Tally {
-    Tally { running: 0, completed, failed, stopped }
+    Tally { running: 0, completed, failed, stopped, skipped: 0 }
 }
 
 /// Updates the view with the record of a job.

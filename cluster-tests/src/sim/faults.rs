@@ -36,6 +36,7 @@ pub(crate) enum Fault {
     DaemonDiesInLoop { host: usize, deaths_left: u32 },
     AnyClockJumps,
     ClockJumps { host: usize, by_ms: i64 },
+    Upgrade { host: usize },
 }
 
 impl World {
@@ -65,6 +66,9 @@ impl World {
             let at = self.rng.random_range(self.plan.phase_one_us / 4..self.plan.phase_one_us);
             self.schedule(at, SimEvent::Fault(Fault::HostDies));
         }
+        if self.plan.upgrades {
+            self.plan_upgrades();
+        }
         if self.plan.crash_loop {
             let host = self.rng.random_range(0..self.hosts.len());
             let at = self.rng.random_range(0..self.plan.phase_one_us / 2);
@@ -81,6 +85,7 @@ impl World {
                 self.hosts[host].powered = true;
                 return self.start_daemon(host);
             }
+            Fault::Upgrade { host } => return self.upgrade(host),
             Fault::OwnersResume => return self.resume_all_nodes(),
             Fault::DiskHasRoom { host } => return self.set_disk_full(host, false),
             Fault::ClockJumps { host, by_ms } => self.jump_clock(host, by_ms),

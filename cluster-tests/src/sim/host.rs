@@ -26,6 +26,7 @@ pub(crate) struct Host {
     pub(crate) id: NodeId,
     pub(crate) identity: Identity,
     pub(crate) capacity: Capacity,
+    pub(crate) software: &'static str,
     pub(crate) clock: Clock,
     pub(crate) disk: Disk,
     pub(crate) runner: Runner,
@@ -117,8 +118,10 @@ impl Host {
             gone: false,
             snapshot_rules: plan.snapshot_rules,
             lost_disk: false,
+            software: SOFTWARE,
             disk_full: false,
         }
+        .with_release(index, plan)
     }
 
     /// Starts a daemon with the data on the disk.
@@ -130,7 +133,7 @@ impl Host {
             identity: self.identity.clone(),
             incarnation: self.disk.incarnation,
             name: self.name(),
-            software: SOFTWARE.to_owned(),
+            software: self.software.to_owned(),
             heads: self.disk.heads(),
             hlc: self.disk.hlc(),
             snapshots: self.disk.bases.iter().map(|base| base.signed.clone()).collect(),
@@ -155,7 +158,7 @@ impl Host {
 
     /// The entry of an earlier incarnation, in which this host joined the cluster.
     pub(crate) fn joined(&self) -> VerifiedEntry {
-        let joined = Event::MemberJoined { name: self.name(), software: SOFTWARE.to_owned() };
+        let joined = Event::MemberJoined { name: self.name(), software: self.software.to_owned() };
         self.identity.sign(Entry {
             position: Position { log: LogId { author: self.id, incarnation: 1 }, seq: 1 },
             hlc: Hlc { unix_ms: EPOCH_MS, counter: 0 },

@@ -236,6 +236,7 @@ pub(crate) fn kind(message: &Message) -> &'static str {
         Message::Vector(_) | Message::VectorPart { .. } => "vector",
         Message::VectorDigests(_) => "vector digests",
         Message::SecretChanged(_) => "secret",
+        Message::Framed(_) => "framed",
         Message::Want(_) => "want",
         Message::Held(_) => "held",
         Message::Hold { .. } | Message::HoldDone { .. } => "hold",

@@ -28,6 +28,7 @@ mod snapshots;
 mod successors;
 mod sweeps;
 mod trace;
+mod upgrades;
 mod workload;
 mod world;
 mod writers;

@@ -85,6 +85,8 @@ pub struct Plan {
     pub services: bool,
     /// Whether a schedule submits jobs.
     pub schedules: bool,
+    /// Whether some hosts begin with an earlier release.
+    pub upgrades: bool,
 }
 
 /// Number of crashes of a daemon in a crash loop.
@@ -155,6 +157,7 @@ impl Plan {
             sweeps: false,
             services: false,
             schedules: false,
+            upgrades: false,
         }
     }
 

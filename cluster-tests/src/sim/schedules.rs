@@ -6,9 +6,7 @@ use std::collections::BTreeMap;
 use proto::core_io::{Input, RequestId};
 use proto::event::Event;
 use proto::record::{Record, RecordKey};
-use proto::schedule::{
-    Orders, Overlap, Row, RunState, SETTLE_MS, Schedule, TICK_VARIABLE, TickHistory, Timetable, turn_unix_ms,
-};
+use proto::schedule::{Orders, Overlap, Row, RunState, SETTLE_MS, Schedule, TickHistory, Timetable, turn_unix_ms};
 use proto::service::Nodes;
 use proto::{DocumentKey, GroupId, GroupSpec, JobId, Requirement};
 use rand::RngExt as _;
@@ -158,8 +156,8 @@ impl World {
 fn run_spec(tick: u64, length_ms: u64) -> GroupSpec {
     let spec = GroupSpec::new("ada", "p", vec!["behave".to_owned(), length_ms.to_string(), "0".to_owned()]);
     let requirement = Requirement { cpu_milli: 100, ..Requirement::default() };
-    let env = [(TICK_VARIABLE.to_owned(), tick.to_string())].into();
-    GroupSpec { requirement, env, capture: false, keep_outputs: false, ..spec }
+    let origin = proto::JobOrigin { schedule: Some((String::new(), tick.to_string())), ..Default::default() };
+    GroupSpec { requirement, origin, capture: false, keep_outputs: false, ..spec }
 }
 
 impl Disk {

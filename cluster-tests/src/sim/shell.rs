@@ -11,6 +11,7 @@ use proto::{AttemptId, ContentId, JobId, JobState, NodeId, codec};
 use rand::RngExt as _;
 
 use super::host::Host;
+use super::invariants::i14_features;
 use super::invariants::{Violation, limits};
 use super::runner::Phase;
 use super::trace::brief_message;
@@ -31,6 +32,9 @@ impl World {
             Effect::Send { to, message } => {
                 if !self.plan.churn {
                     limits::check_message(host, &message)?;
+                }
+                if let Message::Offer(offer) = &message {
+                    i14_features::check(host, &self.hosts[host], &offer.spec)?;
                 }
                 self.send(host, to, message);
             }
@@ -342,6 +346,7 @@ impl World {
     pub(crate) fn start_process(&mut self, host: usize, run: Run) -> Result<(), Violation> {
         self.trace(|| format!("{host} -> runs {}", run.attempt));
         self.checks.once.on_run(host, &self.hosts, run.attempt)?;
+        i14_features::check(host, &self.hosts[host], &run.spec)?;
         self.checks.checkpoints.on_run(&run)?;
         if let Some(submission) = self.submissions.get(&run.attempt.job.group) {
             self.checks.sweeps.on_run(&run, &submission.spec, &self.hosts)?;

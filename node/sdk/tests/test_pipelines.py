@@ -126,6 +126,10 @@ class OneNode(Base):
         self.assertEqual((pipeline.state, self.states(pipeline)), ("completed", expected))
         self.assertIn("test.accuracy > 0.9", pipeline.steps["great"]["reason"])
         self.assertIn("the metric is 0.8", self.fnode("logs", "pipeline.great"))
+        skipped = {job["name"]: job for job in json.loads(self.fnode("jobs", "--state", "skipped", "--json"))["jobs"]}
+        self.assertEqual(sorted(skipped), ["pipeline.great", "pipeline.party"])
+        self.assertIn("the metric is 0.8", skipped["pipeline.great"]["ending"]["text"])
+        self.assertEqual(json.loads(self.fnode("jobs", "--state", "failed", "--json"))["jobs"], [])
         steps["good"]["if"] = "test.acuracy > 0"
         self.assertEqual(pipeline.retry(fresh=definition).wait(WAIT_S).state, "failed")
         self.assertIn('has not logged the metric "acuracy"', pipeline.steps["good"]["reason"])

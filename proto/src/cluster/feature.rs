@@ -1,39 +1,79 @@
 //! What a node can do that nodes of an earlier release cannot. A node announces each feature as a label, and a job
 //! requires the labels of the features that it needs. All releases enforce labels, so no older node runs such a job.
+//!
+//! The first two releases announce nothing. [`NodeView::has`] knows their features.
 
 use std::collections::BTreeMap;
 
 use crate::capacity::Requirement;
+use crate::id::NodeId;
+use crate::injected_bug::{InjectedBug, is_injected};
+use crate::job::GroupSpec;
+use crate::role::JobRole;
+use crate::view::{NodeView, View};
 
 const LABEL_PREFIX: &str = "fnode.feature/";
+/// The version of the release that has no feature.
+const FIRST_RELEASE: &str = "0.1.0";
 
-/// Something that a job can need from the software of its node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Feature {
+macro_rules! features {
+    ($($(#[$doc:meta])* $name:ident: $label:literal, $purpose:literal,)*) => {
+        /// Something that a job or another node can need from the software of a node.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Feature {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl Feature {
+            const ALL: &[Self] = &[$(Self::$name),*];
+
+            /// Its label, and how users know it.
+            fn texts(self) -> (&'static str, &'static str) {
+                match self {
+                    $(Self::$name => (concat!("fnode.feature/", $label), $purpose),)*
+                }
+            }
+        }
+    };
+}
+
+features! {
+    /// Relayed entries, digests of version vectors, and one question about the jobs of all groups.
+    LargeClusters: "large-clusters", "large clusters",
+    Sweeps: "sweeps", "sweeps",
+    Inputs: "inputs", "the datasets and models of this job",
+    Services: "services", "services",
+    Schedules: "schedules", "schedules",
+    Workspaces: "workspaces", "workspaces",
+    /// The last feature that the second release has.
+    Pipelines: "pipelines", "pipelines",
     /// Bundles that do not pass [`crate::Manifest::check_portable`].
-    AnyNames,
+    AnyNames: "any-names", "the links or the file names of this job",
     /// The options in [`crate::job_options::JobOptions`] about checkpoints and signals.
-    SaveOptions,
+    SaveOptions: "save-options", "--checkpoint, --grace, --signal and --resume",
+    LiveFiles: "live-files", "the files of running jobs",
 }
 
 impl Feature {
-    const ALL: [Self; 2] = [Self::AnyNames, Self::SaveOptions];
-
-    /// The end of its label, and how users know it.
-    fn texts(self) -> (&'static str, &'static str) {
-        match self {
-            Self::AnyNames => ("any-names", "the links or the file names of this job"),
-            Self::SaveOptions => ("save-options", "--checkpoint, --grace, --signal and --resume"),
-        }
-    }
-
     fn label(self) -> String {
-        format!("{LABEL_PREFIX}{}", self.texts().0)
+        self.texts().0.to_owned()
     }
 
     /// The labels of a node with this software.
     pub fn labels() -> impl Iterator<Item = (String, String)> {
-        Self::ALL.into_iter().map(|feature| (feature.label(), String::new()))
+        Self::ALL.iter().map(|feature| (feature.label(), String::new()))
+    }
+
+    /// The features that the role and the inputs of a job need.
+    pub fn of_job(spec: &GroupSpec) -> impl Iterator<Item = Self> + use<> {
+        let of_role = match spec.role {
+            JobRole::Plain => None,
+            JobRole::Sweep { .. } | JobRole::Trial(_) => Some(Self::Sweeps),
+            JobRole::Step { .. } => Some(Self::Pipelines),
+            JobRole::Replica { .. } => Some(Self::Services),
+            JobRole::Workspace(_) => Some(Self::Workspaces),
+        };
+        of_role.into_iter().chain(spec.inputs.is_some().then_some(Self::Inputs))
     }
 
     /// Adds this feature to the requirements of a job, or removes it.
@@ -49,7 +89,52 @@ impl Feature {
     #[must_use]
     pub fn purpose_of(key: &str) -> Option<&str> {
         let name = key.strip_prefix(LABEL_PREFIX)?;
-        Some(Self::ALL.into_iter().map(Self::texts).find(|texts| texts.0 == name).map_or(name, |texts| texts.1))
+        Some(Self::ALL.iter().map(|feature| feature.texts()).find(|texts| texts.0 == key).map_or(name, |texts| texts.1))
+    }
+}
+
+impl NodeView {
+    /// Whether the software of the node has this feature.
+    #[must_use]
+    pub fn has(&self, feature: Feature) -> bool {
+        self.announces(feature) || (feature <= Feature::Pipelines && self.software() != Some(FIRST_RELEASE))
+    }
+
+    fn announces(&self, feature: Feature) -> bool {
+        self.capacity.labels.contains_key(feature.texts().0)
+    }
+
+    /// Number of features in its advert.
+    pub(crate) fn features(&self) -> usize {
+        self.capacity.labels.keys().filter(|key| key.starts_with(LABEL_PREFIX)).count()
+    }
+}
+
+impl View {
+    /// The label of a feature that `spec` needs, and that `node` is known to lack. The node must then neither run nor
+    /// coordinate the job.
+    pub(crate) fn missing_feature<'a>(&self, node: NodeId, spec: &'a GroupSpec) -> Option<&'a str> {
+        let seen = self.nodes.get(&node).filter(|_| !is_injected(InjectedBug::IgnoreFeatures))?;
+        let is_missing = |key: &&str| {
+            key.starts_with(LABEL_PREFIX) && seen.advert.is_some() && !seen.capacity.labels.contains_key(*key)
+        };
+        let of_job = Feature::of_job(spec).find(|&feature| !seen.has(feature)).map(|feature| feature.texts().0);
+        of_job.or_else(|| spec.requirement.labels.keys().map(String::as_str).find(is_missing))
+    }
+
+    /// Makes a new job require the labels of its features, so that also an older coordinator keeps it from older nodes.
+    /// The second release has these features without their labels. Its nodes still get such jobs while no member lacks
+    /// the feature.
+    pub(crate) fn require_features(&self, spec: &mut GroupSpec) {
+        Feature::ALL
+            .iter()
+            .filter(|&&it| it <= Feature::Pipelines)
+            .for_each(|it| it.require(&mut spec.requirement, false));
+        for feature in Feature::of_job(spec).filter(|_| !is_injected(InjectedBug::IgnoreFeatures)) {
+            let nodes = || self.nodes.values();
+            let is_needed = nodes().any(|seen| !seen.has(feature)) || nodes().all(|seen| seen.announces(feature));
+            feature.require(&mut spec.requirement, is_needed);
+        }
     }
 }
 
@@ -64,6 +149,27 @@ pub fn user_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String
 mod tests {
     use super::*;
     use crate::capacity::{Capacity, Reservation, UnmetRequirement};
+
+    #[test]
+    fn a_step_requires_its_label_unless_that_would_only_exclude_the_second_release() {
+        use crate::message::Advert;
+        use crate::test_support::{ME, TWO, group, spec};
+        let mut step = spec(1);
+        step.role = JobRole::Step { pipeline: group(1), name: "publish".to_owned(), plan: None };
+        let current = Capacity { labels: Feature::labels().collect(), ..Capacity::default() };
+        for (software, capacity, is_required, may_run) in [
+            (FIRST_RELEASE, Capacity::default(), true, false),
+            ("0.2.0", Capacity::default(), false, true),
+            ("0.3.0", current.clone(), true, true),
+        ] {
+            let mut view = View::new(ME);
+            view.on_advert(ME, Advert { capacity: current.clone(), ..Advert::default() });
+            view.on_advert(TWO, Advert { software: software.to_owned(), capacity, ..Advert::default() });
+            view.require_features(&mut step);
+            assert_eq!(!step.requirement.labels.is_empty(), is_required, "{software}");
+            assert_eq!(view.missing_feature(TWO, &step).is_none(), may_run, "{software}");
+        }
+    }
 
     #[test]
     fn only_a_node_with_the_feature_runs_a_job_that_needs_it() {

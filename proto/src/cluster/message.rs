@@ -9,6 +9,7 @@ use crate::blob::ContentId;
 use crate::capacity::{Capacity, Requirement, Reservation, UnmetRequirement};
 use crate::codec::Enveloped;
 use crate::entry::{LogId, Position, SignedEntry};
+use crate::event::Frame;
 use crate::id::{AttemptId, GroupId, Member, NodeId};
 use crate::job::{BundleRef, GroupSpec};
 use crate::keyring::SecretChange;
@@ -20,7 +21,7 @@ use crate::ticket::Secret;
 /// Maximum size of a message in bytes. A message is one frame of the control stream.
 pub const MESSAGE_MAX: usize = 1 << 20;
 
-/// A message to another node. New variants must be added at the end, because the encoding contains their index.
+/// A message to another node. The variants are fixed, and new messages go into [`Message::Framed`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Message {
     /// A packet of the membership protocol.
@@ -124,6 +125,9 @@ pub enum Message {
     /// The cluster's secret, the members that may receive it, and the removed members. Sent only to members and never
     /// written to the log.
     SecretChanged(Box<SecretChange>),
+    /// Carries every new kind of message, and every new version of one. The receiver ignores a kind or version that it
+    /// does not know. Send it only to nodes with the [`crate::feature::Feature`] that it belongs to.
+    Framed(Frame),
 }
 
 /// Maximum number of attempts that a worker accepts. All of them must fit into one message.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::capacity::{Capacity, Requirement, Reservation, UnmetRequirement};
 use crate::entry::Position;
+use crate::feature::Feature;
 use crate::id::{GroupId, JobId, Member, NodeId};
 use crate::job::{GroupSpec, JobState};
 use crate::log::VersionVector;
@@ -119,10 +120,10 @@ impl View {
         self.presence(node) == Presence::Up
     }
 
-    /// Whether `node` can report the jobs of all groups in one message. Version 0.1 cannot.
+    /// Whether `node` can report the jobs of all groups in one message.
     #[must_use]
     pub fn supports_recounts(&self, node: NodeId) -> bool {
-        !self.nodes.get(&node).is_some_and(NodeView::is_older)
+        self.nodes.get(&node).is_none_or(|seen| seen.has(Feature::LargeClusters))
     }
 
     /// All other nodes that are available.
@@ -131,10 +132,18 @@ impl View {
         self.nodes.iter().filter(is_up).map(|(&node, _)| node)
     }
 
-    /// The next coordinator of `group` if the current one is lost: the available node with the highest rank.
+    /// Whether `node` is available and has the features that `group` needs. Every node can end a stopped group.
+    pub(crate) fn can_coordinate(&self, node: NodeId, group: GroupId) -> bool {
+        let is_stopped = || self.groups.get(&group).is_some_and(|live| live.record.stop.is_some());
+        self.is_up(node)
+            && (self.spec(group).is_none_or(|spec| self.missing_feature(node, spec).is_none()) || is_stopped())
+    }
+
+    /// The next coordinator of `group` if the current one is lost: the node with the highest rank that can coordinate it.
     #[must_use]
-    pub fn next_coordinator(&self, group: GroupId) -> NodeId {
-        self.peers().chain([self.me]).max_by_key(|&node| rank(group, node)).unwrap_or(self.me)
+    pub fn next_coordinator(&self, group: GroupId) -> Option<NodeId> {
+        let able = self.peers().chain([self.me]).filter(|&node| self.can_coordinate(node, group));
+        able.max_by_key(|&node| rank(group, node))
     }
 
     /// Updates the view with a changed record. Finished groups are removed.
@@ -329,12 +338,6 @@ impl NodeView {
         from_advert.or_else(|| self.record.joined.as_ref().map(|(_, _, software)| software.as_str()))
     }
 
-    /// Whether its software has version 0.1, which supports fewer messages.
-    #[must_use]
-    pub fn is_older(&self) -> bool {
-        self.software().is_some_and(|version| version.starts_with("0.1."))
-    }
-
     /// Version of its last advert.
     #[must_use]
     pub fn version(&self) -> (u64, u64) {
@@ -426,11 +429,11 @@ mod tests {
         let mut ranked = [ME, TWO, THREE];
         ranked.sort_by_key(|&node| std::cmp::Reverse(rank(group(7), node)));
         let others: Vec<NodeId> = ranked.into_iter().filter(|&node| node != ME).collect();
-        assert_eq!(view.next_coordinator(group(7)), ranked[0]);
+        assert_eq!(view.next_coordinator(group(7)), Some(ranked[0]));
         for node in others {
             view.nodes.get_mut(&node).expect("a peer").liveness = Some(Liveness::Down);
             let first = ranked.into_iter().find(|&node| view.is_up(node));
-            assert_eq!(Some(view.next_coordinator(group(7))), first);
+            assert_eq!(view.next_coordinator(group(7)), first);
         }
     }
 

@@ -4,7 +4,7 @@ use super::{Core, TICK_IDLE, UNHEARD_GRACE};
 use crate::core_io::{Effect, News, Now};
 use crate::id::NodeId;
 use crate::membership::{self, Liveness};
-use crate::message::Message;
+use crate::message::{Advert, Message};
 use crate::outbox::Out;
 use crate::time::Timestamp;
 
@@ -47,6 +47,18 @@ impl Core {
         }
         self.replication.on_connected(now, node, &self.view, out);
         self.coordinator.on_connected(now, node, &self.view, out);
+    }
+
+    pub(super) fn on_advert(&mut self, from: NodeId, advert: Advert) {
+        let features = |core: &Self| core.view.nodes.get(&from).map_or(0, |seen| seen.features());
+        let (before, is_announcing) =
+            (features(self), self.view.nodes.get(&self.view.me).is_some_and(|own| own.features() > 0));
+        let is_first = self.view.nodes.get(&from).is_none_or(|seen| seen.advert.is_none());
+        if self.view.on_advert(from, advert) {
+            self.coordinator.mark_dirty();
+            // The features of a node decide which groups it may coordinate.
+            self.members_changed |= features(self) != before || (is_first && is_announcing);
+        }
     }
 
     pub(super) fn on_refused(&mut self, now: Now, node: NodeId) {

@@ -349,7 +349,8 @@ impl Core {
                 }
             }
             Input::Refused(node) => self.on_refused(now, node),
-            Input::Submit { request, group, spec, inline } => {
+            Input::Submit { request, group, mut spec, inline } => {
+                self.view.require_features(&mut spec);
                 let bundle = spec.bundle.filter(|_| inline.is_empty());
                 let waiting = PendingRequest::Submission { request, group, bundle };
                 self.outbox.push_request(Event::GroupSubmitted { group, spec, inline }, waiting, out);
@@ -447,11 +448,7 @@ impl Core {
             Message::HoldDone { position, bundle } => {
                 self.replication.on_hold_done(from, position, bundle, &self.view, out);
             }
-            Message::Advert(advert) => {
-                if self.view.on_advert(from, *advert) {
-                    self.coordinator.mark_dirty();
-                }
-            }
+            Message::Advert(advert) => self.on_advert(from, *advert),
             Message::Offer(offer) => self.on_offer(now, from, *offer, out),
             Message::OfferReply(reply) => self.coordinator.on_offer_reply(now, from, &reply, &self.view, out),
             Message::Demands(demands) => self.worker.pull_mut().on_demands(now, from, demands),
@@ -478,6 +475,8 @@ impl Core {
             }
             // The daemon handles secrets and addresses. `Secret::supersedes` decides which of two secrets is valid.
             Message::Secret(_) | Message::SecretChanged(_) | Message::Addrs(_) => {}
+            // This version defines no kind.
+            Message::Framed(_) => {}
         }
     }
 
@@ -528,10 +527,8 @@ impl Core {
     }
 
     fn send_advert(&mut self, now: Now, out: &mut Out) {
-        if let Some(advert) = self.advert.next_advert(now, &self.worker, &self.view, out)
-            && self.view.on_advert(self.view.me, advert)
-        {
-            self.coordinator.mark_dirty();
+        if let Some(advert) = self.advert.next_advert(now, &self.worker, &self.view, out) {
+            self.on_advert(self.view.me, advert);
         }
     }
 
@@ -571,16 +568,16 @@ impl Core {
     }
 }
 
-/// Takes over `group` if its coordinator is gone and this node is the next one in order.
+/// Takes over `group` if its coordinator is gone or lacks a feature, and this node is the next one in order.
 fn take_over_orphan(group: GroupId, live: &LiveGroup, view: &View, taking: &mut BTreeMap<GroupId, u32>, out: &mut Out) {
     let Some(claim) = live.record.claim.filter(|_| live.record.submitted.is_some()) else { return };
     // A member may have written the highest possible epoch. Then only the rank decides.
     let epoch = claim.epoch.saturating_add(1);
     // Do not write a claim twice, and do not repeat a claim that lost against another one.
     if claim.coordinator == view.me
-        || view.is_up(claim.coordinator)
+        || view.can_coordinate(claim.coordinator, group)
         || taking.get(&group).is_some_and(|&taken| taken >= epoch)
-        || view.next_coordinator(group) != view.me
+        || view.next_coordinator(group) != Some(view.me)
     {
         return;
     }

@@ -12,6 +12,7 @@ use crate::blob::ContentId;
 use crate::cache_entry::{CacheEntry, CacheKey};
 use crate::codec::{DecodeError, decode_body, encode_body};
 use crate::document::DocumentKey;
+use crate::fields::TaggedFields;
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::job::{BundleRef, Ending, GroupSpec, LostReason, Usage};
 use crate::project::ProjectNote;
@@ -159,6 +160,8 @@ pub enum Event {
     SweepPaused { group: GroupId, paused: bool },
     /// Why the coordinator stops a sweep. It writes [`Self::StopRequested`] as well.
     SweepEnded { group: GroupId, reason: EndReason },
+    /// Further fields of the record of a job. Written by its worker or its coordinator.
+    JobFields { job: JobId, fields: TaggedFields },
 }
 
 /// The result of an attempt, reported by its worker.
@@ -346,6 +349,13 @@ impl Event {
         )
     }
 
+    /// Whether snapshots keep the event itself, and not only what it has changed. They keep all kinds after
+    /// [`crate::snapshot::FOLDED_KINDS`], as the last release does. So a new kind does not change their format.
+    #[must_use]
+    pub fn stays_in_snapshots(&self) -> bool {
+        matches!(self, Self::Unknown(_) | Self::JobFields { .. })
+    }
+
     /// Contents of small blobs that are stored in the event. Nodes find them by their hash, not by the event.
     #[must_use]
     pub fn inline(&self) -> &[Vec<u8>] {
@@ -361,9 +371,6 @@ impl Event {
 macro_rules! frames {
     ($($kind:literal => $variant:ident $({ $($field:ident),* })? $(($inner:ident))?),* $(,)?) => {
         impl Event {
-            /// The highest kind that this software can apply.
-            pub const KINDS: u16 = { let kinds = [$($kind),*]; kinds[kinds.len() - 1] };
-
             /// Encodes the event.
             #[must_use]
             pub fn to_frame(&self) -> Frame {
@@ -423,6 +430,7 @@ frames! {
     23 => TrialReported { job, milestone, report },
     24 => SweepPaused { group, paused },
     25 => SweepEnded { group, reason },
+    26 => JobFields { job, fields },
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@
 
 use std::ops::RangeInclusive;
 
+use crate::feature::Feature;
 use crate::id::NodeId;
 use crate::membership::Liveness;
 use crate::view::{NodeView, View};
@@ -48,7 +49,7 @@ fn relay(view: &View, place: usize, digit: u8) -> Option<NodeId> {
 
 /// Whether a node forwards entries to others. It must be alive, and its software must know this rule.
 fn forwards_entries(seen: &NodeView) -> bool {
-    seen.liveness == Some(Liveness::Alive) && !seen.is_older()
+    seen.liveness == Some(Liveness::Alive) && seen.has(Feature::LargeClusters)
 }
 
 fn digit(node: NodeId, place: usize) -> u8 {

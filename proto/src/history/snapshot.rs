@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::blob::ContentId;
 use crate::codec::{self, DecodeError, Enveloped, encode_body};
 use crate::entry::{Identity, LogId, is_signed};
-use crate::event::{Event, Frame};
+use crate::event::Frame;
 use crate::id::NodeId;
 use crate::log::{Head, VersionVector};
 use crate::message::MESSAGE_MAX;
@@ -22,8 +22,11 @@ use crate::record::{Record, RecordKey, Stamp};
 use crate::time::Hlc;
 
 /// Everything that affects the bytes of a snapshot in addition to the entries: the layout of this file's types, the
-/// layout of records, and the known kinds of events. Nodes with different formats do not compare their snapshots.
-pub const FORMAT: [u16; 3] = [LAYOUT, Record::KIND, Event::KINDS];
+/// layout of records, and the kinds of events in these records. Nodes compare only snapshots with equal formats.
+pub const FORMAT: [u16; 3] = [LAYOUT, Record::KIND, FOLDED_KINDS];
+/// The highest kind of events that a snapshot contains as records. It contains later kinds as
+/// [`SnapshotPart::Unknown`].
+pub const FOLDED_KINDS: u16 = 25;
 /// The first element of [`FORMAT`]. Version 2 added [`SnapshotPart::RuntimeInfo`] and the line times of large logs.
 const LAYOUT: u16 = 2;
 /// Number of members that must sign a snapshot. In a cluster with one member, its signature is enough.
@@ -33,6 +36,13 @@ pub const SIGNERS: usize = 2;
 const NAME_MAX: usize = MESSAGE_MAX - 4_096;
 /// Prefix of the signed data. It prevents that a signature for another purpose is accepted here.
 const CONTEXT: &[u8] = b"fnode snapshot 1\0";
+
+/// Whether this software can install a snapshot of this format. It can install those of all earlier releases, because
+/// a snapshot may be the only copy of old entries.
+#[must_use]
+pub fn is_readable([layout, record, kinds]: [u16; 3]) -> bool {
+    (1..=LAYOUT).contains(&layout) && record == Record::KIND && kinds <= FOLDED_KINDS
+}
 
 /// The first value of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -188,8 +198,8 @@ pub enum SnapshotError {
     /// It is incomplete, has additional data at the end, or its size or hash is wrong.
     #[error("the snapshot is incomplete or has the wrong size or hash")]
     NotAsNamed,
-    /// It was created by a version with another format.
-    #[error("the snapshot was created by another version of fnode")]
+    /// It was created by a newer version with another format.
+    #[error("the snapshot was created by a newer version of fnode")]
     Format,
     /// Too few of its members have signed it.
     #[error("the snapshot was not signed by {SIGNERS} of its members")]
@@ -388,7 +398,7 @@ impl SignedSnapshot {
     /// # Errors
     /// [`SnapshotError`].
     pub fn check(&self, head: &SnapshotHead) -> Result<Self, SnapshotError> {
-        if head.format != FORMAT || self.name.format != FORMAT {
+        if !is_readable(head.format) || self.name.format != head.format {
             return Err(SnapshotError::Format);
         }
         let name = SnapshotName { vector: head.vector(), ..self.name };

@@ -7,6 +7,10 @@
 //! The body uses bincode's standard configuration. The length is checked before decoding, and additional bytes at the
 //! end are refused.
 
+use bincode::BorrowDecode as _;
+use bincode::de::read::{Reader as _, SliceReader};
+use bincode::de::{Decoder as _, DecoderImpl};
+use bincode::serde::BorrowCompat;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -166,19 +170,19 @@ pub(crate) fn encode_body<T: Serialize>(value: &T) -> Vec<u8> {
 /// # Errors
 /// [`DecodeError::Body`] or [`DecodeError::Trailing`].
 pub fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
-    match body.len() {
-        0..=0x1000 => decode_within::<T, 0x1_0000>(body),
-        0x1001..=0x1_0000 => decode_within::<T, 0x10_0000>(body),
-        0x1_0001..=0x10_0000 => decode_within::<T, 0x100_0000>(body),
-        0x10_0001..=0x80_0000 => decode_within::<T, 0x800_0000>(body),
-        _ => decode_within::<T, { 16 * BODY_MAX }>(body),
-    }
-}
-
-fn decode_within<T: DeserializeOwned, const CLAIM_MAX: usize>(body: &[u8]) -> Result<T, DecodeError> {
+    // bincode's limit is a constant, and each constant would compile every decoder again. So the difference to the
+    // largest limit is claimed in advance.
+    const CLAIM_MAX: usize = 16 * BODY_MAX;
     let config = bincode::config::standard().with_limit::<CLAIM_MAX>();
-    let (value, used) = bincode::serde::decode_from_slice(body, config).map_err(|_| DecodeError::Body)?;
-    if used == body.len() { Ok(value) } else { Err(DecodeError::Trailing(body.len() - used)) }
+    let mut decoder = DecoderImpl::new(SliceReader::new(body), config, ());
+    let allowed = body.len().saturating_mul(16).clamp(64 << 10, CLAIM_MAX);
+    let decoded =
+        decoder.claim_bytes_read(CLAIM_MAX - allowed).and_then(|()| BorrowCompat::<T>::borrow_decode(&mut decoder));
+    let BorrowCompat(value) = decoded.map_err(|_| DecodeError::Body)?;
+    match std::iter::from_fn(|| decoder.reader().read(&mut [0]).ok()).count() {
+        0 => Ok(value),
+        trailing => Err(DecodeError::Trailing(trailing)),
+    }
 }
 
 #[cfg(test)]

@@ -9,12 +9,15 @@ use serde::{Deserialize, Serialize};
 use crate::blob::ContentId;
 use crate::capacity::Requirement;
 use crate::id::{JobId, Member, NodeId};
+use crate::image::Image;
 pub use crate::indices::{ARRAY_MAX, IndexRanges, ParseRangesError};
 use crate::job_options::JobOptions;
+use crate::role::{JobOrigin, JobRole, JsonText};
 use crate::size::ByteSize;
+use crate::version::Input;
 
 /// The specification of a group of jobs. It contains everything that is needed to run them, on any node and at any
-/// time. Its stored layout is fixed. New options go into [`JobOptions`], whose file completes the encoding.
+/// time. Its stored layout is fixed. New options go into [`JobOptions`], and `stored_spec.rs` completes the encoding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct GroupSpec {
@@ -29,7 +32,7 @@ pub struct GroupSpec {
     pub bundle: Option<BundleRef>,
     /// Resources that each job needs.
     pub requirement: Requirement,
-    /// Environment variables. They must not contain secrets, because every node stores this specification.
+    /// The user's variables. They must not contain secrets, because every node stores this specification.
     pub env: BTreeMap<String, String>,
     /// Names of secrets (`fnode secret`). The worker adds their values to the environment.
     pub secrets: BTreeSet<String>,
@@ -64,6 +67,19 @@ pub struct GroupSpec {
     pub near: BTreeMap<NodeId, ByteSize>,
     #[serde(skip)]
     pub options: JobOptions,
+    #[serde(skip)]
+    pub role: JobRole,
+    /// The container image. Change it with [`crate::image::set`].
+    #[serde(skip)]
+    pub image: Option<JsonText<Image>>,
+    /// The datasets and models that the job gets as files.
+    #[serde(skip)]
+    pub inputs: Option<JsonText<Vec<Input>>>,
+    #[serde(skip)]
+    pub origin: JobOrigin,
+    /// Stored values of a role or an origin that this software cannot read. See [`GroupSpec::check_readable`].
+    #[serde(skip)]
+    pub unreadable: BTreeMap<String, String>,
 }
 
 /// The state of a git checkout at the time of submission. Each text is reported by git and has at most
@@ -301,6 +317,11 @@ impl GroupSpec {
             parent: None,
             near: BTreeMap::new(),
             options: JobOptions::default(),
+            role: JobRole::Plain,
+            image: None,
+            inputs: None,
+            origin: JobOrigin::default(),
+            unreadable: BTreeMap::new(),
         }
     }
 

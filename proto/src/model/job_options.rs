@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 
 use crate::feature::Feature;
 use crate::id::JobId;
@@ -16,7 +16,6 @@ use crate::job::GroupSpec;
 use crate::record::Checkpoint;
 use crate::version::{from_text, to_text};
 
-const KEY_PREFIX: &str = "=";
 /// Time between SIGTERM and SIGKILL unless a job has its own.
 pub const GRACE_DEFAULT: Duration = Duration::from_secs(10);
 
@@ -48,11 +47,11 @@ macro_rules! options {
         }
 
         impl JobOptions {
-            fn read(mut unknown: BTreeMap<String, String>) -> Self {
+            pub(crate) fn read(mut unknown: BTreeMap<String, String>) -> Self {
                 Self { $($name: take(&mut unknown, stringify!($name)),)* unknown }
             }
 
-            fn texts(&self) -> BTreeMap<String, String> {
+            pub(crate) fn texts(&self) -> BTreeMap<String, String> {
                 let mut texts = self.unknown.clone();
                 $(texts.extend(self.$name.as_ref().map(|value| (stringify!($name).to_owned(), to_text(value))));)*
                 texts
@@ -98,26 +97,6 @@ impl GroupSpec {
         for &(feature, _) in &features {
             feature.require(&mut self.requirement, features.contains(&(feature, true)));
         }
-    }
-}
-
-impl Serialize for GroupSpec {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if self.options == JobOptions::default() {
-            return Self::serialize(self, serializer);
-        }
-        let mut stored = self.clone();
-        stored.env.extend(self.options.texts().into_iter().map(|(name, text)| (format!("{KEY_PREFIX}{name}"), text)));
-        Self::serialize(&stored, serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for GroupSpec {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut spec = Self::deserialize(deserializer)?;
-        let texts = spec.env.extract_if(.., |key, _| key.starts_with(KEY_PREFIX));
-        spec.options = JobOptions::read(texts.map(|(key, text)| (key[KEY_PREFIX.len()..].to_owned(), text)).collect());
-        Ok(spec)
     }
 }
 

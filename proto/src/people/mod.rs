@@ -24,8 +24,6 @@ pub use rights::{AccessError, Actor, Level};
 pub const PEOPLE: &str = "people";
 /// Every token begins with this text, so that programs which search for leaked secrets can find it.
 pub const TOKEN_PREFIX: &str = "fnt_";
-/// The variable of a job that was submitted with a token for one project. The job can use only that project, too.
-pub const ONLY_PROJECT_VARIABLE: &str = "FNODE_ONLY_PROJECT";
 pub const WEIGHT_MAX: u32 = 1_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,7 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::dependency::{DependencyStatus, Gate, gate};
-use crate::job::{Dependency, Trigger};
+use crate::job::{Dependency, Ending, StartFailure, Trigger};
+use crate::record::JobRecord;
+use crate::role::{JobRole, JsonText};
 use crate::version::{from_text, to_text};
 use crate::{ContentId, GroupId, GroupSpec, JobId};
 pub use condition::{Comparison, Condition};
@@ -19,11 +21,6 @@ pub use graph::{STEPS_MAX, Step, StepError, StepInput, sorted};
 
 /// The collection with a [`Pipeline`] for each id.
 pub const PIPELINES: &str = "pipelines";
-/// The variables of a job with the id of its pipeline, and with the name of its step.
-pub const PIPELINE_VARIABLE: &str = "FNODE_PIPELINE_ID";
-pub const STEP_VARIABLE: &str = "FNODE_STEP";
-/// The variable of a job that contains its [`Plan`] as JSON.
-pub const PLAN_VARIABLE: &str = "FNODE_STEP_PLAN";
 /// Maximum number of jobs of an array whose outputs are an input.
 pub const INPUT_JOBS_MAX: usize = 1_000;
 
@@ -148,11 +145,8 @@ impl Round {
             condition: measured.map(|job| (job, step.condition.clone())),
             follows_all: follows_all(step.when),
         };
-        spec.env.insert(PIPELINE_VARIABLE.to_owned(), pipeline.to_string());
-        spec.env.insert(STEP_VARIABLE.to_owned(), step.name.clone());
-        if plan.jobs().next().is_some() {
-            spec.env.insert(PLAN_VARIABLE.to_owned(), to_text(&plan));
-        }
+        let plan = plan.jobs().next().is_some().then(|| JsonText::new(&plan));
+        spec.role = JobRole::Step { pipeline, name: step.name.clone(), plan };
     }
 }
 
@@ -160,13 +154,22 @@ impl Plan {
     /// The plan of a job. It is empty for most jobs.
     #[must_use]
     pub fn of(spec: &GroupSpec) -> Self {
-        spec.env.get(PLAN_VARIABLE).and_then(|text| from_text(text)).unwrap_or_default()
+        let JobRole::Step { plan: Some(plan), .. } = &spec.role else { return Self::default() };
+        plan.value().unwrap_or_default()
     }
 
     /// The jobs whose records the worker reads.
     pub fn jobs(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.inputs.iter().map(|(job, _)| *job).chain(self.condition.iter().map(|(job, _)| *job))
     }
+}
+
+/// Whether the job is a step that did not run because of its condition, or because of how an earlier step ended. In the
+/// counts of the log and for dependencies, it has failed.
+#[must_use]
+pub fn is_skipped(spec: &GroupSpec, job: &JobRecord) -> bool {
+    let ending = job.outcome.as_ref().map(|outcome| &outcome.ending);
+    matches!((&spec.role, ending), (JobRole::Step { .. }, Some(Ending::NotStarted(StartFailure::Dependency(_)))))
 }
 
 fn follows_all(trigger: Trigger) -> bool {

@@ -117,7 +117,7 @@ fn the_worker_learns_the_jobs_of_inputs_and_conditions() {
     let input = StepInput { step: "a".to_owned(), path: "data".to_owned(), pattern: "*.csv".to_owned() };
     let plan = Plan { inputs: vec![(a, input)], condition: Some((a, "a.loss < 1".to_owned())), follows_all: true };
     assert_eq!(Plan::of(&spec_of(&round, "b")), plan);
-    assert!(!spec_of(&round, "a").env.contains_key(PLAN_VARIABLE));
+    assert!(matches!(spec_of(&round, "a").role, JobRole::Step { plan: None, .. }));
 }
 
 #[test]

@@ -14,9 +14,6 @@ pub const SCHEDULES: &str = "schedules";
 /// With the id of a schedule, this is the collection of its history.
 pub const HISTORY_PREFIX: &str = "schedule-history/";
 pub const SCHEDULES_MAX: usize = 1_000;
-/// The variables of a run with the name of its schedule, and with its tick.
-pub const NAME_VARIABLE: &str = "FNODE_SCHEDULE";
-pub const TICK_VARIABLE: &str = "FNODE_SCHEDULE_TICK";
 
 /// Number of rows for ticks, and for runs that users start. They do not share slots, because different nodes write them.
 const TICK_SLOTS: usize = 100;

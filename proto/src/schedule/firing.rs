@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 
 use super::documents::{Overlap, Row, Schedule, TickHistory, Verdict};
 use super::timetable::Timetable;
+use crate::feature::Feature;
 use crate::id::{GroupId, NodeId};
 use crate::injected_bug::{self, InjectedBug};
 use crate::record::{GroupRecord, rank};
@@ -64,7 +65,8 @@ impl RunState {
 /// The available nodes in the order in which they act for a schedule. Those with a full disk come last.
 #[must_use]
 pub fn firing_order(schedule: GroupId, nodes: Nodes<'_>) -> Vec<NodeId> {
-    let able = nodes.all.iter().filter(|&(&node, seen)| nodes.presence(node) == Presence::Up && !seen.is_older());
+    let able =
+        nodes.all.iter().filter(|&(&node, seen)| nodes.presence(node) == Presence::Up && seen.has(Feature::Schedules));
     let mut able: Vec<_> = able.collect();
     able.sort_by_cached_key(|&(&node, seen)| {
         (seen.advert.is_some() && seen.capacity.is_disk_full(), Reverse(rank(schedule, node)))

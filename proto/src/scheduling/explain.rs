@@ -5,6 +5,7 @@ use crate::coordinator::Coordinator;
 use crate::id::{AttemptId, JobId, NodeId};
 use crate::job::{GroupSpec, JobState};
 use crate::people::QuotaReached;
+use crate::verdict::visible_state;
 use crate::view::{NodeView, View};
 
 /// The state of an unfinished job, as this node sees it.
@@ -58,7 +59,8 @@ pub(crate) fn explain(
     let live = view.groups.get(&job.group)?;
     let claim = live.record.claim;
     let assignment = coordinator.assignment(job);
-    let state = match live.state(job.member) {
+    let known = view.spec(job.group).zip(live.jobs.get(&job.member));
+    let state = match known.map_or_else(|| live.state(job.member), |(spec, record)| visible_state(spec, job, record)) {
         JobState::Queued if assignment.is_some() => JobState::Preparing,
         state => state,
     };
@@ -76,6 +78,10 @@ pub(crate) fn explain(
             if is_kept_out && !lacks.contains(&UnmetRequirement::NotAccepting) {
                 lacks.push(UnmetRequirement::NotAccepting);
             }
+            let feature = view.spec(job.group).and_then(|spec| view.missing_feature(node, spec));
+            lacks.extend(
+                feature.map(|label| UnmetRequirement::Label(label.to_owned())).filter(|it| !lacks.contains(it)),
+            );
             lacks.extend(unfit.get(&node).filter(|why| !lacks.contains(why)).cloned());
             (node, lacks)
         })
@@ -134,6 +140,10 @@ mod tests {
         assert_eq!(explained(&view), Explanation { state: JobState::Running, worker: Some(TWO), attempt, ..waits });
         view.nodes.get_mut(&THREE).expect("a peer").liveness = Some(Liveness::Down);
         assert!(!explained(&view).coordinator_up);
+        let ended =
+            crate::test_support::ended(crate::test_support::attempt(7, 1, 1), crate::Ending::Exited { code: 0 });
+        learned(&mut view, job(7), &record([(1, 1, TWO, ended)]));
+        assert_eq!(explained(&view).state, JobState::Running, "it is not queued again while its outcome is written");
     }
 
     #[test]

@@ -9,10 +9,9 @@ use std::time::Duration;
 use crate::capacity::{Capacity, Requirement, Reservation};
 use crate::id::{AttemptId, NodeId};
 use crate::job::{GroupSpec, OnLost};
-use crate::service::ReplicaOrigin;
+use crate::role::JobRole;
 use crate::time::Timestamp;
 use crate::view::{NodeView, Presence};
-use crate::workspace::WORKSPACE_VARIABLE;
 
 /// The fact with the names of the owners, separated by commas. It exists only while one of them uses the machine.
 pub const ACTIVE_FACT: &str = "owner_active";
@@ -50,8 +49,7 @@ pub fn admits(capacity: &Capacity, user: &str, requirement: &Requirement) -> boo
 #[must_use]
 pub fn pauses(owners: &str, spec: &GroupSpec) -> bool {
     is_foreign(owners, &spec.user, &spec.requirement)
-        && ReplicaOrigin::of(spec).is_none()
-        && !spec.env.contains_key(WORKSPACE_VARIABLE)
+        && !matches!(spec.role, JobRole::Replica { .. } | JobRole::Workspace(_))
 }
 
 fn is_foreign(owners: &str, user: &str, requirement: &Requirement) -> bool {
@@ -165,7 +163,8 @@ mod tests {
     #[test]
     fn only_foreign_batch_jobs_are_paused_and_only_until_the_owner_is_idle() {
         let (own, foreign, tracked, mut workspace) = (of("eve", 1), of("bob", 1), of("bob", 0), of("bob", 1));
-        workspace.env.insert(WORKSPACE_VARIABLE.to_owned(), "w".to_owned());
+        crate::workspace::WorkspaceOrigin { name: "w".to_owned(), id: crate::GroupId([1; 16]) }
+            .mark(&mut workspace, None);
         let running = [(attempt(1), &own), (attempt(2), &foreign), (attempt(3), &tracked), (attempt(4), &workspace)];
         let mut desktop = desktop();
         assert!(!desktop.on_activity(minute(0), 9 * MINUTE));

@@ -8,6 +8,7 @@ use crate::blob::ContentId;
 use crate::id::{GroupId, JobId, NodeId};
 use crate::job::{GroupSpec, OnLost};
 use crate::placement::PREFERRED;
+use crate::role::JobRole;
 use crate::size::ByteSize;
 use crate::version::from_text;
 
@@ -27,9 +28,6 @@ pub const REVISIONS_MAX: usize = 20;
 pub const REPLICAS_MAX: u32 = 32;
 /// Number of ended replicas that a service remembers.
 pub const ENDED_MAX: usize = 30;
-
-/// The variable that marks a job as a replica. Users cannot set it.
-const ORIGIN_VARIABLE: &str = "FNODE_REPLICA_OF";
 
 /// Percent of the traffic, by the number of the revision. There are no zeros, and the sum is 100.
 pub type Shares = BTreeMap<u32, u8>;
@@ -186,9 +184,10 @@ impl ReplicaOrigin {
     #[must_use]
     pub fn of(spec: &GroupSpec) -> Option<Self> {
         let service = spec.parent?.group;
-        let mut parts = spec.env.get(ORIGIN_VARIABLE)?.splitn(3, ' ');
-        let (revision, created_unix_ms) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-        Some(Self { name: parts.next()?.to_owned(), service, revision, created_unix_ms })
+        let JobRole::Replica { revision: Some((revision, created_unix_ms, name)), .. } = &spec.role else {
+            return None;
+        };
+        Some(Self { name: name.clone(), service, revision: *revision, created_unix_ms: *created_unix_ms })
     }
 }
 
@@ -277,7 +276,8 @@ impl Revision {
     #[must_use]
     pub fn replica_spec(&self, name: &str, number: u32, preferred: Option<NodeId>) -> GroupSpec {
         let mut spec = self.spec.clone();
-        spec.env.insert(ORIGIN_VARIABLE.to_owned(), format!("{number} {} {name}", self.created_unix_ms));
+        let config = if let JobRole::Replica { config, .. } = spec.role { config } else { None };
+        spec.role = JobRole::Replica { config, revision: Some((number, self.created_unix_ms, name.to_owned())) };
         spec.near = self.near.iter().copied().chain(preferred.map(|node| (node, PREFERRED))).collect();
         (spec.parent, spec.retries, spec.on_lost) = (Some(JobId::only(self.service)), 0, OnLost::Fail);
         spec

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::documents::{ReplicaOrigin, Revision, Service};
 use crate::blob::ContentId;
 use crate::capacity::{Requirement, UnmetRequirement};
+use crate::feature::Feature;
 use crate::id::{GroupId, NodeId};
 use crate::job::Ending;
 use crate::record::{GroupRecord, JobRecord, rank};
@@ -124,7 +125,8 @@ impl Nodes<'_> {
     #[must_use]
     pub fn controller(&self, name: &str) -> NodeId {
         let key = GroupId(ContentId::of(name.as_bytes()).0.first_chunk().copied().unwrap_or_default());
-        let able = self.all.iter().filter(|&(&node, seen)| self.presence(node) == Presence::Up && !seen.is_older());
+        let able =
+            self.all.iter().filter(|&(&node, seen)| self.presence(node) == Presence::Up && seen.has(Feature::Services));
         able.map(|(&node, _)| node).max_by_key(|&node| rank(key, node)).unwrap_or(self.me)
     }
 

@@ -3,11 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::version::{from_text, to_text};
+use crate::role::JsonText;
 use crate::{ContentId, GroupSpec};
 
-/// The variable of a job that contains its [`Image`] as JSON.
-pub const IMAGE_VARIABLE: &str = "FNODE_IMAGE";
 /// The collection with one [`StoredImage`] for each version of each name.
 pub const IMAGES: &str = "images";
 /// Maximum number of stored versions in a cluster.
@@ -179,17 +177,17 @@ impl Image {
 /// Whether the job runs in a container.
 #[must_use]
 pub fn has_image(spec: &GroupSpec) -> bool {
-    spec.env.contains_key(IMAGE_VARIABLE)
+    spec.image.is_some()
 }
 
 #[must_use]
 pub fn of(spec: &GroupSpec) -> Option<Image> {
-    from_text(spec.env.get(IMAGE_VARIABLE)?)
+    spec.image.as_ref()?.value()
 }
 
 /// Lets the job run in `image`, and only on nodes that can run it. Call it again if the number of GPUs changes.
 pub fn set(spec: &mut GroupSpec, image: &Image) {
-    spec.env.insert(IMAGE_VARIABLE.to_owned(), to_text(image));
+    spec.image = Some(JsonText::new(image));
     let labels = &mut spec.requirement.labels;
     labels.entry(ENGINE_LABEL.to_owned()).or_default();
     if !image.architecture.is_empty() {

@@ -1,4 +1,4 @@
-//! What a sweep searches, and how. The definition is JSON in a variable of the group's specification, so it reaches
+//! What a sweep searches, and how. The definition is part of the group's specification, so it reaches
 //! every node with the submission and never changes.
 
 use std::collections::BTreeMap;
@@ -8,9 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::space::{Params, Space};
 use crate::id::GroupId;
 use crate::job::{GroupSpec, IndexRanges};
+use crate::role::{JobRole, JsonText};
 
-/// The variable of a specification that contains the [`Definition`]. Users cannot set it, and trials do not get it.
-pub const DEFINITION_VARIABLE: &str = "FNODE_SWEEP_DEFINITION";
 /// Maximum number of rounds of one sweep.
 pub const ROUNDS_MAX: u32 = 1_000;
 
@@ -125,13 +124,13 @@ impl Definition {
     /// The definition in `spec`. `None` if the group is not a sweep, or if a newer version has written it.
     #[must_use]
     pub fn of(spec: &GroupSpec) -> Option<Self> {
-        serde_json::from_str(spec.env.get(DEFINITION_VARIABLE)?).ok()
+        let JobRole::Sweep { definition, .. } = &spec.role else { return None };
+        definition.value()
     }
 
     /// Makes `spec` a round with this definition.
     pub fn write_to(&self, spec: &mut GroupSpec) {
-        let text = serde_json::to_string(self).expect("all keys of a definition are texts or numbers");
-        spec.env.insert(DEFINITION_VARIABLE.to_owned(), text);
+        spec.role = JobRole::Sweep { definition: JsonText::new(self), plan: None };
     }
 
     /// The id of the sweep, if this is the definition of `group`.
@@ -166,7 +165,7 @@ impl Definition {
 /// Whether `spec` is a round of a sweep.
 #[must_use]
 pub fn is_sweep(spec: &GroupSpec) -> bool {
-    spec.env.contains_key(DEFINITION_VARIABLE)
+    matches!(spec.role, JobRole::Sweep { .. })
 }
 
 /// The group of a round. Every node computes the same id, so two nodes that extend a sweep at once add one round.

@@ -31,10 +31,7 @@ mod space;
 pub mod tpe;
 pub mod trial;
 
-pub use definition::{
-    Continuation, DEFINITION_VARIABLE, Definition, Goal, Objective, ROUNDS_MAX, Scheduler, Search, is_sweep,
-    round_group,
-};
+pub use definition::{Continuation, Definition, Goal, Objective, ROUNDS_MAX, Scheduler, Search, is_sweep, round_group};
 pub use record::{EndReason, Inheritance, REPORTS_MAX, Report, SweepRecord, TrialOrder, TrialPlan, TrialRecord};
 pub use sample::{Axis, Sampler};
 pub use scale::round_to_decimals;

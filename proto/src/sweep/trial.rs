@@ -2,24 +2,14 @@
 //! coordinator and the API use the second.
 
 use super::command;
-use super::definition::{DEFINITION_VARIABLE, Definition, Goal};
+use super::definition::Definition;
 use super::record::{TrialOrder, TrialPlan, TrialRecord};
 use super::space::Params;
 use crate::id::{GroupId, NodeId};
 use crate::job::{BundleRef, GroupSpec, JobState};
 use crate::record::{AttemptRecord, JobRecord};
+use crate::role::{JobRole, JsonText, TrialRole};
 use crate::track::{Scalar, Summary};
-
-/// The variable with the id of the sweep. Only trials have it.
-pub const SWEEP_VARIABLE: &str = "FNODE_SWEEP";
-/// The variable in which an offer carries the [`TrialPlan`], as JSON. The worker may not have its record yet.
-pub const PLAN_VARIABLE: &str = "FNODE_TRIAL_PLAN";
-const NUMBER_VARIABLE: &str = "FNODE_TRIAL";
-const SEED_VARIABLE: &str = "FNODE_TRIAL_SEED";
-const UNTIL_VARIABLE: &str = "FNODE_TRIAL_UNTIL";
-/// The variable with the name of the metric by which trials are compared.
-pub const OBJECTIVE_VARIABLE: &str = "FNODE_OBJECTIVE";
-const GOAL_VARIABLE: &str = "FNODE_GOAL";
 
 /// What the record of its job says about a trial.
 #[derive(Clone, Debug, PartialEq)]
@@ -65,12 +55,13 @@ impl TrialPlan {
     /// The plan that came with the offer of a trial.
     #[must_use]
     pub fn of(spec: &GroupSpec) -> Option<Self> {
-        serde_json::from_str(spec.env.get(PLAN_VARIABLE)?).ok()
+        plan_text(spec)?.value()
     }
 
     pub(crate) fn write_to(&self, spec: &mut GroupSpec) {
-        let text = serde_json::to_string(self).expect("a plan contains no map");
-        spec.env.insert(PLAN_VARIABLE.to_owned(), text);
+        if let JobRole::Sweep { plan, .. } = &mut spec.role {
+            *plan = Some(JsonText::new(self));
+        }
     }
 
     pub(crate) fn chosen_params(&self) -> Option<Params> {
@@ -102,30 +93,33 @@ impl Definition {
         let seed =
             blake3::Hasher::new().update(&self.seed.to_le_bytes()).update(spec.params_json.as_bytes()).finalize();
         let seed = u32::from_le_bytes(*seed.as_bytes().first_chunk().expect("a hash has 32 bytes"));
-        spec.env.remove(DEFINITION_VARIABLE);
-        let mut set = |name: &str, value: String| spec.env.insert(name.to_owned(), value);
-        set(SWEEP_VARIABLE, self.sweep(group).to_string());
-        set(NUMBER_VARIABLE, trial.to_string());
-        set(SEED_VARIABLE, seed.to_string());
-        if let Some(objective) = &self.objective {
-            set(OBJECTIVE_VARIABLE, objective.metric.clone());
-            set(GOAL_VARIABLE, if objective.goal == Goal::Minimize { "minimize" } else { "maximize" }.to_owned());
-        }
-        if let Some(TrialPlan { order: TrialOrder::Run { until: Some(until) }, .. }) = plan {
-            set(UNTIL_VARIABLE, until.to_string());
-        }
+        let until = plan.and_then(|plan| if let TrialOrder::Run { until } = plan.order { until } else { None });
+        let objective = self.objective.as_ref().map(|objective| (objective.metric.clone(), objective.goal));
+        let (sweep, plan) = (self.sweep(group), plan_text(spec).cloned());
+        spec.role = JobRole::Trial(Box::new(TrialRole { sweep, number: trial, seed, objective, plan, until }));
+    }
+}
+
+fn plan_text(spec: &GroupSpec) -> Option<&JsonText<TrialPlan>> {
+    match &spec.role {
+        JobRole::Sweep { plan, .. } => plan.as_ref(),
+        JobRole::Trial(trial) => trial.plan.as_ref(),
+        _ => None,
     }
 }
 
 /// Whether `spec` is that of a trial, as the worker runs it.
 #[must_use]
 pub fn is_trial(spec: &GroupSpec) -> bool {
-    spec.env.contains_key(SWEEP_VARIABLE)
+    matches!(spec.role, JobRole::Trial(_))
 }
 
-/// Removes the variables of a sweep, so that `spec` describes an ordinary job.
+/// Turns a round or a trial of a sweep into an ordinary job.
 pub fn detach(spec: &mut GroupSpec) {
-    for name in [DEFINITION_VARIABLE, SWEEP_VARIABLE, PLAN_VARIABLE, UNTIL_VARIABLE] {
-        spec.env.remove(name);
+    match &spec.role {
+        JobRole::Trial(trial) => spec.env.extend(trial.variables_for_repetition()),
+        JobRole::Sweep { .. } => {}
+        _ => return,
     }
+    spec.role = JobRole::Plain;
 }

@@ -14,12 +14,11 @@ use serde_json::Value;
 
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::record::rank;
+use crate::role::JsonText;
 use crate::{ContentId, GroupId, GroupSpec, NodeId};
 pub use pattern::Pattern;
 pub use reference::{Reference, Selector, VersionError, check_alias, check_name};
 
-/// The variable of a job that contains its [`Input`]s as JSON.
-pub const INPUTS_VARIABLE: &str = "FNODE_INPUTS";
 /// The collection of [`Pin`]s.
 pub const PINS: &str = "pins";
 /// Number of nodes that keep the files of a version.
@@ -272,14 +271,11 @@ impl Input {
 
 #[must_use]
 pub fn inputs(spec: &GroupSpec) -> Vec<Input> {
-    spec.env.get(INPUTS_VARIABLE).and_then(|text| from_text(text)).unwrap_or_default()
+    spec.inputs.as_ref().and_then(JsonText::value).unwrap_or_default()
 }
 
 pub fn set_inputs(spec: &mut GroupSpec, inputs: &[Input]) {
-    spec.env.remove(INPUTS_VARIABLE);
-    if !inputs.is_empty() {
-        spec.env.insert(INPUTS_VARIABLE.to_owned(), to_text(&inputs));
-    }
+    spec.inputs = (!inputs.is_empty()).then(|| JsonText::new(&inputs.to_vec()));
 }
 
 /// Checks that the paths of inputs are inside the job's directory, and that none is inside another.

@@ -142,5 +142,5 @@ fn inputs_stay_inside_the_directory_and_apart() {
     set_inputs(&mut spec, &[input("a")]);
     let hash = "01".repeat(32);
     let stored = format!(r#"[{{"kind":"model","name":"m","label":"","manifest":"{hash}","pattern":"","path":"a"}}]"#);
-    assert_eq!((&spec.env[INPUTS_VARIABLE], inputs(&spec)), (&stored, vec![input("a")]));
+    assert_eq!((&spec.variables()["FNODE_INPUTS"], inputs(&spec)), (&stored, vec![input("a")]));
 }

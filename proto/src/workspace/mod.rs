@@ -15,6 +15,7 @@ use crate::blob::ContentId;
 use crate::id::{AttemptId, GroupId, NodeId, hex};
 use crate::job::{GroupSpec, OnLost};
 use crate::placement::PREFERRED;
+use crate::role::JobRole;
 use crate::version::from_text;
 pub use history::{Listed, Save, Session, SessionHistory};
 pub use idle::{Activity, IdleClock, Idleness};
@@ -24,9 +25,6 @@ pub use names::{CLAIMS, Named, name_events, named};
 pub const WORKSPACES: &str = "workspaces";
 /// The name of the [`Requests`] in the collection of a workspace. All other documents there are [`Session`]s.
 pub const REQUESTS: &str = "requests";
-/// The variable of the job that has the name of its workspace.
-pub const WORKSPACE_VARIABLE: &str = "FNODE_WORKSPACE";
-const ID_VARIABLE: &str = "FNODE_WORKSPACE_ID";
 const NAME_MAX: usize = 40;
 /// The beginnings of the warnings about a save that has failed, and about a disk on which none can succeed.
 pub const SAVE_FAILED: &str = "the files could not be saved";
@@ -139,17 +137,16 @@ impl StoredWorkspace {
 }
 
 impl WorkspaceOrigin {
-    /// `None` if the job is not that of a workspace. Its parts inherit its variables, but have a parent.
+    /// `None` if the job is not that of a workspace. Its parts inherit its role, but have a parent.
     #[must_use]
     pub fn of(spec: &GroupSpec) -> Option<Self> {
-        let id = spec.env.get(ID_VARIABLE).filter(|_| spec.parent.is_none())?.parse().ok()?;
-        Some(Self { name: spec.env.get(WORKSPACE_VARIABLE)?.clone(), id })
+        let JobRole::Workspace(origin) = &spec.role else { return None };
+        spec.parent.is_none().then(|| origin.clone())
     }
 
     /// Makes `spec` the job of this workspace.
     pub fn mark(&self, spec: &mut GroupSpec, preferred: Option<NodeId>) {
-        spec.env.insert(WORKSPACE_VARIABLE.to_owned(), self.name.clone());
-        spec.env.insert(ID_VARIABLE.to_owned(), self.id.to_string());
+        spec.role = JobRole::Workspace(self.clone());
         spec.near.extend(preferred.map(|node| (node, PREFERRED)));
         spec.on_lost = OnLost::Rerun;
     }

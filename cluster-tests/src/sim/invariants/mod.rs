@@ -5,6 +5,7 @@ mod i10_sweeps;
 pub(crate) mod i11_services;
 pub(crate) mod i12_versions;
 pub(crate) mod i13_schedules;
+pub(crate) mod i14_features;
 mod i1_accepted;
 mod i2_outcome;
 mod i3_capacity;
@@ -28,7 +29,7 @@ use super::plan::Plan;
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// `I1` to `I13`, `once`, `checkpoints`, `limits`, or `core` if a check in the core itself panicked.
+    /// `I1` to `I14`, `once`, `checkpoints`, `limits`, or `core` if a check in the core itself panicked.
     pub invariant: &'static str,
     /// A description of the violation.
     pub what: String,

@@ -31,6 +31,8 @@ pub enum JobStatus {
     Failed,
     /// A user stopped the job.
     Stopped,
+    /// The job is a step of a pipeline, and did not run because of its condition or because of an earlier step.
+    Skipped,
 }
 
 /// Number of jobs of an array by state.
@@ -51,6 +53,9 @@ pub struct Counts {
     pub failed: u64,
     /// Jobs that a user stopped.
     pub stopped: u64,
+    /// Jobs of a step that was skipped.
+    #[serde(default)]
+    pub skipped: u64,
 }
 
 /// A row of a job list: one job, or an array as a whole.
@@ -193,6 +198,7 @@ pub struct MemberQuery {
 
 /// All details of a job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self")]
 pub struct JobDetails {
     /// The fields that lists also have.
     #[serde(flatten)]
@@ -338,6 +344,7 @@ impl From<&proto::GroupSpec> for JobDetails {
 
 /// Archive of a job's files in an object store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self")]
 pub struct ArchiveInfo {
     /// URL of the object store.
     pub place: String,
@@ -354,6 +361,7 @@ pub struct ArchiveInfo {
 
 /// One execution of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self")]
 pub struct AttemptInfo {
     /// Id of the attempt, `EPOCH.NUMBER`.
     pub id: String,
@@ -484,7 +492,7 @@ impl JobStatus {
     /// Whether the job has ended.
     #[must_use]
     pub fn is_final(self) -> bool {
-        matches!(self, Self::Completed | Self::Failed | Self::Stopped)
+        matches!(self, Self::Completed | Self::Failed | Self::Stopped | Self::Skipped)
     }
 
     /// The name of the state in JSON and in the command line.
@@ -497,6 +505,7 @@ impl JobStatus {
             Self::Completed => "completed",
             Self::Failed => "failed",
             Self::Stopped => "stopped",
+            Self::Skipped => "skipped",
         }
     }
 
@@ -506,7 +515,7 @@ impl JobStatus {
     /// The first part that is not a state.
     pub fn parse_set(text: &str) -> Result<BTreeSet<Self>, String> {
         const UNFINISHED: [JobStatus; 3] = [JobStatus::Queued, JobStatus::Preparing, JobStatus::Running];
-        const ENDED: [JobStatus; 3] = [JobStatus::Completed, JobStatus::Failed, JobStatus::Stopped];
+        const ENDED: [JobStatus; 4] = [JobStatus::Completed, JobStatus::Failed, JobStatus::Stopped, JobStatus::Skipped];
         let mut states = BTreeSet::new();
         for part in text.split(',') {
             match part.trim() {
@@ -537,6 +546,7 @@ impl Counts {
             Self { queued: 1.., .. } => JobStatus::Running,
             Self { failed: 1.., .. } => JobStatus::Failed,
             Self { stopped: 1.., .. } => JobStatus::Stopped,
+            Self { skipped: 1.., .. } => JobStatus::Skipped,
             _ => JobStatus::Completed,
         }
     }
@@ -571,7 +581,7 @@ mod tests {
             r#""ending":{"reason":"exited","exit_code":1,"text":"exit code 1"},"provisional":false,"archived":false,"tags":{},"#,
             r#""cpu_milli":1000,"memory_bytes":0,"gpus":0,"gpu_memory_bytes":0,"python":"","labels":{},"nodes":[],"#,
             r#""data":[],"env":{},"secrets":[],"indices":"","timeout_s":0,"retries":0,"on_lost":"rerun","#,
-            r#""priority":0,"after":[],"params_json":"","stop_requested":false,"kept":false,"note":"","attempts":[]}"#,
+            r#""priority":0,"after":[],"params_json":"","stop_requested":false,"kept":false,"note":"","attempts":[],"stop_wished":false}"#,
         );
         assert_eq!(serde_json::to_string(&job).unwrap(), golden);
         assert_eq!(serde_json::from_str::<JobDetails>(golden).unwrap(), job);

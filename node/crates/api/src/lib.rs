@@ -7,6 +7,7 @@
 pub mod atlas;
 pub mod blob;
 pub mod cache;
+pub mod deprecated;
 pub mod directory;
 pub mod ending;
 pub mod environment;
@@ -40,6 +41,7 @@ use utoipa::ToSchema;
 
 /// The result of an operation that changed something and returns no data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(remote = "Self")]
 pub struct Done {
     /// Name of the operation: `stop`, `delete`, `mark`, `drain`, `undrain`, `label`, `remove`, `pause`, `resume`,
     /// `limit`, `shutdown`, `describe`, `note`, `purge`, `set`, `forget`, `export`.

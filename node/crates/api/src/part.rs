@@ -58,7 +58,7 @@ impl PartRequest {
         proto::sweep::trial::detach(&mut part);
         part.edit_options(|options| (options.checkpoint, options.warning, options.resume) = (None, None, None));
         part.env.extend(self.env.clone());
-        let bytes: usize = part.env.iter().map(|(key, value)| key.len() + value.len()).sum();
+        let bytes: usize = part.variables().iter().map(|(key, value)| key.len() + value.len()).sum();
         if bytes > SPEC_BYTES_MAX {
             let message = format!("the variables have more than {}", ByteSize(SPEC_BYTES_MAX as u64));
             return Err(ErrorBody::bad_input(message, "pass large values as cached results"));

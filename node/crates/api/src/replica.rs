@@ -7,7 +7,7 @@ use super::service::{EntrypointInfo, TrafficInfo};
 /// The command of a replica's job. The daemon replaces the first word by the path of its own program.
 pub const COMMAND: [&str; 2] = ["fnode", "replica"];
 /// The variable of the job that contains the [`ReplicaConfig`] as JSON.
-pub const CONFIG_VARIABLE: &str = "FNODE_REPLICA";
+pub const CONFIG_VARIABLE: &str = proto::stored_spec::REPLICA_CONFIG;
 /// The message of Foundations for a package manifest that cannot be parsed.
 pub const INVALID_MANIFEST: &str = "Manifest file was not a valid YAML file!";
 /// With this variable, the command runs in a container beside the replica, and is reached at this port on loopback.

@@ -455,11 +455,8 @@ impl SubmitRequest {
             keep_outputs: self.keep_outputs,
             params_json: self.params.clone(),
             environment: self.environment.as_ref().map(EnvironmentInfo::to_spec).transpose()?,
-            external_process: None,
             checkout: self.checkout.as_ref().map(CheckoutInfo::to_spec).transpose()?,
-            parent: None,
-            near: BTreeMap::new(),
-            options: Default::default(),
+            ..GroupSpec::new("", "", Vec::new())
         };
         let given = self.options()?;
         spec.edit_options(|options| *options = given);

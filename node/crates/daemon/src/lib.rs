@@ -1,11 +1,11 @@
 //! A running node: startup, the event loop, and the handle that the HTTP API uses.
 //!
-//! Start reading at [`start()`], then `actor.rs` (the event loop) and `jobs/attempts.rs` (a job from its start to its
+//! Start reading at [`start()`], then `actor/` (the event loop) and `jobs/running/attempts/` (a job from its start to its
 //! end). Each feature has a folder: `jobs`, `cache`, `replication`, `archive`, `cluster`, `cleanup`, `sweeps`,
 //! `journals`, `versions`. A feature is a struct with its own state, the `Context` (`context.rs`) and the few features that it uses.
 //! `handle.rs` gives the HTTP server access to all of them.
 //!
-//! Imports point only downwards. `start.rs`, `actor.rs`, `peer_server.rs` and `handle.rs` are above the features.
+//! Imports point only downwards. `start.rs`, `actor/`, `peer_server.rs` and `handle.rs` are above the features.
 //! `context.rs`, `event_loop.rs` and `peer_requests.rs` are below them. `cluster-tests/tests/tidy.rs` has the order.
 //!
 //! Decisions about jobs, members and log entries are in `proto`.
@@ -52,25 +52,24 @@ pub use cache::trust::CacheTrust;
 pub use changes::{Change, Transition};
 pub use cleanup::Retention;
 pub use cluster::exclusion::Membership;
-pub use cluster::lineage::LINEAGE_VARIABLE;
 pub use cluster::{Cluster, ClusterError};
 pub use config::{API_PORT, Config, P2P_PORT};
 pub use context::{CLUSTER_LOG_TARGET, NodeNews, unix_ms};
+pub use desktop::WhenIdle;
 pub use error::NodeError;
 pub use event_loop::ViewSnapshot;
 pub use handle::{NodeHandle, Resolved};
 pub use home::Home;
 pub use jobs::accounts::JobUsers;
-pub use jobs::external_process::main as external_process_main;
-pub use jobs::inherited::is_credential;
-pub use jobs::logs::LogChunk;
-pub use jobs::owner::WhenIdle;
+pub use jobs::prepare::inherited::is_credential;
 pub use jobs::requests::Accepted;
-pub use jobs::secrets::{SECRET_MAX, SecretError, Secrets};
+pub use jobs::results::logs::LogChunk;
+pub use jobs::running::external_process::main as external_process_main;
 pub use journals::Journals;
 pub use peer_messages::payloads::{Cursor, JournalAppend, StorageNotices};
 pub use private_files::write_private;
 pub use replication::Replication;
+pub use secrets::{SECRET_MAX, SecretError, Secrets};
 pub use start::{Running, StartError, start};
 pub use sweeps::{ReportDecision, StoredSweeps, Sweeps, TrialReport};
 

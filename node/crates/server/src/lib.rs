@@ -1,12 +1,12 @@
 //! The HTTP API of a node: JSON below [`API_PREFIX`], on a Unix socket in the data directory and on loopback TCP. The
 //! command line uses only this API.
 //!
-//! Start with `routes.rs`: the router and the OpenAPI document are both made from its table. `handlers/` has a
-//! handler for each route. `describe.rs` converts records into the JSON types of `api`. `listener.rs` accepts
-//! connections, `guard.rs` authenticates requests, and `access.rs` decides which user may use which route.
+//! Start with `routes.rs`: the router and the OpenAPI document are both made from its table. `http/` brings a request to
+//! its handler, and `auth/` knows its caller. `handlers/` and the folders of the features have the handlers.
+//! `describe/` converts records into the JSON types of `api`. `controllers/` works without a request.
 //!
 //! The modules import each other without cycles. Only `state.rs` and `routes.rs` know all features. What several
-//! features need is below them: `rights/` checks the caller, `lookup.rs` finds jobs, and `submission/` submits them.
+//! features need is below them: `auth/` checks the caller, `lookup.rs` finds jobs, and `submission/` submits them.
 //!
 //! Handlers make no decisions about jobs, members or log entries. They reach the store, the network and the runner
 //! only through [`NodeHandle`].
@@ -14,6 +14,7 @@
 mod auth;
 mod columns;
 mod controllers;
+mod deprecated;
 mod describe;
 mod documents;
 mod done;

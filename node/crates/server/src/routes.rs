@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use proto::codec::BODY_MAX;
 use utoipa::ToSchema;
 
+use self::Right::{Admin, AnyUser, JobUser, Owner, ProjectAdmin, Reader, Visitor};
 use super::error::ApiError;
 use super::handlers::{
     atlas, blobs, cache, cluster, events, jobs, journals, nodes, overview, projects, prometheus, secrets, settings,
@@ -86,7 +87,26 @@ use daemon::SECRET_MAX;
 /// Maximum size of a JSON request. The largest valid job specification fits, even if every character is escaped.
 const JSON_MAX: usize = 2 << 20;
 
-/// A route: its description for the OpenAPI document, and its handler.
+/// The callers that may use a route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Right {
+    /// Everybody with access to the node, also people who may only read.
+    Reader,
+    /// Like `AnyUser`, but the level `read` is enough.
+    Visitor,
+    /// All users with access to the node, and all jobs.
+    AnyUser,
+    /// The user who submitted the job `{id}` in the path, the jobs of that user, and admins.
+    JobUser,
+    /// The admins of the project in the path. For an open project, also the owner of the node.
+    ProjectAdmin,
+    /// The admins of the cluster.
+    Admin,
+    /// Only the owner of the node.
+    Owner,
+}
+
+/// A route: its right, its description for the OpenAPI document, and its handler.
 pub struct Route {
     pub method: Method,
     /// [`API_PREFIX`] or [`ATLAS_PREFIX`].
@@ -101,6 +121,9 @@ pub struct Route {
     pub body: Body,
     /// Response body.
     pub response: ResponseKind,
+    pub(crate) right: Right,
+    /// Whether it exists only for programs that were written against an earlier release.
+    pub is_deprecated: bool,
     body_max: usize,
     handler: MethodRouter<RouterState>,
 }
@@ -148,7 +171,7 @@ pub enum ResponseKind {
 }
 
 impl Route {
-    fn new<H, T>(method: Method, path: &'static str, summary: &'static str, handler: H) -> Self
+    fn new<H, T>(method: Method, path: &'static str, right: Right, summary: &'static str, handler: H) -> Self
     where
         H: Handler<T, RouterState>,
         T: 'static,
@@ -157,7 +180,7 @@ impl Route {
         let handler = on(filter, BoxedHandler::new(handler));
         let (query, body, response) = (None, Body::None, ResponseKind::Bytes);
         let prefix = API_PREFIX;
-        Self { method, prefix, path, summary, query, body, response, body_max: 0, handler }
+        Self { method, prefix, path, summary, query, body, response, right, is_deprecated: false, body_max: 0, handler }
     }
 
     fn asks<Q: ToSchema>(mut self) -> Self {
@@ -227,6 +250,7 @@ pub fn described_routes() -> Vec<Route> {
         .chain(environment_routes())
         .chain(image_routes())
         .chain(atlas_routes())
+        .chain(crate::deprecated::routes(cache_routes()))
         .collect()
 }
 
@@ -234,9 +258,9 @@ pub fn described_routes() -> Vec<Route> {
 fn image_routes() -> Vec<Route> {
     use {Method as M, super::images};
     vec![
-        Route::new(M::GET, "/images", "List the stored container images", images::list).gives::<Images>(),
-        Route::new(M::POST, "/images", "Store a container image in the cluster", images::add).takes::<AddImageRequest>().gives::<AddImageResponse>(),
-        Route::new(M::DELETE, "/images/{name}", "Remove a container image", images::remove).asks::<RemoveImageQuery>().gives::<Done>(),
+        Route::new(M::GET, "/images", Reader, "List the stored container images", images::list).gives::<Images>(),
+        Route::new(M::POST, "/images", AnyUser, "Store a container image in the cluster", images::add).takes::<AddImageRequest>().gives::<AddImageResponse>(),
+        Route::new(M::DELETE, "/images/{name}", AnyUser, "Remove a container image", images::remove).asks::<RemoveImageQuery>().gives::<Done>(),
     ]
 }
 
@@ -244,71 +268,71 @@ fn image_routes() -> Vec<Route> {
 #[rustfmt::skip]
 fn own_routes() -> Vec<Route> {
     use Method as M;
-    let mut events = Route::new(M::GET, "/events", "Stream events of the cluster", events::events).asks::<EventQuery>();
+    let mut events = Route::new(M::GET, "/events", Reader, "Stream events of the cluster", events::events).asks::<EventQuery>();
     events.response = ResponseKind::Events(Described::of::<EventInfo>);
-    let mut fetch = Route::new(M::GET, "/jobs/{id}/outputs/fetch", "Fetch the outputs of a job to this node and stream the progress", blobs::fetch_outputs).asks::<FetchOutputsQuery>();
+    let mut fetch = Route::new(M::GET, "/jobs/{id}/outputs/fetch", Reader, "Fetch the outputs of a job to this node and stream the progress", blobs::fetch_outputs).asks::<FetchOutputsQuery>();
     fetch.response = ResponseKind::Events(Described::of::<FetchEvent>);
-    let mut log = Route::new(M::GET, "/jobs/{id}/log", "Get or follow the log of a job", logs::log).asks::<LogQuery>();
+    let mut log = Route::new(M::GET, "/jobs/{id}/log", Reader, "Get or follow the log of a job", logs::log).asks::<LogQuery>();
     log.response = ResponseKind::Log(Described::of::<LogEvent>);
-    let mut points = Route::new(M::GET, "/jobs/{id}/series/{key}/events", "Stream new points of a metric", points::follow).asks::<FollowQuery>();
+    let mut points = Route::new(M::GET, "/jobs/{id}/series/{key}/events", Reader, "Stream new points of a metric", points::follow).asks::<FollowQuery>();
     points.response = ResponseKind::Events(Described::of::<MetricSeries>);
-    let mut page = Route::new(M::GET, "/openapi.json", "Get this document", cluster::openapi);
+    let mut page = Route::new(M::GET, "/openapi.json", Reader, "Get this document", cluster::openapi);
     page.response = ResponseKind::Page;
     vec![
         page,
-        Route::new(M::GET, "/node", "Get the answering node", cluster::node).gives::<NodeInfo>(),
-        Route::new(M::GET, "/status", "Get an overview: nodes, free resources and unfinished jobs", cluster::status).gives::<Status>(),
-        Route::new(M::GET, "/metrics", "Get the metrics of this node for Prometheus, which also finds them at /metrics", prometheus::metrics).gives_text(),
-        Route::new(M::GET, "/doctor", "Check this machine for problems", cluster::doctor).gives::<Findings>(),
-        Route::new(M::GET, "/storage", "Check the object stores that this node writes to", cluster::storage).gives::<Findings>(),
-        Route::new(M::POST, "/invite", "Create a ticket with which a new node can join", cluster::invite).takes::<InviteRequest>().gives::<Invitation>(),
-        Route::new(M::GET, "/settings", "Get the settings that this node uses", settings::show).gives::<SettingsInfo>(),
-        Route::new(M::POST, "/limits", "Change how much of this machine is offered to jobs", settings::limit).takes::<LimitRequest>().gives::<Done>(),
-        Route::new(M::POST, "/pause", "Stop accepting jobs on this node", cluster::pause).gives::<Done>(),
-        Route::new(M::POST, "/resume", "Accept jobs on this node again", cluster::resume).gives::<Done>(),
-        Route::new(M::POST, "/shutdown", "Shut down the daemon of this node", cluster::shutdown).takes::<ShutdownRequest>().gives::<Done>(),
-        Route::new(M::POST, "/gc", "Remove files that are no longer needed from this node", cluster::gc).takes::<CollectRequest>().gives::<Collected>(),
+        Route::new(M::GET, "/node", Reader, "Get the answering node", cluster::node).gives::<NodeInfo>(),
+        Route::new(M::GET, "/status", Reader, "Get an overview: nodes, free resources and unfinished jobs", cluster::status).gives::<Status>(),
+        Route::new(M::GET, "/metrics", Reader, "Get the metrics of this node for Prometheus, which also finds them at /metrics", prometheus::metrics).gives_text(),
+        Route::new(M::GET, "/doctor", Owner, "Check this machine for problems", cluster::doctor).gives::<Findings>(),
+        Route::new(M::GET, "/storage", Owner, "Check the object stores that this node writes to", cluster::storage).gives::<Findings>(),
+        Route::new(M::POST, "/invite", Owner, "Create a ticket with which a new node can join", cluster::invite).takes::<InviteRequest>().gives::<Invitation>(),
+        Route::new(M::GET, "/settings", Owner, "Get the settings that this node uses", settings::show).gives::<SettingsInfo>(),
+        Route::new(M::POST, "/limits", Owner, "Change how much of this machine is offered to jobs", settings::limit).takes::<LimitRequest>().gives::<Done>(),
+        Route::new(M::POST, "/pause", Owner, "Stop accepting jobs on this node", cluster::pause).gives::<Done>(),
+        Route::new(M::POST, "/resume", Owner, "Accept jobs on this node again", cluster::resume).gives::<Done>(),
+        Route::new(M::POST, "/shutdown", Owner, "Shut down the daemon of this node", cluster::shutdown).takes::<ShutdownRequest>().gives::<Done>(),
+        Route::new(M::POST, "/gc", Owner, "Remove files that are no longer needed from this node", cluster::gc).takes::<CollectRequest>().gives::<Collected>(),
         events,
-        Route::new(M::GET, "/nodes", "List all nodes", nodes::list).gives::<Nodes>(),
-        Route::new(M::GET, "/nodes/{node}", "Get a node by name, id or id prefix", nodes::show).gives::<NodeStatus>(),
-        Route::new(M::DELETE, "/nodes/{node}", "Remove a node from the cluster permanently", nodes::remove).asks::<RemoveNodeQuery>().gives::<Done>(),
-        Route::new(M::PUT, "/nodes/{node}/drained", "Drain a node, or let it accept jobs again", nodes::drain).takes::<DrainRequest>().gives::<Done>(),
-        Route::new(M::PATCH, "/nodes/{node}/labels", "Change the labels of a node", nodes::label).takes::<LabelRequest>().gives::<Done>(),
-        Route::new(M::POST, "/bundles", "Register the manifest of a bundle and get the ids of its missing files", blobs::bundle).takes_bytes(BODY_MAX + 64).gives::<BundleResponse>(),
-        Route::new(M::POST, "/blobs", "Store many small blobs. Each follows its length as 4 bytes in little-endian order", blobs::put_batch).takes_bytes(BATCH_BYTES_MAX).gives::<BlobBatchResponse>(),
-        Route::new(M::GET, "/blobs/{id}", "Get the content of a blob that is on this node", blobs::get),
-        Route::new(M::POST, "/blobs/{id}/check", "Verify the hash of a blob and remove a damaged one, so that it is fetched again", blobs::check).gives::<BlobCheck>(),
-        Route::new(M::PUT, "/blobs/{id}", "Store a blob under its content id", blobs::put).takes_bytes(usize::MAX).gives::<BlobResponse>(),
-        Route::new(M::GET, "/jobs", "List jobs, the newest first", jobs::list).asks::<JobQuery>().gives::<JobPage>(),
-        Route::new(M::POST, "/jobs", "Submit a job or an array", submit::submit).takes::<SubmitRequest>().gives::<SubmitResponse>(),
-        Route::new(M::GET, "/jobs/{id}", "Get a job by id, unique prefix or name. The newest job with a name is meant", jobs::show).asks::<OneJobQuery>().gives::<JobDetails>(),
-        Route::new(M::DELETE, "/jobs/{id}", "Delete a job that has ended", jobs::delete).gives::<Done>(),
-        Route::new(M::GET, "/jobs/{id}/members", "List the jobs of an array", members::list).asks::<MemberQuery>().gives::<JobPage>(),
-        Route::new(M::GET, "/jobs/{id}/explanation", "Explain why a job waits", explain::show).gives::<JobExplanation>(),
-        Route::new(M::GET, "/jobs/{id}/wait", "Wait until a job has ended or the timeout has passed", jobs::wait).asks::<WaitQuery>().gives::<JobDetails>(),
-        Route::new(M::POST, "/jobs/{id}/stop", "Stop a job", jobs::stop).gives::<Done>(),
-        Route::new(M::POST, "/jobs/{id}/rerun", "Submit a job again, with the same or with new files", submit::rerun).may_take::<RerunRequest>().gives::<SubmitResponse>(),
-        Route::new(M::POST, "/jobs/{id}/parts", "Submit a part of a running job", submit::part).takes::<PartRequest>().gives::<SubmitResponse>(),
-        Route::new(M::PATCH, "/jobs/{id}/marks", "Change the note, the tags and other marks of a job", jobs::mark).takes::<MarkRequest>().gives::<Done>(),
-        Route::new(M::GET, "/jobs/{id}/outputs", "List the files that a job created or changed", blobs::outputs).asks::<OutputsQuery>().gives::<Outputs>(),
+        Route::new(M::GET, "/nodes", Reader, "List all nodes", nodes::list).gives::<Nodes>(),
+        Route::new(M::GET, "/nodes/{node}", Reader, "Get a node by name, id or id prefix", nodes::show).gives::<NodeStatus>(),
+        Route::new(M::DELETE, "/nodes/{node}", Owner, "Remove a node from the cluster permanently", nodes::remove).asks::<RemoveNodeQuery>().gives::<Done>(),
+        Route::new(M::PUT, "/nodes/{node}/drained", Owner, "Drain a node, or let it accept jobs again", nodes::drain).takes::<DrainRequest>().gives::<Done>(),
+        Route::new(M::PATCH, "/nodes/{node}/labels", Owner, "Change the labels of a node", nodes::label).takes::<LabelRequest>().gives::<Done>(),
+        Route::new(M::POST, "/bundles", AnyUser, "Register the manifest of a bundle and get the ids of its missing files", blobs::bundle).takes_bytes(BODY_MAX + 64).gives::<BundleResponse>(),
+        Route::new(M::POST, "/blobs", AnyUser, "Store many small blobs. Each follows its length as 4 bytes in little-endian order", blobs::put_batch).takes_bytes(BATCH_BYTES_MAX).gives::<BlobBatchResponse>(),
+        Route::new(M::GET, "/blobs/{id}", Reader, "Get the content of a blob that is on this node", blobs::get),
+        Route::new(M::POST, "/blobs/{id}/check", AnyUser, "Verify the hash of a blob and remove a damaged one, so that it is fetched again", blobs::check).gives::<BlobCheck>(),
+        Route::new(M::PUT, "/blobs/{id}", AnyUser, "Store a blob under its content id", blobs::put).takes_bytes(usize::MAX).gives::<BlobResponse>(),
+        Route::new(M::GET, "/jobs", Reader, "List jobs, the newest first", jobs::list).asks::<JobQuery>().gives::<JobPage>(),
+        Route::new(M::POST, "/jobs", AnyUser, "Submit a job or an array", submit::submit).takes::<SubmitRequest>().gives::<SubmitResponse>(),
+        Route::new(M::GET, "/jobs/{id}", Reader, "Get a job by id, unique prefix or name. The newest job with a name is meant", jobs::show).asks::<OneJobQuery>().gives::<JobDetails>(),
+        Route::new(M::DELETE, "/jobs/{id}", JobUser, "Delete a job that has ended", jobs::delete).gives::<Done>(),
+        Route::new(M::GET, "/jobs/{id}/members", Reader, "List the jobs of an array", members::list).asks::<MemberQuery>().gives::<JobPage>(),
+        Route::new(M::GET, "/jobs/{id}/explanation", Reader, "Explain why a job waits", explain::show).gives::<JobExplanation>(),
+        Route::new(M::GET, "/jobs/{id}/wait", Reader, "Wait until a job has ended or the timeout has passed", jobs::wait).asks::<WaitQuery>().gives::<JobDetails>(),
+        Route::new(M::POST, "/jobs/{id}/stop", JobUser, "Stop a job", jobs::stop).gives::<Done>(),
+        Route::new(M::POST, "/jobs/{id}/rerun", AnyUser, "Submit a job again, with the same or with new files", submit::rerun).may_take::<RerunRequest>().gives::<SubmitResponse>(),
+        Route::new(M::POST, "/jobs/{id}/parts", JobUser, "Submit a part of a running job", submit::part).takes::<PartRequest>().gives::<SubmitResponse>(),
+        Route::new(M::PATCH, "/jobs/{id}/marks", JobUser, "Change the note, the tags and other marks of a job", jobs::mark).takes::<MarkRequest>().gives::<Done>(),
+        Route::new(M::GET, "/jobs/{id}/outputs", Reader, "List the files that a job created or changed", blobs::outputs).asks::<OutputsQuery>().gives::<Outputs>(),
         fetch,
-        Route::new(M::GET, "/jobs/{id}/bundle", "List the files that were submitted with a job", blobs::bundle_files).gives::<Outputs>(),
-        Route::new(M::GET, "/jobs/{id}/diff", "Get the uncommitted changes of the git checkout that a job was submitted from", record::diff),
+        Route::new(M::GET, "/jobs/{id}/bundle", Reader, "List the files that were submitted with a job", blobs::bundle_files).gives::<Outputs>(),
+        Route::new(M::GET, "/jobs/{id}/diff", Reader, "Get the uncommitted changes of the git checkout that a job was submitted from", record::diff),
         log,
-        Route::new(M::GET, "/jobs/{id}/series", "List the names of a job's metrics", track::names).asks::<SeriesNamesQuery>().gives::<SeriesNames>(),
-        Route::new(M::GET, "/jobs/{id}/series/{key}", "Get the points of a metric, also while the job runs", track::series).asks::<SeriesQuery>().gives::<MetricSeries>(),
+        Route::new(M::GET, "/jobs/{id}/series", Reader, "List the names of a job's metrics", track::names).asks::<SeriesNamesQuery>().gives::<SeriesNames>(),
+        Route::new(M::GET, "/jobs/{id}/series/{key}", Reader, "Get the points of a metric, also while the job runs", track::series).asks::<SeriesQuery>().gives::<MetricSeries>(),
         points,
-        Route::new(M::GET, "/jobs/{id}/artifacts", "List the artifacts of a job", track::artifacts).gives::<Artifacts>(),
-        Route::new(M::GET, "/jobs/{id}/artifacts/{file}", "Get the content of an artifact", track::artifact),
-        Route::new(M::POST, "/runs", "Track a process that already runs on this node as a job", runs::begin).takes::<RunRequest>().gives::<RunResponse>(),
-        Route::new(M::GET, "/projects", "List all projects", projects::list).gives::<Projects>(),
-        Route::new(M::GET, "/projects/{name}", "Get a project", projects::show).gives::<ProjectInfo>(),
-        Route::new(M::PUT, "/projects/{name}", "Set the description of a project", projects::describe).takes::<ProjectRequest>().gives::<Done>(),
-        Route::new(M::GET, "/projects/{name}/notes", "List the notes on a project, the oldest first", projects::notes).gives::<ProjectNotes>(),
-        Route::new(M::POST, "/projects/{name}/notes", "Add a note to a project", projects::note).takes::<ProjectNoteRequest>().gives::<Done>(),
-        Route::new(M::GET, "/secrets", "List the names of this node's secrets", secrets::list).gives::<SecretNames>(),
-        Route::new(M::PUT, "/secrets/{name}", "Store a secret on this node", secrets::set).takes_bytes(SECRET_MAX + 1).gives::<Done>(),
-        Route::new(M::DELETE, "/secrets/{name}", "Delete a secret from this node", secrets::remove).gives::<Done>(),
+        Route::new(M::GET, "/jobs/{id}/artifacts", Reader, "List the artifacts of a job", track::artifacts).gives::<Artifacts>(),
+        Route::new(M::GET, "/jobs/{id}/artifacts/{file}", Reader, "Get the content of an artifact", track::artifact),
+        Route::new(M::POST, "/runs", Owner, "Track a process that already runs on this node as a job", runs::begin).takes::<RunRequest>().gives::<RunResponse>(),
+        Route::new(M::GET, "/projects", Reader, "List all projects", projects::list).gives::<Projects>(),
+        Route::new(M::GET, "/projects/{name}", Reader, "Get a project", projects::show).gives::<ProjectInfo>(),
+        Route::new(M::PUT, "/projects/{name}", ProjectAdmin, "Set the description of a project", projects::describe).takes::<ProjectRequest>().gives::<Done>(),
+        Route::new(M::GET, "/projects/{name}/notes", Reader, "List the notes on a project, the oldest first", projects::notes).gives::<ProjectNotes>(),
+        Route::new(M::POST, "/projects/{name}/notes", AnyUser, "Add a note to a project", projects::note).takes::<ProjectNoteRequest>().gives::<Done>(),
+        Route::new(M::GET, "/secrets", Owner, "List the names of this node's secrets", secrets::list).gives::<SecretNames>(),
+        Route::new(M::PUT, "/secrets/{name}", Owner, "Store a secret on this node", secrets::set).takes_bytes(SECRET_MAX + 1).gives::<Done>(),
+        Route::new(M::DELETE, "/secrets/{name}", Owner, "Delete a secret from this node", secrets::remove).gives::<Done>(),
     ]
 }
 
@@ -317,29 +341,29 @@ fn own_routes() -> Vec<Route> {
 fn page_routes() -> Vec<Route> {
     use Method as M;
     vec![
-        Route::new(M::GET, "/overview", "Get running and waiting jobs with their resources and expected times", overview::show).gives::<Overview>(),
-        Route::new(M::POST, "/search", "Filter, sort, group and count all jobs", search::search).takes::<SearchRequest>().gives::<SearchResponse>(),
-        Route::new(M::POST, "/curves", "Get a range of several metrics of several jobs", curves::read).takes::<CurvesRequest>().gives::<Curves>(),
-        Route::new(M::GET, "/jobs/{id}/log/search", "Find lines in the log of a job", log_search::search).asks::<LogSearchQuery>().gives::<LogMatches>(),
-        Route::new(M::GET, "/jobs/{id}/files", "List the outputs of a job without fetching them", blobs::output_files).gives::<Outputs>(),
-        Route::new(M::GET, "/jobs/{id}/files/{file}", "Get the content of an output", blobs::output_content),
-        Route::new(M::GET, "/jobs/{id}/directory", "List the directory of a job, also while it runs", directory::list).asks::<DirectoryQuery>().gives::<DirectoryPage>(),
-        Route::new(M::GET, "/jobs/{id}/directory/{file}", "Get a file of a job, also while it runs. The body ends early if the job overwrites the file meanwhile", directory::content).asks::<DirectoryFileQuery>(),
-        Route::new(M::GET, "/jobs/{id}/bundle/{file}", "Get the content of a submitted file", blobs::bundle_content),
-        Route::new(M::POST, "/jobs/{id}/tool", "Get the host name of the web server that a job runs", tools::link).gives::<ToolLink>(),
-        Route::new(M::POST, "/tensorboards", "Submit a job that shows other jobs in TensorBoard", tools::start_tensorboard).takes::<TensorBoardRequest>().gives::<SubmitResponse>(),
-        Route::new(M::GET, "/views", "List the saved views", views::list).gives::<SavedViews>(),
-        Route::new(M::PUT, "/views/{name}", "Save a view", views::put).takes::<SavedView>().gives::<Done>(),
-        Route::new(M::DELETE, "/views/{name}", "Remove a saved view", views::remove).gives::<Done>(),
-        Route::new(M::GET, "/webhooks", "List the webhooks", webhooks::list).gives::<Webhooks>(),
-        Route::new(M::PUT, "/webhooks/{name}", "Add or replace a webhook", webhooks::put).takes::<Webhook>().gives::<Done>(),
-        Route::new(M::DELETE, "/webhooks/{name}", "Remove a webhook", webhooks::remove).gives::<Done>(),
-        Route::new(M::POST, "/webhooks/{name}/test", "Send a test message to a webhook", webhooks::test).gives::<Done>(),
-        Route::new(M::POST, "/page/links", "Create a link to the page, or a token", login::link).may_take::<LinkRequest>().gives::<PageLink>(),
-        Route::new(M::POST, "/page/login", "Exchange the code of a link for a session", login::log_in).takes::<LoginRequest>().at_most(1 << 10).gives::<LoginResponse>(),
-        Route::new(M::GET, "/page/session", "Get the person of this session", login::show).gives::<SessionInfo>(),
-        Route::new(M::DELETE, "/page/session", "End this session", login::log_out).gives::<Done>(),
-        Route::new(M::DELETE, "/page/sessions", "End the sessions, links and tokens of a person, or all", login::end_all).asks::<EndSessionsQuery>().gives::<Done>(),
+        Route::new(M::GET, "/overview", Reader, "Get running and waiting jobs with their resources and expected times", overview::show).gives::<Overview>(),
+        Route::new(M::POST, "/search", Reader, "Filter, sort, group and count all jobs", search::search).takes::<SearchRequest>().gives::<SearchResponse>(),
+        Route::new(M::POST, "/curves", Reader, "Get a range of several metrics of several jobs", curves::read).takes::<CurvesRequest>().gives::<Curves>(),
+        Route::new(M::GET, "/jobs/{id}/log/search", Reader, "Find lines in the log of a job", log_search::search).asks::<LogSearchQuery>().gives::<LogMatches>(),
+        Route::new(M::GET, "/jobs/{id}/files", Reader, "List the outputs of a job without fetching them", blobs::output_files).gives::<Outputs>(),
+        Route::new(M::GET, "/jobs/{id}/files/{file}", Reader, "Get the content of an output", blobs::output_content),
+        Route::new(M::GET, "/jobs/{id}/directory", Reader, "List the directory of a job, also while it runs", directory::list).asks::<DirectoryQuery>().gives::<DirectoryPage>(),
+        Route::new(M::GET, "/jobs/{id}/directory/{file}", Reader, "Get a file of a job, also while it runs. The body ends early if the job overwrites the file meanwhile", directory::content).asks::<DirectoryFileQuery>(),
+        Route::new(M::GET, "/jobs/{id}/bundle/{file}", Reader, "Get the content of a submitted file", blobs::bundle_content),
+        Route::new(M::POST, "/jobs/{id}/tool", JobUser, "Get the host name of the web server that a job runs", tools::link).gives::<ToolLink>(),
+        Route::new(M::POST, "/tensorboards", AnyUser, "Submit a job that shows other jobs in TensorBoard", tools::start_tensorboard).takes::<TensorBoardRequest>().gives::<SubmitResponse>(),
+        Route::new(M::GET, "/views", Reader, "List the saved views", views::list).gives::<SavedViews>(),
+        Route::new(M::PUT, "/views/{name}", AnyUser, "Save a view", views::put).takes::<SavedView>().gives::<Done>(),
+        Route::new(M::DELETE, "/views/{name}", AnyUser, "Remove a saved view", views::remove).gives::<Done>(),
+        Route::new(M::GET, "/webhooks", Owner, "List the webhooks", webhooks::list).gives::<Webhooks>(),
+        Route::new(M::PUT, "/webhooks/{name}", Owner, "Add or replace a webhook", webhooks::put).takes::<Webhook>().gives::<Done>(),
+        Route::new(M::DELETE, "/webhooks/{name}", Owner, "Remove a webhook", webhooks::remove).gives::<Done>(),
+        Route::new(M::POST, "/webhooks/{name}/test", Owner, "Send a test message to a webhook", webhooks::test).gives::<Done>(),
+        Route::new(M::POST, "/page/links", Visitor, "Create a link to the page, or a token", login::link).may_take::<LinkRequest>().gives::<PageLink>(),
+        Route::new(M::POST, "/page/login", Reader, "Exchange the code of a link for a session", login::log_in).takes::<LoginRequest>().at_most(1 << 10).gives::<LoginResponse>(),
+        Route::new(M::GET, "/page/session", Reader, "Get the person of this session", login::show).gives::<SessionInfo>(),
+        Route::new(M::DELETE, "/page/session", Reader, "End this session", login::log_out).gives::<Done>(),
+        Route::new(M::DELETE, "/page/sessions", Owner, "End the sessions, links and tokens of a person, or all", login::end_all).asks::<EndSessionsQuery>().gives::<Done>(),
     ]
 }
 
@@ -347,22 +371,22 @@ fn page_routes() -> Vec<Route> {
 fn people_routes() -> Vec<Route> {
     use Method as M;
     vec![
-        Route::new(M::GET, "/whoami", "Get the user and the rights of this request", users::whoami).gives::<Identity>(),
-        Route::new(M::GET, "/users", "List the users with their quotas and what they use", users::list).gives::<UserList>(),
-        Route::new(M::POST, "/users", "Add a user", users::add).takes::<AddUserRequest>().gives::<Done>(),
-        Route::new(M::GET, "/users/{name}", "Get a user", users::show).gives::<UserInfo>(),
-        Route::new(M::PATCH, "/users/{name}", "Change the settings of a user", users::change).takes::<UserChange>().gives::<Done>(),
-        Route::new(M::DELETE, "/users/{name}", "Remove a user with all tokens and memberships", users::remove).gives::<Done>(),
-        Route::new(M::POST, "/recovery", "Make the owner of this node an admin", users::recover).gives::<Done>(),
-        Route::new(M::GET, "/projects/{name}/members", "Get the members and the quota of a project", people::members::list).gives::<ProjectMembers>(),
-        Route::new(M::DELETE, "/projects/{name}/members", "Remove all members, and open the project to all users", people::members::open).gives::<Done>(),
-        Route::new(M::PUT, "/projects/{name}/members/{user}", "Set the level of a member. The first one closes the project", people::members::put).takes::<MemberRequest>().gives::<Done>(),
-        Route::new(M::DELETE, "/projects/{name}/members/{user}", "Remove a member", people::members::remove).gives::<Done>(),
-        Route::new(M::PUT, "/projects/{name}/quota", "Replace the quota of a project", people::members::set_quota).takes::<QuotaInfo>().gives::<Done>(),
-        Route::new(M::GET, "/tokens", "List the tokens that the caller manages", tokens::list).gives::<TokenList>(),
-        Route::new(M::POST, "/tokens", "Create a token", tokens::create).takes::<TokenRequest>().gives::<NewToken>(),
-        Route::new(M::DELETE, "/tokens/{id}", "Revoke a token", tokens::revoke).gives::<Done>(),
-        Route::new(M::GET, "/audit", "List changes and refusals, the newest first", audit::list).asks::<AuditQuery>().gives::<AuditPage>(),
+        Route::new(M::GET, "/whoami", Reader, "Get the user and the rights of this request", users::whoami).gives::<Identity>(),
+        Route::new(M::GET, "/users", Reader, "List the users with their quotas and what they use", users::list).gives::<UserList>(),
+        Route::new(M::POST, "/users", Admin, "Add a user", users::add).takes::<AddUserRequest>().gives::<Done>(),
+        Route::new(M::GET, "/users/{name}", Reader, "Get a user", users::show).gives::<UserInfo>(),
+        Route::new(M::PATCH, "/users/{name}", Admin, "Change the settings of a user", users::change).takes::<UserChange>().gives::<Done>(),
+        Route::new(M::DELETE, "/users/{name}", Admin, "Remove a user with all tokens and memberships", users::remove).gives::<Done>(),
+        Route::new(M::POST, "/recovery", Owner, "Make the owner of this node an admin", users::recover).gives::<Done>(),
+        Route::new(M::GET, "/projects/{name}/members", Reader, "Get the members and the quota of a project", people::members::list).gives::<ProjectMembers>(),
+        Route::new(M::DELETE, "/projects/{name}/members", ProjectAdmin, "Remove all members, and open the project to all users", people::members::open).gives::<Done>(),
+        Route::new(M::PUT, "/projects/{name}/members/{user}", AnyUser, "Set the level of a member. The first one closes the project", people::members::put).takes::<MemberRequest>().gives::<Done>(),
+        Route::new(M::DELETE, "/projects/{name}/members/{user}", ProjectAdmin, "Remove a member", people::members::remove).gives::<Done>(),
+        Route::new(M::PUT, "/projects/{name}/quota", Admin, "Replace the quota of a project", people::members::set_quota).takes::<QuotaInfo>().gives::<Done>(),
+        Route::new(M::GET, "/tokens", Visitor, "List the tokens that the caller manages", tokens::list).gives::<TokenList>(),
+        Route::new(M::POST, "/tokens", AnyUser, "Create a token", tokens::create).takes::<TokenRequest>().gives::<NewToken>(),
+        Route::new(M::DELETE, "/tokens/{id}", AnyUser, "Revoke a token", tokens::revoke).gives::<Done>(),
+        Route::new(M::GET, "/audit", Visitor, "List changes and refusals, the newest first", audit::list).asks::<AuditQuery>().gives::<AuditPage>(),
     ]
 }
 
@@ -371,15 +395,15 @@ fn people_routes() -> Vec<Route> {
 fn cache_routes() -> Vec<Route> {
     use Method as M;
     vec![
-        Route::new(M::GET, "/cache/stats", "Get the size of the cache and the computing time that it saved", cache::stats).gives::<CacheStats>(),
-        Route::new(M::POST, "/cache/check", "Verify the hashes of cached results on this node", cache::check).takes::<CacheCheckRequest>().gives::<CacheChecked>(),
-        Route::new(M::POST, "/cache/gc", "Remove the least recently used cached results from this node", cache::gc).takes::<CacheCollectRequest>().gives::<CacheCollected>(),
-        Route::new(M::GET, "/cache/entries", "List cached results, the newest first", cache::list).asks::<CacheQuery>().gives::<CacheEntries>(),
-        Route::new(M::GET, "/cache/entries/{key}", "Get a cached result by key or unique prefix", cache::show).gives::<CacheEntryInfo>(),
-        Route::new(M::DELETE, "/cache/entries/{key}", "Remove a cached result from every node", cache::purge).gives::<Done>(),
-        Route::new(M::POST, "/cache/entries/{key}/keep", "Protect a cached result from eviction, or end the protection", cache::keep).takes::<CacheKeepRequest>().gives::<Done>(),
-        Route::new(M::POST, "/cache/purge", "Remove the cached results of a function, project or user from every node", cache::purge_many).takes::<CachePurgeRequest>().gives::<CachePurged>(),
-        Route::new(M::GET, "/cache/entries/{key}/why", "Explain why a result was computed again", cache::why).gives::<CacheWhy>(),
+        Route::new(M::GET, "/cache/stats", Reader, "Get the size of the cache and the computing time that it saved", cache::stats).gives::<CacheStats>(),
+        Route::new(M::POST, "/cache/check", Owner, "Verify the hashes of cached results on this node", cache::check).takes::<CacheCheckRequest>().gives::<CacheChecked>(),
+        Route::new(M::POST, "/cache/gc", Owner, "Remove the least recently used cached results from this node", cache::gc).takes::<CacheCollectRequest>().gives::<CacheCollected>(),
+        Route::new(M::GET, "/cache/entries", Reader, "List cached results, the newest first", cache::list).asks::<CacheQuery>().gives::<CacheEntries>(),
+        Route::new(M::GET, "/cache/entries/{key}", Reader, "Get a cached result by key or unique prefix", cache::show).gives::<CacheEntryInfo>(),
+        Route::new(M::DELETE, "/cache/entries/{key}", Owner, "Remove a cached result from every node", cache::purge).gives::<Done>(),
+        Route::new(M::POST, "/cache/entries/{key}/keep", Owner, "Protect a cached result from eviction, or end the protection", cache::keep).takes::<CacheKeepRequest>().gives::<Done>(),
+        Route::new(M::POST, "/cache/purge", Owner, "Remove the cached results of a function, project or user from every node", cache::purge_many).takes::<CachePurgeRequest>().gives::<CachePurged>(),
+        Route::new(M::GET, "/cache/entries/{key}/why", Reader, "Explain why a result was computed again", cache::why).gives::<CacheWhy>(),
     ]
 }
 
@@ -389,9 +413,9 @@ fn environment_routes() -> Vec<Route> {
     use super::handlers::environments;
     use api::environment::{EnvironmentDetails, EnvironmentGcRequest, EnvironmentList, EnvironmentsRemoved};
     vec![
-        Route::new(Method::GET, "/environments", "List the Python environments of all nodes", environments::list).gives::<EnvironmentList>(),
-        Route::new(Method::GET, "/environments/{environment}", "Get an environment with its packages, by id or unique prefix", environments::show).gives::<EnvironmentDetails>(),
-        Route::new(Method::POST, "/environments/gc", "Remove unused environments from this node", environments::gc).takes::<EnvironmentGcRequest>().gives::<EnvironmentsRemoved>(),
+        Route::new(Method::GET, "/environments", Reader, "List the Python environments of all nodes", environments::list).gives::<EnvironmentList>(),
+        Route::new(Method::GET, "/environments/{environment}", Reader, "Get an environment with its packages, by id or unique prefix", environments::show).gives::<EnvironmentDetails>(),
+        Route::new(Method::POST, "/environments/gc", Owner, "Remove unused environments from this node", environments::gc).takes::<EnvironmentGcRequest>().gives::<EnvironmentsRemoved>(),
     ]
 }
 
@@ -400,20 +424,20 @@ fn environment_routes() -> Vec<Route> {
 fn sweep_routes() -> Vec<Route> {
     use Method as M;
     vec![
-        Route::new(M::GET, "/sweeps", "List sweeps, the newest first", sweeps::list).asks::<SweepQuery>().gives::<Sweeps>(),
-        Route::new(M::POST, "/sweeps", "Start a sweep", control::start).takes::<SweepRequest>().gives::<SubmitResponse>(),
-        Route::new(M::POST, "/sweep-previews", "Check the definition of a sweep and get its first trials", sweeps::preview).takes::<PreviewRequest>().gives::<SweepPreview>(),
-        Route::new(M::GET, "/sweeps/{id}", "Get a sweep by id, unique prefix or name", sweeps::show).gives::<SweepDetails>(),
-        Route::new(M::GET, "/sweeps/{id}/trials", "List the trials of a sweep", sweeps::trials).asks::<TrialQuery>().gives::<TrialPage>(),
-        Route::new(M::POST, "/sweeps/{id}/pause", "Start no further trials", control::pause).gives::<Done>(),
-        Route::new(M::POST, "/sweeps/{id}/resume", "Continue a paused sweep, or run stopped and failed trials again", control::resume).may_take::<ResumeRequest>().gives::<Done>(),
-        Route::new(M::POST, "/sweeps/{id}/stop", "Stop a sweep and its running trials", control::stop).gives::<Done>(),
-        Route::new(M::POST, "/sweeps/{id}/extend", "Add trials to a sweep", control::extend).takes::<ExtendRequest>().gives::<Done>(),
-        Route::new(M::POST, "/jobs/{id}/reports", "Report the objective of a trial and ask whether it may go on", sweeps::report).takes::<ReportRequest>().gives::<ReportResponse>(),
-        Route::new(M::GET, "/journals", "List the journals, which store Optuna studies", journals::list).gives::<Journals>(),
-        Route::new(M::GET, "/journals/{name}", "Get the entries of a journal after a cursor", journals::read).asks::<JournalQuery>().gives::<JournalPage>(),
-        Route::new(M::POST, "/journals/{name}", "Append to a journal and get the entries after a cursor", journals::append).takes::<AppendRequest>().gives::<JournalPage>(),
-        Route::new(M::DELETE, "/journals/{name}", "Delete a journal", journals::remove).gives::<Done>(),
+        Route::new(M::GET, "/sweeps", Reader, "List sweeps, the newest first", sweeps::list).asks::<SweepQuery>().gives::<Sweeps>(),
+        Route::new(M::POST, "/sweeps", AnyUser, "Start a sweep", control::start).takes::<SweepRequest>().gives::<SubmitResponse>(),
+        Route::new(M::POST, "/sweep-previews", AnyUser, "Check the definition of a sweep and get its first trials", sweeps::preview).takes::<PreviewRequest>().gives::<SweepPreview>(),
+        Route::new(M::GET, "/sweeps/{id}", Reader, "Get a sweep by id, unique prefix or name", sweeps::show).gives::<SweepDetails>(),
+        Route::new(M::GET, "/sweeps/{id}/trials", Reader, "List the trials of a sweep", sweeps::trials).asks::<TrialQuery>().gives::<TrialPage>(),
+        Route::new(M::POST, "/sweeps/{id}/pause", JobUser, "Start no further trials", control::pause).gives::<Done>(),
+        Route::new(M::POST, "/sweeps/{id}/resume", JobUser, "Continue a paused sweep, or run stopped and failed trials again", control::resume).may_take::<ResumeRequest>().gives::<Done>(),
+        Route::new(M::POST, "/sweeps/{id}/stop", JobUser, "Stop a sweep and its running trials", control::stop).gives::<Done>(),
+        Route::new(M::POST, "/sweeps/{id}/extend", JobUser, "Add trials to a sweep", control::extend).takes::<ExtendRequest>().gives::<Done>(),
+        Route::new(M::POST, "/jobs/{id}/reports", JobUser, "Report the objective of a trial and ask whether it may go on", sweeps::report).takes::<ReportRequest>().gives::<ReportResponse>(),
+        Route::new(M::GET, "/journals", Reader, "List the journals, which store Optuna studies", journals::list).gives::<Journals>(),
+        Route::new(M::GET, "/journals/{name}", Reader, "Get the entries of a journal after a cursor", journals::read).asks::<JournalQuery>().gives::<JournalPage>(),
+        Route::new(M::POST, "/journals/{name}", AnyUser, "Append to a journal and get the entries after a cursor", journals::append).takes::<AppendRequest>().gives::<JournalPage>(),
+        Route::new(M::DELETE, "/journals/{name}", AnyUser, "Delete a journal", journals::remove).gives::<Done>(),
     ]
 }
 
@@ -423,12 +447,12 @@ fn pipeline_routes() -> Vec<Route> {
     use api::pipeline::{PipelineDetails, PipelineQuery, PipelineRequest, Pipelines, RetryRequest};
     use super::pipelines;
     vec![
-        Route::new(M::GET, "/pipelines", "List pipelines, the newest first", pipelines::describe::list).asks::<PipelineQuery>().gives::<Pipelines>(),
-        Route::new(M::POST, "/pipelines", "Submit the steps of a pipeline", pipelines::submit::run).takes::<PipelineRequest>().gives::<PipelineDetails>(),
-        Route::new(M::GET, "/pipelines/{id}", "Get a pipeline with its steps, by id, unique prefix or name", pipelines::describe::show).gives::<PipelineDetails>(),
-        Route::new(M::DELETE, "/pipelines/{id}", "Remove a pipeline that has ended, but not its jobs", pipelines::remove).gives::<Done>(),
-        Route::new(M::POST, "/pipelines/{id}/stop", "Stop all steps that run or wait", pipelines::stop).gives::<Done>(),
-        Route::new(M::POST, "/pipelines/{id}/retry", "Run the failed steps again, and those after them", pipelines::submit::retry).may_take::<RetryRequest>().gives::<PipelineDetails>(),
+        Route::new(M::GET, "/pipelines", Reader, "List pipelines, the newest first", pipelines::describe::list).asks::<PipelineQuery>().gives::<Pipelines>(),
+        Route::new(M::POST, "/pipelines", AnyUser, "Submit the steps of a pipeline", pipelines::submit::run).takes::<PipelineRequest>().gives::<PipelineDetails>(),
+        Route::new(M::GET, "/pipelines/{id}", Reader, "Get a pipeline with its steps, by id, unique prefix or name", pipelines::describe::show).gives::<PipelineDetails>(),
+        Route::new(M::DELETE, "/pipelines/{id}", AnyUser, "Remove a pipeline that has ended, but not its jobs", pipelines::remove).gives::<Done>(),
+        Route::new(M::POST, "/pipelines/{id}/stop", AnyUser, "Stop all steps that run or wait", pipelines::stop).gives::<Done>(),
+        Route::new(M::POST, "/pipelines/{id}/retry", AnyUser, "Run the failed steps again, and those after them", pipelines::submit::retry).may_take::<RetryRequest>().gives::<PipelineDetails>(),
     ]
 }
 
@@ -438,19 +462,19 @@ fn version_routes() -> Vec<Route> {
     use Method as M;
     macro_rules! below {
         ($kind:literal) => {[
-            Route::new(M::GET, $kind, "List the names, in sorted order", describe::list).asks::<AssetQuery>().gives::<Assets>(),
-            Route::new(M::GET, concat!($kind, "/{reference}"), "Get a version with its lineage, and the other versions", describe::show).gives::<AssetDetails>(),
-            Route::new(M::PATCH, concat!($kind, "/{reference}"), "Change the description, tags, aliases and metadata", change::change).takes::<ChangeAssetRequest>().gives::<AssetInfo>(),
-            Route::new(M::DELETE, concat!($kind, "/{reference}"), "Remove one version, or the versions of a name", change::remove).asks::<RemoveVersionsQuery>().gives::<Done>(),
-            Route::new(M::POST, concat!($kind, "/{reference}/versions"), "Add a version to a name", change::add).takes::<AddVersionRequest>().gives::<AddVersionResponse>(),
-            Route::new(M::POST, concat!($kind, "/{reference}/imports"), "Store files of this machine for a new version", files::import).takes::<ImportRequest>().gives::<ImportResponse>(),
-            Route::new(M::POST, concat!($kind, "/{reference}/copies"), "Wait until this node and another one have the files", files::copy).gives::<CopyResponse>(),
-            Route::new(M::POST, concat!($kind, "/{reference}/uses"), "Get a read-only directory with the files, and record the use", files::open).may_take::<UseRequest>().gives::<UseResponse>(),
-            Route::new(M::GET, concat!($kind, "/{reference}/files"), "List the files of a version", files::list).asks::<VersionFilesQuery>().gives::<VersionFiles>(),
-            Route::new(M::GET, concat!($kind, "/{reference}/files/{file}"), "Get the content of a file of a version", files::content),
+            Route::new(M::GET, $kind, Reader, "List the names, in sorted order", describe::list).asks::<AssetQuery>().gives::<Assets>(),
+            Route::new(M::GET, concat!($kind, "/{reference}"), Reader, "Get a version with its lineage, and the other versions", describe::show).gives::<AssetDetails>(),
+            Route::new(M::PATCH, concat!($kind, "/{reference}"), AnyUser, "Change the description, tags, aliases and metadata", change::change).takes::<ChangeAssetRequest>().gives::<AssetInfo>(),
+            Route::new(M::DELETE, concat!($kind, "/{reference}"), AnyUser, "Remove one version, or the versions of a name", change::remove).asks::<RemoveVersionsQuery>().gives::<Done>(),
+            Route::new(M::POST, concat!($kind, "/{reference}/versions"), AnyUser, "Add a version to a name", change::add).takes::<AddVersionRequest>().gives::<AddVersionResponse>(),
+            Route::new(M::POST, concat!($kind, "/{reference}/imports"), Owner, "Store files of this machine for a new version", files::import).takes::<ImportRequest>().gives::<ImportResponse>(),
+            Route::new(M::POST, concat!($kind, "/{reference}/copies"), Visitor, "Wait until this node and another one have the files", files::copy).gives::<CopyResponse>(),
+            Route::new(M::POST, concat!($kind, "/{reference}/uses"), Visitor, "Get a read-only directory with the files, and record the use", files::open).may_take::<UseRequest>().gives::<UseResponse>(),
+            Route::new(M::GET, concat!($kind, "/{reference}/files"), Reader, "List the files of a version", files::list).asks::<VersionFilesQuery>().gives::<VersionFiles>(),
+            Route::new(M::GET, concat!($kind, "/{reference}/files/{file}"), Reader, "Get the content of a file of a version", files::content),
         ]};
     }
-    let lineage = Route::new(M::GET, "/jobs/{id}/lineage", "Get the versions that a job has read and made", describe::lineage).gives::<LineageJob>();
+    let lineage = Route::new(M::GET, "/jobs/{id}/lineage", Reader, "Get the versions that a job has read and made", describe::lineage).gives::<LineageJob>();
     below!("/datasets").into_iter().chain(below!("/models")).chain([lineage]).collect()
 }
 
@@ -458,15 +482,15 @@ fn version_routes() -> Vec<Route> {
 fn service_routes() -> Vec<Route> {
     use Method as M;
     vec![
-        Route::new(M::GET, "/services", "List services", services::list).asks::<ServiceQuery>().gives::<Services>(),
-        Route::new(M::POST, "/services", "Start a service", services::control::start).takes::<StartServiceRequest>().gives::<ServiceDetails>(),
-        Route::new(M::GET, "/services/{name}", "Get a service with its revisions and replicas", services::show).gives::<ServiceDetails>(),
-        Route::new(M::PATCH, "/services/{name}", "Scale, stop or start a service, or change its traffic or access", services::control::change).takes::<ServiceSettingsRequest>().gives::<ServiceDetails>(),
-        Route::new(M::DELETE, "/services/{name}", "Remove a service and stop its replicas", services::control::remove).gives::<Done>(),
-        Route::new(M::POST, "/services/{name}/revisions", "Update a service with a new revision", services::control::update).takes::<UpdateServiceRequest>().gives::<ServiceDetails>(),
-        Route::new(M::POST, "/services/{name}/rollback", "Give all traffic to an earlier revision", services::control::rollback).may_take::<RollbackRequest>().gives::<ServiceDetails>(),
-        Route::new(M::POST, "/services/{name}/calls", "Send one request to a service", services::call).takes::<CallRequest>().gives::<CallResponse>(),
-        Route::new(M::GET, "/services/{name}/history", "Get the traffic and the production metrics of a service over time", services::history::show).asks::<HistoryQuery>().gives::<ServiceHistory>(),
+        Route::new(M::GET, "/services", Reader, "List services", services::list).asks::<ServiceQuery>().gives::<Services>(),
+        Route::new(M::POST, "/services", AnyUser, "Start a service", services::control::start).takes::<StartServiceRequest>().gives::<ServiceDetails>(),
+        Route::new(M::GET, "/services/{name}", Reader, "Get a service with its revisions and replicas", services::show).gives::<ServiceDetails>(),
+        Route::new(M::PATCH, "/services/{name}", AnyUser, "Scale, stop or start a service, or change its traffic or access", services::control::change).takes::<ServiceSettingsRequest>().gives::<ServiceDetails>(),
+        Route::new(M::DELETE, "/services/{name}", AnyUser, "Remove a service and stop its replicas", services::control::remove).gives::<Done>(),
+        Route::new(M::POST, "/services/{name}/revisions", AnyUser, "Update a service with a new revision", services::control::update).takes::<UpdateServiceRequest>().gives::<ServiceDetails>(),
+        Route::new(M::POST, "/services/{name}/rollback", AnyUser, "Give all traffic to an earlier revision", services::control::rollback).may_take::<RollbackRequest>().gives::<ServiceDetails>(),
+        Route::new(M::POST, "/services/{name}/calls", Visitor, "Send one request to a service", services::call).takes::<CallRequest>().gives::<CallResponse>(),
+        Route::new(M::GET, "/services/{name}/history", Reader, "Get the traffic and the production metrics of a service over time", services::history::show).asks::<HistoryQuery>().gives::<ServiceHistory>(),
     ]
 }
 
@@ -474,16 +498,16 @@ fn service_routes() -> Vec<Route> {
 fn workspace_routes() -> Vec<Route> {
     use {Method as M, super::workspaces as of, api::workspace as types, api::workspace::WorkspaceDetails as Details};
     vec![
-        Route::new(M::GET, "/workspaces", "List workspaces", of::list).asks::<types::WorkspaceQuery>().gives::<types::Workspaces>(),
-        Route::new(M::POST, "/workspaces", "Create a workspace, or start one again", of::start::start).takes::<types::StartWorkspaceRequest>().gives::<Details>(),
-        Route::new(M::GET, "/workspaces/{name}", "Get a workspace with its saves", of::show).gives::<Details>(),
-        Route::new(M::DELETE, "/workspaces/{name}", "Stop a workspace and delete its saves", of::remove).gives::<Done>(),
-        Route::new(M::POST, "/workspaces/{name}/stop", "Save a workspace and stop it", of::stop).gives::<Details>(),
-        Route::new(M::POST, "/workspaces/{name}/saves", "Ask a running workspace to save its files now", of::save).gives::<Details>(),
-        Route::new(M::POST, "/workspaces/{name}/keep", "Keep an idle workspace running for some time", of::keep).takes::<types::KeepWorkspaceRequest>().gives::<Details>(),
-        Route::new(M::POST, "/workspaces/{name}/move", "Stop a workspace and start it on another node", of::start::relocate).may_take::<types::MoveWorkspaceRequest>().gives::<Details>(),
-        Route::new(M::POST, "/workspaces/{name}/links", "Create a link that lets one browser into a workspace", of::browser::link).may_take::<types::WorkspaceLinkRequest>().gives::<types::WorkspaceLink>(),
-        Route::new(M::GET, "/workspaces/{name}/files", "Fetch the files of a save to this node and list them", of::files).asks::<types::WorkspaceFilesQuery>().gives::<Outputs>(),
+        Route::new(M::GET, "/workspaces", Reader, "List workspaces", of::list).asks::<types::WorkspaceQuery>().gives::<types::Workspaces>(),
+        Route::new(M::POST, "/workspaces", AnyUser, "Create a workspace, or start one again", of::start::start).takes::<types::StartWorkspaceRequest>().gives::<Details>(),
+        Route::new(M::GET, "/workspaces/{name}", Reader, "Get a workspace with its saves", of::show).gives::<Details>(),
+        Route::new(M::DELETE, "/workspaces/{name}", AnyUser, "Stop a workspace and delete its saves", of::remove).gives::<Done>(),
+        Route::new(M::POST, "/workspaces/{name}/stop", AnyUser, "Save a workspace and stop it", of::stop).gives::<Details>(),
+        Route::new(M::POST, "/workspaces/{name}/saves", AnyUser, "Ask a running workspace to save its files now", of::save).gives::<Details>(),
+        Route::new(M::POST, "/workspaces/{name}/keep", AnyUser, "Keep an idle workspace running for some time", of::keep).takes::<types::KeepWorkspaceRequest>().gives::<Details>(),
+        Route::new(M::POST, "/workspaces/{name}/move", AnyUser, "Stop a workspace and start it on another node", of::start::relocate).may_take::<types::MoveWorkspaceRequest>().gives::<Details>(),
+        Route::new(M::POST, "/workspaces/{name}/links", AnyUser, "Create a link that lets one browser into a workspace", of::browser::link).may_take::<types::WorkspaceLinkRequest>().gives::<types::WorkspaceLink>(),
+        Route::new(M::GET, "/workspaces/{name}/files", AnyUser, "Fetch the files of a save to this node and list them", of::files).asks::<types::WorkspaceFilesQuery>().gives::<Outputs>(),
     ]
 }
 
@@ -492,18 +516,18 @@ fn workspace_routes() -> Vec<Route> {
 fn atlas_routes() -> Vec<Route> {
     use Method as M;
     let routes = vec![
-        Route::new(M::GET, "/projects", "List all projects", atlas::list).gives::<Vec<AtlasProject>>(),
-        Route::new(M::GET, "/projects/{project}/job_listing", "List the jobs of a project", atlas::listing).asks::<AtlasQuery>().gives::<AtlasListing>(),
-        Route::new(M::DELETE, "/projects/{project}/job_listing/{job}", "Delete a job that has ended", atlas::delete).gives::<Done>(),
-        Route::new(M::GET, "/projects/{project}/job_listing/{job}/{order}", "List the jobs of a project, sorted by one column", atlas::sorted).gives::<AtlasListing>(),
-        Route::new(M::GET, "/projects/{project}/job_listing/{job}/logs", "Get the log of a job", atlas::logs).gives::<AtlasLog>(),
-        Route::new(M::POST, "/projects/{project}/job_listing/{job}/tags", "Add a tag to a job", atlas::tag).takes::<AtlasTagRequest>().gives::<Done>(),
-        Route::new(M::DELETE, "/projects/{project}/job_listing/{job}/tags/{key}", "Remove a tag from a job", atlas::untag).gives::<Done>(),
-        Route::new(M::GET, "/projects/{project}/description", "Get the description of a project", atlas::description).gives::<AtlasDescription>(),
-        Route::new(M::PUT, "/projects/{project}/description", "Set the description of a project", atlas::describe).takes::<AtlasDescription>().gives::<AtlasDescription>(),
-        Route::new(M::GET, "/projects/{project}/note_listing", "List the notes on a project, the oldest first", atlas::notes).gives::<Vec<AtlasNote>>(),
-        Route::new(M::POST, "/projects/{project}/note_listing", "Add a note to a project", atlas::note).takes::<AtlasNoteRequest>().gives::<Done>(),
-        Route::new(M::GET, "/projects/{project}/overview_metrics", "Get the metrics of all jobs of a project", atlas::overview).asks::<AtlasOverviewQuery>().gives::<AtlasOverview>(),
+        Route::new(M::GET, "/projects", Reader, "List all projects", atlas::list).gives::<Vec<AtlasProject>>(),
+        Route::new(M::GET, "/projects/{project}/job_listing", Reader, "List the jobs of a project", atlas::listing).asks::<AtlasQuery>().gives::<AtlasListing>(),
+        Route::new(M::DELETE, "/projects/{project}/job_listing/{job}", Owner, "Delete a job that has ended", atlas::delete).gives::<Done>(),
+        Route::new(M::GET, "/projects/{project}/job_listing/{job}/{order}", Reader, "List the jobs of a project, sorted by one column", atlas::sorted).gives::<AtlasListing>(),
+        Route::new(M::GET, "/projects/{project}/job_listing/{job}/logs", Reader, "Get the log of a job", atlas::logs).gives::<AtlasLog>(),
+        Route::new(M::POST, "/projects/{project}/job_listing/{job}/tags", Owner, "Add a tag to a job", atlas::tag).takes::<AtlasTagRequest>().gives::<Done>(),
+        Route::new(M::DELETE, "/projects/{project}/job_listing/{job}/tags/{key}", Owner, "Remove a tag from a job", atlas::untag).gives::<Done>(),
+        Route::new(M::GET, "/projects/{project}/description", Reader, "Get the description of a project", atlas::description).gives::<AtlasDescription>(),
+        Route::new(M::PUT, "/projects/{project}/description", ProjectAdmin, "Set the description of a project", atlas::describe).takes::<AtlasDescription>().gives::<AtlasDescription>(),
+        Route::new(M::GET, "/projects/{project}/note_listing", Reader, "List the notes on a project, the oldest first", atlas::notes).gives::<Vec<AtlasNote>>(),
+        Route::new(M::POST, "/projects/{project}/note_listing", AnyUser, "Add a note to a project", atlas::note).takes::<AtlasNoteRequest>().gives::<Done>(),
+        Route::new(M::GET, "/projects/{project}/overview_metrics", Reader, "Get the metrics of all jobs of a project", atlas::overview).asks::<AtlasOverviewQuery>().gives::<AtlasOverview>(),
     ];
     routes.into_iter().map(Route::of_atlas).collect()
 }
@@ -512,13 +536,13 @@ fn atlas_routes() -> Vec<Route> {
 fn schedule_routes() -> Vec<Route> {
     use {Method as M, super::schedules::{control, describe}, api::schedule as types, api::schedule::ScheduleDetails as Details};
     vec![
-        Route::new(M::GET, "/schedules", "List schedules", describe::list).asks::<types::ScheduleQuery>().gives::<types::Schedules>(),
-        Route::new(M::POST, "/schedules", "Add a schedule", control::add).takes::<types::AddScheduleRequest>().gives::<Details>(),
-        Route::new(M::GET, "/schedules/{name}", "Get a schedule with its history", describe::show).gives::<Details>(),
-        Route::new(M::PATCH, "/schedules/{name}", "Change, pause or resume a schedule", control::change).takes::<types::ScheduleSettings>().gives::<Details>(),
-        Route::new(M::DELETE, "/schedules/{name}", "Remove a schedule", control::remove).gives::<Done>(),
-        Route::new(M::POST, "/schedules/{name}/run", "Start a run of a schedule now", control::run).gives::<types::TickInfo>(),
-        Route::new(M::GET, "/schedule-preview", "Get a cron pattern in words, and its next ticks", describe::preview).asks::<types::PreviewQuery>().gives::<types::SchedulePreview>(),
+        Route::new(M::GET, "/schedules", Reader, "List schedules", describe::list).asks::<types::ScheduleQuery>().gives::<types::Schedules>(),
+        Route::new(M::POST, "/schedules", AnyUser, "Add a schedule", control::add).takes::<types::AddScheduleRequest>().gives::<Details>(),
+        Route::new(M::GET, "/schedules/{name}", Reader, "Get a schedule with its history", describe::show).gives::<Details>(),
+        Route::new(M::PATCH, "/schedules/{name}", AnyUser, "Change, pause or resume a schedule", control::change).takes::<types::ScheduleSettings>().gives::<Details>(),
+        Route::new(M::DELETE, "/schedules/{name}", AnyUser, "Remove a schedule", control::remove).gives::<Done>(),
+        Route::new(M::POST, "/schedules/{name}/run", AnyUser, "Start a run of a schedule now", control::run).gives::<types::TickInfo>(),
+        Route::new(M::GET, "/schedule-preview", Reader, "Get a cron pattern in words, and its next ticks", describe::preview).asks::<types::PreviewQuery>().gives::<types::SchedulePreview>(),
     ]
 }
 

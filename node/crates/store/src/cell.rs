@@ -21,7 +21,7 @@ use super::keys::{self, TableKey};
 use super::table::{Batch, Table};
 
 /// Version of the layout of keys and values, and of the records in `proto`. If either changes, the index is rebuilt.
-pub(crate) const LAYOUT: (u32, u16) = (7, Record::KIND);
+pub(crate) const LAYOUT: (u32, u16) = (8, Record::KIND);
 /// Maximum size of a piece in bytes. sled works best with small values, so longer ones are split.
 const PIECE: usize = 16 << 10;
 /// The first byte of a cell.
@@ -150,7 +150,7 @@ pub(crate) fn open_record(table: &dyn Table, key: &RecordKey, cell: &[u8]) -> Re
             };
             Record::Group(GroupRecord { submitted, claim, stop, marks, tally })
         }
-        RecordKey::Job(_) => Record::Job(decode(&bytes)?),
+        RecordKey::Job(_) => Record::Job(decode_job(&bytes)?),
         RecordKey::Node(_) => Record::Node(decode(&bytes)?),
         RecordKey::Project(_) => Record::Project(decode::<(String, ProjectRecord)>(&bytes)?.1),
         RecordKey::Cluster => Record::Cluster(decode(&bytes)?),
@@ -181,7 +181,7 @@ pub(crate) fn encode_record(key: &RecordKey, record: &Record) -> Vec<u8> {
             let submitted = group.submitted.as_ref().map(|submitted| (submitted.position, submitted.hlc));
             encode(&(submitted, &group.claim, &group.stop, &group.marks, &group.tally))
         }
-        Record::Job(job) => encode(job),
+        Record::Job(job) => encode(&(job, &job.fields)),
         Record::Node(node) => encode(node),
         Record::Project(project) => match key {
             RecordKey::Project(name) => encode(&(name, project)),
@@ -200,7 +200,11 @@ pub(crate) fn encode_record(key: &RecordKey, record: &Record) -> Vec<u8> {
 
 /// Decodes a job record from its cell.
 pub(crate) fn open_job(table: &dyn Table, key: &[u8], cell: &[u8]) -> Result<JobRecord, TableError> {
-    decode(&open(table, key, cell)?.0)
+    decode_job(&open(table, key, cell)?.0)
+}
+
+fn decode_job(bytes: &[u8]) -> Result<JobRecord, TableError> {
+    decode(bytes).map(|(job, fields)| JobRecord { fields, ..job })
 }
 
 fn load_spec(table: &dyn Table, group: GroupId) -> Result<(Box<GroupSpec>, u16), TableError> {

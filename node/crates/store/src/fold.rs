@@ -61,8 +61,8 @@ impl<'a> Fold<'a> {
     pub(crate) fn apply(&mut self, entry: &VerifiedEntry) -> Result<(), TableError> {
         apply(entry, self);
         for (stamp, event) in stamped(entry) {
-            if let Event::Unknown(frame) = event {
-                self.note_unknown(stamp, frame);
+            if event.stays_in_snapshots() {
+                self.note_unknown(stamp, &event.to_frame());
             }
         }
         self.failure.clone().map_or(Ok(()), Err)
@@ -74,10 +74,13 @@ impl<'a> Fold<'a> {
         match part {
             SnapshotPart::Record(key, record) if records => merge(&key, *record, self),
             // This version may know the event, because it can be newer than the node that created the snapshot.
-            SnapshotPart::Unknown(stamp, frame) if records => match Event::from_frame(frame.clone()) {
-                Ok(Event::Unknown(_)) | Err(_) => self.note_unknown(stamp, &frame),
-                Ok(event) => apply_event(stamp, &event, self),
-            },
+            SnapshotPart::Unknown(stamp, frame) if records => {
+                let event = Event::from_frame(frame.clone()).unwrap_or_else(|_| Event::Unknown(frame.clone()));
+                apply_event(stamp, &event, self);
+                if event.stays_in_snapshots() {
+                    self.note_unknown(stamp, &frame);
+                }
+            }
             SnapshotPart::Inline(bytes) => inline::note_base(&mut self.beside, ContentId::of(&bytes), place),
             SnapshotPart::RuntimeInfo(bytes) => {
                 let content = ContentId::of(&bytes);

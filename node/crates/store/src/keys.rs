@@ -38,7 +38,7 @@ pub(crate) const NODES: &[u8] = b"n";
 pub(crate) const PROJECTS: &[u8] = b"p";
 /// Jobs of all groups.
 pub(crate) const JOBS: &[u8] = b"j";
-/// Events of unknown kinds, which were not applied.
+/// Events that snapshots keep as they are. Those of unknown kinds were not applied.
 pub(crate) const UNKNOWN: &[u8] = b"w";
 /// Cached results.
 pub(crate) const VALUES: &[u8] = b"v";

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     import pandas  # type: ignore[import-untyped]
 
 # Foundations did not have these states.
-_STATUS = {"preparing": "queued", "stopped": "failed"}
+_STATUS = {"preparing": "queued", "stopped": "failed", "skipped": "failed"}
 _NO_TIME = "No time available"
 # The first columns of the data frame. Columns for parameters, metrics and tags follow.
 _FIRST_COLUMNS = [

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 _RETRY_MAX_S = 30.0
 _RETRY_INTERVAL_S = 0.2
 
-_ENDED = ("completed", "failed", "stopped")
+_ENDED = ("completed", "failed", "stopped", "skipped")
 # The names that Atlas had for our states. A failed job was `completed` there.
 _STATUS = {
     "queued": "queued",
@@ -27,8 +27,9 @@ _STATUS = {
     "completed": "completed",
     "failed": "completed",
     "stopped": "completed",
+    "skipped": "completed",
 }
-_TRUE_STATUS = dict(_STATUS, preparing="pending", failed="failed", stopped="failed")
+_TRUE_STATUS = dict(_STATUS, preparing="pending", failed="failed", stopped="failed", skipped="failed")
 # The names that earlier releases of Foundations had for jobs in the environment `local`.
 _LOCAL_STATUS = {
     "queued": "Queued",
@@ -37,6 +38,7 @@ _LOCAL_STATUS = {
     "completed": "Completed",
     "failed": "Error",
     "stopped": "Error",
+    "skipped": "Error",
 }
 
 

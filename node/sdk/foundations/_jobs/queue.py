@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     import pandas  # type: ignore[import-untyped]
 
 _QUEUED = ("queued", "preparing")
-_ENDED = ("completed", "failed", "stopped")
+_ENDED = ("completed", "failed", "stopped", "skipped")
 _COLUMNS = ["job_id", "queued_time", "project_name", "time_since_queued"]
 
 

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use proto::ByteSize;
 
+use super::resources::ResourceOptions;
 use crate::cli::values;
 
 pub(crate) const LIST_EXAMPLES: &str = "\
@@ -281,18 +281,8 @@ pub(crate) struct RerunArgs {
     /// Continue from the last checkpoint of the earlier job, for example after a timeout or a stop
     #[arg(long)]
     pub(crate) resume: bool,
-    /// Number of CPUs [default: as before]
-    #[arg(long, value_name = "N", value_parser = values::cpus, allow_hyphen_values = true)]
-    pub(crate) cpus: Option<u32>,
-    /// Memory [default: as before]
-    #[arg(long, value_name = "SIZE", value_parser = values::memory, allow_hyphen_values = true)]
-    pub(crate) memory: Option<ByteSize>,
-    /// Number of GPUs [default: as before]
-    #[arg(long, value_name = "N", value_parser = values::gpus, allow_hyphen_values = true)]
-    pub(crate) gpus: Option<u32>,
-    /// Free memory on each GPU [default: as before]
-    #[arg(long, value_name = "SIZE", value_parser = values::gpu_memory, allow_hyphen_values = true)]
-    pub(crate) gpu_memory: Option<ByteSize>,
+    #[command(flatten)]
+    pub(crate) resources: ResourceOptions,
     /// Maximum duration of an attempt [default: as before]
     #[arg(long, value_name = "DURATION", value_parser = values::duration, allow_hyphen_values = true)]
     pub(crate) timeout: Option<std::time::Duration>,

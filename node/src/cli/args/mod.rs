@@ -10,6 +10,7 @@ mod node;
 mod page;
 mod people;
 mod pipeline;
+mod resources;
 mod schedule;
 mod service;
 mod submit;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use proto::ByteSize;
 
+use super::resources::ResourceOptions;
 use crate::cli::values::{self, Pair};
 
 const START_EXAMPLES: &str = "\
@@ -187,18 +187,8 @@ pub(crate) struct RevisionOptions {
 #[derive(Debug, Default, PartialEq, Args)]
 #[command(next_help_heading = "Each replica")]
 pub(crate) struct ReplicaOptions {
-    /// Number of CPUs, for example 0.5 or 4
-    #[arg(long, value_name = "N", value_parser = values::cpus)]
-    pub(crate) cpus: Option<u32>,
-    /// Memory, for example 16GiB
-    #[arg(long, value_name = "SIZE", value_parser = values::memory)]
-    pub(crate) memory: Option<ByteSize>,
-    /// Number of GPUs. The models of a service share them
-    #[arg(long, value_name = "N", value_parser = values::gpus)]
-    pub(crate) gpus: Option<u32>,
-    /// Free memory on each GPU. Without --gpus, the replica gets one GPU
-    #[arg(long, value_name = "SIZE", value_parser = values::gpu_memory)]
-    pub(crate) gpu_memory: Option<ByteSize>,
+    #[command(flatten)]
+    pub(crate) resources: ResourceOptions,
     /// Python version, for example 3.11
     #[arg(long, value_name = "VERSION", value_parser = values::python)]
     pub(crate) python: Option<String>,

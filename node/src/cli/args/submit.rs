@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use proto::ByteSize;
 
+use super::resources::ResourceOptions;
 use crate::cli::values::{self, Pair};
 use api::submit::{EnvironmentRuleOption, OnLostOption, SignalInfo, TriggerOption};
 
@@ -38,22 +38,8 @@ pub(crate) struct SubmitArgs {
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub(crate) name: String,
 
-    /// Number of CPUs, for example 0.5 or 4
-    #[arg(long, value_name = "N", default_value = "1", value_parser = values::cpus, allow_hyphen_values = true,
-          help_heading = "Requirements")]
-    pub(crate) cpus: u32,
-    /// Memory, for example 16GiB
-    #[arg(long, value_name = "SIZE", value_parser = values::memory, allow_hyphen_values = true,
-          help_heading = "Requirements")]
-    pub(crate) memory: Option<ByteSize>,
-    /// Number of GPUs. Jobs do not share a GPU
-    #[arg(long, value_name = "N", value_parser = values::gpus, allow_hyphen_values = true,
-          help_heading = "Requirements")]
-    pub(crate) gpus: Option<u32>,
-    /// Free memory on each GPU. Without --gpus, the job gets one GPU
-    #[arg(long, value_name = "SIZE", value_parser = values::gpu_memory, allow_hyphen_values = true,
-          help_heading = "Requirements")]
-    pub(crate) gpu_memory: Option<ByteSize>,
+    #[command(flatten)]
+    pub(crate) resources: ResourceOptions,
     /// Python version, for example 3.11
     #[arg(long, value_name = "VERSION", value_parser = values::python, help_heading = "Requirements")]
     pub(crate) python: Option<String>,

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use proto::ByteSize;
 
 use super::ExportFormat;
+use super::resources::ResourceOptions;
 use crate::cli::values::{self, Pair};
 use api::sweep::TrialStatus;
 
@@ -158,34 +158,20 @@ pub(crate) struct TrialOptions {
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<String>,
 
-    /// Number of CPUs, for example 0.5 or 4 [default: 1]
-    #[arg(long, value_name = "N", value_parser = values::cpus, allow_hyphen_values = true,
-          help_heading = "Requirements of each trial")]
-    pub(crate) cpus: Option<u32>,
-    /// Memory, for example 16GiB
-    #[arg(long, value_name = "SIZE", value_parser = values::memory, allow_hyphen_values = true,
-          help_heading = "Requirements of each trial")]
-    pub(crate) memory: Option<ByteSize>,
-    /// Number of GPUs. Trials do not share a GPU
-    #[arg(long, value_name = "N", value_parser = values::gpus, allow_hyphen_values = true,
-          help_heading = "Requirements of each trial")]
-    pub(crate) gpus: Option<u32>,
-    /// Free memory on each GPU. Without --gpus, a trial gets one GPU
-    #[arg(long, value_name = "SIZE", value_parser = values::gpu_memory, allow_hyphen_values = true,
-          help_heading = "Requirements of each trial")]
-    pub(crate) gpu_memory: Option<ByteSize>,
+    #[command(flatten)]
+    pub(crate) resources: ResourceOptions,
     /// Python version, for example 3.11
-    #[arg(long, value_name = "VERSION", value_parser = values::python, help_heading = "Requirements of each trial")]
+    #[arg(long, value_name = "VERSION", value_parser = values::python, help_heading = "Requirements")]
     pub(crate) python: Option<String>,
     /// Label that the node must have; repeatable
     #[arg(long = "label", value_name = "KEY[=VALUE]", value_parser = values::required_label,
-          help_heading = "Requirements of each trial")]
+          help_heading = "Requirements")]
     pub(crate) labels: Vec<Pair>,
     /// Name or id of a node that may run trials; repeatable
-    #[arg(long = "node", value_name = "NODE", help_heading = "Requirements of each trial")]
+    #[arg(long = "node", value_name = "NODE", help_heading = "Requirements")]
     pub(crate) nodes: Vec<String>,
     /// Path that must exist on the node, for example of a dataset; repeatable
-    #[arg(long = "data", value_name = "PATH", help_heading = "Requirements of each trial")]
+    #[arg(long = "data", value_name = "PATH", help_heading = "Requirements")]
     pub(crate) data: Vec<String>,
 
     /// Dataset that the trials find in datasets/NAME or at PATH, for example images@v3; repeatable

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use api::version::InputRequest;
 use clap::{Args, Subcommand};
-use proto::ByteSize;
 
+use super::resources::ResourceOptions;
 use crate::cli::values::{self, Pair};
 
 const START_EXAMPLES: &str = "\
@@ -152,18 +152,8 @@ pub(crate) struct WorkspaceStartArgs {
     /// Run it only on the node of --node. Another --node without this option frees it again
     #[arg(long, requires = "node", help_heading = "Requirements")]
     pub(crate) only_there: bool,
-    /// Number of CPUs, for example 0.5 or 4 [default: 1]
-    #[arg(long, value_name = "N", value_parser = values::cpus, help_heading = "Requirements")]
-    pub(crate) cpus: Option<u32>,
-    /// Memory, for example 16GiB
-    #[arg(long, value_name = "SIZE", value_parser = values::memory, help_heading = "Requirements")]
-    pub(crate) memory: Option<ByteSize>,
-    /// Number of GPUs
-    #[arg(long, value_name = "N", value_parser = values::gpus, help_heading = "Requirements")]
-    pub(crate) gpus: Option<u32>,
-    /// Free memory on each GPU. Without --gpus, it gets one GPU
-    #[arg(long, value_name = "SIZE", value_parser = values::gpu_memory, help_heading = "Requirements")]
-    pub(crate) gpu_memory: Option<ByteSize>,
+    #[command(flatten)]
+    pub(crate) resources: ResourceOptions,
     /// Python version, for example 3.11
     #[arg(long, value_name = "VERSION", value_parser = values::python, help_heading = "Requirements")]
     pub(crate) python: Option<String>,

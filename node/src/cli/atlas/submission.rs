@@ -589,11 +589,11 @@ mod tests {
         };
         let with_options = JobRequest { options: strings(&["--memory=1KiB", "--cpus=2"]), ..request("p") };
         let args = arguments(&with_options).unwrap();
-        assert_eq!((args.memory.unwrap().0, args.cpus), (1024, 2000));
+        assert_eq!((args.resources.memory.unwrap().0, args.resources.cpus), (1024, Some(2000)));
         let args = arguments(&request("p")).unwrap();
         assert_eq!(args.archive.as_deref(), Some("s3://lab/x"));
         assert_eq!(
-            (args.command, args.gpus, args.memory.unwrap().0),
+            (args.command, args.resources.gpus, args.resources.memory.unwrap().0),
             (strings(&["python", "main.py", "--json"]), Some(1), 5)
         );
         let refused = arguments(&request("a/b")).unwrap_err().to_string();

@@ -168,7 +168,9 @@ fn detail(job: &JobLine) -> String {
             "has ended, but its files are not stored yet; see fnode job show".to_owned()
         }
         (None, _) if !job.reason.is_empty() => job.reason.clone(),
-        (None, Some(ending)) if job.state == JobStatus::Failed => cut(&ending.text, COMMAND_MAX),
+        (None, Some(ending)) if matches!(job.state, JobStatus::Failed | JobStatus::Skipped) => {
+            cut(&ending.text, COMMAND_MAX)
+        }
         _ => String::new(),
     };
     format!("{detail}{}", alone(job)).trim_start().to_owned()
@@ -188,6 +190,7 @@ fn counts_text(counts: &Counts) -> String {
         (counts.running, "running"),
         (counts.failed, "failed"),
         (counts.stopped, "stopped"),
+        (counts.skipped, "skipped"),
     ];
     parts.extend(named.iter().filter(|(count, _)| *count > 0).map(|(count, name)| format!("{count} {name}")));
     parts.join(", ")

@@ -20,10 +20,10 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer)
     let id = find_job(&mut client, &args.job).await?;
     let earlier: JobDetails = client.get(&format!("/jobs/{}", segment(&id))).await?;
     let mut request = RerunRequest {
-        cpu_milli: args.cpus,
-        memory_bytes: args.memory.map(|memory| memory.0),
-        gpus: args.gpus,
-        gpu_memory_bytes: args.gpu_memory.map(|memory| memory.0),
+        cpu_milli: args.resources.cpus,
+        memory_bytes: args.resources.memory.map(|memory| memory.0),
+        gpus: args.resources.gpus,
+        gpu_memory_bytes: args.resources.gpu_memory.map(|memory| memory.0),
         timeout_s: args.timeout.map(|timeout| timeout.as_secs().max(1)),
         resume: args.resume,
         ..RerunRequest::default()

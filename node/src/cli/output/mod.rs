@@ -73,6 +73,7 @@ impl Printer {
             JobStatus::Completed => Color::Green,
             JobStatus::Failed => Color::Red,
             JobStatus::Stopped => Color::Magenta,
+            JobStatus::Skipped => Color::DarkGrey,
         };
         self.cell(state.as_str(), colour)
     }

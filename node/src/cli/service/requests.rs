@@ -63,16 +63,16 @@ pub(crate) async fn revision(
 /// Empty values and zeros mean that the option was not given.
 fn replica_job(options: &RevisionOptions) -> SubmitRequest {
     let replica = &options.replica;
-    let gpu_memory_bytes = replica.gpu_memory.unwrap_or_default().0;
+    let gpu_memory_bytes = replica.resources.gpu_memory.unwrap_or_default().0;
     SubmitRequest {
         user: crate::cli::named_user(),
         project: options.dir.as_deref().map(project_of).unwrap_or_default(),
         command: options.command.clone(),
         image: options.image.clone(),
         no_entrypoint: options.no_entrypoint,
-        cpu_milli: replica.cpus.unwrap_or(0),
-        memory_bytes: replica.memory.unwrap_or_default().0,
-        gpus: replica.gpus.unwrap_or(u32::from(gpu_memory_bytes > 0)),
+        cpu_milli: replica.resources.cpus.unwrap_or(0),
+        memory_bytes: replica.resources.memory.unwrap_or_default().0,
+        gpus: replica.resources.gpus.unwrap_or(u32::from(gpu_memory_bytes > 0)),
         gpu_memory_bytes,
         python: replica.python.clone().unwrap_or_default(),
         labels: replica.labels.iter().cloned().collect(),

@@ -230,9 +230,9 @@ async fn finish(
 }
 
 pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
-    let gpu_memory = args.gpu_memory.unwrap_or_default();
+    let gpu_memory = args.resources.gpu_memory.unwrap_or_default();
     // With `--gpu-memory` but without `--gpus`, the job gets one GPU.
-    let gpus = args.gpus.unwrap_or(u32::from(gpu_memory.0 > 0));
+    let gpus = args.resources.gpus.unwrap_or(u32::from(gpu_memory.0 > 0));
     let id = GroupId::v7(now_unix_ms(), rand::random());
     Ok(SubmitRequest {
         id: id.to_string(),
@@ -241,8 +241,8 @@ pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
         name: args.name.clone(),
         command: args.command.clone(),
         bundle: String::new(),
-        cpu_milli: args.cpus,
-        memory_bytes: args.memory.unwrap_or_default().0,
+        cpu_milli: args.resources.cpus.unwrap_or(1_000),
+        memory_bytes: args.resources.memory.unwrap_or_default().0,
         gpus,
         gpu_memory_bytes: gpu_memory.0,
         python: args.python.clone().unwrap_or_default(),

@@ -186,10 +186,10 @@ fn line_inside(value: &Value, path: &[String]) -> Option<usize> {
 
 fn add_resource(options: &mut TrialOptions, entry: &YamlEntry) -> Result<(), Mistake> {
     match entry.key.as_str() {
-        "cpus" => options.cpus = Some(parsed(entry, values::cpus)?),
-        "memory" => options.memory = Some(parsed(entry, values::memory)?),
-        "gpus" => options.gpus = Some(parsed(entry, values::gpus)?),
-        "gpu_memory" => options.gpu_memory = Some(parsed(entry, values::gpu_memory)?),
+        "cpus" => options.resources.cpus = Some(parsed(entry, values::cpus)?),
+        "memory" => options.resources.memory = Some(parsed(entry, values::memory)?),
+        "gpus" => options.resources.gpus = Some(parsed(entry, values::gpus)?),
+        "gpu_memory" => options.resources.gpu_memory = Some(parsed(entry, values::gpu_memory)?),
         // YAML reads 3.10 as the number 3.1.
         "python" if matches!(entry.value, Value::Float(_)) => {
             return Err(Mistake::new(entry, "a version is a text; put it in quotes"));

@@ -65,11 +65,11 @@ async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) ->
         }
     };
     job.project = args.project.clone().unwrap_or(job.project);
-    job.cpu_milli = args.cpus.unwrap_or(job.cpu_milli);
-    job.memory_bytes = args.memory.map_or(job.memory_bytes, |size| size.0);
-    job.gpus = args.gpus.unwrap_or(job.gpus.max(u32::from(args.gpu_memory.is_some())));
+    job.cpu_milli = args.resources.cpus.unwrap_or(job.cpu_milli);
+    job.memory_bytes = args.resources.memory.map_or(job.memory_bytes, |size| size.0);
+    job.gpus = args.resources.gpus.unwrap_or(job.gpus.max(u32::from(args.resources.gpu_memory.is_some())));
     let kept_gpu_memory = if job.gpus == 0 { 0 } else { job.gpu_memory_bytes };
-    job.gpu_memory_bytes = args.gpu_memory.map_or(kept_gpu_memory, |size| size.0);
+    job.gpu_memory_bytes = args.resources.gpu_memory.map_or(kept_gpu_memory, |size| size.0);
     job.python = args.python.clone().unwrap_or(job.python);
     job.labels.extend(args.labels.iter().cloned());
     job.data.extend(args.data.iter().cloned());

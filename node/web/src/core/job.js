@@ -5,7 +5,7 @@ export const COMPARE_MAX = 500;
 /** These characters would also reverse the text after a name. */
 const DIRECTION_MARKS = /[\u202a-\u202e\u2066-\u2069]/g;
 
-export const hasEnded = (job) => ['completed', 'failed', 'stopped'].includes(job.state);
+export const hasEnded = (job) => ['completed', 'failed', 'stopped', 'skipped'].includes(job.state);
 
 /** The name of a job, or else its command. A job of an array also has its index. */
 export function jobName(job) {

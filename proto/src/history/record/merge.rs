@@ -77,6 +77,7 @@ impl JobRecord {
         if let Some(outcome) = theirs.outcome {
             self.raise_outcome(group, outcome);
         }
+        self.fields.merge(&theirs.fields);
         earliest_of(&mut self.stop, theirs.stop);
         self.marks.merge(theirs.marks);
     }

@@ -14,6 +14,7 @@ use crate::codec::Enveloped;
 use crate::document::{self, DocumentKey, DocumentRecord};
 use crate::entry::{Position, VerifiedEntry};
 use crate::event::{AttemptFinished, Event, JobOutcome, Mark};
+use crate::fields::TaggedFields;
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::injected_bug::{self, InjectedBug};
 use crate::job::{BundleRef, Ending, GroupSpec, JobState, LostReason};
@@ -107,6 +108,9 @@ pub struct Tally {
     pub failed: u32,
     /// Jobs that were stopped by a user.
     pub stopped: u32,
+    /// Those of the failed jobs that are skipped steps. It is set only where a record is shown to users.
+    #[serde(skip)]
+    pub skipped: u32,
 }
 
 /// The replicated state of a job. There is no record until the first event about the job.
@@ -123,6 +127,9 @@ pub struct JobRecord {
     pub stop: Option<Hlc>,
     /// Tags, notes and other marks that users have set for this job of an array.
     pub marks: Marks,
+    /// Not a part of the record in a snapshot, which keeps their events instead.
+    #[serde(skip)]
+    pub fields: TaggedFields,
 }
 
 /// Identifies an attempt within a job.
@@ -337,6 +344,7 @@ pub fn apply_event(stamp: Stamp, event: &Event, records: &mut impl Records) {
         | Event::TrialReported { .. }
         | Event::SweepPaused { .. }
         | Event::SweepEnded { .. } => sweep::record::apply(stamp, event, records),
+        Event::JobFields { job, fields } => edit_job(records, *job, |record| record.fields.merge(fields)),
         Event::Unknown(_) => {}
     }
 }

@@ -331,14 +331,14 @@ fn see(record: &Record, report: &mut impl FnMut(&'static str, bool)) {
             report("group.submitted", submitted.is_some());
             report("group.claim", claim.is_some());
             report("group.stop", stop.is_some());
-            let Tally { running, completed, failed, stopped } = *tally;
+            let Tally { running, completed, failed, stopped, .. } = *tally;
             report("group.running", running > 0);
             report("group.completed", completed > 0);
             report("group.failed", failed > 0);
             report("group.stopped", stopped > 0);
             see_marks(marks, report);
         }
-        Record::Job(JobRecord { attempts, outcome, stop, marks, checkpoints }) => {
+        Record::Job(JobRecord { attempts, outcome, stop, marks, checkpoints, .. }) => {
             report("job.checkpoints", !checkpoints.is_empty());
             for AttemptRecord { started_unix_ms, finished, lost, tracked } in attempts.values() {
                 report("attempt.tracked", tracked.is_some());

@@ -11,6 +11,7 @@ use rand::rngs::StdRng;
 
 use crate::core_io::{Effect, Now, Reply, RequestId};
 use crate::entry::{LogId, Position, VerifiedEntry};
+use crate::feature::Feature;
 use crate::id::{GroupId, NodeId};
 use crate::injected_bug::{self, InjectedBug};
 use crate::job::BundleRef;
@@ -23,7 +24,7 @@ use crate::snapshot::SnapshotLog;
 use crate::snapshotting::Snapshotting;
 use crate::time::Timestamp;
 use crate::vector_digests::PartDigest;
-use crate::view::{NodeView, View};
+use crate::view::View;
 
 /// Up to this number of peers, new entries are sent to all of them directly.
 const DIRECT_MAX: usize = 16;
@@ -184,7 +185,7 @@ impl Replication {
         if is_same || !may_compare(&mut self.answered_at, now, view) {
             return is_same;
         }
-        let is_older = view.nodes.get(&from).is_some_and(NodeView::is_older);
+        let is_older = view.nodes.get(&from).is_some_and(|seen| !seen.has(Feature::LargeClusters));
         match self.durable.part_digests().filter(|_| !is_older && !injected_bug::is_injected(InjectedBug::WholeVector))
         {
             Some(digests) => out.send(from, Message::VectorDigests(digests)),

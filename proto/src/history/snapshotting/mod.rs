@@ -248,7 +248,7 @@ impl Snapshotting {
         if self.fetching.is_some() || signed.name.vector.beyond(durable).is_empty() || is_held() {
             return;
         }
-        if signed.name.format != FORMAT || !signed.is_genuine() {
+        if !crate::snapshot::is_readable(signed.name.format) || !signed.is_genuine() {
             return send(from, SnapshotMessage::Declined(id), out);
         }
         // The received snapshot would replace the one that is being created.

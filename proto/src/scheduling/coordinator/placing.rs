@@ -70,7 +70,11 @@ impl Coordinator {
             let next = queue.groups.range(after).next().map(|(&next, _)| next);
             let state = &self.groups[&group];
             let is_busy = |node| queue.is_busy(node, now.at) || !view.admits(node, &spec.user, &spec.requirement);
-            let is_unfit = |node| is_busy(node) || state.is_unfit(node, now, self.node_came_at);
+            let is_unfit = |node| {
+                is_busy(node)
+                    || state.is_unfit(node, now, self.node_came_at)
+                    || view.missing_feature(node, spec).is_some()
+            };
             let mut candidates = rooms.candidates(group, spec, &is_unfit);
             if candidates.is_empty() && !rooms.has_room(&class.requirement, &is_busy) {
                 // No node has room for such a job, so the other groups of this class are skipped.
@@ -136,7 +140,8 @@ impl Coordinator {
                 break;
             }
             let state = &self.groups[&waiting];
-            if state.is_unfit(from, now, self.node_came_at) {
+            let is_too_old = view.spec(waiting).is_some_and(|spec| view.missing_feature(from, spec).is_some());
+            if is_too_old || state.is_unfit(from, now, self.node_came_at) {
                 continue;
             }
             let members: Vec<Member> = state.jobs.queued().iter().take(left).collect();

@@ -274,7 +274,7 @@ fn no_resources_are_kept_free_for_a_job_that_does_not_fit_beside_a_replica() {
         view.nodes.get_mut(&TWO).expect("a peer").capacity = capacity(1_000);
         let mut worker = open(&view);
         let mut replica = GroupSpec { parent: Some(crate::JobId::only(group(7))), ..spec(1_000) };
-        replica.env.insert("FNODE_REPLICA_OF".to_owned(), "1 0 digits".to_owned());
+        replica.role = crate::JobRole::Replica { config: None, revision: Some((1, 0, "digits".to_owned())) };
         run(&mut worker, &view, at(0), 8, replica);
         occupy(&mut worker, &view, at(0), 9, 1_000);
         let now = Now { unix_ms: at(0).unix_ms + 30_001, ..at(0) };

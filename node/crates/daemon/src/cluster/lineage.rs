@@ -7,16 +7,13 @@ use proto::{GroupSpec, JobId, NodeId};
 use crate::cluster::exclusion::Membership;
 use crate::error::NodeError;
 
-/// The environment variable of a job that lists the nodes, separated by commas. Users cannot set it.
-pub const LINEAGE_VARIABLE: &str = "FNODE_SUBMITTED_ON";
 /// Maximum number of nodes in the list.
 const LINEAGE_MAX: usize = 128;
 
 /// The node that accepted a submission, and those that accepted its ancestors.
 pub(crate) fn lineage(submitted: &Submitted) -> impl Iterator<Item = NodeId> {
     let author = submitted.position.log.author;
-    let listed = submitted.spec.env.get(LINEAGE_VARIABLE).into_iter().flat_map(|list| list.split(','));
-    let ancestors = listed.filter_map(|node| node.parse().ok()).filter(move |&node| node != author);
+    let ancestors = submitted.spec.origin.submitted_on.iter().copied().filter(move |&node| node != author);
     std::iter::once(author).chain(ancestors).take(LINEAGE_MAX)
 }
 
@@ -29,8 +26,7 @@ impl Membership {
         let submitted = self.context.group(submitter.group)?.and_then(|group| group.submitted);
         let nodes: Vec<NodeId> = submitted.iter().flat_map(lineage).filter(|&node| node != self.context.me).collect();
         if !nodes.is_empty() {
-            let list: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
-            spec.env.insert(LINEAGE_VARIABLE.to_owned(), list.join(","));
+            spec.origin.submitted_on.clone_from(&nodes);
         }
         Ok(!self.context.store.nodes()?.iter().any(|(node, record)| record.removed && nodes.contains(node)))
     }
@@ -40,8 +36,7 @@ impl Membership {
     /// # Errors
     /// [`NodeError::Store`].
     pub fn is_from_removed(&self, spec: &GroupSpec) -> Result<bool, NodeError> {
-        let listed = spec.env.get(LINEAGE_VARIABLE).into_iter().flat_map(|list| list.split(','));
-        let nodes: Vec<NodeId> = listed.filter_map(|node| node.parse().ok()).collect();
+        let nodes = &spec.origin.submitted_on;
         Ok(self.context.store.nodes()?.iter().any(|(node, record)| record.removed && nodes.contains(node)))
     }
 }

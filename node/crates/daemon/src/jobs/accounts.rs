@@ -154,7 +154,7 @@ fn maps(map: &str, uid: u32) -> bool {
 }
 
 /// Looks up a user and its groups in the user database of the operating system.
-pub(super) fn look_up(name: &str) -> Option<User> {
+pub(crate) fn look_up(name: &str) -> Option<User> {
     let text = CString::new(name).ok()?;
     let mut buffer = vec![0; ENTRY_BYTES];
     let mut groups = vec![0; GROUPS_MAX];

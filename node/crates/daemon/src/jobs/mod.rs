@@ -1,10 +1,8 @@
-//! Jobs on this node, from the order of the core to the record of their end. Start reading at `attempts.rs`.
+//! Jobs on this node, from the order of the core to the record of their end. Start reading at `running/attempts/`.
 //!
-//! `prepare.rs` makes the directory and the environment of a job, and `variables.rs` its variables. `watch.rs`,
-//! `tracking.rs` and `usage.rs` observe it while it runs, and `checkpoints` stores its saves. `collect.rs` stores its
-//! files when it has ended. `logs.rs` and `reported.rs` read logs, metrics and artifacts of all jobs, also from other
-//! nodes. `live_files` reads the directories of running jobs.
-//! `receive.rs`, `drafts.rs` and `client_runs.rs` store what MLflow clients send.
+//! `prepare/` makes the directory, the environment and the variables of an attempt. `running/` observes it, and
+//! `checkpoints/` stores its saves. `results/` stores and reads what it leaves. `live_files/` reads the directories of
+//! running jobs, and `clients/` stores what MLflow clients send.
 
 pub(crate) mod accounts;
 pub(crate) mod checkpoints;
@@ -46,18 +44,18 @@ use running::processes::JobProcesses;
 /// The state of the jobs on this node that the event loop, the HTTP API and other nodes can ask for. The attempts
 /// themselves belong to the event loop (`attempts.rs`).
 pub struct Jobs {
-    context: Arc<Context>,
+    pub(crate) context: Arc<Context>,
     replication: Arc<Replication>,
     pub(crate) versions: Arc<Versions>,
     recent_ends: RecentEnds,
     open_runs: OpenRuns,
     archives: Arc<Archives>,
-    machine: Machine,
+    pub(crate) machine: Machine,
     environments: Environments,
     transfers: environments::Transfers,
     secrets: Secrets,
     accounts: Accounts,
-    processes: JobProcesses,
+    pub(crate) processes: JobProcesses,
     tracks: Tracks,
     pub(crate) storing: results::storing::AllStoring,
     runtime_infos: RuntimeInfos,

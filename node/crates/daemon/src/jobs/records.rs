@@ -1,8 +1,11 @@
 //! The records of jobs as users see them: with the latest metrics of the attempts on this node, and with open client
 //! runs shown as running.
 
+use std::sync::Arc;
+
+use proto::pipeline::is_skipped;
 use proto::record::{GroupRecord, JobRecord};
-use proto::{GroupId, JobId, Member};
+use proto::{GroupId, GroupSpec, JobId, JobRole, Member};
 use store::GroupFilter;
 
 use crate::error::NodeError;
@@ -12,7 +15,7 @@ use crate::jobs::clients::client_runs;
 impl Jobs {
     pub(crate) fn group(&self, group: GroupId) -> Result<Option<GroupRecord>, NodeError> {
         let Some(mut record) = self.context.group(group)? else { return Ok(None) };
-        client_runs::present_group(self, group, &mut record)?;
+        self.present_group(group, &mut record)?;
         Ok(Some(record))
     }
 
@@ -39,11 +42,24 @@ impl Jobs {
     /// Up to `limit` groups that match `filter`, newest first.
     pub(crate) fn groups(&self, filter: &GroupFilter, limit: usize) -> Result<Vec<(GroupId, GroupRecord)>, NodeError> {
         let mut groups = self.context.store.groups(filter, limit)?;
-        groups.iter_mut().try_for_each(|(id, group)| client_runs::present_group(self, *id, group))?;
+        groups.iter_mut().try_for_each(|(id, group)| self.present_group(*id, group))?;
         if filter.unfinished {
             client_runs::add_open(self, filter, limit, &mut groups)?;
         }
         Ok(groups)
+    }
+
+    fn present_group(&self, id: GroupId, group: &mut GroupRecord) -> Result<(), NodeError> {
+        let is_failed_step = |spec: &&Arc<GroupSpec>| {
+            matches!(spec.role, JobRole::Step { .. }) && u64::from(group.tally.failed) == spec.len()
+        };
+        // All jobs of a step have the same condition and dependencies, so the first one is enough.
+        if let Some(spec) = group.submitted.as_ref().map(|submitted| &submitted.spec).filter(is_failed_step)
+            && self.context.store.jobs_of(id, None, 1)?.iter().any(|(_, job)| is_skipped(spec, job))
+        {
+            group.tally.skipped = group.tally.failed;
+        }
+        client_runs::present_group(self, id, group)
     }
 
     fn present(&self, job: JobId, record: &mut JobRecord) {

@@ -8,6 +8,7 @@ pub(crate) mod owner;
 use std::collections::BTreeMap;
 
 use proto::event::AttemptFinished;
+use proto::fields::SKIP_REASON;
 use proto::job::{BundleRef, Ending, GroupSpec};
 use proto::membership::Liveness;
 use proto::message::Accepting;
@@ -145,7 +146,8 @@ pub(crate) fn counts(total: u64, tally: Tally, preparing: u64) -> Counts {
         preparing,
         running: tally.running.into(),
         completed: tally.completed.into(),
-        failed: tally.failed.into(),
+        failed: (tally.failed - tally.skipped).into(),
+        skipped: tally.skipped.into(),
         stopped: tally.stopped.into(),
     }
 }
@@ -232,7 +234,13 @@ pub(crate) fn bare_line(
         line.ended_unix_ms = finished.map(|finished| finished.ended_unix_ms);
     }
     if let Some(outcome) = &job.outcome {
-        line.ending = Some(EndingInfo::from(&outcome.ending));
+        let mut ending = EndingInfo::from(&outcome.ending);
+        if proto::pipeline::is_skipped(spec, job) {
+            line.state = JobStatus::Skipped;
+            let reason = job.fields.get(&SKIP_REASON).unwrap_or_else(|error| Some(error.to_string()));
+            ending.text = format!("the step was skipped: {}", reason.unwrap_or(ending.text));
+        }
+        line.ending = Some(ending);
         line.ended_unix_ms = line.ended_unix_ms.or(Some(outcome.hlc.unix_ms));
     }
     Some(line)
@@ -268,14 +276,7 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
     let outputs = job.and_then(JobRecord::counted).and_then(|(_, attempt)| attempt.finished.as_ref()?.outputs);
     JobDetails {
         sweep: proto::sweep::Definition::of(spec).map(|definition| definition.sweep(id.group).to_string()),
-        env: spec
-            .env
-            .clone()
-            .into_iter()
-            .filter(|(name, _)| name != proto::pipeline::PLAN_VARIABLE && name != rights::foreign::BUNDLE_FROM_VARIABLE)
-            .filter(|(name, _)| name != proto::version::INPUTS_VARIABLE && name != proto::image::IMAGE_VARIABLE)
-            .filter(|(name, _)| ![daemon::LINEAGE_VARIABLE, proto::sweep::DEFINITION_VARIABLE].contains(&name.as_str()))
-            .collect(),
+        env: spec.shown_variables(),
         after: after(spec),
         artifacts: Vec::new(),
         bundle: spec.bundle.map(bundle),
@@ -433,7 +434,7 @@ mod tests {
 
     #[test]
     fn the_counts_of_an_array_add_up() {
-        let tally = Tally { running: 2, completed: 3, failed: 1, stopped: 0 };
+        let tally = Tally { running: 2, completed: 3, failed: 1, stopped: 0, skipped: 0 };
         let counts = counts(10, tally, 9);
         assert_eq!((counts.queued, counts.preparing, counts.running), (0, 4, 2));
         assert_eq!(counts.state(), JobStatus::Running);

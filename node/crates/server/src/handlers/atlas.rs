@@ -214,7 +214,7 @@ fn status(state: JobStatus) -> &'static str {
         JobStatus::Queued | JobStatus::Preparing => "queued",
         JobStatus::Running => "running",
         JobStatus::Completed => "completed",
-        JobStatus::Failed | JobStatus::Stopped => "failed",
+        JobStatus::Failed | JobStatus::Stopped | JobStatus::Skipped => "failed",
     }
 }
 

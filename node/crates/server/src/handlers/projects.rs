@@ -126,7 +126,7 @@ fn count(node: &NodeHandle, summary: ProjectSummary) -> Result<ProjectInfo, Node
         let tally = group.tally;
         info.running += u64::from(tally.running);
         info.completed += u64::from(tally.completed);
-        info.failed += u64::from(tally.failed);
+        info.failed += u64::from(tally.failed - tally.skipped);
         info.stopped += u64::from(tally.stopped);
         info.queued += submitted.spec.len().saturating_sub(u64::from(tally.running) + u64::from(tally.ended()));
     }

@@ -25,6 +25,7 @@ use crate::Api;
 use crate::auth::accounts::{Users, own_name};
 use crate::auth::guard::{Caller, Guard};
 use crate::auth::local_caller::{caller, is_owner, local_caller};
+use crate::auth::rights::as_node;
 use crate::auth::sessions::Sessions;
 use crate::auth::tcp_holder::holder;
 use crate::page::Page;
@@ -245,17 +246,15 @@ impl ApiListener {
         let index = JobIndex::new(node.clone());
         // These tasks end when the set is dropped.
         let mut tasks = tokio::task::JoinSet::new();
-        tasks.spawn(index.clone().drop_when_idle());
-        tasks.spawn(crate::webhooks::run(node.clone()));
-        tasks.spawn(crate::controllers::clock::run(node.clone()));
-        tasks.spawn(crate::controllers::follow::run(node.clone()));
+        tasks.spawn(as_node(index.clone().drop_when_idle()));
+        crate::controllers::start(&node, &mut tasks);
         let users = Arc::new(self.sharing.users);
         let gateway = crate::http::gateway_access::config(self.sharing.gateway, users.clone(), node.clone());
         let serving = serving::Serving::start(node.clone(), gateway);
         let (trials, audit) = (Default::default(), Audit::new(node.clone()));
-        tasks.spawn(audit.clone().run());
+        tasks.spawn(as_node(audit.clone().run()));
         if api.facts.is_new_cluster {
-            crate::people::record_founder(&node, own_name()).await;
+            as_node(crate::people::record_founder(&node, own_name())).await;
         }
         let shared = RouterState {
             api,
@@ -267,7 +266,7 @@ impl ApiListener {
             closing: closing.clone(),
         };
         let responder = Arc::new(Responder::new(guard, users.clone(), shared));
-        tasks.spawn(responder.mlflow.clone().end_abandoned_runs());
+        tasks.spawn(as_node(responder.mlflow.clone().end_abandoned_runs()));
         let server = HttpServer { responder, node, users, connections: TaskTracker::new(), closing };
         let unix = async {
             match &self.unix {

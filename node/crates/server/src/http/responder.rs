@@ -120,10 +120,20 @@ impl Responder {
         let headers = request.headers();
         let is_loopback = caller == Caller::Anonymous { is_tls: false };
         if let Some(job) = self.shared.page.tools.find(headers).filter(|_| is_loopback) {
-            return Ok(self.shared.page.tools.forward(&self.shared.api.node, job, request).await.into_response());
+            // The host name of a tool is its secret.
+            return Ok(rights::as_node(self.shared.page.tools.forward(&self.shared.api.node, job, request))
+                .await
+                .into_response());
         }
         if let Some(label) = crate::workspaces::browser::label(headers).filter(|_| is_loopback) {
-            return Ok(crate::workspaces::browser::respond(&self.shared, &self.users, &label, request).await);
+            // It finds the workspace first, and then checks the person itself.
+            return Ok(rights::as_node(crate::workspaces::browser::respond(
+                &self.shared,
+                &self.users,
+                &label,
+                request,
+            ))
+            .await);
         }
         let challenge = headers.get(CHALLENGE_HEADER).filter(|_| is_loopback);
         let proof = challenge.and_then(|challenge| self.guard.answer_challenge(challenge.as_bytes()));
@@ -286,9 +296,13 @@ impl Responder {
             true => tokio::time::timeout(HEAD_MAX, response).await.map_err(|_| daemon::NodeError::Timeout)?,
             false => response.await,
         };
+        if response.body().size_hint().exact().is_some() {
+            return Ok(response);
+        }
+        let response =
+            response.map(|body| Body::from_stream(rights::stream_with_rights(rights.clone(), body.into_data_stream())));
         // A stream, such as the log of a running job, must not outlive the session or the right that has opened it.
-        let is_admin_owner = rights.actor.node_account.is_some() && rights.is_admin();
-        if response.body().size_hint().exact().is_some() || (is_admin_owner && ended.is_none()) {
+        if rights.actor.node_account.is_some() && rights.is_admin() && ended.is_none() {
             return Ok(response);
         }
         let ended = ended.map_or_else(|| std::future::pending().boxed(), |ended| ended.boxed());

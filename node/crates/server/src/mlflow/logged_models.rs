@@ -282,10 +282,10 @@ pub(super) async fn add_metrics(call: &MlflowCall, metrics: Vec<(&str, ModelMetr
         let mut pending = call.mlflow.model_metrics.lock();
         if pending.is_empty() {
             let mlflow = call.mlflow.clone();
-            spawn::task(async move {
+            spawn::task(crate::auth::rights::as_node(async move {
                 tokio::time::sleep(METRICS_DELAY).await;
                 write_metrics(&mlflow).await
-            });
+            }));
         }
         let known = pending.entry(id.to_owned()).or_default();
         metrics.iter().for_each(|(_, metric)| metric.clone().add_to(known));

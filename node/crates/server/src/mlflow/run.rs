@@ -134,7 +134,7 @@ impl Records {
             JobStatus::Running => "RUNNING",
             JobStatus::Completed => "FINISHED",
             JobStatus::Failed => "FAILED",
-            JobStatus::Stopped => "KILLED",
+            JobStatus::Stopped | JobStatus::Skipped => "KILLED",
         };
         match self.details.status.as_ref().map(|(status, is_fixed)| (status.as_str(), *is_fixed, of_job)) {
             Some(("SCHEDULED", _, "RUNNING")) => "SCHEDULED",

@@ -12,8 +12,8 @@ use axum::extract::State;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::dependency::{DependencyStatus, Gate, gate};
 use proto::job::{Dependency, Ending, StartFailure};
-use proto::pipeline::{Condition, PIPELINE_VARIABLE, Round, Step, StepInput};
-use proto::{GroupId, GroupSpec, JobId};
+use proto::pipeline::{Condition, Round, Step, StepInput};
+use proto::{GroupId, JobId};
 
 use super::{StoredPipeline, all};
 use crate::auth::blocking::blocking;
@@ -167,11 +167,6 @@ fn read_job(node: &NodeHandle, id: GroupId, names: &Names) -> Result<(Option<Job
     Ok((job_line(JobId::only(id), &group, first.as_ref().filter(|_| !is_array), 0, names), blocker))
 }
 
-/// Whether a job that counts as failed is a step that was skipped.
-pub(crate) fn is_skipped(node: &NodeHandle, id: GroupId, spec: &GroupSpec) -> Result<bool, NodeError> {
-    Ok(spec.env.contains_key(PIPELINE_VARIABLE) && read_job(node, id, &Names::default())?.1.is_some())
-}
-
 /// The state of a step with its reason. `earlier` contains its needs.
 fn state(step: &Step, job: Option<&JobLine>, blocker: Option<&Step>, earlier: &[StepInfo]) -> (StepStatus, String) {
     let needs: Vec<&StepInfo> = earlier.iter().filter(|other| step.needs.contains(&other.name)).collect();
@@ -195,7 +190,8 @@ fn state(step: &Step, job: Option<&JobLine>, blocker: Option<&Step>, earlier: &[
         };
     };
     match (job.state, blocker) {
-        (JobStatus::Failed, Some(blocker)) => (StepStatus::Skipped, because(&blocker.name)),
+        (JobStatus::Failed | JobStatus::Skipped, Some(blocker)) => (StepStatus::Skipped, because(&blocker.name)),
+        (JobStatus::Skipped, None) => (StepStatus::Skipped, String::new()),
         (JobStatus::Failed, None) => {
             let failed = job.array.map(|counts| format!("{} of {} jobs have failed", counts.failed, counts.total));
             (StepStatus::Failed, failed.or_else(|| Some(job.ending.as_ref()?.text.clone())).unwrap_or_default())

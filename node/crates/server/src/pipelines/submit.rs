@@ -12,13 +12,13 @@ use axum::extract::State;
 use axum::{Extension, Json};
 use daemon::spawn;
 use daemon::versions::written;
-use daemon::{LINEAGE_VARIABLE, NodeError, NodeHandle, unix_ms};
+use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::blob::FileKind;
 use proto::event::Event;
 use proto::job::IndexRanges;
 use proto::pipeline::{PIPELINES, Pipeline, Round, Step, StepError, collection, request_document};
 use proto::version::{check_paths, from_text, inputs, is_within, to_text};
-use proto::{ContentId, DOCUMENT_MAX, GroupId, GroupSpec, ManifestFile};
+use proto::{ContentId, DOCUMENT_MAX, GroupId, GroupSpec, JobOrigin, ManifestFile};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -39,7 +39,7 @@ const PIPELINES_MAX: usize = 10_000;
 /// Number of old pipelines among which such one is searched.
 const OLDEST_MAX: usize = 100;
 const RETRIES_MAX: u32 = 100;
-/// The name of the document with [`Launch::variables`].
+/// The name of the document with the variables of [`Launch::origin`].
 const VARIABLES: &str = "variables";
 
 /// Changes of the same pipeline on this node happen one after the other. Its id selects the lock.
@@ -60,7 +60,7 @@ struct Launch {
     stored: StoredPipeline,
     requests: BTreeMap<String, SavedRequest>,
     /// What a schedule gives to all steps, such as its tick, and a limit to one project. Retries keep them.
-    variables: BTreeMap<String, String>,
+    origin: JobOrigin,
     /// The jobs to submit, each with its step.
     jobs: Vec<(Step, GroupSpec)>,
     /// Events that follow the documents.
@@ -137,7 +137,7 @@ pub(crate) async fn start_scheduled(
     node: &NodeHandle,
     id: GroupId,
     mut request: PipelineRequest,
-    variables: &BTreeMap<String, String>,
+    origin: &JobOrigin,
 ) -> Result<(), ApiError> {
     let steps = request.definition.steps.iter_mut();
     let secrets: BTreeMap<_, _> =
@@ -149,11 +149,10 @@ pub(crate) async fn start_scheduled(
     }
     for (step, spec) in &mut launch.jobs {
         spec.secrets = secrets.get(&step.name).cloned().unwrap_or_default();
-        spec.env.extend(variables.clone());
+        spec.origin.adopt(origin);
     }
-    launch.variables.clone_from(variables);
     // The jobs of a retry come from the node that retries.
-    launch.variables.remove(LINEAGE_VARIABLE);
+    launch.origin = JobOrigin { submitted_on: Vec::new(), ..origin.clone() };
     let handle = node.clone();
     launch.events = blocking(move || make_room(&handle)).await?;
     launch.finish(node, turn).await.map(drop)
@@ -236,8 +235,8 @@ impl Launch {
         };
         let requests = stored.round.steps.iter().filter_map(saved).collect();
         let variables = stored.documents.iter().find(|(name, _)| name == VARIABLES);
-        let variables = variables.and_then(|(_, text)| from_text(text)).unwrap_or_default();
-        Self { stored, requests, variables, jobs: Vec::new(), events: Vec::new() }
+        let origin = JobOrigin::take_from(&mut variables.and_then(|(_, text)| from_text(text)).unwrap_or_default());
+        Self { stored, requests, origin, jobs: Vec::new(), events: Vec::new() }
     }
 
     async fn first(
@@ -291,7 +290,7 @@ impl Launch {
     /// Makes the specifications of the jobs that the log does not contain yet.
     async fn checked(mut self, node: &NodeHandle, caller: &Caller) -> Result<Self, ApiError> {
         let (view, names) = view(node).await?;
-        crate::submission::work::pass_limit(&mut self.variables);
+        crate::submission::work::pass_limit(&mut self.origin);
         let StoredPipeline { id, pipeline, round, .. } = &self.stored;
         // An administrator who may not act for the user submits the jobs as their own.
         let user = user(caller, &pipeline.user).await.unwrap_or_default();
@@ -310,7 +309,7 @@ impl Launch {
             check_input_paths(node, step, &spec).await.map_err(|error| in_step(&step.name, error))?;
             saved.versions = by_hash(request.inputs, &spec);
             round.connect(*id, step, &mut spec);
-            spec.env.extend(self.variables.clone());
+            spec.origin.adopt(&self.origin);
             self.jobs.push((step.clone(), spec));
         }
         check_together(node, &self.jobs).await?;
@@ -321,7 +320,8 @@ impl Launch {
     fn documents(&self) -> Result<Vec<Event>, ApiError> {
         let StoredPipeline { id, pipeline, round, documents: known, .. } = &self.stored;
         let requests = self.requests.iter().map(|(step, saved)| (request_document(step), to_text(saved)));
-        let variables = (!self.variables.is_empty()).then(|| (VARIABLES.to_owned(), to_text(&self.variables)));
+        let variables =
+            (self.origin != JobOrigin::default()).then(|| (VARIABLES.to_owned(), to_text(&self.origin.variables())));
         let mut events = Vec::new();
         for (name, text) in requests.chain(variables).chain([round.document()]).filter(|it| !known.contains(it)) {
             if text.len() > DOCUMENT_MAX {
@@ -341,14 +341,14 @@ impl Launch {
         let (handle, Self { stored, jobs, events: later, .. }) = (node.clone(), self);
         events.extend(later);
         let id = stored.id;
-        let task = spawn::task(async move {
+        let task = spawn::task(crate::auth::rights::as_node(async move {
             let _turn = turn;
             handle.write_all(events).await?;
             submit_all(&handle, &jobs).await.map_err(|ApiError(mut error)| {
                 error.hint = format!("{}; then submit the other steps with: fnode pipeline retry {id}", error.hint);
                 ApiError(error)
             })
-        });
+        }));
         let warnings = task.await.map_err(|_| NodeError::Closing)??;
         Ok(PipelineDetails { warnings, ..details(node, stored).await? })
     }

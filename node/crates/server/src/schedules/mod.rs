@@ -1,5 +1,5 @@
-//! The routes about schedules, and the task that starts their runs. `control.rs` changes schedules, `describe.rs` shows
-//! them, `work.rs` checks and submits what they run, and `clock.rs` waits for their ticks.
+//! The routes about schedules. `control.rs` changes schedules, `describe.rs` shows them, and `work.rs` checks and
+//! submits what they run. `controllers/schedules.rs` waits for their ticks.
 
 pub(crate) mod control;
 pub(crate) mod describe;

@@ -10,11 +10,10 @@ use api::pipeline::{PipelineRequest, PipelineStatus};
 use api::schedule::ScheduleSettings;
 use api::submit::SubmitRequest;
 use daemon::versions::{Polled, written};
-use daemon::{LINEAGE_VARIABLE, NodeError, NodeHandle};
+use daemon::{NodeError, NodeHandle};
 use proto::event::Event;
 use proto::job::{Dependency, Trigger};
-use proto::people::ONLY_PROJECT_VARIABLE;
-use proto::schedule::{NAME_VARIABLE, RunState, Schedule, Start, TICK_VARIABLE};
+use proto::schedule::{RunState, Schedule, Start};
 use proto::version::{PINS, Pin, from_text, to_text};
 use proto::{ContentId, DOCUMENT_MAX, GroupId, GroupSpec, JobId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -35,8 +34,6 @@ use crate::versions;
 const WORK: &str = "schedule-work";
 /// Maximum time that a user waits for the second copy of the files.
 const COPY_WAIT: Duration = Duration::from_secs(10);
-/// The variables in which a job carries where it comes from and what it may do.
-const ORIGIN_VARIABLES: [&str; 2] = [LINEAGE_VARIABLE, ONLY_PROJECT_VARIABLE];
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Work {
@@ -79,8 +76,7 @@ impl Work {
         };
         work.spec.near.clear();
         // Other nodes will submit it, but it comes from this one.
-        let ancestors = work.spec.env.remove(LINEAGE_VARIABLE).map(|list| format!(",{list}")).unwrap_or_default();
-        work.spec.env.insert(LINEAGE_VARIABLE.to_owned(), format!("{}{ancestors}", node.me()));
+        work.spec.origin.submitted_on.insert(0, node.me());
         if to_text(&work).len() > DOCUMENT_MAX {
             let message = "the commands, variables and parameters are too large for a schedule";
             return Err(ErrorBody::bad_input(message, "put large values into files").into());
@@ -131,7 +127,7 @@ impl Work {
     }
 
     pub(super) fn is_from(&self, node: NodeId) -> bool {
-        self.spec.env.get(LINEAGE_VARIABLE).is_some_and(|list| list.contains(&node.to_string()))
+        self.spec.origin.submitted_on.contains(&node)
     }
 
     pub(super) fn is_from_removed(&self, node: &NodeHandle) -> Result<bool, NodeError> {
@@ -158,7 +154,7 @@ impl Work {
         if let Some(old) = old {
             submission::work::keep_limit(&old.spec, &mut self.spec);
         }
-        if let Some(only) = self.spec.env.get(ONLY_PROJECT_VARIABLE).filter(|only| **only != self.spec.project) {
+        if let Some(only) = self.spec.origin.only_project.as_ref().filter(|only| **only != self.spec.project) {
             let message = format!("a token for project {only} has set up the schedule, so it stays in that project");
             return Err(ErrorBody::new(ErrorCode::Forbidden, message, "add a new schedule").into());
         }
@@ -265,7 +261,7 @@ async fn submit(node: &NodeHandle, stored: &StoredSchedule, start: &Start, work:
     let Work { request, mut spec } = work;
     let rights = submission::work::rights_of(node, &spec)?;
     let tick = stored.timetable.rfc3339(start.row.unix_ms);
-    let variables = [(NAME_VARIABLE.to_owned(), stored.name.clone()), (TICK_VARIABLE.to_owned(), tick)];
+    spec.origin.schedule = Some((stored.name.clone(), tick));
     match request {
         WorkRequest::Job(job) => {
             if let Some(bundle) = spec.bundle {
@@ -276,7 +272,6 @@ async fn submit(node: &NodeHandle, stored: &StoredSchedule, start: &Start, work:
                 })?;
             }
             rights::with_rights(rights, versions::add_requested(node, &mut spec, &job.inputs)).await?;
-            spec.env.extend(variables);
             if spec.name.is_empty() {
                 spec.name.clone_from(&stored.name);
             }
@@ -291,10 +286,9 @@ async fn submit(node: &NodeHandle, stored: &StoredSchedule, start: &Start, work:
             if make_way(node, start).await?.is_none() {
                 return Ok(());
             }
-            spec.env.retain(|name, _| ORIGIN_VARIABLES.contains(&name.as_str()));
-            spec.env.extend(variables);
+            let origin = proto::JobOrigin { token: None, bundle_from: None, ..spec.origin };
             let pipeline = PipelineRequest { user: spec.user, ..*pipeline };
-            let started = pipelines::submit::start_scheduled(node, start.id, pipeline, &spec.env);
+            let started = pipelines::submit::start_scheduled(node, start.id, pipeline, &origin);
             rights::with_rights(rights, started).await
         }
     }

@@ -92,7 +92,7 @@ impl JobIndex {
     pub(crate) fn warm_up(&self) {
         if self.table.try_lock().is_ok_and(|table| table.is_none()) {
             let index = self.clone();
-            spawn::task(async move { index.read(|_| Ok(())).await });
+            spawn::task(crate::auth::rights::as_node(async move { index.read(|_| Ok(())).await }));
         }
     }
 

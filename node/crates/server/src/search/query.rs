@@ -96,6 +96,7 @@ fn count(rows: &[&SearchRow]) -> Counts {
             JobStatus::Completed => &mut counts.completed,
             JobStatus::Failed => &mut counts.failed,
             JobStatus::Stopped => &mut counts.stopped,
+            JobStatus::Skipped => &mut counts.skipped,
         } += 1;
     }
     counts

@@ -2,7 +2,7 @@
 //! replicas that other nodes start.
 
 use api::error::{ErrorBody, ErrorCode};
-use daemon::{LINEAGE_VARIABLE, NodeError, NodeHandle};
+use daemon::{NodeError, NodeHandle};
 use proto::service::{Revision, SERVICES};
 use proto::{GroupSpec, NodeId};
 use serving::StoredService;
@@ -25,13 +25,10 @@ pub(super) fn record(
     if let Some(before) = before {
         submission::work::keep_limit(&before.spec, spec);
     }
-    let list = match (caller, spec.env.get(LINEAGE_VARIABLE)) {
-        (None, _) => before.and_then(|before| before.spec.env.get(LINEAGE_VARIABLE).cloned()),
-        (Some(_), Some(ancestors)) => Some(format!("{},{ancestors}", node.me())),
-        (Some(_), None) => Some(node.me().to_string()),
-    };
-    if let Some(list) = list {
-        spec.env.insert(LINEAGE_VARIABLE.to_owned(), list);
+    match (caller, before) {
+        (Some(_), _) => spec.origin.submitted_on.insert(0, node.me()),
+        (None, Some(before)) => spec.origin.submitted_on.clone_from(&before.spec.origin.submitted_on),
+        (None, None) => {}
     }
     Ok(())
 }
@@ -39,14 +36,13 @@ pub(super) fn record(
 /// Stops the services that run a revision from the node `removed`, and returns their names. Other services can no
 /// longer reach such a revision by themselves, through a rejection or by following an alias.
 pub(crate) async fn stop_services_from(node: &NodeHandle, removed: NodeId) -> Result<Vec<String>, ApiError> {
-    let (removed, mut stopped) = (removed.to_string(), Vec::new());
+    let mut stopped = Vec::new();
     let _editing = EDITING.lock().await;
     for (name, _) in node.documents(SERVICES)? {
         let Some(mut stored) = StoredService::read(node, &name)? else { continue };
         let StoredService { service, revisions, state, .. } = &mut stored;
         let is_foreign = |number: &u32| {
-            let list = revisions.get(number).and_then(|revision| revision.spec.env.get(LINEAGE_VARIABLE));
-            list.is_some_and(|list| list.split(',').any(|listed| listed == removed))
+            revisions.get(number).is_some_and(|revision| revision.spec.origin.submitted_on.contains(&removed))
         };
         let before = (service.stopped, service.previous, service.follow);
         let (target, shadow) = (service.target(state), service.current_shadow(state));

@@ -1,7 +1,7 @@
 //! Turns a request into a revision: finds its files, its models and its environment, and makes the job of its replicas.
 
 use api::error::{ErrorBody, ErrorCode};
-use api::replica::{COMMAND, CONFIG_VARIABLE, ReplicaConfig, ReplicaKind, ReplicaLimits, TIMEOUT_DEFAULT_S};
+use api::replica::{COMMAND, ReplicaConfig, ReplicaKind, ReplicaLimits, TIMEOUT_DEFAULT_S};
 use api::service::RevisionRequest;
 use api::submit::SubmitRequest;
 use api::version::{AssetKind, InputRequest};
@@ -98,7 +98,7 @@ impl RevisionDraft {
         let mut revision = Revision { service: service.id, ..self.revision };
         let config = ReplicaConfig { service: name.to_owned(), revision: number, ..self.config };
         let spec = &mut revision.spec;
-        spec.env.insert(CONFIG_VARIABLE.to_owned(), to_text(&config));
+        spec.role = proto::JobRole::Replica { config: Some(to_text(&config)), revision: None };
         (spec.name, spec.project, spec.user) =
             (format!("{name}@{number}"), service.project.clone(), service.user.clone());
         if to_text(&revision).len() > DOCUMENT_MAX {
@@ -164,10 +164,6 @@ async fn base_spec(
         ..job.clone()
     };
     let (view, names) = view(node).await?;
-    if let Some((&old, _)) = view.nodes.iter().find(|(_, seen)| seen.is_older()) {
-        let message = format!("{} has a version of fnode that cannot run services", names.name(old));
-        return Err(ErrorBody::new(ErrorCode::Conflict, message, "upgrade or remove that node").into());
-    }
     let (_, spec) = spec_for_any_project(node, caller.unwrap_or(&Caller::Loopback), &request, &view, &names).await?;
     Ok(GroupSpec { secrets: job.secrets.clone(), ..spec })
 }

@@ -91,10 +91,6 @@ pub(crate) async fn spec_for_any_project(
     if let Some((_, files)) = &bundle {
         fit_to_files(&mut spec, files)?;
     }
-    if let Some((&old, _)) = view.nodes.iter().find(|(_, seen)| seen.is_older() && !request.inputs.is_empty()) {
-        let message = format!("{} has a version of fnode that cannot give datasets to jobs", names.name(old));
-        return Err(ErrorBody::new(ErrorCode::Conflict, message, "upgrade or remove that node").into());
-    }
     versions::add_requested(node, &mut spec, &request.inputs).await?;
     crate::images::add_requested(node, &mut spec, request).await?;
     set_lineage(node, &mut spec, caller)?;
@@ -168,12 +164,12 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: Rer
 /// Notes where the submitting job comes from, so that the removal of that node also stops the new job. The new job
 /// also inherits a restriction to one project.
 pub(crate) fn set_lineage(node: &NodeHandle, spec: &mut GroupSpec, caller: &Caller) -> Result<(), ApiError> {
-    spec.env.remove(daemon::LINEAGE_VARIABLE);
+    spec.origin.submitted_on.clear();
     work::restrict(spec);
     // A replica submits its own bundle to retrain its model.
     if let Caller::Job(job) = caller
         && let Some(parent) = node.group(job.id.group)?.and_then(|group| group.submitted).map(|it| it.spec)
-        && parent.env.contains_key(rights::foreign::BUNDLE_FROM_VARIABLE)
+        && parent.origin.bundle_from.is_some()
         && parent.bundle.map(|bundle| bundle.manifest) == spec.bundle.map(|bundle| bundle.manifest)
     {
         rights::foreign::inherit_sources(&parent, spec);

@@ -4,19 +4,17 @@
 //! A route that makes a job from a stored one calls [`adopt`]. A route that steers or enters work which keeps its rights
 //! calls [`require_rights_of`]. A route that builds on earlier settings calls [`keep_limit`].
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::error::{ErrorBody, ErrorCode};
 use daemon::NodeHandle;
-use proto::GroupSpec;
-use proto::people::ONLY_PROJECT_VARIABLE;
+use proto::{GroupSpec, JobOrigin};
 
 use super::{may_use_secrets, set_lineage};
 use crate::auth::acting_user::user;
 use crate::auth::guard::Caller;
-use crate::auth::rights::tokens::{TOKEN_VARIABLE, token_of};
-use crate::auth::rights::{Rights, current, may_name, visible, with_rights};
+use crate::auth::rights::tokens::token_of;
+use crate::auth::rights::{Rights, current, may_name, to_check, visible, with_rights};
 use crate::error::ApiError;
 use crate::versions::check_inputs_readable;
 
@@ -26,23 +24,19 @@ pub(crate) fn only_project() -> Option<String> {
 }
 
 /// Passes the caller's limit to one project on. Otherwise a job would have all rights of its user.
-pub(crate) fn pass_limit(variables: &mut BTreeMap<String, String>) {
-    variables.extend(only_project().map(|project| (ONLY_PROJECT_VARIABLE.to_owned(), project)));
+pub(crate) fn pass_limit(origin: &mut JobOrigin) {
+    origin.only_project = only_project().or(origin.only_project.take());
 }
 
 /// Gives a job the limit and the token of the caller.
 pub(crate) fn restrict(spec: &mut GroupSpec) {
-    pass_limit(&mut spec.env);
-    spec.env.remove(TOKEN_VARIABLE);
-    let token = current().and_then(|rights| rights.from_token.clone());
-    spec.env.extend(token.map(|id| (TOKEN_VARIABLE.to_owned(), id)));
+    pass_limit(&mut spec.origin);
+    spec.origin.token = current().and_then(|rights| rights.from_token.clone());
 }
 
 /// What a limited caller has put into `old` may still be in `new`, so the limit stays, whoever makes the change.
 pub(crate) fn keep_limit(old: &GroupSpec, new: &mut GroupSpec) {
-    if let Some(project) = old.env.get(ONLY_PROJECT_VARIABLE) {
-        new.env.entry(ONLY_PROJECT_VARIABLE.to_owned()).or_insert_with(|| project.clone());
-    }
+    new.origin.only_project = new.origin.only_project.take().or_else(|| old.origin.only_project.clone());
 }
 
 /// The user of work that the caller makes from that of `owner`.
@@ -52,6 +46,8 @@ pub(crate) async fn user_for(caller: &Caller, owner: &str) -> Result<String, Api
 
 /// Reduces a copy of stored work to the rights of the caller. Fails if it needs secrets or inputs beyond those.
 pub(crate) async fn adopt(node: &NodeHandle, caller: &Caller, spec: &mut GroupSpec) -> Result<(), ApiError> {
+    spec.check_readable()
+        .map_err(|error| ErrorBody::new(ErrorCode::Conflict, error.to_string(), "upgrade this node"))?;
     may_use_secrets(&spec.secrets, caller)?;
     check_inputs_readable(node, spec)?;
     // Such an input does not say from which project it comes.
@@ -66,7 +62,7 @@ pub(crate) async fn adopt(node: &NodeHandle, caller: &Caller, spec: &mut GroupSp
 
 /// Fails unless the caller has all rights with which `what` runs.
 pub(crate) fn require_rights_of(node: &NodeHandle, what: &str, spec: &GroupSpec) -> Result<(), ApiError> {
-    let Some(rights) = current() else { return Ok(()) };
+    let Some(rights) = to_check()? else { return Ok(()) };
     require_identity(what, spec)?;
     may_use_secrets(&spec.secrets, &rights.caller)?;
     check_inputs_readable(node, spec)
@@ -83,7 +79,7 @@ pub(crate) fn require_user(what: &str, user: &str) -> Result<(), ApiError> {
 fn require_identity(what: &str, spec: &GroupSpec) -> Result<(), ApiError> {
     require_user(what, &spec.user)?;
     match only_project() {
-        Some(only) if spec.env.get(ONLY_PROJECT_VARIABLE) != Some(&only) => {
+        Some(only) if spec.origin.only_project.as_ref() != Some(&only) => {
             let message = format!("this token or job can only use project {only}, but {what} has no such limit");
             Err(forbidden(message, "do it without this token, or start your own with it"))
         }
@@ -94,7 +90,7 @@ fn require_identity(what: &str, spec: &GroupSpec) -> Result<(), ApiError> {
 /// The rights with which the node continues stored work by itself.
 pub(crate) fn rights_of(node: &NodeHandle, spec: &GroupSpec) -> Result<Arc<Rights>, ApiError> {
     let mut rights = Rights::new(node, &Caller::User { name: spec.user.clone() }, None)?;
-    rights.actor.project = spec.env.get(ONLY_PROJECT_VARIABLE).cloned();
+    rights.actor.project.clone_from(&spec.origin.only_project);
     rights.from_token = token_of(spec).map(str::to_owned);
     Ok(Arc::new(rights))
 }

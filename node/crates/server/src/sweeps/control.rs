@@ -46,10 +46,6 @@ pub(crate) async fn start(
         definition.warm_start.push(Sweep::find(node, name).await?.id);
     }
     let (view, names) = view(node).await?;
-    if let Some((&old, _)) = view.nodes.iter().find(|(_, seen)| seen.is_older()) {
-        let message = format!("{} has a version of fnode that cannot run sweeps", names.name(old));
-        return Err(ErrorBody::new(ErrorCode::Conflict, message, "upgrade or remove that node").into());
-    }
     let (group, mut spec) = checked_spec(node, &caller, &job, &view, &names).await?;
     let group = group.unwrap_or_else(|| GroupId::v7(unix_ms(), rand::random()));
     spec.array = IndexRanges::from_range(0, trials.saturating_sub(1));

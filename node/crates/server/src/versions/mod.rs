@@ -136,8 +136,8 @@ pub(crate) async fn check_repeatable(node: &NodeHandle, spec: &GroupSpec) -> Res
         let message = "the files of this job come from a project that you cannot read";
         return Err(ErrorBody::new(ErrorCode::Forbidden, message, "ask an admin of that project").into());
     }
-    let only = spec.env.get(proto::people::ONLY_PROJECT_VARIABLE);
-    let has_had_them = rights::current().is_none_or(|rights| {
+    let only = spec.origin.only_project.as_ref();
+    let has_had_them = rights::to_check()?.is_none_or(|rights| {
         rights.actor.user == spec.user && rights.actor.project.as_ref().is_none_or(|project| only == Some(project))
     });
     if has_had_them || rights::visible().is_everything() {

@@ -223,10 +223,6 @@ async fn launch(
     };
     request.after.extend(unfinished.map(wait_for));
     let (view, names) = view(node).await?;
-    if let Some((&old, _)) = view.nodes.iter().find(|(_, seen)| seen.is_older()) {
-        let message = format!("{} has a version of fnode that cannot run workspaces", names.name(old));
-        return Err(ErrorBody::new(ErrorCode::Conflict, message, "upgrade or remove that node").into());
-    }
     // An admin may move the workspace of somebody else. It still runs as its user.
     let (_, mut spec) = checked_spec(node, caller, &request, &view, &names).await?;
     spec.user.clone_from(&stored.workspace.user);

@@ -17,7 +17,7 @@ const OPERATORS = Object.entries({
   '<=': 'at most',
   '~': 'contains',
 });
-const STATES = ['queued', 'running', 'completed', 'failed', 'stopped'];
+const STATES = ['queued', 'running', 'completed', 'failed', 'stopped', 'skipped'];
 
 export const clearFilters = () => setParams({ q: '', filter: [] });
 

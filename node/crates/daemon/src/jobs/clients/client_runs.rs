@@ -58,7 +58,7 @@ pub fn is_client_run(record: &JobRecord) -> bool {
 #[must_use]
 pub fn can_be_run(spec: &GroupSpec) -> bool {
     // A workspace outlives the runs that are started in it.
-    spec.parent.is_none() && !crate::jobs::prepare::is_bare(spec) && !spec.env.contains_key("FNODE_WORKSPACE")
+    spec.parent.is_none() && !crate::jobs::prepare::is_bare(spec) && !matches!(spec.role, proto::JobRole::Workspace(_))
 }
 
 fn is_open(record: &JobRecord) -> bool {

@@ -99,7 +99,8 @@ fn variables(
     home: Option<&Path>,
 ) -> BTreeMap<String, String> {
     let (spec, mut env) = (&run.spec, order.start.env.clone());
-    let is_given = |name: &str| spec.env.contains_key(name) || spec.secrets.iter().any(|secret| secret == name);
+    let given = spec.variables();
+    let is_given = |name: &str| given.contains_key(name) || spec.secrets.iter().any(|secret| secret == name);
     let is_mounted =
         |path: &str| jobs.programs.containers.config.mounts.iter().any(|dir| Path::new(path).starts_with(dir));
     env.retain(|name, value| {

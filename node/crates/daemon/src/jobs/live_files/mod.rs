@@ -192,9 +192,7 @@ async fn out_of_reach(jobs: &Jobs, live: LiveAttempt) -> LiveFileError {
     let explain = async {
         let (node, is_connected) = jobs.context.event_loop.name_of(live.worker).await?;
         let view = jobs.context.event_loop.view().await?;
-        // Releases without this request announce no features.
-        let mut labels = view.nodes.get(&live.worker).into_iter().flat_map(|seen| seen.capacity.labels.keys());
-        if is_connected && !labels.any(|label| Feature::purpose_of(label).is_some()) {
+        if is_connected && view.nodes.get(&live.worker).is_none_or(|seen| !seen.has(Feature::LiveFiles)) {
             return Ok(LiveFileError::OldWorker(node));
         }
         Err(NodeError::OutOfReach { what: format!("the directory of job {}", live.attempt.job), node })

@@ -354,7 +354,9 @@ mod tests {
     fn a_trial_may_write_to_its_track_file_but_not_replace_it() {
         let base = tempfile::tempdir().unwrap();
         let (home, mut trial) = (Home::new(base.path()), run(1));
-        trial.spec.env.insert(proto::sweep::trial::SWEEP_VARIABLE.to_owned(), "sweep".to_owned());
+        let (sweep, objective) = (trial.attempt.job.group, None);
+        let role = proto::role::TrialRole { sweep, number: 0, seed: 0, objective, plan: None, until: None };
+        trial.spec.role = proto::JobRole::Trial(Box::new(role));
         fs::create_dir_all(prepare::work_dir(&home, &trial)).unwrap();
         let files = prepare::files_of_trial(&home, &trial);
         files.iter().for_each(|path| fs::write(path, "first").unwrap());

@@ -23,7 +23,7 @@ use proto::core_io::Run;
 use proto::entry::Position;
 use proto::job::{ExternalProcess, StartFailure};
 use proto::record::{AttemptKey, Record, RecordKey, Submitted};
-use proto::{AttemptId, GroupId, GroupSpec, Member, NodeId, codec};
+use proto::{AttemptId, GroupId, GroupSpec, JobRole, Member, NodeId, codec};
 use serde::{Deserialize, Serialize};
 
 use crate::error::NodeError;
@@ -33,6 +33,7 @@ use crate::jobs::accounts::{self, User};
 use crate::jobs::checkpoints::restore;
 use crate::jobs::results::runtime_info;
 use crate::jobs::results::tracking;
+use crate::jobs::workspaces::Hosted;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::spawn;
 use blobs::UnpackError;
@@ -80,15 +81,21 @@ pub(crate) fn is_simple(spec: &GroupSpec) -> bool {
 
 /// Whether nothing except the bundle must be fetched, built or looked up for the job.
 fn is_plain(spec: &GroupSpec) -> bool {
-    spec.environment.is_none()
+    let needs_role = match &spec.role {
+        JobRole::Plain | JobRole::Trial(_) | JobRole::Replica { .. } => false,
+        JobRole::Step { plan, .. } => plan.is_some(),
+        // A round that has not become a trial has a definition that cannot be read.
+        JobRole::Sweep { .. } | JobRole::Workspace(_) => true,
+    };
+    !needs_role
+        && spec.environment.is_none()
         && spec.options.checkpoint.is_none()
         && spec.options.resume.is_none()
         && spec.options.unknown.is_empty()
-        && !spec.env.contains_key(proto::workspace::WORKSPACE_VARIABLE)
+        && spec.unreadable.is_empty()
         && spec.secrets.is_empty()
-        && !proto::image::has_image(spec)
-        && !spec.env.contains_key(proto::version::INPUTS_VARIABLE)
-        && !spec.env.contains_key(proto::pipeline::PLAN_VARIABLE)
+        && spec.image.is_none()
+        && spec.inputs.is_none()
         && spec.requirement.data.is_empty()
         && spec.requirement.python.is_empty()
         && spec.requirement.gpus == 0
@@ -230,25 +237,24 @@ pub(crate) async fn from_memory(jobs: &Arc<Jobs>, run: &Run) -> Option<Result<Pr
 /// Prepares an attempt that may need to fetch files or to build an environment.
 pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, StartFailure> {
     let spec = &run.spec;
-    if let Some(name) = spec.options.unknown.keys().next() {
-        return Err(StartFailure::System(format!(
-            "{} cannot read the job's option {name}; upgrade it",
-            jobs.context.name
-        )));
-    }
+    spec.check_readable().map_err(|error| StartFailure::System(format!("{error}; upgrade {}", jobs.context.name)))?;
     if let Some(missing) = spec.requirement.data.iter().find(|path| !Path::new(path).exists()) {
         return Err(StartFailure::DataMissing(missing.clone()));
     }
     let mut env = secrets(jobs, run).await?;
     make_dirs(jobs, run)?;
-    steps::check(jobs, run).await?;
+    let (earlier_outputs, workspace) = match &spec.role {
+        JobRole::Plain | JobRole::Sweep { .. } | JobRole::Trial(_) | JobRole::Replica { .. } => (Vec::new(), None),
+        JobRole::Step { .. } => (steps::begin(jobs, run).await?, None),
+        JobRole::Workspace(_) => (Vec::new(), Hosted::of(jobs, run)),
+    };
     let work = work_dir(&jobs.context.home, run);
     if let Some(bundle) = spec.bundle {
         unpack_bundle(jobs, run, bundle.manifest, &work).await?;
     }
     write_params(spec, &work)?;
     restore::restore(jobs, run).await?;
-    steps::provide_inputs(jobs, spec, &work).await?;
+    provide_inputs(jobs, [proto::version::inputs(spec), earlier_outputs].concat(), &work).await?;
     let environment = match spec.environment.as_ref().filter(|_| !proto::image::has_image(spec)) {
         Some(wanted) => super::environments::build(jobs, run, wanted, &work).await?,
         None => None,
@@ -258,7 +264,9 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
         None if !spec.requirement.python.is_empty() => env.extend(python_alone(jobs, run).await?),
         None => {}
     }
-    super::workspaces::begin(jobs, run).await?;
+    if let Some(workspace) = workspace {
+        workspace.begin().await?;
+    }
     let (shared_jobs, noted) = (jobs.clone(), run.clone());
     let note = move || runtime_info::note(&shared_jobs, &noted, environment.as_deref());
     // If this fails, only the runtime information is missing in the job's record.
@@ -270,6 +278,18 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     .await;
     give.map_err(|_| StartFailure::System("an internal error occurred while the job was prepared".to_owned()))??;
     super::containers::wrap(jobs, run, order(jobs, run, env)).await
+}
+
+/// Puts links to datasets, models and the outputs of earlier steps into the directory `work`.
+async fn provide_inputs(jobs: &Jobs, inputs: Vec<proto::version::Input>, work: &Path) -> Result<(), StartFailure> {
+    for input in inputs {
+        jobs.versions.provide(&input, work).await.map_err(|error| match error {
+            NodeError::Blob(error) if error.is_disk_full() => StartFailure::DiskFull,
+            NodeError::Invalid(why) => StartFailure::System(why),
+            _ => StartFailure::BundleMissing(input.manifest),
+        })?;
+    }
+    Ok(())
 }
 
 /// The values of the job's secrets. They come from this node, from the node where the job was submitted, or from any

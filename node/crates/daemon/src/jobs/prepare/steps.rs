@@ -1,14 +1,15 @@
 //! Prepares a step of a pipeline: checks its condition, and links the outputs of earlier steps into its directory.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use proto::core_io::Run;
+use proto::event::Event;
+use proto::fields::{SKIP_REASON, TaggedFields};
 use proto::job::StartFailure;
 use proto::pipeline::{Condition, INPUT_JOBS_MAX, Plan, StepInput};
 use proto::record::{GroupRecord, JobRecord};
 use proto::version::Input;
-use proto::{ContentId, GroupId, GroupSpec, JobId, Manifest, Member, codec};
+use proto::{ContentId, GroupId, JobId, Manifest, Member, codec};
 
 use crate::error::NodeError;
 use crate::jobs::Jobs;
@@ -20,9 +21,20 @@ const RECORDS_CHECK_EVERY: Duration = Duration::from_millis(50);
 /// Gives the job back to its coordinator, which offers it again later.
 const NOT_YET: StartFailure = StartFailure::BundleMissing(ContentId([0; 32]));
 
-/// Waits until the earlier steps are known here. Fails if the step must be skipped.
-pub(crate) async fn check(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
-    let plan = Plan::of(&run.spec);
+/// Returns the outputs of earlier steps that this one gets. Fails if the step must be skipped.
+pub(super) async fn begin(jobs: &Jobs, run: &Run) -> Result<Vec<Input>, StartFailure> {
+    let (plan, mut inputs) = (Plan::of(&run.spec), Vec::new());
+    check(jobs, run, &plan).await?;
+    for (group, input) in &plan.inputs {
+        for (member, outputs) in outputs_of(jobs, *group).map_err(|_| NOT_YET)? {
+            inputs.push(linked(jobs, input, member, outputs)?);
+        }
+    }
+    Ok(inputs)
+}
+
+/// Waits until the earlier steps are known here, and tests the condition.
+async fn check(jobs: &Jobs, run: &Run, plan: &Plan) -> Result<(), StartFailure> {
     let has_ended = |job| jobs.group(job).ok().flatten().is_some_and(|group| group.is_finished());
     if !plan.jobs().all(has_ended) {
         jobs.replication.catch_up().await.map_err(|_| NOT_YET)?;
@@ -34,7 +46,7 @@ pub(crate) async fn check(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
         }
         tokio::time::sleep(RECORDS_CHECK_EVERY).await;
     }
-    let Some((group, text)) = plan.condition else { return Ok(()) };
+    let Some((group, text)) = plan.condition.clone() else { return Ok(()) };
     let Ok(Condition::Metric { step, metric, comparison }) = Condition::parse(&text) else {
         return Err(StartFailure::System(format!("this node cannot read the condition {text}")));
     };
@@ -47,26 +59,11 @@ pub(crate) async fn check(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
     if holds {
         return Ok(());
     }
-    collect::note_in_log(jobs, run, &format!("the step is skipped: it needs {text}, but the metric is {value}"));
+    let reason = format!("it needs {text}, but the metric is {value}");
+    collect::note_in_log(jobs, run, &format!("the step is skipped: {reason}"));
+    let event = Event::JobFields { job: run.attempt.job, fields: TaggedFields::of(&SKIP_REASON, &reason) };
+    jobs.context.event_loop.write(event).await.map_err(|_| NOT_YET)?;
     Err(StartFailure::Dependency(JobId::only(group)))
-}
-
-/// Puts links to the datasets, the models and the outputs of earlier steps into the directory `work`.
-pub(crate) async fn provide_inputs(jobs: &Jobs, spec: &GroupSpec, work: &Path) -> Result<(), StartFailure> {
-    let mut inputs = proto::version::inputs(spec);
-    for (group, input) in Plan::of(spec).inputs {
-        for (member, outputs) in outputs_of(jobs, group).map_err(|_| NOT_YET)? {
-            inputs.push(linked(jobs, &input, member, outputs)?);
-        }
-    }
-    for input in inputs {
-        jobs.versions.provide(&input, work).await.map_err(|error| match error {
-            NodeError::Blob(error) if error.is_disk_full() => StartFailure::DiskFull,
-            NodeError::Invalid(why) => StartFailure::System(why),
-            _ => StartFailure::BundleMissing(input.manifest),
-        })?;
-    }
-    Ok(())
 }
 
 /// A job without outputs gives an empty directory, and each job of an array has its own.

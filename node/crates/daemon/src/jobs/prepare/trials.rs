@@ -4,8 +4,8 @@
 use std::io::{self, Write as _};
 
 use proto::core_io::Run;
-use proto::sweep::trial::{OBJECTIVE_VARIABLE, is_trial};
-use proto::{AttemptId, Ending};
+use proto::sweep::trial::is_trial;
+use proto::{AttemptId, Ending, JobRole};
 use serde_json::{Value, json};
 
 use crate::context::unix_ms;
@@ -31,7 +31,8 @@ pub(crate) fn params_line(run: &Run) -> Option<Value> {
 
 /// Logs the objective for a program that does not use the Python package.
 pub(crate) fn log_objective(home: &Home, run: &Run, step: u64, value: f64) -> Result<(), NodeError> {
-    let Some(metric) = run.spec.env.get(OBJECTIVE_VARIABLE) else { return Ok(()) };
+    let JobRole::Trial(trial) = &run.spec.role else { return Ok(()) };
+    let Some((metric, _)) = &trial.objective else { return Ok(()) };
     let step = i64::try_from(step).unwrap_or(i64::MAX);
     append(home, run.attempt, &json!(["M", metric, value.to_bits(), step, unix_ms()])).map_err(unwritable)
 }

@@ -61,7 +61,7 @@ pub(crate) fn variables(
     set("CUDA_VISIBLE_DEVICES", gpus.join(","));
     set("CUDA_DEVICE_ORDER", "PCI_BUS_ID".to_owned());
     env.extend(extra);
-    env.extend(spec.env.iter().map(|(name, value)| (name.clone(), value.clone())));
+    env.extend(spec.variables());
     jobs.programs.tokens.add_variables(job, &spec.project, &mut env);
     frameworks::add_variables(&spec.requirement, jobs.programs.tokens.host, &mut env);
     let given = env.remove("PYTHONPATH").unwrap_or_default();

@@ -36,14 +36,14 @@ pub(super) struct Workspaces {
 
 /// An attempt of a workspace on this node.
 #[derive(Clone)]
-struct Hosted {
+pub(crate) struct Hosted {
     jobs: Arc<Jobs>,
     origin: WorkspaceOrigin,
     attempt: AttemptId,
 }
 
 impl Hosted {
-    fn of(jobs: &Arc<Jobs>, run: &Run) -> Option<Self> {
+    pub(crate) fn of(jobs: &Arc<Jobs>, run: &Run) -> Option<Self> {
         Some(Self { origin: WorkspaceOrigin::of(&run.spec)?, jobs: jobs.clone(), attempt: run.attempt })
     }
 
@@ -177,7 +177,7 @@ impl Hosted {
         .map_err(failure)
     }
 
-    async fn begin(&self) -> Result<(), StartFailure> {
+    pub(crate) async fn begin(&self) -> Result<(), StartFailure> {
         let failure = |error: NodeError| match self.jobs.context.blobs.is_full() {
             true => StartFailure::DiskFull,
             false => StartFailure::System(error.to_string()),
@@ -216,14 +216,6 @@ impl Hosted {
 
     fn manifest(&self, id: ContentId) -> Manifest {
         read_manifest(&self.jobs.context.blobs, id).unwrap_or_default()
-    }
-}
-
-/// Restores the files of a workspace before its attempt starts. Does nothing for other jobs.
-pub(super) async fn begin(jobs: &Arc<Jobs>, run: &Run) -> Result<(), StartFailure> {
-    match Hosted::of(jobs, run) {
-        Some(hosted) => hosted.begin().await,
-        None => Ok(()),
     }
 }
 

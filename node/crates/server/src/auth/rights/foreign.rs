@@ -7,25 +7,25 @@ use std::sync::Arc;
 use api::submit::SubmitRequest;
 use proto::GroupSpec;
 use proto::record::GroupRecord;
-use proto::version::{from_text, to_text};
+use proto::role::JsonText;
 
 use super::visible;
 
-/// The variable of a job with the projects from which the node has taken its bundle, as JSON.
-pub(crate) const BUNDLE_FROM_VARIABLE: &str = "FNODE_BUNDLE_FROM";
 /// A longer start of a hash is shortened, because the rest might be guessed. Ids of runs have this length.
 const DIGITS_MAX: usize = 32;
 /// Enough to name a version, and too few to get a file.
 const DIGITS_SHOWN: usize = 12;
 
+/// A list that cannot be read names the project "", which only those can read who can read all projects.
 fn sources(spec: &GroupSpec) -> BTreeSet<String> {
-    spec.env.get(BUNDLE_FROM_VARIABLE).and_then(|text| from_text(text)).unwrap_or_default()
+    let stored = spec.origin.bundle_from.as_ref();
+    stored.map(|text| text.value().unwrap_or_else(|| [String::new()].into())).unwrap_or_default()
 }
 
 /// Notes that the bundle of `spec` has files of these projects.
 pub(crate) fn add_sources(spec: &mut GroupSpec, projects: impl IntoIterator<Item = String>) {
     let all: BTreeSet<String> = sources(spec).into_iter().chain(projects).collect();
-    spec.env.insert(BUNDLE_FROM_VARIABLE.to_owned(), to_text(&all));
+    spec.origin.bundle_from = Some(JsonText::new(&all));
 }
 
 /// Notes that the bundle of `spec` has files of the bundle of `job`.
@@ -36,7 +36,7 @@ pub(crate) fn inherit_sources(job: &GroupSpec, spec: &mut GroupSpec) {
 /// Whether the caller can read all projects that the bundle comes from.
 pub(crate) fn may_see_bundle(spec: &GroupSpec) -> bool {
     let visible = visible();
-    visible.is_everything() || sources(spec).iter().all(|project| visible.allows(project))
+    visible.is_everything() || sources(spec).iter().all(|project| !project.is_empty() && visible.allows(project))
 }
 
 /// For a caller who may not see the bundle of a job, the job has none.

@@ -2,8 +2,8 @@
 //!
 //! The responder keeps the [`Rights`] of the caller in a task-local variable while a handler runs. So the functions
 //! that find a job or a dataset can check its project, and no handler can forget to pass the caller to them. The
-//! variable follows into `blocking`, but not into spawned tasks or the bodies of responses. Outside of a
-//! request, the functions of this file allow everything: the node then acts by itself.
+//! variable follows into `blocking`, but not into spawned tasks or the bodies of responses. Work that the node
+//! does by itself runs in [`as_node`]. A check outside of both is a bug: it fails, and is logged.
 
 pub(crate) mod foreign;
 mod request;
@@ -11,7 +11,9 @@ pub(crate) mod tokens;
 
 use std::sync::Arc;
 
+use api::error::{ErrorBody, ErrorCode};
 use daemon::NodeHandle;
+use futures::{Stream, StreamExt as _};
 use proto::GroupSpec;
 use proto::people::AccessError;
 
@@ -20,28 +22,63 @@ pub(crate) use proto::people::Level;
 pub(crate) use request::Rights;
 
 tokio::task_local! {
-    static RIGHTS: Option<Arc<Rights>>;
+    static ACTING: Acting;
+}
+
+/// For whom a task works.
+#[derive(Clone)]
+enum Acting {
+    For(Arc<Rights>),
+    AsNode,
+    Unknown,
+}
+
+fn acting() -> Acting {
+    ACTING.try_with(Clone::clone).unwrap_or(Acting::Unknown)
 }
 
 /// Runs the handler of a request.
 pub(crate) fn with_rights<F: Future>(rights: Arc<Rights>, handler: F) -> impl Future<Output = F::Output> {
-    RIGHTS.scope(Some(rights), handler)
+    ACTING.scope(Acting::For(rights), handler)
+}
+
+/// Runs work that the node does by itself. All checks in it pass.
+pub(crate) fn as_node<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    ACTING.scope(Acting::AsNode, work)
+}
+
+/// Lets the body of a response keep the rights of its request.
+pub(crate) fn stream_with_rights<S: Stream + Unpin>(rights: Arc<Rights>, mut stream: S) -> impl Stream<Item = S::Item> {
+    futures::stream::poll_fn(move |cx| ACTING.sync_scope(Acting::For(rights.clone()), || stream.poll_next_unpin(cx)))
 }
 
 /// Lets `work` keep the rights of this request on another thread.
 pub(crate) fn with_caller_rights<T>(work: impl FnOnce() -> T + Send) -> impl FnOnce() -> T + Send {
-    let rights = current();
-    move || RIGHTS.sync_scope(rights, work)
+    let acting = acting();
+    move || ACTING.sync_scope(acting, work)
 }
 
-/// The rights of the request that is being handled.
+/// The rights of the request that is being handled. Do not decide by this whether something is allowed.
 pub(crate) fn current() -> Option<Arc<Rights>> {
-    RIGHTS.try_with(Clone::clone).ok().flatten()
+    if let Acting::For(rights) = acting() { Some(rights) } else { None }
+}
+
+/// The rights that a check applies. `None` if the node acts by itself.
+pub(crate) fn to_check() -> Result<Option<Arc<Rights>>, ApiError> {
+    match acting() {
+        Acting::For(rights) => Ok(Some(rights)),
+        Acting::AsNode => Ok(None),
+        Acting::Unknown => {
+            let message = "rights were checked without a caller";
+            tracing::error!("{message}");
+            Err(ErrorBody::new(ErrorCode::Internal, message, "please report this bug").into())
+        }
+    }
 }
 
 /// Fails unless the caller has this level in the project.
 pub(crate) fn require(project: &str, level: Level) -> Result<(), ApiError> {
-    let Some(rights) = current() else { return Ok(()) };
+    let Some(rights) = to_check()? else { return Ok(()) };
     let checked = rights.policy.check(&rights.actor, project, level);
     if level > Level::Read || checked.is_err() {
         rights.note_check(project, checked.is_ok());
@@ -51,14 +88,14 @@ pub(crate) fn require(project: &str, level: Level) -> Result<(), ApiError> {
 
 /// Fails if the caller cannot have this level in any project.
 pub(crate) fn require_scope(needs: Level) -> Result<(), ApiError> {
-    let Some(rights) = current() else { return Ok(()) };
+    let Some(rights) = to_check()? else { return Ok(()) };
     rights.policy.check_enabled(&rights.actor.user)?;
     if rights.actor.scope < needs { Err(AccessError::Scope { has: rights.actor.scope, needs }.into()) } else { Ok(()) }
 }
 
 /// Fails unless the caller may change `what`, which belongs to `user` and is in `project`.
 pub(crate) fn require_owner(what: &str, user: &str, project: &str) -> Result<(), ApiError> {
-    let Some(rights) = current() else { return Ok(()) };
+    let Some(rights) = to_check()? else { return Ok(()) };
     let checked = rights.policy.check_change(&rights.actor, what, user, project);
     rights.note_check(project, checked.is_ok());
     Ok(checked?)
@@ -66,7 +103,7 @@ pub(crate) fn require_owner(what: &str, user: &str, project: &str) -> Result<(),
 
 /// Whether the caller may submit under any name, and change objects that belong to no project.
 pub(crate) fn acts_for_all() -> bool {
-    current().is_none_or(|rights| rights.policy.acts_for_all(&rights.actor))
+    to_check().is_ok_and(|rights| rights.is_none_or(|rights| rights.policy.acts_for_all(&rights.actor)))
 }
 
 pub(crate) fn may_name(user: &str) -> bool {
@@ -82,15 +119,23 @@ pub(crate) fn note_target(target: impl std::fmt::Display) {
 
 /// The projects that a caller can read.
 #[derive(Clone, Default)]
-pub(crate) struct Visible(Option<Arc<Rights>>);
+pub(crate) enum Visible {
+    Everything,
+    To(Arc<Rights>),
+    #[default]
+    Nothing,
+}
 
 impl Visible {
     pub(crate) fn allows(&self, project: &str) -> bool {
-        self.0.as_ref().is_none_or(|rights| rights.policy.check(&rights.actor, project, Level::Read).is_ok())
+        match self {
+            Self::To(rights) => rights.policy.check(&rights.actor, project, Level::Read).is_ok(),
+            other => other.is_everything(),
+        }
     }
 
     pub(crate) fn is_everything(&self) -> bool {
-        self.0.is_none()
+        matches!(self, Self::Everything)
     }
 
     /// Whether the caller can read a group. Its submission may not be known yet.
@@ -100,7 +145,11 @@ impl Visible {
 }
 
 pub(crate) fn visible() -> Visible {
-    Visible(current().filter(|rights| !rights.policy.reads_all(&rights.actor)))
+    match to_check() {
+        Ok(Some(rights)) if !rights.policy.reads_all(&rights.actor) => Visible::To(rights),
+        Ok(_) => Visible::Everything,
+        Err(_) => Visible::Nothing,
+    }
 }
 
 /// Checks work that is submitted later on behalf of `spec.user`: the user, the membership and the quotas.
@@ -115,5 +164,21 @@ pub(crate) async fn check_submission(node: &NodeHandle, spec: &GroupSpec) -> Res
         Ok(node.check_quotas(spec).await??)
     } else {
         admit(node, spec).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn checks_fail_without_a_caller_and_pass_for_the_node_itself() {
+        let checks = || {
+            let (level, owner) = (require("p", Level::Read).is_ok(), require_owner("it", "ada", "p").is_ok());
+            [level, owner, require_scope(Level::Read).is_ok(), may_name("ada"), visible().allows("p")]
+        };
+        assert_eq!((checks(), with_caller_rights(checks)()), ([false; 5], [false; 5]));
+        let later = as_node(async { with_caller_rights(checks) }).await;
+        assert_eq!(later(), [true; 5]);
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use daemon::{NodeHandle, unix_ms};
-use proto::people::{Actor, Level, ONLY_PROJECT_VARIABLE, Policy, Token};
+use proto::people::{Actor, Level, Policy, Token};
 
 use super::tokens::{id_of, invalid_token, token_of};
 use crate::auth::accounts::own_name;
@@ -48,7 +48,7 @@ impl Rights {
                 // The limit also holds after the last token was revoked, when the policy is empty again.
                 let spec = node.group(job.id.group)?.and_then(|group| group.submitted).map(|it| it.spec);
                 from_token = spec.as_deref().and_then(token_of).map(str::to_owned);
-                let project = spec.and_then(|spec| spec.env.get(ONLY_PROJECT_VARIABLE).cloned());
+                let project = spec.and_then(|spec| spec.origin.only_project.clone());
                 (Actor { project, scope: Level::Write, ..Actor::user(&job.user) }, format!("job {}", job.id))
             }
             // They reach only the files of the page and its login. No project has an empty name.

@@ -15,11 +15,9 @@ use crate::error::ApiError;
 const ID_LENGTH: usize = 12;
 /// Anybody can send an unknown token, so only one of them at a time causes requests to other nodes.
 static SEARCHES: Semaphore = Semaphore::const_new(1);
-/// The variable with the id of the token from which work comes, directly or through other jobs.
-pub(crate) const TOKEN_VARIABLE: &str = "FNODE_FROM_TOKEN";
 
 pub(crate) fn token_of(spec: &GroupSpec) -> Option<&str> {
-    spec.env.get(TOKEN_VARIABLE).map(String::as_str)
+    spec.origin.token.as_deref()
 }
 
 pub(crate) fn id_of(hash: &str) -> &str {

@@ -310,6 +310,7 @@ fn matches(line: &JobLine, states: &BTreeSet<JobStatus>) -> bool {
             JobStatus::Completed => counts.completed,
             JobStatus::Failed => counts.failed,
             JobStatus::Stopped => counts.stopped,
+            JobStatus::Skipped => counts.skipped,
         }
     })
 }

@@ -24,7 +24,7 @@ use daemon::{NodeHandle, unix_ms};
 const SORTED_MAX: usize = 100_000;
 
 /// A page of jobs. An array is one row, unless the jobs are sorted by what they have logged.
-pub(crate) fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> Result<JobPage, ApiError> {
+pub(super) fn page(node: &NodeHandle, wanted: &Wanted, seeing: &ListContext) -> Result<JobPage, ApiError> {
     let mut page = order::PageBuilder::new(&wanted.order, wanted.cursor.clone(), wanted.limit, unix_ms());
     let mut filter = wanted.filter.clone();
     let mut scanned = 0;
@@ -97,7 +97,7 @@ fn newest_first(id: JobId) -> u128 {
 }
 
 /// A page of the jobs of an array.
-pub(crate) fn members(
+pub(super) fn members(
     node: &NodeHandle,
     id: GroupId,
     group: &GroupRecord,

@@ -1,4 +1,4 @@
-//! Checks a request against the tables in `access.rs`, before its handler runs. The route of a request is found with
+//! Checks a request against the right and the area of its route, before its handler runs. The route of a request is found with
 //! the same kind of router that calls the handlers, so both always agree.
 
 use std::sync::Arc;
@@ -17,14 +17,14 @@ use hyper_util::service::TowerToHyperService;
 use proto::JobId;
 use proto::people::AccessError;
 
-use super::{Area, Right, area, right};
+use super::{Area, area};
 use crate::API_PREFIX;
 use crate::auth::guard::Caller;
 use crate::auth::rights;
 use crate::auth::rights::{Level, Rights};
 use crate::error::ApiError;
 use crate::lookup::{job_id, job_records};
-use crate::routes::{Route, described_routes};
+use crate::routes::{Right, Route, described_routes};
 
 /// Routes that only carry data for another request, or that a program calls all the time. The audit records them
 /// only if they are refused.
@@ -230,9 +230,9 @@ fn forbidden(caller: &Caller) -> ApiError {
 /// A router that does not call handlers, but returns the route that it found.
 fn finder() -> Router {
     let mut routes = Router::new();
-    for Route { method, prefix, path: below, .. } in described_routes() {
+    for Route { method, prefix, path: below, right, .. } in described_routes() {
         let path = format!("{prefix}{below}");
-        let (right, area) = (right(method.as_str(), &path), area(below).unwrap_or(Area::Shared));
+        let area = area(below).unwrap_or(Area::Shared);
         let found = Found { method: method.to_string(), right, area, path: path.clone(), values: Vec::new() };
         let handler = move |params: RawPathParams| async move {
             let values = params.iter().map(|(_, value)| value.to_owned()).collect();

@@ -60,7 +60,7 @@ pub(crate) async fn run(node: NodeHandle) {
     clock.read_all().await;
     loop {
         for (name, is_patient) in clock.take_turns().await {
-            let task = spawn::task(fire(clock.node.clone(), name.clone(), is_patient));
+            let task = spawn::task(crate::auth::rights::as_node(fire(clock.node.clone(), name.clone(), is_patient)));
             firings.push(async move { (name, task.await.unwrap_or_else(|_| Err(NodeError::Closing.into()))) });
         }
         let wait_ms = clock.wait_ms();

@@ -1,0 +1,176 @@
+//! Executes the effects of the core. Work that may take long runs in a task, which reports its result to the loop.
+
+use proto::job::BundleRef;
+use proto::log::EntryRange;
+use proto::message::{BUNDLES_MAX, MESSAGE_MAX, Message};
+use proto::output_replication::JobArtifacts;
+use proto::record::{Record, RecordKey};
+use proto::{Effect, Input, NodeId};
+
+use super::LoopActor;
+use crate::context::Context;
+use crate::spawn;
+use crate::task_report::TaskReport;
+
+/// Maximum size of the entries that are sent for one request. The peer requests the rest afterwards.
+const ENTRIES_MAX_BYTES: usize = 4 << 20;
+
+impl LoopActor {
+    pub(super) fn run_effect(&mut self, effect: Effect) {
+        match effect {
+            Effect::Send { to, message } => {
+                self.context.send(to, &message);
+            }
+            Effect::Store { ticket, entries } => {
+                self.state.commits.push(ticket, entries);
+                self.commit_waiting();
+            }
+            Effect::SendEntries { to, ranges } => self.send_entries(to, ranges),
+            Effect::Run(run) => {
+                let mut reports = Vec::new();
+                self.note_bundle(run.spec.bundle);
+                self.attempts.run(run.into(), &mut reports);
+                self.on_reports(reports);
+            }
+            Effect::RunAfter { run, after } => self.attempts.run_after(run.into(), after),
+            Effect::Release(attempt) => {
+                let mut reports = Vec::new();
+                self.attempts.release(attempt, &mut reports);
+                self.on_reports(reports);
+            }
+            Effect::Withdraw(attempt) => {
+                let mut reports = Vec::new();
+                self.attempts.withdraw(attempt, &mut reports);
+                self.on_reports(reports);
+            }
+            Effect::Halt(attempt) => {
+                let mut reports = Vec::new();
+                self.attempts.halt(attempt, &mut reports);
+                self.on_reports(reports);
+            }
+            Effect::Fetch { position, bundle, from } => self.fetch(position, bundle, from),
+            Effect::Keep { artifacts, providers, skip_if_replicated } => {
+                self.keep(artifacts, providers, skip_if_replicated)
+            }
+            Effect::Review { oldest_unix_ms } => self.review(oldest_unix_ms),
+            Effect::Snapshot(order) => {
+                crate::replication::snapshots::run(self.context.clone(), self.reports.0.clone(), order)
+            }
+            Effect::LookUp(job) => self.look_up(job),
+            Effect::LoadSweep { group, definition } => {
+                let (store, reports) = (self.context.store.clone(), self.reports.0.clone());
+                spawn::blocking(move || {
+                    let loaded = crate::sweeps::load(store, group, &definition);
+                    loaded.into_iter().for_each(|input| drop(reports.send(TaskReport::Input(input))));
+                });
+            }
+            Effect::Reply { request, answer } => self.reply(request, answer),
+            Effect::WakeAt(at) => self.state.wake = Some(at),
+            Effect::News(news) => self.on_news(&news),
+        }
+    }
+
+    fn send_entries(&self, to: NodeId, ranges: Vec<EntryRange>) {
+        let context = self.context.clone();
+        spawn::blocking(move || {
+            for message in entries_for(&context, &ranges) {
+                context.send(to, &message);
+            }
+        });
+    }
+
+    /// Copies the bundle of a submission to this disk in a task, and reports [`Input::Fetched`].
+    fn fetch(&self, position: proto::entry::Position, bundle: BundleRef, from: NodeId) {
+        let (context, reports) = (self.context.clone(), self.reports.0.clone());
+        spawn::task(async move {
+            let fetched = context.blob_link.fetch_bundle(bundle.manifest, &[from]).await;
+            let complete = match fetched {
+                Ok(files) => {
+                    let (blobs, ids) = (context.blobs.clone(), crate::bundle::contents(bundle.manifest, &files));
+                    let sync = move || {
+                        if !blobs.is_whole(bundle.manifest) {
+                            blobs.sync(&ids)?;
+                            blobs.mark_bundle_complete(bundle.manifest);
+                        }
+                        Ok::<_, blobs::BlobError>(())
+                    };
+                    matches!(spawn::blocking(sync).await, Ok(Ok(())))
+                }
+                Err(_) => false,
+            };
+            let _ = reports.send(TaskReport::Input(Input::Fetched { position, bundle, complete }));
+        });
+    }
+
+    fn keep(&self, artifacts: Box<JobArtifacts>, providers: Vec<NodeId>, skip_if_replicated: bool) {
+        let (replication, reports) = (self.replication.clone(), self.reports.0.clone());
+        spawn::task(async move {
+            let kept = crate::replication::copies::keep(&replication, &artifacts, &providers, skip_if_replicated).await;
+            if let Err(error) = &kept {
+                tracing::debug!(job = %artifacts.job, %error, "the second copy could not be made yet");
+            }
+            let _ = reports.send(TaskReport::Input(Input::Kept { artifacts, complete: kept.is_ok() }));
+        });
+    }
+
+    fn review(&self, oldest_unix_ms: u64) {
+        let (store, reports) = (self.context.store.clone(), self.reports.0.clone());
+        spawn::blocking(move || match crate::replication::copies::review(&store, oldest_unix_ms) {
+            Ok(artifacts) => drop(reports.send(TaskReport::Input(Input::Reviewed(artifacts)))),
+            // The store has logged the error. The next review follows soon.
+            Err(error) => tracing::debug!(%error, "cannot check which finished jobs need a second copy"),
+        });
+    }
+
+    fn look_up(&mut self, job: proto::JobId) {
+        let group = match self.context.store.record(&RecordKey::Group(job.group)) {
+            Ok(Some(Record::Group(record))) => Some(Box::new(record)),
+            _ => None,
+        };
+        let record = match self.context.store.record(&RecordKey::Job(job)) {
+            Ok(Some(Record::Job(record))) => Some(Box::new(record)),
+            _ => None,
+        };
+        self.state.inputs.push(Input::LookedUp { job, group, record });
+    }
+
+    /// Tells the core that this node has the bundle, or will have it soon. Jobs with this bundle are then preferably
+    /// placed here.
+    pub(super) fn note_bundle(&mut self, bundle: Option<BundleRef>) {
+        let Some(prefix) = bundle.and_then(|bundle| bundle.manifest.0.first_chunk().copied()) else { return };
+        if self.state.bundles.front() == Some(&prefix) {
+            return;
+        }
+        self.state.bundles.retain(|known| *known != prefix);
+        self.state.bundles.push_front(prefix);
+        self.state.bundles.truncate(BUNDLES_MAX);
+        self.state.inputs.push(Input::Bundles(self.state.bundles.iter().copied().collect()));
+    }
+}
+
+/// Messages with the stored entries of `ranges`, up to a size limit. The last message says whether there are more
+/// entries.
+fn entries_for(context: &Context, ranges: &[EntryRange]) -> Vec<Message> {
+    let mut messages = Vec::new();
+    let mut left = ENTRIES_MAX_BYTES;
+    let mut more = false;
+    for range in ranges {
+        let mut range = *range;
+        while range.first <= range.last {
+            if left == 0 {
+                more = true;
+                break;
+            }
+            let Ok(entries) = context.store.read(range, MESSAGE_MAX / 2) else { break };
+            let Some(last) = entries.last().cloned().and_then(|entry| entry.trust().ok()) else { break };
+            let size: usize = entries.iter().map(|entry| entry.bytes.len() + 80).sum();
+            left = left.saturating_sub(size);
+            range.first = last.position().seq + 1;
+            messages.push(Message::Entries { entries, more: false });
+        }
+    }
+    if let Some(Message::Entries { more: last, .. }) = messages.last_mut() {
+        *last = more;
+    }
+    messages
+}

@@ -1,0 +1,130 @@
+//! Events of the network, and the addresses and connections of members.
+
+use std::collections::BTreeSet;
+
+use proto::message::Message;
+use proto::{Input, NodeId, codec};
+
+use super::LoopActor;
+use crate::cluster::exclusion::Exclusion;
+use crate::peer_messages::encode_control_message;
+use crate::spawn;
+use crate::task_report::TaskReport;
+use net::NetEvent;
+
+impl LoopActor {
+    pub(super) fn on_net(&mut self, event: NetEvent) {
+        match event {
+            NetEvent::Connected(node, hello) => {
+                tracing::info!(peer = %node.short(), version = %hello.version, "connected to a peer");
+                if self.peers.met(node, &hello.listen_addrs) {
+                    self.send_to_all(&Message::Addrs(vec![(node, hello.listen_addrs.clone())]));
+                }
+                let book = Message::Addrs(self.peers.address_book());
+                self.context.send(node, &book);
+                self.context.send(node, &self.admission.greeting(self.core.view(), node));
+                self.membership.on_admitted();
+                self.state.inputs.push(Input::Connected(node));
+            }
+            NetEvent::Disconnected(node) => {
+                tracing::info!(peer = %node.short(), "disconnected");
+                self.state.inputs.push(Input::Disconnected(node));
+            }
+            NetEvent::Refused(node) => self.state.inputs.push(Input::Refused(node)),
+            NetEvent::Removed(node) => {
+                // Anybody can claim this, but only members know whether it is true.
+                if self.core.view().nodes.contains_key(&node) {
+                    self.membership.exclude(Exclusion::Removed);
+                }
+            }
+            NetEvent::TicketNeeded(node) => {
+                if self.core.view().nodes.contains_key(&node) {
+                    self.admission.on_ticket_needed(self.core.view());
+                }
+            }
+            NetEvent::Frame { from, bytes } => self.on_frame(from, &bytes),
+            other => tracing::debug!(event = ?other, "network"),
+        }
+    }
+
+    fn on_frame(&mut self, from: NodeId, bytes: &[u8]) {
+        match codec::decode::<Message>(bytes) {
+            // The disk is too slow or full. The missing entries are requested again later.
+            Ok(Message::Entries { .. }) if self.state.commits.is_full() => {
+                tracing::debug!(peer = %from.short(), "entries were dropped because too many wait to be written to the disk");
+            }
+            // Many signatures are verified in another thread, because the loop must send heartbeats in time.
+            Ok(Message::Entries { entries, more }) if entries.len() > 16 => {
+                let reports = self.reports.0.clone();
+                spawn::blocking(move || {
+                    let entries = entries.into_iter().filter_map(|entry| entry.verify().ok()).collect();
+                    let _ = reports.send(TaskReport::Input(Input::Entries { from, entries, fresh: false, more }));
+                });
+            }
+            Ok(Message::SecretChanged(change)) => self.state.secret_changes.push((from, *change)),
+            Ok(Message::Secret(secret)) => {
+                let change = self.admission.change_to(secret);
+                self.state.secret_changes.push((from, change));
+            }
+            Ok(Message::Addrs(book)) => self.state.reported_addrs.extend(book),
+            Ok(message) => self.state.inputs.push(Input::Received { from, message }),
+            Err(error) => tracing::warn!(peer = %from.short(), %error, "received an invalid message"),
+        }
+    }
+
+    /// Passes the known addresses of members to the network and connects to them.
+    pub(super) fn find_peers(&mut self) {
+        for (&node, addrs) in self.peers.known() {
+            self.net_orders.learn_addrs(node, addrs.iter().cloned().collect());
+        }
+        self.keep_connected();
+    }
+
+    /// Keeps connections to all members. Does nothing if the members have not changed.
+    pub(super) fn keep_connected(&mut self) {
+        let me = self.context.me;
+        let known = self.core.view().nodes.keys().chain(self.peers.known().keys()).copied();
+        let wanted: BTreeSet<NodeId> = known.filter(|&node| node != me).collect();
+        if self.state.connected_members != wanted {
+            self.state.connected_members.clone_from(&wanted);
+            self.net_orders.keep_connected(wanted);
+        }
+    }
+
+    fn send_to_all(&self, message: &Message) {
+        let Some(bytes) = encode_control_message(message) else { return };
+        let connected = self.core.view().nodes.iter().filter(|(_, seen)| seen.connected);
+        for (&node, _) in connected.filter(|&(&node, _)| node != self.context.me) {
+            let _ = self.context.net.send(node, bytes.clone());
+        }
+    }
+
+    /// Stores addresses of members that other nodes reported. Addresses that a member reported itself take precedence.
+    pub(super) fn note_addrs(&mut self) {
+        for (node, addrs) in std::mem::take(&mut self.state.reported_addrs) {
+            let known = self.peers.known().contains_key(&node);
+            if node == self.context.me || known || self.admission.is_removed(node) {
+                continue;
+            }
+            self.peers.met(node, &addrs);
+            let addrs = addrs.iter().filter_map(|addr| addr.parse().ok()).collect();
+            self.net_orders.learn_addrs(node, addrs);
+        }
+    }
+
+    /// Learns the addresses that members advertise, so that this node can connect to members that it has never met.
+    pub(super) fn learn_addrs(&mut self) {
+        let news: Vec<(NodeId, Vec<String>)> = self
+            .core
+            .view()
+            .nodes
+            .iter()
+            .filter(|&(&node, seen)| node != self.context.me && !seen.connected)
+            .filter_map(|(&node, seen)| Some((node, seen.advert.as_ref()?.addrs.clone())))
+            .collect();
+        for (node, addrs) in news {
+            let addrs = addrs.iter().filter_map(|addr| addr.parse().ok()).collect();
+            self.net_orders.learn_addrs(node, addrs);
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Values that the record of a job got after its stored layout was fixed.
+//!
+//! They travel in an event of their own, [`crate::event::Event::JobFields`], and snapshots keep that event as it is.
+//! Older nodes store and forward it like any event that they do not know, and their snapshots have the same bytes.
+
+use std::collections::BTreeMap;
+use std::marker::PhantomData;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::codec::{DecodeError, decode_body, encode_body};
+
+/// The tag and the type of a value. A tag is never used again, also not for another type.
+#[derive(Debug)]
+pub struct FieldTag<T>(u16, PhantomData<fn() -> T>);
+
+/// Why a step of a pipeline was skipped, for people.
+pub const SKIP_REASON: FieldTag<String> = FieldTag(1, PhantomData);
+
+/// Encoded values by tag. Tags of newer software are kept.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaggedFields(BTreeMap<u16, Vec<u8>>);
+
+impl TaggedFields {
+    #[must_use]
+    pub fn of<T: Serialize>(tag: &FieldTag<T>, value: &T) -> Self {
+        Self([(tag.0, encode_body(value))].into())
+    }
+
+    /// # Errors
+    /// The value is not of the type of its tag.
+    pub fn get<T: DeserializeOwned>(&self, tag: &FieldTag<T>) -> Result<Option<T>, DecodeError> {
+        self.0.get(&tag.0).map(|bytes| decode_body(bytes)).transpose()
+    }
+
+    /// Of two values with one tag, the greater bytes win. So the order of events does not matter.
+    pub(crate) fn merge(&mut self, other: &Self) {
+        for (&tag, bytes) in &other.0 {
+            if self.0.get(&tag).is_none_or(|known| known < bytes) {
+                self.0.insert(tag, bytes.clone());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_are_merged_in_any_order_and_unknown_tags_are_kept() {
+        let newer = FieldTag::<u64>(999, PhantomData);
+        let reason = |text: &str| TaggedFields::of(&SKIP_REASON, &text.to_owned());
+        let all = [reason("a"), TaggedFields::of(&newer, &7), reason("b")];
+        let (mut forwards, mut backwards) = (TaggedFields::default(), TaggedFields::default());
+        all.iter().for_each(|fields| forwards.merge(fields));
+        all.iter().rev().for_each(|fields| backwards.merge(fields));
+        assert_eq!(forwards, backwards);
+        assert_eq!((forwards.get(&SKIP_REASON), forwards.get(&newer)), (Ok(Some("b".to_owned())), Ok(Some(7))));
+        assert!(forwards.get(&FieldTag::<String>(999, PhantomData)).is_err());
+    }
+}
