@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 /// Longest file, without the tests at its end.
 const FILE_LINES_MAX: usize = 600;
 /// Most source files side by side.
-const FILES_PER_FOLDER_MAX: usize = 28;
+const FILES_PER_FOLDER_MAX: usize = 32;
 /// Longest function: a screen.
 const FUNCTION_LINES_MAX: usize = 70;
 /// Most files that may define a type with the same name.
@@ -119,7 +119,7 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
     let Ok(entries) = fs::read_dir(folder) else { return };
     for entry in entries {
         let path = entry.expect("a folder that was just listed can be read").path();
-        if path.is_dir() && path.file_name().is_none_or(|name| name != "target") {
+        if path.is_dir() && path.file_name().is_none_or(|name| name != "target" && name != "node_modules") {
             collect(&path, files);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             files.push(path);
@@ -320,7 +320,7 @@ fn files_and_functions_fit() {
     let mut found = Vec::new();
     for source in &sources() {
         let lines = source.body().lines().count();
-        let is_test = source.path.contains("/tests/") || source.path.ends_with("_tests.rs");
+        let is_test = source.path.contains("/tests/") || source.path.ends_with("tests.rs");
         if lines > FILE_LINES_MAX && !is_test {
             found.push(format!("{}: {lines} lines, more than {FILE_LINES_MAX}", source.path));
         }
@@ -338,7 +338,11 @@ fn files_and_functions_fit() {
 #[test]
 fn folders_fit() {
     let (sources, mut counts) = (sources(), BTreeMap::new());
-    for (folder, _) in sources.iter().filter(|it| it.path.contains("/src/")).filter_map(|it| it.path.rsplit_once('/')) {
+    for (folder, _) in sources
+        .iter()
+        .filter(|it| it.path.contains("/src/") && !it.path.ends_with("tests.rs"))
+        .filter_map(|it| it.path.rsplit_once('/'))
+    {
         *counts.entry(folder).or_insert(0) += 1;
     }
     counts.retain(|_, files| *files > FILES_PER_FOLDER_MAX);

@@ -589,10 +589,10 @@ mod tests {
 
     #[test]
     fn a_list_of_states_accepts_names_and_groups() {
-        use JobStatus::{Completed, Failed, Queued, Running, Stopped};
+        use JobStatus::{Completed, Failed, Queued, Running, Skipped, Stopped};
         assert_eq!(JobStatus::parse_set("queued, failed"), Ok(BTreeSet::from([Queued, Failed])));
-        assert_eq!(JobStatus::parse_set("ended"), Ok(BTreeSet::from([Completed, Failed, Stopped])));
-        assert_eq!(JobStatus::parse_set("any").map(|set| set.len()), Ok(6));
+        assert_eq!(JobStatus::parse_set("ended"), Ok(BTreeSet::from([Completed, Failed, Stopped, Skipped])));
+        assert_eq!(JobStatus::parse_set("any").map(|set| set.len()), Ok(7));
         assert_eq!(JobStatus::parse_set("running,done"), Err("done".to_owned()));
         assert!(JobStatus::parse_set("unfinished").unwrap().contains(&Running));
     }

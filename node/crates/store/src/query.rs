@@ -214,7 +214,8 @@ pub(crate) fn jobs_of(
     after: Option<Member>,
     limit: usize,
 ) -> Result<Vec<(Member, JobRecord)>, TableError> {
-    members_of(table, keys::JOBS, group, after, limit)
+    let cells = members_of(table, keys::JOBS, group, after, limit)?;
+    Ok(cells.into_iter().map(|(member, (job, fields))| (member, JobRecord { fields, ..job })).collect())
 }
 
 /// Like [`jobs_of`], for any kind of record whose keys are laid out like those of jobs.

@@ -77,6 +77,10 @@ fn any_event(rng: &mut StdRng) -> Event {
         },
         3 => Event::StopRequested { job },
         4 => Event::Marked { job: JobId { group, member: Member::Only }, mark: proto::event::Mark::Deleted },
+        5 if rng.random() => {
+            let reason = rng.random_range(0..3).to_string();
+            Event::JobFields { job, fields: proto::fields::TaggedFields::of(&proto::fields::SKIP_REASON, &reason) }
+        }
         5 => Event::Unknown(Frame { kind: 9999, version: 1, body: vec![rng.random()] }),
         9 | 10 => {
             let bytes = vec![b'v'; rng.random_range(1..9)];

@@ -534,7 +534,7 @@ fn read_file(path: &Path) -> Result<ConfigFile, CliError> {
     toml::from_str(&text).map_err(|error| {
         let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
         let what = format!("{} line {line}: {}", path.display(), error.message().replace('\n', " "));
-        CliError::usage(what, "correct the file; see the settings in docs/configuration.md")
+        CliError::usage(what, "correct the file; see the settings in docs/reference/settings.md")
     })
 }
 

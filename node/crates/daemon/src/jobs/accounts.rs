@@ -1,6 +1,6 @@
 //! Chooses the user of the operating system as which a job runs, if the node runs as root. This is the user with the
 //! name of the submitter. If this machine has no such user, the job gets a user ID of its own without any rights.
-//! `prepare.rs` uses this. If the node does not run as root, all jobs run as the node's own user.
+//! `jobs/prepare/mod.rs` uses this. If the node does not run as root, all jobs run as the node's own user.
 //!
 //! The name comes from the node where the job was submitted, and is not verified. Members of a cluster trust each
 //! other.

@@ -1,4 +1,4 @@
-//! Sorting of job lists by columns that a user names. This file does no I/O. `handlers/sorted.rs` reads the jobs.
+//! Sorting of job lists by columns that a user names. This file does no I/O. `handlers/jobs/sorted.rs` reads the jobs.
 //!
 //! The end of a page is a position: the values of its last job in these columns, and its submission time. The next
 //! page begins after that position, even if jobs were added or removed in the meantime. Jobs that did not change are

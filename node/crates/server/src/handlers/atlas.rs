@@ -274,7 +274,7 @@ pub(crate) async fn delete(
     Path((project, id)): Path<(String, String)>,
 ) -> ApiResult<Done> {
     let job = find_job(&shared.api.node, &project, &id).await?;
-    jobs::delete(State(shared), Path(job.to_string())).await
+    jobs::change::delete(State(shared), Path(job.to_string())).await
 }
 
 pub(crate) async fn tag(
@@ -284,7 +284,7 @@ pub(crate) async fn tag(
 ) -> ApiResult<Done> {
     let job = find_job(&shared.api.node, &project, &id).await?;
     let request = MarkRequest { tags: BTreeMap::from([(tag.key, tag.value)]), ..MarkRequest::default() };
-    jobs::mark(State(shared), Path(job.to_string()), ValidJson(request)).await
+    jobs::change::mark(State(shared), Path(job.to_string()), ValidJson(request)).await
 }
 
 pub(crate) async fn untag(
@@ -293,7 +293,7 @@ pub(crate) async fn untag(
 ) -> ApiResult<Done> {
     let job = find_job(&shared.api.node, &project, &id).await?;
     let request = MarkRequest { untag: [key].into(), ..MarkRequest::default() };
-    jobs::mark(State(shared), Path(job.to_string()), ValidJson(request)).await
+    jobs::change::mark(State(shared), Path(job.to_string()), ValidJson(request)).await
 }
 
 pub(crate) async fn description(

@@ -1,6 +1,6 @@
 //! The address and the token with which the MLflow client of a job reaches this node. A token is derived from the key
 //! of the node, so it stays valid after a restart of the daemon. It works only while its job runs here.
-//! Another key that is derived in the same way signs the notes of attempts (`prepare.rs`).
+//! Another key that is derived in the same way signs the notes of attempts (`jobs/prepare/mod.rs`).
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

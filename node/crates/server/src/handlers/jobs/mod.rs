@@ -1,5 +1,6 @@
-//! Handlers for jobs: lists, details, waiting for the end, and changes by users.
+//! Handlers for jobs: lists, details, and waiting for the end.
 
+pub(crate) mod change;
 pub(crate) mod current;
 pub(crate) mod curves;
 pub(crate) mod directory;
@@ -20,7 +21,6 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use proto::entry::Position;
-use proto::event::{Event, Mark};
 use proto::output_replication::JobArtifacts;
 use proto::record::{GroupRecord, JobRecord};
 use proto::sweep::is_sweep;
@@ -31,22 +31,17 @@ use super::projects;
 use crate::auth::blocking::blocking;
 use crate::columns::order::{Cursor, SortOrder};
 use crate::describe::{self, Names};
-use crate::done::{To, done};
-use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
+use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::{has_ended, job_id, job_records, node_id, view};
-use crate::mlflow::{check_unregistered, linked_jobs};
+use crate::mlflow::linked_jobs;
 use crate::page_size::{LIMIT_MAX, limit};
 use crate::reasons::add_reasons;
 use crate::state::RouterState;
-use api::Done;
-use api::error::{ErrorBody, ErrorCode};
-use api::job::{ArchiveInfo, JobDetails, JobLine, JobPage, JobQuery, JobStatus, MarkRequest, OneJobQuery, WaitQuery};
+use api::error::ErrorBody;
+use api::job::{ArchiveInfo, JobDetails, JobLine, JobPage, JobQuery, JobStatus, OneJobQuery, WaitQuery};
 use api::record::RecordInfo;
-use api::submit::check_label;
 use current::with_latest_metrics;
 use daemon::archive::Archived;
-use daemon::jobs::clients::client_runs;
-use daemon::jobs::clients::receive::Addition;
 use daemon::jobs::results::reported;
 use daemon::{NodeError, NodeHandle, NodeNews, ViewSnapshot, unix_ms};
 use record::RuntimeInfos;
@@ -57,12 +52,6 @@ pub(super) const BATCH: usize = 200;
 /// Maximum number of groups that are examined for a page. Without this limit, a filter without matches would read the
 /// whole history in one request.
 const SCANNED_MAX: usize = 20_000;
-/// Maximum size of a note or of the value of a tag, in bytes.
-const NOTE_MAX: usize = 4_096;
-/// Maximum number of parts that are deleted together with a job.
-const PARTS_MAX: usize = 10_000;
-/// Maximum number of tags of a job.
-const TAGS_MAX: usize = 64;
 /// Default and maximum time to wait for a job, in seconds.
 const WAIT: u64 = 30;
 const WAIT_MAX: u64 = 60;
@@ -488,115 +477,5 @@ async fn concerns(news: &mut tokio::sync::broadcast::Receiver<NodeNews>, group: 
             // The node shuts down. The caller stops at its deadline.
             Err(tokio::sync::broadcast::error::RecvError::Closed) => std::future::pending().await,
         }
-    }
-}
-
-pub(crate) async fn stop(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> ApiResult<Done> {
-    let id = job_id(&api.node, &id).await?;
-    let (group, job) = job_records(&api.node, id).await?;
-    if has_ended(id, &group, job.as_ref()) {
-        let line = describe::job_line(id, &group, job.as_ref(), 0, &Names::default()).unwrap_or_default();
-        let message = format!("job {id} has already ended: {}", line.state.as_str());
-        return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("see fnode job show {id}")).into());
-    }
-    if job.as_ref().is_some_and(client_runs::is_client_run) {
-        api.node.jobs().add_to_job(id, Addition::End(proto::job::Ending::Stopped, unix_ms())).await?;
-        return Ok(done("stop", To::Job(id), format!("run {id} is marked as stopped; its program may still run")));
-    }
-    api.node.write(Event::StopRequested { job: id }).await?;
-    Ok(done("stop", To::Job(id), format!("job {id} will be stopped")))
-}
-
-pub(crate) async fn delete(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-) -> ApiResult<Done> {
-    let id = job_id(&api.node, &id).await?;
-    let (group, job) = job_records(&api.node, id).await?;
-    if !has_ended(id, &group, job.as_ref()) {
-        let message = format!("job {id} has not ended");
-        return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("stop it first: fnode stop {id}")).into());
-    }
-    let handle = api.node.clone();
-    blocking(move || crate::sweeps::check_deletable(&handle, id).and_then(|()| check_unregistered(&handle, id)))
-        .await?;
-    // The files of its parts were only needed by this job.
-    let filter = GroupFilter { hidden: true, parts: Parts::Of(id), ..GroupFilter::default() };
-    let handle = api.node.clone();
-    for (part, record) in blocking(move || handle.groups(&filter, PARTS_MAX)).await? {
-        if record.is_finished() {
-            api.node.write(Event::Marked { job: JobId::only(part), mark: Mark::Deleted }).await?;
-        }
-    }
-    api.node.write(Event::Marked { job: id, mark: Mark::Deleted }).await?;
-    Ok(done("delete", To::Job(id), format!("job {id} was deleted; fnode gc removes its files from the disk")))
-}
-
-pub(crate) async fn mark(
-    State(RouterState { api, .. }): State<RouterState>,
-    Path(id): Path<String>,
-    ValidJson(request): ValidJson<MarkRequest>,
-) -> ApiResult<Done> {
-    let id = job_id(&api.node, &id).await?;
-    let (group, job) = job_records(&api.node, id).await?;
-    let line = describe::job_line(id, &group, job.as_ref(), 0, &Names::default()).unwrap_or_default();
-    let marks = marks(request, &line)?;
-    if marks.contains(&Mark::Archived(true)) && !has_ended(id, &group, job.as_ref()) {
-        // An archived job is in no list, so users would not notice that it still runs.
-        let message = format!("job {id} has not ended, and archived jobs are hidden from lists");
-        return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("stop it first: fnode stop {id}")).into());
-    }
-    let texts: Vec<String> = marks.iter().map(mark_text).collect();
-    for mark in marks {
-        api.node.write(Event::Marked { job: id, mark }).await?;
-    }
-    Ok(done("mark", To::Job(id), format!("job {id} is {}", texts.join(", "))))
-}
-
-fn marks(request: MarkRequest, line: &JobLine) -> Result<Vec<Mark>, ErrorBody> {
-    let mut marks = Vec::new();
-    marks.extend(request.archived.map(Mark::Archived));
-    marks.extend(request.kept.map(Mark::Kept));
-    if let Some(note) = request.note {
-        if note.len() > NOTE_MAX {
-            return Err(ErrorBody::bad_input(format!("the note is longer than {NOTE_MAX} bytes"), "shorten it"));
-        }
-        marks.push(Mark::Noted(note));
-    }
-    for key in request.untag {
-        if !line.tags.contains_key(&key) {
-            let hint = format!("see fnode job show {}", line.id);
-            return Err(ErrorBody::not_found(format!("the job has no tag {key:?}"), hint));
-        }
-        marks.push(Mark::Untagged { key });
-    }
-    if line.tags.len() + request.tags.len() > TAGS_MAX {
-        return Err(ErrorBody::bad_input(format!("a job has at most {TAGS_MAX} tags"), "remove some with --remove"));
-    }
-    for (key, value) in request.tags {
-        check_label(&key, &value)?;
-        marks.push(Mark::Tagged { key, value });
-    }
-    if marks.is_empty() {
-        return Err(ErrorBody::bad_input("the request changes nothing", "set archived, kept, note, tags or untag"));
-    }
-    Ok(marks)
-}
-
-fn mark_text(mark: &Mark) -> String {
-    match mark {
-        Mark::Archived(true) => "archived".to_owned(),
-        Mark::Archived(false) => "shown in lists again".to_owned(),
-        Mark::Deleted => "deleted".to_owned(),
-        Mark::Tagged { key, value } if value.is_empty() => format!("tagged {key}"),
-        Mark::Tagged { key, value } => format!("tagged {key}={value}"),
-        Mark::Untagged { key } => format!("no longer tagged {key}"),
-        Mark::Noted(note) if note.is_empty() => "without a note".to_owned(),
-        Mark::Noted(_) => "noted".to_owned(),
-        Mark::Kept(true) => "protected from fnode gc".to_owned(),
-        Mark::Kept(false) => "no longer protected from fnode gc".to_owned(),
     }
 }

@@ -1,4 +1,4 @@
-//! Passes the successors of short jobs to the runner in advance. The rules are in `proto/src/worker_successors.rs`.
+//! Passes the successors of short jobs to the runner in advance. The rules are in `proto/src/scheduling/worker/successors/mod.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
