@@ -9,10 +9,10 @@ use proto::ContentId;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::error::BlobError;
-use super::fetch::joined;
 use super::pack::FILES_PER_THREAD;
-use super::partial::Stopped;
 use super::store::{BlobStore, in_parallel};
+use super::transfer::fetch::joined;
+use super::transfer::partial::Stopped;
 
 /// A group is complete when it has this number of blobs, or of bytes.
 const GROUP_BLOBS: usize = 128;

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant, SystemTime};
 use proto::{ContentId, JobId};
 
 use super::error::BlobError;
-use super::fetch::lock;
 use super::gc::{Freed, YOUNG};
 use super::store::BlobStore;
+use super::transfer::fetch::lock;
 use super::tree::WHOLE_MAX;
 
 /// When somebody last found a large blob here instead of storing it. The log may not name that use yet.

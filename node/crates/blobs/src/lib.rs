@@ -17,53 +17,47 @@ mod checkpoints;
 mod data;
 mod durable;
 mod error;
-mod fetch;
 mod gc;
 mod linked;
 mod links;
 mod outputs;
 mod pack;
-mod partial;
-mod pipe;
-mod plan;
 mod saves;
 mod seal;
-mod serve;
-mod session;
 mod small;
 mod space;
 mod stat_cache;
 mod store;
 mod survey;
+mod transfer;
 mod tree;
 mod unpack;
 mod verified;
 mod walk;
 mod whole;
-mod wire;
 mod working;
 mod writeback;
 
 #[cfg(test)]
 mod disk_tests;
-#[cfg(test)]
-mod transfer_tests;
 
 pub use archive::{Archived, archive};
 pub use checkpoints::NotedCheckpoint;
 pub use data::{DATA_FILES_MAX, is_small_enough, survey_data};
 pub use error::{BlobError, PackError, UnpackError};
-pub use fetch::{FetchError, FetchProgress, Fetched, OpenStream, Patience, ProviderFailure, Wanted, fetch, fetch_with};
 pub use gc::{BlobUsage, Freed, Sweep, SweepUntil};
 pub use outputs::{Collecting, Outputs, SkipReason, Skipped};
 pub use pack::{PackProgress, Packed};
-pub use serve::{ServeError, serve};
 pub use small::SmallBundle;
 pub use space::{FreeSpace, RESERVE_BYTES};
 pub use store::BlobStore;
 pub use survey::{DirSurvey, survey};
+pub use transfer::fetch::{
+    FetchError, FetchProgress, Fetched, OpenStream, Patience, ProviderFailure, Wanted, fetch, fetch_with,
+};
+pub use transfer::serve::{ServeError, serve};
+pub use transfer::wire::PROTOCOL;
 pub use walk::{LEFT_OUT, VENV_MARK, seen_by_git};
-pub use wire::PROTOCOL;
 
 #[cfg(test)]
 mod golden_tests {

@@ -15,9 +15,9 @@ use proto::{ContentId, Manifest, ManifestFile};
 use rustix::fs::{CWD, OFlags, RenameFlags, renameat_with};
 
 use super::error::{BlobError, UnpackError, at};
-use super::fetch::lock;
 use super::stat_cache::now_ns;
 use super::store::{BlobStore, MODE_DURABLE, in_parallel};
+use super::transfer::fetch::lock;
 use super::verified::hash_of;
 
 /// File times advance with the kernel's clock tick, which takes up to 10 ms.

@@ -13,8 +13,8 @@ use proto::codec;
 use proto::{ContentId, Manifest};
 
 use super::error::{UnpackError, at};
-use super::fetch::lock;
 use super::store::BlobStore;
+use super::transfer::fetch::lock;
 use super::unpack::unpacked_time;
 
 /// Maximum number of files in a cached bundle.

@@ -24,12 +24,12 @@ use rustix::fs::OFlags;
 use tokio::sync::Semaphore;
 
 use super::error::{BlobError, at};
-use super::fetch::{Fetches, lock};
 use super::linked::LinkedDirectories;
 use super::seal::seal;
 use super::small::SmallBundles;
 use super::space::{FreeSpace, Space, statvfs_free};
 use super::stat_cache::Stamp;
+use super::transfer::fetch::{Fetches, lock};
 use super::tree::{self, WHOLE_MAX};
 use super::verified::{VerifiedBlobs, hash_from_start, hash_of};
 use super::whole::CompleteBundles;

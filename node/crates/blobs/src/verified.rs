@@ -17,9 +17,9 @@ use std::sync::Mutex;
 use proto::ContentId;
 
 use super::error::{BlobError, at};
-use super::fetch::lock;
 use super::stat_cache::{Stamp, now_ns};
 use super::store::BlobStore;
+use super::transfer::fetch::lock;
 
 /// Maximum number of remembered blobs. They need about 8 MB of memory. With more blobs, some are verified again.
 const BLOBS_MAX: usize = 65_536;

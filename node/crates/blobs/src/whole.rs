@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use proto::ContentId;
 
-use super::fetch::lock;
 use super::store::BlobStore;
+use super::transfer::fetch::lock;
 
 /// Time for which an entry is valid. It is much shorter than the ten minutes that protect a recently used blob from a
 /// sweep.

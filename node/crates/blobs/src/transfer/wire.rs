@@ -15,17 +15,17 @@ use serde::{Deserialize, Serialize};
 /// The protocol name on the network.
 pub const PROTOCOL: &str = "/fnode/blobs/1";
 /// Maximum number of blobs in one request. 10,000 small files then need five round trips.
-pub(super) const WHOLE_IDS_MAX: usize = 2_048;
+pub(crate) const WHOLE_IDS_MAX: usize = 2_048;
 /// Maximum size of a request's body in bytes: the ids, and a few more bytes.
-pub(super) const REQUEST_MAX: usize = WHOLE_IDS_MAX * 32 + 64;
+pub(crate) const REQUEST_MAX: usize = WHOLE_IDS_MAX * 32 + 64;
 /// Maximum size of a response's body in bytes: a tag and a length, with a margin.
-pub(super) const RESPONSE_MAX: usize = 32;
+pub(crate) const RESPONSE_MAX: usize = 32;
 /// Maximum size in bytes of a blob whose size the client does not know. This is the size of the largest manifest.
-pub(super) const UNSIZED_MAX: u64 = proto::codec::BODY_MAX as u64 + proto::codec::HEADER_LEN as u64;
+pub(crate) const UNSIZED_MAX: u64 = proto::codec::BODY_MAX as u64 + proto::codec::HEADER_LEN as u64;
 
 /// A request of the client.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Request {
+pub(crate) enum Request {
     /// Request complete blobs, at most [`WHOLE_IDS_MAX`].
     Whole(Vec<ContentId>),
     /// Request the bytes `start..end` of a blob of `size` bytes, with the hashes to verify them.
@@ -34,7 +34,7 @@ pub(super) enum Request {
 
 /// The response of the provider, which is sent before any data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Response {
+pub(crate) enum Response {
     /// The size of the blob. The blob or the encoded range follows.
     Data { size: u64 },
     /// The blob is not in this store.
@@ -46,7 +46,7 @@ pub(super) enum Response {
 }
 
 /// Encodes a message as a frame.
-pub(super) fn frame<T: Serialize>(message: &T) -> Vec<u8> {
+pub(crate) fn frame<T: Serialize>(message: &T) -> Vec<u8> {
     frames::encode_message(message, REQUEST_MAX).expect("the number of ids limits the size of a message")
 }
 

@@ -15,10 +15,10 @@ use bao_tree::io::sync::{DecodeResponseIter, encode_ranges_validated};
 use bao_tree::io::{BaoContentItem, DecodeError};
 use proto::ContentId;
 
-use super::error::{BlobError, at};
-use super::store::BlobStore;
-use super::tree::{self, GROUP_BYTES, PAIR_BYTES};
-use super::writeback::write_and_evict;
+use crate::error::{BlobError, at};
+use crate::store::BlobStore;
+use crate::tree::{self, GROUP_BYTES, PAIR_BYTES};
+use crate::writeback::write_and_evict;
 
 /// Size of the pieces that are written together, and that are verified when a download is resumed. Including the
 /// buffered hash pairs, at most 1.25 MiB per transfer must be sent again.
@@ -28,17 +28,17 @@ const PAIRS_MAX: usize = 64;
 
 /// A blob that is being downloaded. Only one fetch uses it at a time (`Fetches` in `fetch.rs`), and its transfers write
 /// separate ranges.
-pub(super) struct Partial {
+pub(crate) struct Partial {
     store: BlobStore,
-    pub(super) id: ContentId,
-    pub(super) size: u64,
+    pub(crate) id: ContentId,
+    pub(crate) size: u64,
     data: File,
     tree: File,
 }
 
 /// Reasons why a transfer stopped before the end of its range.
 #[derive(Debug)]
-pub(super) enum Stopped {
+pub(crate) enum Stopped {
     /// The data ended too early. The sender of the data knows the reason.
     Short,
     /// The data does not belong to the blob.
@@ -50,7 +50,7 @@ pub(super) enum Stopped {
 impl Partial {
     /// Opens the partial files, or creates them. Returns the missing ranges in order. Reads existing data once to
     /// verify it.
-    pub(super) fn open(store: &BlobStore, id: ContentId, size: u64) -> Result<(Self, Vec<Range<u64>>), BlobError> {
+    pub(crate) fn open(store: &BlobStore, id: ContentId, size: u64) -> Result<(Self, Vec<Range<u64>>), BlobError> {
         let open = |path: std::path::PathBuf| {
             let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(&path);
             file.map_err(at("create", &path))
@@ -89,7 +89,7 @@ impl Partial {
 
     /// Writes the encoded `range` as long as it can be verified. Returns the end of the verified data, and the reason
     /// if this is not the end of the range. Blocks while it reads from `encoded`.
-    pub(super) fn receive(&self, encoded: impl Read, range: &Range<u64>) -> (u64, Result<(), Stopped>) {
+    pub(crate) fn receive(&self, encoded: impl Read, range: &Range<u64>) -> (u64, Result<(), Stopped>) {
         let chunks = tree::chunks(range, self.size);
         let mut items = DecodeResponseIter::new(self.id.0.into(), tree::shape(self.size), encoded, &chunks);
         let mut pairs = Pairs { partial: self, held: Vec::with_capacity(PAIRS_MAX) };
@@ -128,7 +128,7 @@ impl Partial {
     }
 
     /// Moves the complete blob to its final place.
-    pub(super) fn finish(&self) -> Result<(), BlobError> {
+    pub(crate) fn finish(&self) -> Result<(), BlobError> {
         use std::os::unix::fs::PermissionsExt;
         let (data, tree) = (self.store.partial_path(self.id), self.store.partial_tree_path(self.id));
         for (file, path) in [(&self.tree, &tree), (&self.data, &data)] {
@@ -141,7 +141,7 @@ impl Partial {
     }
 
     /// Removes the partial files to free disk space.
-    pub(super) fn discard(&self) {
+    pub(crate) fn discard(&self) {
         // The data file is removed last, because a sweep uses it to find incomplete blobs.
         let _ = fs::remove_file(self.store.partial_tree_path(self.id));
         let _ = fs::remove_file(self.store.partial_path(self.id));

@@ -7,8 +7,8 @@ use std::ops::Range;
 use proto::{ContentId, NodeId};
 
 use super::fetch::Wanted;
-use super::tree::WHOLE_MAX;
 use super::wire::WHOLE_IDS_MAX;
+use crate::tree::WHOLE_MAX;
 
 /// Maximum size of a batch of small blobs in bytes. If a provider fails, its whole batch is sent again.
 const BATCH_BYTES: u64 = 8 << 20;
@@ -21,7 +21,7 @@ const PIECES_EACH: u64 = 4;
 
 /// The work for one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Work {
+pub(crate) enum Work {
     /// Complete small blobs.
     Batch(Vec<Wanted>),
     /// A large blob whose missing ranges are not known yet.
@@ -32,7 +32,7 @@ pub(super) enum Work {
 
 /// The next step of a provider.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(crate) enum Next {
     /// Do this work.
     Work(Work),
     /// Wait, because another provider may fail and return its work.
@@ -44,7 +44,7 @@ pub(super) enum Next {
 /// The remaining work of a fetch. The caller must call [`Self::settle`] for all work that it has taken. Otherwise the
 /// plan never ends.
 #[derive(Debug)]
-pub(super) struct FetchPlan {
+pub(crate) struct FetchPlan {
     queue: VecDeque<Work>,
     taken: usize,
     /// Providers and the blobs that they do not have.
@@ -54,7 +54,7 @@ pub(super) struct FetchPlan {
 
 impl FetchPlan {
     /// Creates a plan for `wanted`, which must not contain duplicates. `providers` is the number of nodes.
-    pub(super) fn new(wanted: &[Wanted], providers: usize) -> Self {
+    pub(crate) fn new(wanted: &[Wanted], providers: usize) -> Self {
         let mut queue = VecDeque::new();
         let (mut batch, mut batch_bytes) = (Vec::new(), 0);
         for wanted in wanted {
@@ -79,7 +79,7 @@ impl FetchPlan {
     }
 
     /// Returns the next work for `node`. Skips blobs that it does not have.
-    pub(super) fn take(&mut self, node: NodeId) -> Next {
+    pub(crate) fn take(&mut self, node: NodeId) -> Next {
         for at in 0..self.queue.len() {
             let Some((mine, others)) = self.split(node, &self.queue[at]) else { continue };
             match others {
@@ -108,13 +108,13 @@ impl FetchPlan {
     }
 
     /// Records that `node` does not have the blob `id`.
-    pub(super) fn lacks(&mut self, node: NodeId, id: ContentId) {
+    pub(crate) fn lacks(&mut self, node: NodeId, id: ContentId) {
         self.lacking.insert((node, id));
     }
 
     /// Finishes work that was taken. The remaining part goes to the front of the queue. Large blobs are then completed
     /// one after another, instead of all being started at once.
-    pub(super) fn settle(&mut self, left: Vec<Work>) {
+    pub(crate) fn settle(&mut self, left: Vec<Work>) {
         assert!(self.taken > 0, "work must be settled exactly once after it was taken");
         self.taken -= 1;
         for work in left.into_iter().rev() {
@@ -123,7 +123,7 @@ impl FetchPlan {
     }
 
     /// Splits the missing ranges of a blob into pieces.
-    pub(super) fn pieces(&self, id: ContentId, size: u64, missing: &[Range<u64>]) -> Vec<Work> {
+    pub(crate) fn pieces(&self, id: ContentId, size: u64, missing: &[Range<u64>]) -> Vec<Work> {
         let share = size / (self.providers * PIECES_EACH);
         let step = share.next_multiple_of(1 << 20).clamp(PIECE_MIN, PIECE_MAX);
         let mut pieces = Vec::new();
@@ -139,12 +139,12 @@ impl FetchPlan {
     }
 
     /// Whether all blobs are fetched.
-    pub(super) fn is_finished(&self) -> bool {
+    pub(crate) fn is_finished(&self) -> bool {
         self.queue.is_empty() && self.taken == 0
     }
 
     /// The blobs that no provider delivered.
-    pub(super) fn missing(&self) -> BTreeSet<ContentId> {
+    pub(crate) fn missing(&self) -> BTreeSet<ContentId> {
         let mut missing = BTreeSet::new();
         for work in &self.queue {
             match work {
@@ -210,7 +210,7 @@ mod tests {
             let mut joined: Vec<Range<u64>> = Vec::new();
             for piece in pieces {
                 let Work::Piece { range, .. } = piece else { panic!("only pieces") };
-                assert!(super::super::tree::is_valid_range(&range, size));
+                assert!(crate::tree::is_valid_range(&range, size));
                 match joined.last_mut() {
                     Some(last) if last.end == range.start => last.end = range.end,
                     _ => joined.push(range),

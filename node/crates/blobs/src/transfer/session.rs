@@ -16,18 +16,18 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-use super::batch::{BatchWriter, StoredBlobs};
-use super::error::BlobError;
 use super::fetch::{
     FetchError, FetchProgress, OpenStream, PROVIDERS_MAX, Patience, ProviderFailure, Tally, Wanted, joined, lock,
 };
 use super::partial::{Partial, Stopped};
 use super::pipe::{copy_from_stream, inbound};
 use super::plan::{FetchPlan, Next, Work};
-use super::space::Reservation;
-use super::store::BlobStore;
-use super::tree;
 use super::wire::{RESPONSE_MAX, Request, Response, UNSIZED_MAX, frame};
+use crate::batch::{BatchWriter, StoredBlobs};
+use crate::error::BlobError;
+use crate::space::Reservation;
+use crate::store::BlobStore;
+use crate::tree;
 use frames::read_message;
 
 /// Maximum number of times that a failed stream is opened again before its provider is given up.
@@ -61,7 +61,7 @@ enum RequestOutcome {
 /// The stream to one provider.
 type Stream<O> = BufReader<<O as OpenStream>::Stream>;
 
-pub(super) struct Session<'a, O, P> {
+pub(crate) struct Session<'a, O, P> {
     store: &'a BlobStore,
     opener: &'a O,
     patience: Patience,
@@ -75,7 +75,7 @@ pub(super) struct Session<'a, O, P> {
 }
 
 impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
-    pub(super) fn new(
+    pub(crate) fn new(
         store: &'a BlobStore,
         opener: &'a O,
         patience: Patience,
@@ -89,7 +89,7 @@ impl<'a, O: OpenStream, P: Fn(FetchProgress) + Send + Sync> Session<'a, O, P> {
     }
 
     /// Fetches everything in the plan from `providers`. Stops when it is complete, or when no provider is left.
-    pub(super) async fn run(&self, providers: &[NodeId]) -> Result<(), FetchError> {
+    pub(crate) async fn run(&self, providers: &[NodeId]) -> Result<(), FetchError> {
         let mut standby = providers.iter().copied();
         let mut failures = Vec::new();
         let mut workers = FuturesUnordered::new();

@@ -17,17 +17,17 @@ use proto::{ContentId, NodeId};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 
-use super::error::BlobError;
 use super::plan::FetchPlan;
 use super::session::Session;
-use super::store::BlobStore;
-use super::tree::WHOLE_MAX;
+use crate::error::BlobError;
+use crate::store::BlobStore;
+use crate::tree::WHOLE_MAX;
 
 /// Maximum number of providers that are used at the same time. The others are in reserve.
-pub(super) const PROVIDERS_MAX: usize = 8;
-/// Opens a stream of the protocol [`super::PROTOCOL`] to a node. The daemon implements it with the network layer.
+pub(crate) const PROVIDERS_MAX: usize = 8;
+/// Opens a stream of the protocol [`crate::PROTOCOL`] to a node. The daemon implements it with the network layer.
 pub trait OpenStream: Sync {
-    /// The type of the stream. The other end is passed to [`super::serve()`].
+    /// The type of the stream. The other end is passed to [`crate::serve()`].
     type Stream: AsyncRead + AsyncWrite + Unpin + Send + 'static;
 
     /// Opens a stream. The future may be dropped before it is ready.
@@ -224,7 +224,7 @@ where
 }
 
 /// Returns the result of a blocking task. If the task panicked, panics too.
-pub(super) async fn joined<R>(task: tokio::task::JoinHandle<R>) -> R {
+pub(crate) async fn joined<R>(task: tokio::task::JoinHandle<R>) -> R {
     match task.await {
         Ok(result) => result,
         Err(error) => std::panic::resume_unwind(error.into_panic()),
@@ -233,13 +233,13 @@ pub(super) async fn joined<R>(task: tokio::task::JoinHandle<R>) -> R {
 
 /// The blobs that are currently being fetched by any fetch of this store.
 #[derive(Default)]
-pub(super) struct Fetches {
+pub(crate) struct Fetches {
     reserved: Mutex<HashSet<ContentId>>,
     changed: watch::Sender<u64>,
 }
 
 impl Fetches {
-    pub(super) fn contains(&self, id: ContentId) -> bool {
+    pub(crate) fn contains(&self, id: ContentId) -> bool {
         lock(&self.reserved).contains(&id)
     }
 }
@@ -272,19 +272,19 @@ impl Drop for DownloadGuard<'_> {
 
 /// Locks a mutex and ignores poisoning. This is correct here, because the protected values are consistent after every
 /// statement.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The counters of one fetch.
 #[derive(Default)]
-pub(super) struct Tally {
+pub(crate) struct Tally {
     bytes_total: AtomicU64,
-    pub(super) bytes_done: AtomicU64,
+    pub(crate) bytes_done: AtomicU64,
     blobs_total: AtomicU64,
-    pub(super) blobs_done: AtomicU64,
+    pub(crate) blobs_done: AtomicU64,
     /// Number of bytes that were downloaded and verified.
-    pub(super) received: AtomicU64,
+    pub(crate) received: AtomicU64,
 }
 
 impl Tally {
@@ -293,7 +293,7 @@ impl Tally {
         self.bytes_total.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    pub(super) fn progress(&self) -> FetchProgress {
+    pub(crate) fn progress(&self) -> FetchProgress {
         FetchProgress {
             bytes_total: self.bytes_total.load(Ordering::Relaxed),
             bytes_done: self.bytes_done.load(Ordering::Relaxed),

@@ -21,25 +21,25 @@ const CHUNKS_MAX: usize = 4;
 struct SpareChunks(Arc<Mutex<Vec<Vec<u8>>>>);
 
 /// The end of a channel that takes chunks.
-pub(super) struct ChunkSender {
+pub(crate) struct ChunkSender {
     chunks: Sender<Vec<u8>>,
     spare: SpareChunks,
 }
 
 /// The end of a channel that returns chunks.
-pub(super) struct ChunkReceiver {
+pub(crate) struct ChunkReceiver {
     chunks: Receiver<Vec<u8>>,
     spare: SpareChunks,
 }
 
 /// The blocking reader of an incoming transfer. It returns the end of the data when the sender is dropped.
-pub(super) struct ChunkReader {
+pub(crate) struct ChunkReader {
     receiver: ChunkReceiver,
     current: io::Cursor<Vec<u8>>,
 }
 
 /// The blocking writer of an outgoing transfer. It returns an error when the receiver is dropped.
-pub(super) struct ChunkWriter {
+pub(crate) struct ChunkWriter {
     sender: ChunkSender,
     current: Vec<u8>,
 }
@@ -61,13 +61,13 @@ fn chunk_channel() -> (ChunkSender, ChunkReceiver) {
 }
 
 /// Creates a channel from a stream to the disk.
-pub(super) fn inbound() -> (ChunkSender, ChunkReader) {
+pub(crate) fn inbound() -> (ChunkSender, ChunkReader) {
     let (sender, receiver) = chunk_channel();
     (sender, ChunkReader { receiver, current: io::Cursor::default() })
 }
 
 /// Creates a channel from the disk to a stream.
-pub(super) fn outbound() -> (ChunkWriter, ChunkReceiver) {
+pub(crate) fn outbound() -> (ChunkWriter, ChunkReceiver) {
     let (sender, receiver) = chunk_channel();
     (ChunkWriter { sender, current: Vec::new() }, receiver)
 }
@@ -75,7 +75,7 @@ pub(super) fn outbound() -> (ChunkWriter, ChunkReceiver) {
 /// Reads exactly `len` bytes from `stream` and sends them to `chunks`. Calls `arrived` for each chunk. If the receiver
 /// is dropped, stops without an error, because the receiver knows the reason. Returns `TimedOut` if a chunk takes
 /// longer than `patience`.
-pub(super) async fn copy_from_stream(
+pub(crate) async fn copy_from_stream(
     stream: &mut (impl AsyncRead + Unpin),
     mut len: u64,
     ChunkSender { chunks, spare }: ChunkSender,
@@ -110,7 +110,7 @@ pub(super) async fn copy_from_stream(
 }
 
 /// Writes everything from `chunks` to `stream`. Each chunk may take up to `patience`.
-pub(super) async fn copy_to_stream(
+pub(crate) async fn copy_to_stream(
     ChunkReceiver { mut chunks, spare }: ChunkReceiver,
     stream: &mut (impl AsyncWrite + Unpin),
     patience: Duration,

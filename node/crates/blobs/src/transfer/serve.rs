@@ -11,11 +11,11 @@ use proto::ContentId;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::error::BlobError;
 use super::pipe::{ChunkReceiver, ChunkWriter, copy_to_stream, outbound};
-use super::store::BlobStore;
-use super::tree::{self, WHOLE_MAX};
 use super::wire::{REQUEST_MAX, Request, Response, UNSIZED_MAX, WHOLE_IDS_MAX, frame};
+use crate::error::BlobError;
+use crate::store::BlobStore;
+use crate::tree::{self, WHOLE_MAX};
 use frames::read_message;
 
 /// A stream without a request for this time is closed. The client opens another one when necessary.
