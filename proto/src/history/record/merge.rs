@@ -1,6 +1,6 @@
 //! Merges two records, which is needed to install a snapshot. Each field is merged by the same rule as for events. So
 //! merging the records of two sets of entries gives the record of their union. The merge is commutative, associative
-//! and idempotent, which `record_tests.rs` checks. The job counts of a group are computed from its jobs, not merged.
+//! and idempotent, which `history/record/tests.rs` checks. The job counts of a group are computed from its jobs, not merged.
 
 use super::{
     AttemptRecord, ClusterRecord, GroupRecord, JobRecord, Marks, NodeRecord, Record, RecordKey, Records, Stamp,

@@ -1,7 +1,7 @@
 //! The replicated state. It consists of records, and each record is computed from events.
 //!
 //! The store calls [`apply`] exactly once for each log entry. The entries of one author come in log order. The order
-//! between authors does not matter, because every merge is commutative and associative. `record_tests.rs` checks this
+//! between authors does not matter, because every merge is commutative and associative. `history/record/tests.rs` checks this
 //! with random orders. The comment of each field says how it is merged.
 
 use std::collections::BTreeMap;

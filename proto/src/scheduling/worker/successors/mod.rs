@@ -2,7 +2,7 @@
 //! successor, which the runner starts by itself when that attempt ends. See `docs/design/scheduling.md`.
 //!
 //! A successor has no reservation. It inherits that of its predecessor, or takes free resources before all jobs in the
-//! queue. So it does not wait behind a long job while a CPU is idle. `worker_handover.rs` gives it back if it waits for too
+//! queue. So it does not wait behind a long job while a CPU is idle. `scheduling/worker/handover.rs` gives it back if it waits for too
 //! long.
 
 use std::collections::{BTreeMap, BTreeSet};
