@@ -27,6 +27,9 @@ pub struct ProjectInfo {
     pub failed: u64,
     /// Number of jobs that a user stopped.
     pub stopped: u64,
+    /// Number of steps of pipelines that were skipped.
+    #[serde(default)]
+    pub skipped: u64,
     /// Time of the latest submission, in milliseconds since 1970. 0: none.
     pub last_submitted_unix_ms: u64,
     /// Missing in lists of projects.

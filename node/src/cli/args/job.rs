@@ -82,7 +82,7 @@ pub(crate) enum JobCommand {
     /// Explain why a job waits, which node is the closest match, and what would help
     #[command(after_help = "EXAMPLES:\n  fnode job explain 0193c2\n  fnode job explain 0193c2/7 --json")]
     Explain(ExplainArgs),
-    /// Wait until jobs have ended. The exit code is 1 if one of them failed or was stopped
+    /// Wait until jobs have ended. The exit code is 1 if one of them failed, was stopped or was skipped
     #[command(after_help = "\
             EXAMPLES:\n  \
             fnode job wait 0193c2\n  \
@@ -211,7 +211,7 @@ pub(crate) struct FilterArgs {
     /// Only jobs of this project
     #[arg(long, value_name = "NAME")]
     pub(crate) project: Option<String>,
-    /// Only jobs in this state: queued, preparing, running, completed, failed, stopped, unfinished, ended
+    /// Only jobs in this state: queued, preparing, running, completed, failed, stopped, skipped, unfinished, ended
     #[arg(long, value_name = "STATE", value_parser = parse_states)]
     pub(crate) state: Option<String>,
     /// Only jobs that run or ran on this node
@@ -404,7 +404,7 @@ fn parse_states(text: &str) -> Result<String, String> {
     use api::job::JobStatus;
     JobStatus::parse_set(text).map(|_| text.to_owned()).map_err(|part| {
         format!(
-            "{part:?} is not a state; write queued, preparing, running, completed, failed, stopped, unfinished or ended"
+            "{part:?} is not a state; write queued, preparing, running, completed, failed, stopped, skipped, unfinished or ended"
         )
     })
 }

@@ -482,6 +482,7 @@ fn project_text(project: &ProjectInfo) -> String {
         .filter(|(count, _)| *count > 0)
         .map(|(count, what)| crate::cli::output::time::counted(count, what))
         .collect();
+    let skipped = if project.skipped > 0 { format!(", {} skipped", project.skipped) } else { String::new() };
     fields(&[
         ("project", project.name.clone()),
         ("about", project.description.clone()),
@@ -489,7 +490,7 @@ fn project_text(project: &ProjectInfo) -> String {
         (
             "jobs",
             format!(
-                "{}: {} queued, {} running, {} completed, {} failed, {} stopped",
+                "{}: {} queued, {} running, {} completed, {} failed, {} stopped{skipped}",
                 project.jobs, project.queued, project.running, project.completed, project.failed, project.stopped
             ),
         ),

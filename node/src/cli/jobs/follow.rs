@@ -427,6 +427,7 @@ pub(crate) fn how(job: &JobDetails) -> String {
     let state = job.line.state.as_str();
     let how = match (&job.line.ending, &job.line.array) {
         (Some(ending), _) if ending.text != state => format!("{state}: {}", ending.text),
+        (None, Some(counts)) if counts.skipped == counts.total => state.to_owned(),
         (None, Some(counts)) => format!(
             "{state}: {} completed, {} failed, {} stopped of {}",
             counts.completed, counts.failed, counts.stopped, counts.total

@@ -238,7 +238,8 @@ pub(crate) fn bare_line(
         if proto::pipeline::is_skipped(spec, job) {
             line.state = JobStatus::Skipped;
             let reason = job.fields.get(&SKIP_REASON).unwrap_or_else(|error| Some(error.to_string()));
-            ending.text = format!("the step was skipped: {}", reason.unwrap_or(ending.text));
+            ending.text =
+                reason.unwrap_or_else(|| "its condition is false, or a step that it needs did not succeed".to_owned());
         }
         line.ending = Some(ending);
         line.ended_unix_ms = line.ended_unix_ms.or(Some(outcome.hlc.unix_ms));

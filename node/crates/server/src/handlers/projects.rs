@@ -127,6 +127,7 @@ fn count(node: &NodeHandle, summary: ProjectSummary) -> Result<ProjectInfo, Node
         info.running += u64::from(tally.running);
         info.completed += u64::from(tally.completed);
         info.failed += u64::from(tally.failed - tally.skipped);
+        info.skipped += u64::from(tally.skipped);
         info.stopped += u64::from(tally.stopped);
         info.queued += submitted.spec.len().saturating_sub(u64::from(tally.running) + u64::from(tally.ended()));
     }
