@@ -14,6 +14,8 @@ use api::explain::{AbsentNode, JobExplanation, UnmetRequirements};
 use api::job::JobStatus;
 use daemon::ViewSnapshot;
 
+const NEEDS_UPGRADE: &str = "needs an upgrade of fnode";
+
 /// Whether at least one node could run the job if that node were idle.
 fn fits_somewhere(explanation: &Explanation) -> bool {
     explanation.nodes.iter().any(|(_, lacks)| lacks.iter().all(UnmetRequirement::is_passing))
@@ -172,7 +174,11 @@ fn sentences(explanation: &Explanation, nodes: &[UnmetRequirements], names: &Nam
             String::new(),
         );
     }
-    let help = "add a node that meets the requirements, or submit the job again with lower ones".to_owned();
+    let help = if nearest.lacks.iter().all(|lack| lack.starts_with(NEEDS_UPGRADE)) {
+        format!("upgrade fnode on {}; the job then starts by itself", nearest.node.name)
+    } else {
+        "add a node that meets the requirements, or submit the job again with lower ones".to_owned()
+    };
     (format!("no node can run it; the closest match is {}: {lacks}", nearest.node.name), help)
 }
 
@@ -200,7 +206,7 @@ fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> String {
             format!("has no container engine that works ({})", engine.map_or("Podman or Docker", String::as_str))
         }
         UnmetRequirement::Label(key) if let Some(purpose) = proto::feature::Feature::purpose_of(key) => {
-            format!("needs an upgrade of fnode for {purpose}")
+            format!("{NEEDS_UPGRADE} for {purpose}")
         }
         UnmetRequirement::Label(key) if key == GPUS_LABEL => "cannot give GPUs to containers".to_owned(),
         UnmetRequirement::Label(key) if key == ARCHITECTURE_LABEL => {
