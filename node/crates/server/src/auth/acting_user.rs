@@ -47,12 +47,14 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::auth::rights::as_node;
     use daemon::jobs::running::processes::RunningJob;
     use proto::{GroupId, JobId};
 
     #[tokio::test]
     async fn only_the_owner_may_name_another_user() {
-        let is = async |caller: Caller, named: &str| user(&caller, named).await.map_err(|refusal| refusal.0.code);
+        let is =
+            async |caller: Caller, named: &str| as_node(user(&caller, named)).await.map_err(|refusal| refusal.0.code);
         let ada = || Caller::User { name: "ada".to_owned() };
         assert_eq!(is(ada(), "").await, Ok("ada".to_owned()));
         assert_eq!(is(ada(), "ada").await, Ok("ada".to_owned()));

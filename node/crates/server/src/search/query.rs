@@ -135,6 +135,7 @@ fn to_json(row: &SearchRow, columns: &[(&str, SearchColumn)], all: Option<&Keys>
 #[cfg(test)]
 mod tests {
     use api::job::JobLine;
+    use futures::FutureExt as _;
     use proto::track::{MetricSummary, Scalar, Summary};
     use proto::{GroupId, JobId};
     use serde_json::json;
@@ -158,7 +159,8 @@ mod tests {
             let summary = Summary { metrics: [("loss".to_owned(), metric)].into(), ..Summary::default() };
             table.rows.insert(id, Box::new(SearchRow::new(id, &line, "", params, &summary, &mut table.keys)));
         }
-        run(&table, &serde_json::from_value(request).unwrap()).map_err(|error| error.0.message)
+        let search = async { run(&table, &serde_json::from_value(request).unwrap()) };
+        crate::auth::rights::as_node(search).now_or_never().unwrap().map_err(|error| error.0.message)
     }
 
     fn names(request: Value) -> String {
