@@ -24,8 +24,8 @@ const LONG_FUNCTIONS: &[(&str, &str, &str)] = &[
 const LAYERS: [&str; 6] = ["blobs", "exec", "metrics", "net", "objects", "store"];
 
 /// Features of the daemon, each a folder of `node/crates/daemon/src`.
-const FEATURES: [&str; 9] =
-    ["archive", "cache", "cleanup", "cluster", "jobs", "journals", "replication", "sweeps", "versions"];
+const FEATURES: [&str; 10] =
+    ["archive", "cache", "cleanup", "cluster", "jobs", "journals", "replication", "sweeps", "versions", "workspaces"];
 
 /// The modules of the daemon that features may use. Each uses only those before it, and no feature.
 const BELOW_FEATURES: &[&str] = &[
@@ -51,7 +51,7 @@ const BELOW_FEATURES: &[&str] = &[
 ];
 
 /// The modules of the daemon that use features. No feature uses them, and each uses only those before it.
-const ABOVE_FEATURES: &[&str] = &["desktop", "config", "handle", "people", "peer_server", "actor", "start"];
+const ABOVE_FEATURES: &[&str] = &["desktop", "config", "handle", "tunnels", "people", "peer_server", "actor", "start"];
 
 /// Which feature uses which other one, and why. There must be no cycle.
 const FEATURE_USES: &[(&str, &str, &str)] = &[
@@ -65,6 +65,10 @@ const FEATURE_USES: &[(&str, &str, &str)] = &[
     ("versions", "replication", "their files are fetched from other nodes"),
     ("cleanup", "cache", "garbage collection keeps cached results up to their own quota"),
     ("cleanup", "jobs", "files that jobs refer to are kept, and jobs that fill the disk are stopped"),
+    ("cleanup", "workspaces", "their saves are kept, and the directories of removed ones are deleted"),
+    ("jobs", "workspaces", "the attempt of a workspace begins with its files, and ends with a save"),
+    ("workspaces", "replication", "their files are fetched from other nodes"),
+    ("workspaces", "versions", "their documents are read there, and their saves are copied like versions"),
     ("sweeps", "jobs", "a trial that reports is a running job"),
 ];
 

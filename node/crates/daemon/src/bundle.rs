@@ -1,11 +1,11 @@
 //! Reads bundles and makes them durable. The files of a small bundle are stored in the log entry of its submission.
 
 use proto::event::INLINE_MAX;
-use proto::job::BundleRef;
+use proto::job::{BundleRef, StartFailure};
 use proto::{ContentId, Manifest, codec};
 
 use crate::error::NodeError;
-use blobs::BlobStore;
+use blobs::{BlobStore, PackError, UnpackError};
 
 /// Maximum size of a manifest. It is the maximum size of an encoded value.
 const MANIFEST_MAX: u64 = codec::BODY_MAX as u64 + 64;
@@ -22,6 +22,23 @@ pub(crate) fn contents(id: ContentId, manifest: &Manifest) -> Vec<ContentId> {
     contents.sort_unstable();
     contents.dedup();
     contents
+}
+
+/// Stores a manifest, and makes it and its files durable. The files must already be in the blob store.
+pub(crate) fn store_manifest(blobs: &BlobStore, manifest: &Manifest) -> Result<BundleRef, PackError> {
+    let too_many = |_| PackError::TooManyFiles { path: "the directory".into(), max: blobs::DATA_FILES_MAX };
+    let id = blobs.put_bytes(&codec::encode_bounded(manifest).map_err(too_many)?)?;
+    blobs.sync(&contents(id, manifest))?;
+    let files = u32::try_from(manifest.files.len()).unwrap_or(u32::MAX);
+    Ok(BundleRef { manifest: id, total_bytes: manifest.total_bytes(), files })
+}
+
+/// Converts an error that occurred while files were unpacked.
+pub(crate) fn unpack_failure(error: UnpackError) -> StartFailure {
+    match error {
+        UnpackError::Store(error) if error.is_disk_full() => StartFailure::DiskFull,
+        error => StartFailure::System(error.to_string()),
+    }
 }
 
 /// Makes a bundle durable. Returns its blobs if they are small; they must then be stored in the log entry. Otherwise

@@ -1,5 +1,6 @@
 //! Errors that users see when a node cannot execute a request.
 
+use proto::job::StartFailure;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -68,4 +69,12 @@ pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, NodeError> + Send + 'static,
 ) -> Result<T, NodeError> {
     spawn::blocking(work).await.map_err(|_| NodeError::Closing)?
+}
+
+pub(crate) fn system(error: &std::io::Error) -> StartFailure {
+    if error.raw_os_error() == Some(rustix::io::Errno::NOSPC.raw_os_error()) {
+        StartFailure::DiskFull
+    } else {
+        StartFailure::System(error.to_string())
+    }
 }

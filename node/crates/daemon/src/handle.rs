@@ -107,6 +107,11 @@ impl NodeHandle {
     }
 
     #[must_use]
+    pub fn workspaces(&self) -> &Arc<crate::workspaces::Workspaces> {
+        &self.jobs.workspaces
+    }
+
+    #[must_use]
     pub fn me(&self) -> NodeId {
         self.context.me
     }

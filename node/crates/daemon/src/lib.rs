@@ -43,8 +43,10 @@ pub mod spawn;
 mod start;
 mod sweeps;
 mod task_report;
+pub mod tunnels;
 mod unfinished;
 pub mod versions;
+pub mod workspaces;
 
 pub use archive::Places;
 pub use blob_link::rate::COPY_RATE_MIN;

@@ -325,7 +325,6 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     crate::jobs::clients::drafts::recover_all(&node.jobs).await;
     spawn::task(crate::jobs::clients::drafts::publish_when_due(node.jobs.clone()));
     spawn::task(crate::versions::keep_copies(node.versions().clone()));
-    spawn::task(crate::jobs::workspaces::upkeep::keep_up(node.jobs.clone()));
     spawn::task(node.jobs.clone().manage_containers());
     spawn::task(archive::deliver(node.archives.clone()));
     spawn::task(single_flight::keep_renewing(node.cache.clone()));
@@ -533,7 +532,7 @@ fn runner_launch(config: &Config) -> Result<RunnerLaunch, StartError> {
 async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBulk>) {
     let others = Arc::new(Semaphore::new(SERVED_MAX));
     // A busy service keeps many tunnels open. They must not block the transfers of files.
-    let tunnels = Arc::new(Semaphore::new(crate::jobs::running::tunnel::served_max()));
+    let tunnels = Arc::new(Semaphore::new(crate::tunnels::served_max()));
     while let Some(net::InboundBulk { from, protocol, stream }) = inbound.recv().await {
         let served = if protocol == net::BulkProtocol::Tunnel { &tunnels } else { &others };
         let Ok(permit) = served.clone().try_acquire_owned() else {
@@ -551,7 +550,7 @@ async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBu
                 net::BulkProtocol::Tail => crate::jobs::results::logs::serve(node.jobs.clone(), stream).await,
                 net::BulkProtocol::Ask => crate::peer_server::serve(node, from, stream).await,
                 net::BulkProtocol::Tunnel => {
-                    if let Err(error) = crate::jobs::running::tunnel::serve(node.jobs.clone(), stream).await {
+                    if let Err(error) = crate::tunnels::serve(node.jobs.clone(), stream).await {
                         tracing::debug!(peer = %from.short(), %error, "a tunnel ended early");
                     }
                 }

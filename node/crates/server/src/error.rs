@@ -20,7 +20,7 @@ const ENDS_KEPT: usize = 300;
 
 /// An error response.
 #[derive(Debug)]
-pub(crate) struct ApiError(pub(crate) ErrorBody);
+pub struct ApiError(pub ErrorBody);
 
 /// Extracts a JSON body.
 pub(crate) struct ValidJson<T>(pub(crate) T);

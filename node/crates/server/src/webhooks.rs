@@ -24,13 +24,21 @@ pub(crate) static WEBHOOKS: Collection<Webhook> = Collection::new("webhook", 50)
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SendError {
+pub enum SendError {
     #[error("the receiver responded with {0}")]
     Status(StatusCode),
     #[error("the receiver did not respond within {} s", TIMEOUT.as_secs())]
     Timeout,
     #[error("the receiver cannot be reached: {0}")]
     Connect(String),
+}
+
+impl SendError {
+    /// Whether another try would get the same answer.
+    #[must_use]
+    pub fn is_final(&self) -> bool {
+        matches!(self, Self::Status(status) if !status.is_server_error() && *status != StatusCode::TOO_MANY_REQUESTS)
+    }
 }
 
 pub(crate) async fn list(State(RouterState { api, .. }): State<RouterState>) -> ApiResult<Webhooks> {
@@ -85,7 +93,7 @@ pub(crate) async fn test(
 }
 
 /// `details` is an object that only the JSON format contains.
-pub(crate) fn body(format: WebhookFormat, text: &str, mut details: Value) -> String {
+pub fn body(format: WebhookFormat, text: &str, mut details: Value) -> String {
     match format {
         WebhookFormat::Json => {
             details["text"] = text.into();
@@ -108,7 +116,7 @@ pub(crate) fn body(format: WebhookFormat, text: &str, mut details: Value) -> Str
     .to_string()
 }
 
-pub(crate) async fn send(url: &str, body: String) -> Result<(), SendError> {
+pub async fn send(url: &str, body: String) -> Result<(), SendError> {
     let failed = |error: &dyn std::error::Error| {
         let cause = std::iter::successors(Some(error), |error| (*error).source()).last();
         SendError::Connect(cause.map(ToString::to_string).unwrap_or_default())

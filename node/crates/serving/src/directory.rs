@@ -72,7 +72,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    pub(crate) fn new(node: NodeHandle) -> Self {
+    pub fn new(node: NodeHandle) -> Self {
         Self { node, table: watch::Sender::default(), woken: Arc::default() }
     }
 
@@ -122,7 +122,7 @@ impl Directory {
     }
 
     /// Replaces the routes of a service. `None` removes them.
-    pub(crate) fn set(&self, name: &str, routes: Option<Routes>) {
+    pub fn set(&self, name: &str, routes: Option<Routes>) {
         self.table.send_if_modified(|table| {
             if table.get(name).map(|known| &**known) == routes.as_ref() {
                 return false;
@@ -143,7 +143,7 @@ impl Routes {
     }
 
     /// `is_usable` says whether a replica still runs on a live node. This node may know that before the controller.
-    pub(crate) fn of(stored: &StoredService, is_usable: impl Fn(Endpoint) -> bool) -> Self {
+    pub fn of(stored: &StoredService, is_usable: impl Fn(Endpoint) -> bool) -> Self {
         let StoredService { name, service, state, .. } = stored;
         let (target, shadow) = (service.target(state), service.current_shadow(state));
         let shares = if state.shares.is_empty() { &target } else { &state.shares };

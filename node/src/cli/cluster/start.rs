@@ -91,7 +91,9 @@ async fn run(config: Config, sharing: Sharing, settings: Vec<SettingInfo>, outpu
     };
     let api = Api { node: handle.clone(), facts: Arc::new(facts) };
     let (close, closing) = watch::channel(false);
-    let served = tokio::spawn(listener.serve(api, closing));
+    let directory = server::Directory::new(handle.clone());
+    let controllers = controllers::start(&handle, directory.clone());
+    let served = tokio::spawn(listener.serve(api, directory, closing));
     notices.iter().for_each(|notice| say(&format!("fnode: {notice}")));
     let info: NodeInfo = Client::new(home.dir()).get("/node").await?;
     output.print(&info, |info| greeting(info, is_new_cluster))?;
@@ -103,6 +105,7 @@ async fn run(config: Config, sharing: Sharing, settings: Vec<SettingInfo>, outpu
     });
     let panicked = ended.await.is_err();
     on_signal.abort();
+    drop(controllers);
     let _ = close.send(true);
     let _ = served.await;
     if panicked {

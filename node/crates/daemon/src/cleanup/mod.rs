@@ -176,7 +176,7 @@ pub async fn last_copies(cleanup: &Arc<Cleanup>, blobs: Vec<(ContentId, u64)>) -
 fn forget_checkpoints(cleanup: &Cleanup) -> Result<(), NodeError> {
     let Ok(dirs) = std::fs::read_dir(cleanup.context.home.checkpoints()) else { return Ok(()) };
     for dir in dirs.flatten() {
-        if crate::jobs::workspaces::is_abandoned(&cleanup.jobs, &dir.file_name().to_string_lossy())? {
+        if crate::workspaces::is_abandoned(&cleanup.jobs.workspaces, &dir.file_name().to_string_lossy())? {
             let _ = job_files::remove_tree(dir.path());
         }
         let Some(group) = dir.file_name().to_str().and_then(|name| name.parse::<GroupId>().ok()) else { continue };

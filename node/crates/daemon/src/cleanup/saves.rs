@@ -67,7 +67,7 @@ async fn look(cleanup: &Arc<Cleanup>) -> Result<Duration, NodeError> {
         return Ok(Duration::ZERO);
     }
     // A save that has begun earlier is in its history afterwards. One that begins later marks its new files as used.
-    crate::jobs::workspaces::wait_for_saves(&cleanup.jobs).await;
+    crate::workspaces::wait_for_saves(&cleanup.jobs.workspaces).await;
     // A log that is still arriving may lack a workspace.
     if !cleanup.jobs.versions.catch_up().await? {
         return Ok(Duration::ZERO);

@@ -16,16 +16,16 @@ pub(crate) mod requests;
 pub mod results;
 pub mod running;
 pub mod unfinished;
-pub(crate) mod workspaces;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::GroupId;
 use proto::core_io::Run;
 use proto::record::{Record, RecordKey};
+use proto::track::Scalar;
+use proto::{AttemptId, GroupId};
 
 use crate::archive::Archives;
 use crate::context::Context;
@@ -34,6 +34,7 @@ use crate::machine::Machine;
 use crate::replication::Replication;
 use crate::secrets::Secrets;
 use crate::versions::Versions;
+use crate::workspaces::Workspaces;
 use clients::client_runs::OpenRuns;
 use exec::environment::{EnvironmentError, Environments, Listed};
 use results::references::RecentEnds;
@@ -59,7 +60,7 @@ pub struct Jobs {
     tracks: Tracks,
     pub(crate) storing: results::storing::AllStoring,
     runtime_infos: RuntimeInfos,
-    workspaces: workspaces::Workspaces,
+    pub(crate) workspaces: Arc<Workspaces>,
     programs: Programs,
     short_paths: prepare::short_paths::ShortPaths,
     /// The home of the node's user. `None` if jobs cannot write to it.
@@ -89,11 +90,13 @@ impl Jobs {
         accounts: Accounts,
         programs: Programs,
     ) -> Self {
+        let versions = Arc::new(Versions::new(context.clone(), replication.clone()));
         Self {
             short_paths: prepare::short_paths::ShortPaths::new(context.home.clone()),
             own_home: prepare::homes::of_node(&context.home),
             secrets: Secrets::new(context.home.secrets()),
-            versions: Arc::new(Versions::new(context.clone(), replication.clone())),
+            workspaces: Arc::new(Workspaces::new(context.clone(), replication.clone(), versions.clone())),
+            versions,
             context,
             replication,
             recent_ends: RecentEnds::default(),
@@ -107,7 +110,6 @@ impl Jobs {
             tracks: Tracks::default(),
             storing: Default::default(),
             runtime_infos: RuntimeInfos::default(),
-            workspaces: workspaces::Workspaces::default(),
             programs,
         }
     }
@@ -155,6 +157,18 @@ impl Jobs {
     /// The metrics, parameters and tags of the attempts on this node.
     pub(crate) fn tracks(&self) -> &Tracks {
         &self.tracks
+    }
+
+    /// The last measurement of the GPUs of a running attempt (`usage.rs`). Blocks.
+    #[must_use]
+    pub fn gpu_percent(&self, attempt: AttemptId) -> u32 {
+        let gpu = self.tracks.while_running(attempt, |reader| {
+            match reader.summary().metrics.get("system/gpu_percent").map(|metric| &metric.last) {
+                Some(Scalar::Number(percent)) => percent.get() as u32,
+                _ => 0,
+            }
+        });
+        gpu.unwrap_or(0)
     }
 
     /// Reads what the runtime information of all jobs has in common, so that the first job does not wait for it. Blocks.

@@ -144,6 +144,6 @@ pub fn written(collection: &str, name: &str, body: Option<String>) -> Event {
     Event::DocumentWritten { document: Box::new(DocumentKey::new(collection, name)), body }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

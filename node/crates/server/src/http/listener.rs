@@ -5,6 +5,7 @@
 //! The kernel reports the user of each connection. Connections of the owner have their own limit, so that other users
 //! and jobs cannot lock the owner out. Unauthenticated clients have strict limits in size and time.
 
+use serving::directory::Directory;
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::net::{IpAddr, SocketAddr};
@@ -234,7 +235,7 @@ impl ApiListener {
     }
 
     /// Serves requests until `closing` becomes true. Unfinished responses then have two more seconds.
-    pub async fn serve(self, api: Api, closing: watch::Receiver<bool>) {
+    pub async fn serve(self, api: Api, directory: Directory, closing: watch::Receiver<bool>) {
         let node = api.node.clone();
         let sessions = Arc::new(Sessions::open(self.home.dir().join("sessions.json"), &node.me().short()));
         let guard = Guard { sessions: sessions.clone(), token: self.token, addr: self.addr };
@@ -247,10 +248,9 @@ impl ApiListener {
         // These tasks end when the set is dropped.
         let mut tasks = tokio::task::JoinSet::new();
         tasks.spawn(as_node(index.clone().drop_when_idle()));
-        crate::controllers::start(&node, &mut tasks);
         let users = Arc::new(self.sharing.users);
         let gateway = crate::http::gateway_access::config(self.sharing.gateway, users.clone(), node.clone());
-        let serving = serving::Serving::start(node.clone(), gateway);
+        let serving = serving::Serving::start(node.clone(), directory, gateway);
         let (trials, audit) = (Default::default(), Audit::new(node.clone()));
         tasks.spawn(as_node(audit.clone().run()));
         if api.facts.is_new_cluster {

@@ -86,7 +86,7 @@ impl Tools {
         let cleared = self.cleared.clone().notified_owned();
         let gone =
             || ErrorBody::new(ErrorCode::Unreachable, format!("job {job} does not respond"), "start the tool again");
-        let tunnel = node.jobs().open_tunnel(job).await?.ok_or_else(gone)?;
+        let tunnel = node.open_tunnel(job).await?.ok_or_else(gone)?;
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(tunnel)).await.map_err(|_| gone())?;
         spawn::task(connection.with_upgrades());
@@ -148,7 +148,7 @@ pub(crate) async fn link(
     if submitted.as_ref().is_some_and(|submitted| proto::workspace::WorkspaceOrigin::of(&submitted.spec).is_some()) {
         return Ok(Json(ToolLink { host: None }));
     }
-    let (Some(submitted), Some(_)) = (submitted, api.node.jobs().open_tunnel(job).await?) else {
+    let (Some(submitted), Some(_)) = (submitted, api.node.open_tunnel(job).await?) else {
         return Ok(Json(ToolLink { host: None }));
     };
     // A tool such as a notebook runs any code of its visitor.

@@ -20,16 +20,16 @@ use crate::error::ApiError;
 
 /// A schedule with its history, as the log of this node has it.
 #[derive(Clone)]
-pub(crate) struct StoredSchedule {
-    pub(crate) name: String,
-    pub(crate) schedule: Schedule,
-    pub(crate) timetable: Timetable,
-    pub(crate) history: TickHistory,
+pub struct StoredSchedule {
+    pub name: String,
+    pub schedule: Schedule,
+    pub timetable: Timetable,
+    pub history: TickHistory,
 }
 
 impl StoredSchedule {
     /// Blocks. `None` also if a newer version has written a schedule that this one cannot read.
-    pub(crate) fn read(node: &NodeHandle, name: &str) -> Result<Option<Self>, NodeError> {
+    pub fn read(node: &NodeHandle, name: &str) -> Result<Option<Self>, NodeError> {
         let schedule = node.document(SCHEDULES, name)?.and_then(|text| from_text::<Schedule>(&text));
         let Some((Ok(timetable), schedule)) = schedule.map(|schedule| (schedule.timetable(), schedule)) else {
             return Ok(None);
@@ -38,7 +38,7 @@ impl StoredSchedule {
         Ok(Some(Self { name: name.to_owned(), schedule, timetable, history }))
     }
 
-    pub(crate) async fn find(node: &NodeHandle, name: &str) -> Result<Self, ApiError> {
+    pub async fn find(node: &NodeHandle, name: &str) -> Result<Self, ApiError> {
         let (node, wanted) = (node.clone(), name.to_owned());
         let found = blocking(move || Self::read(&node, &wanted)).await?;
         let missing = || ErrorBody::not_found(format!("there is no schedule {name:?}"), "see fnode schedule list");
@@ -47,13 +47,13 @@ impl StoredSchedule {
     }
 
     /// The states of the runs of its history, and of the ticks in `more`. Blocks.
-    pub(crate) fn runs(&self, node: &NodeHandle, more: &[Row]) -> Result<Runs, NodeError> {
+    pub fn runs(&self, node: &NodeHandle, more: &[Row]) -> Result<Runs, NodeError> {
         let ids = self.history.rows().into_iter().chain(more).map(|row| self.schedule.run_id(row));
         ids.map(|id| Ok((id, work::state(node, id)?))).collect::<Result<_, _>>().map(Runs)
     }
 
     /// The events that add rows to the history.
-    pub(crate) fn record(&mut self, rows: impl IntoIterator<Item = Row>, runs: &Runs) -> Vec<Event> {
+    pub fn record(&mut self, rows: impl IntoIterator<Item = Row>, runs: &Runs) -> Vec<Event> {
         let Self { schedule, history, .. } = self;
         let event = |row| {
             let (slot, text) = history.add(row, |old| runs.state(schedule.run_id(old)) == RunState::Unfinished);
@@ -64,10 +64,10 @@ impl StoredSchedule {
 }
 
 #[derive(Default)]
-pub(crate) struct Runs(BTreeMap<GroupId, RunState>);
+pub struct Runs(BTreeMap<GroupId, RunState>);
 
 impl Runs {
-    pub(crate) fn state(&self, run: GroupId) -> RunState {
+    pub fn state(&self, run: GroupId) -> RunState {
         self.0.get(&run).copied().unwrap_or(RunState::Absent)
     }
 }
@@ -79,7 +79,7 @@ impl From<TimeError> for ApiError {
 }
 
 /// All schedules, sorted by name. Blocks.
-pub(crate) fn all(node: &NodeHandle) -> Result<Vec<(String, Schedule)>, NodeError> {
+pub fn all(node: &NodeHandle) -> Result<Vec<(String, Schedule)>, NodeError> {
     Ok(node.documents(SCHEDULES)?.into_iter().filter_map(|(name, text)| Some((name, from_text(&text)?))).collect())
 }
 

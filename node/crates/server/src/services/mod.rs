@@ -35,7 +35,7 @@ use crate::state::RouterState;
 const CALL_BODY_MAX: usize = 1 << 20;
 const CALL_BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
 
-pub(crate) async fn find(node: &NodeHandle, name: &str) -> Result<StoredService, ApiError> {
+pub async fn find(node: &NodeHandle, name: &str) -> Result<StoredService, ApiError> {
     let (node, wanted) = (node.clone(), name.to_owned());
     let found = blocking(move || StoredService::read(&node, &wanted)).await?;
     let found =

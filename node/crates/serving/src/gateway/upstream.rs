@@ -171,7 +171,7 @@ impl Upstream {
     }
 
     async fn open(&self) -> Option<SendRequest<Body>> {
-        let tunnel = self.node.jobs().open_tunnel_to(self.worker, self.job).await?;
+        let tunnel = self.node.open_tunnel_to(self.worker, self.job).await?;
         let mut builder = http1::Builder::new();
         // Headers and body in one write become one frame of the tunnel.
         builder.writev(false).max_buf_size(BUFFER_MAX);

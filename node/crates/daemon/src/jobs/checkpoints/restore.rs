@@ -16,10 +16,12 @@ use proto::record::Checkpoint;
 use proto::{ByteSize, Manifest, NodeId, codec};
 
 use super::{has_checkpoints, list, open, times};
+use crate::bundle::unpack_failure;
 use crate::error::NodeError;
+use crate::error::system;
 use crate::jobs::Jobs;
 use crate::jobs::prepare::trials;
-use crate::jobs::prepare::{checkpoint_dir, system, unpack_failure, work_dir};
+use crate::jobs::prepare::{checkpoint_dir, work_dir};
 use crate::jobs::results::collect::note_in_log;
 use crate::jobs::results::reported;
 use crate::jobs::results::tracking::{lock, track_path};

@@ -19,10 +19,11 @@ use tokio::sync::mpsc;
 
 use super::{Saving, has_checkpoints, list, open, times};
 use crate::bundle::read_manifest;
+use crate::bundle::store_manifest;
 use crate::context::unix_ms;
 use crate::jobs::Jobs;
 use crate::jobs::prepare::checkpoint_dir;
-use crate::jobs::results::collect::{note_in_log, note_skipped, store_manifest};
+use crate::jobs::results::collect::{note_in_log, note_skipped};
 use crate::jobs::results::logs::log_path;
 use crate::jobs::results::tracking::{lock, track_path};
 use crate::jobs::running::attempts::AttemptUpdate;

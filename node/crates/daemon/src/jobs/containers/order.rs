@@ -12,9 +12,10 @@ use proto::job::StartFailure;
 use proto::version::from_text;
 use rustix::process::{getegid, geteuid, getgroups};
 
+use crate::error::system;
 use crate::jobs::Jobs;
 use crate::jobs::prepare::homes;
-use crate::jobs::prepare::{attempt_dir, checkpoint_dir, system, work_dir};
+use crate::jobs::prepare::{attempt_dir, checkpoint_dir, work_dir};
 use crate::jobs::results::tracking;
 use exec::container::{ContainerPlan, Engine, LocalImage, Mount};
 use exec::protocol::{Account, JobOrder, LOG_MODE, PAUSES_ITSELF, StartOrder};

@@ -20,9 +20,9 @@ use proto::job::{EnvironmentRule, EnvironmentSpec, StartFailure};
 use proto::{ContentId, NodeId};
 use tokio::sync::Semaphore;
 
+use crate::error::system;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
-use crate::jobs::prepare::system;
 pub use crate::peer_messages::environments::StoredEnvironment;
 use crate::peer_messages::environments::{BuildOrder, EnvironmentAnswer, EnvironmentQuestion};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};

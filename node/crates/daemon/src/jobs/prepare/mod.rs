@@ -26,17 +26,18 @@ use proto::record::{AttemptKey, Record, RecordKey, Submitted};
 use proto::{AttemptId, GroupId, GroupSpec, JobRole, Member, NodeId, codec};
 use serde::{Deserialize, Serialize};
 
+use crate::bundle::unpack_failure;
 use crate::error::NodeError;
+use crate::error::system;
 use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::accounts::{self, User};
 use crate::jobs::checkpoints::restore;
 use crate::jobs::results::runtime_info;
 use crate::jobs::results::tracking;
-use crate::jobs::workspaces::Hosted;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::spawn;
-use blobs::UnpackError;
+use crate::workspaces::Hosted;
 use directories::AttemptDir;
 use exec::environment::Environment;
 use exec::protocol::{JobOrder, LOG_MODE, Output, Rights, StartOrder};
@@ -246,7 +247,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     let (earlier_outputs, workspace) = match &spec.role {
         JobRole::Plain | JobRole::Sweep { .. } | JobRole::Trial(_) | JobRole::Replica { .. } => (Vec::new(), None),
         JobRole::Step { .. } => (steps::begin(jobs, run).await?, None),
-        JobRole::Workspace(_) => (Vec::new(), Hosted::of(jobs, run)),
+        JobRole::Workspace(_) => (Vec::new(), Hosted::of(&jobs.workspaces, run)),
     };
     let work = work_dir(&jobs.context.home, run);
     if let Some(bundle) = spec.bundle {
@@ -265,7 +266,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
         None => {}
     }
     if let Some(workspace) = workspace {
-        workspace.begin().await?;
+        workspace.begin(|attempt| jobs.running().iter().any(|run| run.attempt == attempt)).await?;
     }
     let (shared_jobs, noted) = (jobs.clone(), run.clone());
     let note = move || runtime_info::note(&shared_jobs, &noted, environment.as_deref());
@@ -331,14 +332,6 @@ async fn unpack_bundle(jobs: &Arc<Jobs>, run: &Run, id: proto::ContentId, work: 
         Ok(unpacked) => unpacked.map_err(unpack_failure),
         Err(NodeError::Blob(error)) if error.is_disk_full() => Err(StartFailure::DiskFull),
         Err(_) => Err(StartFailure::BundleMissing(id)),
-    }
-}
-
-/// Converts an error that occurred while files were unpacked.
-pub(crate) fn unpack_failure(error: UnpackError) -> StartFailure {
-    match error {
-        UnpackError::Store(error) if error.is_disk_full() => StartFailure::DiskFull,
-        error => StartFailure::System(error.to_string()),
     }
 }
 
@@ -507,14 +500,6 @@ pub(crate) fn recall(jobs: &Jobs, attempt: AttemptId) -> Option<Run> {
     let Requirement { cpu_milli, memory, .. } = spec.requirement;
     let reservation = Reservation { cpu_milli, memory, ..Reservation::default() };
     Some(Run { attempt, spec: (*spec).clone(), reservation, position, providers: Vec::new(), checkpoint: None })
-}
-
-pub(crate) fn system(error: &std::io::Error) -> StartFailure {
-    if error.raw_os_error() == Some(rustix::io::Errno::NOSPC.raw_os_error()) {
-        StartFailure::DiskFull
-    } else {
-        StartFailure::System(error.to_string())
-    }
 }
 
 #[cfg(test)]

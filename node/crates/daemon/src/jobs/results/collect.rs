@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use job_files::JobDirectory;
-use proto::codec;
 use proto::core_io::Run;
 use proto::event::{AttemptFinished, INLINE_MAX, LogRef};
 use proto::job::{BundleRef, LostReason, Usage};
@@ -15,11 +14,12 @@ use proto::record::{AttemptKey, Checkpoint};
 use proto::sweep::trial::is_trial;
 use proto::track::Summary;
 use proto::verdict::{JobVerdict, judge};
-use proto::{AttemptId, ContentId, Ending, JobState, Manifest};
+use proto::{AttemptId, ContentId, Ending, JobState};
 use rustix::fs::OFlags;
 use tokio::sync::mpsc;
 
 use crate::bundle;
+use crate::bundle::store_manifest;
 use crate::jobs::checkpoints::ending::{self, LastSave};
 use crate::jobs::checkpoints::store::{is_being_copied, make_links_relative};
 use crate::jobs::prepare::trials;
@@ -31,7 +31,7 @@ use crate::jobs::running::{leftovers, warning};
 use crate::jobs::{Jobs, prepare};
 use crate::spawn;
 use crate::task_report::TrackUpdate;
-use blobs::{BlobError, BlobStore, Collecting, Outputs, PackError};
+use blobs::{BlobError, Collecting, Outputs, PackError};
 use exec::protocol::{Ended, LOG_MODE};
 
 /// Minimum time until files that could not be stored are tried again.
@@ -108,7 +108,7 @@ pub(crate) async fn collect(
     if proto::image::has_image(&run.spec) {
         jobs.end_container(&mut ended).await;
     }
-    let is_replaced = crate::jobs::workspaces::finish(jobs, run).await;
+    let is_replaced = crate::workspaces::finish(&jobs.workspaces, run).await;
     let reported = finished(ended.clone());
     let decide = move |jobs: &Jobs, run: &Run| Ok(decide_ending(jobs, run, reported.clone(), is_replaced));
     let (result, last) = until_stored(jobs, run, &ended, decide).await?;
@@ -315,15 +315,6 @@ pub(crate) fn note_skipped(jobs: &Jobs, run: &Run, what: &str, outputs: &Outputs
     for skipped in &outputs.skipped {
         note_in_log(jobs, run, &format!("{what}: {} ({})", skipped.path, skipped.reason));
     }
-}
-
-/// Stores a manifest, and makes it and its files durable. The files must already be in the blob store.
-pub(crate) fn store_manifest(blobs: &BlobStore, manifest: &Manifest) -> Result<BundleRef, PackError> {
-    let too_many = |_| PackError::TooManyFiles { path: "the directory".into(), max: blobs::DATA_FILES_MAX };
-    let id = blobs.put_bytes(&codec::encode_bounded(manifest).map_err(too_many)?)?;
-    blobs.sync(&bundle::contents(id, manifest))?;
-    let files = u32::try_from(manifest.files.len()).unwrap_or(u32::MAX);
-    Ok(BundleRef { manifest: id, total_bytes: manifest.total_bytes(), files })
 }
 
 /// A log, and its files that go into the log entry.

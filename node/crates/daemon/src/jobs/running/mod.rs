@@ -4,7 +4,6 @@ pub(crate) mod attempts;
 pub mod external_process;
 pub(crate) mod leftovers;
 pub mod processes;
-pub mod tunnel;
 pub(crate) mod usage;
 pub(crate) mod warning;
 pub(crate) mod watch;

@@ -22,9 +22,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs until the task is aborted. The first check of the log is one interval after `began`.
 pub(crate) async fn watch(jobs: Arc<Jobs>, run: Arc<Run>, began: Instant, done: mpsc::UnboundedSender<AttemptUpdate>) {
-    let workspace = Box::pin(crate::jobs::workspaces::keeper::keep(jobs.clone(), run.clone()));
+    let _workspace = jobs.workspaces.on_running(&run);
     let checkpoints = Box::pin(keep_storing(jobs.clone(), run.clone(), done));
-    tokio::join!(workspace, checkpoints, warn_before_timeout(jobs.clone(), run.clone()), watch_log(jobs, run, began));
+    tokio::join!(checkpoints, warn_before_timeout(jobs.clone(), run.clone()), watch_log(jobs, run, began));
 }
 
 async fn watch_log(jobs: Arc<Jobs>, run: Arc<Run>, began: Instant) {

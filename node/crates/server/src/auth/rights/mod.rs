@@ -2,7 +2,7 @@
 //!
 //! The responder keeps the [`Rights`] of the caller in a task-local variable while a handler runs. So the functions
 //! that find a job or a dataset can check its project, and no handler can forget to pass the caller to them. The
-//! variable follows into `blocking`, but not into spawned tasks or the bodies of responses. Work that the node
+//! variable follows into `blocking` and the bodies of responses, but not into spawned tasks. Work that the node
 //! does by itself runs in [`as_node`]. A check outside of both is a bug: it fails, and is logged.
 
 pub(crate) mod foreign;
@@ -43,7 +43,7 @@ pub(crate) fn with_rights<F: Future>(rights: Arc<Rights>, handler: F) -> impl Fu
 }
 
 /// Runs work that the node does by itself. All checks in it pass.
-pub(crate) fn as_node<F: Future>(work: F) -> impl Future<Output = F::Output> {
+pub fn as_node<F: Future>(work: F) -> impl Future<Output = F::Output> {
     ACTING.scope(Acting::AsNode, work)
 }
 

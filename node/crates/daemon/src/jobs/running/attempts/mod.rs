@@ -467,7 +467,10 @@ impl LocalAttempts {
                 self.on_ended(ended, reports);
             }
         }
-        spawn::task(crate::jobs::workspaces::recover(self.jobs.clone(), adopted.iter().map(|it| it.attempt).collect()));
+        spawn::task(crate::workspaces::recover(
+            self.jobs.workspaces.clone(),
+            adopted.iter().map(|it| it.attempt).collect(),
+        ));
         self.jobs.remove_other_containers(|attempt| self.table.contains_key(&attempt));
         adopted
     }

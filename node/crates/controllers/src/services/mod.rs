@@ -2,7 +2,6 @@
 //! that this node controls. Without services, it only waits for changes.
 
 mod give_back;
-mod probe;
 mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,9 +18,8 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
-use crate::directory::{Directory, Routes};
-use crate::stored::StoredService;
-pub use probe::replica_status;
+use serving::StoredService;
+use serving::directory::{Directory, Routes};
 
 /// Interval for looking at the members. No change announces a daemon that refuses connections.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -16,9 +16,7 @@ use proto::version::from_text;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep_until};
 
-use crate::auth::blocking::blocking;
-use crate::error::ApiError;
-use crate::schedules::{Runs, StoredSchedule, all, work};
+use server::actions::{ApiError, Runs, StoredSchedule, all_schedules, as_node, blocking, start_run};
 
 /// Maximum time between two looks at the wall clock. Timers do not notice when it is set, or when the machine sleeps.
 const LOOK_EVERY_MS: u64 = 15_000;
@@ -60,7 +58,7 @@ pub(crate) async fn run(node: NodeHandle) {
     clock.read_all().await;
     loop {
         for (name, is_patient) in clock.take_turns().await {
-            let task = spawn::task(crate::auth::rights::as_node(fire(clock.node.clone(), name.clone(), is_patient)));
+            let task = spawn::task(as_node(fire(clock.node.clone(), name.clone(), is_patient)));
             firings.push(async move { (name, task.await.unwrap_or_else(|_| Err(NodeError::Closing.into()))) });
         }
         let wait_ms = clock.wait_ms();
@@ -90,7 +88,7 @@ pub(crate) async fn run(node: NodeHandle) {
 impl Clock {
     async fn read_all(&mut self) {
         let node = self.node.clone();
-        let Ok(found) = blocking(move || all(&node)).await else { return };
+        let Ok(found) = blocking(move || all_schedules(&node)).await else { return };
         let found: BTreeMap<String, Schedule> = found.into_iter().collect();
         self.watched.retain(|name, _| found.contains_key(name));
         // A row that was missed only causes one firing that finds nothing to do.
@@ -199,7 +197,7 @@ async fn fire(node: NodeHandle, name: String, is_patient: bool) -> Result<(), Ap
         return Err(NodeError::Unreachable("the newest entries of the log".to_owned()).into());
     }
     if let Some(mut start) = start {
-        match work::start(&node, &stored, &start).await {
+        match start_run(&node, &stored, &start).await {
             Ok(()) => {}
             Err(error) if must_retry(error.0.code, is_patient) => return Err(error),
             Err(ApiError(error)) => {

@@ -1,29 +1,22 @@
-//! Observes a running workspace: saves it, asks its agent what it does, and stops it when it is idle or was replaced.
+//! Observes each workspace that runs here: saves it, asks its agent what it does, and stops it when it is idle or was replaced.
 //! The agent (`foundations._workspace`) gets one line of JSON on its socket, and answers with one.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use proto::core_io::Run;
+use daemon::workspaces::Hosted;
+use daemon::{Change, NodeError, NodeHandle, spawn, unix_ms};
 use proto::event::Event;
-use proto::track::Scalar;
 use proto::version::{is_within, to_text};
 use proto::workspace::{Activity, Fence, IdleClock, Idleness, Session, StoredWorkspace, WORKSPACES, is_name};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::broadcast::Receiver;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::Hosted;
-use crate::changes::Change;
-use crate::context::unix_ms;
-use crate::error::{NodeError, blocking};
-use crate::jobs::Jobs;
-use crate::jobs::results::references::millis;
-use crate::jobs::running::tunnel;
-
 const LOOK_EVERY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+const UPKEEP_EVERY: Duration = Duration::from_secs(10);
 const AGENT_TIMEOUT: Duration = Duration::from_secs(10);
 const REPORT_MAX: u64 = 16 << 10;
 const TOOLS_MAX: usize = 32;
@@ -49,25 +42,49 @@ struct AgentReport {
     cpu_ms: u64,
 }
 
-/// Runs until it is dropped. Returns at once for other jobs.
-pub(crate) async fn keep(jobs: Arc<Jobs>, run: Arc<Run>) {
-    if let Some(hosted) = Hosted::of(&jobs, &run) {
-        tokio::join!(hosted.save_regularly(), hosted.observe());
-    }
+/// Runs until it is dropped.
+pub(crate) async fn run(node: NodeHandle) {
+    let upkeep = async {
+        loop {
+            tokio::time::sleep(UPKEEP_EVERY).await;
+            node.workspaces().keep_up().await;
+        }
+    };
+    let keepers = async {
+        let mut tasks = JoinSet::new();
+        while let Some((hosted, ended)) = node.workspaces().next_running().await {
+            while tasks.try_join_next().is_some() {}
+            let keeper = Keeper { node: node.clone(), hosted };
+            tasks.spawn(async move {
+                // The end comes first, so that nothing is saved after the last save.
+                tokio::select! {
+                    biased;
+                    () = ended.cancelled() => {}
+                    _ = async { tokio::join!(keeper.save_regularly(), keeper.observe()) } => {}
+                }
+            });
+        }
+    };
+    tokio::join!(upkeep, keepers);
 }
 
-impl Hosted {
+struct Keeper {
+    node: NodeHandle,
+    hosted: Hosted,
+}
+
+impl Keeper {
     async fn save_regularly(&self) {
-        let mut changes = self.jobs.context.changes.all.subscribe();
+        let mut changes = self.node.changes();
         let (mut saved, mut least, mut served) = (Instant::now(), Duration::ZERO, 0);
         loop {
             let mut pause = LOOK_EVERY.1;
-            if let Ok(Some((stored, session))) = self.read() {
+            if let Ok(Some((stored, session))) = self.hosted.read() {
                 let every = Duration::from_secs(stored.workspace.save_every_s.max(1).into()).max(least);
                 if saved.elapsed() >= every || stored.requests.saves > session.served.max(served) {
-                    let (_files, began) = (self.lock_files().await, Instant::now());
+                    let (_files, began) = (self.hosted.lock_files().await, Instant::now());
                     served = stored.requests.saves;
-                    if let Err(error) = self.save(Some(served)).await {
+                    if let Err(error) = self.hosted.save(Some(served)).await {
                         tracing::warn!(workspace = stored.name, %error, "cannot save a workspace");
                     }
                     (saved, least) = (Instant::now(), (began.elapsed() * PAUSE_TIMES).min(PAUSE_MAX));
@@ -79,7 +96,7 @@ impl Hosted {
     }
 
     async fn observe(&self) {
-        let mut changes = self.jobs.context.changes.all.subscribe();
+        let mut changes = self.node.changes();
         let (began, mut clock) = (Instant::now(), IdleClock::default());
         loop {
             let pause = self.look(began, &mut clock).await.unwrap_or(LOOK_EVERY.1);
@@ -89,12 +106,12 @@ impl Hosted {
 
     /// Returns the time until the next look.
     async fn look(&self, began: Instant, clock: &mut IdleClock) -> Result<Duration, NodeError> {
-        let read = self.read()?.filter(|(stored, session)| stored.fence(session) != Fence::EndJob);
+        let read = self.hosted.read()?.filter(|(stored, session)| stored.fence(session) != Fence::EndJob);
         let Some((stored, session)) = read else { return self.stop().await };
         let report = timeout(AGENT_TIMEOUT, self.ask_agent(&stored, &session)).await.ok().flatten();
-        let (now_ms, idle_s) = (millis(began.elapsed()), stored.workspace.idle_s);
-        let this = self.clone();
-        let gpu_percent = blocking(move || Ok(this.gpu_percent())).await?;
+        let (now_ms, idle_s) = (began.elapsed().as_millis() as u64, stored.workspace.idle_s);
+        let (jobs, attempt) = (self.node.jobs().clone(), self.hosted.attempt);
+        let gpu_percent = spawn::blocking(move || jobs.gpu_percent(attempt)).await.unwrap_or(0);
         let activity = |&AgentReport { inputs, is_busy, cpu_ms, .. }: &AgentReport| Activity {
             inputs,
             is_busy,
@@ -105,7 +122,7 @@ impl Hosted {
         let idleness = clock.judge(now_ms, idle_s, stored.requests.keep_until_unix_ms.saturating_sub(unix_ms()));
         let is_stopping = idleness == Idleness::Stop && stored.fence(&session) == Fence::Open;
         let is_starting = report.is_none() && session.tools.is_none();
-        let edit = self.edit(move |session| {
+        let edit = self.hosted.edit(move |session| {
             if let Some(report) = report {
                 session.tools = Some(report.tools.into_iter().filter(|name| is_name(name)).take(TOOLS_MAX).collect());
             }
@@ -130,14 +147,14 @@ impl Hosted {
     }
 
     async fn stop(&self) -> Result<Duration, NodeError> {
-        self.jobs.context.event_loop.write(Event::StopRequested { job: self.attempt.job }).await?;
+        self.node.write(Event::StopRequested { job: self.hosted.attempt.job }).await?;
         // Nothing is left to decide. This task is dropped when the job has ended.
         std::future::pending().await
     }
 
     async fn ask_agent(&self, stored: &StoredWorkspace, session: &Session) -> Option<AgentReport> {
         // A full disk keeps the session from recording the problem.
-        let is_full = self.jobs.context.store.check_room().is_err();
+        let is_full = self.hosted.is_disk_full();
         let order = Order {
             tools: &stored.workspace.tools,
             stops_in_ms: session.stops_unix_ms.map(|stops| stops.saturating_sub(unix_ms())),
@@ -145,31 +162,20 @@ impl Hosted {
             problem: if is_full { "the disk is full, so your changes are not saved" } else { &session.problem },
             exit: stored.fence(session) == Fence::EndAttempt,
         };
-        let mut stream = tunnel::connect_to_attempt(&self.jobs, self.attempt).await.ok()?;
+        let mut stream = self.node.open_local_tunnel(self.hosted.attempt).await?;
         stream.write_all(format!("{}\n", to_text(&order)).as_bytes()).await.ok()?;
         let mut line = Vec::new();
         stream.take(REPORT_MAX).read_to_end(&mut line).await.ok()?;
         serde_json::from_slice(&line).ok()
     }
 
-    /// The last measurement of its GPUs (`usage.rs`). Blocks.
-    fn gpu_percent(&self) -> u32 {
-        let gpu = self.jobs.tracks.while_running(self.attempt, |reader| {
-            match reader.summary().metrics.get("system/gpu_percent").map(|metric| &metric.last) {
-                Some(Scalar::Number(percent)) => percent.get() as u32,
-                _ => 0,
-            }
-        });
-        gpu.unwrap_or(0)
-    }
-
     /// Waits until a document of this workspace may have changed.
     async fn next_change(&self, changes: &mut Receiver<Change>) {
-        let id = self.origin.id.to_string();
+        let id = self.hosted.origin.id.to_string();
         loop {
             match changes.recv().await {
                 Ok(Change::Document(key)) if is_within(&key.collection, WORKSPACES) => {
-                    if key.name == self.origin.name || key.name == id || key.collection.ends_with(&id) {
+                    if key.name == self.hosted.origin.name || key.name == id || key.collection.ends_with(&id) {
                         return;
                     }
                 }

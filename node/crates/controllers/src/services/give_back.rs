@@ -6,8 +6,8 @@ use proto::service::{
 };
 use proto::{GroupId, GroupSpec, JobId};
 
-use super::probe::replica_status;
-use crate::stored::StoredService;
+use serving::StoredService;
+use serving::probe::replica_status;
 
 /// Whether a service has a replica with a GPU that it could do without.
 pub(super) fn has_spare(stored: &StoredService, report: impl Fn(GroupId) -> Option<ProbeResult>) -> bool {

@@ -37,7 +37,7 @@ async fn ask(
         let mut sender = match connection.take() {
             Some(sender) => sender,
             None => {
-                let tunnel = node.jobs().open_tunnel(JobId::only(job)).await.ok()??;
+                let tunnel = node.open_tunnel(JobId::only(job)).await.ok()??;
                 let (sender, driver) = http1::handshake(TokioIo::new(tunnel)).await.ok()?;
                 // It ends when the sender is dropped.
                 spawn::task(driver);
@@ -57,7 +57,7 @@ async fn ask(
 }
 
 /// Reports the status of a replica until the sender of `drains` is dropped. The receiver sets the time of a report.
-pub(super) async fn follow(
+pub async fn follow(
     node: NodeHandle,
     job: GroupId,
     mut drains: watch::Receiver<bool>,

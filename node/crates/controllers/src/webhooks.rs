@@ -6,17 +6,12 @@ use std::time::Duration;
 
 use api::job::{JobLine, JobStatus};
 use api::page::WebhookEvent;
-use axum::http::StatusCode;
 use daemon::{NodeHandle, Transition, spawn, unix_ms};
-use proto::JobId;
 use serde_json::json;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc;
 
-use crate::describe;
-use crate::error::ApiError;
-use crate::lookup::{job_records, view};
-use crate::webhooks::{SendError, WEBHOOKS, body, send};
+use server::actions::{self, ApiError, call_webhook, submitted_job, webhook_body};
 
 /// Maximum number of unsent events of each webhook. Further ones are dropped.
 const QUEUE_MAX: usize = 256;
@@ -45,18 +40,13 @@ pub(crate) async fn run(node: NodeHandle) {
 type Queues = BTreeMap<String, mpsc::Sender<(String, String)>>;
 
 async fn enqueue(node: &NodeHandle, transition: Transition, queues: &mut Queues) -> Result<(), ApiError> {
-    let webhooks = WEBHOOKS.list(node)?;
+    let webhooks = actions::webhooks(node)?;
     queues.retain(|name, _| webhooks.contains_key(name));
     if webhooks.is_empty() {
         return Ok(());
     }
     let (Transition::Started(group) | Transition::Ended(group)) = transition;
-    let id = JobId::only(group);
-    let ((group, record), (_, names)) = (job_records(node, id).await?, view(node).await?);
-    let Some(submitted) = group.submitted.as_ref().filter(|submitted| submitted.spec.parent.is_none()) else {
-        return Ok(());
-    };
-    let job = describe::job_line(id, &group, record.as_ref(), 0, &names).unwrap_or_default();
+    let Some((name, job)) = submitted_job(node, group).await? else { return Ok(()) };
     let event = match (transition, job.state) {
         (Transition::Started(_), _) => WebhookEvent::Started,
         (_, JobStatus::Completed) => WebhookEvent::Completed,
@@ -64,13 +54,13 @@ async fn enqueue(node: &NodeHandle, transition: Transition, queues: &mut Queues)
         (_, JobStatus::Skipped) => return Ok(()),
         _ => WebhookEvent::Failed,
     };
-    let text = sentence(event, &describe::brief(id, &submitted.spec).name, &job);
+    let text = sentence(event, &name, &job);
     let fits = |wanted: &str, value: &str| wanted.is_empty() || wanted == value;
     // Anybody with a node can add a webhook, so a closed project is reported only to one that names it.
     let is_closed = node.policy()?.closed.contains(&job.project);
     for (name, webhook) in webhooks.into_iter().filter(|(_, webhook)| !(is_closed && webhook.project.is_empty())) {
         if webhook.events.contains(&event) && fits(&webhook.project, &job.project) && fits(&webhook.user, &job.user) {
-            let body = body(webhook.format, &text, json!({ "event": event, "job": job }));
+            let body = webhook_body(webhook.format, &text, json!({ "event": event, "job": job }));
             if queues
                 .entry(name.clone())
                 .or_insert_with(|| spawn_sender(name.clone()))
@@ -93,10 +83,9 @@ fn spawn_sender(name: String) -> mpsc::Sender<(String, String)> {
                 if requests.is_closed() {
                     return;
                 }
-                let Err(error) = send(&url, body.clone()).await else { break };
+                let Err(error) = call_webhook(&url, body.clone()).await else { break };
                 tracing::warn!(webhook = name, "cannot call a webhook: {error}");
-                if matches!(error, SendError::Status(status) if !status.is_server_error() && status != StatusCode::TOO_MANY_REQUESTS)
-                {
+                if error.is_final() {
                     break;
                 }
             }

@@ -17,8 +17,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{give_back, probe};
-use crate::stored::StoredService;
+use super::give_back;
+use serving::StoredService;
+use serving::probe;
 
 /// Time between steps while nothing happens, and while a replica starts or drains.
 const STEP_CALM: Duration = Duration::from_secs(1);

@@ -1,9 +1,9 @@
-//! The workspaces that run on this node. This file begins and closes their sessions, `saves.rs` stores their files,
-//! `keeper.rs` observes them while they run, and `upkeep.rs` afterwards. `proto::workspace` has the rules.
+//! The files of the workspaces that run on this node. This file begins and closes their sessions, `saves.rs` stores their
+//! files, and `upkeep.rs` finishes what has failed. The crate `controllers` decides when a running one is saved or
+//! stopped. `proto::workspace` has the rules.
 
-pub(super) mod keeper;
 mod saves;
-pub(crate) mod upkeep;
+mod upkeep;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,18 +14,21 @@ use proto::job::StartFailure;
 use proto::version::to_text;
 use proto::workspace::{Fence, Save, Session, StoredWorkspace, WorkspaceOrigin, collection};
 use proto::{AttemptId, ContentId, GroupId, Manifest};
+use tokio::sync::mpsc;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::bundle::read_manifest;
-use crate::context::unix_ms;
-use crate::error::{NodeError, blocking};
-use crate::jobs::Jobs;
-use crate::jobs::prepare::{system, unpack_failure};
-use crate::jobs::results::collect::store_manifest;
-use crate::jobs::results::tracking::lock;
-use crate::versions::written;
+use crate::bundle::{read_manifest, store_manifest, unpack_failure};
+use crate::context::{Context, unix_ms};
+use crate::error::{NodeError, blocking, system};
+use crate::replication::Replication;
+use crate::versions::{Versions, lock, written};
 
-#[derive(Default)]
-pub(super) struct Workspaces {
+pub struct Workspaces {
+    context: Arc<Context>,
+    replication: Arc<Replication>,
+    versions: Arc<Versions>,
+    /// The attempts that have begun to run and that no controller has taken yet.
+    started: (mpsc::UnboundedSender<Started>, tokio::sync::Mutex<mpsc::UnboundedReceiver<Started>>),
     /// Held while a session is read, changed and written.
     edits: tokio::sync::Mutex<()>,
     /// For each workspace, held while its files are saved or restored.
@@ -34,21 +37,44 @@ pub(super) struct Workspaces {
     unsaved: Mutex<BTreeMap<AttemptId, WorkspaceOrigin>>,
 }
 
+/// A running attempt, and a token that is cancelled at its end, before its last save.
+type Started = (Hosted, CancellationToken);
+
+impl Workspaces {
+    pub(crate) fn new(context: Arc<Context>, replication: Arc<Replication>, versions: Arc<Versions>) -> Self {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        let (edits, files, unsaved) = Default::default();
+        Self { context, replication, versions, started: (sender, receiver.into()), edits, files, unsaved }
+    }
+
+    /// Hands the attempt of a workspace to its controller, until the result is dropped. `None` for other jobs.
+    pub(crate) fn on_running(self: &Arc<Self>, run: &Run) -> Option<DropGuard> {
+        let (hosted, ended) = (Hosted::of(self, run)?, CancellationToken::new());
+        let _ = self.started.0.send((hosted, ended.clone()));
+        Some(ended.drop_guard())
+    }
+
+    /// Waits for the next workspace that runs here. Nothing may be done with it after the token was cancelled.
+    pub async fn next_running(&self) -> Option<Started> {
+        self.started.1.lock().await.recv().await
+    }
+}
+
 /// An attempt of a workspace on this node.
 #[derive(Clone)]
-pub(crate) struct Hosted {
-    jobs: Arc<Jobs>,
-    origin: WorkspaceOrigin,
-    attempt: AttemptId,
+pub struct Hosted {
+    all: Arc<Workspaces>,
+    pub origin: WorkspaceOrigin,
+    pub attempt: AttemptId,
 }
 
 impl Hosted {
-    pub(crate) fn of(jobs: &Arc<Jobs>, run: &Run) -> Option<Self> {
-        Some(Self { origin: WorkspaceOrigin::of(&run.spec)?, jobs: jobs.clone(), attempt: run.attempt })
+    pub(crate) fn of(all: &Arc<Workspaces>, run: &Run) -> Option<Self> {
+        Some(Self { origin: WorkspaceOrigin::of(&run.spec)?, all: all.clone(), attempt: run.attempt })
     }
 
     fn directory(&self) -> PathBuf {
-        let (all, name) = (self.jobs.context.home.checkpoints(), self.origin.directory(self.attempt));
+        let (all, name) = (self.all.context.home.checkpoints(), self.origin.directory(self.attempt));
         let usual = all.join(&name);
         if usual.exists() {
             return usual;
@@ -61,19 +87,19 @@ impl Hosted {
 
     /// `None` if the workspace was removed.
     fn workspace(&self) -> Result<Option<StoredWorkspace>, NodeError> {
-        self.jobs.versions.workspace_of(&self.origin)
+        self.all.versions.workspace_of(&self.origin)
     }
 
     /// `None` also if this attempt has no session.
-    fn read(&self) -> Result<Option<(StoredWorkspace, Session)>, NodeError> {
+    pub fn read(&self) -> Result<Option<(StoredWorkspace, Session)>, NodeError> {
         let Some(stored) = self.workspace()? else { return Ok(None) };
-        let session = stored.history.session(self.attempt, self.jobs.context.me).cloned();
+        let session = stored.history.session(self.attempt, self.all.context.me).cloned();
         Ok(session.map(|session| (stored, session)))
     }
 
     /// Writes the session if `change` changes it.
-    async fn edit(&self, change: impl FnOnce(&mut Session)) -> Result<(), NodeError> {
-        let _turn = self.jobs.workspaces.edits.lock().await;
+    pub async fn edit(&self, change: impl FnOnce(&mut Session)) -> Result<(), NodeError> {
+        let _turn = self.all.edits.lock().await;
         let Some((stored, before)) = self.read()? else { return Ok(()) };
         let mut session = before.clone();
         change(&mut session);
@@ -81,16 +107,16 @@ impl Hosted {
     }
 
     async fn write(&self, stored: &StoredWorkspace, session: Session) -> Result<(), NodeError> {
-        self.jobs.context.store.check_room()?;
+        self.all.context.store.check_room()?;
         let (collection, changes) = (collection(self.origin.id), stored.history.changes(session));
         let events = changes.iter().map(|(key, session)| written(&collection, key, session.as_ref().map(to_text)));
         let events: Vec<_> = events.collect();
-        self.jobs.context.event_loop.write_all(events).await
+        self.all.context.event_loop.write_all(events).await
     }
 
-    async fn lock_files(&self) -> tokio::sync::OwnedMutexGuard<()> {
+    pub async fn lock_files(&self) -> tokio::sync::OwnedMutexGuard<()> {
         let mutex = {
-            let mut all = lock(&self.jobs.workspaces.files);
+            let mut all = lock(&self.all.files);
             all.retain(|_, mutex| mutex.strong_count() > 0);
             let mutex = all.get(&self.origin.id).and_then(Weak::upgrade).unwrap_or_default();
             all.insert(self.origin.id, Arc::downgrade(&mutex));
@@ -114,21 +140,27 @@ impl Hosted {
         .await
     }
 
+    /// Whether the node's disk is too full for a save.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        self.all.context.store.check_room().is_err()
+    }
+
     /// Like [`Self::close`], and has it tried again after a failure.
     async fn close_or_retry(&self) -> Result<(), NodeError> {
         let closed = self.close().await;
         if closed.is_err() {
-            lock(&self.jobs.workspaces.unsaved).insert(self.attempt, self.origin.clone());
+            lock(&self.all.unsaved).insert(self.attempt, self.origin.clone());
         }
         closed
     }
 
     /// Moves the files that an earlier session could not save into the directory, which has those of `current`.
     async fn bring_back(&self, session: &Session, current: Manifest) -> Result<(), NodeError> {
-        let (earlier, context) = (Self { attempt: session.attempt_id(), ..self.clone() }, self.jobs.context.clone());
+        let (earlier, context) = (Self { attempt: session.attempt_id(), ..self.clone() }, self.all.context.clone());
         let (left, directory) = (earlier.directory(), self.directory());
         if let Some(last) = session.saves.last().filter(|_| left.exists()) {
-            let saved = self.jobs.replication.fetch_manifest(last.manifest).await?;
+            let saved = self.all.replication.fetch_manifest(last.manifest).await?;
             let work = move || {
                 let moved = context.blobs.bring_back((&left, &saved), (&directory, &current), context.home.dir());
                 moved.map_err(|error| NodeError::Invalid(error.to_string()))?;
@@ -143,11 +175,11 @@ impl Hosted {
     }
 
     /// Saves what earlier attempts have left on this node, so that the new one begins with it.
-    async fn save_earlier(&self, stored: &StoredWorkspace) -> Result<(), NodeError> {
-        let is_open_here = |session: &&Session| session.node == self.jobs.context.me && !session.is_closed;
+    async fn save_earlier(&self, stored: &StoredWorkspace, runs: impl Fn(AttemptId) -> bool) -> Result<(), NodeError> {
+        let is_open_here = |session: &&Session| session.node == self.all.context.me && !session.is_closed;
         for session in stored.history.sessions().iter().filter(is_open_here) {
             let earlier = Self { attempt: session.attempt_id(), ..self.clone() };
-            if self.jobs.running().iter().any(|run| run.attempt == earlier.attempt) {
+            if runs(earlier.attempt) {
                 earlier.save(None).await?;
             } else if earlier.attempt != self.attempt {
                 earlier.close().await?;
@@ -158,7 +190,7 @@ impl Hosted {
 
     /// Fills the directory.
     async fn restore(&self, files: ContentId) -> Result<Manifest, StartFailure> {
-        let (context, directory) = (&self.jobs.context, self.directory());
+        let (context, directory) = (&self.all.context, self.directory());
         let failure = |error: NodeError| match error {
             NodeError::Blob(error) if error.is_disk_full() => StartFailure::DiskFull,
             _ => StartFailure::BundleMissing(files),
@@ -177,8 +209,9 @@ impl Hosted {
         .map_err(failure)
     }
 
-    pub(crate) async fn begin(&self) -> Result<(), StartFailure> {
-        let failure = |error: NodeError| match self.jobs.context.blobs.is_full() {
+    /// `runs` tells whether an earlier attempt still has a process.
+    pub(crate) async fn begin(&self, runs: impl Fn(AttemptId) -> bool) -> Result<(), StartFailure> {
+        let failure = |error: NodeError| match self.all.context.blobs.is_full() {
             true => StartFailure::DiskFull,
             false => StartFailure::System(error.to_string()),
         };
@@ -189,10 +222,10 @@ impl Hosted {
             stored.ok_or_else(|| StartFailure::System(why.to_owned()))
         };
         // The offer of a job can arrive before the last save of another node.
-        self.jobs.replication.catch_up().await.map_err(failure)?;
+        self.all.replication.catch_up().await.map_err(failure)?;
         let _files = self.lock_files().await;
-        self.save_earlier(&current()?).await.map_err(failure)?;
-        let (stored, context) = (current()?, &self.jobs.context);
+        self.save_earlier(&current()?, runs).await.map_err(failure)?;
+        let (stored, context) = (current()?, &self.all.context);
         let empty = || store_manifest(&context.blobs, &Manifest::default()).ok().map(|bundle| bundle.manifest);
         let files = stored.next_files().or_else(empty).ok_or(StartFailure::DiskFull)?;
         let manifest = self.restore(files).await?;
@@ -202,7 +235,7 @@ impl Hosted {
         let unix_ms = last.map_or(session.began_unix_ms, |last| last.unix_ms);
         session.add(Save { unix_ms, ..saves::describe(files, &manifest, copies) });
         session.served = stored.requests.saves;
-        let turn = self.jobs.workspaces.edits.lock().await;
+        let turn = self.all.edits.lock().await;
         self.write(&current()?, session).await.map_err(failure)?;
         drop(turn);
         // This comes last, because only the directory of a recorded session is saved after a crash.
@@ -215,30 +248,30 @@ impl Hosted {
     }
 
     fn manifest(&self, id: ContentId) -> Manifest {
-        read_manifest(&self.jobs.context.blobs, id).unwrap_or_default()
+        read_manifest(&self.all.context.blobs, id).unwrap_or_default()
     }
 }
 
 /// Saves the files of a workspace whose attempt has ended. Returns whether a later session has replaced it.
-pub(super) async fn finish(jobs: &Arc<Jobs>, run: &Run) -> bool {
-    let Some(hosted) = Hosted::of(jobs, run) else { return false };
+pub(crate) async fn finish(all: &Arc<Workspaces>, run: &Run) -> bool {
+    let Some(hosted) = Hosted::of(all, run) else { return false };
     let _files = hosted.lock_files().await;
     if let Err(error) = hosted.close_or_retry().await {
         let (name, directory) = (&hosted.origin.name, hosted.directory());
-        jobs.context.notice(format!("cannot save workspace {name}, so it stays in {}: {error}", directory.display()));
+        all.context.notice(format!("cannot save workspace {name}, so it stays in {}: {error}", directory.display()));
     }
     matches!(hosted.read(), Ok(Some((stored, session))) if stored.fence(&session) != Fence::Open)
 }
 
 /// Saves the files of the sessions that were lost when this machine went down. `held` are the attempts that survived.
-pub(crate) async fn recover(jobs: Arc<Jobs>, held: Vec<AttemptId>) {
-    let (now, me) = (unix_ms(), jobs.context.me);
+pub(crate) async fn recover(all: Arc<Workspaces>, held: Vec<AttemptId>) {
+    let (now, me) = (unix_ms(), all.context.me);
     let is_lost = |session: &&Session| {
         session.node == me && !session.is_closed && session.began_unix_ms < now && !held.contains(&session.attempt_id())
     };
-    for stored in jobs.versions.workspaces().unwrap_or_default() {
+    for stored in all.versions.workspaces().unwrap_or_default() {
         for session in stored.history.sessions().iter().filter(is_lost) {
-            let hosted = Hosted { jobs: jobs.clone(), origin: stored.origin(), attempt: session.attempt_id() };
+            let hosted = Hosted { all: all.clone(), origin: stored.origin(), attempt: session.attempt_id() };
             let _files = hosted.lock_files().await;
             if let Err(error) = hosted.close_or_retry().await {
                 tracing::warn!(workspace = stored.name, %error, "cannot save the files of a lost workspace");
@@ -248,18 +281,18 @@ pub(crate) async fn recover(jobs: Arc<Jobs>, held: Vec<AttemptId>) {
 }
 
 /// Waits for the end of all saves and restores that have begun.
-pub(crate) async fn wait_for_saves(jobs: &Jobs) {
-    let all: Vec<_> = lock(&jobs.workspaces.files).values().filter_map(Weak::upgrade).collect();
-    for files in all {
+pub(crate) async fn wait_for_saves(all: &Workspaces) {
+    let locks: Vec<_> = lock(&all.files).values().filter_map(Weak::upgrade).collect();
+    for files in locks {
         drop(files.lock().await);
     }
 }
 
 /// Whether `name` is a directory of a workspace that was removed.
-pub(crate) fn is_abandoned(jobs: &Jobs, name: &str) -> Result<bool, NodeError> {
+pub(crate) fn is_abandoned(all: &Workspaces, name: &str) -> Result<bool, NodeError> {
     let parts: Vec<&str> = name.split('.').collect();
     let [workspace, _, _] = parts[..] else { return Ok(false) };
     // Only the id counts, because the workspace may have lost its name.
     let label = |id| WorkspaceOrigin { name: workspace.to_owned(), id }.label();
-    Ok(!jobs.versions.workspace_names()?.iter().any(|it| name.starts_with(&label(it.workspace.id))))
+    Ok(!all.versions.workspace_names()?.iter().any(|it| name.starts_with(&label(it.workspace.id))))
 }

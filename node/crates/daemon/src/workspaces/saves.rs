@@ -9,9 +9,9 @@ use proto::{ContentId, Manifest};
 use tokio::time::Instant;
 
 use super::Hosted;
+use crate::bundle::store_manifest;
 use crate::context::unix_ms;
 use crate::error::{NodeError, blocking};
-use crate::jobs::results::collect::store_manifest;
 use crate::versions::Polled;
 
 const SAVE_MAX_BYTES: u64 = 32 << 30;
@@ -23,7 +23,7 @@ const NAMED_MAX: usize = 5;
 
 impl Hosted {
     /// Returns whether the save has all files. `served` is the request that it serves. The caller holds the files' lock.
-    pub(super) async fn save(&self, served: Option<u64>) -> Result<bool, NodeError> {
+    pub async fn save(&self, served: Option<u64>) -> Result<bool, NodeError> {
         let Some((_, session)) = self.read()? else { return Ok(false) };
         let (this, last) = (self.clone(), session.saves.last().map(|save| save.manifest));
         let stored = blocking(move || this.store(last)).await;
@@ -44,7 +44,7 @@ impl Hosted {
 
     /// The new save, unless the files are still those of `last`, and what it lacks. Blocks.
     fn store(&self, last: Option<ContentId>) -> Result<(Option<Save>, String), NodeError> {
-        let (context, previous) = (&self.jobs.context, last.map(|id| self.manifest(id)).unwrap_or_default());
+        let (context, previous) = (&self.all.context, last.map(|id| self.manifest(id)).unwrap_or_default());
         let saved =
             context.blobs.save_working_directory(&self.directory(), &previous, context.home.dir(), SAVE_MAX_BYTES);
         let saved = saved.map_err(|error| NodeError::Invalid(error.to_string()))?;
@@ -73,14 +73,14 @@ impl Hosted {
     }
 
     fn place(&self) -> String {
-        format!("they are only on {}, in {}", self.jobs.context.name, self.directory().display())
+        format!("they are only on {}, in {}", self.all.context.name, self.directory().display())
     }
 
     /// Lets another node copy the files. Returns the number of nodes that have them.
     pub(super) async fn copy(&self, manifest: ContentId) -> Result<u32, NodeError> {
         let (series, deadline) = (collection(self.origin.id), Instant::now() + COPY_MAX);
         while Instant::now() < deadline {
-            if let Polled::Done(holder) = self.jobs.versions.copy(&series, manifest).await? {
+            if let Polled::Done(holder) = self.all.versions.copy(&series, manifest).await? {
                 return Ok(1 + u32::from(holder.is_some()));
             }
         }

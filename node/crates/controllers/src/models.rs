@@ -3,19 +3,12 @@
 
 use std::time::Duration;
 
-use api::service::UpdateServiceRequest;
 use daemon::{Change, NodeHandle};
 use proto::service::{Nodes, SERVICES, Service};
 use proto::version::{AssetKind, from_text};
-use serving::StoredService;
 use tokio::sync::broadcast::error::RecvError;
 
-use crate::auth::rights;
-use crate::error::ApiError;
-use crate::services::control::add_revision;
-use crate::services::find;
-use crate::services::revision::resolve_models;
-use crate::submission;
+use server::actions::{ApiError, find_service, has_moved, update_service};
 
 /// Interval for looking again while a service follows. It repeats failed updates, and finds MLflow's aliases.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -57,25 +50,16 @@ pub(crate) async fn run(node: NodeHandle) {
 async fn follow(node: &NodeHandle, name: &str) -> Result<(), ApiError> {
     let view = node.view().await?;
     let is_controller = Nodes { me: view.me, all: &view.nodes }.controller(name) == view.me;
-    if !is_controller || !has_moved(node, &find(node, name).await?).await? {
+    if !is_controller || !has_moved(node, &find_service(node, name).await?).await? {
         return Ok(());
     }
     // The previous controller may have made the revision.
     node.catch_up().await?;
-    let stored = find(node, name).await?;
+    let stored = find_service(node, name).await?;
     if let Some(newest) = stored.revisions.values().next_back()
         && has_moved(node, &stored).await?
     {
-        let update = add_revision(node, None, &stored, UpdateServiceRequest::default());
-        rights::with_rights(submission::work::rights_of(node, &newest.spec)?, update).await?;
+        update_service(node, &stored, &newest.spec).await?;
     }
     Ok(())
-}
-
-/// Compares with the newest revision, and not with the one that serves. So a rollback or a rejection lasts.
-async fn has_moved(node: &NodeHandle, stored: &StoredService) -> Result<bool, ApiError> {
-    let Some(newest) = stored.revisions.values().next_back() else { return Ok(false) };
-    let references: Vec<String> = newest.models.iter().map(|model| model.reference.clone()).collect();
-    let resolved = resolve_models(node, &references).await?;
-    Ok(resolved.iter().zip(&newest.models).any(|(now, then)| now.input.manifest != then.manifest))
 }

@@ -18,6 +18,7 @@ use tokio::net::UnixStream;
 use tokio_util::either::Either;
 
 use crate::error::NodeError;
+use crate::handle::NodeHandle;
 use crate::jobs::Jobs;
 use crate::jobs::prepare::attempt_dir;
 use crate::peer_messages::{read_message, write_message};
@@ -29,7 +30,7 @@ const SERVED_MAX: u64 = 4_096;
 /// A connection to a job on this node or on another one.
 pub type Tunnel = Either<UnixStream, BulkStream>;
 
-impl Jobs {
+impl NodeHandle {
     /// Connects to the server of a job. `None` if the job does not run, does not listen, or cannot be reached.
     ///
     /// # Errors
@@ -40,17 +41,22 @@ impl Jobs {
         Ok(self.open_tunnel_to(running.worker, job).await)
     }
 
-    /// Like [`Jobs::open_tunnel`], for a caller that knows the node of the job. It reads no store.
+    /// Like [`NodeHandle::open_tunnel`], for a caller that knows the node of the job. It reads no store.
     pub async fn open_tunnel_to(&self, worker: NodeId, job: JobId) -> Option<Tunnel> {
         let open = async {
             if worker == self.context.me {
-                return connect(self, job).await.ok().map(Either::Left);
+                return connect(&self.jobs, job).await.ok().map(Either::Left);
             }
             let mut stream = self.context.net.open_bulk(worker, BulkProtocol::Tunnel).await.ok()?;
             write_message(&mut stream, &job).await.ok()?;
             read_message::<bool>(&mut stream).await.ok()?.then_some(Either::Right(stream))
         };
         tokio::time::timeout(CONNECT_TIMEOUT, open).await.ok().flatten()
+    }
+
+    /// Connects to the server of an attempt that runs on this node.
+    pub async fn open_local_tunnel(&self, attempt: AttemptId) -> Option<UnixStream> {
+        connect_to_attempt(&self.jobs, attempt).await.ok()
     }
 }
 
@@ -74,7 +80,7 @@ async fn connect(jobs: &Jobs, job: JobId) -> io::Result<UnixStream> {
     connect_to_attempt(jobs, newest).await
 }
 
-pub(crate) async fn connect_to_attempt(jobs: &Jobs, attempt: AttemptId) -> io::Result<UnixStream> {
+async fn connect_to_attempt(jobs: &Jobs, attempt: AttemptId) -> io::Result<UnixStream> {
     let directory = JobDirectory::open(&attempt_dir(&jobs.context.home, attempt).join("tmp"))?;
     // The real path may be too long for a socket, and the job could make it a link to a socket of the node.
     let socket = directory.socket(Path::new(SOCKET_NAME))?;
