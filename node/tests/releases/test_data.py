@@ -5,6 +5,7 @@ import lzma
 import re
 import tarfile
 import unittest
+from urllib.parse import quote
 
 import answers
 from nodes import FIRST, HERE, SECOND, Nodes, current_program, lab, until
@@ -46,6 +47,10 @@ class DataOfRelease:
         ignored = re.compile("|".join(ignored))
         for question in questions:
             new = answers.ask(self.nodes, node, question)
+            if question.endswith("/bundle"):
+                # This only lists the files, and `/blobs` serves only what the node has.
+                for file in new.get("files", []):
+                    answers.ask(self.nodes, node, f"{question}/{quote(file['path'], safe='')}")
             if answers.is_refusal(new):
                 yield f"{question} is refused: {new}"
             else:
