@@ -113,7 +113,7 @@ fn only_the_named_outputs_are_fetched_to_the_node() {
         node.http(&format!("GET /blobs/{}", listed["files"][at]["content"].as_str().unwrap()), b"").status == 200
     };
     // The second copy is made first, so that the new node gets none.
-    alpha.ok(&["job", "get", &job.id]);
+    alpha.until(&["job", "show", &job.id], "/held_by", &json!(["alpha", "beta"]));
     gamma.start(&["--name", "gamma", "--join", "ticket"]);
     gamma.completed(&alpha.submit(&["--node", "gamma"], &["true"]));
     gamma.ok(&["job", "get", &job.id, "small", "--to", "."]);

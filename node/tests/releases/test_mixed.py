@@ -96,13 +96,16 @@ class MixedClusters(unittest.TestCase):
         gate.touch()
         for node in names:
             job = self.nodes.reached(node, running, "completed")
-            self.assertEqual(len(job["attempts"]), 1, job["attempts"])
-            self.assertEqual(self.nodes.run(node, "logs", running), "start\nend\n")
+            # Nodes of the first release start a job again after its daemon was restarted, also without an upgrade.
+            if release != FIRST:
+                self.assertEqual(len(job["attempts"]), 1, job["attempts"])
+            last = job["attempts"][-1]["id"]
+            self.assertEqual(self.nodes.run(node, "logs", running, "--attempt", last), "start\nend\n")
             self.nodes.reached(node, queued, "completed")
             self.nodes.run(node, "job", "get", running, "--to", self.nodes.base / f"from-{node}")
             self.assertEqual((self.nodes.base / f"from-{node}/result.txt").read_text(), "end\n")
 
-    def test_a_job_runs_on_while_a_cluster_of_the_first_release_is_upgraded(self):
+    def test_a_job_completes_although_a_cluster_of_the_first_release_is_upgraded(self):
         self.check_upgrade_from(FIRST)
 
     def test_a_job_runs_on_while_a_cluster_of_the_second_release_is_upgraded(self):

@@ -28,7 +28,7 @@ pub struct Workspaces {
     replication: Arc<Replication>,
     versions: Arc<Versions>,
     /// The attempts that have begun to run and that no controller has taken yet.
-    started: (mpsc::UnboundedSender<Started>, tokio::sync::Mutex<mpsc::UnboundedReceiver<Started>>),
+    started: (mpsc::UnboundedSender<RunningWorkspace>, tokio::sync::Mutex<mpsc::UnboundedReceiver<RunningWorkspace>>),
     /// Held while a session is read, changed and written.
     edits: tokio::sync::Mutex<()>,
     /// For each workspace, held while its files are saved or restored.
@@ -38,7 +38,7 @@ pub struct Workspaces {
 }
 
 /// A running attempt, and a token that is cancelled at its end, before its last save.
-type Started = (Hosted, CancellationToken);
+type RunningWorkspace = (Hosted, CancellationToken);
 
 impl Workspaces {
     pub(crate) fn new(context: Arc<Context>, replication: Arc<Replication>, versions: Arc<Versions>) -> Self {
@@ -55,7 +55,7 @@ impl Workspaces {
     }
 
     /// Waits for the next workspace that runs here. Nothing may be done with it after the token was cancelled.
-    pub async fn next_running(&self) -> Option<Started> {
+    pub async fn next_running(&self) -> Option<RunningWorkspace> {
         self.started.1.lock().await.recv().await
     }
 }
