@@ -51,10 +51,12 @@ pub enum InjectedBug {
     IdFromClock = 19,
     /// I14: places and coordinates jobs without a look at the features of nodes.
     IgnoreFeatures = 20,
+    /// I3: gives a job any free GPUs, whatever their model is.
+    AnyGpu = 21,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 20] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 21] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -75,6 +77,7 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 20] = [
     (InjectedBug::SameLabels, "same-labels", "I12"),
     (InjectedBug::IdFromClock, "id-from-clock", "I13"),
     (InjectedBug::IgnoreFeatures, "ignore-features", "I14"),
+    (InjectedBug::AnyGpu, "any-gpu", "I3"),
 ];
 
 #[cfg(debug_assertions)]

@@ -33,8 +33,8 @@ pub use history::{entry, event, log, record, snapshot, snapshotting};
 use history::{outbox, pace, relay, replication, vector_digests};
 use model::indices;
 pub use model::{
-    blob, capacity, codec, document, fields, id, job, job_options, members, project, role, size, stored_spec, time,
-    track,
+    blob, capacity, codec, document, fields, gpus, id, job, job_options, members, project, role, size, stored_spec,
+    time, track,
 };
 use scheduling::{assignment, backlog, coordinator, group_state, job_table, placement, pull, waiting, worker};
 pub use scheduling::{dependency, explain, owner, verdict};

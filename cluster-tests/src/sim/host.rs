@@ -173,6 +173,7 @@ fn any_capacity(index: usize, plan: &Plan, rng: &mut StdRng) -> Capacity {
     let gpus = if !thin && rng.random_range(0..3) == 0 { rng.random_range(1..5) } else { 0 };
     let gpu = |number: u32, rng: &mut StdRng| Gpu {
         uuid: format!("GPU-{index}-{number}"),
+        name: if number < 2 { "A100" } else { "H100" }.to_owned(),
         pci: format!("0000:{number:02}:00.0"),
         memory: ByteSize(24 << 30),
         memory_free: ByteSize(24 << 30),

@@ -357,6 +357,7 @@ impl World {
         if run.checkpoint.is_some() {
             self.coverage.count("attempt from a checkpoint");
         }
+        self.checks.capacity.check_gpus(host, &self.hosts[host], &run)?;
         let attempt = run.attempt;
         let Some(serial) = self.hosts[host].runner.take(run) else {
             return Err(Violation::new(

@@ -261,6 +261,9 @@ fn any_requirement(rng: &mut StdRng, here: &proto::Capacity) -> Requirement {
         4 => {
             requirement.gpus = u32::try_from(here.gpus.len()).expect("few GPUs").min(rng.random_range(1..3));
             requirement.gpu_memory = ByteSize(8 << 30);
+            if let Some(last) = here.gpus.get(3) {
+                requirement.labels.insert(proto::gpus::MODEL_LABEL.to_owned(), last.name.clone());
+            }
         }
         5 => {
             requirement.labels = here.labels.clone();

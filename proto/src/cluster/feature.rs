@@ -52,6 +52,8 @@ features! {
     /// The options in [`crate::job_options::JobOptions`] about checkpoints and signals.
     SaveOptions: "save-options", "--checkpoint, --grace, --signal and --resume",
     LiveFiles: "live-files", "the files of running jobs",
+    /// It also includes drained cards.
+    GpuChoice: "gpu-choice", "--gpu-model and --gpu-vendor",
 }
 
 impl Feature {
@@ -138,10 +140,10 @@ impl View {
     }
 }
 
-/// The labels that users see: all but those of features.
+/// The labels that users see: all but those of features and GPUs.
 #[must_use]
 pub fn user_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
-    let own = labels.iter().filter(|(key, _)| Feature::purpose_of(key).is_none());
+    let own = labels.iter().filter(|(key, _)| Feature::purpose_of(key).is_none() && !crate::gpus::is_gpu_key(key));
     own.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 

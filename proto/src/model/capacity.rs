@@ -27,21 +27,21 @@ pub struct Capacity {
     pub pythons: BTreeSet<String>,
     /// Those paths of [`Requirement::data`] of unfinished jobs that exist on this node.
     pub data: BTreeSet<String>,
-    /// Information for users, for example the operating system, the kernel and the processor. The only rule that reads
-    /// it is in [`crate::owner`].
+    /// Information for users, for example the operating system, the kernel and the processor. The only rules that read
+    /// it are in [`crate::owner`] and [`crate::gpus`].
     pub facts: BTreeMap<String, String>,
 }
 
 /// A GPU. The data come from wgpu, NVML and sysfs, which are matched by PCI address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gpu {
-    /// The value for `CUDA_VISIBLE_DEVICES`: the NVIDIA UUID, or the PCI address if there is none.
+    /// Its id in reservations: the NVIDIA UUID, or the PCI address if there is none.
     pub uuid: String,
     /// Display name, for example `NVIDIA H200`.
     pub name: String,
     /// PCI address in lowercase, for example `0000:17:00.0`.
     pub pci: String,
-    /// Name and version of the driver.
+    /// Name and version of the driver. The first word is the driver of the kernel.
     pub driver: String,
     /// Total video memory.
     pub memory: ByteSize,
@@ -118,7 +118,7 @@ pub enum UnmetRequirement {
     },
     /// Too few free GPUs at the moment.
     GpuBusy {
-        /// Number of free GPUs with enough free memory.
+        /// Number of free GPUs that the job could get together.
         free: u32,
     },
     /// The node is draining, paused or starting.
@@ -137,7 +137,7 @@ pub enum UnmetRequirement {
     },
     /// The node has too few GPUs, even when idle.
     Gpu {
-        /// Number of GPUs with enough memory.
+        /// Number of GPUs that the job could get together.
         total: u32,
     },
     /// The Python version is not available.
@@ -204,7 +204,7 @@ impl Capacity {
         if !requirement.python.is_empty() && !self.pythons.contains(&requirement.python) {
             lacks.push(UnmetRequirement::Python);
         }
-        for (key, value) in &requirement.labels {
+        for (key, value) in requirement.labels.iter().filter(|(key, _)| !crate::gpus::is_gpu_key(key)) {
             if self.labels.get(key).is_none_or(|has| !value.is_empty() && has != value) {
                 lacks.push(UnmetRequirement::Label(key.clone()));
             }
@@ -236,41 +236,13 @@ impl Capacity {
         cpu && memory && (simple || self.lacks(requirement, used).is_empty())
     }
 
-    fn lacks_gpu(&self, requirement: &Requirement, used: &Reservation) -> Option<UnmetRequirement> {
-        let count = |gpus: usize| u32::try_from(gpus).unwrap_or(u32::MAX);
-        if requirement.gpus == 0 {
-            return None;
-        }
-        let total = count(self.gpus.iter().filter(|gpu| gpu.memory >= requirement.gpu_memory).count());
-        if total < requirement.gpus {
-            return Some(UnmetRequirement::Gpu { total });
-        }
-        let free = count(self.free_gpus(requirement, used).count());
-        (free < requirement.gpus).then_some(UnmetRequirement::GpuBusy { free })
-    }
-
-    /// The free GPUs that meet `requirement`, the fastest first.
-    pub fn free_gpus<'a>(
-        &'a self,
-        requirement: &'a Requirement,
-        used: &'a Reservation,
-    ) -> impl Iterator<Item = &'a Gpu> + 'a {
-        let mut free: Vec<&Gpu> = self
-            .gpus
-            .iter()
-            .filter(|gpu| !used.gpus.contains(&gpu.uuid) && gpu.memory_free >= requirement.gpu_memory)
-            .collect();
-        free.sort_by_key(|gpu| (std::cmp::Reverse(gpu.gflops), gpu.pci.clone()));
-        free.into_iter()
-    }
-
     /// The resources to reserve for `requirement`. `None` if the job does not fit in addition to `used`.
     #[must_use]
     pub fn reserve(&self, requirement: &Requirement, used: &Reservation) -> Option<Reservation> {
         if !self.fits(requirement, used) {
             return None;
         }
-        let gpus = self.free_gpus(requirement, used).take(requirement.gpus as usize);
+        let gpus = self.best_gpus(requirement, used).into_iter();
         Some(Reservation {
             cpu_milli: requirement.cpu_milli,
             memory: requirement.memory,

@@ -5,6 +5,7 @@ pub mod capacity;
 pub mod codec;
 pub mod document;
 pub mod fields;
+pub mod gpus;
 pub mod id;
 pub(crate) mod indices;
 pub mod job;

@@ -125,12 +125,7 @@ impl Candidates<'_> {
 }
 
 fn score(group: GroupId, spec: &GroupSpec, node: NodeId, seen: &NodeView, used: &Reservation, me: NodeId) -> NodeScore {
-    let gflops = if spec.requirement.gpus == 0 {
-        0
-    } else {
-        let free = seen.capacity.free_gpus(&spec.requirement, used);
-        free.take(spec.requirement.gpus as usize).map(|gpu| u64::from(gpu.gflops)).sum()
-    };
+    let gflops = seen.capacity.best_gpus(&spec.requirement, used).iter().map(|gpu| u64::from(gpu.gflops)).sum();
     let has_bundle = spec.bundle.is_none_or(|bundle| {
         node == me || seen.advert.as_ref().is_some_and(|advert| advert.has_bundle(bundle.manifest))
     });

@@ -1,9 +1,11 @@
-//! I3: the reservations of a worker never exceed its capacity.
+//! I3: the reservations of a worker never exceed its capacity, and a job gets equal GPUs of the model that it asks for.
 //!
 //! The worker itself decides what it runs (`docs/design/scheduling.md`). This check uses the processes that the
-//! simulated runner really runs, and compares the reservations of the core with them. Injected bug: `overcommit`.
+//! simulated runner really runs, and compares the reservations of the core with them. Injected bugs: `overcommit`
+//! and `any-gpu`.
 
 use proto::capacity::Reservation;
+use proto::core_io::Run;
 
 use super::super::host::Host;
 use super::Violation;
@@ -20,6 +22,17 @@ impl Capacities {
             return Err(Violation::new("I3", format!("host {at} leases a GPU twice")));
         }
         self.fits(at, host, &held)
+    }
+
+    /// Checks the cards of an attempt.
+    pub(crate) fn check_gpus(&self, at: usize, host: &Host, run: &Run) -> Result<(), Violation> {
+        let given = host.capacity.gpus.iter().filter(|gpu| run.reservation.gpus.contains(&gpu.uuid));
+        let names: Vec<&str> = given.map(|gpu| gpu.name.as_str()).collect();
+        let wanted = run.spec.requirement.gpu_model().or(names.first().copied());
+        if names.len() == run.spec.requirement.gpus as usize && names.iter().all(|&name| Some(name) == wanted) {
+            return Ok(());
+        }
+        Err(Violation::new("I3", format!("host {at} gives {names:?} to a job that needs {wanted:?}")))
     }
 
     /// Checks the reservations of the core after a step.

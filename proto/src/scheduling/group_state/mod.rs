@@ -286,6 +286,9 @@ pub(crate) fn unmet_requirement(ending: &Ending) -> Option<UnmetRequirement> {
     match failure {
         StartFailure::BundleMissing(_) => Some(UnmetRequirement::Files),
         StartFailure::DiskFull => Some(UnmetRequirement::Disk),
+        StartFailure::DataMissing(what) if what == crate::gpus::USABLE_GPU => {
+            Some(UnmetRequirement::GpuBusy { free: 0 })
+        }
         StartFailure::DataMissing(path) => Some(UnmetRequirement::Data(path.clone())),
         StartFailure::SecretMissing(name) => Some(UnmetRequirement::Secret(name.clone())),
         StartFailure::CommandNotFound(_)

@@ -1,0 +1,116 @@
+//! Which cards a job gets on machines with several kinds of them.
+
+use super::*;
+use crate::ByteSize;
+
+const A100: &str = "NVIDIA A100-SXM4-80GB";
+
+/// A node with these cards. The id and the address of each is its index.
+fn node(names: &[&str]) -> Capacity {
+    let gpu = |(at, name): (usize, &&str)| Gpu {
+        uuid: if name.contains("MIG") { format!("MIG-{at}") } else { at.to_string() },
+        name: (*name).to_owned(),
+        pci: at.to_string(),
+        driver: if name.starts_with("AMD") { "amdgpu" } else { "nvidia 550.54" }.to_owned(),
+        memory: ByteSize(80 << 30),
+        memory_free: ByteSize(80 << 30),
+        ..Gpu::default()
+    };
+    let labels = Feature::labels().chain([(GPUS_LABEL.to_owned(), String::new())]).collect();
+    Capacity { cpu_milli: 8_000, gpus: names.iter().enumerate().map(gpu).collect(), labels, ..Capacity::default() }
+}
+
+fn wants(gpus: u32, model: Option<&str>, vendor: Option<&str>) -> Requirement {
+    let mut requirement = Requirement { gpus, ..Requirement::default() };
+    requirement.choose_gpus(model, vendor);
+    requirement
+}
+
+fn gets(node: &Capacity, requirement: &Requirement, used: &[&str]) -> Result<String, Vec<UnmetRequirement>> {
+    let used = Reservation { gpus: used.iter().map(|&id| id.to_owned()).collect(), ..Reservation::default() };
+    let reserved = node.reserve(requirement, &used).ok_or_else(|| node.lacks(requirement, &used))?;
+    Ok(Vec::from_iter(reserved.gpus).join(","))
+}
+
+#[test]
+fn models_match_by_whole_words() {
+    for (name, wanted, matches) in [
+        (A100, "a100", true),
+        (A100, "A100 80gb", true),
+        (A100, "h100,a100", true),
+        (A100, "a10", false),
+        (A100, "a100-40gb", false),
+        (A100, ",", false),
+        ("NVIDIA RTX A1000", "a100", false),
+        ("NVIDIA GeForce RTX 4090", "rtx4090", true),
+        ("NVIDIA A100-SXM4-40GB MIG 1g.5gb", "1g.5gb", true),
+    ] {
+        assert_eq!(is_model(name, wanted), matches, "{wanted} in {name}");
+    }
+}
+
+#[test]
+fn a_job_gets_only_the_model_and_the_vendor_that_it_asks_for() {
+    let node = node(&["AMD Instinct MI210", "NVIDIA L4", A100]);
+    assert_eq!(gets(&node, &wants(1, Some("A100"), None), &[]).unwrap(), "2");
+    assert_eq!(gets(&node, &wants(1, None, Some("nvidia")), &[]).unwrap(), "1");
+    assert_eq!(gets(&node, &wants(1, None, Some("amd")), &["0"]), Err(vec![UnmetRequirement::GpuBusy { free: 0 }]));
+    assert_eq!(gets(&node, &wants(1, Some("a100"), Some("amd")), &[]), Err(vec![UnmetRequirement::Gpu { total: 0 }]));
+    let mut in_container = wants(1, None, None);
+    in_container.labels.insert(GPUS_LABEL.to_owned(), String::new());
+    assert_eq!(gets(&node, &in_container, &[]).unwrap(), "1");
+}
+
+#[test]
+fn a_choice_keeps_the_job_from_older_nodes() {
+    let older = Capacity { labels: BTreeMap::new(), ..node(&[A100]) };
+    let mut requirement = wants(1, Some("a100"), None);
+    assert!(gets(&older, &requirement, &[]).is_err() && crate::feature::user_labels(&requirement.labels).is_empty());
+    requirement.choose_gpus(None, None);
+    assert_eq!(requirement, Requirement { gpus: 1, ..Requirement::default() });
+}
+
+#[test]
+fn the_cards_of_a_job_are_equal_unless_it_allows_any_model() {
+    let node = node(&["AMD Instinct MI210", A100, "NVIDIA L4", A100]);
+    assert_eq!(gets(&node, &wants(2, None, None), &[]).unwrap(), "1,3");
+    assert_eq!(gets(&node, &wants(2, None, None), &["3"]), Err(vec![UnmetRequirement::GpuBusy { free: 1 }]));
+    assert_eq!(gets(&node, &wants(3, None, None), &[]), Err(vec![UnmetRequirement::Gpu { total: 2 }]));
+    assert_eq!(gets(&node, &wants(3, Some("any"), None), &[]).unwrap(), "1,2,3");
+    assert!(gets(&node, &wants(4, Some("any"), None), &[]).is_err(), "vendors are never mixed");
+}
+
+#[test]
+fn instances_are_only_for_jobs_with_one_gpu() {
+    let node = node(&["A100 MIG 1g.5gb", "A100 MIG 1g.5gb", A100, A100]);
+    assert_eq!(gets(&node, &wants(2, None, None), &["2", "3"]), Err(vec![UnmetRequirement::GpuBusy { free: 0 }]));
+    assert_eq!(gets(&node, &wants(1, None, None), &[]).unwrap(), "2");
+    assert_eq!(gets(&node, &wants(1, None, None), &["2", "3"]).unwrap(), "MIG-0");
+}
+
+#[test]
+fn linked_cards_come_before_those_on_one_switch() {
+    let mut node = node(&[A100; 5]);
+    let places = [("0/a/x", "4"), ("0/b/y", ""), ("1/c/z", ""), ("1/c/z", ""), ("1/d/w", "0")];
+    let place = |(number, (path, link)): (u32, (&str, &str))| {
+        let links = link.split_terminator(',').map(str::to_owned).collect();
+        (number.to_string(), GpuPlace { number, path: path.to_owned(), links })
+    };
+    node.describe_gpus(&Vec::from_iter((0..).zip(places).map(place)), &[]);
+    let two = wants(2, None, None);
+    assert_eq!(gets(&node, &two, &[]).unwrap(), "0,4");
+    assert_eq!(gets(&node, &two, &["0"]).unwrap(), "2,3");
+    assert_eq!(gets(&node, &two, &["0", "2"]).unwrap(), "3,4");
+    assert_eq!(gets(&node, &wants(3, None, None), &["0"]).unwrap(), "2,3,4");
+}
+
+#[test]
+fn drained_and_occupied_cards_are_busy_and_the_emptiest_card_comes_first() {
+    let (mut node, one) = (node(&[A100; 4]), wants(1, None, None));
+    node.describe_gpus(&[("1".to_owned(), GpuPlace { number: 7, ..GpuPlace::default() })], &[("0".into(), "X".into())]);
+    node.labels.insert(drained_label("1"), String::new());
+    node.gpus[2].memory_free = ByteSize(70 << 30);
+    assert_eq!(gets(&node, &one, &[]).unwrap(), "3");
+    assert_eq!(gets(&node, &one, &["2", "3"]), Err(vec![UnmetRequirement::GpuBusy { free: 0 }]));
+    assert_eq!(node.gpu_notes(), ["X", "GPU 7 is drained"]);
+}
