@@ -58,6 +58,14 @@ pub(crate) fn gpu_memory(text: &str) -> Result<ByteSize, String> {
     memory_size(text, GPU_MEMORY_MAX)
 }
 
+pub(crate) fn gpu_model(text: &str) -> Result<String, String> {
+    api::submit::check_gpu_model(text).map(|()| text.to_owned()).map_err(|error| error.hint)
+}
+
+pub(crate) fn gpu_vendor(text: &str) -> Result<String, String> {
+    api::submit::check_gpu_vendor(text).map(|()| text.to_owned()).map_err(|error| error.hint)
+}
+
 /// Parses a size. A small number without a unit, such as `16`, is an error.
 fn memory_size(text: &str, max: ByteSize) -> Result<ByteSize, String> {
     let size = bounded_size(text, max)?;

@@ -8,17 +8,23 @@ use std::time::Duration;
 use rustix::fs::{Access, access};
 
 use super::{CheckResult, Context};
-use exec::inventory::gpu::{AdapterKind, NvmlClient, cards, has_gpu_device};
+use exec::inventory::gpu::{
+    AdapterKind, NO_UVM, NvmlClient, NvmlError, cards, has_gpu_device, has_nvidia_device, lacks_uvm,
+};
+use proto::gpus::GpuVendor;
 
-/// A little less than the limits of these checks, so that the checks can report what hangs.
-const NVML_LIMIT: Duration = Duration::from_secs(2);
+/// A little less than the limits of these checks, so that the checks can report what hangs. The first query of
+/// NVML gets three times its limit.
+const NVML_LIMIT: Duration = Duration::from_secs(6);
 const PROBE_LIMIT: Duration = Duration::from_secs(7);
 
-/// PCI classes of display controllers (0x03…) and accelerators (0x12…).
-const GPU_CLASSES: [&str; 2] = ["0x03", "0x12"];
-const VENDORS: [(&str, &str, &str); 2] = [
-    ("0x10de", "NVIDIA", "install NVIDIA's driver (Debian: apt-get install nvidia-driver), then restart this machine"),
-    ("0x1002", "AMD", "load the amdgpu driver (modprobe amdgpu), and install ROCm for machine learning"),
+const VENDORS: [(GpuVendor, &str, &str); 2] = [
+    (
+        GpuVendor::Nvidia,
+        "NVIDIA",
+        "install NVIDIA's driver (Debian: apt-get install nvidia-driver), then restart this machine",
+    ),
+    (GpuVendor::Amd, "AMD", "load the amdgpu driver (modprobe amdgpu), and install ROCm for machine learning"),
 ];
 
 pub(super) fn devices(_: &Context) -> CheckResult {
@@ -27,10 +33,15 @@ pub(super) fn devices(_: &Context) -> CheckResult {
 
 fn devices_below(root: &Path) -> CheckResult {
     let nodes = nodes(root);
+    if lacks_uvm(root) {
+        return CheckResult::fail(NO_UVM.0, NO_UVM.1);
+    }
     if has_gpu_device(root) {
         let names: Vec<String> = nodes.iter().map(|path| format!("/{}", relative(root, path))).collect();
-        let drivers: Vec<String> =
-            cards(root).into_iter().map(|card| format!("{} {}", card.driver, card.pci)).collect();
+        let drivers: Vec<String> = cards(root)
+            .into_iter()
+            .map(|card| format!("{} {}", if card.driver.is_empty() { "no driver" } else { &card.driver }, card.pci))
+            .collect();
         let cards = if drivers.is_empty() { String::new() } else { format!("; {}", drivers.join(", ")) };
         return CheckResult::ok(format!("{}{cards}", names.join(" ")));
     }
@@ -55,18 +66,26 @@ pub(super) fn permissions(_: &Context) -> CheckResult {
     let finding = format!("this user has no access to {}", closed.join(" "));
     CheckResult::fail(
         finding,
-        "sudo usermod -aG render,video $USER, then log in again; in a container, pass the devices to it",
+        "sudo usermod -aG render,video USER, for the user of the node (fnode under the system service) and those of \
+         its jobs; then log in again and restart the node. In a container, pass the devices to it",
     )
 }
 
 pub(super) fn nvml(_: &Context) -> CheckResult {
-    if !["/dev/nvidiactl", "/dev/dxg"].iter().any(|node| Path::new(node).exists()) {
+    if !has_nvidia_device(Path::new("/")) {
         return CheckResult::skipped("NVIDIA's driver is not loaded");
     }
     match NvmlClient::default().ask(NVML_LIMIT) {
         Ok(gpus) if gpus.is_empty() => CheckResult::warn(
             "NVIDIA's driver is loaded, but finds no card",
             "see the output of `nvidia-smi` and `dmesg | grep -i nvrm`; the machine may need a restart",
+        ),
+        Ok(ref gpus) if let Some(fault) = gpus.iter().find_map(|gpu| gpu.fault.clone()) => {
+            CheckResult::warn("a card does not work, and is not offered", fault)
+        }
+        Err(NvmlError::Silent) => CheckResult::warn(
+            format!("NVIDIA's driver did not respond within {} s; a node waits longer", NVML_LIMIT.as_secs() * 3),
+            "cards start faster after `sudo nvidia-smi -pm 1`; if that hangs too, see `dmesg`",
         ),
         Ok(gpus) => {
             let names: Vec<&str> = gpus.iter().map(|gpu| gpu.name.as_str()).collect();
@@ -154,13 +173,9 @@ fn relative(root: &Path, path: &Path) -> String {
 
 /// A GPU on the PCI bus without a driver.
 fn idle_card(root: &Path) -> Option<(String, &'static str, &'static str)> {
-    let entries = fs::read_dir(root.join("sys/bus/pci/devices")).ok()?;
-    entries.flatten().find_map(|entry| {
-        let read = |file: &str| fs::read_to_string(entry.path().join(file)).unwrap_or_default();
-        let (class, vendor) = (read("class"), read("vendor"));
-        let is_gpu = GPU_CLASSES.iter().any(|prefix| class.starts_with(prefix));
-        let (_, name, remedy) = VENDORS.iter().find(|(id, ..)| is_gpu && vendor.trim() == *id)?;
-        Some((entry.file_name().to_string_lossy().into_owned(), *name, *remedy))
+    cards(root).into_iter().find_map(|card| {
+        let (_, name, remedy) = VENDORS.iter().find(|(vendor, ..)| card.maker() == Some(*vendor))?;
+        Some((card.pci, *name, *remedy))
     })
 }
 
@@ -177,12 +192,17 @@ mod tests {
         fs::create_dir_all(&device).unwrap();
         fs::write(device.join("class"), "0x030200\n").unwrap();
         fs::write(device.join("vendor"), "0x10de\n").unwrap();
+        fs::write(device.join("device"), "0x20b0\n").unwrap();
+        fs::write(device.join("uevent"), "PCI_SLOT_NAME=0000:17:00.0\n").unwrap();
         let verdict = devices_below(dir.path());
         assert!(verdict.state == CheckState::Warn && verdict.remedy.contains("nvidia-driver"), "{verdict:?}");
         fs::create_dir_all(dir.path().join("dev")).unwrap();
         for node in ["nvidia0", "nvidiactl", "nvidia-modeset"] {
             fs::write(dir.path().join("dev").join(node), "").unwrap();
         }
-        assert_eq!(devices_below(dir.path()), CheckResult::ok("/dev/nvidia0 /dev/nvidiactl"));
+        assert!(devices_below(dir.path()).remedy.contains("nvidia-modprobe"));
+        fs::write(dir.path().join("dev/nvidia-uvm"), "").unwrap();
+        let found = CheckResult::ok("/dev/nvidia-uvm /dev/nvidia0 /dev/nvidiactl; no driver 0000:17:00.0");
+        assert_eq!(devices_below(dir.path()), found);
     }
 }

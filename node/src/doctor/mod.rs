@@ -124,7 +124,7 @@ const CHECKS: [(&str, CheckFn, Duration); 20] = [
     ("uv", python::uv, CHECK_LIMIT),
     ("gpu devices", gpu::devices, CHECK_LIMIT),
     ("gpu permissions", gpu::permissions, CHECK_LIMIT),
-    ("nvml", gpu::nvml, Duration::from_secs(5)),
+    ("nvml", gpu::nvml, Duration::from_secs(19)),
     ("vulkan", gpu::vulkan, VULKAN_LIMIT),
     ("addresses", network::addresses, CHECK_LIMIT),
     ("port", network::port, CHECK_LIMIT),
@@ -135,7 +135,7 @@ const CHECKS: [(&str, CheckFn, Duration); 20] = [
 ];
 
 /// Runs all checks at the same time and returns the results in the order of the table. This normally takes at most
-/// [`CHECK_LIMIT`], and up to 8 s if a GPU driver hangs. A check that does not finish in time gives a warning. Its
+/// [`CHECK_LIMIT`], and up to 19 s if a GPU driver hangs. A check that does not finish in time gives a warning. Its
 /// thread continues to run, so this function is only for processes that end soon.
 #[must_use]
 pub fn checks(context: &Context) -> Vec<Check> {

@@ -31,10 +31,7 @@ fn software_adapters_are_recognised_and_never_counted() {
         let is_software = ["llvmpipe", "SwiftShader"].iter().any(|name| adapter.name.contains(name));
         assert_eq!(is_software, adapter.kind == AdapterKind::Software, "{adapter:?}");
     }
-    let software = report.adapters.iter().filter(|adapter| adapter.kind == AdapterKind::Software).count();
-    let joined = gpu::join(&[], &report.adapters, &[], false);
-    assert!(joined.gpus.len() <= report.adapters.len() - software);
-    assert!(joined.uncounted.len() >= software);
+    assert_eq!(gpu::join(gpu::GpuSources { adapters: &report.adapters, ..gpu::GpuSources::default() }), []);
 }
 
 #[test]

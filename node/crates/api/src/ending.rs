@@ -136,6 +136,9 @@ fn text(ending: &Ending, signal: &str) -> String {
             }
             StartFailure::DiskFull => "the disk of the node has no room for its bundle".to_owned(),
             StartFailure::Environment(log) => format!("the environment could not be built: {}", installer_error(log)),
+            StartFailure::DataMissing(what) if what == proto::gpus::USABLE_GPU => {
+                "its GPU had failed or was in use".to_owned()
+            }
             StartFailure::DataMissing(path) => format!("data path {path:?} does not exist on the node"),
             StartFailure::SecretMissing(name) => {
                 format!("secret {name:?} is not on the node; set it there with: fnode secret set {name}")

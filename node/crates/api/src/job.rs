@@ -214,6 +214,13 @@ pub struct JobDetails {
     pub gpus: u32,
     /// Required free memory on each GPU, in bytes.
     pub gpu_memory_bytes: u64,
+    /// Required model of the GPUs: words of its name, such as `a100`. Commas separate alternatives. With `any`, the
+    /// GPUs of a job may differ.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpu_model: Option<String>,
+    /// Required vendor of the GPUs: `nvidia`, `amd` or `intel`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpu_vendor: Option<String>,
     /// Required Python version. Empty: any.
     #[serde(default)]
     pub python: String,
@@ -322,6 +329,8 @@ impl From<&proto::GroupSpec> for JobDetails {
             memory_bytes: requirement.memory.0,
             gpus: requirement.gpus,
             gpu_memory_bytes: requirement.gpu_memory.0,
+            gpu_model: requirement.gpu_model().map(str::to_owned),
+            gpu_vendor: requirement.gpu_vendor().map(str::to_owned),
             python: requirement.python.clone(),
             labels: proto::feature::user_labels(&requirement.labels),
             nodes: requirement.nodes.clone(),

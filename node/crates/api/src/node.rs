@@ -109,6 +109,9 @@ pub struct NodeStatus {
     pub disk_free_bytes: u64,
     /// GPUs for jobs.
     pub gpus: Vec<GpuInfo>,
+    /// Sentences that say which GPUs jobs do not get, and why.
+    #[serde(default)]
+    pub gpu_notes: Vec<String>,
     /// Python versions that are available without a download.
     pub pythons: BTreeSet<String>,
     /// Properties of the machine, such as operating system, kernel and processor.
@@ -120,7 +123,10 @@ pub struct NodeStatus {
 /// A GPU.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GpuInfo {
-    /// Id of the GPU. Jobs receive it in `CUDA_VISIBLE_DEVICES`.
+    /// Number of the GPU on its node, as in `fnode node drain --gpu`.
+    #[serde(default)]
+    pub number: u32,
+    /// Id of the GPU: NVIDIA's UUID, or else the PCI address.
     pub uuid: String,
     /// Model name.
     pub name: String,
@@ -140,6 +146,20 @@ pub struct GpuInfo {
     pub gbytes_per_s: u32,
     /// Whether the GPU is reserved for a job.
     pub is_leased: bool,
+    /// Whether it is drained, or a program outside of the cluster uses it.
+    #[serde(default)]
+    pub is_unavailable: bool,
+    /// `nvidia`, `amd` or `intel`. Empty if it is not known.
+    #[serde(default)]
+    pub vendor: String,
+}
+
+impl GpuInfo {
+    /// Whether a job could get it now.
+    #[must_use]
+    pub fn is_free(&self) -> bool {
+        !self.is_leased && !self.is_unavailable
+    }
 }
 
 /// A list of nodes.
@@ -192,6 +212,9 @@ pub struct Status {
 pub struct DrainRequest {
     /// `true`: finish the current jobs and accept no new ones. `false`: accept jobs again.
     pub drained: bool,
+    /// Numbers, PCI addresses or UUIDs of the GPUs to drain or to use again. Empty: the whole node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gpus: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

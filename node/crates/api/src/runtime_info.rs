@@ -46,7 +46,7 @@ pub struct RuntimeInfo {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct LeasedGpu {
-    /// ID of the GPU, as in `CUDA_VISIBLE_DEVICES`.
+    /// ID of the GPU: NVIDIA's UUID, or else the PCI address.
     pub uuid: String,
     /// Model of the GPU, for example `NVIDIA H200`.
     pub name: String,

@@ -2,6 +2,7 @@
 //! [`GroupSpec`] from a request. Everything in the log has therefore passed its checks, whichever client sent it.
 
 mod fields;
+mod gpus;
 mod saving;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,6 +21,7 @@ use super::version::InputRequest;
 use fields::check_python;
 pub use fields::{CACHE_MODE, WARM_START, check_label, check_places, check_project, check_variable, parse_array};
 pub(crate) use fields::{check_command, check_text};
+pub use gpus::{check_gpu_model, check_gpu_vendor};
 use objects::VARIABLES;
 pub use saving::{SignalInfo, signal_name};
 
@@ -68,6 +70,13 @@ pub struct SubmitRequest {
     pub gpus: u32,
     /// Required free memory on each GPU, in bytes.
     pub gpu_memory_bytes: u64,
+    /// Required model of the GPUs: words of its name, such as `a100`. Commas separate alternatives. With `any`, the
+    /// GPUs of a job may differ.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gpu_model: Option<String>,
+    /// Required vendor of the GPUs: `nvidia`, `amd` or `intel`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gpu_vendor: Option<String>,
     /// Required Python version, such as `3.11`. Empty: any.
     pub python: String,
     /// Labels that the node must have. With an empty value, the label may have any value.
@@ -139,6 +148,13 @@ pub struct RerunRequest {
     pub gpus: Option<u32>,
     /// Required free memory on each GPU, in bytes.
     pub gpu_memory_bytes: Option<u64>,
+    /// Required model of the GPUs: words of its name, such as `a100`. Commas separate alternatives. With `any`, the
+    /// GPUs of a job may differ.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gpu_model: Option<String>,
+    /// Required vendor of the GPUs: `nvidia`, `amd` or `intel`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gpu_vendor: Option<String>,
     /// Maximum duration of an attempt, in seconds. 0: no limit.
     pub timeout_s: Option<u64>,
     /// Content id of the manifest of a bundle that the node already has. It replaces the files of the earlier job,
@@ -283,6 +299,8 @@ impl Default for SubmitRequest {
             memory_bytes: 0,
             gpus: 0,
             gpu_memory_bytes: 0,
+            gpu_model: None,
+            gpu_vendor: None,
             python: String::new(),
             labels: BTreeMap::new(),
             nodes: BTreeSet::new(),
@@ -323,6 +341,7 @@ impl SubmitRequest {
         check_project(&self.project)?;
         check_text("the job's name", &self.name)?;
         self.check_amounts()?;
+        self.check_gpu_choice()?;
         self.options()?;
         for (key, value) in &self.labels {
             check_label(key, value)?;
@@ -466,7 +485,7 @@ impl SubmitRequest {
     /// Requirements of each job.
     #[must_use]
     pub fn requirement(&self) -> Requirement {
-        Requirement {
+        let mut requirement = Requirement {
             cpu_milli: self.cpu_milli,
             memory: ByteSize(self.memory_bytes),
             gpus: self.gpus,
@@ -475,7 +494,9 @@ impl SubmitRequest {
             labels: self.labels.clone(),
             nodes: self.nodes.clone(),
             data: self.data.clone(),
-        }
+        };
+        requirement.choose_gpus(self.gpu_model.as_deref(), self.gpu_vendor.as_deref());
+        requirement
     }
 }
 

@@ -12,7 +12,7 @@ use exec::client::RunnerHandle;
 use exec::presence::{Activity, Owners, Presence};
 use proto::core_io::Run;
 use proto::owner::{ACTIVE_FACT, ACTIVITY_FACT, Desktop, POLICY_FACT, Policy, pauses};
-use proto::{AttemptId, GroupSpec, Input, Timestamp};
+use proto::{AttemptId, GroupSpec, Timestamp};
 use tokio::sync::mpsc::UnboundedSender;
 
 use crate::jobs::results::collect;
@@ -55,7 +55,6 @@ struct Watcher {
     ordered: Option<(Vec<AttemptId>, Instant)>,
     saved_at: Option<Instant>,
     moved_at: Instant,
-    has_new_facts: bool,
 }
 
 /// Starts the thread. It ends with the event loop.
@@ -76,7 +75,6 @@ pub(crate) fn watch(config: WhenIdle, jobs: Arc<Jobs>, runner: RunnerHandle, rep
             ordered: None,
             saved_at: None,
             moved_at: Instant::now(),
-            has_new_facts: false,
             jobs,
             runner,
             reports,
@@ -155,16 +153,11 @@ impl Watcher {
         if !self.runner.can_pause() {
             policy.push_str("; its runner is too old to pause jobs");
         }
-        let has_changed = self.jobs.machine.set_facts([
+        self.jobs.machine.set_facts([
             (POLICY_FACT, Some(policy)),
             (ACTIVE_FACT, is_present.then(|| self.owners.clone())),
             (ACTIVITY_FACT, is_present.then(|| self.activity.to_owned())),
         ]);
-        // A change is reported twice, because an older capacity of another thread may overtake the first report.
-        if std::mem::replace(&mut self.has_new_facts, has_changed) || has_changed {
-            let capacity = Box::new(self.jobs.machine.capacity());
-            let _ = self.reports.send(TaskReport::Input(Input::Capacity(capacity)));
-        }
     }
 
     /// An attempt that is stopped without a request of a user leaves its job queued, and is not counted as a retry.

@@ -6,8 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use proto::Capacity;
 
-use exec::inventory::gpu::{Benchmark, GpuUsage};
+use exec::inventory::gpu::{Benchmark, GpuReport, GpuUsage};
 use exec::inventory::{Caps, Inventory};
+
+type CapacityListener = Box<dyn Fn(Capacity) + Send + Sync>;
 
 /// Shared by the event loop and the threads that update it.
 #[derive(Clone)]
@@ -17,16 +19,18 @@ pub(crate) struct Machine {
     /// The labels that describe the container engine.
     engine_labels: Arc<Mutex<BTreeMap<String, String>>>,
     last: Arc<Mutex<Capacity>>,
+    listener: Arc<OnceLock<CapacityListener>>,
     python: Arc<OnceLock<String>>,
-    limits: Arc<Mutex<MachineLimits>>,
+    /// The limits of the owner at the start, and now.
+    limits: Arc<Mutex<(Caps, Caps)>>,
+    /// The GPUs that jobs have reserved.
+    reserved: Arc<Mutex<BTreeSet<String>>>,
+    /// The notes about GPUs that were logged last. It is locked while the GPUs are read, which can take a minute.
+    gpu_notes: Arc<Mutex<Vec<String>>>,
 }
 
-/// The limits of the owner.
-struct MachineLimits {
-    at_start: Caps,
-    now: Caps,
-    /// What the machine offers under new limits. [`Machine::refresh`] reports it.
-    unreported: Option<Capacity>,
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Machine {
@@ -35,60 +39,67 @@ impl Machine {
         let inventory = Inventory::new(caps, home);
         let mut capacity = inventory.probe();
         capacity.labels.clone_from(&labels);
-        let limits = Arc::new(Mutex::new(MachineLimits { at_start: caps, now: caps, unreported: None }));
-        let last = Arc::new(Mutex::new(capacity));
         Self {
             inventory: Arc::new(inventory),
             labels,
             engine_labels: Arc::default(),
-            last,
+            last: Arc::new(Mutex::new(capacity)),
+            listener: Arc::default(),
             python: Arc::default(),
-            limits,
+            limits: Arc::new(Mutex::new((caps, caps))),
+            reserved: Arc::default(),
+            gpu_notes: Arc::default(),
         }
     }
 
-    fn limits(&self) -> MutexGuard<'_, MachineLimits> {
-        self.limits.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Calls `listener` with the current capacity, and then with each change in its order.
+    pub(crate) fn listen(&self, listener: impl Fn(Capacity) + Send + Sync + 'static) {
+        let last = lock(&self.last);
+        self.listener.get_or_init(|| Box::new(listener))(last.clone());
+    }
+
+    fn change(&self, edit: impl FnOnce(&mut Capacity)) {
+        let mut last = lock(&self.last);
+        let before = last.clone();
+        edit(&mut last);
+        if let Some(listener) = self.listener.get().filter(|_| *last != before) {
+            listener(last.clone());
+        }
     }
 
     /// The limits with which the daemon was started, and the current ones.
     pub(crate) fn known_limits(&self) -> (Caps, Caps) {
-        let limits = self.limits();
-        (limits.at_start, limits.now)
+        *lock(&self.limits)
     }
 
-    /// Changes the limits until the next start. [`Self::refresh`] reports the new capacity. Blocks for seconds if the
-    /// machine has GPUs.
+    /// Changes the limits until the next start. Blocks for seconds if the machine has GPUs.
     pub(crate) fn set_limits(&self, now: Caps) -> Capacity {
-        let capacity = self.inventory.with_limits(now, self.capacity());
-        let mut limits = self.limits();
-        limits.now = now;
-        limits.unreported = Some(capacity.clone());
-        capacity
+        lock(&self.limits).1 = now;
+        self.change(|capacity| self.inventory.apply_limits(now, capacity));
+        self.check_gpus(&BTreeSet::new());
+        self.capacity()
     }
 
     /// [`Self::refresh`] reports them.
     pub(crate) fn set_engine_labels(&self, labels: BTreeMap<String, String>) {
-        *self.engine_labels.lock().unwrap_or_else(PoisonError::into_inner) = labels;
+        *lock(&self.engine_labels) = labels;
     }
 
     /// The capacity as it was read last.
     pub(crate) fn capacity(&self) -> Capacity {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.last).clone()
     }
 
-    /// Sets or removes facts. Returns whether any has changed. Does nothing while another thread waits for a driver.
-    pub(crate) fn set_facts<const N: usize>(&self, facts: [(&str, Option<String>); N]) -> bool {
-        let Ok(mut last) = self.last.try_lock() else { return false };
-        let mut has_changed = false;
-        for (name, value) in facts {
-            has_changed |= last.facts.get(name) != value.as_ref();
-            match value {
-                Some(value) => last.facts.insert(name.to_owned(), value),
-                None => last.facts.remove(name),
-            };
-        }
-        has_changed
+    /// Sets or removes facts.
+    pub(crate) fn set_facts<const N: usize>(&self, facts: [(&str, Option<String>); N]) {
+        self.change(|capacity| {
+            for (name, value) in facts {
+                match value {
+                    Some(value) => capacity.facts.insert(name.to_owned(), value),
+                    None => capacity.facts.remove(name),
+                };
+            }
+        });
     }
 
     /// The full version of `python3` on this machine, or an empty text if there is none. The first call blocks.
@@ -96,20 +107,41 @@ impl Machine {
         self.python.get_or_init(|| self.inventory.python_version()).clone()
     }
 
-    /// Reads the GPUs, and then benchmarks those without a known score. Blocks for seconds. Calls `on_change` after
-    /// each of the two steps that has changed something.
-    pub(crate) fn probe_gpus(&self, mut on_change: impl FnMut(Capacity)) {
-        for benchmark in [Benchmark::Remembered, Benchmark::Measure] {
-            let report = self.inventory.probe_gpus(benchmark);
-            let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-            if last.gpus != report.gpus {
-                last.gpus = report.gpus;
-                on_change(last.clone());
-            }
-            if last.gpus.is_empty() {
-                return;
-            }
+    pub(crate) fn set_reserved_gpus(&self, gpus: &BTreeSet<String>) {
+        let mut reserved = lock(&self.reserved);
+        if *reserved != *gpus {
+            reserved.clone_from(gpus);
         }
+    }
+
+    /// Reads the GPUs, and then benchmarks new ones. Blocks, unless another thread is reading them.
+    pub(crate) fn watch_gpus(&self) {
+        let Ok(mut notes) = self.gpu_notes.try_lock() else { return };
+        if self.read_gpus(Benchmark::Remembered, &BTreeSet::new(), &mut notes).needs_benchmark {
+            self.read_gpus(Benchmark::Measure, &BTreeSet::new(), &mut notes);
+        }
+    }
+
+    /// Reads the GPUs before or after the processes of a job. Whatever uses its cards `own` then is another program.
+    /// Blocks.
+    pub(crate) fn check_gpus(&self, own: &BTreeSet<String>) -> GpuReport {
+        self.read_gpus(Benchmark::Remembered, own, &mut lock(&self.gpu_notes))
+    }
+
+    fn read_gpus(&self, benchmark: Benchmark, own: &BTreeSet<String>, logged: &mut Vec<String>) -> GpuReport {
+        let report = self.inventory.probe_gpus(self.known_limits().1.gpus, benchmark);
+        let reserved = &*lock(&self.reserved) - own;
+        self.change(|capacity| {
+            let before = std::mem::take(&mut capacity.gpus);
+            report.apply(capacity, &reserved);
+            for gpu in capacity.gpus.iter().filter(|gpu| before.iter().all(|old| old.uuid != gpu.uuid)) {
+                tracing::info!("this node offers a GPU ({}, {})", gpu.name, gpu.address());
+            }
+            let notes = capacity.gpu_notes();
+            notes.iter().filter(|note| !logged.contains(note)).for_each(|note| tracing::warn!("{note}"));
+            *logged = notes;
+        });
+        report
     }
 
     /// The current usage of each GPU. Blocks.
@@ -117,28 +149,19 @@ impl Machine {
         self.inventory.gpu_usage()
     }
 
-    /// Updates the values that can change at any time, and checks which of the paths `data_wanted` exist. `None` if
-    /// nothing important has changed.
-    pub(crate) fn refresh(&self, data_wanted: BTreeSet<String>) -> Option<Capacity> {
+    /// Updates the values that can change at any time, except the GPUs, and checks which of the paths `data_wanted`
+    /// exist.
+    pub(crate) fn refresh(&self, data_wanted: BTreeSet<String>) {
         let data = data_wanted.into_iter().filter(|path| Path::new(path).exists()).collect();
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut now = last.clone();
-        if let Some(Capacity { cpu_milli, memory, gpus, .. }) = self.limits().unreported.take() {
-            (now.cpu_milli, now.memory, now.gpus) = (cpu_milli, memory, gpus);
-        }
-        self.inventory.refresh(&mut now);
-        now.labels.clone_from(&self.labels);
-        now.labels.extend(self.engine_labels.lock().unwrap_or_else(PoisonError::into_inner).clone());
-        now.data = data;
-        // The free disk space changes all the time. Only changes by more than an eighth are reported.
-        let disk_moved = now.disk_free.0.abs_diff(last.disk_free.0) > last.disk_free.0 / 8;
-        if !disk_moved {
-            now.disk_free = last.disk_free;
-        }
-        let changed = now != *last;
-        if changed {
-            last.clone_from(&now);
-        }
-        changed.then_some(now)
+        let disk_free = self.inventory.disk_free();
+        self.change(|last| {
+            last.labels.clone_from(&self.labels);
+            last.labels.extend(lock(&self.engine_labels).clone());
+            last.data = data;
+            // The free disk space changes all the time. Only changes by more than an eighth are reported.
+            if disk_free.0.abs_diff(last.disk_free.0) > last.disk_free.0 / 8 {
+                last.disk_free = disk_free;
+            }
+        });
     }
 }

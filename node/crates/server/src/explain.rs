@@ -27,6 +27,9 @@ pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRec
     let requirement = spec.map(|spec| spec.requirement.clone()).unwrap_or_default();
     let text = |node: NodeId, unmet: &UnmetRequirement| match (unmet, names.present_at(node)) {
         (UnmetRequirement::NotAccepting, Some(present)) => present.not_accepting_reason(),
+        (UnmetRequirement::Gpu { .. } | UnmetRequirement::GpuBusy { .. }, _) => {
+            with_notes(unmet_text(unmet, &requirement), names.gpu_notes(node))
+        }
         _ => unmet_text(unmet, &requirement),
     };
     let nodes: Vec<UnmetRequirements> = explanation
@@ -191,14 +194,16 @@ fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> String {
         UnmetRequirement::MemoryBusy { free } => format!("{free} memory free, {} required", required.memory),
         UnmetRequirement::GpuBusy { free } => {
             let unit = if *free == 1 { "GPU" } else { "GPUs" };
-            format!("{free} {unit} free, {}{} required", required.gpus, with_memory(required))
+            format!("{free} {unit} free, {}{} required", required.gpus, gpu_wishes(required))
         }
         UnmetRequirement::NotAccepting => "takes no jobs now (draining, paused or starting)".to_owned(),
         UnmetRequirement::NotAlive => "cannot be reached".to_owned(),
         UnmetRequirement::Cpu { total } => format!("has {} CPUs, {} required", cpus(*total), cpus(required.cpu_milli)),
         UnmetRequirement::Memory { total } => format!("has {total} memory, {} required", required.memory),
         UnmetRequirement::Gpu { total } => {
-            format!("has {total} GPUs{}, {} required", with_memory(required), required.gpus)
+            let text = format!("has {total} GPUs{}, {} required", gpu_wishes(required), required.gpus);
+            let may_have_others = *total > 0 && required.gpu_model().is_none();
+            if may_have_others { format!("{text} (only whole cards of one model count)") } else { text }
         }
         UnmetRequirement::Python => format!("has no Python {}", required.python),
         UnmetRequirement::Label(key) | UnmetRequirement::Data(key) if key == ENGINE_LABEL => {
@@ -235,8 +240,18 @@ fn is_implied(unmet: &UnmetRequirement, all: &[UnmetRequirement]) -> bool {
     is_about_engine && all.contains(&UnmetRequirement::Label(ENGINE_LABEL.to_owned()))
 }
 
-fn with_memory(required: &Requirement) -> String {
-    if required.gpu_memory == ByteSize(0) { String::new() } else { format!(" with {}", required.gpu_memory) }
+/// What each GPU must be, as in ` (nvidia a100) with 40 GiB`.
+fn gpu_wishes(required: &Requirement) -> String {
+    let kind = Vec::from_iter(required.gpu_vendor().into_iter().chain(required.gpu_model())).join(" ");
+    let kind = if kind.is_empty() { kind } else { format!(" ({kind})") };
+    if required.gpu_memory == ByteSize(0) { kind } else { format!("{kind} with {}", required.gpu_memory) }
+}
+
+/// Adds the first reasons why a node does not give out some of its GPUs.
+fn with_notes(text: String, notes: &[String]) -> String {
+    const NOTES_MAX: usize = 2;
+    let more = (notes.len() > NOTES_MAX).then(|| format!("fnode node show has {} more", notes.len() - NOTES_MAX));
+    [text].into_iter().chain(notes.iter().take(NOTES_MAX).cloned()).chain(more).collect::<Vec<_>>().join("; ")
 }
 
 /// A number of CPUs without trailing zeros, such as `0.5` or `4`.

@@ -13,6 +13,7 @@ from . import LoadError, RequestError
 
 # What the job for training takes over from the job of the replica.
 _INHERITED = "project cpu_milli memory_bytes gpus gpu_memory_bytes python labels data secrets environment image".split()
+_INHERITED += ["gpu_model", "gpu_vendor"]
 _COMMAND = ["python", "-m", "foundations._serving.retrain"]
 
 

@@ -96,12 +96,16 @@ pub(crate) enum NodeCommand {
     /// Show the CPUs, memory, GPUs, labels and addresses of a node
     #[command(after_help = "EXAMPLES:\n  fnode node show          this node\n  fnode node show alpha")]
     Show(NodeNameArgs),
-    /// Let a node finish its jobs and accept no new ones
-    #[command(after_help = "EXAMPLES:\n  fnode node drain alpha\n  fnode node undrain alpha   accepts jobs again")]
-    Drain(OneNodeArgs),
-    /// Let a drained node accept jobs again
-    #[command(after_help = "EXAMPLES:\n  fnode node undrain alpha\n  fnode node list")]
-    Undrain(OneNodeArgs),
+    /// Let a node finish its jobs and accept no new ones. With --gpu, only that GPU gets no new jobs
+    #[command(after_help = "\
+            EXAMPLES:\n  \
+            fnode node drain alpha\n  \
+            fnode node drain alpha --gpu 2\n  \
+            fnode node undrain alpha   accepts jobs again")]
+    Drain(DrainArgs),
+    /// Let a drained node or GPU accept jobs again
+    #[command(after_help = "EXAMPLES:\n  fnode node undrain alpha\n  fnode node undrain alpha --gpu 2")]
+    Undrain(DrainArgs),
     /// Add labels to a node or remove them
     #[command(
         after_help = "EXAMPLES:\n  fnode node label alpha rack=b fast=yes\n  fnode node label alpha --remove fast"
@@ -124,10 +128,13 @@ pub(crate) struct NodeNameArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct OneNodeArgs {
+pub(crate) struct DrainArgs {
     /// Name, id or id prefix of the node
     #[arg(value_name = "NODE")]
     pub(crate) node: String,
+    /// Number, PCI address or UUID of a GPU, as in fnode node show; repeatable
+    #[arg(long = "gpu", value_name = "N", value_delimiter = ',')]
+    pub(crate) gpus: Vec<String>,
 }
 
 #[derive(Debug, Args)]

@@ -5,7 +5,7 @@ use proto::ByteSize;
 
 use crate::cli::values;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
 pub(crate) struct ResourceOptions {
     /// Number of CPUs, for example 0.5 or 4 [default: 1, unless it was set before]
     #[arg(long, value_name = "N", value_parser = values::cpus, allow_hyphen_values = true, help_heading = "Requirements")]
@@ -14,13 +14,19 @@ pub(crate) struct ResourceOptions {
     #[arg(long, value_name = "SIZE", value_parser = values::memory, allow_hyphen_values = true,
           help_heading = "Requirements")]
     pub(crate) memory: Option<ByteSize>,
-    /// Number of GPUs. Jobs do not share a GPU
+    /// Number of GPUs. They are of one model, and jobs do not share them
     #[arg(long, value_name = "N", value_parser = values::gpus, allow_hyphen_values = true, help_heading = "Requirements")]
     pub(crate) gpus: Option<u32>,
     /// Free memory on each GPU. Without --gpus, the job gets one GPU
     #[arg(long, value_name = "SIZE", value_parser = values::gpu_memory, allow_hyphen_values = true,
           help_heading = "Requirements")]
     pub(crate) gpu_memory: Option<ByteSize>,
+    /// Model of the GPUs, for example a100 or a100,h100. With "any", the GPUs of a job may differ
+    #[arg(long, value_name = "MODEL", value_parser = values::gpu_model, help_heading = "Requirements")]
+    pub(crate) gpu_model: Option<String>,
+    /// Vendor of the GPUs: nvidia, amd or intel
+    #[arg(long, value_name = "VENDOR", value_parser = values::gpu_vendor, help_heading = "Requirements")]
+    pub(crate) gpu_vendor: Option<String>,
 }
 
 impl ResourceOptions {
@@ -31,6 +37,14 @@ impl ResourceOptions {
             memory: self.memory.or(other.memory),
             gpus: self.gpus.or(other.gpus),
             gpu_memory: self.gpu_memory.or(other.gpu_memory),
+            gpu_model: self.gpu_model.or(other.gpu_model),
+            gpu_vendor: self.gpu_vendor.or(other.gpu_vendor),
         }
+    }
+
+    /// Without `--gpus`, the job keeps the number `before`. It gets at least one GPU if another option describes it.
+    pub(crate) fn gpu_count(&self, before: u32) -> u32 {
+        let is_described = self.gpu_memory.is_some() || self.gpu_model.is_some() || self.gpu_vendor.is_some();
+        self.gpus.unwrap_or(before.max(u32::from(is_described)))
     }
 }

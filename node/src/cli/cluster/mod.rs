@@ -26,7 +26,9 @@ use super::jobs;
 use super::output::{Printer, fields, print_done, say, serde_text, table, write_out};
 use crate::cli::output::time::{ago, counted, date, now_unix_ms};
 use api::job::JobPage;
-use api::node::{AcceptingState, DrainRequest, LabelRequest, NodeInfo, NodeStatus, Nodes, PresenceState, Status};
+use api::node::{
+    AcceptingState, DrainRequest, GpuInfo, LabelRequest, NodeInfo, NodeStatus, Nodes, PresenceState, Status,
+};
 use api::project::{ProjectInfo, ProjectNoteInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
 use api::{Done, Finding, Findings, Invitation, InviteRequest, SecretNames, ShutdownRequest, Verdict};
 use proto::ByteSize;
@@ -188,7 +190,7 @@ fn status_text(status: &Status, output: Printer) -> String {
 
 fn nodes_table(nodes: &[NodeStatus], output: Printer) -> String {
     let rows = nodes.iter().map(|node| {
-        let free = node.gpus.iter().filter(|gpu| !gpu.is_leased).count();
+        let free = node.gpus.iter().filter(|gpu| gpu.is_free()).count();
         let me = if node.is_me { "*" } else { "" };
         vec![
             Cell::new(format!("{}{me}", node.name)),
@@ -249,16 +251,22 @@ pub(crate) async fn node(mut client: Client, command: NodeCommand, output: Print
             output.print(&node, node_text)?;
             Ok(Exit::Done)
         }
-        NodeCommand::Drain(args) => drain(client, &args.node, true, output).await,
-        NodeCommand::Undrain(args) => drain(client, &args.node, false, output).await,
+        NodeCommand::Drain(args) => drain(client, &args.node, args.gpus, true, output).await,
+        NodeCommand::Undrain(args) => drain(client, &args.node, args.gpus, false, output).await,
         NodeCommand::Label(args) => label(client, args, output).await,
         NodeCommand::Remove(args) => remove_node(client, &args, output).await,
     }
 }
 
-async fn drain(mut client: Client, node: &str, drained: bool, output: Printer) -> Result<Exit, CliError> {
+async fn drain(
+    mut client: Client,
+    node: &str,
+    gpus: Vec<String>,
+    drained: bool,
+    output: Printer,
+) -> Result<Exit, CliError> {
     let path = format!("/nodes/{}/drained", segment(node));
-    let done: Done = client.json(Method::PUT, &path, Some(&DrainRequest { drained })).await?;
+    let done: Done = client.json(Method::PUT, &path, Some(&DrainRequest { drained, gpus })).await?;
     print_done(&done, output)
 }
 
@@ -306,9 +314,11 @@ fn node_text(node: &NodeStatus) -> String {
                 String::new()
             };
             let (free, all) = (ByteSize(gpu.memory_free_bytes), ByteSize(gpu.memory_bytes));
-            format!("{} {} ({free} of {all} free{score}{leased}) {} {}", gpu.name, gpu.pci, gpu.driver, gpu.uuid)
+            let GpuInfo { number, name, pci, driver, uuid, .. } = gpu;
+            format!("{number}: {name} {pci} ({free} of {all} free{score}{leased}) {driver} {uuid}")
         })
         .collect();
+    let gpus = if gpus.is_empty() { vec!["none".to_owned()] } else { gpus };
     let presence = serde_text(&node.presence);
     let mut pairs = vec![
         ("name", node.name.clone()),
@@ -318,7 +328,7 @@ fn node_text(node: &NodeStatus) -> String {
         ("cpus", format!("{} of {} free", cpus(node.cpu_free_milli), cpus(node.cpu_milli))),
         ("memory", format!("{} of {} free", ByteSize(node.memory_free_bytes), ByteSize(node.memory_bytes))),
         ("disk", format!("{} free", ByteSize(node.disk_free_bytes))),
-        ("gpus", if gpus.is_empty() { "none".to_owned() } else { gpus.join("\n") }),
+        ("gpus", [gpus, node.gpu_notes.clone()].concat().join("\n")),
         ("python", node.pythons.iter().cloned().collect::<Vec<_>>().join(", ")),
         ("labels", labels(node)),
         ("addresses", node.addrs.join("\n")),

@@ -37,6 +37,9 @@ const REASON_MAX: usize = 4 << 10;
 pub(crate) fn start(settings: Settings, args: &StartArgs, output: Printer) -> Result<Exit, CliError> {
     let ticket = args.join.as_ref().map(|given| read_ticket(given.as_deref())).transpose()?;
     refuse_second(&settings)?;
+    if let Some(count @ 1..) = args.gpus.filter(|_| !exec::inventory::gpu::has_gpu(std::path::Path::new("/"))) {
+        say(&format!("fnode: --gpus {count} offers nothing, because this machine has no GPU; see fnode doctor"));
+    }
     if args.detach {
         return detach(&settings, args, ticket.as_ref(), output);
     }

@@ -351,7 +351,8 @@ fn needs(job: &JobDetails) -> String {
     if job.gpus > 0 {
         let memory =
             if job.gpu_memory_bytes > 0 { format!(" with {}", ByteSize(job.gpu_memory_bytes)) } else { String::new() };
-        parts.push(format!("{} GPUs{memory}", job.gpus));
+        let kind: String = job.gpu_vendor.iter().chain(&job.gpu_model).flat_map(|word| [word, " "]).collect();
+        parts.push(format!("{} {kind}GPUs{memory}", job.gpus));
     }
     if !job.python.is_empty() {
         parts.push(format!("Python {}", job.python));

@@ -24,6 +24,8 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer)
         memory_bytes: args.resources.memory.map(|memory| memory.0),
         gpus: args.resources.gpus,
         gpu_memory_bytes: args.resources.gpu_memory.map(|memory| memory.0),
+        gpu_model: args.resources.gpu_model.clone(),
+        gpu_vendor: args.resources.gpu_vendor.clone(),
         timeout_s: args.timeout.map(|timeout| timeout.as_secs().max(1)),
         resume: args.resume,
         ..RerunRequest::default()

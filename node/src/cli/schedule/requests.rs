@@ -165,9 +165,11 @@ fn overlay(old: &SubmitRequest, new: &SubmitRequest, given: &BTreeSet<String>) -
     let mut job: SubmitRequest = serde_json::from_value(Value::Object(merged)).unwrap_or_else(|_| new.clone());
     job.env = old.env.clone().into_iter().chain(new.env.clone()).collect();
     job.labels = old.labels.clone().into_iter().chain(new.labels.clone()).collect();
-    if job.gpus == 0 {
-        job.gpu_memory_bytes = 0;
+    if !given.contains("gpus") {
+        // The other options about GPUs ask for at least one, and must not lower the number.
+        job.gpus = job.gpus.max(old.gpus);
     }
+    job.drop_unused_gpu_options();
     job
 }
 

@@ -151,8 +151,12 @@ async fn update(mut client: Client, args: &ServiceUpdateArgs, output: Printer) -
     if let Some(image) = &args.revision.image {
         super::image::make_ready(&mut client, image, &service.project, output.is_json()).await?;
     }
-    let revision =
+    let mut revision =
         requests::revision(&mut client, &args.revision, EnvironmentRuleOption::Exact, output.is_json()).await?;
+    if let Some(job) = &mut revision.job {
+        // Without `--gpus`, the other options about GPUs must not lower their number.
+        job.gpus = args.revision.replica.resources.gpus.unwrap_or(0);
+    }
     let request = UpdateServiceRequest { revision, canary_percent: args.canary, shadow: args.shadow };
     let mut changed: ServiceDetails = client.post(&format!("{}/revisions", route(&args.name)), &request).await?;
     let revision = newest_revision(&changed);

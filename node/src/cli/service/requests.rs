@@ -63,7 +63,6 @@ pub(crate) async fn revision(
 /// Empty values and zeros mean that the option was not given.
 fn replica_job(options: &RevisionOptions) -> SubmitRequest {
     let replica = &options.replica;
-    let gpu_memory_bytes = replica.resources.gpu_memory.unwrap_or_default().0;
     SubmitRequest {
         user: crate::cli::named_user(),
         project: options.dir.as_deref().map(project_of).unwrap_or_default(),
@@ -72,8 +71,10 @@ fn replica_job(options: &RevisionOptions) -> SubmitRequest {
         no_entrypoint: options.no_entrypoint,
         cpu_milli: replica.resources.cpus.unwrap_or(0),
         memory_bytes: replica.resources.memory.unwrap_or_default().0,
-        gpus: replica.resources.gpus.unwrap_or(u32::from(gpu_memory_bytes > 0)),
-        gpu_memory_bytes,
+        gpus: replica.resources.gpu_count(0),
+        gpu_memory_bytes: replica.resources.gpu_memory.unwrap_or_default().0,
+        gpu_model: replica.resources.gpu_model.clone(),
+        gpu_vendor: replica.resources.gpu_vendor.clone(),
         python: replica.python.clone().unwrap_or_default(),
         labels: replica.labels.iter().cloned().collect(),
         nodes: replica.nodes.iter().cloned().collect(),

@@ -7,7 +7,8 @@ use crate::cli::error::CliError;
 use crate::cli::values;
 
 /// One value cannot be right for all jobs.
-const OF_EACH_JOB: [&str; 3] = ["HOME", "TMPDIR", "CUDA_VISIBLE_DEVICES"];
+const OF_EACH_JOB: [&str; 6] =
+    ["HOME", "TMPDIR", "CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES", "ZE_AFFINITY_MASK"];
 
 type JobVariables = BTreeMap<String, String>;
 

@@ -230,9 +230,6 @@ async fn finish(
 }
 
 pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
-    let gpu_memory = args.resources.gpu_memory.unwrap_or_default();
-    // With `--gpu-memory` but without `--gpus`, the job gets one GPU.
-    let gpus = args.resources.gpus.unwrap_or(u32::from(gpu_memory.0 > 0));
     let id = GroupId::v7(now_unix_ms(), rand::random());
     Ok(SubmitRequest {
         id: id.to_string(),
@@ -243,8 +240,10 @@ pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
         bundle: String::new(),
         cpu_milli: args.resources.cpus.unwrap_or(1_000),
         memory_bytes: args.resources.memory.unwrap_or_default().0,
-        gpus,
-        gpu_memory_bytes: gpu_memory.0,
+        gpus: args.resources.gpu_count(0),
+        gpu_memory_bytes: args.resources.gpu_memory.unwrap_or_default().0,
+        gpu_model: args.resources.gpu_model.clone(),
+        gpu_vendor: args.resources.gpu_vendor.clone(),
         python: args.python.clone().unwrap_or_default(),
         labels: args.labels.iter().cloned().collect(),
         nodes: args.nodes.iter().cloned().collect(),

@@ -190,6 +190,8 @@ fn add_resource(options: &mut TrialOptions, entry: &YamlEntry) -> Result<(), Mis
         "memory" => options.resources.memory = Some(parsed(entry, values::memory)?),
         "gpus" => options.resources.gpus = Some(parsed(entry, values::gpus)?),
         "gpu_memory" => options.resources.gpu_memory = Some(parsed(entry, values::gpu_memory)?),
+        "gpu_model" => options.resources.gpu_model = Some(parsed(entry, values::gpu_model)?),
+        "gpu_vendor" => options.resources.gpu_vendor = Some(parsed(entry, values::gpu_vendor)?),
         // YAML reads 3.10 as the number 3.1.
         "python" if matches!(entry.value, Value::Float(_)) => {
             return Err(Mistake::new(entry, "a version is a text; put it in quotes"));
@@ -199,7 +201,8 @@ fn add_resource(options: &mut TrialOptions, entry: &YamlEntry) -> Result<(), Mis
         "nodes" => options.nodes = texts(entry)?,
         "data" => options.data = texts(entry)?,
         _ => {
-            let text = "this is not a resource; use cpus, memory, gpus, gpu_memory, python, labels, nodes or data";
+            let text = "this is not a resource; use cpus, memory, gpus, gpu_memory, gpu_model, gpu_vendor, \
+                        python, labels, nodes or data";
             return Err(Mistake::new(entry, text));
         }
     }

@@ -67,9 +67,11 @@ async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) ->
     job.project = args.project.clone().unwrap_or(job.project);
     job.cpu_milli = args.resources.cpus.unwrap_or(job.cpu_milli);
     job.memory_bytes = args.resources.memory.map_or(job.memory_bytes, |size| size.0);
-    job.gpus = args.resources.gpus.unwrap_or(job.gpus.max(u32::from(args.resources.gpu_memory.is_some())));
-    let kept_gpu_memory = if job.gpus == 0 { 0 } else { job.gpu_memory_bytes };
-    job.gpu_memory_bytes = args.resources.gpu_memory.map_or(kept_gpu_memory, |size| size.0);
+    job.gpus = args.resources.gpu_count(job.gpus);
+    job.drop_unused_gpu_options();
+    job.gpu_memory_bytes = args.resources.gpu_memory.map_or(job.gpu_memory_bytes, |size| size.0);
+    job.gpu_model = args.resources.gpu_model.clone().or(job.gpu_model);
+    job.gpu_vendor = args.resources.gpu_vendor.clone().or(job.gpu_vendor);
     job.python = args.python.clone().unwrap_or(job.python);
     job.labels.extend(args.labels.iter().cloned());
     job.data.extend(args.data.iter().cloned());

@@ -119,11 +119,12 @@ impl LoopActor {
         let mut refresh = tokio::time::interval(REFRESH_EVERY);
         refresh.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         self.state.inputs.push(Input::Tick);
-        self.probe_gpus();
+        self.listen_to_machine();
         crate::replication::snapshots::offer(&self.context, &mut self.state.snapshots_offered);
         self.find_peers();
         loop {
             self.turn();
+            self.machine.set_reserved_gpus(&self.core.used().gpus);
             if std::mem::take(&mut self.state.data_paths_changed) {
                 self.refresh_capacity();
             }

@@ -10,29 +10,23 @@ impl LoopActor {
     /// Checks for changes that have causes outside of this program.
     pub(super) fn refresh(&mut self) {
         self.refresh_capacity();
+        // GPU drivers can take seconds to respond. The node accepts jobs before that.
+        let machine = self.machine.clone();
+        spawn::blocking(move || machine.watch_gpus());
         self.attempts.remove_unused_dirs();
         let jobs = self.jobs.clone();
         spawn::blocking(move || jobs.remove_unused_short_paths());
     }
 
     pub(super) fn refresh_capacity(&mut self) {
-        let (machine, reports) = (self.machine.clone(), self.reports.0.clone());
-        let data_wanted = self.core.view().data_wanted();
+        let (machine, data_wanted) = (self.machine.clone(), self.core.view().data_wanted());
         self.state.data_wanted.clone_from(&data_wanted);
-        spawn::blocking(move || {
-            if let Some(capacity) = machine.refresh(data_wanted) {
-                let _ = reports.send(TaskReport::Input(Input::Capacity(Box::new(capacity))));
-            }
-        });
+        spawn::blocking(move || machine.refresh(data_wanted));
     }
 
-    /// GPU drivers can take seconds to respond. The node accepts jobs before that.
-    pub(super) fn probe_gpus(&self) {
-        let (machine, reports) = (self.machine.clone(), self.reports.0.clone());
-        spawn::blocking(move || {
-            machine.probe_gpus(|capacity| {
-                let _ = reports.send(TaskReport::Input(Input::Capacity(Box::new(capacity))));
-            });
-        });
+    /// Passes each change of the capacity to the core.
+    pub(super) fn listen_to_machine(&self) {
+        let reports = self.reports.0.clone();
+        self.machine.listen(move |capacity| drop(reports.send(TaskReport::Input(Input::Capacity(Box::new(capacity))))));
     }
 }

@@ -163,10 +163,12 @@ impl Jobs {
     #[must_use]
     pub fn gpu_percent(&self, attempt: AttemptId) -> u32 {
         let gpu = self.tracks.while_running(attempt, |reader| {
-            match reader.summary().metrics.get("system/gpu_percent").map(|metric| &metric.last) {
-                Some(Scalar::Number(percent)) => percent.get() as u32,
+            let last = |name: &str| match reader.summary().metrics.get(name).map(|metric| &metric.last) {
+                Some(Scalar::Number(value)) => value.get() as u32,
                 _ => 0,
-            }
+            };
+            // An instance has no utilization, and counts as busy while a process has it open.
+            if last("system/gpu_processes") > 0 { 100 } else { last("system/gpu_percent") }
         });
         gpu.unwrap_or(0)
     }

@@ -40,7 +40,11 @@ pub struct Engine {
     pub limits: BTreeSet<String>,
     /// Whether it has a program for process 1.
     pub has_init: bool,
+    /// Whether it is Docker with NVIDIA's hook, which `--gpus` needs.
     pub has_gpus: bool,
+    /// Directories in which it looks for the descriptions of devices (CDI).
+    #[serde(default)]
+    pub cdi_dirs: Vec<PathBuf>,
 }
 
 /// An image that the engine has.

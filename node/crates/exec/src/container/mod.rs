@@ -1,9 +1,11 @@
 //! Jobs in containers. `docs/design/containers.md` explains the design.
 //!
-//! `probe.rs` finds an engine, and `engine.rs` calls it. `plan.rs` has the options of a container. `supervisor.rs` is
+//! `probe.rs` finds an engine, and `engine.rs` calls it. `plan.rs` has the options of a container, and `cdi.rs`
+//! the names of its GPUs. `supervisor.rs` is
 //! the process that the runner starts for the job, and `processes.rs` signals and measures the container. This file
 //! has the files by which the daemon learns about a container.
 
+mod cdi;
 mod engine;
 mod plan;
 mod probe;

@@ -43,8 +43,11 @@ pub struct ContainerPlan {
     pub cpu_milli: u32,
     /// 0: no limit.
     pub memory_bytes: u64,
-    /// UUIDs.
+    /// UUIDs of the GPUs that Docker gets through NVIDIA's hook.
     pub gpus: Vec<String>,
+    /// Names of the GPUs that the engine gets through CDI.
+    #[serde(default)]
+    pub cdi_gpus: Vec<String>,
     /// A port on the loopback interface of the machine, and the port inside to which it leads. Without it, the
     /// container uses the network of the machine.
     pub ports: Option<(u16, u16)>,
@@ -172,11 +175,8 @@ impl ContainerPlan {
         }
         // Podman's default of 2,048 threads is too low for large machines.
         options.extend(limits("pids").then(|| format!("--pids-limit={}", processes_max())));
-        match self.engine.kind {
-            _ if self.gpus.is_empty() => {}
-            EngineKind::Docker => options.push(format!("--gpus=\"device={}\"", self.gpus.join(","))),
-            EngineKind::Podman => options.extend(self.gpus.iter().map(|gpu| format!("--device=nvidia.com/gpu={gpu}"))),
-        }
+        options.extend((!self.gpus.is_empty()).then(|| format!("--gpus=\"device={}\"", self.gpus.join(","))));
+        options.extend(self.cdi_gpus.iter().map(|gpu| format!("--device={}={gpu}", super::cdi::KIND)));
         options
     }
 }
@@ -215,7 +215,15 @@ mod tests {
     fn plan(kind: EngineKind) -> ContainerPlan {
         let limits = ["memory".to_owned()].into();
         ContainerPlan {
-            engine: Engine { kind, program: "/x".into(), is_rootless: false, limits, has_init: true, has_gpus: true },
+            engine: Engine {
+                kind,
+                program: "/x".into(),
+                is_rootless: false,
+                limits,
+                has_init: true,
+                has_gpus: true,
+                cdi_dirs: Vec::new(),
+            },
             home: "/home".into(),
             attempt: AttemptId { job: proto::JobId::only(proto::GroupId([1; 16])), epoch: 1, number: 1 },
             name: "n".to_owned(),
@@ -227,6 +235,7 @@ mod tests {
             cpu_milli: 1_000,
             memory_bytes: 0,
             gpus: vec!["GPU-1".to_owned(), "GPU-2".to_owned()],
+            cdi_gpus: Vec::new(),
             ports: None,
             secrets: ["SSH_KEY", "LD_PRELOAD", "DOCKER_KEY"].map(str::to_owned).to_vec(),
             grace_ms: 0,
@@ -238,8 +247,9 @@ mod tests {
     fn each_engine_gets_the_reserved_gpus_in_its_own_way() {
         let has = |kind, option: &str| plan(kind).options().expect("valid").contains(&option.to_owned());
         assert!(has(EngineKind::Docker, "--gpus=\"device=GPU-1,GPU-2\""));
-        assert!(has(EngineKind::Podman, "--device=nvidia.com/gpu=GPU-1"));
-        assert!(has(EngineKind::Podman, "--device=nvidia.com/gpu=GPU-2"));
+        let cdi = ContainerPlan { gpus: Vec::new(), cdi_gpus: vec!["1".to_owned()], ..plan(EngineKind::Podman) };
+        let options = cdi.options().expect("valid");
+        assert!(options.iter().filter(|option| option.contains("gpu")).eq(["--device=nvidia.com/gpu=1"]));
         assert!(has(EngineKind::Docker, "--cap-drop=ALL") && has(EngineKind::Docker, "--user=1000:100"));
     }
 

@@ -25,7 +25,15 @@ const EXIT: (u16, &[u8]) = (62, &[0xb8, 60, 0, 0, 0, 0x31, 0xff, 0x0f, 0x05]);
 #[must_use]
 pub fn probe(kind: EngineKind) -> Option<Result<Engine, EngineError>> {
     let program = kind.program()?;
-    let engine = Engine { kind, program, is_rootless: false, limits: BTreeSet::new(), has_init: true, has_gpus: false };
+    let engine = Engine {
+        kind,
+        program,
+        is_rootless: false,
+        limits: BTreeSet::new(),
+        has_init: true,
+        has_gpus: false,
+        cdi_dirs: Vec::new(),
+    };
     Some(describe(engine).and_then(try_container))
 }
 
@@ -51,23 +59,19 @@ fn describe(mut engine: Engine) -> Result<Engine, EngineError> {
         let has_cgroups = !engine.is_rootless || host["cgroupVersion"] == "v2";
         let usable = controllers.filter(|(name, _)| has_cgroups && has(&host["cgroupControllers"], name));
         engine.limits = usable.map(|(name, _)| name.to_owned()).collect();
-        engine.has_gpus = has_cdi();
+        engine.cdi_dirs = CDI_DIRS.map(PathBuf::from).to_vec();
         host["serviceIsRemote"] != true
     } else {
         engine.is_rootless = has(&info["SecurityOptions"], "name=rootless");
         engine.limits = controllers.filter(|(_, key)| info[key] == true).map(|(name, _)| name.to_owned()).collect();
         engine.has_gpus = on_path("nvidia-container-runtime-hook").is_some();
+        engine.cdi_dirs = serde_json::from_value(info["CDISpecDirs"].clone()).unwrap_or_default();
         let machine = rustix::system::uname();
         // The name differs if the node itself is in a container. The engine would not see its files then.
         info["KernelVersion"].as_str() == machine.release().to_str().ok()
             && info["Name"].as_str() == machine.nodename().to_str().ok()
     };
     if is_local { Ok(engine) } else { Err(engine.error("it does not run on the same machine as this node")) }
-}
-
-fn has_cdi() -> bool {
-    let mut files = CDI_DIRS.iter().flat_map(std::fs::read_dir).flatten().flatten();
-    files.any(|file| std::fs::read_to_string(file.path()).is_ok_and(|text| text.contains("nvidia.com/gpu")))
 }
 
 fn try_container(mut engine: Engine) -> Result<Engine, EngineError> {

@@ -5,9 +5,8 @@
 //! It does not decide which resources a job gets. It never uses wgpu in this process, because GPU drivers can crash,
 //! hang and stay in memory. A child process does this ([`gpu::probe_main`]).
 //!
-//! There are three main functions. [`Inventory::probe`] takes milliseconds, so it does not delay the startup.
+//! [`Inventory::probe`] takes milliseconds, so it does not delay the startup.
 //! [`Inventory::probe_gpus`] takes between no time (without a GPU) and minutes (with a benchmark).
-//! [`Inventory::refresh`] updates the values that change.
 
 pub mod cgroup;
 pub mod command;
@@ -23,7 +22,7 @@ use proto::{ByteSize, Capacity};
 use serde::Serialize;
 
 use self::cgroup::Cgroups;
-use self::gpu::{Benchmark, GpuProcess, GpuReport, GpuSurvey, GpuUsage};
+use self::gpu::{Benchmark, GpuReport, GpuSurvey, GpuUsage};
 use self::python::{Interpreter, PythonSearch, Pythons, full_version};
 
 /// File in the data directory with the versions of interpreters that had to be executed to find out.
@@ -38,7 +37,7 @@ pub struct Caps {
     pub cpu_milli: Option<u32>,
     /// Memory. If the machine has less, it offers its own memory minus a reserve.
     pub memory: Option<ByteSize>,
-    /// Number of GPUs. Those with the lowest PCI addresses are used. With 0, the GPU drivers are never loaded.
+    /// Number of GPUs. Those with the lowest numbers are used. With 0, the GPU drivers are never loaded.
     pub gpus: Option<u32>,
 }
 
@@ -74,53 +73,33 @@ impl Inventory {
         Capacity {
             cpu_milli: capped(machine::cpu_milli(&cgroups), self.caps.cpu_milli),
             memory: capped(machine::memory(root, &cgroups), self.caps.memory),
-            disk_free: machine::disk_free(&self.data_dir),
+            disk_free: self.disk_free(),
             pythons: Pythons::find(&self.search).versions(),
             facts,
             ..Capacity::default()
         }
     }
 
-    /// Determines the GPUs. Starts no process if the machine has no GPU device or the limit is 0. Otherwise a child
-    /// process lists them within [`gpu::LIST_LIMIT`]. With [`Benchmark::Measure`], idle GPUs without a score are then
-    /// measured, each within [`gpu::BENCHMARK_LIMIT`].
+    /// Reads the GPUs, of which at most `limit` are offered. Usually takes milliseconds. When a card is new, a child
+    /// process lists the adapters within [`gpu::LIST_LIMIT`]. With [`Benchmark::Measure`], idle new GPUs without a
+    /// score are then measured, each within [`gpu::BENCHMARK_LIMIT`].
     #[must_use]
-    pub fn probe_gpus(&self, benchmark: Benchmark) -> GpuReport {
-        if self.caps.gpus == Some(0) {
-            return GpuReport::default();
-        }
-        let mut report = self.survey.take(benchmark);
-        if let Some(cap) = self.caps.gpus {
-            report.gpus.truncate(usize::try_from(cap).unwrap_or(usize::MAX));
-        }
-        report
+    pub fn probe_gpus(&self, limit: Option<u32>, benchmark: Benchmark) -> GpuReport {
+        self.survey.take(limit, benchmark)
     }
 
-    /// Returns `capacity` with the CPUs, memory and GPUs that the machine offers under other limits than those of the
-    /// start. Takes up to [`gpu::LIST_LIMIT`] if GPUs are offered.
-    #[must_use]
-    pub fn with_limits(&self, limits: Caps, capacity: Capacity) -> Capacity {
+    /// Sets the CPUs and the memory that the machine offers under other limits than those of the start.
+    pub fn apply_limits(&self, limits: Caps, capacity: &mut Capacity) {
         let root = Path::new("/");
         let cgroups = Cgroups::of_this_process(root);
-        let mut gpus = match limits.gpus {
-            Some(0) => Vec::new(),
-            _ => self.survey.take(Benchmark::Remembered).gpus,
-        };
-        gpus.truncate(limits.gpus.map_or(usize::MAX, |max| usize::try_from(max).unwrap_or(usize::MAX)));
-        Capacity {
-            cpu_milli: capped(machine::cpu_milli(&cgroups), limits.cpu_milli),
-            memory: capped(machine::memory(root, &cgroups), limits.memory),
-            gpus,
-            ..capacity
-        }
+        capacity.cpu_milli = capped(machine::cpu_milli(&cgroups), limits.cpu_milli);
+        capacity.memory = capped(machine::memory(root, &cgroups), limits.memory);
     }
 
-    /// Updates the free disk space and the free memory of the GPUs. Takes milliseconds, or at most [`gpu::ASK_LIMIT`]
-    /// if a driver hangs. Starts no process. Returns all processes that currently use the offered GPUs, including those
-    /// that are not jobs of this node.
-    pub fn refresh(&self, capacity: &mut Capacity) -> Vec<GpuProcess> {
-        capacity.disk_free = machine::disk_free(&self.data_dir);
-        if capacity.gpus.is_empty() { Vec::new() } else { self.survey.refresh(capacity) }
+    /// Free space on the file system of the data directory.
+    #[must_use]
+    pub fn disk_free(&self) -> ByteSize {
+        machine::disk_free(&self.data_dir)
     }
 
     /// Returns the interpreters for jobs and environments. Searches again at each call, so newly installed ones are
@@ -131,7 +110,7 @@ impl Inventory {
     }
 
     /// Returns the current utilization of each GPU. Empty if no driver reports it. Takes milliseconds, or at most
-    /// [`gpu::ASK_LIMIT`]. Starts no process.
+    /// [`gpu::USAGE_LIMIT`]. Starts no process.
     #[must_use]
     pub fn gpu_usage(&self) -> Vec<GpuUsage> {
         self.survey.usage()
@@ -181,11 +160,11 @@ mod tests {
         let capped = Inventory::new(half, dir.path());
         let capacity = capped.probe();
         assert_eq!((capacity.cpu_milli, capacity.memory), (500, ByteSize(1 << 20)));
-        assert_eq!(capped.probe_gpus(Benchmark::Measure).gpus, []);
         let more = Caps { cpu_milli: Some(u32::MAX), memory: Some(ByteSize(u64::MAX)), gpus: None };
         let capacity = Inventory::new(more, dir.path()).probe();
         assert_eq!((capacity.cpu_milli, capacity.memory), (all.cpu_milli, all.memory));
-        let lifted = capped.with_limits(Caps { gpus: Some(0), ..Caps::default() }, capacity);
+        let mut lifted = capped.probe();
+        capped.apply_limits(Caps::default(), &mut lifted);
         assert_eq!((lifted.cpu_milli, lifted.memory), (all.cpu_milli, all.memory), "limits can be changed later");
     }
 
@@ -194,9 +173,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let inventory = Inventory::new(Caps::default(), dir.path());
         let start = std::time::Instant::now();
-        let mut capacity = inventory.probe();
+        let capacity = inventory.probe();
         assert!(start.elapsed() < std::time::Duration::from_secs(1), "took {:?}", start.elapsed());
-        assert_eq!(inventory.refresh(&mut capacity), []);
         assert!(capacity.disk_free.0 > 0 && capacity.facts.contains_key("fnode"));
     }
 }

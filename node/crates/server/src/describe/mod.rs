@@ -32,9 +32,9 @@ use owner::Present;
 /// Maximum number of characters of a command that stands for a name.
 const COMMAND_MAX: usize = 80;
 
-/// Names of all nodes, including removed ones, and the owners who are at their desktops.
+/// Names of all nodes, including removed ones, the owners who are at their desktops, and the notes about GPUs.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Names(BTreeMap<NodeId, String>, BTreeMap<NodeId, Present>);
+pub(crate) struct Names(BTreeMap<NodeId, String>, BTreeMap<NodeId, Present>, BTreeMap<NodeId, Vec<String>>);
 
 impl Names {
     /// Takes the names from the records of the log, and newer ones from what the nodes report about themselves.
@@ -46,7 +46,16 @@ impl Names {
             seen.advert.as_ref().filter(|advert| !advert.name.is_empty()).map(|advert| (*node, advert.name.clone()))
         });
         let present = view.nodes.iter().filter_map(|(node, seen)| Some((*node, Present::of(&seen.capacity)?)));
-        Self(recorded.chain(reported).collect(), present.collect())
+        let notes = view.nodes.iter().map(|(node, seen)| (*node, seen.capacity.gpu_notes()));
+        Self(
+            recorded.chain(reported).collect(),
+            present.collect(),
+            notes.filter(|(_, notes)| !notes.is_empty()).collect(),
+        )
+    }
+
+    pub(crate) fn gpu_notes(&self, node: NodeId) -> &[String] {
+        self.2.get(&node).map_or(&[], Vec::as_slice)
     }
 
     pub(crate) fn has_present_owners(&self) -> bool {
@@ -105,15 +114,23 @@ pub(crate) fn node(id: NodeId, seen: &NodeView, view: &ViewSnapshot, names: &Nam
         memory_bytes: capacity.memory.0,
         memory_free_bytes: capacity.memory.0.saturating_sub(used.memory.0),
         disk_free_bytes: capacity.disk_free.0,
-        gpus: capacity.gpus.iter().map(|gpu| gpu_info(gpu, used.gpus.contains(&gpu.uuid))).collect(),
+        gpus: (0..)
+            .zip(&capacity.gpus)
+            .map(|(at, gpu)| gpu_info(at, gpu, capacity, used.gpus.contains(&gpu.uuid)))
+            .collect(),
+        gpu_notes: capacity.gpu_notes(),
         pythons: capacity.pythons.clone(),
-        facts: capacity.facts.clone(),
+        facts: capacity.facts.clone().into_iter().filter(|(key, _)| !proto::gpus::is_gpu_key(key)).collect(),
         holds_log: is_me || (view.own_seq > 0 && seen.acked_seq >= view.own_seq),
     }
 }
 
-fn gpu_info(gpu: &proto::Gpu, is_leased: bool) -> GpuInfo {
+/// Older nodes do not number their GPUs, so `position` is used for them.
+fn gpu_info(position: u32, gpu: &proto::Gpu, capacity: &proto::Capacity, is_leased: bool) -> GpuInfo {
     GpuInfo {
+        number: capacity.gpu_numbers().find(|(_, address)| *address == gpu.address()).map_or(position, |it| it.0),
+        vendor: gpu.vendor().map_or("", |vendor| vendor.name()).to_owned(),
+        is_unavailable: !capacity.is_gpu_available(gpu),
         uuid: gpu.uuid.clone(),
         name: gpu.name.clone(),
         pci: gpu.pci.clone(),

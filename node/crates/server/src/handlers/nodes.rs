@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::State;
 use proto::event::Event;
+use proto::feature::{Feature, user_labels};
+use proto::gpus::drained_label;
+use proto::view::NodeView;
 
 use crate::describe;
 use crate::done::{To, done};
@@ -68,12 +71,61 @@ pub(crate) async fn drain(
 ) -> ApiResult<Done> {
     let (view, names) = view(&api.node).await?;
     let id = node_id(&view, &names, &node)?;
-    api.node.write(Event::MemberDrained { node: id, drained: request.drained }).await?;
     let name = names.name(id);
+    if !request.gpus.is_empty() {
+        let labels = with_drained_gpus(&view.nodes[&id], &name, &request)?;
+        api.node.write(Event::MemberLabelled { node: id, labels }).await?;
+        let gpus = request.gpus.join(", ");
+        return Ok(match request.drained {
+            true => done("drain", To::Node(id), format!("{name} starts no new jobs on GPU {gpus}")),
+            false => done("undrain", To::Node(id), format!("{name} gives GPU {gpus} to jobs again")),
+        });
+    }
+    api.node.write(Event::MemberDrained { node: id, drained: request.drained }).await?;
     Ok(match request.drained {
         true => done("drain", To::Node(id), format!("{name} finishes its jobs and accepts no new ones")),
+        false if view.nodes[&id].capacity.drained_gpus().next().is_some() => {
+            let text = format!("{name} accepts jobs again; its drained GPUs stay so until you name them with --gpu");
+            done("undrain", To::Node(id), text)
+        }
         false => done("undrain", To::Node(id), format!("{name} accepts jobs again")),
     })
+}
+
+/// The labels that users have set for a node, after a request about its GPUs.
+fn with_drained_gpus(
+    seen: &NodeView,
+    name: &str,
+    request: &DrainRequest,
+) -> Result<BTreeMap<String, String>, ErrorBody> {
+    let capacity = &seen.capacity;
+    if seen.advert.is_none() || !seen.has(Feature::GpuChoice) {
+        let hint = "start or upgrade fnode there, or drain the whole node";
+        return Err(ErrorBody::bad_input(format!("{name} cannot drain single GPUs"), hint));
+    }
+    let mut labels = seen.record.labels.clone().map(|(_, labels)| labels).unwrap_or_default();
+    for given in &request.gpus {
+        let by_number =
+            capacity.gpu_numbers().filter(|(number, address)| number.to_string() == *given || address == given);
+        let by_id = capacity.gpus.iter().filter(|gpu| gpu.uuid == *given || gpu.pci == *given).map(proto::Gpu::address);
+        let gone = capacity.drained_gpus().filter(|address| address == given);
+        let keys: Vec<String> =
+            by_number.map(|(_, address)| address).chain(by_id).chain(gone).map(drained_label).collect();
+        if keys.is_empty() {
+            return Err(ErrorBody::not_found(
+                format!("{name} has no GPU {given:?}"),
+                format!("see fnode node show {name}"),
+            ));
+        }
+        for key in keys {
+            if request.drained {
+                labels.insert(key, String::new())
+            } else {
+                labels.remove(&key)
+            };
+        }
+    }
+    Ok(labels)
 }
 
 pub(crate) async fn label(
@@ -105,7 +157,7 @@ pub(crate) async fn label(
         let message = format!("{} labels are too many; a node can have {LABELS_MAX}", labels.len());
         return Err(ErrorBody::bad_input(message, "remove some labels").into());
     }
-    let text = labels.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ");
+    let text = user_labels(&labels).iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ");
     api.node.write(Event::MemberLabelled { node: id, labels }).await?;
     let name = names.name(id);
     Ok(done(

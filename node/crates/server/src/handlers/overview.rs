@@ -131,7 +131,7 @@ fn forecast(overview: &Overview) -> Forecast {
     let mut forecast = Forecast::default();
     let nodes = overview.nodes.iter();
     for node in nodes.filter(|node| node.presence == PresenceState::Alive && node.accepting == AcceptingState::Yes) {
-        let gpus = node.gpus.iter().filter(|gpu| !gpu.is_leased).count() as u64;
+        let gpus = node.gpus.iter().filter(|gpu| gpu.is_free()).count() as u64;
         forecast.release(&node.id, 0, [node.cpu_free_milli.into(), node.memory_free_bytes, gpus]);
         for job in overview.running.iter().filter(|job| job.node == node.id) {
             if let Some(left_ms) = job.progress.and_then(|progress| progress.left_ms) {

@@ -59,13 +59,13 @@ pub(crate) async fn metrics(State(shared): State<RouterState>) -> Result<impl In
 
 fn write_capacity(page: &mut Exposition, me: &NodeStatus) {
     let (cpus, free_cpus) = (f64::from(me.cpu_milli) / 1e3, f64::from(me.cpu_free_milli) / 1e3);
-    let free_gpus = me.gpus.iter().filter(|gpu| !gpu.is_leased).count();
+    let free_gpus = me.gpus.iter().filter(|gpu| gpu.is_free()).count();
     page.gauge("fnode_accepting", "1 if this node accepts jobs.", &[], u8::from(me.accepting == AcceptingState::Yes));
     page.gauge("fnode_cpus", "CPUs that this node offers.", &[], cpus);
     page.gauge("fnode_cpus_free", "CPUs that no job has reserved.", &[], free_cpus);
     page.gauge("fnode_memory_bytes", "Memory that this node offers.", &[], me.memory_bytes);
     page.gauge("fnode_memory_free_bytes", "Memory that no job has reserved.", &[], me.memory_free_bytes);
     page.gauge("fnode_gpus", "GPUs that this node offers.", &[], me.gpus.len());
-    page.gauge("fnode_gpus_free", "GPUs that no job has leased.", &[], free_gpus);
+    page.gauge("fnode_gpus_free", "GPUs that a job could get now.", &[], free_gpus);
     page.gauge("fnode_disk_free_bytes", "Free space for the data directory.", &[], me.disk_free_bytes);
 }

@@ -82,12 +82,15 @@ pub(super) fn inherit(mut old: RevisionRequest, new: RevisionRequest) -> Revisio
     if gives_models || (gives_files && !is_combined) {
         old.models = new.models;
     }
+    let describes_gpu = given.gpu_memory_bytes > 0 || given.gpu_model.is_some() || given.gpu_vendor.is_some();
     let job = SubmitRequest {
         command: or_old(given.command, job.command),
         cpu_milli: or_old(given.cpu_milli, job.cpu_milli),
         memory_bytes: or_old(given.memory_bytes, job.memory_bytes),
-        gpus: or_old(given.gpus, job.gpus),
+        gpus: or_old(given.gpus, job.gpus).max(u32::from(describes_gpu)),
         gpu_memory_bytes: or_old(given.gpu_memory_bytes, job.gpu_memory_bytes),
+        gpu_model: given.gpu_model.or(job.gpu_model),
+        gpu_vendor: given.gpu_vendor.or(job.gpu_vendor),
         python: or_old(given.python, job.python),
         labels: or_old(given.labels, job.labels),
         nodes: or_old(given.nodes, job.nodes),

@@ -122,6 +122,10 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: Rer
     let required = &mut spec.requirement;
     let gpus = request.gpus.unwrap_or(required.gpus);
     let gpu_memory_bytes = request.gpu_memory_bytes.unwrap_or(if gpus == 0 { 0 } else { required.gpu_memory.0 });
+    let kept = |old: Option<&str>| old.filter(|_| gpus > 0).map(str::to_owned);
+    let gpu_model = request.gpu_model.or(kept(required.gpu_model()));
+    let gpu_vendor = request.gpu_vendor.or(kept(required.gpu_vendor()));
+    let needs_gpu = gpu_memory_bytes > 0 || gpu_model.is_some() || gpu_vendor.is_some();
     let changed = SubmitRequest {
         project: spec.project.clone(),
         name: request.name.unwrap_or_else(|| spec.name.clone()),
@@ -130,8 +134,10 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: Rer
         params: request.params.unwrap_or_else(|| spec.params_json.clone()),
         cpu_milli: request.cpu_milli.unwrap_or(required.cpu_milli),
         memory_bytes: request.memory_bytes.unwrap_or(required.memory.0),
-        gpus: if request.gpus.is_none() { gpus.max(u32::from(gpu_memory_bytes > 0)) } else { gpus },
+        gpus: if request.gpus.is_none() { gpus.max(u32::from(needs_gpu)) } else { gpus },
         gpu_memory_bytes,
+        gpu_model,
+        gpu_vendor,
         timeout_s: request.timeout_s.unwrap_or(spec.timeout_s),
         signal: spec.options.warning.map(Into::into),
         bundle: request.bundle.unwrap_or_default(),
@@ -149,6 +155,7 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: Rer
         changed.to_spec(Resolved { bundle: bundle.as_ref().map(|(bundle, _)| *bundle), ..Resolved::default() })?;
     (required.cpu_milli, required.memory) = (new.requirement.cpu_milli, new.requirement.memory);
     (required.gpus, required.gpu_memory) = (new.requirement.gpus, new.requirement.gpu_memory);
+    required.choose_gpus(new.requirement.gpu_model(), new.requirement.gpu_vendor());
     (spec.name, spec.command, spec.params_json) = (new.name, new.command, new.params_json);
     spec.timeout_s = new.timeout_s;
     if let Some((_, files)) = &bundle {

@@ -63,6 +63,8 @@ export function submitCommand(job) {
     memory: exactSize(job.memory_bytes),
     gpus: job.gpus,
     'gpu-memory': exactSize(job.gpu_memory_bytes),
+    'gpu-model': job.gpu_model,
+    'gpu-vendor': job.gpu_vendor,
     python: job.python || job.environment?.python,
     label: Object.entries(job.labels).map(([key, value]) => (value ? `${key}=${value}` : key)),
     node: job.nodes,

@@ -66,7 +66,8 @@ function Node({ node, jobs }) {
     ['Started', (job) => html`<${Time} at=${job.started_unix_ms} />`, 'number muted wide'],
   ];
   const facts = [
-    ...node.gpus.map((gpu, at) => [`GPU ${at}`, `${gpu.name}, ${bytes(gpu.memory_bytes)}`]),
+    ...node.gpus.map((gpu, at) => [`GPU ${gpu.number ?? at}`, `${gpu.name}, ${bytes(gpu.memory_bytes)}`]),
+    ...(node.gpu_notes?.length ? [['Unavailable', node.gpu_notes.join('. ')]] : []),
     ...Object.entries(node.facts).map(([name, text]) => [
       capitalized(name.replaceAll('_', ' ')).replace(/^(Cpu|Os)\b/, (word) => word.toUpperCase()),
       text,

@@ -75,7 +75,7 @@ fn probe(kinds: &[EngineKind]) -> Result<Engine, String> {
 fn labels(engine: &Engine) -> BTreeMap<String, String> {
     let architecture = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
     let labels = [(ENGINE_LABEL, engine.kind.name()), (ARCHITECTURE_LABEL, architecture)].into_iter();
-    let labels = labels.chain(engine.has_gpus.then_some((GPUS_LABEL, "nvidia")));
+    let labels = labels.chain(engine.can_give_gpus().then_some((GPUS_LABEL, "nvidia")));
     labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
 

@@ -42,7 +42,8 @@ pub(in crate::jobs) async fn wrap(jobs: &Arc<Jobs>, run: &Run, order: JobOrder) 
     let (engine, local) = jobs.load_image(&image).await?;
     let user = user(&engine, order.rights.account.clone());
     let kept_home = homes::kept(&jobs.context.home, &run.spec.user, jobs.accounts.of(&run.spec.user).as_ref());
-    let env = variables(jobs, run, &order, &local, &user, kept_home.as_deref());
+    let mut env = variables(jobs, run, &order, &local, &user, kept_home.as_deref());
+    let (gpus, cdi_gpus) = give_gpus(&engine, run, &mut env)?;
     let mut start = StartOrder { env, ..order.start.clone() };
     let (exe, spec) = (jobs.programs.exe.display().to_string(), &run.spec);
     let is_own_program = start.command.first() == Some(&exe);
@@ -68,7 +69,8 @@ pub(in crate::jobs) async fn wrap(jobs: &Arc<Jobs>, run: &Run, order: JobOrder) 
         mounts: mounts(jobs, run, kept_home).map_err(|error| system(&error))?,
         cpu_milli: start.cpu_milli,
         memory_bytes: start.memory_limit_bytes,
-        gpus: run.reservation.gpus.iter().cloned().collect(),
+        gpus,
+        cdi_gpus,
         ports: ports.flatten(),
         secrets: spec.secrets.iter().cloned().collect(),
         grace_ms: start.grace_ms,
@@ -78,6 +80,39 @@ pub(in crate::jobs) async fn wrap(jobs: &Arc<Jobs>, run: &Run, order: JobOrder) 
     let mut own: BTreeMap<String, String> = own.filter(|(name, _)| !name.starts_with("FNODE_WARM")).collect();
     own.insert(PAUSES_ITSELF.to_owned(), "1".to_owned());
     Ok(plan.into_order(&exe, start, own))
+}
+
+/// Returns the names of the job's GPUs for NVIDIA's hook and for CDI. One of the lists is empty.
+fn give_gpus(
+    engine: &Engine,
+    run: &Run,
+    env: &mut BTreeMap<String, String>,
+) -> Result<(Vec<String>, Vec<String>), StartFailure> {
+    const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
+    let uuids = || run.reservation.gpus.iter().map(String::as_str);
+    // The job's own value counts the cards of the container, and must not choose among those of the machine.
+    let is_given = run.spec.env.contains_key(VISIBLE) || run.spec.secrets.contains(VISIBLE);
+    let indices = env.get(VISIBLE).filter(|_| !is_given).map_or("", String::as_str).split(',');
+    let (hooked, described) = match engine.cdi_names(uuids().zip(indices.chain(std::iter::repeat("")))) {
+        Some(names) => (Vec::new(), names),
+        None if engine.has_gpus => (uuids().map(str::to_owned).collect(), Vec::new()),
+        None => {
+            let remedy = "run `sudo nvidia-ctk cdi generate --output /etc/cdi/nvidia.yaml` on the node";
+            return Err(StartFailure::System(format!(
+                "the container engine does not know the GPU of the job; {remedy}"
+            )));
+        }
+    };
+    // CUDA images ask the hook for all GPUs in this variable.
+    env.insert(
+        "NVIDIA_VISIBLE_DEVICES".to_owned(),
+        if hooked.is_empty() { "void".to_owned() } else { hooked.join(",") },
+    );
+    if !is_given {
+        let inside: Vec<String> = (0..uuids().count()).map(|index| index.to_string()).collect();
+        env.insert(VISIBLE.to_owned(), inside.join(","));
+    }
+    Ok((hooked, described))
 }
 
 fn user(engine: &Engine, account: Option<Account>) -> Account {
@@ -119,9 +154,6 @@ fn variables(
     if let Some(path) = env.get_mut("PYTHONPATH").filter(|_| !image.python_path.is_empty()) {
         path.extend([":", &image.python_path]);
     }
-    // CUDA images ask for all GPUs in this variable. The engine's option gives the reserved ones.
-    let gpus: Vec<&str> = run.reservation.gpus.iter().map(String::as_str).collect();
-    env.insert("NVIDIA_VISIBLE_DEVICES".to_owned(), if gpus.is_empty() { "void".to_owned() } else { gpus.join(",") });
     // These would give a job the right to reconfigure the GPUs, or access to those of others.
     env.retain(|name, _| !name.starts_with("NVIDIA_MIG_") && name != "NVIDIA_IMEX_CHANNELS");
     env

@@ -265,6 +265,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
         None if !spec.requirement.python.is_empty() => env.extend(python_alone(jobs, run).await?),
         None => {}
     }
+    env.extend(variables::of_gpus(jobs, run).await?);
     if let Some(workspace) = workspace {
         workspace.begin(|attempt| jobs.running().iter().any(|run| run.attempt == attempt)).await?;
     }

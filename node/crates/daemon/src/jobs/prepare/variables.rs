@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use proto::Member;
 use proto::core_io::Run;
+use proto::gpus::USABLE_GPU;
+use proto::job::StartFailure;
 
 use crate::jobs::Jobs;
 use crate::jobs::accounts::User;
@@ -56,9 +58,8 @@ pub(crate) fn variables(
         set("FNODE_TRACK", text(tracking::track_path(home, run.attempt)));
         set("FNODE_ARTIFACTS_DIR", text(tracking::artifacts_dir(home, run.attempt)));
     }
-    // This is also set if the job has no GPUs: it must see only the GPUs that are reserved for it.
-    let gpus: Vec<&str> = run.reservation.gpus.iter().map(String::as_str).collect();
-    set("CUDA_VISIBLE_DEVICES", gpus.join(","));
+    // This hides all GPUs from CUDA and HIP. `extra` names those of the job.
+    set("CUDA_VISIBLE_DEVICES", String::new());
     set("CUDA_DEVICE_ORDER", "PCI_BUS_ID".to_owned());
     env.extend(extra);
     env.extend(spec.variables());
@@ -72,6 +73,17 @@ pub(crate) fn variables(
         env.insert("PYTHONPATH".to_owned(), path);
     }
     env
+}
+
+/// The variables that select the reserved GPUs. The cards are read again, because one may have failed or been taken
+/// since the last reading. The job then goes back to its coordinator.
+pub(super) async fn of_gpus(jobs: &Jobs, run: &Run) -> Result<BTreeMap<String, String>, StartFailure> {
+    if run.reservation.gpus.is_empty() {
+        return Ok(BTreeMap::new());
+    }
+    let (machine, gpus) = (jobs.machine.clone(), run.reservation.gpus.clone());
+    let variables = crate::spawn::blocking(move || machine.check_gpus(&gpus).variables(&gpus)).await;
+    variables.ok().flatten().ok_or_else(|| StartFailure::DataMissing(USABLE_GPU.to_owned()))
 }
 
 /// The job's `PYTHONPATH`. It starts with the entries that the job sets. In these, `.` is replaced by the job's

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use job_files::JobDirectory;
 use proto::core_io::Run;
 use proto::event::{AttemptFinished, INLINE_MAX, LogRef};
-use proto::job::{BundleRef, LostReason, Usage};
+use proto::job::{BundleRef, LostReason, OnLost, Usage};
 use proto::record::{AttemptKey, Checkpoint};
 use proto::sweep::trial::is_trial;
 use proto::track::Summary;
@@ -108,6 +108,7 @@ pub(crate) async fn collect(
     if proto::image::has_image(&run.spec) {
         jobs.end_container(&mut ended).await;
     }
+    excuse_failed_gpu(jobs, run, &mut ended).await;
     let is_replaced = crate::workspaces::finish(&jobs.workspaces, run).await;
     let reported = finished(ended.clone());
     let decide = move |jobs: &Jobs, run: &Run| Ok(decide_ending(jobs, run, reported.clone(), is_replaced));
@@ -139,6 +140,23 @@ pub(crate) async fn collect(
     }
     collected.runtime_info(runtime_info);
     Some(collected)
+}
+
+/// Reads the GPUs of an attempt before the next job gets them. If one has failed, so that the attempt has failed too,
+/// the attempt counts as stopped. Its job then runs again without using a retry.
+async fn excuse_failed_gpu(jobs: &Jobs, run: &Run, ended: &mut Ended) {
+    if run.reservation.gpus.is_empty() {
+        return;
+    }
+    let (machine, gpus) = (jobs.machine.clone(), run.reservation.gpus.clone());
+    let Ok(Some(fault)) = spawn::blocking(move || machine.check_gpus(&gpus).fault(&gpus)).await else { return };
+    let has_failed = matches!(ended.ending, Ending::Exited { code: 1.. } | Ending::Signalled { .. } | Ending::TimedOut);
+    if has_failed && run.spec.on_lost == OnLost::Rerun {
+        ended.ending = Ending::Stopped;
+        note_in_log(jobs, run, &format!("{fault}; the job runs again, and this uses no retry"));
+    } else {
+        note_in_log(jobs, run, &fault);
+    }
 }
 
 /// Repeats `work` on a blocking thread until it succeeds, and tells users why it does not.

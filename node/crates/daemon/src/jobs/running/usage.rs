@@ -75,6 +75,8 @@ impl Meter {
             let percents: Vec<f64> = leased.iter().filter_map(|gpu| gpu.percent.map(f64::from)).collect();
             if !percents.is_empty() {
                 values.push(("gpu_percent", percents.iter().sum::<f64>() / percents.len() as f64));
+            } else {
+                values.push(("gpu_processes", leased.iter().map(|gpu| gpu.processes).sum::<usize>() as f64));
             }
             values.push(("gpu_memory_bytes", leased.iter().map(|gpu| gpu.memory_bytes).sum::<u64>() as f64));
         }
@@ -122,7 +124,7 @@ mod tests {
         while busy() < 20 {
             std::thread::yield_now();
         }
-        let gpu = |uuid: &str, percent| GpuUsage { uuid: uuid.to_owned(), percent, memory_bytes: 7 };
+        let gpu = |uuid: &str, percent| GpuUsage { uuid: uuid.to_owned(), percent, memory_bytes: 7, processes: 1 };
         let gpus = [gpu("GPU-1", Some(50)), gpu("GPU-2", Some(90))];
         let now = start + Duration::from_secs(1);
         let values = meter.read(now, &ProcessTable::read().unwrap(), &gpus);
@@ -137,6 +139,9 @@ mod tests {
             first.iter().map(|(name, _)| *name).eq(["memory_bytes"]),
             "the CPU time from before is unknown: {first:?}"
         );
+        let mut of_instance = Meter::new(process, BTreeSet::from(["MIG-1".to_owned()]), false, start);
+        let values = of_instance.read(now, &ProcessTable::read().unwrap(), &[gpu("MIG-1", None)]);
+        assert!(values.contains(&("gpu_processes", 1.0)), "{values:?}");
         for row in meter.tree(&ProcessTable::read().unwrap()) {
             exec::process::signal(row.id, rustix::process::Signal::KILL);
         }

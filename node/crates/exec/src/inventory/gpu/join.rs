@@ -1,61 +1,56 @@
-//! Combines the information of three sources about GPUs by their PCI address. This code is pure. It returns the GPUs
-//! that are offered to jobs, and the reason for each device that is not offered. Called by the survey.
+//! Combines the information of three sources about GPUs by their PCI address. This code is pure. It returns each card
+//! with the name that its runtime knows, or with the reason why jobs cannot use it. Called by the survey.
 
-use std::fmt;
-
+use proto::gpus::GpuVendor;
 use proto::{ByteSize, Gpu};
 
 use super::{Adapter, AdapterKind, Card, NvmlGpu};
 
-const NVIDIA: u32 = 0x10de;
-const AMD: u32 = 0x1002;
-/// If the process list of a card is not available, a higher utilization than this means that it is in use.
+/// A card with a higher utilization than this is computing.
 const BUSY_PERCENT: u32 = 20;
+/// Programs of a desktop, such as a browser, also count as computing, but hold less memory than this.
+const DESKTOP_MEMORY_MAX: u64 = 512 << 20;
 
-/// The result of [`join()`].
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Joined {
-    /// The offered GPUs, sorted by PCI address and UUID.
-    pub gpus: Vec<OfferedGpu>,
-    /// The devices that are not offered to jobs.
-    pub uncounted: Vec<Uncounted>,
+const INTEGRATED: &str = "it is the graphics part of the processor";
+const NO_NVIDIA_DRIVER: &str = "it does not use NVIDIA's driver; install that, because jobs need CUDA";
+const NOT_REPORTED: &str = "NVIDIA's driver does not report it to the user of this node; see `nvidia-smi` and `dmesg`";
+const NO_ROCM: &str = "the kernel does not offer it to ROCm; load the driver amdgpu, and see `dmesg`";
+const AMBIGUOUS: &str = "jobs cannot select one of several Intel cards while the graphics of the processor is on";
+
+/// What the sources report.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct GpuSources<'a> {
+    pub nvml: &'a [NvmlGpu],
+    /// Why no card of NVIDIA can be used.
+    pub nvidia_problem: Option<&'a str>,
+    pub adapters: &'a [Adapter],
+    pub cards: &'a [Card],
+    /// `CUDA_VISIBLE_DEVICES` of the daemon.
+    pub cuda_visible: Option<&'a str>,
+    /// `ROCR_VISIBLE_DEVICES` of the daemon.
+    pub rocr_visible: Option<&'a str>,
 }
 
-/// An offered GPU.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct OfferedGpu {
-    /// The GPU as jobs see it. Its scores are 0 at first.
+/// A card, or an instance of one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FoundGpu {
+    /// Its scores are 0 at first.
     pub gpu: Gpu,
+    pub vendor: GpuVendor,
+    /// Its entry in the variable by which the runtime of its vendor selects cards.
+    pub selector: String,
     /// The wgpu adapter for the benchmark. `None` if no Vulkan driver supports the GPU.
     pub adapter: Option<Adapter>,
-    /// Whether another program is computing on it.
-    pub busy: bool,
+    /// See [`proto::gpus::GpuPlace`].
+    pub path: String,
+    pub links: Vec<String>,
+    /// Why jobs cannot use it, with the remedy.
+    pub fault: Option<String>,
+    /// Why the owner of the node keeps it from jobs.
+    pub withheld: Option<String>,
+    /// Whether a program works on it. That may be a job.
+    pub is_in_use: bool,
 }
-
-/// A device that is not offered to jobs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Uncounted {
-    /// The name, for messages.
-    pub name: String,
-    /// PCI address. Empty for a software adapter.
-    pub pci: String,
-    /// The reason, and a solution if there is one.
-    pub reason: &'static str,
-}
-
-impl fmt::Display for Uncounted {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, pci, reason } = self;
-        if pci.is_empty() { write!(f, "{name}: {reason}") } else { write!(f, "{name} ({pci}): {reason}") }
-    }
-}
-
-const SOFTWARE: &str = "a software adapter, it computes on the CPU";
-const INTEGRATED: &str = "integrated graphics without a compute driver (NVML or ROCm)";
-const UNKNOWN_KIND: &str = "neither a discrete nor an integrated device";
-const NO_ADDRESS: &str = "its driver does not report a PCI address";
-const NO_NVIDIA_DRIVER: &str = "it does not use NVIDIA's driver; install it, because jobs need CUDA";
-const NO_COMPUTE_DRIVER: &str = "it has neither a Vulkan nor a compute driver; install its driver";
 
 /// Converts a PCI address to its usual form, `0000:17:00.0`. Accepts all forms that drivers use (`00000000:17:00.0`,
 /// `17:00.0`, upper case). Returns `None` if the text is not a PCI address.
@@ -70,135 +65,46 @@ pub(super) fn pci_address(text: &str) -> Option<String> {
     valid.then(|| format!("{domain:04x}:{bus:02x}:{device:02x}.{function:x}"))
 }
 
-/// Combines the three lists. All GPUs that NVML reports are offered. Other cards are offered if they are discrete and
-/// have a Vulkan driver. They are also offered if amdgpu drives them and ROCm is installed (`has_rocm`: `/dev/kfd`
-/// exists), even if they are integrated. Software adapters are never offered.
+/// Returns the cards of the three vendors. Software adapters and the display chips of servers are left out.
 #[must_use]
-pub fn join(nvml: &[NvmlGpu], adapters: &[Adapter], cards: &[Card], has_rocm: bool) -> Joined {
-    let mut joined = Joined::default();
-    let hardware = placed(adapters, nvml, cards, &mut joined.uncounted);
-    for seen in nvml {
-        joined.gpus.push(from_nvml(seen, hardware.iter().find(|adapter| adapter.pci == seen.pci)));
-    }
-    let unknown_to_nvml = |pci: &str| nvml.iter().all(|seen| seen.pci != pci);
-    for card in cards.iter().filter(|card| unknown_to_nvml(&card.pci)) {
-        let adapter = hardware.iter().find(|adapter| adapter.pci == card.pci);
-        match reason_against(card, adapter, has_rocm) {
-            None => joined.gpus.push(from_card(card, adapter)),
-            // Cards that are useless for computing, such as the display chip of a server, are not reported.
-            Some(reason) if adapter.is_some() || [NVIDIA, AMD].contains(&card.vendor) => {
-                let name = adapter.map_or_else(|| card_name(card), |adapter| adapter.name.clone());
-                joined.uncounted.push(Uncounted { name, pci: card.pci.clone(), reason });
-            }
-            Some(_) => {}
-        }
-    }
-    // In containers, a device may be available although sysfs is hidden.
-    for adapter in &hardware {
-        if unknown_to_nvml(&adapter.pci) && cards.iter().all(|card| card.pci != adapter.pci) {
-            if adapter.kind == AdapterKind::Integrated {
-                let (name, pci) = (adapter.name.clone(), adapter.pci.clone());
-                joined.uncounted.push(Uncounted { name, pci, reason: INTEGRATED });
-            } else {
-                joined.gpus.push(from_adapter(adapter));
-            }
-        }
-    }
-    joined.gpus.sort_by(|a, b| (&a.gpu.pci, &a.gpu.uuid).cmp(&(&b.gpu.pci, &b.gpu.uuid)));
-    joined.gpus.dedup_by(|a, b| a.gpu.uuid == b.gpu.uuid);
-    joined
+pub fn join(sources: GpuSources<'_>) -> Vec<FoundGpu> {
+    let mut found = from_nvml(sources);
+    let is_known = |card: &Card| sources.nvml.iter().any(|seen| seen.pci == card.pci && !seen.uuid.is_empty());
+    found.extend(sources.cards.iter().filter(|card| !is_known(card)).filter_map(|card| from_card(card, sources)));
+    found
 }
 
-/// Updates `gpus` with new information from NVML and sysfs. GPUs that neither of them reports keep their old values.
-pub(super) fn refresh(gpus: &mut [Gpu], nvml: &[NvmlGpu], cards: &[Card]) {
-    for gpu in gpus {
-        if let Some(seen) = nvml.iter().find(|seen| seen.uuid == gpu.uuid) {
-            gpu.memory_free = ByteSize(seen.memory_free);
-        } else if let Some(card) = cards.iter().find(|card| card.pci == gpu.pci && card.memory > 0) {
-            gpu.memory_free = ByteSize(card.memory.saturating_sub(card.memory_used));
-        }
-    }
+/// The adapter of a device. If its driver reports no address, the device must be the only one of its model.
+fn adapter_of<'a>(pci: &str, model: (u32, u32), sources: GpuSources<'a>) -> Option<&'a Adapter> {
+    let is_only = sources.cards.iter().all(|card| card.pci == pci || (card.vendor, card.device) != model)
+        && sources.nvml.iter().all(|seen| seen.pci == pci || seen.device != model.1);
+    // If a card has two Vulkan drivers, it is listed twice. The first one is the default of the system.
+    let mut hardware = sources.adapters.iter().filter(|adapter| adapter.kind != AdapterKind::Software);
+    hardware.find(|adapter| match pci_address(&adapter.pci) {
+        Some(address) => address == pci,
+        None => is_only && (adapter.vendor, adapter.device) == model,
+    })
 }
 
-/// Returns the GPUs that `CUDA_VISIBLE_DEVICES` allows. An entry can be the UUID of an NVIDIA device, the start of the
-/// UUID, or its number in PCI order. As in CUDA, the list ends at the first invalid entry.
-#[must_use]
-pub(super) fn visible(gpus: Vec<Gpu>, list: &str) -> Vec<Gpu> {
-    let is_nvidia = |gpu: &Gpu| gpu.uuid.starts_with("GPU-") || gpu.uuid.starts_with("MIG-");
-    let (nvidia, mut kept): (Vec<Gpu>, Vec<Gpu>) = gpus.into_iter().partition(is_nvidia);
-    for entry in list.split(',').map(str::trim) {
-        let named = match entry.parse::<usize>() {
-            Ok(number) => nvidia.get(number),
-            Err(_) => nvidia.iter().find(|gpu| entry.len() > "GPU-".len() && gpu.uuid.starts_with(entry)),
-        };
-        let Some(gpu) = named else { break };
-        if !kept.contains(gpu) {
-            kept.push(gpu.clone());
-        }
-    }
-    kept.sort_by(|a, b| (&a.pci, &a.uuid).cmp(&(&b.pci, &b.uuid)));
-    kept
+/// The positions in `ids` that the list of a runtime names. An entry is a position or the start of an id. As in CUDA
+/// and ROCm, the list ends at the first invalid entry.
+fn named(list: &str, ids: &[&str]) -> Vec<usize> {
+    let position = |entry: &str| match entry.parse::<usize>() {
+        Ok(number) => Some(number),
+        Err(_) => ids.iter().position(|id| entry.len() > "GPU-".len() && id.starts_with(entry)),
+    };
+    list.split(',').map(str::trim).map_while(position).collect()
 }
 
-/// Returns the hardware adapters with their PCI addresses, without duplicates. Adds the others to `uncounted`.
-fn placed(adapters: &[Adapter], nvml: &[NvmlGpu], cards: &[Card], uncounted: &mut Vec<Uncounted>) -> Vec<Adapter> {
-    let mut placed: Vec<Adapter> = Vec::new();
-    for adapter in adapters {
-        let reason = match adapter.kind {
-            AdapterKind::Software => Some(SOFTWARE),
-            AdapterKind::Other => Some(UNKNOWN_KIND),
-            AdapterKind::Discrete | AdapterKind::Integrated | AdapterKind::Virtual => None,
-        };
-        let pci = pci_address(&adapter.pci).or_else(|| address_by_id(adapter, nvml, cards));
-        match (reason, pci) {
-            // If a card has two Vulkan drivers, it is listed twice. The first one is the default of the system.
-            (None, Some(pci)) if placed.iter().any(|other| other.pci == pci) => {}
-            (None, Some(pci)) => placed.push(Adapter { pci, ..adapter.clone() }),
-            (reason, _) => {
-                let reason = reason.unwrap_or(NO_ADDRESS);
-                uncounted.push(Uncounted { name: adapter.name.clone(), pci: String::new(), reason });
-            }
-        }
-    }
-    placed
-}
-
-/// Finds the address of an adapter whose driver does not report it. This works if exactly one device of the machine has
-/// the same vendor and model.
-fn address_by_id(adapter: &Adapter, nvml: &[NvmlGpu], cards: &[Card]) -> Option<String> {
-    let mut candidates: Vec<&str> = cards
-        .iter()
-        .filter(|card| (card.vendor, card.device) == (adapter.vendor, adapter.device))
-        .map(|card| card.pci.as_str())
-        .chain(
-            nvml.iter()
-                .filter(|seen| (NVIDIA, seen.device) == (adapter.vendor, adapter.device))
-                .map(|seen| seen.pci.as_str()),
-        )
-        .collect();
-    candidates.sort_unstable();
-    candidates.dedup();
-    match candidates.as_slice() {
-        [only] => Some((*only).to_owned()),
-        _ => None,
-    }
-}
-
-fn reason_against(card: &Card, adapter: Option<&Adapter>, has_rocm: bool) -> Option<&'static str> {
-    let rocm = has_rocm && card.driver == "amdgpu" && card.memory > 0;
-    match adapter.map(|adapter| adapter.kind) {
-        _ if rocm => None,
-        // Nouveau's Vulkan driver can execute shaders, but no machine-learning framework supports it.
-        _ if card.vendor == NVIDIA => Some(NO_NVIDIA_DRIVER),
-        Some(AdapterKind::Integrated) => Some(INTEGRATED),
-        Some(_) => None,
-        None => Some(NO_COMPUTE_DRIVER),
-    }
-}
-
-fn from_nvml(seen: &NvmlGpu, adapter: Option<&Adapter>) -> OfferedGpu {
-    OfferedGpu {
-        gpu: Gpu {
+fn from_nvml(sources: GpuSources<'_>) -> Vec<FoundGpu> {
+    let mut devices: Vec<&NvmlGpu> = sources.nvml.iter().filter(|seen| !seen.uuid.is_empty()).collect();
+    devices.sort_by_key(|seen| (&seen.pci, &seen.uuid));
+    let ids: Vec<&str> = devices.iter().map(|seen| seen.uuid.as_str()).collect();
+    let visible = sources.cuda_visible.map(|list| named(list, &ids));
+    // Some programs, such as vLLM, only accept indices. But it is not certain how CUDA counts instances and failed cards.
+    let has_indices = sources.nvml.iter().all(|seen| seen.fault.is_none() && !seen.uuid.starts_with("MIG-"));
+    let found = |(index, seen): (usize, &&NvmlGpu)| {
+        let gpu = Gpu {
             uuid: seen.uuid.clone(),
             name: seen.name.clone(),
             pci: seen.pci.clone(),
@@ -207,52 +113,100 @@ fn from_nvml(seen: &NvmlGpu, adapter: Option<&Adapter>) -> OfferedGpu {
             memory_free: ByteSize(seen.memory_free),
             cuda: seen.cuda.clone(),
             ..Gpu::default()
-        },
-        // Vulkan shows a card with several instances as one device, if at all. Its score would be wrong for a single
-        // instance.
-        adapter: adapter.filter(|_| !seen.uuid.starts_with("MIG-")).cloned(),
-        busy: seen.computing,
+        };
+        let is_hidden = visible.as_ref().is_some_and(|visible| !visible.contains(&index));
+        let is_busy = seen.percent.is_some_and(|percent| percent > BUSY_PERCENT);
+        // The driver does not list the processes of other containers, but their memory is missing.
+        let is_filled = !seen.shares_memory && seen.memory_free < seen.memory / 2;
+        FoundGpu {
+            vendor: GpuVendor::Nvidia,
+            selector: if has_indices { index.to_string() } else { seen.uuid.clone() },
+            // Vulkan shows a card with several instances as one device, if at all. Its score would be wrong for one.
+            adapter: adapter_of(&seen.pci, (0x10de, seen.device), sources).filter(|_| !gpu.is_instance()).cloned(),
+            path: sources
+                .cards
+                .iter()
+                .find(|card| card.pci == seen.pci)
+                .map(|card| card.path.clone())
+                .unwrap_or_default(),
+            links: seen.links.iter().filter(|end| devices.iter().any(|other| other.pci == **end)).cloned().collect(),
+            fault: seen.fault.clone().or(sources.nvidia_problem.map(str::to_owned)),
+            withheld: is_hidden.then(|| "the node was started with a CUDA_VISIBLE_DEVICES that hides it".to_owned()),
+            is_in_use: is_filled || seen.process_memory > DESKTOP_MEMORY_MAX || (seen.processes > 0 && is_busy),
+            gpu,
+        }
+    };
+    devices.iter().enumerate().map(found).collect()
+}
+
+fn is_integrated(card: &Card, sources: GpuSources<'_>) -> bool {
+    let adapter = adapter_of(&card.pci, (card.vendor, card.device), sources);
+    adapter.map_or(card.is_integrated, |adapter| adapter.kind == AdapterKind::Integrated)
+}
+
+/// Level Zero counts in the order of the bus. Whether it counts the graphics of the processor depends on its version.
+fn intel_selector(card: &Card, sources: GpuSources<'_>) -> Result<String, String> {
+    let all = sources.cards.iter().filter(|other| other.maker() == Some(GpuVendor::Intel));
+    let (integrated, discrete): (Vec<&Card>, Vec<&Card>) = all.partition(|other| is_integrated(other, sources));
+    match discrete.len() {
+        _ if integrated.is_empty() => {
+            Ok(discrete.iter().filter(|other| other.pci < card.pci && other.closed.is_none()).count().to_string())
+        }
+        1 => Ok(String::new()),
+        _ => Err(AMBIGUOUS.to_owned()),
     }
 }
 
-fn from_card(card: &Card, adapter: Option<&Adapter>) -> OfferedGpu {
-    OfferedGpu {
+/// A card that NVML does not report. `None` for other vendors.
+fn from_card(card: &Card, sources: GpuSources<'_>) -> Option<FoundGpu> {
+    let (vendor, adapter) = (card.maker()?, adapter_of(&card.pci, (card.vendor, card.device), sources));
+    let visible = sources.rocr_visible.filter(|_| vendor == GpuVendor::Amd).map(|list| named(list, &[]));
+    let is_named = visible.map(|visible| card.rocm_index.is_some_and(|index| visible.contains(&index)));
+    let faulty = |is_it: &dyn Fn(&str) -> bool| {
+        sources.nvml.iter().filter(|seen| is_it(&seen.pci)).find_map(|seen| seen.fault.as_deref())
+    };
+    let selector = match (vendor, &card.closed) {
+        // Nouveau's Vulkan driver can execute shaders, but no machine-learning framework supports it.
+        (GpuVendor::Nvidia, _) if card.driver != "nvidia" => Err(NO_NVIDIA_DRIVER.to_owned()),
+        (GpuVendor::Nvidia, _) => {
+            let fault = faulty(&|pci| pci == card.pci).or_else(|| faulty(&str::is_empty));
+            Err(fault.or(sources.nvidia_problem).unwrap_or(NOT_REPORTED).to_owned())
+        }
+        _ if is_integrated(card, sources) && is_named != Some(true) => Err(INTEGRATED.to_owned()),
+        (_, Some(device)) => Err(closed_text(device)),
+        (GpuVendor::Amd, None) => card.rocm_index.map(|index| index.to_string()).ok_or_else(|| NO_ROCM.to_owned()),
+        (GpuVendor::Intel, None) => intel_selector(card, sources),
+    };
+    let name = match adapter {
+        _ if !card.name.is_empty() => card.name.clone(),
+        Some(adapter) => adapter.name.clone(),
+        None => format!("{} GPU {:04x}", vendor.name().to_uppercase(), card.device),
+    };
+    let is_computing = card.busy_percent > BUSY_PERCENT && card.memory_used > card.memory / 8;
+    Some(FoundGpu {
         gpu: Gpu {
             uuid: card.pci.clone(),
-            name: adapter.map_or_else(|| card_name(card), |adapter| adapter.name.clone()),
+            name,
             pci: card.pci.clone(),
-            driver: adapter.map_or_else(|| card.driver.clone(), Adapter::driver),
+            driver: card.driver.clone(),
             memory: ByteSize(card.memory),
             memory_free: ByteSize(card.memory.saturating_sub(card.memory_used)),
             ..Gpu::default()
         },
+        vendor,
+        fault: selector.clone().err(),
+        selector: selector.unwrap_or_default(),
         adapter: adapter.cloned(),
-        busy: card.busy_percent > BUSY_PERCENT,
-    }
+        path: card.path.clone(),
+        links: Vec::new(),
+        withheld: (is_named == Some(false))
+            .then(|| "the node was started with a ROCR_VISIBLE_DEVICES that hides it".to_owned()),
+        is_in_use: is_computing || card.memory_used > card.memory / 2,
+    })
 }
 
-fn from_adapter(adapter: &Adapter) -> OfferedGpu {
-    OfferedGpu {
-        gpu: Gpu {
-            uuid: adapter.pci.clone(),
-            name: adapter.name.clone(),
-            pci: adapter.pci.clone(),
-            driver: adapter.driver(),
-            ..Gpu::default()
-        },
-        adapter: Some(adapter.clone()),
-        busy: false,
-    }
-}
-
-fn card_name(card: &Card) -> String {
-    let vendor = match card.vendor {
-        NVIDIA => "NVIDIA",
-        AMD => "AMD",
-        0x8086 => "Intel",
-        _ => "PCI",
-    };
-    if card.name.is_empty() { format!("{vendor} GPU {:04x}", card.device) } else { card.name.clone() }
+pub(super) fn closed_text(device: &str) -> String {
+    format!("the user of this node cannot open {device}; add it to the groups render and video, and restart the node")
 }
 
 #[cfg(test)]

@@ -1,8 +1,12 @@
-//! Tests with recorded information of real machines.
+//! Tests with what the sources report on typical machines.
 
 use super::*;
 
-fn nvml(uuid: &str, pci: &str, free: u64) -> NvmlGpu {
+const NVIDIA: u32 = 0x10de;
+const AMD: u32 = 0x1002;
+const INTEL: u32 = 0x8086;
+
+fn nvml(uuid: &str, pci: &str) -> NvmlGpu {
     NvmlGpu {
         uuid: uuid.to_owned(),
         name: "NVIDIA H200".to_owned(),
@@ -11,7 +15,7 @@ fn nvml(uuid: &str, pci: &str, free: u64) -> NvmlGpu {
         driver: "550.90.07".to_owned(),
         cuda: "12.4".to_owned(),
         memory: 150_000,
-        memory_free: free,
+        memory_free: 150_000,
         ..NvmlGpu::default()
     }
 }
@@ -36,12 +40,9 @@ fn card(pci: &str, vendor: u32, device: u32, driver: &str, memory: u64) -> Card 
     Card { pci: pci.to_owned(), vendor, device, driver: driver.to_owned(), memory, ..Card::default() }
 }
 
-fn offered(joined: &Joined) -> Vec<(&str, &str)> {
-    joined.gpus.iter().map(|found| (found.gpu.uuid.as_str(), found.gpu.name.as_str())).collect()
-}
-
-fn reasons(joined: &Joined) -> Vec<&str> {
-    joined.uncounted.iter().map(|left_out| left_out.reason).collect()
+/// The selector of each card, or else why it is not offered.
+fn states(sources: GpuSources<'_>) -> Vec<String> {
+    join(sources).into_iter().map(|found| found.fault.or(found.withheld).unwrap_or(found.selector)).collect()
 }
 
 #[test]
@@ -56,112 +57,89 @@ fn addresses_are_normalized_before_they_are_compared() {
 }
 
 #[test]
-fn a_container_with_cuda_but_without_vulkan_offers_the_gpus_of_nvml() {
-    let joined = join(&[nvml("GPU-b", "0000:41:00.0", 7), nvml("GPU-a", "0000:17:00.0", 9)], &[], &[], false);
-    assert_eq!(offered(&joined), [("GPU-a", "NVIDIA H200"), ("GPU-b", "NVIDIA H200")]);
-    assert_eq!(joined.gpus[0].gpu.memory_free, ByteSize(9));
-    assert_eq!(joined.gpus[0].gpu.driver, "nvidia 550.90.07");
-    assert_eq!(joined.gpus[0].adapter, None);
-}
-
-#[test]
 fn a_card_in_all_three_sources_is_one_gpu() {
-    let joined = join(
-        &[nvml("GPU-a", "0000:17:00.0", 9)],
-        &[llvmpipe(), adapter("NVIDIA H200", AdapterKind::Discrete, "0000:17:00.0", NVIDIA, 0x2335)],
-        &[card("0000:17:00.0", NVIDIA, 0x2335, "nvidia", 0), card("0000:03:00.0", 0x1a03, 0x2000, "ast", 0)],
-        false,
-    );
-    assert_eq!(offered(&joined), [("GPU-a", "NVIDIA H200")]);
-    assert!(joined.gpus[0].adapter.is_some());
-    assert_eq!(reasons(&joined), [SOFTWARE], "the display chip of the server is not reported");
+    let found = join(GpuSources {
+        nvml: &[nvml("GPU-a", "0000:17:00.0")],
+        adapters: &[llvmpipe(), adapter("NVIDIA H200", AdapterKind::Discrete, "0000:17:00.0", NVIDIA, 0x2335)],
+        cards: &[card("0000:17:00.0", NVIDIA, 0x2335, "nvidia", 0), card("0000:03:00.0", 0x1a03, 0x2000, "ast", 0)],
+        ..GpuSources::default()
+    });
+    let [only] = found.as_slice() else { panic!("{found:?}") };
+    assert_eq!((only.gpu.uuid.as_str(), only.gpu.driver.as_str()), ("GPU-a", "nvidia 550.90.07"));
+    assert!(only.adapter.is_some() && only.fault.is_none() && !only.is_in_use);
 }
 
 #[test]
-fn a_desktop_offers_its_card_and_not_its_integrated_graphics() {
-    let joined = join(
-        &[],
-        &[
-            adapter("Intel(R) UHD Graphics 630", AdapterKind::Integrated, "0000:00:02.0", 0x8086, 0x3e92),
-            adapter("AMD Radeon RX 7900 XTX (RADV NAVI31)", AdapterKind::Discrete, "0000:0B:00.0", AMD, 0x744c),
-            adapter("AMD Radeon RX 7900 XTX (AMDVLK)", AdapterKind::Discrete, "0000:0b:00.0", AMD, 0x744c),
-        ],
-        &[card("0000:00:02.0", 0x8086, 0x3e92, "i915", 0), card("0000:0b:00.0", AMD, 0x744c, "amdgpu", 24)],
-        false,
-    );
-    assert_eq!(offered(&joined), [("0000:0b:00.0", "AMD Radeon RX 7900 XTX (RADV NAVI31)")]);
-    assert_eq!(reasons(&joined), [INTEGRATED]);
-}
-
-#[test]
-fn a_card_with_rocm_is_offered_without_vulkan() {
-    let mi210 = Card {
-        name: "AMD Instinct MI210".to_owned(),
-        busy_percent: 99,
-        ..card("0000:83:00.0", AMD, 0x740f, "amdgpu", 64)
+fn indices_follow_the_bus_and_count_hidden_cards() {
+    let nvml = [nvml("GPU-bb22", "0000:41:00.0"), nvml("GPU-aa11", "0000:17:00.0")];
+    let offered = |list| {
+        let found = join(GpuSources { nvml: &nvml, cuda_visible: list, ..GpuSources::default() });
+        Vec::from_iter(found.into_iter().filter(|it| it.withheld.is_none()).map(|it| it.selector + &it.gpu.uuid))
     };
-    let with = join(&[], &[], std::slice::from_ref(&mi210), true);
-    assert_eq!(offered(&with), [("0000:83:00.0", "AMD Instinct MI210")]);
-    assert!(with.gpus[0].busy);
-    let without = join(&[], &[], &[mi210], false);
-    assert_eq!((offered(&without), reasons(&without)), (vec![], vec![NO_COMPUTE_DRIVER]));
+    assert_eq!(offered(None), ["0GPU-aa11", "1GPU-bb22"]);
+    assert_eq!(offered(Some("1")), ["1GPU-bb22"]);
+    assert_eq!(offered(Some("GPU-bb,GPU-aa11,0")), offered(None));
+    assert_eq!(offered(Some("0,-1,1")), ["0GPU-aa11"]);
+    assert!(offered(Some("")).is_empty());
 }
 
 #[test]
-fn a_card_with_nouveau_is_reported_but_not_offered() {
-    let joined = join(
-        &[],
-        &[adapter("NVIDIA GeForce RTX 2060 (NVK TU106)", AdapterKind::Discrete, "0000:01:00.0", NVIDIA, 0x1f08)],
-        &[card("0000:01:00.0", NVIDIA, 0x1f08, "nouveau", 0)],
-        false,
-    );
-    assert_eq!((offered(&joined), reasons(&joined)), (vec![], vec![NO_NVIDIA_DRIVER]));
+fn uuids_replace_indices_beside_instances_and_failed_cards() {
+    let lost = NvmlGpu { fault: Some("lost".to_owned()), ..NvmlGpu::default() };
+    let cards = [card("0000:01:00.0", NVIDIA, 1, "nvidia", 0), card("0000:02:00.0", NVIDIA, 1, "nouveau", 0)];
+    let sources = GpuSources { nvml: &[lost, nvml("GPU-a", "0000:17:00.0")], cards: &cards, ..GpuSources::default() };
+    assert_eq!(states(sources), ["GPU-a", "lost", NO_NVIDIA_DRIVER]);
+    let sources = GpuSources {
+        nvml: &[nvml("MIG-2", "0000:17:00.0"), nvml("MIG-1", "0000:17:00.0"), nvml("GPU-a", "0000:18:00.0")],
+        adapters: &[adapter("NVIDIA H200", AdapterKind::Discrete, "0000:17:00.0", NVIDIA, 0x2335)],
+        ..GpuSources::default()
+    };
+    assert_eq!(states(sources), ["MIG-1", "MIG-2", "GPU-a"]);
+    assert!(join(sources).iter().all(|found| found.adapter.is_none()), "an instance has no score");
+}
+
+#[test]
+fn the_graphics_of_a_processor_is_only_offered_on_request() {
+    let sources = GpuSources {
+        adapters: &[adapter("AMD Radeon 8060S", AdapterKind::Integrated, "0000:0E:00.0", AMD, 0x1586)],
+        cards: &[Card { rocm_index: Some(0), ..card("0000:0e:00.0", AMD, 0x1586, "amdgpu", 96 << 30) }],
+        ..GpuSources::default()
+    };
+    assert_eq!(states(sources), [INTEGRATED]);
+    assert_eq!(states(GpuSources { rocr_visible: Some("0"), ..sources }), ["0"]);
+}
+
+#[test]
+fn cards_that_a_job_cannot_select_are_not_offered() {
+    let of = |cards: &[Card]| states(GpuSources { cards, ..GpuSources::default() });
+    let arc = |pci| card(pci, INTEL, 0x56a0, "i915", 0);
+    let integrated = Card { is_integrated: true, ..card("0000:00:02.0", INTEL, 0x3e92, "i915", 0) };
+    let cards = [integrated, arc("0000:03:00.0"), arc("0000:07:00.0")];
+    assert_eq!(of(&cards[1..]), ["0", "1"]);
+    assert_eq!(of(&cards[..2]), [INTEGRATED, ""]);
+    assert_eq!(of(&cards), [INTEGRATED, AMBIGUOUS, AMBIGUOUS]);
+    assert_eq!(of(&[card("0000:83:00.0", AMD, 0x740f, "amdgpu", 64 << 30)]), [NO_ROCM]);
 }
 
 #[test]
 fn an_adapter_without_an_address_is_identified_by_its_model_if_that_is_unique() {
-    let nameless = adapter("NVIDIA H200", AdapterKind::Discrete, "", NVIDIA, 0x2335);
-    let one = join(&[nvml("GPU-a", "0000:17:00.0", 9)], std::slice::from_ref(&nameless), &[], false);
-    assert!(one.gpus[0].adapter.is_some());
-    let two = [nvml("GPU-a", "0000:17:00.0", 9), nvml("GPU-b", "0000:18:00.0", 9)];
-    let joined = join(&two, &[nameless], &[], false);
-    assert!(joined.gpus.iter().all(|found| found.adapter.is_none()));
-    assert_eq!(reasons(&joined), [NO_ADDRESS]);
+    let adapters = [adapter("NVIDIA H200", AdapterKind::Discrete, "", NVIDIA, 0x2335)];
+    let first = |nvml| join(GpuSources { nvml, adapters: &adapters, ..GpuSources::default() }).remove(0).adapter;
+    let two = [nvml("GPU-a", "0000:17:00.0"), nvml("GPU-b", "0000:18:00.0")];
+    assert!(first(&two[..1]).is_some() && first(&two).is_none());
 }
 
 #[test]
-fn the_instances_of_a_mig_card_are_offered_separately_without_a_score() {
-    let joined = join(
-        &[nvml("MIG-2", "0000:17:00.0", 4), nvml("MIG-1", "0000:17:00.0", 3)],
-        &[adapter("NVIDIA H200", AdapterKind::Discrete, "0000:17:00.0", NVIDIA, 0x2335)],
-        &[card("0000:17:00.0", NVIDIA, 0x2335, "nvidia", 0)],
-        false,
-    );
-    assert_eq!(offered(&joined), [("MIG-1", "NVIDIA H200"), ("MIG-2", "NVIDIA H200")]);
-    assert!(joined.gpus.iter().all(|found| found.adapter.is_none()));
-}
-
-#[test]
-fn memory_that_other_programs_use_is_not_free() {
-    let mut gpus = vec![
-        Gpu { uuid: "GPU-a".to_owned(), memory_free: ByteSize(9), ..Gpu::default() },
-        Gpu { uuid: "0000:83:00.0".to_owned(), pci: "0000:83:00.0".to_owned(), ..Gpu::default() },
-        Gpu { uuid: "GPU-gone".to_owned(), memory_free: ByteSize(5), ..Gpu::default() },
-    ];
-    let used = Card { memory_used: 60, ..card("0000:83:00.0", AMD, 0x740f, "amdgpu", 64) };
-    refresh(&mut gpus, &[nvml("GPU-a", "0000:17:00.0", 2)], &[used]);
-    let free: Vec<u64> = gpus.iter().map(|gpu| gpu.memory_free.0).collect();
-    assert_eq!(free, [2, 4, 5]);
-}
-
-#[test]
-fn devices_that_are_hidden_from_the_daemon_are_not_offered() {
-    let gpu = |uuid: &str, pci: &str| Gpu { uuid: uuid.to_owned(), pci: pci.to_owned(), ..Gpu::default() };
-    let all =
-        || vec![gpu("GPU-aa11", "0000:01:00.0"), gpu("GPU-bb22", "0000:02:00.0"), gpu("0000:03:00.0", "0000:03:00.0")];
-    let left = |list: &str| visible(all(), list).into_iter().map(|gpu| gpu.uuid).collect::<Vec<_>>();
-    assert_eq!(left("1"), ["GPU-bb22", "0000:03:00.0"]);
-    assert_eq!(left("GPU-bb,GPU-aa11,0"), ["GPU-aa11", "GPU-bb22", "0000:03:00.0"]);
-    assert_eq!(left(""), ["0000:03:00.0"]);
-    assert_eq!(left("0,-1,1"), ["GPU-aa11", "0000:03:00.0"]);
+fn a_training_uses_a_card_and_a_desktop_does_not() {
+    let idle = || nvml("GPU-a", "0000:17:00.0");
+    for (seen, is_in_use) in [
+        (NvmlGpu { processes: 1, process_memory: 200 << 20, percent: Some(3), ..idle() }, false),
+        (NvmlGpu { processes: 1, process_memory: 200 << 20, percent: Some(90), ..idle() }, true),
+        (NvmlGpu { processes: 1, process_memory: 2 << 30, percent: Some(0), ..idle() }, true),
+        (NvmlGpu { memory_free: 1_000, ..idle() }, true),
+        (NvmlGpu { memory_free: 1_000, shares_memory: true, ..idle() }, false),
+    ] {
+        let nvml = [seen];
+        assert_eq!(join(GpuSources { nvml: &nvml, ..GpuSources::default() })[0].is_in_use, is_in_use, "{nvml:?}");
+    }
 }

@@ -2,26 +2,31 @@
 //! processes. The queries run in a separate thread, because a driver that has lost its card never responds. Without a
 //! driver, the thread exits immediately.
 
-use std::sync::{Mutex, mpsc};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use nvml_wrapper::enum_wrappers::device::{EccCounter, MemoryError};
 use nvml_wrapper::enums::device::UsedGpuMemory;
-use nvml_wrapper::struct_wrappers::device::ProcessInfo;
+use nvml_wrapper::error::NvmlError as LibraryError;
 use nvml_wrapper::{Device, Nvml};
-use proto::ByteSize;
 
-use super::GpuProcess;
 use super::join::pci_address;
+use crate::inventory::machine::{memory_available, memory_total};
+
+/// Maximum number of NVLinks of a card.
+const LINKS_MAX: u32 = 18;
 
 /// An NVIDIA device for jobs. It is either a whole card, or one MIG instance of a card.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NvmlGpu {
-    /// `GPU-…` or `MIG-…`, as in `CUDA_VISIBLE_DEVICES`.
+    /// `GPU-…` or `MIG-…`, as in `CUDA_VISIBLE_DEVICES`. Empty if the card has failed and does not report it.
     pub uuid: String,
     /// For example `NVIDIA H200`.
     pub name: String,
-    /// PCI address, for example `0000:17:00.0`. All instances of a card have the same one.
+    /// PCI address, for example `0000:17:00.0`. All instances of a card have the same one. Empty on a Jetson.
     pub pci: String,
     pub device: u32,
     pub driver: String,
@@ -33,10 +38,16 @@ pub struct NvmlGpu {
     pub memory_free: u64,
     /// Percentage of the last second in which it was computing. `None` if it does not report this.
     pub percent: Option<u32>,
-    /// The processes that use it for computing or graphics.
-    pub processes: Vec<GpuProcess>,
-    /// Whether any process is computing on it.
-    pub computing: bool,
+    /// Whether the memory is that of the machine.
+    pub shares_memory: bool,
+    /// Number of processes that compute on it.
+    pub processes: usize,
+    /// Bytes that these processes hold, as far as the driver reports them.
+    pub process_memory: u64,
+    /// PCI addresses at the other ends of its NVLinks.
+    pub links: Vec<String>,
+    /// Why it does not work.
+    pub fault: Option<String>,
 }
 
 /// Reasons why NVML returns no data.
@@ -48,6 +59,9 @@ pub enum NvmlError {
     /// The driver did not respond in time.
     #[error("NVIDIA's driver does not respond; check `dmesg` and `nvidia-smi`, and restart the machine if necessary")]
     Silent,
+    /// New programs would load libraries that do not match the driver in the kernel.
+    #[error("NVIDIA's driver was replaced while it ran; restart the machine")]
+    Replaced,
 }
 
 type GpuResult = Result<Vec<NvmlGpu>, NvmlError>;
@@ -62,21 +76,36 @@ pub struct NvmlClient {
 struct NvmlWorker {
     requests: mpsc::SyncSender<()>,
     results: mpsc::Receiver<GpuResult>,
-    /// Whether the result of an earlier query has not arrived yet.
-    is_pending: bool,
+    /// When the query was sent whose result has not arrived yet.
+    pending_since: Option<Instant>,
 }
 
 impl NvmlClient {
-    /// Returns the current devices. Waits at most `limit`, or twice as long for the first call, in which the driver is
+    fn slot(&self) -> MutexGuard<'_, Option<NvmlWorker>> {
+        self.worker.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Lets the next call initialize the library again, because it only knows the cards that it has found then.
+    pub(super) fn restart(&self) {
+        self.slot().take_if(|worker| worker.pending_since.is_none());
+    }
+
+    /// Like [`Self::ask`], but returns nothing if the library is not initialized or another thread waits for it.
+    pub(super) fn ask_if_ready(&self, limit: Duration) -> Vec<NvmlGpu> {
+        let Ok(mut slot) = self.worker.try_lock() else { return Vec::new() };
+        slot.as_mut().and_then(|worker| worker.ask(limit).ok()).unwrap_or_default()
+    }
+
+    /// Returns the current devices. Waits at most `limit`, or three times as long for the first call, in which the driver is
     /// initialized. After an error of the library, the next call initializes it again.
     ///
     /// # Errors
     /// [`NvmlError::Unavailable`] is normal on a machine without an NVIDIA driver.
     pub fn ask(&self, limit: Duration) -> GpuResult {
-        let mut slot = self.worker.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut slot = self.slot();
         let first = slot.is_none();
         let worker = slot.get_or_insert_with(NvmlWorker::start);
-        let answer = worker.ask(if first { limit * 2 } else { limit });
+        let answer = worker.ask(if first { limit * 3 } else { limit });
         if matches!(answer, Err(NvmlError::Unavailable(_))) {
             *slot = None;
         }
@@ -96,32 +125,36 @@ impl NvmlWorker {
                     return;
                 }
             };
+            let (library, mut links) = (loaded_library(), BTreeMap::new());
             // The loop ends when the `NvmlClient` is dropped.
             while received.recv().is_ok() {
-                let seen = devices(&nvml).map_err(|error| NvmlError::Unavailable(error.to_string()));
+                let seen = match &library {
+                    Some(path) if !path.exists() => Err(NvmlError::Replaced),
+                    _ => devices(&nvml, &mut links).map_err(|error| NvmlError::Unavailable(error.to_string())),
+                };
                 if result.send(seen).is_err() {
                     return;
                 }
             }
         });
-        Self { requests, results, is_pending: false }
+        Self { requests, results, pending_since: None }
     }
 
     fn ask(&mut self, limit: Duration) -> GpuResult {
-        if self.is_pending {
+        if let Some(since) = self.pending_since {
             // A late result is outdated. It only shows that the driver responds again.
-            match self.results.try_recv() {
-                Err(mpsc::TryRecvError::Empty) => return Err(NvmlError::Silent),
-                Ok(Err(error)) => return Err(error),
-                Ok(Ok(_)) | Err(mpsc::TryRecvError::Disconnected) => self.is_pending = false,
+            match self.results.recv_timeout(limit.saturating_sub(since.elapsed())) {
+                Err(mpsc::RecvTimeoutError::Timeout) => return Err(NvmlError::Silent),
+                Ok(_) | Err(mpsc::RecvTimeoutError::Disconnected) => self.pending_since = None,
             }
         }
         // If the thread has exited, `results` contains the reason.
         let _ = self.requests.try_send(());
+        let asked = Instant::now();
         match self.results.recv_timeout(limit) {
             Ok(result) => result,
             Err(mpsc::RecvTimeoutError::Timeout) => {
-                self.is_pending = true;
+                self.pending_since = Some(asked);
                 Err(NvmlError::Silent)
             }
             Err(mpsc::RecvTimeoutError::Disconnected) => Err(NvmlError::Unavailable("its thread ended".to_owned())),
@@ -129,7 +162,15 @@ impl NvmlWorker {
     }
 }
 
-fn devices(nvml: &Nvml) -> Result<Vec<NvmlGpu>, nvml_wrapper::error::NvmlError> {
+/// The file of the library in this process. Its name has the version of the driver, so an upgrade removes it.
+fn loaded_library() -> Option<PathBuf> {
+    let maps = std::fs::read_to_string("/proc/self/maps").ok()?;
+    let line = maps.lines().find(|line| line.contains("/libnvidia-ml.so"))?;
+    Some(PathBuf::from(line[line.find('/')?..].trim_end_matches(" (deleted)")))
+}
+
+/// The devices that this process can open. `links` remembers the NVLinks of each card, which take many calls.
+fn devices(nvml: &Nvml, links: &mut BTreeMap<u32, Vec<String>>) -> Result<Vec<NvmlGpu>, LibraryError> {
     let driver = nvml.sys_driver_version().unwrap_or_default();
     let cuda = nvml
         .sys_cuda_driver_version()
@@ -138,59 +179,91 @@ fn devices(nvml: &Nvml) -> Result<Vec<NvmlGpu>, nvml_wrapper::error::NvmlError> 
     let mut found = Vec::new();
     for index in 0..nvml.device_count()? {
         // A card that has failed must not hide the others.
-        let Ok(device) = nvml.device_by_index(index) else { continue };
-        let divided = device.mig_mode().is_ok_and(|mode| mode.current == 1);
-        let instances = if divided { device.mig_device_count().unwrap_or(0) } else { 0 };
-        let parts: Vec<Device<'_>> = if divided {
-            // The numbers of the instances may have gaps, which the library reports as errors.
-            (0..instances).filter_map(|n| device.mig_device_by_index(n).ok()).collect()
-        } else {
-            Vec::new()
+        let card = match nvml.device_by_index(index) {
+            Ok(card) => card,
+            Err(LibraryError::NoPermission) => continue,
+            Err(error) => {
+                found.push(NvmlGpu { fault: Some(fault_text(&error)), ..NvmlGpu::default() });
+                continue;
+            }
         };
-        if divided {
-            found.extend(parts.iter().filter_map(|part| describe(part, &device, &driver, &cuda)));
+        let pci = card.pci_info().ok();
+        let whole = NvmlGpu {
+            name: card.name().unwrap_or_else(|_| "NVIDIA GPU".to_owned()),
+            pci: pci.as_ref().and_then(|pci| pci_address(&pci.bus_id)).unwrap_or_default(),
+            device: pci.map_or(0, |pci| pci.pci_device_id >> 16),
+            driver: driver.clone(),
+            cuda: cuda.clone(),
+            links: links.entry(index).or_insert_with(|| linked(&card)).clone(),
+            fault: memory_fault(&card),
+            ..NvmlGpu::default()
+        };
+        if card.mig_mode().is_ok_and(|mode| mode.current == 1) {
+            // The numbers of the instances may have gaps, which the library reports as errors.
+            let parts = (0..card.mig_device_count().unwrap_or(0)).filter_map(|n| card.mig_device_by_index(n).ok());
+            let parts: Vec<NvmlGpu> = parts.map(|part| describe(&part, index, whole.clone())).collect();
+            let fault = Some("it is in MIG mode, but has no instances; create some with `nvidia-smi mig`".to_owned());
+            found.extend(if parts.is_empty() { vec![NvmlGpu { fault, ..whole }] } else { parts });
         } else {
-            found.extend(describe(&device, &device, &driver, &cuda));
+            found.push(describe(&card, index, whole));
         }
     }
     Ok(found)
 }
 
-/// Describes a device. `part` is the card itself or one of its instances.
-fn describe(part: &Device<'_>, card: &Device<'_>, driver: &str, cuda: &str) -> Option<NvmlGpu> {
-    let uuid = part.uuid().ok()?;
-    let pci = card.pci_info().ok()?;
-    // Cards that use the memory of the machine (Grace, Jetson) do not report their own.
-    let (memory, memory_free) = part.memory_info().map_or((0, 0), |memory| (memory.total, memory.free));
-    let computing = part.running_compute_processes().unwrap_or_default();
-    let drawing = part.running_graphics_processes().unwrap_or_default();
-    let is_computing = !computing.is_empty();
-    let mut processes: Vec<GpuProcess> =
-        computing.iter().chain(&drawing).map(|process| process_of(&uuid, process)).collect();
-    // Some programs use both, and are listed twice.
-    processes.sort_by_key(|process| process.pid);
-    processes.dedup_by_key(|process| process.pid);
-    Some(NvmlGpu {
-        name: part.name().or_else(|_| card.name()).unwrap_or_else(|_| "NVIDIA GPU".to_owned()),
-        pci: pci_address(&pci.bus_id)?,
-        device: pci.pci_device_id >> 16,
-        driver: driver.to_owned(),
-        cuda: cuda.to_owned(),
-        memory,
-        memory_free,
-        percent: part.utilization_rates().ok().map(|rates| rates.gpu),
-        processes,
-        computing: is_computing,
-        uuid,
-    })
+fn fault_text(error: &LibraryError) -> String {
+    match error {
+        LibraryError::GpuLost => "it has fallen off the bus; see `dmesg`, and restart the machine".to_owned(),
+        LibraryError::ResetRequired => "it needs a reset; run `nvidia-smi --gpu-reset`".to_owned(),
+        other => format!("its driver reports: {other}; see `dmesg`"),
+    }
 }
 
-fn process_of(uuid: &str, process: &ProcessInfo) -> GpuProcess {
-    let memory = match process.used_gpu_memory {
+fn memory_fault(card: &Device<'_>) -> Option<String> {
+    let errors = card.total_ecc_errors(MemoryError::Uncorrected, EccCounter::Volatile).ok()?;
+    (errors > 0).then(|| format!("its memory had uncorrectable errors ({errors}); run `nvidia-smi --gpu-reset`"))
+}
+
+fn linked(card: &Device<'_>) -> Vec<String> {
+    let links = (0..LINKS_MAX).map(|number| card.link_wrapper_for(number));
+    let ends = links.filter(|link| link.is_active().unwrap_or(false)).filter_map(|link| link.remote_pci_info().ok());
+    let mut addresses: Vec<String> = ends.filter_map(|end| pci_address(&end.bus_id)).collect();
+    addresses.sort();
+    addresses.dedup();
+    addresses
+}
+
+/// Adds the values of `part` to those of its card. `part` is the card itself or one of its instances.
+fn describe(part: &Device<'_>, index: u32, card: NvmlGpu) -> NvmlGpu {
+    let (uuid, memory, rates) = (part.uuid(), part.memory_info(), part.utilization_rates());
+    let is_fatal = |error: &&LibraryError| matches!(error, LibraryError::GpuLost | LibraryError::ResetRequired);
+    let fatal = [memory.as_ref().err(), rates.as_ref().err()].into_iter().flatten().find(is_fatal);
+    let nameless = uuid.as_ref().err().filter(|error| !matches!(error, LibraryError::NotSupported));
+    let fault = fatal.or(nameless).map(fault_text).or(card.fault);
+    // Cards that use the memory of the machine (DGX Spark, Jetson) do not report their own.
+    let shares_memory = matches!(memory, Err(LibraryError::NotSupported));
+    let (memory, memory_free) = match memory {
+        Ok(memory) => (memory.total, memory.free),
+        Err(_) if shares_memory => (memory_total(Path::new("/")), memory_available(Path::new("/"))),
+        Err(_) => (0, 0),
+    };
+    let processes = part.running_compute_processes().unwrap_or_default();
+    let held = processes.iter().map(|process| match process.used_gpu_memory {
         UsedGpuMemory::Used(bytes) => bytes,
         UsedGpuMemory::Unavailable => 0,
-    };
-    GpuProcess { uuid: uuid.to_owned(), pid: process.pid, memory: ByteSize(memory) }
+    });
+    NvmlGpu {
+        uuid: uuid.unwrap_or_else(|_| if fault.is_some() { String::new() } else { format!("GPU-{index}") }),
+        name: part.name().unwrap_or(card.name),
+        memory,
+        memory_free,
+        shares_memory,
+        percent: rates.ok().map(|rates| rates.gpu),
+        processes: processes.len(),
+        process_memory: held.fold(0, u64::saturating_add),
+        fault,
+        ..card
+    }
 }
 
 #[cfg(test)]
@@ -210,7 +283,7 @@ mod tests {
             // The channel stays open until the end of the test, as with a thread that hangs in a driver.
             while asked.recv().is_ok() {}
         });
-        NvmlWorker { requests, results: received, is_pending: false }
+        NvmlWorker { requests, results: received, pending_since: None }
     }
 
     #[test]
@@ -218,8 +291,9 @@ mod tests {
         let mut worker = worker(vec![Some(Ok(Vec::new())), None]);
         assert_eq!(worker.ask(Duration::from_secs(10)), Ok(Vec::new()));
         assert_eq!(worker.ask(Duration::from_millis(20)), Err(NvmlError::Silent));
-        let start = std::time::Instant::now();
-        assert_eq!(worker.ask(Duration::from_secs(60)), Err(NvmlError::Silent));
+        let start = Instant::now();
+        worker.pending_since = start.checked_sub(Duration::from_secs(15));
+        assert_eq!(worker.ask(Duration::from_secs(15)), Err(NvmlError::Silent));
         assert!(start.elapsed() < Duration::from_secs(10));
     }
 

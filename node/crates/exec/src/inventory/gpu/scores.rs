@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Adapter, Joined};
+use super::{Adapter, FoundGpu};
 
 /// Maximum number of entries. The oldest ones are removed. A machine usually has had only a few cards and drivers.
 const ENTRIES_MAX: usize = 64;
@@ -96,8 +96,8 @@ impl Scores {
     }
 
     /// Sets the scores of all GPUs whose adapter is known.
-    pub fn rate(&self, joined: &mut Joined) {
-        for found in &mut joined.gpus {
+    pub fn rate(&self, gpus: &mut [FoundGpu]) {
+        for found in gpus {
             if let Some(score) = found.adapter.as_ref().and_then(|adapter| self.of(adapter)) {
                 found.gpu.gflops = whole(score.gflops);
                 found.gpu.gbytes_per_s = whole(score.gbytes_per_s);
@@ -126,7 +126,7 @@ fn unix_s() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::join::OfferedGpu;
+    use super::super::{GpuSources, NvmlGpu, join};
     use super::*;
     use fixtures::attack::attack_lenient;
     use fixtures::golden::{Sample, check};
@@ -144,12 +144,13 @@ mod tests {
         scores.write(&path);
         let scores = Scores::read(&path);
         assert!(scores.settled(&adapter("550")) && !scores.settled(&adapter("560")));
-        let mut joined = Joined::default();
+        let nvml = [NvmlGpu { uuid: "GPU-a".to_owned(), ..NvmlGpu::default() }];
+        let (found, mut joined) = (join(GpuSources { nvml: &nvml, ..GpuSources::default() }), Vec::new());
         for driver in ["550", "560"] {
-            joined.gpus.push(OfferedGpu { adapter: Some(adapter(driver)), ..OfferedGpu::default() });
+            joined.push(FoundGpu { adapter: Some(adapter(driver)), ..found[0].clone() });
         }
         scores.rate(&mut joined);
-        let rated: Vec<_> = joined.gpus.iter().map(|found| (found.gpu.gflops, found.gpu.gbytes_per_s)).collect();
+        let rated: Vec<_> = joined.iter().map(|found| (found.gpu.gflops, found.gpu.gbytes_per_s)).collect();
         assert_eq!(rated, [(12_346, 1), (0, 0)]);
     }
 

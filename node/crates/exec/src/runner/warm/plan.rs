@@ -74,7 +74,10 @@ impl<'a> WarmPlan<'a> {
     /// would start before its memory is free.
     pub(super) fn allows_reuse(&self) -> bool {
         let env = &self.order.start.env;
-        env.contains_key(REUSE_VARIABLE) && env.get("CUDA_VISIBLE_DEVICES").is_none_or(String::is_empty)
+        let has_gpu = ["CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES", "ZE_ENABLE_PCI_ID_DEVICE_ORDER"]
+            .iter()
+            .any(|name| env.get(*name).is_some_and(|value| !value.is_empty()));
+        env.contains_key(REUSE_VARIABLE) && !has_gpu
     }
 
     /// The order that starts a server. `scopes_signals` says whether each job needs a Landlock domain of its own.
@@ -208,6 +211,7 @@ mod tests {
         assert!(!allows_with("CUDA_VISIBLE_DEVICES", ""));
         assert!(allows_with(REUSE_VARIABLE, "1"));
         assert!(!allows_with("CUDA_VISIBLE_DEVICES", "GPU-1"));
+        assert!(!allows_with("HIP_VISIBLE_DEVICES", "0"));
     }
 
     #[test]

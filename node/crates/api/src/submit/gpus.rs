@@ -1,0 +1,48 @@
+//! The options of a submission that choose the model and the vendor of its GPUs.
+
+use proto::gpus::GpuVendor;
+
+use super::{SubmitRequest, check_text};
+use crate::error::ErrorBody;
+
+/// # Errors
+/// The text cannot match the name of a card.
+pub fn check_gpu_model(text: &str) -> Result<(), ErrorBody> {
+    check_text("the GPU model", text)?;
+    if text.split(',').all(|model| model.contains(char::is_alphanumeric)) {
+        return Ok(());
+    }
+    let hint = "write words of a name in fnode node show, such as a100 or a100,h100";
+    Err(ErrorBody::bad_input(format!("{text:?} is no GPU model"), hint))
+}
+
+/// # Errors
+/// The vendor is not known.
+pub fn check_gpu_vendor(text: &str) -> Result<(), ErrorBody> {
+    if GpuVendor::ALL.iter().any(|vendor| vendor.name().eq_ignore_ascii_case(text)) {
+        return Ok(());
+    }
+    Err(ErrorBody::bad_input(format!("{text:?} is no GPU vendor"), "write nvidia, amd or intel"))
+}
+
+impl SubmitRequest {
+    /// Removes what only makes sense with a GPU, if the job has none. For requests that change an earlier one.
+    pub fn drop_unused_gpu_options(&mut self) {
+        if self.gpus == 0 {
+            (self.gpu_memory_bytes, self.gpu_model, self.gpu_vendor) = (0, None, None);
+        }
+    }
+
+    pub(super) fn check_gpu_choice(&self) -> Result<(), ErrorBody> {
+        self.gpu_model.as_deref().map(check_gpu_model).transpose()?;
+        self.gpu_vendor.as_deref().map(check_gpu_vendor).transpose()?;
+        if self.gpus == 0 && (self.gpu_model.is_some() || self.gpu_vendor.is_some()) {
+            return Err(ErrorBody::bad_input("a GPU model or vendor is asked for, but no GPU", "add --gpus N"));
+        }
+        let other = self.gpu_vendor.as_ref().filter(|vendor| !vendor.eq_ignore_ascii_case(GpuVendor::Nvidia.name()));
+        if self.image.is_some() && other.is_some() {
+            return Err(ErrorBody::bad_input("containers only get NVIDIA's GPUs", "leave out --image or --gpu-vendor"));
+        }
+        Ok(())
+    }
+}

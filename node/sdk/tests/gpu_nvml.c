@@ -1,0 +1,88 @@
+// A stand-in for NVIDIA's libnvidia-ml.so.1. Each call reads the file STATE, which gpu_machine.py writes.
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+enum { SUCCESS, NOT_SUPPORTED = 3, NOT_FOUND = 6, TOO_SMALL = 7, GPU_IS_LOST = 15, DEVICES_MAX = 32 };
+typedef unsigned long long u64;
+
+// An instance has the handle of its card as its parent. Handles count from 1.
+struct device { char uuid[64], pci[32], link[32], name[96]; int error, percent; long parent; u64 total, used, held, ecc; };
+struct state { int error, delay_ms, count; struct device all[DEVICES_MAX + 1]; };
+struct pci { char legacy[16]; unsigned domain, bus, device, id, subsystem; char address[32]; };
+struct memory { unsigned version; u64 total, reserved, free, used; };
+struct process { unsigned pid; u64 memory; unsigned gpu_instance, compute_instance; };
+
+static struct state load(void) {
+    struct state state = {0};
+    FILE *file = fopen(STATE, "r");
+    if (fscanf(file, "%d %d", &state.error, &state.delay_ms) != 2) state.error = 999;
+    for (struct device *it = state.all + 1; state.count < DEVICES_MAX; it++, state.count++)
+        if (fscanf(file, "%63s %31s %31s %d %d %ld %llu %llu %llu %llu %95[^\n]", it->uuid, it->pci, it->link, &it->error,
+                   &it->percent, &it->parent, &it->total, &it->used, &it->held, &it->ecc, it->name) != 11) break;
+    fclose(file);
+    return state;
+}
+
+#define DEVICE struct device it = load().all[handle]; if (it.error || !it.uuid[0]) return it.error ? it.error : GPU_IS_LOST
+
+// The handle of the device with this index among those with this parent, or 0.
+static long find(long parent, unsigned index) {
+    struct state state = load();
+    for (long handle = 1; handle <= state.count; handle++)
+        if (state.all[handle].parent == parent && index-- == 0) return handle;
+    return 0;
+}
+
+static int address(const char *text, struct pci *out) {
+    if (text[0] == '-') return NOT_SUPPORTED;
+    snprintf(out->address, sizeof out->address, "0000%.12s", text);
+    out->id = 0x20b010de;
+    return SUCCESS;
+}
+
+int nvmlInit_v2(void) { return load().error; }
+int nvmlShutdown(void) { return SUCCESS; }
+int nvmlSystemGetDriverVersion(char *out, unsigned size) { strcpy(out, "550.54"); return SUCCESS; }
+int nvmlSystemGetCudaDriverVersion_v2(int *out) { *out = 12040; return SUCCESS; }
+int nvmlDeviceGetCount_v2(unsigned *out) { for (*out = 0; find(0, *out);) ++*out; return load().error; }
+
+// A card is initialized when its handle is requested for the first time.
+int nvmlDeviceGetHandleByIndex_v2(unsigned index, long *out) {
+    static char is_ready[DEVICES_MAX + 1];
+    long handle = *out = find(0, index);
+    DEVICE;
+    if (!is_ready[handle]) usleep(load().delay_ms * 1000);
+    is_ready[handle] = 1;
+    return SUCCESS;
+}
+
+int nvmlDeviceGetUUID(long handle, char *out, unsigned size) { DEVICE; strcpy(out, it.uuid); return SUCCESS; }
+int nvmlDeviceGetName(long handle, char *out, unsigned size) { DEVICE; strcpy(out, it.name); return SUCCESS; }
+int nvmlDeviceGetPciInfo_v3(long handle, struct pci *out) { DEVICE; return address(it.pci, out); }
+int nvmlDeviceGetTotalEccErrors(long handle, int kind, int counter, u64 *out) { DEVICE; *out = it.ecc; return SUCCESS; }
+int nvmlDeviceGetNvLinkState(long handle, unsigned link, int *out) { *out = link == 0; return SUCCESS; }
+int nvmlDeviceGetNvLinkRemotePciInfo_v2(long handle, unsigned link, struct pci *out) { DEVICE; return address(it.link, out); }
+int nvmlDeviceGetMigMode(long handle, int *now, int *next) { DEVICE; *now = *next = find(handle, 0) != 0; return SUCCESS; }
+int nvmlDeviceGetMaxMigDeviceCount(long handle, unsigned *out) { *out = 7; return SUCCESS; }
+int nvmlDeviceGetMigDeviceHandleByIndex(long card, unsigned index, long *out) { return (*out = find(card, index)) ? SUCCESS : NOT_FOUND; }
+
+int nvmlDeviceGetMemoryInfo_v2(long handle, struct memory *out) {
+    DEVICE;
+    out->total = it.total, out->used = it.used, out->free = it.total - it.used;
+    return it.total ? SUCCESS : NOT_SUPPORTED;
+}
+
+int nvmlDeviceGetUtilizationRates(long handle, unsigned *out) {
+    DEVICE;
+    *out = it.percent;
+    return it.parent ? NOT_SUPPORTED : SUCCESS;
+}
+
+int nvmlDeviceGetComputeRunningProcesses_v3(long handle, unsigned *count, struct process *out) {
+    DEVICE;
+    *count = it.held > 0;
+    if (*count && !out) return TOO_SMALL;
+    if (*count) *out = (struct process){.pid = 4242, .memory = it.held};
+    return SUCCESS;
+}

@@ -1,0 +1,256 @@
+"""Follows GPUs from their drivers through a real node into the variables of real jobs. The cards are stand-ins."""
+
+import hashlib
+import json
+import os
+import subprocess
+import unittest
+
+import gpu_machine
+import test_pipelines
+import test_projects
+from gpu_machine import GIB, GPU_IS_LOST, VERSION_MISMATCH
+from support import tiers
+
+import foundations
+
+START = ("start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns", "--name", "rig")
+SHOW = "env | grep '^[A-Z]*_VISIBLE_DEVICES='"
+# A Docker that works up to the creation of a job's container. It records the options of that call.
+DOCKER = """case "$1" in
+info) echo '{{"KernelVersion": "'$(uname -r)'", "Name": "'$(uname -n)'", "CDISpecDirs": ["{0}/cdi"]}}' ;;
+image) echo '[{{"Id": "sha256:{1}", "Architecture": "amd64", "Os": "linux", "Size": 1, "Config": {{}}}}]' ;;
+save) cat {0}/image.tar ;;
+create) echo "$@" > {0}/created; exit 1 ;;
+esac"""
+
+
+@tiers.slow
+@unittest.skipUnless(gpu_machine.is_possible(), "it needs a C compiler and user namespaces")
+class Gpus(test_pipelines.Base):
+    def setUp(self):
+        test_projects.Nodes.setUp(self)
+        self.machine = gpu_machine.GpuMachine(self.path("machine"))
+        self.addCleanup(self.shut_down, os.environ["FNODE_HOME"])
+
+    def cards(self, count):
+        for number in range(count):
+            self.machine.nvidia(f"GPU-{number}", bus=number + 1)
+
+    def inside(self, *arguments, **variables):
+        command = self.machine.command(test_projects.PROGRAM, *arguments, **variables)
+        return subprocess.run(command, capture_output=True, text=True, timeout=test_pipelines.WAIT_S, check=False)
+
+    def start(self, *options, offers, **variables):
+        done = self.inside(*START, *options, **variables)
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.until(lambda: len(self.node()["gpus"]) == offers)
+        return done.stderr
+
+    def node(self):
+        return json.loads(self.fnode("node", "show", "--json"))
+
+    def shows(self, text):
+        self.until(lambda: text in self.fnode("node", "show"))
+
+    def submit(self, *options, script=SHOW):
+        arguments = ("submit", "--json", "--no-bundle", "--project", "p", "--cpus", "0.1", *options)
+        return json.loads(self.fnode(*arguments, "--", "sh", "-c", script))["id"]
+
+    def job(self, job):
+        return json.loads(self.fnode("job", "show", "--json", job))
+
+    def variables(self, job):
+        """Waits for the end of a job. Returns its variables about devices, by the first word of their names."""
+        self.until(lambda: self.job(job)["state"] in ("completed", "failed"))
+        lines = [line.split("_VISIBLE_DEVICES=") for line in self.fnode("logs", job).splitlines()]
+        self.assertEqual(self.job(job)["state"], "completed", lines)
+        return dict(line for line in lines if len(line) == 2)
+
+    def cuda(self, *options):
+        return self.variables(self.submit(*options))["CUDA"]
+
+    def waits(self, text, *options):
+        job = self.submit(*options)
+        self.until(lambda: text in self.fnode("job", "explain", job))
+        return job
+
+    @tiers.gate
+    def test_jobs_get_the_cards_that_they_ask_for(self):
+        self.machine.nvidia("GPU-d", bus=1, name="NVIDIA L4", total=24 * GIB)
+        self.machine.nvidia("GPU-c", bus=2, switch="0000:00:02.0")
+        self.machine.nvidia("GPU-b", bus=3)
+        self.machine.nvidia("GPU-a", bus=4)
+        self.machine.amd(bus=5)
+        self.machine.amd(bus=14, memory=GIB // 2)
+        self.start(offers=5)
+        self.shows("GPU 5 (AMD GPU 20b0, 0000:0e:00.0) is not offered: it is the graphics part of the processor")
+        self.assertEqual(self.variables(self.submit()), {"CUDA": ""})
+        a100 = self.submit("--gpu-model", "a100")
+        self.assertEqual(self.variables(a100), {"CUDA": "1", "HIP": "", "ROCR": ""})
+        self.assertEqual(self.variables(self.submit("--gpu-vendor", "amd")), {"CUDA": "", "HIP": "0", "ROCR": "0"})
+        self.assertEqual(sorted(self.cuda("--gpus", "2").split(",")), ["2", "3"], "these two are on one switch")
+        self.assertEqual(len(self.cuda("--gpus", "4", "--gpu-model", "any").split(",")), 4)
+        self.waits("has 3 GPUs, 4 required (only whole cards of one model count)", "--gpus", "4")
+        self.waits("has 0 GPUs (h100), 1 required", "--gpu-model", "h100")
+        self.assertEqual((self.job(a100)["gpu_model"], self.job(a100)["labels"]), ("a100", {}))
+        for options, expected in [((), "1"), (("--gpu-model", "l4"), "0"), (("--gpus", "0"), "")]:
+            again = json.loads(self.fnode("job", "rerun", "--json", a100, *options))["id"]
+            self.assertEqual(self.variables(again)["CUDA"], expected)
+        self.write("project/main.sh", SHOW)
+        job = foundations.submit(job_directory="project", entrypoint="sh", command=["main.sh"], gpu_model="L4")
+        self.assertEqual(self.variables(job.job_name())["CUDA"], "0")
+        self.assertIn("write nvidia, amd or intel", self.refused("submit", "--gpu-vendor", "cuda", "--", "true"))
+        self.assertIn("but no GPU", self.refused("submit", "--gpus", "0", "--gpu-model", "l4", "--", "true"))
+
+    @tiers.gate
+    def test_a_card_that_fails_is_withdrawn_and_uses_no_retry(self):
+        self.cards(2)
+        self.start(offers=2)
+        first = "touch started; until test -e go; do sleep 0.05; done; exit 1"
+        job = self.submit("--gpus", "1", script=f"cd {self.dir}; test -e started || {{ {first}; }}; {SHOW}")
+        self.until(lambda: os.path.exists("started"))
+        self.machine.change("GPU-0", error=GPU_IS_LOST)
+        self.write("go", "")
+        self.assertEqual(self.variables(job)["CUDA"], "GPU-1")
+        self.assertIn("the job runs again, and this uses no retry", self.fnode("logs", job))
+        reason = "GPU 0 (NVIDIA A100-PCIE, 0000:01:00.0) is not offered: it has fallen off the bus"
+        self.shows(reason)
+        self.assertIn(reason, self.read("home", ".fnode", "daemon.log"))
+        self.waits(reason, "--gpus", "2")
+        own_fault = self.submit("--gpus", "1", script="exit 3")
+        self.until(lambda: self.job(own_fault)["state"] == "failed")
+        self.assertEqual(len(self.job(own_fault)["attempts"]), 1)
+
+    def test_sweeps_schedules_and_services_choose_cards_too(self):
+        self.machine.nvidia("GPU-l", bus=9, name="NVIDIA L4")
+        self.cards(2)
+        self.start(offers=3)
+        command = ["sh", "-c", f"{SHOW} > {self.dir}/trial"]
+        self.write("project/empty", "")
+        os.chdir("project")
+        foundations.sweep(command, {"a": [1]}, search="grid", gpu_model="l4", gpu_vendor="nvidia").wait()
+        self.assertEqual(self.read("trial"), "CUDA_VISIBLE_DEVICES=2\n")
+        self.fnode("schedule", "add", "0 2 1 1 *", "--name", "n", "--gpus", "2", "--no-bundle", "--", "true")
+        self.fnode("schedule", "edit", "n", "--gpu-model", "a100")
+        self.assertIn('"gpus":2,"gpu_memory_bytes":0,"gpu_model":"a100"', self.fnode("schedule", "show", "n", "--json"))
+        server = f"{SHOW} > {self.dir}/replica; exec python3 -m http.server -b 127.0.0.1 $PORT"
+        self.fnode("service", "start", "s", "--gpus", "2", "--", "sh", "-c", server)
+        os.remove(self.path("replica"))
+        self.fnode("service", "update", "s", "--gpu-model", "a100")
+        self.assertEqual(self.read("replica"), "CUDA_VISIBLE_DEVICES=0,1\n")
+
+    def test_cards_with_memory_errors_or_a_replaced_driver_are_withdrawn(self):
+        self.cards(2)
+        self.start(offers=2)
+        self.machine.change("GPU-0", ecc=2)
+        self.assertEqual(self.cuda("--gpus", "1"), "GPU-1")
+        self.shows("uncorrectable errors (2)")
+        self.machine.library.unlink()
+        self.waits("driver was replaced", "--gpus", "1")
+
+    def test_a_card_that_a_colleague_uses_is_skipped_and_one_that_a_job_uses_is_not(self):
+        self.cards(2)
+        self.start(offers=2)
+        self.machine.change("GPU-0", held=4 * GIB, used=4 * GIB, percent=100)
+        script = f"cd {self.dir}; {SHOW}; touch started; until test -e go; do sleep 0.05; done"
+        first = self.submit("--gpus", "1", script=script)
+        self.until(lambda: os.path.exists("started"))
+        self.machine.change("GPU-1", held=70 * GIB, used=70 * GIB, percent=100)
+        self.until(lambda: self.node()["gpus"][1]["memory_free_bytes"] == 10 * GIB)
+        note = "GPU 0 (NVIDIA A100-PCIE, 0000:01:00.0) is used by a program outside of fnode"
+        self.assertEqual(self.node()["gpu_notes"], [note])
+        second = self.waits(note, "--gpus", "1")
+        self.machine.change("GPU-1", held=0, used=0, percent=0)
+        self.write("go", "")
+        self.assertEqual([self.variables(job)["CUDA"] for job in (first, second)], ["1", "1"])
+
+    @tiers.gate
+    def test_a_drained_card_gets_no_jobs_also_after_a_restart(self):
+        self.cards(2)
+        self.start(offers=2)
+        self.fnode("node", "drain", "rig", "--gpu", "0")
+        self.assertEqual(self.cuda("--gpus", "1"), "1")
+        self.fnode("shutdown")
+        self.start(offers=2)
+        both = self.waits("GPU 0 is drained", "--gpus", "2")
+        self.assertEqual(self.node()["labels"], {})
+        self.assertIn('rig has no GPU "7"', self.refused("node", "drain", "rig", "--gpu", "7"))
+        self.fnode("node", "undrain", "rig", "--gpu", "0000:01:00.0")
+        self.assertEqual(self.variables(both)["CUDA"], "0,1")
+
+    def test_amd_cards_have_the_numbers_of_rocm(self):
+        self.machine.amd(bus=9).chmod(0)
+        for bus in (7, 3, 5):
+            self.machine.amd(bus)
+        self.start(offers=3)
+        self.shows("the user of this node cannot open /dev/dri/renderD128")
+        self.assertIn("fnode under the system service", self.inside("doctor").stdout)
+        self.assertEqual(self.variables(self.submit("--gpus", "1")), {"ROCR": "1", "HIP": "0", "CUDA": "0"})
+        self.assertEqual(self.variables(self.submit("--gpus", "2")), {"ROCR": "1,2", "HIP": "0,1", "CUDA": "0,1"})
+        self.machine.write("sys/bus/pci/devices/0000:03:00.0/mem_info_vram_used", 23 * GIB)
+        self.machine.unplug_amd(bus=5)
+        self.assertEqual(self.variables(self.submit("--gpus", "1"))["ROCR"], "0")
+        self.shows("0000:05:00.0) is not offered: it has disappeared")
+
+    def test_indices_count_the_cards_that_the_node_hides(self):
+        self.cards(4)
+        self.start("--gpus", "1", offers=1, CUDA_VISIBLE_DEVICES="2,3")
+        self.assertEqual(self.cuda("--gpus", "1"), "2")
+        self.assertIn("2 GPUs", self.fnode("limit", "--gpus", "2"))
+        self.assertEqual(self.cuda("--gpus", "2"), "2,3")
+
+    def test_late_and_slow_cards_are_found(self):
+        self.assertIn("this machine has no GPU", self.start("--gpus", "8", offers=0))
+        self.shows("the node has --gpus 8, but finds 0")
+        self.machine.error, self.machine.delay_ms = VERSION_MISMATCH, 1000
+        self.cards(8)
+        self.shows("driver/library version mismatch")
+        job = self.waits("driver/library version mismatch", "--gpus", "8")
+        self.machine.error = 0
+        self.machine.save()
+        self.assertEqual(self.variables(job)["CUDA"], "0,1,2,3,4,5,6,7")
+
+    def test_without_the_module_for_unified_memory_no_card_is_offered(self):
+        self.cards(1)
+        self.machine.program("nvidia-modprobe", "exit 1")
+        self.start(offers=0)
+        self.shows("sudo nvidia-modprobe -u -c 0")
+        self.assertIn("/dev/nvidia-uvm", self.inside("doctor").stdout)
+        self.machine.write("dev/nvidia-uvm")
+        self.assertEqual(self.cuda("--gpus", "1"), "0")
+
+    def test_a_card_without_an_address_and_without_memory_of_its_own_is_offered(self):
+        self.machine.nvidia("5c1b", name="Orin (nvgpu)", total=0)
+        self.start(offers=1)
+        self.assertEqual(self.cuda("--gpu-memory", "64MiB", "--gpu-vendor", "nvidia"), "0")
+
+    def test_instances_are_single_and_linked_cards_go_together(self):
+        self.machine.nvidia("GPU-0", bus=1)
+        self.machine.nvidia("GPU-1", bus=2, link="0000:04:00.0")
+        self.machine.nvidia("GPU-2", bus=3)
+        self.machine.nvidia("GPU-3", bus=4, link="0000:02:00.0", switch="0000:00:02.0")
+        for uuid in ("MIG-a", "MIG-b"):
+            self.machine.nvidia(uuid, parent=1, name="NVIDIA A100-PCIE MIG 3g.40gb", total=40 * GIB)
+        self.start(offers=5)
+        self.assertEqual(self.cuda("--gpus", "2"), "GPU-1,GPU-3")
+        self.fnode("node", "drain", "rig", "--gpu", "2,3,4")
+        self.waits("0 GPUs free, 2 required", "--gpus", "2")
+        self.assertEqual(self.cuda("--gpus", "1"), "MIG-a")
+
+    def test_docker_gets_cards_by_the_names_of_an_old_cdi_file(self):
+        self.cards(2)
+        config = json.dumps({"architecture": "amd64", "os": "linux", "rootfs": {"type": "layers", "diff_ids": []}})
+        self.write("config.json", config)
+        self.write("manifest.json", json.dumps([{"Config": "config.json", "RepoTags": [], "Layers": []}]))
+        subprocess.run(["tar", "-cf", "image.tar", "config.json", "manifest.json"], check=True)
+        self.machine.program("docker", DOCKER.format(self.dir, hashlib.sha256(config.encode()).hexdigest()))
+        self.write("cdi/nvidia.yaml", 'kind: nvidia.com/gpu\ndevices:\n- name: "0"\n- name: "1"\n- name: all\n')
+        self.start(offers=2, FNODE_CONTAINERS="docker")
+        self.shows("container-gpus=nvidia")
+        self.fnode("node", "drain", "rig", "--gpu", "0")
+        self.submit("--gpus", "1", "--image", "trainer")
+        self.until(lambda: os.path.exists("created") and self.read("created"))
+        self.assertEqual(
+            [word for word in self.read("created").split() if "gpu=" in word], ["--device=nvidia.com/gpu=1"]
+        )
