@@ -2,4 +2,5 @@
 //! crates below `node/crates`. Rules about jobs, members and log entries are in `proto`.
 
 pub mod cli;
+mod data_directory;
 pub mod doctor;

@@ -48,14 +48,34 @@ def homes() -> List[str]:
     named = os.environ.get("FNODE_HOME")
     if named:
         return [os.path.abspath(named)]
-    return [os.path.join(os.path.expanduser("~"), ".fnode"), SYSTEM_HOME]
+    return [_default_home(), SYSTEM_HOME]
+
+
+def _default_home() -> str:
+    """`~/.fnode`, unless machines share the home of the user and `fnode start` has given this one another directory."""
+    first = os.path.join(os.path.expanduser("~"), ".fnode")
+    others = first + "-machines"
+    try:
+        names = sorted(os.listdir(others))
+    except OSError:
+        return first
+    try:
+        with open("/etc/machine-id", encoding="utf-8") as file:
+            machine_id = file.read().strip()
+    except (OSError, ValueError):
+        machine_id = ""
+    for name in names:
+        owner = _read_json(os.path.join(others, name, "machine"))
+        if (owner.get("host"), owner.get("id")) == (os.uname().nodename, machine_id):
+            return os.path.join(others, name)
+    return first
 
 
 def find() -> Address:
     """The address of the daemon in the first data directory that has been used. If none has, that of the first."""
     candidates = homes()
     for home in candidates:
-        api = _read_api(home)
+        api = _read_json(os.path.join(home, "api.json"))
         address = Address(home, api)
         if api or os.path.exists(address.socket):
             return address
@@ -79,11 +99,11 @@ def binary() -> Optional[str]:
     return which("fnode") or which("fnode", path=os.path.dirname(sys.executable))
 
 
-def _read_api(home: str) -> Dict[str, Any]:
+def _read_json(path: str) -> Dict[str, Any]:
     import json
 
     try:
-        with open(os.path.join(home, "api.json"), encoding="utf-8") as file:
+        with open(path, encoding="utf-8") as file:
             api = json.load(file)
     except (OSError, ValueError):
         # The file may be absent, private or incomplete. The socket can still work.

@@ -105,7 +105,7 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
     }
     let home = home(cli.common.home.as_deref(), &variables)?;
     match cli.command {
-        Command::Start(args) => cluster::start::start(Settings::read(home, &args, &variables)?, &args, output),
+        Command::Start(args) => cluster::start::start(Settings::for_start(home, &args, &variables)?, &args, output),
         Command::Config(args) => {
             let ConfigCommand::Show = args.command;
             // Another node that serves the whole machine has its own settings.

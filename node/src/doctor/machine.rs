@@ -1,6 +1,8 @@
 //! Checks of memory, the limit of open files, control groups, and the isolation of jobs from the files of the node.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::process::Command;
 
 use proto::ByteSize;
 use rustix::process::{Resource, getrlimit};
@@ -8,14 +10,14 @@ use rustix::process::{Resource, getrlimit};
 use super::{CheckResult, Context};
 use exec::inventory::cgroup::{Cgroups, Delegation};
 use exec::inventory::machine;
-use exec::runner::{can_hide_files, can_scope_signals};
+use exec::runner::{RunnerFiles, can_hide_files, can_scope_signals};
 
 /// With less memory, even a small job makes the machine swap.
 const MEMORY_WARN: u64 = 1 << 30;
 /// Each peer needs two connections. A job needs a few files for its log and its copies, and the database a few dozen.
 const FILES_WARN: u64 = 4_096;
 
-pub(super) fn memory(_: &Context) -> CheckResult {
+pub(super) fn memory(context: &Context) -> CheckResult {
     let root = Path::new("/");
     let (total, available) = (machine::memory_total(root), machine::memory_available(root));
     let mut finding = format!("{} of {} available", ByteSize(available), ByteSize(total));
@@ -24,9 +26,27 @@ pub(super) fn memory(_: &Context) -> CheckResult {
     }
     if available < MEMORY_WARN {
         CheckResult::warn(finding, "stop programs that you do not need, or limit the memory for jobs with --memory")
+    } else if runs_as_root(context) && logind_removes_shared_memory() {
+        CheckResult::warn(
+            finding + "; the jobs of a user lose their shared memory when this user logs out of the machine",
+            "set RemoveIPC=no in /etc/systemd/logind.conf, and restart systemd-logind",
+        )
     } else {
         CheckResult::ok(finding)
     }
+}
+
+/// Only such a node starts jobs as people, outside of their logins.
+fn runs_as_root(context: &Context) -> bool {
+    context.home.metadata().map_or(rustix::process::geteuid().is_root(), |home| home.uid() == 0)
+}
+
+/// The default differs between distributions, so logind is asked instead of its files.
+fn logind_removes_shared_memory() -> bool {
+    let manager = ["org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager"];
+    let mut ask = Command::new("busctl");
+    ask.args(["--timeout=1", "get-property"]).args(manager).arg("RemoveIPC");
+    Path::new("/run/systemd/seats").exists() && ask.output().is_ok_and(|answer| answer.stdout == b"b true\n")
 }
 
 pub(super) fn open_files(_: &Context) -> CheckResult {
@@ -40,9 +60,14 @@ pub(super) fn open_files(_: &Context) -> CheckResult {
     }
 }
 
-pub(super) fn cgroup(_: &Context) -> CheckResult {
+pub(super) fn cgroup(context: &Context) -> CheckResult {
+    // The runner of the system service is in another cgroup than this command.
+    let runner = RunnerFiles::new(&daemon::Home::new(&context.home).run()).ok().and_then(|files| files.live_runner());
+    if let Some(group) = runner.and_then(|runner| exec::runner::delegated_cgroup(runner.process.pid)) {
+        return CheckResult::ok(format!("version 2, delegated at {group}"));
+    }
     let fallback = "the limits of jobs are enforced by rlimits and a watchdog, not by the kernel";
-    let unit = "run fnode as the systemd unit in scripts/ (Delegate=yes)";
+    let unit = "run fnode as the system service, which needs D-Bus (docs/install.md)";
     match Cgroups::of_this_process(Path::new("/")).delegation() {
         Delegation::Delegated { group, controllers } => {
             let missing: Vec<&str> =
@@ -78,6 +103,10 @@ pub(super) fn isolation(_: &Context) -> CheckResult {
         format!(
             "jobs can read the keys and secrets of the node, because this user cannot create namespaces; {signals}"
         ),
-        "set sysctl kernel.apparmor_restrict_unprivileged_userns=0 or user.max_user_namespaces, or run fnode as root",
+        if std::fs::read("/proc/sys/kernel/apparmor_restrict_unprivileged_userns").is_ok_and(|value| value == b"1\n") {
+            "install the AppArmor profile of fnode (docs/isolation.md), or run fnode as root"
+        } else {
+            "allow user namespaces (sysctl user.max_user_namespaces), or run fnode as root"
+        },
     )
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use proto::ByteSize;
 
 use super::{CheckResult, Context};
+use crate::data_directory;
 use exec::inventory::machine::disk_free;
 
 /// With less free space, the node cannot accept larger jobs.
@@ -21,7 +22,6 @@ const SYNC_BUDGET: Duration = Duration::from_secs(1);
 /// Numbers of file systems from the kernel's `magic.h`.
 const TMPFS: i64 = 0x0102_1994;
 const RAMFS: i64 = 0x8584_58f6;
-const NETWORK: [(i64, &str); 4] = [(0x6969, "NFS"), (0xff53_4d42, "CIFS"), (0xfe53_4d42, "SMB"), (0x0102_1997, "9P")];
 
 pub(super) fn directory(context: &Context) -> CheckResult {
     let shown = context.home.display();
@@ -34,16 +34,20 @@ pub(super) fn directory(context: &Context) -> CheckResult {
             format!("make {} writable for this user, or choose another directory with --home", place.display());
         return CheckResult::fail(format!("{shown} cannot be written: {error}"), remedy);
     }
-    match file_system(&place) {
-        Some(TMPFS | RAMFS) => CheckResult::warn(
+    if let Err(error) = data_directory::check(&context.home) {
+        let text = error.to_string();
+        let (finding, remedy) = text.rsplit_once("; ").unwrap_or_default();
+        return CheckResult::fail(finding, remedy);
+    }
+    match (file_system(&place), data_directory::network_file_system(&place)) {
+        (Some(TMPFS | RAMFS), _) => CheckResult::warn(
             format!("{shown} is in memory: all jobs are lost when this machine restarts, and files use up memory"),
             "choose a directory on a disk with --home",
         ),
-        Some(kind) if NETWORK.iter().any(|(number, _)| *number == kind) => {
-            let name = NETWORK.iter().find(|(number, _)| *number == kind).map_or("", |(_, name)| name);
+        (_, Some(name)) => {
             let finding =
                 format!("{shown} is on the network file system {name}: it is slow, and a failure of its server");
-            CheckResult::warn(finding + " stops this node", "choose a directory on a local disk with --home")
+            CheckResult::warn(finding + " stops this node", "choose a directory on a local disk with FNODE_HOME")
         }
         _ => CheckResult::ok(format!("{shown} is writable")),
     }

@@ -26,7 +26,7 @@ ANONYMOUS = """
     shift && exec env -i PATH=/usr/bin:/bin:/tmp/bin HOME=/tmp USER=owner LANG=C.UTF-8 "$@"
 """
 # A node makes these again at its start.
-NOT_STORED = {"run", "sdk", "api.json", "peers.json", "daemon.log"}
+NOT_STORED = {"run", "sdk", "api.json", "peers.json", "daemon.log", "machine"}
 
 
 def record_names(release, program):

@@ -21,7 +21,7 @@ use job_files::JobDirectory;
 const IGNORE_FILE: &str = ".fnodeignore";
 /// Names of directories that are excluded by default, because other tools create them again. A pattern with `!` in the
 /// root's `.fnodeignore` includes them.
-pub const LEFT_OUT: [&str; 10] = [
+pub const LEFT_OUT: [&str; 11] = [
     ".git",
     ".hg",
     ".svn",
@@ -33,6 +33,7 @@ pub const LEFT_OUT: [&str; 10] = [
     "node_modules",
     // The data directory of fnode. Packing it would include the files that packing itself writes.
     ".fnode",
+    ".fnode-machines",
 ];
 /// Files with this name are excluded too.
 const DEFAULT_FILE: &str = ".DS_Store";

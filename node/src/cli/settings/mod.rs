@@ -5,6 +5,7 @@
 
 mod desktop;
 mod sharing;
+mod this_machine;
 
 mod containers;
 mod job_variables;
@@ -23,6 +24,7 @@ use serde::Deserialize;
 use super::args::{StartArgs, address};
 use super::error::CliError;
 use super::values;
+use crate::data_directory::default_in;
 use api::node::SettingInfo;
 use daemon::jobs::containers::ContainerConfig;
 use daemon::{API_PORT, COPY_RATE_MIN, CacheTrust, Config, Home, JobUsers, P2P_PORT, Places, Retention};
@@ -148,12 +150,12 @@ impl fmt::Display for SettingOrigin {
     }
 }
 
-/// The data directory: the value of `--home`, or else `FNODE_HOME`, or else `~/.fnode`.
+/// The data directory: the value of `--home`, or else `FNODE_HOME`, or else this machine's in the home of the user.
 pub(crate) fn home(flag: Option<&Path>, variables: Variables<'_>) -> Result<Setting<PathBuf>, CliError> {
     let (value, origin) = match (flag, variables("FNODE_HOME"), variables("HOME")) {
         (Some(dir), _, _) => (dir.to_owned(), SettingOrigin::Flag("--home")),
         (None, Some(dir), _) if !dir.is_empty() => (PathBuf::from(dir), SettingOrigin::Variable("FNODE_HOME")),
-        (None, _, Some(home)) if !home.is_empty() => (Path::new(&home).join(".fnode"), SettingOrigin::Default),
+        (None, _, Some(home)) if !home.is_empty() => (default_in(Path::new(&home)), SettingOrigin::Default),
         _ => {
             return Err(CliError::usage(
                 "there is no data directory, because HOME is not set",

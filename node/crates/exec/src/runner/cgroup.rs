@@ -1,6 +1,6 @@
 //! Creates a cgroup (version 2) for each attempt. The processes of a job cannot leave it, and the kernel can kill all
-//! of them at once. This works for root, and below a subtree that was delegated to the node (`Delegate=yes` in its
-//! systemd unit). If the memory controller was delegated too, the kernel enforces memory limits. Otherwise `memory.rs`
+//! of them at once. This works for root, and below a subtree that was delegated to the node (`jobs_unit.rs`
+//! for the system service). If the memory controller was delegated too, the kernel enforces memory limits. Otherwise `memory.rs`
 //! monitors them.
 //!
 //! Layout: the cgroups of attempts are named `fnode-job-HOME-…`, where HOME identifies the runner's directory. To use
@@ -21,7 +21,7 @@ use proto::AttemptId;
 use super::log::note;
 
 /// The cgroup with the processes of the node itself.
-const NODE_GROUP: &str = "fnode-node";
+pub(super) const NODE_GROUP: &str = "fnode-node";
 const JOB_PREFIX: &str = "fnode-job-";
 /// The default weight of a cgroup. It represents one CPU, so the CPU shares are proportional to the requested CPUs.
 const WEIGHT_OF_ONE_CPU: u64 = 100;
@@ -61,9 +61,7 @@ pub(super) enum Unavailable {
     NotMounted,
     #[error("the memory controller is not available in {0}")]
     NoMemoryController(PathBuf),
-    #[error(
-        "{0} contains processes that do not belong to this node; start fnode from a systemd unit with Delegate=yes"
-    )]
+    #[error("{0} contains processes that do not belong to this node; run fnode as the system service")]
     Shared(PathBuf),
     #[error("{path} is not delegated to this user: {source}")]
     NotDelegated { path: PathBuf, source: io::Error },
@@ -71,14 +69,14 @@ pub(super) enum Unavailable {
 
 impl Cgroups {
     /// Finds the subtree and removes the cgroups of an earlier runner of `directory`. Turns on the memory and CPU
-    /// controllers if the subtree was delegated to this node alone.
-    pub(super) fn detect(directory: &Path) -> Result<Self, Unavailable> {
+    /// controllers if the subtree was delegated to this node alone. That is certain if it `is_unit_for_jobs`.
+    pub(super) fn detect(directory: &Path, is_unit_for_jobs: bool) -> Result<Self, Unavailable> {
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let root = own_group(&mounts, &own).ok_or(Unavailable::NotMounted)?;
         let mut cgroups = Self::new(root, directory);
         cgroups.sweep();
-        match cgroups.prepare() {
+        match cgroups.prepare(is_unit_for_jobs) {
             Ok(()) => cgroups.has_memory_limits = true,
             Err(reason) => note(format_args!("no memory limits with cgroups, memory is measured instead: {reason}")),
         }
@@ -130,7 +128,7 @@ impl Cgroups {
         }
     }
 
-    fn prepare(&self) -> Result<(), Unavailable> {
+    fn prepare(&self, is_unit_for_jobs: bool) -> Result<(), Unavailable> {
         let root = &self.root;
         let controllers = fs::read_to_string(root.join("cgroup.controllers")).unwrap_or_default();
         if !controllers.split_whitespace().any(|name| name == "memory") {
@@ -139,7 +137,7 @@ impl Cgroups {
         let refused = |source| Unavailable::NotDelegated { path: root.clone(), source };
         let members = fs::read_to_string(root.join("cgroup.procs")).map_err(refused)?;
         let members: Vec<u32> = members.lines().filter_map(|line| line.parse().ok()).collect();
-        if !members.iter().all(|&pid| is_of_this_node(pid)) {
+        if !is_unit_for_jobs && !members.iter().all(|&pid| is_of_this_node(pid)) {
             return Err(Unavailable::Shared(root.clone()));
         }
         let leaf = root.join(NODE_GROUP);
@@ -282,6 +280,14 @@ fn own_group(mountinfo: &str, cgroup: &str) -> Option<PathBuf> {
     if path.ends_with(NODE_GROUP) { path.parent().map(Path::to_owned) } else { Some(path) }
 }
 
+/// The cgroup in which the runner `pid` limits the memory of jobs. `None` if it has none.
+#[must_use]
+pub fn delegated_cgroup(pid: u32) -> Option<String> {
+    let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+    let own = groups.lines().find_map(|line| line.strip_prefix("0::"))?;
+    Some(own.strip_suffix(NODE_GROUP)?.to_owned())
+}
+
 /// Whether `pid` runs the same program as this process. This is the case for the daemon, the runner and the command
 /// line.
 fn is_of_this_node(pid: u32) -> bool {
@@ -353,9 +359,9 @@ mod tests {
     fn a_group_that_is_not_delegated_is_refused() {
         let home = tempfile::tempdir().expect("made");
         let cgroups = Cgroups::new(home.path().to_owned(), home.path());
-        assert!(matches!(cgroups.prepare(), Err(Unavailable::NoMemoryController(_))));
+        assert!(matches!(cgroups.prepare(false), Err(Unavailable::NoMemoryController(_))));
         fs::write(home.path().join("cgroup.controllers"), "cpu memory\n").expect("written");
         fs::write(home.path().join("cgroup.procs"), "1\n").expect("written");
-        assert!(matches!(cgroups.prepare(), Err(Unavailable::Shared(_) | Unavailable::NotDelegated { .. })));
+        assert!(matches!(cgroups.prepare(false), Err(Unavailable::Shared(_) | Unavailable::NotDelegated { .. })));
     }
 }

@@ -21,6 +21,7 @@ use rustix::fs::{CWD, Mode, OFlags, StatVfsMountFlags, fstatvfs, openat};
 
 use super::launch::LaunchStep;
 use super::log::note;
+use super::ssh_settings::{self, SYSTEM_SETTINGS};
 use crate::protocol::JOBS_DIR;
 
 /// Name of an environment variable. With `FNODE_ISOLATION=0`, jobs can see and signal everything that the node's user
@@ -30,8 +31,21 @@ const SWITCH: &str = "FNODE_ISOLATION";
 const IDENTITY: &str = "identity";
 /// The directories that jobs can see in the data directory, and whether they may write to them. Sockets, the Python
 /// package, environments and cached results are read-only, because only the daemon changes them.
-const VISIBLE: [(&str, bool); 6] =
-    [(JOBS_DIR, true), ("cache", true), ("run", false), ("sdk", false), ("environments", false), ("blobs", false)];
+const VISIBLE: [(&str, bool); 7] = [
+    (JOBS_DIR, true),
+    ("cache", true),
+    ("run", false),
+    ("sdk", false),
+    ("environments", false),
+    ("blobs", false),
+    (SSH, false),
+];
+/// The data directory is the home of the user of the system service, so `ssh` looks here for keys and known hosts.
+const SSH: &str = ".ssh";
+/// The default data directory in the home of a user.
+pub const FIRST_DIRECTORY: &str = ".fnode";
+/// The directory beside it, with the data directories of other machines that share this home.
+pub const OTHER_DIRECTORIES: &str = ".fnode-machines";
 /// The directory with the Python environments, and the directory in it with the download caches of the installers.
 const ENVIRONMENTS: &str = "environments";
 const INSTALLER_CACHES: &str = "cache";
@@ -71,11 +85,17 @@ struct View {
     mounts: OwnedFd,
 }
 
+/// Whether the isolation of jobs is turned on.
+#[must_use]
+pub fn wants_isolation() -> bool {
+    std::env::var_os(SWITCH).is_none_or(|value| value != "0")
+}
+
 impl Confinement {
     /// Prepares all restrictions that this system supports, for jobs of the data directory `home`. Must be called while
     /// this process has only one thread.
     pub(super) fn prepare(home: &Path) -> Self {
-        if std::env::var_os(SWITCH).is_some_and(|value| value == "0") {
+        if !wants_isolation() {
             return Self::default();
         }
         let visible = VISIBLE.map(|(name, is_writable)| (name.to_owned(), is_writable));
@@ -93,10 +113,10 @@ impl Confinement {
     /// Prepares the restrictions for installing packages into `environments/KEY`. The installer can read the other
     /// environments, but cannot change them.
     pub(super) fn of_installation(home: &Path, key: &str, is_other_user: bool) -> Self {
-        if std::env::var_os(SWITCH).is_some_and(|value| value == "0") {
+        if !wants_isolation() {
             return Self::default();
         }
-        let mut visible = vec![(ENVIRONMENTS.to_owned(), true)];
+        let mut visible = vec![(ENVIRONMENTS.to_owned(), true), (SSH.to_owned(), false)];
         for entry in fs::read_dir(home.join(ENVIRONMENTS)).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             if name != key && name != INSTALLER_CACHES {
@@ -354,6 +374,10 @@ fn hide(home: &Path, is_root: bool, for_others: bool, visible: &[(String, bool)]
     let open = |name: &str| openat(CWD, home.join(name), OFlags::PATH | OFlags::DIRECTORY, Mode::empty());
     let kept: Vec<_> =
         visible.iter().filter_map(|(name, writable)| Some((name, *writable, open(name).ok()?))).collect();
+    for shared in default_directories(home).filter(|dir| dir != home && dir.is_dir()) {
+        cover(&shared)?;
+        fs::create_dir_all(home)?;
+    }
     if for_others && let Some(closed) = home.ancestors().skip(1).filter(|dir| !is_open(dir)).last() {
         // These users cannot enter a directory above `home`, so an accessible replacement is created for it.
         cover(closed)?;
@@ -371,9 +395,29 @@ fn hide(home: &Path, is_root: bool, for_others: bool, visible: &[(String, bool)]
             mount(None, &place, libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY | kept_flags(&place)?)?;
         }
     }
+    if !is_root {
+        // Most jobs need no ssh, so they run even if this fails.
+        let _ = replace_ssh_settings(home);
+    }
     // Every daemon creates a new socket. The link always refers to the current one.
     std::os::unix::fs::symlink("run/cache.sock", home.join("cache.sock"))?;
     mount(None, home, libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY | kept_flags(home)?)
+}
+
+/// If `home` is a default data directory, the places where all machines with the same home of the user have theirs.
+/// Each contains the secret of the cluster.
+fn default_directories(home: &Path) -> impl Iterator<Item = PathBuf> {
+    let own = home.parent().filter(|dir| dir.ends_with(OTHER_DIRECTORIES));
+    let own = own.or(home.ends_with(FIRST_DIRECTORY).then_some(home));
+    own.into_iter().flat_map(|own| [FIRST_DIRECTORY, OTHER_DIRECTORIES].map(|name| own.with_file_name(name)))
+}
+
+fn replace_ssh_settings(home: &Path) -> io::Result<()> {
+    let settings = Path::new(SYSTEM_SETTINGS);
+    match ssh_settings::copy(settings, &home.join(".ssh-settings"))? {
+        Some(copy) => mount(Some(&copy), settings, libc::MS_BIND),
+        None => Ok(()),
+    }
 }
 
 fn view_flags(is_root: bool) -> c_int {
@@ -410,7 +454,7 @@ fn cover(home: &Path) -> io::Result<()> {
     // SAFETY: all pointers refer to zero-terminated strings that outlive the call.
     #[expect(unsafe_code, reason = "rustix's mount is behind a feature that would only wrap this")]
     let result = unsafe {
-        let (kind, options) = (c"tmpfs".as_ptr(), c"mode=0755,size=64k".as_ptr());
+        let (kind, options) = (c"tmpfs".as_ptr(), c"mode=0755,size=1m".as_ptr());
         libc::mount(kind, target.as_ptr(), kind, libc::MS_NOSUID | libc::MS_NODEV, options.cast())
     };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }

@@ -18,6 +18,7 @@ mod daemon;
 mod endings;
 mod files;
 mod install;
+mod jobs_unit;
 mod launch;
 mod log;
 mod memory;
@@ -25,6 +26,7 @@ mod orphans;
 mod respawn;
 mod serve;
 mod spawn;
+mod ssh_settings;
 mod sys;
 mod tags;
 mod waiting;
@@ -44,7 +46,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use self::attempts::AttemptTable;
 use self::cgroup::Cgroups;
+pub use self::cgroup::delegated_cgroup;
 use self::confine::Confinement;
+pub use self::confine::{FIRST_DIRECTORY, OTHER_DIRECTORIES, wants_isolation};
 pub(crate) use self::confined::start_confined;
 pub use self::files::{RunnerFiles, RunnerRecord};
 pub use self::install::{INSTALL_COMMAND, InstallOrder, install_main};
@@ -155,6 +159,7 @@ fn run(args: Args) -> Result<(), RunnerFailure> {
     let tags = Tags::new(files.directory());
     kill_leftover_processes(files.directory(), &tags);
     detach()?;
+    let moved = jobs_unit::enter();
     let signals = Signals::handle().map_err(system("handle signals"))?;
     let listener = listen(&files).map_err(file("listen on", &files.socket()))?;
     let record = files.write_record().map_err(file("write", &files.pid()))?;
@@ -170,7 +175,7 @@ fn run(args: Args) -> Result<(), RunnerFailure> {
     drop(null);
     drop(log);
 
-    let cgroups = Cgroups::detect(files.directory());
+    let cgroups = moved.and_then(|moved| Cgroups::detect(files.directory(), moved).map_err(|why| why.to_string()));
     let cgroups = cgroups.inspect_err(|reason| note(format_args!("jobs get no cgroups: {reason}"))).ok();
     let home = files.directory().parent().unwrap_or(files.directory());
     let spawner = Spawner::new(Confinement::prepare(home)).map_err(system("open /dev/null"))?;
