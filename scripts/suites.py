@@ -245,6 +245,14 @@ def training_tests():
     yield with_nodes("demonstration of a training", ["scripts/demo", "--train"], cpus=2, timeout_s=3600, **more)
 
 
+def system_tests():
+    test, more = [sys.executable, "-B", "-m", "unittest", "-v"], {"directory": "node/tests/system"}
+    yield with_nodes("machines with a shared home", [*test, "test_machines"], **more)
+    # It emulates a processor, which would slow down the nodes of the Rust tests.
+    more.update(tier=THOROUGH, wants=("earlier versions",), after=("Rust tests",), cpus=2, timeout_s=3600)
+    yield with_nodes("system service in a virtual machine", [*test, "test_systemd"], **more)
+
+
 def random_faults(is_thorough):
     # It has five busy nodes, which would slow down the nodes of the Rust tests.
     command = ["scripts/torture", "--minutes", "10" if is_thorough else "2", "--seed", "1"]
@@ -275,6 +283,7 @@ def all_steps(tier):
         *preparations(),
         *rust_tests(tier),
         *random_faults(tier == THOROUGH),
+        *system_tests(),
         *web_tests(),
         *client_tests(tier == THOROUGH),
         *training_tests(),
