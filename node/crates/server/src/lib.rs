@@ -55,7 +55,7 @@ pub use auth::guard::is_proof;
 pub use http::gateway_access::default_gateway;
 pub use http::listener::{ApiFile, ApiListener, ListenError, Sharing};
 pub use http::openapi::document;
-pub use page::tls::LabConfig;
+pub use page::tls::{Certificate, LabConfig};
 pub use routes::described_routes;
 pub use serving::directory::Directory;
 

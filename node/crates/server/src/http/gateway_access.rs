@@ -10,6 +10,7 @@ use proto::service::{SERVICES, Service};
 use proto::version::from_text;
 use serving::gateway::{GATEWAY_PORT, GatewayConfig, MayRead};
 use tokio::sync::Semaphore;
+use tokio_rustls::TlsAcceptor;
 
 use crate::auth::accounts::Users;
 use crate::auth::guard::Caller;
@@ -29,9 +30,15 @@ pub fn default_gateway(listen: &[SocketAddr], api: SocketAddr) -> SocketAddr {
 }
 
 /// Without `addr`, the gateway takes a free port on loopback.
-pub(crate) fn config(addr: Option<SocketAddr>, users: Arc<Users>, node: NodeHandle) -> GatewayConfig {
+pub(crate) fn config(
+    addr: Option<SocketAddr>,
+    tls: Option<TlsAcceptor>,
+    users: Arc<Users>,
+    node: NodeHandle,
+) -> GatewayConfig {
     GatewayConfig {
         addr: addr.unwrap_or_else(|| SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 0)),
+        tls,
         is_user: Arc::new(move |from, to| {
             let (users, node) = (users.clone(), node.clone());
             async move { Some(may_read(&caller(from, to, users, &node).await?, node)) }.boxed()

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio_rustls::TlsAcceptor;
 use tokio_util::task::TaskTracker;
 
 use super::responder::{LocalCaller, Responder, STRANGER_HEAD_MAX};
@@ -30,7 +31,7 @@ use crate::auth::rights::as_node;
 use crate::auth::sessions::Sessions;
 use crate::auth::tcp_holder::holder;
 use crate::page::Page;
-use crate::page::tls::{LabConfig, LabListener};
+use crate::page::tls::{Certificate, LabConfig, LabListener};
 use crate::people::audit::Audit;
 use crate::search::JobIndex;
 use crate::state::RouterState;
@@ -80,6 +81,8 @@ pub struct Sharing {
     pub lab: Option<LabConfig>,
     /// The address at which services answer. `None`: a free port on loopback.
     pub gateway: Option<SocketAddr>,
+    /// The certificate with which services answer. `None` for no TLS.
+    pub gateway_tls: Option<Certificate>,
 }
 
 /// The open listeners of the API.
@@ -88,6 +91,7 @@ pub struct ApiListener {
     unix: Option<UnixListener>,
     shared: Option<UnixListener>,
     lab: Option<LabListener>,
+    gateway_tls: Option<TlsAcceptor>,
     sharing: Sharing,
     addr: SocketAddr,
     home: Home,
@@ -119,6 +123,9 @@ pub enum ListenError {
     /// The page for the lab cannot be opened.
     #[error("cannot serve the page on {addr}: {source}; check the settings page, page_cert and page_key")]
     Lab { addr: SocketAddr, source: io::Error },
+    /// The certificate of the gateway cannot be used.
+    #[error("cannot use TLS for services: {0}; check the settings gateway_cert and gateway_key")]
+    GatewayTls(io::Error),
     /// Another node uses the socket for other users.
     #[error("{} is in use by another node of this machine; set another path in FNODE_SOCKET", .0.display())]
     SocketInUse(PathBuf),
@@ -177,18 +184,36 @@ impl ApiListener {
         // The token changes with each start. Clients may have sent the old one to a program that took the port of a
         // stopped daemon.
         let token = proto::ContentId(rand::random()).to_string();
-        Ok(Self { tcp, unix: None, shared: None, lab: None, sharing, addr, home: home.clone(), token })
+        Ok(Self {
+            tcp,
+            unix: None,
+            shared: None,
+            lab: None,
+            gateway_tls: None,
+            sharing,
+            addr,
+            home: home.clone(),
+            token,
+        })
     }
 
     /// Opens the Unix sockets and writes `api.json`. After that, the command line finds the node. Call this only when
-    /// the node has locked its data directory. `ips` are the addresses at which other machines reach this one.
+    /// the node has locked its data directory. `hosts` are the names and IP addresses of this machine.
     ///
     /// # Errors
     /// [`ListenError`], one line.
-    pub fn publish(&mut self, ips: &[IpAddr]) -> Result<(), ListenError> {
+    pub fn publish(&mut self, hosts: &[String]) -> Result<(), ListenError> {
         if let Some(config) = &self.sharing.lab {
-            let lab = LabListener::open(config, self.home.dir(), ips);
+            let lab = LabListener::open(config, self.home.dir(), hosts);
             self.lab = Some(lab.map_err(|source| ListenError::Lab { addr: config.addr, source })?);
+        }
+        if let Some(certificate) = &self.sharing.gateway_tls {
+            let own = self.sharing.gateway.map(|addr| addr.ip()).filter(|ip| !ip.is_unspecified());
+            let local = ["localhost", "127.0.0.1"].map(str::to_owned);
+            let hosts = hosts.iter().cloned().chain(own.map(|ip| ip.to_string())).chain(local);
+            let (tls, _) =
+                certificate.load(&self.home.dir().join("gateway"), hosts).map_err(ListenError::GatewayTls)?;
+            self.gateway_tls = Some(tls);
         }
         self.unix = self.open_socket()?;
         self.shared = if self.sharing.users.is_empty() { None } else { Some(open_shared(&self.sharing.socket)?) };
@@ -249,7 +274,8 @@ impl ApiListener {
         let mut tasks = tokio::task::JoinSet::new();
         tasks.spawn(as_node(index.clone().drop_when_idle()));
         let users = Arc::new(self.sharing.users);
-        let gateway = crate::http::gateway_access::config(self.sharing.gateway, users.clone(), node.clone());
+        let gateway =
+            crate::http::gateway_access::config(self.sharing.gateway, self.gateway_tls, users.clone(), node.clone());
         let serving = serving::Serving::start(node.clone(), directory, gateway);
         let (trials, audit) = (Default::default(), Audit::new(node.clone()));
         tasks.spawn(as_node(audit.clone().run()));

@@ -1,5 +1,6 @@
 //! The optional listener for the lab. Other machines can reach it, so it speaks only TLS. Without a configured
-//! certificate, the node signs one itself and keeps it, so that browsers warn only once.
+//! certificate, the node signs one itself and keeps it, so that browsers warn only once. The gateway of services
+//! gets its certificate in the same way.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -16,8 +17,18 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 #[derive(Clone, Debug)]
 pub struct LabConfig {
     pub addr: SocketAddr,
-    /// The PEM files of the certificate chain and of its key. `None` for a self-signed certificate.
-    pub certificate: Option<(PathBuf, PathBuf)>,
+    pub certificate: Certificate,
+}
+
+/// Where a TLS certificate comes from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Certificate {
+    SelfSigned,
+    /// Both are PEM files.
+    Files {
+        chain: PathBuf,
+        key: PathBuf,
+    },
 }
 
 /// What an invited person must know about the listener.
@@ -35,22 +46,33 @@ pub(crate) struct LabListener {
 }
 
 impl LabListener {
-    /// `ips` are the addresses at which other nodes reach this machine.
-    pub(crate) fn open(config: &LabConfig, home: &Path, ips: &[IpAddr]) -> io::Result<Self> {
+    /// `hosts` are the names and IP addresses at which other nodes reach this machine.
+    pub(crate) fn open(config: &LabConfig, home: &Path, hosts: &[String]) -> io::Result<Self> {
         let tcp = std::net::TcpListener::bind(config.addr)?;
         tcp.set_nonblocking(true)?;
         let mut addr = tcp.local_addr()?;
         if addr.ip().is_unspecified() {
-            let ip = ips.iter().find(|ip| !ip.is_loopback() && ip.is_ipv4() == addr.is_ipv4());
-            addr.set_ip(ip.copied().unwrap_or(IpAddr::from([127, 0, 0, 1])));
+            let mut ips = hosts.iter().filter_map(|host| host.parse::<IpAddr>().ok());
+            let ip = ips.find(|ip| !ip.is_loopback() && ip.is_ipv4() == addr.is_ipv4());
+            addr.set_ip(ip.unwrap_or(IpAddr::from([127, 0, 0, 1])));
         }
-        let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
-        let (url, (chain, key)) = match &config.certificate {
-            Some(files) => (format!("https://{host}:{}", addr.port()), files.clone()),
-            None => {
-                let names = ips.iter().map(ToString::to_string).chain([addr.ip().to_string(), host]);
-                (format!("https://{addr}"), self_signed(home, names.filter(|name| name.is_ascii()).collect())?)
-            }
+        let url = match config.certificate {
+            Certificate::Files { .. } => format!("https://{}:{}", host_name(), addr.port()),
+            Certificate::SelfSigned => format!("https://{addr}"),
+        };
+        let hosts = hosts.iter().cloned().chain([addr.ip().to_string()]);
+        let (tls, fingerprint) = config.certificate.load(&home.join("page"), hosts)?;
+        Ok(Self { tcp: TcpListener::from_std(tcp)?, tls, address: LabAddress { url, fingerprint } })
+    }
+}
+
+impl Certificate {
+    /// Also returns the SHA-256 fingerprint. A self-signed certificate is created for `hosts` if it does not exist. Its
+    /// files are `own` with the extensions `crt` and `key`.
+    pub(crate) fn load(&self, own: &Path, hosts: impl Iterator<Item = String>) -> io::Result<(TlsAcceptor, String)> {
+        let (chain, key) = match self {
+            Self::Files { chain, key } => (chain.clone(), key.clone()),
+            Self::SelfSigned => self_signed(own, hosts.chain([host_name()]).filter(|name| name.is_ascii()).collect())?,
         };
         let unreadable = |path: &Path, error| io::Error::other(format!("cannot read {}: {error}", path.display()));
         let certificates = CertificateDer::pem_file_iter(&chain).and_then(Iterator::collect::<Result<Vec<_>, _>>);
@@ -59,14 +81,17 @@ impl LabListener {
         let digest = ring::digest::digest(&ring::digest::SHA256, certificates.first().map_or(&[], |first| first));
         let fingerprint = digest.as_ref().iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().join(":");
         let tls = ServerConfig::builder().with_no_client_auth().with_single_cert(certificates, key);
-        let tls = Arc::new(tls.map_err(io::Error::other)?).into();
-        Ok(Self { tcp: TcpListener::from_std(tcp)?, tls, address: LabAddress { url, fingerprint } })
+        Ok((Arc::new(tls.map_err(io::Error::other)?).into(), fingerprint))
     }
 }
 
+fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
 /// The files of the node's own certificate and key. Creates them if they do not exist.
-fn self_signed(home: &Path, names: Vec<String>) -> io::Result<(PathBuf, PathBuf)> {
-    let (certificate, key) = (home.join("page.crt"), home.join("page.key"));
+fn self_signed(own: &Path, names: Vec<String>) -> io::Result<(PathBuf, PathBuf)> {
+    let (certificate, key) = (own.with_extension("crt"), own.with_extension("key"));
     if !certificate.exists() || !key.exists() {
         let new = rcgen::generate_simple_self_signed(names).map_err(io::Error::other)?;
         daemon::write_private(&key, new.key_pair.serialize_pem().as_bytes())?;

@@ -12,14 +12,20 @@ use hyper::{HeaderMap, Method, Response, StatusCode};
 use super::error::GatewayError;
 
 /// Checks a request that has no valid token. `is_user` says whether its connection belongs to a user of the node.
-pub(super) fn check_without_token(is_user: bool, method: &Method, headers: &HeaderMap) -> Result<(), GatewayError> {
+pub(super) fn check_without_token(
+    is_user: bool,
+    is_tls: bool,
+    method: &Method,
+    headers: &HeaderMap,
+) -> Result<(), GatewayError> {
     if !is_user {
         return Err(GatewayError::NoToken);
     }
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or("?"));
     // Browsers always send the header. A foreign name means DNS rebinding.
     let host = text(HOST.as_str()).unwrap_or("localhost");
-    let is_own_origin = text(ORIGIN.as_str()).is_none_or(|origin| origin.strip_prefix("http://") == Some(host));
+    let scheme = if is_tls { "https://" } else { "http://" };
+    let is_own_origin = text(ORIGIN.as_str()).is_none_or(|origin| origin.strip_prefix(scheme) == Some(host));
     // Images and scripts are requested without an origin. A link from another site shows that site nothing.
     let is_own_site = text("sec-fetch-site").is_none_or(|site| site == "same-origin" || site == "none")
         || (method == Method::GET && text("sec-fetch-dest") == Some("document"));
@@ -57,14 +63,15 @@ mod tests {
 
     #[test]
     fn only_users_of_the_node_and_their_own_pages_need_no_token() {
-        let check = |pairs: &[(&'static str, &str)]| check_without_token(true, &Method::GET, &map(pairs));
+        let check = |pairs: &[(&'static str, &str)]| check_without_token(true, false, &Method::GET, &map(pairs));
         let host = ("host", "localhost:4683");
-        assert_eq!(check_without_token(false, &Method::GET, &map(&[host])), Err(GatewayError::NoToken));
+        assert_eq!(check_without_token(false, false, &Method::GET, &map(&[host])), Err(GatewayError::NoToken));
         assert_eq!(check(&[host, ("origin", "http://localhost:4683")]), Ok(()));
         assert_eq!(check(&[host, ("sec-fetch-site", "same-site"), ("sec-fetch-dest", "document")]), Ok(()));
         for foreign in [
             &[("host", "evil.example:4683")][..],
             &[host, ("origin", "http://localhost:8888")],
+            &[host, ("origin", "https://localhost:4683")],
             &[host, ("origin", "null")],
             &[host, ("sec-fetch-site", "cross-site"), ("sec-fetch-dest", "iframe")],
         ] {

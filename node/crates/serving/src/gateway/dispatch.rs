@@ -95,7 +95,7 @@ pub(super) async fn dispatch(
             return Err(GatewayError::UnknownPath);
         }
         let chosen = choose(&target, &head.headers)?;
-        headers::rewrite_request(&mut head.headers, &client.address, prefix.as_ref());
+        headers::rewrite_request(&mut head.headers, &client.address, client.is_tls, prefix.as_ref());
         let payload = match read(shared, body).await? {
             Payload::Stream(Some(body)) => {
                 let places = (!client.is_user).then(|| target.stats.uploads.clone());

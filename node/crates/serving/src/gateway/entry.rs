@@ -61,7 +61,7 @@ pub(super) async fn respond(
     };
     let Some((target, rest)) = found else {
         // Strangers do not learn which services exist.
-        let checked = access::check_without_token(client.is_user, request.method(), request.headers());
+        let checked = access::check_without_token(client.is_user, client.is_tls, request.method(), request.headers());
         return checked.err().unwrap_or(GatewayError::UnknownService).response();
     };
     let is_cors = target.is_public() && request.headers().contains_key(ORIGIN);
@@ -89,7 +89,7 @@ fn check(target: &GatewayTarget, client: &Client, request: &Request<Body>) -> Re
     if headers::bearer_token(request.headers()).is_some_and(|token| target.accepts(token)) {
         return Ok(());
     }
-    access::check_without_token(client.is_user, request.method(), request.headers())?;
+    access::check_without_token(client.is_user, client.is_tls, request.method(), request.headers())?;
     let may_read = client.may_read.as_ref().is_none_or(|may_read| may_read(target.project()));
     if may_read { Ok(()) } else { Err(GatewayError::ClosedProject) }
 }
@@ -136,7 +136,7 @@ fn root(
         let mut all = targets.all();
         all.retain(|target| check(target, client, request).is_ok());
         if all.is_empty() {
-            access::check_without_token(client.is_user, request.method(), request.headers())?;
+            access::check_without_token(client.is_user, client.is_tls, request.method(), request.headers())?;
         }
         Ok(all)
     };

@@ -49,10 +49,16 @@ fn cookies(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
 }
 
 /// `prefix` is the part of the path that the server does not see. It is `None` if the server gets the whole path.
-pub(super) fn rewrite_request(headers: &mut HeaderMap, client: &HeaderValue, prefix: Option<&HeaderValue>) {
+pub(super) fn rewrite_request(
+    headers: &mut HeaderMap,
+    client: &HeaderValue,
+    is_tls: bool,
+    prefix: Option<&HeaderValue>,
+) {
     let host = headers.get(HOST).cloned();
-    // A proxy in front of the gateway may speak TLS. From another machine, the request has come without it.
-    let is_https = headers.get(FORWARDED_PROTO).is_some_and(|protocol| protocol == "https") && is_loopback(client);
+    // A proxy on this machine may have ended TLS. A proxy on another machine has sent the request without it.
+    let is_https =
+        is_tls || (headers.get(FORWARDED_PROTO).is_some_and(|protocol| protocol == "https") && is_loopback(client));
     remove_hop_by_hop(headers, is_websocket(headers));
     let forged: Vec<HeaderName> = headers.keys().filter(|name| is_reserved(name.as_str())).cloned().collect();
     for name in forged.into_iter().chain([EXPECT]) {
@@ -162,7 +168,7 @@ pub(super) mod tests {
             ("x-real-ip", "192.0.2.66"),
             ("fnode-shadow", "1"),
         ]);
-        rewrite_request(&mut headers, &HeaderValue::from_static("192.0.2.1"), None);
+        rewrite_request(&mut headers, &HeaderValue::from_static("192.0.2.1"), false, None);
         let expected = [
             ("host", "localhost"),
             ("origin", "http://localhost"),

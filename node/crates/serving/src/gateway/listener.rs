@@ -1,6 +1,8 @@
 //! The port of the gateway. It is open only while the cluster has services.
 //!
 //! Clients that are not users of the node share a part of the connections, so they cannot lock the users out.
+//!
+//! With TLS, the port still answers plain HTTP on loopback, so that jobs and local programs need no certificate.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -19,8 +21,10 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustix::net::sockopt;
 use rustix::process::{Resource, getrlimit};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::upstream::BUFFER_MAX;
@@ -39,6 +43,10 @@ const STALL_MAX: Duration = Duration::from_secs(60);
 /// Time after which a connection that has sent nothing is closed, if no connection is free.
 const CROWDED_SILENCE_MAX: Duration = Duration::from_secs(2);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The first byte of a TLS connection: the type of a handshake record (RFC 8446, section 5.1).
+const TLS_HANDSHAKE: u8 = 22;
+const TLS_NEEDED: &[u8] =
+    b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\nthis port needs TLS; begin the address with https://\n";
 
 /// Says whether a user can read a project.
 pub type MayRead = dyn Fn(&str) -> bool + Send + Sync;
@@ -51,6 +59,8 @@ pub type IsUser =
 pub struct GatewayConfig {
     /// If its port is 0 or in use, the gateway takes any free port.
     pub addr: SocketAddr,
+    /// If set, other machines must use TLS.
+    pub tls: Option<TlsAcceptor>,
     pub is_user: Arc<IsUser>,
 }
 
@@ -61,10 +71,12 @@ pub(super) struct Client {
     pub(super) may_read: Option<Box<MayRead>>,
     /// Its IP address, for `X-Forwarded-For`.
     pub(super) address: HeaderValue,
+    pub(super) is_tls: bool,
     _places: Option<(OwnedSemaphorePermit, Option<OtherPlace>)>,
 }
 
 pub(super) struct Listener {
+    tls: Option<TlsAcceptor>,
     is_user: Arc<IsUser>,
     port: Mutex<Port>,
     connections_max: usize,
@@ -89,7 +101,13 @@ struct OtherPlace(Arc<Others>, IpAddr);
 impl Client {
     /// A caller inside of the daemon.
     pub(super) fn internal() -> Arc<Self> {
-        Arc::new(Self { is_user: true, may_read: None, address: HeaderValue::from_static("127.0.0.1"), _places: None })
+        Arc::new(Self {
+            is_user: true,
+            may_read: None,
+            address: HeaderValue::from_static("127.0.0.1"),
+            is_tls: false,
+            _places: None,
+        })
     }
 }
 
@@ -99,6 +117,7 @@ impl Listener {
         let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
         let connections_max = (files / 4).clamp(16, CONNECTIONS_MAX) as usize;
         Self {
+            tls: config.tls,
             is_user: config.is_user,
             port: Mutex::new(Port { addr: config.addr, close: None, has_warned: false }),
             connections_max,
@@ -186,15 +205,44 @@ async fn serve(
     permit: OwnedSemaphorePermit,
     close: CancellationToken,
 ) {
-    let Some(client) = identify(&shared.listener, &stream, from, permit).await else { return };
+    let Some(mut client) = identify(&shared.listener, &stream, from, permit).await else { return };
     let head_max = if client.is_user { USER_HEAD_MAX } else { OTHER_HEAD_MAX };
-    if close.run_until_cancelled(begins(&shared.listener, &stream, head_max)).await != Some(true) {
+    let Some(Some(first)) = close.run_until_cancelled(first_byte(&shared.listener, &stream, head_max)).await else {
         return;
-    }
+    };
     let _ = stream.set_nodelay(true);
     let _ = sockopt::set_socket_keepalive(&stream, true)
         .and_then(|()| sockopt::set_tcp_keepidle(&stream, STALL_MAX))
         .and_then(|()| sockopt::set_tcp_user_timeout(&stream, STALL_MAX.as_millis() as u32));
+    match &shared.listener.tls {
+        Some(tls) if first == TLS_HANDSHAKE => {
+            client.is_tls = true;
+            let handshake = tokio::time::timeout(head_max, tls.accept(stream));
+            if let Some(Ok(Ok(stream))) = close.run_until_cancelled(handshake).await {
+                serve_http(shared, stream, Arc::new(client), head_max, close).await;
+            }
+        }
+        Some(_) if !from.ip().to_canonical().is_loopback() => {
+            let _ = tokio::time::timeout(CROWDED_SILENCE_MAX, ask_for_tls(stream)).await;
+        }
+        _ => serve_http(shared, stream, Arc::new(client), head_max, close).await,
+    }
+}
+
+async fn ask_for_tls(mut stream: TcpStream) -> io::Result<u64> {
+    stream.write_all(TLS_NEEDED).await?;
+    stream.shutdown().await?;
+    // A socket that is closed with unread data is reset, and the client may lose the response.
+    tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+}
+
+async fn serve_http(
+    shared: Arc<GatewayShared>,
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    client: Arc<Client>,
+    head_max: Duration,
+    close: CancellationToken,
+) {
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(head_max);
     http.max_buf_size(BUFFER_MAX);
@@ -209,15 +257,15 @@ async fn serve(
     }
 }
 
-/// Waits for the first byte. Returns false if it takes `max`, or if other clients need the connection.
-async fn begins(listener: &Listener, stream: &TcpStream, max: Duration) -> bool {
+/// Waits for the first byte. Returns `None` if it takes `max`, or if other clients need the connection.
+async fn first_byte(listener: &Listener, stream: &TcpStream, max: Duration) -> Option<u8> {
     let (since, mut byte) = (Instant::now(), [0_u8]);
     while tokio::time::timeout(CROWDED_SILENCE_MAX, stream.peek(&mut byte)).await.is_err() {
         if since.elapsed() >= max || listener.connections.available_permits() == 0 {
-            return false;
+            return None;
         }
     }
-    true
+    Some(byte[0])
 }
 
 /// `None` if the client has too many connections.
@@ -226,14 +274,14 @@ async fn identify(
     stream: &TcpStream,
     from: SocketAddr,
     permit: OwnedSemaphorePermit,
-) -> Option<Arc<Client>> {
+) -> Option<Client> {
     let canonical = |addr: SocketAddr| SocketAddr::new(addr.ip().to_canonical(), addr.port());
     let (from, to) = (canonical(from), canonical(stream.local_addr().ok()?));
     let may_read = if from.ip().is_loopback() { (listener.is_user)(from, to).await } else { None };
     let is_user = may_read.is_some();
     let place = if is_user { None } else { Some(listener.others.take(from.ip(), listener.connections_max)?) };
     let address = HeaderValue::from_str(&from.ip().to_string()).ok()?;
-    Some(Arc::new(Client { is_user, may_read, address, _places: Some((permit, place)) }))
+    Some(Client { is_user, may_read, address, is_tls: false, _places: Some((permit, place)) })
 }
 
 impl Others {
