@@ -152,3 +152,27 @@ fn a_node_that_was_removed_while_it_was_away_learns_it_when_it_comes_back() {
     lab.fnode(2, &["submit", "--no-bundle", "--", "true"]).refused(&[reason, "--home"]);
     lab.wait_for_members(&[0, 1]);
 }
+
+#[test]
+fn a_node_joins_at_an_advertised_dns_name() {
+    let mut lab = Lab::empty();
+    let advertise = |addr: &str| Launch { args: vec!["--advertise".to_owned(), addr.to_owned()], ..Launch::default() };
+    lab.add(&advertise("localhost"));
+    let mut ticket = Ticket::from_str(&lab.invite(0)).expect("fnode prints tickets");
+    let (_, port) = lab.listen(0).split_once(':').expect("it has a port");
+    assert!(ticket.addrs[0].starts_with(&format!("/dns/localhost/tcp/{port}/p2p/")), "{:?}", ticket.addrs);
+    ticket.addrs.truncate(1);
+    let named = ticket.to_text().expect("the ticket is small");
+
+    let node = lab.add_unstarted(&Launch::default());
+    // The resolver rejects this name without asking a server.
+    ticket.addrs[0] = ticket.addrs[0].replace("localhost", "no..name");
+    let unknown = ticket.to_text().expect("the ticket is small");
+    lab.launch_refused(node, Some(&unknown)).refused(&["cannot resolve the name in no..name:", "--advertise"]);
+    lab.launch(node, Some(&named));
+    lab.wait_until_ready(node);
+    lab.wait_for_members(&[0, node]);
+
+    let mistyped = lab.add_unstarted(&advertise("0.0.0.0:4680"));
+    lab.launch_refused(mistyped, None).refused(&["--advertise", "write HOST or HOST:PORT"]);
+}

@@ -9,6 +9,7 @@ mod joining;
 mod lab;
 mod netns_catch_up;
 mod netns_cut_off;
+mod netns_firewall;
 mod netns_partition;
 mod netns_snapshot;
 mod rejoining;

@@ -118,8 +118,8 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
             sdk::install(&args, output)
         }
         Command::Doctor => {
-            let port = Settings::read(home.clone(), &StartArgs::default(), &variables)?.port();
-            small_runtime()?.block_on(cluster::doctor(Client::new(&home.value), port, output))
+            let settings = Settings::read(home.clone(), &StartArgs::default(), &variables)?;
+            small_runtime()?.block_on(cluster::doctor(Client::new(&home.value), &settings, output))
         }
         // This only connects to the daemon of the data directory. If that one has already stopped, the command must
         // not stop the node that serves the whole machine.

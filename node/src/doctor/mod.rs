@@ -5,7 +5,7 @@
 mod clock;
 mod gpu;
 mod machine;
-mod network;
+pub(crate) mod network;
 pub(crate) mod owner;
 mod python;
 mod storage;
@@ -71,6 +71,8 @@ pub struct Context {
     pub port: u16,
     /// Whether a daemon runs with this data directory. Its port is then expected to be in use.
     pub running: bool,
+    /// Whether the node uses mDNS. Otherwise no check sends a multicast packet.
+    pub mdns: bool,
     /// The program that probes GPUs.
     pub probe: ProbeProgram,
 }
@@ -79,7 +81,7 @@ impl Context {
     /// The properties of a node with the data directory `home` and this port.
     #[must_use]
     pub fn new(home: &Path, port: u16, running: bool) -> Self {
-        Self { home: home.to_path_buf(), port, running, probe: ProbeProgram::this() }
+        Self { home: home.to_path_buf(), port, running, mdns: false, probe: ProbeProgram::this() }
     }
 }
 

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
 
 use super::{CheckResult, Context};
-use daemon::Home;
+use api::node::{NodeStatus, PresenceState, UNREACHABLE_REMEDY};
+use api::{Finding, Verdict};
 use exec::inventory::command;
 
 const MDNS_GROUP: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 251);
@@ -35,8 +36,7 @@ pub(super) fn addresses(_: &Context) -> CheckResult {
 
 pub(super) fn port(context: &Context) -> CheckResult {
     if context.running {
-        let port = fs::read_to_string(Home::new(&context.home).last_port()).unwrap_or_default();
-        return CheckResult::ok(format!("TCP {} is in use by this node", port.trim()));
+        return CheckResult::ok(format!("TCP {} is in use by this node", context.port));
     }
     if context.port == 0 {
         return CheckResult::ok("any free port");
@@ -54,7 +54,10 @@ pub(super) fn port(context: &Context) -> CheckResult {
     }
 }
 
-pub(super) fn mdns(_: &Context) -> CheckResult {
+pub(super) fn mdns(context: &Context) -> CheckResult {
+    if !context.mdns {
+        return CheckResult::skipped("mDNS is turned off");
+    }
     let remedy = "join with a ticket (fnode invite), or allow UDP 5353 to 224.0.0.251 on this network";
     match echo() {
         Ok(true) => CheckResult::ok("packets to 224.0.0.251:5353 are sent and received"),
@@ -64,17 +67,6 @@ pub(super) fn mdns(_: &Context) -> CheckResult {
 }
 
 pub(super) fn firewall(context: &Context) -> CheckResult {
-    let allow = |with: &str| match with {
-        "ufw" => format!("sudo ufw allow {}/tcp && sudo ufw allow 5353/udp", context.port),
-        "firewalld" => format!(
-            "sudo firewall-cmd --permanent --add-port={}/tcp --add-service=mdns && sudo firewall-cmd --reload",
-            context.port
-        ),
-        _ => format!(
-            "accept TCP {} and UDP 5353 in the input chain, or choose an accepted port with --listen",
-            context.port
-        ),
-    };
     let output = |program: &str, arguments: &[&str]| {
         command::run(Command::new(program).args(arguments), TOOL_LIMIT).ok().and_then(command::Finished::success)
     };
@@ -82,7 +74,8 @@ pub(super) fn firewall(context: &Context) -> CheckResult {
         return CheckResult::skipped("the rules cannot be checked, because the node uses any free port");
     }
     let nft = output("nft", &["list", "ruleset"]).map(|rules| nft_blocks(&rules, context.port));
-    let iptables = output("iptables", &["-S", "INPUT"]).map(|rules| iptables_blocks(&rules, context.port));
+    // ufw keeps the accepted ports in chains of its own.
+    let iptables = output("iptables", &["-S"]).map(|rules| iptables_blocks(&rules, context.port));
     let ufw =
         fs::read_to_string("/etc/ufw/ufw.conf").is_ok_and(|text| text.lines().any(|line| line.trim() == "ENABLED=yes"));
     let firewalld = fs::metadata("/run/firewalld").is_ok();
@@ -93,18 +86,54 @@ pub(super) fn firewall(context: &Context) -> CheckResult {
     } else {
         ""
     };
+    let tool = if owner.is_empty() && iptables == Some(true) { "iptables" } else { owner };
     match (nft, iptables) {
         (nft, iptables) if nft == Some(true) || iptables == Some(true) => {
             let finding = format!("incoming connections are dropped, and no rule accepts TCP {}", context.port);
-            CheckResult::warn(finding, allow(owner))
+            CheckResult::warn(finding, allow(tool, context))
         }
         (None, None) if !owner.is_empty() => {
             let finding = format!("{owner} is active, but only root can read its rules");
-            CheckResult::warn(finding, allow(owner))
+            CheckResult::warn(finding, allow(tool, context))
         }
         (None, None) => CheckResult::skipped("the rules cannot be read (nft and iptables are missing, or need root)"),
         _ => CheckResult::ok(format!("found no rule that drops TCP {}", context.port)),
     }
+}
+
+/// How to open the ports of the node with this tool.
+fn allow(tool: &str, Context { port, mdns, .. }: &Context) -> String {
+    let (tcp, udp, end) = match tool {
+        "ufw" => (format!("sudo ufw allow {port}/tcp"), " && sudo ufw allow 5353/udp", ""),
+        "firewalld" => (
+            format!("sudo firewall-cmd --permanent --add-port={port}/tcp"),
+            " --add-service=mdns",
+            " && sudo firewall-cmd --reload",
+        ),
+        "iptables" => (
+            format!("sudo iptables -I INPUT -p tcp --dport {port} -j ACCEPT"),
+            " && sudo iptables -I INPUT -p udp --dport 5353 -j ACCEPT",
+            "",
+        ),
+        _ => (
+            format!("accept TCP {port}"),
+            " and UDP 5353",
+            " in the input chain, or choose an accepted port with --listen",
+        ),
+    };
+    format!("{tcp}{}{end}", if *mdns { udp } else { "" })
+}
+
+/// A finding for each node that cannot open connections for files to other live nodes.
+pub(crate) fn unreachable(nodes: &[NodeStatus]) -> impl Iterator<Item = Finding> {
+    nodes.iter().filter(|node| node.presence == PresenceState::Alive).filter_map(|node| {
+        Some(Finding {
+            subject: "files".to_owned(),
+            verdict: Verdict::Warning,
+            text: format!("{} cannot reach {} for files", node.name, node.facts.get(daemon::UNREACHABLE_FACT)?),
+            remedy: UNREACHABLE_REMEDY.to_owned(),
+        })
+    })
 }
 
 /// Whether nftables drops new connections to `port`. This is the case if an input chain drops packets by its policy
@@ -121,7 +150,7 @@ fn nft_blocks(rules: &str, port: u16) -> bool {
     blocks
 }
 
-/// Like [`nft_blocks`], for the output of `iptables -S INPUT`.
+/// Like [`nft_blocks`], for the output of `iptables -S`.
 fn iptables_blocks(rules: &str, port: u16) -> bool {
     let lines = || rules.lines().map(str::trim);
     let drops = lines().any(|line| ["-P INPUT DROP", "-P INPUT REJECT"].contains(&line))
@@ -259,6 +288,18 @@ mod tests {
         assert!(iptables_blocks(iptables, 4700));
         assert!(!iptables_blocks(&iptables.replace("22", "4700"), 4700));
         assert!(!iptables_blocks("-P INPUT ACCEPT\n", 4700));
+    }
+
+    #[test]
+    fn the_advice_opens_one_tcp_port_and_mdns_only_if_it_is_used() {
+        let mut context = Context::new(std::path::Path::new("/"), 4700, false);
+        assert_eq!(allow("ufw", &context), "sudo ufw allow 4700/tcp");
+        assert_eq!(mdns(&context).state, CheckState::Skipped);
+        context.mdns = true;
+        assert_eq!(allow("ufw", &context), "sudo ufw allow 4700/tcp && sudo ufw allow 5353/udp");
+        let ufw =
+            "-P INPUT DROP\n-A INPUT -j ufw-before-input\n-A ufw-user-input -p tcp -m tcp --dport 4700 -j ACCEPT\n";
+        assert!(!iptables_blocks(ufw, 4700) && iptables_blocks(ufw, 4701));
     }
 
     #[test]

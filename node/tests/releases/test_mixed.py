@@ -82,6 +82,27 @@ class MixedClusters(unittest.TestCase):
                     found = sorted((trial["value"], trial["state"], trial["node"]) for trial in trials)
                     self.assertEqual(found, [(value, "completed", worker) for value in (1, 2, 3)])
 
+    def check_files_travel_with(self, release):
+        self.start("new", None, "--advertise", "localhost")
+        self.start("old", release)
+        for origin, worker in (("old", "new"), ("new", "old")):
+            # Each direction needs a connection of its own. A node also uses the one that its peer has opened.
+            self.nodes.run("old", "shutdown")
+            self.nodes.restart("old")
+            self.nodes.meet()
+            content = os.urandom(1 << 20).hex()
+            self.nodes.write("large", content)
+            job = self.nodes.submit(origin, "cat large large > twice", "--node", worker)
+            self.nodes.reached(origin, job, "completed")
+            self.nodes.run(origin, "job", "get", job, "--to", self.nodes.base / f"from-{worker}")
+            self.assertTrue((self.nodes.base / f"from-{worker}/twice").read_text() == content * 2)
+
+    def test_files_travel_to_and_from_the_first_release(self):
+        self.check_files_travel_with(FIRST)
+
+    def test_files_travel_to_and_from_the_second_release(self):
+        self.check_files_travel_with(SECOND)
+
     def check_upgrade_from(self, release):
         names, gate = ("a", "b", "c"), self.nodes.base / "gate"
         for node in names:

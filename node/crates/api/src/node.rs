@@ -7,6 +7,10 @@ use utoipa::ToSchema;
 
 use super::job::JobLine;
 
+/// What to do about a live node that another one cannot reach for files.
+pub const UNREACHABLE_REMEDY: &str =
+    "open that port in the firewall (fnode doctor there names the rule), or start that node with --advertise HOST:PORT";
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct RemoveNodeQuery {

@@ -31,6 +31,8 @@ pub struct Config {
     pub join: Option<proto::ticket::Ticket>,
     /// Addresses at which other nodes can connect. Port 0 stands for any free port.
     pub listen: Vec<SocketAddr>,
+    /// Addresses that other nodes try in addition to those of the network interfaces.
+    pub advertise: Vec<net::AdvertisedAddr>,
     /// Address of the HTTP API. It must be a loopback address. Port 0 stands for any free port.
     pub api: SocketAddr,
     /// Whether to search for peers in the local network with mDNS.
@@ -81,6 +83,7 @@ impl Config {
             name: name.to_owned(),
             join: None,
             listen: vec![any_port],
+            advertise: Vec::new(),
             api: any_port,
             mdns: false,
             labels: BTreeMap::new(),

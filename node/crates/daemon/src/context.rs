@@ -66,7 +66,7 @@ impl Context {
     /// The addresses at which peers can reach this node, including its peer ID.
     pub(crate) fn dialable_addrs(&self) -> Vec<Multiaddr> {
         let peer = net::peer_id_of(self.me);
-        let addrs = self.net.listen_addrs();
+        let addrs = self.net.public_addrs();
         addrs.into_iter().map(|addr| addr.with_p2p(peer).unwrap_or_else(|addr| addr)).collect()
     }
 

@@ -44,7 +44,9 @@ pub enum NodeError {
     #[error("{0}")]
     Invalid(String),
     /// No reachable node has the requested data.
-    #[error("no node that can be reached has {0}; try again when more nodes are up (fnode status)")]
+    #[error(
+        "no node that can be reached has {0}; fnode status shows nodes that are down or cannot be reached for files"
+    )]
     Unreachable(String),
     /// No reachable node has the requested data, and it cannot be read from the archive either.
     #[error("no node that can be reached has {what}; {cause}")]

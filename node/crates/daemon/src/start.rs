@@ -126,7 +126,7 @@ pub enum StartError {
     Join {
         /// Name of the ticket's cluster.
         cluster: String,
-        /// The error of the last address that was tried.
+        /// The error of the first address, which is the best one.
         reason: DialError,
     },
     /// No node responded in time at the addresses of the ticket.
@@ -180,7 +180,8 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         cluster.keyring.add_members(members(&recovered));
     }
     let seed = keys.secret_key();
-    let Net { handle: net, events, bulk } = net::start(net_config(&config, &cluster, keys, &recovered).await).await?;
+    let Net { handle: net, events, bulk, failed_dials } =
+        net::start(net_config(&config, &cluster, keys, &recovered).await).await?;
     if let Some(ticket) = &config.join {
         join(&net, ticket).await?;
     }
@@ -261,7 +262,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let (done, done_inbox) = mpsc::unbounded_channel();
     let removed = removed_members(&recovered);
     let addrs = node.context.dialable_addrs();
-    note_place(&config.home, &config.name, &addrs);
+    note_place(&config.home, &config.name, &node.context.net.listen_addrs());
     let core = Core::new(Boot {
         identity: Signer::from_seed(seed),
         incarnation,
@@ -304,6 +305,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         let runner = actor.attempts.runner().clone();
         crate::desktop::watch(when_idle, node.jobs.clone(), runner, actor.reports.0.clone());
     }
+    spawn::task(crate::cluster::reach::watch(node.context.clone(), failed_dials, actor.machine.clone()));
     spawn::task(tracking::watch(node.jobs.clone(), actor.reports.0.clone()));
     let jobs = node.jobs.clone();
     spawn::blocking(move || jobs.warm_runtime_info());
@@ -441,18 +443,16 @@ async fn net_config(
     identity: net::NetIdentity,
     recovered: &Recovered,
 ) -> NetConfig {
-    let multiaddr = |addr: &std::net::SocketAddr, port: u16| net::multiaddr_of((addr.ip(), port).into());
     let mut listen = Vec::with_capacity(config.listen.len());
     for addr in &config.listen {
-        listen.push(multiaddr(addr, port(&config.home, addr).await));
+        listen.push(net::multiaddr_of((addr.ip(), port(&config.home, addr).await).into()));
     }
     NetConfig {
         identity,
         cluster: cluster.id,
         gate: gate(cluster, &removed_members(recovered)),
         listen,
-        // Peers learn this port when a connection is opened, so any port will do.
-        bulk_listen: config.listen.iter().map(|addr| multiaddr(addr, 0)).collect(),
+        advertise: config.advertise.clone(),
         mdns: config.mdns,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         protocols: Vec::new(),
@@ -493,20 +493,20 @@ async fn join(net: &NetHandle, ticket: &Ticket) -> Result<(), StartError> {
     let cluster = ticket.cluster_name.clone();
     let count = addrs.len();
     let mut dials = tokio::task::JoinSet::new();
-    for addr in addrs {
+    for (rank, addr) in addrs.into_iter().enumerate() {
         let net = net.clone();
-        dials.spawn(async move { net.dial(addr).await });
+        dials.spawn(async move { net.dial(addr).await.map_err(|error| (rank, error)) });
     }
     let first = async {
-        let mut last = None;
+        let mut errors = Vec::new();
         while let Some(dialled) = dials.join_next().await {
             match dialled {
                 Ok(Ok(_)) => return Ok(()),
-                Ok(Err(error)) => last = Some(error),
+                Ok(Err(error)) => errors.push(error),
                 Err(_) => {}
             }
         }
-        Err(last)
+        Err(errors.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, error)| error))
     };
     match tokio::time::timeout(JOIN_MAX, first).await {
         Ok(Ok(())) => Ok(()),

@@ -30,6 +30,7 @@ use super::gate::Gate;
 use super::handle::{DialError, NetCommand, NetEvent, NetShared};
 use super::hello::{ADDRS_MAX, Hello};
 use super::identity::{node_id_of, peer_id_of};
+use super::sockets::ONE_PORT;
 use super::transport::{Obstacle, obstacle};
 
 /// Maximum number of dials with a waiting caller. They are requested by users.
@@ -299,15 +300,16 @@ impl ControlActor {
     fn on_up(&mut self, node: NodeId, hello: Hello, remote: &Multiaddr, dialled_here: bool) {
         let listens: Vec<Multiaddr> = readable(&hello.listen_addrs, node);
         let bulk: Vec<Multiaddr> = readable(&hello.bulk_addrs, node);
-        let addr = if dialled_here { addrs::split_for(remote, node) } else { at_ip_of(remote, &listens) };
+        let addr = if dialled_here { addrs::split_for(remote, node) } else { way_back(remote, &listens) };
         tracing::info!(peer = %node.short(), version = hello.version, addr = addr.as_ref().map(tracing::field::display), "connected to a peer");
-        self.book.learn(node, listens, Instant::now());
-        self.book.on_up(node, addr);
+        self.book.learn(node, listens.clone(), Instant::now());
+        self.book.on_up(node, addr.clone());
         self.wake.stale = true;
-        // The address of the control connection also reaches the bulk port. This helps if the peer does not know its
-        // own address.
-        let addrs = at_ip_of(remote, &bulk).into_iter().chain(bulk.clone()).collect();
-        self.notify_bulk(BulkCommand::Learn { node, addrs });
+        // The address of the control connection comes first. This helps if the peer does not know its own address.
+        let has_one_port = hello.protocols.iter().any(|name| name == ONE_PORT);
+        let (first, others) = if has_one_port { (addr, listens) } else { (at_ip_of(remote, &bulk), bulk) };
+        let addrs = first.into_iter().chain(others).collect();
+        self.notify_bulk(BulkCommand::Learn { node, addrs, has_one_port });
         let waiting: Vec<ConnectionId> =
             self.dials.iter().filter(|(_, dial)| dial.node == Some(node)).map(|(&id, _)| id).collect();
         waiting.into_iter().for_each(|id| self.answer_dial(id, |_| Ok(node)));
@@ -404,7 +406,7 @@ impl ControlActor {
 
     fn refresh_hello(&mut self) {
         let text = |addrs: &[Multiaddr]| addrs.iter().take(ADDRS_MAX).map(ToString::to_string).collect();
-        self.hello.listen_addrs = text(&self.shared.listen_addrs.read().unwrap_or_else(PoisonError::into_inner));
+        self.hello.listen_addrs = text(&self.shared.public_addrs());
         self.hello.bulk_addrs = text(&self.shared.bulk_addrs.read().unwrap_or_else(PoisonError::into_inner));
         let cluster: ClusterId = self.hello.cluster;
         self.swarm.behaviour_mut().control.set_hello(cluster, codec::encode(&self.hello).into());
@@ -484,8 +486,8 @@ fn verdict(error: &SwarmDialError, last_good: Option<&Multiaddr>) -> Obstacle {
             _ => Obstacle::Silent,
         };
     };
-    let is_last_good = |addr: &Multiaddr| addrs::socket_of(addr) == last_good.and_then(addrs::socket_of);
-    if let Some((_, error)) = errors.iter().find(|(addr, _)| last_good.is_some() && is_last_good(addr)) {
+    let is_last_good = |addr: &Multiaddr| addrs::split(addr).is_some_and(|(place, _)| Some(&place) == last_good);
+    if let Some((_, error)) = errors.iter().find(|(addr, _)| is_last_good(addr)) {
         return obstacle(error);
     }
     let mut met = errors.iter().map(|(_, error)| obstacle(error));
@@ -497,10 +499,8 @@ fn verdict(error: &SwarmDialError, last_good: Option<&Multiaddr>) -> Obstacle {
 fn explain(addr: Multiaddr, error: &SwarmDialError) -> DialError {
     match error {
         SwarmDialError::LocalPeerId { .. } => DialError::Myself(addr),
-        SwarmDialError::WrongPeerId { obtained, .. } => match node_id_of(obtained) {
-            Some(found) => DialError::AnotherNode { addr, found },
-            None => DialError::NotFnode(addr),
-        },
+        // The transport checks the identity first, and reports an obstacle.
+        SwarmDialError::WrongPeerId { .. } => DialError::NotFnode(addr),
         SwarmDialError::Denied { .. } | SwarmDialError::Aborted | SwarmDialError::DialPeerConditionFalse(_) => {
             DialError::Busy
         }
@@ -510,6 +510,8 @@ fn explain(addr: Multiaddr, error: &SwarmDialError) -> DialError {
             Obstacle::Refused => DialError::Refused(addr),
             Obstacle::Silent => DialError::TimedOut(addr),
             Obstacle::NotFnode => DialError::NotFnode(addr),
+            Obstacle::UnknownName => DialError::UnknownName(addr),
+            Obstacle::AnotherNode(found) => DialError::AnotherNode { addr, found },
             Obstacle::WrongSecret => DialError::WrongSecret(addr),
             Obstacle::NotAdmitted | Obstacle::Removed | Obstacle::TicketNeeded => DialError::NotAdmitted(addr),
             Obstacle::BadAddress => DialError::BadAddress(addr),
@@ -520,6 +522,16 @@ fn explain(addr: Multiaddr, error: &SwarmDialError) -> DialError {
 /// Parses the addresses that a peer reports about itself. Skips those that cannot be dialled.
 fn readable(texts: &[String], node: NodeId) -> Vec<Multiaddr> {
     texts.iter().filter_map(|text| addrs::split_for(&text.parse().ok()?, node)).collect()
+}
+
+/// The best address of a peer that has connected from `remote`. If that is none of its own addresses, a router has
+/// changed it. A DNS name of the peer is then better than a guess.
+fn way_back(remote: &Multiaddr, listens: &[Multiaddr]) -> Option<Multiaddr> {
+    let guess = at_ip_of(remote, listens);
+    match listens.iter().find(|addr| addrs::name_of(addr).is_some()) {
+        Some(name) if guess.as_ref().is_none_or(|guess| !listens.contains(guess)) => Some(name.clone()),
+        _ => guess,
+    }
 }
 
 /// Combines the IP address of `remote` with the port of one of `listens`, preferably of one with the same IP address.

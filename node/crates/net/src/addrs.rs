@@ -12,13 +12,16 @@ use super::identity::node_id_of;
 /// itself.
 const DOCKER_BRIDGE: [u8; 2] = [172, 17];
 
-/// Splits an address into `/ip4|ip6/…/tcp/…` and the peer id, if there is one. Returns `None` for any other kind of
-/// address.
+/// Splits an address into `/ip4|ip6|dns/…/tcp/…` and the peer id, if there is one. Returns `None` for any other kind
+/// of address.
 pub(super) fn split(addr: &Multiaddr) -> Option<(Multiaddr, Option<PeerId>)> {
-    let socket = socket_of(addr)?;
+    if socket_of(addr).is_none() && name_of(addr).is_none() {
+        return None;
+    }
+    let place = addr.iter().take(2).collect();
     match addr.iter().nth(2) {
-        None => Some((multiaddr_of(socket), None)),
-        Some(Protocol::P2p(peer)) if addr.iter().count() == 3 => Some((multiaddr_of(socket), Some(peer))),
+        None => Some((place, None)),
+        Some(Protocol::P2p(peer)) if addr.iter().count() == 3 => Some((place, Some(peer))),
         Some(_) => None,
     }
 }
@@ -44,6 +47,25 @@ pub fn socket_of(addr: &Multiaddr) -> Option<SocketAddr> {
     match parts.next()? {
         Protocol::Tcp(port) => Some(SocketAddr::new(ip, port)),
         _ => None,
+    }
+}
+
+/// Returns the DNS name and TCP port at the start of `addr`. Returns `None` if it starts with anything else.
+pub(super) fn name_of(addr: &Multiaddr) -> Option<(String, u16)> {
+    let mut parts = addr.iter();
+    match (parts.next()?, parts.next()?) {
+        (Protocol::Dns(name), Protocol::Tcp(port)) => Some((name.into_owned(), port)),
+        _ => None,
+    }
+}
+
+/// Returns the start of `addr` as `HOST:PORT`, for messages to users.
+#[must_use]
+pub fn host_and_port(addr: &Multiaddr) -> String {
+    match (socket_of(addr), name_of(addr)) {
+        (Some(socket), _) => socket.to_string(),
+        (None, Some((name, port))) => format!("{name}:{port}"),
+        (None, None) => addr.to_string(),
     }
 }
 
@@ -118,6 +140,8 @@ mod tests {
         assert_eq!(split_for(&with_peer, node), Some(place.clone()));
         assert_eq!(split_for(&place, node), Some(place));
         assert_eq!(split_for(&with_peer, NetIdentity::generate().node_id()), None);
+        let named = addr("/dns/lab-a/tcp/4747");
+        assert_eq!(split_for(&named.clone().with(Protocol::P2p(peer_id_of(node))), node), Some(named));
         for other in ["/dns4/host/tcp/1", "/ip4/1.2.3.4/udp/1", "/ip4/1.2.3.4", "/ip4/1.2.3.4/tcp/1/ws", ""] {
             assert_eq!(split(&addr(other)), None, "{other}");
         }

@@ -225,6 +225,7 @@ impl BookEntry {
             Some(
                 Obstacle::WrongSecret
                     | Obstacle::NotFnode
+                    | Obstacle::AnotherNode(_)
                     | Obstacle::NotAdmitted
                     | Obstacle::Removed
                     | Obstacle::TicketNeeded

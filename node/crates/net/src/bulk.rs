@@ -1,8 +1,8 @@
 //! The bulk plane carries blobs, live logs and tunnels. It uses separate connections, so it does not delay control
 //! messages.
 //!
-//! This actor runs on its own thread. It has a second swarm with the same identity on another port, so that a transfer
-//! of gigabytes does not delay heartbeats. Inputs are the commands of `NetHandle`s and of the control actor, and events
+//! This actor runs on its own thread. It has a second swarm with the same identity, so that a transfer of gigabytes
+//! does not delay heartbeats. Inputs are the commands of `NetHandle`s and of the control actor, and events
 //! of the swarm. Outputs are streams: those that this node requested, and those that peers open.
 //!
 //! The remote node confirms each stream with one byte before it is used. Connections are created on demand and closed
@@ -35,6 +35,7 @@ use super::control::NotANode;
 use super::gate::Gate;
 use super::handle::NetShared;
 use super::identity::{node_id_of, peer_id_of};
+use super::sockets::OnePortPeers;
 
 /// Time after which a bulk connection without streams is closed. The next blob of a stage is usually requested earlier.
 pub(super) const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -112,6 +113,8 @@ pub(super) enum BulkCommand {
     Learn {
         node: NodeId,
         addrs: Vec<Multiaddr>,
+        /// Whether they are also its addresses for control connections.
+        has_one_port: bool,
     },
     /// Closes all connections to a node that was removed from the cluster.
     Forget(NodeId),
@@ -129,6 +132,8 @@ pub(super) struct BulkActor {
     pub(super) shared: Arc<NetShared>,
     pub(super) commands: mpsc::Receiver<BulkCommand>,
     pub(super) addrs: HashMap<NodeId, Vec<Multiaddr>>,
+    pub(super) one_port: OnePortPeers,
+    pub(super) failed_dials: mpsc::Sender<(NodeId, Multiaddr)>,
     /// Requests that wait for a connection.
     pub(super) waiting: HashMap<NodeId, Vec<OpenStream>>,
 }
@@ -155,7 +160,8 @@ impl BulkActor {
                 biased; // local commands come first, so that other nodes cannot delay them
                 command = self.commands.recv() => match command {
                     Some(BulkCommand::Open { to, protocol, reply }) => self.on_open(to, OpenStream { protocol, reply }),
-                    Some(BulkCommand::Learn { node, addrs }) => {
+                    Some(BulkCommand::Learn { node, addrs, has_one_port }) => {
+                        self.one_port.set(peer_id_of(node), has_one_port);
                         self.addrs.insert(node, addrs);
                     }
                     Some(BulkCommand::Forget(node)) => self.on_forget(node),
@@ -193,6 +199,7 @@ impl BulkActor {
 
     fn on_forget(&mut self, node: NodeId) {
         self.addrs.remove(&node);
+        self.one_port.set(peer_id_of(node), false);
         // An error means that there is no connection.
         let _ = self.swarm.disconnect_peer_id(peer_id_of(node));
         for open in self.waiting.remove(&node).unwrap_or_default() {
@@ -207,6 +214,10 @@ impl BulkActor {
                 tracing::debug!(%peer, %error, "bulk dial failed");
                 // If the peer has connected to this node in the meantime, that connection can be used.
                 if let Some(node) = node_id_of(&peer).filter(|_| !self.swarm.is_connected(&peer)) {
+                    if let Some(best) = self.addrs.get(&node).and_then(|addrs| addrs.first()) {
+                        // If the channel is full, the next failure is reported.
+                        let _ = self.failed_dials.try_send((node, best.clone()));
+                    }
                     for open in self.waiting.remove(&node).unwrap_or_default() {
                         open.fail(BulkError::Unreachable);
                     }

@@ -10,6 +10,8 @@ use libp2p::Multiaddr;
 use proto::{ClusterId, NodeId};
 use tokio::sync::{mpsc, oneshot};
 
+use super::addrs;
+use super::advertise::AdvertisedAddr;
 use super::bulk::{BULK_OPEN_TRIES, BulkCommand, BulkError, BulkProtocol, BulkStream, confirm};
 use super::gate::GateRules;
 use super::hello::Hello;
@@ -31,7 +33,17 @@ pub(super) struct NetShared {
     pub(super) local: NodeId,
     pub(super) outboxes: Arc<Outboxes>,
     pub(super) listen_addrs: RwLock<Vec<Multiaddr>>,
+    pub(super) advertise: Vec<AdvertisedAddr>,
     pub(super) bulk_addrs: RwLock<Vec<Multiaddr>>,
+}
+
+impl NetShared {
+    pub(super) fn public_addrs(&self) -> Vec<Multiaddr> {
+        let own = self.listen_addrs.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(listening) = own.iter().find_map(addrs::socket_of) else { return Vec::new() };
+        let given: Vec<Multiaddr> = self.advertise.iter().map(|addr| addr.to_multiaddr(listening.port())).collect();
+        given.iter().chain(own.iter().filter(|addr| !given.contains(addr))).cloned().collect()
+    }
 }
 
 /// Commands for the control actor.
@@ -114,9 +126,12 @@ pub enum NetError {
 /// Reasons why a connection to an address failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DialError {
-    /// The address is not an IP address with a TCP port.
+    /// The address is not an IP address or a DNS name with a TCP port.
     #[error("\"{0}\" is not an address; write it like /ip4/192.0.2.7/tcp/4747")]
     BadAddress(Multiaddr),
+    /// The DNS name has no address.
+    #[error("this machine cannot resolve the name in {}; check its DNS, and --advertise of that node", addrs::host_and_port(.0))]
+    UnknownName(Multiaddr),
     /// The node at this address belongs to another cluster, or the secret was changed twice.
     #[error("the node at {0} does not accept this secret; ask a member of its cluster for a new ticket (fnode invite)")]
     WrongSecret(Multiaddr),
@@ -195,7 +210,13 @@ impl NetHandle {
         self.shared.listen_addrs.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The addresses for bulk connections to this node.
+    /// The addresses that other nodes are given: the advertised ones, and then [`Self::listen_addrs`].
+    #[must_use]
+    pub fn public_addrs(&self) -> Vec<Multiaddr> {
+        self.shared.public_addrs()
+    }
+
+    /// The addresses at which the releases up to 0.2.0 open bulk connections to this node.
     #[must_use]
     pub fn bulk_addrs(&self) -> Vec<Multiaddr> {
         self.shared.bulk_addrs.read().unwrap_or_else(PoisonError::into_inner).clone()

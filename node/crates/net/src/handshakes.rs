@@ -119,7 +119,7 @@ impl<S> Guarded<S> {
     }
 
     /// Returns an error if the handshake was aborted.
-    fn check(&self, cx: &Context<'_>) -> io::Result<()> {
+    pub(super) fn check(&self, cx: &Context<'_>) -> io::Result<()> {
         let Some((_, slot)) = &self.slot else { return Ok(()) };
         if slot.state.load(Ordering::Acquire) == DONE {
             return Ok(());

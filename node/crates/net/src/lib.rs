@@ -2,7 +2,8 @@
 //! `docs/design/network.md`.
 //!
 //! There are two planes. The *control plane* (`actor`, `control`) keeps a connection to each wanted node. It carries
-//! small opaque frames in order. The *bulk plane* (`bulk`) opens streams over separate connections.
+//! small opaque frames in order. The *bulk plane* (`bulk`) opens streams over separate connections to the same
+//! port (`sockets`).
 //!
 //! Both planes use the *gate*, which admits only members of the cluster. The event loop of the daemon reads
 //! [`Net::events`]. The tasks that serve blobs and live logs read [`Net::bulk`].
@@ -11,6 +12,7 @@
 
 mod actor;
 mod addrs;
+mod advertise;
 mod book;
 mod bulk;
 mod bulk_handler;
@@ -25,11 +27,13 @@ mod hello;
 mod identity;
 mod links;
 mod outbox;
+mod sockets;
 mod start;
 mod streams;
 mod transport;
 
-pub use addrs::{multiaddr_of, socket_of};
+pub use addrs::{host_and_port, multiaddr_of, socket_of};
+pub use advertise::{AdvertisedAddr, BadAdvertisedAddr};
 pub use bulk::{BulkError, BulkProtocol, BulkStream, InboundBulk};
 pub use control_handler::CONTROL_PROTOCOL;
 pub use events::NetEvents;

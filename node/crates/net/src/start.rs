@@ -1,8 +1,8 @@
-//! Starts the network: opens both ports, starts both actors on their own threads, and connects them.
+//! Starts the network: opens the ports, starts both actors on their own threads, and connects them.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::actor::{Behaviour, ControlActor, Wake};
 use super::addrs;
+use super::advertise::AdvertisedAddr;
 use super::book::Book;
 use super::bulk::{BulkActor, BulkBehaviour, BulkStreams, IDLE_MAX, InboundBulk};
 use super::control::Control;
@@ -26,12 +27,15 @@ use super::handle::{NetError, NetEvent, NetHandle, NetShared};
 use super::hello::Hello;
 use super::identity::{NetIdentity, peer_id_of};
 use super::outbox::Outboxes;
+use super::sockets::{ONE_PORT, OnePortPeers, Sockets};
 use super::transport;
 
 /// Maximum number of commands that wait for an actor. The actors handle commands before everything else.
 const COMMANDS_MAX: usize = 1_024;
 /// Maximum number of incoming bulk streams that wait for the application. Further ones get the response `busy`.
 const INBOUND_BULK_MAX: usize = 256;
+/// Maximum number of failed bulk dials that wait for the application. Further ones are not reported.
+const FAILED_DIALS_MAX: usize = 256;
 /// Maximum number of connections per swarm. It is ten times the largest supported full mesh (about 100 nodes).
 const CONNECTIONS_MAX: u32 = 1_024;
 /// Maximum number of connections per peer: two simultaneous dials, one that replaces a lost connection, and one in
@@ -56,10 +60,10 @@ pub struct NetConfig {
     pub cluster: ClusterId,
     /// The secrets, and the rules for admission.
     pub gate: GateRules,
-    /// Addresses for control connections: `/ip4/…/tcp/…` or `/ip6/…`. Port 0 selects a free port.
+    /// Addresses for connections of both planes: `/ip4/…/tcp/…` or `/ip6/…`. Port 0 selects a free port.
     pub listen: Vec<Multiaddr>,
-    /// Addresses for bulk connections, in the same format.
-    pub bulk_listen: Vec<Multiaddr>,
+    /// Addresses that other nodes try in addition to those of the network interfaces.
+    pub advertise: Vec<AdvertisedAddr>,
     /// Whether to use mDNS to find nodes in the local network and to be found.
     pub mdns: bool,
     /// The program version to send to peers.
@@ -77,39 +81,54 @@ pub struct Net {
     /// Bulk streams that peers open. They are separate from `events`, because they go directly to the tasks that serve
     /// them.
     pub bulk: mpsc::Receiver<InboundBulk>,
+    /// Nodes to which a bulk connection could not be established, each with its best address.
+    pub failed_dials: mpsc::Receiver<(NodeId, Multiaddr)>,
 }
 
-/// Starts the network. Both ports are open when this function returns.
+/// Starts the network. The ports are open when this function returns.
 ///
 /// # Errors
 /// [`NetError`]. Nothing keeps running in this case.
 pub async fn start(config: NetConfig) -> Result<Net, NetError> {
-    for addr in config.listen.iter().chain(&config.bulk_listen) {
-        check_free(addr)?;
-    }
+    config.listen.iter().try_for_each(check_free)?;
     let keys = config.identity.libp2p();
     let gate = Gate::new(&keys, config.gate.clone())?;
     let shared = Arc::new(NetShared {
         local: config.identity.node_id(),
         outboxes: Arc::new(Outboxes::default()),
         listen_addrs: Vec::new().into(),
+        advertise: config.advertise.clone(),
         bulk_addrs: Vec::new().into(),
     });
     let (bulk_commands, bulk_orders) = mpsc::channel(COMMANDS_MAX);
     let (inbound, bulk) = mpsc::channel(INBOUND_BULK_MAX);
-    let bulk_parts = (gate.clone(), shared.clone(), config.bulk_listen.clone());
+    let (failures, failed_dials) = mpsc::channel(FAILED_DIALS_MAX);
+    let one_port = OnePortPeers::default();
+    let (control_sockets, bulk_sockets) = Sockets::of_both_planes(one_port.clone());
+    // The releases up to 0.2.0 need a second port. They learn it from the hello, so any port will do.
+    let any_port = |socket: SocketAddr| addrs::multiaddr_of((socket.ip(), 0).into());
+    let second_ports: Vec<Multiaddr> = config.listen.iter().filter_map(addrs::socket_of).map(any_port).collect();
+    let bulk_parts = (gate.clone(), shared.clone(), second_ports);
     spawn("fnode-bulk", move |ready| async move {
         let (gate, shared, listen) = bulk_parts;
         let streams = BulkBehaviour { limits: limits(), streams: BulkStreams::new(inbound) };
-        let mut swarm = build_swarm(&gate, shared.local, streams, IDLE_MAX, BULK_READ_BUFFER);
+        let mut swarm = build_swarm(bulk_sockets, &gate, shared.local, streams, IDLE_MAX, BULK_READ_BUFFER);
         let listening = listen_on(&mut swarm, &listen).await;
         *shared.bulk_addrs.write().unwrap_or_else(std::sync::PoisonError::into_inner) =
             addrs::advertised_addrs(swarm.listeners());
         let go_on = listening.is_ok();
         // If the caller has dropped the future, the channels close, and the actor exits.
         let _ = ready.send(listening.map(drop));
-        let actor =
-            BulkActor { swarm, gate, shared, commands: bulk_orders, addrs: HashMap::new(), waiting: HashMap::new() };
+        let actor = BulkActor {
+            swarm,
+            gate,
+            shared,
+            commands: bulk_orders,
+            addrs: HashMap::new(),
+            one_port,
+            failed_dials: failures,
+            waiting: HashMap::new(),
+        };
         if go_on { actor.run().await } else { None }
     })
     .await?;
@@ -121,12 +140,12 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
         let mdns = config.mdns.then(|| start_mdns(shared.local)).flatten();
         let control = Control::new(shared.local, config.cluster, shared.outboxes.clone());
         let behaviour = Behaviour::new(control, limits(), mdns);
-        let mut swarm = build_swarm(&gate, shared.local, behaviour, CONTROL_IDLE_MAX, 0);
+        let mut swarm = build_swarm(control_sockets, &gate, shared.local, behaviour, CONTROL_IDLE_MAX, 0);
         let listening = listen_on(&mut swarm, &config.listen).await;
         let hello = Hello {
             cluster: config.cluster,
             version: config.version,
-            protocols: config.protocols,
+            protocols: config.protocols.into_iter().chain([ONE_PORT.to_owned()]).collect(),
             session: rand::random(),
             listen_addrs: Vec::new(),
             bulk_addrs: Vec::new(),
@@ -160,7 +179,7 @@ pub async fn start(config: NetConfig) -> Result<Net, NetError> {
         }
     })
     .await?;
-    Ok(Net { handle: NetHandle { shared, commands, bulk: bulk_commands }, events, bulk })
+    Ok(Net { handle: NetHandle { shared, commands, bulk: bulk_commands }, events, bulk, failed_dials })
 }
 
 /// Runs an actor on its own thread with a single-threaded runtime. Returns as soon as the actor is ready. With one
@@ -186,12 +205,13 @@ where
     is_ready.await.unwrap_or(Err(NetError::Ended))
 }
 
-/// Stops the tasks of all connections, which own the sockets.
+/// Stops the tasks of all connections, which own the sockets. Does not wait for a lookup of a DNS name.
 fn close(runtime: Runtime) {
-    drop(runtime);
+    runtime.shutdown_background();
 }
 
 fn build_swarm<B: swarm::NetworkBehaviour>(
+    sockets: Sockets,
     gate: &Gate,
     local: NodeId,
     behaviour: B,
@@ -201,7 +221,7 @@ fn build_swarm<B: swarm::NetworkBehaviour>(
     let config = swarm::Config::with_tokio_executor()
         .with_idle_connection_timeout(idle)
         .with_max_negotiating_inbound_streams(NEGOTIATING_MAX);
-    Swarm::new(transport::build(gate.clone(), read_buffer), behaviour, peer_id_of(local), config)
+    Swarm::new(transport::build(sockets, gate.clone(), read_buffer), behaviour, peer_id_of(local), config)
 }
 
 /// Incoming handshakes are not limited here but in the transport (`handshakes.rs`), because libp2p would reject the

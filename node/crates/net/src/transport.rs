@@ -16,12 +16,15 @@ use libp2p::futures::future::{Ready, ready};
 use libp2p::futures::io::BufReader;
 use libp2p::futures::{AsyncRead, AsyncWrite};
 use libp2p::{PeerId, tcp};
+use proto::NodeId;
 use rustix::net::sockopt;
 use yamux::Mode;
 
 use super::addrs;
 use super::gate::{Gate, GateError, Rejection};
-use super::handshakes::{Guarded, Handshakes};
+use super::handshakes::Guarded;
+use super::identity::node_id_of;
+use super::sockets::Sockets;
 use super::streams::{YAMUX, YamuxStreams};
 
 /// Maximum time to establish a connection to one address, from the first packet until it is usable. A local network
@@ -60,6 +63,10 @@ pub(super) enum Obstacle {
     Silent,
     /// Another program than fnode listens on the port.
     NotFnode,
+    /// The DNS name has no address.
+    UnknownName,
+    /// Another node than the expected one listens on the port.
+    AnotherNode(NodeId),
     /// The node has another secret.
     WrongSecret,
     /// A member reports that this node was removed from the cluster.
@@ -73,12 +80,12 @@ pub(super) enum Obstacle {
 }
 
 /// `read_buffer` is the size of the buffer of each connection. Without one, noise reads 8 KiB with each system call.
-pub(super) fn build(gate: Gate, read_buffer: usize) -> Boxed<(PeerId, StreamMuxerBox)> {
+pub(super) fn build(sockets: Sockets, gate: Gate, read_buffer: usize) -> Boxed<(PeerId, StreamMuxerBox)> {
     let rules = gate.clone();
     let muxer = move |peer: &PeerId, _: &ConnectedPoint| Muxer { refusal: rules.refusal(peer) };
-    let handshakes = Handshakes::default();
+    let handshakes = sockets.handshakes.clone();
     let begun = handshakes.clone();
-    let reached = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
+    let reached = sockets
         .map(move |stream, point| match remote(&point) {
             Some(from) => begun.begin(watched(stream), from),
             None => Guarded::outgoing(watched(stream)),
@@ -91,8 +98,23 @@ pub(super) fn build(gate: Gate, read_buffer: usize) -> Boxed<(PeerId, StreamMuxe
             remote(&point).into_iter().for_each(|from| handshakes.finish(from));
             (peer, StreamMuxerBox::new(muxer))
         })
-        .map_err(|error| error.either(|early| early.either(at_tcp, at_gate), after_gate));
+        .map_err(|error| error.either(|early| early.either(at_tcp, at_gate), after_gate))
+        .and_then(|(peer, muxer), point| ready(check_peer(peer, &point).map(|()| (peer, muxer))))
+        .map_err(|error| error.into_inner());
     TransportTimeout::new(reached, DIAL_TIMEOUT).boxed()
+}
+
+/// libp2p dials all addresses of a peer at once, keeps the first connection, and checks its identity only then. A node
+/// that answers at an outdated or private address would so hide the right one, and this may be the dialling node itself.
+fn check_peer(found: PeerId, point: &ConnectedPoint) -> Result<(), ReachError> {
+    let ConnectedPoint::Dialer { address, .. } = point else { return Ok(()) };
+    match addrs::split(address) {
+        Some((_, Some(expected))) if expected != found => Err(ReachError {
+            obstacle: node_id_of(&found).map_or(Obstacle::NotFnode, Obstacle::AnotherNode),
+            source: format!("{found} has answered").into(),
+        }),
+        _ => Ok(()),
+    }
 }
 
 /// The address of the peer that opened an incoming connection.
@@ -116,8 +138,11 @@ pub(super) fn obstacle(error: &TransportError<io::Error>) -> Obstacle {
 }
 
 fn at_tcp(error: io::Error) -> ReachError {
-    let refused = error.kind() == io::ErrorKind::ConnectionRefused;
-    let obstacle = if refused { Obstacle::Refused } else { Obstacle::Silent };
+    let obstacle = match error.kind() {
+        io::ErrorKind::ConnectionRefused => Obstacle::Refused,
+        io::ErrorKind::NotFound => Obstacle::UnknownName,
+        _ => Obstacle::Silent,
+    };
     ReachError { obstacle, source: error.into() }
 }
 

@@ -3,11 +3,14 @@
 
 mod swarm_peer;
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
-use net::{BulkError, BulkProtocol, InboundBulk, NetIdentity};
-use swarm_peer::{pair, peer};
+use net::{BulkError, BulkProtocol, InboundBulk, NetHandle, NetIdentity};
+use proto::NodeId;
+use swarm_peer::{Peer, config, pair, peer, started};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -20,6 +23,54 @@ async fn echo(mut bulk: mpsc::Receiver<InboundBulk>) {
             let _ = write.shutdown().await;
         });
     }
+}
+
+async fn assert_echoes(from: NetHandle, to: NodeId) {
+    let mut stream = from.open_bulk(to, BulkProtocol::Blobs).await.unwrap();
+    stream.write_u32(7).await.unwrap();
+    stream.flush().await.unwrap();
+    assert_eq!(stream.read_u32().await.unwrap(), 7);
+}
+
+/// A peer that advertises a forwarded port under a DNS name. The channel has one message for each connection to it.
+async fn behind_a_router() -> (Peer, mpsc::UnboundedReceiver<()>) {
+    let router = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut config = config(&NetIdentity::generate());
+    config.advertise = vec![format!("localhost:{}", router.local_addr().unwrap().port()).parse().unwrap()];
+    let peer = started(config).await;
+    let target = net::socket_of(&peer.addr()).unwrap();
+    let (count, connections) = mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        while let Ok((mut outside, _)) = router.accept().await {
+            let _ = count.send(());
+            let mut inside = TcpStream::connect(target).await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut outside, &mut inside).await });
+        }
+    });
+    (peer, connections)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn both_planes_dial_an_advertised_name_and_port() {
+    let (one, (two, mut connections)) = (peer().await, behind_a_router().await);
+    let (to, addrs) = (two.id(), two.handle().public_addrs());
+    assert!(addrs[0].to_string().starts_with("/dns/localhost/tcp/"), "{addrs:?}");
+    assert_eq!(addrs[1..], [two.addr()]);
+    assert_eq!(one.handle().dial(addrs[0].clone()).await, Ok(to));
+    connections.recv().await.unwrap();
+    tokio::spawn(echo(two.net.bulk));
+    assert_echoes(one.handle(), to).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_member_at_an_outdated_address_does_not_hide_a_node() {
+    let (mut one, other, (two, _connections)) = (peer().await, peer().await, behind_a_router().await);
+    // The wrong address answers first, because it needs no lookup and no router.
+    let addrs = vec![other.addr(), two.handle().public_addrs()[0].clone()];
+    one.handle().learn_addrs(two.id(), addrs).await.unwrap();
+    one.handle().keep_connected(BTreeSet::from([two.id()])).await.unwrap();
+    one.connected(two.id()).await;
+    assert!(!one.seen.contains(&net::NetEvent::Unreachable(two.id())), "{:?}", one.seen);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -76,10 +127,11 @@ async fn unknown_and_unreachable_peers_give_different_errors() {
     let (mut one, two) = pair().await;
     let nobody = NetIdentity::generate().node_id();
     assert_eq!(one.handle().open_bulk(nobody, BulkProtocol::Blobs).await.err(), Some(BulkError::Unknown));
-    let gone = two.id();
+    let (gone, addr) = (two.id(), two.addr());
     two.handle().shutdown().await;
     one.event(net::NetEvent::Disconnected(gone)).await;
     assert_eq!(one.handle().open_bulk(gone, BulkProtocol::Blobs).await.err(), Some(BulkError::Unreachable));
+    assert_eq!(one.net.failed_dials.recv().await, Some((gone, addr)));
     let three = peer().await;
     three.handle().shutdown().await;
     assert_eq!(three.handle().open_bulk(gone, BulkProtocol::Blobs).await.err(), Some(BulkError::Closed));

@@ -31,7 +31,7 @@ async fn the_hello_has_version_protocols_and_addresses() {
     one.wants(&two).await;
     let hello = one.connected(two.id()).await;
     assert_eq!(hello.version, "0.0.0-test");
-    assert_eq!(hello.protocols, ["/fnode/log/1"]);
+    assert_eq!(hello.protocols, ["/fnode/log/1", "/fnode/one-port/1"]);
     assert_eq!(hello.listen_addrs, [two.addr().to_string()]);
     assert_eq!(hello.bulk_addrs, [two.handle().bulk_addrs()[0].to_string()]);
 }
@@ -204,7 +204,7 @@ async fn a_port_in_use_is_one_clear_error() {
     let error = start(second).await.err().expect("the port is taken");
     assert!(matches!(error, NetError::PortInUse { .. }), "{error}");
     let mut odd = config(&NetIdentity::generate());
-    odd.bulk_listen = vec!["/ip4/127.0.0.1/udp/0".parse().unwrap()];
+    odd.listen = vec!["/ip4/127.0.0.1/udp/0".parse().unwrap()];
     assert!(matches!(start(odd).await.err(), Some(NetError::BadAddress(_))));
 }
 

@@ -24,7 +24,6 @@ async fn on_the_lan(number: u32, byte: u8) -> Peer {
     let mut config = config(&NetIdentity::generate());
     config.gate.current = secret(number, byte);
     config.listen = vec!["/ip4/0.0.0.0/tcp/0".parse().unwrap()];
-    config.bulk_listen = config.listen.clone();
     config.mdns = true;
     started(config).await
 }

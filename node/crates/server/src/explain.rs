@@ -30,6 +30,9 @@ pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRec
         (UnmetRequirement::Gpu { .. } | UnmetRequirement::GpuBusy { .. }, _) => {
             with_notes(unmet_text(unmet, &requirement), names.gpu_notes(node))
         }
+        (UnmetRequirement::Files, _) if let Some(others) = names.unreachable_from(node) => {
+            format!("cannot reach {others} for files")
+        }
         _ => unmet_text(unmet, &requirement),
     };
     let nodes: Vec<UnmetRequirements> = explanation
@@ -105,9 +108,15 @@ pub(crate) fn away(node: NodeId, name: &str, view: &ViewSnapshot) -> Option<Stri
 }
 
 /// Sentences for a job whose files are not on any reachable node: the reason, and what would help.
-fn missing_files(away: &[AwayNode], names: &Names) -> (String, String) {
+fn missing_files(away: &[AwayNode], explanation: &Explanation, names: &Names) -> (String, String) {
     if away.is_empty() {
-        let help = "the job continues when a node with the files returns; if its disk is lost, submit the job again";
+        let mut fetchers = explanation.nodes.iter().filter(|(_, lacks)| lacks.contains(&UnmetRequirement::Files));
+        if let Some((node, others)) = fetchers.find_map(|(node, _)| Some((*node, names.unreachable_from(*node)?))) {
+            let summary = format!("the nodes are alive, but {} cannot reach {others} for files", names.name(node));
+            return (summary, api::node::UNREACHABLE_REMEDY.to_owned());
+        }
+        let help = "the job continues when a node with the files returns; if that node is alive, check its firewall; \
+                    if its disk is lost, submit the job again";
         return ("no reachable node has the files of the job".to_owned(), help.to_owned());
     }
     let node = |away: &AwayNode| match away.since_unix_ms {
@@ -160,7 +169,7 @@ fn sentences(explanation: &Explanation, nodes: &[UnmetRequirements], names: &Nam
         );
     }
     if let Some(away) = &explanation.unreachable_files {
-        return missing_files(away, names);
+        return missing_files(away, explanation, names);
     }
     let Some(nearest) = nodes.first() else {
         return ("no node can run it".to_owned(), "start a node: fnode start".to_owned());

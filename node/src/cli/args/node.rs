@@ -16,6 +16,7 @@ EXAMPLES:
   fnode start                        create a cluster, or return to the previous one
   fnode start --join                 join a cluster; asks for the ticket from fnode invite
   fnode start --detach --join -      the same in the background, with a ticket from standard input
+  fnode start --advertise lab-a.example.org:4680    behind a router, or in a cloud
   fnode start --name alpha --label rack=b --cpus 8 --memory 32GiB --gpus 0";
 
 #[derive(Debug, Default, Args)]
@@ -32,6 +33,9 @@ pub(crate) struct StartArgs {
     /// Address for connections from other nodes: ADDRESS:PORT, or a port; 0 chooses a free port; repeatable
     #[arg(long, value_name = "ADDR")]
     pub(crate) listen: Vec<String>,
+    /// DNS name or public address at which other nodes reach this one, also for tickets; repeatable
+    #[arg(long, value_name = "HOST[:PORT]")]
+    pub(crate) advertise: Vec<String>,
     /// Address of the HTTP API on this machine: 127.0.0.1:PORT, or a port; 0 chooses a free port
     #[arg(long, value_name = "ADDR")]
     pub(crate) api: Option<String>,

@@ -24,10 +24,12 @@ use super::error::CliError;
 use super::exit::Exit;
 use super::jobs;
 use super::output::{Printer, fields, print_done, say, serde_text, table, write_out};
+use super::settings::Settings;
 use crate::cli::output::time::{ago, counted, date, now_unix_ms};
 use api::job::JobPage;
 use api::node::{
-    AcceptingState, DrainRequest, GpuInfo, LabelRequest, NodeInfo, NodeStatus, Nodes, PresenceState, Status,
+    AcceptingState, DrainRequest, GpuInfo, LabelRequest, NodeInfo, NodeStatus, Nodes, PresenceState, SettingsInfo,
+    Status,
 };
 use api::project::{ProjectInfo, ProjectNoteInfo, ProjectNoteRequest, ProjectNotes, ProjectRequest, Projects};
 use api::{Done, Finding, Findings, Invitation, InviteRequest, SecretNames, ShutdownRequest, Verdict};
@@ -94,11 +96,21 @@ pub(crate) async fn pause(mut client: Client, path: &str, output: Printer) -> Re
 }
 
 /// `fnode doctor`: checks this machine. It works with and without a daemon.
-pub(crate) async fn doctor(client: Client, port: u16, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn doctor(client: Client, settings: &Settings, output: Printer) -> Result<Exit, CliError> {
     let home = client.home().to_owned();
     let mut client = client.with_any_version();
     let running = client.get::<NodeInfo>("/node").await.is_ok();
-    let checks = crate::doctor::checks(&crate::doctor::Context::new(&home, port, running));
+    let (port, used) = if running {
+        // The daemon may have been started with options, which this command does not have.
+        let port = std::fs::read_to_string(daemon::Home::new(&home).last_port()).ok();
+        let used = client.get::<SettingsInfo>("/settings").await.map(|info| info.settings);
+        (port.and_then(|port| port.trim().parse().ok()).unwrap_or(settings.port()), used.unwrap_or_default())
+    } else {
+        (settings.port(), settings.shown())
+    };
+    let mdns = used.iter().any(|setting| setting.name == "mdns" && setting.value == "true");
+    let checks =
+        crate::doctor::checks(&crate::doctor::Context { mdns, ..crate::doctor::Context::new(&home, port, running) });
     let mut findings = Findings { findings: checks.into_iter().map(Finding::from).collect() };
     if running {
         // The daemon makes these checks, because it uses its own credentials.
@@ -106,6 +118,7 @@ pub(crate) async fn doctor(client: Client, port: u16, output: Printer) -> Result
         findings.findings.extend(storage.findings);
         let nodes: Nodes = client.get("/nodes").await?;
         findings.findings.extend(nodes.nodes.iter().find(|node| node.is_me).and_then(crate::doctor::owner::finding));
+        findings.findings.extend(crate::doctor::network::unreachable(&nodes.nodes));
     }
     let is_bad = findings.findings.iter().any(|finding| finding.verdict == Verdict::Bad);
     output.print(&findings, |findings| {
@@ -174,6 +187,9 @@ fn status_text(status: &Status, output: Printer) -> String {
     text.push_str(&nodes_table(&status.nodes, output));
     if let Some(finding) = status.nodes.iter().find(|node| node.is_me).and_then(crate::doctor::owner::finding) {
         text.push_str(&format!("\n\nowner first: {}", finding.text));
+    }
+    for finding in crate::doctor::network::unreachable(&status.nodes) {
+        text.push_str(&format!("\n\n{}; {}", finding.text, finding.remedy));
     }
     if status.copies_pending > 0 {
         text.push_str(&format!(

@@ -78,9 +78,9 @@ async fn run(config: Config, sharing: Sharing, settings: Vec<SettingInfo>, outpu
     let mut listener = ApiListener::open(&home, config.api, sharing).await.map_err(|error| failed(&error))?;
     let Running { handle, notices, addrs, is_new_cluster, ended } =
         daemon::start(Config { api: listener.addr(), ..config }).await.map_err(|error| failed(&error))?;
-    // A multiaddress has the form /ip4/ADDRESS/tcp/PORT.
-    let ips: Vec<_> = addrs.iter().filter_map(|addr| addr.to_string().split('/').nth(2)?.parse().ok()).collect();
-    if let Err(error) = listener.publish(&ips) {
+    // A multiaddress has the form /ip4/ADDRESS/tcp/PORT or /dns/NAME/tcp/PORT.
+    let hosts: Vec<_> = addrs.iter().filter_map(|addr| addr.to_string().split('/').nth(2).map(str::to_owned)).collect();
+    if let Err(error) = listener.publish(&hosts) {
         let _ = handle.shutdown(false).await;
         let _ = ended.await;
         return Err(failed(&error));
@@ -198,6 +198,7 @@ fn respawn_arguments(args: &StartArgs) -> Vec<String> {
         add("--name", name.clone());
     }
     args.listen.iter().for_each(|addr| add("--listen", addr.clone()));
+    args.advertise.iter().for_each(|addr| add("--advertise", addr.clone()));
     if let Some(api) = &args.api {
         add("--api", api.clone());
     }
@@ -337,6 +338,8 @@ mod tests {
             "a",
             "--listen",
             "0",
+            "--advertise",
+            "h:1",
             "--cpus",
             "1.5",
             "--memory",
@@ -355,7 +358,7 @@ mod tests {
         let joined = again.join(" ");
         assert_eq!(
             joined,
-            "start --name a --listen 0 --cpus 1.500 --memory 1073741824 --users @lab,ada --label x=y --no-mdns"
+            "start --name a --listen 0 --advertise h:1 --cpus 1.500 --memory 1073741824 --users @lab,ada --label x=y --no-mdns"
         );
         let mut parsed = vec!["fnode"];
         parsed.extend(again.iter().map(String::as_str));

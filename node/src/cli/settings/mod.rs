@@ -4,6 +4,7 @@
 //! is determined first.
 
 mod desktop;
+mod network;
 mod sharing;
 mod this_machine;
 
@@ -12,7 +13,7 @@ mod job_variables;
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -21,13 +22,13 @@ use proto::snapshotting::SnapshotRules;
 use proto::ticket::Ticket;
 use serde::Deserialize;
 
-use super::args::{StartArgs, address};
+use super::args::StartArgs;
 use super::error::CliError;
 use super::values;
 use crate::data_directory::default_in;
 use api::node::SettingInfo;
 use daemon::jobs::containers::ContainerConfig;
-use daemon::{API_PORT, COPY_RATE_MIN, CacheTrust, Config, Home, JobUsers, P2P_PORT, Places, Retention};
+use daemon::{COPY_RATE_MIN, CacheTrust, Config, Home, JobUsers, P2P_PORT, Places, Retention};
 use exec::container::EngineKind;
 use objects::Place;
 use server::{LabConfig, Sharing, Users, default_gateway};
@@ -65,6 +66,7 @@ pub(crate) struct Settings {
     listen: Setting<Vec<SocketAddr>>,
     api: Setting<SocketAddr>,
     gateway: Setting<SocketAddr>,
+    network: network::NetworkSettings,
     mdns: Setting<bool>,
     cpus: Setting<Option<u32>>,
     memory: Setting<Option<ByteSize>>,
@@ -98,6 +100,10 @@ struct ConfigFile {
     listen: Option<OneOrMore>,
     api: Option<OneOrMore>,
     gateway: Option<toml::Value>,
+    gateway_tls: Option<bool>,
+    gateway_cert: Option<PathBuf>,
+    gateway_key: Option<PathBuf>,
+    advertise: Option<OneOrMore>,
     mdns: Option<bool>,
     cpus: Option<toml::Value>,
     memory: Option<toml::Value>,
@@ -177,6 +183,7 @@ impl Settings {
         let mut file = read_file(&path)?;
         let source = SettingSources { path, variables };
         let desktop = desktop::DesktopSettings::read(&source, args, &mut file)?;
+        let network = network::NetworkSettings::read(&source, args, &mut file)?;
         let (listen, api) = (source.listen(args, file.listen)?, source.api(args, file.api)?);
         let (retention, blobs_max) = source.limits(args, file.retention, file.blobs_max)?;
         let [archive, cache_store] = source.places(args, [file.archive, file.cache_store])?;
@@ -193,6 +200,7 @@ impl Settings {
             gateway: source.gateway(args, file.gateway, default_gateway(&listen.value, api.value))?,
             listen,
             api,
+            network,
             mdns: source.pick(
                 "mdns",
                 args.no_mdns.then_some(Ok(false)),
@@ -240,6 +248,7 @@ impl Settings {
             name: self.name.value,
             join,
             listen: self.listen.value,
+            advertise: self.network.advertise.value,
             api: self.api.value,
             mdns: self.mdns.value,
             labels: self.labels.value,
@@ -268,7 +277,8 @@ impl Settings {
     /// Access for other users of this machine.
     pub(crate) fn sharing(&self) -> Sharing {
         let (lab, gateway) = (self.page.value.clone(), Some(self.gateway.value));
-        Sharing { users: self.users.value.clone(), socket: self.socket.value.clone(), lab, gateway }
+        let gateway_tls = self.network.gateway_tls.value.clone();
+        Sharing { users: self.users.value.clone(), socket: self.socket.value.clone(), lab, gateway, gateway_tls }
     }
 
     /// The first port for connections from other nodes.
@@ -331,7 +341,7 @@ impl Settings {
             shown("users", users, &self.users.origin),
             shown("socket", self.socket.value.display().to_string(), &self.socket.origin),
         ];
-        settings.into_iter().chain(self.desktop.shown()).collect()
+        settings.into_iter().chain(self.network.shown()).chain(self.desktop.shown()).collect()
     }
 }
 
@@ -438,39 +448,6 @@ impl SettingSources<'_> {
         let retention = self.cap("retention", args.retention, names, values::duration, retention)?;
         let names = ("--blobs-max", "FNODE_BLOBS_MAX");
         Ok((retention, self.cap("blobs_max", args.blobs_max, names, values::size, blobs_max)?))
-    }
-
-    fn listen(&self, args: &StartArgs, in_file: Option<OneOrMore>) -> Result<Setting<Vec<SocketAddr>>, CliError> {
-        let any = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-        let addresses =
-            |texts: Vec<String>, any| texts.iter().map(|text| address(text, any)).collect::<Result<Vec<_>, _>>();
-        let flag = |texts: &Vec<String>| if texts.is_empty() { None } else { Some(texts.clone()) };
-        let split = |text: &str| text.split(',').map(str::to_owned).collect::<Vec<_>>();
-        self.pick(
-            "listen",
-            flag(&args.listen).map(|texts| addresses(texts, any)),
-            ("--listen", "FNODE_LISTEN"),
-            |text| addresses(split(text), any),
-            in_file.map(|listen| addresses(listen.texts(), any)),
-            || vec![SocketAddr::new(any, P2P_PORT)],
-        )
-    }
-
-    fn api(&self, args: &StartArgs, in_file: Option<OneOrMore>) -> Result<Setting<SocketAddr>, CliError> {
-        let parse = |text: &str| address(text, Ipv4Addr::LOCALHOST.into());
-        let (flag, in_file) = (args.api.as_deref().map(parse), in_file.map(|api| parse(&api.texts().join(","))));
-        self.pick("api", flag, ("--api", "FNODE_API"), parse, in_file, || (Ipv4Addr::LOCALHOST, API_PORT).into())
-    }
-
-    fn gateway(
-        &self,
-        args: &StartArgs,
-        in_file: Option<toml::Value>,
-        default: SocketAddr,
-    ) -> Result<Setting<SocketAddr>, CliError> {
-        let parse = |text: &str| address(text, default.ip());
-        let (flag, in_file) = (args.gateway.as_deref().map(parse), in_file.map(|value| parse(&plain(&value))));
-        self.pick("gateway", flag, ("--gateway", "FNODE_GATEWAY"), parse, in_file, || default)
     }
 
     fn cache_max(

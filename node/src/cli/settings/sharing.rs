@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use server::{LabConfig, SHARED_SOCKET, Users};
 
+use super::network::certificate;
 use super::{SOCKET_VARIABLE, Setting, SettingSources};
 use crate::cli::args::{StartArgs, address};
 use crate::cli::error::CliError;
@@ -18,13 +19,8 @@ impl SettingSources<'_> {
         key: Option<PathBuf>,
     ) -> Result<Setting<Option<LabConfig>>, CliError> {
         let parse = |text: &str| {
-            if cert.is_some() != key.is_some() {
-                return Err("set both page_cert and page_key, or neither".to_owned());
-            }
-            Ok(LabConfig {
-                addr: address(text, Ipv4Addr::UNSPECIFIED.into())?,
-                certificate: cert.clone().zip(key.clone()),
-            })
+            let certificate = certificate("page", cert.as_deref(), key.as_deref())?;
+            Ok(LabConfig { addr: address(text, Ipv4Addr::UNSPECIFIED.into())?, certificate })
         };
         self.cap("page", None, ("", "FNODE_PAGE"), parse, addr)
     }

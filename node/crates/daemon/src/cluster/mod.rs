@@ -7,6 +7,7 @@ pub(crate) mod lineage;
 mod members;
 pub(crate) mod net_orders;
 pub(crate) mod peers;
+pub(crate) mod reach;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

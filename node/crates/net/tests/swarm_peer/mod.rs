@@ -29,7 +29,7 @@ pub(crate) fn config(identity: &NetIdentity) -> NetConfig {
         cluster: ClusterId([7; 16]),
         gate: GateRules::new(secret(1, 1)),
         listen: vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()],
-        bulk_listen: vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()],
+        advertise: Vec::new(),
         mdns: false,
         version: "0.0.0-test".to_owned(),
         protocols: vec!["/fnode/log/1".to_owned()],

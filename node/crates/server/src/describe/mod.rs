@@ -32,9 +32,16 @@ use owner::Present;
 /// Maximum number of characters of a command that stands for a name.
 const COMMAND_MAX: usize = 80;
 
-/// Names of all nodes, including removed ones, the owners who are at their desktops, and the notes about GPUs.
+/// What answers say about nodes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Names(BTreeMap<NodeId, String>, BTreeMap<NodeId, Present>, BTreeMap<NodeId, Vec<String>>);
+pub(crate) struct Names {
+    /// Includes removed nodes.
+    names: BTreeMap<NodeId, String>,
+    /// Owners who are at their desktops.
+    present: BTreeMap<NodeId, Present>,
+    gpu_notes: BTreeMap<NodeId, Vec<String>>,
+    unreachable: BTreeMap<NodeId, String>,
+}
 
 impl Names {
     /// Takes the names from the records of the log, and newer ones from what the nodes report about themselves.
@@ -47,23 +54,30 @@ impl Names {
         });
         let present = view.nodes.iter().filter_map(|(node, seen)| Some((*node, Present::of(&seen.capacity)?)));
         let notes = view.nodes.iter().map(|(node, seen)| (*node, seen.capacity.gpu_notes()));
-        Self(
-            recorded.chain(reported).collect(),
-            present.collect(),
-            notes.filter(|(_, notes)| !notes.is_empty()).collect(),
-        )
+        let unreachable = |seen: &NodeView| seen.capacity.facts.get(daemon::UNREACHABLE_FACT).cloned();
+        Self {
+            names: recorded.chain(reported).collect(),
+            present: present.collect(),
+            gpu_notes: notes.filter(|(_, notes)| !notes.is_empty()).collect(),
+            unreachable: view.nodes.iter().filter_map(|(node, seen)| Some((*node, unreachable(seen)?))).collect(),
+        }
     }
 
     pub(crate) fn gpu_notes(&self, node: NodeId) -> &[String] {
-        self.2.get(&node).map_or(&[], Vec::as_slice)
+        self.gpu_notes.get(&node).map_or(&[], Vec::as_slice)
+    }
+
+    /// The live nodes that `node` cannot reach for files, with their addresses.
+    pub(crate) fn unreachable_from(&self, node: NodeId) -> Option<&str> {
+        self.unreachable.get(&node).map(String::as_str)
     }
 
     pub(crate) fn has_present_owners(&self) -> bool {
-        !self.1.is_empty()
+        !self.present.is_empty()
     }
 
     pub(crate) fn present_at(&self, node: NodeId) -> Option<&Present> {
-        self.1.get(&node)
+        self.present.get(&node)
     }
 
     /// Why a job that runs on `node` is paused. Empty if it is not.
@@ -77,7 +91,7 @@ impl Names {
 
     /// Name of the node, or its short id if the name is not known.
     pub(crate) fn name(&self, node: NodeId) -> String {
-        self.0.get(&node).cloned().unwrap_or_else(|| node.short())
+        self.names.get(&node).cloned().unwrap_or_else(|| node.short())
     }
 }
 

@@ -1,0 +1,176 @@
+//! The TCP sockets of both planes: DNS names, and one port for both. Used by the transport.
+//!
+//! The control plane owns the port. A peer that wants the bulk plane sends [`BULK_PREFIX`] first, and its socket is
+//! passed to the other thread. The releases up to 0.2.0 know no prefix. They use a second port, which the bulk plane
+//! opens for them.
+
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+
+use libp2p::core::transport::{DialOpts, ListenerId, Transport, TransportError, TransportEvent};
+use libp2p::futures::future::{BoxFuture, ready, select_ok};
+use libp2p::futures::{AsyncWriteExt as _, FutureExt as _};
+use libp2p::tcp::tokio::TcpStream;
+use libp2p::{Multiaddr, PeerId, tcp};
+use tokio::io::{AsyncReadExt as _, ReadBuf};
+use tokio::sync::mpsc;
+
+use super::addrs;
+use super::handshakes::Handshakes;
+
+/// In the hello of a node: its addresses for control connections also accept bulk connections.
+pub(super) const ONE_PORT: &str = "/fnode/one-port/1";
+/// The first byte of a bulk connection to the common port. The greeting of libp2p begins with its length, 19.
+const BULK_PREFIX: u8 = b'B';
+/// Maximum number of sockets that wait for the bulk plane. Further ones are closed.
+const PASSED_MAX: usize = 256;
+
+type PendingSocket = BoxFuture<'static, io::Result<TcpStream>>;
+
+/// The peers whose hello contains [`ONE_PORT`].
+#[derive(Clone, Default)]
+pub(super) struct OnePortPeers(Arc<Mutex<BTreeSet<PeerId>>>);
+
+/// The lowest layer of the transport of one plane.
+pub(super) struct Sockets {
+    tcp: tcp::tokio::Transport,
+    plane: Plane,
+    pub(super) handshakes: Handshakes,
+}
+
+enum Plane {
+    Control { bulk: mpsc::Sender<std::net::TcpStream> },
+    Bulk { passed: mpsc::Receiver<std::net::TcpStream>, peers: OnePortPeers },
+}
+
+impl OnePortPeers {
+    pub(super) fn set(&self, peer: PeerId, has_one_port: bool) {
+        let mut peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if has_one_port {
+            peers.insert(peer);
+        } else {
+            peers.remove(&peer);
+        }
+    }
+
+    fn contains(&self, peer: &PeerId) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).contains(peer)
+    }
+}
+
+impl Sockets {
+    /// Returns the sockets of the control plane and of the bulk plane.
+    pub(super) fn of_both_planes(peers: OnePortPeers) -> (Self, Self) {
+        let (bulk, passed) = mpsc::channel(PASSED_MAX);
+        let of = |plane| Self { tcp: tcp_transport(), plane, handshakes: Handshakes::default() };
+        (of(Plane::Control { bulk }), of(Plane::Bulk { passed, peers }))
+    }
+}
+
+impl Transport for Sockets {
+    type Output = TcpStream;
+    type Error = io::Error;
+    type ListenerUpgrade = PendingSocket;
+    type Dial = PendingSocket;
+
+    fn listen_on(&mut self, id: ListenerId, addr: Multiaddr) -> Result<(), TransportError<io::Error>> {
+        self.tcp.listen_on(id, addr)
+    }
+
+    fn remove_listener(&mut self, id: ListenerId) -> bool {
+        self.tcp.remove_listener(id)
+    }
+
+    fn dial(&mut self, addr: Multiaddr, opts: DialOpts) -> Result<PendingSocket, TransportError<io::Error>> {
+        let Some((place, peer)) = addrs::split(&addr) else {
+            return Err(TransportError::MultiaddrNotSupported(addr));
+        };
+        let needs_prefix = match &self.plane {
+            Plane::Bulk { peers, .. } => peer.is_some_and(|peer| peers.contains(&peer)),
+            Plane::Control { .. } => false,
+        };
+        let dial = async move {
+            let mut stream = connect(&place, opts).await?;
+            if needs_prefix {
+                stream.write_all(&[BULK_PREFIX]).await?;
+            }
+            Ok(stream)
+        };
+        Ok(dial.boxed())
+    }
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<TransportEvent<PendingSocket, io::Error>> {
+        if let Plane::Bulk { passed, .. } = &mut self.plane {
+            while let Poll::Ready(Some(socket)) = passed.poll_recv(cx) {
+                // An error means that the peer has closed the connection.
+                if let Ok(incoming) = adopt(socket) {
+                    return Poll::Ready(incoming);
+                }
+            }
+        }
+        let event = std::task::ready!(Pin::new(&mut self.tcp).poll(cx));
+        Poll::Ready(event.map_upgrade(|accepted| match &self.plane {
+            Plane::Control { bulk } => route(accepted.into_inner(), self.handshakes.clone(), bulk.clone()).boxed(),
+            Plane::Bulk { .. } => accepted.boxed(),
+        }))
+    }
+}
+
+fn tcp_transport() -> tcp::tokio::Transport {
+    tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
+}
+
+/// Dials all IP addresses of a name at the same time, because a firewall may drop the packets to some of them.
+async fn connect(place: &Multiaddr, opts: DialOpts) -> io::Result<TcpStream> {
+    let dial = |socket| tcp_transport().dial(addrs::multiaddr_of(socket), opts).ok();
+    let dials: Vec<_> = resolve(place).await?.into_iter().filter_map(dial).collect();
+    if dials.is_empty() {
+        return Err(io::ErrorKind::AddrNotAvailable.into());
+    }
+    select_ok(dials).await.map(|(stream, _)| stream)
+}
+
+/// A name is looked up for every dial, because its addresses can change. The error has the kind `NotFound`.
+async fn resolve(place: &Multiaddr) -> io::Result<Vec<SocketAddr>> {
+    let Some(name) = addrs::name_of(place) else { return Ok(addrs::socket_of(place).into_iter().collect()) };
+    let found = tokio::net::lookup_host(name).await;
+    found.map(Iterator::collect).map_err(|error| io::Error::new(io::ErrorKind::NotFound, error))
+}
+
+/// Waits for the first byte of a connection. Returns the socket if it is for the control plane.
+async fn route(
+    accepted: io::Result<TcpStream>,
+    handshakes: Handshakes,
+    bulk: mpsc::Sender<std::net::TcpStream>,
+) -> io::Result<TcpStream> {
+    let mut stream = accepted?;
+    // A silent connection counts as a handshake, so that many of them cannot lock members out.
+    let waiting = handshakes.begin((), stream.0.peer_addr()?);
+    let mut first = [0];
+    poll_fn(|cx| {
+        waiting.check(cx)?;
+        stream.0.poll_peek(cx, &mut ReadBuf::new(&mut first))
+    })
+    .await?;
+    if first != [BULK_PREFIX] {
+        return Ok(stream);
+    }
+    stream.0.read_u8().await?;
+    bulk.try_send(stream.0.into_std()?).map_err(|_| io::Error::other("the bulk plane takes no connections"))?;
+    Err(io::Error::other("it was passed to the bulk plane"))
+}
+
+/// Registers a socket from the control plane with the runtime of this thread.
+fn adopt(socket: std::net::TcpStream) -> io::Result<TransportEvent<PendingSocket, io::Error>> {
+    Ok(TransportEvent::Incoming {
+        listener_id: ListenerId::next(),
+        local_addr: addrs::multiaddr_of(socket.local_addr()?),
+        send_back_addr: addrs::multiaddr_of(socket.peer_addr()?),
+        upgrade: ready(tokio::net::TcpStream::from_std(socket).map(TcpStream)).boxed(),
+    })
+}
