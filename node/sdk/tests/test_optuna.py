@@ -148,6 +148,13 @@ class OnOneNode(Studies):
         with self.assertRaises(foundations.optuna.JournalChangedError):
             study.ask()
 
+    @unittest.skipUnless(importlib.util.find_spec("pytest"), "pytest is not installed; pip install pytest")
+    def test_the_storage_passes_the_tests_that_optuna_has_for_storages(self):
+        contract = os.path.join(support.SDK, "tests", "optuna_contract.py")
+        command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--tb=short", contract]
+        done = subprocess.run(command, env=dict(os.environ, PYTHONPATH=support.SDK), capture_output=True, text=True)
+        self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
+
     def test_a_script_without_a_main_guard_runs_exactly_its_trials_as_jobs(self):
         seen, trials = self.run_study("""
             def objective(trial):
