@@ -115,9 +115,12 @@ class Jupyter(Tool):
         options = dict(sock=self.socket, base_url=self.prefix + "/", root_dir=self.place.root, disable_check_xsrf=True)
         # A login shell would forget the PATH.
         options.update(terminado_settings=json.dumps({"shell_command": [_shell()]}), quit_button=False)
+        # The user's configuration may be one for remote access. With a socket, Jupyter accepts only its default port.
+        options.update(port=8888, certfile="", keyfile="", client_ca="", password="", password_required=False)
         server = ["--ServerApp.{}={}".format(*option) for option in options.items()]
         # The default name of the cookie has the port, so the browser would collect one for each start.
         identity = ["--IdentityProvider.token=", "--IdentityProvider.cookie_name=jupyter-user"]
+        identity += ["--PasswordIdentityProvider." + text for text in ("hashed_password=", "password_required=False")]
         return [self.program, "--no-browser", "--allow-root", *identity, *server]
 
     def _kernel(self):
