@@ -29,3 +29,4 @@ mod job_rights;
 mod node_pair;
 mod runner;
 mod transfers;
+mod webhook_receivers;

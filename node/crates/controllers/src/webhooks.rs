@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::job::{JobLine, JobStatus};
-use api::page::WebhookEvent;
+use api::page::{Webhook, WebhookEvent, WebhookFormat};
 use daemon::{NodeHandle, Transition, spawn, unix_ms};
 use serde_json::json;
 use tokio::sync::broadcast::error::RecvError;
@@ -14,9 +14,12 @@ use tokio::sync::mpsc;
 use server::actions::{self, ApiError, call_webhook, submitted_job, webhook_body};
 
 /// Maximum number of unsent events of each webhook. Further ones are dropped.
-const QUEUE_MAX: usize = 256;
-/// Seconds to wait before each try.
-const PAUSES_S: [u64; 4] = [0, 1, 10, 60];
+const QUEUE_MAX: usize = 1_024;
+/// Seconds to wait after each error.
+const PAUSES_S: [u64; 3] = [1, 10, 60];
+/// A receiver that asks for a pause has no error. These are the limits of one such pause, and of their sum for a message.
+const ASKED_PAUSE_MIN: Duration = Duration::from_secs(1);
+const ASKED_PAUSES_MAX: Duration = Duration::from_secs(3_600);
 
 /// Calls the webhooks until the node shuts down. Each has its own queue, so that a slow one does not delay the others.
 pub(crate) async fn run(node: NodeHandle) {
@@ -36,8 +39,8 @@ pub(crate) async fn run(node: NodeHandle) {
     }
 }
 
-/// The URL and the body of the unsent requests, by the name of the webhook.
-type Queues = BTreeMap<String, mpsc::Sender<(String, String)>>;
+/// The webhook and the body of the unsent requests, by the name of the webhook.
+type Queues = BTreeMap<String, mpsc::Sender<(Webhook, String)>>;
 
 async fn enqueue(node: &NodeHandle, transition: Transition, queues: &mut Queues) -> Result<(), ApiError> {
     let webhooks = actions::webhooks(node)?;
@@ -64,7 +67,7 @@ async fn enqueue(node: &NodeHandle, transition: Transition, queues: &mut Queues)
             if queues
                 .entry(name.clone())
                 .or_insert_with(|| spawn_sender(name.clone()))
-                .try_send((webhook.url, body))
+                .try_send((webhook, body))
                 .is_err()
             {
                 tracing::warn!(webhook = name, job = job.id, "an event was dropped because too many are unsent");
@@ -74,24 +77,40 @@ async fn enqueue(node: &NodeHandle, transition: Transition, queues: &mut Queues)
     Ok(())
 }
 
-fn spawn_sender(name: String) -> mpsc::Sender<(String, String)> {
-    let (queue, mut requests) = mpsc::channel::<(String, String)>(QUEUE_MAX);
+fn spawn_sender(name: String) -> mpsc::Sender<(Webhook, String)> {
+    let (queue, mut requests) = mpsc::channel::<(Webhook, String)>(QUEUE_MAX);
     spawn::task(async move {
-        while let Some((url, body)) = requests.recv().await {
-            for pause in PAUSES_S {
-                tokio::time::sleep(Duration::from_secs(pause)).await;
+        while let Some((webhook, body)) = requests.recv().await {
+            let (mut pauses, mut patience) = (PAUSES_S.map(Duration::from_secs).into_iter(), ASKED_PAUSES_MAX);
+            loop {
                 if requests.is_closed() {
                     return;
                 }
-                let Err(error) = call_webhook(&url, body.clone()).await else { break };
-                tracing::warn!(webhook = name, "cannot call a webhook: {error}");
-                if error.is_final() {
-                    break;
-                }
+                let Err(error) = call_webhook(&webhook.url, body.clone()).await else { break };
+                let pause = match error.retry_after().map(|asked| asked.max(ASKED_PAUSE_MIN)) {
+                    Some(asked) if !patience.is_zero() => {
+                        let pause = asked.min(patience);
+                        patience -= pause;
+                        Some(pause)
+                    }
+                    _ => pauses.next().filter(|_| !error.is_final()),
+                };
+                tracing::warn!(webhook = name, is_dropped = pause.is_none(), "cannot call a webhook: {error}");
+                let Some(pause) = pause else { break };
+                tokio::time::sleep(pause).await;
             }
+            tokio::time::sleep(interval(webhook.format)).await;
         }
     });
     queue
+}
+
+/// The time between two messages that keeps them below the rate limit of the service.
+fn interval(format: WebhookFormat) -> Duration {
+    match format {
+        WebhookFormat::Json => Duration::ZERO,
+        WebhookFormat::Slack | WebhookFormat::Teams => Duration::from_secs(1),
+    }
 }
 
 fn sentence(event: WebhookEvent, name: &str, job: &JobLine) -> String {

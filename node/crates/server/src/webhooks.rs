@@ -1,7 +1,7 @@
 //! Webhooks: their handlers, and the requests to their receivers. All nodes store the webhooks.
 //! `controllers/webhooks.rs` decides when they are called.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
@@ -9,7 +9,8 @@ use api::page::{Webhook, WebhookFormat, Webhooks};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{Request, StatusCode, Uri};
+use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
+use axum::http::{HeaderMap, Request, StatusCode, Uri};
 use daemon::NodeHandle;
 use hyper_rustls::HttpsConnectorBuilder;
 use hyper_util::client::legacy::Client;
@@ -27,6 +28,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub enum SendError {
     #[error("the receiver responded with {0}")]
     Status(StatusCode),
+    #[error("the receiver responded with {status}, and asks for a pause of {} s", pause.as_secs())]
+    Busy { status: StatusCode, pause: Duration },
     #[error("the receiver did not respond within {} s", TIMEOUT.as_secs())]
     Timeout,
     #[error("the receiver cannot be reached: {0}")]
@@ -34,6 +37,12 @@ pub enum SendError {
 }
 
 impl SendError {
+    /// The pause that the receiver has asked for.
+    #[must_use]
+    pub fn retry_after(&self) -> Option<Duration> {
+        if let Self::Busy { pause, .. } = self { Some(*pause) } else { None }
+    }
+
     /// Whether another try would get the same answer.
     #[must_use]
     pub fn is_final(&self) -> bool {
@@ -101,14 +110,17 @@ pub fn body(format: WebhookFormat, text: &str, mut details: Value) -> String {
         }
         // Slack would read <…> as a link or a mention.
         WebhookFormat::Slack => json!({ "text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;") }),
+        // A `TextBlock` would read the names of jobs as Markdown.
         WebhookFormat::Teams => json!({
             "type": "message",
             "attachments": [{
                 "contentType": "application/vnd.microsoft.card.adaptive",
+                "contentUrl": null,
                 "content": {
+                    "$schema": "http://adaptivecards.io/schemas/adaptive-card.json",
                     "type": "AdaptiveCard",
                     "version": "1.4",
-                    "body": [{ "type": "TextBlock", "text": text, "wrap": true }],
+                    "body": [{ "type": "RichTextBlock", "inlines": [{ "type": "TextRun", "text": text }] }],
                 },
             }],
         }),
@@ -121,8 +133,9 @@ pub async fn send(url: &str, body: String) -> Result<(), SendError> {
         let cause = std::iter::successors(Some(error), |error| (*error).source()).last();
         SendError::Connect(cause.map(ToString::to_string).unwrap_or_default())
     };
-    let request = Request::post(url).header("content-type", "application/json").body(Body::from(body));
-    let request = request.map_err(|error| failed(&error))?;
+    let request = Request::post(url).header(CONTENT_TYPE, "application/json");
+    let request = request.header(USER_AGENT, concat!("fnode/", env!("CARGO_PKG_VERSION")));
+    let request = request.body(Body::from(body)).map_err(|error| failed(&error))?;
     let client = Client::builder(TokioExecutor::new());
     let response = if request.uri().scheme_str() == Some("http") {
         client.build_http().request(request)
@@ -131,8 +144,20 @@ pub async fn send(url: &str, body: String) -> Result<(), SendError> {
         client.build(connector.https_only().enable_http1().build()).request(request)
     };
     let response = tokio::time::timeout(TIMEOUT, response).await.map_err(|_| SendError::Timeout)?;
-    match response.map_err(|error| failed(&error))?.status() {
-        status if status.is_success() => Ok(()),
-        status => Err(SendError::Status(status)),
+    let response = response.map_err(|error| failed(&error))?;
+    match (response.status(), retry_after(response.headers())) {
+        (status, _) if status.is_success() => Ok(()),
+        (status @ (StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE), Some(pause)) => {
+            Err(SendError::Busy { status, pause })
+        }
+        (status, _) => Err(SendError::Status(status)),
     }
+}
+
+/// The header has seconds or a date (RFC 9110, section 10.2.3).
+fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?;
+    let until_date =
+        || Some(httpdate::parse_http_date(text).ok()?.duration_since(SystemTime::now()).unwrap_or_default());
+    text.parse().ok().map(Duration::from_secs).or_else(until_date)
 }
