@@ -63,6 +63,21 @@ class OneNode(test_services.OneNode):
         report.remove()
         self.assertRaises(foundations.NotFoundError, schedules.get, "report")
 
+    @tiers.gate
+    def test_a_day_or_weekday_that_starts_with_a_star_needs_both_to_match(self):
+        for pattern, stored, rule in [
+            ("0 9 */2 * MON", "0 9 */2 * +MON", lambda time: time.day % 2 == 1 and time.weekday() == 0),
+            ("0 0 9 1-7 * */7 *", "0 0 9 1-7 * +*/7 *", lambda time: time.day <= 7 and time.weekday() == 6),
+            ("0 9 */2 * +MON", None, lambda time: time.day % 2 == 1 and time.weekday() == 0),
+            ("0 9 1-31/2 * MON", None, lambda time: time.day % 2 == 1 or time.weekday() == 0),
+            ("0 9 */2 * *", None, lambda time: time.day % 2 == 1),
+        ]:
+            ticks = schedules.preview(pattern, count=12)
+            days = [ticks[0] + datetime.timedelta(days) for days in range((ticks[-1] - ticks[0]).days + 1)]
+            self.assertEqual(ticks, list(filter(rule, days)), pattern)
+            added = schedules.add(pattern, ["true"], no_bundle=True, paused=True)
+            self.assertEqual(added.pattern, stored or pattern)
+
     def test_overlaps_and_refusals(self):
         slow = schedules.add(RARELY, ["sleep", "600"], name="slow", no_bundle=True, overlap="skip")
         first = slow.run()

@@ -16,6 +16,7 @@ use proto::version::{from_text, to_text};
 use proto::{GroupId, NodeId};
 use tokio::sync::Mutex;
 
+use super::pattern::from_cron;
 use super::work::{self, Work};
 use super::{StoredSchedule, all, describe};
 use crate::auth::blocking::blocking;
@@ -140,7 +141,7 @@ fn apply(schedule: &mut Schedule, settings: &ScheduleSettings) -> Result<Timetab
     let times = |one: &Schedule| (one.pattern.clone(), one.timezone.clone(), one.start_unix_ms, one.end_unix_ms);
     let (before, was_paused) = (times(schedule), schedule.paused);
     if let Some(pattern) = &settings.pattern {
-        schedule.pattern = pattern.split_whitespace().collect::<Vec<_>>().join(" ");
+        schedule.pattern = from_cron(pattern);
     }
     let timetable = Timetable::new(&schedule.pattern, settings.timezone.as_ref().unwrap_or(&schedule.timezone))?;
     timetable.zone().clone_into(&mut schedule.timezone);

@@ -16,6 +16,7 @@ use proto::GroupId;
 use proto::schedule::{Row, RunState, Schedule, TickHistory, Timetable, UNFINISHED_MAX, Verdict, firing_order};
 use proto::service::Nodes;
 
+use super::pattern::from_cron;
 use super::work::{self, Work};
 use super::{StoredSchedule, all};
 use crate::auth::blocking::blocking;
@@ -64,7 +65,8 @@ pub(crate) async fn show(
 }
 
 pub(crate) async fn preview(ValidQuery(query): ValidQuery<PreviewQuery>) -> ApiResult<SchedulePreview> {
-    let timetable = Timetable::new(&query.pattern, if query.timezone.is_empty() { "UTC" } else { &query.timezone })?;
+    let zone = if query.timezone.is_empty() { "UTC" } else { &query.timezone };
+    let timetable = Timetable::new(&from_cron(&query.pattern), zone)?;
     let after = if query.after_unix_ms == 0 { unix_ms() } else { query.after_unix_ms };
     let count = if query.count == 0 { PREVIEW_DEFAULT } else { query.count.min(PREVIEW_MAX) };
     let compute = move || {

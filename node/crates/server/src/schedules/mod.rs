@@ -3,6 +3,7 @@
 
 pub(crate) mod control;
 pub(crate) mod describe;
+mod pattern;
 pub(crate) mod work;
 
 use std::collections::BTreeMap;
