@@ -90,6 +90,16 @@ class ModelFiles(Case):
                 self.assertEqual(self.call(path + "/infer", {"inputs": [tensor("x", [1, 2], "FP64", [1, 2])]})[0], 400)
                 self.assertTrue(self.call(path)[1]["inputs"])
 
+    def test_every_format_has_a_configuration_that_fits_the_schema_of_triton(self):
+        from google.protobuf.json_format import ParseDict
+        from tritonclient.grpc.model_config_pb2 import ModelConfig
+
+        for name in models():
+            metadata = self.call(f"/v2/models/{name}")[1]
+            config = ParseDict(self.call(f"/v2/models/{name}/config")[1], ModelConfig())
+            tensors = [(each.name, list(each.dims)) for each in (*config.input, *config.output)]
+            self.assertEqual(tensors, [(it["name"], it["shape"]) for it in metadata["inputs"] + metadata["outputs"]])
+
     def test_frames_in_all_protocols(self):
         frame = pandas.DataFrame(ROWS, columns=COLUMNS)
         for body in ({"dataframe_split": frame.to_dict("split")}, {"instances": ROWS.tolist()}):
@@ -215,7 +225,11 @@ class ThroughAnotherNode(Case):
                 self.assertIn("binary_tensor_data", client.get_server_metadata()["extensions"])
                 self.assertEqual(client.get_model_metadata("iris")["inputs"][0]["shape"], [-1, 4])
                 self.assertEqual(client.get_model_repository_index()[0]["name"], "iris")
-                self.assertRaises(triton.InferenceServerException, client.get_model_config, "iris")
+                config = client.get_model_config("iris")
+                self.assertEqual((config["input"][0]["data_type"], config["input"][0]["dims"]), ("TYPE_FP64", [-1, 4]))
+                client.unload_model("iris")
+                self.assertFalse(client.is_model_ready("iris"))
+                client.load_model("iris")
                 for is_binary, encoding in ((True, None), (False, None), (True, "gzip"), (True, "deflate")):
                     inputs = [triton.InferInput("input-0", [300, 4], "FP64").set_data_from_numpy(rows, is_binary)]
                     outputs = [triton.InferRequestedOutput(name, is_binary) for name in ("predict", "predict_proba")]

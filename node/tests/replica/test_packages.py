@@ -103,8 +103,30 @@ class Routes(Case):
         request = {"inputs": {"x": 2}, "params": {"factor": 5}}
         self.assertEqual(self.call("/invocations", request), (200, {"predictions": {"prediction": 10}}))
         self.assertEqual(self.call("/ping")[0], 200)
-        for path in ("/v2/models/other", "/v2/models/demo/config", "/v2/models/demo/versions/8", "/v2/models/evaluate"):
+        for path in ("/v2/models/other", "/v2/models/demo/stats", "/v2/models/demo/versions/8", "/v2/models/evaluate"):
             self.assertEqual((self.call(path)[0], list(self.call(path)[1])), (404, ["error"]))
+
+    def test_a_function_has_a_configuration_for_triton(self):
+        status, config = self.call("/v2/models/words/versions/7/config")
+        self.assertEqual((status, config["name"], config["max_batch_size"]), (200, "words", 0))
+        expected = {"name": "text_input", "data_type": "TYPE_STRING", "dims": [-1], "format": "FORMAT_NONE"}
+        self.assertEqual(config["input"][0], expected)
+
+    def test_an_unloaded_model_is_not_ready_until_it_is_loaded(self):
+        for action, status, listed in (("unload", 400, 0), ("load", 200, 1)):
+            self.assertEqual(self.call("/v2/repository/models/demo/" + action, {})[0], 200)
+            self.assertEqual(self.call("/v2/models/demo/ready"), (status, {"name": "demo", "ready": status == 200}))
+            counts = [len(self.call("/v2/repository/index", body)[1]) for body in (b"", {"ready": True})]
+            self.assertEqual(counts, [1, listed])
+
+    def test_requests_that_would_get_a_wrong_answer_are_refused(self):
+        def infer(datatype, value, **more):
+            return self.call("/v2/models/demo/infer", {"inputs": [tensor("x", [1], datatype, [value])], **more})[0]
+
+        self.assertEqual([infer("INT32", value) for value in (2, 2.0, 2.5, "2", None)], [200, 200, 400, 400, 400])
+        self.assertEqual([infer("BOOL", value) for value in (True, "false")], [200, 400])
+        self.assertEqual(infer("INT32", 2, outputs=[{"name": "prediction", "parameters": {"classification": 3}}]), 400)
+        self.assertEqual(self.call("/v2/repository/models/demo/load", {"parameters": {"config": "{}"}})[0], 400)
 
     def test_generators_stream_and_stop_when_the_client_leaves(self):
         request = {"text_input": "a b", "parameters": {"repeat": 2, "stream": False}}

@@ -32,6 +32,7 @@ pub(crate) enum Operation {
     Load = 8,
     Unload = 9,
     Retrain = 10,
+    Config = 11,
 }
 
 /// Only calls with the same target share a batch.

@@ -141,14 +141,14 @@ fn accepted() -> ReplicaResponse {
 async fn inference_route(pool: &Arc<Pool>, method: &str, path: &[&str], request: RouteRequest) -> HttpResult {
     let (name, version, action) = match (method, path) {
         ("GET", []) => {
-            let extensions = ["binary_tensor_data", "model_repository", "generate"];
+            let extensions = ["binary_tensor_data", "model_configuration", "model_repository", "generate"];
             return Ok(ok(&json!({ "name": "fnode", "version": VERSION, "extensions": extensions })));
         }
         ("GET", ["health", "live" | "ready"]) => return Ok(ok(&json!({ "live": true, "ready": true }))),
         ("GET", ["models"]) => {
             return Ok(ok(&json!({ "models": pool.sources.iter().map(|source| &source.name).collect::<Vec<_>>() })));
         }
-        ("POST", ["repository", "index"]) => return Ok(index(pool)),
+        ("POST", ["repository", "index"]) => return Ok(index(pool, &request)),
         ("POST", ["repository", "models", name, action @ ("load" | "unload")]) => {
             let operation = if *action == "load" { Operation::Load } else { Operation::Unload };
             return call(pool, BatchTarget { operation, ..model(pool, name, None)? }, request).await;
@@ -160,7 +160,13 @@ async fn inference_route(pool: &Arc<Pool>, method: &str, path: &[&str], request:
     let target = model(pool, name, version)?;
     let operation = match (method, action) {
         ("GET", []) => Operation::Metadata,
-        ("GET", ["ready"]) => return Ok(ok(&json!({ "name": name, "ready": true }))),
+        ("GET", ["config"]) => Operation::Config,
+        ("GET", ["ready"]) => {
+            // Clients look only at the status.
+            let is_ready = !lock(&pool.unloaded).contains(&target.source);
+            let status = if is_ready { StatusCode::OK } else { StatusCode::BAD_REQUEST };
+            return Ok(response::json(status, &json!({ "name": name, "ready": is_ready })));
+        }
         ("POST", ["infer"]) => Operation::Infer,
         ("POST", ["infer_stream"]) => Operation::InferStream,
         ("POST", ["generate"]) => Operation::Generate,
@@ -171,9 +177,11 @@ async fn inference_route(pool: &Arc<Pool>, method: &str, path: &[&str], request:
 }
 
 /// Models are loaded on demand, so all are ready except those that a client has unloaded.
-fn index(pool: &Pool) -> ReplicaResponse {
+fn index(pool: &Pool, request: &RouteRequest) -> ReplicaResponse {
+    let wants_ready = rows::fields(&request.body().bytes).and_then(|fields| Some(fields.get("ready")?.get() == "true"));
     let unloaded = lock(&pool.unloaded);
-    let entries = pool.sources.iter().enumerate().map(|(index, source)| {
+    let is_listed = |index: &usize| wants_ready != Some(true) || !unloaded.contains(index);
+    let entries = pool.sources.iter().enumerate().filter(|(index, _)| is_listed(index)).map(|(index, source)| {
         let (state, reason) = if unloaded.contains(&index) { ("UNAVAILABLE", "unloaded") } else { ("READY", "") };
         json!({ "name": source.name, "version": source.label, "state": state, "reason": reason })
     });

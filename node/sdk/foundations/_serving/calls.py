@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from .repository import Repository
 
 # The operations that call no function. `Operation` in node/crates/replica/src/queue.rs has all numbers.
-_METADATA, _LOAD, _UNLOAD, _RETRAIN = range(7, 11)
+_METADATA, _LOAD, _UNLOAD, _RETRAIN, _CONFIG = range(7, 12)
 # Maximum size of a response in bytes. The replica has the same limit.
 _RESPONSE_MAX = 256 << 20
 # Number of batches in a row that fail although their calls succeed singly. After them, a function is not batched.
@@ -80,11 +80,15 @@ class Executor:
             from . import retrain
 
             status, answer = 202, {"job_id": retrain.submit(self._service, source, entrypoint, protocols.parse(body))}
+        elif operation == _LOAD and protocols.parse(body).get("parameters"):
+            raise RequestError("a model cannot be loaded with other files or settings; use fnode service update")
         else:
             function = self._repository.get(index)[entrypoint]
             if operation == _METADATA:
                 versions = [source["label"]] if source["label"] else []
                 answer = dict(function.metadata(), name=name, versions=versions)
+            elif operation == _CONFIG:
+                answer = protocols.triton_config(name, function.metadata())
         return status, to_json(answer), 0, NO_PREDICTIONS
 
 

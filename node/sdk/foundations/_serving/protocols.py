@@ -67,6 +67,9 @@ class Infer(Request):
         options = request.get("parameters") or {}
         self.arguments = function.bind(inputs, is_exact=False)
         self._wanted = {output["name"]: output.get("parameters") or {} for output in request.get("outputs") or ()}
+        for option in ("classification", "shared_memory_region"):
+            if any(wanted.get(option) for wanted in self._wanted.values()):
+                raise RequestError("the parameter {} of an output is not supported; leave it out".format(option))
         self.parameters = function.known_parameters(options, list(self._wanted))
         self._is_binary = bool(options.get("binary_data_output"))
         self._head = {"model_name": name, "id": request.get("id") or ""}
@@ -133,6 +136,24 @@ class InvocationsCsv(Invocations):
         texts = dict.fromkeys(function.text_columns() if function.is_model else (), str)
         frame = require("pandas").read_csv(io.BytesIO(body), dtype=texts or None)
         self.arguments = function.bind({"inputs": frame}, is_exact=False)
+
+
+def triton_config(name: str, metadata: dict) -> dict:
+    """The description of a model as Triton's ``ModelConfig``."""
+
+    def describe(tensor: dict, **more: Any) -> dict:
+        datatype = "TYPE_" + tensor["datatype"].replace("BYTES", "STRING")
+        return dict(more, name=tensor["name"], data_type=datatype, dims=tensor["shape"])
+
+    return {
+        "name": name,
+        "platform": metadata["platform"],
+        "backend": "",
+        # Only with 0 are `dims` the whole shape. Another number would be a limit for the rows of a request.
+        "max_batch_size": 0,
+        "input": [describe(tensor, format="FORMAT_NONE") for tensor in metadata["inputs"]],
+        "output": [describe(tensor) for tensor in metadata["outputs"]],
+    }
 
 
 def _options(fields: dict, function: Any) -> dict:

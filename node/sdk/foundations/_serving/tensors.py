@@ -101,7 +101,11 @@ def _decode(tensor: dict, binary: Any, content_type: Any) -> Any:
         return (require("numpy").frombuffer(binary, "<u2").astype("<u4") << 16).view("<f4").reshape(shape)
     code = _CODES.get(datatype, "f")
     if binary is None:
-        return _shaped(_flatten(tensor["data"]), shape, code)
+        flat = _flatten(tensor["data"])
+        # numpy would cut off fractions, and take the text "false" for true.
+        if code not in "efd" and set(map(type, flat)) - {int, bool} and any(item != int(item) for item in flat):
+            raise ValueError("it has elements that are not of the datatype {}".format(datatype))
+        return _shaped(flat, shape, code)
     if numpy is None:
         return _shaped(list(struct.unpack("<{}{}".format(prod(shape), code), binary)), shape, code)
     # The copy is aligned, and functions may change it.
