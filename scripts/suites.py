@@ -45,6 +45,7 @@ SLOW_MODULES = "test_warm test_projects test_parallel test_sweeps test_cache_cas
 MODULE_TIERS = {
     **dict.fromkeys(["test_cache_cases", "test_notebook"], GATE),
     **dict.fromkeys(["test_cache_fuzz", "test_cache_mutations", "test_packaging"], THOROUGH),
+    **dict.fromkeys(["test_image_ids", "test_jupyter_server"], THOROUGH),
 }
 BUILD_TIMEOUT_S = 3600
 
@@ -160,6 +161,8 @@ def python_tests():
         if module == "test_notebook":
             more["wants"] = ("compile the package", "install jupyter")
             more["variables"] = {"FNODE_TEST_JUPYTER": TARGET / "jupyter" / "bin" / "python"}
+        if module == "test_jupyter_server":
+            more["wants"] = ("compile the package", "install jupyterlab")
         yield sdk_tests(f"Python package, {module}", sys.executable, [module], **more)
 
 

@@ -50,9 +50,10 @@ pub struct Engine {
 /// An image that the engine has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalImage {
-    /// Hexadecimal digits.
+    /// Hexadecimal digits. With Docker's containerd store, all architectures of an image have the same id.
     pub id: String,
-    /// When it was built, as `2026-12-24T18:00:00`.
+    pub architecture: String,
+    /// When it was built, in the format of RFC 3339. Docker keeps the offset of the machine that has built it.
     pub built: String,
     /// The variable `PYTHONPATH` of the image, or an empty text.
     pub python_path: String,
@@ -137,8 +138,8 @@ impl Engine {
         let id = text("Id").trim_start_matches("sha256:");
         let mut variables = found[0]["Config"]["Env"].as_array().into_iter().flatten().filter_map(Value::as_str);
         let python_path = variables.find_map(|pair| pair.strip_prefix("PYTHONPATH=")).unwrap_or_default().to_owned();
-        let built = text("Created").chars().take(19).collect();
-        Ok(is_hex(id).then(|| LocalImage { id: id.to_owned(), built, python_path }))
+        let (architecture, built) = (text("Architecture").to_owned(), text("Created").to_owned());
+        Ok(is_hex(id).then(|| LocalImage { id: id.to_owned(), architecture, built, python_path }))
     }
 
     /// Pulls an image from its registry.

@@ -5,10 +5,12 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 use blobs::{BlobError, BlobStore, RESERVE_BYTES};
 use proto::blob::{FileKind, ManifestFile};
 use proto::image::StoredImage;
+use proto::schedule::Timetable;
 use proto::{ContentId, Manifest};
 use ring::digest::{self, SHA256};
 use serde_json::{Value, json};
@@ -70,6 +72,12 @@ fn digest_of(layer: impl Read) -> io::Result<Option<String>> {
     Ok(Some(format!("sha256:{}", digits.concat())))
 }
 
+/// Converts the time of a build to the form of [`StoredImage::built`]. Empty if it is not a time since 1970.
+pub(super) fn in_utc(created: &str) -> String {
+    let Ok(unix_ms) = Timetable::parse_time(created, "UTC") else { return String::new() };
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(unix_ms)).to_string().replace('Z', "")
+}
+
 /// Stores the image in `archive`. The result describes only its content. `temporary` is on the disk of the blobs.
 pub(super) fn store(
     blobs: &BlobStore,
@@ -115,7 +123,7 @@ pub(super) fn store(
     Ok(StoredImage {
         manifest: blobs.put_bytes(&proto::codec::encode(&manifest))?.to_string(),
         architecture: text("architecture"),
-        built: text("created"),
+        built: in_utc(config["created"].as_str().unwrap_or_default()),
         layers: u32::try_from(layers.len()).unwrap_or(u32::MAX),
         bytes: manifest.total_bytes(),
         ..StoredImage::default()

@@ -44,6 +44,12 @@ fn loaded_tag(manifest: &str) -> String {
     format!("localhost/fnode/image:{manifest}")
 }
 
+/// The id of `local`, for a comparison with that of an image for `architecture`. Equal ids then mean equal content.
+fn comparable_id(local: &LocalImage, architecture: &str) -> String {
+    let is_same = architecture.is_empty() || architecture == local.architecture;
+    if is_same { local.id.clone() } else { format!("{}/{}", local.id, local.architecture) }
+}
+
 impl Jobs {
     /// All stored versions of all images.
     ///
@@ -115,8 +121,11 @@ impl Jobs {
             NodeError::Invalid(format!("{} cannot read images ({why}); {remedy}", self.context.name))
         })?;
         let (me, stored) = (self.context.me.to_string(), new.reference.find(all).filter(|_| new.may_use_stored));
+        let replaces = |local: &LocalImage, stored: &StoredImage| {
+            stored.is_replaced_by(&comparable_id(local, &stored.architecture), &archive::in_utc(&local.built), &me)
+        };
         let local = match (engine.image(name), stored) {
-            (Ok(Some(local)), Some(stored)) if stored.is_replaced_by(&local.id, &local.built, &me) => local,
+            (Ok(Some(local)), Some(stored)) if replaces(&local, stored) => local,
             (_, Some(stored)) => return Ok(stored.clone()),
             (local, None) => local?.map_or_else(|| pull(&engine, &new.reference), Ok)?,
         };
@@ -125,7 +134,8 @@ impl Jobs {
             let files = image.manifest.parse().ok().and_then(|id| read_manifest(blobs, id).ok());
             files.is_some_and(|files| files.contents().all(|(id, _)| blobs.has(id).is_some()))
         };
-        let content = match all.iter().find(|image| image.engine_id == local.id && is_here(image)) {
+        let is_same = |image: &StoredImage| image.engine_id == comparable_id(&local, &image.architecture);
+        let content = match all.iter().find(|image| is_same(image) && is_here(image)) {
             Some(same) => same.clone(),
             None => engine.save(&local.id, |archive| archive::store(blobs, &dir, archive, report))??,
         };
@@ -179,7 +189,8 @@ impl Jobs {
         let names = [Some(image.engine_id).filter(|id| id.len() == 64 && is_hex(id)), Some(tag.clone())];
         for name in names.into_iter().flatten() {
             let engine = engine.clone();
-            if let Some(local) = blocking(move || Ok(engine.image(&name)?)).await? {
+            let local = blocking(move || Ok(engine.image(&name)?)).await?;
+            if let Some(local) = local.filter(|local| comparable_id(local, &image.architecture) == local.id) {
                 return Ok(local);
             }
         }
