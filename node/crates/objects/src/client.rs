@@ -3,10 +3,17 @@
 //! another region, and the user should know about this.
 
 use std::fmt;
+use std::path::{Path, PathBuf};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use http_body_util::BodyExt as _;
+use hyper::body::{Body, Frame, SizeHint};
+use hyper::header::{HeaderValue, USER_AGENT};
 use hyper_rustls::{ConfigBuilderExt as _, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector as TcpConnector;
@@ -16,22 +23,38 @@ use object_store::client::{
     HttpResponseBody, HttpService,
 };
 use object_store::{ClientOptions, Error};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
 use rustls::{ClientConfig, RootCertStore};
+use tokio::sync::Notify;
 
 /// Timeout for connecting to a host.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// Timeout between the start of a request and the start of its response. It allows a part of 8 MiB on a slow line.
-const ANSWER_MAX: Duration = Duration::from_secs(120);
+/// Maximum time in which a request sends nothing and has no response. It includes the data in the kernel's buffer.
+const SILENCE_MAX: Duration = Duration::from_secs(120);
+/// Size of the pieces in which the progress of a request is observed.
+const PIECE_BYTES: usize = 64 << 10;
 /// Time after which an unused connection is closed.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// Creates clients for the `object_store` library.
-#[derive(Debug)]
-pub(super) struct Hyper;
+#[derive(Debug, Default)]
+pub(super) struct Hyper {
+    /// A file with root certificates that replace those of the system.
+    pub(super) roots: Option<PathBuf>,
+}
 
 struct Service {
-    client: Client<HttpsConnector<TcpConnector>, HttpRequestBody>,
+    client: Client<HttpsConnector<TcpConnector>, ObservedBody>,
     may_be_plain: bool,
+    silence_max: Duration,
+}
+
+/// The body of a request. It reports each piece that the connection takes, so that a slow line causes no timeout.
+struct ObservedBody {
+    body: HttpRequestBody,
+    rest: Bytes,
+    progress: Arc<Notify>,
 }
 
 /// Reasons why a request was not sent or has no response.
@@ -39,8 +62,10 @@ struct Service {
 pub(super) enum SendFailure {
     #[error("plain HTTP is not allowed")]
     Plain,
-    #[error("no response within {} s", ANSWER_MAX.as_secs())]
-    Silent,
+    #[error("no response within {} s", .0.as_secs())]
+    Silent(Duration),
+    #[error("cannot read certificates from {}; correct AWS_CA_BUNDLE", .0.display())]
+    Roots(PathBuf),
 }
 
 impl fmt::Debug for Service {
@@ -51,38 +76,88 @@ impl fmt::Debug for Service {
 
 impl HttpConnector for Hyper {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let duration = |key| humantime::parse_duration(&options.get_config_value(&key)?).ok();
         let mut tcp = TcpConnector::new();
         tcp.enforce_http(false);
-        tcp.set_connect_timeout(Some(CONNECT_MAX));
+        // The library gives up early on a cloud's metadata address, so that missing credentials are noticed in time.
+        tcp.set_connect_timeout(duration(ClientConfigKey::ConnectTimeout).or(Some(CONNECT_MAX)));
         tcp.set_nodelay(true);
         let may_be_plain = options.get_config_value(&ClientConfigKey::AllowHttp).is_some_and(|value| value == "true");
-        let generic = |source: std::io::Error| Error::Generic { store: "HTTP", source: Box::new(source) };
-        let tls = match ClientConfig::builder().with_native_roots() {
-            Ok(tls) => tls.with_no_client_auth(),
-            // A small container without certificates can still use a store in the local network.
-            Err(_) if may_be_plain => {
-                ClientConfig::builder().with_root_certificates(RootCertStore::empty()).with_no_client_auth()
-            }
-            Err(error) => return Err(generic(error)),
+        let generic = |source| Error::Generic { store: "HTTP", source };
+        let builder = ClientConfig::builder();
+        let tls = match &self.roots {
+            Some(path) => builder.with_root_certificates(read_roots(path).map_err(|error| generic(error.into()))?),
+            None => match builder.clone().with_native_roots() {
+                Ok(tls) => tls,
+                // A small container without certificates can still use a store in the local network.
+                Err(_) if may_be_plain => builder.with_root_certificates(RootCertStore::empty()),
+                Err(error) => return Err(generic(error.into())),
+            },
         };
+        let tls = tls.with_no_client_auth();
         let connector =
             HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().wrap_connector(tcp);
         let client = Client::builder(TokioExecutor::new())
             .pool_idle_timeout(IDLE_MAX)
             .pool_timer(TokioTimer::new())
             .build(connector);
-        Ok(HttpClient::new(Service { client, may_be_plain }))
+        let silence_max = duration(ClientConfigKey::ReadTimeout).unwrap_or(SILENCE_MAX);
+        Ok(HttpClient::new(Service { client, may_be_plain, silence_max }))
+    }
+}
+
+fn read_roots(path: &Path) -> Result<RootCertStore, SendFailure> {
+    let mut roots = RootCertStore::empty();
+    let text = std::fs::read(path).unwrap_or_default();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&text).flatten());
+    if roots.is_empty() { Err(SendFailure::Roots(path.to_owned())) } else { Ok(roots) }
+}
+
+impl Body for ObservedBody {
+    type Data = Bytes;
+    type Error = HttpError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
+        while self.rest.is_empty() {
+            let Some(frame) = ready!(Pin::new(&mut self.body).poll_frame(cx)) else { return Poll::Ready(None) };
+            self.rest = frame?.into_data().unwrap_or_default();
+        }
+        self.progress.notify_one();
+        let length = self.rest.len().min(PIECE_BYTES);
+        Poll::Ready(Some(Ok(Frame::data(self.rest.split_to(length)))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.rest.is_empty() && self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        SizeHint::with_exact(self.body.size_hint().lower() + self.rest.len() as u64)
     }
 }
 
 #[async_trait]
 impl HttpService for Service {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         if !self.may_be_plain && request.uri().scheme_str() != Some("https") {
             return Err(HttpError::new(HttpErrorKind::Unknown, SendFailure::Plain));
         }
-        let response = tokio::time::timeout(ANSWER_MAX, self.client.request(request)).await;
-        let response = response.map_err(|_| HttpError::new(HttpErrorKind::Timeout, SendFailure::Silent))?;
+        request
+            .headers_mut()
+            .insert(USER_AGENT, HeaderValue::from_static(concat!("fnode/", env!("CARGO_PKG_VERSION"))));
+        let progress = Arc::new(Notify::new());
+        let request = request.map(|body| ObservedBody { body, rest: Bytes::new(), progress: progress.clone() });
+        let mut response = pin!(self.client.request(request));
+        let response = loop {
+            tokio::select! {
+                biased;
+                response = &mut response => break response,
+                () = progress.notified() => {}
+                () = tokio::time::sleep(self.silence_max) => {
+                    return Err(HttpError::new(HttpErrorKind::Timeout, SendFailure::Silent(self.silence_max)));
+                }
+            }
+        };
         let response = response.map_err(|error| {
             let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Interrupted };
             HttpError::new(kind, error)

@@ -54,8 +54,7 @@ impl Credentials {
         of.map(|(name, value)| (name.to_ascii_lowercase(), value.as_str()))
     }
 
-    /// Creates credentials from pairs, for tests.
-    #[cfg(test)]
+    /// Creates credentials from pairs alone, without the variables of this process.
     pub fn from_pairs(pairs: &[(&str, &str)]) -> Self {
         Self(pairs.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect())
     }

@@ -25,10 +25,14 @@ pub struct StorageError {
 pub enum Why {
     /// The object does not exist.
     Missing(String),
+    /// The object does not exist, or may not be read. S3 does not say which to a caller who may not list the bucket.
+    Hidden(String),
     /// The content of the object does not match its hash or its manifest.
     Altered(String),
-    /// There are no credentials.
-    NoCredentials,
+    /// There are no credentials. It has the names of the variables that have no effect.
+    NoCredentials(Vec<String>),
+    /// A setting cannot be used. The text has the remedy.
+    Setting(String),
     /// The credentials do not allow the operation.
     Denied,
     /// The bucket does not exist.
@@ -50,13 +54,21 @@ impl fmt::Display for StorageError {
         let Self { place, why } = self;
         match why {
             Why::Missing(key) => write!(f, "{place} has no {key}"),
+            Why::Hidden(key) => write!(f, "{place} has no {key}, or hides it; check that this node has s3:GetObject"),
             Why::Altered(key) => {
                 write!(
                     f,
                     "{key} in {place} has other bytes than were put there; it is not used; check which programs write there"
                 )
             }
-            Why::NoCredentials => write!(f, "no credentials for {place}; {}", credentials(place.kind)),
+            Why::NoCredentials(ignored) if ignored.is_empty() => {
+                write!(f, "no credentials for {place}; {}", credentials(place.kind))
+            }
+            Why::NoCredentials(ignored) => {
+                let (names, remedy) = (ignored.join(", "), credentials(place.kind));
+                write!(f, "no credentials for {place}, and fnode does not read {names}; {remedy}")
+            }
+            Why::Setting(text) => write!(f, "cannot use {place}: {text}"),
             Why::Denied => write!(f, "{place} refuses this node's credentials; {}", credentials(place.kind)),
             Why::NoBucket => write!(f, "the bucket of {place} does not exist; create it, or correct the end point"),
             Why::WrongRegion => {
@@ -120,17 +132,32 @@ impl StorageError {
         Self::new(place, why(place, key, error))
     }
 
+    /// Like [`Self::of`], for a download. Wrong credentials have other codes than this one.
+    pub(super) fn of_reading(place: &Place, key: &str, error: &Error) -> Self {
+        let is_hidden = place.kind == StoreKind::S3
+            && matches!(error, Error::PermissionDenied { .. })
+            && full_text(error).contains("<Code>AccessDenied</Code>");
+        if is_hidden { Self::new(place, Why::Hidden(key.to_owned())) } else { Self::of(place, key, error) }
+    }
+
     /// Whether the object does not exist. Callers often treat this as a normal result.
     pub fn is_missing(&self) -> bool {
-        matches!(self.why, Why::Missing(_))
+        matches!(self.why, Why::Missing(_) | Why::Hidden(_))
     }
 }
 
 fn why(place: &Place, key: &str, error: &Error) -> Why {
     let text = full_text(error);
     let has = |any: &[&str]| any.iter().any(|word| text.contains(word));
-    if let Some(plain) = cause::<SendFailure>(error) {
-        return if matches!(plain, SendFailure::Plain) { Why::PlainHttp } else { Why::Unreachable(plain.to_string()) };
+    match cause::<SendFailure>(error) {
+        Some(SendFailure::Plain) => return Why::PlainHttp,
+        Some(failure @ SendFailure::Roots(_)) => return Why::Setting(failure.to_string()),
+        Some(failure @ SendFailure::Silent(_)) => return Why::Unreachable(failure.to_string()),
+        None => {}
+    }
+    if place.kind == StoreKind::Gs && has(&["unknown variant"]) {
+        let cause = "Google's credential files for federation and impersonation are not supported";
+        return Why::Setting(format!("{cause}; {}", credentials(place.kind)));
     }
     if has(&METADATA_HOSTS)
         || has(&[
@@ -140,7 +167,7 @@ fn why(place: &Place, key: &str, error: &Error) -> Why {
             "Account must be specified",
         ])
     {
-        return Why::NoCredentials;
+        return Why::NoCredentials(Vec::new());
     }
     match error {
         _ if has(&["NoSuchBucket", "ContainerNotFound", "bucket does not exist"]) => Why::NoBucket,

@@ -5,6 +5,7 @@
 //! anyone uses it.
 
 mod client;
+mod clouds;
 mod credentials;
 mod error;
 mod place;

@@ -7,16 +7,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use object_store::aws::AmazonS3Builder;
-use object_store::azure::MicrosoftAzureBuilder;
-use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::local::LocalFileSystem;
 use object_store::path::{Path as Key, PathPart};
-use object_store::{Error, ObjectStore, ObjectStoreExt as _, RetryConfig, WriteMultipart};
+use object_store::{Error, ObjectStoreExt as _, WriteMultipart};
 use proto::ContentId;
 use tokio::sync::Semaphore;
 
-use super::client::Hyper;
+use super::clouds::{self, Opened, Retries};
 use super::credentials::Credentials;
 use super::error::{StorageError, Why};
 use super::place::{Place, StoreKind};
@@ -32,9 +29,6 @@ const PARTS_AT_ONCE: usize = 2;
 const SENT_MAX: usize = 4;
 /// A download fails if no data arrives for this time.
 const STALL_MAX: Duration = Duration::from_secs(60);
-/// Number of retries in the `object_store` library. The callers also try again later.
-const RETRIES: usize = 2;
-const RETRY_MAX: Duration = Duration::from_secs(20);
 /// Characters in names that clouds advise against, in addition to control characters.
 const ODD: [char; 15] = ['\\', '{', '^', '}', '%', '`', ']', '"', '>', '[', '~', '<', '#', '|', '*'];
 
@@ -46,12 +40,10 @@ struct StoresInner {
     credentials: Credentials,
     /// A directory that is never used as a store. See [`Objects::excluding`].
     excluded: Option<std::path::PathBuf>,
-    open: Mutex<BTreeMap<Place, Opened>>,
+    open: Mutex<BTreeMap<(Place, Retries), Opened>>,
     /// Limits the number of files that are sent at the same time.
     sending: Semaphore,
 }
-
-type Opened = Arc<dyn ObjectStore>;
 
 /// Converts a path to the name of an object. Characters that clouds advise against are encoded with `%`, so that
 /// different paths always have different names.
@@ -79,13 +71,22 @@ impl Objects {
     #[cfg(test)]
     pub fn with(place: &Place, store: Opened) -> Self {
         let objects = Self::new(Credentials::default());
-        objects.0.open.lock().unwrap_or_else(PoisonError::into_inner).insert(place.clone(), store);
+        let stores = [Retries::Few, Retries::Many].map(|retries| ((place.clone(), retries), store.clone()));
+        objects.0.open.lock().unwrap_or_else(PoisonError::into_inner).extend(stores);
         objects
     }
 
-    fn open(&self, place: &Place) -> Result<Opened, StorageError> {
+    /// Adds what the node knows to an error about missing credentials.
+    fn explain(&self, mut error: StorageError) -> StorageError {
+        if let Why::NoCredentials(ignored) = &mut error.why {
+            *ignored = clouds::ignored(&self.0.credentials, error.place.kind);
+        }
+        error
+    }
+
+    fn open(&self, place: &Place, retries: Retries) -> Result<Opened, StorageError> {
         let mut open = self.0.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = open.get(place) {
+        if let Some(known) = open.get(&(place.clone(), retries)) {
             return Ok(known.clone());
         }
         let opened = match place.kind {
@@ -94,12 +95,12 @@ impl Objects {
                 std::fs::create_dir_all(&dir).map_err(|error| StorageError::new(place, Why::Disk(error)))?;
                 LocalFileSystem::new_with_prefix(dir).map(|store| Arc::new(store) as Opened)
             }
-            StoreKind::S3 => s3(&self.0.credentials, place),
-            StoreKind::Gs => gs(&self.0.credentials, place),
-            StoreKind::Az => az(&self.0.credentials, place),
+            StoreKind::S3 => clouds::s3(&self.0.credentials, place, retries),
+            StoreKind::Gs => clouds::gs(&self.0.credentials, place, retries),
+            StoreKind::Az => clouds::az(&self.0.credentials, place, retries),
         };
-        let opened = opened.map_err(|error| StorageError::of(place, "", &error))?;
-        open.insert(place.clone(), opened.clone());
+        let opened = opened.map_err(|error| self.explain(StorageError::of(place, "", &error)))?;
+        open.insert((place.clone(), retries), opened.clone());
         Ok(opened)
     }
 
@@ -113,7 +114,7 @@ impl Objects {
                 return Err(StorageError::new(place, Why::Disk(error)));
             }
         }
-        Ok((self.open(place)?, key(prefix).parts().chain(key(path).parts()).collect()))
+        Ok((self.open(place, Retries::Few)?, key(prefix).parts().chain(key(path).parts()).collect()))
     }
 
     /// Like [`Self::at`], but does not create a missing directory. Every user can make the node read a store.
@@ -130,7 +131,11 @@ impl Objects {
     /// [`StorageError`].
     pub async fn put(&self, place: &Place, path: &str, bytes: Vec<u8>) -> Result<(), StorageError> {
         let (store, key) = self.at(place, path)?;
-        store.put(&key, bytes.into()).await.map(drop).map_err(|error| StorageError::of(place, path, &error))
+        store
+            .put(&key, bytes.into())
+            .await
+            .map(drop)
+            .map_err(|error| self.explain(StorageError::of(place, path, &error)))
     }
 
     /// Uploads a file, in parts if it is large. Replaces an existing object. If the upload fails, no partial object is
@@ -151,7 +156,13 @@ impl Objects {
             let bytes = read.await.map_err(io::Error::other).and_then(|read| read).map_err(disk)?;
             return self.put(place, path, bytes).await;
         }
-        let (store, key) = self.at(place, path)?;
+        // The parts are retried for minutes. A store that is down already should be reported before that.
+        if let Err(error @ StorageError { why: Why::Unreachable(_) | Why::NoCredentials(_), .. }) =
+            self.head(place, path).await
+        {
+            return Err(error);
+        }
+        let ((_, key), store) = (self.at(place, path)?, self.open(place, Retries::Many)?);
         let reported = |error: Error| StorageError::of(place, path, &error);
         let part_bytes = PART_BYTES.max(size.div_ceil(PARTS_MAX)) as usize;
         let mut upload =
@@ -227,7 +238,7 @@ impl Objects {
         mut take: impl FnMut(&[u8]) -> Result<(), Why>,
     ) -> Result<(), StorageError> {
         let (store, key) = self.existing(place, path)?;
-        let reported = |error: Error| StorageError::of(place, path, &error);
+        let reported = |error: Error| self.explain(StorageError::of_reading(place, path, &error));
         let mut parts = store.get(&key).await.map_err(reported)?.into_stream();
         loop {
             let part = tokio::time::timeout(STALL_MAX, parts.next()).await;
@@ -249,7 +260,12 @@ impl Objects {
             Err(error) if error.is_missing() => return Ok(None),
             result => result?,
         };
-        match store.head(&key).await.map_err(|error| StorageError::of(place, path, &error)) {
+        let found = match store.head(&key).await {
+            // Only the response to a download has a body that says why.
+            Err(Error::PermissionDenied { .. }) => store.get(&key).await.map(|found| found.meta),
+            found => found,
+        };
+        match found.map_err(|error| self.explain(StorageError::of_reading(place, path, &error))) {
             Ok(meta) => Ok(Some((u64::try_from(meta.last_modified.timestamp_millis()).unwrap_or(0), meta.size))),
             Err(error) if error.is_missing() => Ok(None),
             Err(error) => Err(error),
@@ -268,7 +284,7 @@ impl Objects {
         }
     }
 
-    /// Tests a place by writing, reading and removing a small object.
+    /// Tests a place by writing, reading and removing a small object, and by asking for one that is missing.
     ///
     /// # Errors
     /// The [`StorageError`] of the first operation that fails.
@@ -277,6 +293,7 @@ impl Objects {
         self.put(place, &path, bytes.clone()).await?;
         let read = self.get(place, &path, bytes.len() as u64).await;
         self.remove(place, &path).await?;
+        self.head(place, &path).await?;
         if read? == bytes { Ok(()) } else { Err(StorageError::new(place, Why::Altered(path))) }
     }
 }
@@ -285,44 +302,6 @@ fn read_part(file: &mut std::fs::File, max: usize) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(max);
     file.take(max as u64).read_to_end(&mut bytes)?;
     Ok(bytes)
-}
-
-fn retry() -> RetryConfig {
-    RetryConfig { max_retries: RETRIES, retry_timeout: RETRY_MAX, ..RetryConfig::default() }
-}
-
-fn s3(credentials: &Credentials, place: &Place) -> object_store::Result<Opened> {
-    let mut builder = AmazonS3Builder::new().with_bucket_name(&place.bucket);
-    for (name, value) in credentials.of("AWS_") {
-        if let Ok(name) = name.parse() {
-            builder = builder.with_config(name, value);
-        }
-    }
-    Ok(Arc::new(builder.with_retry(retry()).with_http_connector(Hyper).build()?))
-}
-
-fn gs(credentials: &Credentials, place: &Place) -> object_store::Result<Opened> {
-    let mut builder = GoogleCloudStorageBuilder::new().with_bucket_name(&place.bucket);
-    for (name, value) in credentials.of("GOOGLE_") {
-        if let Ok(name) = name.parse() {
-            builder = builder.with_config(name, value);
-        }
-    }
-    Ok(Arc::new(builder.with_retry(retry()).with_http_connector(Hyper).build()?))
-}
-
-fn az(credentials: &Credentials, place: &Place) -> object_store::Result<Opened> {
-    let (container, account) = place.bucket.split_once('@').unwrap_or((&place.bucket, ""));
-    let mut builder = MicrosoftAzureBuilder::new().with_container_name(container);
-    for (name, value) in credentials.of("AZURE_") {
-        if let Ok(name) = name.parse() {
-            builder = builder.with_config(name, value);
-        }
-    }
-    if !account.is_empty() {
-        builder = builder.with_account(account.split('.').next().unwrap_or(account));
-    }
-    Ok(Arc::new(builder.with_retry(retry()).with_http_connector(Hyper).build()?))
 }
 
 #[cfg(test)]
@@ -433,12 +412,20 @@ mod tests {
         assert!(matches!(refuse("s3://lab", &keys).why, Why::PlainHttp));
         let allowed = [keys.as_slice(), &[("AWS_ALLOW_HTTP", "true")]].concat();
         assert!(matches!(refuse("s3://lab", &allowed).why, Why::Unreachable(_)));
-        assert!(matches!(refuse("s3://lab", &allowed[..1]).why, Why::NoCredentials));
-        assert!(matches!(refuse("az://box", &[]).why, Why::NoCredentials));
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("file"), "").unwrap();
         let under_a_file = format!("file://{}/file/x", dir.path().display());
         assert!(matches!(refuse(&under_a_file, &[]).why, Why::Disk(_)));
+    }
+
+    #[test]
+    fn missing_credentials_are_reported_with_the_variables_that_have_no_effect() {
+        let refuse = |text: &str, pairs: &[(&str, &str)]| {
+            Objects::new(Credentials::from_pairs(pairs)).open(&place(text), Retries::Few).unwrap_err().to_string()
+        };
+        let line = refuse("s3://lab", &[("AWS_ACCESS_KEY_ID", "a"), ("AWS_PROFILE", "hunter2")]);
+        assert!(line.starts_with("no credentials for s3://lab, and fnode does not read AWS_PROFILE; set"), "{line}");
+        assert!(refuse("az://box", &[]).starts_with("no credentials for az://box; set"));
     }
 
     #[tokio::test]

@@ -29,7 +29,7 @@ pub(crate) const RECORD_FILE: &str = "job.json";
 pub(crate) const LOG_FILE: &str = "log.txt";
 /// Maximum number of files of one job that are uploaded at the same time.
 const FILES_AT_ONCE: usize = 4;
-/// The progress is written to disk each time this number of files has been uploaded.
+/// The progress is written to disk each time this number of files has been uploaded, and after an error.
 const NOTED_EVERY: usize = 16;
 /// Maximum length of a file name, and of each part of it. Some object stores do not accept longer ones.
 const NAME_MAX: usize = 700;
@@ -259,7 +259,7 @@ async fn put_all(archives: &Archives, task: &UploadTask, job: JobId, items: Vec<
         .map(|item| put(archives, &task.place, format!("{dir}/{}", item.name), item.content));
     let mut puts = futures::stream::iter(puts).buffered(FILES_AT_ONCE);
     let mut done = task.done;
-    while let Some(()) = puts.try_next().await? {
+    while let Some(()) = puts.try_next().await.inspect_err(|_| archives.uploads.queue.note_done(task, done))? {
         done += 1;
         if done.is_multiple_of(NOTED_EVERY) {
             archives.uploads.queue.note_done(task, done);

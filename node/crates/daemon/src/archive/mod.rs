@@ -246,7 +246,7 @@ fn backoff(tries: u32) -> Duration {
 
 /// Whether the error concerns the place as a whole, so that other files would fail as well.
 fn is_of_place(why: &Why) -> bool {
-    !matches!(why, Why::Missing(_) | Why::Altered(_) | Why::Reported(_))
+    !matches!(why, Why::Missing(_) | Why::Hidden(_) | Why::Altered(_) | Why::Reported(_))
 }
 
 /// Runs the upload tasks until the node shuts down.
