@@ -78,7 +78,8 @@ def submit(
     }
     directory = job_directory if job_directory is not None else job_dir
     values = _config.job_values(project_name, num_gpus, ram)
-    options = _input_options(datasets, models) + _program.options(image=image, gpu_model=gpu_model, gpu_vendor=gpu_vendor)
+    options = _input_options(datasets, models)
+    options += _program.options(image=image, gpu_model=gpu_model, gpu_vendor=gpu_vendor)
     job = submit_task({"command": task}, directory, values, params, options)
     if stream_job_logs:
         print_log(job)
