@@ -249,6 +249,22 @@ impl Capacity {
             gpus: gpus.map(|gpu| gpu.uuid.clone()).collect(),
         })
     }
+
+    /// Whether `job` fits now, and takes nothing of which `waiting` then has too little. Any number of such jobs cannot
+    /// delay it.
+    pub(crate) fn may_overtake(&self, job: &Requirement, waiting: &Requirement, used: &Reservation) -> bool {
+        let Some(taken) = self.reserve(job, used) else { return false };
+        let mut after = used.clone();
+        after.add(&taken);
+        !self.lacks(waiting, &after).iter().any(|unmet| match unmet {
+            UnmetRequirement::CpuBusy { .. } => taken.cpu_milli > 0,
+            UnmetRequirement::MemoryBusy { .. } => taken.memory.0 > 0,
+            UnmetRequirement::GpuBusy { .. } => {
+                self.gpus.iter().any(|gpu| taken.gpus.contains(&gpu.uuid) && waiting.accepts(gpu))
+            }
+            _ => false,
+        })
+    }
 }
 
 impl Reservation {

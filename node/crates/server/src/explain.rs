@@ -175,7 +175,8 @@ fn sentences(explanation: &Explanation, nodes: &[UnmetRequirements], names: &Nam
         return ("no node can run it".to_owned(), "start a node: fnode start".to_owned());
     };
     if nearest.lacks.is_empty() {
-        return (format!("it fits on {} and will start soon", nearest.node.name), String::new());
+        let hint = "if it does not, the node keeps room for a job that has waited longer; see fnode jobs";
+        return (format!("it fits on {} and will start soon", nearest.node.name), hint.to_owned());
     }
     let lacks = nearest.lacks.join(", ");
     if nodes.iter().any(|node| node.is_passing) {

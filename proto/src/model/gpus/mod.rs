@@ -146,7 +146,7 @@ impl Requirement {
         Feature::GpuChoice.require(self, model.or(vendor).is_some());
     }
 
-    fn accepts(&self, gpu: &Gpu) -> bool {
+    pub(crate) fn accepts(&self, gpu: &Gpu) -> bool {
         let is_vendor = |wanted: &str| gpu.vendor().is_some_and(|vendor| vendor.name() == wanted);
         // Processes cannot compute on several instances together, and engines only pass NVIDIA's cards to containers.
         let is_usable = (self.gpus == 1 || !gpu.is_instance())

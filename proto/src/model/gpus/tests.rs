@@ -114,3 +114,15 @@ fn drained_and_occupied_cards_are_busy_and_the_emptiest_card_comes_first() {
     assert_eq!(gets(&node, &one, &["2", "3"]), Err(vec![UnmetRequirement::GpuBusy { free: 0 }]));
     assert_eq!(node.gpu_notes(), ["X", "GPU 7 is drained"]);
 }
+
+#[test]
+fn a_job_overtakes_a_waiting_one_only_with_what_that_does_not_need() {
+    let node = node(&[A100, A100, "NVIDIA GeForce RTX 4090"]);
+    let used = Reservation { cpu_milli: 2_000, gpus: ["0".to_owned()].into(), ..Reservation::default() };
+    let waiting = Requirement { cpu_milli: 4_000, ..wants(2, Some("a100"), None) };
+    let overtakes = |(cpu_milli, gpus, model)| {
+        node.may_overtake(&Requirement { cpu_milli, ..wants(gpus, model, None) }, &waiting, &used)
+    };
+    let jobs = [(2_000, 0, None), (2_001, 0, None), (1, 1, Some("4090")), (1, 1, Some("a100")), (1, 2, Some("4090"))];
+    assert_eq!(jobs.map(overtakes), [true, false, true, false, false]);
+}

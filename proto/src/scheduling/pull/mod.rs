@@ -31,7 +31,7 @@ const DEMAND_TTL: Duration = Duration::from_secs(10);
 /// worker may disagree about the free resources, and would otherwise repeat offer and refusal endlessly.
 const REFUSED_FOR: Duration = Duration::from_millis(100);
 /// If a job could run here on an idle node and has waited for this time, the worker keeps resources free for it. It
-/// then accepts no other jobs.
+/// then accepts only jobs that cannot delay it.
 const HOLD_BACK_AFTER: Duration = Duration::from_secs(30);
 
 /// Time after which the recorded CPU time of a user counts half. It is long enough that a user with many short jobs
@@ -47,7 +47,7 @@ pub(crate) struct Pull {
     asked: Option<Asked>,
     /// Average duration of the last jobs of each group.
     paces: BTreeMap<GroupId, Duration>,
-    /// Jobs that have waited for a long time. No others are accepted until one of them runs.
+    /// Jobs that have waited for a long time. No others that could delay them are accepted until one of them runs.
     held_back_for: Option<(NodeId, GroupId)>,
     /// If `planned` resources are equal to this, there was nothing to ask for. Reset in each tick and when anything
     /// else changes.
@@ -166,14 +166,14 @@ impl Pull {
         self.paces.remove(&group);
     }
 
-    /// Whether resources are kept free for other jobs than those of `spec`.
-    pub(crate) fn keeps_room_for_others(&self, spec: &GroupSpec) -> bool {
-        let held = self.held_back_for.and_then(|key| self.demands.get(&key));
-        held.is_some_and(|heard| !heard.demand.is_of(spec)) || self.has_asked_for_another_user(spec)
+    /// The requirement for which resources are kept free, unless it is that of `spec`.
+    pub(crate) fn room_kept_from(&self, spec: &GroupSpec) -> Option<&Requirement> {
+        let held = &self.demands.get(&self.held_back_for?)?.demand;
+        (!held.is_of(spec)).then_some(&held.requirement)
     }
 
     /// Whether it is the turn of another user. Otherwise the coordinator with the fastest offers would get all room.
-    fn has_asked_for_another_user(&self, spec: &GroupSpec) -> bool {
+    pub(crate) fn has_asked_for_another_user(&self, spec: &GroupSpec) -> bool {
         let asked = self.asked.as_ref().and_then(|asked| self.demands.get(&(asked.coordinator, asked.group)));
         asked.is_some_and(|heard| heard.demand.user != spec.user)
     }
@@ -209,14 +209,18 @@ impl Pull {
                 continue;
             }
             let requirement = &demand.requirement;
+            let held = self.held_back_for.map(|key| &self.demands[&key].demand.requirement);
+            if held.is_some_and(|held| !worker.offered().may_overtake(requirement, held, &planned)) {
+                continue;
+            }
             let lacks = view.lacks(view.me, requirement, &planned);
-            let may_be_ahead = first_waiting.is_none_or(|user| user == demand.user);
+            let may_be_ahead = held.is_none() && first_waiting.is_none_or(|user| user == demand.user);
             let ahead = if may_be_ahead { self.ahead(group, requirement, worker.offered()) } else { 0 };
             let waiting = worker.waiting_of(group);
             let low = waiting < ahead.div_ceil(2);
             let only_busy = lacks.iter().all(is_busy);
             if lacks.is_empty() || (low && only_busy) {
-                let abreast = abreast(requirement, &planned, worker.offered());
+                let abreast = if held.is_some() { 1 } else { abreast(requirement, &planned, worker.offered()) };
                 let count = (abreast + ahead.saturating_sub(waiting)).clamp(1, u64::from(demand.waiting));
                 let count = u32::try_from(count).unwrap_or(u32::MAX);
                 let until = now.at + REQUEST_RETRY;
@@ -229,8 +233,7 @@ impl Pull {
             }
             let waited = Duration::from_millis(now.unix_ms.saturating_sub(demand.submitted_unix_ms));
             if only_busy && ahead == 0 && waited > HOLD_BACK_AFTER && keeps_room(demand, worker, view) {
-                self.held_back_for = Some((coordinator, group));
-                break;
+                self.held_back_for.get_or_insert((coordinator, group));
             }
         }
         self.nothing_fits_beside = Some(planned).filter(|_| is_same_later);

@@ -259,11 +259,11 @@ fn one_node_keeps_resources_free_for_a_large_job_that_waited_long() {
             expected,
             "ranks first: {me_first}, the other is small: {two_is_small}"
         );
-        assert_eq!(worker.pull_mut().keeps_room_for_others(&spec(1_000)), keeps);
-        assert!(!worker.pull_mut().keeps_room_for_others(&spec(4_000)));
+        assert_eq!(worker.pull().room_kept_from(&spec(1_000)).is_some(), keeps);
+        assert!(worker.pull().room_kept_from(&spec(4_000)).is_none());
         // Resources are kept free only as long as the job waits.
         worker.pull_mut().on_demands(now, TWO, vec![young]);
-        assert!(!worker.pull_mut().keeps_room_for_others(&spec(1_000)));
+        assert!(worker.pull().room_kept_from(&spec(1_000)).is_none());
     }
 }
 
@@ -402,7 +402,26 @@ fn an_offer_cannot_take_the_room_that_was_asked_for_another_user() {
     let bob = GroupSpec { user: "bob".to_owned(), ..spec(1_000) };
     worker.pull_mut().on_demands(at(0), TWO, vec![demand(1, 9, 1_000)]);
     assert_eq!(asks(&mut worker, at(0), &view), requests(TWO, 1, 4));
-    assert!(worker.pull().keeps_room_for_others(&bob) && !worker.pull().keeps_room_for_others(&spec(2_000)));
+    assert!(worker.pull().has_asked_for_another_user(&bob) && !worker.pull().has_asked_for_another_user(&spec(2_000)));
     worker.pull_mut().on_reply(TWO, group(1));
-    assert!(!worker.pull().keeps_room_for_others(&bob));
+    assert!(!worker.pull().has_asked_for_another_user(&bob));
+}
+
+#[test]
+fn jobs_that_cannot_delay_a_waiting_one_are_requested_and_accepted() {
+    let mut view = view(&[TWO]);
+    view.nodes.get_mut(&TWO).expect("a peer").capacity = capacity(1);
+    let mut worker = open(&view);
+    let mut all_memory = spec(1_000);
+    all_memory.requirement.memory = worker.offered().memory;
+    run(&mut worker, &view, at(0), 9, all_memory.clone());
+    let now = Now { unix_ms: at(0).unix_ms + 30_001, ..at(0) };
+    let old = Demand { requirement: all_memory.requirement, ..demand(1, 1, 1_000) };
+    let young = Demand { submitted_unix_ms: now.unix_ms, ..demand(2, 3, 1_000) };
+    worker.pull_mut().on_demands(now, TWO, vec![old, young]);
+    assert_eq!(asks(&mut worker, now, &view), requests(TWO, 2, 1));
+    let (members, checkpoints) = ((0..3).map(|index| (Member::Index(index), 1)).collect(), BTreeMap::new());
+    let offer = Offer { group: group(2), epoch: 1, members, spec: spec(1_000), position: position(TWO), checkpoints };
+    did(|out| worker.on_offer(now, TWO, offer, &view, out));
+    assert_eq!(worker.planned().cpu_milli, 3_000, "one CPU stays free for the old job");
 }

@@ -24,13 +24,16 @@ impl Worker {
             && never.iter().all(UnmetRequirement::is_passing)
             && self.has_disk_for(now, &spec)
             && crate::owner::admits(&self.capacity, &spec.user, &spec.requirement)
-            && !self.pull.keeps_room_for_others(&spec);
+            && !self.pull.has_asked_for_another_user(&spec);
+        let held = self.pull.room_kept_from(&spec).cloned();
         let (definition, spec) = (Definition::of(&spec).map(Arc::new), Arc::new(spec));
         // The jobs of this offer that fit now. They are in the queue only until the end of this step.
         let mut starting = 0;
         for (member, number) in members {
             let job = JobId { group, member };
             let attempt = AttemptId { job, epoch, number };
+            let may_overtake = |held| self.capacity.may_overtake(&spec.requirement, held, &self.planned());
+            let open = open && held.as_ref().is_none_or(may_overtake);
             if welcome && self.knows(attempt, view) {
                 reply.accepted.push((member, number));
             } else if open && !view.is_stop_requested(job) && self.room(group, &spec.requirement, starting) {
