@@ -66,7 +66,7 @@ async fn enqueue(node: &NodeHandle, transition: Transition, queues: &mut Queues)
             let body = webhook_body(webhook.format, &text, json!({ "event": event, "job": job }));
             if queues
                 .entry(name.clone())
-                .or_insert_with(|| spawn_sender(name.clone()))
+                .or_insert_with(|| spawn_sender(node.clone(), name.clone()))
                 .try_send((webhook, body))
                 .is_err()
             {
@@ -77,14 +77,16 @@ async fn enqueue(node: &NodeHandle, transition: Transition, queues: &mut Queues)
     Ok(())
 }
 
-fn spawn_sender(name: String) -> mpsc::Sender<(Webhook, String)> {
+fn spawn_sender(node: NodeHandle, name: String) -> mpsc::Sender<(Webhook, String)> {
     let (queue, mut requests) = mpsc::channel::<(Webhook, String)>(QUEUE_MAX);
     spawn::task(async move {
-        while let Some((webhook, body)) = requests.recv().await {
+        'messages: while let Some((webhook, body)) = requests.recv().await {
             let (mut pauses, mut patience) = (PAUSES_S.map(Duration::from_secs).into_iter(), ASKED_PAUSES_MAX);
             loop {
-                if requests.is_closed() {
-                    return;
+                // Its messages are dropped if a webhook was removed or has got another URL.
+                let is_current = |all: BTreeMap<_, Webhook>| all.get(&name).is_some_and(|now| now.url == webhook.url);
+                if requests.is_closed() || !actions::webhooks(&node).map_or(true, is_current) {
+                    continue 'messages;
                 }
                 let Err(error) = call_webhook(&webhook.url, body.clone()).await else { break };
                 let pause = match error.retry_after().map(|asked| asked.max(ASKED_PAUSE_MIN)) {

@@ -91,8 +91,11 @@ pub(crate) async fn test(
     let webhook = WEBHOOKS.get(&api.node, &name)?;
     let text = format!("This is a test of the webhook {name} from node {}.", api.node.name());
     let body = body(webhook.format, &text, json!({ "event": "test" }));
-    let failed =
-        |error: SendError| ErrorBody::new(ErrorCode::Conflict, error.to_string(), "check the URL of the webhook");
+    let failed = |error: SendError| {
+        let is_busy = matches!(error, SendError::Busy { .. } | SendError::Status(StatusCode::TOO_MANY_REQUESTS));
+        let hint = if is_busy { "try again later" } else { "check the URL of the webhook" };
+        ErrorBody::new(ErrorCode::Conflict, error.to_string(), hint)
+    };
     send(&webhook.url, body).await.map_err(failed)?;
     Ok(Json(Done {
         action: "test".to_owned(),
