@@ -20,7 +20,7 @@ A node takes each value from the first place that has it: an option of `fnode st
 MEANINGS = {
     "mdns": "Find nodes of this cluster on the local network. The option turns this off",
     "gateway_tls": "Other machines must call services with [TLS](../service-requests.md#tls)",
-    "gateway_cert": "File with the TLS certificate for services. It turns `gateway_tls` on",
+    "gateway_cert": "File with the TLS certificate for services. With it, `gateway_tls` is on by default",
     "gateway_key": "File with the key of `gateway_cert`",
     "job_disk_max": "Stop a running job whose files are larger than this size",
     "page": "ADDRESS:PORT at which [invited people](../page-access.md#for-people-without-an-account) open the web page",

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 /// Settings of the page for the lab.
@@ -74,14 +74,23 @@ impl Certificate {
             Self::Files { chain, key } => (chain.clone(), key.clone()),
             Self::SelfSigned => self_signed(own, hosts.chain([host_name()]).filter(|name| name.is_ascii()).collect())?,
         };
-        let unreadable = |path: &Path, error| io::Error::other(format!("cannot read {}: {error}", path.display()));
+        let unreadable = |path: &Path, wanted: &str, error| {
+            let cause =
+                if let pem::Error::Io(error) = error { error.to_string() } else { format!("it has no {wanted}") };
+            let remedy = if *self == Self::SelfSigned { "; remove it to get a new one" } else { "" };
+            io::Error::other(format!("cannot use {}: {cause}{remedy}", path.display()))
+        };
         let certificates = CertificateDer::pem_file_iter(&chain).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        let certificates = certificates.map_err(|error| unreadable(&chain, error))?;
-        let key = PrivateKeyDer::from_pem_file(&key).map_err(|error| unreadable(&key, error))?;
+        let certificates = certificates
+            .and_then(|found| if found.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(found) })
+            .map_err(|error| unreadable(&chain, "certificate in PEM format", error))?;
+        let private = PrivateKeyDer::from_pem_file(&key)
+            .map_err(|error| unreadable(&key, "private key in PEM format without a password", error))?;
         let digest = ring::digest::digest(&ring::digest::SHA256, certificates.first().map_or(&[], |first| first));
         let fingerprint = digest.as_ref().iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().join(":");
-        let tls = ServerConfig::builder().with_no_client_auth().with_single_cert(certificates, key);
-        Ok((Arc::new(tls.map_err(io::Error::other)?).into(), fingerprint))
+        let tls = ServerConfig::builder().with_no_client_auth().with_single_cert(certificates, private);
+        let unfit = |error| io::Error::other(format!("{} does not fit {} ({error})", key.display(), chain.display()));
+        Ok((Arc::new(tls.map_err(unfit)?).into(), fingerprint))
     }
 }
 
@@ -98,4 +107,24 @@ fn self_signed(own: &Path, names: Vec<String>) -> io::Result<(PathBuf, PathBuf)>
         daemon::write_private(&certificate, new.cert.pem().as_bytes())?;
     }
     Ok((certificate, key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_that_cannot_be_used_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let [(chain, key), (_, other)] = ["a", "b"].map(|name| self_signed(&dir.path().join(name), vec![]).unwrap());
+        for (chain, key, expected) in [
+            (&key, &chain, "a.key: it has no certificate"),
+            (&chain, &chain, "a.crt: it has no private key"),
+            (&chain, &other, "b.key does not fit"),
+        ] {
+            let files = Certificate::Files { chain: chain.clone(), key: key.clone() };
+            let error = files.load(dir.path(), std::iter::empty()).err().unwrap().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+    }
 }
