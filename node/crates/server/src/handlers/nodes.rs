@@ -105,10 +105,16 @@ fn with_drained_gpus(
     }
     let mut labels = seen.record.labels.clone().map(|(_, labels)| labels).unwrap_or_default();
     for given in &request.gpus {
+        // nvidia-smi writes a longer domain and capitals, and lspci no domain.
+        let is_given = |pci: &str| {
+            let short = |address: &str| address.trim_start_matches(['0', ':']).to_lowercase();
+            pci == given || (given.contains(':') && short(pci) == short(given))
+        };
         let by_number =
-            capacity.gpu_numbers().filter(|(number, address)| number.to_string() == *given || address == given);
-        let by_id = capacity.gpus.iter().filter(|gpu| gpu.uuid == *given || gpu.pci == *given).map(proto::Gpu::address);
-        let gone = capacity.drained_gpus().filter(|address| address == given);
+            capacity.gpu_numbers().filter(|(number, address)| number.to_string() == *given || is_given(address));
+        let by_id =
+            capacity.gpus.iter().filter(|gpu| gpu.uuid == *given || is_given(&gpu.pci)).map(proto::Gpu::address);
+        let gone = capacity.drained_gpus().filter(|address| is_given(address));
         let keys: Vec<String> =
             by_number.map(|(_, address)| address).chain(by_id).chain(gone).map(drained_label).collect();
         if keys.is_empty() {
@@ -116,6 +122,10 @@ fn with_drained_gpus(
                 format!("{name} has no GPU {given:?}"),
                 format!("see fnode node show {name}"),
             ));
+        }
+        if !request.drained && !keys.iter().any(|key| labels.contains_key(key)) {
+            let hint = format!("fnode node show {name} lists the drained ones");
+            return Err(ErrorBody::bad_input(format!("GPU {given} of {name} is not drained"), hint));
         }
         for key in keys {
             if request.drained {
