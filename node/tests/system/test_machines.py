@@ -102,3 +102,9 @@ class Machines(unittest.TestCase):
         forbid = ["sh", "-c", 'echo 0 > /proc/sys/user/max_mnt_namespaces && exec "$@"', "sh"]
         warning = self.on(ALPHA, *forbid, PROGRAM, "start", "--detach").stderr
         self.assertIn("warning: jobs can read the keys and secrets of the node", warning)
+
+    def test_a_start_on_a_full_disk_says_so(self):
+        fill = 'mount -t tmpfs -o size=64k none "$HOME"; cat /dev/zero > "$HOME/filler" 2>&-; exec "$@"'
+        for options in (["--detach"], []):
+            refusal = self.on(ALPHA, "sh", "-c", fill, "sh", PROGRAM, "start", *options, code=1).stderr
+            self.assertRegex(refusal, r"fnode: the disk of \S+ is full.*; free some space")

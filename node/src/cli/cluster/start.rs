@@ -32,6 +32,7 @@ const SECOND_MAX: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// Size of the end of the log that is searched for the reason of a failure.
 const REASON_MAX: usize = 4 << 10;
+const NO_MESSAGE: &str = "the daemon ended without an error message";
 
 /// Runs the daemon until it is stopped. With `--detach`, starts it in the background and returns when it responds.
 pub(crate) fn start(settings: Settings, args: &StartArgs, output: Printer) -> Result<Exit, CliError> {
@@ -40,8 +41,9 @@ pub(crate) fn start(settings: Settings, args: &StartArgs, output: Printer) -> Re
     if let Some(count @ 1..) = args.gpus.filter(|_| !exec::inventory::gpu::has_gpu(std::path::Path::new("/"))) {
         say(&format!("fnode: --gpus {count} offers nothing, because this machine has no GPU; see fnode doctor"));
     }
+    let dir = settings.home.value.clone();
     if args.detach {
-        return detach(&settings, args, ticket.as_ref(), output);
+        return detach(&settings, args, ticket.as_ref(), output).map_err(|error| on_full_disk(&dir, error));
     }
     let exe = this_program()?;
     let home = Home::new(&settings.home.value).dir().display().to_string();
@@ -54,7 +56,18 @@ pub(crate) fn start(settings: Settings, args: &StartArgs, output: Printer) -> Re
     let result = runtime.block_on(run(config, sharing, shown, output));
     // Blocking threads that are still writing are abandoned. The journal repairs this at the next start.
     runtime.shutdown_timeout(Duration::from_secs(1));
-    result
+    result.map_err(|error| on_full_disk(&dir, error))
+}
+
+/// On a full disk, a start fails at whatever it writes first, and a daemon in the background cannot even log that.
+fn on_full_disk(dir: &Path, error: CliError) -> CliError {
+    let text = error.to_string();
+    let is_full = || dir.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok()).is_some_and(|it| it.f_bavail == 0);
+    if text.contains("No space left") || (text.contains(NO_MESSAGE) && is_full()) {
+        let remedy = "free some space, or start with another --home";
+        return CliError::Start(format!("the disk of {} is full; {remedy}", dir.display()));
+    }
+    error
 }
 
 /// Returns an error if a daemon already runs for this data directory. This gives a clearer message than the conflict
@@ -318,7 +331,7 @@ fn reason(log: &Path, written: u64) -> String {
     let last = text.lines().rev().find(|line| !line.trim().is_empty());
     match last {
         Some(line) => line.strip_prefix("fnode: ").unwrap_or(line).to_owned(),
-        None => format!("the daemon ended without an error message; see the log {}", log.display()),
+        None => format!("{NO_MESSAGE}; see the log {}", log.display()),
     }
 }
 
