@@ -176,7 +176,8 @@ class Gpus(test_pipelines.Base):
         both = self.waits("GPU 0 is drained", "--gpus", "2")
         self.assertEqual(self.node()["labels"], {})
         self.assertIn('rig has no GPU "7"', self.refused("node", "drain", "rig", "--gpu", "7"))
-        self.fnode("node", "undrain", "rig", "--gpu", "0000:01:00.0")
+        self.fnode("node", "undrain", "rig", "--gpu", "00000000:01:00.0")
+        self.assertIn("is not drained", self.refused("node", "undrain", "rig", "--gpu", "01:00.0"))
         self.assertEqual(self.variables(both)["CUDA"], "0,1")
 
     def test_amd_cards_have_the_numbers_of_rocm(self):

@@ -69,3 +69,17 @@ fn teams_gets_a_card_whose_text_is_not_read_as_markdown() {
     assert_eq!([&block["type"], &block["inlines"][0]["type"]], ["RichTextBlock", "TextRun"]);
     assert!(block["inlines"][0]["text"].as_str().unwrap().starts_with("Job \"__a__[b](c)\" of"), "{block}");
 }
+
+#[test]
+fn the_messages_of_a_removed_webhook_are_not_sent_again() {
+    let (node, old) = start("json");
+    node.submit(&[], &["false"]);
+    let (first, _) = receive(&old, "429 X\r\nretry-after: 1");
+    let new = TcpListener::bind("127.0.0.1:0").unwrap();
+    new.set_nonblocking(true).unwrap();
+    node.ok(&["webhook", "remove", "chat"]);
+    node.ok(&["webhook", "add", "chat", &format!("http://{}/hook", new.local_addr().unwrap()), "--on", "failed"]);
+    node.submit(&[], &["false"]);
+    // The old receiver is silent now, so further tries would hold this message back for minutes.
+    assert_ne!(receive(&new, "200 X").0, first);
+}
