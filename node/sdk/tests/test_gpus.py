@@ -170,7 +170,7 @@ class Gpus(test_pipelines.Base):
         self.cards(2)
         self.start(offers=2)
         self.fnode("node", "drain", "rig", "--gpu", "0")
-        self.assertEqual(self.cuda("--gpus", "1"), "1")
+        self.assertEqual(self.cuda("--gpus", "1", "--env", "CUDA_VISIBLE_DEVICES=0"), "1")
         self.fnode("shutdown")
         self.start(offers=2)
         both = self.waits("GPU 0 is drained", "--gpus", "2")

@@ -62,7 +62,12 @@ pub(crate) fn variables(
     set("CUDA_VISIBLE_DEVICES", String::new());
     set("CUDA_DEVICE_ORDER", "PCI_BUS_ID".to_owned());
     env.extend(extra);
-    env.extend(spec.variables());
+    // With the submitter's own numbers, the job would compute on the cards of another job. It may still hide its own.
+    let chooses_cards = |(name, value): &(String, String)| {
+        let selects = name.ends_with("_VISIBLE_DEVICES") || name == "ZE_AFFINITY_MASK" || name == "CUDA_DEVICE_ORDER";
+        selects && !value.is_empty() && !run.reservation.gpus.is_empty()
+    };
+    env.extend(spec.variables().into_iter().filter(|variable| !chooses_cards(variable)));
     jobs.programs.tokens.add_variables(job, &spec.project, &mut env);
     frameworks::add_variables(&spec.requirement, jobs.programs.tokens.host, &mut env);
     let given = env.remove("PYTHONPATH").unwrap_or_default();
