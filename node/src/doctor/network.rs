@@ -137,8 +137,8 @@ pub(crate) fn unreachable(nodes: &[NodeStatus]) -> impl Iterator<Item = Finding>
 }
 
 /// Whether nftables drops new connections to `port`. This is the case if an input chain drops packets by its policy
-/// or with its last rule, and no rule accepts this port. The result is only an estimate, because sets, ranges and
-/// jumps are not evaluated.
+/// or with its last rule, and no rule accepts this port. The result is only an estimate, because named sets, the order
+/// of rules and jumps are not evaluated.
 fn nft_blocks(rules: &str, port: u16) -> bool {
     let mut blocks = false;
     for chain in rules.split("chain ").filter(|chain| chain.contains("hook input")) {
@@ -164,12 +164,14 @@ fn is_final(line: &str, verdicts: &[&str]) -> bool {
     words.next().is_some_and(|word| verdicts.contains(&word))
 }
 
+/// Whether a rule accepts this TCP port, alone, in a list or in a range.
 fn accepts(rules: &str, port: u16, verdict: &str) -> bool {
-    let port = port.to_string();
-    rules.lines().any(|line| {
-        let mut words = line.split(|c: char| !c.is_ascii_alphanumeric());
-        line.contains(verdict) && words.any(|word| word == port)
-    })
+    let has_port = |word: &str| {
+        let (first, last) = word.split_once(['-', ':']).unwrap_or((word, word));
+        first.parse().ok().zip(last.parse().ok()).is_some_and(|(first, last)| (first..=last).contains(&port))
+    };
+    let is_for_tcp = |line: &str| line.contains("tcp") || !line.contains("udp");
+    rules.lines().any(|line| line.contains(verdict) && is_for_tcp(line) && line.split([' ', ',']).any(has_port))
 }
 
 /// Joins the mDNS group like the daemon, sends a question, and waits until it receives the question itself. Other
@@ -278,6 +280,8 @@ mod tests {
                    \t\ttcp dport 22 accept\n\t}\n\tchain output {\n\t\ttype filter hook output priority filter; policy accept;\n\t}\n}";
         assert!(nft_blocks(nft, 4700));
         assert!(!nft_blocks(&nft.replace("dport 22", "dport { 22, 4700 }"), 4700));
+        assert!(!nft_blocks(&nft.replace("dport 22", "dport 4000-5000"), 4700));
+        assert!(nft_blocks(&nft.replace("tcp dport 22", "udp dport 4700"), 4700));
         assert!(!nft_blocks(&nft.replace("policy drop", "policy accept"), 4700));
         assert!(nft_blocks(
             &nft.replace("policy drop", "policy accept").replace("22 accept", "22 accept\n\t\tcounter drop"),
