@@ -69,7 +69,14 @@ impl fmt::Display for StorageError {
                 write!(f, "no credentials for {place}, and fnode does not read {names}; {remedy}")
             }
             Why::Setting(text) => write!(f, "cannot use {place}: {text}"),
-            Why::Denied => write!(f, "{place} refuses this node's credentials; {}", credentials(place.kind)),
+            Why::Denied if place.kind == StoreKind::File => {
+                write!(f, "{place} refuses this node's credentials; {}", credentials(place.kind))
+            }
+            Why::Denied => write!(
+                f,
+                "{place} refuses this node's credentials; give them the rights to read, write and delete there, or {}",
+                credentials(place.kind)
+            ),
             Why::NoBucket => write!(f, "the bucket of {place} does not exist; create it, or correct the end point"),
             Why::WrongRegion => {
                 write!(
