@@ -46,6 +46,17 @@ class Model:
         self.rows = rows
 
 
+def seeded_model(seed):
+    import random
+
+    random.seed(seed)
+    return Model([seed, random.random() < 1])
+
+
+def check_models(*models):
+    assert [model.rows for model in models] == [[0, True], [1, True], [2, True]], models
+
+
 def load(size):
     return list(range(size))
 
@@ -324,6 +335,14 @@ class OnThreeNodes(Parallel):
         self.assertEqual([stage["hit"] for stage in self.stages(again)], [True] * 4)
         self.assertEqual(len(self.noted("drawn")), 3)
         self.assertEqual(len(json.loads(self.fnode("cache", "list", "--json"))["entries"]), 4)
+
+    def test_cached_results_with_effects_and_classes_reach_other_stages(self):
+        text = """
+            models = [stage(stages.seeded_model)(seed) for seed in range(3)]
+            stage(stages.check_models)(*models).enable_caching().run()
+        """
+        stages = self.stages(self.run_driver(textwrap.dedent(text)))
+        self.assertEqual([stage["state"] for stage in stages], ["completed"] * 4)
 
     def test_a_failed_stage_ends_all_other_stages(self):
         text = """

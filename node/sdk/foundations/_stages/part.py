@@ -22,6 +22,7 @@ import sys
 import time
 
 from .. import _context
+from .._cache.storage.entry_files import loads_without_call
 from . import driver_script, serialization, transfer
 from .execution import StageExecution, execute
 from .graph import argument_stages, topological_order
@@ -104,7 +105,7 @@ def _send_result(key: str, stage: Stage, execution: StageExecution) -> Dict[str,
     assert outcome is not None, "a stage without an error has an outcome"
     try:
         size = transfer.find_cached(outcome.key) if outcome.key is not None else None
-        if size is not None:
+        if outcome.key is not None and size is not None and loads_without_call(outcome.key):
             return {"key": outcome.key, "bytes": size}
         return {"key": key, "bytes": transfer.send(key, outcome.value, _description(stage))}
     except transfer.TransferError as error:

@@ -17,6 +17,7 @@ import time
 from contextlib import contextmanager
 
 from .. import _client, _console, _context
+from .._cache.storage.entry_files import loads_without_call
 from .._errors import DaemonError, RemoteException, SubmissionError
 from . import part, record, serialization, transfer, warm_parts
 from .execution import StageExecution
@@ -479,7 +480,7 @@ class ParallelRun(GraphRun):
                     raise transfer.TransferError("the result of stage {} is lost".format(stage.function_name()))
                 value = self._results[uuid]
             size = transfer.find_cached(cache_key) if cache_key is not None else None
-            if cache_key is not None and size is not None:
+            if cache_key is not None and size is not None and loads_without_call(cache_key):
                 sent = (cache_key, size)
             else:
                 key = self._result_key(stage)

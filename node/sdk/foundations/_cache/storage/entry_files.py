@@ -15,7 +15,7 @@ from json import dumps, loads
 from zlib import crc32
 
 from ... import _home
-from .container import Container, DamagedContainerError
+from .container import Container, DamagedContainerError, read_header
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -199,6 +199,16 @@ def write_for_daemon(container: Container) -> str:
     os.makedirs(os.path.join(directory(), "incoming"), mode=0o700, exist_ok=True)
     _write_atomically(os.path.join(directory(), name), container)
     return name
+
+
+def loads_without_call(key: str) -> bool:
+    """Returns whether an entry is just a value. Only a call of its function can handle references and effects."""
+    entry = read(key)
+    try:
+        header = None if entry is None else read_header(entry.data)
+    except DamagedContainerError:
+        return False
+    return header is not None and not header.get("named") and not header.get("effects")
 
 
 def remove(key: str) -> None:
