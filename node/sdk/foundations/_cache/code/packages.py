@@ -43,6 +43,8 @@ def of_module(name: Optional[str]) -> Optional[str]:
     path = getattr(module, "__file__", None)
     if path is None:
         spec = getattr(module, "__spec__", None)
+        if spec is None and _is_in_extension(name):
+            return of_module(name.rpartition(".")[0])
         if spec is None or spec.origin not in ("built-in", "frozen", None):
             return None
         if spec.origin is None:
@@ -50,6 +52,13 @@ def of_module(name: Optional[str]) -> Optional[str]:
             return of_file(next(iter(getattr(module, "__path__", ())), ""), top_level)
         return PYTHON
     return of_file(path, top_level)
+
+
+def _is_in_extension(name: str) -> bool:
+    """Returns whether a module is part of a compiled module, as ``torch._C._nn`` is. It has no file of its own."""
+    parent = name.rpartition(".")[0]
+    path = getattr(sys.modules.get(parent), "__dict__", {}).get("__file__")
+    return str(path).endswith((".so", ".pyd")) if path else bool(parent) and _is_in_extension(parent)
 
 
 def of_code(filename: str, module: Optional[str]) -> Optional[str]:
