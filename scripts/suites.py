@@ -175,6 +175,9 @@ def python_tests_without_a_node():
         variables={"FNODE_TEST_CASES": "packages"},
         strict=False,
     )
+    more = {"needs": ("install training",), "variables": {"FNODE_TEST_CASES": "torch"}, "tier": THOROUGH}
+    training = TARGET / "training" / "bin" / "python"
+    yield sdk_tests("cases of the cache with torch", training, ["test_cache_cases"], strict=False, **more)
     for version, python in other_pythons():
         compiled = compile_package(f"compile the package for {version}", python, THOROUGH)
         yield compiled

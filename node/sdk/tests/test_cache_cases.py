@@ -83,6 +83,8 @@ def installed(project):
     if os.environ.get("FNODE_TEST_CASES") == "packages" and not project.needs:
         # These projects run with the default Python.
         return False
+    if os.environ.get("FNODE_TEST_CASES") == "torch" and "torch" not in project.needs:
+        return False
     return sys.version_info >= project.python and all(map(importlib.util.find_spec, project.needs))
 
 

@@ -13,6 +13,7 @@ from .. import _console
 from . import single_flight, verify
 from .arguments import ArgumentsError
 from .effects.replay import replay
+from .hashing import added_state
 from .hashing.object_graph import Node, UnhashableError
 from .hashing.traversal import Traversal
 from .key import KeyBuilder
@@ -225,7 +226,7 @@ class Cached:
         variables = [dependency for dependency in self._options.depends_on if isinstance(dependency, str)]
         options = repr((self._ttl, variables, sorted(self._options.files), sorted(self._options.ignore)))
         children = [self.__wrapped__, self._options.version, dependencies, options]
-        return Node(b"cached", children, child_names=["", ".version", "", ""])
+        return added_state.extend(Node(b"cached", children, child_names=["", ".version", "", ""]), self, traversal)
 
 
 class BoundCached:

@@ -49,9 +49,10 @@ class File:
         return hash((type(self), self.path))
 
     def _foundations_describe(self, traversal: Traversal) -> Node:
+        from .hashing.added_state import extend
         from .hashing.file_contents import describe_path
 
-        return describe_path(self, traversal)
+        return extend(describe_path(self, traversal), self, traversal)
 
 
 class Directory(File):

@@ -15,7 +15,7 @@ from hashlib import sha256
 from json import dumps
 
 from .arguments import ArgumentBinder, ArgumentsError
-from .code import library_settings, package_settings, packages, project_sources
+from .code import code_metadata, library_settings, package_settings, packages, project_sources
 from .code.code_digest import compute_code_digest, source_file
 from .code.functions import describe_function
 from .effects.object_references import CallObjects
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     Part = Tuple[str, str, str]
 
 # Part of each key. Change it if equal calls get other keys than before, or if different calls got equal keys.
-_KEY_FORMAT = b"fnode-key-5"
+_KEY_FORMAT = b"fnode-key-6"
 # With -O, Python ignores `assert`, and with -OO it also removes docstrings.
 _PYTHON = "{} {}.{}{}".format(sys.implementation.name, *sys.version_info[:2], " -O" * sys.flags.optimize)
 _CODE_TYPES = (type, types.ModuleType, types.FunctionType, types.BuiltinFunctionType)
@@ -108,6 +108,12 @@ class CallKey:
             # The traversals need much more memory.
             self._argument_traversals = []
         return self._objects
+
+    @property
+    def metadata(self) -> FrozenSet[str]:
+        """Whether any code or package of the call reads docstrings or hints. It may read those of all the others."""
+        read = code_metadata.read_by_packages(self.packages).union(*(code.metadata for code in self.code_digests))
+        return code_metadata.DOCS_AND_HINTS.intersection(read)
 
     def argument_paths(self) -> Dict[Input, str]:
         """Returns `paths` by the inputs that contain their content."""
@@ -196,7 +202,7 @@ class KeyBuilder:
                 possible_file_names.append((name, value))
             hasher.update(scalars.with_length(b"a", name.encode()) + encoded)
             parts.append(("argument", name, encoded))
-        sharing = digest_of_sharing(traversals, code_digest.global_objects) if traversals else b""
+        sharing = digest_of_sharing(traversals, code_digest) if traversals else b""
         if sharing:
             hasher.update(b"same" + sharing)
             parts.append(("argument", "identity of objects", sharing))
@@ -221,7 +227,8 @@ class KeyBuilder:
         key._argument_traversals = traversals
         if any(traversal.code_digests for traversal in traversals):
             argument_code = {id(digest): digest for traversal in traversals for digest in traversal.code_digests}
-            key.code_digests = [code_digest, *argument_code.values()]
+            # References in results contain positions in this list. The order in a set differs between processes.
+            key.code_digests = [code_digest, *sorted(argument_code.values(), key=lambda code: code.digest)]
         return key
 
     @property

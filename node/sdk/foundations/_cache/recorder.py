@@ -7,12 +7,13 @@ from hashlib import sha256
 from json import dumps
 
 from .. import _console, _context
-from .code import library_settings
+from .code import code_metadata, library_settings
 from .effects import file_effects, object_effects, replay
 from .effects.namespaces import Namespaces
 from .effects.process_state import ProcessState
 from .effects.registrations import Registrations
 from .hashing.object_graph import UnhashableError
+from .result_contents import ResultContents
 from .storage import container, daemon, entry_files, hit_counter, writer
 from .tracing import executed_code, native_reads, package_imports, random_generators, untraced
 from .tracing.collected_inputs import (
@@ -66,7 +67,7 @@ class CallRecorder:
         key.missing_paths = self._missing_paths
         self._lease, self._leased_key = lease, key.hex
         self._has_daemon = has_daemon
-        key.objects()
+        key.objects().find_unpickled_attributes()
         self._namespaces = Namespaces()
         self._registrations = Registrations(self._namespaces.owners())
         self._process_state = ProcessState()
@@ -103,7 +104,12 @@ class CallRecorder:
         # A hit loads the result before it changes the arguments. So a part of a changed array must be a copy.
         changes_objects = any(effect[0] == object_effects.OBJECT for effect in effects)
         reference_to = objects.reference_to if changes_objects else objects.references_with_views()
-        pickled = container.to_pickle((value, effects) if effects else value, reference_to, self._result_bytes_max)
+        contents = ResultContents(reference_to)
+        stored = (value, effects) if effects else value
+        pickled = container.to_pickle(stored, contents.reference_to, self._result_bytes_max)
+        contents.check_attributes()
+        classes = [("module", "__main__", name) for name in contents.classes_of_main_script()]
+        inputs.update(self._without_known({name: self._digest(name) for name in classes}))
         inputs_in_result = collect_inputs_in_result(pickled, trace, self._key_builder.project, self.key.code_digest)
         inputs.update(self._without_known(inputs_in_result))
         first_key = self.key
@@ -211,6 +217,7 @@ class CallRecorder:
         trace.dynamic_code |= executed_code.not_in_key(trace.executed_code, self.key.code_objects)
         trace.dynamic_code |= executed_code.omitted_methods(trace, self.key)
         self._add_packages(trace)
+        inputs.update(self._without_known(self._docs_and_hints(trace)))
         settings = {("setting", name): self._settings[name] for name in trace.packages.intersection(self._settings)}
         inputs.update(self._without_known(settings))
         for name, digest in collect_inputs(trace, project, counted_paths, self.key.packages).items():
@@ -229,6 +236,16 @@ class CallRecorder:
                 code_digest = find_code_digest(*name)
                 trace.packages.update(code_digest.packages if code_digest else ())
             package_imports.add_imports(trace, self.key.packages, files)
+
+    def _docs_and_hints(self, trace: Trace) -> Dict[Input, bytes]:
+        """Returns the docstrings and hints that the key lacks, because only an argument or a plug-in reads them."""
+        names = [*trace.dynamic_code, *((module, "") for module in trace.imported_modules)]
+        found = filter(None, (find_code_digest(*name) for name in names))
+        kinds = self.key.metadata.union(*(code.metadata for code in found)) & code_metadata.DOCS_AND_HINTS
+        if all(kinds <= code.metadata for code in self.key.code_digests):
+            return {}
+        name = ("metadata", " ".join(sorted(kinds)))
+        return {name: self._digest(name)}
 
     def _argument_files(self, trace: Trace, has_native_reads: bool) -> Dict[Input, bytes]:
         """Returns the paths among the arguments whose whole content counts."""

@@ -7,6 +7,7 @@ source is available (see `syntax_trees.py`), and otherwise from the instructions
 from __future__ import annotations
 
 import dis
+import re
 from hashlib import sha256
 
 from ..hashing import scalars
@@ -15,7 +16,7 @@ from . import syntax_trees
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from types import CodeType
-    from typing import Any, Callable, Dict, List, Optional, Set, Tuple
+    from typing import Any, Callable, Dict, FrozenSet, List, Optional, Set, Tuple
 
     # A module, the level of a relative import, and the attributes of the module that are used.
     Import = Tuple[str, int, Tuple[str, ...]]
@@ -32,6 +33,8 @@ _COUNTED_FLAGS = ~(0x40 | 0x4000000)
 _BETWEEN_LOADS = frozenset(("NOP", "CACHE", "EXTENDED_ARG", "PRECALL", "PUSH_NULL", "NOT_TAKEN"))
 _ATTRIBUTE_LOADS = frozenset(("LOAD_ATTR", "LOAD_METHOD"))
 _VALUE_LOADS = frozenset(("LOAD_CONST", "LOAD_FAST", "LOAD_GLOBAL", "LOAD_DEREF"))
+# Attributes with docstrings and hints, in a string such as the argument of `getattr` or ``"{0.__doc__}"``.
+_METADATA_IN_TEXT = re.compile(r"__(?:doc|annotations|orig_bases)__")
 _CACHE_MAX = 20_000
 
 # Caches by the id of a code object. The code object is stored too, so that its id is not reused.
@@ -47,7 +50,7 @@ class Reads:
     `_chain`.
     """
 
-    __slots__ = ("names", "cells", "imports", "attributes", "identifiers")
+    __slots__ = ("names", "cells", "imports", "attributes", "identifiers", "only_called")
 
     def __init__(self) -> None:
         # Globals.
@@ -60,6 +63,8 @@ class Reads:
         self.attributes: Set[str] = set()
         # All names of any kind.
         self.identifiers: Set[str] = set()
+        # Names and attributes that are only called. Without the source, this is empty.
+        self.only_called: FrozenSet[str] = frozenset()
 
 
 def digest(code: CodeType) -> bytes:
@@ -95,6 +100,8 @@ def reads(code: CodeType) -> Reads:
         found = Reads()
         tree = syntax_trees.tree_of(code)
         _collect_reads(code if tree is None else tree.code, {}, found)
+        if tree is not None:
+            found.only_called = tree.only_called_names()
         cached = _reads[id(code)] = (code, found)
     return cached[1]
 
@@ -106,6 +113,22 @@ def strings(code: CodeType) -> Set[str]:
         if hasattr(constant, "co_code"):
             found |= strings(constant)
     return found
+
+
+def sets_attribute(code: CodeType, name: str) -> bool:
+    """Returns whether a method sets an attribute of its own object.
+
+    A private name also counts in a string or as a keyword, as in ``setattr(self, "_rows", rows)``.
+    """
+    if name[:1] == "_" and any(name in (one if type(one) is tuple else (one,)) for one in code.co_consts):
+        return True
+    if name not in code.co_names or not code.co_argcount:
+        return False
+    instructions = [one for one in dis.get_instructions(code) if one.opname not in _BETWEEN_LOADS]
+    return any(
+        store.opname == "STORE_ATTR" and store.argval == name and _loaded_variables(load)[-1:] == code.co_varnames[:1]
+        for load, store in zip(instructions, instructions[1:])
+    )
 
 
 def _digest_instructions(code: CodeType) -> bytes:
@@ -213,6 +236,8 @@ def _collect_reads(code: CodeType, imported: Dict[str, Set[Import]], found: Read
     for constant in code.co_consts:
         if hasattr(constant, "co_code"):
             _collect_reads(constant, all_imported, found)
+        elif type(constant) in (str, tuple):
+            found.identifiers.update(_METADATA_IN_TEXT.findall(str(constant)))
 
 
 def _loaded_variables(instruction: Any) -> Tuple[str, ...]:

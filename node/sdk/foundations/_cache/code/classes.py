@@ -13,17 +13,18 @@ import functools
 import sys
 import types
 
+from ..hashing import added_state
 from ..hashing.object_graph import Node, UnhashableError
 from ..hashing.traversal import Traversal
-from ..hashing.values import describe_object
-from ..hashing.watcher import MISSING
-from . import bytecode, libraries, packages
+from ..hashing.type_traits import is_mutable
+from ..hashing.values import describe_object, watch_digest
+from . import docs_and_hints, libraries, packages
 from .code_digest import describe_by_code_digest
 from .code_metadata import ENUM_MEMBER, source_text
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Dict, List
+    from typing import Any, List
 
 # Attributes that Python and libraries add to classes, and that have no effect on results.
 GENERATED_ATTRIBUTES = frozenset(
@@ -51,10 +52,10 @@ def describe_class(cls: Any, traversal: Traversal) -> Node:
         return describe_by_code_digest(cls, traversal)
     if traversal.is_watching:
         traversal.watcher.watch_mapping(cls.__dict__)
-        bases = cls.__bases__
-        traversal.watcher.watch_condition(lambda: cls.__bases__ is bases or cls.__bases__ == bases)
+        before = (cls.__bases__, cls.__name__)
+        traversal.watcher.watch_condition(lambda: (cls.__bases__, cls.__name__) == before)
     if is_generated:
-        return _describe_generated_class(cls)
+        return _describe_generated_class(cls, traversal)
     return _describe_project_class(cls, name, traversal)
 
 
@@ -68,12 +69,11 @@ def _describe_package_class(cls: Any, package: str, name: str, traversal: Traver
 
 
 def _describe_project_class(cls: Any, name: str, traversal: Traversal) -> Node:
-    children: List[Any] = [tuple(cls.__bases__)]
-    child_names: List[str] = [""]
+    children: List[Any] = [tuple(cls.__bases__), cls.__name__]
+    child_names: List[str] = ["", ".__name__"]
     if type(cls) is not type:
         children.append(type(cls))
         child_names.append("")
-    reads_docstring = "docs" in traversal.metadata
     # Whether only the project calls the methods. All methods of a protocol count, because `isinstance` looks for them.
     has_optional_methods = all(
         base.__module__ in _PASSIVE_MODULES or packages.of_module(base.__module__) is None for base in cls.__mro__
@@ -91,16 +91,11 @@ def _describe_project_class(cls: Any, name: str, traversal: Traversal) -> Node:
             if traversal.called_methods is not None and attribute not in traversal.called_methods:
                 traversal.omitted_methods.add((cls.__module__, cls.__qualname__ + "." + attribute))
                 continue
-        if isinstance(function, types.FunctionType):
-            reads_docstring = reads_docstring or "__doc__" in bytecode.reads(function.__code__).attributes
         child_names.append("." + attribute)
         children.append(_attribute_node(attribute, value))
     if "__pydantic_decorators__" in vars(cls):
         children.append(libraries.pydantic_decorators(cls))
         child_names.append("'s validators")
-    if reads_docstring:
-        children.append(cls.__doc__)
-        child_names.append(".__doc__")
     _add_metadata(cls, child_names, children, traversal)
     content = b"class " + cls.__qualname__.encode("utf-8", "surrogatepass") + _registered_subclasses(cls, traversal)
     return Node(content, children, child_names=child_names, label=("class", name))
@@ -115,10 +110,9 @@ def _attribute_node(name: str, value: Any) -> Node:
 
 
 def _add_metadata(cls: Any, child_names: List[str], children: List[Any], traversal: Traversal) -> None:
-    if "hints" in traversal.metadata:
-        namespace = vars(sys.modules.get(cls.__module__, types))
+    for node in docs_and_hints.describe(cls, traversal):
         child_names.append("")
-        children.append(annotations_node(vars(cls).get("__annotations__"), namespace, traversal))
+        children.append(node)
     if "order" in traversal.metadata:
         child_names.append("")
         children.append(" ".join(name for name in vars(cls) if not name.startswith("__")))
@@ -135,32 +129,6 @@ def _add_metadata(cls: Any, child_names: List[str], children: List[Any], travers
 
 def _project_subclasses(cls: Any) -> List[Any]:
     return [subclass for subclass in type.__subclasses__(cls) if packages.of_module(subclass.__module__) is None]
-
-
-def annotations_node(annotations: Any, namespace: Dict[str, Any], traversal: Traversal) -> Node:
-    """Describes type hints. For those that are strings, it also describes the classes that they name."""
-    children: List[Any] = []
-    child_names: List[str] = []
-    for name, hint in dict(annotations or {}).items():
-        child_names.append("'s hint " + name)
-        children.append(_annotation_node(name, hint, namespace, traversal))
-    return Node(b"hints", children, child_names=child_names)
-
-
-def _annotation_node(name: str, hint: Any, namespace: Dict[str, Any], traversal: Traversal) -> Node:
-    if not isinstance(hint, str):
-        return Node(b"hint " + name.encode(), [hint], child_names=[""])
-    from re import findall
-
-    classes = []
-    for word in sorted(set(findall(r"[^\W\d]\w*", hint))):
-        if traversal.is_watching:
-            value = traversal.watcher.watch_name(namespace, word)
-        else:
-            value = namespace.get(word, MISSING)
-        if isinstance(value, type):
-            classes.append(value)
-    return Node(b"hint " + name.encode() + b" " + hint.encode("utf-8", "surrogatepass"), classes)
 
 
 def _registered_subclasses(cls: Any, traversal: Traversal) -> bytes:
@@ -202,7 +170,7 @@ def _is_generated(cls: Any) -> bool:
     return value is not cls
 
 
-def _describe_generated_class(cls: Any) -> Node:
+def _describe_generated_class(cls: Any, traversal: Traversal) -> Node:
     """Describes a generated class by its data and by those of its functions that belong to the project."""
     children: List[Any] = [tuple(cls.__bases__)]
     child_names = [""]
@@ -215,11 +183,16 @@ def _describe_generated_class(cls: Any) -> Node:
                 continue
         elif not isinstance(value, (type, property)):
             try:
+                if traversal.is_watching and is_mutable(type(value)):
+                    watch_digest(value, traversal)
                 value = Node(b"data " + Traversal().digest(value, name))
             except UnhashableError:
                 continue
         child_names.append("." + name)
         children.append(_attribute_node(name, value))
+    metadata = docs_and_hints.describe(cls, traversal)
+    children += metadata
+    child_names += [""] * len(metadata)
     return Node(b"made class " + cls.__qualname__.encode("utf-8", "surrogatepass"), children, child_names=child_names)
 
 
@@ -249,7 +222,12 @@ def watch_member(cls: Any, name: str, traversal: Traversal) -> Any:
     return member
 
 
-def _describe_enum_member(value: Any, traversal: Traversal) -> Node:
+def describe_enum_member(value: Any, traversal: Traversal) -> Node:
+    """Describes a member of an `Enum`. If the class has only members, the other members do not count."""
+    return added_state.extend(_member_node(value, traversal), value, traversal, with_class=False)
+
+
+def _member_node(value: Any, traversal: Traversal) -> Node:
     cls = type(value)
     if traversal.of_code:
         traversal.identifiers.add(ENUM_MEMBER)
@@ -259,7 +237,3 @@ def _describe_enum_member(value: Any, traversal: Traversal) -> Node:
     return Node(
         content.encode("utf-8", "surrogatepass"), [tuple(cls.__bases__), value.value], child_names=["", ".value"]
     )
-
-
-# Describers by package and name of a class, also for its subclasses.
-BY_NAME: Dict[Any, Any] = {("enum", "Enum"): _describe_enum_member}

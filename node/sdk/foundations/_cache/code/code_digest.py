@@ -56,6 +56,8 @@ class CodeDigest:
         "packages",
         "watcher",
         "parts",
+        "passed_functions",
+        "docs_and_hints",
     )
 
     def __init__(self, code: Any, digest: bytes, traversal: Traversal) -> None:
@@ -84,6 +86,9 @@ class CodeDigest:
         self.watcher: Watcher = traversal.watcher
         # The digests that `fnode cache why` compares, by (kind, name).
         self.parts: Dict[Tuple[str, str], bytes] = traversal.parts
+        self.passed_functions = traversal.passed_functions
+        # The results of `docs_and_hints.digest_reached`, by kinds of metadata.
+        self.docs_and_hints: Dict[FrozenSet[str], CodeDigest] = {}
 
 
 # By id of the code and kinds of metadata.
@@ -126,6 +131,7 @@ def compute_code_digest(
     :raises UnhashableError: the code uses an object without content.
     """
     called_methods = None
+    passed: FrozenSet[int] = frozenset()
     while True:
         module = getattr(code, "__module__", None) or ""
         traversal = Traversal(
@@ -136,13 +142,17 @@ def compute_code_digest(
             called_methods=called_methods,
             paths={},
         )
+        traversal.passed_functions = passed
         digest = traversal.digest(root(traversal), name)
+        passed |= code_metadata.passed_functions(traversal)
         metadata_now = (
             metadata
             | code_metadata.read_by_code(traversal.identifiers)
             | code_metadata.read_by_packages(traversal.packages)
         )
-        if metadata_now != metadata:
+        lacks_functions = passed != traversal.passed_functions and metadata & code_metadata.DOCS_AND_HINTS
+        traversal.passed_functions = passed
+        if metadata_now != metadata or lacks_functions:
             metadata = metadata_now
             continue
         if called_methods is None and is_called:
@@ -157,6 +167,7 @@ def _add_dependencies(digest: bytes, traversal: Traversal) -> bytes:
     hasher = sha256(digest)
     for names in traversal.global_objects.aliases():
         hasher.update(repr(names).encode())
+    hasher.update(_namesakes(traversal))
     extensions = libraries.extensions(traversal.identifiers, traversal.strings)
     for name, function in [*extensions, *libraries.registered_functions(traversal.called_packages)]:
         code_digest = digest_code(function, traversal.metadata)
@@ -178,6 +189,15 @@ def _add_dependencies(digest: bytes, traversal: Traversal) -> bytes:
         setting_digest = traversal.parts["setting", name] = Traversal().digest(value, name)
         hasher.update(name.encode() + setting_digest)
     return hasher.digest()
+
+
+def _namesakes(traversal: Traversal) -> bytes:
+    """Returns the modules of classes with the same name. `isinstance` distinguishes them, even if they are equal."""
+    places: Dict[str, List[Tuple[bytes, str]]] = {}
+    for value, index in zip(traversal.objects, traversal.indices.values()):
+        if isinstance(value, type) and libraries.is_of_project(value):
+            places.setdefault(value.__qualname__, []).append((traversal.path_digest(index), value.__module__))
+    return repr(sorted(sorted(same_name) for same_name in places.values() if len(same_name) > 1)).encode()
 
 
 def _setting_condition(read: Callable[[], Any], value: Any) -> Callable[[], bool]:

@@ -5,11 +5,14 @@ if the program reads them. A traversal of code starts without metadata. If it fi
 repeated.
 
 There are these kinds: ``hints``, ``docs``, ``source``, ``subclasses``, ``layout`` (how an array lies in memory),
-``order`` (of attributes), ``namespace order`` (the same, only for namespaces, whose text shows it) and ``types`` (the
-class of an enum member, and through it all other members).
+``gradients`` (of tensors), ``order`` (of attributes), ``namespace order`` (the same, only for namespaces, whose text
+shows it) and ``types`` (the class of an enum member, and through it all other members).
 """
 
 from __future__ import annotations
+
+from collections import Counter
+from types import FunctionType
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -28,26 +31,32 @@ _BY_IDENTIFIER = {
     "get_annotations": "hints",
     "__annotations__": "hints",
     "__dataclass_fields__": "hints",
-    "__doc__": "docs",
-    "getdoc": "docs",
+    **dict.fromkeys("__orig_bases__ get_original_bases signature getfullargspec".split(), "hints"),
+    **dict.fromkeys("__doc__ getdoc render_doc pydoc doctest DocTestFinder cmdloop onecmd".split(), "docs"),
+    **dict.fromkeys("grad backward clip_grad_norm_".split(), "gradients"),
     **dict.fromkeys("getsource getsourcelines getcomments getline getlines".split(), "source"),
     "vars": "order",
     "__dict__": "order",
     "__subclasses__": "subclasses",
     **dict.fromkeys("flags strides writeable".split(), "layout"),
 }
+# TorchScript compiles a function, and those that it calls, by their hints.
+_TORCH_SCRIPT = frozenset(("jit", "script"))
 # The kind of metadata that code reads if it uses both names.
 _BY_IDENTIFIER_PAIR = {
     frozenset(("fields", "type")): "hints",
-    frozenset(("signature", "annotation")): "hints",
+    _TORCH_SCRIPT: "hints",
     frozenset((ENUM_MEMBER, "type")): "types",
     frozenset((ENUM_MEMBER, "__class__")): "types",
     **{frozenset((NAMESPACE, name)): "namespace order" for name in ("str", "repr", "format", "pformat")},
 }
-# Packages that convert or check values by the type hints of the project.
-_HINT_PACKAGES = frozenset(
-    "pydantic beartype typeguard typer dacite cattr cattrs msgspec omegaconf hydra transformers simple_parsing tyro "
-    "jsonargparse marshmallow_dataclass dataclasses_json mashumaro sqlmodel fastapi pandera plum injector".split()
+# The kinds that any package may read of the code that it gets. For example, pydantic makes a schema of them.
+DOCS_AND_HINTS = frozenset(("docs", "hints"))
+# Packages that are known not to read them. A missing name costs a computation, but never gives a stale result.
+_READS_NO_DOCS_OR_HINTS = frozenset(
+    "python foundations numpy pandas scipy sklearn torch torchvision torchaudio polars pyarrow numba xgboost lightgbm "
+    "catboost statsmodels matplotlib mpl_toolkits seaborn PIL cv2 skimage h5py xarray networkx einops safetensors "
+    "tokenizers joblib tqdm yaml loguru rich optuna requests dateutil pytz regex typing_extensions".split()
 )
 # Packages that call only special methods of the objects that they get, such as `__len__`.
 _CALLS_NO_METHODS = frozenset("python foundations numpy pandas tqdm yaml polars pyarrow".split())
@@ -78,7 +87,31 @@ def read_of_arguments(identifiers: Set[str], metadata: FrozenSet[str]) -> Frozen
 
 def read_by_packages(names: Set[str]) -> Set[str]:
     """Returns the kinds of metadata that packages read of the code that they get."""
-    return {"hints"} if not _HINT_PACKAGES.isdisjoint(names) else set()
+    return set() if names <= _READS_NO_DOCS_OR_HINTS else set(DOCS_AND_HINTS)
+
+
+def passed_functions(traversal: Traversal) -> FrozenSet[int]:
+    """Returns the ids of the functions that the code passes on or stores, after a traversal.
+
+    Nothing can read the docstring and the hints of a function that is only called. TorchScript is an exception.
+    """
+    references = Counter(
+        child for node in traversal.nodes for child in (*node.children, *node.unordered_children) if type(child) is int
+    )
+    # The root.
+    references[0] += 1
+    calls = {} if _TORCH_SCRIPT <= traversal.identifiers else traversal.calls
+    return frozenset(
+        id(value)
+        for value, index in zip(traversal.objects, traversal.indices.values())
+        if type(value) is FunctionType and references[index] > calls.get(id(value), 0)
+    )
+
+
+def add_reader(name: str, traversal: Traversal) -> None:
+    """Notes a function of Python that reads metadata. The code may have imported it under another name."""
+    if name in _BY_IDENTIFIER:
+        traversal.identifiers.add(name)
 
 
 def called_methods(traversal: Traversal) -> Optional[FrozenSet[str]]:

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import functools
+import re
 import types
 
-from ..hashing import scalars
+from ..hashing import added_state, scalars
 from ..hashing.object_graph import Node
 from ..hashing.values import attributes_node
 from ..hashing.watcher import MISSING, cell_value
-from . import bytecode, classes, libraries, packages, used_names
+from . import bytecode, classes, docs_and_hints, libraries, packages, project_sources, used_names
 from .code_digest import describe_by_code_digest
-from .code_metadata import source_text
+from .code_metadata import add_reader, source_text
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -73,10 +74,12 @@ def _add_used_names(function: Any, child_names: List[str], children: List[Any], 
     for variable, cell in zip(function.__code__.co_freevars, function.__closure__ or ()):
         value = traversal.watcher.watch_cell(cell) if traversal.is_watching else cell_value(cell)
         chains = [name[1:] for name in reads.cells if name[0] == variable]
-        used_names.add_name(child_names, children, variable, value, chains, traversal)
+        used_names.add_name(child_names, children, variable, value, chains, traversal, only_called=reads.only_called)
     for name, chains in used_names.group_by_name(reads.names | used_names.names_in_queries(function)):
         value = used_names.read_global(function, name, traversal)
-        used_names.add_name(child_names, children, name, value, chains, traversal, is_global=True)
+        used_names.add_name(
+            child_names, children, name, value, chains, traversal, is_global=True, only_called=reads.only_called
+        )
     for module, level, attributes in sorted(reads.imports):
         value = used_names.read_import(function, module, level, traversal)
         # `import a.b` alone reads nothing. See `bytecode.py`.
@@ -95,12 +98,9 @@ def _add_attributes(function: Any, child_names: List[str], children: List[Any], 
     if attributes:
         child_names.append("")
         children.append(attributes_node(attributes))
-    if "hints" in traversal.metadata:
+    for node in docs_and_hints.describe(function, traversal, traversal.passed_functions):
         child_names.append("")
-        children.append(classes.annotations_node(function.__annotations__, function.__globals__, traversal))
-    if "docs" in traversal.metadata:
-        child_names.append(".__doc__")
-        children.append(function.__doc__)
+        children.append(node)
     if "source" in traversal.metadata:
         child_names.append("'s text")
         children.append(source_text(function))
@@ -117,17 +117,22 @@ def _describe_package_function(function: Any, package: str, name: str, traversal
     """
     traversal.packages.add(package)
     traversal.called_packages.add((function.__module__ or "").partition(".")[0])
+    if package == packages.PYTHON:
+        add_reader(function.__name__, traversal)
     is_nested = function.__closure__ is not None or function.__code__.co_flags & _NESTED
     if not is_nested or package == packages.OWN:
         return Node(b"installed " + scalars.with_length(b"s", name.encode("utf-8", "surrogatepass")))
     content = b"made by " + scalars.with_length(b"s", package.encode()) + bytecode.instruction_digest(function.__code__)
+    if traversal.is_watching:
+        traversal.watcher.watch_mapping(function.__dict__)
+    added = attributes_node(_added_attributes(function, traversal))
     if getattr(function, "registry", None) is not None and hasattr(function, "dispatch"):
         # The variables of a `functools.singledispatch` function contain a cache, which changes when it is called.
         if traversal.is_watching:
             traversal.watcher.watch_condition(_registry_condition(dict(function.registry), function))
-        return Node(content + b" dispatch", [dict(function.registry)], child_names=[".registry"])
-    children: List[Any] = []
-    child_names: List[str] = []
+        return Node(content + b" dispatch", [dict(function.registry), added], child_names=[".registry", ""])
+    children: List[Any] = [added]
+    child_names: List[str] = [""]
     if function.__defaults__ or function.__kwdefaults__:
         children += [function.__defaults__, function.__kwdefaults__]
         child_names += ["'s defaults", "'s defaults"]
@@ -135,6 +140,22 @@ def _describe_package_function(function: Any, package: str, name: str, traversal
         value = traversal.watcher.watch_cell(cell) if traversal.is_watching else cell_value(cell)
         used_names.add_name(child_names, children, variable, value, [()], traversal)
     return Node(content, children, child_names=child_names)
+
+
+def _added_attributes(function: Any, traversal: Traversal) -> Dict[str, Any]:
+    """Returns the attributes of a package's function, without those in which the package keeps its own state."""
+    path = function.__code__.co_filename
+    added = {name: value for name, value in added_state.attributes(function).items() if not _sets_attribute(path, name)}
+    return {**added, "__doc__": function.__doc__} if "docs" in traversal.metadata else added
+
+
+@functools.lru_cache(maxsize=4096)
+def _sets_attribute(path: str, name: str) -> bool:
+    if name == "__supertype__":
+        # Before Python 3.10, a `NewType` is a function, and this is its only content.
+        return False
+    pattern = r"""\.{0} *(:.*)?=(?!=)|["']{0}["']""".format(re.escape(name))
+    return re.search(pattern, project_sources.read(path)) is not None
 
 
 def _registry_condition(before: Dict[Any, Any], function: Any) -> Callable[[], bool]:
@@ -175,13 +196,14 @@ def _describe_class_method(method: Any, traversal: Traversal) -> Node:
 
 
 def _describe_property(value: Any, traversal: Traversal) -> Node:
-    return Node(b"property", [value.fget, value.fset, value.fdel], child_names=[".fget", ".fset", ".fdel"])
+    children = [value.fget, value.fset, value.fdel, value.__doc__ if "docs" in traversal.metadata else None]
+    return Node(b"property", children, child_names=[".fget", ".fset", ".fdel", ".__doc__"])
 
 
 def _describe_lru_cache(function: Any, traversal: Traversal) -> Node:
     # The stored results are handled in `tracing/memoized_values.py`.
     traversal.lru_caches.append(function)
-    return Node(b"lru_cache", [function.__wrapped__], child_names=[""])
+    return added_state.extend(Node(b"lru_cache", [function.__wrapped__], child_names=[""]), function, traversal)
 
 
 def _describe_cached_property(value: Any, traversal: Traversal) -> Node:

@@ -48,12 +48,35 @@ class Tree:
             self._digest = sha256(b"".join(pieces)).digest()
         return self._digest
 
+    def inner_docs_and_hints(self) -> Tuple[List[str], List[str]]:
+        """Returns the docstrings and hints of the definitions inside the function, and the names in these hints."""
+        inner: List[Any] = [node for node in ast.walk(self._node) if node is not self._node]
+        docstrings = [node.removed_docstring for node in inner if hasattr(node, "removed_docstring")]
+        hints = [hint for node in inner for hint in getattr(node, "removed_hints", ())]
+        # With `from __future__ import annotations`, the fields of a class have only strings.
+        hints += [node.annotation for node in inner if isinstance(node, ast.AnnAssign)]
+        names = [_dotted_name(part) for hint in filter(None, hints) for part in ast.walk(hint)]
+        return [*docstrings, *(ast.dump(hint) if hint else "" for hint in hints)], names
+
+    def only_called_names(self) -> FrozenSet[str]:
+        """Returns the names and attributes that the function calls, and uses in no other way."""
+        nodes: List[Any] = list(ast.walk(self._node))
+        called = {node.func for node in nodes if isinstance(node, ast.Call)}
+        names = {node: getattr(node, "attr", getattr(node, "id", "")) for node in nodes}
+        return frozenset(names[node] for node in called) - {names[node] for node in nodes if node not in called}
+
     def only_unpacks(self, variables: Tuple[str, ...]) -> bool:
         """Returns whether the function uses these variables only after ``*`` or ``**``."""
         nodes: List[Any] = list(ast.walk(self._node))
         unpacked = {node.value for node in nodes if isinstance(node, ast.Starred)}
         unpacked |= {node.value for node in nodes if isinstance(node, ast.keyword) and node.arg is None}
         return all(node in unpacked for node in nodes if isinstance(node, ast.Name) and node.id in variables)
+
+
+def _dotted_name(node: Any) -> str:
+    if isinstance(node, ast.Attribute):
+        return _dotted_name(node.value) + "." + node.attr
+    return node.value if type(getattr(node, "value", None)) is str else getattr(node, "id", "")
 
 
 # By the path of a file.
@@ -72,14 +95,15 @@ def tree_of(code: CodeType) -> Optional[Tree]:
     return trees.get(code)
 
 
-def file_digest(path: str) -> Optional[bytes]:
+def file_digest(path: str, with_docs_and_hints: bool = False) -> Optional[bytes]:
     """Returns the digest of a whole Python file, or None if it cannot be parsed."""
     try:
         with open(path, "rb") as file:
             tree = ast.parse(file.read(), path)
     except (OSError, SyntaxError, ValueError, RecursionError):
         return None
-    _Normalizer().normalize(tree)
+    if not with_docs_and_hints:
+        _Normalizer().normalize(tree)
     pieces: List[bytes] = []
     _encode(tree, pieces)
     return sha256(b"".join(pieces)).digest()
@@ -174,6 +198,7 @@ class _Normalizer:
 
     def _remove_hints(self, function: Any) -> None:
         parameters = function.args
+        function.removed_hints = [getattr(function, "returns", None)]
         for parameter in (
             *parameters.posonlyargs,
             *parameters.args,
@@ -182,6 +207,7 @@ class _Normalizer:
             parameters.kwarg,
         ):
             if parameter is not None:
+                function.removed_hints.append(parameter.annotation)
                 parameter.annotation = None
         if not isinstance(function, ast.Lambda):
             function.returns = None
@@ -202,9 +228,11 @@ class _Normalizer:
 
 
 def _remove_docstring(node: Any) -> None:
+    node.removed_docstring = ""
     if node.body and isinstance(node.body[0], ast.Expr):
         value = node.body[0].value
         if isinstance(value, ast.Constant) and isinstance(value.value, str):
+            node.removed_docstring = value.value
             del node.body[0]
     if not node.body and not isinstance(node, ast.Module):
         node.body.append(ast.Pass(lineno=1, col_offset=0))

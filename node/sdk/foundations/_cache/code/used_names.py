@@ -22,7 +22,7 @@ from .code_digest import CodeDigest, compute_code_digest
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Dict, List, Set, Tuple
+    from typing import Any, Dict, FrozenSet, List, Set, Tuple
 
     from ..hashing.traversal import Traversal
 
@@ -60,10 +60,12 @@ def add_name(
     chains: List[Chain],
     traversal: Traversal,
     is_global: bool = False,
+    only_called: FrozenSet[str] = frozenset(),
 ) -> None:
     """Adds the value of a name to the children of a function's node, or only those parts of it that are used.
 
     :param chains: the attributes and keys that the function reads from the value.
+    :param only_called: the names and attributes that the function does nothing with but call them.
     """
     added = set()
     for chain in chains or [()]:
@@ -74,6 +76,8 @@ def add_name(
         added.add(full_name)
         child_names.append(" → " + full_name)
         children.append(_named_node(full_name, used_value))
+        if type(used_value) is types.FunctionType and full_name.rpartition(".")[2] in only_called:
+            traversal.calls[id(used_value)] = traversal.calls.get(id(used_value), 0) + 1
         if (is_global or is_in_module) and type(used_value) is not Node and used_value is not MISSING:
             traversal.global_objects.add(used_value, full_name.rpartition(".")[2])
     if any(chain and chain[0] == "__doc__" for chain in chains) and not isinstance(value, types.ModuleType):
@@ -137,6 +141,8 @@ def _follow(value: Any, chain: Chain, traversal: Traversal) -> Tuple[Any, str, b
             value = _read_attribute(value, name, traversal)
         elif _is_plain_attribute(value, name):
             path += "." + name
+            if traversal.is_watching:
+                traversal.watcher.watch_owner(value, type(value), value.__dict__)
             value = _read(value.__dict__, name, traversal)
         else:
             break
@@ -314,6 +320,8 @@ def describe_module(module: Any, traversal: Traversal, has_submodules: bool = Tr
         traversal.watcher.watch_mapping(vars(module))
     names = sorted(name for name in vars(module) if not (name.startswith("__") and name.endswith("__")))
     names = [name for name in names if not _is_added_to_script(name, vars(module)[name])]
+    if "docs" in traversal.metadata and "__doc__" in vars(module):
+        names.append("__doc__")
     if not has_submodules:
         # A submodule appears here only after something has imported it.
         names = [name for name in names if getattr(vars(module)[name], "__name__", "") != module.__name__ + "." + name]
@@ -328,17 +336,17 @@ def _extension_node(path: str) -> Node:
         return Node(b"extension " + sha256(file.read()).digest())
 
 
-_module_digests: Dict[int, CodeDigest] = {}
+_module_digests: Dict[Tuple[int, FrozenSet[str]], CodeDigest] = {}
 
 
-def digest_module(module: Any) -> CodeDigest:
+def digest_module(module: Any, metadata: FrozenSet[str]) -> CodeDigest:
     """Returns the digest of everything in a module, without its submodules.
 
     :raises UnhashableError: an object in the module has no content.
     """
-    cached = _module_digests.get(id(module))
+    cached = _module_digests.get((id(module), metadata))
     if cached is None or cached.code is not module or not cached.watcher.is_unchanged():
-        cached = _module_digests[id(module)] = compute_code_digest(
-            module, lambda traversal: describe_module(module, traversal, has_submodules=False), module.__name__
+        cached = _module_digests[id(module), metadata] = compute_code_digest(
+            module, functools.partial(describe_module, module, has_submodules=False), module.__name__, metadata
         )
     return cached

@@ -81,13 +81,20 @@ def _changed_objects(
 
     :param compute_digest: for objects that are not part of the argument any more. Something else may still refer to
         them.
+    :raises NotStorableError: the call has changed the added attributes of an array or a table.
     """
     changed = []
     for value in before:
         if not is_mutable(type(value)):
             continue
         digest = None if after is None else after.digest_of(value)
-        if digest is None and after is not None:
+        if after is not None and digest is not None:
+            if before.added_attributes.get(id(value)) != after.added_attributes.get(id(value)):
+                raise NotStorableError(
+                    "the function sets an attribute of a {}, which the cache cannot repeat. Return the value "
+                    "instead.".format(type(value).__name__)
+                )
+        elif after is not None:
             try:
                 digest = compute_digest(value)
             except Exception:

@@ -13,7 +13,8 @@ import sys
 import types
 from array import array
 
-from ..hashing import scalars
+from ..code import packages
+from ..hashing import added_state, scalars
 from ..hashing.type_traits import is_value
 from ..hashing.values import has_default_pickling
 from . import array_views, object_state
@@ -33,6 +34,7 @@ _DIGEST_BYTES = 32
 _CODE_TYPES = (type, types.FunctionType, types.BuiltinFunctionType)
 # Kinds of references. They are stored in cache entries.
 _BY_PATH, _ATTRIBUTE, _CALLED_FUNCTION, _NAN, _MODULE, _VIEW = "way", "field", "function", "nan", "module", "view"
+_BY_DIGEST = "digest"
 
 
 class MissingObjectError(Exception):
@@ -45,7 +47,16 @@ class ObjectIndex:
     It needs less memory than the traversal, because it is kept as long as the digest of the code.
     """
 
-    __slots__ = ("_indices", "_objects", "_parents", "_positions", "_digests", "_children", "_stored_by_reference")
+    __slots__ = (
+        "_indices",
+        "_objects",
+        "_parents",
+        "_positions",
+        "_digests",
+        "_children",
+        "_stored_by_reference",
+        "added_attributes",
+    )
 
     def __init__(self, traversal: Traversal) -> None:
         self._indices = traversal.indices
@@ -56,6 +67,8 @@ class ObjectIndex:
         # Computed when needed: the index of each node by parent and position.
         self._children: Dict[Tuple[int, int], int] = {}
         self._stored_by_reference: Optional[Dict[int, Any]] = None
+        # The digests of the attributes that the program has added to arrays and tables, by the id of the object.
+        self.added_attributes: Dict[int, bytes] = {}
         self._remove_inner_objects(traversal.nodes)
 
     def _remove_inner_objects(self, nodes: List[GraphNode]) -> None:
@@ -68,6 +81,10 @@ class ObjectIndex:
             for index, value in self._objects.items()
             if nodes[index].children and object_state.is_whole(type(value))
         }
+        for index in wholes:
+            if nodes[index].content == added_state.EXTENDED and isinstance(nodes[index].children[-1], int):
+                start = nodes[index].children[-1] * _DIGEST_BYTES
+                self.added_attributes[id(self._objects[index])] = self._digests[start : start + _DIGEST_BYTES]
         inner: Set[int] = set()
         for index in range(min(wholes) + 1, len(nodes)) if wholes else ():
             if self._parents[index] in wholes or self._parents[index] in inner:
@@ -126,6 +143,7 @@ class CallObjects:
     A reference to an object is one of these tuples:
 
     - ``("way", number of the object index, *path)``
+    - ``("digest", number of the object index, digest)`` for a class or a function in a set
     - ``("field", reference to another object, attribute)``
     - ``("view", reference to an array, *position)``
     - ``("module", name)``
@@ -142,6 +160,9 @@ class CallObjects:
         # Objects in attributes that a class leaves out of its pickle, such as locks. By id: owner, attribute and
         # object.
         self._unpickled: Dict[int, Tuple[Any, str, Any]] = {}
+
+    def find_unpickled_attributes(self) -> None:
+        """Prepares `reference_to`. Call this before the function runs. A hit does not need it."""
         for index in self._indexes:
             for owner in index.stored_by_reference.values():
                 attributes = getattr(owner, "__dict__", None)
@@ -176,6 +197,8 @@ class CallObjects:
         index_number = self._index_numbers.get(id(value))
         if index_number is not None:
             path = self._indexes[index_number].path_to(value)
+            if path is None and isinstance(value, _CODE_TYPES):
+                return (_BY_DIGEST, index_number, self._indexes[index_number].digest_of(value))
             return None if path is None else (_BY_PATH, index_number, *path)
         if isinstance(value, types.ModuleType):
             return (_MODULE, value.__name__) if sys.modules.get(value.__name__) is value else None
@@ -214,6 +237,11 @@ class CallObjects:
         kind = reference[0]
         if kind == _BY_PATH and reference[1] < len(self._indexes):
             return self._indexes[reference[1]].at_path(reference[2:])
+        if kind == _BY_DIGEST and reference[1] < len(self._indexes):
+            index = self._indexes[reference[1]]
+            found = [value for value in index if index.digest_of(value) == reference[2]]
+            if len(found) == 1:
+                return found[0]
         if kind == _ATTRIBUTE:
             attributes = vars(self.resolve(reference[1]))
             if reference[2] in attributes:
@@ -237,7 +265,8 @@ class CallObjects:
 def _is_stored_by_reference(value: Any) -> bool:
     cls = type(value)
     if issubclass(cls, _CODE_TYPES):
-        return not _is_importable(value)
+        # In another program, the name of a class of the project may mean another class. This is common for `__main__`.
+        return not _is_importable(value) or packages.of_module(value.__module__) is None
     return cls not in scalars.ENCODERS and not is_value(cls) and not isinstance(value, types.ModuleType)
 
 

@@ -13,7 +13,7 @@ import sys
 from . import tree_hash
 from .object_graph import Node
 from .traversal import Traversal
-from .values import describe_object, watch_content
+from .values import describe_object, watch_content, watch_digest
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -25,26 +25,46 @@ def _describe_numpy_array(array: Any, traversal: Traversal) -> Node:
     traversal.packages.add("numpy")
     cls = type(array)
     if cls is not numpy.ndarray and cls is not numpy.memmap:
-        if cls.__name__ == "MaskedArray" or cls.__reduce__ is not numpy.ndarray.__reduce__:
+        masked = getattr(sys.modules.get("numpy.ma"), "MaskedArray", None)
+        if masked is not None and cls.__reduce__ is masked.__reduce__:
+            # From a view, because NumPy stores the default fill value when it is first read.
+            children = [cls, array.data, numpy.ma.getmaskarray(array), masked.view(array).fill_value]
+            return _whole_node(array, Node(b"masked array", children), traversal)
+        if cls.__reduce__ is not numpy.ndarray.__reduce__:
             return describe_object(array, traversal)
-        plain = array.view(numpy.ndarray)
-        return Node(b"array subclass", [cls, plain, getattr(array, "__dict__", None)], child_names=["", "", ""])
-    layout = "{} {}".format(array.dtype.str if array.dtype.names is None else array.dtype.descr, array.shape)
+        return _whole_node(array, Node(b"array subclass", [cls, array.view(numpy.ndarray)]), traversal)
+    dtype = array.dtype
+    layout = "{} {}".format(dtype.str, array.shape)
     if not array.flags.c_contiguous:
         layout += _axis_order(array)
     if "layout" in traversal.metadata:
         layout += " {} {}".format(array.strides, array.flags.writeable)
     content = b"array " + layout.encode()
-    if array.dtype.names is not None:
+    if dtype.names is not None:
         # Each field is an array of its own, because the bytes between the fields are not part of the value.
-        fields = array.dtype.names
-        return Node(content, [array[name] for name in fields], child_names=["[{!r}]".format(name) for name in fields])
-    if array.dtype.hasobject or array.dtype.kind == "T":
-        if traversal.is_watching:
-            _watch_digest(array, traversal)
-        return Node(content, array.ravel().tolist())
-    watch_content(array, traversal, _describe_numpy_array)
-    return Node(content + numpy_digest(array))
+        names = ["[{!r}]".format(name) for name in dtype.names]
+        node = Node(content, [dtype, *(array[name] for name in dtype.names)], child_names=[".dtype", *names])
+    elif dtype.hasobject or dtype.kind == "T":
+        node = Node(content, [*array.ravel().tolist(), dtype])
+    elif not _is_plain(dtype):
+        node = Node(content + numpy_digest(array), [dtype], child_names=[".dtype"])
+    else:
+        watch_content(array, traversal, _describe_numpy_array)
+        return Node(b"plain " + content + numpy_digest(array))
+    return _whole_node(array, node, traversal)
+
+
+def _whole_node(value: Any, node: Node, traversal: Traversal) -> Node:
+    """Returns the node of an object whose children are created at each access, so that they cannot be watched."""
+    if traversal.is_watching:
+        watch_digest(value, traversal)
+    node.watches_children = False
+    return node
+
+
+def _is_plain(dtype: Any) -> bool:
+    """Returns whether a text such as ``<f8`` says everything about a dtype. Those of other packages have number 2."""
+    return dtype.metadata is None and dtype.kind in "biufcmMOSU" and dtype.isbuiltin != 2
 
 
 def _axis_order(array: Any) -> str:
@@ -55,11 +75,6 @@ def _axis_order(array: Any) -> str:
     axes = [axis for axis, length in enumerate(array.shape) if length > 1]
     order = sorted(axes, key=lambda axis: -abs(array.strides[axis]))
     return "" if order == axes else " order {}".format(order)
-
-
-def _watch_digest(value: Any, traversal: Traversal) -> None:
-    digest = Traversal().digest(value)
-    traversal.watcher.watch_condition(lambda: Traversal().digest(value) == digest)
 
 
 def numpy_digest(array: Any) -> bytes:
@@ -107,12 +122,15 @@ def _describe_numpy_scalar(value: Any, traversal: Traversal) -> Node:
     array = numpy.asarray(value)
     if array.dtype.hasobject or array.dtype.names is not None:
         return describe_object(value, traversal)
-    return Node(b"scalar " + array.dtype.str.encode() + numpy_digest(array))
+    children = () if _is_plain(array.dtype) else [array.dtype]
+    return Node(b"scalar " + array.dtype.str.encode() + numpy_digest(array), children)
 
 
 def _describe_dtype(value: Any, traversal: Traversal) -> Node:
     traversal.packages.add("numpy")
-    return Node(b"dtype " + repr(value.descr if value.names else value.str).encode())
+    if _is_plain(value):
+        return Node(b"dtype " + value.str.encode())
+    return Node(b"dtype", [value.type, *value.__reduce__()[1:]])
 
 
 def _describe_ufunc(function: Any, traversal: Traversal) -> Node:
@@ -128,13 +146,13 @@ def _describe_ufunc(function: Any, traversal: Traversal) -> Node:
 def _describe_pandas_frame(frame: Any, traversal: Traversal) -> Node:
     traversal.packages.add("pandas")
     if traversal.is_watching:
-        _watch_digest(frame, traversal)
+        watch_digest(frame, traversal)
     columns = [_column_node(frame.iloc[:, position], traversal) for position in range(frame.shape[1])]
     column_names = ["[{!r}]".format(name) for name in frame.columns[: len(columns)]]
     node = Node(
         b"frame",
-        [type(frame), frame.columns, frame.index, frame.attrs, *columns],
-        child_names=["", ".columns", ".index", ".attrs", *column_names],
+        [type(frame), frame.columns, frame.index, frame.attrs, _allows_duplicates(frame), *columns],
+        child_names=["", ".columns", ".index", ".attrs", ".flags", *column_names],
     )
     node.watches_children = False
     return node
@@ -143,22 +161,32 @@ def _describe_pandas_frame(frame: Any, traversal: Traversal) -> Node:
 def _describe_pandas_series(series: Any, traversal: Traversal) -> Node:
     traversal.packages.add("pandas")
     if traversal.is_watching:
-        _watch_digest(series, traversal)
-    children = [type(series), series.name, series.index, series.attrs, _column_node(series, traversal)]
-    node = Node(b"series", children, child_names=["", ".name", ".index", ".attrs", ""])
+        watch_digest(series, traversal)
+    children = [type(series), series.name, series.index, series.attrs, _allows_duplicates(series)]
+    names = ["", ".name", ".index", ".attrs", ".flags", ""]
+    node = Node(b"series", [*children, _column_node(series, traversal)], child_names=names)
     node.watches_children = False
     return node
 
 
+def _allows_duplicates(table: Any) -> bool:
+    # Flags exist since pandas 1.2.
+    return getattr(getattr(table, "_flags", None), "allows_duplicate_labels", True)
+
+
 def _describe_pandas_index(index: Any, traversal: Traversal) -> Node:
     traversal.packages.add("pandas")
+    return _whole_node(index, _index_node(index, traversal), traversal)
+
+
+def _index_node(index: Any, traversal: Traversal) -> Node:
     kind = type(index).__name__
     if kind == "RangeIndex":
         return Node(b"range index", [index.start, index.stop, index.step, index.name])
     if kind == "MultiIndex":
         levels = [index.get_level_values(level) for level in range(index.nlevels)]
-        return Node(b"multi index", [list(index.names), levels])
-    frequency = getattr(index, "freqstr", None)
+        return Node(b"multi index", [list(index.names), levels, tuple(index.levels)])
+    frequency = getattr(index, "freq", None)
     return Node(b"index", [kind, index.name, frequency, _column_node(index, traversal)])
 
 
@@ -173,8 +201,12 @@ def _column_node(series: Any, traversal: Traversal) -> Node:
         categories = series.cat.categories if hasattr(series, "cat") else series.categories
         is_ordered = series.cat.ordered if hasattr(series, "cat") else series.ordered
         return Node(b"categories", [numpy.asarray(codes), categories, bool(is_ordered)], child_names=["", "", ""])
+    if type(dtype).__module__.partition(".")[0] not in ("numpy", "pandas"):
+        # Only the author of an extension type knows what its text and its elements leave out.
+        return Node(b"extension column", [dtype, series.array], child_names=[".dtype", ".array"])
     elements = [_column_element(element) for element in series.tolist()]
-    return Node(b"column of objects", [str(dtype), elements], child_names=["", ""])
+    described_type = dtype if isinstance(dtype, numpy.dtype) else repr(dtype)
+    return Node(b"column of objects", [described_type, elements], child_names=["", ""])
 
 
 def _column_element(value: Any) -> Any:
@@ -185,7 +217,7 @@ def _column_element(value: Any) -> Any:
 def _describe_polars_frame(frame: Any, traversal: Traversal) -> Node:
     traversal.packages.add("polars")
     if traversal.is_watching:
-        _watch_digest(frame, traversal)
+        watch_digest(frame, traversal)
     columns = frame.get_columns()
     node = Node(b"polars frame", columns, child_names=["[{!r}]".format(column.name) for column in columns])
     node.watches_children = False
@@ -195,7 +227,7 @@ def _describe_polars_frame(frame: Any, traversal: Traversal) -> Node:
 def _describe_polars_series(series: Any, traversal: Traversal) -> Node:
     traversal.packages.add("polars")
     if traversal.is_watching:
-        _watch_digest(series, traversal)
+        watch_digest(series, traversal)
     numpy = sys.modules.get("numpy")
     dtype = series.dtype
     if numpy is not None and dtype.is_numeric() and not dtype.is_decimal() and series.null_count() == 0:
@@ -218,6 +250,8 @@ def _describe_torch_tensor(tensor: Any, traversal: Traversal) -> Node:
         elements = elements.resolve_conj().resolve_neg()
     data = elements.view(torch.uint8).numpy() if elements.numel() else None
     content = tree_hash.digest(memoryview(b"") if data is None else memoryview(data))
+    if "gradients" in traversal.metadata and (tensor.is_leaf or tensor.retains_grad) and tensor.grad is not None:
+        content += Traversal().digest(tensor.grad, ".grad")
     return Node(b"tensor " + layout.encode() + content, [type(tensor)], child_names=[""])
 
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from ..code import classes, functions, libraries
-from . import arrays, file_contents, values
+import enum
+
+from ..code import classes, docs_and_hints, functions, libraries
+from . import added_state, arrays, file_contents, values
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -22,7 +24,7 @@ _BY_TYPE: Dict[type, Describer] = {**functions.BY_TYPE, **values.BY_TYPE}
 # By package and name of the class, so that no package must be imported. They also apply to subclasses.
 _BY_NAME: Dict[Any, Describer] = {
     **arrays.BY_NAME,
-    **classes.BY_NAME,
+    **docs_and_hints.BY_NAME,
     **file_contents.BY_NAME,
     **libraries.BY_NAME,
     **values.BY_NAME,
@@ -51,9 +53,13 @@ def _select(cls: type) -> Describer:
         return classes.describe_class
     if hasattr(cls, DESCRIBE_METHOD):
         return lambda value, traversal: getattr(value, DESCRIBE_METHOD)(traversal)
+    if issubclass(cls, enum.Enum):
+        return classes.describe_enum_member
     for base in cls.__mro__:
         package = (getattr(base, "__module__", None) or "").partition(".")[0]
         describer = _BY_NAME.get((package, base.__name__))
         if describer is not None:
-            return describer
+            if not added_state.is_possible(cls):
+                return describer
+            return lambda value, traversal: added_state.extend(describer(value, traversal), value, traversal)
     return values.describe_object

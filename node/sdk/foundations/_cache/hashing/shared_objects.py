@@ -14,6 +14,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Dict, List, Set, Tuple
 
+    from ..code.code_digest import CodeDigest
     from .traversal import Traversal
 
 
@@ -38,18 +39,24 @@ class GlobalObjects:
         return [(number, " ".join(sorted(self._objects[number][1]))) for number in self._objects.keys() & ids.keys()]
 
 
-def digest_of_sharing(arguments: List[Traversal], global_objects: GlobalObjects) -> bytes:
+def digest_of_sharing(arguments: List[Traversal], code: CodeDigest) -> bytes:
     """Returns a digest of all places where arguments share objects with each other or with globals.
 
     :param arguments: the finished traversal of each argument.
+    :param code: the function that is called.
     :returns: an empty value if no object is shared.
     """
     shared: List[Tuple[int, bytes, str, bytes]] = []
     for number, traversal in enumerate(arguments):
         for index, parent, position in traversal.repeated_references:
             shared.append((number, traversal.path_digest(index), "", traversal.child_path_digest(parent, position)))
-        for object_id, names in global_objects.find(traversal.mutable_objects):
+        for object_id, names in code.global_objects.find(traversal.mutable_objects):
             shared.append((number, traversal.path_digest(traversal.mutable_objects[object_id]), names, b"global"))
+        for used in traversal.code_digests:
+            # Two modules may define equal classes. Only one of them is the class that the function names.
+            places = [code.objects.path_to(base) for base in getattr(used.code, "__mro__", [used.code, object])[:-1]]
+            if any(places):
+                shared.append((number, used.digest, repr(places), b"code"))
         for other_number, other in enumerate(arguments[:number]):
             for object_id in other.mutable_objects.keys() & traversal.mutable_objects.keys():
                 path = traversal.path_digest(traversal.mutable_objects[object_id])

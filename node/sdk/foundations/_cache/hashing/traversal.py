@@ -63,6 +63,10 @@ class Traversal:
         self.optional_methods: Set[str] = set()
         # Those of them that this code does not call, as (module, qualified name).
         self.omitted_methods: Set[Tuple[str, str]] = set()
+        # How many references to each function only call it, by id.
+        self.calls: Dict[int, int] = {}
+        # The ids of the functions whose docstrings and hints can be read. None means all.
+        self.passed_functions: Optional[FrozenSet[int]] = None
         # Objects that are known to have content, by id.
         self.hashable_objects: Dict[int, object] = {}
         # All names that the code uses, and all strings in it. The strings may be names of files.

@@ -54,7 +54,7 @@ OUTPUT_TYPES = (
 def is_constant(cls: type) -> bool:
     """Returns whether the objects of a class never change, according to a list of known types."""
     if cls.__module__ in _CONSTANT_MODULES:
-        return True
+        return cls is not types.SimpleNamespace
     return any(base.__module__ == "enum" and base.__name__ == "Enum" for base in cls.__mro__)
 
 

@@ -12,7 +12,7 @@ import types
 from threading import get_ident
 
 from ..code import code_metadata, packages
-from . import scalars, tree_hash
+from . import added_state, scalars, tree_hash
 from .object_graph import Node, UnhashableError
 from .traversal import Traversal
 from .type_traits import CONTENTLESS_TYPES, is_constant
@@ -59,6 +59,12 @@ def _describe_dict(value: Any, traversal: Traversal) -> Node:
     if traversal.is_watching:
         traversal.watcher.watch_mapping(value)
     return _items_node(b"dict", dict(value).items())
+
+
+def _describe_mapping_view(value: Any, traversal: Traversal) -> Node:
+    if traversal.is_watching:
+        traversal.watcher.watch_mapping(value)
+    return _items_node(b"mapping", dict(value).items())
 
 
 def _items_node(content: bytes, items: Iterable[Tuple[Any, Any]]) -> Node:
@@ -132,9 +138,10 @@ def watch_content(value: Any, traversal: Traversal, describer: Callable[[Any, Tr
     if not traversal.is_watching:
         return
     first_content: List[bytes] = []
+    metadata = traversal.metadata
 
     def is_unchanged() -> bool:
-        content = describer(value, Traversal()).content
+        content = describer(value, Traversal(metadata=metadata)).content
         if not first_content:
             first_content.append(content)
         return content == first_content[0]
@@ -232,15 +239,18 @@ _busy_threads: Set[int] = set()
 
 
 def _unpickled_attributes(value: Any, state: Any, traversal: Traversal) -> Optional[Dict[str, Any]]:
-    """Returns the attributes that a class of the project leaves out of its pickle. A function can still read them.
+    """Returns the attributes that a class leaves out of its pickle. A function can still read them.
 
     Objects without content, such as connections, are ignored. So is None, which often stands for them until they are
-    opened. If a base class of a package creates the pickle, its private attributes are ignored, too.
+    opened. If a package creates the pickle, the attributes that it uses for itself are ignored, too.
     """
     cls = type(value)
-    if has_default_pickling(cls) or packages.of_module(cls.__module__) is not None:
+    if has_default_pickling(cls):
         return None
+    package = packages.of_module(cls.__module__)
     attributes = getattr(value, "__dict__", None)
+    if package is not None and not attributes:
+        return None
     pickled = state[0] if type(state) is tuple and state else state
     pickled = pickled if type(pickled) is dict else {}
     if get_ident() in _busy_threads or pickled.get("__dict__", MISSING) is attributes:
@@ -251,11 +261,18 @@ def _unpickled_attributes(value: Any, state: Any, traversal: Traversal) -> Optio
         vars(base).keys() & {"__getstate__", "__reduce__"} and packages.of_module(base.__module__) is None
         for base in cls.__mro__
     )
+
+    def counts(name: Any) -> bool:
+        is_public = str(name)[:1] != "_"
+        if package is None:
+            return counts_private or is_public or added_state.is_added(cls, name)
+        return (is_public or package == packages.PYTHON) and added_state.is_added(cls, name)
+
     return {
         name: content
         for name, content in (_without_cached_properties(cls, attributes) or {}).items()
         if content is not None and content is not pickled.get(name)
-        if (counts_private or str(name)[:1] != "_") and _has_content(content, traversal)
+        if counts(name) and _has_content(content, traversal)
     }
 
 
@@ -298,23 +315,29 @@ def _watch_object(value: Any, traversal: Traversal) -> bool:
     attributes = getattr(value, "__dict__", None)
     bases = cls.__mro__[:-1]
     if (
-        has_default_pickling(cls)
+        (has_default_pickling(cls) or cls is types.SimpleNamespace)
         and type(attributes) is dict
         and not any("__slots__" in vars(base) and vars(base)["__slots__"] for base in bases)
     ):
         if not issubclass(cls, (list, dict, set)):
             traversal.watcher.watch_instance(value, cls, attributes)
             return False
-    digest = Traversal().digest(value)
+    watch_digest(value, traversal)
+    return True
+
+
+def watch_digest(value: Any, traversal: Traversal) -> None:
+    """Watches an object with everything in it. To detect a change, its digest is computed again."""
+    metadata = traversal.metadata
+    digest = Traversal(metadata=metadata).digest(value)
 
     def is_unchanged() -> bool:
         try:
-            return Traversal().digest(value) == digest
+            return Traversal(metadata=metadata).digest(value) == digest
         except UnhashableError:
             return False
 
     traversal.watcher.watch_condition(is_unchanged)
-    return True
 
 
 def _describe_singleton(value: Any, name: str, traversal: Traversal) -> Node:
@@ -396,7 +419,7 @@ BY_TYPE: Dict[type, Any] = {
     slice: _describe_slice,
     bytearray: describe_buffer,
     memoryview: describe_buffer,
-    types.MappingProxyType: lambda value, traversal: _items_node(b"mapping", dict(value).items()),
+    types.MappingProxyType: _describe_mapping_view,
     functools.partial: _describe_partial,
     functools.partialmethod: _describe_partial_method,
 }

@@ -33,7 +33,7 @@ class Watcher:
     def __init__(self) -> None:
         # By the id of a namespace: the namespace, and the values of the names that were looked up in it.
         self._names: Dict[int, Tuple[Any, Dict[str, Any]]] = {}
-        self._functions: List[Tuple[Any, Any, Any, Any]] = []
+        self._functions: List[Tuple[Any, ...]] = []
         self._cells: List[Tuple[Any, Any]] = []
         self._mappings: List[Tuple[Any, Tuple[Any, ...], Tuple[Any, ...]]] = []
         self._instances: List[Tuple[Any, type, Any]] = []
@@ -49,8 +49,9 @@ class Watcher:
         return value
 
     def watch_function(self, function: Any) -> None:
-        """Watches the code and the default arguments of a function."""
-        self._functions.append((function, function.__code__, function.__defaults__, function.__kwdefaults__))
+        """Watches the code, the default arguments, the name and the docstring of a function."""
+        defaults = (function.__defaults__, function.__kwdefaults__)
+        self._functions.append((function, function.__code__, *defaults, function.__name__, function.__doc__))
 
     def watch_cell(self, cell: Any) -> Any:
         """Watches a variable of an enclosing function. Returns its value, or `MISSING`."""
@@ -64,8 +65,12 @@ class Watcher:
 
     def watch_instance(self, value: Any, cls: type, attributes: Any) -> None:
         """Watches the class and the attributes of an object."""
-        self._instances.append((value, cls, attributes))
+        self.watch_owner(value, cls, attributes)
         self.watch_mapping(attributes)
+
+    def watch_owner(self, value: Any, cls: type, attributes: Any) -> None:
+        """Watches that an object keeps its class and its `__dict__`, whatever this contains."""
+        self._instances.append((value, cls, attributes))
 
     def watch_elements(self, collection: Any) -> None:
         """Watches the elements of a list or a set."""
@@ -101,10 +106,12 @@ class Watcher:
         for namespace, names, values in self._names_fast:
             if not all(map(is_, map(namespace.get, names, _missing_values(len(names))), values)):
                 return False
-        for function, code, defaults, keyword_defaults in self._functions:
+        for function, code, defaults, keyword_defaults, name, docstring in self._functions:
             if function.__code__ is not code or function.__defaults__ is not defaults:
                 return False
             if function.__kwdefaults__ is not keyword_defaults:
+                return False
+            if function.__name__ is not name or function.__doc__ is not docstring:
                 return False
         for cell, value in self._cells:
             if cell_value(cell) is not value:

@@ -20,6 +20,7 @@ In this list, a file is a pair of ``base, name``. See `ProjectPaths.relative`.
 - ``times, *file, *file, …``: the order of modification times
 - ``source, *file``: the syntax tree of a Python file
 - ``module, module`` or ``module, module, name``: code that was found at run time
+- ``metadata, kinds``: the docstrings or hints of the code in the key, if only other code of the call reads them
 - ``origin, module``: the package that a module comes from
 - ``package, *names``: the versions of packages
 - ``distribution, name``: the version that `importlib.metadata` reports. An empty name means all distributions.
@@ -42,7 +43,7 @@ from functools import lru_cache
 from hashlib import sha256
 from json import dumps
 
-from ..code import library_settings, packages, project_sources, syntax_trees
+from ..code import docs_and_hints, library_settings, packages, project_sources, syntax_trees
 from ..hashing.file_contents import content_digest
 from . import random_generators, untraced
 from .memoized_values import CACHED_PROPERTY, LRU_CACHE, digest_cached_property, digest_lru_cache
@@ -50,7 +51,7 @@ from .trace import READS_WORKING_DIRECTORY
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Dict, Iterable, List, Optional, Tuple
+    from typing import Any, Dict, FrozenSet, Iterable, List, Optional, Tuple
 
     from ..code.code_digest import CodeDigest
     from .project_paths import ProjectPaths
@@ -72,7 +73,7 @@ _DISPLAYED_KINDS = {
 def digest_input(name: Input, project: ProjectPaths, key: Any) -> bytes:
     """Returns the digest of what an input contains now.
 
-    :param key: the key of the call, or another object with its paths.
+    :param key: the key of the call, or another object with its `paths` and `metadata`.
     :raises UnhashableError: the input cannot be read.
     :raises ValueError: the kind is unknown. A newer version has written it.
     """
@@ -104,8 +105,12 @@ def digest_input(name: Input, project: ProjectPaths, key: Any) -> bytes:
     if kind == "directory":
         return directory_name_digest()
     if kind == "module":
-        code_digest = find_code_digest(*name[1:])
+        code_digest = find_code_digest(*name[1:], metadata=key.metadata)
         return b"nothing" if code_digest is None else code_digest.digest
+    if kind == "metadata":
+        kinds = frozenset(name[1].split())
+        lacking = [code for code in key.code_digests if not kinds <= code.metadata]
+        return sha256(b"".join(docs_and_hints.digest_reached(code, kinds) for code in lacking)).digest()
     if kind == "times":
         return time_order_digest([project.absolute(*file) for file in zip(name[1::2], name[2::2])])
     path = project.absolute(name[1], name[2])
@@ -121,7 +126,7 @@ def digest_input(name: Input, project: ProjectPaths, key: Any) -> bytes:
         is_missing = untraced.kind_of(path) == "nothing"
         return bytes.fromhex(name[3]) if is_missing else sha256(content_digest(path)).digest()
     if kind == "source":
-        return syntax_trees.file_digest(path) or sha256(content_digest(path)).digest()
+        return syntax_trees.file_digest(path, bool(key.metadata)) or sha256(content_digest(path)).digest()
     if kind == "exists":
         return sha256(untraced.kind_of(path).encode()).digest()
     if kind == "link":
@@ -232,7 +237,7 @@ def _names_setter(package: str, revision: Any) -> bool:
     return any(name in text for _, text in project_sources.texts() for name in library_settings.SETTERS[package])
 
 
-def find_code_digest(module_name: str, name: str = "") -> Optional[CodeDigest]:
+def find_code_digest(module_name: str, name: str = "", metadata: FrozenSet[str] = frozenset()) -> Optional[CodeDigest]:
     """Returns the digest of a global in a module, or of the whole module. Returns None if it does not exist."""
     from importlib import import_module
 
@@ -245,7 +250,7 @@ def find_code_digest(module_name: str, name: str = "") -> Optional[CodeDigest]:
             code = getattr(code, attribute)
     except Exception:
         return None
-    return digest_module(code) if not name else digest_code(code)
+    return digest_module(code, metadata) if not name else digest_code(code, metadata)
 
 
 def to_part(name: Input) -> Tuple[str, str]:

@@ -60,10 +60,12 @@ _READING_FUNCTIONS = frozenset(
 class CallInputs:
     """The inputs of a finished cached call, and the paths among its arguments."""
 
-    __slots__ = ("inputs", "paths")
+    __slots__ = ("inputs", "paths", "metadata")
 
     def __init__(self, key: CallKey) -> None:
-        self.inputs = {name: digest for name, digest in key.inputs.items() if name[0] != CACHED_PROPERTY}
+        left_out = (CACHED_PROPERTY, "metadata")
+        self.inputs = {name: digest for name, digest in key.inputs.items() if name[0] not in left_out}
+        self.metadata = key.metadata
         self.paths = key.paths
 
 
