@@ -5,6 +5,7 @@ import subprocess
 import sys
 import threading
 import unittest
+from unittest import mock
 
 import support
 from test_cache import Cached
@@ -58,6 +59,20 @@ class Daemon(Cached):
                 work(size).append("the caller's own")
                 self.assertEqual([len(work(size)), self.ran.count(size)], [1, 1])
                 self.assertEqual(self.request_kinds(fake).count("ask"), 1)
+
+    def test_a_large_result_is_found_after_the_daemon_has_moved_its_file(self):
+        work = self.counted(lambda x: b"x" * x)
+        with FakeCacheDaemon(self.home) as fake:
+            fake.may_store = threading.Event()
+            work(300_000)
+            self.assertTrue(fake.wait_for(lambda fake: "store" in self.request_kinds(fake)))
+            # Like the real daemon, it takes the file first. It writes the record only when this thread waits.
+            fields = fake.requests[-1][1]
+            os.rename(os.path.join(self.home, "cache", fields["file"]), os.path.join(self.home, "cache", "moved"))
+            fields["file"] = "moved"
+            wait = writer._condition.wait
+            with mock.patch.object(writer._condition, "wait", lambda timeout: (fake.may_store.set(), wait(timeout))):
+                self.assertEqual((len(work(300_000)), self.ran), (300_000, [300_000]))
 
     def test_a_result_of_another_node_is_not_computed_again(self):
         work = self.counted()

@@ -82,7 +82,10 @@ def write(
 
 
 def find_pending(key: str) -> Optional[Tuple[memoryview, Dict[str, Any]]]:
-    """Returns the container and the record of an entry that the daemon does not have yet, or None."""
+    """Returns the container and the record of an entry that the daemon does not have yet, or None.
+
+    Waits if the daemon is storing the entry, so that the caller then finds it on this machine.
+    """
     if not _pending:
         return None
     entry = _pending.get(key)
@@ -96,7 +99,9 @@ def find_pending(key: str) -> Optional[Tuple[memoryview, Dict[str, Any]]]:
         with open(os.path.join(entry_files.directory(), str(entry.file)), "rb") as file:
             return memoryview(mmap(file.fileno(), 0, access=ACCESS_COPY)), entry.record
     except (OSError, ValueError):
-        # The daemon has just moved the file.
+        # The daemon has moved the file. The entry can be read again when the daemon has written its record.
+        with _condition:
+            _condition.wait_for(lambda: _pending.get(key) is not entry)
         return None
 
 
