@@ -5,6 +5,7 @@ import itertools
 import json
 import os
 import runpy
+import shutil
 import textwrap
 import time
 import unittest
@@ -155,6 +156,21 @@ class Reports(support.Case):
         self.write("checkpoint/model", "")
         self.attempt([1, 2], 9)
         self.assertEqual(len(self.read("checkpoint", reports.HISTORY_FILE).splitlines()), 2)
+
+    def test_the_files_of_reports_are_no_inputs_or_effects_of_a_cached_call(self):
+        for step, names in ((1, []), (2, ["model"])):
+            train, hits = foundations.cache(lambda step: bool(foundations.report(step, 0.5))), []
+            for job in ("first", "second"):
+                directory = self.path(job)
+                os.mkdir(directory)
+                for name in names:
+                    self.write(job + "/" + name, "")
+                os.environ.update(FNODE_SWEEP="s", FNODE_CHECKPOINT_DIR=directory, FNODE_TRACK=self.write("track", ""))
+                support.start_anew()
+                hits.append(train.run((step,), {}).hit)
+                # The node removes the directory some time after the end of the job.
+                shutil.rmtree(directory)
+            self.assertEqual((hits, os.path.exists(self.path("first"))), ([False, True], False))
 
     def test_only_sweeps_of_short_trials_go_without_the_cache(self):
         os.environ.update(FNODE_SWEEP="sweep-01", XDG_CACHE_HOME=self.path("cache"))

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import operator
 import os
+import sys
 
 from .. import _console, _context
 from .._json_values import is_single, scalar
@@ -17,7 +18,7 @@ from .._tracking.metrics import log_metrics
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Dict, Iterable, List, Mapping, Optional, Union
+    from typing import Any, Callable, Dict, Iterable, List, Mapping, Optional, Union
 
     # The step, the metrics, and then the best value, the sum and the number of all finite values up to this step.
     Entry = List[Any]
@@ -134,7 +135,7 @@ class Reporter:
         self._directory = os.environ.get("FNODE_CHECKPOINT_DIR", "")
         self._path = os.path.join(self._directory, HISTORY_FILE)
         # The reports of earlier attempts, until they are logged again.
-        self._earlier = self._read()
+        self._earlier: List[Entry] = _untraced(self._read)
         self._history: List[Entry] = []
         # Whether the file contains exactly `_history`.
         self._is_stored = False
@@ -146,16 +147,16 @@ class Reporter:
             raise ValueError(text.format(self._objective, ", ".join(map(repr, metrics)) or "no metrics"))
         if not self._decision:
             # The value at the milestone stays the result. But the checkpoint may already contain this step.
-            self._remember(step, metrics)
+            _untraced(self._remember, step, metrics)
             _console.info("The sweep has asked this trial to {}, so it ends now.".format(self._decision))
             raise SystemExit(0)
         self.log_earlier(step)
         log_metrics(metrics, step=step)
-        self._remember(step, metrics)
+        _untraced(self._remember, step, metrics)
         if self._next_step is not None and step >= self._next_step:
             self._ask(self._history[-1])
             if self._decision == "pause" and not self._is_stored:
-                self._write(self._history, "w")
+                _untraced(self._write, self._history, "w")
         return self._decision
 
     def finish(self, metrics: Dict[str, Any]) -> None:
@@ -263,6 +264,16 @@ def _forget_reports() -> None:
 def _log_earlier_at_end() -> None:
     if _reporter is not None:
         _reporter.log_earlier()
+
+
+def _untraced(function: Callable[..., Any], *args: Any) -> Any:
+    """Hides the use of `HISTORY_FILE` from a cached call, which must not depend on the directory of one job."""
+    # Nothing is traced before this module is imported, and short trials save the time of its import.
+    pause_tracing = getattr(sys.modules.get("foundations._cache.tracing.pause"), "pause_tracing", None)
+    if pause_tracing is None:
+        return function(*args)
+    with pause_tracing():
+        return function(*args)
 
 
 def _finite(value: Optional[float]) -> Optional[float]:
