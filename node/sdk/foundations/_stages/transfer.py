@@ -82,7 +82,8 @@ def find_cached(key: str) -> Optional[int]:
     if not writer.flush(daemon.RESPONSE_TIMEOUT_S):
         return None
     found = entry_files.read(key)
-    return None if found is None else found.data.nbytes
+    # A result that contains an argument of its call has only a reference to it.
+    return None if found is None or container.read_header(found.data).get("named") else found.data.nbytes
 
 
 def flush() -> None:
