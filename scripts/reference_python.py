@@ -21,7 +21,7 @@ from lab import ROOT
 from reference_markdown import code, fenced, link, prose
 
 WIDTH = 116
-PACKAGES = ("foundations", "foundations_orbit", "lab_client")
+PACKAGES = ("foundations", "foundations_orbit", "foundations_production", "lab_client")
 FIELD = re.compile(r"^:(param|raises|returns?) ?([^:]*):", re.MULTILINE)
 
 

@@ -230,6 +230,8 @@ def client_tests(is_thorough):
     yield from modules_of("node/tests/gateway", "gateway of services", ["requests"])
     modules, needs = ["test_services.ModelPackage", "test_orbit"], (*BUILT, "install science")
     yield sdk_tests("the MNIST package and data contracts", SCIENCE, modules, needs=needs, strict=False)
+    modules = ["test_model_packages.Libraries"]
+    yield sdk_tests("a model package of scikit-learn", SCIENCE, modules, needs=needs, strict=False, tier=THOROUGH)
     yield sdk_tests("the journey of ML Lab", SCIENCE, ["test_ml_lab.Journey"], needs=needs, strict=False)
     replicas = [sys.executable, "-B", "-m", "unittest", "-v", "test_commands", "test_packages.Routes"]
     yield with_nodes("replicas of commands and packages", replicas, directory="node/tests/replica")

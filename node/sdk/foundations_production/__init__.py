@@ -1,12 +1,20 @@
-"""Model packages of an early release of Foundations. They are not available yet."""
+"""Model packages: a job stores its fitted preprocessor and model, and other jobs load them by its id.
 
-from foundations._unavailable import Unavailable
+All calls create stages. ``docs/model-packages.md`` in the repository has an example.
+"""
 
-__all__ = ["Model", "Transformer", "load_model_package", "preprocessor"]
+from ._estimators import Model, Transformer
+from ._package import ModelPackage, PackagedModel, load_model_package
+from ._preprocessor import Preprocessor, preprocessor
+from .exceptions import MissingModelPackageException
 
-_MODEL_PACKAGES = ("model packages", "store the fitted objects with foundations.save_artifact", __name__)
-
-Model = Unavailable("Model", *_MODEL_PACKAGES)
-Transformer = Unavailable("Transformer", *_MODEL_PACKAGES)
-load_model_package = Unavailable("load_model_package", *_MODEL_PACKAGES)
-preprocessor = Unavailable("preprocessor", *_MODEL_PACKAGES)
+__all__ = [
+    "MissingModelPackageException",
+    "Model",
+    "ModelPackage",
+    "PackagedModel",
+    "Preprocessor",
+    "Transformer",
+    "load_model_package",
+    "preprocessor",
+]

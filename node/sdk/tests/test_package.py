@@ -165,14 +165,9 @@ class NamesOfFoundations(support.Case):
             (foundations.archive_jobs, foundations.cancel_queued_jobs, foundations.get_queued_jobs),
         )
 
-    def test_unavailable_packages_can_be_imported(self):
+    def test_orbit_has_the_production_metrics(self):
         import foundations_orbit
-        import foundations_production
 
-        for name in foundations_production.__all__:
-            text = r"^foundations_production\.{} belongs to .*, which fnode does not have yet; ".format(name)
-            with self.assertRaisesRegex(foundations.NotAvailableYetError, text):
-                getattr(foundations_production, name)("job")
         self.assertIs(foundations_orbit.track_production_metrics, foundations.track_production_metrics)
 
     def test_global_state_describes_the_job(self):

@@ -16,7 +16,7 @@ from .._errors import SubmissionError
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Dict, Iterator, Optional
+    from typing import Any, Dict, Iterator, List, Optional
 
     from .._jobs.deployment import Deployment
 
@@ -26,6 +26,9 @@ MODULE_NAME = "__foundations_main__"
 run_count = 0
 # The ids of the sweeps among these runs, by their number. A job that loads the script gives it the same sweeps.
 sweeps: Dict[int, str] = {}
+# The arguments of `known_job`, in their order. A job that loads the script gets them, too.
+named_jobs: List[Any] = []
+_named_while_loading = 0
 # Path of the driver script in this job, and the number of the call of `run` that submitted the graph.
 _path: Optional[str] = None
 _run_number = 0
@@ -99,6 +102,17 @@ def is_loading() -> bool:
 def loading_run_number() -> int:
     """While the script is loaded: the number of its next call of `run`."""
     return _run_number - (_remaining_runs or 0)
+
+
+def known_job(job_id: Any) -> Any:
+    """Returns the id of a job that the script uses. While the script is loaded, its skipped runs have no ids. It then
+    gets the id that it had in this place when it submitted the graph."""
+    global _named_while_loading
+    if not is_loading():
+        named_jobs.append(job_id if isinstance(job_id, str) else None)
+        return job_id
+    _named_while_loading += 1
+    return job_id or next(iter(named_jobs[_named_while_loading - 1 :]), None)
 
 
 def skip_run() -> Deployment:

@@ -56,6 +56,7 @@ def serialize(value: Any, run_number: int, what: str, by_value: bool = False) ->
         "script": driver_script.relative_path(directory),
         "number": run_number,
         "sweeps": driver_script.sweeps,
+        "jobs": driver_script.named_jobs,
     }
     data, has_code = _pickle(value, what, by_value)
     if has_code:
@@ -80,6 +81,7 @@ def deserialize(data: bytes) -> Any:
         raise SubmissionError(text.format(header["python"], _python_version()))
     driver_script.set_script(header["script"], header["number"])
     driver_script.sweeps.update(header.get("sweeps", {}))
+    driver_script.named_jobs[:] = header.get("jobs", [])
     paths: List[str] = [os.path.abspath(path) for path in header["path"]]
     sys.path[:0] = [path for path in paths if path not in sys.path]
     return pickle.load(file)
