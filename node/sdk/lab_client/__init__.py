@@ -1,7 +1,10 @@
 """The Python client of ML Lab, for an fnode cluster. ``docs/ml-lab.md`` in the repository says what differs."""
 
+import sys
+
 from . import _import  # noqa: F401
-from .environment import Environment, FileHandler, FileInfo
+from ._differences import MissingModules, UnsupportedError
+from .environment import Environment, FileHandler, FileInfo, __version__  # noqa: F401
 from .handler.experiment_handler import Experiment, ExperimentGroup
 from .handler.job_handler import Job, JobHandler, LabJobConfig
 from .handler.service_handler import Service, ServiceHandler
@@ -22,4 +25,7 @@ __all__ = [
     "ServiceHandler",
     "ServiceInput",
     "ServiceUpdate",
+    "UnsupportedError",
 ]
+
+sys.meta_path.append(MissingModules())

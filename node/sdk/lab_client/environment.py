@@ -1,74 +1,55 @@
-"""ML Lab's `Environment` and its files. A key such as ``datasets/images.zip.v3`` is the version ``images.zip@v3``.
-
-Keys belong to a project, but the cluster has each name only once. If another project has a name, it gets a prefix.
-"""
+"""ML Lab's `Environment`: its folders, and how files get into the cluster and out of it."""
 
 from __future__ import annotations
 
 import atexit
-import hashlib
+import logging
 import os
-import re
 import shutil
 import tarfile
 import tempfile
 import time
 import zipfile
-from dataclasses import dataclass
-from datetime import datetime
-from typing import Any, Dict, List, Mapping, Optional, Tuple, Union
+from datetime import date
+from typing import Any, List, Mapping, Optional, Sequence, Union
 from urllib.parse import unquote, urlsplit
 
 from foundations import __version__, _client, _console, _context, _home
 from foundations._atomic_file import atomic_file
-from foundations._errors import CommandError, DaemonError, NotFoundError, RefusedError
-from foundations._versions.assets import Assets, Version
+from foundations._errors import CommandError, DaemonError
+from foundations._versions.assets import Assets
 
-from . import _runs
+from . import _keys, _runs
+from ._differences import ExplainsMissing, also_ordered
 from .handler.experiment_handler import Experiment
-from .handler.job_handler import JobHandler, simplified
+from .handler.file_handler import FileHandler, FileInfo
+from .handler.job_handler import JobHandler
+from .handler.mlflow_handler import MLFlowHandler
 from .handler.service_handler import ServiceHandler
 
-_ASSETS = {"dataset": Assets("dataset"), "model": Assets("model")}
-_KEY = re.compile(r"(dataset|model)s/([^/]+?)(?:\.(v\d+(?:-[0-9a-f]+)?))?")
-# Maximum length of a name in the cluster.
-_NAME_MAX = 128
+__all__ = ["Environment", "FileHandler", "FileInfo"]
+
 # Maximum time in seconds without data from a web server.
 _DOWNLOAD_TIMEOUT_S = 60
 
 
-@dataclass(frozen=True)
-class FileInfo:
-    """A version of a file, with the fields of ML Lab."""
-
-    name: str
-    key: str
-    version: int
-    size: int
-    hash: str
-    data_type: str
-    modified_by: str
-    modified_at: datetime
-    metadata: Dict[str, Any]
-    #: Not in ML Lab: the version for ``fnode`` and `foundations`, as ``NAME@HASH``.
-    reference: str
-
-
-class Environment:
+class Environment(ExplainsMissing):
     """The files, experiments, jobs and services of a project.
 
     :param project: the default is ``LAB_PROJECT``, which every job has, and otherwise ``default``.
     :param root_folder: directory for unpacked archives, downloads and experiments. ``temp`` is removed at the end of
         the process. The default is ``DATA_ENVIRONMENT``, or ``environment`` in the working directory. In a
         submitted job, it is in the temporary directory, so that these files are not outputs.
-    :param lab_endpoint: ignored, because the node of this machine is used. So is `lab_api_token`.
+    :param lab_endpoint: ignored with a warning, because the node of this machine is used. So is `lab_api_token`.
     """
 
     class DataType:
-        """The values of ``data_type``."""
+        """The values of ``data_type``. The last two are refused."""
 
         DATASET = "dataset"
         MODEL = "model"
+        EXPERIMENT = "experiment"
+        BACKUP = "backup"
 
     def __init__(
         self,
@@ -85,11 +66,17 @@ class Environment:
             atexit.register(shutil.rmtree, root_folder, ignore_errors=True)
         self.root_folder = os.path.abspath(root_folder or os.path.join(parent, "environment"))
         self.operator = _context.user_name()
+        self.log = logging.getLogger(__name__)
+        self.lab_endpoint = os.environ.get("LAB_API_ENDPOINT")
+        self.lab_api_token = os.environ.get("LAB_API_TOKEN")
+        if lab_endpoint not in (None, "", self.lab_endpoint, os.environ.get("LAB_ENDPOINT")):
+            _console.warning_once("lab_endpoint is ignored: this client uses the node of this machine.")
         #: The experiment that was created or run last. Files that are read and uploaded become its lineage.
         self.active_exp: Optional[Experiment] = None
         self.file_handler = FileHandler(self)
         self.job_handler = JobHandler(self)
         self.service_handler = ServiceHandler(self)
+        self.mlflow_handler = MLFlowHandler(self)
 
     @property
     def project_folder(self) -> str:
@@ -163,17 +150,22 @@ class Environment:
         max_file_size_mb: float = 50,
         last_file_usage: float = 3,
         replace_with_info: bool = True,
+        excluded_folders: Optional[Sequence[str]] = None,
     ) -> List[str]:
         """Removes large, unused files from the root folder, and returns their paths. The cluster keeps its files.
 
         :param max_file_size_mb: only files that are larger than this.
         :param last_file_usage: only files that were neither read nor changed for this number of days.
         :param replace_with_info: whether each file is replaced by a note, ``NAME.removed.txt``.
+        :param excluded_folders: names of folders, at any depth, whose files stay.
         """
+        excluded = {excluded_folders} if isinstance(excluded_folders, str) else set(excluded_folders or ())
         projects = [self.project] if only_selected_project else _projects_in(self.root_folder)
         removed = []
         for project in (os.path.join(self.root_folder, name) for name in projects):
             found = _unused_files(project, max_file_size_mb * 1e6, time.time() - last_file_usage * 86_400)
+            start = len(self.root_folder)
+            found = [path for path in found if excluded.isdisjoint(os.path.dirname(path)[start:].split(os.sep))]
             if found:
                 # Archives are unpacked again at their next use.
                 shutil.rmtree(os.path.join(project, ".unpacked"), ignore_errors=True)
@@ -186,7 +178,9 @@ class Environment:
         return removed
 
     def create_file_path(self, filename: str) -> str:
-        """A path in the folder of the project. Its directory is created."""
+        """A path in the folder of the active experiment, or else of the project. Its directory is created."""
+        if self.active_exp:
+            return self.active_exp.create_file_path(filename)
         return os.path.join(self._folder(os.path.dirname(filename)), os.path.basename(filename))
 
     def upload_file(
@@ -199,29 +193,35 @@ class Environment:
     ) -> str:
         """Adds a file as the next version of its name. Returns the key, such as ``datasets/iris.csv.v2``.
 
+        :param file_path: a file. A directory is passed to `upload_folder`.
         :param data_type: ``dataset`` or ``model``.
         :param file_name: the name in the project. The default is the name of the file.
         :param track_event: whether the file is recorded as an output of the active experiment.
         :raises ValueError: the type is unknown, or the name ends with a version.
         """
-        _assets(data_type)
-        name = _allowed_name(file_name or os.path.basename(file_path))
-        if re.search(r"\.v\d+$", name):
+        _keys.assets(data_type)
+        if os.path.isdir(file_path):
+            return self.upload_folder(file_path, data_type, metadata, file_name, track_event)
+        name = file_name or os.path.basename(file_path)
+        if _keys.LABEL.search(name):
             raise ValueError("{} names a version, but versions cannot be overwritten; remove the ending".format(name))
+        metadata = {**(metadata or {}), _keys.NAME: name}
         experiment = self.active_exp if track_event and self.active_exp and self.active_exp.track_file_events else None
         assets = Assets(data_type, experiment._maker() if experiment else None)
-        stored = _stored_name(data_type, self.project, name)
+        stored = _keys.stored_name(data_type, self.project, name)
         try:
             version = assets.add(stored, file_path, metadata=metadata, project=self.project)
         except CommandError:
             # Another project may have taken the name in the meantime.
-            free = _stored_name(data_type, self.project, name)
+            free = _keys.stored_name(data_type, self.project, name)
             if free == stored:
                 raise
             version = assets.add(free, file_path, metadata=metadata, project=self.project)
-        key = _key(data_type, name, version)
+        key = _keys.key_of(data_type, name, version)
         if experiment:
             experiment.log_output_file(key)
+        if track_event:
+            _announce(key, self.file_handler.uploaded_files, self.file_handler.on_file_uploaded)
         return key
 
     def upload_folder(
@@ -233,15 +233,19 @@ class Environment:
         track_event: bool = True,
     ) -> str:
         """Adds the content of a directory as the archive ``NAME.zip``. The arguments are those of `upload_file`."""
+        _keys.assets(data_type)
+        if os.path.isfile(folder_path):
+            return self.upload_file(folder_path, data_type, metadata, file_name, track_event)
         if not os.path.isdir(folder_path):
-            raise NotADirectoryError("{} is not a directory; use upload_file for a file".format(folder_path))
+            raise NotADirectoryError("{} is not a directory; check its path".format(folder_path))
         name = file_name or os.path.basename(os.path.abspath(folder_path))
-        name = _allowed_name(name if name.endswith(".zip") else name + ".zip")
+        name = name if name.endswith(".zip") else name + ".zip"
         with tempfile.TemporaryDirectory() as temporary:
-            archive = os.path.join(temporary, name)
+            archive = os.path.join(temporary, _keys.allowed_name(name))
             _pack(folder_path, archive)
-            return self.upload_file(archive, data_type, metadata, track_event=track_event)
+            return self.upload_file(archive, data_type, metadata, name, track_event)
 
+    @also_ordered("key version force_download unpack", str, int, type(None))
     def get_file(
         self,
         key: str,
@@ -256,19 +260,23 @@ class Environment:
         :param force_download: download a URL again, and unpack an archive again.
         :param unpack: True or a directory: unpack a zip or tar archive, and return the directory.
         :param track_event: whether the file is recorded as an input of the active experiment.
-        :param version: the number of a version, instead of ``.vN``.
+        :param version: the number of a version, instead of ``.vN``. It can also be the second argument, before
+            `force_download` and `unpack`.
         """
-        key = _with_version(key, version)
         if urlsplit(key).scheme in ("http", "https"):
             path, folder = self._download(key, force_download), "downloads"
             name, stamp = os.path.basename(path), "{} {}".format(key, os.stat(path).st_mtime_ns)
         else:
+            key = _keys.with_version(key, version)
             info = self.file_handler.get_file_info(key)
             if info is None:
                 _console.warning("File {} does not exist.".format(key))
                 return None
-            path = str(_ASSETS[info.data_type].get(info.reference))
+            path = str(_keys.ASSETS[info.data_type].get(info.reference))
             key, name, stamp, folder = info.key, info.name, info.hash, info.data_type + "s"
+            self.file_handler._versions[path] = info.version
+        if track_event:
+            _announce(key, self.file_handler.requested_files, self.file_handler.on_file_requested)
         if track_event and self.active_exp and self.active_exp.track_file_events:
             self.active_exp.log_input_file(key)
         if not unpack or os.path.isdir(path):
@@ -276,14 +284,28 @@ class Environment:
         if not tarfile.is_tarfile(path) and not zipfile.is_zipfile(path):
             _console.warning("{} is neither a zip nor a tar archive, so it is not unpacked.".format(key))
             return path
-        default = name.lstrip(".").split(".")[0] or "archive"
+        default = _keys.folder_name(name)
         target = os.path.join(self._folder(folder), default) if unpack is True else os.path.abspath(str(unpack))
         self._unpack_once(path, target, stamp, force_download)
         return target
 
     def get_file_metadata(self, project: str, key: str, version: Union[None, int, str] = None) -> Optional[FileInfo]:
         """The version that a key names in a project, or None."""
-        return _find(project or self.project, _with_version(key, version))
+        return self.file_handler.get_file_metadata(project, key, version)
+
+    def list_remote_files(self, data_type: Optional[str] = None, prefix: Optional[str] = None) -> List[FileInfo]:
+        """See `FileHandler.list_remote_files`."""
+        return self.file_handler.list_remote_files(data_type, prefix)
+
+    def delete_remote_file(
+        self, key: str, version: Union[None, int, str] = None, keep_latest_version: bool = False
+    ) -> None:
+        """See `FileHandler.delete_remote_file`."""
+        self.file_handler.delete_remote_file(key, version=version, keep_latest_version=keep_latest_version)
+
+    def delete_remote_files(self, date_from: Optional[date] = None, date_to: Optional[date] = None) -> None:
+        """See `FileHandler.delete_remote_files`."""
+        self.file_handler.delete_remote_files(date_from, date_to)
 
     def _folder(self, *parts: str) -> str:
         path = os.path.normpath(os.path.join(self.root_folder, self.project, *parts))
@@ -293,8 +315,8 @@ class Environment:
     def _download(self, url: str, force: bool) -> str:
         from urllib.request import urlopen
 
-        name = _allowed_name(unquote(os.path.basename(urlsplit(url).path))).lstrip(".") or "download"
-        path = os.path.join(self._folder("downloads", "." + _digest(url)), name)
+        name = _keys.allowed_name(unquote(os.path.basename(urlsplit(url).path))).lstrip(".") or "download"
+        path = os.path.join(self._folder("downloads", "." + _keys.digest(url)), name)
         if force or not os.path.exists(path):
             with urlopen(url, timeout=_DOWNLOAD_TIMEOUT_S) as response, atomic_file(path) as file:
                 shutil.copyfileobj(response, file, 1 << 20)
@@ -304,8 +326,8 @@ class Environment:
 
     def _unpack_once(self, archive: str, target: str, stamp: str, force: bool) -> None:
         """An empty file records what a directory contains. It is written last, so an interrupted call is repeated."""
-        records = os.path.join(self._folder(".unpacked"), _digest(target))
-        record = os.path.join(records, _digest(stamp))
+        records = os.path.join(self._folder(".unpacked"), _keys.digest(target))
+        record = os.path.join(records, _keys.digest(stamp))
         if not force and os.path.isdir(target) and os.path.exists(record):
             return
         shutil.rmtree(records, ignore_errors=True)
@@ -317,111 +339,10 @@ class Environment:
         open(record, "wb").close()
 
 
-class FileHandler:
-    """Lists, describes and deletes the files of an `Environment`."""
-
-    def __init__(self, environment: Environment) -> None:
-        self._environment = environment
-        self.get_file = environment.get_file
-        self.upload_file = environment.upload_file
-        self.upload_folder = environment.upload_folder
-
-    def list_remote_files(
-        self, data_type: Optional[str] = None, prefix: str = "", aggregate_versions: bool = True
-    ) -> List[FileInfo]:
-        """The files of the project whose key or name begins with `prefix`.
-
-        :param aggregate_versions: whether only the newest version of each file is listed.
-        """
-        found, project = [], self._environment.project
-        start = _name_prefix(project)
-        for kind in [data_type] if data_type else _ASSETS:
-            assets = {asset.name: asset for asset in _assets(kind).list(project)}
-            for stored, asset in assets.items():
-                name = stored[len(start) :] if stored.startswith(start) else stored
-                # If the project also has the name without the prefix, the key means that one.
-                name = stored if name in assets else name
-                if name.startswith(prefix or "") or _key(kind, name, asset.latest).startswith(prefix):
-                    versions = [asset.latest] if aggregate_versions else _ASSETS[kind].versions(stored)
-                    found.extend(_info(kind, name, version) for version in versions)
-        return sorted(found, key=lambda info: (info.data_type, info.name))
-
-    def get_file_info(self, key: str) -> Optional[FileInfo]:
-        """The version that a key names, or None if the project does not have it."""
-        return _find(self._environment.project, key)
-
-    def delete_remote_file(self, key: str, keep_latest_versions: int = 0) -> None:
-        """Deletes a version. A key without ``.vN`` means all versions, except for the newest `keep_latest_versions`."""
-        (kind, name, selector), project = _parse(key), self._environment.project
-        stored = _own_name(kind, project, name)
-        if stored is None:
-            raise NotFoundError(404, "not_found", "project {} has no file {}".format(project, key))
-        _ASSETS[kind].remove(stored + selector, keep=keep_latest_versions)
-
-    def load_local_file(self, key: str) -> Optional[str]:
-        """The same as `Environment.get_file`. The node fetches only files that it does not have."""
-        return self._environment.get_file(key)
-
-
-def _assets(data_type: str) -> Assets:
-    if data_type not in _ASSETS:
-        raise ValueError("Invalid data type `{}`: use dataset or model".format(data_type))
-    return _ASSETS[data_type]
-
-
-def _allowed_name(name: str) -> str:
-    return re.sub(r"[^A-Za-z0-9._-]", "_", name)
-
-
-def _name_prefix(project: str) -> str:
-    """The hash tells projects with similar names apart, and keeps the prefix out of the names that users choose."""
-    return "{}-{}.".format(simplified(project)[:20] or "project", _digest(project)[:6])
-
-
-def _project_of(kind: str, stored: str) -> Optional[str]:
-    """The project that has a name of the cluster. None if the name is free, and empty if the project is hidden."""
-    try:
-        return str(_ASSETS[kind]._details(stored)["asset"]["project"])
-    except NotFoundError:
-        return None
-    except RefusedError as error:
-        if error.status != 403:
-            raise
-        return ""
-
-
-def _own_name(kind: str, project: str, name: str) -> Optional[str]:
-    """The name in the cluster of a file of the project. None if the project has no such file."""
-    names = (name, _name_prefix(project) + name)
-    return next((it for it in names if len(it) <= _NAME_MAX and _project_of(kind, it) == project), None)
-
-
-def _stored_name(kind: str, project: str, name: str) -> str:
-    """The name in the cluster for the next version of a file of the project."""
-    own = _own_name(kind, project, name)
-    return own or (name if _project_of(kind, name) in (None, project) else _name_prefix(project) + name)
-
-
-def _find(project: str, key: str) -> Optional[FileInfo]:
-    try:
-        kind, name, selector = _parse(key)
-        stored = _own_name(kind, project, name)
-        return _info(kind, name, _ASSETS[kind].version(stored + selector)) if stored else None
-    except (ValueError, NotFoundError):
-        return None
-
-
-def _parse(key: str) -> Tuple[str, str, str]:
-    """The kind and the name of a key, and its version as the end of a reference."""
-    match = _KEY.fullmatch(key)
-    if match is None:
-        raise ValueError("Invalid key `{}`: write datasets/NAME or models/NAME, optionally with .vN".format(key))
-    kind, name, label = match.groups()
-    return kind, _allowed_name(name), "@" + label if label else ""
-
-
-def _with_version(key: str, version: Union[None, int, str]) -> str:
-    return key if version is None else "{}.v{}".format(key, str(version).lstrip("v"))
+def _announce(key: str, keys: List[str], listeners: Sequence[Any]) -> None:
+    keys.append(key)
+    for listener in listeners:
+        listener(key)
 
 
 def _projects_in(root: str) -> List[str]:
@@ -438,29 +359,6 @@ def _unused_files(project: str, size_min: float, used_before: float) -> List[str
                 if stat.st_size > size_min and max(stat.st_atime, stat.st_mtime) < used_before:
                     found.append(path)
     return found
-
-
-def _key(kind: str, name: str, version: Version) -> str:
-    return "{}s/{}.{}".format(kind, name, version.label)
-
-
-def _info(kind: str, name: str, version: Version) -> FileInfo:
-    return FileInfo(
-        name=name,
-        key=_key(kind, name, version),
-        reference="{}@{}".format(version.name, version.hash),
-        version=version.number,
-        size=version.total_bytes,
-        hash=version.hash,
-        data_type=kind,
-        modified_by=version.user,
-        modified_at=version.added,
-        metadata=dict(version.metadata, **({"experiment": version.job} if version.job else {})),
-    )
-
-
-def _digest(text: str) -> str:
-    return hashlib.sha256(os.fsencode(text)).hexdigest()[:16]
 
 
 def _pack(folder: str, archive: str) -> None:

@@ -1,12 +1,16 @@
 """The client of ML Lab on real nodes. `test_services` has the tests of its files."""
 
 import importlib.util
+import io
 import json
 import os
 import pickle
+import subprocess
 import time
 import unittest
 import unittest.mock
+import zipfile
+from datetime import date, datetime, timedelta, timezone
 
 import support
 import test_services
@@ -15,6 +19,8 @@ from support import tiers
 import foundations
 from foundations import _client, datasets, models
 from lab_client import DeploymentCompute, Environment, JobInput, LabJobConfig, ServiceInput, ServiceUpdate
+from lab_client import Experiment, UnsupportedError
+from lab_client.handler.lab_service_handler import LabServiceConfig, LabServiceHandler
 from lab_client.schema import run_options
 from lab_client.utils.experiment_optimizer import GridSearchOptimizer, OptunaOptimizer, RandomSearchOptimizer
 
@@ -174,6 +180,34 @@ class Experiments(test_services.OneNode):
             self.assertEqual(env.job_handler.check_job_status(exp.job_id), state)
         self.assertEqual(len(env.job_handler.list_jobs()), 3)
 
+    def test_the_arguments_of_ml_lab(self):
+        self.write("kept.txt", "code")
+        self.write("plots/a.txt", "a")
+        for command in ("init", "add kept.txt"):
+            subprocess.run(["git", *command.split()], check=True, capture_output=True)
+        env = Environment("lab")
+        exp = Experiment(env, "local", False, True, False, True, True, None, "runs", "group", "my-key")
+        exp.metrics["direct"] = 2
+        exp.exp_metadata.note, exp.exp_metadata.tags = "first try", ["small"]
+        exp.add_artifact(artifact_key="rows", artifact=[1])
+        self.assertRaises(KeyError, exp.get_artifact, "columns")
+        exp.write_stdout("a line")
+        self.assertEqual((exp.job_id, env.create_file_path("a.txt")), (None, self.path("runs/my-key/a.txt")))
+
+        exp.sync_exp()
+        self.assertEqual(exp.upload_file("plots", False), "plots.zip")
+        self.assertEqual(exp.upload_file(path="kept.txt"), "kept.txt")
+        exp.log_figure(Figure(), "loss 0.5"), exp.log_figure(Figure()), exp.log_figure(figure=Figure())
+        exp.set_completed()
+        stored = job(exp.job_id)
+        self.assertEqual(stored["tags"], {"lab.key": "my-key", "group": "group", "note": "first try", "small": ""})
+        self.assertEqual((stored["metrics"]["direct"]["last"], exp.exp_metadata.resources.output), (2, ["kept.txt"]))
+        read = lambda name: b"".join(_client.default().artifact(exp.job_id, name))  # noqa: E731
+        self.assertEqual([read(name + ".png") for name in ("loss 0.5", "figure", "figure-2")], [b"picture"] * 3)
+        self.assertEqual(read("stdout.txt"), b"a line")
+        for archive, names in (("plots.zip", ["a.txt"]), ("experiment-code.zip", ["kept.txt"])):
+            self.assertEqual(zipfile.ZipFile(io.BytesIO(read(archive))).namelist(), names)
+
     def test_a_script_is_no_job_but_its_experiment_ends_with_it(self):
         start = "import lab_client\nlab_client.Environment().create_experiment('open').log_metric('a', 1)\n"
         self.assertIn("ZeroDivisionError", self.script(start + "1 / 0", LAB_PROJECT="lab").stderr)
@@ -188,7 +222,8 @@ class Experiments(test_services.OneNode):
         for kind in (GridSearchOptimizer, RandomSearchOptimizer):
             search = kind(base)
             tried = search.run(lambda params: sum(params.values()), param_space=space, max_evals=9)
-            self.assertEqual(sorted(one.exp_metadata.result for one in tried), [14, 15, 16, 17])
+            self.assertEqual([one.exp_metadata.result for one in tried], [17, 16, 15, 14])
+            self.assertEqual(search.experiments(reverse_sort=False), tried[::-1])
         self.assertEqual(list(_client.default().jobs()), [])
         best = search.best_experiment()
         best.sync_exp()
@@ -212,8 +247,106 @@ class Experiments(test_services.OneNode):
             self.assertEqual(json.load(response)["experiment"]["name"], "lab")
 
 
+class Files(test_services.OneNode):
+    def setUp(self):
+        super().setUp()
+        self.env = Environment("lab")
+
+    def upload(self, name, text, data_type="dataset"):
+        return self.env.upload_file(self.write("file", text), data_type, file_name=name)
+
+    def names(self, *filters):
+        return [file.name for file in self.env.list_remote_files(*filters)]
+
+    def test_every_name_is_kept_and_found_by_its_beginning(self):
+        names = ["test/a.csv", "test_a.csv", "test a.csv", "日本.csv", "中文.csv", ".env", "x" * 200]
+        for name in names:
+            self.assertEqual(self.upload(name, name), "datasets/{}.v1".format(name))
+        self.assertEqual(self.names(), sorted(names))
+        for name in names:
+            self.assertEqual(self.read(self.env.get_file("datasets/" + name)), name)
+            self.assertEqual(self.names("dataset", name[:5]), [name])
+            self.assertEqual(self.names(None, "datasets/" + name[:5]), [name])
+        self.assertIsNone(self.env.file_handler.get_file_info("datasets/test+a.csv"))
+        # As release 0.2.0 has stored `old name.csv`.
+        datasets.add("old_name.csv", self.write("old", "old"), project="lab")
+        self.assertEqual(self.read(self.env.get_file("datasets/old name.csv")), "old")
+
+        for filters in (("model", None), ("dataset", "*.csv"), (None, "/test")):
+            with self.printed() as lines:
+                self.assertEqual(self.names(*filters), [])
+            self.assertRegex(lines[0], "WARNING: No .* of project lab begins with .*keys look like datasets/")
+        self.assertRaisesRegex(ValueError, "use dataset or model", self.names, "datasets")
+        for filters in (("experiment",), (None, "backups/")):
+            self.assertRaises(UnsupportedError, self.names, *filters)
+        self.assertRaises(UnsupportedError, self.env.get_file, "experiments/key/stdout.txt")
+        self.assertRaises(UnsupportedError, self.env.file_handler.upload_file, "file", "model", versioning=False)
+
+    def test_versions_and_days_in_the_forms_of_both_generations(self):
+        env, handler, seen = self.env, self.env.file_handler, []
+        handler.on_file_uploaded.append(seen.append)
+        keys = [self.upload("a.csv", text) for text in "1234"]
+        self.assertEqual((seen, handler.uploaded_files), (keys, keys))
+        paths = [env.get_file(keys[3], "1"), env.get_file("datasets/a.csv", 2, True), env.get_file(keys[2], True)]
+        self.assertEqual([self.read(path) for path in paths], ["1", "2", "3"])
+        self.assertEqual([handler.get_version_from_key(one) for one in (*paths, keys[3])], [1, 2, 3, 4])
+        self.assertEqual([file.key for file in env.list_remote_files(prefix=keys[1])], [keys[1]])
+
+        def versions():
+            return [file.version for file in handler.list_remote_files("dataset", "a.csv", False)]
+
+        self.assertRaisesRegex(ValueError, "without a version", handler.delete_remote_file, keys[0], 1)
+        handler.delete_remote_file("datasets/a.csv", "3")
+        self.assertEqual(versions(), [4, 2, 1])
+        handler.delete_remote_file("datasets/a.csv", 2)
+        self.assertEqual(versions(), [4, 2])
+        env.delete_remote_file("datasets/a.csv", keep_latest_version=True)
+        self.assertEqual(versions(), [4])
+
+        self.write("folder/b.txt", "b")
+        self.assertEqual(env.upload_file("folder", "model"), "models/folder.zip.v1")
+        Environment("other").upload_file("file", "dataset")
+        times = [file.modified_at for file in env.list_remote_files()]
+        first, last, day = min(times), max(times), timedelta(days=1)
+        for limits in ((last + day, None), (None, first - day), (date(2020, 1, 1), date(2020, 1, 2))):
+            with self.printed() as lines:
+                env.delete_remote_files(*limits)
+            self.assertIn("Nothing is deleted, because there are no files from", lines[0])
+        self.assertRaisesRegex(ValueError, "swap them", env.delete_remote_files, last + day, first)
+        self.assertRaisesRegex(TypeError, "dates or datetimes", env.delete_remote_files, "2020-01-01")
+        self.assertEqual(self.names(), ["a.csv", "folder.zip"])
+        zone = timezone(timedelta(hours=14))
+        env.delete_remote_files(first.astimezone(zone), last.astimezone(zone).replace(hour=0, minute=0))
+        self.assertEqual((self.names(), [one.project for one in datasets.list()]), ([], ["other"]))
+
+
 @tiers.slow
 class Deployments(test_services.OneNode):
+    def test_jobs_and_services_in_the_forms_of_the_first_generation(self):
+        env = Environment("lab")
+        jobs, config = env.job_handler, LabJobConfig(command=["sh", "-c", "echo said; exit $CODE"])
+        config.params = {"CODE": 3}
+        failed = jobs.get_job(jobs.deploy_job(config))
+        with self.printed():
+            self.assertIs(jobs.check_job_status(failed), False)
+        self.assertEqual(jobs.get_job_logs(failed.id, since=failed.created_at - timedelta(minutes=1)), "said\n")
+        with self.printed() as lines:
+            self.assertEqual(jobs.get_job_logs(failed.id, since=datetime.now() + timedelta(hours=1)), "")
+            jobs.delete_jobs(date_to=failed.created_at - timedelta(days=1))
+        self.assertEqual((len(lines), len(jobs.list_jobs())), (2, 1))
+        jobs.delete_jobs(failed.created_at, failed.created_at)
+        self.assertEqual(jobs.list_jobs(), [])
+
+        self.write("server/server.py", SERVER)
+        handler = LabServiceHandler(env)
+        fields = {"command": ["python3", "server.py"], "directory": "server", "health_endpoint": "8080/ready"}
+        for word in ("old", "new"):
+            self.assertIs(handler.update_service(LabServiceConfig(None, "My Server", {"WORD": word}, **fields)), True)
+            self.assertEqual(handler.get_service("My Server").call("/"), "lab " + word)
+        self.assertIn("GET /ready", env.service_handler.get_service_logs("my-server"))
+        with self.printed():
+            self.assertIs(handler.deploy_service(LabServiceConfig(None, "broken", command=["false"])), False)
+
     def test_jobs(self):
         env = Environment("lab")
         jobs = env.job_handler
@@ -312,6 +445,7 @@ class WithoutANode(support.Case):
         for path in [*old, small]:
             os.utime(path, (time.time() - 4 * 86_400,) * 2)
         self.assertEqual(Environment("other", "root").cleanup(True, 0.001), [])
+        self.assertEqual(Environment("other", "root").cleanup(False, 0.001, excluded_folders=["downloads"]), [])
         self.assertEqual(Environment("other", "root").cleanup(max_file_size_mb=0.001), old[:1])
         self.assertEqual(sorted(os.listdir("root/lab/downloads")), ["new", "old.removed.txt", "small"])
 
@@ -319,6 +453,17 @@ class WithoutANode(support.Case):
         given = JobInput("trainer:1", command=["a"], args=["b"], compute=DeploymentCompute(min_cpus=2, max_memory=500))
         expected = {"image": "trainer:1", "no_entrypoint": True, "cpus": 2, "memory": "500MB", "gpus": None}
         self.assertEqual(run_options(given), (None, ["a", "b"], expected))
+
+    def test_no_field_of_an_input_is_dropped_silently(self):
+        self.assertEqual(run_options(JobInput(compute={"max_gpus": 2}))[2]["gpus"], 2)
+        jobs = Environment("lab").job_handler
+        for fields in ({"requirements": ["a"]}, {"compute": {"volume_path": "/data"}}, {"endpoints": ["80"]}):
+            self.assertRaises(UnsupportedError, jobs.deploy_job, JobInput("image", **fields))
+        self.assertRaisesRegex(UnsupportedError, "action_id", jobs.deploy_jobs, [JobInput("image")], "other")
+        self.assertRaisesRegex(UnsupportedError, "--idle", run_options, ServiceInput(idle_timeout=timedelta(hours=1)))
+        with self.printed() as lines:
+            run_options(ServiceInput(description="a service"))
+        self.assertEqual(lines, ["Foundations WARNING: The field description is not stored."])
 
 
 if __name__ == "__main__":

@@ -117,7 +117,7 @@ class Versions(OneNode):
         with tarfile.open("evil.tar", "w") as archive:
             archive.addfile(tarfile.TarInfo("../outside"), io.BytesIO())
         key = env.upload_file("evil.tar", "model", file_name="my model.tar")
-        self.assertEqual(key, "models/my_model.tar.v1")
+        self.assertEqual(key, "models/my model.tar.v1")
         self.assertRaises(tarfile.TarError, env.get_file, key, unpack=True)
         self.assertRaises(ValueError, env.upload_file, "evil.tar", "models")
         self.assertRaises(ValueError, env.upload_file, "evil.tar", "model", file_name="a.v1")

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import logging
 import os
 from dataclasses import dataclass
-from datetime import datetime, timezone
-from typing import TYPE_CHECKING, Any, Dict, Iterable, List, Mapping, Optional, Sequence
+from datetime import date, datetime, timezone
+from typing import TYPE_CHECKING, Any, Dict, Iterable, List, Mapping, Optional, Sequence, Union
 
 from foundations import _client, _console, _context, _program
 from foundations._client import segment
 from foundations._errors import NotFoundError, RefusedError
 from foundations._jobs.deployment import Deployment
 
+from .._days import within_days
+from .._differences import ExplainsMissing, also_named, field_alias, refuse, refuse_action
 from ..schema import JobInput, run_options
 
 if TYPE_CHECKING:
@@ -22,10 +25,20 @@ _STATUS = {"queued": "pending", "preparing": "pending", "completed": "succeeded"
 _MARK = "LAB_DEPLOYED"
 # Number of characters from the end of the log that are printed for a failed job.
 _SHOWN_MAX = 1000
+# The fields that jobs and services have only in ML Lab.
+LACKING_FIELDS = (
+    "container_image docker_image parameters configuration command args compute requirements endpoints labels "
+    "description icon disabled admin_link feature_type deployment_type extension_id updated_at updated_by"
+)
 
 
 class LabJobConfig(JobInput):
     """A `JobInput` with the arguments of the first generation. `params` are environment variables."""
+
+    image = field_alias("container_image")
+    name = field_alias("display_name")
+    params = field_alias("parameters")
+    log = logging.getLogger(__name__)
 
     def __init__(
         self,
@@ -38,7 +51,7 @@ class LabJobConfig(JobInput):
 
 
 @dataclass(frozen=True)
-class Job:
+class Job(ExplainsMissing):
     """A job at the time when it was read."""
 
     id: str
@@ -50,18 +63,38 @@ class Job:
     #: All fields of ``fnode jobs --json``.
     metadata: Dict[str, Any]
 
+    _LACKS = (LACKING_FIELDS + " exit_code", "see get_job_metadata")
 
-class JobHandler:
+    name = field_alias("display_name")
+    docker_id = docker_name = internal_id = field_alias("id")
+    finished_at = field_alias("stopped_at")
+
+    @property
+    def created_at(self) -> datetime:
+        """The time of the submission."""
+        return datetime.fromtimestamp(self.metadata["submitted_unix_ms"] / 1000, timezone.utc)
+
+    @property
+    def created_by(self) -> str:
+        """The user who has submitted the job."""
+        return str(self.metadata["user"])
+
+
+class JobHandler(ExplainsMissing):
     """The jobs of an `Environment`. Methods raise `CommandError` if the cluster refuses a job.
 
     :param check_wait_time: ignored, because the end of a job is noticed immediately.
+    :param deployment_client: ignored, because the node of this machine is used.
     """
 
-    def __init__(self, env: Environment, check_wait_time: int = 10) -> None:
+    def __init__(self, env: Environment, check_wait_time: int = 10, deployment_client: Any = None) -> None:
         self.env = env
+        self.check_wait_time = check_wait_time
+        self.log = logging.getLogger(__name__)
 
     def deploy_job(self, job_input: JobInput, action_id: Optional[str] = None, wait: bool = False) -> Optional[str]:
         """Submits a job and returns its id. With `wait`, waits for its end, and returns None if it has failed."""
+        refuse_action(action_id)
         job_id = str(_program.run("submit", *self._arguments(job_input, job_input.display_name))["id"])
         return job_id if not wait or self.wait_for_job_completion(job_id) else None
 
@@ -69,7 +102,7 @@ class JobHandler:
         self, job_inputs: Iterable[JobInput], action_id: Optional[str] = None, wait: bool = False
     ) -> List[str]:
         """Submits several jobs. With `wait`, they run one after the other, and only successful ones are returned."""
-        return list(filter(None, [self.deploy_job(job_input, wait=wait) for job_input in job_inputs]))
+        return list(filter(None, [self.deploy_job(job_input, action_id, wait) for job_input in job_inputs]))
 
     def run_job(self, job_config: JobInput, check_status: bool = True) -> bool:
         """Submits a job. With `check_status`, waits for its end, and returns whether it has succeeded."""
@@ -114,10 +147,20 @@ class JobHandler:
         job = self.get_job(job_id)
         return job.metadata if job else None
 
-    def check_job_status(self, job_id: str) -> Optional[str]:
-        """See `Job.status`. None if there is no such job."""
+    @also_named(job="job_id")
+    def check_job_status(self, job_id: Union[str, Job]) -> Union[None, str, bool]:
+        """See `Job.status`. None if there is no such job.
+
+        With a `Job` instead of an id, this is `wait_for_job_completion`, as in the first generation.
+        """
+        if isinstance(job_id, Job):
+            return self.wait_for_job_completion(job_id.id)
         job = self.get_job(job_id)
         return job.status if job else None
+
+    def check_jobs_status(self, jobs: Iterable[Job]) -> bool:
+        """Like `wait_for_jobs_completion`, with the results of `get_job`."""
+        return self.wait_for_jobs_completion(job.id for job in jobs)
 
     def get_job_logs(self, job_id: str, lines: Optional[int] = None, since: Optional[datetime] = None) -> str:
         """The output of a job until now, or its last `lines`, or what it has written `since`."""
@@ -128,7 +171,10 @@ class JobHandler:
         except NotFoundError:
             # A job that has not started has no log.
             return ""
-        return b"".join(pieces).decode("utf-8", "replace")
+        log = b"".join(pieces).decode("utf-8", "replace")
+        if since and not log:
+            _console.warning("Job '{}' has written nothing since {}.".format(job_id, since.astimezone().isoformat(" ")))
+        return log
 
     def delete_job(self, job_id: str) -> None:
         """Stops a job if it runs, and deletes it."""
@@ -141,13 +187,16 @@ class JobHandler:
             Deployment(job.id)._wait(60)
         client.request("DELETE", "/jobs/" + segment(job.id))
 
-    def delete_jobs(self) -> None:
-        """Deletes the jobs that this user has deployed in the project with a handler, except the calling one."""
-        user = calling_user()
-        for job in self.list_jobs():
-            is_own = (job.metadata["user"], job.metadata["project"]) == (user, self.env.project)
-            if is_own and _is_deployed(_client.default().job(job.id)):
-                self.delete_job(job.id)
+    def delete_jobs(self, date_from: Optional[date] = None, date_to: Optional[date] = None) -> None:
+        """Deletes the jobs that this user has deployed in the project with a handler, except the calling one.
+
+        :param date_from: the first day of the submissions, like `date_to` the last one.
+        """
+        owner = calling_user(), self.env.project
+        own = [job for job in self.list_jobs() if (job.metadata["user"], job.metadata["project"]) == owner]
+        deployed = (job for job in own if _is_deployed(_client.default().job(job.id)))
+        for job in within_days(deployed, lambda job: job.created_at, date_from, date_to, "jobs that you have deployed"):
+            self.delete_job(job.id)
 
     def schedule_job(self, job_input: JobInput, cron_string: str, **options: Any) -> str:
         """Runs a job regularly, and returns the name of the schedule.
@@ -186,6 +235,8 @@ class JobHandler:
 
     def _arguments(self, job_input: JobInput, name: Optional[str], more: Sequence[str] = ()) -> List[str]:
         directory, command, options = run_options(job_input)
+        if getattr(job_input, "endpoints", None):
+            refuse("The field endpoints of a job", "deploy a service")
         if not options["image"] and not getattr(job_input, "command", None):
             if directory is None:
                 raise ValueError("the job has nothing to run; give it a container_image, a directory or a command")

@@ -6,11 +6,12 @@ import re
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Dict, Iterable, List, Optional
 
-from foundations import services
+from foundations import _console, services
 from foundations._errors import NotFoundError, RefusedError
 
+from .._differences import ExplainsMissing, refuse_action
 from ..schema import ServiceInput, run_options
-from .job_handler import calling_user, not_in_project, simplified
+from .job_handler import LACKING_FIELDS, calling_user, not_in_project, simplified
 
 if TYPE_CHECKING:
     from ..environment import Environment
@@ -18,15 +19,27 @@ if TYPE_CHECKING:
 _STATUS = {"starting": "pending", "serving": "running", "updating": "running", "idle": "running", "failing": "failed"}
 
 
-class Service(services.Service):
+class Service(services.Service, ExplainsMissing):
     """A `foundations.services.Service` that also has the fields of ML Lab. `predict` and `call` send requests."""
+
+    _LACKS = (
+        LACKING_FIELDS + " metadata created_at created_by modified_at started_at stopped_at connection_port "
+        "exposed_ports graphql_endpoint openapi_endpoint health_endpoint idle_timeout clear_volume_on_stop "
+        "last_access_time last_access_user",
+        "see details() and url",
+    )
 
     @property
     def id(self) -> str:
         """The same as `name`, like `display_name`."""
         return self.name
 
-    display_name = id
+    display_name = docker_id = docker_name = internal_id = id
+
+    @property
+    def is_healthy(self) -> bool:
+        """Whether `status` is ``running``."""
+        return self.status == "running"
 
     @property
     def status(self) -> str:
@@ -34,14 +47,18 @@ class Service(services.Service):
         return _STATUS.get(self.state, self.state)
 
 
-class ServiceHandler:
-    """The services of an `Environment`. Methods raise `CommandError` if a service is refused or fails to start."""
+class ServiceHandler(ExplainsMissing):
+    """The services of an `Environment`. Methods raise `CommandError` if a service is refused or fails to start.
 
-    def __init__(self, env: Environment) -> None:
+    :param deployment_client: ignored, because the node of this machine is used.
+    """
+
+    def __init__(self, env: Environment, deployment_client: Any = None) -> None:
         self.env = env
 
     def deploy_service(self, service_input: ServiceInput, action_id: Optional[str] = None, wait: bool = False) -> str:
         """Starts a service and returns its id. With `wait`, returns when it answers."""
+        refuse_action(action_id)
         if not service_input.display_name:
             raise ValueError("the service has no name; give it a display_name")
         name = simplified(service_input.display_name)
@@ -55,7 +72,7 @@ class ServiceHandler:
         self, service_inputs: Iterable[ServiceInput], action_id: Optional[str] = None, wait: bool = False
     ) -> List[str]:
         """Starts several services, and returns their ids."""
-        return [self.deploy_service(service_input, wait=wait) for service_input in service_inputs]
+        return [self.deploy_service(service_input, action_id, wait) for service_input in service_inputs]
 
     def deploy_model(self, key: str, name: Optional[str] = None, wait: bool = True, **fields: Any) -> Service:
         """Serves a stored model, like the button Deploy of ML Lab.
@@ -111,15 +128,21 @@ class ServiceHandler:
                 service.remove()
 
     def _find(self, name: str) -> Service:
-        if _project_of(name) != self.env.project:
-            raise not_in_project(self.env.project, "service", name)
-        return Service(services.get(name)._info)
+        """The service with this id, or with the id that `deploy_service` makes from this display name."""
+        for candidate in filter(None, dict.fromkeys([name, simplified(name)])):
+            if _project_of(candidate) == self.env.project:
+                return Service(services.get(candidate)._info)
+        raise not_in_project(self.env.project, "service", name)
 
     def _arguments(self, given: ServiceInput) -> Dict[str, Any]:
         directory, command, options = run_options(given)
         # An endpoint can have more than the port, as in `9001/webapp/ui`.
         port = re.match(r"\d+", str(given.endpoints[0])) if given.endpoints else None
         options.update(directory=directory, command=command, env=given.parameters, port=port and port.group())
+        if len(given.endpoints or ()) > 1:
+            _console.warning_once("A service has one port, so only the first of its endpoints is served.")
+        health = getattr(given, "health_endpoint", None)
+        options["health"] = health and "/" + re.sub(r"^(\d+b?)?/?", "", health)
         key = getattr(given, "model", None)
         if key:
             info = self.env.file_handler.get_file_info(key)

@@ -13,6 +13,7 @@ from typing import Any, Callable, Dict, Iterable, List, Mapping, Optional
 
 import foundations
 
+from .._differences import also_ordered, field_alias
 from ..environment import Environment
 from ..handler.experiment_handler import RESULT, Experiment, ExperimentGroup, Functions
 
@@ -25,10 +26,17 @@ _SUFFIX_MAX = 80
 class _Optimizer(ExperimentGroup):
     """:param maximize_score: whether higher results are better. Further arguments are for the library."""
 
+    @also_ordered("base_exp group_key context_symbol_table", dict, type(None))
     def __init__(
-        self, base_exp: Experiment, group_key: Optional[str] = None, maximize_score: bool = True, **options: Any
+        self,
+        base_exp: Experiment,
+        group_key: Optional[str] = None,
+        maximize_score: bool = True,
+        *,
+        context_symbol_table: Any = None,
+        **options: Any,
     ) -> None:
-        super().__init__(base_exp, group_key, options.pop("context_symbol_table", None))
+        super().__init__(base_exp, group_key)
         self.maximize_score = maximize_score
         self.options = options
 
@@ -133,6 +141,10 @@ class RandomSearchOptimizer(ParamIteratorOptimizer):
 class HyperoptOptimizer(_Optimizer):
     """Searches with the package hyperopt. Further arguments of the constructor are for its ``fmin``."""
 
+    fmin_args = field_alias("options")
+    hyperopt_trials: Any = None
+    hyperopt_result: Any = None
+
     def run(
         self,
         exp_function: Functions,
@@ -158,6 +170,22 @@ class HyperoptOptimizer(_Optimizer):
 class SkoptOptimizer(_Optimizer):
     """Searches with the package scikit-optimize. ``algo`` is ``gp``, ``gbrt``, ``forest`` or ``dummy``."""
 
+    skopt_args = field_alias("options")
+    skopt_result: Any = None
+
+    def __init__(
+        self,
+        base_exp: Experiment,
+        group_key: Optional[str] = None,
+        maximize_score: bool = True,
+        algo: str = "gp",
+        **options: Any,
+    ) -> None:
+        if algo not in ("gp", "gbrt", "forest", "dummy"):
+            raise ValueError("algo is {!r}; write gp, gbrt, forest or dummy".format(algo))
+        super().__init__(base_exp, group_key, maximize_score, **options)
+        self.skopt_algo = algo
+
     def run(
         self,
         exp_function: Functions,
@@ -169,18 +197,21 @@ class SkoptOptimizer(_Optimizer):
         """Runs the search in a list of named dimensions, and returns the experiments."""
         import skopt
 
-        options, names = dict(self.options), [dimension.name for dimension in param_space]
-        self.skopt_result = getattr(skopt, options.pop("algo", "gp") + "_minimize")(
+        names = [dimension.name for dimension in param_space]
+        self.skopt_result = getattr(skopt, self.skopt_algo + "_minimize")(
             lambda values: self._loss(exp_function, params, artifacts, dict(zip(names, values))),
             param_space,
             n_calls=max_evals,
-            **options,
+            **self.options,
         )
         return self.experiments()
 
 
 class OptunaOptimizer(_Optimizer):
     """Searches with the package optuna. Further arguments of the constructor are for its ``create_study``."""
+
+    optuna_args = field_alias("options")
+    optuna_study: Any = None
 
     def run(
         self,
