@@ -2,6 +2,7 @@
 
 import json
 import math
+import os
 import unittest
 
 import support
@@ -92,6 +93,28 @@ class Loading(support.Case):
             self.assertEqual(foundations.load_parameters(), {"rate": 0.1, "layers": [1, 2]})
             self.assertEqual(job.params, {"rate": 0.1, "layers_0": 1, "layers_1": 2})
             self.assertEqual(job.lines[0], ["P", {"rate": 0.1, "layers": [1, 2]}])
+
+    def test_the_file_in_config_counts_unless_the_job_has_its_own(self):
+        self.write("config/" + FILE, '{"factor": 3, "epochs": 2}')
+        with tracked_job() as job:
+            self.assertEqual(foundations.load_parameters(), {"factor": 3, "epochs": 2})
+            self.assertEqual(job.params, {"factor": 3, "epochs": 2})
+        self.write(FILE, '{"factor": 4}')
+        with self.printed() as lines:
+            self.assertEqual(foundations.load_parameters(log_parameters=False), {"factor": 4})
+        text = "Foundations INFO: The parameters are those of {0}, so config/{0} is not used."
+        self.assertEqual(lines, [text.format(FILE)])
+
+    def test_files_from_windows_are_read(self):
+        for encoding in ("utf-8-sig", "utf-16"):
+            with open(FILE, "w", encoding=encoding, newline="\r\n") as file:
+                file.write('{\n"city": "Köln"\n}\n')
+            self.assertEqual(foundations.load_parameters(log_parameters=False), {"city": "Köln"})
+
+    def test_a_broken_link_is_not_a_missing_file(self):
+        os.mkdir("config")
+        os.symlink("nowhere", "config/" + FILE)
+        self.assertRaisesRegex(foundations.ParametersError, "cannot read config/" + FILE, foundations.load_parameters)
 
     def test_logging_is_optional(self):
         self.write(FILE, '{"rate": 0.1}')

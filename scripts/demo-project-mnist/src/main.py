@@ -1,7 +1,5 @@
 """Trains a classifier of digits, and has the entrypoints of its model package. Run it as `python -m src.main`."""
 
-import json
-
 import foundations
 
 from src import model, preprocessing
@@ -30,8 +28,5 @@ def accuracy():
 
 
 if __name__ == "__main__":
-    with open("config/foundations_job_parameters.json") as file:
-        parameters = json.load(file)
-    foundations.log_params(parameters)
-    retrain(**parameters)
+    retrain(**foundations.load_parameters())
     print(f"accuracy: {accuracy():.3f}")

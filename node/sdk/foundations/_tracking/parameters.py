@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 
 from .. import _console
 from .._errors import ParametersError
@@ -17,6 +18,8 @@ if TYPE_CHECKING:
 
 # Name of the parameters file. It is in the directory of the job.
 PARAMETERS_FILE = "foundations_job_parameters.json"
+# A node writes the parameters of a submission to the first path. A project may keep its own at either.
+_PATHS = (PARAMETERS_FILE, "config/" + PARAMETERS_FILE)
 # Maximum length of a name in an error message.
 _SHOWN_MAX = 30
 
@@ -69,9 +72,11 @@ def log_params(parameters: Mapping[str, JsonValue]) -> None:
 def load_parameters(log_parameters: bool = True) -> Dict[str, Any]:
     """Reads the parameters of this job from ``foundations_job_parameters.json`` in the working directory.
 
+    If there is no such file, ``config/foundations_job_parameters.json`` is read.
+
     :param log_parameters: whether to store them with the job, like `log_params`.
     :returns: the parameters by name. Empty if the file does not exist or is empty.
-    :raises ParametersError: the file does not contain a JSON object.
+    :raises ParametersError: the file cannot be read, or does not contain a JSON object.
 
     Example::
 
@@ -145,21 +150,28 @@ def _encode(key: object, value: object) -> bytes:
 
 
 def _read_file() -> Dict[str, Any]:
-    try:
-        with open(PARAMETERS_FILE, "rb", 0) as file:
-            text = file.read().decode()
-    except FileNotFoundError:
+    paths = [path for path in _PATHS if os.path.lexists(path)]
+    if not paths:
         return {}
+    path = paths[0]
+    if paths[1:]:
+        _console.info("The parameters are those of {}, so {} is not used.".format(*paths))
+    try:
+        with open(path, "rb", 0) as file:
+            content = file.read()
+        # Programs on Windows write a byte order mark, or UTF-16.
+        text = content.decode(json.detect_encoding(content))
+    except OSError as error:
+        raise ParametersError("cannot read {}: {}".format(path, error.strerror)) from None
     except UnicodeDecodeError:
-        raise ParametersError("{} is not a text in UTF-8; save it as UTF-8".format(PARAMETERS_FILE)) from None
+        raise ParametersError("{} is not a text in UTF-8; save it as UTF-8".format(path)) from None
     if not text.strip():
         return {}
     try:
         parameters = json.loads(text)
     except ValueError as error:
-        raise ParametersError("{} is not valid JSON: {}".format(PARAMETERS_FILE, error)) from None
+        raise ParametersError("{} is not valid JSON: {}".format(path, error)) from None
     if not isinstance(parameters, dict):
         kind = type(parameters).__name__
-        text = '{} contains a {}; write an object such as {{"batch_size": 32}}'
-        raise ParametersError(text.format(PARAMETERS_FILE, kind))
+        raise ParametersError('{} contains a {}; write an object such as {{"batch_size": 32}}'.format(path, kind))
     return parameters
