@@ -109,6 +109,19 @@ def project_name() -> Optional[str]:
     return _project_name
 
 
+def default_project() -> Optional[str]:
+    """The setting ``default_project``, or None. The program has the same rule for the jobs that it submits."""
+    from ._errors import ConfigurationError
+
+    name, path = os.environ.get("FOUNDATIONS_DEFAULT_PROJECT"), find_execution_config()
+    try:
+        name = name or (path and _read("read-config", path).get("default_project"))
+    except ConfigurationError:
+        # The caller also reads the object stores from this file, and then warns.
+        return None
+    return str(name) if name else None
+
+
 def set_job_resources(num_gpus: int = 0, ram: Optional[float] = None) -> None:
     """Sets the requirements of the jobs that this process submits. Arguments and job.config.yaml have precedence.
 

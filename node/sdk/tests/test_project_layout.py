@@ -1,10 +1,14 @@
-"""What a project of Foundations gets without asking: the parameters in its folder `config`."""
+"""What a project of Foundations gets without asking: the parameters in its folder `config`, and its name."""
 
+import json
+import os
 import unittest
 
 import test_services
+from support import tiers
 
 import foundations
+from foundations import _client
 
 FILE = "foundations_job_parameters.json"
 MANIFEST = 'entrypoints:\n    predict:\n        module: "src.main"\n        function: "predict"\n'
@@ -35,13 +39,53 @@ class Layout(test_services.OneNode):
         }
         for name, text in files.items():
             self.write("mnist_project/" + name, text)
-        job = self.completed(job_directory="mnist_project", command="src/main.py")
         given = self.completed(job_directory="mnist_project", command="src/main.py", params={"factor": 5})
+        # The parameters of one job must not hide those of the project from the next one.
+        job = self.completed(job_directory="mnist_project", command="src/main.py")
         self.assertEqual((given.get_metric("factor"), job.get_metric("factor"), job.get_param("factor")), (5, 3, 3))
 
         name = self.foundations("serve", "start", job.job_name()).splitlines()[-1]
         self.assertEqual(foundations.services.get(name).predict(x=4), 6)
         self.foundations("serve", "stop", name)
+
+
+@tiers.slow
+class DefaultProject(test_services.OneNode):
+    def projects(self):
+        """The project of a script, of its stages, of its submission, and of jobs from both commands."""
+        before = {job["id"] for job in _client.default().jobs()}
+        script = "import foundations\nfoundations.create_stage(abs)(1).run()\nfoundations.submit(command='true')"
+        self.assertEqual(self.script(script).returncode, 0)
+        self.foundations("submit", "--stream-job-logs", "False", "scheduler", ".", "true")
+        self.fnode("submit", "--no-bundle", "--", "true")
+        return sorted(job["project"] for job in _client.default().jobs() if job["id"] not in before)
+
+    @tiers.gate
+    def test_the_setting_replaces_the_name_of_the_directory(self):
+        self.write(".fnodeignore", "home\nfoundations\n")
+        self.write("home/.foundations/config/execution/default.config.yaml", "default_project: trial\n")
+        self.assertEqual(self.projects(), ["trial"] * 5)
+
+    def test_the_order_of_the_sources(self):
+        self.write(".fnodeignore", "home\nfoundations\n")
+        self.assertEqual(self.projects(), sorted([os.path.basename(self.dir)] * 4 + ["default"]))
+        self.write("config/execution/default.config.yaml", "log_level: INFO\ndefault_project: [a]\n")
+        self.assertRegex(self.foundations("submit", "scheduler", ".", "true", code=1), "yaml:2: `default_project` is ")
+        os.environ["FOUNDATIONS_DEFAULT_PROJECT"] = "chosen"
+        self.assertEqual(self.projects(), ["chosen"] * 5)
+
+        self.write("steps/pipeline.yaml", "steps:\n  one:\n    command: ['true']\n")
+        self.fnode("pipeline", "run", "steps/pipeline.yaml")
+        self.fnode("service", "start", "idle", "steps", "--no-wait", "--min", "0", "--", "true")
+        self.assertIn("chosen", self.fnode("--json", "pipeline", "list"))
+        self.assertEqual([service.name for service in foundations.services.list("chosen")], ["idle"])
+
+        named = json.loads(self.fnode("--json", "submit", "--no-bundle", "--project", "named", "--", "true"))
+        self.write("steps/job.config.yaml", "project_name: in-file\n")
+        in_file = self.completed(job_directory="steps", command="true").job_name()
+        self.assertEqual(
+            [_client.default().job(one)["project"] for one in (named["id"], in_file)], ["named", "in-file"]
+        )
 
 
 if __name__ == "__main__":

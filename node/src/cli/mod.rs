@@ -155,6 +155,15 @@ fn project_of_job() -> Option<String> {
     set("FNODE_JOB_ID").and(set("FNODE_PROJECT"))
 }
 
+/// The project for the work of a directory: the given one, that of the calling job, or the setting `default_project`.
+/// `None`: the name of the directory is used.
+fn project_or_default(given: Option<&str>) -> Result<Option<String>, CliError> {
+    match given.map(str::to_owned).or_else(project_of_job) {
+        Some(project) => Ok(Some(project)),
+        None => atlas::config::ConfigDirs::of_process().default_project().map_err(|error| CliError::Wrong(error.0)),
+    }
+}
+
 /// Executes the commands that need the daemon.
 async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, CliError> {
     match command {

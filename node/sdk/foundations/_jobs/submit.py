@@ -44,8 +44,8 @@ def submit(
         default is ``scheduler``, which needs no file.
     :param job_directory: path of the directory. The default is the working directory.
     :param job_dir: an older name of `job_directory`.
-    :param project_name: name of the project. The default is the name of the directory, and in a submitted job or a
-        workspace its project.
+    :param project_name: name of the project. In a submitted job or a workspace, the default is its project. Elsewhere,
+        it is the setting ``default_project``, or the name of the directory.
     :param entrypoint: program that runs `command`. The default is Python.
     :param params: parameters of the job. They are written to ``foundations_job_parameters.json`` in the directory.
     :param ram: required memory in gigabytes (10**9 bytes).

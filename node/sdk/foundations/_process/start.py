@@ -80,6 +80,7 @@ def _request(program: Program, directory: str) -> Dict[str, Any]:
         or program.project_name()
         or os.environ.get("FOUNDATIONS_PROJECT_NAME")
         or os.environ.get("PROJECT_NAME")
+        or _config.default_project()
         or os.path.basename(directory)
         or "default"
     )

@@ -31,7 +31,7 @@ pub(crate) struct SubmitArgs {
     #[arg(value_name = "COMMAND", last = true, required_unless_present = "image", num_args = 1.., allow_hyphen_values = true)]
     pub(crate) command: Vec<String>,
 
-    /// Name of the project [default: in a job its project, else the name of the directory]
+    /// Name of the project [default: in a job its project, else the setting default_project or the name of DIR]
     #[arg(long, value_name = "NAME", value_parser = values::project)]
     pub(crate) project: Option<String>,
     /// Name of the job

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::console::Console;
 use super::error::AtlasError;
-use super::job_config::shown;
+use super::job_config::{project, shown};
 use yaml::{ConfigError, Map, Value, read_map};
 
 /// Names of configurations that need no file.
@@ -24,6 +24,9 @@ const ENVIRONMENTS: &str = "config";
 
 /// Key that selects where the jobs of an environment run.
 const DEPLOYMENT: &str = "job_deployment_env";
+
+/// Key of the project for work that names none, and the variable that has precedence over it.
+const DEFAULT_PROJECT: (&str, &str) = ("default_project", "FOUNDATIONS_DEFAULT_PROJECT");
 
 /// The folders in which configuration files are searched.
 #[derive(Clone, Debug)]
@@ -94,6 +97,23 @@ impl ConfigDirs {
     /// Finds the settings for scripts that are run directly.
     pub(crate) fn execution(&self) -> Option<PathBuf> {
         self.find("default", &[EXECUTION])
+    }
+
+    /// The project that the user has set for work that names none.
+    pub(crate) fn default_project(&self) -> Result<Option<String>, ConfigError> {
+        let (key, variable) = DEFAULT_PROJECT;
+        if let Some(name) = std::env::var(variable).ok().filter(|name| !name.is_empty()) {
+            return project(name, variable).map(Some);
+        }
+        let Some(path) = self.execution() else { return Ok(None) };
+        let settings = read_map(&path)?;
+        let Some(entry) = settings.get(key) else { return Ok(None) };
+        let place = format!("{}:{}", path.display(), entry.line);
+        match &entry.value {
+            Value::Null => Ok(None),
+            Value::Text(name) => project(name.clone(), &place).map(Some),
+            value => Err(ConfigError(format!("{place}: `{key}` is {}; write a name in quotes", shown(value)))),
+        }
     }
 
     /// Checks the given configuration, and the one for scripts that are run directly. Their settings do not change

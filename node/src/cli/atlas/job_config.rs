@@ -176,7 +176,7 @@ fn log_level(value: &Value, place: &str) -> Result<String, ConfigError> {
 }
 
 /// Checks the name of a project. The daemon has the same rule, but this error has the file and the line.
-fn project(name: String, place: &str) -> Result<String, ConfigError> {
+pub(super) fn project(name: String, place: &str) -> Result<String, ConfigError> {
     let what = if name.is_empty() {
         "write a name, or remove the line".to_owned()
     } else if name.contains('/') || name == "." || name == ".." {

@@ -6,7 +6,7 @@
 //! every configuration stands for this cluster.
 
 mod args;
-mod config;
+pub(crate) mod config;
 mod console;
 mod error;
 mod job_config;

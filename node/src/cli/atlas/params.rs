@@ -9,6 +9,8 @@ use yaml::{Map, Value};
 
 /// Path of the parameters in the directory of a job.
 pub(crate) const FILE: &str = "foundations_job_parameters.json";
+/// Maximum size of parameters in the log.
+const RECORD_MAX: usize = 100 << 10;
 
 /// Parameters as JSON text.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -19,6 +21,13 @@ pub(crate) struct AtlasParams {
     /// The parameters on one line, for the record of the submission. `None` if they contain NaN or infinity, which JSON
     /// does not have.
     pub(crate) record: Option<String>,
+}
+
+impl AtlasParams {
+    /// The text for the log. Parameters that are not valid JSON or too large are only in the file of the directory.
+    pub(crate) fn for_log(&self) -> Option<&String> {
+        self.record.as_ref().filter(|text| text.len() <= RECORD_MAX)
+    }
 }
 
 impl From<&Map> for AtlasParams {

@@ -213,7 +213,8 @@ struct Monitor {
 impl Monitor {
     async fn read(client: &mut Client, args: &MonitorCreateArgs, config: JobConfig) -> Result<Self, AtlasError> {
         let script = args.command.first().map(|script| script.replace(['.', '/'], "-")).unwrap_or_default();
-        let project = args.project_name.clone().or(config.values.project_name).or_else(crate::cli::project_of_job);
+        let project =
+            crate::cli::project_or_default(args.project_name.as_deref().or(config.values.project_name.as_deref()))?;
         let project = project.unwrap_or_else(|| requests::project_of(&args.directory));
         let model = match &args.model_name {
             Some(model) => {

@@ -23,8 +23,6 @@ use api::node::NodeInfo;
 use api::submit::{CACHE_MODE, SubmitRequest};
 use yaml::ConfigError;
 
-/// Maximum size of parameters in the log. Larger parameters are only in a file of the submitted directory.
-const PARAMS_MAX: usize = 100 << 10;
 /// Sizes of a bundle, in megabytes, above which a warning is printed, with their descriptions.
 const LARGE_MB: [(f64, &str); 3] = [(500.0, "very large"), (100.0, "large"), (50.0, "rather large")];
 /// The project of stages that are run without a project.
@@ -201,7 +199,11 @@ impl Submission {
         let is_stages = matches!(self.task, AtlasTask::Stages { .. });
         // A script that a user has started is a job, too. As in Foundations, it submits to the directory's project.
         let of_job = crate::cli::project_of_job().filter(|_| std::env::var_os("FNODE_ATTEMPT").is_some());
-        let project = values.project_name.or(of_job).unwrap_or_else(|| match directory.file_name() {
+        let project = match values.project_name.or(of_job) {
+            Some(project) => Some(project),
+            None => ConfigDirs::of_process().default_project()?,
+        };
+        let project = project.unwrap_or_else(|| match directory.file_name() {
             Some(name) if !is_stages => name.to_string_lossy().into_owned(),
             _ => STAGES_PROJECT.to_owned(),
         });
@@ -398,9 +400,7 @@ fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
     // With Foundations, jobs used the packages of the machine. Old requirements that can no longer be installed must
     // not stop a job.
     argv.extend(["--environment", "lenient"].map(str::to_owned));
-    // Parameters that are not valid JSON or too large for the log are only in the file of the directory.
-    let record = request.params.as_ref().and_then(|params| params.record.as_ref());
-    let record = record.filter(|text| text.len() <= PARAMS_MAX);
+    let record = request.params.as_ref().and_then(AtlasParams::for_log);
     let options = [
         ("--archive", request.stores.archive.as_ref()),
         ("--cache-store", request.stores.cache_store.as_ref()),
@@ -426,6 +426,10 @@ fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
 
 fn write_parameters(directory: &Path, params: &AtlasParams) -> Result<(), ConfigError> {
     let path = directory.join(params::FILE);
+    // A new file would hide the one in `config` from all later jobs. The node writes it for this job alone.
+    if params.for_log().is_some() && !path.exists() && directory.join("config").join(params::FILE).exists() {
+        return Ok(());
+    }
     let write = || {
         let mut aside = tempfile::NamedTempFile::new_in(directory)?;
         std::io::Write::write_all(&mut aside, params.file.as_bytes())?;

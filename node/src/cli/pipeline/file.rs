@@ -92,9 +92,10 @@ fn names(content: &Map, choices: &Choices<'_>, path: &Path, dir: &Path) -> Resul
         (None, Some(entry)) => values::project(&text(entry)?).map_err(|why| Mistake::new(entry, &why)),
         (None, None) => Ok(default.unwrap_or_default().to_string_lossy().into_owned()),
     };
-    let of_job = crate::cli::project_of_job().map(std::ffi::OsString::from);
+    let default = crate::cli::project_or_default(choices.project);
+    let default = default.map_err(|error| Mistake::anywhere(&error.to_string()))?.map(std::ffi::OsString::from);
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
-    let project = pick(choices.project, "project", of_job.as_deref().or(dir.file_name()))?;
+    let project = pick(choices.project, "project", default.as_deref().or(dir.file_name()))?;
     Ok((pick(choices.name, "name", path.file_stem())?, project))
 }
 

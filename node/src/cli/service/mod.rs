@@ -116,8 +116,12 @@ async fn start(mut client: Client, args: &ServiceStartArgs, output: Printer) -> 
     } else {
         let dir = options.dir.as_deref();
         dir.filter(|dir| is_package && !dir.join("MLmodel").is_file()).map(requests::check_package).transpose()?;
-        let project = args.project.clone().or_else(super::project_of_job);
-        let project = project.or_else(|| dir.map(requests::project_of)).unwrap_or_default();
+        let project = match dir {
+            Some(dir) => {
+                super::project_or_default(args.project.as_deref())?.unwrap_or_else(|| requests::project_of(dir))
+            }
+            None => args.project.clone().or_else(super::project_of_job).unwrap_or_default(),
+        };
         if let Some(image) = &options.image {
             super::image::make_ready(&mut client, image, &project, output.is_json()).await?;
         }

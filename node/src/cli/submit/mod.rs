@@ -280,9 +280,9 @@ fn env(args: &SubmitArgs, cache_mode: Option<String>) -> BTreeMap<String, String
     mode.into_iter().chain(warm).chain(args.env.iter().cloned()).chain(places).collect()
 }
 
-/// The project from `--project`, or that of the calling job, or else the name of the directory.
+/// The project from `--project`, or the default one, or else the name of the directory.
 fn project(args: &SubmitArgs) -> Result<String, CliError> {
-    if let Some(project) = args.project.clone().or_else(super::project_of_job) {
+    if let Some(project) = super::project_or_default(args.project.as_deref())? {
         return Ok(project);
     }
     let dir = if args.no_bundle { Path::new(".") } else { args.dir.as_path() };

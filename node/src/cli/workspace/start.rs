@@ -13,7 +13,7 @@ use crate::cli::exit::Exit;
 use crate::cli::output::{Printer, say};
 use crate::cli::service::requests::project_of;
 use crate::cli::submit::bundle;
-use crate::cli::{image, named_user, project_of_job};
+use crate::cli::{image, named_user, project_or_default};
 
 #[derive(Serialize)]
 struct Started {
@@ -95,8 +95,9 @@ async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) ->
 }
 
 async fn new_job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) -> Result<SubmitRequest, CliError> {
-    let project =
-        project_of_job().or_else(|| args.dir.as_deref().map(project_of)).filter(|project| !project.is_empty());
+    let project = project_or_default(args.project.as_deref())?
+        .or_else(|| args.dir.as_deref().map(project_of))
+        .filter(|project| !project.is_empty());
     let mut job =
         SubmitRequest { project: project.unwrap_or_else(|| "default".to_owned()), ..SubmitRequest::default() };
     if let Some(dir) = &args.dir {
