@@ -178,9 +178,7 @@ class Environment(ExplainsMissing):
         return removed
 
     def create_file_path(self, filename: str) -> str:
-        """A path in the folder of the active experiment, or else of the project. Its directory is created."""
-        if self.active_exp:
-            return self.active_exp.create_file_path(filename)
+        """A path in the folder of the project. Its directory is created."""
         return os.path.join(self._folder(os.path.dirname(filename)), os.path.basename(filename))
 
     def upload_file(

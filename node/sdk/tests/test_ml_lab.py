@@ -190,9 +190,9 @@ class Experiments(test_services.OneNode):
         exp.metrics["direct"] = 2
         exp.exp_metadata.note, exp.exp_metadata.tags = "first try", ["small"]
         exp.add_artifact(artifact_key="rows", artifact=[1])
-        self.assertRaises(KeyError, exp.get_artifact, "columns")
+        self.assertIsNone(exp.get_artifact("columns"))
         exp.write_stdout("a line")
-        self.assertEqual((exp.job_id, env.create_file_path("a.txt")), (None, self.path("runs/my-key/a.txt")))
+        self.assertEqual((exp.job_id, exp.create_file_path("a.txt")), (None, self.path("runs/my-key/a.txt")))
 
         exp.sync_exp()
         self.assertEqual(exp.upload_file("plots", False), "plots.zip")

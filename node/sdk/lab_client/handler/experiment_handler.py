@@ -304,11 +304,8 @@ class Experiment:
 
     @also_named(artifact_key="name")
     def get_artifact(self, name: str) -> Any:
-        """An object of `add_artifact`.
-
-        :raises KeyError: there is no such object.
-        """
-        return self.artifacts[name]
+        """An object of `add_artifact`, or None."""
+        return self.artifacts.get(name)
 
     def log_figure(self, figure_name: Any = None, figure: Any = None, name: Optional[str] = None) -> str:
         """Stores a figure of matplotlib, by default the current one. Returns its local path.

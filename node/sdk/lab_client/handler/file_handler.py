@@ -88,8 +88,8 @@ class FileHandler(ExplainsMissing):
         data_type: str,
         metadata: Mapping[str, Any] | None = None,
         file_name: str | None = None,
-        versioning: bool | None = True,
         track_event: bool = True,
+        versioning: bool | None = True,
     ) -> str:
         """See `Environment.upload_file`. `versioning` cannot be turned off."""
         _check_versioning(versioning)
@@ -101,8 +101,8 @@ class FileHandler(ExplainsMissing):
         data_type: str,
         metadata: Mapping[str, Any] | None = None,
         file_name: str | None = None,
-        versioning: bool | None = True,
         track_event: bool = True,
+        versioning: bool | None = True,
     ) -> str:
         """See `Environment.upload_folder`. `versioning` cannot be turned off."""
         _check_versioning(versioning)
