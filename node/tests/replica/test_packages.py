@@ -124,6 +124,7 @@ class Routes(Case):
             return self.call("/v2/models/demo/infer", {"inputs": [tensor("x", [1], datatype, [value])], **more})[0]
 
         self.assertEqual([infer("INT32", value) for value in (2, 2.0, 2.5, "2", None)], [200, 200, 400, 400, 400])
+        self.assertEqual([infer("FP64", value) for value in (float("nan"), float("-inf"))], [200, 200])
         self.assertEqual([infer("BOOL", value) for value in (True, "false")], [200, 400])
         self.assertEqual(infer("INT32", 2, outputs=[{"name": "prediction", "parameters": {"classification": 3}}]), 400)
         self.assertEqual(self.call("/v2/repository/models/demo/load", {"parameters": {"config": "{}"}})[0], 400)

@@ -68,8 +68,15 @@ impl Tensor<'_> {
 
 /// Checks a request that consists of `json` and `binary_bytes` more bytes. Returns its rows, or 0 if it has none.
 pub(crate) fn of_tensors(json: &[u8], binary_bytes: usize) -> Result<u32, HttpError> {
-    let request: InferRequest<'_> = serde_json::from_slice(json)
-        .map_err(|error| HttpError::bad_request(format!("the body is not an inference request: {error}")))?;
+    let standard;
+    let request: InferRequest<'_> = match serde_json::from_slice(json) {
+        Err(_) => {
+            standard = as_standard_json(json);
+            serde_json::from_slice(&standard)
+        }
+        parsed => parsed,
+    }
+    .map_err(|error| HttpError::bad_request(format!("the body is not an inference request: {error}")))?;
     let mut announced = 0_u64;
     for tensor in &request.inputs {
         announced = announced.saturating_add(tensor.check()?);
@@ -81,9 +88,23 @@ pub(crate) fn of_tensors(json: &[u8], binary_bytes: usize) -> Result<u32, HttpEr
     Ok(common(request.inputs.iter().map(|tensor| tensor.shape.first().copied())))
 }
 
+/// Blanks a byte order mark, and replaces the `NaN` and `Infinity` of Python's clients by 0. Only the check sees this copy.
+fn as_standard_json(json: &[u8]) -> Vec<u8> {
+    let mut copy = json.to_vec();
+    for (word, first) in [("\u{feff}", b' '), ("NaN", b'0'), ("Infinity", b'0')] {
+        for start in 0..copy.len() {
+            if copy[start] == word.as_bytes()[0] && copy[start..].starts_with(word.as_bytes()) {
+                copy[start..start + word.len()].fill(b' ');
+                copy[start] = first;
+            }
+        }
+    }
+    copy
+}
+
 /// The fields of a JSON object. `None` for other texts.
 pub(crate) fn fields(json: &[u8]) -> Option<BTreeMap<String, &RawValue>> {
-    serde_json::from_slice(json).ok()
+    serde_json::from_slice(json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json)).ok()
 }
 
 /// The common length of the values of a JSON object, if all are lists. Otherwise 0.
