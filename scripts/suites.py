@@ -238,6 +238,13 @@ def client_tests(is_thorough):
     # The clients are installed without compiled files. Python writes those that it needs.
     replicas = [TARGET / "serving" / "bin" / "python", "-m", "unittest", "discover", "-v", "-s", "node/tests/replica"]
     yield with_nodes("replicas, model files and clients of model servers", replicas, ["install serving"], tier=THOROUGH)
+    yield tool("model-extras", tier=THOROUGH, needs=("install serving",))
+    for kinds, environment in (("sklearn", "science"), ("tables", "serving"), ("torch", "training")):
+        command = [TARGET / environment / "bin" / "python", "-m", "unittest", "-v", f"kinds_{kinds}"]
+        needs = [f"install {environment}", "install model-extras"]
+        variables = {"PYTHONPATH": TARGET / "model-extras"}
+        more = {"tier": THOROUGH, "directory": "node/tests/replica"}
+        yield with_nodes(f"served models answer as their libraries, {kinds}", command, needs, variables, **more)
     yield with_nodes("demonstration of a service", [SCIENCE, "scripts/demo", "--serve"], ["install science"])
     fuzz = ["scripts/fuzz-http", "--cases", "100" if is_thorough else "30"]
     yield with_nodes("HTTP API, random requests", fuzz, ["install schemathesis"], tier=THOROUGH)

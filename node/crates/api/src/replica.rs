@@ -10,6 +10,9 @@ pub const COMMAND: [&str; 2] = ["fnode", "replica"];
 pub const CONFIG_VARIABLE: &str = proto::stored_spec::REPLICA_CONFIG;
 /// The message of Foundations for a package manifest that cannot be parsed.
 pub const INVALID_MANIFEST: &str = "Manifest file was not a valid YAML file!";
+/// A directory that `save_pretrained` of Transformers has written has one of these files.
+pub const PRETRAINED_WEIGHTS: [&str; 4] =
+    ["model.safetensors", "model.safetensors.index.json", "pytorch_model.bin", "pytorch_model.bin.index.json"];
 /// With this variable, the command runs in a container beside the replica, and is reached at this port on loopback.
 pub const CONTAINER_PORT_VARIABLE: &str = "FNODE_CONTAINER_PORT";
 /// The socket on which a replica listens, in the job's `$TMPDIR`.

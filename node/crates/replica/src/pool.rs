@@ -73,6 +73,7 @@ async fn spawn(
         "service": config.service,
         "sources": sources,
         "may_fork": may_fork,
+        "batches_all": config.limits.batch_rows > 1,
         "memory_bytes": config.limits.memory_bytes / u64::from(config.limits.workers),
     });
     ModelWorker::spawn(config, &order).await

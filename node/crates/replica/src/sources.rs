@@ -1,5 +1,5 @@
-//! Finds out what a replica serves: a package of Foundations, MLflow models or model files. The texts of errors in a
-//! manifest are those of Foundations.
+//! Finds out what a replica serves: a package of Foundations, MLflow models, directories of `save_pretrained` or model
+//! files. The texts of errors in a manifest are those of Foundations.
 
 use std::path::{Path, PathBuf};
 
@@ -35,6 +35,7 @@ pub(crate) struct ModelSource {
 pub(crate) enum Format {
     Package,
     Mlflow,
+    Pretrained,
     Pickle,
     Onnx,
     Torch,
@@ -80,7 +81,17 @@ fn locate(path: &Path, depth: u32) -> Result<(Format, PathBuf), String> {
     let is_named_model = |path: &Path| path.file_stem().is_some_and(|stem| stem == "model");
     let rank = |(format, path): &(Format, PathBuf)| {
         let is_json = path.extension().is_some_and(|extension| extension == "json");
-        (*format != Format::Package, *format != Format::Mlflow, !is_named_model(path), is_json)
+        let is_checkpoint = path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"checkpoint-"));
+        let is_pretrained = *format == Format::Pretrained;
+        let order = [
+            *format == Format::Package,
+            *format == Format::Mlflow,
+            !is_pretrained && is_named_model(path),
+            is_pretrained && !is_checkpoint,
+            is_pretrained,
+            is_named_model(path),
+        ];
+        (std::cmp::Reverse(order), is_json)
     };
     let best = found.iter().map(rank).min();
     found.retain(|candidate| Some(rank(candidate)) == best);
@@ -98,6 +109,8 @@ fn collect(path: &Path, depth: u32, found: &mut Vec<(Format, PathBuf)>) {
         Some(Format::Package)
     } else if path.join(MLFLOW_MODEL).is_file() {
         Some(Format::Mlflow)
+    } else if is_pretrained(path) {
+        Some(Format::Pretrained)
     } else if path.is_file() {
         format_of_file(path)
     } else {
@@ -114,10 +127,16 @@ fn collect(path: &Path, depth: u32, found: &mut Vec<(Format, PathBuf)>) {
     }
 }
 
+/// An export to ONNX beside the weights wins, like any other file called `model.*`.
+fn is_pretrained(path: &Path) -> bool {
+    let has = |name: &str| path.join(name).is_file();
+    has("config.json") && api::replica::PRETRAINED_WEIGHTS.into_iter().any(has) && !has("model.onnx")
+}
+
 fn format_of_file(path: &Path) -> Option<Format> {
     use std::io::Read as _;
     match path.extension()?.to_str()? {
-        "pkl" | "pickle" | "joblib" | "sav" => Some(Format::Pickle),
+        "pkl" | "pickle" | "joblib" | "sav" | "skops" => Some(Format::Pickle),
         "onnx" => Some(Format::Onnx),
         "pt" | "pth" | "pt2" | "torchscript" => Some(Format::Torch),
         "ubj" | "xgb" | "bst" => Some(Format::Xgboost),

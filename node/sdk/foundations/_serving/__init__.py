@@ -1,9 +1,11 @@
 """The Python side of ``fnode replica``: workers that load models and call them. They use no framework.
 
 - `worker`: the process and its frames. `calls`: executes batches.
-- `protocols`, `tensors` and `values`: turn bodies into arguments, and results into bodies.
+- `protocols`, `tensors`, `csv_body` and `values`: turn bodies into arguments, and results into bodies.
 - `packages`: functions of a manifest. `model_files`: models without code. `repository`: loads and unloads them.
-- `estimators`: what an object of scikit-learn says about its input.
+- `inputs` and `columns`: give a model its inputs by name, with the types that it expects.
+- `model`, with `estimators`, `onnx_models`, `torch_models`, `pretrained` and `mlflow_models`: the formats.
+- `fitted` and `boosters`: what an estimator says about its input. `own_code`: the modules that a pickle needs.
 - `retrain`: the jobs of ``POST /retrain``.
 
 HTTP, the queue and the limits are in ``node/crates/replica``. numpy and pandas are imported only when they are needed.
@@ -20,3 +22,11 @@ class RequestError(Exception):
 
 class LoadError(Exception):
     """A model cannot be loaded. The text is one line for its user."""
+
+
+def require(package: str):
+    """Imports a package that this kind of request needs."""
+    try:
+        return __import__(package)
+    except ImportError:
+        raise RequestError("this request needs {}; add it to the requirements of the service".format(package)) from None

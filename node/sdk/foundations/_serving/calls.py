@@ -26,9 +26,11 @@ class Executor:
     """Turns bodies into results. A result is an iterator of events, or a tuple: status, body, length of the JSON before
     binary tensors, and the sum and number of numeric predictions."""
 
-    def __init__(self, repository: Repository, service: str) -> None:
+    def __init__(self, repository: Repository, service: str, batches_all: bool) -> None:
         self._repository = repository
         self._service = service
+        # With --batch-rows, the user says that no model mixes its rows.
+        self._batches_all = batches_all
 
     def execute(self, operation: int, naming: int, index: int, entrypoint: int, bodies: list) -> list:
         """Returns one result for each body."""
@@ -53,7 +55,8 @@ class Executor:
                 results.append(_failure(RequestError("the request is invalid: {}".format(error))))
             except Exception as error:
                 results.append(_failure(error))
-        if len(bodies) > 1 and function.batch_failures < _BATCH_FAILURES_MAX and not function.is_generator:
+        may_join = len(bodies) > 1 and (not function.is_model or function.is_rowwise or self._batches_all)
+        if may_join and function.batch_failures < _BATCH_FAILURES_MAX and not function.is_generator:
             _run_together(function, results)
         return [result if type(result) is tuple else self._run(function, result, index) for result in results]
 

@@ -51,7 +51,7 @@ def load(source: dict) -> list:
 
 
 class Function:
-    """An entrypoint. `model_files.Model` has the same methods."""
+    """An entrypoint. `model.Model` has the same methods, but binds `Inputs`."""
 
     is_model = False
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 
-from . import RequestError
+from . import RequestError, require
+from .columns import CSV, TENSORS
+from .inputs import Inputs
 from .values import to_json
 
 TYPE_CHECKING = False
@@ -17,7 +19,7 @@ _MLFLOW_FIELDS = ("dataframe_split", "dataframe_records", "instances", "inputs")
 def parse(body: bytes) -> dict:
     """Parses a JSON object. An empty body is an empty object."""
     try:
-        value = json.loads(body.decode()) if body else {}
+        value = json.loads(body) if body else {}
     except (ValueError, RecursionError) as error:
         raise RequestError("the body is not valid JSON: {}".format(error)) from None
     if type(value) is not dict:
@@ -34,16 +36,34 @@ class Request:
     # Whether the response is a stream always, or if the function is a generator.
     is_stream = False
     may_stream = True
+    _model: Any = None
 
     def __init__(self, body: bytes, json_length: int, function: Any, name: str, version: str) -> None:
         fields = parse(body)
-        if function.is_model and any(name in fields for name in _MLFLOW_FIELDS):
-            self.parameters = _options(fields, function)
-        self.arguments = function.bind(fields, is_exact=True)
+        if not function.is_model:
+            self.arguments = function.bind(fields, is_exact=True)
+            return
+        options = {name: fields.pop(name) for name in function.params if name in fields and name not in function.names}
+        # A model may have an input with the name of a field of MLflow.
+        if len(fields) > 1 and all(name in function.names for name in fields):
+            inputs = Inputs(fields)
+        else:
+            inputs = Inputs.from_json(fields)
+            if any(name in fields for name in _MLFLOW_FIELDS):
+                self.parameters = _options(fields, function)
+        if options:
+            self.parameters = {**function.known_parameters(options, []), **self.parameters}
+        self._bind(function, inputs)
+
+    def _bind(self, model: Any, inputs: Inputs) -> None:
+        self._model, self.arguments = model, model.bind(inputs)
+
+    def _encoded(self, value: Any, protocol: str = "json") -> Any:
+        return value if self._model is None else self._model.encode(value, protocol)
 
     def encode(self, value: Any) -> Tuple[bytes, int]:
         """The body, and the length of its JSON if binary tensors follow it."""
-        return to_json(value), 0
+        return to_json(self._encoded(value)), 0
 
     def join(self, items: Iterator[Any]) -> Any:
         """One result from all items of a generator."""
@@ -65,7 +85,11 @@ class Infer(Request):
             request = parse(body[:json_length])
             inputs = tensors.decode_inputs(request, memoryview(body)[json_length:])
         options = request.get("parameters") or {}
-        self.arguments = function.bind(inputs, is_exact=False)
+        is_table = options.get("content_type") == "pd"
+        if function.is_model:
+            self._bind(function, Inputs(inputs, TENSORS, is_table))
+        else:
+            self.arguments = function.bind(tensors.as_frame(inputs) if is_table else inputs, is_exact=False)
         self._wanted = {output["name"]: output.get("parameters") or {} for output in request.get("outputs") or ()}
         for option in ("classification", "shared_memory_region"):
             if any(wanted.get(option) for wanted in self._wanted.values()):
@@ -103,9 +127,13 @@ class Generate(Request):
             options = dict(options, **fields)
             fields = {"text_input": options.pop("text_input")}
         self.parameters = function.known_parameters(options, [])
-        self.arguments = function.bind(fields, is_exact=False, given=self.parameters)
+        if function.is_model:
+            self._bind(function, Inputs(fields))
+        else:
+            self.arguments = function.bind(fields, is_exact=False, given=self.parameters)
 
     def encode(self, value: Any) -> Tuple[bytes, int]:
+        value = self._encoded(value, "generate")
         return to_json({**self._head, **(value if isinstance(value, dict) else {"text_output": value})}), 0
 
 
@@ -123,19 +151,23 @@ class Invocations(Request):
         if sum(name in fields for name in _MLFLOW_FIELDS) != 1:
             raise RequestError("the body must have exactly one of the fields " + ", ".join(_MLFLOW_FIELDS))
         self.parameters = _options(fields, function)
-        self.arguments = function.bind(mlflow_inputs(fields), is_exact=False, given=self.parameters)
+        if function.is_model:
+            self._bind(function, Inputs.from_json(fields))
+        else:
+            self.arguments = function.bind(mlflow_inputs(fields), is_exact=False, given=self.parameters)
 
     def encode(self, value: Any) -> Tuple[bytes, int]:
-        return to_json({"predictions": value}), 0
+        return to_json({"predictions": self._encoded(value)}), 0
 
 
 class InvocationsCsv(Invocations):
     def __init__(self, body: bytes, json_length: int, function: Any, name: str, version: str) -> None:
-        import io
+        from . import csv_body
 
-        texts = dict.fromkeys(function.text_columns() if function.is_model else (), str)
-        frame = require("pandas").read_csv(io.BytesIO(body), dtype=texts or None)
-        self.arguments = function.bind({"inputs": frame}, is_exact=False)
+        if function.is_model:
+            self._bind(function, Inputs(csv_body.read(body, function.names), CSV, is_table=True))
+        else:
+            self.arguments = function.bind({"inputs": csv_body.as_frame(csv_body.read(body))}, is_exact=False)
 
 
 def triton_config(name: str, metadata: dict) -> dict:
@@ -163,11 +195,13 @@ def _options(fields: dict, function: Any) -> dict:
         known = [output["name"] for output in function.outputs]
         if not isinstance(outputs, list) or any(name not in known for name in outputs):
             raise RequestError("outputs must be a list of names; the model has: " + (", ".join(known) or "none"))
-    return function.known_parameters(fields.get("params") or {}, outputs)
+    # Clients of Hugging Face say `parameters`.
+    options = fields.get("params") or (function.is_model and fields.get("parameters")) or {}
+    return function.known_parameters(options, outputs)
 
 
 def mlflow_inputs(fields: dict) -> dict:
-    """The named inputs in a body for MLflow. Other bodies are returned unchanged."""
+    """The named inputs of a function in a body for MLflow."""
     if "dataframe_split" in fields:
         split = fields["dataframe_split"]
         return {"inputs": require("pandas").DataFrame(split["data"], split.get("index"), split.get("columns"))}
@@ -175,16 +209,10 @@ def mlflow_inputs(fields: dict) -> dict:
         return {"inputs": require("pandas").DataFrame(fields["dataframe_records"])}
     value = fields.get("instances", fields.get("inputs", fields))
     if isinstance(value, list) and value and all(isinstance(row, dict) for row in value):
+        if any(row.keys() != value[0].keys() for row in value):
+            raise RequestError("the records have different keys; send null for a missing value")
         return {name: [row[name] for row in value] for name in value[0]}
     return value if isinstance(value, dict) else {"inputs": value}
-
-
-def require(package: str) -> Any:
-    """Imports a package that this kind of request needs."""
-    try:
-        return __import__(package)
-    except ImportError:
-        raise RequestError("this request needs {}; add it to the requirements of the service".format(package)) from None
 
 
 # By the numbers of `Operation` in node/crates/replica/src/queue.rs.

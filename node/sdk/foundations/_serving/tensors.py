@@ -9,9 +9,9 @@ import base64
 import struct
 from math import prod
 
-from . import RequestError
-from .protocols import require
-from .values import to_json
+from . import RequestError, require
+from .columns import NAN, is_missing
+from .values import plain, to_json
 
 try:
     import numpy
@@ -45,9 +45,12 @@ def decode_inputs(request: dict, binary: memoryview) -> dict:
             inputs[tensor["name"]] = _decode(tensor, data, options.get("content_type"))
         except (ValueError, TypeError, OverflowError, struct.error) as error:
             raise RequestError("input {}: {}".format(tensor["name"], error)) from None
-    if (request.get("parameters") or {}).get("content_type") == "pd":
-        return {"inputs": require("pandas").DataFrame({name: _column(value) for name, value in inputs.items()})}
     return inputs
+
+
+def as_frame(inputs: dict) -> dict:
+    """One input that has these inputs as its columns."""
+    return {"inputs": require("pandas").DataFrame({name: _column(value) for name, value in inputs.items()})}
 
 
 def decode_raw(body: bytes, function: Any) -> dict:
@@ -90,11 +93,11 @@ def _decode(tensor: dict, binary: Any, content_type: Any) -> Any:
     if datatype == "BYTES":
         items = _flatten(tensor["data"]) if binary is None else _split(binary, prod(shape))
         if content_type == "base64":
-            return [base64.b64decode(item) for item in items]
+            return [None if item is None else base64.b64decode(item) for item in items]
         if content_type == "datetime":
             from datetime import datetime
 
-            return [datetime.fromisoformat(item.replace("Z", "+00:00")) for item in items]
+            return [datetime.fromisoformat(item.replace("Z", "+00:00")) if item else None for item in items]
         # MLServer's clients have described strings by several shapes.
         return items if content_type == "str" else _shaped(items, shape, "O")
     if datatype == "BF16" and binary is not None:
@@ -162,7 +165,7 @@ def _tensor(value: Any) -> Tuple[str, list, Any]:
         array = numpy.asarray(value)
         if datatype_of(array.dtype) != "BYTES":
             return datatype_of(array.dtype), list(array.shape) or [1], array.reshape(-1)
-        value = array.astype(str).tolist() if array.dtype.kind == "M" else array.tolist()
+        value = plain(value) if array.dtype.kind == "M" else array.tolist()
     flat = list(value) if isinstance(value, (list, tuple)) else [value]
     shape = [len(flat)]
     while True:
@@ -175,12 +178,21 @@ def _tensor(value: Any) -> Tuple[str, list, Any]:
     for datatype, allowed in (("BOOL", {bool}), ("INT64", {int}), ("FP64", {int, float})):
         if kinds <= allowed and (flat or datatype == "FP64"):
             return datatype, shape, flat
-    return "BYTES", shape, [item if isinstance(item, (str, bytes)) else to_json(item) for item in flat]
+    if kinds - {type(None)} in ({int}, {float}, {int, float}):
+        return "FP64", shape, [NAN if item is None else item for item in flat]
+    return "BYTES", shape, [_text(item) for item in flat]
+
+
+def _text(item: Any) -> Any:
+    """A missing value is null in JSON, and empty in binary data."""
+    if hasattr(item, "isoformat") or type(item).__name__ == "NAType":
+        item = plain(item)
+    return None if is_missing(item) else item if isinstance(item, (str, bytes)) else to_json(item)
 
 
 def _pack(datatype: str, flat: Any) -> bytes:
     if datatype == "BYTES":
-        items = (item.encode() if isinstance(item, str) else item for item in flat)
+        items = (item.encode() if isinstance(item, str) else item or b"" for item in flat)
         return b"".join(_LENGTH.pack(len(item)) + item for item in items)
     if isinstance(flat, list):
         return struct.pack("<{}{}".format(len(flat), _CODES[datatype]), *flat)

@@ -13,14 +13,16 @@ if TYPE_CHECKING:
 NO_PREDICTIONS = (0.0, 0)
 
 
-def _plain(value: Any) -> Any:
+def plain(value: Any) -> Any:
     """Converts a value that JSON does not know by one level."""
     if hasattr(value, "columns") and hasattr(value, "to_dict"):
         return value.to_dicts() if hasattr(value, "to_dicts") else value.to_dict(orient="records")
     if type(value).__name__ in ("NAType", "NaTType"):
         return None
-    if getattr(getattr(value, "dtype", None), "kind", "") == "M":
-        return value.astype(str).tolist()
+    # A series would choose one format for all its times, so its elements are converted one by one.
+    if getattr(getattr(value, "dtype", None), "kind", "") == "M" and hasattr(value, "flat"):
+        texts = value.astype(str)
+        return [plain(part) for part in value] if value.ndim else None if texts == "NaT" else str(texts)
     for method in ("tolist", "isoformat", "numpy", "model_dump"):
         if hasattr(value, method):
             return getattr(value, method)()
@@ -48,10 +50,10 @@ def _cleaned(value: Any) -> Any:
         return {_cleaned(key): _cleaned(item) for key, item in value.items()}
     if isinstance(value, (list, tuple)):
         return [_cleaned(item) for item in value]
-    return _cleaned(_plain(value))
+    return _cleaned(plain(value))
 
 
-_encode = json.JSONEncoder(separators=(",", ":"), allow_nan=False, default=_plain).encode
+_encode = json.JSONEncoder(separators=(",", ":"), allow_nan=False, default=plain).encode
 
 
 def to_json(value: Any) -> bytes:

@@ -76,8 +76,9 @@ def main() -> None:
         gc.freeze()
     is_template = order["may_fork"] and _can_fork()
     channel.greet(entrypoints=entrypoints, is_template=is_template)
+    executor = calls.Executor(repository, order["service"], order.get("batches_all", False))
     try:
-        _serve(_fork_on_request(channel) if is_template else channel, calls.Executor(repository, order["service"]))
+        _serve(_fork_on_request(channel) if is_template else channel, executor)
     except (EOFError, ConnectionError):
         _exit()
 

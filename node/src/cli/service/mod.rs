@@ -115,7 +115,7 @@ async fn start(mut client: Client, args: &ServiceStartArgs, output: Printer) -> 
         change(&mut client, &args.name, &ServiceSettingsRequest { stopped: Some(false), ..settings }).await?
     } else {
         let dir = options.dir.as_deref();
-        dir.filter(|dir| is_package && !dir.join("MLmodel").is_file()).map(requests::check_package).transpose()?;
+        dir.filter(|dir| is_package && !requests::is_model(dir)).map(requests::check_package).transpose()?;
         let project = match dir {
             Some(dir) => {
                 super::project_or_default(args.project.as_deref())?.unwrap_or_else(|| requests::project_of(dir))
@@ -274,8 +274,9 @@ fn read_body(given: &str) -> Result<String, CliError> {
         })?,
         None => given.to_owned(),
     };
-    match serde_json::from_str::<serde::de::IgnoredAny>(&body) {
-        Ok(_) => Ok(body),
+    let body = body.trim_start_matches('\u{feff}');
+    match serde_json::from_str::<serde::de::IgnoredAny>(body) {
+        Ok(_) => Ok(body.to_owned()),
         Err(error) => Err(CliError::usage(format!("the body is not JSON: {error}"), remedy)),
     }
 }

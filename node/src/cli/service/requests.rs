@@ -91,6 +91,11 @@ pub(crate) fn project_of(dir: &Path) -> String {
     name.unwrap_or_default().to_owned()
 }
 
+/// Whether MLflow or `save_pretrained` has written the directory.
+pub(super) fn is_model(dir: &Path) -> bool {
+    api::replica::PRETRAINED_WEIGHTS.into_iter().chain(["MLmodel"]).any(|name| dir.join(name).is_file())
+}
+
 /// Refuses a directory that is no package, before it is sent.
 pub(crate) fn check_package(dir: &Path) -> Result<(), CliError> {
     if !dir.is_dir() {
