@@ -121,6 +121,8 @@ pub struct CurvesRequest {
     pub from: Option<f64>,
     /// End of the range.
     pub to: Option<f64>,
+    /// Whether each curve also gets `means`.
+    pub means: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -142,5 +144,21 @@ pub struct Curve {
     /// Seconds since the start of the job.
     pub seconds: Vec<f64>,
     /// `null` for values that are not finite numbers.
+    pub values: Vec<Option<f64>>,
+    /// Only present on request. Absent while the job runs on a node of release 0.2.0 or earlier.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub means: Option<CurveMeans>,
+}
+
+/// The means of equal sections of a curve, each at the position of its middle point. Averages must use these, because
+/// a long curve is reduced to its peaks.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct CurveMeans {
+    /// Number of points in all sections together.
+    pub count: u64,
+    pub steps: Vec<i64>,
+    /// Seconds since the start of the job.
+    pub seconds: Vec<f64>,
+    /// `null` for a section without a finite number.
     pub values: Vec<Option<f64>>,
 }

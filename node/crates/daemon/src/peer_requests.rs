@@ -107,6 +107,12 @@ pub(crate) enum PeerRequest {
     Files(FilesRequest),
     /// The jobs whose files the receiving node cannot store.
     StorageNotices,
+    /// Like `SeriesRange`, but for the means of sections. Earlier releases close the stream.
+    SeriesMeans {
+        attempt: AttemptId,
+        metric: String,
+        range: PointRange,
+    },
 }
 
 /// The response to a [`PeerRequest`]. It does not implement `Debug` outside of tests, because it can contain secrets.
@@ -225,6 +231,7 @@ mod tests {
             ("Environment", &PeerRequest::Environment(EnvironmentQuestion::List)),
             ("Files", &PeerRequest::Files(FilesRequest::Read { attempt, path: "loss.csv".to_owned(), offset: 7 })),
             ("StorageNotices", &PeerRequest::StorageNotices),
+            ("SeriesMeans", &PeerRequest::SeriesMeans { attempt, metric: "loss".to_owned(), range }),
         ];
         let samples =
             [samples.as_slice(), &[("Lease", &lease), ("Renew", &renew), ("Release", &release)], &more].concat();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use metrics::Reduction;
 use proto::NodeId;
 use proto::lease::Process;
 use proto::track::Tracked;
@@ -57,7 +58,10 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
             PeerResponse::SeriesNames(blocking(move || jobs.tracks().names(attempt, &after)).await)
         }
         PeerRequest::SeriesRange { attempt, metric, range } => {
-            PeerResponse::Series(reported::live_range(&node.jobs, attempt, metric, range).await)
+            PeerResponse::Series(reported::live_range(&node.jobs, attempt, metric, range, Reduction::Peaks).await)
+        }
+        PeerRequest::SeriesMeans { attempt, metric, range } => {
+            PeerResponse::Series(reported::live_range(&node.jobs, attempt, metric, range, Reduction::Means).await)
         }
         PeerRequest::Held(request) => PeerResponse::Held(copies::answer(&node.context, request).await),
         PeerRequest::Lease { key, number, patience_ms, wait_ms } => {

@@ -12,12 +12,14 @@
 mod cell;
 mod history;
 mod line;
+mod means;
 mod reader;
 mod series;
 mod uploads;
 
 pub use history::continue_track;
 pub use line::{PROGRESS_METRIC, TrackLine, parse};
+pub use means::Reduction;
 pub use reader::{Sealed, TagChange, TrackReader, last_exit, summarize};
 pub use series::{Names, Page, Point, PointRange, PointSelection, SERIES_MAX, Series, SeriesError};
 pub use uploads::Uploads;

@@ -9,6 +9,7 @@ use rustix::fs::OFlags;
 
 use super::history::Replacements;
 use super::line::{LINE_MAX, PROGRESS_METRIC, TrackLine, parse};
+use super::means::Reduction;
 use super::series::{Names, Page, Point, PointRange, PointSelection, Series, SeriesError};
 use super::uploads::Uploads;
 
@@ -342,8 +343,8 @@ impl TrackReader {
     ///
     /// # Errors
     /// [`SeriesError`].
-    pub fn range(&self, name: &str, range: PointRange) -> Result<Option<Page>, SeriesError> {
-        self.series.as_ref().map_or(Ok(None), |series| series.range(name, range))
+    pub fn range(&self, name: &str, range: PointRange, reduction: Reduction) -> Result<Option<Page>, SeriesError> {
+        self.series.as_ref().map_or(Ok(None), |series| series.range(name, range, reduction))
     }
 
     /// Returns names of series after `after`. See [`Series::names_after`].

@@ -21,6 +21,7 @@ use rustix::fs::{MemfdFlags, OFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 
 use crate::cell::{self, CellValue};
+use crate::means::{Reduction, SectionMeans};
 
 /// Number of points of a series that are collected in memory for one chunk.
 const CHUNK_POINTS: usize = 4_096;
@@ -329,16 +330,24 @@ impl Series {
         Ok(Some(self.decode_page(stored, &cells)?.0))
     }
 
-    /// Returns the numbers in a range, reduced as by [`Self::page`], with one more point on each side. If the steps of
-    /// a series go back, other points between the selected ones are included. `None` if there is no such series.
+    /// Returns the numbers in a range, with one more point on each side. If the steps of a series go back, other points
+    /// between the selected ones are included. `None` if there is no such series.
+    ///
+    /// With [`Reduction::Means`], the count of the page is the number of points that the means stand for.
     ///
     /// # Errors
     /// [`SeriesError`].
-    pub fn range(&self, name: &str, range: PointRange) -> Result<Option<Page>, SeriesError> {
+    pub fn range(&self, name: &str, range: PointRange, reduction: Reduction) -> Result<Option<Page>, SeriesError> {
         let Some(stored) = self.index.get(name) else { return Ok(None) };
         let (start, end) = self.bounds(stored, range)?;
         let start = start.saturating_sub(1);
         let count = (end + 1).min(stored.count).saturating_sub(start);
+        let point = |StoredPoint { step, at_unix_ms, bits }| Point { step, at_unix_ms, value: cell::rank(bits) };
+        if reduction == Reduction::Means {
+            let mut means = SectionMeans::new(count, range.points);
+            self.visit(stored, start, |cell| means.push(point(cell)))?;
+            return Ok(Some(Page { points: means.points, count, ..Page::default() }));
+        }
         let mut inner = Picker::new(count.saturating_sub(2), range.points as usize);
         let (mut seen, mut first, mut last) = (0, None, None);
         self.visit(stored, start, |cell| {
@@ -350,7 +359,6 @@ impl Series {
             }
             seen < count
         })?;
-        let point = |StoredPoint { step, at_unix_ms, bits }| Point { step, at_unix_ms, value: cell::rank(bits) };
         let points = first.into_iter().chain(inner.finish()).chain(last).map(point).collect();
         Ok(Some(Page { points, count: stored.count, ..Page::default() }))
     }
@@ -759,7 +767,8 @@ mod tests {
             series.push("loss", at * 10, 7 + at as u64, &value).unwrap();
         }
         let steps = |by_time, from, to| -> Vec<i64> {
-            let page = series.range("loss", PointRange { by_time, from, to, points: 10 }).unwrap().unwrap();
+            let page =
+                series.range("loss", PointRange { by_time, from, to, points: 10 }, Reduction::Peaks).unwrap().unwrap();
             page.points.iter().map(|point| point.step).collect()
         };
         assert_eq!(steps(false, 40_950, 40_965), [40_940, 40_950, 40_960, 40_970]);

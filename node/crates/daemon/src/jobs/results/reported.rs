@@ -18,7 +18,7 @@ use crate::jobs::results::tracking;
 use crate::jobs::results::tracking::SERIES_FILE;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask, ask_within};
 use crate::spawn;
-use metrics::{Names, Page, PointRange, PointSelection, Series, SeriesError};
+use metrics::{Names, Page, PointRange, PointSelection, Reduction, Series, SeriesError};
 
 /// Maximum number of data points in one response.
 pub const POINTS_MAX: usize = 5_000;
@@ -87,17 +87,35 @@ impl Jobs {
         metric: &str,
         range: PointRange,
     ) -> Result<Option<Page>, NodeError> {
+        self.reduced_range(job, metric, range, Reduction::Peaks).await
+    }
+
+    /// Like [`Self::series_range`], with a choice of how long ranges are reduced.
+    ///
+    /// # Errors
+    /// [`NodeError::Unreachable`], also if the job runs on a node of a release that computes no means.
+    pub async fn reduced_range(
+        self: &Arc<Self>,
+        job: JobId,
+        metric: &str,
+        range: PointRange,
+        reduction: Reduction,
+    ) -> Result<Option<Page>, NodeError> {
         let metric = metric.to_owned();
         match source(self, job).await? {
             None => Ok(None),
             Some(PointsLocation::Sealed(points)) => {
-                sealed(self, points, move |series| series.range(&metric, range)).await
+                sealed(self, points, move |series| series.range(&metric, range, reduction)).await
             }
             Some(PointsLocation::Live(attempt, worker)) if worker == self.context.me => {
-                Ok(live_range(self, attempt, metric, range).await)
+                Ok(live_range(self, attempt, metric, range, reduction).await)
             }
             Some(PointsLocation::Live(attempt, worker)) => {
-                match ask(&self.context, worker, &PeerRequest::SeriesRange { attempt, metric, range }).await {
+                let question = match reduction {
+                    Reduction::Peaks => PeerRequest::SeriesRange { attempt, metric, range },
+                    Reduction::Means => PeerRequest::SeriesMeans { attempt, metric, range },
+                };
+                match ask(&self.context, worker, &question).await {
                     Some(PeerResponse::Series(page)) => Ok(page),
                     _ => Err(silent(job, worker)),
                 }
@@ -179,9 +197,10 @@ pub(crate) async fn live_range(
     attempt: AttemptId,
     metric: String,
     range: PointRange,
+    reduction: Reduction,
 ) -> Option<Page> {
     let (jobs, range) = (jobs.clone(), PointRange { points: range.points.min(POINTS_MAX as u32), ..range });
-    spawn::blocking(move || jobs.tracks.range(attempt, &metric, range)).await.unwrap_or_default()
+    spawn::blocking(move || jobs.tracks.range(attempt, &metric, range, reduction)).await.unwrap_or_default()
 }
 
 fn silent(job: JobId, worker: NodeId) -> NodeError {

@@ -33,7 +33,7 @@ use crate::spawn;
 use crate::task_report::{TaskReport, TrackUpdate};
 use blobs::{BlobError, BlobStore, PackError};
 use exec::process::ProcessTable;
-use metrics::{Names, Page, PointRange, PointSelection, Sealed, Series, TagChange, TrackReader, Uploads};
+use metrics::{Names, Page, PointRange, PointSelection, Reduction, Sealed, Series, TagChange, TrackReader, Uploads};
 
 /// Interval between two reads of the track files.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -151,8 +151,8 @@ impl Tracks {
     }
 
     /// Like [`Self::page`], for a range of steps or times.
-    pub(crate) fn range(&self, attempt: AttemptId, key: &str, range: PointRange) -> Option<Page> {
-        self.with_reader(attempt, |reader| reader.range(key, range).ok()?)?
+    pub(crate) fn range(&self, attempt: AttemptId, key: &str, range: PointRange, reduction: Reduction) -> Option<Page> {
+        self.with_reader(attempt, |reader| reader.range(key, range, reduction).ok()?)?
     }
 
     /// Names of the metrics of a running attempt that come after `after` in the alphabet. Blocks.

@@ -1,13 +1,13 @@
 //! Handler for charts: a range of several metrics of several jobs in one request.
 
 use api::error::ErrorBody;
-use api::search::{Curve, Curves, CurvesRequest};
+use api::search::{Curve, CurveMeans, Curves, CurvesRequest};
 use axum::Json;
 use axum::extract::State;
 use daemon::NodeHandle;
 use daemon::jobs::results::reported::POINTS_MAX;
 use futures::StreamExt as _;
-use metrics::PointRange;
+use metrics::{Page, PointRange, Reduction};
 
 use crate::describe::{self, Names};
 use crate::error::{ApiError, ApiResult, ValidJson};
@@ -57,17 +57,23 @@ async fn curves_of(node: &NodeHandle, job: &str, request: &CurvesRequest) -> Res
         to: request.to.map_or(i64::MAX, |to| position(to).floor() as i64),
         points: request.points,
     };
+    let columns = |page: Page| CurveMeans {
+        count: page.count,
+        steps: page.points.iter().map(|point| point.step).collect(),
+        seconds: page.points.iter().map(|point| (point.at_unix_ms as f64 - start_ms) / 1_000.0).collect(),
+        values: page.points.iter().map(|point| Some(point.value).filter(|value| value.is_finite())).collect(),
+    };
     let mut curves = Vec::new();
     for key in &request.keys {
         let Some(page) = node.jobs().series_range(id, key, range).await? else { continue };
-        curves.push(Curve {
-            job: job.to_owned(),
-            key: key.clone(),
-            count: page.count,
-            steps: page.points.iter().map(|point| point.step).collect(),
-            seconds: page.points.iter().map(|point| (point.at_unix_ms as f64 - start_ms) / 1_000.0).collect(),
-            values: page.points.iter().map(|point| Some(point.value).filter(|value| value.is_finite())).collect(),
-        });
+        let means = match request.means {
+            false => None,
+            true if page.points.len() as u64 == page.count => Some(page.clone()),
+            // A node of an earlier release does not answer this, and its peaks are still worth showing.
+            true => node.jobs().reduced_range(id, key, range, Reduction::Means).await.unwrap_or_default(),
+        };
+        let (CurveMeans { count, steps, seconds, values }, means) = (columns(page), means.map(columns));
+        curves.push(Curve { job: job.to_owned(), key: key.clone(), count, steps, seconds, values, means });
     }
     Ok(curves)
 }
