@@ -138,7 +138,7 @@ pub struct RerunRequest {
     pub name: Option<String>,
     /// Program and arguments.
     pub command: Option<Vec<String>>,
-    /// Parameters as the JSON text of an object.
+    /// Parameters as the JSON text of an object. Without `command`, a trial of a sweep also gets them in its command.
     pub params: Option<String>,
     /// Required CPUs, in thousandths.
     pub cpu_milli: Option<u32>,

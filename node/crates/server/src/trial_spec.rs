@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use daemon::{NodeError, NodeHandle};
 use proto::sweep::{Definition, trial};
 use proto::{GroupSpec, JobId, Member};
+use serde_json::Value;
 
 /// The specification with which `job` runs as an ordinary job. It is that of its group, unless the job is a trial.
 pub(crate) fn spec_of_trial(node: &NodeHandle, job: JobId, spec: &GroupSpec) -> Result<GroupSpec, NodeError> {
@@ -18,4 +19,11 @@ pub(crate) fn spec_of_trial(node: &NodeHandle, job: JobId, spec: &GroupSpec) -> 
         trial::detach(&mut spec);
     }
     Ok(spec)
+}
+
+/// The command that a trial of the sweep `spec` has with these parameters. `None` if `spec` is not a sweep, or if
+/// `params_json` is not JSON.
+pub(crate) fn command_of_trial(spec: &GroupSpec, params_json: &str) -> Option<Vec<String>> {
+    let (space, params) = (Definition::of(spec)?.space, serde_json::from_str::<Value>(params_json).ok()?);
+    Some(proto::sweep::command::fill(&spec.command, &space, &space.flatten(&params)))
 }

@@ -10,7 +10,7 @@ use crate::error::{ApiResult, OptionalJson, Path, ValidJson};
 use crate::lookup::{has_ended, job_id, job_records, view};
 use crate::state::RouterState;
 use crate::submission::{self, accept, bundle_of, change, check_secrets};
-use crate::trial_spec::spec_of_trial;
+use crate::trial_spec::{command_of_trial, spec_of_trial};
 use crate::versions;
 use api::error::{ErrorBody, ErrorCode};
 use api::part::PartRequest;
@@ -61,7 +61,9 @@ pub(crate) async fn rerun(
     let resume =
         if request.resume { Some(resume_of(&api.node, (id, has_ended), &submitted.spec, job).await?) } else { None };
     spec.edit_options(|options| options.resume = resume);
-    change(&api.node, &mut spec, RerunRequest { resume: false, ..request }).await?;
+    let of_params = request.params.as_deref().and_then(|params| command_of_trial(&submitted.spec, params));
+    let command = request.command.clone().or(of_params);
+    change(&api.node, &mut spec, RerunRequest { resume: false, command, ..request }).await?;
     check_secrets(&spec.secrets, &api.node, &caller)?;
     versions::check_inputs(&api.node, &spec).await?;
     versions::check_repeatable(&api.node, &spec).await?;
