@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use super::{EnvironmentError, recipe};
+use super::{EnvironmentError, packages, recipe};
 use crate::inventory::command;
 use job_files::JobDirectory;
 
@@ -65,6 +65,15 @@ impl Below {
         super::travel::digest(|hasher| self.packages.iter().for_each(|name| recipe::frame(hasher, name.as_bytes())))
     }
 
+    /// Whether a requirements file only names packages that are here. Other lines than `NAME` and `NAME==VERSION` are
+    /// left to the installer.
+    pub(super) fn satisfies(&self, requirements: &[u8]) -> bool {
+        let installed = self.packages.iter().filter_map(|directory| packages::package(directory));
+        let known: BTreeSet<_> = installed.flat_map(|(name, version)| [format!("{name}=={version}"), name]).collect();
+        let text = String::from_utf8_lossy(requirements).replace('_', "-").to_lowercase();
+        text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#') || known.contains(line))
+    }
+
     /// Makes the packages available in the virtual environment `venv`, which may belong to another user.
     pub(super) fn add_to_venv(&self, venv: &Path) -> std::io::Result<()> {
         let text: String = self.directories.iter().map(|path| format!("{}\n", path.display())).collect();
@@ -76,5 +85,20 @@ impl Below {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_plain_requirements_are_satisfied_without_the_installer() {
+        let packages = ["tensorboard-2.20.0.dist-info", "absl_py-2.1.dist-info"].map(str::to_owned).into();
+        let below = Below { directories: Vec::new(), packages };
+        assert!(below.satisfies(b"# tools\nTensorBoard\n\nabsl_py==2.1\n"));
+        for other in ["tensorboard\ntorch", "absl-py==2.2", "tensorboard>=3", "tensorboard[x]", "-r more.txt"] {
+            assert!(!below.satisfies(other.as_bytes()), "{other}");
+        }
     }
 }

@@ -299,6 +299,12 @@ impl Build {
             install.arg("-r").arg(file);
             return self.step("pip install", install).await;
         };
+        // Unlike pip, uv does not see the packages below, and would download them again.
+        if let (Install::Requirements, Some(below)) = (&self.recipe.install, &self.below)
+            && self.recipe.files.iter().any(|(path, bytes)| path == file && below.satisfies(bytes))
+        {
+            return Ok(());
+        }
         let mut install = self.command(uv);
         match self.recipe.install {
             Install::Requirements | Install::PyLock => {

@@ -37,7 +37,7 @@ pub fn python_version(root: &Path) -> String {
 }
 
 /// Parses a name like `scikit_learn-1.5.0.dist-info`.
-fn package(directory: &str) -> Option<(String, String)> {
+pub(super) fn package(directory: &str) -> Option<(String, String)> {
     let stem = directory.strip_suffix(".dist-info").or_else(|| directory.strip_suffix(".egg-info"))?;
     let mut parts = stem.split('-');
     let (name, version) = (parts.next()?, parts.next()?);
