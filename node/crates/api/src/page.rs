@@ -70,6 +70,9 @@ pub struct SessionInfo {
     pub node: String,
     /// Name of the cluster.
     pub cluster: String,
+    /// Address at which other machines reach the page of this node. Absent if it is not open to the lab.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lab_url: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]

@@ -83,7 +83,7 @@ pub(crate) async fn log_in(
 }
 
 pub(crate) async fn show(
-    State(RouterState { api, index, .. }): State<RouterState>,
+    State(RouterState { api, page, index, .. }): State<RouterState>,
     Extension(rights): Extension<std::sync::Arc<Rights>>,
     session: Option<Extension<Person>>,
 ) -> ApiResult<SessionInfo> {
@@ -93,7 +93,8 @@ pub(crate) async fn show(
     index.warm_up();
     let role = if rights.actor.scope == Level::Read { Role::Read } else { role };
     let (node, cluster) = (api.node.name().to_owned(), api.node.cluster().1.to_owned());
-    Ok(Json(SessionInfo { user, role, is_admin: rights.is_admin(), node, cluster }))
+    let lab_url = page.lab.as_ref().map(|lab| lab.url.clone());
+    Ok(Json(SessionInfo { user, role, is_admin: rights.is_admin(), node, cluster, lab_url }))
 }
 
 pub(crate) async fn log_out(
