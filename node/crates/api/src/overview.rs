@@ -79,3 +79,11 @@ pub struct Progress {
     /// `epochs`.
     pub is_reported: bool,
 }
+
+/// `GET /overview/ended`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct EndedQuery {
+    /// Also list the last 5 jobs of this user that have failed within 7 days.
+    pub failures_of: String,
+}

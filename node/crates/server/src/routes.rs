@@ -49,7 +49,7 @@ use api::journal::{AppendRequest, JournalPage, JournalQuery, Journals};
 use api::node::{
     DrainRequest, LabelRequest, LimitRequest, NodeInfo, NodeStatus, Nodes, RemoveNodeQuery, SettingsInfo, Status,
 };
-use api::overview::Overview;
+use api::overview::{EndedQuery, Overview};
 use api::page::{
     EndSessionsQuery, LinkRequest, LoginRequest, LoginResponse, PageLink, SavedView, SavedViews, SessionInfo,
     TensorBoardRequest, ToolLink, Webhook, Webhooks,
@@ -342,6 +342,7 @@ fn page_routes() -> Vec<Route> {
     use Method as M;
     vec![
         Route::new(M::GET, "/overview", Reader, "Get running and waiting jobs with their resources and expected times", overview::show).gives::<Overview>(),
+        Route::new(M::GET, "/overview/ended", Reader, "List the 6 jobs or arrays that ended last, by their end", jobs::ended::list).asks::<EndedQuery>().gives::<JobPage>(),
         Route::new(M::POST, "/search", Reader, "Filter, sort, group and count all jobs", search::search).takes::<SearchRequest>().gives::<SearchResponse>(),
         Route::new(M::POST, "/curves", Reader, "Get a range of several metrics of several jobs", curves::read).takes::<CurvesRequest>().gives::<Curves>(),
         Route::new(M::GET, "/jobs/{id}/log/search", Reader, "Find lines in the log of a job", log_search::search).asks::<LogSearchQuery>().gives::<LogMatches>(),

@@ -4,17 +4,19 @@
 
 mod filter;
 mod index;
+mod names;
 mod query;
 mod row;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use api::job::JobStatus;
 use api::search::{SearchRequest, SearchResponse};
 use axum::Json;
 use axum::extract::State;
 use daemon::NodeHandle;
-use proto::JobId;
+use proto::{GroupId, JobId};
 
 use crate::describe::cached_run::{EXPERIMENT_TAG, MlflowRun, ReadRun};
 use crate::error::{ApiError, ApiResult, ValidJson};
@@ -60,6 +62,33 @@ pub(crate) async fn jobs_and_experiments(index: &JobIndex, project: String) -> R
         Ok(((!table.is_partial).then_some(jobs), experiments.count() as u64))
     };
     index.read(count).await
+}
+
+/// A job or an array that has ended.
+pub(crate) struct EndedGroup {
+    pub(crate) group: GroupId,
+    pub(crate) ended_unix_ms: u64,
+    /// Whether it belongs to the given user, and one of its jobs has failed.
+    pub(crate) has_own_failure: bool,
+}
+
+/// The groups that have ended, the latest end first. Archived jobs and parts of other jobs are left out.
+pub(crate) async fn ended_groups(index: &JobIndex, user: String) -> Result<Vec<EndedGroup>, ApiError> {
+    let read = move |table: &index::Table| {
+        let rows = query::select(table, &SearchRequest::default())?;
+        let groups = rows.chunk_by(|one, other| one.id.group == other.id.group);
+        let mut ended: Vec<_> = groups
+            .filter(|rows| rows.iter().all(|row| row.state.is_final() && !row.is_part))
+            .map(|rows| EndedGroup {
+                group: rows[0].id.group,
+                ended_unix_ms: rows.iter().filter_map(|row| row.ended_unix_ms).max().unwrap_or_default(),
+                has_own_failure: rows.iter().any(|row| row.state == JobStatus::Failed && *row.user == user),
+            })
+            .collect();
+        ended.sort_by_key(|it| std::cmp::Reverse(it.ended_unix_ms));
+        Ok(ended)
+    };
+    index.read(read).await
 }
 
 /// The ids of all jobs that match a filter.

@@ -1,6 +1,6 @@
 //! Answers a search from the rows in memory: selects, sorts, groups and counts. Does no I/O.
 
-use std::cmp::{Ordering, Reverse};
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use api::error::ErrorBody;
@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::filter::SearchFilter;
 use super::index::Table;
+use super::names;
 use super::row::{FIELDS, Keys, SearchColumn, SearchRow};
 use crate::columns::cell::Cell;
 use crate::error::ApiError;
@@ -74,7 +75,17 @@ fn sorted<'a>(rows: &[&'a SearchRow], order: &[SortKey]) -> Vec<&'a SearchRow> {
     // The sort is stable, so sorting by the last column first gives the order by all of them.
     for &(column, is_descending) in order.iter().rev() {
         let mut cells: Vec<_> = rows.iter().map(|&row| (sort_value(row, column), row)).collect();
-        cells.sort_by(|(one, _), (other, _)| Cell::sort_order(one.as_ref(), other.as_ref(), is_descending));
+        cells.sort_by(|(one, _), (other, _)| match (one, other) {
+            // The digits of an id are hexadecimal.
+            (Some(Cell::Text(one)), Some(Cell::Text(other))) if column != SearchColumn::Id => {
+                if is_descending {
+                    names::compare(other, one)
+                } else {
+                    names::compare(one, other)
+                }
+            }
+            _ => Cell::sort_order(one.as_ref(), other.as_ref(), is_descending),
+        });
         rows = cells.into_iter().map(|(_, row)| row).collect();
     }
     rows
@@ -116,7 +127,9 @@ fn describe(rows: &[&SearchRow], keys: &Keys) -> Vec<ColumnInfo> {
         }
     }
     let mut used: Vec<_> = columns.into_iter().zip(&keys.names).filter(|((info, _), _)| info.jobs > 0).collect();
-    used.sort_by_key(|((info, _), name)| (Reverse(info.jobs), *name));
+    used.sort_by(|((one, _), first), ((other, _), second)| {
+        other.jobs.cmp(&one.jobs).then_with(|| names::compare(first, second))
+    });
     used.into_iter().take(COLUMNS_MAX).map(|((info, _), name)| ColumnInfo { name: name.clone(), ..info }).collect()
 }
 

@@ -72,16 +72,18 @@ pub(super) struct SearchRow {
     pub(super) id: JobId,
     pub(super) state: JobStatus,
     pub(super) is_archived: bool,
+    /// Whether the job is a part of another one, such as a stage.
+    pub(super) is_part: bool,
     /// For the row of an array, the number of its waiting jobs.
     pub(super) waiting: Option<u64>,
     pub(super) project: Box<str>,
     name: Box<str>,
-    user: Box<str>,
+    pub(super) user: Box<str>,
     node: Box<str>,
     command: Box<str>,
     note: Box<str>,
     started_unix_ms: Option<u64>,
-    ended_unix_ms: Option<u64>,
+    pub(super) ended_unix_ms: Option<u64>,
     duration_ms: Option<u64>,
     /// Sorted by key.
     pub(super) logged: Box<[(KeyId, Logged)]>,
@@ -166,6 +168,7 @@ impl SearchRow {
             id,
             state: if line.array.is_some() { JobStatus::Queued } else { line.state },
             is_archived: line.archived,
+            is_part: line.parent.is_some(),
             waiting: line.array.map(|counts| counts.queued),
             project: line.project.as_str().into(),
             name: line.name.as_str().into(),
