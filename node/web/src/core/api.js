@@ -2,6 +2,7 @@
 
 import { signal } from '../vendor/preact.js';
 import { sentence } from './format.js';
+import { parseResponse } from './json.js';
 
 export const API = '/api/fnode/v1';
 const KEY_HEADER = 'fnode-session-key';
@@ -23,6 +24,9 @@ export const isAdmin = () => isOwner() || Boolean(session.value?.is_admin);
 /** Whether to offer changes of a job or another object. The node has the last word. */
 export const mayChange = ({ user, project }) =>
   isAdmin() || (maySubmit() && (user === session.value.user || administered.value.includes(project)));
+
+/** Tools have their own host names below `localhost`, so the page for the lab cannot show them. */
+export const reachesTools = () => location.protocol === 'http:';
 
 class ApiError extends Error {
   constructor({ code, message, hint }) {
@@ -52,7 +56,8 @@ export async function request(method, url, { body, signal, prefix = API } = {}) 
   throw new ApiError(error ?? { code: 'unknown', message: `the node answered with status ${response.status}` });
 }
 
-export const send = async (method, url, body, signal) => (await request(method, url, { body, signal })).json();
+export const send = async (method, url, body, signal) =>
+  parseResponse(await (await request(method, url, { body, signal })).text());
 export const get = (url, signal) => send('GET', url, undefined, signal);
 export const search = (body, signal) => send('POST', '/search', body, signal);
 export const mlflow = async (method, url, body, signal) =>

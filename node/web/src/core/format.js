@@ -78,3 +78,21 @@ export function delta(difference) {
   const size = Math.abs(difference);
   return (difference < 0 ? '−' : '+') + (size < 1e-3 ? value(size, 2) : metric(size));
 }
+
+/** A value that somebody has chosen, such as 0.99995, keeps its digits. A drawn one has `digits` of them. */
+export const digitsFor = (number, digits) => (Number(number.toPrecision(7)) === number ? 7 : digits);
+export const parameter = (logged) => value(logged, typeof logged === 'number' ? digitsFor(logged, 4) : 4);
+
+/** Whether a text is a number. Such a text is never cut. */
+export const isNumeric = (text) => /^[-+−]?\d[\d.,]*(e[-+]?\d+)?$/i.test(text);
+
+const order = (one, other) => (one > other) - (one < other);
+const sortKey = (name) => name.replace(/0*(\d+)/g, (_, digits) => `0${twoDigits(digits.length)}${digits}`);
+
+/** Sorts `layer/2` before `layer/10`. The search of the node has the same rule. */
+export const byName = (one, other) => order(sortKey(one), sortKey(other));
+
+export function sortedByName(items, nameOf = (item) => item.name) {
+  const keyed = items.map((item) => [sortKey(nameOf(item)), item]);
+  return keyed.sort(([one], [other]) => order(one, other)).map(([, item]) => item);
+}
