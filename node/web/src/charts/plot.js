@@ -13,6 +13,8 @@ const TIME_INCREMENTS = [0.001, 0.01, 0.1, 0.5, 1, 2, 5, 10, 30, 60, 120, 300, 6
 );
 /** An unsmoothed line with more visible points is one pixel wide, which browsers draw much faster. */
 const THICK_POINTS_MAX = 200;
+/** Width in pixels within which a band shows the lowest and the highest point. */
+const BAND_COLUMN = 4;
 const SCALE_LOG = 3;
 
 export function formatX(x, byTime, increment = 0) {
@@ -85,6 +87,8 @@ export function createPlot(element, options) {
       if (size.width && (size.width !== plot.width || size.height !== plot.height)) plot.setSize(size);
       plot.setData([view.x, view.y]);
     },
+    /** The position of `x` for `onCursor`. */
+    place: (x) => ({ x, y: view.y[1], left: plot.valToPos(x, 'x') + plot.over.offsetLeft }),
     destroy: () => plot.destroy(),
   };
 }
@@ -97,11 +101,25 @@ function drawLines(plot, { lines, x }, isLog) {
   ctx.clip();
   ctx.lineJoin = 'round';
   for (const line of lines.filter((line) => line.isMuted)) drawLine(plot, line, x, isLog);
-  for (const line of lines.filter((line) => !line.isMuted)) {
-    if (line.raw) drawLine(plot, { ...line, ys: line.raw, isMuted: true, opacity: 0.22 }, x, isLog);
-    drawLine(plot, line, x, isLog);
-  }
+  const colored = lines.filter((line) => !line.isMuted);
+  for (const line of colored.filter((line) => line.raw)) drawOriginal(plot, line.raw, x, isLog);
+  for (const line of colored) drawLine(plot, line, x, isLog);
   ctx.restore();
+}
+
+/** The pale curve behind a smoothed one. Dense lines would add up to the full colour, so they become a band. */
+function drawOriginal(plot, curve, range, isLog) {
+  const [{ ctx }, { xs, ys }, [first, last]] = [plot, curve, indicesIn(curve.xs, range)];
+  if (last - first <= THICK_POINTS_MAX) return drawLine(plot, { ...curve, isMuted: true, opacity: 0.22 }, range, isLog);
+  const [width, columns] = [Math.round(BAND_COLUMN * uPlot.pxRatio), new Map()];
+  for (let at = first; at <= last; at++) {
+    if (ys[at] === null || (isLog && ys[at] <= 0)) continue;
+    const [left, y] = [Math.floor(plot.valToPos(xs[at], 'x', true) / width) * width, plot.valToPos(ys[at], 'y', true)];
+    const [top, bottom] = columns.get(left) ?? [y, y];
+    columns.set(left, [Math.min(top, y), Math.max(bottom, y)]);
+  }
+  [ctx.fillStyle, ctx.globalAlpha] = [colorOf(curve.color), 0.14];
+  for (const [left, [top, bottom]] of columns) ctx.fillRect(left, top, width, Math.max(1, bottom - top));
 }
 
 function drawLine(plot, { xs, ys, raw, color, dash = [], isMuted, opacity = 1 }, range, isLog) {

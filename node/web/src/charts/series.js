@@ -2,6 +2,8 @@
 
 /** The distance between larger values could be infinite. */
 const Y_MAX = 1e307;
+/** Smoothing forgets at most this many times along the axis, so it treats long and short curves of a chart alike. */
+const SMOOTHING_STEPS = 1000;
 
 /** Converts a curve of the API. Steps can go back, for example after a restart from a checkpoint. */
 export function toPoints({ steps, seconds, values }, byTime) {
@@ -32,26 +34,38 @@ export function indicesIn(xs, [from, to]) {
   return [Math.max(0, lowerBound(xs, from) - 1), xs.at(-1) <= to ? xs.length - 1 : lowerBound(xs, to)];
 }
 
-/** Replaces a part of a coarse curve by finer points. The rest stays, so that zooming out shows something at once. */
-export function withDetail(whole, detail) {
-  if (!detail?.xs.length) return whole;
-  const [start, end] = [lowerBound(whole.xs, detail.xs[0]), whole.xs.findLastIndex((x) => x <= detail.xs.at(-1)) + 1];
-  const join = (axis) => whole[axis].slice(0, start).concat(detail[axis], whole[axis].slice(end));
-  return { xs: join('xs'), ys: join('ys') };
+/** The means of the sections of a curve of the API. `sizes` has the number of points in each. */
+export function toMeans({ means }, byTime) {
+  return means && { ...toPoints(means, byTime), sizes: means.values.map(() => means.count / means.values.length) };
 }
 
-/** An exponential moving average, corrected so that it does not start at zero. */
-export function smooth(ys, weight) {
-  let [total, weights] = [0, 0];
-  return ys.map((y) => {
+/** Replaces a part of a coarse curve by finer points. The rest stays, so that zooming out shows something at once. */
+export function withDetail(whole, detail) {
+  if (!whole || !detail?.xs.length) return whole;
+  const [start, end] = [lowerBound(whole.xs, detail.xs[0]), whole.xs.findLastIndex((x) => x <= detail.xs.at(-1)) + 1];
+  const join = (axis) => whole[axis].slice(0, start).concat(detail[axis], whole[axis].slice(end));
+  return Object.fromEntries(Object.keys(whole).map((axis) => [axis, join(axis)]));
+}
+
+/**
+ * An exponential moving average of means, corrected so that it does not start at zero. Earlier points lose `1 - weight`
+ * of their weight with each point, but at most once in each thousandth of `range`.
+ */
+export function smooth({ xs, ys, sizes }, weight, [from, to]) {
+  let [average, total] = [0, 0];
+  const averages = ys.map((y, at) => {
+    if (at) total *= weight ** Math.min(sizes[at], (SMOOTHING_STEPS * (xs[at] - xs[at - 1])) / (to - from));
     if (y === null) return null;
-    [total, weights] = [total * weight + y, weights * weight + 1];
-    return total / weights;
+    total += sizes[at];
+    const share = sizes[at] / total;
+    average = average * (1 - share) + y * share;
+    return average;
   });
+  return { xs, ys: averages };
 }
 
 export function xExtent(curves) {
-  const ends = curves.flatMap(({ xs }) => (xs.length ? [xs[0], xs.at(-1)] : []));
+  const ends = curves.map((curve) => curve.raw ?? curve).flatMap(({ xs }) => (xs.length ? [xs[0], xs.at(-1)] : []));
   const [low, high] = ends.length ? [Math.min(...ends), Math.max(...ends)] : [0, 1];
   return [low, high > low ? high : low + Math.max(1, Math.abs(low) / 1e9)];
 }
