@@ -1,7 +1,7 @@
 // The columns of the job table: which exist, which are shown at first, and how wide they are. Pure functions.
 // The names are those of the search API. `curve:NAME` is added here, for a small picture of a metric.
 
-import { capitalized, sum } from '../../core/format.js';
+import { capitalized, delta, duration, isNumeric, metric, parameter, sum, time } from '../../core/format.js';
 import { byImportance, direction, kindOf, nameOf, splitColumn } from '../../core/job.js';
 
 export const [CHECK_WIDTH, NAME_WIDTH] = [32, 240];
@@ -28,7 +28,9 @@ const FIELD_WIDTHS = {
   command: 300,
   id: 330,
 };
-const DELTA_WIDTH = 60;
+const [DELTA_WIDTH, CELL_PADDING] = [60, 18];
+/** The width of a digit in a wide font. It is only used until the table has measured its rows. */
+const DIGIT_WIDTH = 8.5;
 
 export const isMetric = (column) => ['metric', 'min', 'max'].includes(kindOf(column));
 
@@ -37,9 +39,27 @@ export function titleOf(column) {
   return { field: capitalized(name), min: `min ${name}`, max: `max ${name}`, curve: `${name} curve` }[kind] ?? name;
 }
 
+/** The text of a cell that has a value. */
+export function textOf(column, cell) {
+  if (column === 'duration') return duration(cell);
+  if (TIMES.includes(column)) return time(cell);
+  return isMetric(column) ? metric(cell) : parameter(cell);
+}
+
+/** The widths that the numbers of a column need in these jobs, and their differences. `measure` gets a text. */
+export function neededWidths(column, jobs, baseline, measure) {
+  const cells = kindOf(column) === 'tag' ? [] : jobs.map((job) => job[column]).filter((cell) => cell !== undefined);
+  const numbers = cells.filter((cell) => typeof cell === 'number' || isNumeric(cell));
+  const widest = (texts) => Math.ceil(Math.max(0, ...[...new Set(texts)].map(measure)));
+  const differences = isMetric(column) ? numbers.map((cell) => cell - baseline?.[column]).filter(Boolean) : [];
+  return { number: widest(numbers.map((cell) => textOf(column, cell))), delta: widest(differences.map(delta)) };
+}
+
 function widthOf(column, info, hasBaseline) {
   if (hasBaseline && isMetric(column)) return widthOf(column, info) + DELTA_WIDTH;
-  const least = { param: info?.min == null ? 104 : 68, curve: 104 }[kindOf(column)] ?? 84;
+  const ends = info?.min == null ? [] : [info.min, info.max].map((end) => textOf(column, end).length * DIGIT_WIDTH);
+  const usual = { param: ends.length ? 68 : 104, curve: 104 }[kindOf(column)] ?? 84;
+  const least = Math.ceil(Math.max(usual, ...ends.map((width) => width + CELL_PADDING)));
   return FIELD_WIDTHS[column] ?? Math.min(220, Math.max(least, titleOf(column).length * 7 + 30));
 }
 
@@ -83,13 +103,15 @@ export function defaultColumns(infos, width, { hasProject, hasBaseline, flat = [
 }
 
 /** Describes each shown column, the name first. Pinned ones come next and have their distance `left` from the edge. */
-export function layOut({ shown, pinned, infos, width, hasBaseline }) {
+export function layOut({ shown, pinned, infos, width, hasBaseline, needed = () => ({ number: 0, delta: 0 }) }) {
   const columns = shown
     .toSorted((one, other) => pinned.includes(other) - pinned.includes(one))
     .map((name) => {
       const info = infos.find((info) => info.name === name);
       const isNumber = isMetric(name) || info?.min != null || name === 'duration' || TIMES.includes(name);
-      return { name, isNumber, width: widthOf(name, info, hasBaseline) };
+      const { number, delta } = needed(name);
+      const deltaWidth = hasBaseline && isMetric(name) ? Math.max(DELTA_WIDTH, delta) : 0;
+      return { name, isNumber, deltaWidth, width: Math.max(widthOf(name, info), number + CELL_PADDING) + deltaWidth };
     });
   const rest = width - CHECK_WIDTH - sum(columns, (column) => column.width);
   columns.unshift({ name: 'name', width: Math.max(rest, Math.min(NAME_WIDTH, width / 2)) });

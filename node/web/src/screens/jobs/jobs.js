@@ -11,6 +11,7 @@ import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, useSize } from '
 import { act, Command } from '../../ui/overlays.js';
 import { defaultColumns, layOut } from './columns.js';
 import { clearFilters, Filters } from './filters.js';
+import { useNeededWidths } from './measure.js';
 import { describeJobs, exportJobs, useRows } from './rows.js';
 import { SelectionBar, useSelection } from './selection.js';
 import { JobTable } from './table.js';
@@ -49,7 +50,8 @@ export function Jobs({ project }) {
   const isHeld = viewport.isScrolled || selection.jobs.size > 0;
   const result = useRows(all && request, { ...viewport, closed, isHeld, newest: all?.rows[0]?.submitted ?? 0 });
   const baseline = useBaseline(request.columns);
-  const columns = layOut({ shown, pinned: params('pin'), infos, width: viewport.width, hasBaseline: baseline });
+  const needed = useNeededWidths(result.lines, baseline);
+  const columns = layOut({ shown, pinned: params('pin'), infos, width: viewport.width, hasBaseline: baseline, needed });
   const cursor = useCursor(result, viewport, selection);
 
   return html`

@@ -3,14 +3,14 @@
 import { html, useLayoutEffect, useRef, useState } from '../../vendor/preact.js';
 import { Sparkline, useSparklines } from '../../charts/sparkline.js';
 import { get, mayChange, path } from '../../core/api.js';
-import { count, delta, duration, metric, plural, sum, value } from '../../core/format.js';
+import { count, delta, parameter, plural, sum, value } from '../../core/format.js';
 import { hasEnded, jobName, kindOf, nameOf } from '../../core/job.js';
 import { param, params, projectHref, setParams } from '../../core/route.js';
 import { Button, classes, JobLink, Time } from '../../ui/basics.js';
 import { Icon } from '../../ui/icons.js';
 import { mark } from '../../ui/job-actions.js';
 import { act } from '../../ui/overlays.js';
-import { bestValues, CHECK_WIDTH, isMetric, KIND_TITLES, nextSort, TIMES, titleOf } from './columns.js';
+import { bestValues, CHECK_WIDTH, isMetric, KIND_TITLES, nextSort, textOf, TIMES, titleOf } from './columns.js';
 
 const spacer = (lines) => html`<tr aria-hidden="true" style=${{ height: `calc(var(--row) * ${lines})` }} />`;
 
@@ -30,9 +30,7 @@ export function JobTable({ result, columns, baseline, selection, cursor, closed,
   );
   const context = { baseline, valuesOf, best: bestValues(result.infos) };
   const cells = (job) =>
-    columns.map(
-      (column) => html`<td key=${column.name} ...${cellProps(column)}>${content(job, column.name, context)}</td>`,
-    );
+    columns.map((column) => html`<td key=${column.name} ...${cellProps(column)}>${content(job, column, context)}</td>`);
 
   function renderLine({ at, row, group, job }) {
     if (group) return html`<${Group} key=${at} span=${columns.length + 1} ...${{ group, closed, setClosed }} />`;
@@ -142,7 +140,7 @@ function Group({ group, span, closed, setClosed }) {
         <button class="row" aria-expanded=${isOpen} onClick=${toggle}>
           <${Icon} name=${isOpen ? 'open' : 'right'} />
           <span class="muted">${titleOf(param('group'))}</span>
-          <b>${value(group.value ?? 'not set')}</b>
+          <b>${parameter(group.value ?? 'not set')}</b>
           <span class="faint">${plural(group.rows, 'job')}</span>
         </button>
       </td>
@@ -150,7 +148,7 @@ function Group({ group, span, closed, setClosed }) {
   `;
 }
 
-function content(job, column, { baseline, best, valuesOf }) {
+function content(job, { name: column, deltaWidth }, { baseline, best, valuesOf }) {
   const [cell, kind] = [job[column], kindOf(column)];
   if (column === 'name') {
     const notes = [
@@ -164,14 +162,14 @@ function content(job, column, { baseline, best, valuesOf }) {
   if (kind === 'curve') return html`<${Sparkline} values=${valuesOf(job.id, nameOf(column))} />`;
   if (cell === undefined) return null;
   if (column === 'project') return html`<a href=${projectHref(cell)}>${cell}</a>`;
-  if (column === 'duration') return duration(cell);
+  if (column === 'duration') return textOf(column, cell);
   if (TIMES.includes(column)) return html`<span class="muted"><${Time} at=${cell} /></span>`;
   if (kind === 'tag') return html`<span class="tag" title=${cell}>${cell || nameOf(column)}</span>`;
-  if (!isMetric(column)) return html`<span title=${value(cell, 15)}>${value(cell)}</span>`;
-  const difference = cell - baseline?.[column];
+  if (!isMetric(column)) return html`<span title=${value(cell, 15)}>${textOf(column, cell)}</span>`;
+  const [difference, style] = [cell - baseline?.[column], { width: `${deltaWidth}px` }];
   return html`
-    <${cell === best.get(column) ? 'b' : 'span'} title=${value(cell, 15)}>${metric(cell)}<//>
-    ${baseline && html`<small class="delta">${difference ? delta(difference) : ''}</small>`}
+    <${cell === best.get(column) ? 'b' : 'span'} title=${value(cell, 15)}>${textOf(column, cell)}<//>
+    ${baseline && html`<small class="delta" style=${style}>${difference ? delta(difference) : ''}</small>`}
   `;
 }
 
