@@ -22,7 +22,7 @@ for (const name of ['', 'jobs', 'sweeps', 'projects', 'cache', 'webhooks'])
 const { trained, running, sweep, ...others } = await populate(lab);
 const table = '/projects/bird-calls?sort=-metric:val_acc&filter=metric:val_acc > 0.8';
 await shoot('now', '/');
-await shoot('find', '/', () => press('Find'));
+await shoot('find', '/', () => press('Find anything'));
 await shoot('jobs', table, async () => {
   for (const row of [0, 1, 4]) await page.locator('.job input').nth(row).check();
 });

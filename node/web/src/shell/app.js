@@ -1,6 +1,6 @@
 // The frame of the page. It loads the screen that the address names, or explains why there is no session.
 
-import { html, useErrorBoundary, useLayoutEffect, useState } from '../vendor/preact.js';
+import { html, useErrorBoundary, useLayoutEffect, useRef, useState } from '../vendor/preact.js';
 import { loginProblem, offlineSince, session } from '../core/api.js';
 import { clock } from '../core/format.js';
 import { route } from '../core/route.js';
@@ -58,16 +58,23 @@ export function App() {
   const { path, parts } = route.value;
   const [name = '', ...rest] = parts;
   const [screens, setScreens] = useState(new Map());
+  const main = useRef();
+  const focusContent = () => main.current?.focus({ preventScroll: true });
   useLayoutEffect(() => {
     loadScreen(name).then((screen) => setScreens((old) => new Map(old).set(name, screen)));
     closeDialog();
     scrollTo(0, 0);
+    // A dialog gives the focus back when it is removed, which happens in the next rendering.
+    queueMicrotask(focusContent);
   }, [path]);
   if (!session.value) return loginProblem.value && html`<${Login} />`;
   return html`
+    <button class="button primary skip" onClick=${focusContent}>Skip to the content</button>
     <${TopBar} />
     ${offlineSince.value && html`<${Offline} />`}
-    <main><${Guarded} key=${path} screen=${screens.get(name) ?? Pending} parts=${rest} /></main>
+    <main ref=${main} tabindex="-1">
+      <${Guarded} key=${path} screen=${screens.get(name) ?? Pending} parts=${rest} />
+    </main>
     <${Overlays} />
   `;
 }

@@ -1,7 +1,8 @@
 // What a browser without a session shows: how to get a link, and a form for a token.
 
-import { html, useState } from '../vendor/preact.js';
+import { html, useLayoutEffect, useState } from '../vendor/preact.js';
 import { loginProblem, logInWithToken } from '../core/api.js';
+import { route } from '../core/route.js';
 import { Button, Notice } from '../ui/basics.js';
 import { Command, Field, Overlays } from '../ui/overlays.js';
 
@@ -12,11 +13,23 @@ const TITLES = {
   unreachable: 'This node does not respond',
 };
 
+const WANTED_KEY = 'fnode-wanted-address';
+
+/** The screen that asked for a login last, in any tab. A link that logs in leads there. */
+export function takeWantedAddress() {
+  const address = localStorage.getItem(WANTED_KEY);
+  localStorage.removeItem(WANTED_KEY);
+  return address ?? '#/';
+}
+
 export function Login() {
+  useLayoutEffect(() => {
+    if (route.value.path !== '/') localStorage.setItem(WANTED_KEY, location.hash);
+  }, [route.value, loginProblem.value]);
   const [error, setError] = useState();
   function submit(event) {
     event.preventDefault();
-    logInWithToken(new FormData(event.target).get('token').trim()).catch(setError);
+    logInWithToken(new FormData(event.target).get('token').trim()).then(takeWantedAddress, setError);
   }
   return html`
     <main class="narrow stack">

@@ -8,7 +8,7 @@ import { theme } from '../core/theme.js';
 import { Button, Facts, Segments, Tabs } from '../ui/basics.js';
 import { Finder } from '../ui/finder.js';
 import { Icon } from '../ui/icons.js';
-import { act, Menu, openDialog } from '../ui/overlays.js';
+import { act, copyLink, Menu, openDialog } from '../ui/overlays.js';
 
 /** The entries of the bar with their screens. A screen has an address, a title, and the key after `g`. */
 const SECTIONS = {
@@ -41,6 +41,7 @@ const KEYS = [
   ['Next and previous row', 'j k'],
   ['Select the row', 'x'],
   ['Open the row', 'Enter'],
+  ['Read a curve that has the focus', '← →'],
   ['Compare', 'c'],
   ['Run again', 'r'],
   ['Stop', 's'],
@@ -96,16 +97,17 @@ export function TopBar() {
         <span class="cut">${cluster}</span>
       </a>
       <${Navigation} />
-      <button class="find row push" aria-label="Find" onClick=${find}>
+      <button class="find row push" aria-label="Find anything" aria-keyshortcuts="/" onClick=${find}>
         <${Icon} name="search" />
         <span>Find anything</span>
-        <kbd>/</kbd>
+        <kbd aria-hidden="true" />
       </button>
       ${!maySubmit() && html`<span class="tag">Read only</span>`}
       <span class=${offlineSince.value ? 'live off' : 'live'}>${offlineSince.value ? 'Offline' : 'Live'}</span>
-      <${Menu} text=${[...user][0]} label="Account" kind="avatar">
+      <${Menu} text=${html`<i data-letter=${[...user][0]} />`} label="Account" kind="avatar">
         <p><b>${user}</b> <span class="faint">on ${node}</span></p>
         <${Segments} label="Theme" options=${THEMES} value=${theme.value} onChange=${(name) => (theme.value = name)} />
+        <${Button} onClick=${copyLink}>Copy a link to this screen<//>
         ${isOwner() && html`<${Button} href="#/webhooks">Webhooks<//>`}
         <${Button} onClick=${showKeys}>
           Keyboard shortcuts

@@ -101,7 +101,7 @@ export function PageHead({ path, title, badge, lead, children }) {
           `
         }
         <div class="row wrap">
-          <h1>${title}</h1>
+          <h1 title=${title}>${title}</h1>
           ${badge}
         </div>
         ${lead && html`<p class="lead">${lead}</p>`}
@@ -133,13 +133,15 @@ export function Section({ title, note, actions, children }) {
   `;
 }
 
+const Untitled = () => html`<span class="unseen">More</span>`;
+
 /** A short table. Each column is `[title, row => content, CSS class]`. */
 export function Table({ columns, rows, keyOf }) {
   return html`
     <table>
       <thead>
         <tr>
-          ${columns.map(([title, , style]) => html`<th class=${style}>${title}</th>`)}
+          ${columns.map(([title, , style]) => html`<th class=${style}>${title || html`<${Untitled} />`}</th>`)}
         </tr>
       </thead>
       <tbody>

@@ -1,6 +1,7 @@
 // Everything that floats above a screen: dialogs, menus, and toasts that report the result of an action.
 
 import { html, signal, useLayoutEffect, useRef, useState } from '../vendor/preact.js';
+import { session } from '../core/api.js';
 import { refresh } from '../core/live.js';
 import { Button, Notice } from './basics.js';
 import { StateIcon } from './icons.js';
@@ -31,6 +32,17 @@ export async function act(run, done, undo) {
 }
 
 export const copy = (text) => act(() => navigator.clipboard.writeText(text), 'Copied');
+
+/** Copies the address of this screen in a form that works on other machines, if the node has one. */
+export function copyLink() {
+  const origin = location.protocol === 'https:' ? location.origin : session.value.lab_url;
+  const hint =
+    'Copied. The link works only on this machine or through a tunnel, because the page is not open to the lab.';
+  return act(
+    () => navigator.clipboard.writeText(`${origin ?? location.origin}/${location.hash}`),
+    origin ? 'Copied' : hint,
+  );
+}
 
 export function Command({ text }) {
   return html`

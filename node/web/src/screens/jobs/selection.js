@@ -59,12 +59,7 @@ function actionsFor(jobs, clear) {
   const actions = [
     ['Compare #', 'compare', jobs.slice(0, COMPARE_MAX), (jobs) => go(compareHref(jobs.map((job) => job.id))), 'c'],
     ['Pin as baseline', 'pin', jobs.length === 1 ? jobs : [], ([job]) => setParams({ baseline: job.id })],
-    [
-      'TensorBoard',
-      'chart',
-      jobs.length <= TENSORBOARD_MAX && location.protocol === 'http:' ? usable : [],
-      openTensorBoard,
-    ],
+    ['TensorBoard', 'chart', jobs.length <= TENSORBOARD_MAX ? usable : [], openTensorBoard],
     ['Tag #', 'tag', own, tagJobs],
     ['Export #', 'download', jobs, (jobs) => act(() => exportSelected(jobs))],
     ['Run # again', 'again', usable, rerunJobs, 'r'],

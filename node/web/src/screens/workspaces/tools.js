@@ -1,7 +1,7 @@
 // Opens the tools of a workspace. Their address works once, so a link leads to a screen that asks the node for one.
 
 import { html, useEffect } from '../../vendor/preact.js';
-import { maySubmit, path, send, session } from '../../core/api.js';
+import { maySubmit, path, reachesTools, send, session } from '../../core/api.js';
 import { useQuery } from '../../core/live.js';
 import { useTitle, workspaceHref } from '../../core/route.js';
 import { Button, Empty, Pending } from '../../ui/basics.js';
@@ -12,8 +12,6 @@ const TITLES = new Map(
 
 export const toolTitle = (tool) => TITLES.get(tool) ?? tool;
 export const isMine = ({ user }) => maySubmit() && user === session.value.user;
-/** Tools have their own host names below `localhost`, so the page for the lab cannot show them. */
-export const reachesTools = () => location.protocol === 'http:';
 export const mayOpen = (workspace) => workspace.state === 'running' && isMine(workspace) && reachesTools();
 
 /** Without a `tool`, it opens the first one. */

@@ -1,8 +1,8 @@
 // The screen of one workspace: its state and what needs attention, its saves, its tools and its settings.
 
 import { html } from '../../vendor/preact.js';
-import { mayChange, path } from '../../core/api.js';
-import { bytes, count, period, plural, sentence, time } from '../../core/format.js';
+import { mayChange, path, reachesTools } from '../../core/api.js';
+import { byName, bytes, count, period, plural, sentence, time } from '../../core/format.js';
 import { useGet } from '../../core/live.js';
 import { hrefWith, jobHref, param, projectHref, useTitle } from '../../core/route.js';
 import { Button, ErrorNotice, Facts, Notice, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
@@ -11,7 +11,7 @@ import { Command } from '../../ui/overlays.js';
 import { StateText } from '../../ui/state.js';
 import { requirements } from '../job/command.js';
 import { Actions, askToRestore, isActive, keep, SaveButton } from './actions.js';
-import { isMine, mayOpen, OpenButton, reachesTools, toolTitle } from './tools.js';
+import { isMine, mayOpen, OpenButton, toolTitle } from './tools.js';
 
 const LOOKS = { starting: 'preparing', stopping: 'preparing' };
 const FILES_SHOWN = 200;
@@ -152,7 +152,7 @@ function Files({ url, save }) {
   const { data, error } = useGet(url + path`/files?save=${save.id}`);
   const files = data?.files.filter(({ kind }) => kind === 'file') ?? [];
   // The packages in `.venv` would otherwise fill the table.
-  files.sort((one, other) => one.path.startsWith('.') - other.path.startsWith('.'));
+  files.sort((one, other) => one.path.startsWith('.') - other.path.startsWith('.') || byName(one.path, other.path));
   const columns = [
     ['Path', ({ path }) => html`<span title=${path}>${path}</span>`, 'grow path-cell'],
     ['Size', (file) => bytes(file.size_bytes), 'number'],

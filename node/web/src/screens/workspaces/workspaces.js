@@ -2,7 +2,7 @@
 
 import { html } from '../../vendor/preact.js';
 import { maySubmit, path } from '../../core/api.js';
-import { plural, roughly } from '../../core/format.js';
+import { plural, roughly, sortedByName } from '../../core/format.js';
 import { useGet } from '../../core/live.js';
 import { param, useTitle, workspaceHref } from '../../core/route.js';
 import { Button, ErrorNotice, PageHead, Pending, Time } from '../../ui/basics.js';
@@ -49,7 +49,7 @@ function All() {
   useTitle('Workspaces');
   const { data, error } = useGet(path`/workspaces?project=${param('project')}`, 5000);
   if (!data) return html`<${Pending} error=${error} />`;
-  const rows = data.workspaces.toSorted((one, other) => isMine(other) - isMine(one));
+  const rows = sortedByName(data.workspaces).sort((one, other) => isMine(other) - isMine(one));
   const running = rows.filter(({ state }) => state === 'running').length;
   const lead = rows.length > 0 && `${plural(running, 'workspace')} ${running === 1 ? 'is' : 'are'} running.`;
   const create = () => askToCreate(param('project'));
