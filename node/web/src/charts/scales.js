@@ -1,8 +1,13 @@
 // Axes and line styles of charts. Pure functions.
 
-import { value } from '../core/format.js';
+import { byName, parameter } from '../core/format.js';
+import { labelsFor } from '../core/labels.js';
 
 export const COLORS = 8;
+/** Stands for a missing value, such as a parameter whose condition is false. */
+export const NOT_SET = 'not set';
+/** The part of an axis that is left free for missing values. */
+const MISSING_ROOM = 0.2;
 const TICKS_MAX = 100;
 const DASHES = [
   [8, 4],
@@ -37,6 +42,9 @@ export function multiples(low, high, step) {
   return [...new Set(Array.from({ length }, (_, at) => (first + at) * step || 0))];
 }
 
+const isText = (item) => typeof item === 'string';
+const byValue = (one, other) => isText(one) - isText(other) || (isText(one) ? byName(one, other) : one - other);
+
 /**
  * An axis for the values of a parameter or metric. `at` maps a value to 0…1, or to NaN if it has no place. Texts are
  * categories. Positive numbers that differ by a large factor, such as learning rates, get a logarithmic axis,
@@ -44,8 +52,10 @@ export function multiples(low, high, step) {
  */
 export function axisFor(values, wantsLog) {
   const known = [...new Set(values)].filter((item) => ['number', 'string'].includes(typeof item));
-  if (known.length < 2 || known.some((item) => typeof item === 'string')) {
-    const places = new Map(known.sort().map((item, at) => [item, known.length > 1 ? at / (known.length - 1) : 0.5]));
+  if (known.length < 2 || known.some(isText)) {
+    const places = new Map(
+      known.sort(byValue).map((item, at) => [item, known.length > 1 ? at / (known.length - 1) : 0.5]),
+    );
     const marks = known.filter((_, at) => at % Math.ceil(known.length / 6) === 0);
     return { at: (item) => places.get(item) ?? NaN, marks };
   }
@@ -56,7 +66,21 @@ export function axisFor(values, wantsLog) {
   return { at, marks: [low, ...ticks(low, high, isLog).filter((tick) => at(tick) > 0.12 && at(tick) < 0.88), high] };
 }
 
-export function shortLabel(item, length = 12) {
-  const text = value(item);
-  return text.length > length ? `${text.slice(0, length - 1)}…` : text;
+/** Adds a place with this `label` at the start of an axis, for all values that have none. */
+export function withMissing({ at, marks }, label) {
+  const shifted = (item) => (Number.isNaN(at(item)) ? 0 : 1 - (1 - MISSING_ROOM) * (1 - at(item)));
+  return { at: (item) => (item === label ? 0 : shifted(item)), marks: [label, ...marks] };
+}
+
+/** Like `axisFor`, but every value has a place, so that a chart loses no job. */
+export function completeAxis(values) {
+  const axis = axisFor(values);
+  const missing = values.filter((item) => Number.isNaN(axis.at(item)));
+  return missing.length ? withMissing(axis, missing.some(Boolean) ? 'not finite' : NOT_SET) : axis;
+}
+
+/** Returns a function from each of `items` to a short label. */
+export function shortLabels(items, length) {
+  const labelOf = labelsFor(items.map(parameter), length);
+  return (item) => labelOf(parameter(item));
 }

@@ -2,6 +2,7 @@
 
 import { deepEqual, equal } from 'node:assert/strict';
 import { test } from 'node:test';
+import { NOT_SET } from '../../src/charts/scales.js';
 import * as model from '../../src/screens/sweeps/model.js';
 
 const SWEEP = { objective: { metric: 'loss', goal: 'minimize' }, scheduler: '', parameters: [], improvements: [] };
@@ -38,7 +39,8 @@ test('an axis ends at round numbers, and a column has one number of decimals', (
   const rows = [1.37e-5, 4.01e-3].map((x) => ({ x }));
   const { marks } = model.parameterAxis({ column: 'x', range: 'a range', values: [], is_log: true }, rows);
   deepEqual([marks[0], marks.at(-1)], [1e-5, 5e-3]);
-  deepEqual([0.42, 0.4255].map(model.alike([0.42, 0.4255, 'text', undefined], 3)), ['0.420', '0.425']);
+  deepEqual([0.42, 3 / 7].map(model.alike([0.42, 3 / 7, 'text', undefined], 3)), ['0.420', '0.429']);
+  deepEqual([0.9, 0.9999].map(model.alike([0.9, 0.9999], 3)), ['0.9000', '0.9999']);
   equal(model.alike([4, 12], 3)(4), '4');
 });
 
@@ -57,7 +59,7 @@ test('a finding names the range or the usual value of the best trials', () => {
     );
   equal(finding(0.3, 0.1, 0.2, 9), 'The best 3 trials have x from 0.1 to 0.3.');
   equal(finding('sgd', 'adam', 'adam'), '2 of the best 3 trials have x adam.');
-  equal(finding(model.NOT_SET, model.NOT_SET, model.NOT_SET), 'The best 3 trials have no x.');
+  equal(finding(NOT_SET, NOT_SET, NOT_SET), 'The best 3 trials have no x.');
 });
 
 test('thinning keeps both ends', () => {

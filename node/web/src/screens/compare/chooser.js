@@ -28,7 +28,7 @@ function List({ columns, chosen, onChange }) {
         checked=${chosen.includes(column)}
         onChange=${(isOn) => onChange(isOn ? [...others, column] : others)}
       >
-        <span class="cut">${nameOf(column)}</span>
+        <span class="breakable">${nameOf(column)}</span>
       <//>
     `;
   }

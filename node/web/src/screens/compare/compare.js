@@ -2,15 +2,16 @@
 // jobs, and colour those of the table.
 
 import { html } from '../../vendor/preact.js';
-import { axisFor, COLORS, lineStyle } from '../../charts/scales.js';
+import { COLORS, completeAxis, lineStyle } from '../../charts/scales.js';
 import { search } from '../../core/api.js';
 import { delta, metric, plural } from '../../core/format.js';
 import { byImportance, COMPARE_MAX, direction, idFilter, jobName, kindOf, nameOf } from '../../core/job.js';
+import { labelsFor } from '../../core/labels.js';
 import { useQuery } from '../../core/live.js';
 import { param, params, setParams, useTitle } from '../../core/route.js';
 import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, Select } from '../../ui/basics.js';
 import { Finder } from '../../ui/finder.js';
-import { copy, openDialog } from '../../ui/overlays.js';
+import { copyLink, openDialog } from '../../ui/overlays.js';
 import { Curves } from './curves.js';
 import { Differences } from './differences.js';
 import { brushed, ranked, readBrushes, writeBrushes } from './model.js';
@@ -19,6 +20,7 @@ import { Parallel, Scatter } from './parameters.js';
 /** Number of jobs beside the baseline in the table. */
 const PAGE = 3;
 const AXES_MAX = 6;
+const NAME_LENGTH = 48;
 const MUTED = { color: '--line-strong', isMuted: true };
 
 const setBrushes = (brushes) => setParams({ brush: writeBrushes(brushes), from: '' });
@@ -65,7 +67,7 @@ function Comparison({ ids, jobs, infos }) {
   const chosen = params('parallel').filter((column) => column !== goal);
   const axes = [...(chosen.length ? chosen : varied.slice(0, AXES_MAX)), goal].map((column) => ({
     column,
-    ...axisFor(jobs.map((job) => job[column])),
+    ...completeAxis(jobs.map((job) => job[column])),
   }));
 
   const baseline = jobs.find((job) => job.id === param('baseline')) ?? jobs[0];
@@ -75,6 +77,8 @@ function Comparison({ ids, jobs, infos }) {
   const shown = [baseline, ...others.slice(start, start + PAGE)];
   const colored = jobs.length <= COLORS ? jobs : shown;
   const styleOf = (job) => (colored.includes(job) ? lineStyle(colored.indexOf(job)) : MUTED);
+  const shortName = labelsFor(jobs.map(jobName), NAME_LENGTH);
+  const labelOf = (job) => shortName(jobName(job));
   const drawn = [baseline, ...others].sort((one, other) => colored.includes(one) - colored.includes(other));
 
   const add = () => openDialog('Add a job', html`<${Finder} onJob=${(job) => setJobs([...ids, job.id])} />`);
@@ -86,15 +90,15 @@ function Comparison({ ids, jobs, infos }) {
       lead=${metrics.length > 0 && verdict(kept[0], baseline, goal)}
     >
       ${metrics.length > 0 && html`<${Goal} ...${{ metrics, goal, sign }} />`}
-      <${Button} icon="copy" onClick=${() => copy(location.href)}>Copy link<//>
+      <${Button} icon="copy" onClick=${copyLink}>Copy link<//>
       <${Button} icon="plus" disabled=${ids.length >= COMPARE_MAX} onClick=${add}>Add job<//>
     <//>
     <div class="columns even comparison">
-      <${Differences} ...${{ shown, jobs, goal, sign, styleOf, onRemove }}>
+      <${Differences} ...${{ shown, jobs, goal, sign, styleOf, labelOf, onRemove }}>
         ${others.length > PAGE && html`<${Pager} start=${start} total=${others.length} />`}
       <//>
       <div class="sections">
-        ${metrics.length > 0 && html`<${Curves} ...${{ metrics, goal, jobs, drawn, styleOf }} />`}
+        ${metrics.length > 0 && html`<${Curves} ...${{ metrics, goal, jobs, drawn, styleOf, labelOf }} />`}
         ${
           axes.length > 1 &&
           html`

@@ -11,7 +11,7 @@ import { shapeOf } from './model.js';
 /** A further choice replaces the oldest one. Each chart loads points of all jobs. */
 const CHARTS_MAX = 6;
 
-export function Curves({ metrics, goal, jobs, drawn, styleOf }) {
+export function Curves({ metrics, goal, jobs, drawn, styleOf, labelOf }) {
   const view = useChartView();
   const wanted = [...new Set(params('curve'))].filter((column) => metrics.includes(column)).slice(-CHARTS_MAX);
   const chosen = wanted.length ? wanted : [goal];
@@ -24,20 +24,19 @@ export function Curves({ metrics, goal, jobs, drawn, styleOf }) {
   const key = (job) => html`
     <span class="row">
       <${LineKey} ...${styleOf(job)} />
-      <span class="cut">${jobName(job)}</span>
+      <span class="breakable" title=${jobName(job)}>${labelOf(job)}</span>
     </span>
   `;
+  const figure = (name) => html`<${Figure} key=${name} ...${{ name, view, jobs, drawn, styleOf, labelOf }} />`;
   return html`
     <${Section} title="Curves" note="drag to zoom" actions=${actions}>
-      <div class="charts">
-        ${chosen.map(nameOf).map((name) => html`<${Figure} key=${name} ...${{ name, view, jobs, drawn, styleOf }} />`)}
-      </div>
+      <div class="charts">${chosen.map(nameOf).map(figure)}</div>
       <div class="legend row wrap muted">${drawn.filter((job) => !styleOf(job).isMuted).map(key)}</div>
     <//>
   `;
 }
 
-function Figure({ name, view, jobs, drawn, styleOf }) {
+function Figure({ name, view, jobs, drawn, styleOf, labelOf }) {
   const [ids, isLive, timeView] = [jobs.map((job) => job.id), !jobs.every(hasEnded), useTimeView(view)];
   const asked = useCurves(ids, [name], view, isLive);
   const shape = shapeOf(asked.curves);
@@ -47,11 +46,11 @@ function Figure({ name, view, jobs, drawn, styleOf }) {
   const byJob = new Map(curves.map((curve) => [curve.job, curve]));
   const lines = drawn
     .filter((job) => byJob.has(job.id))
-    .map((job) => ({ ...byJob.get(job.id), label: jobName(job), ...styleOf(job) }));
+    .map((job) => ({ ...byJob.get(job.id), label: labelOf(job), ...styleOf(job) }));
   return html`
     <figure>
       <figcaption class="row">
-        <h3 class="cut">${name}</h3>
+        <h3>${name}</h3>
         ${needsTime && html`<span class="faint">by time</span>`}
       </figcaption>
       <${ErrorNotice} error=${error} />

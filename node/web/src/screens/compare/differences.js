@@ -3,8 +3,9 @@
 import { html, useState } from '../../vendor/preact.js';
 import { LineKey } from '../../charts/curves.js';
 import { get, path } from '../../core/api.js';
-import { delta, duration, metric, value } from '../../core/format.js';
+import { byName, delta, duration, isNumeric, metric, value } from '../../core/format.js';
 import { direction, jobName, kindOf, mainAttempt, nameOf, packagesOf } from '../../core/job.js';
+import { labelsFor } from '../../core/labels.js';
 import { useQuery } from '../../core/live.js';
 import { jobHref, param, setParams } from '../../core/route.js';
 import { Button, classes, Section, Segments } from '../../ui/basics.js';
@@ -14,6 +15,8 @@ const GROUPS = { metric: 'Metrics', param: 'Parameters', tag: 'Tags', code: 'Cod
 const FIELDS = ['state', 'duration', 'user', 'node', 'project', 'command', 'note'];
 /** Number of rows of a group at first. A run can have thousands of metrics. */
 const FIRST_ROWS = 100;
+/** Longer texts are reduced to the part that differs. */
+const TEXT_LENGTH = 80;
 
 /** Values that the rows of the search do not have. */
 async function loadCode(id, signal) {
@@ -27,11 +30,11 @@ async function loadCode(id, signal) {
   return [id, Object.fromEntries(known.map(([name, text]) => [`code:${name}`, text]))];
 }
 
-export function Differences({ shown, jobs, goal, sign, styleOf, onRemove, children }) {
+export function Differences({ shown, jobs, goal, sign, styleOf, labelOf, onRemove, children }) {
   const ids = shown.map((job) => job.id);
   const code = useQuery(ids, async (signal) => new Map(await Promise.all(ids.map((id) => loadCode(id, signal)))));
   const rows = shown.map((job) => ({ ...job, ...(!code.isStale && code.data?.get(job.id)) }));
-  const all = [...new Set([goal, ...rows.flatMap(Object.keys)])].filter(
+  const all = [...new Set([goal, ...rows.flatMap(Object.keys).sort(byName)])].filter(
     (name) => name.includes(':') || FIELDS.includes(name),
   );
   const different = all.filter((column) => differs(rows, column));
@@ -57,9 +60,10 @@ export function Differences({ shown, jobs, goal, sign, styleOf, onRemove, childr
         <table style=${{ '--jobs': shown.length }}>
           <thead>
             <tr>
-              <th />
+              <th scope="col"><span class="unseen">Name</span></th>
               ${shown.map(
-                (job, at) => html`<${Head} key=${job.id} isBaseline=${!at} ...${{ job, styleOf, onRemove }} />`,
+                (job, at) =>
+                  html`<${Head} key=${job.id} isBaseline=${!at} ...${{ job, styleOf, labelOf, onRemove }} />`,
               )}
             </tr>
           </thead>
@@ -93,7 +97,7 @@ function SomeLines({ columns, line, width }) {
   return [columns.slice(0, count).map(line), columns.length > count && more];
 }
 
-function Head({ job, isBaseline, styleOf, onRemove }) {
+function Head({ job, isBaseline, styleOf, labelOf, onRemove }) {
   const name = jobName(job);
   return html`
     <th scope="col">
@@ -113,25 +117,32 @@ function Head({ job, isBaseline, styleOf, onRemove }) {
               `
         }
       </div>
-      <a href=${jobHref(job.id)} title=${name}>${name}</a>
+      <a href=${jobHref(job.id)} title=${name}>${labelOf(job)}</a>
     </th>
   `;
 }
 
+const withBreaks = (name) => name.split(/(?<=[./])/).map((part, at) => [at > 0 && html`<wbr />`, part]);
+
 function Line({ column, rows, jobs, sign }) {
   const [base, isMetric] = [rows[0][column], kindOf(column) === 'metric'];
   const best = isMetric && sign ? ranked(jobs, column, sign)[0][column] : null;
+  const textOf = (item) => (isMetric ? metric(item) : column === 'duration' ? duration(item) : value(item, 8) || 'set');
+  const items = rows.map((row) => row[column]).filter((item) => item !== undefined);
+  const labelOf = labelsFor(items.map(textOf), TEXT_LENGTH);
   function cell({ [column]: item }, at) {
     if (item === undefined) return html`<td class="faint">–</td>`;
-    const text = isMetric ? metric(item) : column === 'duration' ? duration(item) : value(item, 8) || 'set';
+    const text = labelOf(textOf(item));
     const gain = isMetric && item - base;
     return html`
       <td class=${classes(at > 0 && isSame(item, base) && 'faint')} title=${value(item, 15)}>
-        ${item === best ? html`<b>${text}</b>` : text}
+        <${item === best ? 'b' : 'span'} class=${isNumeric(text) && 'whole'}>${text}<//>${' '}
         ${
           Boolean(gain) &&
           html`
-            <small class=${classes(gain * sign > 0 && 'better', gain * sign < 0 && 'worse')}>${delta(gain)}</small>
+            <small class=${classes('whole', gain * sign > 0 && 'better', gain * sign < 0 && 'worse')}
+              >${delta(gain)}</small
+            >
           `
         }
       </td>
@@ -139,7 +150,7 @@ function Line({ column, rows, jobs, sign }) {
   }
   return html`
     <tr>
-      <th scope="row" title=${column}>${nameOf(column)}</th>
+      <th scope="row" title=${column}><div>${withBreaks(nameOf(column))}</div></th>
       ${rows.map(cell)}
     </tr>
   `;

@@ -2,7 +2,7 @@
 // `rows` are in the order of drawing, so the best one is last. `axis` is that of the result.
 
 import { html } from '../../vendor/preact.js';
-import { shortLabel, ticks } from '../../charts/scales.js';
+import { shortLabels, ticks } from '../../charts/scales.js';
 import { count, metric, value } from '../../core/format.js';
 import { jobHref } from '../../core/route.js';
 import { classes, Section, useSize } from '../../ui/basics.js';
@@ -12,7 +12,7 @@ const [TOP, BOTTOM, RIGHT, INSET] = [18, 26, 12, 10];
 const LETTER_WIDTH = 7;
 
 /** Draws the grid and the labels. `draw` gets functions from values to pixels, and returns the content. */
-function Frame({ label, height, across, up, format = (mark) => shortLabel(mark, 10), draw }) {
+function Frame({ label, height, across, up, format = shortLabels(across.marks, 10), draw }) {
   const [ref, { width }] = useSize();
   const tickText = up.ticks.some((tick) => tick && Math.abs(tick) < 0.01)
     ? (tick) => value(tick, 6)
@@ -34,7 +34,7 @@ function Frame({ label, height, across, up, format = (mark) => shortLabel(mark, 
   `;
   return html`
     <div class="figure fitted" ref=${ref}>
-      <svg width=${width} height=${height} role="img" aria-label=${label}>
+      <svg width=${width} height=${height} role="group" aria-label=${label}>
         ${up.ticks.map(gridLine)}
         <line class="base" x1=${left} x2=${width} y1=${height - BOTTOM} y2=${height - BOTTOM} />
         ${across.marks.map(xLabel)} ${width > 0 && draw(x, y)}

@@ -1,15 +1,11 @@
 // Turns a sweep and its trials into rows, axes and sentences. Pure functions.
 // A row is a trial with the fields of a row of the job search, so the charts of the comparison can draw it.
 
-import { axisFor, ticks } from '../../charts/scales.js';
-import { count, plural, value } from '../../core/format.js';
+import { axisFor, NOT_SET, ticks, withMissing } from '../../charts/scales.js';
+import { count, digitsFor, parameter, plural, value } from '../../core/format.js';
 
 /** The states of trials, in the order in which the budget shows them. */
 export const STATES = ['completed', 'pruned', 'failed', 'stopped', 'paused', 'running', 'waiting'];
-/** Stands for a parameter whose condition is false. */
-export const NOT_SET = 'not set';
-/** The part of an axis that is left free for `NOT_SET`. */
-const NOT_SET_ROOM = 0.2;
 /** Up to this number, each value of a choice has a label. */
 const LEVELS_MAX = 6;
 /** A result is an outlier if it is this many times as far from the best as the worst of the best 80 %. */
@@ -40,7 +36,7 @@ export function thinned(items, most) {
 
 /** The parameters of the definition, and then those that only trials have. An explicit list defines none. */
 export function parametersOf(sweep, trials) {
-  const known = new Map(sweep.parameters.map((parameter) => [parameter.name, parameter]));
+  const known = new Map(sweep.parameters.map((known) => [known.name, known]));
   const names = new Set([...known.keys(), ...trials.flatMap((trial) => Object.keys(trial.params))]);
   return [...names].map((name) => ({ name, column: `param:${name}`, values: [], ...known.get(name) }));
 }
@@ -83,9 +79,7 @@ export function parameterAxis({ column, is_log: isLog, range, values }, rows) {
   const { at, marks: round } = isRange ? axisFor(roundEnds(set, isLog), isLog) : axisFor(set);
   const levels = [...new Set(set)].sort((one, other) => at(one) - at(other));
   const marks = !isRange && levels.length <= LEVELS_MAX ? levels : round;
-  if (set.length === all.length) return { column, at, marks };
-  const shifted = (item) => (item === NOT_SET ? 0 : 1 - (1 - NOT_SET_ROOM) * (1 - at(item)));
-  return { column, at: shifted, marks: [NOT_SET, ...marks] };
+  return { column, ...(set.length === all.length ? { at, marks } : withMissing({ at, marks }, NOT_SET)) };
 }
 
 /**
@@ -107,8 +101,10 @@ export function resultAxis(values, sign) {
 /** Returns a function that writes the numbers of one column or axis, all with the same number of decimals. */
 export function alike(items, digits) {
   const sizes = items.filter((item) => Number.isFinite(item) && item).map(Math.abs);
-  const decimals = (size) => String(Number(size.toPrecision(digits))).split('.')[1]?.length ?? 0;
-  if (sizes.some((size) => size < 0.01)) return (item) => (item ? item.toExponential(2).replace(/\.00/, '') : '0');
+  const rounded = (number) => Number(number.toPrecision(digitsFor(number, digits)));
+  const decimals = (size) => String(rounded(size)).split('.')[1]?.length ?? 0;
+  const exponential = (item) => (digitsFor(item, 0) ? item.toExponential() : item.toExponential(2));
+  if (sizes.some((size) => size < 0.01)) return (item) => (item ? exponential(item) : '0');
   const most = Math.max(0, ...sizes.map(decimals));
   return (item) => (Math.abs(item) < 1e4 ? item.toFixed(most) : value(item));
 }
@@ -135,7 +131,7 @@ export function finding({ name, column }, rows) {
   const times = (item) => best.filter((other) => other === item).length;
   const usual = best.reduce((one, other) => (times(other) > times(one) ? other : one));
   const subject = times(usual) === best.length ? `The ${all}` : `${count(times(usual))} of the ${all}`;
-  const object = usual === NOT_SET ? `no ${name}` : `${name} ${value(usual)}`;
+  const object = usual === NOT_SET ? `no ${name}` : `${name} ${parameter(usual)}`;
   return `${subject} ${times(usual) === 1 ? 'has' : 'have'} ${object}.`;
 }
 

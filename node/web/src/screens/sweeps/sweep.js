@@ -2,7 +2,7 @@
 
 import { html } from '../../vendor/preact.js';
 import { get, path } from '../../core/api.js';
-import { count, delta, metric, plural, sentence, value } from '../../core/format.js';
+import { count, delta, metric, parameter, plural, sentence, value } from '../../core/format.js';
 import { useQuery } from '../../core/live.js';
 import { jobHref, params, projectHref, setParams, useTitle } from '../../core/route.js';
 import { Bar, Button, Empty, ErrorNotice, Facts, Notice, PageHead, Pending, Section, Time } from '../../ui/basics.js';
@@ -130,14 +130,14 @@ function Results({ sweep, trials, total }) {
   }
   const varied = all.filter(({ column }) => differs(rows, column));
   const ranked = varied.toSorted((one, other) => (other.importance ?? 0) - (one.importance ?? 0));
-  const wanted = params('parallel').flatMap((column) => varied.filter((parameter) => parameter.column === column));
-  const parameters = wanted.length ? wanted : varied.filter((parameter) => ranked.indexOf(parameter) < AXES_MAX);
+  const wanted = params('parallel').flatMap((column) => varied.filter((it) => it.column === column));
+  const parameters = wanted.length ? wanted : varied.filter((it) => ranked.indexOf(it) < AXES_MAX);
   const axis = resultAxis(
     rows.map((row) => row.value),
     signOf(sweep),
   );
   const axes = [
-    ...parameters.map((parameter) => parameterAxis(parameter, rows)),
+    ...parameters.map((it) => parameterAxis(it, rows)),
     { ...axis, column: `metric:${sweep.objective.metric}` },
   ];
   const brushes = readBrushes(params('brush'));
@@ -199,8 +199,7 @@ function Best({ sweep, rows, parameters }) {
   const gain = completed.length > 2 && best.value - completed[completed.length >> 1].value;
   const facts = parameters.map(({ name }) => [
     name,
-    name in best.params &&
-      html`<span class="cut" title=${value(best.params[name], 15)}>${value(best.params[name])}</span>`,
+    name in best.params && html`<span title=${value(best.params[name], 15)}>${parameter(best.params[name])}</span>`,
   ]);
   return html`
     <${Section} title=${title} actions=${html`<a class="link" href=${jobHref(best.job)}>Trial ${best.number}</a>`}>

@@ -2,7 +2,7 @@
 
 import { html } from '../../vendor/preact.js';
 import { Sparkline, useSparklines } from '../../charts/sparkline.js';
-import { shortLabel } from '../../charts/scales.js';
+import { shortLabels } from '../../charts/scales.js';
 import { get, path } from '../../core/api.js';
 import { capitalized, count, duration, metric, value } from '../../core/format.js';
 import { useKeys } from '../../core/keys.js';
@@ -83,11 +83,9 @@ function columnsOf(sweep, trials, curveOf) {
     >`;
   function parameterColumn({ name }) {
     const isNumber = trials.some((trial) => typeof trial.params[name] === 'number');
-    const number = alike(
-      trials.map((trial) => trial.params[name]),
-      3,
-    );
-    const text = (item) => (typeof item === 'number' ? number(item) : shortLabel(item, 24));
+    const items = trials.map((trial) => trial.params[name]);
+    const [number, label] = [alike(items, 3), shortLabels(items, 24)];
+    const text = (item) => (typeof item === 'number' ? number(item) : label(item));
     const cell = ({ params }) => html`<span title=${value(params[name], 15)}>${text(params[name])}</span>`;
     return [name, cell, isNumber ? 'number' : ''];
   }
