@@ -103,8 +103,10 @@ for step in range(3):
         foundations.log_metric(name, value, step=step)`;
   const id = await node.submit('<odd>', '', { project: 'odd', command: ['python3', '-c', program], params: '[1]' });
   await show(id, '?scale=log');
-  await press('Show 44 more charts');
-  await becomes(() => page.locator('canvas').count(), 48);
+  await press('Show 44 more charts of 598');
+  await press('Show 48 more charts of 554');
+  await role('img', 'norm/93, 1 curve').waitFor();
+  await becomes(() => page.locator('canvas').count(), 96);
   await field('Find a metric').fill('m/599');
   await role('img', 'norm/599, 1 curve').waitFor();
   await open(`/compare?jobs=${id}&metric=error`);

@@ -40,6 +40,15 @@ scenario('a run shows its models, datasets and relatives, and nothing about a pr
   await texts('[aria-label="Parent run"] a', ['grid']);
 });
 
+scenario('a second run of a job is not a child of its first one', async () => {
+  await create('second', [{ key: 'fnode.job', value: jobOfRun(run) }]);
+  await open(`/job/${jobOfRun(run)}`);
+  await texts('[aria-label="Child runs"] a', ['trial']);
+  await texts('[aria-label="Other runs of this job"] a', ['second']);
+  await follow('second');
+  await texts('[aria-label="Logged by the job"] a', ['grid']);
+});
+
 scenario('a repeated value is no curve, and values without steps are drawn over time', async () => {
   await open(`/job/${jobOfRun(run)}`);
   await role('img', 'heat, 1 curve').waitFor();
@@ -65,10 +74,10 @@ scenario('a comparison draws several metrics, also those without steps, and keep
 
 scenario('a slider goes through the images of a series', async () => {
   for (const step of [10, 2]) await call('PUT', `mlflow-artifacts/artifacts/0/${run}/artifacts/step-${step}.svg`, '');
-  await open(`/job/${jobOfRun(run)}?tab=files&file=artifacts/step-2.svg`);
-  await role('slider', 'Image of the series').press('ArrowRight');
-  await role('heading', 'step-10.svg').waitFor();
-  await see('2 of 2');
+  await open(`/job/${jobOfRun(run)}?tab=files`);
+  await texts('.image-series :is(b, span)', ['step 10', '2 of 2']);
+  await role('slider', 'Image of the series').press('ArrowLeft');
+  await role('heading', 'step-2.svg').waitFor();
 });
 
 scenario('system metrics are shown as resources, and a run has no log', async () => {

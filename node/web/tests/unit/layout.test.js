@@ -2,11 +2,11 @@
 
 import { deepEqual, equal, ok } from 'node:assert/strict';
 import { test } from 'node:test';
-import { axisFor, multiples, ticks } from '../../src/charts/scales.js';
+import { axisFor, completeAxis, multiples, ticks } from '../../src/charts/scales.js';
 import { indicesIn, smooth, toPoints, withDetail, xExtent, yExtent, zoomed } from '../../src/charts/series.js';
 import { sum } from '../../src/core/format.js';
 import { ranked } from '../../src/screens/compare/model.js';
-import { seriesOf } from '../../src/screens/job/image-series.js';
+import { seriesOf, withoutThumbnails } from '../../src/screens/job/image-series.js';
 import { placeStages, stageState } from '../../src/screens/job/stage-layout.js';
 import { CHECK_WIDTH, defaultColumns, layOut, nextSort } from '../../src/screens/jobs/columns.js';
 import { linesOf } from '../../src/screens/jobs/lines.js';
@@ -19,7 +19,19 @@ test('finer points replace their part of a curve', () => {
 });
 
 test('smoothing keeps gaps and does not start at zero', () => {
-  deepEqual(smooth([3, null, 6], 0.5), [3, null, 5]);
+  deepEqual(smooth({ xs: [0, 1, 2], ys: [3, null, 8], sizes: [1, 1, 1] }, 0.5, [0, 2]).ys, [3, null, 7]);
+});
+
+test('smoothing gives runs of any length, at any resolution, the same values for the same curve', () => {
+  function valueAt(x, length, size) {
+    const xs = Array.from({ length: length / size }, (_, at) => (at + 0.5) * size);
+    return smooth({ xs, ys: xs, sizes: xs.map(() => size) }, 0.92, [0, 100_000]).ys[xs.indexOf(x)] - x;
+  }
+  const lags = [valueAt(9050, 10_000, 100), valueAt(9005, 10_000, 10), valueAt(9500, 100_000, 1000)];
+  ok(
+    lags.every((lag) => Math.abs(lag + 1000) < 300),
+    String(lags),
+  );
 });
 
 test('a logarithmic range ignores values that it cannot show', () => {
@@ -36,6 +48,8 @@ test('axes have round ticks, and adapt to their values', () => {
   deepEqual(ticks(1e-4, 1, true), [1e-4, 1e-3, 0.01, 0.1, 1]);
   deepEqual([10, undefined].map(axisFor([1, 100]).at), [0.5, NaN]);
   deepEqual(['adam', 'sgd'].map(axisFor(['sgd', 'adam']).at), [0, 1]);
+  deepEqual(axisFor(['auto', 10, 'l10', 'l2', 5]).marks, [5, 10, 'auto', 'l2', 'l10']);
+  deepEqual([undefined, { f: 'nan' }, 3].map(completeAxis([1, undefined, 3]).at), [0, 0, 1]);
 });
 
 test('axes stay finite for huge numbers', () => {
@@ -81,11 +95,29 @@ test('jobs without a number rank last in both directions', () => {
 });
 
 test('images whose names differ only in numbers are a series', () => {
-  const logged = (step, id) => `gan+step+${step}+${id.repeat(8)}-0a0a-4b4b-8c8c-${id.repeat(12)}.png`;
+  const logged = (step, id) =>
+    `gan+step+${step}+timestamp+17${step}+${id.repeat(8)}-0a0a-4b4b-8c8c-${id.repeat(12)}.png`;
   const names = ['epoch10.png', 'epoch9.png', 'roc.png', '1.txt', '2.txt', logged(10, 'a'), logged(2, 'f')];
   const files = names.map((name) => ({ name }));
-  const series = (at) => seriesOf(files, files[at]).map((file) => files.indexOf(file));
+  const series = (at) => seriesOf(files, files[at]).map(({ file }) => files.indexOf(file));
   deepEqual([0, 2, 3, 5].map(series), [[1, 0], [2], [], [6, 5]]);
+  const thumbnail = names[5].replace('.png', '+compressed.webp');
+  deepEqual(
+    [[thumbnail, names[5]], [thumbnail]].map((all) => withoutThumbnails(all, String)),
+    [[names[5]], [thumbnail]],
+  );
+});
+
+test('a series of images goes through the steps, and keeps the other numbers', () => {
+  function series(...names) {
+    const files = names.map((name) => ({ name }));
+    return seriesOf(files, files[0])
+      .map(({ file, label }) => `${label}: ${file.name}`)
+      .join(', ');
+  }
+  equal(series('i1_epoch10.png', 'i0_epoch5.png', 'i1_epoch5.png'), 'epoch 5: i1_epoch5.png, epoch 10: i1_epoch10.png');
+  equal(series('v2/7_1.png', 'v2/7_0.png', 'v2/3_1.png'), 'number 3: v2/3_1.png, number 7: v2/7_1.png');
+  equal(series('step9_loss0.2.png', 'step4_loss0.7.png'), 'step 4: step4_loss0.7.png, step 9: step9_loss0.2.png');
 });
 
 test('a stage stands to the right of all that it needs', () => {

@@ -1,4 +1,4 @@
-// The buttons of the job screen, and the dialog that runs a job again with changes.
+// The buttons of the job screen.
 
 import { html } from '../../vendor/preact.js';
 import { mayChange, maySubmit, path, send } from '../../core/api.js';
@@ -8,10 +8,10 @@ import { compareHref, go, projectHref } from '../../core/route.js';
 import { Button } from '../../ui/basics.js';
 import { Finder } from '../../ui/finder.js';
 import { archiveJobs, mark, openTensorBoard, rerun, rerunJobs, stopJobs } from '../../ui/job-actions.js';
-import { act, ask, copy, Field, Menu, openDialog } from '../../ui/overlays.js';
-import { readResources, ResourceFields } from '../../ui/resource-fields.js';
+import { act, ask, copy, Menu, openDialog } from '../../ui/overlays.js';
 import { askToServe } from '../services/deploy.js';
-import { indentJson, joinWords, splitWords, submitCommand } from './command.js';
+import { submitCommand } from './command.js';
+import { editAndRun } from './edit.js';
 
 export function Actions({ job }) {
   const onJob = (other) => go(compareHref([job.id, other.id]));
@@ -28,7 +28,6 @@ export function Actions({ job }) {
       ${
         maySubmit() &&
         !job.array &&
-        location.protocol === 'http:' &&
         html`<${Button} icon="chart" onClick=${() => openTensorBoard([job])}>TensorBoard<//>`
       }
       ${
@@ -69,35 +68,4 @@ function remove(job) {
     isDangerous: true,
     run: () => send('DELETE', path`/jobs/${job.id}`).then(() => go(projectHref(job.project))),
   });
-}
-
-function editAndRun(job) {
-  const fields = html`
-    <${Field} label="Name" name="name" value=${job.name} />
-    <${Field}
-      label="Command"
-      name="command"
-      class="mono"
-      rows="2"
-      required=${!job.image}
-      value=${joinWords(job.command)}
-    />
-    <${Field}
-      label="Parameters"
-      name="params"
-      class="mono"
-      rows="8"
-      value=${indentJson(job.params_json)}
-      hint="A JSON object. The job reads it with foundations.load_parameters()."
-    />
-    <${ResourceFields} job=${job} />
-  `;
-  const run = ({ name, command, params, ...resources }) =>
-    rerun(job, {
-      name,
-      command: splitWords(command),
-      params: params === indentJson(job.params_json) ? undefined : params.trim() || '{}',
-      ...readResources(resources),
-    });
-  ask({ title: 'Edit and run', text: 'The new job gets the same files.', fields, confirm: 'Run', run });
 }

@@ -2,13 +2,13 @@
 
 import { html, useState } from '../../vendor/preact.js';
 import { API, get, path } from '../../core/api.js';
-import { bytes, count } from '../../core/format.js';
+import { bytes, count, sortedByName } from '../../core/format.js';
 import { hasEnded } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { hrefWith, param, setParams } from '../../core/route.js';
 import { Button, Empty, ErrorNotice, Notice, Pending, SearchInput, Section } from '../../ui/basics.js';
 import { Command } from '../../ui/overlays.js';
-import { seriesOf } from './image-series.js';
+import { seriesOf, shownName, withoutThumbnails } from './image-series.js';
 import { Preview } from './preview.js';
 
 const LISTED_MAX = 300;
@@ -45,9 +45,11 @@ export function Files({ job }) {
   const artifacts = (job.artifacts ?? []).map((file) =>
     describe(job, 'artifacts', file.filename, file.size, file.content),
   );
+  const files = [artifacts, outputs.files].flatMap((all) => sortedByName(withoutThumbnails(all, (file) => file.name)));
+  const newest = files[0] && seriesOf(files, files[0]).at(-1)?.file;
   return html`
     ${outputs.data?.next && html`<${Notice}>${cut}<//>`}
-    <${Browser} ...${outputs} files=${[...artifacts, ...outputs.files]}>
+    <${Browser} ...${outputs} files=${files} first=${newest}>
       <${Empty} title=${hasEnded(job) ? 'This job has no files' : 'This job has no files yet'}>
         <p>The files that it writes and its artifacts appear here while it runs.</p>
         <${Command} text='foundations.save_artifact("plot.png")' />
@@ -62,7 +64,7 @@ export function Code({ job }) {
   const changes = diff
     ? [{ ...describe(job, 'diff', 'uncommitted.diff', diff.size), url: path`/jobs/${job.id}/diff` }]
     : [];
-  const files = [...changes, ...bundle.files.filter((file) => file.content !== diff?.content)];
+  const files = [...changes, ...sortedByName(bundle.files).filter((file) => file.content !== diff?.content)];
   const first = changes[0] ?? files.find((file) => job.command.includes(file.name));
   return html`
     ${diff?.is_cut && html`<${Notice}>Only the beginning of the uncommitted changes was stored.<//>`}
@@ -74,11 +76,19 @@ export function Code({ job }) {
 
 function Slider({ series, current }) {
   if (series.length < 2) return null;
-  const at = series.indexOf(current);
-  const show = (event) => setParams({ file: series[event.target.value].id }, { replace: true });
+  const at = series.findIndex(({ file }) => file === current);
+  const show = (event) => setParams({ file: series[event.target.value].file.id }, { replace: true });
   return html`
     <div class="row image-series">
-      <input type="range" aria-label="Image of the series" max=${series.length - 1} value=${at} onInput=${show} />
+      <input
+        type="range"
+        aria-label="Image of the series"
+        aria-valuetext=${series[at].label}
+        max=${series.length - 1}
+        value=${at}
+        onInput=${show}
+      />
+      <b>${series[at].label}</b>
       <span class="muted number">${count(at + 1)} of ${count(series.length)}</span>
     </div>
   `;
@@ -89,10 +99,10 @@ function Browser({ files, first = files[0], error, isStale, children }) {
   const [text, setText] = useState('');
   if (!files.length) return isStale || error ? html`<${Pending} error=${error} />` : children;
   const current = files.find((file) => file.id === param('file')) ?? first;
-  const found = files.filter((file) => file.name.toLowerCase().includes(text.toLowerCase()));
+  const found = files.filter((file) => shownName(file.name).toLowerCase().includes(text.toLowerCase()));
   const entry = (file) => html`
     <${Button} key=${file.id} icon="file" href=${hrefWith({ file: file.id })} aria-current=${file === current}>
-      <span class="cut" title=${file.name}>${file.name}</span>
+      <span class="cut" title=${file.name}>${shownName(file.name)}</span>
       <small class="push">${bytes(file.size)}</small>
     <//>
   `;
@@ -114,7 +124,7 @@ function Browser({ files, first = files[0], error, isStale, children }) {
         </nav>
         ${found.length > LISTED_MAX && html`<small>Type to find ${count(found.length - LISTED_MAX)} more.</small>`}
       </div>
-      <${Section} title=${current.name} note=${bytes(current.size)} actions=${download}>
+      <${Section} title=${shownName(current.name)} note=${bytes(current.size)} actions=${download}>
         <${Slider} series=${seriesOf(files, current)} current=${current} />
         <div class="preview"><${Preview} key=${current.id} ...${current} /></div>
       <//>

@@ -8,6 +8,7 @@ import { useQuery } from '../../core/live.js';
 import { go, jobHref, param, projectHref, sweepHref, useTitle } from '../../core/route.js';
 import { Bar, Button, Empty, ErrorNotice, Facts, Notice, PageHead, Pending, Tabs, Time } from '../../ui/basics.js';
 import { StateBadge } from '../../ui/icons.js';
+import { WithJobNames } from '../../ui/job-names.js';
 import { Actions } from './actions.js';
 import { Details } from './details.js';
 import { Code, Files } from './files.js';
@@ -69,6 +70,7 @@ export default function Job({ parts }) {
     ${job.paused && html`<${Notice} kind="warning">${sentence(job.paused)}<//>`}
     ${job.state === 'running' && job.reason && html`<${Notice} kind="warning">${sentence(job.reason)}<//>`}
     ${job.state === 'failed' && job.ending && html`<${Failure} ...${job} />`}
+    ${job.state === 'skipped' && html`<${Notice}>It was skipped. ${sentence(job.ending?.text)}<//>`}
     <${Tabs} label="Job" tabs=${tabs} current=${current} hrefOf=${(tab) => jobHref(job.id, { tab })} />
     <${Tab} job=${job} />
   `;
@@ -111,7 +113,7 @@ function WhyWaiting({ url }) {
   const lacks = data.nodes.map(({ node, lacks }) => [node.name, lacks.join('; ') || 'fits']);
   return html`
     <${Notice} kind=${data.state === 'queued' ? 'warning' : 'info'}>
-      <b>${sentence(data.summary)}</b>
+      <b><${WithJobNames} text=${sentence(data.summary)} /></b>
       <p>${sentence(data.help)}</p>
       ${
         lacks.length > 1 &&
@@ -127,10 +129,12 @@ function WhyWaiting({ url }) {
 }
 
 function Failure({ ending, error }) {
-  const details = error ? error.traceback.map((line) => line.trimEnd()).join('\n') : ending.detail;
+  const details = error
+    ? error.traceback.map((line) => line.trimEnd()).join('\n')
+    : ending.reason !== 'dependency' && ending.detail;
   return html`
     <${Notice} kind="failed">
-      <b>${error ? error.exception || error.type : sentence(ending.text)}</b>
+      <b>${error ? error.exception || error.type : html`<${WithJobNames} text=${sentence(ending.text)} />`}</b>
       ${
         details &&
         html`

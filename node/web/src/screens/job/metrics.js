@@ -4,14 +4,15 @@ import { html, useState } from '../../vendor/preact.js';
 import { ChartControls, LineChart, LineKey, useChartView, useCurves, useTimeView } from '../../charts/curves.js';
 import { lineStyle } from '../../charts/scales.js';
 import { get, path } from '../../core/api.js';
-import { count, metric, plural, value } from '../../core/format.js';
+import { count, metric, plural, sortedByName, value } from '../../core/format.js';
 import { byImportance, hasEnded } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { param, setParams } from '../../core/route.js';
 import { ErrorNotice, Facts, SearchInput, Section } from '../../ui/basics.js';
 
 const CHARTS_AT_FIRST = 4;
-export const CHARTS_MAX = 48;
+/** Number of charts that are loaded together, and that one click adds. */
+export const CHARTS_STEP = 48;
 /** These metrics are shown with the resources. */
 export const SYSTEM_PREFIX = 'system/';
 /** Metrics that differ only by such a prefix share a chart. */
@@ -21,8 +22,7 @@ const SPLIT = /^(train(ing)?|val(id(ation)?)?|eval|test)[_/.]/;
 const hasCurve = ({ count, step, min, max }) => count > 1 && min !== undefined && (step !== 0 || min !== max);
 
 /** Loads groups of metrics. `chartOf` returns the curves and the view of a group. Without steps, it shows the time. */
-function useCharts(job, groups, view) {
-  const timeView = useTimeView(view);
+function useCharts(job, groups, view, timeView) {
   const hasSteps = (keys) => keys.some((key) => job.metrics?.[key]?.step !== 0);
   const byStep = useCurves([job.id], groups.filter(hasSteps).flat(), view, !hasEnded(job));
   const byTime = useCurves([job.id], groups.filter((keys) => !hasSteps(keys)).flat(), timeView, !hasEnded(job));
@@ -42,16 +42,13 @@ export function Metrics({ job }) {
   const [limit, setLimit] = useState(CHARTS_AT_FIRST);
   const listed = useQuery(more && [id, more], (signal) => loadNames(id, signal)).data;
   const all = listed?.filter((key) => !key.startsWith(SYSTEM_PREFIX)) ?? Object.keys(metrics);
-  const keys = all.filter((key) => key.toLowerCase().includes(param('metric').toLowerCase()));
+  const keys = sortedByName(all, String).filter((key) => key.toLowerCase().includes(param('metric').toLowerCase()));
   const isCurve = (key) => !metrics[key] || hasCurve(metrics[key]);
   const groups = [...Map.groupBy(keys.filter(isCurve), (key) => key.replace(SPLIT, ''))];
   const shown = groups.sort(([one], [other]) => byImportance(one, other)).slice(0, limit);
   const view = useChartView();
-  const { chartOf, error } = useCharts(
-    job,
-    shown.map(([, keys]) => keys),
-    view,
-  );
+  const timeView = useTimeView(view);
+  const batches = [...Map.groupBy(shown, (_, at) => Math.floor(at / CHARTS_STEP))];
   const actions = html`
     ${
       (all.length > CHARTS_AT_FIRST || param('metric')) &&
@@ -69,25 +66,37 @@ export function Metrics({ job }) {
   const singles = keys.filter((key) => !isCurve(key)).map((key) => [key, value(metrics[key].last, 6)]);
   return html`
     <${Section} title="Metrics" note=${all.length > 0 && count(all.length)} actions=${actions}>
-      <${ErrorNotice} error=${error} />
       <div class="charts">
-        ${shown.map(
-          ([title, keys]) => html` <${Figure} key=${title} ...${{ title, keys, metrics, ...chartOf(keys) }} /> `,
-        )}
+        ${batches.map(([at, groups]) => html`<${Figures} key=${at} ...${{ job, groups, view, timeView }} />`)}
       </div>
-      ${
-        groups.length > limit &&
-        limit < CHARTS_MAX &&
-        html`
-          <button class="link hint" onClick=${() => setLimit(CHARTS_MAX)}>
-            Show ${plural(Math.min(groups.length, CHARTS_MAX) - limit, 'more chart')}
-          </button>
-        `
-      }
-      ${groups.length > CHARTS_MAX && html`<p class="hint">The search finds all ${count(groups.length)} charts.</p>`}
+      <${MoreCharts} total=${groups.length} ...${{ limit, setLimit }} />
       <${Facts} facts=${singles} limit=${10} />
       ${!all.length && html`<p class="hint">Log one with <code>foundations.log_metric("loss", 0.3, step=1)</code></p>`}
     <//>
+  `;
+}
+
+export function MoreCharts({ total, limit, setLimit }) {
+  if (total <= limit) return null;
+  const end = limit - (limit % CHARTS_STEP) + CHARTS_STEP;
+  return html`
+    <button class="link hint" onClick=${() => setLimit(end)}>
+      Show ${plural(Math.min(total, end) - limit, 'more chart')}${end < total && ` of ${count(total - limit)}`}
+    </button>
+  `;
+}
+
+function Figures({ job, groups, view, timeView }) {
+  const { chartOf, error } = useCharts(
+    job,
+    groups.map(([, keys]) => keys),
+    view,
+    timeView,
+  );
+  const { metrics = {} } = job;
+  return html`
+    <${ErrorNotice} error=${error} />
+    ${groups.map(([title, keys]) => html`<${Figure} key=${title} ...${{ title, keys, metrics, ...chartOf(keys) }} />`)}
   `;
 }
 
@@ -97,7 +106,7 @@ function Figure({ title, keys, curves, metrics, view, note }) {
   return html`
     <figure>
       <figcaption class="row wrap">
-        <h3 class="cut">${name}</h3>
+        <h3>${name}</h3>
         ${note && html`<span class="faint">${note}</span>`}
         ${lines.map(
           (line) => html`

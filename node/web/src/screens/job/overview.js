@@ -2,14 +2,16 @@
 
 import { html, useState } from '../../vendor/preact.js';
 import { get, mayChange, path } from '../../core/api.js';
-import { bytes, count, value } from '../../core/format.js';
+import { bytes, count, sortedByName, value } from '../../core/format.js';
 import { hasProcess } from '../../core/job.js';
+import { flatten, isObject, parseExactly } from '../../core/json.js';
 import { useQuery } from '../../core/live.js';
 import { jobHref, projectHref } from '../../core/route.js';
 import { Button, Facts, JobLink, Pending, Section, Table } from '../../ui/basics.js';
 import { mark, tagJobs } from '../../ui/job-actions.js';
 import { act, ask, copy, Field } from '../../ui/overlays.js';
 import { JobLineage } from '../versions/lineage.js';
+import { shownName, withoutThumbnails } from './image-series.js';
 import { Log } from './log.js';
 import { Metrics } from './metrics.js';
 import { ResourceSummary } from './resources.js';
@@ -19,11 +21,11 @@ import { Stages, STAGES_FILE } from './stages.js';
 const MEMBERS_MAX = 50;
 const VALUE_LENGTH_MAX = 160;
 
-const isObject = (item) => typeof item === 'object' && item !== null && !Array.isArray(item);
-
 export function Overview({ job }) {
-  const files = (job.artifacts ?? []).filter((file) => file.key !== STAGES_FILE);
-  const link = (name) => html`<a href=${jobHref(job.id, { tab: 'files', file: `artifacts/${name}` })}>${name}</a>`;
+  const artifacts = withoutThumbnails(job.artifacts ?? [], (file) => file.filename);
+  const files = sortedByName(artifacts, (file) => file.filename).filter((file) => file.key !== STAGES_FILE);
+  const link = (name) =>
+    html`<a href=${jobHref(job.id, { tab: 'files', file: `artifacts/${name}` })}>${shownName(name)}</a>`;
   return html`
     <div class="sections">
       <${Stages} job=${job} />
@@ -52,12 +54,6 @@ export function Overview({ job }) {
   `;
 }
 
-function flatten(object, prefix = '') {
-  return Object.entries(object).flatMap(([name, item]) =>
-    isObject(item) ? flatten(item, `${prefix}${name}.`) : [[prefix + name, value(item, 15) || '""']],
-  );
-}
-
 function Shortened({ text }) {
   const [showsAll, setShowsAll] = useState(false);
   if (showsAll || text.length <= VALUE_LENGTH_MAX) return text;
@@ -68,9 +64,12 @@ function Shortened({ text }) {
 function Parameters({ job }) {
   const all = Object.assign(
     {},
-    ...[JSON.parse(job.params_json || '{}'), job.input_params, job.params].filter(isObject),
+    ...[parseExactly(job.params_json || '{}'), job.input_params, job.params].filter(isObject),
   );
-  const facts = flatten(all).map(([name, text]) => [name, html`<${Shortened} text=${text} />`]);
+  const facts = sortedByName(flatten(all), ([name]) => name).map(([name, item]) => [
+    name,
+    html`<${Shortened} text=${value(item, 15) || '""'} />`,
+  ]);
   const actions =
     facts.length > 0 &&
     html`<button class="link" onClick=${() => copy(JSON.stringify(all, null, 2))}>Copy as JSON</button>`;

@@ -3,6 +3,7 @@
 import { html, useMemo } from '../../vendor/preact.js';
 import { API, readBytes } from '../../core/api.js';
 import { readCsv } from '../../core/csv.js';
+import { parseExactly } from '../../core/json.js';
 import { useQuery } from '../../core/live.js';
 import { Empty, Pending, Table } from '../../ui/basics.js';
 import { isImage } from './image-series.js';
@@ -10,6 +11,7 @@ import { isImage } from './image-series.js';
 const [TEXT_BYTES_MAX, LINES_MAX, ROWS_MAX, COLUMNS_MAX] = [256 << 10, 5000, 500, 100];
 /** The node fetches the whole file from its peer first, so a click must not start that for a large checkpoint. */
 const FILE_BYTES_MAX = 64 << 20;
+const IMAGE_SIZE_MIN = 384;
 const DIFF_STYLES = [
   [/^(diff |index |--- |\+\+\+ |@@)/, 'faint'],
   [/^\+/, 'added'],
@@ -18,11 +20,19 @@ const DIFF_STYLES = [
 
 const none = (why) => html`<${Empty} title="There is no preview"><p>${why} You can download it.</p><//>`;
 
+/** A small image, such as a sample of 32 by 32 pixels, is enlarged by a whole factor. */
+function enlarge({ target: image }) {
+  const factor = Math.floor(IMAGE_SIZE_MIN / Math.max(image.naturalWidth, image.naturalHeight));
+  const isSmall = factor > 1 && image.naturalWidth > 0;
+  image.style.width = isSmall ? `${factor * image.naturalWidth}px` : '';
+  image.style.imageRendering = isSmall ? 'pixelated' : '';
+}
+
 export function Preview({ name, url, size, content }) {
   // A running job can replace a file. The content id makes the browser load it again.
   const src = `${API}${url}?v=${content}`;
   if (size > FILE_BYTES_MAX) return none('The file is too large.');
-  if (isImage(name)) return html`<img src=${src} alt=${name} />`;
+  if (isImage(name)) return html`<img src=${src} alt=${name} onLoad=${enlarge} />`;
   if (/\.(wav|mp3|ogg|flac)$/i.test(name)) return html`<audio src=${src} controls />`;
   if (/\.mp4$/i.test(name)) return html`<video src=${src} controls />`;
   if (/\.html?$/i.test(name)) return html`<iframe sandbox="allow-scripts" src=${src} title=${name} />`;
@@ -39,7 +49,7 @@ function readTable(name, text) {
   if (/\.[ct]sv$/i.test(name)) return readCsv(text, /csv$/i.test(name) ? ',' : '\t');
   if (!/\.json$/i.test(name)) return null;
   try {
-    const { columns, data } = JSON.parse(text);
+    const { columns, data } = parseExactly(text);
     return [columns, ...data].map((row) => row.map((cell) => (typeof cell === 'string' ? cell : JSON.stringify(cell))));
   } catch {
     return null;

@@ -1,15 +1,15 @@
 // The use of resources by one job: what its node has measured, and the system metrics of an MLflow client.
 
-import { html } from '../../vendor/preact.js';
+import { html, useState } from '../../vendor/preact.js';
 import { ChartControls, LineChart, useChartView, useCurves } from '../../charts/curves.js';
 import { lineStyle } from '../../charts/scales.js';
 import { Sparkline, useSparklines } from '../../charts/sparkline.js';
-import { bytes, capitalized, duration, value } from '../../core/format.js';
+import { byName, bytes, capitalized, duration, value } from '../../core/format.js';
 import { hasEnded, hasProcess, mainAttempt } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { ErrorNotice, Facts, Section } from '../../ui/basics.js';
 import { requirements } from './command.js';
-import { CHARTS_MAX, loadNames, SYSTEM_PREFIX } from './metrics.js';
+import { CHARTS_STEP, loadNames, MoreCharts, SYSTEM_PREFIX } from './metrics.js';
 
 const PROGRESS = 'system/progress';
 const NODE_HINT = 'The node measures every few seconds. Very short jobs have no curves.';
@@ -55,12 +55,13 @@ function useResourceNames(job) {
   const load = (signal) => loadNames(job.id, signal, SYSTEM_PREFIX);
   const { data = [] } = useQuery(job.id, load, { every: !hasEnded(job) && 15_000 });
   const logged = data.filter((key) => key.startsWith(SYSTEM_PREFIX) && key !== PROGRESS);
-  return [...new Set([...Object.keys(RESOURCES), ...logged])].slice(0, CHARTS_MAX);
+  return [...new Set([...Object.keys(RESOURCES), ...logged.sort(byName)])];
 }
 
 export function Resources({ job }) {
   const view = useChartView({ onlyTime: true });
-  const { curves, error } = useCurves([job.id], useResourceNames(job), view, !hasEnded(job));
+  const [names, [limit, setLimit]] = [useResourceNames(job), useState(CHARTS_STEP)];
+  const { curves, error } = useCurves([job.id], names.slice(0, limit), view, !hasEnded(job));
   function figure(curve) {
     const [label, format] = describe(curve.key);
     const unit = format === bytes ? 1024 ** Math.floor(Math.log2(Math.max(1, ...curve.ys)) / 10) : 1;
@@ -76,6 +77,7 @@ export function Resources({ job }) {
     <${Section} title="Use of resources" note=${hasProcess(job) && `${requirements(job)} reserved`} actions=${actions}>
       <${ErrorNotice} error=${error} />
       <div class="charts">${curves.map(figure)}</div>
+      <${MoreCharts} total=${names.length} ...${{ limit, setLimit }} />
       <p class="hint">${hasProcess(job) ? NODE_HINT : MLFLOW_HINT}</p>
     <//>
   `;

@@ -31,11 +31,14 @@ async function loadModels({ info, data, outputs }, signal) {
 
 async function loadRun({ id, tags }, signal) {
   const find = (filter) => search({ filter, columns: [], limit: CHILDREN_MAX }, signal);
-  const parent = jobOfRun(tags[PARENT_TAG] ?? tags[JOB_TAG] ?? '');
-  const [{ run }, parents, children] = await Promise.all([
+  const [parent, starter] = [jobOfRun(tags[PARENT_TAG] ?? ''), tags[JOB_TAG]];
+  const findOne = (job) => (job ? find(idFilter([job])) : { rows: [] });
+  const [{ run }, parents, starters, children, others] = await Promise.all([
     mlflow('GET', path`/runs/get?run_id=${runOfJob(id)}`, undefined, signal),
-    parent ? find(idFilter([parent])) : { rows: [] },
-    find(`tag:${PARENT_TAG} = ${runOfJob(id)} or (tag:${JOB_TAG} = ${quote(id)} and not tag:${PARENT_TAG})`),
+    findOne(parent),
+    findOne(starter !== parent && starter),
+    find(`tag:${PARENT_TAG} = ${runOfJob(id)}`),
+    find(`tag:${JOB_TAG} = ${quote(id)} and not tag:${PARENT_TAG}`),
   ]);
   const link = (job) => [html`<${JobLink} job=${job} />`, job.state];
   const dataset = (input) => [
@@ -44,7 +47,9 @@ async function loadRun({ id, tags }, signal) {
   ];
   return [
     ['Parent run', parents.rows.map(link)],
+    ['Logged by the job', starters.rows.map(link)],
     ['Child runs', children.rows.map(link), count(children.counts.total)],
+    ['Other runs of this job', others.rows.map(link), count(others.counts.total)],
     ['Models', await loadModels(run, signal)],
     ['Datasets', run.inputs?.dataset_inputs.map(dataset) ?? []],
   ];
