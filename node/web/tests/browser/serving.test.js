@@ -81,3 +81,14 @@ scenario('a model is deployed, tried, given a canary, rolled back and stopped', 
   await follow('Log');
   await role('region', 'Log').waitFor();
 });
+
+scenario('the service of a package names its job', async () => {
+  await addRecordings(lab, node, 5);
+  await open(`/job/${await train(node, 'packaged', '0.8')}`);
+  await press('More actions');
+  await press('Serve its package');
+  await confirm();
+  await texts('.revisions .from-job a', ['packaged']);
+  await open('/services');
+  await role('link', 'packaged').first().waitFor();
+});

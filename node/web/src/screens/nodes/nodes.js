@@ -2,7 +2,7 @@
 
 import { html } from '../../vendor/preact.js';
 import { get, isOwner } from '../../core/api.js';
-import { bytes, capitalized, plural } from '../../core/format.js';
+import { byName, bytes, capitalized, plural, sortedByName } from '../../core/format.js';
 import { quote } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { href, useTitle } from '../../core/route.js';
@@ -54,7 +54,7 @@ function List({ nodes, running }) {
     <${PageHead} title="Nodes" lead=${lead}>
       ${isOwner() && html`<${Button} icon="plus" kind="primary" onClick=${explainJoining}>Add a node<//>`}
     <//>
-    <${Table} columns=${columns} rows=${nodes} keyOf=${(node) => node.id} />
+    <${Table} columns=${columns} rows=${sortedByName(nodes)} keyOf=${(node) => node.id} />
   `;
 }
 
@@ -72,7 +72,7 @@ function Node({ node, jobs }) {
       capitalized(name.replaceAll('_', ' ')).replace(/^(Cpu|Os)\b/, (word) => word.toUpperCase()),
       text,
     ]),
-    ['Python', node.pythons.join(', ')],
+    ['Python', node.pythons.toSorted(byName).join(', ')],
     ['Addresses', node.addrs.map((address) => html`<div class="mono">${address}</div>`)],
   ];
   const all = html`<a class="link" href=${href('/jobs', { filter: `node = ${quote(node.name)}` })}>All its jobs</a>`;

@@ -2,18 +2,21 @@
 
 import { html } from '../../vendor/preact.js';
 import { Sparkline, useSparklines } from '../../charts/sparkline.js';
-import { get, session } from '../../core/api.js';
+import { get, path, session } from '../../core/api.js';
 import { bytes, count, duration, plural, roughly, sentence, sum } from '../../core/format.js';
 import { jobName } from '../../core/job.js';
-import { useQuery } from '../../core/live.js';
+import { useGet, useQuery } from '../../core/live.js';
 import { href, jobHref, useTitle } from '../../core/route.js';
 import { Bar, ErrorNotice, JobLink, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
 import { Icon } from '../../ui/icons.js';
+import { WithJobNames } from '../../ui/job-names.js';
 import { Command } from '../../ui/overlays.js';
 import { acceptsJobs, combineArrays, freeGpus, headline, isReachable, reservation, room } from './capacity.js';
 import { Topology } from './topology.js';
 
 const RUNNING_MAX = 30;
+/** The node lists this many ended jobs. Further ones are older failures of the user. */
+const ENDED_LATEST = 6;
 const IDLE_GPU_PERCENT = 5;
 const LOSS_NAMES = ['loss', 'train_loss', 'train/loss'];
 const FIRST_STEPS = [
@@ -30,15 +33,16 @@ const FIRST_STEPS = [
   ['Keep your tools', 'Scripts that log to MLflow need one variable.', `export MLFLOW_TRACKING_URI=${location.origin}`],
 ];
 
-const allJobs = (filter) => html`<a class="link" href=${href('/jobs', { filter })}>Show all</a>`;
+const allJobs = (filter, sort) => html`<a class="link" href=${href('/jobs', { filter, sort })}>Show all</a>`;
 
 export default function Now() {
   useTitle('Now');
   const { data, error } = useQuery('overview', (signal) => get('/overview', signal), { every: 3000 });
-  const ended = useQuery('ended', (signal) => get('/jobs?state=ended&limit=6', signal), { every: 30_000 });
-  if (!data || ended.isStale) return html`<${Pending} error=${error} />`;
-  if (ended.data?.jobs.length === 0 && !data.running_count && !data.waiting_count)
-    return html`<${Welcome} ...${data} />`;
+  const ended = useGet(path`/overview/ended?failures_of=${session.value.user}`, 30_000);
+  // This answers at once, also while the node still reads its history for the ended jobs.
+  const any = useGet('/jobs?limit=1', ({ jobs }) => !jobs.length && 30_000);
+  if (!data || any.isStale) return html`<${Pending} error=${error} />`;
+  if (any.data?.jobs.length === 0 && !data.running_count && !data.waiting_count) return html`<${Welcome} ...${data} />`;
   const legend = html`
     <span class="muted swatch mine">Your jobs</span>
     <span class="muted swatch">Other jobs</span>
@@ -153,7 +157,7 @@ function WaitingJob({ job }) {
         <a class="cut" href=${jobHref(job.id)}>${jobName(job)}</a>
         <span class="faint cut">${job.user}${job.count > 1 && ` · ${plural(job.count, 'job')}`}</span>
       </div>
-      <p class="muted">${sentence(job.reason)} ${sentence(job.help)}</p>
+      <p class="muted"><${WithJobNames} text=${sentence(job.reason)} /> ${sentence(job.help)}</p>
       ${job.starts_in_ms != null && html`<p>Starts in ${roughly(job.starts_in_ms)}.</p>`}
     </div>
   `;
@@ -162,15 +166,21 @@ function WaitingJob({ job }) {
 function Ended({ jobs }) {
   const result = ({ array, state, error, ending }) => {
     if (array) return `${count(array.completed)} of ${plural(array.total, 'job')} completed`;
-    return state === 'failed' ? html`<span class="worse">${error?.type ?? ending?.text}</span>` : state;
+    if (state !== 'failed') return state;
+    return html`<span class="worse"><${WithJobNames} text=${error?.type ?? ending?.text} /></span>`;
   };
   const columns = [
     ['Job', (job) => html`<${JobLink} job=${job} note=${job.project} />`, 'grow'],
     ['User', (job) => job.user, 'wide'],
     ['Result', result, 'grow muted wide'],
-    ['Submitted', (job) => html`<${Time} at=${job.submitted_unix_ms} />`, 'number muted'],
+    ['Ended', (job) => html`<${Time} at=${job.ended_unix_ms} />`, 'number muted'],
   ];
-  return html`<${Section} title="Ended" actions=${allJobs()}><${Table} columns=${columns} rows=${jobs} /><//>`;
+  const note = jobs.length > ENDED_LATEST && 'and your failures of the last 7 days';
+  return html`
+    <${Section} title="Ended" note=${note} actions=${allJobs('', '-ended')}>
+      <${Table} columns=${columns} rows=${jobs} keyOf=${(job) => job.id} />
+    <//>
+  `;
 }
 
 function Welcome({ nodes }) {

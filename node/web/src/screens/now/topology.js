@@ -2,16 +2,14 @@
 
 import { html } from '../../vendor/preact.js';
 import { session } from '../../core/api.js';
-import { bytes, cpus, plural } from '../../core/format.js';
+import { byName, bytes, cpus, plural } from '../../core/format.js';
 import { jobName } from '../../core/job.js';
 import { jobHref } from '../../core/route.js';
 import { Bar, classes } from '../../ui/basics.js';
 import { acceptsJobs, combineArrays, freeGpus, hardware, isReachable, nodeState, reservation } from './capacity.js';
 
 export function Topology({ nodes, running }) {
-  const sorted = nodes.toSorted(
-    (one, other) => other.gpus.length - one.gpus.length || (one.name < other.name ? -1 : 1),
-  );
+  const sorted = nodes.toSorted((one, other) => other.gpus.length - one.gpus.length || byName(one.name, other.name));
   const jobs = Map.groupBy(running, (job) => job.node);
   return html`
     <div class="topology">

@@ -2,7 +2,7 @@
 
 import { html } from '../../vendor/preact.js';
 import { isAdmin, maySubmit, path, send, session } from '../../core/api.js';
-import { plural } from '../../core/format.js';
+import { plural, sortedByName } from '../../core/format.js';
 import { quote } from '../../core/job.js';
 import { useGet } from '../../core/live.js';
 import { href, param, projectHref, setParams, useTitle } from '../../core/route.js';
@@ -71,7 +71,7 @@ function Users() {
     `${user.name} ${user.description}`.toLowerCase().includes(text.toLowerCase()),
   );
   const find = (q) => setParams({ q }, { replace: true });
-  const list = html`<${List} columns=${COLUMNS} rows=${rows} keyOf=${({ name }) => name} />`;
+  const list = html`<${List} columns=${COLUMNS} rows=${sortedByName(rows)} keyOf=${({ name }) => name} />`;
   const search = html`
     <div class="filters row">
       <${SearchInput} label="Name or description" value=${text} onChange=${find} />

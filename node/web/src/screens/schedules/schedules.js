@@ -2,7 +2,7 @@
 
 import { html } from '../../vendor/preact.js';
 import { path } from '../../core/api.js';
-import { roughly } from '../../core/format.js';
+import { roughly, sortedByName } from '../../core/format.js';
 import { useGet } from '../../core/live.js';
 import { param, scheduleHref, useTitle } from '../../core/route.js';
 import { ErrorNotice, PageHead, Pending, Time } from '../../ui/basics.js';
@@ -40,7 +40,7 @@ function All() {
   const { schedules } = data;
   const [first] = schedules.filter(({ next }) => next.length).sort((a, b) => a.next[0].unix_ms - b.next[0].unix_ms);
   const lead = first && `${first.name} runs next, in ${roughly(first.next[0].unix_ms - Date.now())}.`;
-  const list = html`<${List} columns=${COLUMNS} rows=${schedules} keyOf=${({ name }) => name} />`;
+  const list = html`<${List} columns=${COLUMNS} rows=${sortedByName(schedules)} keyOf=${({ name }) => name} />`;
   return html`
     <${PageHead} title="Schedules" lead=${lead}><${ProjectFilter} /><//>
     <${ErrorNotice} error=${error} />

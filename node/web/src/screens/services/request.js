@@ -1,14 +1,13 @@
 // Turns the form of a service into a request, into code for other clients, and reads the response. Pure functions.
 
+import { isObject, parseExactly } from '../../core/json.js';
 import { shellQuote } from '../job/command.js';
 
 const SCORES_MAX = 8;
 
-const isObject = (item) => typeof item === 'object' && item !== null && !Array.isArray(item);
-
 export function parse(text) {
   try {
-    return JSON.parse(text);
+    return parseExactly(text);
   } catch {
     return undefined;
   }

@@ -6,6 +6,7 @@ import { mayChange, send } from '../../core/api.js';
 import { sentence, sum } from '../../core/format.js';
 import { assetHref, hrefWith, param } from '../../core/route.js';
 import { Button, Notice, Section, Table, Time } from '../../ui/basics.js';
+import { WithJobNames } from '../../ui/job-names.js';
 import { act } from '../../ui/overlays.js';
 import { useJobColumns } from '../versions/results.js';
 import { colorOf, errorPercent, latency, rate, revisionName, withShare } from './model.js';
@@ -66,7 +67,7 @@ export function Revisions({ url, service, revisions }) {
   `;
   const columns = [
     ['Revision', name],
-    ['Runs', source, 'from-job'],
+    ['Runs', (row) => (row.models.length ? source(row) : html`<${WithJobNames} text=${row.source} />`), 'from-job'],
     ...metrics.map(([title, cell]) => [title, cell, 'number wide']),
     ['Share', share, 'share'],
     ['Requests/s', ({ traffic }) => rate(traffic.requests_per_s), 'number wide'],

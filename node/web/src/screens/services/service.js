@@ -3,7 +3,7 @@
 import { html } from '../../vendor/preact.js';
 import { Key } from '../../charts/timeline.js';
 import { path } from '../../core/api.js';
-import { plural, sentence } from '../../core/format.js';
+import { byName, plural, sentence } from '../../core/format.js';
 import { useGet } from '../../core/live.js';
 import { hrefWith, jobHref, param, projectHref, useTitle } from '../../core/route.js';
 import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
@@ -60,7 +60,7 @@ export function Service({ name }) {
 }
 
 function Summary({ service, replicas, follow }) {
-  const nodes = [...new Set(replicas.filter(({ state }) => state === 'ready').map(({ node }) => node))].sort();
+  const nodes = [...new Set(replicas.filter(({ state }) => state === 'ready').map(({ node }) => node))].sort(byName);
   const places = nodes.length > 3 ? plural(nodes.length, 'node') : nodes.join(', ').replace(/, ([^,]*)$/, ' and $1');
   return html`
     <span class="summary row wrap">

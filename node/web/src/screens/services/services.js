@@ -2,10 +2,11 @@
 
 import { html } from '../../vendor/preact.js';
 import { path } from '../../core/api.js';
-import { plural } from '../../core/format.js';
+import { plural, sortedByName } from '../../core/format.js';
 import { useGet } from '../../core/live.js';
 import { param, serviceHref, useTitle } from '../../core/route.js';
 import { ErrorNotice, PageHead, Pending, Time } from '../../ui/basics.js';
+import { WithJobNames } from '../../ui/job-names.js';
 import { List, NoneYet, PROJECT_COLUMN, ProjectFilter } from '../../ui/lists.js';
 import { Command } from '../../ui/overlays.js';
 import { Service } from './service.js';
@@ -23,7 +24,7 @@ const range = ({ min_replicas: least, max_replicas: most }) => (least === most ?
 const COLUMNS = [
   ['Service', name, 'grow'],
   ['State', ({ state }) => html`<${State} state=${state} />`],
-  ['Runs', ({ source }) => html`<span title=${source}>${source}</span>`, 'from-job wide'],
+  ['Runs', ({ source }) => html`<span title=${source}><${WithJobNames} text=${source} /></span>`, 'from-job wide'],
   PROJECT_COLUMN,
   ['User', (service) => service.user, 'muted wide'],
   ['Ready replicas', (service) => service.ready_replicas, 'number'],
@@ -45,7 +46,7 @@ function All() {
   const are = (some) => (some === 1 ? 'is' : 'are');
   const failures = failing ? `, ${failing} ${are(failing)} failing` : '';
   const lead = `${plural(serving, 'service')} ${are(serving)} serving${failures}.`;
-  const table = html`<${List} columns=${COLUMNS} rows=${services} keyOf=${(row) => row.name} />`;
+  const table = html`<${List} columns=${COLUMNS} rows=${sortedByName(services)} keyOf=${(row) => row.name} />`;
   return html`
     <${PageHead} title="Services" lead=${services.length > 0 && lead}><${ProjectFilter} /><//>
     <${ErrorNotice} error=${error} />

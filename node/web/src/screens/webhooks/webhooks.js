@@ -2,6 +2,7 @@
 
 import { html } from '../../vendor/preact.js';
 import { get, isOwner, path, send } from '../../core/api.js';
+import { sortedByName } from '../../core/format.js';
 import { useQuery } from '../../core/live.js';
 import { useTitle } from '../../core/route.js';
 import { Button, Empty, PageHead, Pending, Table } from '../../ui/basics.js';
@@ -38,7 +39,7 @@ export default function Webhooks() {
     <${PageHead} title="Webhooks" lead="A webhook gets a message when a job starts or ends.">
       <${Button} kind="primary" icon="plus" onClick=${() => edit({})}>Add a webhook<//>
     <//>
-    ${hooks.length > 0 && html`<${Table} columns=${COLUMNS} rows=${hooks} keyOf=${(hook) => hook.name} />`}
+    ${hooks.length > 0 && html`<${Table} columns=${COLUMNS} rows=${sortedByName(hooks)} keyOf=${(it) => it.name} />`}
     ${
       !hooks.length &&
       html`
