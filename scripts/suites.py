@@ -11,7 +11,7 @@ for Python and .config/nextest.toml for Rust. The gate has a real test of each f
     Python package      the feature that the module names, such as containers, pipelines, schedules or workspaces
     training            checkpoints, and the inputs and outputs of jobs
     gateway, replicas   requests to services, canaries, packages and commands; model files are in the journey of ML Lab
-    web page            the table of jobs, in a browser
+    web page            the table of jobs and a smoothed curve, in a browser
     releases            the data directories and the names of earlier releases
     the others          what they name: MLflow, Optuna, TensorBoard, the README, the references, the demonstration
 """
@@ -208,7 +208,8 @@ def web_tests():
     more = {"directory": web, "skip": "" if shutil.which("chromium") else "it needs chromium"}
     for path in sorted(set(web.glob("tests/*/*.test.js")) - set(units)):
         name = path.name.removesuffix(".test.js")
-        more.update(tier=GATE if name == "jobs" else THOROUGH, wants=("install jupyterlab",) * (name == "workspace"))
+        more.update(tier=GATE if name in ("jobs", "numbers") else THOROUGH)
+        more.update(wants=("install jupyterlab",) * (name == "workspace"))
         yield with_nodes(f"web page, {name}", [*node, path], ["install web"], **more)
 
 
