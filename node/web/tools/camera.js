@@ -27,6 +27,18 @@ const QUIET_MS = 400;
 
 const wanted = new RegExp(process.argv[2] ?? '');
 
+/** A picture can be copied without its caption, so it says itself that its data is made up. */
+function addMark() {
+  if (document.getElementById('made-up')) return;
+  const mark = Object.assign(document.createElement('span'), {
+    id: 'made-up',
+    className: 'tag',
+    textContent: 'Made-up data',
+  });
+  Object.assign(mark.style, { position: 'fixed', right: '24px', top: '56px', zIndex: 20 });
+  document.body.append(mark);
+}
+
 /** Returns a function that takes pictures. `revive` rewrites the responses of the `routes`, as in `JSON.parse`. */
 export async function setUpCamera(page, routes, revive) {
   let [open, lastActivity] = [0, 0];
@@ -54,6 +66,7 @@ export async function setUpCamera(page, routes, revive) {
           throw new Error(`${title} still loads`);
       });
       const [name, path] = [title + suffix, `screenshots/${title}${suffix}.png`];
+      await page.evaluate(addMark);
       await page.screenshot({ path });
       if (TOUR.includes(name))
         execFileSync('pngquant', ['-f', '--nofs', '-o', join(ROOT, `docs/images/page-${name}.png`), '128', path]);

@@ -26,3 +26,9 @@ test('each file has a header, and is neither long nor wide', () => {
 test('the lock file names no registry', () => {
   doesNotMatch(readFileSync('package-lock.json', 'utf8'), /"resolved"/);
 });
+
+test('each picture of the page in the documentation says that its data is made up', () => {
+  const pages = readdirSync('../../docs', { recursive: true }).filter((name) => name.endsWith('.md'));
+  for (const path of ['../../README.md', ...pages.map((name) => `../../docs/${name}`)])
+    doesNotMatch(readFileSync(path, 'utf8'), /images\/page-[\w-]+\.png\)(?!\s+\*[^\n]*made up)/, path);
+});
