@@ -203,6 +203,18 @@ fn tpe_repeats_failed_trials_with_their_parameters_and_learns_across_rounds() {
 }
 
 #[test]
+fn a_sweep_with_a_failed_trial_has_one_state_everywhere() {
+    let node = node();
+    let failing = format!("[ $1 -ne 2 ] || exit 1\n{REPORT}");
+    let id = run_sweep(&node, &failing, "method: grid\nparameters: {x: [1, 2, 3]}")["id"].clone();
+    let (id, jobs) = (id.as_str().unwrap(), node.json(&["jobs"]));
+    assert_eq!((&jobs["jobs"][0]["state"], &jobs["jobs"][0]["array"]["failed"]), (&json!("completed"), &json!(1)));
+    assert_eq!(node.json(&["job", "show", id])["state"], "completed");
+    node.completed(id);
+    node.completed(&node.submit(&["--after", id], &["true"]));
+}
+
+#[test]
 fn a_sweep_whose_trials_fail_ends_early_with_exit_code_1() {
     let node = node();
     let start = project(&node, "exit 1", "max_failures: 2\nmax_concurrent: 1\nparameters: {x: {min: 0.0, max: 1.0}}");

@@ -3,6 +3,7 @@
 use crate::id::{JobId, Member};
 use crate::job::{Dependency, JobState, Trigger};
 use crate::record::{GroupRecord, Tally};
+use crate::sweep::is_sweep;
 
 /// The state of the jobs of one dependency.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,7 +33,16 @@ impl DependencyStatus {
     pub fn of(on: JobId, group: &GroupRecord, state: JobState) -> Self {
         let Some(submitted) = &group.submitted else { return Self::default() };
         match on.member {
-            Member::Only => Self::of_tally(submitted.spec.len(), group.tally),
+            Member::Only => {
+                let status = Self::of_tally(submitted.spec.len(), group.tally);
+                match group.sweep_state {
+                    Some(JobState::Completed) => Self { succeeded: status.total, failed: 0, ..status },
+                    Some(_) => Self { succeeded: 0, failed: status.total, ..status },
+                    // A failed trial does not decide how its sweep ends.
+                    None if is_sweep(&submitted.spec) && !status.has_ended() => Self { failed: 0, ..status },
+                    None => status,
+                }
+            }
             Member::Index(_) => {
                 let one = |is_true: bool| u64::from(is_true);
                 Self {

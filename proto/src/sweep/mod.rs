@@ -8,6 +8,7 @@
 //! | What does a trial run, and what is its result? | `trial.rs`, `command.rs` |
 //! | Which trial starts, pauses or stops? | `controller.rs`, `halving.rs`, `median.rs`, `population.rs` |
 //! | What is in the log? | `record.rs` |
+//! | How has it ended? | `outcome.rs` |
 //! | Which parameters matter? | `importance.rs` |
 
 pub mod command;
@@ -18,6 +19,7 @@ mod halving;
 pub mod history;
 pub mod importance;
 mod median;
+mod outcome;
 mod parzen;
 mod population;
 mod random;
@@ -32,6 +34,7 @@ pub mod tpe;
 pub mod trial;
 
 pub use definition::{Continuation, Definition, Goal, Objective, ROUNDS_MAX, Scheduler, Search, is_sweep, round_group};
+pub use outcome::{GENERATOR_FAILED, generator_id, outcome};
 pub use record::{EndReason, Inheritance, REPORTS_MAX, Report, SweepRecord, TrialOrder, TrialPlan, TrialRecord};
 pub use sample::{Axis, Sampler};
 pub use scale::round_to_decimals;

@@ -70,7 +70,7 @@ pub struct JobLine {
     /// User who submitted the job.
     pub user: String,
     /// State of the job. An array has the state of its unfinished jobs. After their end, it is `failed` if one of them
-    /// failed.
+    /// failed. A sweep that has ended has the same state as in the list of sweeps.
     pub state: JobStatus,
     /// Number of jobs by state. Only present for an array.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -3,6 +3,7 @@
 
 use proto::people::PEOPLE;
 use proto::record::{GroupRecord, JobRecord, Record, RecordKey};
+use proto::sweep::{self, ROUNDS_MAX};
 use proto::{DocumentKey, GroupId, JobId};
 
 use crate::context::Context;
@@ -27,6 +28,27 @@ impl Context {
             Some(Record::Group(record)) => Ok(Some(record)),
             _ => Ok(None),
         }
+    }
+
+    /// Sets the state of a round that has ended. The first round has the id of the sweep, so it gets the state of the
+    /// whole sweep when that has ended.
+    pub(crate) fn add_sweep_state(&self, id: GroupId, group: &mut GroupRecord) -> Result<(), NodeError> {
+        if !group.submitted.as_ref().is_some_and(|it| sweep::is_sweep(&it.spec)) || !group.is_finished() {
+            return Ok(());
+        }
+        let later = (1..ROUNDS_MAX).map_while(|round| self.group(sweep::round_group(id, round)).transpose());
+        let mut later: Vec<GroupRecord> = later.collect::<Result<_, _>>()?;
+        if !later.iter().all(GroupRecord::is_finished) {
+            later.clear();
+        }
+        let end = match self.store.record(&RecordKey::Sweep(sweep::round_group(id, later.len() as u32)))? {
+            Some(Record::Sweep(record)) => record.end,
+            _ => None,
+        };
+        let has_generator_failed = self.group(sweep::generator_id(id))?.is_some_and(|it| it.tally.failed > 0);
+        let rounds: Vec<&GroupRecord> = std::iter::once(&*group).chain(&later).collect();
+        group.sweep_state = Some(sweep::outcome(&rounds, end, has_generator_failed).0);
+        Ok(())
     }
 
     /// `None` if there are no events about the job yet.

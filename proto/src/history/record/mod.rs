@@ -76,6 +76,9 @@ pub struct GroupRecord {
     pub marks: Marks,
     /// Number of jobs in each state. It is always computed from the job records.
     pub tally: Tally,
+    /// How a sweep has ended. It is set only where a record is shown to users, or read for a dependency.
+    #[serde(skip)]
+    pub sweep_state: Option<JobState>,
 }
 
 /// The submission of a group.

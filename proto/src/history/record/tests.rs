@@ -327,7 +327,7 @@ fn every_kind_of_event_and_every_field_of_a_record_takes_part() {
 /// causes a compiler error here.
 fn see(record: &Record, report: &mut impl FnMut(&'static str, bool)) {
     match record {
-        Record::Group(GroupRecord { submitted, claim, stop, marks, tally }) => {
+        Record::Group(GroupRecord { submitted, claim, stop, marks, tally, .. }) => {
             report("group.submitted", submitted.is_some());
             report("group.claim", claim.is_some());
             report("group.stop", stop.is_some());

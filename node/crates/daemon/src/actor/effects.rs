@@ -124,7 +124,9 @@ impl LoopActor {
 
     fn look_up(&mut self, job: proto::JobId) {
         let group = match self.context.store.record(&RecordKey::Group(job.group)) {
-            Ok(Some(Record::Group(record))) => Some(Box::new(record)),
+            Ok(Some(Record::Group(mut record))) => {
+                self.context.add_sweep_state(job.group, &mut record).ok().map(|()| Box::new(record))
+            }
             _ => None,
         };
         let record = match self.context.store.record(&RecordKey::Job(job)) {

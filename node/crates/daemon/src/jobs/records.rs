@@ -59,6 +59,7 @@ impl Jobs {
         {
             group.tally.skipped = group.tally.failed;
         }
+        self.context.add_sweep_state(id, group)?;
         client_runs::present_group(self, id, group)
     }
 

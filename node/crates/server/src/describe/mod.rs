@@ -235,7 +235,7 @@ pub(crate) fn bare_line(
     };
     if is_whole_array {
         let counts = counts(spec.len(), group.tally, preparing);
-        line.state = counts.state();
+        line.state = group.sweep_state.map_or_else(|| counts.state(), JobStatus::from);
         line.array = Some(counts);
         return Some(line);
     }

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proto::sweep::importance::importance;
-use proto::sweep::{Definition, Distribution, EndReason, Goal, Params, Scheduler, Search, TrialOrder};
+use proto::sweep::{Definition, Distribution, GENERATOR_FAILED, Goal, Params, Scheduler, Search, TrialOrder, outcome};
 use proto::track::Float;
-use proto::{JobId, Member};
+use proto::{JobId, JobState, Member};
 
 use super::rounds::{Round, Sweep};
 use super::trials::{Trial, Trials};
@@ -104,17 +104,21 @@ impl<'a> Described<'a> {
         counts
     }
 
-    fn status(&self, counts: TrialCounts) -> (SweepStatus, &'static str) {
-        let last = self.sweep.last();
-        match (self.sweep.unfinished().next(), last.record.end) {
-            (Some(round), _) if round.record.is_paused() && round.group.stop.is_none() => (SweepStatus::Paused, ""),
-            (Some(_), _) => (SweepStatus::Running, ""),
-            (None, Some(EndReason::TargetReached)) => (SweepStatus::Completed, "a trial has reached the target"),
-            (None, Some(EndReason::TimeOver)) => (SweepStatus::Completed, "its time is over"),
-            (None, Some(EndReason::TooManyFailures)) => (SweepStatus::Failed, "too many trials have failed"),
-            (None, None) if last.group.stop.is_some() => (SweepStatus::Stopped, ""),
-            (None, None) if counts.failed == counts.total => (SweepStatus::Failed, "all trials have failed"),
-            (None, None) => (SweepStatus::Completed, ""),
+    fn status(&self) -> (SweepStatus, String) {
+        if let Some(round) = self.sweep.unfinished().next() {
+            let is_paused = round.record.is_paused() && round.group.stop.is_none();
+            return (if is_paused { SweepStatus::Paused } else { SweepStatus::Running }, String::new());
+        }
+        let rounds: Vec<_> = self.sweep.rounds.iter().map(|round| &round.group).collect();
+        let (state, reason) = outcome(&rounds, self.sweep.last().record.end, self.sweep.failed_generator.is_some());
+        let state = match state {
+            JobState::Completed => SweepStatus::Completed,
+            JobState::Stopped => SweepStatus::Stopped,
+            _ => SweepStatus::Failed,
+        };
+        match self.sweep.failed_generator.filter(|_| reason == GENERATOR_FAILED) {
+            Some(job) => (state, format!("{reason} (see fnode logs {job})")),
+            None => (state, reason.to_owned()),
         }
     }
 
@@ -131,12 +135,7 @@ impl<'a> Described<'a> {
 
     pub(super) fn line(&self) -> SweepLine {
         let (first, definition, counts) = (self.sweep.first(), self.definition(), self.counts());
-        let (state, reason) = match (self.status(counts), self.sweep.failed_generator) {
-            ((SweepStatus::Completed, ""), Some(job)) => {
-                (SweepStatus::Failed, format!("its generator has failed (see fnode logs {job})"))
-            }
-            ((state, reason), _) => (state, reason.to_owned()),
-        };
+        let (state, reason) = self.status();
         let has_ended = !matches!(state, SweepStatus::Running | SweepStatus::Paused);
         let candidates = self.recorded().filter(|(_, trial)| trial.status() != TrialStatus::Failed);
         let best = candidates

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use proto::record::GroupRecord;
 use proto::sweep::history::TrialSource as _;
-use proto::sweep::{Definition, ROUNDS_MAX, SweepRecord, round_group};
+use proto::sweep::{Definition, ROUNDS_MAX, SweepRecord, generator_id, round_group};
 use proto::{GroupId, GroupSpec, JobId, Member};
 
 use crate::auth::blocking::blocking;
@@ -46,14 +46,6 @@ impl Round {
         let record = node.sweeps().stored().round(id)?.unwrap_or_default();
         Ok(Some(Self { id, group, spec: submitted.spec, definition, record, submitted_unix_ms: submitted.hlc.unix_ms }))
     }
-}
-
-/// The id of the job that runs the generator of a sweep, if it has one. The Python package chooses it (`driver_id`).
-fn generator_id(mut sweep: GroupId) -> GroupId {
-    for byte in &mut sweep.0[9..] {
-        *byte = !*byte;
-    }
-    sweep
 }
 
 /// Refuses to delete a round while its sweep has not ended, because the sweep would run on unseen.
