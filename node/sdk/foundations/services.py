@@ -87,6 +87,8 @@ class Service:
         """
         url = urlsplit(self.url)
         headers = {"Content-Type": "application/json"}
+        if token := _client._personal_token():
+            headers["Authorization"] = "Bearer " + token
         if revision is not None:
             headers["fnode-revision"] = str(revision)
         data = None if body is None else json.dumps(body, default=_as_list).encode("utf-8")

@@ -579,6 +579,49 @@ class OneNode(Lab):
         self.cli("schedule", "resume", "direct", who="ada")
         self.assertEqual(rights(self.ok("POST", "/schedules/direct/run", who="ada")["job"]), ("ada", "open"))
 
+    def at_gateway(self, url, path, token):
+        address, _, prefix = url[len("http://") :].partition("/")
+        connection = http.client.HTTPConnection(address, timeout=support.TIMEOUT_S)
+        self.addCleanup(connection.close)
+        connection.request("POST", f"/{prefix}{path}", "{}", {"Authorization": "Bearer " + token})
+        response = connection.getresponse()
+        return response.status, json.load(response)
+
+    @tiers.gate
+    def test_only_writers_change_a_service_through_its_entrypoints(self):
+        self.add_users("ada", "bob", "cy")
+        for user, level in ("ada", "write"), ("bob", "write"), ("cy", "read"):
+            self.ok("PUT", f"/projects/vision/members/{user}", {"level": level})
+        self.add_token("reads", user="ada", scope="read")
+        self.add_token("ci", user="ada", project="vision")
+        entrypoints = {name: {"module": "m", "function": "f"} for name in ("predict", "evaluate", "retrain")}
+        self.write("package/foundations_package_manifest.yaml", json.dumps({"entrypoints": entrypoints}))
+        self.write("package/m.py", "def f(): return 1")
+        start = "service", "start", "s", "package", "--project", "vision", "--cpus", "0.1", "--public", "--json"
+        started = json.loads(self.cli(*start, who="ada"))
+        url, self.tokens["public"] = started["service"]["url"], started["token"]
+
+        unload = "/v2/repository/models/m/unload"
+        refused = [(who, path) for who in ("cy", "reads", "public") for path in ("/retrain", "/evaluate", unload)]
+        for who, path in [*refused, ("cy", "//retrain/"), ("bob", "/retrain"), ("bob", unload)]:
+            self.assertEqual(self.at_gateway(url, "/predict", self.tokens[who]), (200, 1))
+            self.assertEqual(self.at_gateway(url, path, self.tokens[who])[0], 403, (who, path))
+            if who != "public":
+                self.refused("", "POST", "/services/s/calls", {"path": path, "body": "{}"}, who=who)
+        self.assertEqual(self.get("/jobs")["jobs"], [])
+        self.assertEqual(self.at_gateway(url, "/evaluate", self.tokens["bob"])[0], 202)
+
+        status, answer = self.at_gateway(url, "/retrain", self.tokens["ci"])
+        self.assertEqual(status, 202, answer)
+        self.finished("update-s")
+        self.assertEqual(self.get("/services/s")["revisions"][0]["job"], answer["job_id"])
+        self.assertEqual({job["user"] for job in self.get("/jobs")["jobs"]}, {"ada"})
+
+        def audited():
+            return {(it["user"], it["status"]) for it in self.get("/audit?action=retrain")["entries"]}
+
+        self.until(lambda: audited() >= {("cy", 403), ("bob", 403), ("ada", 202)})
+
     def test_a_long_queue_does_not_starve_a_later_user(self):
         self.add_users("ada", "bob")
         many = self.submit("ada", "p", "sleep 0.05", array="1-10000", priority=100)

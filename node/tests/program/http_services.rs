@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::harness::{DEADLINE, Node};
+use crate::harness::{DEADLINE, Node, write};
 
 const PACKAGE: &str = "echo 'entrypoints: {predict: {module: m, function: f}}' > foundations_package_manifest.yaml";
 
@@ -74,6 +74,29 @@ fn a_service_is_updated_repaired_rolled_back_woken_and_removed() {
     assert_eq!(node.http("DELETE /services/s", b"").status, 200);
     node.ended(last.as_str().unwrap());
     assert_eq!(node.http("GET /services", b"").json(), json!({"services": []}));
+}
+
+#[test]
+fn a_late_retraining_does_not_undo_an_update() {
+    let node = Node::started("alpha");
+    let (go, manifest) = (node.file("go"), node.file("package/foundations_package_manifest.yaml"));
+    write(&manifest, "entrypoints: {predict: {module: m, function: f}, retrain: {module: m, function: g}}");
+    let deploy = |verb: &str| {
+        let wait = format!("def g():\n while not os.path.exists('{}'): time.sleep(0.05)", go.display());
+        write(&node.file("package/m.py"), &format!("import os, time\ndef f(): return '{verb}'\n{wait}\n"));
+        node.ok(&["service", verb, "s", "package", "--cpus", "0.1"]);
+    };
+    let retrain = || send(&node, "POST /services/s/calls", &json!({"path": "/retrain", "body": "{}"})).1;
+    deploy("start");
+    assert_eq!(retrain()["status"], 202);
+    deploy("update");
+    write(&go, "");
+    assert_eq!(node.ended("update-s").code, Some(1));
+    assert!(node.ok(&["logs", "update-s"]).contains("service s has changed since revision 1"));
+    assert_eq!(predict(&node), 2);
+
+    assert_eq!(retrain()["status"], 202);
+    until(&node, |_| predict(&node) == 3);
 }
 
 #[test]

@@ -54,6 +54,8 @@ features! {
     LiveFiles: "live-files", "the files of running jobs",
     /// It also includes drained cards.
     GpuChoice: "gpu-choice", "--gpu-model and --gpu-vendor",
+    /// An update of a service that names the revision on which it is based.
+    Retraining: "retraining", "the update of a service after its retraining",
 }
 
 impl Feature {

@@ -237,6 +237,12 @@ impl Service {
         self.shadow.filter(|&shadow| !self.is_rejected(state, shadow))
     }
 
+    /// Whether a revision has all traffic, and no canary or shadow beside it.
+    #[must_use]
+    pub fn runs_only(&self, state: &ServiceState, revision: u32) -> bool {
+        self.target(state).into_keys().eq([revision]) && self.current_shadow(state).is_none()
+    }
+
     /// Whether a revision gets traffic, has replicas, or is the one to go back to.
     #[must_use]
     pub fn uses(&self, state: &ServiceState, revision: u32) -> bool {

@@ -68,6 +68,41 @@ pub fn is_safe_to_repeat(method: &str, path: &str, has_predictions: bool) -> boo
     }
 }
 
+/// A request to a package or a model that starts work or changes the service. It needs the right to write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServiceChange {
+    Retrain,
+    /// It starts a process without a time limit, which records the production metrics.
+    Evaluate,
+    Unload,
+}
+
+impl ServiceChange {
+    /// `path` is below the service. As for a replica, its empty segments do not count.
+    #[must_use]
+    pub fn of(method: &str, path: &str) -> Option<Self> {
+        if method != "POST" {
+            return None;
+        }
+        let mut segments = path.split('/').filter(|segment| !segment.is_empty());
+        match std::array::from_fn::<_, 5, _>(|_| segments.next()) {
+            [Some("retrain"), None, ..] => Some(Self::Retrain),
+            [Some("evaluate"), None, ..] => Some(Self::Evaluate),
+            [Some("v2"), Some("repository"), Some("models"), _, Some("unload")] => Some(Self::Unload),
+            _ => None,
+        }
+    }
+
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Retrain => "retrain",
+            Self::Evaluate => "evaluate",
+            Self::Unload => "unload",
+        }
+    }
+}
+
 /// Why a replica has not answered a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
@@ -167,6 +202,21 @@ mod tests {
             assert!(!is_safe_to_repeat("POST", path, true) && is_safe_to_repeat("GET", path, false), "{path}");
         }
         assert!(!is_safe_to_repeat("DELETE", "/predict", true));
+    }
+
+    #[test]
+    fn changes_are_found_however_their_path_is_written() {
+        for (path, change) in [
+            ("/retrain", Some(ServiceChange::Retrain)),
+            ("//retrain/", Some(ServiceChange::Retrain)),
+            ("/evaluate", Some(ServiceChange::Evaluate)),
+            ("/v2/repository//models/m/unload", Some(ServiceChange::Unload)),
+            ("/v2/repository/models/m/load", None),
+            ("/v2/models/retrain/infer", None),
+            ("/predict", None),
+        ] {
+            assert_eq!((ServiceChange::of("POST", path), ServiceChange::of("OPTIONS", path)), (change, None), "{path}");
+        }
     }
 
     #[test]

@@ -34,7 +34,7 @@ pub const RETRY_HEADER: &str = "fnode-retry";
 pub const REVISION_HEADER: &str = "fnode-revision";
 /// In a request to a gateway: requests with the same value get the same revision.
 pub const SESSION_HEADER: &str = "fnode-session";
-/// In a copy of a request for a shadow revision. The replica starts neither `/evaluate` nor `/retrain` for it.
+/// In a copy of a request for a shadow revision. The replica does not start `/evaluate` for it.
 pub const SHADOW_HEADER: &str = "fnode-shadow";
 
 /// A replica writes a point of each series to its job's track file at this interval, if it had requests in it.

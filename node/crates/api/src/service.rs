@@ -50,6 +50,18 @@ pub struct RevisionRequest {
     pub timeout_s: Option<u32>,
     /// Maximum time from the start of a replica's process until it is ready.
     pub start_timeout_s: Option<u32>,
+    /// In an update: the revision from which everything absent is taken. Unless it has all traffic and no shadow, the
+    /// update is refused. So a late update cannot undo a newer one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub based_on: Option<RevisionId>,
+}
+
+/// Names a revision, with the fields of [`RevisionInfo`]. A new service with the same name uses the numbers again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RevisionId {
+    pub number: u32,
+    pub created_unix_ms: u64,
 }
 
 /// `PATCH /services/{name}`: changes that need no new revision. Fields that are absent do not change.

@@ -31,7 +31,6 @@ pub(crate) enum Operation {
     Metadata = 7,
     Load = 8,
     Unload = 9,
-    Retrain = 10,
     Config = 11,
 }
 

@@ -113,7 +113,7 @@ async fn call_by_name(pool: &Arc<Pool>, name: &str, request: RouteRequest) -> Ht
     let target = entrypoint(pool, name).or_else(|| source(pool, name, None));
     let target = target.ok_or_else(|| unknown_name(pool, name))?;
     match name {
-        EVALUATE | RETRAIN if request.headers().contains_key(SHADOW_HEADER) => Ok(accepted()),
+        EVALUATE if request.headers().contains_key(SHADOW_HEADER) => Ok(accepted()),
         EVALUATE => {
             let (call, _) = prepare(pool, target, request)?;
             if !call.payload.bytes.is_empty() && rows::fields(&call.payload.bytes).is_none() {
@@ -121,7 +121,8 @@ async fn call_by_name(pool: &Arc<Pool>, name: &str, request: RouteRequest) -> Ht
             }
             pool.run_in_background(call).map(|()| accepted())
         }
-        RETRAIN => call(pool, BatchTarget { operation: Operation::Retrain, ..target }, request).await,
+        // A gateway starts the retraining itself, with the rights of the caller. Only older ones forward it.
+        RETRAIN => Err(HttpError::new(StatusCode::FORBIDDEN, "this node cannot check who retrains; upgrade it")),
         _ => call(pool, target, request).await,
     }
 }

@@ -1,5 +1,5 @@
-"""``POST /retrain``. It submits two jobs: one calls the function, and one updates the service when the first has
-completed. So the update does not depend on the replica. Both jobs run this module."""
+"""The two jobs that the node submits for ``POST /retrain``: one calls the function, and one updates the service when
+the first has completed."""
 
 from __future__ import annotations
 
@@ -9,35 +9,7 @@ import sys
 
 from .. import _client
 from .._errors import FoundationsError
-from . import LoadError, RequestError
-
-# What the job for training takes over from the job of the replica.
-_INHERITED = "project cpu_milli memory_bytes gpus gpu_memory_bytes python labels data secrets environment image".split()
-_INHERITED += ["gpu_model", "gpu_vendor"]
-_COMMAND = ["python", "-m", "foundations._serving.retrain"]
-
-
-def submit(service: str, source: dict, entrypoint: int, parameters: dict) -> str:
-    """Submits the jobs, and returns the id of the first."""
-    function, client = source["entrypoints"][entrypoint], _client.default()
-    if source["label"] or "FNODE_JOB_ID" not in os.environ:
-        raise RequestError("only a service from a job or a directory can be retrained; add a new version instead", 409)
-    try:
-        replica = client.job(os.environ["FNODE_JOB_ID"])
-        training = {name: replica[name] for name in _INHERITED if name in replica}
-        training.update(
-            name="retrain-" + service,
-            command=[*_COMMAND, "train", function["module"], function["function"]],
-            bundle=replica["bundle"]["manifest"],
-            env={name: value for name, value in replica["env"].items() if not name.startswith("FNODE_")},
-            params=json.dumps(parameters),
-        )
-        job = client.request("POST", "/jobs", training)["id"]
-        update = {"project": replica["project"], "name": "update-" + service, "cpu_milli": 100, "retries": 2}
-        client.request("POST", "/jobs", dict(update, command=[*_COMMAND, "update", service, job], after=[{"job": job}]))
-    except FoundationsError as error:
-        raise RequestError("cannot submit the job: {}".format(error), 500) from None
-    return job
+from . import LoadError
 
 
 def _train(module: str, function: str) -> None:
@@ -52,8 +24,12 @@ def _train(module: str, function: str) -> None:
     train(**parameters)
 
 
-def _update(service: str, job: str) -> None:
-    _client.default().request("POST", "/services/{}/revisions".format(service), {"revision": {"from_job": job}})
+def _update(service: str, job: str, number: str, created_unix_ms: str) -> None:
+    revision = {"from_job": job, "based_on": {"number": int(number), "created_unix_ms": int(created_unix_ms)}}
+    try:
+        _client.default().request("POST", "/services/{}/revisions".format(service), {"revision": revision})
+    except FoundationsError as error:
+        sys.exit("The result of job {} is not deployed: {}".format(job, error))
     print("Service {} is updated from job {}.".format(service, job))
 
 

@@ -57,6 +57,7 @@ pub(crate) async fn revision(
         max_requests: options.max_requests,
         timeout_s: options.request_timeout.map(seconds),
         start_timeout_s: options.start_timeout.map(seconds),
+        based_on: None,
     })
 }
 

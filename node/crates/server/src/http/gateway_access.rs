@@ -1,22 +1,29 @@
-//! What the gateway of services needs from the server: its address, and who the users of the node are.
+//! What the gateway of services needs from the server: its address, who the users of the node are, and who may
+//! change a service.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use api::error::{ErrorBody, ErrorCode};
+use axum::response::{IntoResponse as _, Response};
 use daemon::spawn;
 use daemon::{NodeError, NodeHandle};
 use futures::FutureExt as _;
+use proto::people::TOKEN_PREFIX;
 use proto::service::{SERVICES, Service};
 use proto::version::from_text;
-use serving::gateway::{GATEWAY_PORT, GatewayConfig, MayRead};
+use serving::gateway::{ChangeCall, GATEWAY_PORT, Gateway, GatewayConfig, MayRead};
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsAcceptor;
 
 use crate::auth::accounts::Users;
 use crate::auth::guard::Caller;
 use crate::auth::local_caller::{is_owner, local_caller};
-use crate::auth::rights::{Level, Rights};
+use crate::auth::rights::{self, Level, Rights};
 use crate::auth::tcp_holder::holder;
+use crate::error::ApiError;
+use crate::people::audit::{Audit, Visit};
+use crate::services::entrypoints;
 
 /// Limits the searches for the process of a connection. Each one reads the open files of all processes.
 static SEARCHES: Semaphore = Semaphore::const_new(2);
@@ -29,21 +36,79 @@ pub fn default_gateway(listen: &[SocketAddr], api: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip.into(), if api.port() == 0 { 0 } else { GATEWAY_PORT })
 }
 
-/// Without `addr`, the gateway takes a free port on loopback.
-pub(crate) fn config(
-    addr: Option<SocketAddr>,
-    tls: Option<TlsAcceptor>,
-    users: Arc<Users>,
-    node: NodeHandle,
-) -> GatewayConfig {
-    GatewayConfig {
-        addr: addr.unwrap_or_else(|| SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 0)),
-        tls,
-        is_user: Arc::new(move |from, to| {
-            let (users, node) = (users.clone(), node.clone());
-            async move { Some(may_read(&caller(from, to, users, &node).await?, node)) }.boxed()
-        }),
+#[derive(Clone)]
+pub(crate) struct GatewayAccess {
+    pub(crate) node: NodeHandle,
+    pub(crate) users: Arc<Users>,
+    pub(crate) audit: Arc<Audit>,
+}
+
+impl GatewayAccess {
+    /// Without `addr`, the gateway takes a free port on loopback.
+    pub(crate) fn config(self, addr: Option<SocketAddr>, tls: Option<TlsAcceptor>) -> GatewayConfig {
+        let (users, node) = (self.users.clone(), self.node.clone());
+        GatewayConfig {
+            addr: addr.unwrap_or_else(|| SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 0)),
+            tls,
+            is_user: Arc::new(move |from, to| {
+                let (users, node) = (users.clone(), node.clone());
+                async move { Some(may_read(&caller(from, to, users, &node).await?, node)) }.boxed()
+            }),
+            on_change: Arc::new(move |gateway, call| self.clone().on_change(gateway, call).boxed()),
+        }
     }
+
+    async fn on_change(self, gateway: Gateway, call: ChangeCall) -> Response {
+        let ChangeCall { change, service, ends, is_public, token, request } = call;
+        let from = if ends.0.ip().is_loopback() { "loopback".to_owned() } else { ends.0.ip().to_string() };
+        let mut visit = Visit::new(&self.audit, &from, format!("POST /services/{service}/{}", change.as_str()), true);
+        let known = match is_public {
+            true => Err(forbidden(format!("the token of a public service does not allow {}", change.as_str()))),
+            false => self.rights(ends, token).await,
+        };
+        let result = match known {
+            Ok(known) => {
+                visit.rights = Some(known.clone());
+                let changed = entrypoints::change((&self.node, &gateway), &known.caller, (&service, change), request);
+                rights::with_rights(known.clone(), changed).await
+            }
+            Err(error) => Err(error),
+        };
+        let response = result.unwrap_or_else(error_response);
+        visit.end(&response);
+        response
+    }
+
+    /// The rights of a connection on loopback, as on the Unix socket: a job acts as itself, and others as their token.
+    async fn rights(
+        &self,
+        (from, to): (SocketAddr, SocketAddr),
+        token: Option<String>,
+    ) -> Result<Arc<Rights>, ApiError> {
+        let turn = SEARCHES.acquire().await;
+        let program = local_caller(holder(from, Some(to)), self.users.clone(), self.node.clone()).await;
+        drop(turn);
+        let (caller, person) = match (program, token.filter(|token| token.starts_with(TOKEN_PREFIX))) {
+            (Some(job @ Caller::Job(_)), _) => (job, None),
+            (Some(Caller::Owner { .. } | Caller::User { .. }), Some(token)) => {
+                let person = rights::tokens::person(&self.node, &token).await?;
+                (Caller::User { name: person.user.clone() }, Some(person))
+            }
+            (Some(account @ (Caller::Owner { .. } | Caller::User { .. })), None) => (account, None),
+            _ => return Err(forbidden("the gateway cannot tell who has sent this change".to_owned())),
+        };
+        Ok(Arc::new(Rights::new(&self.node, &caller, person.as_ref())?))
+    }
+}
+
+fn forbidden(message: String) -> ApiError {
+    ErrorBody::new(ErrorCode::Forbidden, message, "use fnode service call as a user who may change the service").into()
+}
+
+/// The errors of services have only a text.
+fn error_response(ApiError(error): ApiError) -> Response {
+    let text = if error.hint.is_empty() { error.message.clone() } else { format!("{}; {}", error.message, error.hint) };
+    ApiError(error).into_response().map(|_| serde_json::json!({ "error": text }).to_string().into())
 }
 
 /// The projects that the caller of a connection can read. The answer follows changes while the connection is open.

@@ -30,6 +30,7 @@ use crate::auth::local_caller::{caller, is_owner, local_caller};
 use crate::auth::rights::as_node;
 use crate::auth::sessions::Sessions;
 use crate::auth::tcp_holder::holder;
+use crate::http::gateway_access::GatewayAccess;
 use crate::page::Page;
 use crate::page::tls::{Certificate, LabConfig, LabListener};
 use crate::people::audit::Audit;
@@ -274,10 +275,10 @@ impl ApiListener {
         let mut tasks = tokio::task::JoinSet::new();
         tasks.spawn(as_node(index.clone().drop_when_idle()));
         let users = Arc::new(self.sharing.users);
-        let gateway =
-            crate::http::gateway_access::config(self.sharing.gateway, self.gateway_tls, users.clone(), node.clone());
-        let serving = serving::Serving::start(node.clone(), directory, gateway);
         let (trials, audit) = (Default::default(), Audit::new(node.clone()));
+        let access = GatewayAccess { node: node.clone(), users: users.clone(), audit: audit.clone() };
+        let gateway = access.config(self.sharing.gateway, self.gateway_tls);
+        let serving = serving::Serving::start(node.clone(), directory, gateway);
         tasks.spawn(as_node(audit.clone().run()));
         if api.facts.is_new_cluster {
             as_node(crate::people::record_founder(&node, own_name())).await;

@@ -230,7 +230,8 @@ impl<'a> Visit<'a> {
                 let is_guest = rights.actor.node_account.is_none() && !rights.via.starts_with("job ");
                 // The change that sets up people is recorded, too.
                 let is_on = || is_guest || self.audit.node.policy().is_ok_and(|policy| policy.is_set_up());
-                (self.is_change || is_refused) && (rights.policy.is_set_up() || is_on())
+                (self.is_change || is_refused || rights.noted().change.is_some())
+                    && (rights.policy.is_set_up() || is_on())
             }
             None => is_refused && self.has_tried && self.audit.node.policy().is_ok_and(|policy| policy.is_set_up()),
         }
@@ -255,7 +256,7 @@ impl Drop for Visit<'_> {
             via: short(rights.map_or("", |rights| &rights.via)),
             node: short(self.audit.node.name()),
             from: self.from.to_owned(),
-            action: short(&self.action),
+            action: short(noted.change.as_ref().unwrap_or(&self.action)),
             target: short(&noted.target),
             project: short(noted.refused_in.as_ref().filter(|_| self.status >= 400).unwrap_or(&noted.project)),
             status: self.status,

@@ -7,7 +7,8 @@ use std::time::Duration;
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::service::{
-    RevisionRequest, RollbackRequest, ServiceDetails, ServiceSettingsRequest, StartServiceRequest, UpdateServiceRequest,
+    RevisionId, RevisionRequest, RollbackRequest, ServiceDetails, ServiceSettingsRequest, StartServiceRequest,
+    UpdateServiceRequest,
 };
 use api::submit::check_project;
 use axum::extract::State;
@@ -15,7 +16,7 @@ use axum::{Extension, Json};
 use daemon::{NodeHandle, unix_ms};
 use proto::event::Event;
 use proto::service::{
-    REVISIONS_MAX, SERVICES, SERVICES_MAX, STATES, Service, ServiceState, Shares, WAKES, main_revision,
+    REVISIONS_MAX, Revision, SERVICES, SERVICES_MAX, STATES, Service, ServiceState, Shares, WAKES, main_revision,
     revision_document, revisions_of,
 };
 use proto::version::{PINS, Pin, from_text, to_text};
@@ -149,14 +150,15 @@ pub(crate) async fn add_revision(
     before: &StoredService,
     request: UpdateServiceRequest,
 ) -> Result<StoredService, ApiError> {
-    let newest = before.revisions.values().next_back();
-    let old: RevisionRequest = newest.and_then(|revision| from_text(&revision.request)).unwrap_or_default();
+    let based_on = request.revision.based_on;
+    let base = base_revision(before, based_on)?;
+    let old: RevisionRequest = base.and_then(|revision| from_text(&revision.request)).unwrap_or_default();
     // Later revisions build on this one, so whoever cannot act for the user of the service takes it over.
     let user = match caller {
         Some(caller) => submission::work::user_for(caller, &before.service.user).await?,
         None => before.service.user.clone(),
     };
-    let draft = RevisionDraft::new(node, caller, &user, inherit(old, request.revision), newest).await?;
+    let draft = RevisionDraft::new(node, caller, &user, inherit(old, request.revision), base).await?;
     let unused = before.revisions.keys().next_back().map_or(1, |&last| u64::from(last) + 1);
     let number = node.next_number(&format!("revision {}", before.service.id), unused).await?;
     let number = u32::try_from(number).unwrap_or(u32::MAX);
@@ -166,6 +168,7 @@ pub(crate) async fn add_revision(
     if stored.service.id != before.service.id {
         return Err(conflict(format!("service {} was removed meanwhile", before.name), "try again"));
     }
+    base_revision(&stored, based_on)?;
     stored.service.user = user;
     stored.revisions.insert(number, draft.finish(&stored.name, &stored.service, number)?);
     rights::check_submission(node, &stored.revisions[&number].spec).await?;
@@ -176,6 +179,20 @@ pub(crate) async fn add_revision(
     set_traffic(node, &mut stored, traffic, request.shadow.then_some(number))?;
     save(node, &stored, Some(number)).await?;
     Ok(stored)
+}
+
+/// The revision from which an update starts. Fails if the update names one that was replaced meanwhile.
+fn base_revision(stored: &StoredService, based_on: Option<RevisionId>) -> Result<Option<&Revision>, ApiError> {
+    let Some(RevisionId { number, created_unix_ms }) = based_on else {
+        return Ok(stored.revisions.values().next_back());
+    };
+    let base = stored.revisions.get(&number).filter(|revision| revision.created_unix_ms == created_unix_ms);
+    if base.is_some() && stored.service.runs_only(&stored.state, number) {
+        return Ok(base);
+    }
+    let name = &stored.name;
+    let message = format!("service {name} has changed since revision {number}, so it is not updated");
+    Err(conflict(message, &format!("retrain it again, or deploy this result with: fnode service update {name}")))
 }
 
 pub(crate) async fn rollback(
@@ -219,7 +236,7 @@ pub(crate) async fn remove(
 }
 
 /// A service that the caller may change.
-async fn own(node: &NodeHandle, caller: &Caller, name: &str) -> Result<StoredService, ApiError> {
+pub(super) async fn own(node: &NodeHandle, caller: &Caller, name: &str) -> Result<StoredService, ApiError> {
     node.check_member()?;
     let stored = find(node, name).await?;
     let Service { user, project, .. } = &stored.service;
@@ -262,8 +279,8 @@ pub(super) async fn save(node: &NodeHandle, stored: &StoredService, added: Optio
     let StoredService { name, service, revisions, state, .. } = stored;
     let mut pins = BTreeMap::new();
     for (_, revision) in revisions.iter().filter(|(number, _)| service.uses(state, **number)) {
-        let models = revision.models.iter().map(|model| model.manifest);
-        for manifest in revision.spec.bundle.map(|bundle| bundle.manifest).into_iter().chain(models) {
+        let inputs = proto::version::inputs(&revision.spec).into_iter().map(|input| input.manifest);
+        for manifest in revision.spec.bundle.map(|bundle| bundle.manifest).into_iter().chain(inputs) {
             pins.insert(format!("service/{name}/{manifest}"), Pin { manifest, service: name.clone() }.to_text());
         }
     }
@@ -303,6 +320,6 @@ async fn respond(shared: &RouterState, stored: StoredService, token: String) -> 
     Ok(Json(ServiceDetails { token, ..describe::details(shared, &stored).await? }))
 }
 
-fn conflict(message: String, hint: &str) -> ApiError {
+pub(super) fn conflict(message: String, hint: &str) -> ApiError {
     ErrorBody::new(ErrorCode::Conflict, message, hint).into()
 }

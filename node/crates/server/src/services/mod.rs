@@ -4,6 +4,7 @@
 
 pub(crate) mod control;
 mod describe;
+pub(crate) mod entrypoints;
 pub(crate) mod history;
 pub(crate) mod origin;
 mod package;
@@ -15,16 +16,17 @@ use std::time::Instant;
 use api::error::ErrorBody;
 use api::replica::{CONTROL_PREFIX, REVISION_HEADER};
 use api::service::{CallRequest, CallResponse, ServiceDetails, ServiceQuery, Services};
-use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{Method, Request, header};
+use axum::{Extension, Json};
 use daemon::NodeHandle;
 use futures::StreamExt as _;
 use proto::service::SERVICES;
 use serving::StoredService;
 
 use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
 use crate::auth::rights;
 use crate::auth::rights::Level;
 use crate::error::{ApiError, ApiResult, Path, ValidJson, ValidQuery};
@@ -73,6 +75,7 @@ pub(crate) async fn show(State(shared): State<RouterState>, Path(name): Path<Str
 
 pub(crate) async fn call(
     State(shared): State<RouterState>,
+    Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
     ValidJson(call): ValidJson<CallRequest>,
 ) -> ApiResult<CallResponse> {
@@ -92,7 +95,13 @@ pub(crate) async fn call(
     }
     let request = request.body(Body::from(call.body.clone())).map_err(|_| no_path())?;
     let began = Instant::now();
-    let (head, body) = shared.serving.gateway().forward(&name, request).await.into_parts();
+    let gateway = shared.serving.gateway();
+    let change = gateway.change_of(&name, &request);
+    let response = match change {
+        Some(change) => entrypoints::change((&shared.api.node, gateway), &caller, (&name, change), request).await?,
+        None => gateway.forward(&name, request).await,
+    };
+    let (head, body) = response.into_parts();
     let (mut stream, mut bytes) = (body.into_data_stream(), Vec::new());
     let read = async {
         while bytes.len() < CALL_BODY_MAX

@@ -37,6 +37,15 @@ pub(super) fn check(node: &NodeHandle, files: &Manifest) -> Result<(), ApiError>
     problem(&String::from_utf8_lossy(&bytes)).map_or(Ok(()), |message| Err(ErrorBody::bad_input(message, HINT).into()))
 }
 
+/// The module and the function of an entrypoint of the package `files`, which must be on this node.
+pub(super) fn entrypoint(node: &NodeHandle, files: &Manifest, name: &str) -> Result<Option<[String; 2]>, ApiError> {
+    let Some(content) = file_in(files, PACKAGE_MANIFEST) else { return Ok(None) };
+    let bytes = node.blobs().read_small(content, MANIFEST_MAX)?;
+    let manifest = yaml::parse_to_json(&String::from_utf8_lossy(&bytes)).unwrap_or_default();
+    let field = |key: &str| manifest["entrypoints"][name][key].as_str().map(str::to_owned);
+    Ok(field("module").zip(field("function")).map(<[String; 2]>::from))
+}
+
 fn problem(text: &str) -> Option<&'static str> {
     const REQUIRED: [(&str, &str); 4] = [
         ("/entrypoints", "Entrypoints section missing from manifest file!"),

@@ -120,6 +120,7 @@ pub(super) fn inherit(mut old: RevisionRequest, new: RevisionRequest) -> Revisio
         max_requests: new.max_requests.or(old.max_requests),
         timeout_s: new.timeout_s.or(old.timeout_s),
         start_timeout_s: new.start_timeout_s.or(old.start_timeout_s),
+        based_on: None,
     }
 }
 

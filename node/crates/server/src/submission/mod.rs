@@ -173,7 +173,7 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: Rer
 pub(crate) fn set_lineage(node: &NodeHandle, spec: &mut GroupSpec, caller: &Caller) -> Result<(), ApiError> {
     spec.origin.submitted_on.clear();
     work::restrict(spec);
-    // A replica submits its own bundle to retrain its model.
+    // A replica can submit its own bundle.
     if let Caller::Job(job) = caller
         && let Some(parent) = node.group(job.id.group)?.and_then(|group| group.submitted).map(|it| it.spec)
         && parent.origin.bundle_from.is_some()

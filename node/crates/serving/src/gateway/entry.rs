@@ -11,7 +11,7 @@ use super::dispatch::dispatch;
 use super::error::{GatewayError, json_response};
 use super::listener::Client;
 use super::targets::{GatewayTarget, Targets};
-use super::{GatewayShared, access, headers};
+use super::{ChangeCall, Gateway, GatewayShared, access, headers};
 
 /// What the path of a request names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ fn first_segment(path: &str) -> (&str, &str) {
 }
 
 pub(super) async fn respond(
-    shared: &GatewayShared,
+    shared: &Arc<GatewayShared>,
     client: &Arc<Client>,
     mut request: Request<Body>,
 ) -> Response<Body> {
@@ -75,7 +75,7 @@ pub(super) async fn respond(
         } else if let Some(below) = below(&uri, rest) {
             let prefix = path.strip_suffix(rest).filter(|prefix| !prefix.is_empty());
             *request.uri_mut() = below;
-            dispatch(shared, target, client, prefix.and_then(|prefix| prefix.parse().ok()), request).await
+            deliver(shared, target, client, prefix.and_then(|prefix| prefix.parse().ok()), request).await
         } else {
             GatewayError::UnknownPath.response()
         };
@@ -83,6 +83,22 @@ pub(super) async fn respond(
         access::allow_all_origins(response.headers_mut());
     }
     response
+}
+
+async fn deliver(
+    shared: &Arc<GatewayShared>,
+    target: Arc<GatewayTarget>,
+    client: &Arc<Client>,
+    prefix: Option<HeaderValue>,
+    request: Request<Body>,
+) -> Response<Body> {
+    let Some((change, ends)) = target.change_of(request.method(), request.uri().path()).zip(client.ends) else {
+        return dispatch(shared, target, client, prefix, request).await;
+    };
+    let token = headers::bearer_token(request.headers()).map(str::to_owned);
+    let is_public = token.as_deref().is_some_and(|token| target.accepts(token));
+    let call = ChangeCall { change, service: target.name().to_owned(), ends, is_public, token, request };
+    (shared.on_change)(Gateway(shared.clone()), call).await
 }
 
 fn check(target: &GatewayTarget, client: &Client, request: &Request<Body>) -> Result<(), GatewayError> {

@@ -28,7 +28,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::upstream::BUFFER_MAX;
-use super::{GatewayShared, entry};
+use super::{GatewayShared, OnChange, entry};
 
 /// The default port of the gateway.
 pub const GATEWAY_PORT: u16 = 4683;
@@ -62,6 +62,7 @@ pub struct GatewayConfig {
     /// If set, other machines must use TLS.
     pub tls: Option<TlsAcceptor>,
     pub is_user: Arc<IsUser>,
+    pub on_change: Arc<OnChange>,
 }
 
 /// The other end of a connection.
@@ -72,6 +73,8 @@ pub(super) struct Client {
     /// Its IP address, for `X-Forwarded-For`.
     pub(super) address: HeaderValue,
     pub(super) is_tls: bool,
+    /// The two ends of its connection, the client first. `None` for callers inside of the daemon.
+    pub(super) ends: Option<(SocketAddr, SocketAddr)>,
     _places: Option<(OwnedSemaphorePermit, Option<OtherPlace>)>,
 }
 
@@ -106,6 +109,7 @@ impl Client {
             may_read: None,
             address: HeaderValue::from_static("127.0.0.1"),
             is_tls: false,
+            ends: None,
             _places: None,
         })
     }
@@ -281,7 +285,7 @@ async fn identify(
     let is_user = may_read.is_some();
     let place = if is_user { None } else { Some(listener.others.take(from.ip(), listener.connections_max)?) };
     let address = HeaderValue::from_str(&from.ip().to_string()).ok()?;
-    Some(Client { is_user, may_read, address, is_tls: false, _places: Some((permit, place)) })
+    Some(Client { is_user, may_read, address, is_tls: false, ends: Some((from, to)), _places: Some((permit, place)) })
 }
 
 impl Others {

@@ -14,14 +14,17 @@ mod targets;
 mod upload;
 mod upstream;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
 use daemon::NodeHandle;
 use daemon::spawn;
+use futures::future::BoxFuture;
 use hyper::{Request, Response};
 use proto::NodeId;
+use proto::service::routing::ServiceChange;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -42,6 +45,23 @@ const TIDY_EVERY: Duration = Duration::from_secs(5);
 /// Time for unfinished requests when the node shuts down.
 const CLOSING_MAX: Duration = Duration::from_secs(2);
 
+/// A request that starts work or changes a service. The gateway does not forward it, but passes it to [`OnChange`].
+pub struct ChangeCall {
+    pub change: ServiceChange,
+    pub service: String,
+    /// The two ends of its connection, the client first.
+    pub ends: (SocketAddr, SocketAddr),
+    /// Whether it has the token of the public service.
+    pub is_public: bool,
+    /// The token in its header `Authorization`.
+    pub token: Option<String>,
+    /// Its path is below the service.
+    pub request: Request<Body>,
+}
+
+/// Checks the rights for a change, and makes it.
+pub type OnChange = dyn Fn(Gateway, ChangeCall) -> BoxFuture<'static, Response<Body>> + Send + Sync;
+
 /// Cheap to clone.
 #[derive(Clone)]
 pub struct Gateway(Arc<GatewayShared>);
@@ -49,6 +69,7 @@ pub struct Gateway(Arc<GatewayShared>);
 struct GatewayShared {
     me: NodeId,
     targets: Targets,
+    on_change: Arc<OnChange>,
     listener: Listener,
     kept_bytes: Arc<Semaphore>,
     waiting: Semaphore,
@@ -64,6 +85,7 @@ impl Gateway {
         let shared = Arc::new(GatewayShared {
             me: node.me(),
             targets: Targets::new(node, directory.clone()),
+            on_change: config.on_change.clone(),
             listener: Listener::new(config),
             kept_bytes: Arc::new(Semaphore::new(KEPT_BYTES_MAX)),
             waiting: Semaphore::new(WAITING_MAX),
@@ -79,6 +101,12 @@ impl Gateway {
     #[must_use]
     pub fn url(&self, name: &str) -> String {
         format!("http://{}/services/{name}", listener::open(&self.0))
+    }
+
+    /// What a request whose path is below the service `name` would change.
+    #[must_use]
+    pub fn change_of(&self, name: &str, request: &Request<Body>) -> Option<ServiceChange> {
+        self.0.targets.get(name)?.change_of(request.method(), request.uri().path())
     }
 
     /// Sends a request whose path is below the service `name`. The caller must have checked who has sent it.

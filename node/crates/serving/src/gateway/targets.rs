@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use daemon::NodeHandle;
 use hyper::header::HeaderValue;
-use proto::service::routing::{Weight, choose_replica, choose_revision};
+use proto::service::routing::{ServiceChange, Weight, choose_replica, choose_revision};
 use proto::{ContentId, JobId, NodeId};
 use tokio::sync::Semaphore;
 
@@ -179,6 +179,12 @@ impl GatewayTarget {
     /// Whether it runs functions or models, and no command.
     pub(super) fn has_predictions(&self) -> bool {
         self.routes.revisions.iter().all(|revision| revision.is_repeatable)
+    }
+
+    /// Nothing is known about the paths of a command.
+    pub(super) fn change_of(&self, method: &hyper::Method, path: &str) -> Option<ServiceChange> {
+        let has_package = self.routes.revisions.iter().any(|revision| revision.is_repeatable);
+        ServiceChange::of(method.as_str(), path).filter(|_| has_package)
     }
 
     /// The longest timeout of its revisions. Each replica enforces its own.

@@ -117,6 +117,13 @@ pub(crate) fn note_target(target: impl std::fmt::Display) {
     }
 }
 
+/// Lets the audit record this request as the change `action`, although its route usually changes nothing.
+pub(crate) fn note_change(action: String) {
+    if let Some(rights) = current() {
+        rights.noted().change = Some(action);
+    }
+}
+
 /// The projects that a caller can read.
 #[derive(Clone, Default)]
 pub(crate) enum Visible {

@@ -31,6 +31,8 @@ pub(crate) struct Noted {
     /// The project of a check that has failed since. A handler may go on after that, and succeed in `project`.
     pub(crate) refused_in: Option<String>,
     pub(crate) target: String,
+    /// Replaces the action of the route.
+    pub(crate) change: Option<String>,
 }
 
 impl Rights {

@@ -59,6 +59,27 @@ mod tests {
     }
 
     #[test]
+    fn only_these_routes_take_more_than_get_from_a_reader() {
+        let routes = described_routes();
+        let for_readers = routes.iter().filter(|route| matches!(route.right, Right::Reader | Right::Visitor));
+        let paths: Vec<&str> = for_readers.filter(|route| route.method != "GET").map(|route| route.path).collect();
+        // None of them starts a job. `services/entrypoints.rs` checks the calls that would.
+        let expected = [
+            "/search",
+            "/curves",
+            "/page/links",
+            "/page/login",
+            "/page/session",
+            "/services/{name}/calls",
+            "/datasets/{reference}/copies",
+            "/datasets/{reference}/uses",
+            "/models/{reference}/copies",
+            "/models/{reference}/uses",
+        ];
+        assert_eq!(paths, expected);
+    }
+
+    #[test]
     fn a_route_for_the_user_of_a_job_has_its_id() {
         for route in described_routes().iter().filter(|route| route.right == Right::JobUser) {
             assert!(route.path.contains("{id}"), "{}", route.path);
