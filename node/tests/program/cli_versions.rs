@@ -70,9 +70,12 @@ fn versions_are_added_named_copied_and_removed() {
     node.refused(&["dataset", "get", "images@v9", "--to", "x"], 1, "dataset images has no version v9");
     node.refused(&["dataset", "get", "images", "--to", "x", "--pattern", "z"], 1, "no file of images@v3 matches");
     node.refused(&["dataset", "show", "../a"], 2, "\"../a\" is not a valid name");
-    for (reference, hint) in
-        [("images", "images is a dataset"), ("net@best", "models:/net@"), ("net:v1", "write net@v1"), ("a/b.pt", "add")]
-    {
+    for (reference, hint) in [
+        ("images", "images is a dataset"),
+        ("net@best", "fnode model list"),
+        ("net:v1", "write net@v1"),
+        ("a/b.pt", "add"),
+    ] {
         let refused = node.run(&["model", "show", reference]);
         assert!(refused.err.contains(hint), "{}", refused.err);
     }
@@ -89,6 +92,24 @@ fn versions_are_added_named_copied_and_removed() {
     node.ok(&["dataset", "remove", "images", "--all"]);
     assert_eq!(node.json(&["dataset", "list"])["total"], 0);
     assert_eq!(add(&[])["version"]["label"], "v4", "numbers are not used again");
+}
+
+#[test]
+fn what_was_added_last_is_the_latest() {
+    let node = Node::started("alpha");
+    for (text, alias, label) in [("good\n", "first", "v1"), ("bad\n", "second", "v2"), ("good\n", "third", "v3")] {
+        write(&node.file("net"), text);
+        assert_eq!(node.json(&["model", "add", "net", "net", "--alias", alias])["version"]["label"], label);
+    }
+    assert_eq!(output(&node, &["--model", "net"], "cat models/net/net").0, "good\n");
+    let aliases = || node.json(&["model", "show", "net"])["asset"]["aliases"].clone();
+    assert_eq!(aliases(), json!({"first": "v1", "second": "v2", "third": "v3"}));
+
+    assert_eq!(node.ok(&["model", "remove", "net@v1"]).trim(), "removed net@v1, and with it the alias first");
+    age(&node);
+    node.ok(&["gc"]);
+    assert_eq!(aliases(), json!({"second": "v2", "third": "v3"}));
+    assert!(blob(&node, "good\n").exists());
 }
 
 #[test]
@@ -221,7 +242,7 @@ fn an_interrupted_download_continues() {
 }
 
 #[test]
-fn models_of_mlflow_are_inputs() {
+fn models_of_mlflow_are_inputs_and_in_the_list_of_models() {
     let node = Node::started("alpha");
     let send = |head: &str, body: &[u8]| {
         let stream = std::os::unix::net::UnixStream::connect(node.home().join("run/api.sock")).unwrap();
@@ -240,4 +261,21 @@ fn models_of_mlflow_are_inputs() {
     assert_eq!(output(&node, &inputs, "cat models/my-net/MLmodel m/MLmodel").0, "flavors\nflavors\n");
     assert_eq!(node.json(&["model", "add", "net", "models:/my net/1"])["version"]["files"], 1);
     node.refused(&["model", "get", "models:/my net/2"], 1, "cannot find models:/my net/2");
+
+    for name in ["iris", "net"] {
+        post("registered-models/create", json!({"name": name}));
+        post("model-versions/create", json!({"name": name, "source": format!("runs:/{run}/model")}));
+    }
+    post("registered-models/alias", json!({"name": "iris", "alias": "best", "version": "1"}));
+    let listed = node.json(&["model", "list"]);
+    let names: Vec<&Value> = listed["assets"].as_array().unwrap().iter().map(|model| &model["name"]).collect();
+    assert_eq!(json!(names), json!(["iris", "models:/my net", "models:/net", "net"]));
+    for name in names {
+        assert_eq!(&node.json(&["model", "show", name.as_str().unwrap()])["asset"]["name"], name);
+    }
+    assert_eq!(node.json(&["model", "show", "iris@best"])["version"]["label"], "mlflow-1");
+    assert_eq!(output(&node, &["--model", "iris@v1"], "cat models/iris/MLmodel").0, "flavors\n");
+    node.ok(&["model", "get", "iris"]);
+    assert!(node.file("iris/MLmodel").exists());
+    node.refused(&["model", "remove", "iris@v1"], 1, "iris@v1 is in the registry of MLflow");
 }

@@ -107,7 +107,9 @@ impl Default for Version {
 }
 
 impl Version {
-    fn key(&self) -> String {
+    /// Tells it from all other versions of its name.
+    #[must_use]
+    pub fn key(&self) -> String {
         format!("{}-{}", self.number, self.manifest)
     }
 
@@ -136,6 +138,13 @@ pub fn alias_document(alias: &str) -> String {
     format!("alias/{alias}")
 }
 
+/// The name of the document that says which of several versions with equal content an alias means. Its text is a
+/// [`Version::key`].
+#[must_use]
+pub fn alias_version_document(alias: &str) -> String {
+    format!("alias-version/{alias}")
+}
+
 /// The name of the document with the metadata of a version.
 #[must_use]
 pub fn metadata_document(manifest: ContentId) -> String {
@@ -147,6 +156,8 @@ pub fn metadata_document(manifest: ContentId) -> String {
 pub struct History {
     versions: Vec<Version>,
     aliases: BTreeMap<String, ContentId>,
+    alias_versions: BTreeMap<String, String>,
+    removed: BTreeSet<ContentId>,
     metadata: BTreeMap<ContentId, String>,
     /// The highest number, including those of removed versions.
     last_number: u64,
@@ -161,6 +172,7 @@ impl History {
                 Some(("version", key)) => history.versions.extend(Version::read(key, &text)),
                 Some(("removed", key)) => removed.extend(Version::read(key, &text).map(|it| (it.number, it.manifest))),
                 Some(("alias", alias)) => history.aliases.extend(text.parse().ok().map(|id| (alias.to_owned(), id))),
+                Some(("alias-version", alias)) => history.alias_versions.extend([(alias.to_owned(), text)]),
                 Some(("metadata", hash)) => history.metadata.extend(hash.parse().ok().map(|id| (id, text))),
                 _ => {}
             }
@@ -173,6 +185,7 @@ impl History {
         history.versions.retain(|version| !removed.contains(&(version.number, version.manifest)));
         let existing: BTreeSet<ContentId> = history.versions.iter().map(|version| version.manifest).collect();
         history.aliases.retain(|_, manifest| existing.contains(manifest));
+        history.removed = removed.iter().map(|key| key.1).filter(|manifest| !existing.contains(manifest)).collect();
         history
     }
 
@@ -199,10 +212,24 @@ impl History {
         self.last_number.saturating_add(1)
     }
 
-    /// The version with this content. If both sides of a partition have added it, this is the first one.
+    /// The newest version with this content.
     #[must_use]
     pub fn with_content(&self, manifest: ContentId) -> Option<&Version> {
-        self.versions.iter().find(|version| version.manifest == manifest)
+        self.versions.iter().rfind(|version| version.manifest == manifest)
+    }
+
+    /// Whether versions had this content, and all of them were removed.
+    #[must_use]
+    pub fn was_removed(&self, manifest: ContentId) -> bool {
+        self.removed.contains(&manifest)
+    }
+
+    /// The version that an alias points to. Earlier releases write only the hash, which means the oldest version.
+    #[must_use]
+    pub fn aliased(&self, alias: &str) -> Option<&Version> {
+        let (manifest, key) = (*self.aliases.get(alias)?, self.alias_versions.get(alias));
+        let mut equal = self.versions.iter().filter(|version| version.manifest == manifest);
+        equal.clone().find(|version| Some(&version.key()) == key).or_else(|| equal.next())
     }
 
     /// # Errors
@@ -210,10 +237,16 @@ impl History {
     pub fn resolve(&self, selector: &Selector) -> Result<&Version, VersionError> {
         let found = match selector {
             Selector::Latest => self.versions.last(),
-            Selector::Label(label) => self.versions.iter().find(|version| version.label == *label),
-            Selector::Alias(alias) => self.aliases.get(alias).and_then(|&manifest| self.with_content(manifest)),
+            Selector::Label(label) => {
+                // A number with the whole hash names a version, whatever a partition does to its label.
+                let exact = label.strip_prefix('v').and_then(|key| Version::read(key, "{}"));
+                let is_exact = |it: &Version| exact.as_ref().is_some_and(|exact| exact.key() == it.key());
+                self.versions.iter().find(|version| version.label == *label || is_exact(version))
+            }
+            Selector::Alias(alias) => self.aliased(alias),
             Selector::Hash(start) => {
-                let mut all = self.versions.iter().filter(|version| version.manifest.to_string().starts_with(start));
+                let mut all =
+                    self.versions.iter().rev().filter(|version| version.manifest.to_string().starts_with(start));
                 let first = all.next();
                 if first.is_some_and(|first| all.any(|other| other.manifest != first.manifest)) {
                     return Err(VersionError::Ambiguous(start.clone()));

@@ -40,6 +40,25 @@ fn after_a_partition_the_older_version_keeps_the_number() {
 }
 
 #[test]
+fn content_that_is_added_again_is_a_version_of_its_own() {
+    let (first, third) = (version(1, 1, 1), version(3, 1, 3));
+    let mut documents = vec![first.document(), version(2, 2, 2).document(), third.document()];
+    documents.extend(["old", "new"].map(|alias| (alias_document(alias), first.manifest.to_string())));
+    documents.push((alias_version_document("new"), third.key()));
+    let history = History::read(documents.clone());
+    let number = |text: &str| {
+        let selector = Reference::parse(AssetKind::Dataset, &format!("a@{text}")).unwrap().selector;
+        history.resolve(&selector).unwrap().number
+    };
+    assert_eq!(["latest", "old", "new", "01010101", &format!("v{}", first.key())].map(number), [3, 1, 3, 3, 1]);
+
+    documents.push(first.removal());
+    assert!(!History::read(documents.clone()).was_removed(first.manifest));
+    documents.push(third.removal());
+    assert!(History::read(documents).was_removed(first.manifest));
+}
+
+#[test]
 fn hashes_with_the_same_start_stay_apart() {
     let mut twin = version(1, 7, 3);
     twin.manifest.0[31] = 8;

@@ -54,6 +54,10 @@ pub struct AssetInfo {
     pub latest: VersionInfo,
     /// The label of the version that each alias points to.
     pub aliases: BTreeMap<String, String>,
+    /// `mlflow` for a model in the registry of MLflow, which only its clients can change. Lists have no hashes of its
+    /// versions. Otherwise absent.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub registry: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -155,7 +159,7 @@ pub struct AddVersionRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AddVersionResponse {
     pub version: VersionInfo,
-    /// False if a version with this content already existed.
+    /// False if the latest version already had this content.
     pub is_new: bool,
     /// Names of the nodes that have the files on disk.
     pub held_by: Vec<String>,

@@ -32,6 +32,7 @@ mod people;
 mod pipelines;
 mod reasons;
 mod routes;
+mod scheduled_work;
 mod schedules;
 mod search;
 mod services;

@@ -94,7 +94,7 @@ class Assets:
         metadata: Optional[Mapping[str, Any]] = None,
         project: Optional[str] = None,
     ) -> Version:
-        """Adds a file, a directory or a URL as a version. If a version has the same content, that one is returned.
+        """Adds a file, a directory or a URL as a version. If the latest version has this content, it is returned.
 
         In a job, the version records the job as its maker.
 
@@ -132,7 +132,7 @@ class Assets:
             # The node belongs to another user of this machine.
             to = _private_copy(use["version"]["hash"], pattern)
         details = self._details(reference)
-        reference = "{}@{}".format(details["asset"]["name"], details["version"]["hash"])
+        reference = _pinned(details["asset"]["name"], details["version"]["label"], details["version"]["hash"])
         _program.run(self._kind, "get", *_program.options(to=os.fspath(to), pattern=pattern or None), "--", reference)
         return self._file_or_directory(Path(to), details["version"], reference, pattern)
 
@@ -199,11 +199,18 @@ class Assets:
         change = {"description": description, "tags": None if tags is None else _names(tags), "metadata": values}
         self._change(reference, change)
 
-    def remove(self, reference: Reference, keep: int = 0) -> None:
-        """Removes a version. A name without ``@`` means all its versions, except for the newest `keep` ones."""
-        _client.default().request("DELETE", self._route(reference) + ("?keep={}".format(keep) if keep else ""))
+    def remove(self, reference: Reference, keep: int = 0) -> str:
+        """Removes a version. A name without ``@`` means all its versions, except for the newest `keep` ones.
+
+        Returns a sentence that says what was removed, and which schedules and services use it.
+        """
+        query = "?keep={}".format(keep) if keep else ""
+        return _client.default().request("DELETE", self._route(reference) + query)["done"]
 
     def _route(self, reference: Reference) -> str:
+        if isinstance(reference, Version) and reference.label.startswith("v"):
+            # Other versions may have the same content.
+            reference = "{}@v{}-{}".format(reference.name, reference.number, reference.hash)
         return "/{}s/{}".format(self._kind, segment(_text(reference)))
 
     def _details(self, reference: Reference) -> Dict[str, Any]:
@@ -215,7 +222,7 @@ class Assets:
     def _submitted_input(self, reference: str) -> str:
         for given in json.loads(os.environ.get("FNODE_INPUTS") or "[]"):
             if (given["kind"], given["name"]) == (self._kind, reference):
-                return "{}@{}".format(reference, given["manifest"])
+                return _pinned(reference, given["label"], given["manifest"])
         return reference
 
     def _use(self, reference: str, pattern: str) -> Dict[str, Any]:
@@ -227,7 +234,7 @@ class Assets:
                 return use
             if ":/" not in reference:
                 # An alias can move in the meantime.
-                reference = "{}@{}".format(use["name"], use["version"]["hash"])
+                reference = _pinned(use["name"], use["version"]["label"], use["version"]["hash"])
 
     def _file_or_directory(self, directory: Path, version: Dict[str, Any], reference: str, pattern: str) -> Path:
         if not version["is_file"]:
@@ -248,7 +255,12 @@ def reference_texts(references: Union[None, Reference, Iterable[Reference]]) -> 
 
 def _text(reference: Reference) -> str:
     """A `Version` is named by its hash, because its label can change after a partition."""
-    return "{}@{}".format(reference.name, reference.hash) if isinstance(reference, Version) else reference
+    return _pinned(reference.name, reference.label, reference.hash) if isinstance(reference, Version) else reference
+
+
+def _pinned(name: str, label: str, content: str) -> str:
+    """The registry of MLflow knows its versions only by their numbers."""
+    return "{}@{}".format(name, label if label.startswith("mlflow-") else content)
 
 
 def _names(names: Names) -> List[str]:

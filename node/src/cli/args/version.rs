@@ -62,7 +62,7 @@ fn with_examples(verb: clap::Command, noun: &str, name: &str) -> clap::Command {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum VersionCommand {
-    /// Add a file, a directory or a URL as the next version. Equal content is not a new version
+    /// Add a file, a directory or a URL as the next version, unless the latest one has this content
     Add(Box<AddArgs>),
     /// List the names and their latest versions
     List {

@@ -52,7 +52,7 @@ pub(super) async fn get(
         if advance(&fetching, response.progress) {
             break (response, dest);
         }
-        reference = exact(&reference, &response.name, &response.version.hash);
+        reference = exact(&reference, &response.name, &response.version);
     };
     let files = manifest(client, &version.hash, &request.pattern).await?;
     let unwritable = |source| file_error(&dest, source);

@@ -15,7 +15,7 @@ use super::error::CliError;
 use super::exit::Exit;
 use super::output::{Printer, print_done};
 use api::Done;
-use api::version::{AssetDetails, AssetInfo, Assets, ChangeAssetRequest, TransferProgress, VersionFiles};
+use api::version::{AssetDetails, AssetInfo, Assets, ChangeAssetRequest, TransferProgress, VersionFiles, VersionInfo};
 pub(crate) use show::links_text;
 
 pub(crate) async fn run(
@@ -34,7 +34,7 @@ pub(crate) async fn run(
         VersionCommand::Show { reference, files, pattern } => {
             let details: AssetDetails = client.get(&route(kind, &reference)).await?;
             if files || pattern.is_some() {
-                let exact = exact(&reference, &details.asset.name, &details.version.hash);
+                let exact = exact(&reference, &details.asset.name, &details.version);
                 let files = list_files(&mut client, &route(kind, &exact), pattern.unwrap_or_default()).await?;
                 output.print(&files, show::files_text)?;
             } else {
@@ -76,8 +76,12 @@ fn route(kind: AssetKind, reference: &str) -> String {
 }
 
 /// A reference whose meaning cannot change between two requests.
-fn exact(reference: &str, name: &str, hash: &str) -> String {
-    if api::version::is_mlflow_reference(reference) { reference.to_owned() } else { format!("{name}@{hash}") }
+fn exact(reference: &str, name: &str, version: &VersionInfo) -> String {
+    match &version.label {
+        label if label.starts_with("mlflow-") => format!("{name}@{label}"),
+        _ if api::version::is_mlflow_reference(reference) => reference.to_owned(),
+        _ => format!("{name}@{}", version.hash),
+    }
 }
 
 /// The id of the job in which this command runs. Empty if none.

@@ -27,7 +27,12 @@ fn pairs(values: &BTreeMap<String, Value>) -> String {
 }
 
 pub(super) fn size_text(version: &VersionInfo) -> String {
-    format!("{}, {}", counted(version.files, "file"), ByteSize(version.total_bytes))
+    match (version.files, version.total_bytes) {
+        // The registry of MLflow does not know these of all versions.
+        (0, 0) => String::new(),
+        (0, bytes) => ByteSize(bytes).to_string(),
+        (files, bytes) => format!("{}, {}", counted(files, "file"), ByteSize(bytes)),
+    }
 }
 
 pub(crate) fn links_text(links: &[VersionLink]) -> String {

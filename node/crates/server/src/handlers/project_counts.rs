@@ -26,7 +26,7 @@ pub(super) async fn counts(shared: &RouterState, project: &str, submitted: u64) 
 pub(super) fn without_jobs(node: &NodeHandle, project: &str) -> Result<ProjectCounts, NodeError> {
     Ok(ProjectCounts {
         datasets: assets(node, AssetKind::Dataset, project)?,
-        models: assets(node, AssetKind::Model, project)?,
+        models: assets(node, AssetKind::Model, project)? + crate::versions::count_registered(node, project),
         services: documents(node, SERVICES, project)?,
         schedules: crate::schedules::count(node, project)? as u64,
         pipelines: documents(node, "pipelines", project)?,

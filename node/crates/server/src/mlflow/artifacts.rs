@@ -81,9 +81,10 @@ fn below<'a>(path: &'a str, directory: &str) -> Option<&'a str> {
     if directory.is_empty() { Some(path) } else { path.strip_prefix(directory)?.strip_prefix('/') }
 }
 
-/// The size of the file `path`, or of the files below it.
-pub(super) async fn total_bytes(call: &MlflowCall, run: Records, path: &str) -> Result<u64> {
-    Ok(files(call, run, path).await?.iter().fold(0, |sum: u64, (.., size)| sum.saturating_add(*size)))
+/// The number and the size of the files at `path`.
+pub(super) async fn totals(call: &MlflowCall, run: Records, path: &str) -> Result<(u32, u64)> {
+    let files = files(call, run, path).await?;
+    Ok((files.len() as u32, files.iter().fold(0, |sum: u64, (.., size)| sum.saturating_add(*size))))
 }
 
 /// The file `path`, or the files below it.

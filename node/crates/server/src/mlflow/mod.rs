@@ -5,6 +5,7 @@
 
 mod artifacts;
 mod call;
+pub(crate) mod catalog;
 mod error;
 mod experiments;
 mod fields;

@@ -67,7 +67,7 @@ pub(crate) async fn model_files(node: &NodeHandle, reference: &str) -> Result<Mo
         let directories: Vec<String> =
             [path.clone()].into_iter().chain(named.map(|model| format!("{MODELS_DIR}/{model}"))).collect();
         if let Some(files) = directories.into_iter().find_map(below) {
-            let label = number.map_or_else(|| "mlflow".to_owned(), |number| format!("mlflow-{number}"));
+            let label = number.map_or_else(|| "mlflow".to_owned(), super::catalog::label);
             return Ok(ModelFiles { name, label, job: id, files });
         }
         // An earlier attempt of the job may have logged the model.

@@ -16,7 +16,7 @@ const COLLECTION: &str = "mlflow-registered";
 const NAME_MAX: usize = 256;
 const COUNT_MAX: usize = 10_000;
 /// Clients store prompts as models with this tag.
-const PROMPT_TAG: &str = "mlflow.prompt.is_prompt";
+pub(super) const PROMPT_TAG: &str = "mlflow.prompt.is_prompt";
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -24,8 +24,8 @@ pub(super) struct Model {
     pub(super) id: String,
     pub(super) name: String,
     pub(super) user: String,
-    description: String,
-    tags: Pairs,
+    pub(super) description: String,
+    pub(super) tags: Pairs,
     /// The document stays, so that a new model with this name gets another id.
     is_deleted: bool,
     created_unix_ms: u64,

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::error::{ErrorBody, ErrorCode};
+use api::version::VersionInfo;
 use daemon::jobs::clients::receive::Addition;
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::JobId;
@@ -41,6 +42,8 @@ struct Version {
     /// The project and the size of the files when they were registered. `None` if they are outside of the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     stored: Option<(String, u64)>,
+    /// Their number. 0 if it is not known.
+    files: u32,
     run: String,
     run_link: String,
     logged_model: String,
@@ -139,6 +142,26 @@ impl Versions {
         let entry =
             |alias: &String| Some(json!({"alias": alias, "version": self.aliased(alias).ok()?.number.to_string()}));
         self.aliases.keys().filter_map(entry).collect()
+    }
+
+    /// The versions as the routes about models show them, the newest first, and the project of the newest one.
+    pub(super) fn infos(&self, node: &NodeHandle) -> Result<(Vec<VersionInfo>, Option<String>)> {
+        let info = |version: &Version| VersionInfo {
+            label: super::catalog::label(version.number),
+            number: version.number,
+            files: version.files,
+            total_bytes: version.stored.as_ref().map_or(0, |(_, bytes)| *bytes),
+            user: version.user.clone(),
+            added_unix_ms: version.created_unix_ms,
+            job: super::run::job_id(&version.run).map(|job| job.to_string()).unwrap_or_default(),
+            source: version.source.clone(),
+            aliases: self.aliases.iter().filter(|(_, id)| **id == version.id).map(|(alias, _)| alias.clone()).collect(),
+            metadata: version.tags.iter().map(|(key, value)| (key.clone(), value.as_str().into())).collect(),
+            ..VersionInfo::default()
+        };
+        let mut infos: Vec<VersionInfo> = self.existing().map(info).collect();
+        infos.reverse();
+        Ok((infos, self.existing().last().map(|newest| project(node, newest)).transpose()?.flatten()))
     }
 
     fn to_json(&self, version: &Version) -> Value {
@@ -261,12 +284,12 @@ pub(super) async fn create(call: &MlflowCall) -> MlflowReply {
         // the version uses what it has published.
         let _ = call.node().jobs().add_to_job(id, Addition::Publish).await;
         let quotas = call.node().policy()?.quotas_of(&version.user, &project);
-        let bytes = match super::artifacts::total_bytes(call, run, &path).await {
-            Err(_) if quotas.iter().all(|(_, quota)| quota.stored_bytes.is_none()) => 0,
-            bytes => bytes?,
+        let (files, bytes) = match super::artifacts::totals(call, run, &path).await {
+            Err(_) if quotas.iter().all(|(_, quota)| quota.stored_bytes.is_none()) => (0, 0),
+            totals => totals?,
         };
         storage_quota::check_storage(call.node(), &version.user, &project, bytes, registered_sizes).await?;
-        version.stored = Some((project, bytes));
+        (version.stored, version.files) = (Some((project, bytes)), files);
         call.node().write(Event::Marked { job: id, mark: Mark::Kept(true) }).await?;
     }
     let unused = versions.all.last().map_or(1, |last| last.number.saturating_add(1));

@@ -27,11 +27,10 @@ use crate::describe::{Names, bare_line};
 use crate::error::ApiError;
 use crate::lookup::view;
 use crate::pipelines;
+use crate::scheduled_work::{WORK, WorkRequest};
 use crate::submission::{self, accept, bundle_of, checked_spec};
 use crate::versions;
 
-/// The collection of [`Work`], by the id of the schedule.
-const WORK: &str = "schedule-work";
 /// Maximum time that a user waits for the second copy of the files.
 const COPY_WAIT: Duration = Duration::from_secs(10);
 
@@ -40,13 +39,6 @@ pub(super) struct Work {
     request: WorkRequest,
     /// The job without its datasets and models, or one step of the pipeline.
     spec: GroupSpec,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum WorkRequest {
-    Job(Box<SubmitRequest>),
-    Pipeline(Box<PipelineRequest>),
 }
 
 impl Work {
@@ -145,7 +137,7 @@ impl Work {
 
     /// Whether it runs with rights that the caller lacks.
     pub(super) fn exceeds_caller(&self, node: &NodeHandle) -> bool {
-        let secrets = self.jobs().into_iter().flat_map(|job| job.secrets.clone()).collect();
+        let secrets = self.request.jobs().into_iter().flat_map(|job| job.secrets.clone()).collect();
         submission::work::require_rights_of(node, "", &GroupSpec { secrets, ..self.spec.clone() }).is_err()
     }
 
@@ -161,15 +153,8 @@ impl Work {
         Ok(self)
     }
 
-    fn jobs(&self) -> Vec<&SubmitRequest> {
-        match &self.request {
-            WorkRequest::Job(job) => vec![&**job],
-            WorkRequest::Pipeline(pipeline) => pipeline.definition.steps.iter().map(|step| &step.job).collect(),
-        }
-    }
-
     fn bundles(&self) -> BTreeSet<ContentId> {
-        self.jobs().into_iter().filter_map(|job| job.bundle.parse().ok()).collect()
+        self.request.jobs().into_iter().filter_map(|job| job.bundle.parse().ok()).collect()
     }
 
     /// Lets another node copy the files. Returns a warning, or an empty text.

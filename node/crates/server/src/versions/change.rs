@@ -16,15 +16,15 @@ use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::blob::FileKind;
 use proto::event::Event;
 use proto::version::{
-    Asset, AssetKind, History, Input, Reference, Version, alias_document, check_alias, check_name, collection,
-    is_within, metadata_document, to_text,
+    Asset, AssetKind, History, Input, Reference, Selector, Version, alias_document, alias_version_document,
+    check_alias, check_name, collection, is_within, metadata_document, to_text,
 };
 use proto::{ContentId, JobId, Manifest, ManifestFile};
 use tokio::sync::Mutex;
 
 use super::describe::{asset_info, version_info};
 use super::files::{named_job, second_copy};
-use super::{Found, RouteKind, checked_version, manifest_of, store_manifest};
+use super::{Found, RouteKind, checked_version, manifest_of, registered, store_manifest, users};
 use crate::auth::acting_user;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
@@ -81,9 +81,9 @@ impl Editing {
         written(&collection(self.kind, &self.name), &name, Some(text))
     }
 
-    /// The events for a change of this name and of the version `manifest`.
-    fn events(&self, manifest: ContentId, change: ChangeAssetRequest) -> Result<Vec<Event>, ApiError> {
-        let mut events = Vec::new();
+    /// The events for a change of this name and of its `version`.
+    fn events(&self, version: &Version, change: ChangeAssetRequest) -> Result<Vec<Event>, ApiError> {
+        let (mut events, manifest) = (Vec::new(), version.manifest);
         let mut asset = self.asset.clone();
         asset.description = change.description.unwrap_or(asset.description);
         asset.tags = change.tags.unwrap_or(asset.tags);
@@ -106,6 +106,7 @@ impl Editing {
         for alias in &change.set_aliases {
             check_alias(alias)?;
             events.push(self.written((alias_document(alias), manifest.to_string())));
+            events.push(self.written((alias_version_document(alias), version.key())));
         }
         if !change.metadata.is_empty() {
             let mut metadata = self.history.metadata(manifest);
@@ -122,6 +123,13 @@ impl Editing {
         let project = if project.is_empty() { "default" } else { project };
         check_project(project)?;
         rights::require(project, Level::Write)?;
+        // Services and schedules that use this name would get the new model.
+        if let Some(model) = registered::with_name(node, self.kind, &self.name).await?
+            && !rights::may_name(&model.asset.owner)
+        {
+            let message = format!("{} has the model {} in the registry of MLflow", model.asset.owner, self.name);
+            return Err(ErrorBody::new(ErrorCode::Conflict, message, "choose another name").into());
+        }
         let (handle, kind) = (node.clone(), self.kind);
         check_limit(blocking(move || handle.documents(kind.plural())).await?.len() + 1, NAMES_MAX, kind.plural())?;
         self.asset = Asset { owner: owner.to_owned(), project: project.to_owned(), ..Asset::default() };
@@ -180,8 +188,10 @@ pub(crate) async fn add(
     let AddVersionRequest { description, tags, aliases: set_aliases, metadata, .. } = request;
     let tags = Some(&editing.asset.tags | &tags);
     let change = ChangeAssetRequest { description, tags, set_aliases, metadata, ..ChangeAssetRequest::default() };
-    let mut events = editing.events(manifest, change)?;
-    let known = editing.history.with_content(manifest).cloned();
+    // What was added last is the latest, so the content of an older version becomes a new one.
+    let known = editing.history.versions().last().filter(|latest| latest.manifest == manifest).cloned();
+    // A change that is refused must not use up a number.
+    editing.events(&version, change.clone())?;
     if known.is_none() {
         check_limit(editing.history.versions().len() + 1, VERSIONS_MAX, "versions for a name")?;
         storage_quota::check_storage(
@@ -194,10 +204,13 @@ pub(crate) async fn add(
         .await?;
         version.number = node.next_number(&series, editing.history.next_number()).await?;
         (version.label, version.added_unix_ms) = (format!("v{}", version.number), unix_ms());
+    }
+    let (is_new, version) = (known.is_none(), known.unwrap_or(version));
+    let mut events = editing.events(&version, change)?;
+    if is_new {
         // The version comes after its name, and before the aliases that point to it.
         events.insert(usize::from(editing.stored.is_none()), editing.written(version.document()));
     }
-    let (is_new, version) = (known.is_none(), known.unwrap_or(version));
     if let Some(job) = job {
         events.extend(lineage_events(job, Relation::Made, &Input::new(kind, &name, &version).link()));
     }
@@ -288,8 +301,8 @@ pub(crate) async fn change(
     let (node, name) = (&api.node, Reference::parse(kind, &reference)?.name);
     node.catch_up().await?;
     let _turn = CHANGING.lock().await;
-    let manifest = Found::here(node, kind, &reference).await?.version.manifest;
-    let events = Editing::read(node, kind, &name).await?.events(manifest, request)?;
+    let version = Found::changeable(node, kind, &reference).await?.version;
+    let events = Editing::read(node, kind, &name).await?.events(&version, request)?;
     write(node, events).await?;
     let Editing { asset, history, .. } = Editing::read(node, kind, &name).await?;
     Ok(Json(asset_info(kind, name, asset, &history)))
@@ -301,28 +314,34 @@ pub(crate) async fn remove(
     Path(text): Path<String>,
     ValidQuery(RemoveVersionsQuery { keep }): ValidQuery<RemoveVersionsQuery>,
 ) -> ApiResult<Done> {
-    let (node, Reference { name, is_name, .. }) = (&api.node, Reference::parse(kind, &text)?);
+    let (node, Reference { name, is_name, selector }) = (&api.node, Reference::parse(kind, &text)?);
     if keep > 0 && !is_name {
         return Err(ErrorBody::bad_input("--keep needs a name without a version", format!("write {name}")).into());
     }
     node.catch_up().await?;
     let _turn = CHANGING.lock().await;
-    let named = Found::here(node, kind, &text).await?.version;
+    let named = Found::changeable(node, kind, &text).await?.version;
     let editing = Editing::read(node, kind, &name).await?;
-    let (all, aliases) = (editing.history.versions(), editing.history.aliases());
-    let (older, newest) = all.split_at(all.len().saturating_sub(keep as usize));
-    let spared = newest.iter().map(|version| version.manifest).chain(aliases.values().copied().filter(|_| keep > 0));
-    let spared: BTreeSet<ContentId> = spared.collect();
-    let is_removed =
-        |it: &&Version| if is_name { !spared.contains(&it.manifest) } else { it.manifest == named.manifest };
-    let removed: Vec<&Version> = older.iter().filter(is_removed).collect();
-    let gone: BTreeSet<ContentId> = removed.iter().map(|version| version.manifest).collect();
-    let lost: Vec<&str> = aliases.iter().filter(|(_, id)| gone.contains(id)).map(|(alias, _)| alias.as_str()).collect();
-    let lost = if lost.is_empty() { String::new() } else { format!(", and with it the alias {}", lost.join(" and ")) };
+    let (history, all) = (&editing.history, editing.history.versions());
+    let aliases = history.aliases().keys().filter_map(|alias| Some((alias.as_str(), history.aliased(alias)?.key())));
+    let aliases: Vec<(&str, String)> = aliases.collect();
+    let is_removed = |it: &&Version| match selector {
+        _ if is_name => keep == 0 || aliases.iter().all(|(_, key)| *key != it.key()),
+        Selector::Hash(_) => it.manifest == named.manifest,
+        _ => it.key() == named.key(),
+    };
+    let removed: Vec<&Version> = all[..all.len().saturating_sub(keep as usize)].iter().filter(is_removed).collect();
+    let keys: BTreeSet<String> = removed.iter().map(|version| version.key()).collect();
+    let staying: BTreeSet<ContentId> =
+        all.iter().filter(|it| !keys.contains(&it.key())).map(|it| it.manifest).collect();
+    let gone: BTreeSet<ContentId> = removed.iter().map(|it| it.manifest).filter(|id| !staying.contains(id)).collect();
+    let aliases: Vec<&str> = aliases.iter().filter(|(_, key)| keys.contains(key)).map(|(alias, _)| *alias).collect();
+    let lost =
+        if aliases.is_empty() { String::new() } else { format!(", and with it the alias {}", aliases.join(" and ")) };
+    let used = users::of_removed(node, (kind, &name), history, keys, gone.clone()).await?;
     // If the same content is added again, it must not get the old aliases and metadata back.
-    let aliases =
-        aliases.iter().filter(|(_, manifest)| gone.contains(manifest)).map(|(alias, _)| alias_document(alias));
-    let described = gone.iter().copied().filter(|&id| !editing.history.metadata(id).is_empty());
+    let aliases = aliases.into_iter().flat_map(|alias| [alias_document(alias), alias_version_document(alias)]);
+    let described = gone.iter().copied().filter(|&id| !history.metadata(id).is_empty());
     let deleted =
         aliases.chain(described.map(metadata_document)).map(|it| written(&collection(kind, &name), &it, None));
     let events: Vec<Event> = deleted.chain(removed.iter().map(|version| editing.written(version.removal()))).collect();
@@ -330,8 +349,8 @@ pub(crate) async fn remove(
         node.write_all(batch.to_vec()).await?;
     }
     let done = match removed.as_slice() {
-        [one] => format!("removed {name}@{}{lost}", one.label),
-        several => format!("removed {} versions of {name}{lost}", several.len()),
+        [one] => format!("removed {name}@{}{lost}{used}", one.label),
+        several => format!("removed {} versions of {name}{lost}{used}", several.len()),
     };
     Ok(Json(Done { action: "remove".to_owned(), done, ..Done::default() }))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::error::ErrorCode;
 use api::version::{AssetDetails, AssetInfo, AssetQuery, Assets, LineageJob, VersionInfo, VersionLink};
 use axum::Json;
 use axum::extract::State;
@@ -12,6 +13,7 @@ use proto::version::{Asset, AssetKind, History, Link, PINS, Pin, Version, from_t
 use proto::{ContentId, GroupSpec, JobId};
 use serde_json::Value;
 
+use super::registered::{self, RegisteredVersion};
 use super::{Found, RouteKind};
 use crate::auth::blocking::blocking;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
@@ -24,7 +26,10 @@ const VERSIONS_SHOWN: usize = 200;
 const USES_SHOWN: usize = 100;
 
 pub(super) fn version_info(history: &History, version: &Version) -> VersionInfo {
-    let aliases = history.aliases().iter().filter(|(_, manifest)| **manifest == version.manifest);
+    let aliases = history
+        .aliases()
+        .iter()
+        .filter(|(alias, manifest)| **manifest == version.manifest && history.aliased(alias) == Some(version));
     VersionInfo {
         label: version.label.clone(),
         number: version.number,
@@ -42,7 +47,7 @@ pub(super) fn version_info(history: &History, version: &Version) -> VersionInfo 
 }
 
 pub(super) fn asset_info(kind: AssetKind, name: String, asset: Asset, history: &History) -> AssetInfo {
-    let label = |(alias, &manifest): (&String, _)| Some((alias.clone(), history.with_content(manifest)?.label.clone()));
+    let label = |alias: &String| Some((alias.clone(), history.aliased(alias)?.label.clone()));
     AssetInfo {
         kind: kind.into(),
         name,
@@ -52,7 +57,8 @@ pub(super) fn asset_info(kind: AssetKind, name: String, asset: Asset, history: &
         tags: asset.tags,
         versions: history.versions().len() as u32,
         latest: history.versions().last().map(|latest| version_info(history, latest)).unwrap_or_default(),
-        aliases: history.aliases().iter().filter_map(label).collect(),
+        aliases: history.aliases().keys().filter_map(label).collect(),
+        registry: String::new(),
     }
 }
 
@@ -64,15 +70,12 @@ pub(crate) async fn list(
     let (limit, search) = (query.limit.unwrap_or(PAGE).min(PAGE_MAX) as usize, query.search.to_lowercase());
     blocking(move || {
         let (mut page, visible) = (Assets::default(), crate::auth::rights::visible());
+        let is_wanted = |name: &String, description: &String, tags: &BTreeSet<String>, project: &String| {
+            [name, description].into_iter().chain(tags).any(|text| text.to_lowercase().contains(&search))
+                && (query.project.is_empty() || query.project == *project)
+        };
         for (name, asset) in api.node.versions().assets(kind)? {
-            let is_found = [&name, &asset.description]
-                .into_iter()
-                .chain(&asset.tags)
-                .any(|text| text.to_lowercase().contains(&search));
-            if !is_found
-                || !visible.allows(&asset.project)
-                || !(query.project.is_empty() || query.project == asset.project)
-            {
+            if !is_wanted(&name, &asset.description, &asset.tags, &asset.project) || !visible.allows(&asset.project) {
                 continue;
             }
             let history = api.node.versions().history(kind, &name)?;
@@ -84,7 +87,13 @@ pub(crate) async fn list(
                 page.assets.push(asset_info(kind, name, asset, &history));
             }
         }
-        Ok::<_, NodeError>(Json(page))
+        let mut registered = if kind == AssetKind::Model { registered::list(&api.node)? } else { Vec::new() };
+        registered.retain(|model| is_wanted(&model.name, &model.description, &model.tags, &model.project));
+        page.total += registered.len() as u32;
+        page.assets.extend(registered.into_iter().filter(|model| model.name > query.after));
+        page.assets.sort_by(|one, other| one.name.cmp(&other.name));
+        page.assets.truncate(limit);
+        Ok::<_, ApiError>(Json(page))
     })
     .await
 }
@@ -95,7 +104,24 @@ pub(crate) async fn show(
     Path(reference): Path<String>,
 ) -> ApiResult<AssetDetails> {
     let node = api.node;
-    let found = Found::new(&node, kind, &reference).await?;
+    let found = Found::new(&node, kind, &reference).await;
+    let Some(RegisteredVersion { model, version, .. }) = registered::find(&node, kind, &reference).await? else {
+        return details(node, found?).await;
+    };
+    // A registered version exists, even if its files are outside of the cluster.
+    let Json(mut shown) = match found {
+        Ok(found) => details(node, found).await?,
+        Err(ApiError(error)) if error.code == ErrorCode::NotFound => Json(AssetDetails::default()),
+        Err(error) => return Err(error),
+    };
+    let VersionInfo { hash, files, total_bytes, .. } = shown.version;
+    shown.version = VersionInfo { hash, files, total_bytes, ..version };
+    (shown.asset, shown.versions) = (model.asset, model.versions.into_iter().take(VERSIONS_SHOWN).collect());
+    Ok(Json(shown))
+}
+
+async fn details(node: NodeHandle, found: Found) -> ApiResult<AssetDetails> {
+    let kind = found.kind;
     let held_by = names(&node, node.versions().holders(found.version.manifest).await?).await?;
     blocking(move || {
         let (version, uses) = (found.info(), node.versions().uses(&found.input().link())?);
@@ -157,7 +183,10 @@ impl Labels {
                     new.insert(node.versions().history(link.kind, &link.name)?)
                 }
             };
-            if let Some(version) = history.with_content(link.manifest) {
+            // Several versions can have this content. A partition changes only the end of a label.
+            let number = link.label.split('-').next().and_then(|label| label.strip_prefix('v')?.parse::<u64>().ok());
+            let same = history.versions().iter().find(|it| it.manifest == link.manifest && Some(it.number) == number);
+            if let Some(version) = same.or_else(|| history.with_content(link.manifest)) {
                 link.label.clone_from(&version.label);
             }
             let is_readable = super::is_readable(node, &link, history)?;

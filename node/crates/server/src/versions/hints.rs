@@ -21,10 +21,7 @@ async fn for_unknown(node: &NodeHandle, kind: AssetKind, text: &str) -> Option<S
     let other = AssetKind::ALL.into_iter().find(|other| *other != kind)?;
     let name = Reference::parse(kind, text).ok()?.name;
     let (newest, versions) = (Reference::parse(other, &name).ok()?, node.versions().clone());
-    if blocking(move || versions.find(other, &newest)).await.is_ok() {
-        return Some(format!("{name} is a {other}"));
-    }
-    (kind == AssetKind::Model).then(|| format!("in the registry of MLflow, it is models:/{name}@ALIAS"))
+    blocking(move || versions.find(other, &newest)).await.ok().map(|_| format!("{name} is a {other}"))
 }
 
 fn for_invalid(kind: AssetKind, text: &str) -> Option<String> {

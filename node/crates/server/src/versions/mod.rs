@@ -5,6 +5,8 @@ pub(crate) mod change;
 pub(crate) mod describe;
 pub(crate) mod files;
 mod hints;
+mod registered;
+mod users;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -73,6 +75,12 @@ impl Found {
     }
 
     async fn here(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
+        if let Some(registered) = registered::find(node, kind, text).await? {
+            let (found, listed) =
+                (Self::of_mlflow(node, kind, &registered.address).await?, registered.model.asset.name);
+            let is_named = !is_mlflow_reference(text) && !is_mlflow_reference(&listed);
+            return Ok(if is_named { Self { name: listed, ..found } } else { found });
+        }
         if is_mlflow_reference(text) {
             return Self::of_mlflow(node, kind, text).await;
         }
@@ -80,6 +88,15 @@ impl Found {
             Err(error) => Err(hints::with_hint(node, kind, text, error).await),
             found => found,
         }
+    }
+
+    /// Like [`Self::here`], for a request that changes the version.
+    async fn changeable(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
+        if registered::find(node, kind, text).await?.is_some() {
+            let message = format!("{text} is in the registry of MLflow");
+            return Err(ErrorBody::new(ErrorCode::Conflict, message, "change it with MlflowClient").into());
+        }
+        Self::here(node, kind, text).await
     }
 
     async fn of_cluster(node: &NodeHandle, kind: AssetKind, text: &str) -> Result<Self, ApiError> {
@@ -95,10 +112,7 @@ impl Found {
         crate::lookup::check_readable(node, model.job.group)?;
         let version = store_manifest(node, manifest_of(model.files)).await?;
         let version = Version { label: model.label, job: model.job.to_string(), source: text.to_owned(), ..version };
-        // Names of MLflow may have any characters.
-        let name: String = model.name.chars().map(|c| if c.is_alphanumeric() || c == '_' { c } else { '-' }).collect();
-        let name = if proto::version::check_name(&name).is_ok() { name } else { "model".to_owned() };
-        Ok(Self { kind, name, history: History::default(), version })
+        Ok(Self { kind, name: registered::input_name(&model.name), history: History::default(), version })
     }
 
     fn input(&self) -> Input {
@@ -108,6 +122,11 @@ impl Found {
     fn info(&self) -> VersionInfo {
         describe::version_info(&self.history, &self.version)
     }
+}
+
+/// The number of models of a project that are in the registry of MLflow. Blocks.
+pub(crate) fn count_registered(node: &NodeHandle, project: &str) -> u64 {
+    registered::list(node).map_or(0, |all| all.iter().filter(|model| model.project == project).count() as u64)
 }
 
 /// The project of the dataset or model that a reference names. `None` if there is no such name.
@@ -206,8 +225,8 @@ pub(crate) async fn resolve_input(node: &NodeHandle, request: &InputRequest) -> 
         let part = matching(node, &input).await?;
         (version.files, version.total_bytes) = (part.files.len() as u32, part.total_bytes());
     }
-    if is_mlflow_reference(&request.reference) {
-        // Only this node has the manifest so far.
+    if found.history.versions().is_empty() {
+        // Only this node has the manifest of a model of MLflow so far.
         let (series, deadline) = (collection(input.kind, &input.name), Instant::now() + COPY_WAIT);
         node.versions().hold(&series, input.manifest, COPY_WAIT).await?;
         while matches!(node.versions().copy(&series, input.manifest).await?, Polled::Running(_))
@@ -289,6 +308,13 @@ pub(crate) async fn check_inputs(node: &NodeHandle, spec: &GroupSpec) -> Result<
             let message = format!("the {kind} {name} would be at {path}, but the job's directory has {}", file.path);
             let hint = format!("leave that out with .fnodeignore, or choose another path: --{kind} PATH={name}");
             return Err(ErrorBody::bad_input(message, hint).into());
+        }
+        let (versions, wanted) = (node.versions().clone(), name.clone());
+        let is_removed = blocking(move || versions.history(kind, &wanted)).await?.was_removed(manifest);
+        if is_removed && node.versions().holders(manifest).await?.is_empty() {
+            let message = format!("the {kind} {name}@{label} was removed, and no reachable node has its files");
+            let hint = format!("submit a new job, and name another version with --{kind}");
+            return Err(ErrorBody::not_found(message, hint).into());
         }
         if node.blobs().has(manifest).is_none() && node.fetch_manifest(manifest).await.is_err() {
             let message = format!("no node that can be reached has the {kind} {name}@{label}");

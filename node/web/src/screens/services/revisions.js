@@ -16,8 +16,8 @@ const NEWEST_SHOWN = 4;
 
 function source({ source, models }) {
   const [, name, label] = (models.length === 1 && models[0].match(/^([^@:]+)@(.+)$/)) || [];
-  const href = name && assetHref('model', name, label);
-  return html`<a class=${name && 'link'} href=${href} title=${source}>${source}</a>`;
+  const href = name && label !== 'mlflow' ? assetHref('model', name, label) : undefined;
+  return html`<a class=${href && 'link'} href=${href} title=${source}>${source}</a>`;
 }
 
 const name = (revision) => html`

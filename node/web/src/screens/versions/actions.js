@@ -2,13 +2,13 @@
 
 import { html } from '../../vendor/preact.js';
 import { mayChange, maySubmit, path, send } from '../../core/api.js';
-import { plural } from '../../core/format.js';
+import { capitalized, plural } from '../../core/format.js';
 import { assetHref, go } from '../../core/route.js';
 import { Button } from '../../ui/basics.js';
-import { act, ask, copy, Field, Menu } from '../../ui/overlays.js';
+import { act, ask, copy, Field, Menu, toast } from '../../ui/overlays.js';
 import { askToDeploy } from '../services/deploy.js';
 
-const isOwn = (asset) => mayChange({ user: asset.owner });
+const isOwn = (asset) => !asset.registry && mayChange({ user: asset.owner });
 
 export function Actions({ asset, version, url, reference }) {
   const mayDeploy = asset.kind === 'model' && maySubmit();
@@ -57,9 +57,11 @@ function remove({ kind, name, versions }, reference) {
     text: 'Its files and aliases are removed for everybody. This cannot be undone.',
     confirm: `Remove ${plural(isAll ? versions : 1, 'version')}`,
     isDangerous: true,
-    run: () =>
-      send('DELETE', path`/${kind}s/${reference}`).then(() => go(isAll ? `#/${kind}s` : assetHref(kind, name))),
-    done: `Removed ${reference}`,
+    async run() {
+      const { done } = await send('DELETE', path`/${kind}s/${reference}`);
+      toast(capitalized(done));
+      go(isAll ? `#/${kind}s` : assetHref(kind, name));
+    },
   });
 }
 

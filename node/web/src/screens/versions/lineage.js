@@ -13,7 +13,7 @@ import { jobGraph } from './lineage-layout.js';
 
 function linkOf({ type, name, label, id }) {
   if (type === 'job') return jobHref(id);
-  return type === 'service' ? serviceHref(name) : label && assetHref(type, name, label);
+  return type === 'service' ? serviceHref(name) : label && label !== 'mlflow' && assetHref(type, name, label);
 }
 
 const describe = (box) => ({

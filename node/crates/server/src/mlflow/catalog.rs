@@ -1,0 +1,67 @@
+//! The registered models in the types of the routes about models, which list them beside the other models.
+
+use api::error::{ErrorBody, ErrorCode};
+use api::version::{AssetInfo, AssetKind, VersionInfo};
+use daemon::NodeHandle;
+
+use super::error::Error;
+use super::registry::{self, Model, PROMPT_TAG};
+use super::versions::{self, Versions};
+use crate::error::ApiError;
+
+/// The label of a registered version is this and its number.
+pub(crate) const LABEL_PREFIX: &str = "mlflow-";
+
+/// A registered model that has versions.
+pub(crate) struct RegisteredModel {
+    /// Its name is that in the registry.
+    pub(crate) asset: AssetInfo,
+    /// The newest first.
+    pub(crate) versions: Vec<VersionInfo>,
+}
+
+pub(super) fn label(number: u64) -> String {
+    format!("{LABEL_PREFIX}{number}")
+}
+
+fn internal(Error(_, why): Error) -> ApiError {
+    ErrorBody::new(ErrorCode::Internal, format!("cannot read the registry of MLflow: {why}"), "").into()
+}
+
+/// The models with the wanted names, without prompts. With `only_readable`, those that the caller can read. Blocks.
+pub(crate) fn models(
+    node: &NodeHandle,
+    is_wanted: impl Fn(&str) -> bool,
+    only_readable: bool,
+) -> Result<Vec<RegisteredModel>, ApiError> {
+    let mut all = registry::all(node)?;
+    all.retain(|model| is_wanted(&model.name) && model.tags.get(PROMPT_TAG).is_none_or(|value| value != "true"));
+    if only_readable {
+        all = versions::readable(node, all).map_err(internal)?;
+    }
+    all.into_iter().filter_map(|model| describe(node, model).map_err(internal).transpose()).collect()
+}
+
+fn describe(node: &NodeHandle, model: Model) -> Result<Option<RegisteredModel>, Error> {
+    let (versions, project) = Versions::read(node, model.clone())?.infos(node)?;
+    let Some(latest) = versions.first().cloned() else { return Ok(None) };
+    let aliases = versions.iter().flat_map(|it| it.aliases.iter().map(|alias| (alias.clone(), it.label.clone())));
+    let asset = AssetInfo {
+        kind: AssetKind::Model,
+        name: model.name,
+        project: project.unwrap_or_default(),
+        owner: model.user,
+        description: model.description,
+        tags: model.tags.iter().map(|(key, value)| format!("{key}={value}")).collect(),
+        versions: versions.len() as u32,
+        latest,
+        aliases: aliases.collect(),
+        registry: "mlflow".to_owned(),
+    };
+    Ok(Some(RegisteredModel { asset, versions }))
+}
+
+/// The number of the version that a number, a stage or an alias names. Blocks.
+pub(crate) fn number(node: &NodeHandle, name: &str, which: &str) -> Option<u64> {
+    versions::location(node, name, which).ok().map(|(number, _)| number)
+}

@@ -1,0 +1,40 @@
+//! The stored request of a schedule. `schedules/work.rs` writes it, and `versions/users.rs` looks at its inputs.
+
+use api::pipeline::PipelineRequest;
+use api::submit::SubmitRequest;
+use daemon::{NodeError, NodeHandle};
+use proto::schedule::{SCHEDULES, Schedule};
+use proto::version::from_text;
+use serde::{Deserialize, Serialize};
+
+/// The collection with the work of each schedule, by the id of the schedule.
+pub(crate) const WORK: &str = "schedule-work";
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum WorkRequest {
+    Job(Box<SubmitRequest>),
+    Pipeline(Box<PipelineRequest>),
+}
+
+impl WorkRequest {
+    pub(crate) fn jobs(&self) -> Vec<&SubmitRequest> {
+        match self {
+            Self::Job(job) => vec![&**job],
+            Self::Pipeline(pipeline) => pipeline.definition.steps.iter().map(|step| &step.job).collect(),
+        }
+    }
+}
+
+/// The name, the project and the request of each schedule. Blocks.
+pub(crate) fn all(node: &NodeHandle) -> Result<Vec<(String, String, WorkRequest)>, NodeError> {
+    let mut all = Vec::new();
+    for (name, text) in node.documents(SCHEDULES)? {
+        let Some(schedule) = from_text::<Schedule>(&text) else { continue };
+        let work =
+            node.document(WORK, &schedule.id.to_string())?.and_then(|text| from_text::<serde_json::Value>(&text));
+        let request = work.and_then(|work| WorkRequest::deserialize(&work["request"]).ok());
+        all.extend(request.map(|request| (name, schedule.project, request)));
+    }
+    Ok(all)
+}
