@@ -113,6 +113,50 @@ fn what_was_added_last_is_the_latest() {
 }
 
 #[test]
+fn work_that_needs_a_removed_version_is_named_refused_or_ended() {
+    let node = with_images("alpha");
+    node.ok(&["dataset", "add", "images", "images"]);
+    let (_, first) = output(&node, &["--dataset", "images"], "true");
+    let schedule = ["schedule", "add", "0 3 * * *", "--paused", "--name", "nightly", "--no-bundle"];
+    node.ok(&[&schedule[..], &["--dataset", "images@v1", "--", "true"]].concat());
+    write(&node.file("images/train/b.txt"), "changed\n");
+    node.ok(&["dataset", "add", "images", "images"]);
+    node.ok(&["pause"]);
+    let waiting = node.submit(&["--dataset", "images@v1"], &["true"]);
+
+    let removed = node.ok(&["dataset", "remove", "images@v1"]);
+    assert!(removed.contains("schedule nightly uses it, and skips its runs"), "{removed}");
+    fs::remove_file(blob(&node, "two\n")).unwrap();
+    node.refused(&["job", "rerun", &first], 1, "the dataset images@v1 was removed");
+    node.ok(&["resume"]);
+    assert_never_starts(&node, &waiting, "the dataset images@v1 was removed");
+}
+
+#[test]
+fn a_job_ends_when_its_secret_or_its_node_is_removed() {
+    let alpha = Node::started("alpha");
+    alpha.run_with(&["secret", "set", "TOKEN"], "abc");
+    alpha.ok(&["pause"]);
+    let without_secret = alpha.submit(&["--secret", "TOKEN"], &["true"]);
+    alpha.ok(&["secret", "remove", "TOKEN"]);
+    alpha.ok(&["resume"]);
+    assert_never_starts(&alpha, &without_secret, "was removed; set it again");
+
+    let beta = join(&alpha, "beta");
+    beta.ok(&["pause"]);
+    let without_node = alpha.submit(&["--node", "beta"], &["true"]);
+    alpha.ok(&["node", "remove", "beta", "--yes"]);
+    assert_never_starts(&alpha, &without_node, "was removed from the cluster");
+}
+
+#[track_caller]
+fn assert_never_starts(node: &Node, id: &str, cause: &str) {
+    node.ended(id);
+    let job = node.json(&["job", "show", id]);
+    assert!(job["state"] == "failed" && job.to_string().contains(cause), "{job:#}");
+}
+
+#[test]
 fn jobs_read_versions_and_the_lineage_leads_both_ways() {
     let node = with_images("alpha");
     node.ok(&["dataset", "add", "images", "images"]);

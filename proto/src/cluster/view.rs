@@ -33,6 +33,8 @@ pub struct View {
     pub nodes: BTreeMap<NodeId, NodeView>,
     /// Members that were removed from the cluster. Their messages are ignored.
     pub removed: BTreeSet<NodeId>,
+    /// Their names.
+    pub removed_names: BTreeSet<String>,
     /// All groups with unfinished jobs.
     pub groups: BTreeMap<GroupId, LiveGroup>,
     /// For each log that this node has written, also before restarts, the last entry that another node has on disk.
@@ -101,7 +103,16 @@ impl View {
         let own = NodeView { liveness: Some(Liveness::Alive), connected: true, ..NodeView::default() };
         let held = VersionVector::default();
         let (nodes, policy, ledger) = (BTreeMap::from([(me, own)]), Policy::default(), Ledger::default());
-        Self { me, nodes, removed: BTreeSet::new(), groups: BTreeMap::new(), held, policy, ledger }
+        Self {
+            me,
+            nodes,
+            removed: BTreeSet::new(),
+            removed_names: BTreeSet::new(),
+            groups: BTreeMap::new(),
+            held,
+            policy,
+            ledger,
+        }
     }
 
     /// Whether `node` is available.
@@ -173,6 +184,7 @@ impl View {
                 if record.removed && *node != self.me {
                     self.nodes.remove(node);
                     self.removed.insert(*node);
+                    self.removed_names.extend(record.joined.map(|(_, name, _)| name));
                 } else {
                     let view = self.nodes.entry(*node).or_default();
                     view.record = record;
@@ -195,6 +207,19 @@ impl View {
         view.advert = Some(advert);
         view.merge_labels();
         true
+    }
+
+    /// Whether there are `names`, and each of them names only nodes that were removed.
+    pub(crate) fn are_removed(&self, names: &BTreeSet<String>) -> bool {
+        let is_removed = |name: &String| {
+            let has_id = |node: &NodeId| name.len() >= 8 && node.to_string().starts_with(name.as_str());
+            let is_member = self.nodes.iter().any(|(&node, seen)| {
+                seen.advert.as_ref().is_some_and(|advert| advert.is_called(node, name))
+                    || seen.record.joined.as_ref().is_some_and(|(_, joined, _)| joined == name)
+            });
+            !is_member && (self.removed_names.contains(name) || self.removed.iter().any(has_id))
+        };
+        !self.removed.is_empty() && !names.is_empty() && names.iter().all(is_removed)
     }
 
     /// Whether the owner of `node` lets it start such a job of `user` now.

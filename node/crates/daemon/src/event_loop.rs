@@ -127,6 +127,12 @@ impl EventLoop {
         Ok(connected.filter(|&node| node != view.me).collect())
     }
 
+    /// All other members, also those that are away.
+    pub(crate) async fn other_members(&self) -> Result<Vec<NodeId>, NodeError> {
+        let ViewSnapshot { me, nodes, outsiders, .. } = self.view().await?;
+        Ok(nodes.into_keys().filter(|node| *node != me && !outsiders.contains(node)).collect())
+    }
+
     /// The name of `node` for users, and whether this node is connected to it.
     pub(crate) async fn name_of(&self, node: NodeId) -> Result<(String, bool), NodeError> {
         let view = self.view().await?;

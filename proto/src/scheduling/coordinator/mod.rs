@@ -269,6 +269,11 @@ impl Coordinator {
                     let state = self.groups.get_mut(&group).expect("the key was read above");
                     state.decide(job, None, Ending::NotStarted(StartFailure::Dependency(on)), out);
                 }
+                Closed::NodesRemoved => {
+                    let state = self.groups.get_mut(&group).expect("the key was read above");
+                    let why = "the node that --node names was removed from the cluster; submit the job for another one";
+                    state.decide(job, None, Ending::NotStarted(StartFailure::System(why.to_owned())), out);
+                }
             }
         }
         self.index(group, view);

@@ -13,6 +13,7 @@ use crate::backlog::{Class, ClassQueue};
 use crate::capacity::Reservation;
 use crate::codec::encode_body;
 use crate::core_io::Now;
+use crate::group_state::Closed;
 use crate::id::{GroupId, JobId, Member, NodeId};
 use crate::message::{Demand, Message, Offer};
 use crate::outbox::Out;
@@ -45,6 +46,7 @@ const USELESS_FOR: Duration = Duration::from_secs(1);
 impl Coordinator {
     /// Offers queued jobs to nodes where they fit now, sorted by the share of their user, by priority and by age.
     pub(super) fn place(&mut self, now: Now, planned: impl Fn() -> Reservation, view: &View, out: &mut Out) {
+        self.end_stranded(now, view, out);
         if self.backlog.is_empty() {
             return;
         }
@@ -103,6 +105,21 @@ impl Coordinator {
             if let Some(next) = next {
                 turns.add(next, class);
             }
+        }
+    }
+
+    /// Ends the waiting jobs that may only run on nodes which were removed.
+    fn end_stranded(&mut self, now: Now, view: &View, out: &mut Out) {
+        let classes = self.backlog.classes().filter(|(class, _)| view.are_removed(&class.requirement.nodes));
+        let stranded: Vec<GroupId> = classes.flat_map(|(_, queue)| queue.groups.keys().copied()).collect();
+        for group in stranded {
+            if let (Some(state), Some(spec), Some(live)) =
+                (self.groups.get_mut(&group), view.spec(group), view.groups.get(&group))
+            {
+                state.close(Closed::NodesRemoved, spec, live);
+            }
+            self.end_queued(now, group, view, out);
+            self.index(group, view);
         }
     }
 

@@ -85,6 +85,8 @@ pub(crate) enum Closed {
     Stopped,
     /// A dependency can never be satisfied because of this job.
     Impossible(JobId),
+    /// All nodes on which it may run were removed from the cluster.
+    NodesRemoved,
 }
 
 /// A node that could not prepare a job of a group.

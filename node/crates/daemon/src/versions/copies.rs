@@ -70,6 +70,18 @@ impl Versions {
         Ok(here?.then_some(self.context.me).into_iter().chain(there.into_iter().flatten()).collect())
     }
 
+    /// Whether every member says that it lacks files of the manifest. A member that is away may still have them.
+    pub(crate) async fn is_lost(self: &Arc<Self>, manifest: ContentId) -> bool {
+        let Ok(others) = self.context.event_loop.other_members().await else { return false };
+        let lacks = |node| async move {
+            let response = self.ask(node, VersionRequest::Holds(vec![manifest]), HOLD_MAX).await;
+            matches!(response, Some(VersionResponse::Holds(holds)) if holds == [false])
+        };
+        let this = self.clone();
+        futures::future::join_all(others.into_iter().map(lacks)).await.into_iter().all(|lacks| lacks)
+            && matches!(blocking(move || Ok(this.has_all_files(manifest))).await, Ok(false))
+    }
+
     async fn held_by(&self, node: NodeId, manifests: &[ContentId]) -> BTreeSet<ContentId> {
         let mut held = BTreeSet::new();
         for batch in manifests.chunks(ASKED_MAX) {

@@ -220,6 +220,7 @@ async fn add_round(
     spec.after =
         last.map(|last| Dependency { on: JobId::only(last.id), trigger: Trigger::AllDone }).into_iter().collect();
     check_secrets(&spec.secrets, node, caller)?;
+    crate::versions::check_inputs(node, &spec).await?;
     // Later rounds run the code of this one, so it must not come from another user.
     submission::work::require_user(&format!("sweep {}", sweep.label()), &spec.user)?;
     submission::work::adopt(node, caller, &mut spec).await?;

@@ -5,6 +5,7 @@ pub(crate) mod directories;
 pub(crate) mod frameworks;
 pub(crate) mod homes;
 pub(crate) mod inherited;
+mod missing;
 pub(crate) mod short_paths;
 pub(crate) mod steps;
 pub(crate) mod trials;
@@ -285,11 +286,12 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
 /// Puts links to datasets, models and the outputs of earlier steps into the directory `work`.
 async fn provide_inputs(jobs: &Jobs, inputs: Vec<proto::version::Input>, work: &Path) -> Result<(), StartFailure> {
     for input in inputs {
-        jobs.versions.provide(&input, work).await.map_err(|error| match error {
-            NodeError::Blob(error) if error.is_disk_full() => StartFailure::DiskFull,
-            NodeError::Invalid(why) => StartFailure::System(why),
-            _ => StartFailure::BundleMissing(input.manifest),
-        })?;
+        match jobs.versions.provide(&input, work).await {
+            Ok(()) => {}
+            Err(NodeError::Blob(error)) if error.is_disk_full() => return Err(StartFailure::DiskFull),
+            Err(NodeError::Invalid(why)) => return Err(StartFailure::System(why)),
+            Err(_) => return Err(missing::input(jobs, &input).await),
+        }
     }
     Ok(())
 }
@@ -315,7 +317,7 @@ async fn secrets(jobs: &Jobs, run: &Run) -> Result<BTreeMap<String, String>, Sta
         }
     }
     match wanted.iter().find(|name| !values.contains_key(*name)) {
-        Some(missing) => Err(StartFailure::SecretMissing(missing.clone())),
+        Some(name) => Err(missing::secret(jobs, name).await),
         None => Ok(values),
     }
 }
@@ -332,7 +334,7 @@ async fn unpack_bundle(jobs: &Arc<Jobs>, run: &Run, id: proto::ContentId, work: 
     match jobs.context.blob_link.unpack_bundle(id, &run.providers, work).await {
         Ok(unpacked) => unpacked.map_err(unpack_failure),
         Err(NodeError::Blob(error)) if error.is_disk_full() => Err(StartFailure::DiskFull),
-        Err(_) => Err(StartFailure::BundleMissing(id)),
+        Err(_) => Err(missing::files(jobs, id, "the files of its directory").await),
     }
 }
 
