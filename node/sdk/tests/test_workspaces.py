@@ -279,6 +279,25 @@ class Workspaces(test_projects.Nodes):
         self.assertEqual(browser.run("cat *.txt"), "unsaved\nodd")
         self.assertIn(r"not saved: b\c.txt", self.workspace("save")["warnings"][0])
 
+    def test_it_returns_to_its_restarted_machine_although_another_one_is_free(self):
+        self.join("beta")
+        browser = self.start("--node", "beta", "--save-every", "1h")
+        browser.run("echo unsaved > a.txt")
+        self.cut_power("beta")
+        self.node("beta")
+        self.until(lambda it: browser.request("/shell/")[0] == 200)
+        self.assertEqual(browser.run("cat a.txt; echo $FNODE_NODE"), "unsaved\nbeta")
+
+        saved = self.workspace("save")["last_save"]
+        self.assertEqual(self.workspace("move")["last_save"]["node"], saved["node"])
+
+    def test_it_starts_with_the_repository_of_its_directory(self):
+        self.write("demo/.gitignore", "logs\n*.pack\n")
+        git = "git -c user.name=Ada -c user.email=ada@example.org"
+        script = f"git init -q && git add . && {git} commit -qm first && git gc -q"
+        subprocess.run(script, shell=True, check=True, cwd=self.path("demo"))
+        self.assertEqual(self.start().run("git log --format=%s; git status --short"), "first")
+
     def test_only_the_browser_of_its_user_gets_in_and_the_tool_sees_no_secret(self):
         browser, other = self.start(), self.start(name="other")
         self.assertEqual(browser.status, 303)

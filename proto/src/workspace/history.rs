@@ -162,9 +162,18 @@ impl SessionHistory {
     pub fn listed(&self) -> Vec<Listed> {
         let Some(newest) = self.newest() else { return Vec::new() };
         let (mut line, mut second) = (Vec::new(), Vec::new());
+        // A session begins with the last save of the one before it, which may have been on another node.
+        let maker = |save: &Save| {
+            let is_same = |other: &Save| (other.manifest, other.unix_ms) == (save.manifest, save.unix_ms);
+            self.sessions.iter().rev().find(|session| session.saves.iter().any(is_same)).map(|session| session.node)
+        };
         for (at, session) in self.sessions.iter().enumerate() {
             let inherited = if at == 0 { u64::MAX } else { newest.inherited.get(&session.key()).copied().unwrap_or(0) };
-            let listed = |&save: &Save| Listed { save, node: session.node, is_second_version: save.number > inherited };
+            let listed = |&save: &Save| Listed {
+                save,
+                node: maker(&save).unwrap_or(session.node),
+                is_second_version: save.number > inherited,
+            };
             line.extend(session.saves.iter().rev().map(listed).filter(|it| !it.is_second_version));
             second.extend(session.saves.last().map(listed).filter(|it| it.is_second_version));
         }

@@ -131,6 +131,22 @@ fn a_node_that_returns_is_fenced_and_its_files_become_a_second_version() {
 }
 
 #[test]
+fn a_save_keeps_its_node_when_the_workspace_moves() {
+    let mut documents = Documents::default();
+    let mut first = documents.begin(1, 1, 1);
+    first.is_closed = true;
+    documents.save(&mut first, content(1), 10);
+    for node in 2..5 {
+        let attempt = AttemptId { job: JobId::only(GroupId([node; 16])), epoch: 1, number: 1 };
+        let mut next = documents.stored(node).history.successor(attempt, NodeId([node; 32]), 20);
+        next.is_closed = true;
+        documents.save(&mut next, content(1), 10);
+        let last = documents.stored(node).history.listed()[0];
+        assert_eq!((last.save.manifest, last.node), (content(1), NodeId([1; 32])));
+    }
+}
+
+#[test]
 fn both_sides_of_a_partition_choose_the_same_session() {
     let (mut left, mut right) = (Documents::default(), Documents::default());
     let (mut one, mut two) = (left.begin(1, 1, 1), right.begin(1, 1, 2));

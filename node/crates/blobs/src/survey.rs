@@ -15,7 +15,7 @@ use super::pack::{FILES_PER_THREAD, PackProgress, READS_MAX, check_names, existi
 use super::stat_cache::{Stamp, StatCache, now_ns};
 use super::store::in_parallel;
 use super::tree::WHOLE_MAX;
-use super::walk::{WalkedEntry, WalkedKind};
+use super::walk::{WalkedEntry, WalkedKind, walk_repositories};
 
 /// The result of [`survey`].
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub struct DirSurvey {
 /// are not read. Updates the cache. If it cannot be written, the next call is only slower.
 ///
 /// Files that are not in the cache will probably be uploaded next. If they are larger than `free` bytes in total, fails
-/// without reading them.
+/// without reading them. With `has_repositories`, the directories `.git` are included.
 ///
 /// # Errors
 /// [`PackError`], whose message has one line, as for packing.
@@ -39,11 +39,17 @@ pub fn survey(
     dir: &Path,
     cache: &Path,
     free: u64,
+    has_repositories: bool,
     mut progress: impl FnMut(PackProgress),
 ) -> Result<DirSurvey, PackError> {
     let dir = existing_directory(dir)?;
     let taken_ns = now_ns();
-    let found = list(&dir, OutsideLinks::Kept)?;
+    let mut found = list(&dir, OutsideLinks::Kept)?;
+    if has_repositories {
+        found.extend(walk_repositories(&dir, &found)?);
+        found.sort_by(|one, other| one.path.cmp(&other.path));
+        found.dedup_by(|one, other| one.path == other.path);
+    }
     if found.is_empty() {
         return Err(PackError::Empty(dir));
     }
@@ -142,10 +148,10 @@ mod tests {
         std::fs::write(dir.join("big"), vec![7; 3 << 20]).unwrap();
         let cache = tmp.path().join("cache");
         let store = BlobStore::open(&tmp.path().join("store")).unwrap();
-        let surveyed = survey(&dir, &cache, u64::MAX, |_| {}).unwrap();
+        let surveyed = survey(&dir, &cache, u64::MAX, false, |_| {}).unwrap();
         assert_eq!(surveyed.manifest, store.pack(&dir, |_| {}).unwrap().manifest);
         assert_eq!(ContentId::of(&surveyed.encoded), surveyed.manifest.id());
-        let again = survey(&dir, &cache, u64::MAX, |_| {}).unwrap();
+        let again = survey(&dir, &cache, u64::MAX, false, |_| {}).unwrap();
         assert_eq!(again.encoded, surveyed.encoded);
     }
 }

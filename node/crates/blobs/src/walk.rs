@@ -123,6 +123,31 @@ pub(super) fn walk(
     Ok(found)
 }
 
+/// The entries of the repositories of git in `root`, and in the directories of `found`. Patterns would damage a
+/// repository, so `.fnodeignore` can only leave it out as a whole.
+pub(super) fn walk_repositories(root: &Path, found: &[WalkedEntry]) -> Result<Vec<WalkedEntry>, PackError> {
+    let (patterns, _) = Gitignore::new(root.join(IGNORE_FILE));
+    let parents = found.iter().flat_map(|entry| entry.path.match_indices('/').map(|(at, _)| &entry.path[..=at]));
+    let mut entries = Vec::new();
+    for parent in parents.chain([""]).collect::<BTreeSet<&str>>() {
+        let repository = format!("{parent}.git");
+        let path = root.join(os_path(&repository));
+        if !path.symlink_metadata().is_ok_and(|meta| meta.is_dir()) || !patterns.matched(&path, true).is_none() {
+            continue;
+        }
+        let directory = JobDirectory::open(&path).map_err(|source| PackError::Unreadable { path, source })?;
+        // Git's file monitor keeps a socket there.
+        let odd = |error| if matches!(error, PackError::Special { .. }) { Ok(()) } else { Err(error) };
+        for entry in walk_all_of_job(&directory, odd)? {
+            let path = format!("{repository}/{}", entry.path);
+            if !matches!(&entry.kind, WalkedKind::Link(target) if !proto::blob::stays_inside(&path, target)) {
+                entries.push(WalkedEntry::new(path, entry.kind));
+            }
+        }
+    }
+    Ok(entries)
+}
+
 /// The paths below `root` that git does not ignore, also if `root` is not in a repository.
 #[must_use]
 pub fn seen_by_git(root: &Path) -> BTreeSet<String> {

@@ -21,6 +21,7 @@ use super::bundle_warnings;
 use super::checkout;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
+use crate::cli::output::say;
 use api::blob::{BlobResponse, BundleResponse};
 use api::error::{ErrorBody, ErrorCode};
 use api::record::{CheckoutInfo, DiffInfo};
@@ -62,14 +63,7 @@ pub(crate) async fn send(
     is_quiet: bool,
 ) -> Result<Sent, CliError> {
     let looking = checkout::begin(dir);
-    let cache = cache_file(dir);
-    let bar = bar("packing", is_quiet);
-    let mut surveyed =
-        survey(dir, &cache, free_bytes(client.home()), |PackProgress { bytes_done, bytes_total, .. }| {
-            bar.set_length(bytes_total);
-            bar.set_position(bytes_done);
-        })?;
-    bar.finish_and_clear();
+    let mut surveyed = hash(client, dir, false, is_quiet)?;
     bundle_warnings::warn_about_ignored(&surveyed.dir, &surveyed.manifest);
     let looked = looking.join().ok().flatten();
     let mut generated = BTreeMap::new();
@@ -87,6 +81,44 @@ pub(crate) async fn send(
     if let Some(text) = active.map(ActiveEnvironment::requirements) {
         generated.insert(add_file(&mut surveyed, REQUIREMENTS_FILE, &text), text);
     }
+    Ok(Sent { checkout, ..store(client, &surveyed, generated, is_quiet).await? })
+}
+
+/// Like [`send`], for a directory in which its user goes on working. It keeps its repositories.
+pub(crate) async fn send_with_repositories(client: &mut Client, dir: &Path, is_quiet: bool) -> Result<Sent, CliError> {
+    let surveyed = hash(client, dir, true, is_quiet)?;
+    let mut without = surveyed.manifest.clone();
+    without.files.retain(|file| !file.path.split('/').any(|part| part == ".git"));
+    bundle_warnings::warn_about_ignored(&surveyed.dir, &without);
+    let checkout = surveyed.dir.ancestors().find(|above| above.join(".git").exists());
+    if let Some(checkout) = checkout.filter(|_| surveyed.manifest.get(".git/HEAD").is_none()) {
+        let (git, dir) = (checkout.join(".git"), dir.display());
+        say(&format!(
+            "fnode: the repository of {} is not copied with {dir}; use git clone in the workspace",
+            git.display()
+        ));
+    }
+    store(client, &surveyed, BTreeMap::new(), is_quiet).await
+}
+
+fn hash(client: &Client, dir: &Path, has_repositories: bool, is_quiet: bool) -> Result<DirSurvey, CliError> {
+    let bar = bar("packing", is_quiet);
+    let progress = |PackProgress { bytes_done, bytes_total, .. }| {
+        bar.set_length(bytes_total);
+        bar.set_position(bytes_done);
+    };
+    let surveyed = survey(dir, &cache_file(dir), free_bytes(client.home()), has_repositories, progress)?;
+    bar.finish_and_clear();
+    Ok(surveyed)
+}
+
+/// Sends the manifest and the missing files. `generated` has the texts that are in no file, by their content id.
+async fn store(
+    client: &mut Client,
+    surveyed: &DirSurvey,
+    generated: BTreeMap<String, String>,
+    is_quiet: bool,
+) -> Result<Sent, CliError> {
     let manifest = Bytes::from(surveyed.encoded.clone());
     let manifest_bytes = manifest.len() as u64;
     let response = client.send_bytes(Method::POST, "/bundles", "application/octet-stream", manifest).await?;
@@ -100,10 +132,10 @@ pub(crate) async fn send(
         let _: BlobResponse = client.read_json(stored).await?;
         answer.missing.remove(at);
     }
-    sent_bytes += upload(client, &surveyed, &answer, is_quiet).await?;
+    sent_bytes += upload(client, surveyed, &answer, is_quiet).await?;
     let (environments, outside_links) =
         (environments(&surveyed.manifest), bundle_warnings::outside_links(&surveyed.manifest));
-    Ok(Sent { answer, sent_bytes, manifest_bytes, environments, checkout, outside_links })
+    Ok(Sent { answer, sent_bytes, manifest_bytes, environments, checkout: None, outside_links })
 }
 
 /// Adds a file that is not in the directory to the bundle. Returns its content id.

@@ -101,7 +101,7 @@ async fn new_job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer
     let mut job =
         SubmitRequest { project: project.unwrap_or_else(|| "default".to_owned()), ..SubmitRequest::default() };
     if let Some(dir) = &args.dir {
-        let sent = bundle::send(client, dir, None, output.is_json()).await?;
+        let sent = bundle::send_with_repositories(client, dir, output.is_json()).await?;
         // The node's packages stay visible, because JupyterLab is usually one of them.
         job.environment = sent.environment(EnvironmentRuleOption::Lenient);
         job.bundle = sent.answer.manifest;

@@ -15,10 +15,12 @@ use crate::codec::encode_body;
 use crate::core_io::Now;
 use crate::group_state::Closed;
 use crate::id::{GroupId, JobId, Member, NodeId};
-use crate::message::{Demand, Message, Offer};
+use crate::job::Ending;
+use crate::message::{Accepting, Demand, Message, Offer};
 use crate::outbox::Out;
 use crate::people::Ledger;
 use crate::placement::Rooms;
+use crate::role::JobRole;
 use crate::time::Timestamp;
 use crate::view::View;
 
@@ -72,8 +74,10 @@ impl Coordinator {
             let next = queue.groups.range(after).next().map(|(&next, _)| next);
             let state = &self.groups[&group];
             let is_busy = |node| queue.is_busy(node, now.at) || !view.admits(node, &spec.user, &spec.requirement);
+            let home = self.home_of(now, group, view);
             let is_unfit = |node| {
                 is_busy(node)
+                    || home.is_some_and(|home| home != node)
                     || state.is_unfit(node, now, self.node_came_at)
                     || view.missing_feature(node, spec).is_some()
             };
@@ -106,6 +110,22 @@ impl Coordinator {
                 turns.add(next, class);
             }
         }
+    }
+
+    /// The node that has lost the process of a workspace, if it is back and can run it again. Only that node has the
+    /// files that no save contains.
+    fn home_of(&self, now: Now, group: GroupId, view: &View) -> Option<NodeId> {
+        let spec = view.spec(group).filter(|spec| matches!(spec.role, JobRole::Workspace(_)))?;
+        let (key, attempt) = view.groups.get(&group)?.jobs.get(&Member::Only)?.attempts.last_key_value()?;
+        let (node, seen, requirement) = (key.worker, view.nodes.get(&key.worker)?, &spec.requirement);
+        let is_lost =
+            attempt.finished.as_ref().map_or(attempt.lost.is_some(), |it| matches!(it.ending, Ending::Lost(_)));
+        let fits = view.lacks(node, requirement, &seen.used()).is_empty()
+            && seen.capacity.has_disk_for(spec)
+            && view.admits(node, &spec.user, requirement)
+            && !self.groups.get(&group)?.is_unfit(node, now, self.node_came_at);
+        let is_back = seen.connected && view.is_up(node);
+        (is_lost && is_back && (fits || seen.accepting() == Accepting::Starting)).then_some(node)
     }
 
     /// Ends the waiting jobs that may only run on nodes which were removed.
@@ -158,7 +178,8 @@ impl Coordinator {
             }
             let state = &self.groups[&waiting];
             let is_too_old = view.spec(waiting).is_some_and(|spec| view.missing_feature(from, spec).is_some());
-            if is_too_old || state.is_unfit(from, now, self.node_came_at) {
+            let is_elsewhere = self.home_of(now, waiting, view).is_some_and(|home| home != from);
+            if is_too_old || is_elsewhere || state.is_unfit(from, now, self.node_came_at) {
                 continue;
             }
             let members: Vec<Member> = state.jobs.queued().iter().take(left).collect();

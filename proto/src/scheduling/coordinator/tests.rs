@@ -80,6 +80,23 @@ fn started(view: &mut View) -> Coordinator {
 }
 
 #[test]
+fn a_workspace_waits_for_its_node_while_that_starts_again() {
+    let mut workspace = spec(1_000);
+    crate::workspace::WorkspaceOrigin { name: "notes".to_owned(), id: group(9) }.mark(&mut workspace, None);
+    for (accepting, expected) in
+        [(Accepting::Starting, None), (Accepting::Yes, Some(TWO)), (Accepting::Paused, Some(ME))]
+    {
+        let mut view = view(&[TWO]);
+        assert!(view.on_advert(TWO, advert(2, &capacity(4_000), accepting)));
+        let mut coordinator = leading(&mut view, workspace.clone());
+        learned(&mut view, job(7), &record([(1, 1, TWO, ended(attempt(7, 1, 1), Ending::Lost(LostReason::NotFound)))]));
+        did(|out| coordinator.on_job(at(1), job(7), &view, out));
+        work(&mut coordinator, at(2), &view);
+        assert_eq!(coordinator.assignment(job(7)).map(|(_, node)| node), expected, "{accepting:?}");
+    }
+}
+
+#[test]
 fn a_job_is_offered_to_a_node_with_room_until_it_replies() {
     let mut view = paused(&[TWO]);
     let mut coordinator = leading(&mut view, spec(1_000));

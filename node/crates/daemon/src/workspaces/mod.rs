@@ -8,10 +8,12 @@ mod upkeep;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
 
 use proto::core_io::Run;
 use proto::job::StartFailure;
 use proto::version::to_text;
+use proto::view::Presence;
 use proto::workspace::{Fence, Save, Session, StoredWorkspace, WorkspaceOrigin, collection};
 use proto::{AttemptId, ContentId, GroupId, Manifest};
 use tokio::sync::mpsc;
@@ -22,6 +24,10 @@ use crate::context::{Context, unix_ms};
 use crate::error::{NodeError, blocking, system};
 use crate::replication::Replication;
 use crate::versions::{Versions, lock, written};
+
+/// Maximum time for which a start waits for the last save of another node, and the interval for looking.
+const LAST_SAVE_WAIT: Duration = Duration::from_secs(120);
+const LAST_SAVE_CHECK_EVERY: Duration = Duration::from_millis(200);
 
 pub struct Workspaces {
     context: Arc<Context>,
@@ -188,6 +194,22 @@ impl Hosted {
         Ok(())
     }
 
+    /// Waits while a reachable node has the newest session open. After a restart, that node saves what it had.
+    async fn wait_for_last_save(&self) -> Result<(), NodeError> {
+        let (context, deadline) = (&self.all.context, Instant::now() + LAST_SAVE_WAIT);
+        while Instant::now() < deadline {
+            let (stored, view) = (self.workspace()?, context.event_loop.view().await?);
+            let newest = stored.as_ref().and_then(|stored| stored.history.newest());
+            let open = newest.filter(|session| !session.is_closed && session.node != context.me);
+            let seen = open.and_then(|session| view.nodes.get(&session.node));
+            if !seen.is_some_and(|seen| seen.connected && seen.presence() == Presence::Up) {
+                break;
+            }
+            tokio::time::sleep(LAST_SAVE_CHECK_EVERY).await;
+        }
+        Ok(())
+    }
+
     /// Fills the directory.
     async fn restore(&self, files: ContentId) -> Result<Manifest, StartFailure> {
         let (context, directory) = (&self.all.context, self.directory());
@@ -223,12 +245,18 @@ impl Hosted {
         };
         // The offer of a job can arrive before the last save of another node.
         self.all.replication.catch_up().await.map_err(failure)?;
+        self.wait_for_last_save().await.map_err(failure)?;
         let _files = self.lock_files().await;
         self.save_earlier(&current()?, runs).await.map_err(failure)?;
         let (stored, context) = (current()?, &self.all.context);
         let empty = || store_manifest(&context.blobs, &Manifest::default()).ok().map(|bundle| bundle.manifest);
         let files = stored.next_files().or_else(empty).ok_or(StartFailure::DiskFull)?;
-        let manifest = self.restore(files).await?;
+        let restored = self.restore(files).await;
+        if matches!(restored, Err(StartFailure::BundleMissing(_))) && self.all.versions.is_lost(files).await {
+            let why = format!("no node has the save {} any more; start from another one with --from", files.short());
+            return Err(StartFailure::System(why));
+        }
+        let manifest = restored?;
         let mut session = stored.history.successor(self.attempt, context.me, unix_ms());
         let copies = self.copy(files).await.map_err(failure)?;
         let last = stored.history.last_save().filter(|last| last.manifest == files);
