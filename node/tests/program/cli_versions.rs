@@ -122,14 +122,17 @@ fn work_that_needs_a_removed_version_is_named_refused_or_ended() {
     write(&node.file("images/train/b.txt"), "changed\n");
     node.ok(&["dataset", "add", "images", "images"]);
     node.ok(&["pause"]);
-    let waiting = node.submit(&["--dataset", "images@v1"], &["true"]);
+    let waiting = node.submit(&["--dataset", "images@v2"], &["true"]);
 
-    let removed = node.ok(&["dataset", "remove", "images@v1"]);
+    let removed = node.ok(&["dataset", "remove", "images", "--all"]);
     assert!(removed.contains("schedule nightly uses it, and skips its runs"), "{removed}");
-    fs::remove_file(blob(&node, "two\n")).unwrap();
+    // Garbage collection would keep this file for the waiting job.
+    fs::remove_file(blob(&node, "changed\n")).unwrap();
+    age(&node);
+    node.ok(&["gc"]);
     node.refused(&["job", "rerun", &first], 1, "the dataset images@v1 was removed");
     node.ok(&["resume"]);
-    assert_never_starts(&node, &waiting, "the dataset images@v1 was removed");
+    assert_never_starts(&node, &waiting, "the dataset images@v2 was removed");
 }
 
 #[test]
