@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from .repository import Repository
 
 # The operations that call no function. `Operation` in node/crates/replica/src/queue.rs has all numbers.
-_METADATA, _LOAD, _UNLOAD, _RETRAIN, _CONFIG = range(7, 12)
+_METADATA, _LOAD, _UNLOAD, _CONFIG = 7, 8, 9, 11
 # Maximum size of a response in bytes. The replica has the same limit.
 _RESPONSE_MAX = 256 << 20
 # Number of batches in a row that fail although their calls succeed singly. After them, a function is not batched.
@@ -76,13 +76,9 @@ class Executor:
 
     def _manage(self, operation: int, name: str, index: int, entrypoint: int, body: bytes) -> tuple:
         source = self._repository.sources[index]
-        status, answer = 200, {}
+        answer = {}
         if operation == _UNLOAD:
             self._repository.unload(index)
-        elif operation == _RETRAIN:
-            from . import retrain
-
-            status, answer = 202, {"job_id": retrain.submit(self._service, source, entrypoint, protocols.parse(body))}
         elif operation == _LOAD and protocols.parse(body).get("parameters"):
             raise RequestError("a model cannot be loaded with other files or settings; use fnode service update")
         else:
@@ -92,7 +88,7 @@ class Executor:
                 answer = dict(function.metadata(), name=name, versions=versions)
             elif operation == _CONFIG:
                 answer = protocols.triton_config(name, function.metadata())
-        return status, to_json(answer), 0, NO_PREDICTIONS
+        return 200, to_json(answer), 0, NO_PREDICTIONS
 
 
 def _success(request: protocols.Request, value: Any) -> tuple:
