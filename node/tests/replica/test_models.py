@@ -91,6 +91,8 @@ class ModelFiles(Case):
                 self.assertTrue(self.call(path)[1]["inputs"])
 
     def test_every_format_has_a_configuration_that_fits_the_schema_of_triton(self):
+        # Other clients of this environment need an older protobuf than Triton's schema was compiled with.
+        os.environ["TEMPORARILY_DISABLE_PROTOBUF_VERSION_CHECK"] = "true"
         from google.protobuf.json_format import ParseDict
         from tritonclient.grpc.model_config_pb2 import ModelConfig
 
