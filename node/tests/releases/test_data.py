@@ -118,4 +118,9 @@ class SecondRelease(DataOfRelease, unittest.TestCase):
             answer.pop("ending", None)
         if answer.get("name") == "project" and "failed" in answer:
             answer["failed"] -= 2
+        # It left the model in MLflow's registry out of its lists.
+        if answer.get("name") == "iris" and "models" in answer.get("counts", {}):
+            answer["counts"]["models"] += 1
+        if [asset["kind"] for asset in answer.get("assets", [])] == ["model"] and "total" in answer:
+            answer["total"] += 1
         return answer
