@@ -6,6 +6,7 @@ import contextlib
 import doctest
 import importlib
 import os
+import pathlib
 import pkgutil
 import re
 import subprocess
@@ -36,7 +37,8 @@ PUBLIC = """
 def modules():
     found = [foundations]
     for info in pkgutil.walk_packages(foundations.__path__, "foundations."):
-        if not info.name.endswith("__main__"):
+        # The last two are imported only for models of torch.
+        if not info.name.endswith(("__main__", "_serving.pretrained", "_serving.torch_models")):
             found.append(importlib.import_module(info.name))
     return found
 
@@ -102,9 +104,8 @@ class Imports(support.Case):
             self.assertEqual(done.stdout.strip(), "[]", done.stderr)
 
     def test_the_syntax_is_valid_for_python_3_8(self):
-        for module in modules():
-            with open(module.__file__, encoding="utf-8") as file:
-                ast.parse(file.read(), feature_version=(3, 8))
+        for path in pathlib.Path(foundations.__file__).parent.rglob("*.py"):
+            ast.parse(path.read_text("utf-8"), str(path), feature_version=(3, 8))
 
     def test_the_examples_in_docstrings_work(self):
         count = 0
