@@ -47,21 +47,20 @@ async fn blocking<T: Default + Send + 'static>(work: impl FnOnce() -> T + Send +
 
 /// `None` if the node shuts down, and for a request with a series of replies.
 async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Option<PeerResponse> {
+    let jobs = node.jobs.clone();
     Some(match question {
         PeerRequest::Secrets(names) => PeerResponse::Secrets(node.jobs.secrets().known(&names)),
         PeerRequest::Series { attempt, metric, cut } => {
-            let jobs = node.jobs.clone();
             PeerResponse::Series(blocking(move || jobs.tracks().page(attempt, &metric, reported::bounded(cut))).await)
         }
         PeerRequest::SeriesNames { attempt, after } => {
-            let jobs = node.jobs.clone();
             PeerResponse::SeriesNames(blocking(move || jobs.tracks().names(attempt, &after)).await)
         }
         PeerRequest::SeriesRange { attempt, metric, range } => {
-            PeerResponse::Series(reported::live_range(&node.jobs, attempt, metric, range, Reduction::Peaks).await)
+            PeerResponse::Series(reported::live_range(&jobs, attempt, metric, range, Reduction::Peaks).await)
         }
         PeerRequest::SeriesMeans { attempt, metric, range } => {
-            PeerResponse::Series(reported::live_range(&node.jobs, attempt, metric, range, Reduction::Means).await)
+            PeerResponse::Series(reported::live_range(&jobs, attempt, metric, range, Reduction::Means).await)
         }
         PeerRequest::Held(request) => PeerResponse::Held(copies::answer(&node.context, request).await),
         PeerRequest::Lease { key, number, patience_ms, wait_ms } => {
@@ -98,7 +97,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
             PeerResponse::Preparing(node.view().await.ok()?.preparing.into_keys().take(PREPARING_MAX).collect())
         }
         PeerRequest::Receive { attempt, addition } => {
-            PeerResponse::Received(receive::serve(&node.jobs, attempt, addition).await)
+            PeerResponse::Received(receive::serve(&jobs, attempt, addition).await)
         }
         PeerRequest::NextNumber { counter, at_least } => PeerResponse::Number(node.counters.next(counter, at_least)),
         PeerRequest::AppendToJournal(append) => PeerResponse::Appended(ordering::order(&node.journals, append).await),
@@ -107,13 +106,12 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         }
         PeerRequest::Version(request) => PeerResponse::Version(node.versions().respond(request).await),
         PeerRequest::Environment(question) => {
-            PeerResponse::Environment(crate::jobs::environments::respond(&node.jobs, question).await)
+            PeerResponse::Environment(crate::jobs::environments::respond(&jobs, question).await)
         }
         PeerRequest::Files(_) => return None,
         PeerRequest::StorageNotices => PeerResponse::StorageNotices(node.jobs.storing.notices()),
         PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
         PeerRequest::TrackedNow { attempt, files } => {
-            let jobs = node.jobs.clone();
             let tracked = blocking(move || tracking::current(&jobs, attempt, files)).await;
             PeerResponse::Tracked(tracked.map(|latest| Box::new(Tracked::clone(&latest))))
         }
