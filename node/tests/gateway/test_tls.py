@@ -38,5 +38,5 @@ class OwnCertificate(unittest.TestCase):
         self.assertEqual(json.load(connection.getresponse())["headers"]["x-forwarded-proto"], "https")
 
     def test_a_node_does_not_start_without_its_certificate(self):
-        with self.assertRaisesRegex(Exception, r"cannot use TLS for services: cannot read .*lab\.crt.*gateway_cert"):
+        with self.assertRaisesRegex(Exception, r"cannot use TLS for services: cannot use .*lab\.crt.*gateway_cert"):
             self.lab.start("gate")

@@ -91,16 +91,20 @@ class ModelFiles(Case):
                 self.assertTrue(self.call(path)[1]["inputs"])
 
     def test_every_format_has_a_configuration_that_fits_the_schema_of_triton(self):
-        # Other clients of this environment need an older protobuf than Triton's schema was compiled with.
-        os.environ["TEMPORARILY_DISABLE_PROTOBUF_VERSION_CHECK"] = "true"
-        from google.protobuf.json_format import ParseDict
-        from tritonclient.grpc.model_config_pb2 import ModelConfig
-
-        for name in models():
+        # KServe's client defines the same messages, and needs an older protobuf. So the schema gets its own process.
+        read = """
+import json, sys
+from google.protobuf.json_format import ParseDict
+from tritonclient.grpc.model_config_pb2 import ModelConfig
+configs = [ParseDict(config, ModelConfig()) for config in json.load(sys.stdin)]
+print(json.dumps([[[each.name, list(each.dims)] for each in (*it.input, *it.output)] for it in configs]))
+"""
+        configs = json.dumps([self.call(f"/v2/models/{name}/config")[1] for name in models()])
+        variables = {**os.environ, "TEMPORARILY_DISABLE_PROTOBUF_VERSION_CHECK": "true"}
+        found = subprocess.check_output([sys.executable, "-c", read], input=configs, text=True, env=variables)
+        for name, tensors in zip(models(), json.loads(found)):
             metadata = self.call(f"/v2/models/{name}")[1]
-            config = ParseDict(self.call(f"/v2/models/{name}/config")[1], ModelConfig())
-            tensors = [(each.name, list(each.dims)) for each in (*config.input, *config.output)]
-            self.assertEqual(tensors, [(it["name"], it["shape"]) for it in metadata["inputs"] + metadata["outputs"]])
+            self.assertEqual(tensors, [[it["name"], it["shape"]] for it in metadata["inputs"] + metadata["outputs"]])
 
     def test_frames_in_all_protocols(self):
         frame = pandas.DataFrame(ROWS, columns=COLUMNS)
