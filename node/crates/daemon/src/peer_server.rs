@@ -47,7 +47,7 @@ async fn blocking<T: Default + Send + 'static>(work: impl FnOnce() -> T + Send +
 
 /// `None` if the node shuts down, and for a request with a series of replies.
 async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Option<PeerResponse> {
-    let jobs = node.jobs.clone();
+    let (jobs, cache) = (node.jobs.clone(), node.cache.clone());
     Some(match question {
         PeerRequest::Secrets(names) => PeerResponse::Secrets(node.jobs.secrets().known(&names)),
         PeerRequest::Series { attempt, metric, cut } => {
@@ -66,24 +66,21 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::Lease { key, number, patience_ms, wait_ms } => {
             let (patience, wait) = (patience_ms.map(Duration::from_millis), Duration::from_millis(wait_ms));
             let who = Process { node: from, number };
-            PeerResponse::Lease(single_flight::ask_here(&node.cache, who, key, patience, wait).await)
+            PeerResponse::Lease(single_flight::ask_here(&cache, who, key, patience, wait).await)
         }
         PeerRequest::Renew(renewals) => {
-            single_flight::renew_here(&node.cache, from, &renewals);
+            single_flight::renew_here(&cache, from, &renewals);
             PeerResponse::Noted
         }
         PeerRequest::Release { key, number, stored } => {
-            single_flight::release_here(&node.cache, Process { node: from, number }, key, stored);
+            single_flight::release_here(&cache, Process { node: from, number }, key, stored);
             PeerResponse::Noted
         }
         PeerRequest::Having(contents) => {
             let context = node.context.clone();
             PeerResponse::Having(blocking(move || evict::having(&context.blobs, &contents)).await)
         }
-        PeerRequest::CacheHits => {
-            let cache = node.cache.clone();
-            PeerResponse::CacheHits(blocking(move || cache.hit_rows()).await)
-        }
+        PeerRequest::CacheHits => PeerResponse::CacheHits(blocking(move || cache.hit_rows()).await),
         PeerRequest::Archived(job) => PeerResponse::Archived(restore::answer(&node.archives, job).await),
         PeerRequest::Removed => {
             node.membership.exclude(Exclusion::Removed);
