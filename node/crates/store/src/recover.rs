@@ -177,6 +177,15 @@ fn replay(
         if bases.contains(&number) && number > replay.metadata.base {
             replay.apply(end)?;
             replay.fold_base(medium.as_ref(), number, notices)?;
+            // Entries that were written while the base was made are before it, and their predecessors may be only in it.
+            if !replay.apart.is_empty() {
+                replay.apart.clear();
+                for &earlier in segments.iter().filter(|&&earlier| earlier < number) {
+                    replay_segment(medium.as_ref(), earlier, 0, &mut replay, &mut Vec::new())?;
+                }
+                replay.apply(replay.metadata.applied.max(End { segment: number, offset: 0 }))?;
+                replay.metadata.begin_at(replay.metadata.base);
+            }
             if !segments.contains(&number) && number > end.segment {
                 // New entries must be in a segment with a higher number than the snapshot.
                 medium.create(number).map_err(|error| io_error("create", medium.as_ref(), number, error))?;
