@@ -26,7 +26,7 @@ use crate::replication::Replication;
 use crate::versions::{Versions, lock, written};
 
 /// Maximum time for which a start waits for the last save of another node, and the interval for looking.
-const LAST_SAVE_WAIT: Duration = Duration::from_secs(120);
+const LAST_SAVE_WAIT: Duration = Duration::from_secs(1_800);
 const LAST_SAVE_CHECK_EVERY: Duration = Duration::from_millis(200);
 
 pub struct Workspaces {
@@ -203,11 +203,13 @@ impl Hosted {
             let open = newest.filter(|session| !session.is_closed && session.node != context.me);
             let seen = open.and_then(|session| view.nodes.get(&session.node));
             if !seen.is_some_and(|seen| seen.connected && seen.presence() == Presence::Up) {
-                break;
+                return Ok(());
             }
             tokio::time::sleep(LAST_SAVE_CHECK_EVERY).await;
         }
-        Ok(())
+        let why =
+            "its last node is up, but has not saved the newest files; see fnode workspace show, and start it again";
+        Err(NodeError::Invalid(why.to_owned()))
     }
 
     /// Fills the directory.
