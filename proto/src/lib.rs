@@ -29,7 +29,7 @@ pub mod workspace;
 pub use self::core::core_io;
 use cluster::advert;
 pub use cluster::{feature, keyring, membership, message, ticket, view};
-pub use history::{entry, event, log, record, snapshot, snapshotting};
+pub use history::{entry, erasure, event, log, record, snapshot, snapshotting};
 use history::{outbox, pace, relay, replication, vector_digests};
 use model::indices;
 pub use model::{
@@ -39,7 +39,7 @@ pub use model::{
 use scheduling::{assignment, backlog, coordinator, group_state, job_table, placement, pull, waiting, worker};
 pub use scheduling::{dependency, explain, owner, verdict};
 use storage::holders;
-pub use storage::{cache_entry, image, lease, output_replication};
+pub use storage::{cache_entry, image, lease, named_files, output_replication};
 
 pub use blob::{ContentId, Manifest, ManifestFile};
 pub use cache_entry::{CacheEntry, CacheKey, CacheRecord};

@@ -52,6 +52,8 @@ features! {
     /// The options in [`crate::job_options::JobOptions`] about checkpoints and signals.
     SaveOptions: "save-options", "--checkpoint, --grace, --signal and --resume",
     LiveFiles: "live-files", "the files of running jobs",
+    /// Its snapshots leave out what was deleted, and it erases that from its disk.
+    Erasure: "erasure", "the erasure of deleted jobs",
     /// It also includes drained cards.
     GpuChoice: "gpu-choice", "--gpu-model and --gpu-vendor",
     /// An update of a service that names the revision on which it is based.

@@ -428,7 +428,7 @@ impl Core {
                     let all = self.own_durable();
                     self.on_held(from, &all);
                     if self.storing.is_empty() {
-                        self.snapshotting.on_equal(now, from, self.replication.durable(), out);
+                        self.snapshotting.on_equal(now, from, self.replication.durable(), &self.view, out);
                     }
                 }
             }

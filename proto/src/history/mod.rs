@@ -2,6 +2,7 @@
 //! nodes.
 
 pub mod entry;
+pub mod erasure;
 pub mod event;
 pub mod log;
 pub(crate) mod outbox;

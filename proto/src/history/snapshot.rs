@@ -51,7 +51,7 @@ pub struct SnapshotHead {
     pub format: [u16; 3],
     /// The last included entry of each log.
     pub logs: BTreeMap<LogId, SnapshotLog>,
-    /// All members that have joined and were not removed.
+    /// All members that have joined and were not removed. A node that signs alone names only itself.
     pub members: BTreeSet<NodeId>,
 }
 

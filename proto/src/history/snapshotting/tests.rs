@@ -64,7 +64,7 @@ fn tick(node: &mut Snapshotting, ms: u64, durable: &VersionVector, view: &View) 
 /// The proposal that node 1 sends to node 2 when a snapshot is due.
 fn propose(node: &mut Snapshotting, durable: &VersionVector) -> SnapshotMessage {
     let mut out = Out::default();
-    node.on_equal(now(1), identity(2).node(), durable, &mut out);
+    node.on_equal(now(1), identity(2).node(), durable, &view(1, &[2]), &mut out);
     assert_eq!(out.effects, [Effect::Snapshot(SnapshotOrder::Make)]);
     let [(to, message)] = <[_; 1]>::try_from(sent_messages(&out)).expect("one word");
     assert_eq!(to, identity(2).node());
@@ -119,7 +119,7 @@ fn no_snapshot_is_made_too_early_or_with_different_entries() {
     let (early, due) = (vector(&[(1, 99)]), vector(&[(1, 100)]));
     let mut one = node(Vec::new());
     let mut out = Out::default();
-    one.on_equal(now(1), identity(2).node(), &early, &mut out);
+    one.on_equal(now(1), identity(2).node(), &early, &view(1, &[2]), &mut out);
     assert!(out.is_empty());
     let proposal = propose(&mut one, &due);
     let refused = receive(&mut node(Vec::new()), 2, 1, proposal, &early);
@@ -129,7 +129,7 @@ fn no_snapshot_is_made_too_early_or_with_different_entries() {
     assert_eq!(sent_messages(&refused), [(identity(1).node(), SnapshotMessage::refusal())], "another format");
     let covered = signed(&name(vector(&[(1, 1)]), "old"), &[1, 2]);
     one = node(vec![covered]);
-    one.on_equal(now(1), identity(2).node(), &due, &mut out);
+    one.on_equal(now(1), identity(2).node(), &due, &view(1, &[2]), &mut out);
     assert!(out.is_empty(), "99 since the last one");
 }
 
@@ -144,7 +144,7 @@ fn after_a_refusal_the_node_tries_again() {
     );
     assert!(made(&mut one, 1, &name(durable.clone(), "state")).effects.is_empty());
     let mut out = Out::default();
-    one.on_equal(now(20_000), identity(2).node(), &durable, &mut out);
+    one.on_equal(now(20_000), identity(2).node(), &durable, &view(1, &[2]), &mut out);
     assert_eq!(out.effects, [Effect::Snapshot(SnapshotOrder::Make)]);
 }
 
@@ -161,9 +161,9 @@ fn different_states_of_the_same_entries_are_reported() {
         let want = if result { vec![Effect::News(News::Diverged(identity(2).node()))] } else { Vec::new() };
         assert_eq!(receive(&mut one, 1, 2, vote, &durable).effects, want);
         let mut out = Out::default();
-        one.on_equal(now(100), identity(2).node(), &durable, &mut out);
+        one.on_equal(now(100), identity(2).node(), &durable, &view(1, &[2]), &mut out);
         assert!(out.is_empty(), "the next attempt must wait");
-        one.on_equal(now(20_000), identity(2).node(), &durable, &mut out);
+        one.on_equal(now(20_000), identity(2).node(), &durable, &view(1, &[2]), &mut out);
         assert_eq!(out.effects, [Effect::Snapshot(SnapshotOrder::Make)]);
     }
 }
