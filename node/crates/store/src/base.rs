@@ -10,11 +10,13 @@ use std::io::{self, Read};
 
 use proto::codec::{self, Enveloped as _};
 use proto::entry::LogId;
+use proto::erasure::Eraser;
+use proto::event::Frame;
 use proto::record::{Record, RecordKey, Stamp};
 use proto::snapshot::{
     Reading, SignedSnapshot, SnapshotError, SnapshotHead, SnapshotLog, SnapshotName, SnapshotPart, Writing,
 };
-use proto::{ContentId, JobId};
+use proto::{ContentId, JobId, NodeId};
 
 use super::cache_entries;
 use super::cell::{self, IndexMetadata, InlineAt};
@@ -92,21 +94,25 @@ impl<'a> DraftWriter<'a> {
 pub(crate) type BlobPlace = (ContentId, u64, u32);
 
 /// Writes the state of `table` after `logs` to the draft. Returns the name of the snapshot and the small blobs in it.
+/// `signer` is this node if it signs alone.
 pub(crate) fn make(
     medium: &dyn Medium,
     table: &dyn Table,
     logs: BTreeMap<LogId, SnapshotLog>,
+    signer: Option<NodeId>,
     reserve_bytes: u64,
 ) -> Result<(SnapshotName, Vec<BlobPlace>), StoreError> {
     let nodes: Vec<(RecordKey, Record)> =
         query::nodes(table)?.into_iter().map(|(node, record)| (RecordKey::Node(node), Record::Node(record))).collect();
-    let head = SnapshotHead::new(logs, nodes.iter().map(|(key, record)| (key, record)));
+    let mut head = SnapshotHead::new(logs, nodes.iter().map(|(key, record)| (key, record)));
+    head.members = signer.map_or(head.members, |signer| [signer].into());
     let mut draft = DraftWriter::begin(medium, reserve_bytes)?;
     let (mut writing, first) = Writing::begin(head);
     draft.push(&first)?;
     let mut put = |part: SnapshotPart| draft.push(&writing.part(&part));
-    let mut needed = Needed::default();
+    let (mut needed, mut eraser) = (Needed::default(), Eraser::default());
     let mut put_record = |key, record| {
+        let Some(record) = eraser.erase(&key, record) else { return Ok(()) };
         needed.note(&key, &record);
         put(SnapshotPart::Record(key, Box::new(record)))
     };
@@ -138,8 +144,8 @@ pub(crate) fn make(
     })?;
     for_each_of_sweeps(table, &mut put_record)?;
     for_each(table, keys::UNKNOWN, |key, cell| {
-        let (stamp, frame): (Stamp, _) = cell::decode(&cell::open(table, key, cell)?.0)?;
-        put(SnapshotPart::Unknown(stamp, frame))
+        let (stamp, frame): (Stamp, Frame) = cell::decode(&cell::open(table, key, cell)?.0)?;
+        if eraser.keeps(&frame) { put(SnapshotPart::Unknown(stamp, frame)) } else { Ok(()) }
     })?;
     let mut blobs = Vec::new();
     let mut put_blob = |content, part: SnapshotPart| {
@@ -278,7 +284,7 @@ pub(crate) fn all(medium: &dyn Medium) -> Result<Vec<(u64, SignedSnapshot)>, Sto
 pub(crate) fn head(medium: &dyn Medium, number: u64) -> Result<SnapshotHead, StoreError> {
     let mut reading = Reading::default();
     let mut head = Ok(None);
-    pieces(medium, number, |piece| {
+    pieces(medium, medium::base(number), |piece| {
         if matches!(head, Ok(None)) {
             reading.push(piece);
             head = reading.head().map(Option::<&SnapshotHead>::cloned);
@@ -292,19 +298,18 @@ pub(crate) fn head(medium: &dyn Medium, number: u64) -> Result<SnapshotHead, Sto
 pub(crate) fn is_sound(medium: &dyn Medium, number: u64, name: &SnapshotName) -> Result<bool, StoreError> {
     let mut checking = Checking::default();
     let mut sound = true;
-    pieces(medium, number, |piece| {
+    pieces(medium, medium::base(number), |piece| {
         sound = sound && checking.push(piece).is_ok();
         Ok(())
     })?;
     Ok(sound && checking.end(name).is_ok())
 }
 
-fn pieces(
+pub(crate) fn pieces(
     medium: &dyn Medium,
-    number: u64,
+    file: u64,
     mut visit: impl FnMut(&[u8]) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
-    let file = medium::base(number);
     let mut piece = vec![0; PIECE_BYTES];
     let mut at = 0;
     loop {
@@ -331,7 +336,7 @@ pub(crate) fn fold(
     let mut folding = Folding { table, fold: Fold::new(table), parts: 0, old_infos: None };
     let mut is_new = None;
     let damaged = |error: SnapshotError| TableError::Corrupt(format!("a base cannot be read: {error}"));
-    pieces(medium, number, |piece| {
+    pieces(medium, medium::base(number), |piece| {
         reading.push(piece);
         if is_new.is_none() {
             let head = reading.head().map_err(damaged)?;

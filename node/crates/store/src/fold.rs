@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::entry::{Position, VerifiedEntry};
+use proto::erasure::{after_change, of_deleted_job};
 use proto::event::{Event, Frame};
-use proto::record::{GroupRecord, Record, RecordKey, Records, Stamp, apply, apply_event, merge, stamped};
+use proto::record::{GroupRecord, JobRecord, Record, RecordKey, Records, Stamp, apply, apply_event, merge, stamped};
 use proto::snapshot::SnapshotPart;
 use proto::{CacheRecord, ContentId, GroupId, JobId};
 
@@ -48,7 +49,10 @@ struct FoldSlot {
 struct Accepted {
     position: Position,
     project: String,
+    /// What it adds to the usage of its project.
+    groups: u64,
     jobs: u64,
+    is_deleted: bool,
 }
 
 impl<'a> Fold<'a> {
@@ -116,7 +120,7 @@ impl<'a> Fold<'a> {
                 (RecordKey::Group(group), Record::Group(record)) => {
                     finish_group(batch, &mut uses, *group, record, cell)?;
                 }
-                (RecordKey::Job(job), _) => self.index_unknown_group(batch, *job)?,
+                (RecordKey::Job(job), Record::Job(record)) => self.finish_job(batch, *job, record)?,
                 (RecordKey::CacheEntry(key), Record::CacheEntry(now)) => {
                     cache_entries::index(batch, *key, cell.stored_value.as_ref(), now);
                 }
@@ -130,14 +134,21 @@ impl<'a> Fold<'a> {
 
     /// Marks the group of a job as unfinished if the group itself is not known yet. The job can then be found through
     /// the group's id.
-    fn index_unknown_group(&self, batch: &mut Batch, job: JobId) -> Result<(), TableError> {
+    fn finish_job(&self, batch: &mut Batch, job: JobId, record: &JobRecord) -> Result<(), TableError> {
         let key = RecordKey::Group(job.group);
-        let known = match self.cells.get(&key) {
-            Some(cell) => cell.record.is_some(),
-            None => self.table.get(&keys::record(&key))?.is_some(),
+        let is_deleted = |record: &Record| matches!(record, Record::Group(group) if group.marks.deleted);
+        let is_group_deleted = match self.cells.get(&key) {
+            Some(cell) => cell.record.as_ref().map(is_deleted),
+            None => cell::load_record(self.table, &key)?.map(|(record, _)| is_deleted(&record)),
         };
-        if !known {
+        if is_group_deleted.is_none() {
             batch.insert(keys::group_key(keys::UNFINISHED, job.group), Some(Vec::new()));
+        }
+        if record.marks.deleted {
+            batch.insert(keys::member_key(keys::DELETED_MEMBERS, job), Some(Vec::new()));
+        }
+        if let Some(subject) = of_deleted_job(job, record, is_group_deleted == Some(true)) {
+            batch.insert(keys::erasable(subject), Some(Vec::new()));
         }
         Ok(())
     }
@@ -173,6 +184,9 @@ impl Records for Fold<'_> {
             self.cells.insert(key.clone(), cell);
         }
         if let Some(cell) = self.cells.get_mut(&key) {
+            if let Some(subject) = after_change(&key, cell.record.as_ref(), &record) {
+                self.beside.insert(keys::erasable(subject), Some(Vec::new()));
+            }
             cell.record = Some(record);
             cell.dirty = true;
         }
@@ -181,11 +195,11 @@ impl Records for Fold<'_> {
 }
 
 fn accepted(group: &GroupRecord) -> Option<Accepted> {
-    group.submitted.as_ref().map(|submitted| Accepted {
-        position: submitted.position,
-        project: submitted.spec.project.clone(),
-        jobs: submitted.spec.len(),
-    })
+    let (submitted, is_deleted) = (group.submitted.as_ref()?, group.marks.deleted);
+    // A group that belongs to another job is not counted separately.
+    let groups = u64::from(submitted.spec.parent.is_none() && !is_deleted);
+    let (position, project) = (submitted.position, submitted.spec.project.clone());
+    Some(Accepted { position, project, groups, jobs: submitted.spec.len() * groups, is_deleted })
 }
 
 fn finish_group(
@@ -204,20 +218,18 @@ fn finish_group(
     if let Some(submitted) = &record.submitted {
         cell::store(batch, keys::spec(group), &cell::encode(&submitted.spec), cell.pieces.spec);
     }
-    // A group that belongs to another job is not counted separately.
-    let count = u64::from(record.submitted.as_ref().is_some_and(|submitted| submitted.spec.parent.is_none()));
     if let Some(old) = &cell.stored {
         batch.insert(keys::project_group(&old.project, group), None);
         uses.edit(&old.project, |project| {
-            project.groups = project.groups.saturating_sub(count);
-            project.jobs = project.jobs.saturating_sub(old.jobs * count);
+            project.groups = project.groups.saturating_sub(old.groups);
+            project.jobs = project.jobs.saturating_sub(old.jobs);
         })?;
     }
-    if let Some(new) = &now {
+    if let Some(new) = now.filter(|new| !new.is_deleted) {
         batch.insert(keys::project_group(&new.project, group), Some(Vec::new()));
         uses.edit(&new.project, |project| {
-            project.groups += count;
-            project.jobs += new.jobs * count;
+            project.groups += new.groups;
+            project.jobs += new.jobs;
         })?;
     }
     Ok(())

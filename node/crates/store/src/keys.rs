@@ -17,9 +17,12 @@
 //! | `f` hash(function) time key | a cached result, by its function and creation time |
 //! | `d` hash(collection) hash(name) | a document |
 //! | `S` group, `T` group member | records of a round of a sweep, and of a trial |
+//! | `D` group member | marks a deleted job of an array |
+//! | `E` kind subject | something that must be erased from the disk |
 //! | `x` hash(key) piece | a piece of a value that is too long for one cell |
 
 use proto::entry::LogId;
+use proto::erasure::Erasable;
 use proto::record::{RecordKey, Stamp};
 use proto::{CacheKey, ContentId, GroupId, JobId, Member};
 
@@ -52,6 +55,28 @@ pub(crate) const TRIALS: &[u8] = b"T";
 pub(crate) const RUNTIME_INFOS: &[u8] = b"r";
 /// Projects that groups refer to.
 pub(crate) const USES: &[u8] = b"q";
+/// Deleted jobs of arrays. Their keys are laid out like those of jobs.
+pub(crate) const DELETED_MEMBERS: &[u8] = b"D";
+/// What must be erased.
+pub(crate) const ERASABLE: &[u8] = b"E";
+
+/// The key that marks something as to be erased.
+pub(crate) fn erasable(subject: Erasable) -> TableKey {
+    match subject {
+        Erasable::Job(job) => [ERASABLE, &job_key(job)].concat(),
+        Erasable::Version(manifest) => [ERASABLE, b"v", &manifest.0].concat(),
+        Erasable::Text => [ERASABLE, b"t"].concat(),
+    }
+}
+
+/// Extracts the subject from a key created by [`erasable`].
+pub(crate) fn erasable_in(key: &[u8]) -> Option<Erasable> {
+    Some(match key.get(1..)? {
+        job @ [b'j', ..] => Erasable::Job(JobId { group: group_of_job(job)?, member: member_of(job)? }),
+        [b'v', manifest @ ..] => Erasable::Version(ContentId(manifest.try_into().ok()?)),
+        _ => Erasable::Text,
+    })
+}
 
 /// The key of a record.
 pub(crate) fn record(key: &RecordKey) -> TableKey {

@@ -21,6 +21,8 @@ const NAME: u64 = 1 << 49;
 pub(crate) const DRAFT: u64 = 1 << 50;
 /// The draft of a base's name file.
 pub(crate) const NAME_DRAFT: u64 = 1 << 51;
+/// An empty file that exists from the start of an erasure until its end.
+pub(crate) const ERASING: u64 = 1 << 52;
 
 /// The file of the base that is applied before segment `number`.
 pub(crate) fn base(number: u64) -> u64 {
@@ -176,6 +178,7 @@ impl Medium for Directory {
             BASE => format!("{low:016}.base"),
             NAME => format!("{low:016}.name"),
             DRAFT => "base.draft".to_owned(),
+            ERASING => "erasing".to_owned(),
             _ => "name.draft".to_owned(),
         })
     }

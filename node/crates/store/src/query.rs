@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use proto::entry::SignedEntry;
+use proto::erasure::{erase_notes, note_removals};
 use proto::log::EntryRange;
 use proto::record::{ClusterRecord, GroupRecord, JobRecord, NodeRecord, Record, RecordKey};
 use proto::view::LiveGroup;
@@ -30,7 +31,7 @@ pub struct GroupFilter {
     pub user: Option<String>,
     /// Include only groups with unfinished jobs.
     pub unfinished: bool,
-    /// Include archived and deleted groups as well.
+    /// Include archived groups as well, and deleted ones unless `project` is set.
     pub hidden: bool,
     /// Which groups to include that other jobs submitted.
     pub parts: Parts,
@@ -54,7 +55,7 @@ pub enum Parts {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProjectSummary {
     pub name: String,
-    /// Number of groups, including archived and deleted ones.
+    /// Number of groups, including archived ones.
     pub groups: u64,
     /// Number of jobs in these groups.
     pub jobs: u64,
@@ -290,7 +291,12 @@ pub(crate) fn projects(table: &dyn Table) -> Result<Vec<ProjectSummary>, TableEr
         projects.insert(name, summary);
     }
     for (key, cell) in pairs(table, keys::PROJECTS)? {
-        let (name, record) = open_project(table, &key, &cell)?;
+        let (name, mut record) = open_project(table, &key, &cell)?;
+        record.notes.retain(|_, note| !note.text.is_empty());
+        record.description.take_if(|(_, text)| text.is_empty());
+        if record == ProjectRecord::default() {
+            continue;
+        }
         let fresh = || ProjectSummary { name: name.clone(), ..ProjectSummary::default() };
         projects.entry(name.clone()).or_insert_with(fresh).record = record;
     }
@@ -298,7 +304,9 @@ pub(crate) fn projects(table: &dyn Table) -> Result<Vec<ProjectSummary>, TableEr
 }
 
 fn open_project(table: &dyn Table, key: &[u8], cell: &[u8]) -> Result<(String, ProjectRecord), TableError> {
-    cell::decode(&cell::open(table, key, cell)?.0)
+    let (name, mut record): (String, ProjectRecord) = cell::decode(&cell::open(table, key, cell)?.0)?;
+    erase_notes(&mut record, &documents(table, &note_removals(&name))?);
+    Ok((name, record))
 }
 
 fn last_group(table: &dyn Table, project: &str) -> Result<Option<GroupId>, TableError> {

@@ -32,6 +32,7 @@ const LOCK_RETRY: Duration = Duration::from_millis(5);
 const NAME: &str = "sled";
 const CLEAN: &str = "sled.clean";
 const SUSPECT: &str = "sled.suspect";
+const NEXT: &str = "sled.next";
 const BROKEN_PREFIX: &str = "sled.broken-";
 
 thread_local! {
@@ -68,9 +69,20 @@ impl SledSource {
         }
     }
 
-    fn try_open(&self) -> Result<sled::Db, TableError> {
+    /// Removes the directories whose names start with `prefix`.
+    fn remove_all(&self, prefix: &str) -> io::Result<()> {
+        for file in fs::read_dir(&self.dir)? {
+            let file = file?;
+            if file.file_name().to_string_lossy().starts_with(prefix) {
+                fs::remove_dir_all(file.path())?;
+            }
+        }
+        Ok(())
+    }
+
+    fn try_open(&self, name: &str) -> Result<sled::Db, TableError> {
         let config = sled::Config::new()
-            .path(self.dir.join(NAME))
+            .path(self.dir.join(name))
             .cache_capacity(CACHE_BYTES)
             .flush_every_ms(None)
             .use_compression(false);
@@ -87,7 +99,7 @@ impl TableSource for SledSource {
         let needs_verification = !self.unmark(CLEAN).map_err(|error| TableError::Io(Arc::new(error)))?;
         let deadline = Instant::now() + LOCK_WAIT;
         loop {
-            match self.try_open() {
+            match self.try_open(NAME) {
                 Ok(db) => return Ok(Opened { table: Arc::new(SledTable(db)), needs_verification }),
                 Err(TableError::Io(error)) if is_lock(&error) && Instant::now() < deadline => {
                     std::thread::sleep(LOCK_RETRY);
@@ -103,12 +115,7 @@ impl TableSource for SledSource {
         let to = self.dir.join(format!("{BROKEN_PREFIX}{unix_s}"));
         let aside = || -> io::Result<()> {
             // Only the latest damaged index is kept for analysis, because it may be large.
-            for file in fs::read_dir(&self.dir)? {
-                let file = file?;
-                if file.file_name().to_string_lossy().starts_with(BROKEN_PREFIX) {
-                    fs::remove_dir_all(file.path())?;
-                }
-            }
+            self.remove_all(BROKEN_PREFIX)?;
             if from.exists() {
                 fs::rename(&from, &to)?;
             }
@@ -128,6 +135,22 @@ impl TableSource for SledSource {
     fn closed(&mut self) {
         // Errors are ignored. Without the marker, the next start verifies the whole index.
         let _ = fs::write(self.dir.join(CLEAN), b"");
+    }
+
+    fn open_next(&mut self) -> Result<Arc<dyn Table>, TableError> {
+        self.remove_all(NEXT).map_err(|error| TableError::Io(Arc::new(error)))?;
+        Ok(Arc::new(SledTable(self.try_open(NEXT)?)))
+    }
+
+    fn remove(&mut self) -> Result<(), TableError> {
+        self.move_away()?;
+        self.remove_all(BROKEN_PREFIX).map_err(|error| TableError::Io(Arc::new(error)))
+    }
+
+    fn use_next(&mut self) {
+        if fs::rename(self.dir.join(NEXT), self.dir.join(NAME)).is_ok() {
+            self.closed();
+        }
     }
 }
 

@@ -693,3 +693,6 @@ async fn a_base_with_entries_of_an_earlier_cluster_stays_until_another_covers_it
     assert_eq!(medium.bases().expect("memory").len(), 1, "one base covers everything");
     assert!(content_of(&again) == want);
 }
+
+#[path = "erase_tests.rs"]
+mod erasure;

@@ -43,6 +43,17 @@ pub(crate) trait TableSource: Send + 'static {
     fn suspect(&mut self);
     /// Marks the table as intact, after it was flushed and dropped.
     fn closed(&mut self);
+    /// Opens a second, empty table, which [`Self::use_next`] makes the first.
+    fn open_next(&mut self) -> Result<Arc<dyn Table>, TableError> {
+        Ok(Arc::new(MemoryTable::default()))
+    }
+    /// Removes the closed table from the disk, and all that were moved away.
+    fn remove(&mut self) -> Result<(), TableError> {
+        self.move_away().map(drop)
+    }
+    /// Puts the second table, which was flushed and dropped, in the place of the removed one. If it is lost, the next
+    /// [`Self::open`] returns an empty table.
+    fn use_next(&mut self) {}
 }
 
 /// An opened table.

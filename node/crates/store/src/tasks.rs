@@ -9,10 +9,10 @@ use std::fs::File;
 use std::sync::{Arc, PoisonError};
 use std::time::SystemTime;
 
-use proto::GroupId;
-use proto::entry::{LogId, SignedEntry};
+use proto::entry::{Identity, LogId, SignedEntry};
 use proto::log::VersionVector;
 use proto::snapshot::{Installed, SignedSnapshot, SnapshotLog, SnapshotName};
+use proto::{GroupId, NodeId};
 use tokio::sync::mpsc;
 
 use super::super::base::{self, BlobPlace};
@@ -27,12 +27,18 @@ use super::super::table::{Batch, Table};
 use super::super::{StoreShared, cell, inline, keys};
 use super::{Changed, RESERVE_BYTES, Writer, WriterCommand, io_error};
 
+#[path = "erase.rs"]
+mod erase;
+
 /// Number of small blobs that the writer adds to the index in one step. It takes a few milliseconds.
 const BLOBS_AT_ONCE: usize = 512;
 
 /// Receives the result of a task. After an installation, it runs on the writer's thread, in order with the results of
 /// commits. It must not block.
 pub(crate) type Callback<T> = Box<dyn FnOnce(Result<T, StoreError>) + Send>;
+
+/// The index at one moment, and the last entry of each log that it contains.
+type FrozenState = (FrozenTable, BTreeMap<LogId, SnapshotLog>);
 
 /// A task that runs in parallel to commits.
 pub(crate) enum StoreTask {
@@ -45,6 +51,10 @@ pub(crate) enum StoreTask {
     /// Removes the oldest segments that the base covers and whose entries were all written before this time (in
     /// milliseconds since 1970). Returns for each log the last entry that may be missing now.
     Compact(u64, Callback<VersionVector>),
+    /// Replaces the journal and the index by a snapshot that this node signs alone.
+    Erase(Box<Identity>, Callback<Installed>),
+    /// Writes such a snapshot to a file.
+    Export(Box<Identity>, File, Callback<SignedSnapshot>),
 }
 
 /// The state of the thread.
@@ -84,6 +94,8 @@ impl TaskWorker {
                 StoreTask::Keep(signed, reply) => self.keep(*signed, reply),
                 StoreTask::Install(signed, file, reply) => self.install(*signed, &file, reply),
                 StoreTask::Compact(before, reply) => reply(self.compact(before)),
+                StoreTask::Erase(signer, reply) => self.erase(&signer, reply),
+                StoreTask::Export(signer, file, reply) => reply(self.export(&signer, file)),
             }
         }
     }
@@ -105,10 +117,21 @@ impl TaskWorker {
     }
 
     fn make(&mut self) -> Result<SnapshotName, StoreError> {
+        let state = self.on_writer(Writer::freeze)?;
+        let (name, blobs) = self.write_draft(state, None)?;
+        self.draft = Some((name.clone(), blobs));
+        Ok(name)
+    }
+
+    /// `signer` is this node if it signs alone.
+    fn write_draft(
+        &mut self,
+        (frozen, logs): FrozenState,
+        signer: Option<NodeId>,
+    ) -> Result<(SnapshotName, Vec<BlobPlace>), StoreError> {
         self.draft = None;
-        let (frozen, logs) = self.on_writer(Writer::freeze)?;
-        let made = base::make(self.shared.medium.as_ref(), &frozen, logs, RESERVE_BYTES);
-        let (name, blobs) = made.map_err(|error| match error {
+        let made = base::make(self.shared.medium.as_ref(), &frozen, logs, signer, RESERVE_BYTES);
+        made.map_err(|error| match error {
             _ if frozen.is_given_up() => StoreError::Outpaced,
             StoreError::Index(TableError::Down) => StoreError::Closed,
             StoreError::Index(error) => {
@@ -116,9 +139,7 @@ impl TaskWorker {
                 error.into()
             }
             error => error,
-        })?;
-        self.draft = Some((name.clone(), blobs));
-        Ok(name)
+        })
     }
 
     /// Installs this node's own snapshot. The index already contains its state, so only the positions of small blobs
@@ -231,7 +252,7 @@ impl Writer {
     }
 
     /// Returns the current state, which can be read while commits continue.
-    fn freeze(&mut self) -> Result<(FrozenTable, BTreeMap<LogId, SnapshotLog>), StoreError> {
+    fn freeze(&mut self) -> Result<FrozenState, StoreError> {
         let logs = self.ledger.logs().iter();
         let logs = logs.map(|(&log, state)| (log, SnapshotLog { head: state.head, hlc: state.hlc })).collect();
         Ok((self.open_table()?.freeze(), logs))

@@ -193,17 +193,23 @@ impl Writer {
         if self.shared.corrupt.load(Ordering::Acquire) {
             self.source.suspect();
         }
+        let table = self.reopen_index()?;
+        *self.shared.table_mut() = Some(table);
+        Ok(())
+    }
+
+    /// Opens the closed index, and makes it consistent with the journal.
+    fn reopen_index(&mut self) -> Result<Arc<LiveTable>, StoreError> {
         let sound = recover(&self.shared.medium, self.source.as_mut())?;
         let RecoveredStore { table, journal, ledger, metadata, bases, notices, .. } = sound;
         for notice in notices {
             tracing::warn!(target: "store", "{notice}");
         }
         (self.journal, self.ledger, self.metadata) = (journal, ledger, metadata);
-        *self.shared.table_mut() = Some(LiveTable::new(table));
         self.shared.set_bases(bases);
         self.shared.corrupt.store(false, Ordering::Release);
         self.shared.failed.store(false, Ordering::Release);
-        Ok(())
+        Ok(LiveTable::new(table))
     }
 
     /// Commits the whole batch and returns the result of each request. After an error, nothing of the batch is stored.
