@@ -16,6 +16,7 @@ mod batch;
 mod checkpoints;
 mod data;
 mod durable;
+mod erase;
 mod error;
 mod gc;
 mod linked;

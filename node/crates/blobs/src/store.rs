@@ -66,6 +66,8 @@ pub(super) struct BlobStoreInner {
     pub(super) linked: LinkedDirectories,
     pub(super) verified: VerifiedBlobs,
     pub(super) reused: super::checkpoints::ReusedBlobs,
+    /// See [`BlobStore::mark_for_erasure`].
+    pub(super) marked: Mutex<BTreeSet<ContentId>>,
     pub(super) checkpoint_noted: tokio::sync::Notify,
     pub(super) serving: Semaphore,
     /// The directories in `blobs/` whose names are known to be durable. There are at most 256.
@@ -111,6 +113,7 @@ impl BlobStore {
             linked: LinkedDirectories::default(),
             verified: VerifiedBlobs::default(),
             reused: Default::default(),
+            marked: Mutex::default(),
             checkpoint_noted: Default::default(),
             serving: Semaphore::new(SERVE_MAX),
             durable_prefixes: Mutex::default(),
@@ -257,6 +260,7 @@ impl BlobStore {
         let _gate = self.inner.gate.read().unwrap_or_else(PoisonError::into_inner);
         let path = self.blob_path(id);
         let meta = fs::symlink_metadata(&path).ok().filter(fs::Metadata::is_file)?;
+        self.inner.marked.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
         if needs_touch(&meta) {
             use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT};
             let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };

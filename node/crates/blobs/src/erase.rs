@@ -1,0 +1,57 @@
+//! Removes the blobs of deleted jobs and versions at once, and not after ten minutes as in a sweep. They are marked first.
+//! Whoever finds a marked blob here instead of storing it again takes the mark away, because no record names that use yet.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::sync::PoisonError;
+
+use proto::ContentId;
+
+use super::error::BlobError;
+use super::gc::Freed;
+use super::store::BlobStore;
+use super::transfer::fetch::lock;
+
+impl BlobStore {
+    /// Replaces the marked blobs.
+    pub fn mark_for_erasure(&self, ids: BTreeSet<ContentId>) {
+        *lock(&self.inner.marked) = ids;
+        self.inner.whole.forget();
+    }
+
+    /// Removes the blobs that are still marked and not in `kept`.
+    ///
+    /// # Errors
+    /// [`BlobError::Io`].
+    pub fn erase_marked(&self, kept: &BTreeSet<ContentId>) -> Result<Freed, BlobError> {
+        let mut freed = Freed::default();
+        loop {
+            let _gate = self.inner.gate.write().unwrap_or_else(PoisonError::into_inner);
+            let Some(id) = lock(&self.inner.marked).pop_first() else { return Ok(freed) };
+            if kept.contains(&id) || self.inner.fetches.contains(id) {
+                continue;
+            }
+            let _ = (fs::remove_file(self.partial_path(id)), fs::remove_file(self.partial_tree_path(id)));
+            if let Some(size) = self.has(id) {
+                self.remove(id)?;
+                (freed.blobs, freed.bytes) = (freed.blobs + 1, freed.bytes + size);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_marked_blob_stays_if_it_is_kept_or_stored_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = BlobStore::open(dir.path()).unwrap();
+        let [gone, kept, again] = [b"a", b"b", b"c"].map(|bytes| store.put_bytes(bytes).unwrap());
+        store.mark_for_erasure([gone, kept, again].into());
+        store.put_bytes(b"c").unwrap();
+        assert_eq!(store.erase_marked(&[kept].into()).unwrap(), Freed { blobs: 1, bytes: 1 });
+        assert_eq!([gone, kept, again].map(|id| store.has(id)), [None, Some(1), Some(1)]);
+    }
+}
