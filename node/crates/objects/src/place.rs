@@ -60,7 +60,7 @@ impl fmt::Display for Place {
 
 impl Place {
     /// Returns the path if this is a directory of this machine.
-    pub(super) fn directory(&self) -> Option<PathBuf> {
+    pub fn directory(&self) -> Option<PathBuf> {
         (self.kind == StoreKind::File).then(|| PathBuf::from(&self.prefix))
     }
 

@@ -272,6 +272,23 @@ impl Objects {
         }
     }
 
+    /// Returns the last part of the name, and the length in bytes, of each object below `path`.
+    ///
+    /// # Errors
+    /// [`StorageError`].
+    pub async fn list(&self, place: &Place, path: &str) -> Result<BTreeMap<String, u64>, StorageError> {
+        let (store, key) = match self.existing(place, path) {
+            Err(error) if error.is_missing() => return Ok(BTreeMap::new()),
+            result => result?,
+        };
+        let (mut objects, mut found) = (store.list(Some(&key)), BTreeMap::new());
+        while let Some(object) = objects.next().await {
+            let object = object.map_err(|error| self.explain(StorageError::of(place, path, &error)))?;
+            found.extend(object.location.filename().map(|name| (name.to_owned(), object.size)));
+        }
+        Ok(found)
+    }
+
     /// Removes an object. It is not an error if the object does not exist.
     ///
     /// # Errors

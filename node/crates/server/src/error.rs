@@ -72,9 +72,10 @@ impl From<NodeError> for ApiError {
             NodeError::Removed(_) => ErrorCode::Conflict,
             NodeError::Invalid(_) => ErrorCode::BadInput,
             NodeError::Unknown(_) => ErrorCode::NotFound,
-            NodeError::Unreachable(_) | NodeError::OutOfReach { .. } | NodeError::Archive { .. } => {
-                ErrorCode::Unreachable
-            }
+            NodeError::Unreachable(_)
+            | NodeError::Unavailable(_)
+            | NodeError::OutOfReach { .. }
+            | NodeError::Archive { .. } => ErrorCode::Unreachable,
             NodeError::Refused(proto::core_io::RequestError::TooLarge { .. }) => ErrorCode::TooLarge,
             NodeError::Refused(proto::core_io::RequestError::Overloaded { .. })
             | NodeError::Store(StoreError::DiskFull { .. }) => ErrorCode::DiskFull,
