@@ -64,6 +64,11 @@ impl BlobLink {
         Self { blobs, store, net, traffic: Arc::new(Traffic::new(copy_rate)), is_background: false }
     }
 
+    /// A link that fetches into another store.
+    pub(crate) fn to_store(&self, blobs: BlobStore) -> Self {
+        Self { blobs, ..self.clone() }
+    }
+
     /// A link for second copies that a user waits for.
     pub(crate) fn for_copies(&self) -> Self {
         Self { blobs: self.blobs.for_copies(), ..self.clone() }

@@ -93,6 +93,11 @@ impl Versions {
         Ok((history, version))
     }
 
+    /// The manifests of all versions, images, saves of workspaces and revisions of services.
+    pub(crate) fn manifests(&self) -> Result<Vec<ContentId>, NodeError> {
+        Ok(self.series()?.into_iter().flat_map(|series| series.manifests).collect())
+    }
+
     fn series(&self) -> Result<Vec<Series>, NodeError> {
         let mut all = Vec::new();
         for pin in self.context.documents(PINS)?.iter().filter_map(|(_, text)| from_text::<Pin>(text)) {

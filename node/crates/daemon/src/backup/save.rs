@@ -1,0 +1,323 @@
+//! Makes a backup of the running cluster: a snapshot of the log, and the files that its records name. Files of other nodes
+//! pass through this one and do not stay.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::time::{Duration, UNIX_EPOCH};
+
+use api::backup::{BackupInfo, BackupRequest, BackupResult};
+use blobs::{BlobError, BlobStore};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use proto::event::INLINE_MAX;
+use proto::named_files::NamedFiles;
+use proto::record::Record;
+use proto::snapshot::{Reading, SnapshotPart};
+use proto::{ContentId, Manifest, NodeId, codec};
+
+use super::repository::{BackupIndex, Content, FORMAT, Repository, path_of, store_failed};
+use super::{Backups, Meter, OnProgress, SMALL_AT_ONCE, SMALL_MAX};
+use crate::blob_link::BlobLink;
+use crate::bundle::read_manifest;
+use crate::context::{Context, unix_ms};
+use crate::error::{NodeError, blocking};
+use crate::peer_requests::{PeerRequest, PeerResponse, ask};
+use crate::secrets::Secrets;
+
+/// A running job can replace its checkpoint before that is saved. The backup then takes another snapshot, up to this number.
+const ROUNDS_MAX: usize = 3;
+
+/// What the records of a snapshot name.
+#[derive(Default)]
+struct Named {
+    jobs: u64,
+    /// The checkpoints of unfinished jobs.
+    running: NamedFiles,
+    others: NamedFiles,
+}
+
+/// A backup in progress.
+struct BackupRun<'a> {
+    context: &'a Context,
+    repository: &'a Repository,
+    /// Fetches into a store of its own.
+    link: BlobLink,
+    providers: Vec<NodeId>,
+    stored: BTreeMap<ContentId, u64>,
+    report: OnProgress<'a>,
+    new_bytes: u64,
+}
+
+/// The files of a round: those in the place, and those that no node has.
+#[derive(Default)]
+struct SavedFiles {
+    present: BTreeMap<ContentId, u64>,
+    missing: BTreeSet<ContentId>,
+}
+
+impl Backups {
+    /// Adds a backup to a place. If this fails or is dropped, earlier backups stay valid, and the next one continues.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn save(&self, request: &BackupRequest, report: OnProgress<'_>) -> Result<BackupResult, NodeError> {
+        let busy = |_| NodeError::Invalid("this node is making a backup already; wait until it ends".to_owned());
+        let (context, _turn) = (&*self.context, self.running.try_lock().map_err(busy)?);
+        let repository = Repository::open(&context.home, &request.place)?;
+        let newest = check_place(context, &repository).await?;
+        self.versions.catch_up().await?;
+        let (dir, providers) = (context.home.backup_scratch(), context.event_loop.providers().await?);
+        let _ = std::fs::remove_dir_all(&dir);
+        let link = context.blob_link.to_store(BlobStore::open(&dir)?);
+        let stored = repository.stored().await?;
+        let mut run = BackupRun { context, repository: &repository, link, providers, stored, report, new_bytes: 0 };
+        let saved = self.save_all(&mut run, request).await;
+        let _ = std::fs::remove_dir_all(&dir);
+        // The names give the order, also after a clock was set back.
+        let backup = BackupInfo { name: name_after(newest.as_deref()), ..saved? };
+        repository.commit(&backup).await?;
+        let removed = if request.keep > 0 { repository.prune(request.keep as usize).await? } else { Vec::new() };
+        Ok(BackupResult { place: repository.place.to_string(), backup, new_bytes: run.new_bytes, removed })
+    }
+
+    async fn save_all(&self, run: &mut BackupRun<'_>, request: &BackupRequest) -> Result<BackupInfo, NodeError> {
+        let (context, repository, mut round) = (run.context, run.repository, 0);
+        let unusable = |source| BlobError::Io { verb: "write to", path: context.home.backup_scratch(), source };
+        let (signed, snapshot, jobs, files) = loop {
+            round += 1;
+            let snapshot = tempfile::NamedTempFile::new_in(context.home.backup_scratch()).map_err(unusable)?;
+            let signed = context.store.export(self.signer.clone(), snapshot.reopen().map_err(unusable)?).await?;
+            let (file, versions) = (snapshot.reopen().map_err(unusable)?, self.versions.clone());
+            let (mut named, manifests) = blocking(move || Ok((read_names(file), versions.manifests()?))).await?;
+            let mut files = SavedFiles::default();
+            let Named { jobs, running, others } = named.as_mut().map_err(|it| NodeError::Invalid(it.to_string()))?;
+            run.save_files(running, &mut files).await?;
+            if files.missing.is_empty() || round == ROUNDS_MAX {
+                others.manifests.extend(manifests);
+                run.save_files(others, &mut files).await?;
+                break (signed, snapshot.reopen().map_err(unusable)?, *jobs, files);
+            }
+        };
+        let view = context.event_loop.view().await?;
+        let away = view
+            .nodes
+            .iter()
+            .filter(|(node, it)| !it.record.removed && **node != view.me && !run.providers.contains(node));
+        let away: Vec<&str> = away.filter_map(|(_, seen)| Some(seen.record.joined.as_ref()?.1.as_str())).collect();
+        if !away.is_empty() && !request.skip_missing && (request.secrets || !files.missing.is_empty()) {
+            let what = if files.missing.is_empty() { "secrets" } else { "files that no other node has" };
+            let remedy = "try again when it is back, or use --skip-missing";
+            let names = away.join(", ");
+            return Err(NodeError::Invalid(format!(
+                "no backup was made: {names} is away and may have {what}; {remedy}"
+            )));
+        }
+        let mut secrets = BTreeMap::new();
+        for (name, value) in if request.secrets { run.secrets(request.skip_missing).await? } else { BTreeMap::new() } {
+            secrets.insert(name, repository.write(value.into_bytes()).await?);
+        }
+        repository
+            .objects
+            .put_file(&repository.place, &path_of(signed.name.id), snapshot)
+            .await
+            .map_err(store_failed)?;
+        let (snapshot, signature) =
+            ((signed.name.id, signed.name.size), repository.write(codec::encode(&signed)).await?);
+        let index = BackupIndex { snapshot, signature, secrets, files: files.present };
+        Ok(BackupInfo {
+            format: FORMAT,
+            name: String::new(),
+            cluster: context.cluster.1.clone(),
+            software: env!("CARGO_PKG_VERSION").to_owned(),
+            jobs,
+            files: index.files.len() as u64,
+            total_bytes: index.files.values().sum(),
+            missing: files.missing.len() as u64,
+            secrets: index.secrets.len() as u64,
+            index: repository.write(index.to_text().into_bytes()).await?.0.to_string(),
+        })
+    }
+}
+
+/// Refuses the place of another cluster, and makes a new directory private. Returns the name of the newest backup.
+async fn check_place(context: &Context, repository: &Repository) -> Result<Option<String>, NodeError> {
+    let (newest, place) = (repository.names().await?.pop(), &repository.place);
+    if let Some(name) = &newest
+        && let Ok(BackupInfo { cluster, .. }) = repository.info(name).await
+        && cluster != context.cluster.1
+    {
+        return Err(NodeError::Invalid(format!(
+            "{place} has backups of the cluster {cluster:?}; choose another place"
+        )));
+    }
+    if let Some(dir) = place.directory().filter(|dir| !dir.starts_with(context.home.dir())) {
+        // The first upload reports an error.
+        let _ = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    }
+    Ok(newest)
+}
+
+/// The current time as a name, or the moment after `newest` if that is later.
+fn name_after(newest: Option<&str>) -> String {
+    let time = |name: &str| {
+        let (day, time) = name.split_once('T')?;
+        humantime::parse_rfc3339(&format!("{day}T{}", time.replace('-', ":"))).ok()
+    };
+    let after = newest.and_then(time).map_or(UNIX_EPOCH, |time| time + Duration::from_millis(1));
+    let now = after.max(UNIX_EPOCH + Duration::from_millis(unix_ms()));
+    humantime::format_rfc3339_millis(now).to_string().replace(':', "-")
+}
+
+/// Blocks.
+fn read_names(mut snapshot: File) -> io::Result<Named> {
+    let (mut named, mut reading, mut piece) = (Named::default(), Reading::default(), vec![0; 1 << 20]);
+    loop {
+        let len = snapshot.read(&mut piece)?;
+        if len == 0 {
+            // Small logs are in the snapshot itself.
+            for files in [&mut named.running, &mut named.others] {
+                files.logs.retain(|&(_, size)| size > INLINE_MAX as u64);
+            }
+            return Ok(named);
+        }
+        reading.push(&piece[..len]);
+        while let Some((part, ..)) = reading.part().map_err(io::Error::other)? {
+            let SnapshotPart::Record(_, record) = part else { continue };
+            match &*record {
+                Record::Group(group) => {
+                    let spec = group.submitted.as_ref().map(|it| &it.spec).filter(|it| it.parent.is_none());
+                    named.jobs += spec.filter(|_| !group.marks.deleted).map_or(0, |spec| spec.len());
+                    named.others.add_group(group);
+                }
+                Record::Job(job) if job.outcome.is_none() => named.running.add_job(job),
+                Record::Job(job) => named.others.add_job(job),
+                _ => {}
+            }
+        }
+    }
+}
+
+impl BackupRun<'_> {
+    async fn save_files(&mut self, named: &NamedFiles, saved: &mut SavedFiles) -> Result<(), NodeError> {
+        let (mut wanted, this): (BTreeMap<ContentId, u64>, &Self) = (named.logs.iter().copied().collect(), self);
+        let read = stream::iter(named.manifests.clone()).map(|id| async move { (id, this.manifest(id).await) });
+        let mut read = read.buffer_unordered(SMALL_AT_ONCE);
+        while let Some((id, manifest)) = read.next().await {
+            match manifest? {
+                Some((size, files)) => wanted.extend(files.contents().chain([(id, size)])),
+                None => saved.missing.extend([id]),
+            }
+        }
+        drop(read);
+        let new = wanted.iter().map(|(&id, &size)| (id, size)).filter(|(id, size)| this.stored.get(id) != Some(size));
+        let (small, large): (Vec<Content>, Vec<Content>) = new.partition(|&(_, size)| size <= SMALL_MAX);
+        let total = small.iter().chain(&large).map(|(_, size)| size).sum();
+        let meter = &Meter { done: Default::default(), total, report: this.report };
+        let mut results: Vec<(Content, bool)> = Vec::new();
+        for (files, at_once) in [(small, SMALL_AT_ONCE), (large, 1)] {
+            let copies = stream::iter(files).map(|it| async move { this.upload(it, meter).await.map(|is| (it, is)) });
+            results.extend(copies.buffer_unordered(at_once).try_collect::<Vec<_>>().await?);
+        }
+        for ((id, size), is_saved) in results {
+            if is_saved {
+                self.stored.insert(id, size);
+                self.new_bytes += size;
+            } else {
+                wanted.remove(&id);
+                saved.missing.insert(id);
+            }
+        }
+        saved.present.extend(wanted);
+        Ok(())
+    }
+
+    /// A manifest and its size. An earlier backup may have one that the cluster has removed.
+    async fn manifest(&self, id: ContentId) -> Result<Option<(u64, Manifest)>, NodeError> {
+        let read_from = |blobs: &BlobStore| {
+            let blobs = blobs.clone();
+            blocking(move || Ok(blobs.has(id).zip(read_manifest(&blobs, id).ok())))
+        };
+        if let Some(found) = read_from(&self.context.blobs).await? {
+            return Ok(Some(found));
+        }
+        if self.link.fetch_manifest(id, &self.providers).await.is_ok() {
+            return read_from(&self.link.blobs).await;
+        }
+        if self.stored.contains_key(&id)
+            && let Ok(bytes) = self.repository.read(id).await
+        {
+            return Ok(codec::decode(&bytes).ok().map(|manifest| (bytes.len() as u64, manifest)));
+        }
+        self.check_gone(id).await.map(|()| None)
+    }
+
+    /// Returns false if no node has the file.
+    async fn upload(&self, (id, size): Content, meter: &Meter<'_>) -> Result<bool, NodeError> {
+        let file = match self.context.blobs.open_blob_async(id).await {
+            Ok(file) => file,
+            Err(_) if self.link.fetch(&[(id, size)], &self.providers).await.is_ok() => {
+                let file = self.link.blobs.open_blob_async(id).await?;
+                self.link.blobs.discard(id)?;
+                file
+            }
+            Err(_) => return meter.follow(size, || 0, self.check_gone(id)).await.map(|()| false),
+        };
+        let (Repository { objects, place }, path, same) = (self.repository, path_of(id), file.try_clone().ok());
+        let so_far = || same.as_ref().and_then(|mut file| file.stream_position().ok()).unwrap_or(0);
+        meter.follow(size, so_far, objects.put_file(place, &path, file)).await.map_err(store_failed)?;
+        Ok(true)
+    }
+
+    /// Fails unless all nodes say that they do not have a file. A failed transfer must not look like a missing file.
+    async fn check_gone(&self, id: ContentId) -> Result<(), NodeError> {
+        for &node in &self.providers {
+            let answer = ask(self.context, node, &PeerRequest::Having(vec![id])).await;
+            if !matches!(answer, Some(PeerResponse::Having(has)) if has == [false]) {
+                let remedy = "see fnode status, and whether this node's disk has room for the largest file";
+                let (file, node) = (id.short(), node.short());
+                return Err(NodeError::Invalid(format!(
+                    "no backup was made: node {node} did not send {file}; {remedy}"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// The secrets of all nodes. If two have the same name, this node's value comes first.
+    async fn secrets(&self, skip_missing: bool) -> Result<BTreeMap<String, String>, NodeError> {
+        let own = Secrets::new(self.context.home.secrets());
+        let mut all = own.known(&own.list());
+        for &node in &self.providers {
+            let Some(PeerResponse::SecretNames(names)) = ask(self.context, node, &PeerRequest::SecretNames).await
+            else {
+                if skip_missing {
+                    continue;
+                }
+                let why = format!("node {} does not list its secrets; upgrade it, or use --skip-missing", node.short());
+                return Err(NodeError::Invalid(format!("no backup was made: {why}")));
+            };
+            for name in names {
+                if !all.contains_key(&name) {
+                    let answer = ask(self.context, node, &PeerRequest::Secrets(vec![name.clone()])).await;
+                    let Some(PeerResponse::Secrets(values)) = answer else {
+                        return Err(NodeError::Unreachable(format!("the secret {name}")));
+                    };
+                    all.extend(values);
+                }
+            }
+        }
+        Ok(all)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_follows_the_newest_one_also_if_the_clock_is_behind() {
+        assert_eq!(name_after(Some("2999-01-02T03-04-05.006Z")), "2999-01-02T03-04-05.007Z");
+        assert!(name_after(Some("2001-01-02T03-04-05.006Z")).as_str() > "2026");
+    }
+}
