@@ -24,8 +24,19 @@ const LONG_FUNCTIONS: &[(&str, &str, &str)] = &[
 const LAYERS: [&str; 6] = ["blobs", "exec", "metrics", "net", "objects", "store"];
 
 /// Features of the daemon, each a folder of `node/crates/daemon/src`.
-const FEATURES: [&str; 10] =
-    ["archive", "cache", "cleanup", "cluster", "jobs", "journals", "replication", "sweeps", "versions", "workspaces"];
+const FEATURES: [&str; 11] = [
+    "archive",
+    "backup",
+    "cache",
+    "cleanup",
+    "cluster",
+    "jobs",
+    "journals",
+    "replication",
+    "sweeps",
+    "versions",
+    "workspaces",
+];
 
 /// The modules of the daemon that features may use. Each uses only those before it, and no feature.
 const BELOW_FEATURES: &[&str] = &[
@@ -56,6 +67,8 @@ const ABOVE_FEATURES: &[&str] = &["desktop", "config", "handle", "tunnels", "peo
 /// Which feature uses which other one, and why. There must be no cycle.
 const FEATURE_USES: &[(&str, &str, &str)] = &[
     ("archive", "replication", "files that are uploaded or restored may be on other nodes"),
+    ("backup", "cluster", "a restored node founds a new cluster"),
+    ("backup", "versions", "their files are saved"),
     ("cache", "archive", "a result that no node has may be in an object store"),
     ("cache", "jobs", "programs of a job have fewer rights, and blobs that jobs need are not evicted"),
     ("cache", "replication", "results are fetched from the nodes that have them"),

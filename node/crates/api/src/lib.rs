@@ -5,6 +5,7 @@
 //! rejected, so that typing errors are noticed. New fields may be added to responses.
 
 pub mod atlas;
+pub mod backup;
 pub mod blob;
 pub mod cache;
 pub mod deprecated;
@@ -150,6 +151,12 @@ pub struct Collected {
     /// Free space on the disk.
     #[serde(default)]
     pub disk_free_bytes: u64,
+    /// Names of the nodes that have erased deleted data from their disks now.
+    #[serde(default)]
+    pub erased_on: Vec<String>,
+    /// One line for each node that may still have deleted data, with the reason.
+    #[serde(default)]
+    pub erasure_pending: Vec<String>,
     /// Whether this was a dry run, which removes nothing.
     pub dry_run: bool,
 }

@@ -41,6 +41,8 @@ pub(crate) enum LoopCommand {
         last: Event,
         reply: oneshot::Sender<Result<(), RequestError>>,
     },
+    /// Replaces the entries on this node's disk by a snapshot that it signs alone.
+    Erase(Box<proto::entry::Identity>, oneshot::Sender<Result<(), store::StoreError>>),
     View(oneshot::Sender<ViewSnapshot>),
     Explain {
         job: JobId,

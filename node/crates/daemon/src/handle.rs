@@ -12,6 +12,7 @@ use proto::{ClusterId, ContentId, DocumentKey, GroupId, GroupSpec, JobId, Manife
 use tokio::sync::broadcast;
 
 use crate::archive::Archives;
+use crate::backup::Backups;
 use crate::cache::Cache;
 use crate::changes::{Change, Transition};
 use crate::cleanup::Cleanup;
@@ -38,6 +39,7 @@ type CachedPolicy = Arc<Mutex<Option<(u64, Arc<Policy>)>>>;
 pub struct NodeHandle {
     pub(crate) context: Arc<Context>,
     pub(crate) archives: Arc<Archives>,
+    pub(crate) backups: Arc<Backups>,
     pub(crate) cache: Arc<Cache>,
     pub(crate) cleanup: Arc<Cleanup>,
     pub(crate) counters: Arc<Counters>,
@@ -64,6 +66,11 @@ impl NodeHandle {
     #[must_use]
     pub fn archives(&self) -> &Arc<Archives> {
         &self.archives
+    }
+
+    #[must_use]
+    pub fn backups(&self) -> &Arc<Backups> {
+        &self.backups
     }
 
     #[must_use]
@@ -224,6 +231,14 @@ impl NodeHandle {
         limit: usize,
     ) -> Result<Vec<(Member, JobRecord)>, NodeError> {
         self.jobs.jobs_of(group, after, limit)
+    }
+
+    /// The deleted jobs of an array.
+    ///
+    /// # Errors
+    /// [`NodeError::Store`].
+    pub fn deleted_members(&self, group: GroupId) -> Result<Vec<Member>, NodeError> {
+        Ok(self.context.store.deleted_members(group)?)
     }
 
     /// Up to `limit` groups that match `filter`, newest first.

@@ -181,6 +181,18 @@ impl Home {
         self.dir().join("drafts")
     }
 
+    /// This file exists from an erasure until the garbage collection that follows it.
+    #[must_use]
+    pub fn collection_due(&self) -> PathBuf {
+        self.0.join("collection-due")
+    }
+
+    /// Files on their way into a backup, or out of one.
+    #[must_use]
+    pub fn backup_scratch(&self) -> PathBuf {
+        self.0.join("backup-scratch")
+    }
+
     /// The log of the daemon if it runs in the background.
     #[must_use]
     pub fn daemon_log(&self) -> PathBuf {

@@ -12,6 +12,7 @@
 
 mod actor;
 pub mod archive;
+pub mod backup;
 mod blob_link;
 mod bundle;
 pub mod cache;

@@ -2,7 +2,7 @@
 //! send them, because the `net` crate rejects all others. They change nothing on disk, except that
 //! [`PeerRequest::Removed`] is remembered, that [`PeerRequest::Receive`] adds to a job, that
 //! [`PeerRequest::AppendToJournal`] adds to a journal, and that [`PeerRequest::Version`] can ask for a copy.
-//! [`PeerRequest::Environment`] can ask to build or to pack a Python environment.
+//! [`PeerRequest::Environment`] can ask to build or to pack a Python environment, and [`PeerRequest::Erase`] to erase.
 //! `peer_server.rs` answers them. The values in them are defined in `peer_messages`.
 
 use std::collections::BTreeMap;
@@ -113,6 +113,10 @@ pub(crate) enum PeerRequest {
         metric: String,
         range: PointRange,
     },
+    /// The receiving node must erase what was deleted now.
+    Erase,
+    /// The names of all secrets of the receiving node, for a backup.
+    SecretNames,
 }
 
 /// The response to a [`PeerRequest`]. It does not implement `Debug` outside of tests, because it can contain secrets.
@@ -150,6 +154,9 @@ pub(crate) enum PeerResponse {
     Version(VersionResponse),
     Environment(EnvironmentAnswer),
     StorageNotices(Vec<(JobId, StorageNotices)>),
+    /// Whether there was something to erase, or why that is not done.
+    Erased(Result<bool, String>),
+    SecretNames(Vec<String>),
 }
 
 /// Sends a request to `node`. `None` if it does not respond in time.

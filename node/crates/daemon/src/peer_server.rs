@@ -10,6 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::archive::restore;
 use crate::cache::{evict, single_flight};
+use crate::cleanup::erasure::erase_now;
 use crate::cluster::exclusion::Exclusion;
 use crate::handle::NodeHandle;
 use crate::jobs::clients::receive;
@@ -105,6 +106,8 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         PeerRequest::Environment(question) => {
             PeerResponse::Environment(crate::jobs::environments::respond(&jobs, question).await)
         }
+        PeerRequest::Erase => PeerResponse::Erased(erase_now(&node.cleanup).await.map(|freed| freed.is_some())),
+        PeerRequest::SecretNames => PeerResponse::SecretNames(node.jobs.secrets().list()),
         PeerRequest::Files(_) => return None,
         PeerRequest::StorageNotices => PeerResponse::StorageNotices(node.jobs.storing.notices()),
         PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),

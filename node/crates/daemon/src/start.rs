@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use crate::actor::{LoopActor, LoopState, SERVED_MAX};
 use crate::archive;
 use crate::archive::Archives;
+use crate::backup::Backups;
 use crate::blob_link::BlobLink;
 use crate::cache::single_flight;
 use crate::cache::socket;
@@ -239,7 +240,8 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     let cache = Arc::new(cache.map_err(|source| StartError::Home { dir: config.home.cache(), source })?);
     let node = NodeHandle {
         membership: Arc::new(Membership::new(context.clone(), exclusion)),
-        cleanup: Arc::new(Cleanup::new(context.clone(), jobs.clone(), cache.clone())),
+        cleanup: Arc::new(Cleanup::new(context.clone(), jobs.clone(), cache.clone(), Signer::from_seed(seed))),
+        backups: Arc::new(Backups::new(context.clone(), jobs.versions.clone(), Signer::from_seed(seed))),
         journals: Arc::new(Journals::new(context.clone())),
         sweeps: Arc::new(Sweeps::new(context.clone(), jobs.clone())),
         counters: Arc::default(),
@@ -311,6 +313,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     spawn::blocking(move || jobs.warm_runtime_info());
     let ended = spawn::task(actor.run());
     spawn::task(crate::cleanup::run_garbage_collection(node.cleanup.clone(), config.retention));
+    spawn::task(crate::cleanup::erasure::erase_regularly(node.cleanup.clone(), lived.is_some()));
     spawn::task(crate::cleanup::saves::free_dropped_saves(node.cleanup.clone()));
     spawn::task(crate::cleanup::checkpoints::free_replaced_checkpoints(node.cleanup.clone()));
     spawn::task(crate::cleanup::memory::release_program_pages());

@@ -51,6 +51,10 @@ fn text(collected: &Collected) -> String {
     if collected.last_copies > 0 {
         text += &format!("{}\n", last_copies(collected));
     }
+    if !collected.erased_on.is_empty() {
+        text += &format!("erased what was deleted from the disks of {}\n", collected.erased_on.join(", "));
+    }
+    text.extend(collected.erasure_pending.iter().map(|line| format!("deleted data may be left: {line}\n")));
     let row = |what: &str, bytes| vec![Cell::new(what), Cell::new(ByteSize(bytes))];
     let parts = collected.disk.iter().map(|part| row(&part.what, part.bytes));
     let free = row("free on the disk", collected.disk_free_bytes);

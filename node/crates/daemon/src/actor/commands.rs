@@ -38,6 +38,9 @@ impl LoopActor {
                 self.write(event);
                 self.stop_jobs_of_expelled();
             }
+            LoopCommand::Erase(signer, reply) => {
+                crate::replication::snapshots::erase(self.context.clone(), self.reports.0.clone(), *signer, reply);
+            }
             LoopCommand::View(reply) => drop(reply.send(self.snapshot())),
             LoopCommand::Explain { job, reply } => drop(reply.send(self.core.explain(job))),
             LoopCommand::Unfinished(reply) => drop(reply.send(Unfinished::of(self.core.view()))),

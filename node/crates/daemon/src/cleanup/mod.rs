@@ -11,14 +11,17 @@
 
 pub(crate) mod checkpoints;
 pub mod disk_usage;
+pub mod erasure;
 pub(crate) mod job_disk;
 pub(crate) mod memory;
 pub(crate) mod saves;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use blobs::{Freed, Sweep, SweepUntil};
+use proto::entry::Identity;
 use proto::{ByteSize, ContentId, GroupId};
 
 use crate::cache::evict::{ASKED_MAX, evict, holders_of_blobs};
@@ -45,11 +48,14 @@ pub struct Cleanup {
     context: Arc<Context>,
     jobs: Arc<Jobs>,
     cache: Arc<Cache>,
+    signer: Identity,
+    /// Held during an erasure.
+    erasing: tokio::sync::Mutex<()>,
 }
 
 impl Cleanup {
-    pub(crate) fn new(context: Arc<Context>, jobs: Arc<Jobs>, cache: Arc<Cache>) -> Self {
-        Self { context, jobs, cache }
+    pub(crate) fn new(context: Arc<Context>, jobs: Arc<Jobs>, cache: Arc<Cache>, signer: Identity) -> Self {
+        Self { context, jobs, cache, signer, erasing: Default::default() }
     }
 }
 
@@ -90,8 +96,7 @@ pub struct Collection {
 pub fn collect(cleanup: &Cleanup, retention: Retention, dry_run: bool) -> Result<Collection, NodeError> {
     let oldest_unix_ms = retention.older_than.map_or(0, |age| unix_ms().saturating_sub(millis(age)));
     let sweep = Sweep { unused_for: UNUSED_FOR, until: SweepUntil::Done, dry_run };
-    let mut needed = needed(&cleanup.jobs, oldest_unix_ms)?;
-    cache::for_each_content(&cleanup.cache, |content| needed.extend([content]))?;
+    let needed = in_use(cleanup, oldest_unix_ms)?;
     if !dry_run {
         cleanup.context.blobs.sweep_linked(|id| needed.contains(&id), UNUSED_FOR);
     }
@@ -132,16 +137,19 @@ pub fn collect(cleanup: &Cleanup, retention: Retention, dry_run: bool) -> Result
     Ok(collection)
 }
 
-/// Removes the blobs that nothing refers to, if some of them carried an environment from one node to another. Blocks.
-fn remove_transferred(cleanup: &Cleanup) -> Result<(), NodeError> {
-    // Blobs that are too new for one collection are removed by the next.
-    if cleanup.jobs.has_moved_environment(EVERY * 3) {
-        let mut needed = needed(&cleanup.jobs, 0)?;
-        cache::for_each_content(&cleanup.cache, |content| needed.extend([content]))?;
-        let sweep = Sweep { unused_for: UNUSED_FOR, until: SweepUntil::Done, dry_run: false };
-        cleanup.context.blobs.sweep(|id| needed.contains(&id), sweep)?;
-    }
-    Ok(())
+/// The blobs of the cache, and those that [`needed`] finds. Blocks.
+fn in_use(cleanup: &Cleanup, oldest_unix_ms: u64) -> Result<BTreeSet<ContentId>, NodeError> {
+    let mut needed = needed(&cleanup.jobs, oldest_unix_ms)?;
+    cache::for_each_content(&cleanup.cache, |content| needed.extend([content]))?;
+    Ok(needed)
+}
+
+/// Removes the blobs that nothing refers to. Blocks.
+fn remove_unnamed(cleanup: &Cleanup) -> Result<(), NodeError> {
+    let (blobs, needed) = (&cleanup.context.blobs, in_use(cleanup, 0)?);
+    blobs.sweep_linked(|id| needed.contains(&id), UNUSED_FOR);
+    let sweep = Sweep { unused_for: UNUSED_FOR, until: SweepUntil::Done, dry_run: false };
+    Ok(blobs.sweep(|id| needed.contains(&id), sweep).map(drop)?)
 }
 
 /// Those of the blobs that a job refers to and that no other reachable node has. Blobs of deleted jobs do not count.
@@ -205,7 +213,10 @@ pub(crate) async fn run_garbage_collection(cleanup: Arc<Cleanup>, retention: Ret
             if is_low || retention != Retention::default() {
                 collect(&cleanup, retention, false)
             } else {
-                remove_transferred(&cleanup)?;
+                // Blobs that carried an environment to another node, and are too new now, are removed next time.
+                if cleanup.jobs.has_moved_environment(EVERY * 3) {
+                    remove_unnamed(&cleanup)?;
+                }
                 forget_checkpoints(&cleanup).map(|()| Collection::default())
             }
         };

@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::entry::Identity;
 use proto::snapshot::{Installed, SignedSnapshot, SnapshotInput, SnapshotOrder};
 use proto::{ContentId, Input, NodeId};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::context::Context;
 use crate::replication::Replication;
@@ -39,6 +40,21 @@ pub(crate) fn run(context: Arc<Context>, results: Results, order: SnapshotOrder)
         SnapshotOrder::Fetch { signed, providers } => drop(spawn::task(fetch(context, results, *signed, providers))),
         SnapshotOrder::Compact { before_unix_ms } => drop(spawn::task(compact(context, results, before_unix_ms))),
     }
+}
+
+/// Erases in a task. The core learns of the new snapshot like of any other.
+pub(crate) fn erase(
+    context: Arc<Context>,
+    results: Results,
+    signer: Identity,
+    reply: oneshot::Sender<Result<(), StoreError>>,
+) {
+    let done = move |erased: Result<Installed, StoreError>| {
+        let report =
+            |it| drop(results.send(TaskReport::Input(Input::Snapshot(SnapshotInput::Installed(Box::new(it))))));
+        let _ = reply.send(erased.map(report));
+    };
+    spawn::task(async move { drop(context.store.erase_with(signer, done).await) });
 }
 
 async fn make(context: Arc<Context>, results: Results) {

@@ -25,6 +25,7 @@ use api::{
 use blobs::Freed;
 use daemon::archive;
 use daemon::cleanup::disk_usage::disk_usage;
+use daemon::cleanup::erasure::{Erased, erase_everywhere};
 use daemon::cleanup::{self, Collection, Retention};
 use daemon::{NodeError, NodeHandle};
 use exec::inventory::command::run;
@@ -203,17 +204,19 @@ pub(crate) async fn gc(
         bytes_max: max_bytes.map(ByteSize),
         cache_max: None,
     };
-    let (collection, disk) = blocking(move || {
-        let collection = cleanup::collect(handle.cleanup(), retention, dry_run)?;
-        Ok::<_, ApiError>((collection, disk_usage(handle.home())))
-    })
-    .await?;
+    let collection = blocking(move || cleanup::collect(handle.cleanup(), retention, dry_run)).await?;
+    // This comes second, because it needs some room on the disk.
+    let erased = if dry_run { Erased::default() } else { erase_everywhere(api.node.cleanup()).await? };
+    let handle = api.node.clone();
+    let disk = blocking(move || Ok::<_, ApiError>(disk_usage(handle.home()))).await?;
     let Collection { freed, left_bytes, named, environments, environments_bytes, removed } = collection;
     let last = if dry_run { cleanup::last_copies(api.node.cleanup(), removed).await? } else { Freed::default() };
     Ok(Json(Collected {
-        blobs: freed.blobs,
-        freed_bytes: freed.bytes,
-        left_bytes,
+        blobs: freed.blobs + erased.freed.blobs,
+        freed_bytes: freed.bytes + erased.freed.bytes,
+        left_bytes: left_bytes.saturating_sub(erased.freed.bytes),
+        erased_on: erased.nodes,
+        erasure_pending: erased.pending,
         named_blobs: named.blobs,
         environments,
         environments_bytes,

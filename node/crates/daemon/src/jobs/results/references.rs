@@ -5,6 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use blobs::BlobStore;
+use proto::named_files::NamedFiles;
 use proto::record::{GroupRecord, JobRecord, Marks};
 use proto::{ContentId, GroupId, Manifest};
 use store::{GroupFilter, Parts};
@@ -154,18 +155,10 @@ fn is_kept(marks: &Marks) -> bool {
 }
 
 fn add_job(blobs: &BlobStore, job: &JobRecord, needed: &mut BTreeSet<ContentId>) {
-    for tracked in job.attempts.values().filter_map(|attempt| attempt.tracked.as_ref()?.files) {
-        add_bundle(blobs, tracked.manifest, needed);
-    }
-    for checkpoint in proto::checkpoint::kept(job) {
-        add_bundle(blobs, checkpoint.bundle.manifest, needed);
-    }
-    for finished in job.attempts.values().filter_map(|attempt| attempt.finished.as_ref()) {
-        needed.extend(finished.log.iter().map(|log| log.content));
-        if let Some(outputs) = finished.outputs {
-            add_bundle(blobs, outputs.manifest, needed);
-        }
-    }
+    let mut named = NamedFiles::default();
+    named.add_job(job);
+    named.manifests.into_iter().for_each(|manifest| add_bundle(blobs, manifest, needed));
+    needed.extend(named.logs.into_iter().map(|(content, _)| content));
 }
 
 /// Adds a manifest and its files. If the manifest is not on this node, its files need not be kept here.

@@ -68,6 +68,14 @@ impl AllStoring {
         Some(work())
     }
 
+    /// The attempts that store files now, or that have ended and are not recorded yet. `runs` tells those with a process.
+    pub(crate) fn busy(&self, runs: impl Fn(AttemptId) -> bool) -> Vec<AttemptId> {
+        let is_busy = |(attempt, storing): &(AttemptId, Arc<Storing>)| {
+            storing.saving.try_lock().is_err() || (storing.started.get().is_some() && !runs(*attempt))
+        };
+        self.all().into_iter().filter(is_busy).map(|(attempt, _)| attempt).collect()
+    }
+
     /// The jobs on this node whose files cannot be stored.
     pub(crate) fn notices(&self) -> Vec<(JobId, StorageNotices)> {
         let cut = |text: &str| text.chars().filter(|character| !character.is_control()).take(TEXT_MAX).collect();
