@@ -23,7 +23,7 @@ use daemon::{ReportDecision, TrialReport};
 use describe::Described;
 pub(crate) use describe::{held_back_reason, mark_pauses};
 use rounds::Sweep;
-pub(crate) use rounds::check_deletable;
+pub(crate) use rounds::deleted_with;
 pub(crate) use trials::TrialCache;
 
 const LISTED_DEFAULT: u32 = 50;

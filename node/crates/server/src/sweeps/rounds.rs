@@ -48,16 +48,23 @@ impl Round {
     }
 }
 
-/// Refuses to delete a round while its sweep has not ended, because the sweep would run on unseen.
-pub(crate) fn check_deletable(node: &NodeHandle, job: JobId) -> Result<(), ApiError> {
-    let Some(round) = Round::read(node, job.group)?.filter(|_| job.member == Member::Only) else { return Ok(()) };
-    match Sweep::read(node, round.definition.sweep(job.group))?.filter(|sweep| sweep.unfinished().next().is_some()) {
-        Some(sweep) => {
-            let hint = format!("stop it first: fnode sweep stop {}", sweep.id);
-            Err(ErrorBody::new(ErrorCode::Conflict, format!("sweep {} has not ended", sweep.label()), hint).into())
-        }
-        None => Ok(()),
+/// The other rounds and the generator of a sweep, which have the same command. It refuses while the sweep has not ended,
+/// because that would run on unseen, and for a later round, because the sweep needs all of them.
+pub(crate) fn deleted_with(node: &NodeHandle, job: JobId) -> Result<Vec<JobId>, ApiError> {
+    let Some(round) = Round::read(node, job.group)?.filter(|_| job.member == Member::Only) else {
+        return Ok(Vec::new());
+    };
+    let Some(sweep) = Sweep::read(node, round.definition.sweep(job.group))? else { return Ok(Vec::new()) };
+    let (id, label) = (sweep.id, sweep.label());
+    let refuse = |message: String, hint: String| Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());
+    if sweep.unfinished().next().is_some() {
+        return refuse(format!("sweep {label} has not ended"), format!("stop it first: fnode sweep stop {id}"));
     }
+    if id != job.group {
+        return refuse(format!("job {job} is a round of sweep {label}"), format!("delete all: fnode job delete {id}"));
+    }
+    let generator = node.group(generator_id(id))?.map(|_| generator_id(id));
+    Ok(sweep.rounds.iter().skip(1).map(|round| round.id).chain(generator).map(JobId::only).collect())
 }
 
 impl Sweep {

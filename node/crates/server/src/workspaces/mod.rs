@@ -61,7 +61,7 @@ async fn find_own(node: &NodeHandle, name: &str) -> Result<StoredWorkspace, ApiE
 
 /// The newest job of a workspace, which has its rights. If that is not known, it has all that it could have.
 fn spec_of(node: &NodeHandle, StoredWorkspace { workspace, .. }: &StoredWorkspace) -> Result<Arc<GroupSpec>, ApiError> {
-    if let Some(submitted) = node.group(workspace.job)?.and_then(|group| group.submitted) {
+    if let Some(submitted) = node.group(workspace.job)?.filter(|it| !it.marks.deleted).and_then(|it| it.submitted) {
         return Ok(submitted.spec);
     }
     let SubmitRequest { project, secrets, .. } = describe::request_of(workspace);

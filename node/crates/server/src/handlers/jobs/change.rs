@@ -1,9 +1,11 @@
 //! Handlers that stop, delete and mark jobs.
 
+use std::collections::BTreeSet;
+
 use crate::auth::blocking::blocking;
 use crate::describe::{self, Names};
 use crate::done::{To, done};
-use crate::error::{ApiResult, Path, ValidJson};
+use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::lookup::{has_ended, job_id, job_records};
 use crate::mlflow::check_unregistered;
 use crate::state::RouterState;
@@ -14,17 +16,17 @@ use api::submit::check_label;
 use axum::extract::State;
 use daemon::jobs::clients::client_runs;
 use daemon::jobs::clients::receive::Addition;
-use daemon::unix_ms;
+use daemon::{NodeHandle, unix_ms};
 use proto::JobId;
 use proto::event::{Event, Mark};
+use proto::record::GroupRecord;
 use store::{GroupFilter, Parts};
 
 /// Maximum size of a note or of the value of a tag, in bytes.
 const NOTE_MAX: usize = 4_096;
 /// Maximum number of tags of a job.
 const TAGS_MAX: usize = 64;
-/// Maximum number of parts that are deleted together with a job.
-const PARTS_MAX: usize = 10_000;
+const GROUPS_AT_ONCE: usize = 1_000;
 
 pub(crate) async fn stop(
     State(RouterState { api, .. }): State<RouterState>,
@@ -56,18 +58,32 @@ pub(crate) async fn delete(
         return Err(ErrorBody::new(ErrorCode::Conflict, message, format!("stop it first: fnode stop {id}")).into());
     }
     let handle = api.node.clone();
-    blocking(move || crate::sweeps::check_deletable(&handle, id).and_then(|()| check_unregistered(&handle, id)))
-        .await?;
-    // The files of its parts were only needed by this job.
-    let filter = GroupFilter { hidden: true, parts: Parts::Of(id), ..GroupFilter::default() };
-    let handle = api.node.clone();
-    for (part, record) in blocking(move || handle.groups(&filter, PARTS_MAX)).await? {
-        if record.is_finished() {
-            api.node.write(Event::Marked { job: JobId::only(part), mark: Mark::Deleted }).await?;
-        }
+    let events = blocking(move || deletion(&handle, id)).await?;
+    api.node.write_all(events).await?;
+    let text = format!("job {id} was deleted; it is erased from all disks within an hour, or now with: fnode gc");
+    Ok(done("delete", To::Job(id), text))
+}
+
+/// The events that delete a job with its parts, or a sweep with its rounds. Blocks.
+fn deletion(node: &NodeHandle, id: JobId) -> Result<Vec<Event>, ApiError> {
+    let mut jobs: Vec<JobId> = [id].into_iter().chain(crate::sweeps::deleted_with(node, id)?).collect();
+    jobs.iter().try_for_each(|&job| check_unregistered(node, job))?;
+    let mut filter = GroupFilter { hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
+    let mut parts = Vec::new();
+    loop {
+        let page = node.groups(&filter, GROUPS_AT_ONCE)?;
+        let Some(&(last, _)) = page.last() else { break };
+        let parent = |record: GroupRecord| record.submitted.as_ref()?.spec.parent.filter(|_| record.is_finished());
+        parts.extend(page.into_iter().filter_map(|(part, record)| Some((JobId::only(part), parent(record)?))));
+        filter.before = Some(last);
     }
-    api.node.write(Event::Marked { job: id, mark: Mark::Deleted }).await?;
-    Ok(done("delete", To::Job(id), format!("job {id} was deleted; fnode gc removes its files from the disk")))
+    let mut parents: BTreeSet<JobId> = jobs.iter().copied().collect();
+    while !parents.is_empty() {
+        let is_deleted = |of: &JobId| parents.contains(of) || parents.contains(&JobId::only(of.group));
+        parents = parts.extract_if(.., |(_, of)| is_deleted(of)).map(|(part, _)| part).collect();
+        jobs.extend(&parents);
+    }
+    Ok(jobs.into_iter().rev().map(|job| Event::Marked { job, mark: Mark::Deleted }).collect())
 }
 
 pub(crate) async fn mark(
