@@ -13,9 +13,9 @@ pub struct ProjectInfo {
     /// Whether only its members can use the project.
     #[serde(default)]
     pub is_closed: bool,
-    /// Number of submissions. An array counts once. Submissions that the cluster has forgotten are not included.
+    /// Number of submissions. An array counts once. Deleted ones are not included.
     pub submissions: u64,
-    /// Number of jobs, with deleted and archived ones. Each job of an array counts.
+    /// Number of jobs, with archived ones and without deleted ones. Each job of an array counts.
     pub jobs: u64,
     /// Number of jobs that have not started.
     pub queued: u64,
@@ -77,6 +77,9 @@ pub struct ProjectNotes {
 /// A note on a project.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProjectNoteInfo {
+    /// Tells it from the other notes of its project.
+    #[serde(default)]
+    pub id: String,
     /// Time at which it was written, in milliseconds since 1970. The clock is that of the node that received it.
     pub written_unix_ms: u64,
     /// Author of the note.

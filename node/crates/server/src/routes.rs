@@ -276,6 +276,8 @@ fn own_routes() -> Vec<Route> {
     log.response = ResponseKind::Log(Described::of::<LogEvent>);
     let mut points = Route::new(M::GET, "/jobs/{id}/series/{key}/events", Reader, "Stream new points of a metric", points::follow).asks::<FollowQuery>();
     points.response = ResponseKind::Events(Described::of::<MetricSeries>);
+    let mut backup = Route::new(M::POST, "/backups", Owner, "Back up the cluster and stream the progress", super::handlers::backups::save).takes::<api::backup::BackupRequest>();
+    backup.response = ResponseKind::Events(Described::of::<api::backup::BackupEvent>);
     let mut page = Route::new(M::GET, "/openapi.json", Reader, "Get this document", cluster::openapi);
     page.response = ResponseKind::Page;
     vec![
@@ -291,7 +293,8 @@ fn own_routes() -> Vec<Route> {
         Route::new(M::POST, "/pause", Owner, "Stop accepting jobs on this node", cluster::pause).gives::<Done>(),
         Route::new(M::POST, "/resume", Owner, "Accept jobs on this node again", cluster::resume).gives::<Done>(),
         Route::new(M::POST, "/shutdown", Owner, "Shut down the daemon of this node", cluster::shutdown).takes::<ShutdownRequest>().gives::<Done>(),
-        Route::new(M::POST, "/gc", Owner, "Remove files that are no longer needed from this node", cluster::gc).takes::<CollectRequest>().gives::<Collected>(),
+        Route::new(M::POST, "/gc", Owner, "Remove files that are no longer needed from this node, and erase deleted data from all", cluster::gc).takes::<CollectRequest>().gives::<Collected>(),
+        backup,
         events,
         Route::new(M::GET, "/nodes", Reader, "List all nodes", nodes::list).gives::<Nodes>(),
         Route::new(M::GET, "/nodes/{node}", Reader, "Get a node by name, id or id prefix", nodes::show).gives::<NodeStatus>(),
@@ -328,6 +331,8 @@ fn own_routes() -> Vec<Route> {
         Route::new(M::GET, "/projects", Reader, "List all projects", projects::list).gives::<Projects>(),
         Route::new(M::GET, "/projects/{name}", Reader, "Get a project", projects::show).gives::<ProjectInfo>(),
         Route::new(M::PUT, "/projects/{name}", ProjectAdmin, "Set the description of a project", projects::describe).takes::<ProjectRequest>().gives::<Done>(),
+        Route::new(M::DELETE, "/projects/{name}", ProjectAdmin, "Stop and delete a project with all that it has", super::handlers::project_deletion::delete).gives::<Done>(),
+        Route::new(M::DELETE, "/projects/{name}/notes/{note}", AnyUser, "Remove a note from a project", projects::remove_note).gives::<Done>(),
         Route::new(M::GET, "/projects/{name}/notes", Reader, "List the notes on a project, the oldest first", projects::notes).gives::<ProjectNotes>(),
         Route::new(M::POST, "/projects/{name}/notes", AnyUser, "Add a note to a project", projects::note).takes::<ProjectNoteRequest>().gives::<Done>(),
         Route::new(M::GET, "/secrets", Owner, "List the names of this node's secrets", secrets::list).gives::<SecretNames>(),

@@ -2,6 +2,7 @@
 //! the types of the API. It makes no decisions.
 
 pub(crate) mod atlas;
+pub(crate) mod backups;
 pub(crate) mod blobs;
 pub(crate) mod cache;
 pub(crate) mod cluster;
@@ -12,6 +13,7 @@ pub(crate) mod journals;
 pub(crate) mod nodes;
 pub(crate) mod overview;
 mod project_counts;
+pub(crate) mod project_deletion;
 pub(crate) mod projects;
 pub(crate) mod prometheus;
 pub(crate) mod secrets;

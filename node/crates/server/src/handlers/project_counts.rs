@@ -11,7 +11,7 @@ use crate::auth::blocking::blocking;
 use crate::error::ApiError;
 use crate::state::RouterState;
 
-/// `submitted` is the number of jobs in the project, with the deleted and archived ones.
+/// `submitted` is the number of jobs in the project, with the archived ones.
 pub(super) async fn counts(shared: &RouterState, project: &str, submitted: u64) -> Result<ProjectCounts, ApiError> {
     let (found, experiments) = match submitted {
         0 => (None, 0),

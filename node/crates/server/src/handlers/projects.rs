@@ -2,9 +2,10 @@
 
 use axum::extract::State;
 use axum::{Extension, Json};
+use proto::erasure::{note_id, note_removal};
 use proto::event::Event;
 use proto::record::Stamp;
-use proto::{NOTE_MAX, NOTES_MAX, ProjectNote};
+use proto::{JobId, JobState, NOTE_MAX, NOTES_MAX, ProjectNote};
 
 use super::project_counts;
 use crate::auth::acting_user;
@@ -77,6 +78,7 @@ pub(crate) async fn notes(
 ) -> ApiResult<ProjectNotes> {
     let summary = find(&api.node, &name).await?;
     let info = |(stamp, note): (Stamp, ProjectNote)| ProjectNoteInfo {
+        id: note_id(stamp),
         written_unix_ms: stamp.hlc.unix_ms,
         user: note.user,
         text: note.text,
@@ -110,6 +112,18 @@ pub(crate) async fn note(
     Ok(done("note", To::Project(&name), format!("project {name} has a new note{room}")))
 }
 
+pub(crate) async fn remove_note(
+    State(RouterState { api, .. }): State<RouterState>,
+    Path((name, id)): Path<(String, String)>,
+) -> ApiResult<Done> {
+    let notes = find(&api.node, &name).await?.record.notes;
+    let missing = || ErrorBody::not_found(format!("project {name} has no note {id:?}"), "see fnode project show");
+    let (stamp, note) = notes.into_iter().find(|(stamp, _)| note_id(*stamp) == id).ok_or_else(missing)?;
+    crate::auth::rights::require_owner(&format!("note {id}"), &note.user, &name)?;
+    api.node.write(note_removal(&name, stamp)).await?;
+    Ok(done("remove", To::Project(&name), format!("note {id} was removed from project {name}")))
+}
+
 fn count(node: &NodeHandle, summary: ProjectSummary) -> Result<ProjectInfo, NodeError> {
     let mut info = ProjectInfo {
         description: summary.record.description.map(|(_, text)| text).unwrap_or_default(),
@@ -121,15 +135,24 @@ fn count(node: &NodeHandle, summary: ProjectSummary) -> Result<ProjectInfo, Node
         ..ProjectInfo::default()
     };
     let filter = GroupFilter { project: Some(summary.name), hidden: true, ..GroupFilter::default() };
-    for (_, group) in linked_jobs::groups(node, &filter, COUNTED_MAX)? {
+    for (id, group) in linked_jobs::groups(node, &filter, COUNTED_MAX)? {
         let Some(submitted) = &group.submitted else { continue };
-        let tally = group.tally;
+        let mut tally = group.tally;
+        info.queued += submitted.spec.len().saturating_sub(u64::from(tally.running) + u64::from(tally.ended()));
+        for member in if submitted.spec.array.is_empty() { Vec::new() } else { node.deleted_members(id)? } {
+            let count = match node.job(JobId { group: id, member })?.map(|job| job.state()) {
+                Some(JobState::Completed) => &mut tally.completed,
+                Some(JobState::Failed) => &mut tally.failed,
+                Some(JobState::Stopped) => &mut tally.stopped,
+                _ => continue,
+            };
+            (*count, info.jobs) = (count.saturating_sub(1), info.jobs.saturating_sub(1));
+        }
         info.running += u64::from(tally.running);
         info.completed += u64::from(tally.completed);
-        info.failed += u64::from(tally.failed - tally.skipped);
+        info.failed += u64::from(tally.failed.saturating_sub(tally.skipped));
         info.skipped += u64::from(tally.skipped);
         info.stopped += u64::from(tally.stopped);
-        info.queued += submitted.spec.len().saturating_sub(u64::from(tally.running) + u64::from(tally.ended()));
     }
     Ok(info)
 }

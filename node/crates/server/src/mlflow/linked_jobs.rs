@@ -13,7 +13,7 @@ use super::call::written;
 use super::error::Result;
 use super::experiments::{self, id_of_project};
 
-fn collection(project: &str) -> String {
+pub(super) fn collection(project: &str) -> String {
     format!("mlflow-job/{}", id_of_project(project))
 }
 
@@ -40,6 +40,9 @@ pub(crate) fn projects(node: &NodeHandle) -> Result<Vec<ProjectSummary>, NodeErr
     }
     for project in &mut projects {
         for (group, jobs) in links(node, &project.name)? {
+            if node.group(group)?.is_some_and(|record| record.marks.deleted) {
+                continue;
+            }
             project.groups += 1;
             project.jobs = project.jobs.saturating_add(jobs);
             project.last_used = project.last_used.max(Some(group));
@@ -80,6 +83,7 @@ pub(crate) fn groups(
 
 fn matches(group: &GroupRecord, filter: &GroupFilter) -> bool {
     group.submitted.as_ref().is_some_and(|it| filter.user.as_ref().is_none_or(|user| *user == it.spec.user))
+        && !group.marks.deleted
         && (filter.hidden || !group.marks.is_hidden())
         && !(filter.unfinished && group.is_finished())
 }

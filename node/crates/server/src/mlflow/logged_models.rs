@@ -26,7 +26,7 @@ use crate::auth::rights::Level;
 use crate::describe::cached_run::NAME_TAG;
 
 /// The experiment of each model. The models themselves are in a collection for each experiment.
-const EXPERIMENTS: &str = "mlflow-model";
+pub(super) const EXPERIMENTS: &str = "mlflow-model";
 const STATUS_PREFIX: &str = "LOGGED_MODEL_";
 const NAME_MAX: usize = 500;
 const METRICS_MAX: usize = 200;
@@ -103,7 +103,7 @@ impl ModelMetric {
     }
 }
 
-fn collection(experiment: &str) -> String {
+pub(super) fn collection(experiment: &str) -> String {
     format!("{EXPERIMENTS}/{experiment}")
 }
 

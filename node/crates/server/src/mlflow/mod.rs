@@ -6,6 +6,7 @@
 mod artifacts;
 mod call;
 pub(crate) mod catalog;
+mod deletion;
 mod error;
 mod experiments;
 mod fields;
@@ -38,6 +39,7 @@ use crate::auth::rights::Level;
 use crate::error::ApiError;
 use crate::search::JobIndex;
 use call::MlflowCall;
+pub(crate) use deletion::removal_of_project;
 use error::{Code, Error, MlflowReply, Result};
 pub(crate) use experiments::COLLECTION as EXPERIMENTS;
 pub(crate) use model_files::model_files;

@@ -33,6 +33,11 @@ pub(super) struct Model {
 }
 
 impl Model {
+    /// The event that deletes it.
+    pub(super) fn deletion(&self) -> Option<proto::event::Event> {
+        written(COLLECTION, &self.id, &Self { id: self.id.clone(), is_deleted: true, ..Self::default() }).ok()
+    }
+
     fn to_json(&self, node: &NodeHandle) -> Result<Value> {
         let versions = Versions::read(node, self.clone())?;
         Ok(json!({

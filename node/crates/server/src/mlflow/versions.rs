@@ -311,6 +311,22 @@ pub(super) fn location(node: &NodeHandle, name: &str, which: &str) -> Result<(u6
     Ok((version.number, version.location.clone()))
 }
 
+/// The events that delete the versions whose files are in a project, and the models that have no other. Blocks.
+pub(super) fn removal_of_project(node: &NodeHandle, project: &str) -> Result<Vec<proto::event::Event>, NodeError> {
+    let mut events = Vec::new();
+    for model in registry::all(node)? {
+        let versions = read_all::<Version>(node, &version_collection(&model))?.into_iter().filter(|it| !it.is_deleted);
+        let (own, others): (Vec<_>, Vec<_>) =
+            versions.partition(|it| it.stored.as_ref().is_some_and(|it| it.0 == project));
+        events.extend(model.deletion().filter(|_| others.is_empty() && !own.is_empty()));
+        for Version { id, number, .. } in own {
+            let rest = Version { id, number, is_deleted: true, ..Version::default() };
+            events.extend(written(&version_collection(&model), &rest.id, &rest).ok());
+        }
+    }
+    Ok(events)
+}
+
 /// Fails if a version needs files of this job, or of a job of this array. Blocks.
 pub(crate) fn check_unregistered(node: &NodeHandle, id: JobId) -> Result<(), ApiError> {
     let needs_job = |version: &&Version| {

@@ -81,6 +81,13 @@ pub(crate) fn all(node: &NodeHandle) -> Result<Vec<(GroupId, Pipeline)>, NodeErr
     Ok(documents.filter_map(|(id, text)| Some((id.parse().ok()?, from_text(&text)?))).collect())
 }
 
+/// The events that remove the pipelines of a project. Blocks.
+pub(crate) fn removal_of_project(node: &NodeHandle, project: &str) -> Result<Vec<Event>, NodeError> {
+    let own = all(node)?.into_iter().filter(|(_, pipeline)| pipeline.project == project);
+    let stored = own.map(|(id, pipeline)| StoredPipeline::read(node, id, pipeline)).collect::<Result<Vec<_>, _>>()?;
+    Ok(stored.iter().flat_map(StoredPipeline::removal).collect())
+}
+
 /// Blocks.
 fn read_by_id(node: &NodeHandle, id: GroupId) -> Result<Option<StoredPipeline>, NodeError> {
     let pipeline = node.document(PIPELINES, &id.to_string())?.and_then(|text| from_text(&text));

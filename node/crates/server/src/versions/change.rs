@@ -308,6 +308,31 @@ pub(crate) async fn change(
     Ok(Json(asset_info(kind, name, asset, &history)))
 }
 
+/// The events that remove a version. Its document stays for its number, but without the address that it came from.
+fn removal(kind: AssetKind, name: &str, version: &Version) -> Vec<Event> {
+    let rest = (!version.source.is_empty()).then(|| Version { source: String::new(), ..version.clone() }.document());
+    rest.into_iter()
+        .chain([version.removal()])
+        .map(|(it, text)| written(&collection(kind, name), &it, Some(text)))
+        .collect()
+}
+
+/// The events that remove the datasets and models of a project, with their names. Blocks.
+pub(crate) fn removal_of_project(node: &NodeHandle, project: &str) -> Result<Vec<Event>, NodeError> {
+    let mut events = Vec::new();
+    for kind in AssetKind::ALL {
+        for (name, _) in node.versions().assets(kind)?.into_iter().filter(|(_, asset)| asset.project == project) {
+            let (of_name, history) = (collection(kind, &name), node.versions().history(kind, &name)?);
+            events.extend(history.versions().iter().flat_map(|version| removal(kind, &name, version)));
+            let is_number = |document: &str| document.starts_with("version/") || document.starts_with("removed/");
+            let others = node.documents(&of_name)?.into_iter().filter(|(document, _)| !is_number(document));
+            events.extend(others.map(|(document, _)| written(&of_name, &document, None)));
+            events.push(written(kind.plural(), &name, None));
+        }
+    }
+    Ok(events)
+}
+
 pub(crate) async fn remove(
     State(RouterState { api, .. }): State<RouterState>,
     RouteKind(kind): RouteKind,
@@ -344,7 +369,7 @@ pub(crate) async fn remove(
     let described = gone.iter().copied().filter(|&id| !history.metadata(id).is_empty());
     let deleted =
         aliases.chain(described.map(metadata_document)).map(|it| written(&collection(kind, &name), &it, None));
-    let events: Vec<Event> = deleted.chain(removed.iter().map(|version| editing.written(version.removal()))).collect();
+    let events: Vec<Event> = deleted.chain(removed.iter().flat_map(|version| removal(kind, &name, version))).collect();
     for batch in events.chunks(BATCH) {
         node.write_all(batch.to_vec()).await?;
     }

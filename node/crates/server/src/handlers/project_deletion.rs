@@ -1,0 +1,93 @@
+//! The handler that deletes a project with all that it has. If it is interrupted, the same request does the rest.
+
+use api::Done;
+use api::cache::CachePurgeRequest;
+use axum::Extension;
+use axum::extract::State;
+use daemon::versions::written;
+use daemon::{NodeError, NodeHandle};
+use proto::JobId;
+use proto::erasure::note_removal;
+use proto::event::{Event, Mark};
+use proto::people::{Key, PEOPLE};
+use proto::service::{SERVICES, Service};
+use proto::version::from_text;
+use store::{GroupFilter, Parts, ProjectSummary};
+
+use crate::auth::blocking::blocking;
+use crate::auth::guard::Caller;
+use crate::done::{To, done};
+use crate::error::{ApiError, ApiResult, Path, ValidJson};
+use crate::state::RouterState;
+use crate::webhooks::WEBHOOKS;
+use crate::{mlflow, pipelines, schedules, services, versions, workspaces};
+
+/// Number of groups that are read, and of events that are written, at a time.
+const BATCH: usize = 500;
+
+pub(crate) async fn delete(
+    State(shared): State<RouterState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> ApiResult<Done> {
+    let node = &shared.api.node;
+    node.catch_up().await?;
+    let summary = super::projects::find(node, &name).await?;
+    // These come first, because they would start further jobs.
+    for (schedule, _) in schedules::all(node)?.into_iter().filter(|(_, it)| it.project == name) {
+        let _ = schedules::control::remove(State(shared.clone()), Path(schedule)).await?;
+    }
+    let is_own = |text: &str| from_text::<Service>(text).is_some_and(|service| service.project == name);
+    for (service, _) in node.documents(SERVICES)?.into_iter().filter(|(_, text)| is_own(text)) {
+        let _ = services::control::remove(State(shared.clone()), Extension(caller.clone()), Path(service)).await?;
+    }
+    for stored in node.versions().workspaces()?.into_iter().filter(|it| it.workspace.project == name) {
+        let _ = workspaces::remove(State(shared.clone()), Path(stored.name)).await?;
+    }
+    for (webhook, _) in WEBHOOKS.list(node)?.into_iter().filter(|(_, it)| it.project == name) {
+        let _ = WEBHOOKS.remove(node, &webhook).await?;
+    }
+    let cached = CachePurgeRequest { project: name.clone(), ..CachePurgeRequest::default() };
+    let _ = super::cache::purge_many(State(shared.clone()), ValidJson(cached)).await?;
+    let handle = node.clone();
+    for batch in blocking(move || deletion(&handle, &summary)).await?.chunks(BATCH) {
+        node.write_all(batch.to_vec()).await?;
+    }
+    let text = format!("project {name} was deleted; it is erased from all disks within an hour, or now with: fnode gc");
+    Ok(done("delete", To::Project(&name), text))
+}
+
+/// Its members come last, so that a closed project is never open with some of its content. Blocks.
+fn deletion(node: &NodeHandle, ProjectSummary { name, record, .. }: &ProjectSummary) -> Result<Vec<Event>, ApiError> {
+    let mut events = jobs(node, name)?;
+    events.extend(pipelines::removal_of_project(node, name)?);
+    events.extend(versions::change::removal_of_project(node, name)?);
+    events.extend(mlflow::removal_of_project(node, name)?);
+    events.extend(record.notes.keys().map(|&stamp| note_removal(name, stamp)));
+    let undescribed = Event::ProjectDescribed { project: name.clone(), description: String::new() };
+    events.extend(record.description.as_ref().map(|_| undescribed));
+    let policy = node.policy()?;
+    let members = policy.members.get(name).into_iter().flat_map(|members| members.keys());
+    let keys = members.map(|user| Key::Member { project: name, user }).chain([Key::Quota(name), Key::Closed(name)]);
+    for key in keys.map(|key| key.name()) {
+        events.extend(node.document(PEOPLE, &key)?.map(|_| written(PEOPLE, &key, None)));
+    }
+    Ok(events)
+}
+
+/// Stops come first, and the newest job first, so that no stop starts a job that depends on it.
+fn jobs(node: &NodeHandle, project: &str) -> Result<Vec<Event>, NodeError> {
+    let project = Some(project.to_owned());
+    let mut filter = GroupFilter { project, hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
+    let (mut stops, mut deletions) = (Vec::new(), Vec::new());
+    loop {
+        let page = node.groups(&filter, BATCH)?;
+        let Some(&(last, _)) = page.last() else { return Ok([stops, deletions].concat()) };
+        for (group, record) in page {
+            let job = JobId::only(group);
+            stops.extend((!record.is_finished()).then_some(Event::StopRequested { job }));
+            deletions.push(Event::Marked { job, mark: Mark::Deleted });
+        }
+        filter.before = Some(last);
+    }
+}
