@@ -189,6 +189,26 @@ impl Client {
         if response.status().is_success() { Ok(response) } else { Err(self.refused(response).await) }
     }
 
+    /// Reads the server-sent events of a response until `take` returns a value. This has no time limit.
+    pub(crate) async fn follow<E: DeserializeOwned, T>(
+        &self,
+        response: Response<Incoming>,
+        mut take: impl FnMut(E) -> Result<Option<T>, CliError>,
+    ) -> Result<T, CliError> {
+        let (mut body, mut text) = (response.into_body(), Vec::new());
+        while let Some(Ok(frame)) = body.frame().await {
+            text.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
+            while let Some(end) = text.iter().position(|&byte| byte == b'\n') {
+                let line: Vec<u8> = text.drain(..=end).collect();
+                let event = line.strip_prefix(b"data:").and_then(|json| serde_json::from_slice(json).ok());
+                if let Some(result) = event.map(&mut take).transpose()?.flatten() {
+                    return Ok(result);
+                }
+            }
+        }
+        Err(self.broken("closed the connection while it copied the files".to_owned()))
+    }
+
     /// A damaged token is an error. The node would ignore it, and the program would get the rights of its account.
     fn authorization(&self) -> Result<Option<HeaderValue>, CliError> {
         let Some(token) = self.personal_token.as_deref().map(str::trim) else { return Ok(self.token.clone()) };

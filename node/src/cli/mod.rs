@@ -1,4 +1,4 @@
-//! The command line. It uses only the HTTP API of the node, except in `start.rs`, which starts the daemon.
+//! The command line. It uses only the HTTP API of the node, except to start the daemon and to restore a backup.
 //!
 //! Start with `args.rs`, which defines the commands, and [`main`]. Each group of commands has its own file.
 //! `error.rs` converts errors to a message and an exit code.
@@ -121,6 +121,7 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
             let settings = Settings::read(home.clone(), &StartArgs::default(), &variables)?;
             small_runtime()?.block_on(cluster::doctor(Client::new(&home.value), &settings, output))
         }
+        Command::Restore(args) => small_runtime()?.block_on(cluster::backup::restore(&home, &args, output)),
         // This only connects to the daemon of the data directory. If that one has already stopped, the command must
         // not stop the node that serves the whole machine.
         Command::Shutdown(args) => {
@@ -198,12 +199,14 @@ async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, 
         Command::Webhook(command) => webhook::webhook(client, command, output).await,
         Command::Env(command) => environment::env(client, command, output).await,
         Command::Gc(args) => cluster::gc::gc(client, &args, output).await,
+        Command::Backup(args) => cluster::backup::backup(client, &args, output).await,
         Command::Version => cluster::version(client, output).await,
         // The other commands do not need the daemon and were executed before.
         Command::Start(_)
         | Command::Config(_)
         | Command::Completion(_)
         | Command::Doctor
+        | Command::Restore(_)
         | Command::Sdk(_)
         | Command::Shutdown(_) => Ok(Exit::Done),
     }

@@ -2,6 +2,7 @@
 //! arguments. `start.rs`, `submit.rs` and the other files beside it execute the commands. Every command has `--json`
 //! and `--home`. An option has the same meaning in all commands.
 
+mod backup;
 mod cache;
 mod environment;
 mod image;
@@ -22,6 +23,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
+pub(crate) use backup::{BackupArgs, RestoreArgs};
 pub(crate) use cache::{CacheArgs, CacheCommand, CacheGcArgs, CacheListArgs, CachePurgeArgs, CacheVerifyArgs};
 pub(crate) use environment::{EnvCommand, EnvGcArgs};
 pub(crate) use image::{ImageCommand, image_name};
@@ -179,12 +181,28 @@ pub(crate) enum Command {
     Env(EnvCommand),
     /// Free disk space on this node, and show what takes the rest
     #[command(after_help = "\
-            Files that no job needs and Python environments that no job has used for 30 days are removed.\n\n\
+            Files that no job needs and Python environments that no job has used for 30 days are removed. \
+            All nodes also erase deleted jobs, versions and notes from their disks.\n\n\
             EXAMPLES:\n  \
             fnode gc --dry-run          show what takes space, and what would be removed\n  \
             fnode gc --older-than 30d   also remove files of older jobs, unless they are kept (fnode job keep)\n  \
             fnode gc --max-size 100GiB --yes")]
     Gc(GcArgs),
+    /// Save the running cluster to a directory or an object store. Only new files are copied
+    #[command(after_help = "\
+            A backup has all records, and the files of jobs, datasets, models, workspaces and images.\n\n\
+            EXAMPLES:\n  \
+            fnode backup /mnt/backup/lab\n  \
+            fnode backup s3://lab-backup/fnode --keep 14")]
+    Backup(BackupArgs),
+    /// Make the first node of a new cluster from a backup
+    #[command(after_help = "\
+            The data directory must not have a node. Afterwards, start it, and let other machines join.\n\n\
+            EXAMPLES:\n  \
+            fnode restore /mnt/backup/lab && fnode start --detach\n  \
+            fnode restore s3://lab-backup/fnode --from 2026-03-01\n  \
+            fnode restore /mnt/backup/lab --check")]
+    Restore(RestoreArgs),
     /// Show and remove cached results of function calls
     #[command(subcommand_required = true)]
     Cache(CacheArgs),
@@ -194,7 +212,7 @@ pub(crate) enum Command {
     /// Manage secret values for jobs, such as access tokens
     #[command(subcommand_required = true)]
     Secret(SecretArgs),
-    /// Show and describe projects, and set their members and quotas
+    /// Show, describe and delete projects, and set their members and quotas
     #[command(subcommand_required = true)]
     Project(ProjectArgs),
     /// Show as whom you act, with your rights and your quota
@@ -377,6 +395,12 @@ pub(crate) enum ProjectCommand {
         after_help = "EXAMPLES:\n  fnode project note mnist \"dropout 0.5 was too much\"\n  fnode project show mnist"
     )]
     Note(ProjectNoteArgs),
+    /// Remove a note from a project
+    #[command(after_help = "EXAMPLES:\n  fnode project show mnist\n  fnode project remove-note mnist 3fa2c1d09b")]
+    RemoveNote(RemoveNoteArgs),
+    /// Stop and delete a project with all its jobs, datasets, models, services, schedules and workspaces
+    #[command(after_help = "EXAMPLES:\n  fnode project delete scratch\n  fnode project delete scratch --yes")]
+    Delete(DeleteProjectArgs),
     /// Manage the members of a project. A project is open to all users until you add the first member
     #[command(subcommand)]
     Member(MemberCommand),
@@ -405,6 +429,26 @@ pub(crate) struct ProjectNoteArgs {
     /// Text of at most 4096 bytes. A project keeps its latest 200 notes
     #[arg(value_name = "TEXT")]
     pub(crate) text: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RemoveNoteArgs {
+    /// Name of the project
+    #[arg(value_name = "PROJECT", value_parser = values::project)]
+    pub(crate) project: String,
+    /// Id of the note, as fnode project show prints it
+    #[arg(value_name = "NOTE")]
+    pub(crate) note: String,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DeleteProjectArgs {
+    /// Name of the project
+    #[arg(value_name = "PROJECT", value_parser = values::project)]
+    pub(crate) project: String,
+    /// Do not ask
+    #[arg(long, short)]
+    pub(crate) yes: bool,
 }
 
 #[derive(Debug, Args)]

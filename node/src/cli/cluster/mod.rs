@@ -1,6 +1,7 @@
 //! Commands for the daemon and the cluster: shutdown, invite, status, nodes, pause, doctor, secrets, projects and
 //! version.
 
+pub(crate) mod backup;
 pub(crate) mod config;
 pub(crate) mod gc;
 pub(crate) mod join;
@@ -433,6 +434,18 @@ pub(crate) async fn project(mut client: Client, command: ProjectCommand, output:
             let done: Done = client.post(&path, &ProjectNoteRequest { text, user }).await?;
             print_done(&done, output)
         }
+        ProjectCommand::RemoveNote(args) => {
+            let path = format!("/projects/{}/notes/{}", segment(&args.project), segment(&args.note));
+            print_done(&client.json(Method::DELETE, &path, None::<&()>).await?, output)
+        }
+        ProjectCommand::Delete(args) => {
+            let path = format!("/projects/{}", segment(&args.project));
+            let what = project_contents(&client.get(&path).await?);
+            if !args.yes && !confirmed(&format!("Delete {what}? This cannot be undone."))? {
+                return Err(CliError::usage("nothing was deleted", format!("use --yes to delete {what}")));
+            }
+            print_done(&client.json(Method::DELETE, &path, None::<&()>).await?, output)
+        }
         ProjectCommand::Describe(DescribeArgs { project, text }) => {
             let path = format!("/projects/{}", segment(&project));
             let done: Done = client.json(Method::PUT, &path, Some(&ProjectRequest { description: text })).await?;
@@ -450,6 +463,23 @@ struct ShownProject {
     notes: ProjectNotes,
 }
 
+/// A project and what it has, for a question.
+fn project_contents(project: &ProjectInfo) -> String {
+    let (has, unfinished) = (project.counts.clone().unwrap_or_default(), project.queued + project.running);
+    let counts = [
+        (project.jobs.saturating_sub(unfinished), "ended job"),
+        (unfinished, "unfinished job"),
+        (has.datasets, "dataset"),
+        (has.models, "model"),
+        (has.services, "service"),
+        (has.schedules, "schedule"),
+        (has.pipelines, "pipeline"),
+        (has.workspaces, "workspace"),
+    ];
+    let parts: Vec<String> = counts.iter().filter(|it| it.0 > 0).map(|&(count, what)| counted(count, what)).collect();
+    format!("project {}{}{}", project.name, if parts.is_empty() { "" } else { " with " }, parts.join(", "))
+}
+
 async fn show_project(mut client: Client, name: &str, output: Printer) -> Result<Exit, CliError> {
     let path = format!("/projects/{}", segment(name));
     let project: ProjectInfo = client.get(&path).await?;
@@ -463,7 +493,10 @@ async fn show_project(mut client: Client, name: &str, output: Printer) -> Result
     if !notes.notes.is_empty() {
         let now = now_unix_ms();
         let note = |note: &ProjectNoteInfo| {
-            fields(&[(&*format!("{} ago, {}", ago(note.written_unix_ms, now), note.user), note.text.clone())])
+            fields(&[(
+                &*format!("{} ago, {}", ago(note.written_unix_ms, now), note.user),
+                format!("{} ({})", note.text, note.id),
+            )])
         };
         text += "\n";
         text.extend(notes.notes.iter().map(note));

@@ -174,30 +174,14 @@ pub(crate) async fn copy(
 /// are not fetched again. The query selects the files.
 async fn fetch_to_node(client: &mut Client, job: &str, query: &str, is_quiet: bool) -> Result<(), CliError> {
     let route = format!("/jobs/{}/outputs/fetch{query}", segment(job));
-    let mut body = client.send_bytes(Method::GET, &route, "application/json", bytes::Bytes::new()).await?.into_body();
+    let response = client.send_bytes(Method::GET, &route, "application/json", bytes::Bytes::new()).await?;
     let bar = bar("from other nodes", is_quiet);
-    let mut text = Vec::new();
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|_| client.broken("closed the connection while it fetched the files".to_owned()))?;
-        text.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
-        while let Some(end) = text.iter().position(|&byte| byte == b'\n') {
-            let line: Vec<u8> = text.drain(..=end).collect();
-            let event = line.strip_prefix(b"data:").and_then(|json| serde_json::from_slice::<FetchEvent>(json).ok());
-            match event {
-                Some(FetchEvent { error: Some(error), .. }) => return Err(CliError::Refused(error)),
-                Some(FetchEvent { done: true, .. }) => {
-                    bar.finish_and_clear();
-                    return Ok(());
-                }
-                Some(FetchEvent { bytes_done, bytes_total, .. }) => {
-                    bar.set_length(bytes_total);
-                    bar.set_position(bytes_done);
-                }
-                None => {}
-            }
-        }
-    }
-    Err(client.broken("closed the connection while it fetched the files".to_owned()))
+    let take = |FetchEvent { bytes_done, bytes_total, done, error }| {
+        bar.set_length(bytes_total);
+        bar.set_position(bytes_done);
+        error.map_or(Ok(done.then(|| bar.finish_and_clear())), |error| Err(CliError::Refused(error)))
+    };
+    client.follow(response, take).await
 }
 
 /// Replaces a damaged file. The daemon removes its copy and fetches the file from another node.
