@@ -22,6 +22,7 @@ mod storage;
 pub mod sweep;
 #[cfg(test)]
 mod test_support;
+pub mod text;
 pub mod version;
 pub mod workspace;
 

@@ -1,0 +1,156 @@
+//! The one reader of the text files that people write, and explanations of the mistakes that editors hide.
+
+pub mod shell;
+
+/// The characters of Windows-1252 for the bytes from 0x80. Those from 0xA0 have the same numbers in Unicode.
+const WINDOWS_1252: &str = "€�‚ƒ„…†‡ˆ‰Š‹Œ�Ž��‘’“”•–—˜™š›œ�žŸ";
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// The text of a file in UTF-8, UTF-16 or UTF-32, without byte order marks, and with `\n` at the ends of lines.
+///
+/// Comments that begin with `#` may be in Windows-1252. Anywhere else, a wrong guess of the encoding would change a
+/// name or a value, so that is an error.
+///
+/// # Errors
+/// The cause and the remedy. They fit after "cannot read FILE: ".
+pub fn decode(bytes: &[u8]) -> Result<String, String> {
+    let text = match bytes {
+        [0xff, 0xfe, 0, 0, ..] | [1..=0x7f, 0, 0, 0, ..] => utf32(bytes, u32::from_le_bytes),
+        [0, 0, 0xfe, 0xff, ..] | [0, 0, 0, 1..=0x7f, ..] => utf32(bytes, u32::from_be_bytes),
+        // Another program has appended a line in UTF-8, which would be read as Chinese.
+        [0xff, 0xfe, .., b'\n'] => None,
+        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(bytes, u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(bytes, u16::from_be_bytes),
+        _ => Some(utf8(bytes)?),
+    };
+    let text = text.filter(|text| !text.contains('\0'));
+    let text = text.ok_or("it is not a text, or it mixes encodings; save it as UTF-8")?;
+    // DOS ends a file with Ctrl-Z. Files that were joined have a mark at the start of each part.
+    let text = text.trim_start_matches(BYTE_ORDER_MARK).trim_end_matches('\u{1a}').replace("\n\u{feff}", "\n");
+    Ok(text.replace(if text.contains('\n') { "\r\n" } else { "\r" }, "\n"))
+}
+
+fn utf32(bytes: &[u8], unit: fn([u8; 4]) -> u32) -> Option<String> {
+    let (units, []) = bytes.as_chunks() else { return None };
+    units.iter().map(|&bytes| char::from_u32(unit(bytes))).collect()
+}
+
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
+    let (units, []) = bytes.as_chunks() else { return None };
+    char::decode_utf16(units.iter().map(|&bytes| unit(bytes))).map(Result::ok).collect()
+}
+
+fn utf8(bytes: &[u8]) -> Result<String, String> {
+    let mut text = String::with_capacity(bytes.len());
+    for (index, line) in bytes.split_inclusive(|&byte| byte == b'\n').enumerate() {
+        let valid = line.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+        let rest = &line[valid.len()..];
+        let has_comment = || valid.split([' ', '\t', BYTE_ORDER_MARK]).any(|word| word.starts_with('#'));
+        if !rest.is_empty() && !has_comment() {
+            return Err(format!("line {} is not UTF-8 text; save it as UTF-8", index + 1));
+        }
+        let special = |byte: u8| WINDOWS_1252.chars().nth(byte.checked_sub(0x80)?.into());
+        text.extend(valid.chars().chain(rest.iter().map(|&byte| special(byte).unwrap_or(byte.into()))));
+    }
+    Ok(text)
+}
+
+/// Cause and remedy, if this character comes from a web page or a word processor and only looks like syntax.
+#[must_use]
+pub fn look_alike(character: char) -> Option<String> {
+    let (name, remedy) = match character {
+        '\u{a0}' | '\u{202f}' => ("a no-break space", "replace it with a space"),
+        '\u{2000}'..='\u{200a}' | '\u{3000}' => ("an unusual space", "replace it with a space"),
+        '\u{200b}' | '\u{2060}' | BYTE_ORDER_MARK => ("an invisible character", "remove it"),
+        '‘' | '’' | '“' | '”' | '„' => ("a typographic quotation mark", "use a straight one"),
+        _ => return None,
+    };
+    Some(format!("there is {name} (U+{:04X}); {remedy}", u32::from(character)))
+}
+
+/// The line, the cause and the remedy of an error in the JSON `text`.
+#[must_use]
+pub fn explain_json(text: &str, error: &serde_json::Error) -> String {
+    let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
+    let rest = &line[line.floor_char_boundary(error.column().saturating_sub(1))..];
+    let message = error.to_string();
+    let message = message.rsplit_once(" at line ").map_or(message.as_str(), |(message, _)| message);
+    let begins = |words: &[&str]| words.iter().any(|word| rest.starts_with(word));
+    let cause = match message {
+        "trailing comma" => "there is a comma before the closing bracket; remove it",
+        "recursion limit exceeded" => "the nesting is deeper than 127 levels; use fewer",
+        _ if error.is_data() => "this is not an object; write keys with values, such as {\"lr\": 0.1}",
+        _ if error.is_eof() => "the text ends early; add the closing quote or bracket",
+        _ if begins(&["/", "#"]) => "JSON has no comments; remove it",
+        _ if begins(&["NaN", "Infinity"]) => "JSON has neither NaN nor Infinity; write a number, or a text in quotes",
+        _ if begins(&["True", "False", "None"]) => "JSON does not have the words of Python; write true, false or null",
+        _ if begins(&["'"]) => "JSON has no single quotes; use double quotes",
+        _ => &rest.chars().next().and_then(look_alike).unwrap_or_else(|| format!("{message}; correct it")),
+    };
+    format!("line {}, column {}: {cause}", error.line(), error.column())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "name: Köln 😀\nsize: 1\n";
+
+    fn wide(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(unit).collect()
+    }
+
+    #[test]
+    fn every_form_of_a_file_gives_the_same_text() {
+        let forms = [
+            TEXT.to_owned(),
+            format!("\u{feff}{TEXT}"),
+            format!("\u{feff}{}\u{1a}", TEXT.replace('\n', "\r\n")),
+            TEXT.replace('\n', "\r"),
+            TEXT.replacen('\n', "\r\n\u{feff}", 1),
+        ];
+        for form in forms {
+            let widest = |unit: fn(u32) -> [u8; 4]| form.chars().map(u32::from).flat_map(unit).collect();
+            let (little, big) = (wide(&form, u16::to_le_bytes), wide(&form, u16::to_be_bytes));
+            for bytes in [form.clone().into_bytes(), little, big, widest(u32::to_le_bytes), widest(u32::to_be_bytes)] {
+                assert_eq!(decode(&bytes).as_deref(), Ok(TEXT), "{bytes:?}");
+            }
+        }
+        assert_eq!(decode(b"").as_deref(), Ok(""));
+    }
+
+    #[test]
+    fn only_comments_may_be_in_windows_1252() {
+        assert_eq!(decode(b"# B\xfcro\na: 1 # \x80 \x9f\n").as_deref(), Ok("# Büro\na: 1 # € Ÿ\n"));
+        for bytes in [&b"# a\nB\xfcro"[..], b"\na#\xfc", b"\n\xfc # a"] {
+            assert_eq!(decode(bytes).unwrap_err(), "line 2 is not UTF-8 text; save it as UTF-8");
+        }
+    }
+
+    #[test]
+    fn a_file_to_which_another_encoding_was_appended_is_refused() {
+        let windows = wide("\u{feff}a\r\n", u16::to_le_bytes);
+        for parts in [[&windows[..], b"secret\n"], [&windows, b"secrets\n"], [b"a\n", &windows[2..]]] {
+            assert!(decode(&parts.concat()).unwrap_err().contains("mixes encodings"), "{parts:?}");
+        }
+    }
+
+    #[test]
+    fn errors_in_json_have_their_line_and_cause() {
+        for (text, start) in [
+            ("{\n\"a\": 1,\n}", "line 3, column 1: there is a comma"),
+            ("{\"a\": NaN}", "line 1, column 7: JSON has neither NaN"),
+            ("{\"a\": -Infinity}", "line 1, column 8: JSON has neither NaN"),
+            ("{\n// a\n}", "line 2, column 1: JSON has no comments"),
+            ("{'a': 1}", "line 1, column 2: JSON has no single quotes"),
+            ("{\"ä\": True}", "line 1, column 8: JSON does not have the words"),
+            ("{\"a\":\u{a0}1}", "line 1, column 6: there is a no-break space (U+00A0)"),
+            ("{“a”: 1}", "line 1, column 2: there is a typographic"),
+            ("{\"a\": 1", "line 1, column 7: the text ends early"),
+            ("{\"a\" 1}", "line 1, column 6: expected `:`; correct it"),
+        ] {
+            let error = serde_json::from_str::<serde_json::Value>(text).unwrap_err();
+            assert!(explain_json(text, &error).starts_with(start), "{text}: {}", explain_json(text, &error));
+        }
+    }
+}
