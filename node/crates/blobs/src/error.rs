@@ -90,10 +90,12 @@ pub enum PackError {
         /// The error of the operating system.
         source: io::Error,
     },
-    /// A line of `.fnodeignore` is not a valid pattern.
-    #[error("{reason}; .fnodeignore uses the syntax of .gitignore")]
+    /// A `.fnodeignore` cannot be read, or has an invalid pattern.
+    #[error("cannot read {}: {reason}", path.display())]
     IgnoreFile {
-        /// The file, the line number and the pattern.
+        /// The file.
+        path: PathBuf,
+        /// The cause and the remedy.
         reason: String,
     },
     /// There are more entries than a manifest can contain, or their names are too long in total.

@@ -6,19 +6,18 @@ use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
-use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use ignore::gitignore::Gitignore;
 use ignore::{DirEntry, WalkBuilder};
 use proto::blob::{os_path, path_text};
 
 use super::error::PackError;
+use super::ignore_files::{self, IGNORE_FILE};
 use super::linked::is_linked_directory;
 use super::stat_cache::Stamp;
 use job_files::JobDirectory;
 
-/// The file with the patterns of files to exclude. It is itself part of the bundle, so that a job can be submitted
-/// again from its copy.
-const IGNORE_FILE: &str = ".fnodeignore";
 /// Names of directories that are excluded by default, because other tools create them again. A pattern with `!` in the
 /// root's `.fnodeignore` includes them.
 pub const LEFT_OUT: [&str; 11] = [
@@ -90,7 +89,8 @@ pub(super) fn walk(
     let mut found = Vec::new();
     let mut directories = BTreeSet::new();
     let mut inhabited = BTreeSet::new();
-    for entry in walker(root, rules).build() {
+    let (walker, patterns) = walker(root, rules);
+    for entry in walker.build() {
         let entry = match entry {
             Ok(entry) => entry,
             Err(error) => {
@@ -98,9 +98,6 @@ pub(super) fn walk(
                 continue;
             }
         };
-        if let Some(error) = entry.error() {
-            return Err(PackError::IgnoreFile { reason: error.to_string() });
-        }
         if entry.depth() == 0 {
             continue;
         }
@@ -119,6 +116,7 @@ pub(super) fn walk(
             Err(error) => odd(error)?,
         }
     }
+    std::mem::replace(&mut *patterns.lock().unwrap_or_else(PoisonError::into_inner), Ok(Vec::new()))?;
     add_empty(&mut found, directories, &inhabited);
     Ok(found)
 }
@@ -126,7 +124,7 @@ pub(super) fn walk(
 /// The entries of the repositories of git in `root`, and in the directories of `found`. Patterns would damage a
 /// repository, so `.fnodeignore` can only leave it out as a whole.
 pub(super) fn walk_repositories(root: &Path, found: &[WalkedEntry]) -> Result<Vec<WalkedEntry>, PackError> {
-    let (patterns, _) = Gitignore::new(root.join(IGNORE_FILE));
+    let patterns = ignore_files::read(root)?;
     let parents = found.iter().flat_map(|entry| entry.path.match_indices('/').map(|(at, _)| &entry.path[..=at]));
     let mut entries = Vec::new();
     for parent in parents.chain([""]).collect::<BTreeSet<&str>>() {
@@ -151,7 +149,9 @@ pub(super) fn walk_repositories(root: &Path, found: &[WalkedEntry]) -> Result<Ve
 /// The paths below `root` that git does not ignore, also if `root` is not in a repository.
 #[must_use]
 pub fn seen_by_git(root: &Path) -> BTreeSet<String> {
-    let mut builder = walker(root, Rules::Bundle);
+    let (mut builder, _) = walker(root, Rules::Bundle);
+    // What a `!pattern` includes is sent on purpose.
+    builder.add_custom_ignore_filename(IGNORE_FILE);
     builder.git_ignore(true).git_exclude(true).git_global(true).require_git(false);
     // The rules of directories above count only inside a repository.
     builder.parents(root.ancestors().any(|dir| dir.join(".git").exists()));
@@ -240,19 +240,35 @@ fn add_empty(found: &mut Vec<WalkedEntry>, directories: BTreeSet<String>, inhabi
     found.sort_unstable_by(|a, b| a.path.cmp(&b.path));
 }
 
-fn walker(root: &Path, rules: Rules) -> WalkBuilder {
+/// The patterns of the directories from the root to the current entry, or the error that has ended the walk.
+type Patterns = Arc<Mutex<Result<Vec<Gitignore>, PackError>>>;
+
+fn walker(root: &Path, rules: Rules) -> (WalkBuilder, Patterns) {
     let mut builder = WalkBuilder::new(root);
     builder.standard_filters(false).follow_links(false);
     if rules == Rules::Archive {
         builder.same_file_system(true);
     }
-    builder.add_custom_ignore_filename(IGNORE_FILE);
-    let mut patterns = GitignoreBuilder::new(root);
-    // Errors are ignored here. The walk itself reports invalid patterns with their line numbers.
-    let _ = patterns.add(root.join(IGNORE_FILE));
-    let included = patterns.build().unwrap_or_else(|_| Gitignore::empty());
-    builder.filter_entry(move |entry| entry.depth() == 0 || !is_left_out(entry, &included));
-    builder
+    let patterns = Arc::new(Mutex::new(ignore_files::read(root).map(|first| vec![first])));
+    let shared = Arc::clone(&patterns);
+    builder.filter_entry(move |entry| {
+        let mut patterns = shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let Ok(above) = &mut *patterns else { return false };
+        if entry.depth() == 0 {
+            return true;
+        }
+        above.truncate(entry.depth());
+        let is_dir = entry.file_type().is_some_and(|kind| kind.is_dir());
+        let is_kept = !ignore_files::excludes(above, entry.path(), is_dir) && !is_left_out(entry, &above[0]);
+        if is_kept && is_dir {
+            match ignore_files::read(entry.path()) {
+                Ok(inner) => above.push(inner),
+                Err(error) => *patterns = Err(error),
+            }
+        }
+        is_kept
+    });
+    (builder, patterns)
 }
 
 /// Whether the default patterns exclude an entry and no `!pattern` of the user includes it.
@@ -325,9 +341,6 @@ fn unreadable(root: &Path, error: ignore::Error) -> PackError {
         }
     }
     let path = path_of(&error).unwrap_or_else(|| root.to_owned());
-    let text = error.to_string();
-    match error.into_io_error() {
-        Some(source) => PackError::Unreadable { path, source },
-        None => PackError::IgnoreFile { reason: text },
-    }
+    let other = io::Error::other(error.to_string());
+    PackError::Unreadable { path, source: error.into_io_error().unwrap_or(other) }
 }

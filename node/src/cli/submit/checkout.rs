@@ -2,8 +2,7 @@
 //! this while it hashes the files. If git is missing, slow or fails, only this information is missing. All calls of
 //! git run at the same time and take at most [`GIT_MAX`].
 
-use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -29,8 +28,7 @@ pub(crate) struct CheckoutScan {
     is_cut: bool,
     /// Untracked files.
     untracked: Vec<String>,
-    /// Tracked files that match `.fnodeignore`. `None` if git did not report them.
-    stays: Option<BTreeSet<String>>,
+    dir: PathBuf,
 }
 
 /// Starts to collect the information about `dir` in other threads. The result is `None` if the directory is not in a
@@ -48,9 +46,6 @@ fn look(dir: &Path) -> Option<CheckoutScan> {
     std::thread::scope(|scope| {
         let aside = |words: &'static [&'static str]| scope.spawn(move || git(dir, words));
         let untracked = aside(&["ls-files", "-z", "--others", "--exclude-standard"]);
-        // `.fnodeignore` has the syntax of `.gitignore`. The diff must not show the content of ignored files, not
-        // even of deleted ones.
-        let stays = aside(&["ls-files", "-z", "--cached", "--ignored", "--exclude-per-directory=.fnodeignore"]);
         let config = aside(&["config", "--get-regexp", r"^(remote\.origin\.url|user\.name|user\.email)$"]);
         let diff = aside(&[
             "diff",
@@ -71,7 +66,6 @@ fn look(dir: &Path) -> Option<CheckoutScan> {
         let mut lines = head.lines();
         let (commit, branch) = (lines.next()?, lines.next().unwrap_or_default());
         let untracked = untracked.join().ok().flatten();
-        let stays = stays.join().ok().flatten();
         let config = config.join().ok().flatten().unwrap_or_default();
         let diff = diff.join().ok().flatten();
         let is_unknown = diff.is_none() || untracked.is_none();
@@ -87,8 +81,7 @@ fn look(dir: &Path) -> Option<CheckoutScan> {
             diff: None,
         };
         let untracked = names(&untracked.unwrap_or_default()).collect();
-        let stays = stays.map(|stays| names(&stays).collect());
-        Some(CheckoutScan { word, is_cut: diff.len() as u64 >= OUTPUT_MAX, diff, untracked, stays })
+        Some(CheckoutScan { word, is_cut: diff.len() as u64 >= OUTPUT_MAX, diff, untracked, dir: dir.to_owned() })
     })
 }
 
@@ -136,9 +129,9 @@ fn bounded(text: &str) -> String {
 
 impl CheckoutScan {
     /// The uncommitted changes of files in the bundle, and whether they were truncated. Changes of files that match
-    /// `.fnodeignore` are left out.
+    /// `.fnodeignore` are left out, even if they were deleted.
     pub(crate) fn diff_of(&self, manifest: &Manifest) -> Option<(String, bool)> {
-        let stays = |path: &str| self.stays.as_ref().is_none_or(|stays| stays.contains(path));
+        let stays = |path: &str| blobs::is_ignored(&self.dir, path);
         let diff =
             only(&self.diff, |path, is_deletion| if is_deletion { !stays(path) } else { travels(manifest, path) });
         (!diff.is_empty()).then_some((diff, self.is_cut))
@@ -205,17 +198,20 @@ mod tests {
         let gone = section("old.py", "deleted file mode 100644");
         let diff = format!("{code}{secret}{gone}{}", section("token.txt", "deleted file mode 100644"));
         let file = ManifestFile { path: "a b/train.py".to_owned(), kind: FileKind::EmptyDirectory };
-        let stays = BTreeSet::from(["token.txt".to_owned()]);
+        let dir = tempfile::tempdir().unwrap();
+        let patterns: Vec<u8> = "\u{feff}token.txt\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(dir.path().join(".fnodeignore"), patterns).unwrap();
         let looked = CheckoutScan {
             diff,
-            stays: Some(stays),
+            dir: dir.path().to_owned(),
             untracked: vec!["a b/new.py".to_owned()],
             ..CheckoutScan::default()
         };
         let manifest = Manifest { files: vec![file], ..Manifest::default() };
         assert_eq!(looked.diff_of(&manifest), Some((format!("{code}{gone}"), false)));
         assert!(!looked.has_new_files(&manifest), "ignored new files do not count");
-        let unknown = CheckoutScan { diff: format!("{secret}{gone}"), ..CheckoutScan::default() };
+        std::fs::write(dir.path().join(".fnodeignore"), b"\xff").unwrap();
+        let unknown = CheckoutScan { diff: format!("{secret}{gone}"), ..looked };
         assert_eq!(unknown.diff_of(&manifest), None, "without the list of ignored files, deleted files are left out");
         let none = CheckoutScan { diff: secret, ..CheckoutScan::default() };
         assert_eq!(none.diff_of(&manifest), None);
