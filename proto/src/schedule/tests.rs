@@ -210,6 +210,20 @@ fn nodes_take_turns_also_when_they_wake_up_together() {
 }
 
 #[test]
+fn a_backward_range_is_refused_with_one_that_works() {
+    for (pattern, range, parts) in [
+        ("0 9 * * FRI-MON", "FRI-MON", "FRI-SAT,SUN-MON"),
+        ("0 9 * * 6-1", "6-1", "6,0-1"),
+        ("0 0 12,22-2 * * FRI-SUN", "22-2", "22-23,0-2"),
+        ("0 9 1 NOV-FEB *", "NOV-FEB", "NOV-DEC,JAN-FEB"),
+    ] {
+        let error = Timetable::new(pattern, "UTC").unwrap_err().to_string();
+        assert_eq!(error, format!("the range {range} ends before it begins, so it must be written as {parts}"));
+        assert!(Timetable::new(&pattern.replace(range, parts), "UTC").is_ok(), "{parts}");
+    }
+}
+
+#[test]
 fn patterns_zones_and_dates_are_read_or_refused() {
     let timetable = Timetable::new("*/15 * * * *", "europe/berlin").unwrap();
     assert_eq!((timetable.words().as_str(), timetable.zone()), ("Every 15 minutes", BERLIN));

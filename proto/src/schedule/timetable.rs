@@ -19,6 +19,8 @@ pub struct Timetable {
 pub enum TimeError {
     #[error("{0:?} is not a cron pattern: {1}")]
     Pattern(String, String),
+    #[error("the range {range} ends before it begins, so it must be written as {parts}")]
+    Backward { range: String, parts: String },
     #[error("the pattern is longer than {PATTERN_MAX} bytes, or is not ASCII")]
     Text,
     #[error("there is no time zone {0:?}")]
@@ -32,6 +34,7 @@ impl TimeError {
     pub fn hint(&self) -> &'static str {
         match self {
             Self::Pattern(..) | Self::Text => "write MINUTE HOUR DAY MONTH WEEKDAY in quotes, such as \"0 2 * * *\"",
+            Self::Backward { .. } => "correct the pattern",
             Self::Zone(_) => "use a name such as Europe/Berlin or UTC",
             Self::Date(_) => "write it like 2027-03-01 or \"2027-03-01 14:30\"",
         }
@@ -48,6 +51,9 @@ impl Timetable {
         // With this rule, `0 1,2 * * *` is a list of fixed times, and does not run twice in a repeated hour.
         let parser = CronParser::builder().fixed_time_rule(FixedTimeRule::NoWildcard).build();
         let cron = parser.parse(pattern).map_err(|error| {
+            if let Some((range, parts)) = backward_range(pattern) {
+                return TimeError::Backward { range, parts };
+            }
             let text = error.to_string();
             let why = text.split_once(": ").map_or(text.as_str(), |(_, why)| why).trim_end_matches('.');
             TimeError::Pattern(pattern.to_owned(), why.to_lowercase().replace(char::is_control, " "))
@@ -114,6 +120,26 @@ impl Timetable {
         let time = Timestamp::from_second(i64::try_from(unix_ms / 1_000).ok()?).ok()?;
         Some(time.to_zoned_datetime(self.zone.clone()))
     }
+}
+
+/// The first range such as `FRI-MON` or `22-2`, and the two ranges that mean the same.
+fn backward_range(pattern: &str) -> Option<(String, String)> {
+    const MONTHS: &str = "JAN FEB MAR APR MAY JUN JUL AUG SEP OCT NOV DEC";
+    const FIELDS: [(usize, usize, &str); 6] =
+        [(0, 59, ""), (0, 59, ""), (0, 23, ""), (1, 31, ""), (1, 12, MONTHS), (0, 6, "SUN MON TUE WED THU FRI SAT")];
+    let fields: Vec<&str> = pattern.split_whitespace().collect();
+    let limits = &FIELDS[usize::from(fields.len() == 5)..];
+    let mut ranges = fields.iter().zip(limits).flat_map(|(field, limits)| field.split(',').map(move |it| (it, limits)));
+    ranges.find_map(|(range, &(min, max, names))| {
+        let range = range.split('/').next()?.trim_start_matches('+').to_uppercase();
+        let (from, to) = range.split_once('-').filter(|(_, to)| *to != "SUN")?;
+        let named = |text: &str| Some(min + names.split_whitespace().position(|name| name == text)?);
+        let number = |text: &str| named(text).or(text.parse().ok()).filter(|number| (min..=max).contains(number));
+        let (first, last) = (number(from)?, number(to)?);
+        let name = |at: usize| named(from).and(names.split(' ').nth(at - min)).map_or(at.to_string(), str::to_owned);
+        let part = |from, to| if from == to { name(from) } else { format!("{}-{}", name(from), name(to)) };
+        (first > last).then(|| (range.clone(), format!("{},{}", part(first, max), part(min, last))))
+    })
 }
 
 fn find_zone(name: &str) -> Result<TimeZone, TimeError> {
