@@ -32,6 +32,22 @@ impl Cell<'_> {
         }
     }
 
+    /// The same, but numbers in texts count by their value. The digits of an id are hexadecimal, so there they do not.
+    pub(crate) fn natural_order(
+        one: Option<&Self>,
+        other: Option<&Self>,
+        is_descending: bool,
+        is_id: bool,
+    ) -> Ordering {
+        match (one, other) {
+            (Some(Self::Text(one)), Some(Self::Text(other))) if !is_id => {
+                let order = super::names::compare(one, other);
+                if is_descending { order.reverse() } else { order }
+            }
+            _ => Self::sort_order(one, other, is_descending),
+        }
+    }
+
     pub(crate) fn is_nan(&self) -> bool {
         matches!(self, Self::Number(number) if number.is_nan())
     }

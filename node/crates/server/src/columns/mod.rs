@@ -2,4 +2,5 @@
 
 pub(crate) mod cell;
 pub(crate) mod listing;
+pub(crate) mod names;
 pub(crate) mod order;

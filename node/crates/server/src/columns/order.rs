@@ -124,8 +124,10 @@ impl SortOrder {
     /// Compares two positions. Missing values come last in both directions.
     pub(crate) fn compare(&self, one: &Position, other: &Position) -> Ordering {
         let cells = one.cells.iter().zip(&other.cells).zip(&self.0);
-        let mut orders =
-            cells.map(|((one, other), (_, is_down))| SortCell::sort_order(one.as_ref(), other.as_ref(), *is_down));
+        let mut orders = cells.map(|((one, other), (column, is_down))| {
+            let is_id = matches!(column, SortColumn::Field("id" | "job"));
+            SortCell::natural_order(one.as_ref(), other.as_ref(), *is_down, is_id)
+        });
         orders.find(|order| order.is_ne()).unwrap_or(Ordering::Equal).then(one.tie.cmp(&other.tie))
     }
 
@@ -175,7 +177,9 @@ impl SortColumn {
             Self::Field(name) => field_cell(name, row.line, now_unix_ms),
             Self::Metric(name) => of_scalar(&row.summary?.metrics.get(name)?.last),
             Self::Param(name) => param(name, row),
-            Self::Tag(name) => row.line.tags.get(name).and_then(|value| of_text(value)),
+            Self::Tag(name) => {
+                row.line.tags.get(name).and_then(|text| param_number(text).map_or_else(|| of_text(text), of_number))
+            }
         }
     }
 

@@ -4,7 +4,6 @@
 
 mod filter;
 mod index;
-mod names;
 mod query;
 mod row;
 

@@ -10,9 +10,9 @@ use serde_json::Value;
 
 use super::filter::SearchFilter;
 use super::index::Table;
-use super::names;
 use super::row::{FIELDS, Keys, SearchColumn, SearchRow};
 use crate::columns::cell::Cell;
+use crate::columns::names;
 use crate::error::ApiError;
 use crate::page_size::limit;
 
@@ -75,17 +75,8 @@ fn sorted<'a>(rows: &[&'a SearchRow], order: &[SortKey]) -> Vec<&'a SearchRow> {
     // The sort is stable, so sorting by the last column first gives the order by all of them.
     for &(column, is_descending) in order.iter().rev() {
         let mut cells: Vec<_> = rows.iter().map(|&row| (sort_value(row, column), row)).collect();
-        cells.sort_by(|(one, _), (other, _)| match (one, other) {
-            // The digits of an id are hexadecimal.
-            (Some(Cell::Text(one)), Some(Cell::Text(other))) if column != SearchColumn::Id => {
-                if is_descending {
-                    names::compare(other, one)
-                } else {
-                    names::compare(one, other)
-                }
-            }
-            _ => Cell::sort_order(one.as_ref(), other.as_ref(), is_descending),
-        });
+        let is_id = column == SearchColumn::Id;
+        cells.sort_by(|(one, _), (other, _)| Cell::natural_order(one.as_ref(), other.as_ref(), is_descending, is_id));
         rows = cells.into_iter().map(|(_, row)| row).collect();
     }
     rows

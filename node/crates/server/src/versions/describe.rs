@@ -16,6 +16,7 @@ use serde_json::Value;
 use super::registered::{self, RegisteredVersion};
 use super::{Found, RouteKind};
 use crate::auth::blocking::blocking;
+use crate::columns::names::compare as compare_names;
 use crate::error::{ApiError, ApiResult, Path, ValidQuery};
 use crate::lookup::{job_id, job_records, view};
 use crate::state::RouterState;
@@ -74,7 +75,10 @@ pub(crate) async fn list(
             [name, description].into_iter().chain(tags).any(|text| text.to_lowercase().contains(&search))
                 && (query.project.is_empty() || query.project == *project)
         };
-        for (name, asset) in api.node.versions().assets(kind)? {
+        let mut all = api.node.versions().assets(kind)?;
+        all.sort_by(|(one, _), (other, _)| compare_names(one, other));
+        let is_later = |name: &str| compare_names(name, &query.after).is_gt();
+        for (name, asset) in all {
             if !is_wanted(&name, &asset.description, &asset.tags, &asset.project) || !visible.allows(&asset.project) {
                 continue;
             }
@@ -83,15 +87,15 @@ pub(crate) async fn list(
                 continue;
             }
             page.total += 1;
-            if name > query.after && page.assets.len() < limit {
+            if is_later(&name) && page.assets.len() < limit {
                 page.assets.push(asset_info(kind, name, asset, &history));
             }
         }
         let mut registered = if kind == AssetKind::Model { registered::list(&api.node)? } else { Vec::new() };
         registered.retain(|model| is_wanted(&model.name, &model.description, &model.tags, &model.project));
         page.total += registered.len() as u32;
-        page.assets.extend(registered.into_iter().filter(|model| model.name > query.after));
-        page.assets.sort_by(|one, other| one.name.cmp(&other.name));
+        page.assets.extend(registered.into_iter().filter(|model| is_later(&model.name)));
+        page.assets.sort_by(|one, other| compare_names(&one.name, &other.name));
         page.assets.truncate(limit);
         Ok::<_, ApiError>(Json(page))
     })

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 /// Compares runs of digits as numbers, and everything else as text.
-pub(super) fn compare(one: &str, other: &str) -> Ordering {
+pub(crate) fn compare(one: &str, other: &str) -> Ordering {
     parts(one).cmp(parts(other)).then_with(|| one.cmp(other))
 }
 
