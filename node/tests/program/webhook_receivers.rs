@@ -71,6 +71,15 @@ fn teams_gets_a_card_whose_text_is_not_read_as_markdown() {
 }
 
 #[test]
+fn slack_gets_a_message_without_markdown() {
+    let (node, receiver) = start("slack");
+    node.submit(&["--name", "*a* `b` <c>"], &["false"]);
+    let (message, _) = receive(&receiver, "200 X");
+    assert_eq!(message["mrkdwn"], false);
+    assert!(message["text"].as_str().unwrap().starts_with("Job \"*a* `b` &lt;c&gt;\" of"), "{message}");
+}
+
+#[test]
 fn the_messages_of_a_removed_webhook_are_not_sent_again() {
     let (node, old) = start("json");
     node.submit(&[], &["false"]);

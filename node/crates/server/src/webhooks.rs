@@ -111,8 +111,11 @@ pub fn body(format: WebhookFormat, text: &str, mut details: Value) -> String {
             details["text"] = text.into();
             details
         }
-        // Slack would read <…> as a link or a mention.
-        WebhookFormat::Slack => json!({ "text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;") }),
+        // Slack reads <…> as a link or a mention even without its Markdown.
+        WebhookFormat::Slack => {
+            let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+            json!({ "text": text, "mrkdwn": false, "parse": "none", "unfurl_links": false, "unfurl_media": false })
+        }
         // A `TextBlock` would read the names of jobs as Markdown.
         WebhookFormat::Teams => json!({
             "type": "message",

@@ -66,7 +66,7 @@ impl Sheet {
     ) -> Result<Self, CliError> {
         let to = match format {
             ExportFormat::Csv => {
-                let names: Vec<String> = columns.iter().map(|column| quoted(&column.name)).collect();
+                let names: Vec<String> = columns.iter().map(|column| quoted(&inert(&column.name))).collect();
                 writeln!(out, "{}", names.join(",")).map_err(broken)?;
                 To::Csv(out)
             }
@@ -86,7 +86,8 @@ impl Sheet {
     pub(crate) fn push(&mut self, row: Vec<Value>) -> Result<(), CliError> {
         match &mut self.to {
             To::Csv(out) => {
-                let cells: Vec<String> = row.iter().map(|value| quoted(&text(value))).collect();
+                let cell = |value: &Value| quoted(&value.as_str().map_or_else(|| text(value), inert));
+                let cells: Vec<String> = row.iter().map(cell).collect();
                 writeln!(out, "{}", cells.join(",")).map_err(broken)
             }
             To::Json(out) => {
@@ -109,6 +110,12 @@ impl Sheet {
             To::Parquet(file) => file.finish(&self.columns),
         }
     }
+}
+
+/// Puts an apostrophe before a text that a spreadsheet would run as a formula. The page has the same rule in `csv.js`.
+fn inert(text: &str) -> String {
+    let is_formula = text.starts_with(['\t', '\r']) || text.trim_start().starts_with(['=', '+', '-', '@']);
+    if is_formula && text.parse::<f64>().is_err() { format!("'{text}") } else { text.to_owned() }
 }
 
 /// Quotes a CSV value if necessary (RFC 4180).
@@ -148,6 +155,15 @@ mod tests {
         let columns = vec![column("x", ColumnKind::Number), column("y", ColumnKind::Text)];
         let text = std::fs::read_to_string(written(ExportFormat::Json, columns, &rows).path()).unwrap();
         assert_eq!(text, "{\"x\":\"inf\"}\n{\"y\":{\"a\":1}}\n");
+    }
+
+    #[test]
+    fn csv_has_no_formulas_and_keeps_negative_numbers() {
+        let values = json!(["=1+1", "+model=big", "@a,b", " -a", "a=b", "-0.5", -2, {"f": "-inf"}]);
+        let rows: Vec<_> = values.as_array().unwrap().iter().map(|value| vec![value.clone()]).collect();
+        let file = written(ExportFormat::Csv, vec![column("=x", ColumnKind::Text)], &rows);
+        let text = std::fs::read_to_string(file.path()).unwrap();
+        assert_eq!(text, "'=x\n'=1+1\n'+model=big\n\"'@a,b\"\n' -a\na=b\n-0.5\n-2\n-inf\n");
     }
 
     #[test]
