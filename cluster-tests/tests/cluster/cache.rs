@@ -222,7 +222,7 @@ fn eviction_prefers_replicated_values_and_spares_kept_ones() {
     let has = |program: &Program, keys: &[String]| keys.iter().filter(|key| program.value(key).is_some()).count();
     assert!(last.len() >= 6, "six values have only one copy");
 
-    let max = (last.len() * BYTES).to_string();
+    let max = format!("{}B", last.len() * BYTES);
     let freed = lab.json(0, &["cache", "gc", "--max-size", &max]);
     assert_eq!((&freed["entries"], has(&here, &spare), has(&here, &last)), (&json!(spare.len()), 0, last.len()));
     // Only last copies remain. Protect the least recently used one.
@@ -241,7 +241,7 @@ fn eviction_prefers_replicated_values_and_spares_kept_ones() {
         blob.set_times(times).expect("the file is ours");
     };
     set_written(written - LATE * 100);
-    let would_go = || lab.json(0, &["gc", "--max-size", "1", "--dry-run"])["named_blobs"].clone();
+    let would_go = || lab.json(0, &["gc", "--max-size", "1B", "--dry-run"])["named_blobs"].clone();
     assert_eq!(would_go(), 0);
     lab.fnode(0, &["cache", "keep", &last[0], "--undo"]).ok();
     assert_eq!(would_go(), 1);

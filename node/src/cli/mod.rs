@@ -25,6 +25,7 @@ mod service;
 mod settings;
 mod submit;
 mod sweep;
+mod text_file;
 mod values;
 mod versions;
 mod webhook;

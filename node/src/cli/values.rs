@@ -6,6 +6,7 @@ use std::time::Duration;
 use proto::ByteSize;
 
 use crate::cli::output::time::{date, now_unix_ms};
+use api::duration::{CapitalM, UNCLEAR_UNIT};
 use api::error::ErrorBody;
 use api::submit::{
     CPU_MILLI_MAX, GPU_MEMORY_MAX, GPUS_MAX, MEMORY_MAX, TIMEOUT_MAX_S, TriggerOption, check_label, check_project,
@@ -13,16 +14,21 @@ use api::submit::{
 };
 use objects::EndPoint;
 
-/// A smaller number without a unit is an error, because the user probably forgot the unit.
-const MEMORY_MIN: ByteSize = ByteSize(1 << 16);
+/// A smaller size needs a unit. Slurm would mean megabytes by it, and people often mean gigabytes.
+const BARE_SIZE_MIN: ByteSize = ByteSize(16 << 20);
+/// A shorter age of files needs a unit, because people mean days or hours by it.
+const BARE_AGE_MIN_S: u64 = 3_600;
 
 /// Key and value of `KEY=VALUE`.
 pub(crate) type Pair = (String, String);
 
-/// Parses a number of CPUs such as `0.5` or `4`. Returns thousandths.
+/// Parses a number of CPUs such as `0.5`, `4`, or `500m` as in Kubernetes. Returns thousandths.
 pub(crate) fn cpus(text: &str) -> Result<u32, String> {
     let refuse = || format!("not a number of CPUs; write for example 0.5 or 4, at most {}", CPU_MILLI_MAX / 1_000);
     let digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
+    if let Some(milli) = text.trim().strip_suffix('m').filter(|milli| digits(milli)) {
+        return milli.parse().ok().filter(|milli| (1..=CPU_MILLI_MAX).contains(milli)).ok_or_else(refuse);
+    }
     let (whole, fraction) = text.trim().split_once('.').unwrap_or((text.trim(), ""));
     if (whole.is_empty() && fraction.is_empty()) || !digits(whole) || !digits(fraction) {
         return Err(refuse());
@@ -50,12 +56,12 @@ pub(crate) fn offered_cpus(text: &str) -> Result<u32, String> {
 
 /// Parses a size of memory greater than zero.
 pub(crate) fn memory(text: &str) -> Result<ByteSize, String> {
-    memory_size(text, MEMORY_MAX)
+    bounded_size(text, MEMORY_MAX, BARE_SIZE_MIN)
 }
 
 /// Parses a size of GPU memory greater than zero.
 pub(crate) fn gpu_memory(text: &str) -> Result<ByteSize, String> {
-    memory_size(text, GPU_MEMORY_MAX)
+    bounded_size(text, GPU_MEMORY_MAX, BARE_SIZE_MIN)
 }
 
 pub(crate) fn gpu_model(text: &str) -> Result<String, String> {
@@ -66,19 +72,17 @@ pub(crate) fn gpu_vendor(text: &str) -> Result<String, String> {
     api::submit::check_gpu_vendor(text).map(|()| text.to_owned()).map_err(|error| error.hint)
 }
 
-/// Parses a size. A small number without a unit, such as `16`, is an error.
-fn memory_size(text: &str, max: ByteSize) -> Result<ByteSize, String> {
-    let size = bounded_size(text, max)?;
-    let unit_forgotten = text.trim().bytes().all(|byte| byte.is_ascii_digit()) && size < MEMORY_MIN;
-    if unit_forgotten {
-        return Err(format!("{} bytes are too little for any process; did you mean {0}GiB?", text.trim()));
-    }
-    Ok(size)
-}
-
 /// Parses a size of files greater than zero.
 pub(crate) fn size(text: &str) -> Result<ByteSize, String> {
-    bounded_size(text, ByteSize(u64::MAX))
+    bounded_size(text, ByteSize(u64::MAX), BARE_SIZE_MIN)
+}
+
+/// Parses bytes per second.
+pub(crate) fn rate(text: &str, min: ByteSize) -> Result<ByteSize, String> {
+    match bounded_size(text, ByteSize(u64::MAX), min)? {
+        rate if rate < min => Err(format!("write a size of at least {min} per second")),
+        rate => Ok(rate),
+    }
 }
 
 /// Parses a maximum size. Unlike for [`size`], zero is allowed.
@@ -86,11 +90,14 @@ pub(crate) fn size_or_zero(text: &str) -> Result<ByteSize, String> {
     if text.trim() == "0" { Ok(ByteSize(0)) } else { size(text) }
 }
 
-fn bounded_size(text: &str, max: ByteSize) -> Result<ByteSize, String> {
+fn bounded_size(text: &str, max: ByteSize, bare_min: ByteSize) -> Result<ByteSize, String> {
     // clap prints the option and the text before this message.
     let size: ByteSize = text.parse().map_err(|_| "not a size; write for example 512MiB or 16GiB".to_owned())?;
     if size.0 == 0 {
         return Err("the size is zero; leave out the option if you have no requirement".to_owned());
+    }
+    if size < bare_min && !text.contains(char::is_alphabetic) {
+        return Err(format!("{UNCLEAR_UNIT} missing; write for example {0}MiB or {0}GiB", text.trim()));
     }
     if size > max { Err(format!("more than any machine has; at most {max}")) } else { Ok(size) }
 }
@@ -106,14 +113,18 @@ pub(crate) fn gpus(text: &str) -> Result<u32, String> {
     }
 }
 
-/// Parses a duration greater than zero: `90s`, `15m`, `2h30m`, `3d`. A number without a unit is in seconds.
+/// Parses a duration greater than zero: `90s`, `2h30m`, `3d`, `1:30:00`. A number without a unit is in seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let refuse = || "not a duration; write for example 90s, 15m, 2h or 3d".to_owned();
-    let text = text.trim();
-    let length = match text.parse::<u64>() {
-        Ok(seconds) => Duration::from_secs(seconds),
-        Err(_) => humantime::parse_duration(text).map_err(|_| refuse())?,
-    };
+    bounded_duration(text, CapitalM::Unclear)
+}
+
+/// Like [`duration`], for times that may be months long: `6M`.
+pub(crate) fn period(text: &str) -> Result<Duration, String> {
+    bounded_duration(text, CapitalM::Months)
+}
+
+fn bounded_duration(text: &str, capital_m: CapitalM) -> Result<Duration, String> {
+    let length = api::duration::parse(text, capital_m)?;
     if length.is_zero() {
         return Err("the duration must not be zero; write for example 90s, 15m, 2h or 3d".to_owned());
     }
@@ -126,16 +137,26 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
 /// Parses the age of files to remove. It needs a unit, because a user who writes `30` may mean days.
 pub(crate) fn age(text: &str) -> Result<Duration, String> {
     match text.trim().parse::<u64>() {
-        Ok(number) => Err(format!("the unit is missing; write for example {number}d or {number}h")),
-        Err(_) => duration(text),
+        Ok(number) => Err(format!("{UNCLEAR_UNIT} missing; write for example {number}d or {number}h")),
+        Err(_) => period(text),
     }
+}
+
+/// Like [`age`], for a setting. A large number is in seconds.
+pub(crate) fn retention(text: &str) -> Result<Duration, String> {
+    if text.trim().parse().is_ok_and(|seconds: u64| seconds >= BARE_AGE_MIN_S) { period(text) } else { age(text) }
+}
+
+/// For a setting of a node, which starts even if the unit is unclear. Returns the text if it has no other mistake.
+pub(crate) fn setting<T>(text: &str, parse: fn(&str) -> Result<T, String>) -> Result<String, String> {
+    parse(text).err().filter(|why| !why.starts_with(UNCLEAR_UNIT)).map_or_else(|| Ok(text.to_owned()), Err)
 }
 
 /// Parses a duration before now, or a time in UTC. The date, the time or the seconds can be left out. Returns
 /// milliseconds since 1970.
 pub(crate) fn since(text: &str) -> Result<u64, String> {
     let now = now_unix_ms();
-    if let Ok(length) = duration(text) {
+    if let Some(length) = period(text).ok().filter(|_| !text.contains([':', '-'])) {
         return Ok(now.saturating_sub(u64::try_from(length.as_millis()).unwrap_or(u64::MAX)));
     }
     let refuse = || {
@@ -283,7 +304,9 @@ mod tests {
 
     #[test]
     fn cpus_are_read_in_thousandths() {
-        for (text, milli) in [("1", 1_000), ("0.5", 500), (".25", 250), ("12.125", 12_125), ("4.", 4_000)] {
+        for (text, milli) in
+            [("1", 1_000), ("0.5", 500), (".25", 250), ("12.125", 12_125), ("4.", 4_000), ("500m", 500)]
+        {
             assert_eq!(cpus(text), Ok(milli), "{text}");
         }
         for text in ["", ".", "0", "0.000", "-1", "+1", "1e3", "x", "1.2345", "99999999999", "20000", "inf", "NaN"] {
@@ -294,7 +317,9 @@ mod tests {
     #[test]
     fn sizes_have_bounds() {
         assert_eq!(memory("16GiB"), Ok(ByteSize(16 << 30)));
-        assert_eq!(memory("16").unwrap_err(), "16 bytes are too little for any process; did you mean 16GiB?");
+        assert_eq!(memory("16").unwrap_err(), "the unit is missing; write for example 16MiB or 16GiB");
+        assert!(["128000", "1.5", "4000000"].iter().all(|text| memory(text).is_err() && size(text).is_err()));
+        assert_eq!((size("200B"), rate("2000000", ByteSize(1 << 20))), (Ok(ByteSize(200)), Ok(ByteSize(2_000_000))));
         assert_eq!(memory("1073741824"), Ok(ByteSize(1 << 30)));
         for text in ["0", "-1GiB", "lots", "900000TiB", "", "1XB"] {
             assert!(memory(text).is_err(), "{text}");

@@ -59,7 +59,9 @@ fn invalid_values_are_reported_before_anything_is_sent() {
         ("--cpus", "20000", "not a number of CPUs"),
         ("--memory", "0", "the size is zero"),
         ("--memory", "-4GiB", "not a size"),
-        ("--memory", "16", "16 bytes are too little for any process; did you mean 16GiB?"),
+        ("--memory", "16", "the unit is missing; write for example 16MiB or 16GiB"),
+        ("--memory", "128000", "the unit is missing"),
+        ("--timeout", "5M", "M can be minutes or months"),
         ("--memory", "much", "not a size; write for example 512MiB or 16GiB"),
         ("--memory", "9999TiB", "more than any machine has"),
         ("--gpus", "-1", "not a number of GPUs"),
@@ -86,7 +88,7 @@ fn invalid_values_are_reported_before_anything_is_sent() {
         assert!(result.err.contains(flag), "{flag} {value}: {}", result.err);
     }
     node.refused(&["submit", "--data", "here", "--", "true"], 2, "data path \"here\" is not absolute");
-    node.refused(&["submit", "--params", "{", "--", "true"], 2, "--params is not a JSON object; correct the text");
+    node.refused(&["submit", "--params", "{", "--", "true"], 2, "--params is not a JSON object: line 1, column 1");
     let args = ["submit", "--secret", "A", "--env", "A=1", "--", "true"];
     node.refused(&args, 2, "A is given both as a variable and as a secret");
     node.refused(&["submit", "--no-bundle", "dir", "--", "true"], 2, "the argument '--no-bundle' cannot be used with");

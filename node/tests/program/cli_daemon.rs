@@ -356,8 +356,8 @@ fn gc_lists_what_fills_the_disk_and_asks_before_last_copies_go() {
         assert!(text.contains(part), "{part}: {text}");
     }
     let line = "nothing was removed: 1 file of ended jobs (97.7 KiB) is on no other reachable node; use --yes";
-    node.refused(&["gc", "--max-size", "1"], 2, line);
-    let freed = node.json(&["gc", "--max-size", "1", "--yes"]);
+    node.refused(&["gc", "--max-size", "1B"], 2, line);
+    let freed = node.json(&["gc", "--max-size", "1B", "--yes"]);
     assert!(freed["freed_bytes"].as_u64() >= Some(100_000), "{freed}");
 }
 

@@ -5,7 +5,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-/// A number of bytes. Text form: `512`, `64KiB`, `1.5GiB`, `2GB`. The units `K`, `M`, `G` and `T` alone are binary.
+/// A number of bytes. Text form: `512`, `64KiB`, `1.5GiB`, `2GB`. The units `K`, `M`, `G` and `T` alone are binary,
+/// as in Slurm, and so are those of Kubernetes such as `Gi`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ByteSize(pub u64);
 
@@ -44,7 +45,7 @@ impl FromStr for ByteSize {
             unit => DECIMAL
                 .into_iter()
                 .chain(BINARY)
-                .find(|&(name, _)| name == unit || format!("{name}IB") == unit)
+                .find(|&(name, _)| matches!(unit.strip_prefix(name), Some("" | "I" | "IB")))
                 .map(|(_, bytes)| bytes)
                 .ok_or_else(refuse)?,
         };
@@ -71,6 +72,7 @@ mod tests {
             ("1.5GiB", 1_610_612_736),
             ("2GB", 2_000_000_000),
             ("4g", 4 << 30),
+            ("4Gi", 4 << 30),
             ("1 MiB", 1 << 20),
         ] {
             assert_eq!(text.parse(), Ok(ByteSize(bytes)), "{text}");

@@ -62,8 +62,8 @@ impl Credentials {
 
 fn in_file(path: &Path) -> Result<BTreeMap<String, String>, CredentialsError> {
     let io = |source| CredentialsError::Io { path: path.to_owned(), source };
-    let text = match std::fs::read_to_string(path) {
-        Ok(text) => text,
+    let text = match std::fs::read(path) {
+        Ok(bytes) => proto::text::decode(&bytes).map_err(|why| io(io::Error::other(why)))?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
         Err(error) => return Err(io(error)),
     };

@@ -218,7 +218,7 @@ pub(crate) struct FilterArgs {
     #[arg(long, value_name = "NODE")]
     pub(crate) node: Option<String>,
     /// Only jobs that were submitted within this time
-    #[arg(long, value_name = "DURATION", value_parser = values::duration, allow_hyphen_values = true)]
+    #[arg(long, value_name = "DURATION", value_parser = values::period, allow_hyphen_values = true)]
     pub(crate) age: Option<Duration>,
     /// Only jobs with this name
     #[arg(long, value_name = "NAME")]

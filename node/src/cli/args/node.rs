@@ -52,14 +52,17 @@ pub(crate) struct StartArgs {
     #[arg(long, value_name = "N", value_parser = values::gpus, allow_hyphen_values = true)]
     pub(crate) gpus: Option<u32>,
     /// Remove files of jobs that ended more than this time ago, unless the jobs are kept
-    #[arg(long, value_name = "DURATION", value_parser = values::duration, allow_hyphen_values = true)]
-    pub(crate) retention: Option<std::time::Duration>,
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| values::setting(text, values::retention),
+          allow_hyphen_values = true)]
+    pub(crate) retention: Option<String>,
     /// Maximum size of all files of jobs. The least recently used files of ended jobs are removed first
-    #[arg(long, value_name = "SIZE", value_parser = values::size, allow_hyphen_values = true)]
-    pub(crate) blobs_max: Option<proto::ByteSize>,
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| values::setting(text, values::size),
+          allow_hyphen_values = true)]
+    pub(crate) blobs_max: Option<String>,
     /// Maximum size of cached results. The least recently used ones are removed first
-    #[arg(long, value_name = "SIZE", value_parser = values::size, allow_hyphen_values = true)]
-    pub(crate) cache_max: Option<proto::ByteSize>,
+    #[arg(long, value_name = "SIZE", value_parser = |text: &str| values::setting(text, values::size),
+          allow_hyphen_values = true)]
+    pub(crate) cache_max: Option<String>,
     /// Archive the files of jobs in this object store: s3://BUCKET/PREFIX, gs://…, az://… or file:///DIRECTORY
     #[arg(long, value_name = "PLACE")]
     pub(crate) archive: Option<String>,

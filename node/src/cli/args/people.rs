@@ -191,7 +191,7 @@ pub(crate) struct TokenArgs {
     #[arg(long, value_name = "NAME")]
     pub(crate) user: Option<String>,
     /// Time for which the token is valid
-    #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = values::duration)]
+    #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = values::period)]
     pub(crate) ttl: Duration,
 }
 
@@ -213,7 +213,7 @@ pub(crate) struct AuditArgs {
     #[arg(long)]
     pub(crate) refused: bool,
     /// Only requests of this last period
-    #[arg(long, value_name = "DURATION", value_parser = values::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = values::period)]
     pub(crate) within: Option<Duration>,
     /// Maximum number of entries
     #[arg(long, value_name = "N", default_value_t = 50)]

@@ -183,7 +183,8 @@ fn pattern(text: &str) -> Result<String, String> {
 
 fn metadata(text: &str) -> Result<Map<String, Value>, String> {
     if text.trim_start().starts_with('{') {
-        return serde_json::from_str(text).map_err(|error| format!("not a JSON object: {error}"));
+        return serde_json::from_str(text)
+            .map_err(|error| format!("not a JSON object: {}", proto::text::explain_json(text, &error)));
     }
     let (key, value) = text.split_once('=').filter(|(key, _)| !key.is_empty()).ok_or("write KEY=VALUE")?;
     Ok(Map::from_iter([(key.to_owned(), serde_json::from_str(value).unwrap_or_else(|_| value.into()))]))

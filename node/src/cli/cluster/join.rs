@@ -7,13 +7,14 @@
 use std::ffi::OsString;
 use std::io::{self, BufRead, IsTerminal as _, Read as _, Write as _};
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use proto::ticket::{Ticket, TicketError};
 
 use crate::cli::error::{CliError, plain};
 use crate::cli::output::say;
+use crate::cli::text_file;
 
 /// Maximum size of the text with a ticket, in bytes.
 const TEXT_MAX: u64 = 64 << 10;
@@ -26,22 +27,15 @@ pub(crate) fn read_ticket(given: Option<&str>) -> Result<Ticket, CliError> {
     let text = match given {
         None if io::stdin().is_terminal() => return ask(io::stdin().lock()),
         None | Some("-") => {
-            let mut text = String::new();
-            let read = io::stdin().lock().take(TEXT_MAX).read_to_string(&mut text);
-            read.map_err(unreadable_input)?;
-            text
+            let mut bytes = Vec::new();
+            io::stdin().lock().take(TEXT_MAX).read_to_end(&mut bytes).map_err(unreadable_input)?;
+            text_file::decode(Path::new("standard input"), &bytes)?
         }
         Some(place) if place.trim().to_ascii_lowercase().starts_with("fnode1") && !Path::new(place).exists() => {
             return Err(restart_without(place, &usable(place)?));
         }
         Some(place) => {
-            let path = PathBuf::from(place);
-            let remedy = "use a file with a ticket, or - for standard input";
-            let refuse = |source| CliError::File { verb: "read", path: path.clone(), source, remedy };
-            let mut text = String::new();
-            let file = std::fs::File::open(&path).map_err(refuse)?;
-            file.take(TEXT_MAX).read_to_string(&mut text).map_err(refuse)?;
-            text
+            text_file::read(Path::new(place), TEXT_MAX, "use a file with a ticket, or - for standard input")?
         }
     };
     usable(&text)

@@ -222,7 +222,7 @@ fn respawn_arguments(args: &StartArgs) -> Vec<String> {
         add("--cpus", format!("{}.{:03}", cpus / 1_000, cpus % 1_000));
     }
     if let Some(memory) = args.memory {
-        add("--memory", memory.0.to_string());
+        add("--memory", format!("{}B", memory.0));
     }
     if let Some(gpus) = args.gpus {
         add("--gpus", gpus.to_string());
@@ -231,14 +231,9 @@ fn respawn_arguments(args: &StartArgs) -> Vec<String> {
         time.into_iter().for_each(|time| add(flag, time.as_secs().max(1).to_string()));
     }
     args.owner.iter().for_each(|owner| add("--owner", owner.clone()));
-    if let Some(age) = args.retention {
-        add("--retention", age.as_secs().to_string());
-    }
-    if let Some(max) = args.blobs_max {
-        add("--blobs-max", max.0.to_string());
-    }
-    if let Some(max) = args.cache_max {
-        add("--cache-max", max.0.to_string());
+    let limits = [("--retention", &args.retention), ("--blobs-max", &args.blobs_max), ("--cache-max", &args.cache_max)];
+    for (flag, limit) in limits {
+        limit.iter().for_each(|limit| add(flag, limit.clone()));
     }
     if let Some(archive) = &args.archive {
         add("--archive", archive.clone());
@@ -371,7 +366,7 @@ mod tests {
         let joined = again.join(" ");
         assert_eq!(
             joined,
-            "start --name a --listen 0 --advertise h:1 --cpus 1.500 --memory 1073741824 --users @lab,ada --label x=y --no-mdns"
+            "start --name a --listen 0 --advertise h:1 --cpus 1.500 --memory 1073741824B --users @lab,ada --label x=y --no-mdns"
         );
         let mut parsed = vec!["fnode"];
         parsed.extend(again.iter().map(String::as_str));

@@ -266,18 +266,15 @@ fn read_body(given: &str) -> Result<String, CliError> {
     let remedy = r#"use a file with JSON, or JSON text such as '{"x": 1}'"#;
     let file = if given == "-" { Some("/dev/stdin") } else { given.strip_prefix('@') };
     let body = match file.map(Path::new) {
-        Some(path) => std::fs::read_to_string(path).map_err(|source| CliError::File {
-            verb: "read",
-            path: path.to_owned(),
-            source,
-            remedy,
-        })?,
+        Some(path) => super::text_file::read(path, u64::MAX, remedy)?,
         None => given.to_owned(),
     };
     let body = body.trim_start_matches('\u{feff}');
     match serde_json::from_str::<serde::de::IgnoredAny>(body) {
         Ok(_) => Ok(body.to_owned()),
-        Err(error) => Err(CliError::usage(format!("the body is not JSON: {error}"), remedy)),
+        Err(error) => {
+            Err(CliError::Wrong(format!("the body is not JSON: {}", proto::text::explain_json(body, &error))))
+        }
     }
 }
 

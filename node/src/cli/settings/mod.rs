@@ -24,8 +24,10 @@ use serde::Deserialize;
 
 use super::args::StartArgs;
 use super::error::CliError;
-use super::values;
+use super::output::say;
+use super::{text_file, values};
 use crate::data_directory::default_in;
+use api::duration::UNCLEAR_UNIT;
 use api::node::SettingInfo;
 use daemon::jobs::containers::ContainerConfig;
 use daemon::{COPY_RATE_MIN, CacheTrust, Config, Home, JobUsers, P2P_PORT, Places, Retention};
@@ -390,9 +392,9 @@ impl SettingSources<'_> {
 
     /// Time for which entries are kept after they are part of a snapshot.
     fn log_horizon(&self, in_file: Option<toml::Value>) -> Result<Setting<Duration>, CliError> {
-        let in_file = in_file.map(|value| values::duration(&plain(&value)));
+        let in_file = in_file.map(|value| values::retention(&plain(&value)));
         let default = || SnapshotRules::default().horizon;
-        self.pick("log_horizon", None, ("", "FNODE_LOG_HORIZON"), values::duration, in_file, default)
+        self.pick("log_horizon", None, ("", "FNODE_LOG_HORIZON"), values::retention, in_file, default)
     }
 
     /// The user as whom jobs run, if the node runs as root.
@@ -415,11 +417,7 @@ impl SettingSources<'_> {
 
     /// Maximum number of bytes per second for copies in the background.
     fn copy_rate(&self, in_file: Option<toml::Value>) -> Result<Setting<Option<ByteSize>>, CliError> {
-        let parse = |text: &str| match values::size(text)? {
-            rate if rate < COPY_RATE_MIN => Err(format!("write a size of at least {COPY_RATE_MIN} per second")),
-            rate => Ok(rate),
-        };
-        self.cap("copy_rate", None, ("", "FNODE_COPY_RATE"), parse, in_file)
+        self.cap("copy_rate", None, ("", "FNODE_COPY_RATE"), |text| values::rate(text, COPY_RATE_MIN), in_file)
     }
 
     /// A limit for the resources or files of the node. `None`: no limit.
@@ -431,9 +429,20 @@ impl SettingSources<'_> {
         parse: impl Fn(&str) -> Result<T, String>,
         in_file: Option<toml::Value>,
     ) -> Result<Setting<Option<T>>, CliError> {
+        self.cap_with(key, flag.map(Ok), names, parse, in_file)
+    }
+
+    fn cap_with<T>(
+        &self,
+        key: &str,
+        flag: Option<Result<T, String>>,
+        names: (&'static str, &'static str),
+        parse: impl Fn(&str) -> Result<T, String>,
+        in_file: Option<toml::Value>,
+    ) -> Result<Setting<Option<T>>, CliError> {
         let some = |text: &str| parse(text).map(Some);
         let in_file = in_file.map(|value| some(&plain(&value)));
-        self.pick(key, flag.map(|flag| Ok(Some(flag))), names, some, in_file, || None)
+        self.pick(key, flag.map(|flag| flag.map(Some)), names, some, in_file, || None)
     }
 
     /// Maximum age and maximum size of the files of ended jobs.
@@ -445,9 +454,11 @@ impl SettingSources<'_> {
         blobs_max: Option<toml::Value>,
     ) -> Result<(Setting<Option<Duration>>, Setting<Option<ByteSize>>), CliError> {
         let names = ("--retention", "FNODE_RETENTION");
-        let retention = self.cap("retention", args.retention, names, values::duration, retention)?;
+        let flag = args.retention.as_deref().map(values::retention);
+        let retention = self.cap_with("retention", flag, names, values::retention, retention)?;
         let names = ("--blobs-max", "FNODE_BLOBS_MAX");
-        Ok((retention, self.cap("blobs_max", args.blobs_max, names, values::size, blobs_max)?))
+        let flag = args.blobs_max.as_deref().map(values::size);
+        Ok((retention, self.cap_with("blobs_max", flag, names, values::size, blobs_max)?))
     }
 
     fn cache_max(
@@ -456,7 +467,7 @@ impl SettingSources<'_> {
         cache_max: Option<toml::Value>,
     ) -> Result<Setting<Option<ByteSize>>, CliError> {
         let names = ("--cache-max", "FNODE_CACHE_MAX");
-        self.cap("cache_max", args.cache_max, names, values::size, cache_max)
+        self.cap_with("cache_max", args.cache_max.as_deref().map(values::size), names, values::size, cache_max)
     }
 
     /// The object stores that the node writes to.
@@ -472,7 +483,8 @@ impl SettingSources<'_> {
         ])
     }
 
-    /// Returns the first value that exists, in the order of precedence.
+    /// Returns the first value that exists, in the order of precedence. If its unit is unclear, the default counts:
+    /// earlier releases started with such a value, and a guess could delete files.
     fn pick<T>(
         &self,
         key: &str,
@@ -482,26 +494,29 @@ impl SettingSources<'_> {
         in_file: Option<Result<T, String>>,
         default: impl FnOnce() -> T,
     ) -> Result<Setting<T>, CliError> {
-        let refuse = |whose: String| move |why: String| CliError::usage(whose, why);
-        if let Some(flag) = flag {
-            let value = flag.map_err(refuse(format!("{flag_name} cannot be used")))?;
-            return Ok(Setting { value, origin: SettingOrigin::Flag(flag_name) });
+        let text = (self.variables)(variable).filter(|text| !text.is_empty());
+        let (value, origin, whose) = match (flag, text, in_file) {
+            (Some(value), ..) => (value, SettingOrigin::Flag(flag_name), flag_name.to_owned()),
+            (_, Some(text), _) => (parse(&text), SettingOrigin::Variable(variable), format!("{variable}={text}")),
+            (.., Some(value)) => {
+                (value, SettingOrigin::File(self.path.clone()), format!("{key} in {}", self.path.display()))
+            }
+            _ => return Ok(Setting { value: default(), origin: SettingOrigin::Default }),
+        };
+        match value {
+            Ok(value) => Ok(Setting { value, origin }),
+            Err(why) if why.starts_with(UNCLEAR_UNIT) => {
+                say(&format!("fnode: warning: {whose} is ignored: {why}"));
+                Ok(Setting { value: default(), origin: SettingOrigin::Default })
+            }
+            Err(why) => Err(CliError::usage(format!("{whose} cannot be used"), why)),
         }
-        if let Some(text) = (self.variables)(variable).filter(|text| !text.is_empty()) {
-            let value = parse(&text).map_err(refuse(format!("{variable}={text} cannot be used")))?;
-            return Ok(Setting { value, origin: SettingOrigin::Variable(variable) });
-        }
-        if let Some(in_file) = in_file {
-            let value = in_file.map_err(refuse(format!("{key} in {} cannot be used", self.path.display())))?;
-            return Ok(Setting { value, origin: SettingOrigin::File(self.path.clone()) });
-        }
-        Ok(Setting { value: default(), origin: SettingOrigin::Default })
     }
 }
 
 fn read_file(path: &Path) -> Result<ConfigFile, CliError> {
-    let text = match std::fs::read_to_string(path) {
-        Ok(text) => text,
+    let bytes = match std::fs::read(path) {
+        Ok(bytes) => bytes,
         Err(error) if matches!(error.kind(), std::io::ErrorKind::NotFound | std::io::ErrorKind::NotADirectory) => {
             return Ok(ConfigFile::default());
         }
@@ -510,8 +525,16 @@ fn read_file(path: &Path) -> Result<ConfigFile, CliError> {
             return Err(CliError::File { verb: "read", path: path.to_owned(), source, remedy });
         }
     };
+    let text = text_file::decode(path, &bytes)?;
+    if !bytes.contains(&0) && str::from_utf8(&bytes).is_err() {
+        say(&format!("fnode: warning: a comment in {} is in another encoding; save it as UTF-8", path.display()));
+    }
     toml::from_str(&text).map_err(|error| {
         let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
+        let source = text.lines().nth(line - 1).and_then(|source| source.split('#').next()).unwrap_or_default();
+        if let Some(cause) = source.chars().find_map(proto::text::look_alike) {
+            return CliError::Wrong(format!("{} line {line}: {cause}", path.display()));
+        }
         let what = format!("{} line {line}: {}", path.display(), error.message().replace('\n', " "));
         CliError::usage(what, "correct the file; see the settings in docs/reference/settings.md")
     })

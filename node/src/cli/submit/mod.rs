@@ -318,17 +318,14 @@ fn check_directory(dir: &Path) -> Result<(), CliError> {
 /// The parameters from JSON text, or from a file with JSON.
 fn params(given: &str) -> Result<String, CliError> {
     // An empty file means that there are no parameters. Readers of the parameters have the same rule.
-    let is_json = |text: &str| {
-        text.trim().is_empty() || serde_json::from_str::<serde_json::Map<String, serde_json::Value>>(text).is_ok()
+    let checked = |name: &str, text: String| match serde_json::from_str::<serde_json::Map<String, _>>(&text) {
+        Err(error) if !text.trim().is_empty() => {
+            Err(CliError::Wrong(format!("{name} is not a JSON object: {}", proto::text::explain_json(&text, &error))))
+        }
+        _ => Ok(text),
     };
     if given.trim_start().starts_with(['{', '[']) {
-        if is_json(given) {
-            return Ok(given.to_owned());
-        }
-        return Err(CliError::usage(
-            "--params is not a JSON object",
-            "correct the text, or use the path of a file with JSON",
-        ));
+        return checked("--params", given.to_owned());
     }
     let path = Path::new(given);
     let remedy = r#"use a file with JSON, or JSON text such as '{"lr": 0.1}'"#;
@@ -338,12 +335,7 @@ fn params(given: &str) -> Result<String, CliError> {
         let what = format!("{given} has {}, more than {}", ByteSize(size), ByteSize(PARAMS_MAX));
         return Err(CliError::usage(what, "put it into the directory instead"));
     }
-    let text = std::fs::read_to_string(path).map_err(refuse)?;
-    if is_json(&text) {
-        Ok(text)
-    } else {
-        Err(CliError::usage(format!("{given} does not contain a JSON object"), "correct the file"))
-    }
+    checked(given, super::text_file::read(path, u64::MAX, remedy)?)
 }
 
 #[cfg(test)]

@@ -60,6 +60,8 @@ test('a quoted command has the same words for a shell and for the page', () => {
 
 test('a size survives the form unchanged', () => {
   for (const size of [0, 1001, 1536 << 20]) equal(parseSize(exactSize(size)), size);
+  for (const text of ['4G', '4Gi', '4 gib']) equal(parseSize(text), 2 ** 32);
+  equal(parseSize('4GB'), 4e9);
   throws(() => parseSize('16'), /not a size/);
 });
 

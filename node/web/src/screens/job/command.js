@@ -40,13 +40,13 @@ export function exactSize(bytes) {
 
 export function parseSize(text) {
   if (!text.trim()) return 0;
-  const [, number, prefix = ' ', binary] =
+  const [, number, prefix = ' ', rest] =
     text
       .trim()
       .toUpperCase()
-      .match(/^(\d+(?:\.\d+)?) ?(?:([KMGT])(I)?)?B$/) ?? [];
+      .match(/^(\d+(?:\.\d+)?) ?(?:([KMGT])(IB|I|B)?|B)$/) ?? [];
   if (!number) throw new Error(`“${text}” is not a size. Write for example 16GiB.`);
-  return Math.round(number * (binary ? 1024 : 1000) ** ' KMGT'.indexOf(prefix));
+  return Math.round(number * (rest === 'B' ? 1000 : 1024) ** ' KMGT'.indexOf(prefix));
 }
 
 export function requirements({ gpus, cpu_milli: milli, memory_bytes: memory }) {
