@@ -101,9 +101,11 @@ def main() -> None:
     if len(sys.argv) < 2:
         sys.exit("no script is given; write: python -m foundations.wandb_trial SCRIPT [ARGUMENTS]")
     del sys.argv[0]
-    sys.path[0] = os.path.dirname(os.path.abspath(sys.argv[0]))
+    # As with `python SCRIPT`, `__file__` stays valid when the script changes its directory.
+    script = os.path.abspath(sys.argv[0])
+    sys.path[0] = os.path.dirname(script)
     after_import("wandb", connect)
-    runpy.run_path(sys.argv[0], run_name="__main__")
+    runpy.run_path(script, run_name="__main__")
 
 
 if __name__ == "__main__":

@@ -111,6 +111,15 @@ class Loading(support.Case):
                 file.write('{\n"city": "Köln"\n}\n')
             self.assertEqual(foundations.load_parameters(log_parameters=False), {"city": "Köln"})
 
+    def test_the_file_of_the_job_is_found_from_another_directory(self):
+        given = self.write("job/" + FILE, '{"rate": 0.1}')
+        os.environ["FNODE_JOB_DIR"] = self.path("job")
+        self.assertEqual(foundations.load_parameters(log_parameters=False), {"rate": 0.1})
+        self.write(FILE, '{"rate": 0.5}')
+        self.assertEqual(foundations.load_parameters(log_parameters=False), {"rate": 0.5})
+        os.environ["FNODE_PARAMS_FILE"] = given
+        self.assertEqual(foundations.load_parameters(log_parameters=False), {"rate": 0.1})
+
     def test_a_broken_link_is_not_a_missing_file(self):
         os.mkdir("config")
         os.symlink("nowhere", "config/" + FILE)

@@ -51,6 +51,8 @@ features! {
     AnyNames: "any-names", "the links or the file names of this job",
     /// The options in [`crate::job_options::JobOptions`] about checkpoints and signals.
     SaveOptions: "save-options", "--checkpoint, --grace, --signal and --resume",
+    /// Sweeps for which [`crate::sweep::command::needs_exact_values`] holds.
+    ExactValues: "exact-values", "the values of this sweep",
     LiveFiles: "live-files", "the files of running jobs",
     /// Its snapshots leave out what was deleted, and it erases that from its disk.
     Erasure: "erasure", "the erasure of deleted jobs",
@@ -89,6 +91,11 @@ impl Feature {
         } else {
             requirement.labels.remove(&self.label());
         }
+    }
+
+    #[must_use]
+    pub fn is_required(self, requirement: &Requirement) -> bool {
+        requirement.labels.contains_key(self.texts().0)
     }
 
     /// For what a node without the label `key` needs an upgrade. `None` if the label is not that of a feature.

@@ -1,44 +1,78 @@
 //! Puts the parameters of a trial into its command. The placeholders are those of W&B, and `${NAME}` for one parameter.
+//!
+//! Release 0.2.0 wrote lists as JSON, and quoted no value for Hydra or a shell. A sweep for which that makes a
+//! difference requires [`crate::feature::Feature::ExactValues`]. All other sweeps, including the stored ones, get the
+//! same commands on the nodes of every release.
 
 use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use super::definition::Definition;
 use super::expression::look_up;
-use super::space::{Parameter, Params, Space};
+use super::space::{Distribution, Parameter, Params, Space};
+use super::spelling;
+use crate::text::shell::Inserter;
 
 /// The file in the directory of a job that contains its parameters.
-const PARAMS_FILE: &str = "foundations_job_parameters.json";
+pub const PARAMS_FILE: &str = "foundations_job_parameters.json";
+/// The variable of a job with the path of that file, if the node has written it.
+pub const PARAMS_VARIABLE: &str = "FNODE_PARAMS_FILE";
 
 /// Replaces the placeholders in `command`. Unknown ones stay, because they may be variables of a shell.
 ///
-/// `${args}` and its variants become several arguments. Inside a longer argument, such as the script of `sh -c`, they
-/// are quoted for a shell. `${NAME}` is never quoted.
+/// `${args}` and its variants become several arguments. Inside a longer argument they are quoted for a shell.
 ///
 /// If the trial does not have the parameter `x`, then `--x=${x}`, `x=${x}` and `--x ${x}` are left out. Anywhere else,
 /// `${x}` becomes empty.
 #[must_use]
-pub fn fill(command: &[String], space: &Space, params: &Params) -> Vec<String> {
+pub fn fill(command: &[String], space: &Space, params: &Params, is_exact: bool) -> Vec<String> {
     let names = space.parameters.iter().map(Parameter::name);
-    let filler = Filler { space, params, inactive: names.filter(|name| !params.contains_key(name)).collect() };
+    let inactive = names.filter(|name| !params.contains_key(name)).collect();
+    let mut filler = Filler { space, params, inactive, is_exact, is_python: false };
     let mut filled = Vec::new();
-    for (index, argument) in command.iter().enumerate() {
+    for (index, (argument, inserter)) in command.iter().zip(Inserter::for_command(command)).enumerate() {
         // A command must keep its program, even if that is a placeholder without a value.
         if index > 0 && filler.is_left_out(argument, command.get(index + 1), &command[index - 1], index) {
             continue;
         }
         match placeholder(argument).and_then(|name| filler.arguments(name)).filter(|_| index > 0) {
             Some(arguments) => filled.extend(arguments),
-            None => filled.push(filler.replace(argument)),
+            None => filled.push(filler.replace(argument, if is_exact { inserter } else { Inserter::default() })),
         }
     }
     filled
+}
+
+/// Whether a trial of this sweep might get another command or parameters file from release 0.2.0.
+#[must_use]
+pub fn needs_exact_values(command: &[String], definition: &Definition) -> bool {
+    let has_macros = command.iter().any(|word| word.contains("${"));
+    let differs = |value: &Value| match value {
+        Value::Bool(_) => false,
+        Value::Number(number) => has_macros && number.is_f64() && number.as_f64() < Some(0.0),
+        Value::String(text) => has_macros && !spelling::is_word(text),
+        _ => has_macros || spelling::json(&Value::from(vec![value.clone()])) != format!("[{value}]"),
+    };
+    let may_differ = |parameter: &Parameter| match parameter.distribution {
+        Distribution::Choice { ref values, .. } => values.iter().any(differs),
+        Distribution::Uniform { min, .. } => has_macros && min < 0.0,
+        Distribution::Normal { log, .. } => has_macros && !log,
+        Distribution::Integer { .. } => false,
+    };
+    command.iter().any(|word| word.contains("${args_json") && placeholder(word).is_none())
+        || definition.space.parameters.iter().any(may_differ)
+        || definition.pinned.values().flat_map(Params::values).any(differs)
 }
 
 struct Filler<'a> {
     space: &'a Space,
     params: &'a Params,
     inactive: BTreeSet<String>,
+    is_exact: bool,
+    /// Whether the command so far has named a Python program. It reads `NAME=VALUE` with Hydra, and options with
+    /// argparse.
+    is_python: bool,
 }
 
 impl Filler<'_> {
@@ -54,20 +88,30 @@ impl Filler<'_> {
 
     /// The arguments for a placeholder that stands for all parameters.
     fn arguments(&self, placeholder: &str) -> Option<Vec<String>> {
-        let each = |write: fn(&str, &Value) -> Vec<String>| {
+        let each = |write: &dyn Fn(&str, &Value) -> Vec<String>| {
             self.params.iter().flat_map(|(name, value)| write(name, value)).collect()
         };
+        let option = |name: &str, value: &Value| vec![format!("--{name}={}", self.text(value))];
+        let hydra = |value: &Value| if self.is_exact { spelling::hydra(value) } else { self.text(value) };
         Some(match placeholder {
-            "args" => each(|name, value| vec![format!("--{name}={}", text(value))]),
-            "args_no_equals" => each(|name, value| vec![format!("--{name}"), text(value)]),
-            "args_no_hyphens" => each(|name, value| vec![format!("{name}={}", text(value))]),
-            "args_append_hydra" => each(|name, value| vec![format!("+{name}={}", text(value))]),
-            "args_override_hydra" => each(|name, value| vec![format!("++{name}={}", text(value))]),
-            "args_no_boolean_flags" => each(|name, value| match value {
+            "args" => each(&option),
+            "args_no_equals" => each(&|name, value| match self.word(value) {
+                // argparse would take it for another option.
+                word if self.is_exact && self.is_python && word.starts_with('-') && !value.is_number() => {
+                    option(name, value)
+                }
+                word => vec![format!("--{name}"), word],
+            }),
+            "args_no_hyphens" if self.is_python => each(&|name, value| vec![format!("{name}={}", hydra(value))]),
+            "args_no_hyphens" => each(&|name, value| vec![format!("{name}={}", self.text(value))]),
+            "args_append_hydra" => each(&|name, value| vec![format!("+{name}={}", hydra(value))]),
+            "args_override_hydra" => each(&|name, value| vec![format!("++{name}={}", hydra(value))]),
+            "args_no_boolean_flags" => each(&|name, value| match value {
                 Value::Bool(false) => Vec::new(),
                 Value::Bool(true) => vec![format!("--{name}")],
-                _ => vec![format!("--{name}={}", text(value))],
+                _ => option(name, value),
             }),
+            "args_json" if self.is_exact => vec![spelling::json(&self.space.nest(self.params))],
             "args_json" => vec![self.space.nest(self.params).to_string()],
             "args_json_file" => vec![PARAMS_FILE.to_owned()],
             _ => return None,
@@ -75,44 +119,54 @@ impl Filler<'_> {
     }
 
     /// Replaces the placeholders in one argument. Values are not searched for further placeholders.
-    fn replace(&self, argument: &str) -> String {
-        let mut pieces = argument.split("${");
-        let mut replaced = pieces.next().unwrap_or_default().to_owned();
-        for piece in pieces {
-            match piece.split_once('}').and_then(|(name, rest)| Some((self.replacement(name)?, rest))) {
+    fn replace(&mut self, argument: &str, mut inserter: Inserter) -> String {
+        let (mut replaced, mut at) = (String::new(), 0);
+        for (index, piece) in argument.split("${").enumerate() {
+            let start = if index == 0 { "" } else { "${" };
+            let found = piece.split_once('}').filter(|_| index > 0);
+            match found.and_then(|(name, rest)| Some((self.replacement(name, argument, at, &mut inserter)?, rest))) {
                 Some((replacement, rest)) => replaced.extend([replacement.as_str(), rest]),
-                None => replaced.extend(["${", piece]),
+                None => replaced.extend([start, piece]),
             }
+            at += start.len() + piece.len();
+            self.is_python |= ["python", ".py", "hydra"].iter().any(|sign| piece.contains(sign));
         }
-        replaced
+        inserter.finish(&replaced)
     }
 
-    fn replacement(&self, name: &str) -> Option<String> {
-        let all = self.arguments(name).map(|all| all.iter().map(|one| quote(one)).collect::<Vec<_>>().join(" "));
-        all.or_else(|| look_up(self.params, name).map(text)).or_else(|| self.inactive.contains(name).then(String::new))
+    /// The text for the placeholder at the byte `at` of `argument`.
+    fn replacement(&self, name: &str, argument: &str, at: usize, inserter: &mut Inserter) -> Option<String> {
+        let variable = inserter.variable(at, PARAMS_VARIABLE);
+        // Such an argument is a command for another program, such as ssh.
+        let is_for_other_shell = variable.is_none() && argument.contains(char::is_whitespace);
+        Some(match (self.arguments(name), look_up(self.params, name)) {
+            (Some(_), _) if name == "args_json_file" => variable.unwrap_or_else(|| PARAMS_FILE.to_owned()),
+            (Some(json), _) if name == "args_json" && self.is_exact && !is_for_other_shell => {
+                inserter.value(at, &json.concat())
+            }
+            (Some(all), _) => inserter.words(at, &all),
+            (None, Some(value)) => inserter.value(at, &self.word(value)),
+            (None, None) => return self.inactive.contains(name).then(String::new),
+        })
+    }
+
+    fn text(&self, value: &Value) -> String {
+        let is_nested = value.is_array() || value.is_object();
+        if is_nested && !self.is_exact { value.to_string() } else { spelling::python(value) }
+    }
+
+    /// A value that may be an argument of its own. argparse takes `-1e-7` for an option, but not `-0.0000001`.
+    fn word(&self, value: &Value) -> String {
+        let text = self.text(value);
+        match value.as_f64().filter(|_| self.is_exact && text.starts_with('-') && text.contains('e')) {
+            Some(number) if number.fract() == 0.0 => format!("{number:.1}"),
+            Some(number) => number.to_string(),
+            None => text,
+        }
     }
 }
 
 /// The name, if all of `argument` is one placeholder.
 fn placeholder(argument: &str) -> Option<&str> {
     argument.strip_prefix("${")?.strip_suffix('}')
-}
-
-/// A value as an argument. Scripts that were written for W&B expect Python's spelling of `True`, `False` and `None`.
-fn text(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.clone(),
-        Value::Bool(true) => "True".to_owned(),
-        Value::Bool(false) => "False".to_owned(),
-        Value::Null => "None".to_owned(),
-        _ => value.to_string(),
-    }
-}
-
-fn quote(argument: &str) -> String {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_=+.,/:@%".contains(letter);
-    if !argument.is_empty() && argument.chars().all(is_plain) {
-        return argument.to_owned();
-    }
-    format!("'{}'", argument.replace('\'', r"'\''"))
 }

@@ -30,6 +30,7 @@ mod scale;
 mod search_tests;
 mod sobol;
 mod space;
+pub mod spelling;
 pub mod tpe;
 pub mod trial;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::command::fill;
+use super::command::{fill, needs_exact_values};
 use super::expression::{Expression, ExpressionError};
 use super::importance::importance;
 use super::random::Random;
@@ -250,7 +250,7 @@ fn placeholders_are_filled() {
         (network(Search::Random).space, params(json!({"model.layers": 2, "on": false, "s": "a ${on}"})));
     let filled = |arguments: &str| {
         let command: Vec<String> = ["run"].into_iter().chain(arguments.split('|')).map(str::to_owned).collect();
-        fill(&command, &space, &values)[1..].join("|")
+        fill(&command, &space, &values, false)[1..].join("|")
     };
     assert_eq!(filled("${args}"), "--model.layers=2|--on=False|--s=a ${on}");
     assert_eq!(filled("${args_no_hyphens}"), "model.layers=2|on=False|s=a ${on}");
@@ -258,6 +258,37 @@ fn placeholders_are_filled() {
     assert_eq!(filled("${args_json}"), r#"{"model":{"layers":2},"on":false,"s":"a ${on}"}"#);
     assert_eq!(filled("${s}/${model.layers}|${HOME}|${|${X:-${on}}"), "a ${on}/2|${HOME}|${|${X:-False}");
     assert_eq!(filled("--m=${momentum}|-v|-m|${momentum}|m=${momentum}|a${momentum}b|${momentum}"), "-v|ab|");
+}
+
+#[test]
+fn only_sweeps_whose_commands_would_differ_need_exact_values() {
+    let words = |text: &str| text.split('|').map(str::to_owned).collect::<Vec<_>>();
+    let command = words("python|${args}|${args_no_equals}|${args_append_hydra}|${args_json}|sh|-c|a ${x} \"${args}\"");
+    for (value, is_needed) in [
+        (json!(-3), false),
+        (json!(1e-7), false),
+        (json!(true), false),
+        (json!("data/a-1.csv"), false),
+        (json!(-1e-7), true),
+        (json!("a b"), true),
+        (json!("1.10"), true),
+        (json!([1, 2]), true),
+        (json!(null), true),
+        (json!({"f": "inf"}), true),
+    ] {
+        let values = params(json!({ "x": value }));
+        let definition = Definition { pinned: [(0, values.clone())].into(), ..Definition::default() };
+        let [released, exact] = [false, true].map(|is_exact| fill(&command, &definition.space, &values, is_exact));
+        assert_eq!((needs_exact_values(&command, &definition), released != exact), (is_needed, is_needed), "{value}");
+        assert_eq!(needs_exact_values(&words("python"), &definition), value.is_object(), "{value}");
+    }
+}
+
+#[test]
+fn stored_sweeps_keep_their_commands() {
+    let command = ["sh", "-c", "run ${flags} ${args_append_hydra}"].map(str::to_owned);
+    let values = params(json!({"flags": "-a -b", "mask": [true, null]}));
+    assert_eq!(fill(&command, &Space::default(), &values, false)[2], "run -a -b '+flags=-a -b' '+mask=[true,null]'");
 }
 
 #[test]

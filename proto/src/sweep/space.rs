@@ -6,6 +6,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::spelling::non_finite;
+
 /// The values of one trial by name. The names of nested parameters are joined with dots. A parameter whose condition
 /// is false is absent.
 pub type Params = BTreeMap<String, Value>;
@@ -123,7 +125,9 @@ impl fmt::Display for Distribution {
         let prefix = |log: bool| if log { "log-" } else { "" };
         let step = match *self {
             Self::Choice { ref values, .. } => {
-                let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+                let text = |value: &Value| {
+                    value.as_str().or(non_finite(value)).map_or_else(|| value.to_string(), str::to_owned)
+                };
                 let shown = values.iter().take(SHOWN_MAX).map(text).collect::<Vec<_>>().join(", ");
                 return match values.len() {
                     1 => write!(f, "always {shown}"),

@@ -5,6 +5,7 @@ use super::command;
 use super::definition::Definition;
 use super::record::{TrialOrder, TrialPlan, TrialRecord};
 use super::space::Params;
+use crate::feature::Feature;
 use crate::id::{GroupId, NodeId};
 use crate::job::{BundleRef, GroupSpec, JobState};
 use crate::record::{AttemptRecord, JobRecord};
@@ -88,7 +89,8 @@ impl Definition {
     pub fn specialize(&self, group: GroupId, trial: u32, spec: &mut GroupSpec) {
         let plan = TrialPlan::of(spec);
         let params = self.params(trial, plan.as_ref());
-        spec.command = command::fill(&spec.command, &self.space, &params);
+        let is_exact = Feature::ExactValues.is_required(&spec.requirement);
+        spec.command = command::fill(&spec.command, &self.space, &params, is_exact);
         spec.params_json = self.space.nest(&params).to_string();
         let seed =
             blake3::Hasher::new().update(&self.seed.to_le_bytes()).update(spec.params_json.as_bytes()).finalize();

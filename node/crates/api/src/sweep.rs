@@ -39,6 +39,9 @@ pub struct SweepPreview {
     /// Number of trials that the sweep would have.
     pub trials: u32,
     pub samples: Vec<TrialSample>,
+    /// What is valid, but probably not meant.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use daemon::{NodeError, NodeHandle};
+use proto::feature::Feature;
 use proto::sweep::{Definition, trial};
 use proto::{GroupSpec, JobId, Member};
 use serde_json::Value;
@@ -25,5 +26,6 @@ pub(crate) fn spec_of_trial(node: &NodeHandle, job: JobId, spec: &GroupSpec) -> 
 /// `params_json` is not JSON.
 pub(crate) fn command_of_trial(spec: &GroupSpec, params_json: &str) -> Option<Vec<String>> {
     let (space, params) = (Definition::of(spec)?.space, serde_json::from_str::<Value>(params_json).ok()?);
-    Some(proto::sweep::command::fill(&spec.command, &space, &space.flatten(&params)))
+    let is_exact = Feature::ExactValues.is_required(&spec.requirement);
+    Some(proto::sweep::command::fill(&spec.command, &space, &space.flatten(&params), is_exact))
 }

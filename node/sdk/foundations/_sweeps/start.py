@@ -128,6 +128,8 @@ def sweep(
 
         adaptive.add_first_round(definition, generator)
     previewed = preview(definition, _PREVIEWED_MAX if dry_run else 1)
+    for warning in previewed.get("warnings", ()):
+        _console.warning(warning)
     style = "nothing" if is_command else _style(target, definition)
     uses_cache = cache if scheduler is None and not reuse else False
     value = trial.Target(None if is_command else target, style, encoder.objects, True, uses_cache, generator)

@@ -70,9 +70,10 @@ def log_params(parameters: Mapping[str, JsonValue]) -> None:
 
 
 def load_parameters(log_parameters: bool = True) -> Dict[str, Any]:
-    """Reads the parameters of this job from ``foundations_job_parameters.json`` in the working directory.
+    """Reads the parameters of this job from ``foundations_job_parameters.json``.
 
-    If there is no such file, ``config/foundations_job_parameters.json`` is read.
+    The parameters of a submission or a trial are found from any working directory. Without them, the file is searched
+    in the working directory and its folder ``config``, and then in the same way in the directory of the job.
 
     :param log_parameters: whether to store them with the job, like `log_params`.
     :returns: the parameters by name. Empty if the file does not exist or is empty.
@@ -149,27 +150,39 @@ def _encode(key: object, value: object) -> bytes:
     return line
 
 
+def _find_file() -> str | None:
+    given = os.environ.get("FNODE_PARAMS_FILE", "")
+    for directory in [os.path.dirname(given)] if os.path.lexists(given) else ["", os.environ.get("FNODE_JOB_DIR", "")]:
+        # Messages and the keys of the cache should not contain the directory of one attempt.
+        if os.path.isdir(directory) and os.path.samefile(directory, "."):
+            directory = ""
+        paths = [path for path in (os.path.join(directory, name) for name in _PATHS) if os.path.lexists(path)]
+        if paths[1:]:
+            _console.info("The parameters are those of {}, so {} is not used.".format(*paths))
+        if paths:
+            return paths[0]
+    return None
+
+
 def _read_file() -> Dict[str, Any]:
-    paths = [path for path in _PATHS if os.path.lexists(path)]
-    if not paths:
+    path = _find_file()
+    if path is None:
         return {}
-    path = paths[0]
-    if paths[1:]:
-        _console.info("The parameters are those of {}, so {} is not used.".format(*paths))
     try:
         with open(path, "rb", 0) as file:
             content = file.read()
-        # Programs on Windows write a byte order mark, or UTF-16.
-        text = content.decode(json.detect_encoding(content))
+        # Programs on Windows write a byte order mark, UTF-16, or Ctrl-Z at the end.
+        text = content.decode(json.detect_encoding(content)).lstrip("\ufeff").rstrip("\x1a")
     except OSError as error:
         raise ParametersError("cannot read {}: {}".format(path, error.strerror)) from None
-    except UnicodeDecodeError:
-        raise ParametersError("{} is not a text in UTF-8; save it as UTF-8".format(path)) from None
+    except UnicodeDecodeError as error:
+        line = content[: error.start].count(b"\n") + 1
+        raise ParametersError("line {} of {} is not a text in UTF-8; save it as UTF-8".format(line, path)) from None
     if not text.strip():
         return {}
     try:
         parameters = json.loads(text)
-    except ValueError as error:
+    except (ValueError, RecursionError) as error:
         raise ParametersError("{} is not valid JSON: {}".format(path, error)) from None
     if not isinstance(parameters, dict):
         kind = type(parameters).__name__

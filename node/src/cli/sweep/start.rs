@@ -32,6 +32,7 @@ pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Pri
     let samples = Some(if args.dry_run { SAMPLES } else { 1 });
     let checked = PreviewRequest { definition, command, samples };
     let preview = sweep_definition::preview(&checked).map_err(|error| file.locate(&error))?;
+    preview.warnings.iter().for_each(|warning| say(&format!("fnode: warning: {warning}")));
     if !args.no_bundle {
         file.check_program(&args.dir)?;
     }
@@ -59,7 +60,8 @@ pub(super) async fn start(mut client: Client, args: &SweepStartArgs, output: Pri
 /// Runs a Python script that mentions Weights & Biases through the module that connects its calls to the trial.
 fn connect_wandb(mut command: Vec<String>, directory: &Path) -> Vec<String> {
     let uses_wandb = |script: &str| {
-        std::fs::read_to_string(directory.join(script)).is_ok_and(|text| text.to_lowercase().contains("wandb"))
+        std::fs::read(directory.join(script))
+            .is_ok_and(|text| String::from_utf8_lossy(&text).to_lowercase().contains("wandb"))
     };
     if matches!(command.as_slice(), [python, script, ..] if python.starts_with("python") && uses_wandb(script)) {
         command.splice(1..1, ["-m", "foundations.wandb_trial"].map(str::to_owned));

@@ -3,6 +3,7 @@
 //! W&B's distributions with `q` give multiples of `q`. Here the first and the last multiple get a full share, where W&B
 //! gives them a part of one, and a logarithmic range never gives 0.
 
+use proto::sweep::spelling::non_finite;
 use proto::sweep::{Distribution, round_to_decimals};
 
 use super::Result;
@@ -39,7 +40,7 @@ pub(super) fn read(field: &Field) -> Result<Distribution> {
     if field.value.is_array() {
         return choice(field, None);
     }
-    if !field.value.is_object() {
+    if !field.value.is_object() || non_finite(field.value).is_some() {
         return Ok(Distribution::Choice { values: vec![field.value.clone()], weights: Vec::new() });
     }
     field.allow_keys(&[KEYS.as_slice(), &["when", "parameters"]].concat(), &["a", "b"])?;
@@ -72,6 +73,24 @@ pub(super) fn read(field: &Field) -> Result<Distribution> {
             bounds(field, name).map(|(min, max)| Distribution::Uniform { min, max, log: true, step: None })
         }
     }
+}
+
+/// Warnings about the parameters in `group`, whose names begin with `prefix`. The definition must be valid.
+pub(super) fn warnings(group: &Field, prefix: &str) -> Vec<String> {
+    // Older examples of W&B give values as these bounds, and people copy them.
+    let exponents = |key: &str, field: &Field| {
+        let name = field.get("distribution")?.text().ok().filter(|name| name.ends_with("log_uniform"))?;
+        let (min, max) = bounds(field, name).ok().filter(|_| field.read("min", Field::positive).is_ok())?;
+        Some(format!(
+            "{prefix}{key} lies between {min:.4e} and {max:.4e}, because min and max of {name} are exponents; \
+             use {name}_values to give the values themselves"
+        ))
+    };
+    let parameters = group.get("parameters").and_then(|all| all.entries().ok()).unwrap_or_default();
+    let of_one = |(key, field): &(&str, Field)| {
+        exponents(key, field).into_iter().chain(warnings(field, &format!("{prefix}{key}.")))
+    };
+    parameters.iter().flat_map(of_one).collect()
 }
 
 fn choice(list: &Field, probabilities: Option<Field>) -> Result<Distribution> {

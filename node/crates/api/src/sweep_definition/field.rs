@@ -1,5 +1,6 @@
 //! A value of a definition together with its path, so that every error can say where it is.
 
+use proto::sweep::spelling::non_finite;
 use proto::track::NAME_MAX;
 use serde_json::Value;
 
@@ -163,7 +164,7 @@ pub(super) fn suggest(word: &str, known: &[impl AsRef<str>]) -> String {
 }
 
 pub(super) fn shown(value: &Value) -> String {
-    shorten(&value.to_string())
+    non_finite(value).map_or_else(|| shorten(&value.to_string()), str::to_owned)
 }
 
 pub(super) fn quoted(text: &str) -> String {

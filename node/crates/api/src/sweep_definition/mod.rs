@@ -17,6 +17,7 @@ use proto::sweep::{Definition, Goal, Objective, Params, Scheduler, Search, comma
 
 use self::field::Field;
 pub use self::pinned::check_pinned;
+use crate::duration::{self, CapitalM, UNCLEAR_UNIT};
 use crate::error::ErrorBody;
 use crate::sweep::{PreviewRequest, SweepPreview, TrialSample};
 
@@ -140,12 +141,14 @@ pub fn parse(value: &serde_json::Value) -> Result<ParsedDefinition> {
 /// Those of [`parse`].
 pub fn preview(request: &PreviewRequest) -> Result<SweepPreview> {
     let ParsedDefinition { definition, trials, .. } = parse(&request.definition)?;
+    let is_exact = command::needs_exact_values(&request.command, &definition);
     let sample = |number| {
         let params = definition.generate(number);
-        TrialSample { number, command: command::fill(&request.command, &definition.space, &params), params }
+        TrialSample { number, command: command::fill(&request.command, &definition.space, &params, is_exact), params }
     };
     let shown = request.samples.unwrap_or(SAMPLES_DEFAULT).min(SAMPLES_MAX).min(trials);
-    Ok(SweepPreview { trials, samples: (0..shown).map(sample).collect() })
+    let warnings = distribution::warnings(&Field::root(&request.definition), "");
+    Ok(SweepPreview { trials, samples: (0..shown).map(sample).collect(), warnings })
 }
 
 const METRIC_HINT: &str = "add for example `metric: {name: loss, goal: minimize}`";
@@ -221,8 +224,13 @@ fn count(field: &Field) -> Result<u32> {
 }
 
 fn seconds(field: &Field) -> Result<u64> {
-    let written = || Some(humantime::parse_duration(field.value.as_str()?).ok()?.as_secs_f64());
-    match field.number().ok().or_else(written) {
+    let written = field.value.as_str().map(|text| duration::parse(text, CapitalM::Unclear));
+    if let Some((cause, hint)) = written.as_ref().and_then(|it| it.as_ref().err()?.split_once("; "))
+        && cause.starts_with(UNCLEAR_UNIT)
+    {
+        return Err(field.error(cause, hint));
+    }
+    match field.number().ok().or_else(|| Some(written?.ok()?.as_secs_f64())) {
         Some(seconds) if seconds > 0.0 && seconds <= SECONDS_MAX as f64 => Ok(seconds.ceil() as u64),
         _ => Err(field.expected("a duration from 1 second to 365 days", "write for example 90s, 15m, 2h or 3d")),
     }

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use axum::extract::State;
 use axum::{Extension, Json};
 use proto::event::Event;
+use proto::feature::Feature;
 use proto::job::{ARRAY_MAX, Dependency, IndexRanges, Trigger};
+use proto::sweep::command::needs_exact_values;
 use proto::sweep::{Continuation, Definition, ROUNDS_MAX, Scheduler, Search, round_group};
 use proto::{GroupId, GroupSpec, JobId};
 
@@ -49,6 +51,7 @@ pub(crate) async fn start(
     let (group, mut spec) = checked_spec(node, &caller, &job, &view, &names).await?;
     let group = group.unwrap_or_else(|| GroupId::v7(unix_ms(), rand::random()));
     spec.array = IndexRanges::from_range(0, trials.saturating_sub(1));
+    Feature::ExactValues.require(&mut spec.requirement, needs_exact_values(&spec.command, &definition));
     definition.write_to(&mut spec);
     // The list ignores an id without a submission, so a failure after this write does no harm.
     node.write_document(SWEEP_DOCUMENTS, &group.to_string(), Some(spec.project.clone())).await?;

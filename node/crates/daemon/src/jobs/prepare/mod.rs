@@ -45,7 +45,7 @@ use exec::protocol::{JobOrder, LOG_MODE, Output, Rights, StartOrder};
 use variables::variables;
 
 /// The parameters file of Foundations, which existing projects read.
-pub(crate) const PARAMS_FILE: &str = "foundations_job_parameters.json";
+pub(crate) const PARAMS_FILE: &str = proto::sweep::command::PARAMS_FILE;
 /// Name of the file that contains the [`Note`], in the attempt's directory.
 const NOTE_FILE: &str = "note";
 
@@ -207,8 +207,8 @@ fn write_params(spec: &GroupSpec, work: &Path) -> Result<(), StartFailure> {
     if spec.params_json.is_empty() {
         return Ok(());
     }
-    let (path, text) = (work.join(PARAMS_FILE), spec.params_json.as_bytes());
-    let write = || std::fs::File::create_new(&path)?.write_all(text);
+    let (path, text) = (work.join(PARAMS_FILE), trials::params_text(spec));
+    let write = || std::fs::File::create_new(&path)?.write_all(text.as_bytes());
     write().or_else(|_| std::fs::remove_file(&path).and_then(|()| write())).map_err(|error| system(&error))
 }
 
@@ -441,7 +441,7 @@ pub(super) fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> 
     let rights = Rights { account: user.map(|user| user.account), may_signal: spec.external_process.is_some() };
     let start = StartOrder {
         attempt: run.attempt,
-        command: command(jobs, spec, &env),
+        command: trials::with_params_path(command(jobs, spec, &env), spec, &cwd),
         cwd,
         env,
         stdout: output.clone(),

@@ -1,17 +1,21 @@
 //! The files by which the attempt of a trial differs from that of other jobs: its parameters are recorded before it
 //! starts, and a marker says that it was asked to pause.
 
+use std::borrow::Cow;
 use std::io::{self, Write as _};
+use std::path::Path;
 
 use proto::core_io::Run;
+use proto::feature::Feature;
+use proto::sweep::spelling;
 use proto::sweep::trial::is_trial;
-use proto::{AttemptId, Ending, JobRole};
+use proto::{AttemptId, Ending, GroupSpec, JobRole};
 use serde_json::{Value, json};
 
 use crate::context::unix_ms;
 use crate::error::NodeError;
 use crate::home::Home;
-use crate::jobs::prepare::attempt_dir;
+use crate::jobs::prepare::{PARAMS_FILE, attempt_dir};
 use crate::jobs::results::tracking::track_path;
 use exec::protocol::LOG_MODE;
 
@@ -27,6 +31,23 @@ pub(crate) fn record_params(home: &Home, run: &Run) -> io::Result<()> {
 pub(crate) fn params_line(run: &Run) -> Option<Value> {
     let params = is_trial(&run.spec).then(|| serde_json::from_str::<Value>(&run.spec.params_json).ok())??;
     Some(json!(["P", params]))
+}
+
+/// The content of the parameters file. That of a trial has `Infinity` and `NaN` as Python reads them.
+pub(super) fn params_text(spec: &GroupSpec) -> Cow<'_, str> {
+    let is_wanted = Feature::ExactValues.is_required(&spec.requirement) && spec.params_json.contains(r#"{"f":"#);
+    let params = is_wanted.then(|| serde_json::from_str(&spec.params_json).ok()).flatten();
+    params.map_or(spec.params_json.as_str().into(), |params: Value| spelling::json(&params).into())
+}
+
+/// Gives `${args_json_file}` its whole path, because the program may change its directory before it reads the file.
+pub(super) fn with_params_path(mut command: Vec<String>, spec: &GroupSpec, work: &Path) -> Vec<String> {
+    for word in command.iter_mut().filter(|word| is_trial(spec) && !word.contains(char::is_whitespace)) {
+        if let Some(option) = word.strip_suffix(PARAMS_FILE).filter(|rest| rest.is_empty() || rest.ends_with('=')) {
+            *word = format!("{option}{}", work.join(PARAMS_FILE).display());
+        }
+    }
+    command
 }
 
 /// Logs the objective for a program that does not use the Python package.

@@ -7,6 +7,7 @@ use proto::Member;
 use proto::core_io::Run;
 use proto::gpus::USABLE_GPU;
 use proto::job::StartFailure;
+use proto::sweep::command::{PARAMS_FILE, PARAMS_VARIABLE};
 
 use crate::jobs::Jobs;
 use crate::jobs::accounts::User;
@@ -54,9 +55,13 @@ pub(crate) fn variables(
         set("FNODE_ARRAY_INDEX", index.to_string());
     }
     if !is_bare {
+        set("FNODE_JOB_DIR", text(work));
         set("FNODE_CHECKPOINT_DIR", text(checkpoint_dir(home, run)));
         set("FNODE_TRACK", text(tracking::track_path(home, run.attempt)));
         set("FNODE_ARTIFACTS_DIR", text(tracking::artifacts_dir(home, run.attempt)));
+    }
+    if !spec.params_json.is_empty() {
+        set(PARAMS_VARIABLE, text(work.join(PARAMS_FILE)));
     }
     // This hides all GPUs from CUDA and HIP. `extra` names those of the job.
     set("CUDA_VISIBLE_DEVICES", String::new());
