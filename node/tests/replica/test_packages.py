@@ -163,7 +163,7 @@ class Life(Case):
         entry = "entrypoints: {predict: {module: %s, function: f}}"
         for manifest, text in {
             None: f"Manifest file, {MANIFEST} not found!",
-            "a: [": "Manifest file was not a valid YAML file!",
+            "a: [": f"Manifest file was not a valid YAML file! ({MANIFEST}:1: a comma or the closing `]` is missing)",
             "a: 1": "Entrypoints section missing from manifest file!",
             "entrypoints: {}": "Prediction entrypoint missing from manifest file!",
             "entrypoints: {predict: {function: f}}": "Prediction module name missing from manifest file!",

@@ -153,8 +153,9 @@ fn read(model: &ServedModel, format: Format, path: PathBuf) -> Result<ModelSourc
     let yaml = |name: &str, invalid: &str| {
         let file = path.join(name);
         let is_small = file.metadata().is_ok_and(|metadata| metadata.len() <= YAML_BYTES_MAX);
-        let document = is_small.then(|| yaml::parse_to_json(&std::fs::read_to_string(&file).ok()?)).flatten();
-        document.ok_or_else(|| ReplicaError::Load(invalid.to_owned()))
+        let bytes = is_small.then(|| std::fs::read(&file).ok()).flatten();
+        let bytes = bytes.ok_or_else(|| ReplicaError::Load(invalid.to_owned()))?;
+        yaml::parse_to_json(&bytes, name).map_err(|error| ReplicaError::Load(format!("{invalid} ({error})")))
     };
     let predict = || vec![Entrypoint { name: PREDICT.to_owned(), ..Entrypoint::default() }];
     let (entrypoints, mlmodel) = match format {

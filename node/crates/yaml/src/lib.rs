@@ -3,39 +3,25 @@
 //!
 //! Plain words such as `yes` and `off` have the meaning of YAML 1.1, because these files were written for it.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod syntax;
+
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::Read as _;
 use std::path::Path;
 
-use saphyr_parser::{Event, Parser, ScalarStyle, Span, StrInput, Tag};
+use granit_parser::{Event, Parser, ScalarStyle, Span, StrInput, Tag};
 
 /// Maximum size of a file, in bytes. Configuration is written by hand, so larger files are a mistake.
 const SIZE_MAX: u64 = 1 << 20;
 /// Maximum nesting depth.
 const DEPTH_MAX: u32 = 64;
+const TOO_DEEP: &str = "the nesting is deeper than 64 levels";
 /// Maximum number of values that aliases may repeat. It allows a thousand runs that share a block of a hundred keys.
 /// Without a limit, ten short lines could expand to billions of values.
 const EXPANDED_MAX: usize = 100_000;
 /// Maximum number of characters that aliases may repeat, because each repeated text is a copy.
 const EXPANDED_CHARS_MAX: usize = 8 << 20;
-
-/// Syntax errors of the parser that beginners meet, by a part of their text, with a text that says what to do.
-const SYNTAX_ERRORS: [(&str, &str); 13] = [
-    ("mapping values are not allowed", "`: ` is not allowed here; check the indentation, or put the value in quotes"),
-    ("did not find expected key", "a key is expected here; check the indentation, or put the value in quotes"),
-    ("simple key", "a key needs a colon and a space after it; check the indentation"),
-    ("expected '-' indicator", "a list entry, which begins with `- `, is expected here; check the indentation"),
-    ("tabs disallowed", "a tab is not allowed here; use spaces"),
-    ("tab cannot be used", "a tab is not allowed here; use spaces"),
-    ("expected ',' or ']'", "a comma or the closing `]` is missing"),
-    ("expected ',' or '}'", "a comma or the closing `}` is missing"),
-    ("quoted scalar, found unexpected end", "the closing quote is missing"),
-    ("after double-quoted scalar", "there is text after the closing quote"),
-    ("unknown escape character", "the text contains an unknown escape sequence; write a backslash as \\\\"),
-    ("scanning an anchor or alias", "`*` and `&` need a name after them; put the value in quotes if it is a text"),
-    ("unexpected character", "a value cannot begin with this character; put it in quotes"),
-];
 
 /// A value of a document.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,27 +36,43 @@ pub enum Value {
 }
 
 /// A mapping, in the order of the file.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Map {
-    pub entries: Vec<YamlEntry>,
+#[derive(Clone, Debug, PartialEq)]
+pub struct Map<V = Value> {
+    pub entries: Vec<YamlEntry<V>>,
 }
 
 /// A key with its value and its line. The first line is 1.
 #[derive(Clone, Debug, PartialEq)]
-pub struct YamlEntry {
+pub struct YamlEntry<V = Value> {
     pub key: String,
     pub line: usize,
-    pub value: Value,
+    pub value: V,
 }
 
-/// What becomes of numbers, and of words such as `yes`, that have no quotes.
+/// What becomes of a value without quotes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scalars {
+pub enum Plain {
+    /// It may be a number, null, or a word such as `yes`.
     Typed,
-    /// They stay texts, so that `1.10` is not `1.1`. They have types only below this key of an inner mapping.
-    AsWritten {
-        except: &'static str,
-    },
+    /// It stays a text, so that `1.10` is not `1.1`. Nothing at all is still null.
+    AsWritten,
+    /// It is an error with this cause and remedy.
+    Refused(&'static str),
+}
+
+/// How one kind of file is read.
+#[derive(Clone, Copy, Debug)]
+pub struct Rules {
+    /// Decides by the keys that lead to a value, and by its text. The key of a list's entry is `-`.
+    pub plain: fn(&[&str], &str) -> Plain,
+    /// With this, the last of two equal keys counts, as in PyYAML. Otherwise they are an error.
+    pub warn: Option<fn(&str)>,
+    /// Whether a no-break space is an error where it looks like syntax.
+    pub checks_spaces: bool,
+}
+
+impl Rules {
+    pub const TYPED: Self = Self { plain: |_, _| Plain::Typed, warn: None, checks_spaces: true };
 }
 
 /// Why a configuration file is invalid: one line that names the file.
@@ -78,19 +80,29 @@ pub enum Scalars {
 #[error("{0}")]
 pub struct ConfigError(pub String);
 
-impl Map {
-    pub fn get(&self, key: &str) -> Option<&YamlEntry> {
+impl YamlEntry {
+    /// Whether the key begins with `x-`. As in Compose files, such a key only holds anchors.
+    pub fn is_extension(&self) -> bool {
+        self.key.starts_with("x-")
+    }
+}
+
+impl<V> Default for Map<V> {
+    fn default() -> Self {
+        Self { entries: Vec::new() }
+    }
+}
+
+impl<V> Map<V> {
+    pub fn get(&self, key: &str) -> Option<&YamlEntry<V>> {
         self.entries.iter().find(|entry| entry.key == key)
     }
 
     /// Merges the keys from `<<` with the own keys. Later mappings replace values of earlier ones, and the own keys
     /// replace all. A key keeps its first position, as in a Python dictionary.
     fn with_merged(self, merged: Vec<Self>) -> Self {
-        if merged.is_empty() {
-            return self;
-        }
         let mut places = BTreeMap::new();
-        let mut all: Vec<YamlEntry> = Vec::new();
+        let mut all: Vec<YamlEntry<V>> = Vec::new();
         for entry in merged.into_iter().chain([self]).flat_map(|map| map.entries) {
             match places.get(&entry.key) {
                 Some(&place) => all[place] = entry,
@@ -133,17 +145,21 @@ impl From<Value> for serde_json::Value {
     }
 }
 
-/// Parses a document whose lines do not matter. `None` if it is invalid.
-pub fn parse_to_json(text: &str) -> Option<serde_json::Value> {
-    parse(text, &"").ok().map(Into::into)
+/// Parses the content of a file whose keys need no lines. Errors begin with `name`.
+pub fn parse_to_json(bytes: &[u8], name: &str) -> Result<serde_json::Value, ConfigError> {
+    parse_with(&decode(bytes, &name)?, &name, Rules { checks_spaces: false, ..Rules::TYPED }).map(Into::into)
+}
+
+fn decode(bytes: &[u8], name: &dyn fmt::Display) -> Result<String, ConfigError> {
+    proto::text::decode(bytes).map_err(|why| ConfigError(format!("cannot read {name}: {why}")))
 }
 
 /// Reads the mapping in a file. An empty file is an empty mapping.
 pub fn read_map(path: &Path) -> Result<Map, ConfigError> {
-    read_map_with(path, Scalars::Typed)
+    read_map_with(path, Rules::TYPED)
 }
 
-pub fn read_map_with(path: &Path, scalars: Scalars) -> Result<Map, ConfigError> {
+pub fn read_map_with(path: &Path, rules: Rules) -> Result<Map, ConfigError> {
     let name = path.display();
     let refuse = |what: String| ConfigError(what);
     let unreadable = |error: std::io::Error| {
@@ -156,8 +172,7 @@ pub fn read_map_with(path: &Path, scalars: Scalars) -> Result<Map, ConfigError> 
     if bytes.len() as u64 > SIZE_MAX {
         return Err(refuse(format!("{name} is larger than 1 MiB, the maximum for a configuration")));
     }
-    let text = String::from_utf8(bytes).map_err(|_| refuse(format!("{name} is not UTF-8 text")))?;
-    match parse_with(text.strip_prefix('\u{feff}').unwrap_or(&text), &name, scalars)? {
+    match parse_with(&decode(&bytes, &name)?, &name, rules)? {
         Value::Null => Ok(Map::default()),
         Value::Map(map) => Ok(map),
         other => Err(refuse(format!("{name} contains {}; write keys with values", other.kind()))),
@@ -166,31 +181,41 @@ pub fn read_map_with(path: &Path, scalars: Scalars) -> Result<Map, ConfigError> 
 
 /// Parses a document. Errors begin with `name`.
 pub fn parse(text: &str, name: &dyn fmt::Display) -> Result<Value, ConfigError> {
-    parse_with(text, name, Scalars::Typed)
+    parse_with(text, name, Rules::TYPED)
 }
 
-pub fn parse_with(text: &str, name: &dyn fmt::Display, scalars: Scalars) -> Result<Value, ConfigError> {
+pub fn parse_with(text: &str, name: &dyn fmt::Display, rules: Rules) -> Result<Value, ConfigError> {
+    let text = &syntax::repair(text);
     let parser = Parser::new_from_str(text);
-    let mut reader = YamlReader { parser, text, name, scalars, anchors: BTreeMap::new(), expanded: Size::default() };
+    let mut reader = YamlReader { parser, text, name, rules, anchors: BTreeMap::new(), expanded: Size::default() };
     let mut root = None;
     loop {
         let (event, span) = reader.next()?;
         match event {
-            Event::StreamEnd => return Ok(root.unwrap_or(Value::Null)),
-            Event::DocumentStart(_) if root.is_some() => {
+            Event::StreamEnd { .. } => return root.map_or(Ok(Value::Null), |root| reader.resolve(root, &[])),
+            Event::DocumentStart { .. } if root.is_some() => {
                 return Err(reader.refuse(&span, "the file contains several documents; keep one"));
             }
-            Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd | Event::Nothing => {}
-            event => root = Some(reader.value(event, &span, 0)?),
+            event if event.is_node() => root = Some(reader.value(event, &span, 0)?),
+            _ => {}
         }
     }
+}
+
+/// A value whose texts without quotes have no type yet. That depends on their place, and an alias has several.
+#[derive(Clone)]
+enum YamlNode {
+    Plain { text: String, line: usize },
+    Single(Value),
+    List(Vec<YamlNode>),
+    Map(Map<YamlNode>),
 }
 
 struct YamlReader<'a> {
     parser: Parser<'a, StrInput<'a>>,
     text: &'a str,
     name: &'a dyn fmt::Display,
-    scalars: Scalars,
+    rules: Rules,
     /// Anchors by their number in the parser. `None` while the value of the anchor is being read.
     anchors: BTreeMap<usize, Option<Anchored>>,
     /// Size of everything that aliases have repeated so far.
@@ -199,7 +224,7 @@ struct YamlReader<'a> {
 
 /// The value of an anchor.
 struct Anchored {
-    value: Value,
+    value: YamlNode,
     /// The text that an alias has as a key. `None` for lists and mappings, which cannot be keys.
     text: Option<String>,
     size: Size,
@@ -223,36 +248,61 @@ impl<'a> YamlReader<'a> {
     fn next(&mut self) -> Result<(Event<'a>, Span), ConfigError> {
         match self.parser.next_event() {
             Some(Ok(next)) => Ok(next),
-            Some(Err(error)) if error.info().contains("unknown anchor") => {
-                let name = self.name_at(error.marker().index());
-                let what = format!("there is no `&{name}` before `*{name}`; write the value, or use quotes");
-                Err(self.refuse_at(error.marker().line(), &what))
+            Some(Err(error)) => {
+                let (line, what) = syntax::explain(self.text, &error);
+                Err(self.refuse_at(line, &what))
             }
-            Some(Err(error)) => Err(self.refuse_at(error.marker().line(), explain_syntax(error.info()))),
             None => Err(self.refuse_at(1, "the document ends early")),
         }
     }
 
+    /// Gives types to the texts in `node`, to which the keys in `path` lead.
+    fn resolve(&self, node: YamlNode, path: &[&str]) -> Result<Value, ConfigError> {
+        let check = |text: &str, line| match syntax::false_space(text).filter(|_| self.rules.checks_spaces) {
+            Some(what) => Err(self.refuse_at(line, &what)),
+            None => Ok(()),
+        };
+        let below = |key: &str, node| self.resolve(node, &[path, &[key]].concat());
+        match node {
+            YamlNode::Single(value) => Ok(value),
+            YamlNode::List(items) => {
+                Ok(Value::List(items.into_iter().map(|item| below("-", item)).collect::<Result<_, _>>()?))
+            }
+            YamlNode::Map(map) => {
+                let entries = map.entries.into_iter().map(|YamlEntry { key, line, value }| {
+                    check(&key, line)?;
+                    Ok(YamlEntry { value: below(&key, value)?, key, line })
+                });
+                Ok(Value::Map(Map { entries: entries.collect::<Result<_, ConfigError>>()? }))
+            }
+            YamlNode::Plain { text, line } => match (check(&text, line)?, (self.rules.plain)(path, &text)) {
+                ((), Plain::Refused(why)) => Err(self.refuse_at(line, &format!("{}: {why}", path.join(".")))),
+                ((), Plain::AsWritten) if !text.is_empty() => Ok(Value::Text(text)),
+                _ => scalar(&text).ok_or_else(|| self.refuse_at(line, "the number is too large")),
+            },
+        }
+    }
+
     /// Reads the value that begins with `event`.
-    fn value(&mut self, event: Event<'a>, span: &Span, depth: u32) -> Result<Value, ConfigError> {
+    fn value(&mut self, event: Event<'a>, span: &Span, depth: u32) -> Result<YamlNode, ConfigError> {
         if depth > DEPTH_MAX {
-            return Err(self.too_deep(span));
+            return Err(self.refuse(span, TOO_DEEP));
         }
         let (value, anchor, text) = match event {
-            Event::Alias(anchor) => return self.expand(anchor, span, depth).map(|anchored| anchored.value.clone()),
-            Event::Scalar(text, ScalarStyle::Plain, _, None) if text == "<<" => {
+            Event::Alias { anchor_id, .. } => return self.expand(anchor_id, span, depth).map(|it| it.value.clone()),
+            Event::Scalar { value, style: ScalarStyle::Plain { .. }, tag: None, .. } if value == "<<" => {
                 return Err(self.refuse(span, "`<<` is a key; use quotes if it is a value"));
             }
-            Event::Scalar(text, style, anchor, tag) => {
-                (self.scalar(&text, style, tag.as_deref(), span)?, anchor, Some(text.into_owned()))
+            Event::Scalar { value, style, anchor_id, tag, .. } => {
+                (self.scalar(&value, style, tag.as_deref(), span)?, anchor_id, Some(value.into_owned()))
             }
-            Event::SequenceStart(anchor, tag) => {
-                self.begin(anchor, tag.as_deref(), "seq", span)?;
-                (self.list(depth)?, anchor, None)
+            Event::SequenceStart { anchor_id, tag, .. } => {
+                self.begin(anchor_id, tag.as_deref(), "seq", span)?;
+                (self.list(depth)?, anchor_id, None)
             }
-            Event::MappingStart(anchor, tag) => {
-                self.begin(anchor, tag.as_deref(), "map", span)?;
-                (self.map(depth)?, anchor, None)
+            Event::MappingStart { anchor_id, tag, .. } => {
+                self.begin(anchor_id, tag.as_deref(), "map", span)?;
+                (self.map(depth)?, anchor_id, None)
             }
             _ => return Err(self.refuse(span, "a value is missing")),
         };
@@ -273,42 +323,40 @@ impl<'a> YamlReader<'a> {
         }
     }
 
-    fn list(&mut self, depth: u32) -> Result<Value, ConfigError> {
+    fn list(&mut self, depth: u32) -> Result<YamlNode, ConfigError> {
         let mut items = Vec::new();
         loop {
             match self.next()? {
-                (Event::SequenceEnd, _) => return Ok(Value::List(items)),
+                (Event::SequenceEnd { .. }, _) => return Ok(YamlNode::List(items)),
                 (event, span) => items.push(self.value(event, &span, depth + 1)?),
             }
         }
     }
 
-    fn map(&mut self, depth: u32) -> Result<Value, ConfigError> {
-        let mut map = Map::default();
-        let mut keys = BTreeSet::new();
-        let mut merged = Vec::new();
+    fn map(&mut self, depth: u32) -> Result<YamlNode, ConfigError> {
+        let (mut map, mut lines, mut merged) = (Map::default(), BTreeMap::new(), Vec::new());
         loop {
             let (event, span) = self.next()?;
-            if event == Event::MappingEnd {
-                return Ok(Value::Map(map.with_merged(merged)));
+            if matches!(event, Event::MappingEnd { .. }) {
+                return Ok(YamlNode::Map(map.with_merged(merged)));
             }
-            let key = self.key(event, &span)?;
+            let (key, line) = (self.key(event, &span)?, span.start.line());
             if let YamlKey::Text(key) = &key
-                && !keys.insert(key.clone())
+                && let Some(first) = lines.insert(key.clone(), line)
             {
-                return Err(self.refuse(&span, &format!("the key `{key}` exists twice; keep one")));
+                let twice = |remedy: &str| self.refuse(&span, &format!("the key `{key}` exists twice; {remedy}"));
+                let warn = self.rules.warn.ok_or_else(|| twice("keep one"))?;
+                warn(&twice(&format!("the one in line {first} is ignored")).0);
             }
             let (event, at) = self.next()?;
-            let outer = self.scalars;
-            if matches!((outer, &key), (Scalars::AsWritten { except }, YamlKey::Text(key))
-                if depth > 0 && key == except)
+            let mut value = self.value(event, &at, depth + 1)?;
+            if let YamlNode::Plain { text, line: own } = &mut value
+                && text.is_empty()
             {
-                self.scalars = Scalars::Typed;
+                *own = line;
             }
-            let value = self.value(event, &at, depth + 1)?;
-            self.scalars = outer;
             match key {
-                YamlKey::Text(key) => map.entries.push(YamlEntry { key, line: span.start.line(), value }),
+                YamlKey::Text(key) => map.entries.push(YamlEntry { key, line, value }),
                 YamlKey::Merge => merged.extend(self.mergeable(value, &span)?),
             }
         }
@@ -317,17 +365,19 @@ impl<'a> YamlReader<'a> {
     fn key(&mut self, event: Event<'a>, span: &Span) -> Result<YamlKey, ConfigError> {
         let no_key = "a list or a mapping cannot be a key; write a text";
         match event {
-            Event::Scalar(text, ScalarStyle::Plain, _, None) if text == "<<" => Ok(YamlKey::Merge),
-            Event::Scalar(text, style, anchor, tag) => {
-                if anchor != 0 || tag.is_some() {
+            Event::Scalar { value, style: ScalarStyle::Plain { .. }, tag: None, .. } if value == "<<" => {
+                Ok(YamlKey::Merge)
+            }
+            Event::Scalar { value: text, style, anchor_id, tag, .. } => {
+                if anchor_id != 0 || tag.is_some() {
                     let value = self.scalar(&text, style, tag.as_deref(), span)?;
                     // Without an anchor, the number is 0. No alias has this number.
-                    self.anchors.insert(anchor, Some(Anchored::new(&value, Some(text.clone().into_owned()))));
+                    self.anchors.insert(anchor_id, Some(Anchored::new(&value, Some(text.clone().into_owned()))));
                 }
                 Ok(YamlKey::Text(text.into_owned()))
             }
             // The depth is 0, because a key is a text and adds no level.
-            Event::Alias(anchor) => match self.expand(anchor, span, 0)?.text.clone() {
+            Event::Alias { anchor_id, .. } => match self.expand(anchor_id, span, 0)?.text.clone() {
                 Some(text) => Ok(YamlKey::Text(text)),
                 None => Err(self.refuse(span, no_key)),
             },
@@ -336,10 +386,10 @@ impl<'a> YamlReader<'a> {
     }
 
     /// The mappings of a merge key, in the order in which they are merged.
-    fn mergeable(&self, value: Value, span: &Span) -> Result<Vec<Map>, ConfigError> {
-        let values = if let Value::List(values) = value { values } else { vec![value] };
+    fn mergeable(&self, value: YamlNode, span: &Span) -> Result<Vec<Map<YamlNode>>, ConfigError> {
+        let values = if let YamlNode::List(values) = value { values } else { vec![value] };
         let map = |value| match value {
-            Value::Map(map) => Ok(map),
+            YamlNode::Map(map) => Ok(map),
             _ => Err(self.refuse(span, "`<<` needs a mapping or a list of mappings")),
         };
         values.into_iter().rev().map(map).collect()
@@ -348,7 +398,7 @@ impl<'a> YamlReader<'a> {
     /// The value of an alias at the depth `depth`. Returns an error if the limits are exceeded.
     fn expand(&mut self, anchor: usize, span: &Span, depth: u32) -> Result<&Anchored, ConfigError> {
         let Some(Some(Anchored { size, .. })) = self.anchors.get(&anchor) else {
-            let name = self.name_at(span.start.index());
+            let name = syntax::name_at(self.text, span.start.index());
             return Err(self.refuse(span, &format!("`*{name}` is inside `&{name}`; write the value instead")));
         };
         let size = *size;
@@ -361,7 +411,7 @@ impl<'a> YamlReader<'a> {
             return Err(self.refuse(span, "aliases expand to more than 8 MiB of text"));
         }
         if depth + size.depth > DEPTH_MAX {
-            return Err(self.too_deep(span));
+            return Err(self.refuse(span, TOO_DEEP));
         }
         match self.anchors.get(&anchor) {
             Some(Some(anchored)) => Ok(anchored),
@@ -370,37 +420,29 @@ impl<'a> YamlReader<'a> {
     }
 
     /// The value of a text. It depends on the quotes, or on the tag.
-    fn scalar(&self, text: &str, style: ScalarStyle, tag: Option<&Tag>, span: &Span) -> Result<Value, ConfigError> {
+    fn scalar(&self, text: &str, style: ScalarStyle, tag: Option<&Tag>, span: &Span) -> Result<YamlNode, ConfigError> {
         match self.known(tag, span)? {
             Some(tag) => as_tagged(text, tag)
+                .map(YamlNode::Single)
                 .ok_or_else(|| self.refuse(span, &format!("the value does not match the tag !!{tag}"))),
-            None if style == ScalarStyle::Plain && (self.scalars == Scalars::Typed || is_null(text)) => {
-                scalar(text).ok_or_else(|| self.refuse(span, "the number is too large"))
+            None if matches!(style, ScalarStyle::Plain { .. }) => {
+                // The parser reports a missing value as `~`.
+                let is_missing = matches!(style, ScalarStyle::Plain { implicit: true, .. });
+                Ok(YamlNode::Plain { text: if is_missing { "" } else { text }.to_owned(), line: span.start.line() })
             }
-            None => Ok(Value::Text(text.to_owned())),
+            None => Ok(YamlNode::Single(Value::Text(text.to_owned()))),
         }
     }
 
     /// The name of a tag. Returns an error if the tag is not in `TAGS`.
     fn known(&self, tag: Option<&Tag>, span: &Span) -> Result<Option<&'static str>, ConfigError> {
         let Some(tag) = tag else { return Ok(None) };
-        let known = TAGS.into_iter().find(|known| tag.is_yaml_core_schema() && tag.suffix == *known);
+        let known = TAGS.into_iter().find(|known| tag.is_yaml_core_schema_tag(known));
         if known.is_some() {
             return Ok(known);
         }
-        let handle = if tag.is_yaml_core_schema() { "!!" } else { tag.handle.as_str() };
         let all = TAGS.map(|tag| format!("!!{tag}")).join(", ");
-        Err(self.refuse(span, &format!("the tag {handle}{} is not supported; use one of {all}", tag.suffix)))
-    }
-
-    /// The name of the alias at a position in the file. The parser only reports numbers.
-    fn name_at(&self, index: usize) -> String {
-        let is_of_name = |c: &char| !c.is_whitespace() && !",[]{}".contains(*c);
-        self.text.chars().skip(index + 1).take_while(is_of_name).collect()
-    }
-
-    fn too_deep(&self, span: &Span) -> ConfigError {
-        self.refuse(span, &format!("the nesting is deeper than {DEPTH_MAX} levels"))
+        Err(self.refuse(span, &format!("the tag {} is not supported; use one of {all}", tag.original())))
     }
 
     fn refuse(&self, span: &Span, what: &str) -> ConfigError {
@@ -413,24 +455,24 @@ impl<'a> YamlReader<'a> {
 }
 
 impl Anchored {
-    fn new(value: &Value, text: Option<String>) -> Self {
+    fn new(value: &YamlNode, text: Option<String>) -> Self {
         let size = Size::of(value);
         // No copy is needed for a value that is larger than the limit, because an alias to it is an error.
         let is_usable = size.values <= EXPANDED_MAX && size.chars <= EXPANDED_CHARS_MAX;
-        Self { value: if is_usable { value.clone() } else { Value::Null }, text, size }
+        Self { value: if is_usable { value.clone() } else { YamlNode::Single(Value::Null) }, text, size }
     }
 }
 
 impl Size {
-    fn of(value: &Value) -> Self {
+    fn of(value: &YamlNode) -> Self {
         let inner: Vec<Self> = match value {
-            Value::List(items) => items.iter().map(Self::of).collect(),
-            Value::Map(map) => map.entries.iter().map(|entry| Self::of(&entry.value)).collect(),
+            YamlNode::List(items) => items.iter().map(Self::of).collect(),
+            YamlNode::Map(map) => map.entries.iter().map(|entry| Self::of(&entry.value)).collect(),
             _ => Vec::new(),
         };
         let own = match value {
-            Value::Text(text) => text.chars().count(),
-            Value::Map(map) => map.entries.iter().map(|entry| entry.key.chars().count()).sum(),
+            YamlNode::Plain { text, .. } | YamlNode::Single(Value::Text(text)) => text.chars().count(),
+            YamlNode::Map(map) => map.entries.iter().map(|entry| entry.key.chars().count()).sum(),
             _ => 0,
         };
         Self {
@@ -439,11 +481,6 @@ impl Size {
             depth: inner.iter().map(|size| size.depth + 1).max().unwrap_or(0),
         }
     }
-}
-
-/// The explanation of a syntax error, or else the text of the parser.
-fn explain_syntax(info: &str) -> &str {
-    SYNTAX_ERRORS.iter().find(|(part, _)| info.contains(part)).map_or(info, |(_, text)| text)
 }
 
 /// Supported tags: those of Python's safe YAML loader that can occur in parameters. They cannot execute code.
@@ -464,7 +501,8 @@ fn as_tagged(text: &str, tag: &str) -> Option<Value> {
     }
 }
 
-fn is_null(text: &str) -> bool {
+/// Whether a text without quotes means null.
+pub fn is_null(text: &str) -> bool {
     scalar(text) == Some(Value::Null)
 }
 
@@ -604,6 +642,25 @@ mod tests {
     }
 
     #[test]
+    fn slips_that_pyyaml_accepts_are_read() {
+        for (given, clean) in [
+            ("\n  a: [1,\n  2,\n3\n]", "{a: [1, 2, 3]}"),
+            ("\"a\nb\"", "a b"),
+            ("{ä:[1], b:{c:[-,-]}}#d", "{ä: [1], b: {c: ['-', '-']}}"),
+            ("'a'#b", "a"),
+        ] {
+            assert_eq!(of(given), of(clean), "{given}");
+        }
+    }
+
+    #[test]
+    fn the_place_of_an_alias_decides_its_type() {
+        let plain = |path: &[&str], _: &str| if path == ["b", "-"] { Plain::AsWritten } else { Plain::Typed };
+        let value = parse_with("a: &a [1.10, ~]\nb: *a", &"f", Rules { plain, ..Rules::TYPED }).unwrap();
+        assert_eq!(serde_json::Value::from(value), serde_json::json!({"a": [1.1, null], "b": ["1.10", "~"]}));
+    }
+
+    #[test]
     fn keys_keep_their_lines_and_their_order() {
         let Value::Map(map) = parse("# c\nz: 1\n\nb:\n  c: 2\n", &"f").unwrap() else { panic!() };
         let lines: Vec<_> = map.entries.iter().map(|entry| (entry.key.as_str(), entry.line)).collect();
@@ -627,8 +684,8 @@ mod tests {
             ("a: 1\na: 2", "f.yaml:2: the key `a` exists twice"),
             ("a: {b: 1, b: 2}", "f.yaml:1: the key `b` exists twice"),
             ("a: 1\n---\nb: 2", "f.yaml:2: the file contains several documents; keep one"),
-            ("a: [1, 2\n", "f.yaml:2: a comma or the closing `]` is missing"),
-            ("a: {b: 1\n", "f.yaml:2: a comma or the closing `}` is missing"),
+            ("a: [1, 2\n", "f.yaml:1: a comma or the closing `]` is missing"),
+            ("a: {b: 1\n", "f.yaml:1: a comma or the closing `}` is missing"),
             ("a: \"x\n", "f.yaml:1: the closing quote is missing"),
             ("a: 'x' y\n", "f.yaml:1: there is text after the closing quote"),
             ("a: \"\\q\"", "f.yaml:1: the text contains an unknown escape sequence; write a backslash as \\\\"),
@@ -637,8 +694,13 @@ mod tests {
             ("a: 1\n b: 2", "f.yaml:2: `: ` is not allowed here"),
             ("- 1\nb: 2", "f.yaml:2: a list entry, which begins with `- `, is expected here"),
             ("a: [1] y", "f.yaml:1: a key is expected here"),
-            ("a: 1\nb\nc: 2", "f.yaml:3: a key needs a colon"),
+            ("a: 1\nb\nc: 2", "f.yaml:2: a key needs a colon"),
             ("a: *\n", "f.yaml:1: `*` and `&` need a name after them"),
+            ("a: 1\nb:\u{a0}2\nc: 3", "f.yaml:2: there is a no-break space (U+00A0); replace it with a space"),
+            ("a:\n\u{a0}\u{a0}b: 2", "f.yaml:2: there is a no-break space"),
+            ("a: [1,\u{a0}2]", "f.yaml:1: there is a no-break space"),
+            ("a: [b, ‘${c}’]", "f.yaml:1: there is a typographic quotation mark"),
+            ("a: [b, ${c}]", "f.yaml:1: a comma or the closing `]` is missing; between brackets, put"),
             ("a: @x", "f.yaml:1: a value cannot begin with this character; put it in quotes"),
         ] {
             assert!(refused(text).starts_with(line), "{text}: {}", refused(text));
@@ -674,7 +736,7 @@ mod tests {
             read_map(&file).map_err(|error| error.to_string().replace(&file.display().to_string(), "F"))
         };
         assert_eq!(read(b"- 1"), Err("F contains a list; write keys with values".to_owned()));
-        assert_eq!(read(b"a: \xfc"), Err("F is not UTF-8 text".to_owned()));
+        assert_eq!(read(b"a: \xfc"), Err("cannot read F: line 1 is not UTF-8 text; save it as UTF-8".to_owned()));
         assert_eq!(read(&[b'#'; 2 << 20]), Err("F is larger than 1 MiB, the maximum for a configuration".to_owned()));
         assert_eq!(read("\u{feff}# nothing\n".as_bytes()), Ok(Map::default()));
         let missing = read_map(Path::new("/no/such")).unwrap_err().to_string();

@@ -6,7 +6,7 @@ use super::job_values::{JobValues, ram_bytes};
 use super::params::float_text;
 use api::submit::GPUS_MAX;
 use server::near::nearest;
-use yaml::{ConfigError, Map, Value, YamlEntry, read_map};
+use yaml::{ConfigError, Map, Plain, Rules, Value, YamlEntry};
 
 /// Name of the file.
 pub(crate) const FILE: &str = "job.config.yaml";
@@ -96,8 +96,12 @@ pub(crate) fn read(directory: &Path, warnings: &mut Vec<String>) -> Result<JobCo
     if path.symlink_metadata().is_err() {
         return Ok(config);
     }
-    let found = read_map(&path)?;
-    for entry in &found.entries {
+    let plain = |path: &[&str], _: &str| match path {
+        ["worker", "environment", name] if *name != "-" => Plain::AsWritten,
+        _ => Plain::Typed,
+    };
+    let found = yaml::read_map_with(&path, Rules { plain, ..Rules::TYPED })?;
+    for entry in found.entries.iter().filter(|entry| !entry.is_extension()) {
         let YamlEntry { key, line, value } = entry;
         let place = format!("{}:{line}", path.display());
         let Some((_, kind, expected)) = KEYS.iter().find(|(known, ..)| known == key) else {

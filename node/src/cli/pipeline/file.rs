@@ -6,19 +6,19 @@ use std::path::{Path, PathBuf};
 
 use api::pipeline::{PipelineDefinition, PipelineRequest, StepRequest};
 use proto::pipeline::{Condition, Step, StepError};
+use proto::text::shell::Inserter;
 
 use super::options::{self, Mistake, entries, text, texts};
 use crate::cli::args::SubmitArgs;
 use crate::cli::error::CliError;
 use crate::cli::values::{self, Pair};
-use yaml::{Map, Scalars, Value, YamlEntry};
+use yaml::{Map, Plain, Rules, Value, YamlEntry};
 
 /// Maximum size of a text after its parameters were inserted.
 const TEXT_MAX: usize = 64 << 10;
 /// Maximum size of all inserted values together.
 const INSERTED_MAX: usize = 4 << 20;
-/// Values become arguments and variables, which are texts. Only the `params` of a job are JSON.
-const SCALARS: Scalars = Scalars::AsWritten { except: "params" };
+const RULES: Rules = Rules { plain, ..Rules::TYPED };
 /// Keys of a step that are not options of its job.
 pub(super) const GRAPH_KEYS: [&str; 4] = ["needs", "inputs", "when", "if"];
 
@@ -43,7 +43,7 @@ pub(super) struct PipelineFile {
 
 impl PipelineFile {
     pub(super) fn read(path: &Path, choices: &Choices<'_>) -> Result<Self, CliError> {
-        let content = yaml::read_map_with(path, SCALARS).map_err(|error| CliError::Wrong(error.0))?;
+        let content = yaml::read_map_with(path, RULES).map_err(|error| CliError::Wrong(error.0))?;
         Self::of(path, content, choices).map_err(|Mistake { line, text }| {
             let line = line.map(|line| format!(":{line}")).unwrap_or_default();
             CliError::Wrong(format!("{}{line}: {}", path.display(), text.replace('\n', " ")))
@@ -51,6 +51,7 @@ impl PipelineFile {
     }
 
     fn of(path: &Path, mut content: Map, choices: &Choices<'_>) -> Result<Self, Mistake> {
+        content.entries.retain(|entry| !entry.is_extension());
         let keys = ["name", "project", "description", "params", "defaults", "steps"];
         if let Some(entry) = content.entries.iter().find(|entry| !keys.contains(&entry.key.as_str())) {
             return Err(Mistake::new(entry, &format!("this key is not known; use {}", keys.join(", "))));
@@ -82,6 +83,16 @@ impl PipelineFile {
         let request = PipelineRequest { name, project, definition, ..PipelineRequest::default() };
         request.check_names().map_err(|error| Mistake::anywhere(&format!("{}; {}", error.message, error.hint)))?;
         Ok(Self { request, jobs, graph })
+    }
+}
+
+/// Values become arguments and variables, which are texts. Only the `params` of a job are JSON.
+fn plain(path: &[&str], text: &str) -> Plain {
+    match path {
+        ["steps", _, "params", ..] | ["defaults", "params", ..] => Plain::Typed,
+        [.., "command", "-"] | ["steps", _, "env", _] | ["defaults", "env", _] => Plain::AsWritten,
+        _ if yaml::is_null(text) => Plain::Typed,
+        _ => Plain::AsWritten,
     }
 }
 
@@ -132,29 +143,46 @@ fn insert_params(
     match value {
         Value::List(items) => items.iter_mut().try_for_each(|item| insert_params(item, line, params, room)),
         Value::Map(map) => map.entries.iter_mut().try_for_each(|entry| {
-            // The words are separated first, so that a value with spaces or quotes stays one argument.
-            if let ("command", Value::Text(_)) = (entry.key.as_str(), &entry.value) {
-                entry.value = Value::List(options::command(entry)?.into_iter().map(Value::Text).collect());
+            if entry.key != "command" || matches!(entry.value, Value::Map(_) | Value::Null) {
+                return insert_params(&mut entry.value, entry.line, params, room);
             }
-            insert_params(&mut entry.value, entry.line, params, room)
+            // The words are separated first, so that a value with spaces or quotes stays one argument.
+            let words = options::command(entry)?;
+            let filled = words.iter().zip(Inserter::for_command(&words));
+            let filled = filled.map(|(word, inserter)| filled_text(word, inserter, entry.line, params, room));
+            entry.value = Value::List(filled.collect::<Result<_, _>>()?);
+            Ok(())
         }),
-        Value::Text(text) if text.contains("${") => {
-            let refuse = |text: String| Mistake { line: Some(line), text };
-            *text = with_params(text, params).map_err(refuse)?;
-            *room =
-                room.checked_sub(text.len()).ok_or_else(|| refuse("the texts are too long; shorten them".into()))?;
+        Value::Text(text) => {
+            *value = filled_text(text, Inserter::default(), line, params, room)?;
             Ok(())
         }
         _ => Ok(()),
     }
 }
 
+fn filled_text(
+    text: &str,
+    inserter: Inserter,
+    line: usize,
+    params: &BTreeMap<String, String>,
+    room: &mut usize,
+) -> Result<Value, Mistake> {
+    let refuse = |text: String| Mistake { line: Some(line), text };
+    let filled = with_params(text, inserter, params).map_err(refuse)?;
+    let inserted = if text.contains("${") { filled.len() } else { 0 };
+    *room = room.checked_sub(inserted).ok_or_else(|| refuse("the texts are too long; shorten them".into()))?;
+    Ok(Value::Text(filled))
+}
+
 /// Replaces each `${name}`. Names in capitals stay, because they are variables of a shell. `$${` stands for `${`.
-fn with_params(text: &str, params: &BTreeMap<String, String>) -> Result<String, String> {
+fn with_params(text: &str, mut inserter: Inserter, params: &BTreeMap<String, String>) -> Result<String, String> {
     let (mut done, mut rest) = (String::new(), text);
     while let Some((before, (name, after))) = rest.split_once("${").and_then(|(a, b)| Some((a, b.split_once('}')?))) {
         match (before.strip_suffix('$'), params.get(name)) {
-            (None, Some(value)) => done.extend([before, value]),
+            (None, Some(value)) => {
+                done.extend([before, &inserter.value(text.len() - rest.len() + before.len(), value)])
+            }
             (None, None) if name.starts_with(char::is_lowercase) => {
                 return Err(format!(
                     "${{{name}}} is not a parameter; add it to `params`, or write $${{{name}}} for a shell"
@@ -167,7 +195,7 @@ fn with_params(text: &str, params: &BTreeMap<String, String>) -> Result<String, 
         }
         rest = after;
     }
-    Ok(done + rest)
+    Ok(inserter.finish(&(done + rest)))
 }
 
 fn step(entry: &YamlEntry, args: &SubmitArgs) -> Result<StepRequest, Mistake> {
@@ -210,7 +238,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str, params: &[(&str, &str)]) -> Result<PipelineRequest, String> {
-        let Ok(Value::Map(content)) = yaml::parse_with(text, &"f", SCALARS) else { panic!("{text}") };
+        let Ok(Value::Map(content)) = yaml::parse_with(text, &"f", RULES) else { panic!("{text}") };
         let params: Vec<Pair> = params.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let choices = Choices { params: &params, project: Some("p"), ..Choices::default() };
         let file = PipelineFile::of(Path::new("f.yaml"), content, &choices);
@@ -247,18 +275,19 @@ steps:
     #[test]
     fn values_stay_as_they_were_written() {
         let text = "
+x-shared: &shared {params: {shuffle: no, rate: .5}}
 params: {tag: 1.10, publish: yes}
 steps:
   a:
-    command: [echo, '${tag}', 0x10, 1_000, no]
-    params: {shuffle: no, rate: .5}
+    <<: *shared
+    command: [echo, '${tag}', 0x10, 1_000, no, ~]
     env: {V: 2.10}
     python: 3.10
     warm: Yes
     if: ${publish}
 ";
         let step = read(text, &[("publish", "False")]).unwrap().definition.steps.remove(0);
-        assert_eq!(step.job.command, ["echo", "1.10", "0x10", "1_000", "no"]);
+        assert_eq!(step.job.command, ["echo", "1.10", "0x10", "1_000", "no", "~"]);
         assert_eq!([&step.job.env["V"], &step.job.python, &step.condition], ["2.10", "3.10", "false"]);
         let params: serde_json::Value = serde_json::from_str(&step.job.params).unwrap();
         assert_eq!(params, serde_json::json!({"shuffle": false, "rate": 0.5}));
@@ -277,7 +306,7 @@ steps:
             ("defaults: {needs: a}".to_owned(), "1: needs: this cannot be a default"),
             (in_step("gpu: 1"), "4: gpu: this key is not known; did you mean gpus?"),
             (in_step("follow: true"), "4: follow: this key is not known"),
-            (in_step("memory: 16"), "4: memory: 16 bytes are too little"),
+            (in_step("memory: 16"), "4: memory: the unit is missing"),
             (in_step("cpus: [1, 2]"), "4: cpus: write a single value"),
             (in_step("warm: 1"), "4: warm: write true or false"),
             (in_step("dir: nowhere"), "4: dir: there is no directory"),

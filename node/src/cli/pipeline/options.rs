@@ -75,7 +75,7 @@ pub(super) fn job(step: &YamlEntry, defaults: &[YamlEntry], directory: &Path) ->
 /// The keys about the job. Those below `resources` count as well, because the files of sweeps have them there.
 fn flattened(all: &[YamlEntry]) -> Result<Vec<&YamlEntry>, Mistake> {
     let mut found = Vec::new();
-    for entry in all.iter().filter(|entry| !GRAPH_KEYS.contains(&entry.key.as_str())) {
+    for entry in all.iter().filter(|entry| !GRAPH_KEYS.contains(&entry.key.as_str()) && !entry.is_extension()) {
         found.extend(if entry.key == "resources" { entries(entry)? } else { std::slice::from_ref(entry) });
     }
     Ok(found)

@@ -3,20 +3,23 @@
 
 use std::path::{Path, PathBuf};
 
+use proto::text::shell::Inserter;
 use serde_json::Value as Json;
 
 use crate::cli::args::TrialOptions;
 use crate::cli::error::CliError;
+use crate::cli::output::say;
 use crate::cli::settings::Variables;
 use crate::cli::values;
 use api::sweep_definition::DefinitionError;
-use yaml::{Map, Value, YamlEntry};
+use yaml::{Map, Plain, Rules, Value, YamlEntry};
 
 /// The command of a file that has only a `program`.
 const DEFAULT_COMMAND: [&str; 3] = ["${interpreter}", "${program}", "${args}"];
 /// Characters that have a meaning for a shell. A command with them must be written as a list.
 const SHELL_CHARACTERS: [char; 11] = ['"', '\'', '\\', '|', '&', ';', '<', '>', '(', '`', '\n'];
 const RETRIES_MAX: u32 = 1_000;
+const RULES: Rules = Rules { plain, warn: Some(|text| say(&format!("fnode: warning: {text}"))), ..Rules::TYPED };
 
 #[derive(Debug, Default)]
 pub(super) struct SweepFile {
@@ -42,13 +45,13 @@ impl Mistake {
 
 impl SweepFile {
     pub(super) fn read(path: &Path) -> Result<Self, CliError> {
-        let content = yaml::read_map(path).map_err(|error| CliError::Wrong(error.0))?;
+        let content = yaml::read_map_with(path, RULES).map_err(|error| CliError::Wrong(error.0))?;
         Self::of(path, content)
     }
 
     fn of(path: &Path, content: Map) -> Result<Self, CliError> {
         let mut file = Self { path: path.to_owned(), ..Self::default() };
-        for entry in &content.entries {
+        for entry in content.entries.iter().filter(|entry| !entry.is_extension()) {
             file.add(entry).map_err(|Mistake { line, text }| file.refuse(Some(line), &text))?;
         }
         Ok(Self { content, ..file })
@@ -92,7 +95,11 @@ impl SweepFile {
             [env, next, ..] if env == "${env}" && !next.contains('=') && !next.starts_with('-') => &words[1..],
             words => words,
         };
-        let resolved: Result<_, String> = words.iter().map(|word| self.resolve(word, variables)).collect();
+        let resolved: Result<_, String> = words
+            .iter()
+            .zip(Inserter::for_command(words))
+            .map(|(word, it)| self.resolve(word, it, variables))
+            .collect();
         resolved.map_err(|text| match self.content.get("command") {
             Some(entry) if given.is_empty() => self.refuse(Some(entry.line), &text),
             _ => CliError::Wrong(text),
@@ -113,21 +120,27 @@ impl SweepFile {
     }
 
     /// Replaces the macros that do not depend on the trial.
-    fn resolve(&self, word: &str, variables: Variables<'_>) -> Result<String, String> {
+    fn resolve(&self, word: &str, mut inserter: Inserter, variables: Variables<'_>) -> Result<String, String> {
         let (mut resolved, mut rest) = (String::new(), word);
         while let Some((before, name, after)) = next_macro(rest) {
             let value = match (name, name.strip_prefix("envvar:")) {
-                ("env", _) => "env".to_owned(),
-                ("interpreter", _) => "python".to_owned(),
-                ("program", _) => self.program.clone().ok_or("the command uses ${program}; add the key `program`")?,
-                (_, Some(variable)) => variables(variable)
-                    .ok_or_else(|| format!("the command uses the variable {variable}, which is not set; set it"))?,
-                _ => format!("${{{name}}}"),
+                ("env", _) => Some("env".to_owned()),
+                ("interpreter", _) => Some("python".to_owned()),
+                ("program", _) => {
+                    Some(self.program.clone().ok_or("the command uses ${program}; add the key `program`")?)
+                }
+                (_, Some(variable)) => Some(
+                    variables(variable)
+                        .ok_or_else(|| format!("the command uses the variable {variable}, which is not set; set it"))?,
+                ),
+                _ => None,
             };
+            let at = word.len() - rest.len() + before.len();
+            let value = value.map_or_else(|| format!("${{{name}}}"), |value| inserter.value(at, &value));
             resolved.extend([before, value.as_str()]);
             rest = after;
         }
-        Ok(resolved + rest)
+        Ok(inserter.finish(&(resolved + rest)))
     }
 
     /// Adds the line to an error about the definition.
@@ -147,6 +160,23 @@ impl SweepFile {
     fn refuse(&self, line: Option<usize>, text: &str) -> CliError {
         let line = line.map(|line| format!(":{line}")).unwrap_or_default();
         CliError::Wrong(format!("{}{line}: {}", self.path.display(), text.replace('\n', " ")))
+    }
+}
+
+/// Words and names stay as they are written. The search and the amounts have types.
+fn plain(path: &[&str], text: &str) -> Plain {
+    match path {
+        ["command", ..] | ["env", _] => Plain::AsWritten,
+        ["name" | "project" | "program" | "image" | "datasets" | "models", ..]
+        | ["resources", "python" | "gpu_model" | "labels" | "nodes" | "data", ..]
+            if !yaml::is_null(text) =>
+        {
+            Plain::AsWritten
+        }
+        ["parameters", _] | ["parameters", .., "parameters", _] if text.is_empty() => {
+            Plain::Refused("this parameter has no values; add them, remove it, or write null")
+        }
+        _ => Plain::Typed,
     }
 }
 
@@ -192,10 +222,6 @@ fn add_resource(options: &mut TrialOptions, entry: &YamlEntry) -> Result<(), Mis
         "gpu_memory" => options.resources.gpu_memory = Some(parsed(entry, values::gpu_memory)?),
         "gpu_model" => options.resources.gpu_model = Some(parsed(entry, values::gpu_model)?),
         "gpu_vendor" => options.resources.gpu_vendor = Some(parsed(entry, values::gpu_vendor)?),
-        // YAML reads 3.10 as the number 3.1.
-        "python" if matches!(entry.value, Value::Float(_)) => {
-            return Err(Mistake::new(entry, "a version is a text; put it in quotes"));
-        }
         "python" => options.python = Some(parsed(entry, values::python)?),
         "labels" => options.labels = pairs(entry, values::required_label)?,
         "nodes" => options.nodes = texts(entry)?,
@@ -272,14 +298,15 @@ fn scalar(value: &Value) -> Option<String> {
 /// Converts a value that is inside `entry`.
 fn json(value: &Value, entry: &YamlEntry) -> Result<Json, Mistake> {
     let number = |number: Option<serde_json::Number>| {
-        let text = "the number is too large or not finite; use a smaller one, or put it in quotes";
+        let text = "the number is too large; use a smaller one, or put it in quotes";
         number.map(Json::Number).ok_or_else(|| Mistake::new(entry, text))
     };
     match value {
         Value::Null => Ok(Json::Null),
         Value::Bool(value) => Ok(Json::Bool(*value)),
         Value::Int(whole) => number(serde_json::Number::from_i128(*whole)),
-        Value::Float(float) => number(serde_json::Number::from_f64(*float)),
+        Value::Float(float) if float.is_finite() => Ok(Json::from(*float)),
+        Value::Float(float) => Ok(api::track::number(*float)),
         Value::Text(text) => Ok(Json::String(text.clone())),
         Value::List(items) => items.iter().map(|item| json(item, entry)).collect(),
         Value::Map(map) => map.entries.iter().map(|it| Ok((it.key.clone(), json(&it.value, it)?))).collect(),
@@ -291,7 +318,7 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<SweepFile, String> {
-        let Ok(Value::Map(content)) = yaml::parse(text, &"f") else { panic!("{text}") };
+        let Ok(Value::Map(content)) = yaml::parse_with(text, &"f", RULES) else { panic!("{text}") };
         SweepFile::of(Path::new("f"), content).map_err(|error| error.to_string())
     }
 
@@ -306,6 +333,7 @@ mod tests {
             ("program: t.py", "python t.py ${args}"),
             ("program: t.py\ncommand: ['${env}', '${interpreter}', '${program}', '${args}']", "python t.py ${args}"),
             ("command: ['${env}', A=1, run, 3, 1.0]", "env A=1 run 3 1.0"),
+            ("x-a: &a 1.10\ncommand: [run, no, True, *a, 1_000, 1e5, ~, null]", "run no True 1.10 1_000 1e5 ~ null"),
             ("command: run --in=${envvar:DATA}/${set} ${", "run --in=/data/${set} ${"),
         ] {
             assert_eq!(command_of(text).as_deref(), Ok(command));
@@ -321,11 +349,10 @@ mod tests {
             ("command: a | b", "f:1: command: no shell reads this text"),
             ("command: [[a]]", "f:1: command: write a list of texts"),
             ("resources:\n  cpus: 1\n  gpu: 1", "f:3: gpu: this is not a resource"),
-            ("resources:\n  memory: 16", "f:2: memory: 16 bytes are too little"),
-            ("resources: {python: 3.10}", "f:1: python: a version is a text"),
+            ("resources:\n  memory: 16", "f:2: memory: the unit is missing"),
             ("env:\n  FNODE_TRIAL: 1", "f:2: FNODE_TRIAL: FNODE_TRIAL is set by the node"),
             ("retries: -1", "f:1: retries: write a number from 0 to 1000"),
-            ("parameters:\n  x:\n    max: .inf", "f:3: max: the number is too large or not finite"),
+            ("parameters:\n  x:\n    max: 99999999999999999999", "f:3: max: the number is too large"),
         ] {
             let error = command_of(text).unwrap_err();
             assert!(error.starts_with(line), "{text}: {error}");

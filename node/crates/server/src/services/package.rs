@@ -34,27 +34,29 @@ pub(super) fn check(node: &NodeHandle, files: &Manifest) -> Result<(), ApiError>
         return Err(ErrorBody::bad_input(format!("Manifest file, {PACKAGE_MANIFEST} not found!"), HINT).into());
     };
     let bytes = node.blobs().read_small(content, MANIFEST_MAX)?;
-    problem(&String::from_utf8_lossy(&bytes)).map_or(Ok(()), |message| Err(ErrorBody::bad_input(message, HINT).into()))
+    Ok(check_manifest(&bytes)?)
 }
 
 /// The module and the function of an entrypoint of the package `files`, which must be on this node.
 pub(super) fn entrypoint(node: &NodeHandle, files: &Manifest, name: &str) -> Result<Option<[String; 2]>, ApiError> {
     let Some(content) = file_in(files, PACKAGE_MANIFEST) else { return Ok(None) };
     let bytes = node.blobs().read_small(content, MANIFEST_MAX)?;
-    let manifest = yaml::parse_to_json(&String::from_utf8_lossy(&bytes)).unwrap_or_default();
+    let manifest = yaml::parse_to_json(&bytes, PACKAGE_MANIFEST).unwrap_or_default();
     let field = |key: &str| manifest["entrypoints"][name][key].as_str().map(str::to_owned);
     Ok(field("module").zip(field("function")).map(<[String; 2]>::from))
 }
 
-fn problem(text: &str) -> Option<&'static str> {
+fn check_manifest(bytes: &[u8]) -> Result<(), ErrorBody> {
     const REQUIRED: [(&str, &str); 4] = [
         ("/entrypoints", "Entrypoints section missing from manifest file!"),
         ("/entrypoints/predict", "Prediction entrypoint missing from manifest file!"),
         ("/entrypoints/predict/module", "Prediction module name missing from manifest file!"),
         ("/entrypoints/predict/function", "Prediction function name missing from manifest file!"),
     ];
-    let Some(manifest) = yaml::parse_to_json(text) else { return Some(api::replica::INVALID_MANIFEST) };
-    REQUIRED.into_iter().find(|(key, _)| manifest.pointer(key).is_none()).map(|(_, message)| message)
+    let invalid = |error: yaml::ConfigError| ErrorBody::bad_input(api::replica::INVALID_MANIFEST, error.0);
+    let manifest = yaml::parse_to_json(bytes, PACKAGE_MANIFEST).map_err(invalid)?;
+    let missing = REQUIRED.into_iter().find(|(key, _)| manifest.pointer(key).is_none());
+    missing.map_or(Ok(()), |(_, message)| Err(ErrorBody::bad_input(message, HINT)))
 }
 
 #[cfg(test)]
@@ -74,7 +76,7 @@ mod tests {
             ("entrypoints:\n  predict: {module: a}\n  function: f", "Prediction function"),
         ];
         for (text, start) in cases {
-            let found = problem(text).unwrap_or_default();
+            let found = check_manifest(text.as_bytes()).err().map(|error| error.message).unwrap_or_default();
             assert!(found.starts_with(start) && found.is_empty() == start.is_empty(), "{text}: {found}");
         }
     }
