@@ -228,6 +228,9 @@ def client_tests(is_thorough):
     yield with_nodes("releases", discover("node/tests/releases"), wants=("earlier versions",))
     yield sdk_tests("Optuna studies", SCIENCE, ["test_optuna"], needs=(*BUILT, "install science"), strict=False)
     yield sdk_tests("TensorBoard", SCIENCE, ["test_tensorboard"], needs=(*BUILT, "install science"), strict=False)
+    yield tool("receivers", tier=THOROUGH)
+    more = {"needs": (*BUILT, "install receivers"), "strict": False, "tier": THOROUGH}
+    yield sdk_tests("Hydra, W&B and PyYAML", TARGET / "receivers" / "bin" / "python", ["with_receivers"], **more)
     yield from modules_of("node/tests/gateway", "gateway of services", ["requests"])
     modules, needs = ["test_services.ModelPackage", "test_orbit"], (*BUILT, "install science")
     yield sdk_tests("the MNIST package and data contracts", SCIENCE, modules, needs=needs, strict=False)
