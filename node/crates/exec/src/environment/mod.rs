@@ -27,6 +27,7 @@ mod intact;
 mod origin;
 pub mod packages;
 mod recipe;
+mod settings;
 mod store;
 mod travel;
 
@@ -41,9 +42,10 @@ use proto::ByteSize;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::AbortHandle;
 
-use self::build::{Build, Settings};
+use self::build::Build;
 use self::follow::follow;
 use self::recipe::Recipe;
+use self::settings::Settings;
 use self::store::EnvironmentStore;
 use super::inventory::machine::disk_free;
 use super::inventory::python::{Interpreter, PythonSearch, Pythons, full_version};
