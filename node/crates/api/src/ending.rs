@@ -125,8 +125,10 @@ fn text(ending: &Ending, signal: &str) -> String {
         Ending::Stopped => "stopped by a user".to_owned(),
         Ending::NotStarted(failure) => match failure {
             StartFailure::CommandNotFound(command) => {
-                let hint = if command.ends_with(".py") { "; write python3 before the name of a script" } else { "" };
-                format!("command not found: {command:?} is not a program on the node's PATH{hint}")
+                format!("command not found: {command:?} is not a program on the node's PATH{}", command_hint(command))
+            }
+            StartFailure::NotExecutable(path) if path.contains(".ipynb") => {
+                format!("not executable: {path:?}{}", command_hint(path))
             }
             StartFailure::NotExecutable(path) => {
                 format!("not executable: {path:?}; run chmod +x on it, or name its interpreter")
@@ -139,6 +141,7 @@ fn text(ending: &Ending, signal: &str) -> String {
             StartFailure::DataMissing(what) if what == proto::gpus::USABLE_GPU => {
                 "its GPU had failed or was in use".to_owned()
             }
+            StartFailure::DataMissing(what) if what.starts_with("Python ") => format!("the node has no {what}"),
             StartFailure::DataMissing(path) => format!("data path {path:?} does not exist on the node"),
             StartFailure::SecretMissing(name) => {
                 format!("secret {name:?} is not on the node; set it there with: fnode secret set {name}")
@@ -171,17 +174,61 @@ fn signal_name(number: u8) -> String {
     }
 }
 
-/// The last error in the output of pip or uv, in one line. If there is none, the last line.
+/// What the user probably meant with a first word that is no program.
+fn command_hint(command: &str) -> &'static str {
+    let first = command.split(' ').next().unwrap_or_default();
+    let is_name = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    match first {
+        _ if first.ends_with(".ipynb") => "; run a notebook with: jupyter execute --inplace NOTEBOOK",
+        _ if command.contains("Windows line ends") => "; convert it with: sed -i 's/\\r$//' SCRIPT",
+        _ if command.contains(" (the interpreter") => "",
+        _ if first.split_once('=').is_some_and(|(name, _)| is_name(name)) => "; set a variable with --env NAME=VALUE",
+        _ if first != command => "; no shell reads the command, so leave out the quotes, or use sh -c 'LINE'",
+        "cd" | "source" | "export" => "; it is a command of the shell, so use sh -c 'LINE'",
+        _ if first.ends_with(".py") => "; write python3 before the name of a script",
+        _ if first.ends_with(".sh") && !first.contains('/') => "; write bash before the name of a script",
+        _ => "",
+    }
+}
+
+/// The last error in the output of an installer, with its cause, in one line. If there is none, the last line.
 #[must_use]
 pub fn installer_error(log: &str) -> String {
     let lines: Vec<&str> = log.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-    let Some(at) = lines.iter().rposition(|line| line.to_lowercase().starts_with("error:")) else {
-        return (*lines.last().unwrap_or(&"no output")).to_owned();
+    // pip also prints codes such as `error: metadata-generation-failed`, which say nothing.
+    let is_error = |line: &&str| {
+        let has_text =
+            line.split_whitespace().count() > 2 && !line.contains("build-wheel") && !line.starts_with("× Encountered");
+        has_text && ["error:", "error ", "× "].iter().any(|start| line.to_lowercase().starts_with(start))
     };
-    // uv lists the causes below its error. Often only they name the package.
-    match lines[at..].iter().rev().find_map(|line| line.strip_prefix("cause: ").or(line.strip_prefix("Caused by: "))) {
-        Some(cause) => format!("{}: {cause}", lines[at]),
-        None => lines[at].to_owned(),
+    let is_exception = |line: &&str| {
+        let name = line.split_once(": ").map(|(name, _)| name).filter(|name| !name.contains(' ') && *name != "Error");
+        name.is_some_and(|name| name.ends_with("Error") || name.ends_with("Exception"))
+    };
+    let at = lines.iter().rposition(is_error);
+    let below = &lines[at.unwrap_or(0)..];
+    // uv and conda list the causes below their error. Often only they name the package.
+    let marks = ["cause: ", "Caused by: ", "╰─▶ ", "└─ "];
+    let listed = below.iter().enumerate().rev().find_map(|(index, line)| {
+        let text = marks.iter().find_map(|mark| line.strip_prefix(mark))?;
+        let goes_on = |line: &&&str| !["hint:", "help:", "[std", "critical "].iter().any(|end| line.starts_with(end));
+        Some(
+            [text]
+                .into_iter()
+                .chain(below[index + 1..].iter().take_while(goes_on).copied())
+                .collect::<Vec<_>>()
+                .join(" "),
+        )
+    });
+    // The build of a package ends with an exception of Python, and conda names the packages below its own.
+    let raised = lines.iter().rposition(is_exception).map(|index| match lines.get(index + 1) {
+        Some(next) if lines[index].ends_with(':') => format!("{} {next}", lines[index]),
+        _ => lines[index].to_owned(),
+    });
+    match (at.map(|at| lines[at]), raised.or(listed)) {
+        (Some(error), Some(cause)) => format!("{error}: {cause}"),
+        (None, Some(cause)) => cause,
+        (error, None) => error.or(lines.last().copied()).unwrap_or("no output").to_owned(),
     }
 }
 
@@ -205,5 +252,11 @@ mod tests {
         assert_eq!(info.text, "the environment could not be built: ERROR: No matching distribution found for x");
         let of_uv = "error: Failed to read `x`\n  cause: Failed to read metadata\n  cause: invalid zip file\nhint: a\n";
         assert_eq!(installer_error(of_uv), "error: Failed to read `x`: invalid zip file");
+        let of_build =
+            "error: Failed to build `x`\n  cause: Call failed\n  [stderr]\n  Traceback:\n  KeyError: 'A'\nhint: a";
+        assert_eq!(installer_error(of_build), "error: Failed to build `x`: KeyError: 'A'");
+        let of_conda =
+            "error libmamba Could not solve\n  The following\n  └─ x does not exist\ncritical libmamba Could not";
+        assert_eq!(installer_error(of_conda), "error libmamba Could not solve: x does not exist");
     }
 }

@@ -293,12 +293,22 @@ fn explain(step: LaunchStep, error: &io::Error, order: &StartOrder) -> StartFail
     }
     match error.raw_os_error().map(Errno::from_raw_os_error) {
         _ if !order.cwd.is_dir() => system(&format!("working directory {} does not exist", order.cwd.display())),
+        Some(Errno::NOENT) if has_windows_line_ends(&order.cwd.join(&order.command[0])) => {
+            StartFailure::CommandNotFound(format!("{name} (the interpreter in its first line, with Windows line ends)"))
+        }
         // The program file exists, so the interpreter in its first line is missing.
         Some(Errno::NOENT) => StartFailure::CommandNotFound(format!("{name} (the interpreter in its first line)")),
         Some(Errno::ACCESS | Errno::PERM) => StartFailure::NotExecutable(name),
         Some(Errno::NOEXEC) => StartFailure::NotExecutable(format!("{name} (neither a program nor a script with #!)")),
         _ => system(&format!("cannot start {name}: {error}")),
     }
+}
+
+fn has_windows_line_ends(script: &Path) -> bool {
+    let mut start = [0; 256];
+    let read = job_files::open(script, rustix::fs::OFlags::RDONLY, 0)
+        .and_then(|mut file| io::Read::read(&mut file, &mut start));
+    read.is_ok() && start.split(|byte| *byte == b'\n').next().is_some_and(|line| line.ends_with(b"\r"))
 }
 
 #[cfg(test)]
