@@ -47,6 +47,7 @@ fn project(dir: &Path) -> EnvironmentRequest {
         project_files: Some(dir.to_path_buf()),
         python: String::new(),
         is_layered: false,
+        is_project: false,
         account: None,
     }
 }
@@ -106,6 +107,7 @@ async fn a_missing_package_fails_the_job_with_the_installer_output() {
         project_files: None,
         python: String::new(),
         is_layered: false,
+        is_project: false,
         account: None,
     };
     let error = environments.ensure(&wanted, &log).await.expect_err("there is no such file");

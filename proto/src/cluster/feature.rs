@@ -13,6 +13,8 @@ use crate::role::JobRole;
 use crate::view::{NodeView, View};
 
 const LABEL_PREFIX: &str = "fnode.feature/";
+/// The label of nodes that have micromamba or conda.
+pub const CONDA_LABEL: &str = "fnode.tool/conda";
 /// The version of the release that has no feature.
 const FIRST_RELEASE: &str = "0.1.0";
 
@@ -56,6 +58,8 @@ features! {
     LiveFiles: "live-files", "the files of running jobs",
     /// Its snapshots leave out what was deleted, and it erases that from its disk.
     Erasure: "erasure", "the erasure of deleted jobs",
+    /// The project's own tool builds the environment, and installs the packages in the project too.
+    Projects: "projects", "the Python environment of this project",
     /// It also includes drained cards.
     GpuChoice: "gpu-choice", "--gpu-model and --gpu-vendor",
     /// An update of a service that names the revision on which it is based.
@@ -151,11 +155,11 @@ impl View {
     }
 }
 
-/// The labels that users see: all but those of features and GPUs.
+/// The labels that users see: all but those of features, tools and GPUs.
 #[must_use]
 pub fn user_labels(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let own = labels.iter().filter(|(key, _)| Feature::purpose_of(key).is_none() && !crate::gpus::is_gpu_key(key));
-    own.map(|(key, value)| (key.clone(), value.clone())).collect()
+    own.filter(|(key, _)| *key != CONDA_LABEL).map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
 #[cfg(test)]

@@ -190,7 +190,8 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     // A damaged incarnation file must not lead to a number that was already used. The log contains the last one, too.
     let lived = recovered.heads.keys().filter(|log| log.author == me).map(|log| log.incarnation + 1).max();
     let incarnation = store.bump_incarnation(unix_ms().max(lived.unwrap_or(0)))?;
-    let labels = config.labels.clone().into_iter().chain(proto::feature::Feature::labels()).collect();
+    let conda = exec::environment::find_conda().map(|_| (proto::feature::CONDA_LABEL.to_owned(), String::new()));
+    let labels = config.labels.clone().into_iter().chain(proto::feature::Feature::labels()).chain(conda).collect();
     let caps = Caps { cpu_milli: config.cpu_milli_max, memory: config.memory_max, gpus: config.gpus_max };
     let machine = Machine::probe(caps, config.home.dir(), labels);
     let blobs = BlobStore::open(&config.home.blobs())?;

@@ -223,6 +223,9 @@ fn unmet_text(unmet: &UnmetRequirement, required: &Requirement) -> String {
         UnmetRequirement::Label(key) if let Some(purpose) = proto::feature::Feature::purpose_of(key) => {
             format!("{NEEDS_UPGRADE} for {purpose}")
         }
+        UnmetRequirement::Label(key) if key == proto::feature::CONDA_LABEL => {
+            "has neither micromamba nor conda for the environment file (install one, and restart the node)".to_owned()
+        }
         UnmetRequirement::Label(key) if key == GPUS_LABEL => "cannot give GPUs to containers".to_owned(),
         UnmetRequirement::Label(key) if key == ARCHITECTURE_LABEL => {
             format!("cannot run images for {}", required.labels.get(key).map_or("", String::as_str))

@@ -97,6 +97,7 @@ class Template:
         os.environ.update(variables)
         os.environ[_WARM_VARIABLE] = "1"
         self._reporter.install(sys.path)
+        _find_own_packages(variables)
         sys.path[:] = self._job_path(words)
         hidden = [name for name in self._reporter.own_names() if name in preloader.packages or name in _STARTUP_MODULES]
         if hidden:
@@ -111,6 +112,7 @@ class Template:
         """Makes other processes and the loaded modules see the job."""
         _overwrite(self._title, os.fsencode("\0".join(command)))
         _overwrite(self._marker, variables[_MARKER].encode())
+        _find_own_packages(variables)
         _reset_modules()
 
     def _job_path(self, words: List[str]) -> List[str]:
@@ -129,6 +131,13 @@ class Template:
         except OSError as error:
             _print("fnode: cannot start {}: {}\n".format(command[0], error).encode(errors="replace"))
         os._exit(127)
+
+
+def _find_own_packages(variables: Dict[str, str]) -> None:
+    """Points the editable packages of the environment at the directory of this job."""
+    hook = sys.modules.get("_fnode_project")
+    if hook is not None:
+        hook.activate(variables.get(hook.VARIABLE))
 
 
 def _print(data: bytes) -> None:

@@ -17,6 +17,10 @@ pub(crate) enum EnvironmentQuestion {
     Build(EnvironmentNeeds, BuildOrder),
 }
 
+/// Stands before the path in a [`BuildOrder`] if the job requires the feature `Projects`. A node of an earlier release
+/// finds no such file, and answers that it is unable.
+pub(crate) const PROJECT_MARK: &str = "project:";
+
 /// Where the requirements of a job are.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct BuildOrder {

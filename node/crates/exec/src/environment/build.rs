@@ -1,4 +1,4 @@
-//! Builds one environment with `uv`, or with `venv` and `pip`. Their output goes to the build log. Packages execute
+//! Builds one environment. `installers.rs` has the commands, whose output goes to the build log. Packages execute
 //! code during their installation, so the tools run with the restrictions of a job (`exec/src/runner/install.rs`).
 //! [`super::Environments`] runs this in a task, and dropping the future kills the tools. This file does not decide
 //! which environments are built or kept.
@@ -16,7 +16,7 @@ use tokio::process::Command;
 
 use super::EnvironmentError;
 use super::below::Below;
-use super::recipe::{Install, Recipe, tree_files};
+use super::recipe::{Install, Recipe};
 use super::settings::{HOME_VARIABLES, Settings};
 use super::store::{EnvironmentStore, PROJECT};
 use super::travel::Sharing;
@@ -28,10 +28,14 @@ use crate::runner::{INSTALL_COMMAND, InstallOrder};
 const STEP_MAX: Duration = Duration::from_secs(60 * 60);
 /// Maximum length of the end of the log that an error contains.
 const TAIL_BYTES: u64 = 8 * 1024;
-const TAIL_LINES: usize = 20;
+const TAIL_LINES: usize = 30;
 /// Time in seconds that a probe waits for an index, and its maximum duration. The tools do not limit name lookups.
 const PROBE_TIMEOUT_S: &str = "3";
 const PROBE_MAX: Duration = Duration::from_secs(10);
+
+/// `editable.py` and its argument, in the directory of a build.
+pub(super) const EDITABLE_SCRIPT: &str = "tmp/editable.py";
+pub(super) const SUBMITTED_LIST: &str = "tmp/submitted";
 
 /// The input of one build.
 pub(super) struct Build {
@@ -57,11 +61,6 @@ impl Build {
         store.dir.join("logs").join(format!("{key}.log"))
     }
 
-    /// The name of the tool, for messages.
-    pub(super) fn tool(&self) -> &'static str {
-        if self.uv.is_some() { "uv" } else { "pip" }
-    }
-
     /// Copies the input files of the build to its directory. Blocks.
     pub(super) fn lay_out(&self) -> Result<(), EnvironmentError> {
         let place = self.store.place(&self.key);
@@ -69,13 +68,19 @@ impl Build {
         let project = place.join(PROJECT);
         let write = |path: &Path, bytes: &[u8]| -> std::io::Result<()> {
             fs::create_dir_all(path.parent().unwrap_or(&project))?;
+            // The project may have a link with this name.
+            let _ = fs::remove_file(path);
             fs::write(path, bytes)
         };
         if let Some(tree) = &self.recipe.tree {
-            for path in tree_files(&tree.root)? {
-                let (from, to) = (tree.root.join(&path), project.join(&path));
+            for path in &tree.files {
+                let (from, to) = (tree.root.join(path), project.join(path));
                 copy(&from, &to).map_err(|error| EnvironmentError::io(&from, &error))?;
             }
+            let paths: Vec<&[u8]> = tree.files.iter().map(|path| path.as_os_str().as_encoded_bytes()).collect();
+            write(&place.join(SUBMITTED_LIST), &paths.join(&0))
+                .and_then(|()| write(&place.join(EDITABLE_SCRIPT), include_bytes!("editable.py")))
+                .map_err(|error| EnvironmentError::io(&place, &error))?;
         }
         for (path, bytes) in &self.recipe.files {
             let to = project.join(path);
@@ -96,7 +101,7 @@ impl Build {
 
     /// The download cache of the tools. Each user has a separate one. Otherwise one user could change the packages that
     /// another one installs.
-    fn cache(&self) -> PathBuf {
+    pub(super) fn cache(&self) -> PathBuf {
         let cache = self.store.dir.join("cache");
         self.account.as_ref().map_or(cache.clone(), |account| cache.join(format!("user-{}", account.uid)))
     }
@@ -104,22 +109,26 @@ impl Build {
     /// Creates the empty environment. The output of the tools is written to the log immediately.
     pub(super) async fn create(&self) -> Result<(), EnvironmentError> {
         let venv = self.store.venv(&self.key);
+        if self.recipe.install == Install::Conda {
+            return self.conda().map(drop);
+        }
         if let Some(uv) = &self.uv {
             let mut create = self.command(uv);
             create.args(["venv", "--no-project", "--python"]).arg(&self.interpreter).arg(&venv);
             self.step("uv venv", create).await?;
-        } else if self.recipe.install == Install::Requirements {
+        } else {
             let mut create = self.command(&self.interpreter);
             create.args(["-m", "venv"]).arg(&venv);
             self.step("python -m venv", create).await?;
-        } else {
-            return Err(EnvironmentError::NeedsUv { file: self.recipe.file.display().to_string() });
         }
         self.add_base_packages(&venv)
     }
 
     /// Completes a copy from another node with the interpreter of this node. It needs neither pip nor uv.
     pub(super) async fn add_interpreter(&self) -> Result<(), EnvironmentError> {
+        if self.recipe.install == Install::Conda {
+            return self.record_activation().await;
+        }
         let venv = self.store.venv(&self.key);
         let mut create = self.command(&self.interpreter);
         create.args(["-I", "-m", "venv", "--without-pip"]).arg(&venv);
@@ -151,58 +160,12 @@ impl Build {
         Some(String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    /// Installs the packages into the created environment.
-    pub(super) async fn install(&self) -> Result<(), EnvironmentError> {
-        let venv = self.store.venv(&self.key);
-        let file = &self.recipe.file;
-        let python = venv.join("bin/python");
-        let Some(uv) = &self.uv else {
-            let mut install = self.command(&python);
-            install.args([
-                "-m",
-                "pip",
-                "install",
-                "--disable-pip-version-check",
-                "--no-input",
-                "--progress-bar",
-                "off",
-            ]);
-            install.arg("-r").arg(file);
-            return self.step("pip install", install).await;
-        };
-        // Unlike pip, uv does not see the packages below, and would download them again.
-        if let (Install::Requirements, Some(below)) = (&self.recipe.install, &self.below)
-            && self.recipe.files.iter().any(|(path, bytes)| path == file && below.satisfies(bytes))
-        {
-            return Ok(());
-        }
-        let mut install = self.command(uv);
-        match self.recipe.install {
-            Install::Requirements | Install::PyLock => {
-                install.args(["pip", "install", "--compile-bytecode", "--python"]).arg(&python).arg("-r").arg(file);
-            }
-            Install::UvSync => {
-                install.args([
-                    "sync",
-                    "--frozen",
-                    "--no-install-project",
-                    "--no-dev",
-                    "--compile-bytecode",
-                    "--project",
-                ]);
-                install.arg(file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")));
-                install.env("UV_PROJECT_ENVIRONMENT", &venv);
-            }
-        }
-        self.step(if self.recipe.install == Install::UvSync { "uv sync" } else { "uv pip install" }, install).await
-    }
-
     fn add_base_packages(&self, venv: &Path) -> Result<(), EnvironmentError> {
         let put = self.below.as_ref().map_or(Ok(()), |below| below.add_to_venv(venv));
         put.map_err(|error| EnvironmentError::io(venv, &error))
     }
 
-    fn command(&self, program: &Path) -> Command {
+    pub(super) fn command(&self, program: &Path) -> Command {
         let (place, cache) = (self.store.place(&self.key), self.cache());
         let order = InstallOrder {
             home: self.store.dir.parent().unwrap_or(&self.store.dir).to_owned(),
@@ -214,6 +177,7 @@ impl Build {
         let mut command = Command::new(&self.settings.fnode);
         command.arg(INSTALL_COMMAND).arg(order).arg(program);
         command.current_dir(place.join(PROJECT)).env_clear().envs(self.settings.variables.iter().cloned());
+        command.envs(self.settings.shared_indexes(self.account.is_some()));
         command.env("TMPDIR", place.join("tmp"));
         if self.account.is_some() {
             for name in HOME_VARIABLES {
@@ -230,11 +194,13 @@ impl Build {
         command
     }
 
-    async fn step(&self, tool: &'static str, mut command: Command) -> Result<(), EnvironmentError> {
+    pub(super) async fn step(&self, tool: &'static str, mut command: Command) -> Result<(), EnvironmentError> {
         let path = Self::log_file(&self.store, &self.key);
         let fail = |error: std::io::Error| EnvironmentError::io(&path, &error);
         let mut log = OpenOptions::new().create(true).append(true).open(&path).map_err(fail)?;
-        writeln!(log, "fnode: {tool} (Python {})", self.python).map_err(fail)?;
+        let python =
+            if self.recipe.install == Install::Conda { String::new() } else { format!(" (Python {})", self.python) };
+        writeln!(log, "fnode: {tool}{python}").map_err(fail)?;
         let start = log.seek(SeekFrom::End(0)).map_err(fail)?;
         command.stdin(Stdio::piped()).stdout(log.try_clone().map_err(fail)?).stderr(log.try_clone().map_err(fail)?);
         let mut child = command.process_group(0).spawn().map_err(|error| EnvironmentError::Build {
@@ -328,7 +294,7 @@ mod tests {
         fs::write(&path, format!("earlier\n{long}")).unwrap();
         let end = tail(&path, 8);
         assert_eq!(end.lines().count(), TAIL_LINES);
-        assert!(end.starts_with("line 980") && end.ends_with("line 999"));
+        assert!(end.starts_with("line 970") && end.ends_with("line 999"));
         assert_eq!(tail(&dir.path().join("gone"), 0), "");
     }
 }

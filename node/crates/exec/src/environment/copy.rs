@@ -12,6 +12,7 @@ use proto::blob::FileKind;
 use proto::{ContentId, Manifest, ManifestFile};
 
 use super::below::PATH_FILE;
+use super::conda::{self, is_conda};
 use super::origin::{Glibc, needed_glibc};
 use super::store::{PROJECT, VENV};
 use crate::file_stats;
@@ -24,13 +25,14 @@ const SHEBANG_MAX: usize = 127;
 /// Lists the files of the environment in `place`, without their hashes and sizes.
 pub(super) fn listing(place: &Path) -> io::Result<Manifest> {
     let python = fs::canonicalize(place.join(VENV).join("bin/python")).ok();
-    let mut files = Vec::new();
+    let (mut files, is_conda) = (Vec::new(), is_conda(&place.join(VENV)));
     for top in [PROJECT, VENV].into_iter().filter(|top| place.join(top).exists()) {
         for name in file_stats::look(&place.join(top))?.into_keys() {
             let path = format!("{top}/{name}");
             let whole = place.join(&path);
             let meta = fs::symlink_metadata(&whole)?;
-            if is_made_by_venv(&path) || (meta.is_symlink() && fs::canonicalize(&whole).ok() == python) {
+            let is_local = || is_made_by_venv(&path) || (meta.is_symlink() && fs::canonicalize(&whole).ok() == python);
+            if path.ends_with(conda::VARIABLES_FILE) || (!is_conda && is_local()) {
                 continue;
             }
             let kind = if meta.is_symlink() {
@@ -58,8 +60,13 @@ pub(super) fn examine(place: &Path, key: &str, own: Glibc) -> (Glibc, Option<Str
         Ok(files) => files,
         Err(error) => return (own, Some(error.to_string())),
     };
-    let mut obstacle = files.check_portable().err().map(|error| error.to_string());
-    let mut glibc = (0, 0);
+    // Packages of conda have names that differ only in case, and no tags that name their C library.
+    let is_conda = is_conda(&place.join(VENV));
+    let mut obstacle = if is_conda { files.check() } else { files.check_portable() }.err().map(|it| it.to_string());
+    if files.files.iter().any(|file| matches!(&file.kind, FileKind::Link(target) if target.starts_with('/'))) {
+        obstacle.get_or_insert_with(|| "a link leads out of the environment".to_owned());
+    }
+    let mut glibc = if is_conda { own } else { (0, 0) };
     let read =
         |path: &str| job_files::read(&place.join(path)).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     for ManifestFile { path, .. } in &files.files {
@@ -87,14 +94,21 @@ pub(super) fn relocate(unpacked: &Path, from: &str, to: &str) -> io::Result<()> 
         // Without this, the module is only compiled again.
         let _ = restore_time_of_source(&unpacked.join(path));
     }
-    for path in paths.iter().filter(|path| names_its_place(path)) {
+    let is_conda = is_conda(&unpacked.join(VENV));
+    for path in paths.iter().filter(|path| if is_conda { !path.ends_with(".pyc") } else { names_its_place(path) }) {
         let whole = unpacked.join(path);
         let meta = fs::symlink_metadata(&whole)?;
-        if meta.is_file()
-            && meta.len() <= TEXT_MAX
-            && let Ok(text) = String::from_utf8(fs::read(&whole)?)
-            && text.contains(from)
-        {
+        if !meta.is_file() || (meta.len() > TEXT_MAX && !is_conda) {
+            continue;
+        }
+        let mut bytes = fs::read(&whole)?;
+        if memchr::memmem::find(&bytes, from.as_bytes()).is_none() {
+            continue;
+        }
+        if is_conda && bytes.contains(&0) {
+            conda::replace_in_program(&mut bytes, from, to)?;
+            fs::write(&whole, bytes)?;
+        } else if let Ok(text) = String::from_utf8(bytes) {
             fs::write(&whole, moved(&text, from, to))?;
         }
     }
@@ -105,7 +119,7 @@ pub(super) fn relocate(unpacked: &Path, from: &str, to: &str) -> io::Result<()> 
 fn names_its_place(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path);
     let is_link = [".pth", ".egg-link", "direct_url.json"].iter().any(|end| name.ends_with(end));
-    path.starts_with("venv/bin/") || (path.starts_with("venv/") && (is_link || name.starts_with("__editable__")))
+    path.starts_with("venv/bin/") || (path.starts_with("venv/") && (is_link || name.contains("editable")))
 }
 
 /// Replaces the place in a text. If the kernel could not read the first line of a script, a shell starts Python.

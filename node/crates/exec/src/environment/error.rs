@@ -37,9 +37,7 @@ pub enum EnvironmentError {
         file: String,
     },
     /// A path refers to a file outside the bundle.
-    #[error(
-        "{file}: \"{line}\" refers to a file outside the project; only the project directory is submitted with a job"
-    )]
+    #[error("{file}: \"{line}\" refers to a file outside the project; submit a directory that contains both")]
     OutsideProject {
         /// Path of the file in the project.
         file: String,
@@ -52,7 +50,7 @@ pub enum EnvironmentError {
     )]
     NoProjectFiles { file: String },
     /// The dependencies in a `pyproject.toml` cannot be used.
-    #[error("{file}: {reason}; list the dependencies under [project], or write a requirements.txt")]
+    #[error("{file}: {reason}; correct the file, or submit the job with --no-env")]
     PyProject {
         file: String,
         /// A description of the problem.
@@ -61,9 +59,20 @@ pub enum EnvironmentError {
     /// A lock file of a tool that fnode does not support.
     #[error("{file} is not supported; export it as requirements.txt, for example with `poetry export`")]
     Unsupported { file: String },
-    /// A lock file that only uv can read.
-    #[error("{file} needs uv, which is not on the PATH of this node's daemon; install it (pip install uv)")]
-    NeedsUv { file: String },
+    /// The tool of the project is missing, and the node cannot install it.
+    #[error(
+        "{file} needs {tool}, which this node lacks and cannot install; put it on the PATH of the daemon, or write a requirements.txt with `{export}`"
+    )]
+    NeedsTool { file: String, tool: &'static str, export: &'static str },
+    /// The requirements name packages of conda.
+    #[error(
+        "{file} was written by `pip freeze` or `conda list` in a conda environment, so pip cannot install \"{line}\"; \
+         submit the job with --active-env, or with an environment.yml"
+    )]
+    FrozenInConda { file: String, line: String },
+    /// No Python of this node meets the constraint of the project.
+    #[error("the project requires Python {allowed}, but this node has {have}; install such a version on a node")]
+    OtherPython { allowed: String, have: String },
     /// There is not enough disk space to start a build.
     #[error("only {free} free in {dir}, but an environment needs at least {DISK_MIN}; free some space with fnode gc")]
     DiskFull {
@@ -123,7 +132,8 @@ impl EnvironmentError {
             self,
             Self::NoPython { .. }
                 | Self::BrokenPython { .. }
-                | Self::NeedsUv { .. }
+                | Self::NeedsTool { .. }
+                | Self::OtherPython { .. }
                 | Self::DiskFull { .. }
                 | Self::TooLong { .. }
                 | Self::Io { .. }

@@ -3,16 +3,13 @@
 //! owns the directory `<data>/environments`, which only one daemon uses. It never runs jobs, and never changes a job's
 //! copy of the bundle.
 //!
-//! **Key.** The key is a BLAKE3 hash of everything that can affect the result. This includes the installation method,
-//! the requirements without comments, and all project files that they include (`-r`, `-c`). If a requirement is a path
-//! in the project (`-e .`, `./pkg`, `-f wheels`), the whole project is included. Also included are the full version of
-//! Python, the platform, and the settings of pip and uv that select packages. If the environment is built on top of the
-//! node's packages, their names and versions are included too (`below.rs`). Of a `pyproject.toml`, only the
-//! dependencies are used.
+//! **Key.** The key is a BLAKE3 hash of everything that can affect the result: the installation method, the files that
+//! the tool reads (`recipe.rs`, `tree.rs`), the full version of Python, the platform, and the settings that select
+//! packages. If the environment is built on top of the node's packages, these are included too (`below.rs`).
 //!
-//! **Builds** run in a copy of the files that they need. They use `uv` if it is installed, and otherwise `venv` and
-//! `pip`. All jobs that need the same environment wait for the same build. When the last of them is dropped, the build
-//! is killed. A build may take a copy from another node instead of downloading (`travel.rs`).
+//! **Builds** run the tool of the project in a copy of the files that it needs (`installers.rs`). All jobs that need the
+//! same environment wait for the same build. When the last of them is dropped, the build is killed. A build may take a
+//! copy from another node instead of downloading (`travel.rs`).
 //!
 //! A failure is remembered for [`FAILURE_KEPT`], and returned to all jobs that need the environment in this time. The
 //! thousand jobs of an array therefore do not start a thousand failing builds. After that, the next job tries again.
@@ -20,16 +17,22 @@
 
 mod below;
 mod build;
+mod conda;
 mod copy;
 mod error;
 mod follow;
+mod installers;
 mod intact;
 mod origin;
 pub mod packages;
+mod project;
 mod recipe;
+mod requirements;
 mod settings;
 mod store;
 mod travel;
+mod tree;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -44,7 +47,7 @@ use tokio::task::AbortHandle;
 
 use self::build::Build;
 use self::follow::follow;
-use self::recipe::Recipe;
+use self::recipe::{Install, Recipe};
 use self::settings::Settings;
 use self::store::EnvironmentStore;
 use super::inventory::machine::disk_free;
@@ -53,9 +56,14 @@ use super::protocol::Account;
 
 pub use self::error::EnvironmentError;
 pub use self::origin::{EnvironmentNeeds, Glibc, Origin, platform};
+pub use self::project::{Declared, ReadFile, declared_in, is_conda_file, needs_project};
+pub use self::settings::find_conda;
 pub use self::store::Listed;
 pub use self::travel::{Fetched, Fetching, IndexState, Peers, Sharing, Unpack, say};
+pub use self::versions::{DESCRIPTION_FILE, allows_python};
 
+/// The variable with the directory of a job, from which `editable.py` imports the packages of the project.
+pub const PROJECT_VARIABLE: &str = "FNODE_PROJECT_DIR";
 /// Time after a failed build in which it is not tried again.
 pub const FAILURE_KEPT: Duration = Duration::from_secs(30);
 /// The same for jobs that can run without the packages. Requirements that no current Python supports can occupy pip for
@@ -92,6 +100,8 @@ pub struct EnvironmentRequest {
     /// Whether to build the environment on top of the packages of that Python. Packages in the environment itself have
     /// priority.
     pub is_layered: bool,
+    /// Whether the job requires the feature `Projects`. Other jobs get the environments that earlier releases build.
+    pub is_project: bool,
     /// The user who builds the environment. Packages execute their own code during installation, so only jobs of the
     /// same user can use the result. `None` means the node's user.
     pub account: Option<Account>,
@@ -112,10 +122,11 @@ pub struct Environment {
 impl Environment {
     fn at(id: &str, root: &Path) -> Self {
         let bin = root.join("bin");
+        let of_venv = || BTreeMap::from([("VIRTUAL_ENV".to_owned(), root.into())]);
         Self {
             id: id.to_owned(),
             python: bin.join("python"),
-            env: BTreeMap::from([("VIRTUAL_ENV".to_owned(), root.into())]),
+            env: if conda::is_conda(root) { conda::variables(root) } else { of_venv() },
             root: root.to_path_buf(),
             bin,
         }
@@ -240,6 +251,10 @@ impl Environments {
     ) -> Result<Option<Arc<Environment>>, EnvironmentError> {
         let (inner, wanted) = (Arc::clone(&self.inner), wanted.clone());
         let Some(build) = blocking(move || inner.plan(&wanted, sharing)).await?? else { return Ok(None) };
+        let pinned = &build.recipe.python.pinned;
+        if !build.python.starts_with(pinned) && build.recipe.install != Install::Conda {
+            say(log, &format!(".python-version names Python {pinned}, but the job gets {}", build.python));
+        }
         let (inner, key) = (Arc::clone(&self.inner), build.key.clone());
         if let Some(ready) = blocking(move || inner.ready(&key)).await? {
             return Ok(Some(ready));
@@ -349,9 +364,12 @@ impl EnvironmentsInner {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn pythons(&self, is_for_others: bool) -> Pythons {
+        if is_for_others { Pythons::find(&self.search.for_other_users()) } else { Pythons::find(&self.search) }
+    }
+
     fn interpreter(&self, version: &str, is_for_others: bool) -> Result<Interpreter, EnvironmentError> {
-        let pythons =
-            if is_for_others { Pythons::find(&self.search.for_other_users()) } else { Pythons::find(&self.search) };
+        let pythons = self.pythons(is_for_others);
         pythons.get(version).cloned().ok_or_else(|| EnvironmentError::NoPython {
             wanted: if version.is_empty() { "3".to_owned() } else { version.to_owned() },
             have: Some(pythons.versions().into_iter().collect::<Vec<_>>().join(", "))
@@ -363,15 +381,25 @@ impl EnvironmentsInner {
     /// Reads the requirements and calculates the key. Returns `None` if there is nothing to install.
     fn plan(&self, wanted: &EnvironmentRequest, sharing: Sharing) -> Result<Option<Build>, EnvironmentError> {
         let Some(recipe) = Recipe::read(wanted)? else { return Ok(None) };
-        let interpreter = self.interpreter(&wanted.python, wanted.account.is_some())?;
+        let (is_conda, is_for_others) = (recipe.install == Install::Conda, wanted.account.is_some());
+        // The packages below a layered environment belong to the default Python.
+        let interpreter = if wanted.python.is_empty() && !is_conda && !wanted.is_layered {
+            self.interpreter_for(&recipe.python, is_for_others)?
+        } else {
+            self.interpreter(&wanted.python, is_for_others)?
+        };
         let python = full_version(&interpreter.path, self.search.cache.as_deref())
             .ok_or_else(|| EnvironmentError::BrokenPython { path: interpreter.path.display().to_string() })?;
         let mut hasher = blake3::Hasher::new();
         recipe::frame(&mut hasher, b"fnode environment 1");
-        recipe::frame(&mut hasher, python.as_bytes());
+        if is_conda {
+            self.settings.hash_conda_into(&mut hasher);
+        } else {
+            recipe::frame(&mut hasher, python.as_bytes());
+        }
         recipe::frame(&mut hasher, platform().as_bytes());
         recipe.hash_into(&mut hasher);
-        let below = if wanted.is_layered { below::look(&interpreter.path)? } else { None };
+        let below = if wanted.is_layered && !is_conda { below::look(&interpreter.path)? } else { None };
         // A node that has other packages below needs a complete environment.
         let below = below.filter(|below| sharing.below.as_ref().is_none_or(|theirs| *theirs == below.digest()));
         if let Some(below) = &below {
@@ -390,7 +418,7 @@ impl EnvironmentsInner {
             below,
             python,
             settings: self.settings.clone(),
-            uv: self.settings.uv(wanted.account.is_some()),
+            uv: self.settings.program("uv", is_for_others),
             account: wanted.account.clone(),
             requirements: wanted.file_name.clone(),
             sharing,
@@ -472,7 +500,9 @@ impl EnvironmentsInner {
             }
             let tool = filled?;
             let _ = job_files::remove_tree(build.store.place(&build.key).join("tmp"));
-            build.store.finish(&build.key, &build.python, &tool).map_err(failed)?;
+            let venv = build.store.venv(&build.key);
+            let python = if conda::is_conda(&venv) { packages::python_version(&venv) } else { build.python.clone() };
+            build.store.finish(&build.key, &python, &tool).map_err(failed)?;
             inner.ready(&build.key).ok_or(EnvironmentError::Interrupted)
         })
         .await?

@@ -95,9 +95,9 @@ pub(super) fn needed_glibc(wheel: &str, own: Glibc) -> Glibc {
     needed.min().unwrap_or(own).min(own)
 }
 
-/// Whether the output of pip, uv or git says that an index or a server cannot be reached, or is turned off.
+/// Whether the output of an installer or of git says that an index or a server cannot be reached, or is turned off.
 pub(super) fn says_offline(output: &str) -> bool {
-    const SIGNS: [&str; 9] = [
+    const SIGNS: [&str; 13] = [
         "connection broken by",
         "Max retries exceeded",
         "403 Client Error",
@@ -107,6 +107,10 @@ pub(super) fn says_offline(output: &str) -> bool {
         "index lookups were disabled",
         "etwork connectivity is disabled",
         "fatal: unable to access",
+        "All attempts to connect to",
+        "CondaHTTPError",
+        "Download error (",
+        "repodata.json' not loaded",
     ];
     SIGNS.iter().any(|sign| output.contains(sign))
 }

@@ -12,7 +12,7 @@ const PACKAGES_MAX: usize = 5_000;
 /// none or the directory is not readable.
 #[must_use]
 pub fn packages(root: &Path) -> Vec<String> {
-    let mut found = BTreeMap::new();
+    let mut found: BTreeMap<_, _> = super::conda::packages(root).collect();
     for python in fs::read_dir(root.join("lib")).into_iter().flatten().flatten() {
         for entry in fs::read_dir(python.path().join("site-packages")).into_iter().flatten().flatten() {
             if let Some((name, version)) = entry.file_name().to_str().and_then(package) {
@@ -33,7 +33,8 @@ pub fn python_version(root: &Path) -> String {
         // venv writes `version`, and uv writes `version_info`.
         matches!(key.trim(), "version" | "version_info").then(|| value.trim().to_owned())
     };
-    config.lines().find_map(value).unwrap_or_default()
+    let of_conda = || super::conda::packages(root).find(|(name, _)| name == "python").map(|(_, version)| version);
+    config.lines().find_map(value).or_else(of_conda).unwrap_or_default()
 }
 
 /// Parses a name like `scikit_learn-1.5.0.dist-info`.

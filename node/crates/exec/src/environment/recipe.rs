@@ -6,28 +6,42 @@ use std::fs;
 use std::io::Read;
 use std::path::{Component, Path, PathBuf};
 
+use super::project::{self, Method, Project, PythonWish, ReadFile, at, is_conda_file, is_project_file};
+use super::requirements::{
+    RequirementLine, classify, entries_of_list, is_frozen_in_conda, is_own_package, logical_lines, names_foundations,
+    option_value, without_ignored_options,
+};
+use super::tree::Tree;
+use super::versions::{DESCRIPTION_FILE, Description};
 use super::{EnvironmentError, EnvironmentRequest, RecipeKind};
 
 /// Maximum size of a requirements file in bytes. The lock file of a large project has about 5 MB.
 const FILE_MAX: u64 = 16 << 20;
 /// Maximum number of requirements files that include each other.
 const INCLUDED_MAX: usize = 64;
-/// Maximum number of files in a local package. More files are probably data.
-const TREE_FILES_MAX: usize = 100_000;
+/// The requirements file that stands for a project without one.
+const DEPENDENCIES_FILE: &str = "pyproject-dependencies.txt";
 
 /// The installation method.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Install {
     /// `pip install -r FILE`, with pip or uv.
+    #[default]
     Requirements,
     /// `uv pip install -r pylock.toml`. pip does not support this format yet.
     PyLock,
-    /// `uv sync --frozen`.
+    /// `uv sync --frozen` without the project itself, for jobs of earlier releases.
     UvSync,
+    /// `uv sync`.
+    UvProject,
+    /// `poetry install`.
+    Poetry,
+    /// `conda env create`.
+    Conda,
 }
 
 /// The input of one build.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Recipe {
     pub(super) install: Install,
     /// The path in the project of the file that the tool reads.
@@ -36,15 +50,17 @@ pub(super) struct Recipe {
     pub(super) files: BTreeMap<PathBuf, Vec<u8>>,
     /// The same files without comments and blank lines. They are part of the key.
     normal: BTreeMap<PathBuf, Vec<u8>>,
-    /// The whole project, if a requirement is a path in it. It is then copied, and is part of the key.
+    /// The directory of the project, if packages in it may be installed.
     pub(super) tree: Option<Tree>,
-}
-
-/// A project directory with its hash.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Tree {
-    pub(super) root: PathBuf,
-    digest: blake3::Hash,
+    /// The same as in [`EnvironmentRequest`].
+    pub(super) is_project: bool,
+    /// Whether pip would ignore a part of the files.
+    pub(super) needs_uv: bool,
+    pub(super) python: PythonWish,
+    /// The indexes that replace those of the node. The first is the main one.
+    pub(super) indexes: Vec<String>,
+    /// The version of the project according to its tags.
+    pub(super) version: Option<String>,
 }
 
 impl Recipe {
@@ -56,15 +72,25 @@ impl Recipe {
         })?;
         let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         match wanted.kind {
-            RecipeKind::PyProject => from_pyproject(wanted),
+            _ if wanted.is_project && is_project_file(&file) => from_project(wanted, &file),
+            _ if wanted.is_project && is_conda_file(&file) => from_requirements(wanted, Install::Conda, file),
+            RecipeKind::PyProject => {
+                let settings = project::parse(&file, &text_of(&file, &wanted.bytes)?)?;
+                from_dependencies(wanted, &settings)
+            }
             RecipeKind::Lock if name == "uv.lock" => from_uv_lock(wanted, file).map(Some),
             RecipeKind::Lock if name.starts_with("pylock.") => {
-                Ok(Some(Self::of_one_file(Install::PyLock, file, &wanted.bytes)))
+                let mut recipe = Self::of_one_file(Install::PyLock, file, &wanted.bytes);
+                if wanted.is_project {
+                    let copied = copied_packages(wanted, &recipe.file)?;
+                    recipe.add_project(wanted, copied)?;
+                }
+                Ok(Some(recipe))
             }
             RecipeKind::Lock if ["poetry.lock", "Pipfile.lock", "pdm.lock"].contains(&name) => {
                 Err(EnvironmentError::Unsupported { file: wanted.file_name.clone() })
             }
-            RecipeKind::Lock | RecipeKind::Requirements => from_requirements(wanted, file),
+            RecipeKind::Lock | RecipeKind::Requirements => from_requirements(wanted, Install::Requirements, file),
         }
     }
 
@@ -79,6 +105,9 @@ impl Recipe {
             Some(tree) => frame(hasher, tree.digest.as_bytes()),
             None => frame(hasher, b""),
         }
+        if self.has_extra_index() {
+            frame(hasher, b"all indexes");
+        }
     }
 
     /// The options in the requirements that name indexes, as arguments for pip and uv.
@@ -91,9 +120,47 @@ impl Recipe {
         lines.filter_map(argument).collect()
     }
 
+    /// Whether the requirements add indexes, among which pip takes the best version.
+    pub(super) fn has_extra_index(&self) -> bool {
+        self.is_project && self.index_options().iter().any(|option| option.starts_with("--extra"))
+    }
+
+    fn new(install: Install, file: PathBuf) -> Self {
+        Self { install, file, ..Self::default() }
+    }
+
     fn of_one_file(install: Install, file: PathBuf, bytes: &[u8]) -> Self {
-        let files = BTreeMap::from([(file.clone(), bytes.to_vec())]);
-        Self { install, file, normal: files.clone(), files, tree: None }
+        let mut recipe = Self::new(install, file.clone());
+        recipe.add_file(file, bytes);
+        recipe
+    }
+
+    fn add_file(&mut self, path: PathBuf, bytes: &[u8]) {
+        self.files.insert(path.clone(), bytes.to_vec());
+        self.normal.insert(path, bytes.to_vec());
+    }
+
+    /// Gives the build the directory of the project. `copied` has the local packages that are not editable.
+    fn add_project(&mut self, wanted: &EnvironmentRequest, mut copied: Vec<PathBuf>) -> Result<(), EnvironmentError> {
+        let root = project_root(wanted)?;
+        self.is_project = true;
+        let mut tree = Tree::read(&root, &copied)?;
+        let known = copied.len();
+        for file in tree.files.iter().filter(|file| file.ends_with("pyproject.toml")) {
+            // It may be an example or a template, which no installer reads.
+            copied.extend(copied_packages(wanted, file).unwrap_or_default());
+        }
+        if copied.len() > known {
+            tree = Tree::read(&root, &copied)?;
+        }
+        self.tree = Some(tree);
+        let described = read_text(wanted, Path::new(DESCRIPTION_FILE)).unwrap_or_default();
+        if let Some(description) = Description::parse(&described) {
+            self.normal.insert(DESCRIPTION_FILE.into(), description.key().into_bytes());
+            self.files.extend(description.archival_files().map(|(name, text)| (name.into(), text.into_bytes())));
+            self.version = Some(description.version());
+        }
+        Ok(())
     }
 }
 
@@ -102,72 +169,182 @@ pub(super) fn frame(hasher: &mut blake3::Hasher, bytes: &[u8]) {
     hasher.update(&(bytes.len() as u64).to_le_bytes()).update(bytes);
 }
 
-fn from_requirements(wanted: &EnvironmentRequest, file: PathBuf) -> Result<Option<Recipe>, EnvironmentError> {
-    let mut recipe = Recipe {
-        install: Install::Requirements,
-        file: file.clone(),
-        files: BTreeMap::new(),
-        normal: BTreeMap::new(),
-        tree: None,
-    };
-    let mut needs_tree = false;
-    let mut installs = false;
+/// Reads a requirements file, or an environment file of conda, whose entries for pip have the same form.
+fn from_requirements(
+    wanted: &EnvironmentRequest,
+    install: Install,
+    file: PathBuf,
+) -> Result<Option<Recipe>, EnvironmentError> {
+    let mut recipe = Recipe { is_project: wanted.is_project, ..Recipe::new(install, file.clone()) };
+    // conda starts pip in the directory of its file.
+    let base = file.parent().filter(|_| install == Install::Conda).unwrap_or(Path::new("")).to_owned();
+    let (mut has_local, mut copied, mut installs) = (false, Vec::new(), false);
     let mut pending = vec![(file, wanted.bytes.clone())];
     while let Some((path, bytes)) = pending.pop() {
         if recipe.files.len() >= INCLUDED_MAX {
             return Err(EnvironmentError::TooLarge { file: wanted.file_name.clone() });
         }
-        let mut lines = logical_lines(&text_of(&path, &bytes)?);
-        let count = lines.len();
-        if wanted.is_layered {
-            lines.retain(|line| !names_foundations(line));
-        }
-        let normal = lines.join("\n").into_bytes();
-        recipe.files.insert(path.clone(), if lines.len() < count { normal.clone() } else { bytes });
-        recipe.normal.insert(path.clone(), normal);
-        for line in &lines {
+        let dir = path.parent().unwrap_or(Path::new(""));
+        for line in &add_requirements(&mut recipe, wanted, &path, &bytes)? {
             match classify(line) {
                 RequirementLine::Include(target) => {
-                    let target = inside(&path.parent().unwrap_or(Path::new("")).join(&target))
-                        .ok_or_else(|| outside(&path, line))?;
+                    let target = inside(&dir.join(&target)).ok_or_else(|| outside(&path, line))?;
                     if !recipe.files.contains_key(&target) && pending.iter().all(|(waiting, _)| *waiting != target) {
                         let bytes = read_project_file(wanted, &target)?;
                         pending.push((target, bytes));
                     }
                 }
-                RequirementLine::Local => (installs, needs_tree) = (true, true),
-                RequirementLine::LocalOption => needs_tree = true,
+                RequirementLine::Local { target, is_editable } => {
+                    let target = normalized(&base.join(target)).ok_or_else(|| outside(&path, line))?;
+                    let read = |path: &Path| read_project_file(wanted, path).ok();
+                    if let Ok(local) = Project::read(&target.join("pyproject.toml"), &read) {
+                        recipe.needs_uv |= wanted.is_project && at(&local.settings, "tool.uv.sources").is_some();
+                        if wanted.is_project && target == base {
+                            recipe.python = local.python;
+                        }
+                    }
+                    copied.extend((!is_editable).then_some(target));
+                    (installs, has_local) = (true, true);
+                }
+                RequirementLine::LocalOption(target) => {
+                    copied.extend([&base, dir].iter().filter_map(|dir| normalized(&dir.join(&target))));
+                    has_local = true;
+                }
+                RequirementLine::Package if is_frozen_in_conda(line) && install != Install::Conda => {
+                    return Err(EnvironmentError::FrozenInConda {
+                        file: path.display().to_string(),
+                        line: line.clone(),
+                    });
+                }
                 RequirementLine::Package => installs = true,
-                RequirementLine::Option => {}
+                RequirementLine::Option => {
+                    if let Some(url) = option_value(line, &["-i"], &["--index-url"]) {
+                        recipe.indexes = vec![url.to_owned()];
+                    }
+                }
             }
         }
     }
     if !installs {
         return Ok(None);
     }
-    if needs_tree {
-        let root = project_root(wanted)?;
-        let digest = digest_tree(&root)?;
-        recipe.tree = Some(Tree { root, digest });
+    if has_local && wanted.is_project {
+        recipe.add_project(wanted, copied)?;
+    } else if has_local {
+        recipe.tree = Some(Tree::read(&project_root(wanted)?, &[PathBuf::new()])?);
     }
     Ok(Some(recipe))
 }
 
-/// Uses only the dependencies. The project itself runs from the job's copy of the bundle, so changes of its code need
-/// no new environment. To install the project too, use a requirements file with `-e .`.
-fn from_pyproject(wanted: &EnvironmentRequest) -> Result<Option<Recipe>, EnvironmentError> {
-    let bad = |reason: &str| EnvironmentError::PyProject { file: wanted.file_name.clone(), reason: reason.to_owned() };
-    let text = text_of(Path::new(&wanted.file_name), &wanted.bytes)?;
-    let table: toml::Table = text.parse().map_err(|error: toml::de::Error| bad(error.message()))?;
-    let Some(project) = table.get("project").and_then(toml::Value::as_table) else {
-        return Err(bad("it has no [project] table"));
+/// Adds one file to the recipe, in a form that pip and uv read alike. Returns its requirements.
+fn add_requirements(
+    recipe: &mut Recipe,
+    wanted: &EnvironmentRequest,
+    path: &Path,
+    bytes: &[u8],
+) -> Result<Vec<String>, EnvironmentError> {
+    let text = text_of(path, bytes)?;
+    let written = logical_lines(&text);
+    if recipe.install == Install::Conda && *path == recipe.file {
+        recipe.normal.insert(path.to_owned(), written.join("\n").into_bytes());
+        recipe.files.insert(path.to_owned(), text.into_bytes());
+        return Ok(written.iter().flat_map(|line| entries_of_list(line)).collect());
+    }
+    let kept = written.iter().filter(|line| !(wanted.is_layered && names_foundations(line)));
+    let lines: Vec<String> = kept
+        .map(|line| without_ignored_options(line))
+        .map(|line| if wanted.is_project && is_own_package(&line) { format!("-e {line}") } else { line })
+        .collect();
+    let normal = lines.join("\n").into_bytes();
+    recipe.files.insert(path.to_owned(), if lines == written { text.into_bytes() } else { normal.clone() });
+    recipe.normal.insert(path.to_owned(), normal);
+    Ok(lines)
+}
+
+/// See [`project::needs_project`].
+pub(super) fn requirements_need_project(file: &Path, read: ReadFile) -> bool {
+    let mut files = vec![file.to_owned()];
+    for at in 0..INCLUDED_MAX {
+        let Some(file) = files.get(at).cloned() else { break };
+        let Ok(text) = String::from_utf8(read(&file).unwrap_or_default()) else { return true };
+        for line in logical_lines(&text) {
+            match classify(&line) {
+                RequirementLine::Include(target) => {
+                    let target = inside(&file.with_file_name("").join(target));
+                    files.extend(target.filter(|target| !files.contains(target)));
+                }
+                RequirementLine::Local { .. } | RequirementLine::LocalOption(_) => return true,
+                _ if line.starts_with("--extra-index-url") || without_ignored_options(&line) != line => return true,
+                RequirementLine::Option | RequirementLine::Package => {}
+            }
+        }
+    }
+    false
+}
+
+/// Hands a project to its own tool.
+fn from_project(wanted: &EnvironmentRequest, file: &Path) -> Result<Option<Recipe>, EnvironmentError> {
+    let project = Project::read(file, &|path| read_project_file(wanted, path).ok())?;
+    let (install, lock) = match project.method {
+        Method::Nothing => return Ok(None),
+        Method::List => {
+            let recipe = from_dependencies(wanted, &project.settings)?;
+            return Ok(recipe.map(|recipe| Recipe { python: project.python, ..recipe }));
+        }
+        Method::Editable => {
+            let bytes = format!("-e ./{}\n", file.with_file_name("").display()).into_bytes();
+            let wanted = EnvironmentRequest { bytes, ..wanted.clone() };
+            let recipe = from_requirements(&wanted, Install::Requirements, DEPENDENCIES_FILE.into())?;
+            return Ok(recipe.map(|recipe| Recipe { python: project.python, ..recipe }));
+        }
+        Method::Uv => (Install::UvProject, file.with_file_name("uv.lock")),
+        Method::Poetry => (Install::Poetry, file.with_file_name("poetry.lock")),
     };
-    let lists = |key: &str| project.get(key).and_then(toml::Value::as_array);
-    if lists("dynamic").is_some_and(|names| names.iter().any(|name| name.as_str() == Some("dependencies"))) {
-        return Err(bad("its dependencies are dynamic"));
+    let settings = file.with_file_name("pyproject.toml");
+    let mut recipe = Recipe { python: project.python, ..Recipe::new(install, settings.clone()) };
+    let mut copied = copied_packages(wanted, &settings)?;
+    let locked = read_text(wanted, &lock).ok();
+    if let Some(text) = &locked {
+        recipe.add_file(lock.clone(), text.as_bytes());
+        copied.extend(copied_packages(wanted, &lock)?);
+    }
+    if install == Install::UvProject {
+        let own = read_text(wanted, &file.with_file_name("uv.toml")).unwrap_or_default();
+        let tables = [project::parse(file, &own).ok(), at(&project.settings, "tool.uv").cloned()];
+        recipe.indexes.extend(tables.iter().flatten().find_map(project::default_index).map(str::to_owned));
+        let named = format!("{own}{:?}", at(&project.settings, "tool.uv"));
+        recipe.indexes.extend(project::unnamed_indexes(&project::parse(&lock, &locked.unwrap_or_default())?, &named));
+    }
+    recipe.add_project(wanted, copied)?;
+    Ok(Some(recipe))
+}
+
+/// The local packages in a TOML file of which the environment gets a copy.
+fn copied_packages(wanted: &EnvironmentRequest, file: &Path) -> Result<Vec<PathBuf>, EnvironmentError> {
+    let mut copied = Vec::new();
+    for (path, is_editable) in project::local_packages(&project::parse(file, &read_text(wanted, file)?)?) {
+        match normalized(&file.with_file_name("").join(&path)) {
+            Some(path) if !is_editable => copied.push(path),
+            None if path.is_relative() => return Err(outside(file, &path.display().to_string())),
+            _ => {}
+        }
+    }
+    Ok(copied)
+}
+
+/// Uses only the dependencies of a `pyproject.toml`.
+fn from_dependencies(wanted: &EnvironmentRequest, settings: &toml::Value) -> Result<Option<Recipe>, EnvironmentError> {
+    let bad = |reason: &str| EnvironmentError::PyProject { file: wanted.file_name.clone(), reason: reason.to_owned() };
+    let list = |path: &str| at(settings, path).and_then(toml::Value::as_array).map_or(&[][..], Vec::as_slice);
+    let is_dynamic = list("project.dynamic").iter().any(|name| name.as_str() == Some("dependencies"));
+    if is_dynamic || (at(settings, "project").is_none() && at(settings, "tool.poetry").is_some()) {
+        return Err(EnvironmentError::Unsupported { file: wanted.file_name.clone() });
+    }
+    if at(settings, "project.dependencies").is_some_and(|value| !value.is_array()) {
+        return Err(bad("the dependencies are not a list"));
     }
     let mut lines = Vec::new();
-    for dependency in lists("dependencies").map_or(&[][..], Vec::as_slice) {
+    for dependency in list("project.dependencies") {
         let line = dependency.as_str().ok_or_else(|| bad("a dependency is not a text"))?.trim();
         // A line break would start another line, and a leading dash would be read as an option.
         if line.is_empty() || line.starts_with('-') || line.chars().any(char::is_control) {
@@ -179,117 +356,24 @@ fn from_pyproject(wanted: &EnvironmentRequest) -> Result<Option<Recipe>, Environ
         return Ok(None);
     }
     let bytes = (lines.join("\n") + "\n").into_bytes();
-    Ok(Some(Recipe::of_one_file(Install::Requirements, PathBuf::from("pyproject-dependencies.txt"), &bytes)))
+    Ok(Some(Recipe::of_one_file(Install::Requirements, DEPENDENCIES_FILE.into(), &bytes)))
 }
 
 fn from_uv_lock(wanted: &EnvironmentRequest, file: PathBuf) -> Result<Recipe, EnvironmentError> {
     let beside = file.parent().unwrap_or(Path::new("")).join("pyproject.toml");
     let bytes = read_project_file(wanted, &beside)?;
     let mut recipe = Recipe::of_one_file(Install::UvSync, file, &wanted.bytes);
-    recipe.files.insert(beside.clone(), bytes.clone());
-    recipe.normal.insert(beside, bytes);
+    recipe.add_file(beside, &bytes);
     Ok(recipe)
 }
 
-enum RequirementLine {
-    /// `-r` or `-c` with a file in the project.
-    Include(PathBuf),
-    /// A package in the project.
-    Local,
-    /// An option with a path in the project.
-    LocalOption,
-    /// Any other option.
-    Option,
-    /// A package from an index or a URL.
-    Package,
-}
-
-/// Determines the type of a logical line. Absolute paths and URLs are not part of the project, so only their text is
-/// part of the key.
-fn classify(line: &str) -> RequirementLine {
-    if let Some(target) = option_value(line, &["-r", "-c"], &["--requirement", "--constraint"]) {
-        return if is_outside_project(target) {
-            RequirementLine::Package
-        } else {
-            RequirementLine::Include(target.into())
-        };
-    }
-    if let Some(target) = option_value(line, &["-e"], &["--editable"]) {
-        return if is_outside_project(target) { RequirementLine::Package } else { RequirementLine::Local };
-    }
-    if let Some(target) = option_value(line, &["-f"], &["--find-links"]) {
-        return if is_outside_project(target) { RequirementLine::Option } else { RequirementLine::LocalOption };
-    }
-    if line.starts_with('-') {
-        return RequirementLine::Option;
-    }
-    // The line is `name @ address ; marker`, a path with a slash, or the name of an archive file.
-    let target = line.split_once(" @ ").map_or(line, |(_, target)| target).trim();
-    let target = target.split([';', ' ', '[']).next().unwrap_or_default();
-    let archive = [".whl", ".zip", ".tar.gz", ".tar.bz2", ".tgz"].iter().any(|end| target.ends_with(end));
-    let path = target.contains('/') || archive || target.starts_with('.') || target.starts_with("file:");
-    if path && !is_outside_project(target) { RequirementLine::Local } else { RequirementLine::Package }
-}
-
-/// Whether the line refers to the `foundations` package in any of its names or parts. Nodes provide this package
-/// themselves. Otherwise a project could not install its other requirements if the index has no such package, or
-/// another one with the same name.
-fn names_foundations(line: &str) -> bool {
-    const PARTS: [&str; 8] = ["contrib", "core", "events", "internal", "orbit", "sdk", "atlas-cli", "spec"];
-    let line = line.to_lowercase().replace('_', "-");
-    let ends = |c: char| !(c.is_alphanumeric() || c == '-' || c == '.');
-    let name = line.split(ends).next().unwrap_or_default();
-    let part = name.strip_prefix("foundations-").is_some_and(|part| PARTS.contains(&part));
-    name == "foundations" || part || line.contains("dessa-foundations")
-}
-
-/// Whether the target is an absolute path or a URL. `file:x` without a leading slash is relative to the project.
-fn is_outside_project(target: &str) -> bool {
-    if let Some(path) = target.strip_prefix("file:") {
-        return path.starts_with('/');
-    }
-    let is_scheme = |scheme: &str| scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c));
-    target.starts_with('/') || target.split_once("://").is_some_and(|(scheme, _)| is_scheme(scheme))
-}
-
-/// Returns the value of an option in any of its forms: `-r x`, `-rx`, `--long x`, `--long=x`.
-fn option_value<'a>(line: &'a str, short: &[&str], long: &[&str]) -> Option<&'a str> {
-    let long = long.iter().find_map(|name| line.strip_prefix(name).filter(|rest| rest.starts_with(['=', ' ', '\t'])));
-    let short = short.iter().find_map(|name| line.strip_prefix(name).filter(|_| !line.starts_with("--")));
-    let value = long.or(short)?.trim_start_matches('=').trim();
-    Some(value.trim_matches(['"', '\'']))
-}
-
-/// Splits the text into lines like pip: joins continued lines, and removes comments, blank lines and surrounding
-/// spaces.
-pub(super) fn logical_lines(text: &str) -> Vec<String> {
-    let mut lines = Vec::new();
-    let mut joined = String::new();
-    for line in text.trim_start_matches('\u{feff}').lines() {
-        // A comment ends a continued line, as in pip.
-        let is_comment = line.trim_start().starts_with('#');
-        if let (Some(continued), false) = (line.strip_suffix('\\'), is_comment) {
-            joined.push_str(continued);
-            continue;
-        }
-        if !is_comment {
-            joined.push_str(line);
-        }
-        lines.push(std::mem::take(&mut joined));
-    }
-    lines.push(joined);
-    lines.iter().map(|line| without_comment(line).trim().to_owned()).filter(|line| !line.is_empty()).collect()
-}
-
-/// Removes the comment from a line. A `#` starts a comment only at the start of the line or after a space, because URLs
-/// may contain it (`…#egg=name`).
-fn without_comment(line: &str) -> &str {
-    let start = line.match_indices('#').find(|(at, _)| line[..*at].chars().next_back().is_none_or(char::is_whitespace));
-    start.map_or(line, |(at, _)| &line[..at])
+/// Like [`normalized`], for the path of a file.
+fn inside(path: &Path) -> Option<PathBuf> {
+    normalized(path).filter(|path| !path.as_os_str().is_empty())
 }
 
 /// Removes `.` and `..` from `path`. Returns `None` if it is absolute or outside the project.
-fn inside(path: &Path) -> Option<PathBuf> {
+fn normalized(path: &Path) -> Option<PathBuf> {
     let mut kept = PathBuf::new();
     for part in path.components() {
         match part {
@@ -303,7 +387,7 @@ fn inside(path: &Path) -> Option<PathBuf> {
             Component::RootDir | Component::Prefix(_) => return None,
         }
     }
-    (!kept.as_os_str().is_empty()).then_some(kept)
+    Some(kept)
 }
 
 fn outside(file: &Path, line: &str) -> EnvironmentError {
@@ -336,53 +420,22 @@ fn text_of(path: &Path, bytes: &[u8]) -> Result<String, EnvironmentError> {
     if bytes.len() as u64 > FILE_MAX {
         return Err(EnvironmentError::TooLarge { file });
     }
-    match std::str::from_utf8(bytes) {
-        Ok(text) if !text.contains('\0') => Ok(text.to_owned()),
-        _ => Err(EnvironmentError::NotText { file }),
-    }
+    decode(bytes).ok().filter(|text| !text.contains('\0')).ok_or(EnvironmentError::NotText { file })
 }
 
-/// A hash of the names, types and contents of all files, sorted by name.
-fn digest_tree(root: &Path) -> Result<blake3::Hash, EnvironmentError> {
-    let mut hasher = blake3::Hasher::new();
-    for path in tree_files(root)? {
-        let whole = root.join(&path);
-        frame(&mut hasher, path.as_os_str().as_encoded_bytes());
-        let fail = |error: std::io::Error| EnvironmentError::io(&whole, &error);
-        if whole.is_symlink() {
-            frame(&mut hasher, fs::read_link(&whole).map_err(fail)?.as_os_str().as_encoded_bytes());
-        } else {
-            let mut contents = blake3::Hasher::new();
-            contents.update_reader(fs::File::open(&whole).map_err(fail)?).map_err(fail)?;
-            frame(&mut hasher, contents.finalize().as_bytes());
-        }
-    }
-    Ok(hasher.finalize())
+fn read_text(wanted: &EnvironmentRequest, path: &Path) -> Result<String, EnvironmentError> {
+    text_of(path, &read_project_file(wanted, path)?)
 }
 
-/// Returns the relative paths of all files and links below `root`, sorted.
-pub(super) fn tree_files(root: &Path) -> Result<Vec<PathBuf>, EnvironmentError> {
-    let mut files = Vec::new();
-    let mut pending = vec![PathBuf::new()];
-    while let Some(dir) = pending.pop() {
-        let whole = root.join(&dir);
-        let fail = |error: std::io::Error| EnvironmentError::io(&whole, &error);
-        for entry in fs::read_dir(&whole).map_err(fail)? {
-            let entry = entry.map_err(fail)?;
-            let kind = entry.file_type().map_err(fail)?;
-            let path = dir.join(entry.file_name());
-            if kind.is_dir() {
-                pending.push(path);
-            } else if kind.is_file() || kind.is_symlink() {
-                files.push(path);
-            }
-            if files.len() > TREE_FILES_MAX {
-                return Err(EnvironmentError::TooLarge { file: root.display().to_string() });
-            }
-        }
-    }
-    files.sort();
-    Ok(files)
+/// Reads UTF-8, or UTF-16 with a byte order mark.
+pub(super) fn decode(bytes: &[u8]) -> Result<String, String> {
+    let (rest, unit): (_, fn([u8; 2]) -> u16) = match bytes {
+        [0xff, 0xfe, rest @ ..] => (rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => (rest, u16::from_be_bytes),
+        _ => return Ok(String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned()),
+    };
+    let units: Vec<u16> = rest.chunks(2).map(|pair| unit(pair.try_into().unwrap_or([0xd8; 2]))).collect();
+    String::from_utf16(&units).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ fn wanted(kind: RecipeKind, file_name: &str, text: &str, project: Option<&Path>)
         project_files: project.map(Path::to_path_buf),
         python: String::new(),
         is_layered: false,
+        is_project: false,
         account: None,
     }
 }
@@ -108,8 +109,6 @@ fn only_the_dependencies_of_a_pyproject_are_used() {
     let renamed = read("[project]\nname = 'y'\ndependencies = ['numpy>=1', 'torch']\n").unwrap().unwrap();
     assert_eq!(hash(&recipe), hash(&renamed));
     for text in [
-        "[tool.poetry]\nname = 'x'",
-        "[project]\ndynamic = ['dependencies']",
         "[project]\ndependencies = [1]",
         "[project]\ndependencies = ['--index-url http://evil']",
         "[project]\ndependencies = [\"a\\nb\"]",
@@ -143,4 +142,53 @@ fn a_layered_environment_does_not_install_the_package_that_the_node_provides() {
     assert_eq!(Recipe::read(&none).unwrap(), None, "nothing is left to install");
     let exact = requirements("Foundations==0.1.0\n", None).unwrap().unwrap();
     assert_eq!(exact.files[Path::new("requirements.txt")], b"Foundations==0.1.0\n");
+}
+
+#[test]
+fn a_project_gets_a_new_environment_only_for_what_its_build_reads() {
+    let dir = tempfile::tempdir().unwrap();
+    let write = |path: &str, text: &str| {
+        fs::create_dir_all(dir.path().join(path).parent().unwrap()).unwrap();
+        fs::write(dir.path().join(path), text).unwrap();
+    };
+    let text = "[project]\ndependencies = ['a', 'b']\n[tool.uv.sources]\n\
+                a = { path = 'libs/a', editable = true }\nb = { path = 'libs/b' }\n";
+    write("pyproject.toml", text);
+    write("src/lab/__init__.py", "");
+    let request = wanted(RecipeKind::PyProject, "pyproject.toml", text, Some(dir.path()));
+    let request = EnvironmentRequest { is_project: true, ..request };
+    let key = || hash(&Recipe::read(&request).unwrap().unwrap());
+    for (path, text, is_new) in [
+        ("src/lab/__init__.py", "import os", false),
+        ("src/lab/models/__init__.py", "", false),
+        ("libs/a/a.py", "", false),
+        ("README.md", "", false),
+        ("libs/b/b.py", "", true),
+        ("libs/a/pyproject.toml", "", true),
+        ("src/lab/__init__.py", "__version__ = '2'", true),
+        ("src/lab/kernel.cu", "", true),
+        ("requirements/base.txt", "", true),
+        ("uv.lock", "version = 1", true),
+    ] {
+        let before = key();
+        write(path, text);
+        assert_eq!(key() != before, is_new, "{path}");
+    }
+    write("pyproject.toml", &text.replace("libs/a", "../common"));
+    assert!(matches!(Recipe::read(&request), Err(EnvironmentError::OutsideProject { .. })));
+}
+
+#[test]
+fn uv_gets_the_requirements_as_pip_reads_them() {
+    let given = |bytes: Vec<u8>| {
+        let request = EnvironmentRequest { bytes, ..wanted(RecipeKind::Requirements, "r.txt", "", None) };
+        Recipe::read(&request)
+            .map(|recipe| String::from_utf8(recipe.unwrap().files[Path::new("r.txt")].clone()).unwrap())
+    };
+    assert_eq!(given(b"a==1 -f http://x --hash=sha256:1 --pre".to_vec()).unwrap(), "a==1 --hash=sha256:1");
+    assert_eq!(given("\u{feff}a==1".encode_utf16().flat_map(u16::to_le_bytes).collect()).unwrap(), "a==1");
+    for line in ["a @ file:///no/conda-bld/a_17/work", "numpy=1.26.4=py311_0"] {
+        assert!(matches!(given(line.into()), Err(EnvironmentError::FrozenInConda { .. })), "{line}");
+    }
+    assert!(given(b"a>=1,<=2".to_vec()).is_ok());
 }

@@ -62,6 +62,20 @@ const NET_VARIABLES: [&str; 24] = [
 ];
 /// Variables that any program needs, and the one that disables the isolation.
 const BASIC_VARIABLES: [&str; 4] = ["PATH", "LANG", "LC_ALL", "FNODE_ISOLATION"];
+/// Variables for packages that compile code. Jobs get them too.
+const COMPILER_VARIABLES: [&str; 2] = ["CUDA_HOME", "LD_LIBRARY_PATH"];
+/// Settings of conda that select the packages. They are part of the key of its environments.
+const CONDA_VARIABLES: [&str; 6] =
+    ["CONDARC", "MAMBARC", "CONDA_CHANNELS", "CONDA_CHANNEL_ALIAS", "CONDA_CHANNEL_PRIORITY", "CONDA_OVERRIDE_CUDA"];
+/// Where the programs of conda are if they are only functions of the shell, and its settings for the network.
+const CONDA_ACCESS_VARIABLES: [&str; 4] = ["MAMBA_EXE", "CONDA_EXE", "CONDA_SSL_VERIFY", "MAMBA_SSL_VERIFY"];
+/// pip's settings for indexes, and the variables with which uv gets them.
+const PIP_TO_UV: [(&str, &str); 4] = [
+    ("index-url", "UV_DEFAULT_INDEX"),
+    ("extra-index-url", "UV_EXTRA_INDEX_URL"),
+    ("find-links", "UV_FIND_LINKS"),
+    ("trusted-host", "UV_INSECURE_HOST"),
+];
 /// Variables that locate the configuration of pip, uv and netrc, which may contain private indexes and passwords. They
 /// are only passed to builds of the node's own user.
 pub(super) const HOME_VARIABLES: [&str; 3] = ["HOME", "XDG_CONFIG_HOME", "XDG_CONFIG_DIRS"];
@@ -72,6 +86,10 @@ pub(super) struct Settings {
     pub(super) variables: Vec<(String, OsString)>,
     /// The contents of pip's and uv's configuration files, in order.
     configs: Vec<Vec<u8>>,
+    /// pip's settings from these files, by names such as `index-url`.
+    of_pip: BTreeMap<String, String>,
+    /// Whether a configuration file of uv names an index.
+    has_uv_index: bool,
     /// Path of the program `fnode`, which runs the tools with the restrictions of a job.
     pub(super) fnode: PathBuf,
 }
@@ -90,14 +108,25 @@ impl Settings {
         let named = ["PIP_CONFIG_FILE", "UV_CONFIG_FILE"].into_iter().filter_map(env::var_os).map(PathBuf::from);
         let usual = ["/etc/pip.conf", "/etc/xdg/pip/pip.conf", "/etc/uv/uv.toml"].map(PathBuf::from);
         let own = [config.join("pip/pip.conf"), home.join(".pip/pip.conf"), config.join("uv/uv.toml")];
-        let configs = named.chain(usual).chain(own).filter_map(|path| fs::read(path).ok()).collect();
-        Self { variables, configs, fnode: fnode.to_owned() }
+        let paths: Vec<PathBuf> = named.chain(usual).chain(own).collect();
+        let configs = paths.iter().filter_map(|path| fs::read(path).ok()).collect();
+        let (of_uv, mut of_pip): (Vec<_>, Vec<_>) =
+            paths.into_iter().partition(|path| path.extension().is_some_and(|end| end == "toml"));
+        if let Some(named) = env::var_os("PIP_CONFIG_FILE") {
+            // It has priority, and the null device turns all files off.
+            of_pip.retain(|_| named != "/dev/null");
+            of_pip.push(named.into());
+        }
+        let text = |path: &PathBuf| fs::read_to_string(path).unwrap_or_default();
+        let has_uv_index = of_uv.iter().any(|path| text(path).contains("index"));
+        let of_pip = of_pip.iter().flat_map(|path| pip_settings(&text(path))).collect();
+        Self { variables, configs, of_pip, has_uv_index, fnode: fnode.to_owned() }
     }
 
     /// Settings that contain only a `PATH`.
     #[cfg(test)]
     pub(super) fn with_path(path: &str, fnode: &Path) -> Self {
-        Self { variables: vec![("PATH".to_owned(), path.into())], configs: Vec::new(), fnode: fnode.to_owned() }
+        Self { variables: vec![("PATH".to_owned(), path.into())], fnode: fnode.to_owned(), ..Self::default() }
     }
 
     /// Adds the settings that choose between versions to a hash.
@@ -121,10 +150,70 @@ impl Settings {
         }
     }
 
-    /// Returns the path of `uv` if it is installed. With `is_for_others`, all users must be able to execute it.
-    pub(super) fn uv(&self, is_for_others: bool) -> Option<PathBuf> {
+    /// Adds what chooses between the packages of conda to a hash. It prefers builds for CUDA if it finds a driver.
+    pub(super) fn hash_conda_into(&self, hasher: &mut blake3::Hasher) {
+        for name in CONDA_VARIABLES {
+            super::recipe::frame(hasher, self.get(name).unwrap_or_default().as_bytes());
+        }
+        let has_driver = self.get("CONDA_OVERRIDE_CUDA").is_none() && Path::new("/proc/driver/nvidia").exists();
+        super::recipe::frame(hasher, &[u8::from(has_driver)]);
+    }
+
+    fn get(&self, name: &str) -> Option<&str> {
+        self.variables.iter().find(|(other, _)| other == name)?.1.to_str().filter(|value| !value.is_empty())
+    }
+
+    /// Returns the path of a program if it is installed. With `is_for_others`, all users must be able to execute it.
+    pub(super) fn program(&self, name: &str, is_for_others: bool) -> Option<PathBuf> {
         let path = self.variables.iter().find(|(name, _)| name == "PATH").map(|(_, value)| value)?;
-        command::on_path(path, "uv").filter(|uv| !is_for_others || command::is_open_to_all(uv))
+        command::on_path(path, name).filter(|found| !is_for_others || command::is_open_to_all(found))
+    }
+
+    pub(super) fn conda(&self, is_for_others: bool) -> Option<PathBuf> {
+        let mut named = ["MAMBA_EXE", "CONDA_EXE"].into_iter().filter_map(|name| self.get(name)).map(PathBuf::from);
+        let on_path = ["micromamba", "mamba", "conda"].iter().find_map(|name| self.program(name, is_for_others));
+        on_path.or_else(|| named.find(|path| path.is_file() && (!is_for_others || command::is_open_to_all(path))))
+    }
+
+    /// The value of a setting of pip, such as `index-url`. Builds of other users do not get the node's files.
+    fn of_pip(&self, name: &str, is_for_others: bool) -> Option<&str> {
+        let variable = format!("PIP_{}", name.to_uppercase().replace('-', "_"));
+        let is_public = |value: &&str| !is_for_others || !value.contains('@');
+        self.get(&variable).or_else(|| self.of_pip.get(name).map(String::as_str).filter(is_public))
+    }
+
+    /// The variables with which pip and uv use the indexes of each other, if only one of them has any.
+    pub(super) fn shared_indexes(&self, is_for_others: bool) -> Vec<(&'static str, String)> {
+        let of_uv = self.get("UV_DEFAULT_INDEX").or(self.get("UV_INDEX_URL"));
+        if self.has_uv_index || of_uv.or(self.get("UV_INDEX")).or(self.get("UV_EXTRA_INDEX_URL")).is_some() {
+            let for_pip = of_uv.filter(|_| self.of_pip("index-url", is_for_others).is_none());
+            return Vec::from_iter(for_pip.map(|url| ("PIP_INDEX_URL", url.to_owned())));
+        }
+        let translate = |(name, variable): (&str, &'static str)| {
+            // pip skips a directory that does not exist, and uv fails.
+            let words = self.of_pip(name, is_for_others)?.split_whitespace();
+            let words: Vec<&str> = words.filter(|word| !word.starts_with('/') || Path::new(word).exists()).collect();
+            let value = words.join(if name == "find-links" { "," } else { " " });
+            (!value.is_empty() && self.get(variable).is_none()).then_some((variable, value))
+        };
+        PIP_TO_UV.into_iter().filter_map(translate).collect()
+    }
+
+    /// Whether pip would use only the places of `find-links`.
+    pub(super) fn has_no_index(&self) -> bool {
+        let is_on = |value: &str| ["1", "true", "yes", "on"].contains(&value.to_lowercase().as_str());
+        self.of_pip("no-index", false).is_some_and(is_on) && self.get("UV_DEFAULT_INDEX").is_none()
+    }
+
+    /// The address of an index, with the password that the settings of this node have for it.
+    pub(super) fn with_password(&self, url: &str, is_for_others: bool) -> String {
+        let place = |url: &str| {
+            url.rsplit(['@']).next().unwrap_or(url).rsplit("://").next().map(|it| it.trim_end_matches('/').to_owned())
+        };
+        let of_uv = ["UV_DEFAULT_INDEX", "UV_INDEX_URL", "UV_INDEX", "UV_EXTRA_INDEX_URL"].map(|name| self.get(name));
+        let of_pip = ["index-url", "extra-index-url"].map(|name| self.of_pip(name, is_for_others));
+        let mut known = of_uv.into_iter().chain(of_pip).flatten().flat_map(str::split_whitespace);
+        known.find(|own| !url.contains('@') && place(own) == place(url)).unwrap_or(url).to_owned()
     }
 }
 
@@ -133,7 +222,30 @@ fn is_passed_on(name: &str) -> bool {
     // uv takes the passwords of named indexes from `UV_INDEX_<NAME>_USERNAME` and `…_PASSWORD`.
     let password = name.starts_with("UV_INDEX_") && (name.ends_with("_USERNAME") || name.ends_with("_PASSWORD"));
     let basic = listed(&BASIC_VARIABLES) || listed(&HOME_VARIABLES);
-    listed(&INDEX_VARIABLES) || listed(&NET_VARIABLES) || basic || password
+    let of_poetry = name.starts_with("POETRY_HTTP_BASIC_") || name.starts_with("POETRY_CERTIFICATES_");
+    let of_tools = of_poetry || listed(&CONDA_VARIABLES) || listed(&CONDA_ACCESS_VARIABLES);
+    listed(&INDEX_VARIABLES) || listed(&NET_VARIABLES) || listed(&COMPILER_VARIABLES) || basic || password || of_tools
+}
+
+/// The values in a `pip.conf` that apply to `pip install`.
+fn pip_settings(text: &str) -> Vec<(String, String)> {
+    let (mut found, mut applies): (Vec<(String, String)>, _) = (Vec::new(), false);
+    for line in text.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])) {
+        if line.starts_with('[') {
+            applies = matches!(line.trim(), "[global]" | "[install]");
+        } else if let Some((_, value)) = found.last_mut().filter(|_| applies && line.starts_with([' ', '\t'])) {
+            *value = format!("{value} {}", line.trim()).trim().to_owned();
+        } else if let Some((name, value)) = line.split_once(['=', ':']).filter(|_| applies) {
+            found.push((name.trim().replace('_', "-"), value.trim().to_owned()));
+        }
+    }
+    found
+}
+
+/// The program that builds environments of conda on this node, if it has one.
+#[must_use]
+pub fn find_conda() -> Option<PathBuf> {
+    Settings::of_this_process(Path::new("")).conda(false)
 }
 
 #[cfg(test)]
@@ -148,6 +260,19 @@ mod tests {
         for name in ["AWS_SECRET_ACCESS_KEY", "PYTHONPATH", "VIRTUAL_ENV", "LD_PRELOAD", "PIP_TARGET", "UV_PYTHON"] {
             assert!(!is_passed_on(name), "{name}");
         }
+    }
+
+    #[test]
+    fn pip_and_uv_get_the_index_of_each_other() {
+        let config = "[list]\nindex-url = no\n[global]\nindex_url = http://ada:pw@a/\nextra-index-url =\n  http://b\n  http://c\n";
+        let of_pip = Settings { of_pip: pip_settings(config).into_iter().collect(), ..Settings::default() };
+        let extra = ("UV_EXTRA_INDEX_URL", "http://b http://c".to_owned());
+        assert_eq!(of_pip.shared_indexes(false), [("UV_DEFAULT_INDEX", "http://ada:pw@a/".to_owned()), extra.clone()]);
+        assert_eq!(of_pip.shared_indexes(true), [extra], "other users do not get the password of the node");
+        assert_eq!(of_pip.with_password("http://a", false), "http://ada:pw@a/");
+        let of_uv =
+            Settings { variables: vec![("UV_DEFAULT_INDEX".to_owned(), "http://u".into())], ..Settings::default() };
+        assert_eq!(of_uv.shared_indexes(false), [("PIP_INDEX_URL", "http://u".to_owned())]);
     }
 
     #[test]

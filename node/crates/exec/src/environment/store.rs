@@ -161,7 +161,7 @@ impl EnvironmentStore {
     pub(super) fn get(&self, key: &str) -> Option<Environment> {
         self.complete(key)?;
         let environment = Environment::at(key, &self.venv(key));
-        if !environment.python.exists() {
+        if !environment.python.exists() && !super::conda::is_conda(&environment.root) {
             return None;
         }
         // Errors are ignored, because this only affects the order of removal.

@@ -20,6 +20,7 @@ use tokio::sync::{OwnedMutexGuard, watch};
 
 use super::build::Build;
 use super::origin::{self, EnvironmentNeeds, Origin, says_offline};
+use super::recipe::Install;
 use super::store::{KEY_CHARS, PROJECT, VENV};
 use super::{EnvironmentError, Environments, EnvironmentsInner, blocking, copy, packages, recipe};
 use crate::inventory::command;
@@ -247,7 +248,8 @@ impl EnvironmentsInner {
         let needs_help =
             |stage: InstallStage| matches!(stage, InstallStage::Unable | InstallStage::Failed { is_offline: true });
         let now = *stage.borrow();
-        if !needs_help(now) && !self.is_index_missing(build).await {
+        // The probe knows only the indexes of pip and uv.
+        if !needs_help(now) && (build.recipe.install == Install::Conda || !self.is_index_missing(build).await) {
             // A server that the requirements name may still be out of reach.
             let last = stage.wait_for(has_failed).await.map(|last| *last);
             if !last.is_ok_and(needs_help) {
@@ -281,7 +283,9 @@ async fn install(build: &Build, stage: &watch::Sender<InstallStage>) -> Result<(
     })?;
     stage.send_replace(InstallStage::Installing);
     build.install().await.inspect_err(|error| {
-        stage.send_replace(InstallStage::Failed { is_offline: error.is_offline() });
+        let is_unable = matches!(error, EnvironmentError::NeedsTool { .. });
+        let failed = InstallStage::Failed { is_offline: error.is_offline() };
+        stage.send_replace(if is_unable { InstallStage::Unable } else { failed });
     })
 }
 
@@ -324,14 +328,22 @@ fn needs(build: &Build) -> EnvironmentNeeds {
     ask.args(["-I", "-S", "-c", ASK]);
     let output = command::run(&mut ask, ASK_LIMIT).ok().and_then(|done| done.success()).unwrap_or_default();
     let mut lines = output.lines();
-    let python = build.python.rsplit_once('.').map_or(build.python.as_str(), |(minor, _)| minor).to_owned();
+    let mut python = build.python.rsplit_once('.').map_or(build.python.as_str(), |(minor, _)| minor).to_owned();
+    let mut interface = lines.next().unwrap_or_default();
+    let is_conda = build.recipe.install == Install::Conda;
+    if is_conda {
+        (python, interface) = (String::new(), "");
+    }
     let platform = origin::platform();
     let id = digest(|hasher| {
-        for part in ["fnode travelling environment 1", &python, &platform, lines.next().unwrap_or_default()] {
+        for part in ["fnode travelling environment 1", &python, &platform, interface] {
             recipe::frame(hasher, part.as_bytes());
         }
         build.recipe.hash_into(hasher);
         build.settings.hash_choices_into(hasher);
+        if is_conda {
+            build.settings.hash_conda_into(hasher);
+        }
     });
     EnvironmentNeeds {
         id,

@@ -59,6 +59,7 @@ impl RevisionDraft {
         }
         let is_command = matches!(kind, ReplicaKind::Command { .. });
         fix_image(&mut request, &mut spec)?;
+        crate::submission::fit_to_environment(node, &mut spec).await?;
         add_inputs(node, &mut spec, &models).await?;
         super::origin::record(node, caller, before, &mut spec)?;
         if let Some(first) = models.first().filter(|_| made_by.is_none()) {

@@ -16,7 +16,7 @@ use daemon::{NodeError, NodeHandle, ViewSnapshot};
 use proto::blob::FileKind;
 use proto::capacity::UnmetRequirement;
 use proto::explain::Explanation;
-use proto::feature::{Feature, user_labels};
+use proto::feature::{CONDA_LABEL, Feature, user_labels};
 use proto::job::{BundleRef, GroupSpec};
 use proto::{ContentId, GroupId, JobId, Manifest, Member};
 
@@ -93,6 +93,7 @@ pub(crate) async fn spec_for_any_project(
     }
     versions::add_requested(node, &mut spec, &request.inputs).await?;
     crate::images::add_requested(node, &mut spec, request).await?;
+    fit_to_environment(node, &mut spec).await?;
     set_lineage(node, &mut spec, caller)?;
     Ok((group, spec))
 }
@@ -111,6 +112,26 @@ pub(crate) fn fit_to_files(spec: &mut GroupSpec, files: &Manifest) -> Result<(),
         }
         None => Ok(()),
     }
+}
+
+/// Keeps a job from nodes that cannot build its environment, or would build another one.
+pub(crate) async fn fit_to_environment(node: &NodeHandle, spec: &mut GroupSpec) -> Result<(), ApiError> {
+    let wanted = spec.environment.as_ref().filter(|_| !proto::image::has_image(spec));
+    let (mut is_project, mut is_conda) = (false, false);
+    if let Some((wanted, bundle)) = wanted.zip(spec.bundle) {
+        let (files, blobs) = (node.fetch_manifest(bundle.manifest).await?, node.blobs().clone());
+        let path = proto::blob::os_path(&wanted.path);
+        is_conda = exec::environment::is_conda_file(&path);
+        let read = move |path: &std::path::Path| match files.get(path.to_str()?)?.kind {
+            FileKind::File { content, .. } => blobs.read_small(content, 16 << 20).ok(),
+            _ => None,
+        };
+        is_project = blocking(move || Ok::<_, NodeError>(exec::environment::needs_project(&path, &read))).await?;
+    }
+    Feature::Projects.require(&mut spec.requirement, is_project);
+    spec.requirement.labels.remove(CONDA_LABEL);
+    spec.requirement.labels.extend(is_conda.then(|| (CONDA_LABEL.to_owned(), String::new())));
+    Ok(())
 }
 
 /// Applies the changes of a request to the specification of the earlier job. They are checked like a new submission.
@@ -164,6 +185,9 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: Rer
     }
     if let Some(image) = proto::image::of(spec) {
         crate::images::set(spec, &image);
+    }
+    if bundle.is_some() {
+        fit_to_environment(node, spec).await?;
     }
     Ok(())
 }

@@ -12,10 +12,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use exec::environment::{
-    Environment, EnvironmentError, EnvironmentRequest, Listed, OPTIONAL_FAILURE_KEPT, RecipeKind, Sharing, say,
+    Environment, EnvironmentError, EnvironmentRequest, Listed, OPTIONAL_FAILURE_KEPT, RecipeKind, Sharing,
+    allows_python, say,
 };
 use futures::future::join_all;
 use proto::core_io::Run;
+use proto::feature::Feature;
 use proto::job::{EnvironmentRule, EnvironmentSpec, StartFailure};
 use proto::{ContentId, NodeId};
 use tokio::sync::Semaphore;
@@ -24,7 +26,7 @@ use crate::error::system;
 use crate::error::{NodeError, blocking};
 use crate::jobs::Jobs;
 pub use crate::peer_messages::environments::StoredEnvironment;
-use crate::peer_messages::environments::{BuildOrder, EnvironmentAnswer, EnvironmentQuestion};
+use crate::peer_messages::environments::{BuildOrder, EnvironmentAnswer, EnvironmentQuestion, PROJECT_MARK};
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
 pub(crate) use serve::respond;
 
@@ -141,11 +143,13 @@ pub(super) async fn build(
     let file = job_files::JobDirectory::open(work).and_then(|dir| dir.read(&proto::blob::os_path(&wanted.path)));
     let bytes = file.and_then(|file| std::fs::read(job_files::path_of(&file))).map_err(|error| system(&error))?;
     let is_layered = rule != EnvironmentRule::Exact;
-    let order =
-        run.spec.bundle.map(|bundle| BuildOrder { bundle: bundle.manifest, path: wanted.path.clone(), is_layered });
+    let is_project = Feature::Projects.is_required(&run.spec.requirement);
+    let path = format!("{}{}", if is_project { PROJECT_MARK } else { "" }, wanted.path);
+    let order = run.spec.bundle.map(|bundle| BuildOrder { bundle: bundle.manifest, path, is_layered });
     let request = EnvironmentRequest {
         python: wanted.python.clone(),
         is_layered,
+        is_project,
         ..request(jobs, user, &wanted.path, bytes, work)
     };
     let sharing = sharing(jobs, user, order).await;
@@ -163,9 +167,21 @@ pub(super) async fn build(
             say(&log, &format!("{file} could not be installed ({why}); the job goes on with the node's own packages"));
             Ok(None)
         }
+        // The coordinator then offers the job to the other nodes.
+        Err(EnvironmentError::OtherPython { allowed, .. }) if has_python_elsewhere(jobs, &allowed).await => {
+            Err(StartFailure::DataMissing(format!("Python {allowed}")))
+        }
         Err(EnvironmentError::Build { tail, .. }) => Err(StartFailure::Environment(tail)),
         Err(error) => Err(StartFailure::Environment(error.to_string())),
     }
+}
+
+/// Nodes announce only the first two numbers of their versions.
+async fn has_python_elsewhere(jobs: &Jobs, allowed: &str) -> bool {
+    let Ok(view) = jobs.context.event_loop.view().await else { return false };
+    let others = view.nodes.iter().filter(|(node, _)| **node != view.me);
+    let mut versions = others.flat_map(|(_, seen)| &seen.capacity.pythons);
+    versions.any(|version| [0, 99].iter().any(|patch| allows_python(allowed, &format!("{version}.{patch}"))))
 }
 
 /// The request for the requirements at `path` in the directory `project`, with the default Python.
@@ -182,6 +198,7 @@ fn request(jobs: &Jobs, user: &str, path: &str, bytes: Vec<u8>, project: &Path) 
         project_files: Some(project.to_owned()),
         python: String::new(),
         is_layered: false,
+        is_project: false,
         account: jobs.accounts.of(user).map(|user| user.account),
     }
 }

@@ -12,7 +12,9 @@ use proto::{ContentId, codec};
 use super::{read_requirements, request, sharing};
 use crate::bundle::read_manifest;
 use crate::jobs::Jobs;
-use crate::peer_messages::environments::{BuildOrder, EnvironmentAnswer, EnvironmentQuestion, StoredEnvironment};
+use crate::peer_messages::environments::{
+    BuildOrder, EnvironmentAnswer, EnvironmentQuestion, PROJECT_MARK, StoredEnvironment,
+};
 use crate::spawn;
 
 /// Maximum number of environments in a list. More do not fit into a message.
@@ -157,7 +159,8 @@ async fn install(
     let providers = jobs.context.event_loop.providers().await.map_err(|error| error.to_string())?;
     let files =
         jobs.context.blob_link.fetch_bundle(order.bundle, &providers).await.map_err(|error| error.to_string())?;
-    let (user, path) = (needs.user.clone(), order.path.clone());
+    let is_project = order.path.starts_with(PROJECT_MARK);
+    let (user, path) = (needs.user.clone(), order.path.trim_start_matches(PROJECT_MARK).to_owned());
     let (directory, wanted) = on_disk(jobs, move |jobs| {
         let directory = tempfile::tempdir_in(jobs.context.blobs.temp_dir())?;
         let project = directory.path().join("project");
@@ -166,7 +169,8 @@ async fn install(
         Ok((directory, wanted))
     })
     .await?;
-    let wanted = EnvironmentRequest { python: needs.python.clone(), is_layered: order.is_layered, ..wanted };
+    let wanted =
+        EnvironmentRequest { python: needs.python.clone(), is_layered: order.is_layered, is_project, ..wanted };
     let sharing = Sharing { below: Some(needs.below.clone()), ..sharing(jobs, &needs.user, Some(order)).await };
     let built = jobs.environments.ensure_shared(&wanted, &directory.path().join("log"), Duration::ZERO, sharing).await;
     spawn::blocking(move || drop(directory));

@@ -40,7 +40,7 @@ use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::spawn;
 use crate::workspaces::Hosted;
 use directories::AttemptDir;
-use exec::environment::Environment;
+use exec::environment::{Environment, PROJECT_VARIABLE};
 use exec::protocol::{JobOrder, LOG_MODE, Output, Rights, StartOrder};
 use variables::variables;
 
@@ -261,8 +261,10 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
         Some(wanted) => super::environments::build(jobs, run, wanted, &work).await?,
         None => None,
     };
+    // The user of a workspace edits the files that are saved.
+    let project = if workspace.is_some() { checkpoint_dir(&jobs.context.home, run) } else { work };
     match &environment {
-        Some(built) => env.extend(variables_of(jobs, built)),
+        Some(built) => env.extend(variables_of(jobs, built, &project)),
         None if !spec.requirement.python.is_empty() => env.extend(python_alone(jobs, run).await?),
         None => {}
     }
@@ -339,8 +341,9 @@ async fn unpack_bundle(jobs: &Arc<Jobs>, run: &Run, id: proto::ContentId, work: 
 }
 
 /// The variables for a job that runs in the environment `built`.
-fn variables_of(jobs: &Jobs, built: &Environment) -> BTreeMap<String, String> {
+fn variables_of(jobs: &Jobs, built: &Environment, project: &Path) -> BTreeMap<String, String> {
     let mut env = utf8(&built.env);
+    env.insert(PROJECT_VARIABLE.to_owned(), project.display().to_string());
     let path = std::ffi::OsString::from(&jobs.programs.variables["PATH"]);
     env.insert("PATH".to_owned(), built.path(&path).to_string_lossy().into_owned());
     env

@@ -90,6 +90,7 @@ impl<'a> WarmPlan<'a> {
             let is_outside = |part: &&str| part.starts_with('/') && !part.contains(&self.directory);
             *path = path.split(':').filter(is_outside).collect::<Vec<_>>().join(":");
         }
+        env.remove(crate::environment::PROJECT_VARIABLE);
         let arguments = [self.server_path, VERSION, if scopes_signals { "scoped" } else { "open" }];
         let command = self.interpreter.iter().cloned().chain(arguments.map(str::to_owned)).collect();
         StartOrder {

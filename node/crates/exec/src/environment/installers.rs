@@ -1,0 +1,175 @@
+//! The commands that install the packages of a build: those of pip, uv, Poetry and conda. Each gets the files of the
+//! project as its user would give them.
+
+use std::path::{Path, PathBuf};
+
+use tokio::process::Command;
+
+use super::EnvironmentError;
+use super::build::{Build, EDITABLE_SCRIPT, SUBMITTED_LIST};
+use super::conda::{ACTIVATE, VARIABLES_FILE};
+use super::recipe::Install;
+use super::travel::say;
+
+const PIP_INSTALL: [&str; 7] =
+    ["-m", "pip", "install", "--disable-pip-version-check", "--no-input", "--progress-bar", "off"];
+/// The variables with which a build backend takes its version, and the text by which its projects are recognized.
+const VERSION_VARIABLES: [(&str, &str); 2] = [("PDM_BUILD_SCM_VERSION", "pdm"), ("PBR_VERSION", "pbr")];
+
+impl Build {
+    /// The name of the tool, for messages.
+    pub(super) fn tool(&self) -> &'static str {
+        match self.recipe.install {
+            Install::Conda => "conda",
+            Install::Poetry => "poetry",
+            Install::Requirements if self.uv.is_none() && !self.recipe.needs_uv => "pip",
+            _ => "uv",
+        }
+    }
+
+    /// Installs the packages into the created environment.
+    pub(super) async fn install(&self) -> Result<(), EnvironmentError> {
+        let (place, python) = (self.store.place(&self.key), self.python_of_venv());
+        match self.tool() {
+            "conda" => self.install_with_conda().await?,
+            "poetry" => self.install_with_poetry().await?,
+            "uv" => self.install_with_uv().await?,
+            _ => {
+                let mut install = self.installer(&python);
+                install.args(PIP_INSTALL).arg("-r").arg(&self.recipe.file);
+                self.step("pip install", install).await?;
+            }
+        }
+        if !self.recipe.is_project || self.recipe.tree.is_none() || !python.exists() {
+            return Ok(());
+        }
+        let mut finish = self.command(&python);
+        finish.arg("-I").args([EDITABLE_SCRIPT, SUBMITTED_LIST].map(|path| place.join(path)));
+        self.step("preparing the project's own packages", finish).await
+    }
+
+    fn python_of_venv(&self) -> PathBuf {
+        self.store.venv(&self.key).join("bin/python")
+    }
+
+    /// The directory of the file that the tool reads.
+    fn directory(&self) -> PathBuf {
+        Path::new(".").join(self.recipe.file.parent().unwrap_or(Path::new("")))
+    }
+
+    /// A command that may build packages of the project.
+    fn installer(&self, program: &Path) -> Command {
+        let mut command = self.command(program);
+        if let (Some(version), Some(tree)) = (&self.recipe.version, &self.recipe.tree) {
+            // These variables would also change the versions of other packages with the same backend.
+            let texts = ["pyproject.toml", "setup.py"].map(|name| job_files::read(&tree.root.join(name)));
+            let text = String::from_utf8_lossy(&texts.map(Result::unwrap_or_default).concat()).into_owned();
+            command.envs(VERSION_VARIABLES.iter().filter(|one| text.contains(one.1)).map(|one| (one.0, version)));
+        }
+        command
+    }
+
+    async fn install_with_uv(&self) -> Result<(), EnvironmentError> {
+        let (recipe, is_for_others) = (&self.recipe, self.account.is_some());
+        // Unlike pip, uv does not see the packages below, and would download them again.
+        if let (Install::Requirements, Some(below)) = (&recipe.install, &self.below)
+            && recipe.files.get(&recipe.file).is_some_and(|bytes| below.satisfies(bytes))
+        {
+            return Ok(());
+        }
+        let mut install = self.installer(&self.program("uv", "uv export").await?);
+        let mut indexes = recipe.indexes.iter().map(|url| self.settings.with_password(url, is_for_others));
+        if let Some(main) = indexes.next() {
+            // The variables of the node would have priority over the files.
+            install.env("UV_DEFAULT_INDEX", main).env_remove("UV_INDEX_URL");
+        }
+        if matches!(recipe.install, Install::Requirements | Install::PyLock) {
+            install.args(["pip", "install", "--compile-bytecode", "--python"]).arg(self.python_of_venv());
+            install.arg("-r").arg(&recipe.file).args(self.settings.has_no_index().then_some("--no-index"));
+            let is_set = |name| install.as_std().get_envs().any(|(other, _)| other == name);
+            let has_extra_of_pip =
+                self.settings.shared_indexes(is_for_others).iter().any(|one| one.0.contains("EXTRA"));
+            if (recipe.has_extra_index() || has_extra_of_pip) && !is_set("UV_INDEX_STRATEGY") {
+                // This is how pip chooses. uv would stop at the first index that knows the name.
+                install.args(["--index-strategy", "unsafe-best-match"]);
+            }
+            return self.step("uv pip install", install).await;
+        }
+        install.args(["sync", "--compile-bytecode", "--project"]).arg(self.directory());
+        install.env("UV_PROJECT_ENVIRONMENT", self.store.venv(&self.key));
+        if recipe.install == Install::UvSync {
+            install.args(["--frozen", "--no-install-project", "--no-dev"]);
+        } else {
+            install.arg("--python").arg(self.python_of_venv()).args(indexes.map(|url| format!("--index={url}")));
+        }
+        self.step("uv sync", install).await
+    }
+
+    async fn install_with_poetry(&self) -> Result<(), EnvironmentError> {
+        let poetry = self.program("poetry", "poetry export").await?;
+        let install = |option: &str| {
+            let mut install = self.installer(&poetry);
+            install.args(["install", "--no-interaction", "--compile", option, "--directory"]).arg(self.directory());
+            install.env("VIRTUAL_ENV", self.store.venv(&self.key)).env("POETRY_CACHE_DIR", self.cache().join("poetry"));
+            install.env("POETRY_KEYRING_ENABLED", "false");
+            install
+        };
+        self.step("poetry install", install("--no-root")).await?;
+        // Many projects of Poetry are no package, although they do not say so. `poetry run` works in them.
+        if self.step("poetry install --only-root", install("--only-root")).await.is_err() {
+            say(&Self::log_file(&self.store, &self.key), "the job goes on without the project's own package");
+        }
+        Ok(())
+    }
+
+    /// The path of uv or Poetry. A node that lacks it installs it for this build, so that all nodes build the same.
+    async fn program(&self, tool: &'static str, export: &'static str) -> Result<PathBuf, EnvironmentError> {
+        if let Some(installed) = self.settings.program(tool, self.account.is_some()) {
+            return Ok(installed);
+        }
+        let venv = self.store.place(&self.key).join("tmp/tools");
+        let python = venv.join("bin/python");
+        let mut create = self.command(&self.interpreter);
+        create.args(["-m", "venv"]).args(self.uv.as_ref().map(|_| "--without-pip")).arg(&venv);
+        let mut install = self.command(self.uv.as_ref().unwrap_or(&python));
+        match self.uv {
+            Some(_) => install.args(["pip", "install", "--python"]).arg(&python).env_remove("UV_COMPILE_BYTECODE"),
+            None => install.args(PIP_INSTALL).arg("--no-compile"),
+        };
+        install.args(["--quiet", tool]);
+        self.step("python -m venv", create).await?;
+        match self.step("installing the tool of the project", install).await {
+            Ok(()) => Ok(venv.join("bin").join(tool)),
+            Err(_) => Err(EnvironmentError::NeedsTool { file: self.requirements.clone(), tool, export }),
+        }
+    }
+
+    pub(super) fn conda(&self) -> Result<PathBuf, EnvironmentError> {
+        self.settings.conda(self.account.is_some()).ok_or_else(|| EnvironmentError::NeedsTool {
+            file: self.requirements.clone(),
+            tool: "micromamba or conda",
+            export: "pip list --format=freeze",
+        })
+    }
+
+    async fn install_with_conda(&self) -> Result<(), EnvironmentError> {
+        let mut create = self.installer(&self.conda()?);
+        create.args(["env", "create", "--prefix"]).arg(self.store.venv(&self.key)).arg("--file");
+        create.arg(Path::new(".").join(&self.recipe.file));
+        create.env("CONDA_PKGS_DIRS", self.cache().join("conda")).env("MAMBA_ROOT_PREFIX", self.cache().join("mamba"));
+        create.envs(["CONDA_ALWAYS_YES", "MAMBA_ALWAYS_YES"].map(|name| (name, "true")));
+        create.envs(["CONDA_REGISTER_ENVS", "MAMBA_REGISTER_ENVS"].map(|name| (name, "false")));
+        self.step("conda env create", create).await?;
+        self.record_activation().await
+    }
+
+    /// Writes down the variables that `conda activate` would set.
+    pub(super) async fn record_activation(&self) -> Result<(), EnvironmentError> {
+        let venv = self.store.venv(&self.key);
+        let mut activate = self.command(Path::new("/usr/bin/env"));
+        activate.args(["-i", &format!("CONDA_PREFIX={}", venv.display())]);
+        activate.arg(format!("PATH={}/bin:/usr/bin:/bin", venv.display()));
+        activate.args(["bash", "-c", ACTIVATE]).arg(venv.join(VARIABLES_FILE));
+        self.step("conda activate", activate).await
+    }
+}
