@@ -11,8 +11,8 @@ use api::submit::{EnvironmentRuleOption, OnLostOption, SignalInfo, TriggerOption
 
 pub(crate) const EXAMPLES: &str = "\
 The job runs in its own copy of DIR, on the node that fits best. Files that match .fnodeignore (gitignore
-syntax), .git, virtual environments and caches are not copied. If DIR has a requirements.txt, uv.lock or
-pyproject.toml, the job gets a Python environment, which each node builds only once.
+syntax), .git, virtual environments and caches are not copied. If DIR has a requirements.txt, pyproject.toml,
+setup.py or environment.yml, the job gets a Python environment, which each node builds only once.
 
 EXAMPLES:
   fnode submit -- python train.py --epochs 10
@@ -86,6 +86,9 @@ pub(crate) struct SubmitArgs {
     /// Use the Python of the node, even if DIR has a requirements.txt, uv.lock or pyproject.toml
     #[arg(long, help_heading = "Environment and files")]
     pub(crate) no_env: bool,
+    /// The file in DIR that lists the packages, if it has several or another name
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["no_env", "no_bundle", "active_env"], help_heading = "Environment and files")]
+    pub(crate) packages: Option<String>,
     /// Install the packages of your active Python environment for the job, in the same versions
     #[arg(long, conflicts_with_all = ["no_env", "no_bundle"], help_heading = "Environment and files")]
     pub(crate) active_env: bool,

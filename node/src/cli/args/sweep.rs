@@ -123,6 +123,9 @@ pub(crate) struct SweepStartArgs {
     /// Run in an empty directory and send no files
     #[arg(long, conflicts_with = "dir", help_heading = "Environment and files")]
     pub(crate) no_bundle: bool,
+    /// The file in DIR that lists the packages, if it has several or another name
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["no_env", "no_bundle", "active_env"], help_heading = "Environment and files")]
+    pub(crate) packages: Option<String>,
     /// Use the Python of the node, even if DIR has a requirements.txt, uv.lock or pyproject.toml
     #[arg(long, help_heading = "Environment and files")]
     pub(crate) no_env: bool,

@@ -68,9 +68,11 @@ pub(crate) async fn send_fresh_files(
     output: Printer,
 ) -> Result<(Sent, Option<EnvironmentInfo>), CliError> {
     let used_active = earlier.environment.as_ref().is_some_and(|environment| environment.path == REQUIREMENTS_FILE);
-    let active = used_active.then(ActiveEnvironment::read).transpose()?;
+    let active = used_active.then(|| ActiveEnvironment::read(dir)).transpose()?;
     let sent = bundle::send(client, dir, active.as_ref(), output.is_json()).await?;
     let rule = earlier.environment.as_ref().map(|environment| environment.rule).unwrap_or_default();
-    let environment = sent.environment(rule).map(|found| EnvironmentInfo { python: earlier.python.clone(), ..found });
+    let same = earlier.environment.as_ref().and_then(|environment| sent.packages.named(&environment.path, rule).ok());
+    let environment = same.or_else(|| sent.packages.choose(rule, output.is_json()));
+    let environment = environment.map(|found| EnvironmentInfo { python: earlier.python.clone(), ..found });
     Ok((sent, environment))
 }

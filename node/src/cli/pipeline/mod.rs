@@ -133,7 +133,7 @@ async fn send_files(client: &mut Client, file: PipelineFile, is_quiet: bool) -> 
     let mut sent: BTreeMap<String, SubmitRequest> = BTreeMap::new();
     for (step, args) in request.definition.steps.iter_mut().zip(&file.jobs) {
         let files = (&args.dir, args.no_bundle, args.no_env, args.active_env, args.environment, &args.python);
-        let key = format!("{files:?} {:?}", step.job.image);
+        let key = format!("{files:?} {:?} {:?}", step.job.image, args.packages);
         if !sent.contains_key(&key) {
             sent.insert(key.clone(), prepare_job(client, args, is_quiet).await?.0);
         }

@@ -132,7 +132,9 @@ async fn edited(
     is_quiet: bool,
 ) -> Result<SubmitRequest, CliError> {
     let has_new_files = given.contains("dir") || args.no_bundle;
-    if !has_new_files && ["no_env", "active_env", "environment", "python"].iter().any(|&one| given.contains(one)) {
+    if !has_new_files
+        && ["no_env", "active_env", "packages", "environment", "python"].iter().any(|&one| given.contains(one))
+    {
         return Err(CliError::usage("the Python environment belongs to the files", "give the directory as well"));
     }
     if args.command.is_empty() {

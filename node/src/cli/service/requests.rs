@@ -39,7 +39,7 @@ pub(crate) async fn revision(
         let sent = bundle::send(client, dir, None, is_quiet).await?;
         job.bundle.clone_from(&sent.answer.manifest);
         job.checkout.clone_from(&sent.checkout);
-        job.environment = sent.environment(rule).filter(|_| !options.replica.no_env);
+        job.environment = if options.replica.no_env { None } else { sent.packages.choose(rule, is_quiet) };
         if let Some(environment) = &mut job.environment {
             environment.python.clone_from(&job.python);
         }

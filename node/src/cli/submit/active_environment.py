@@ -6,8 +6,10 @@ import sys
 sys.path[:] = [entry for entry in sys.path if entry]
 
 import json
+import os
 import re
 from importlib import metadata
+from urllib.parse import unquote, urlparse
 
 INSTALLERS = {"pip", "wheel", "uv", "conda", "fnode"}
 
@@ -19,7 +21,10 @@ def requirement(name, distribution):
     if not origin or (distribution.read_text("INSTALLER") or "").strip() == "conda":
         return "{}=={}".format(name, distribution.version)
     if origin["url"].startswith("file:"):
-        return None
+        # The submitted directory is the argument. Its packages travel with the job.
+        path = os.path.relpath(os.path.realpath(unquote(urlparse(origin["url"]).path)), os.path.realpath(sys.argv[1]))
+        is_editable = origin.get("dir_info", {}).get("editable")
+        return "-e ./" + path if is_editable and not path.startswith("..") and " " not in path else None
     url = origin["url"]
     if "vcs_info" in origin:
         url = "{vcs}+{url}@{commit_id}".format(url=url, **origin["vcs_info"])

@@ -2,7 +2,9 @@
 //! and commands recommend this option when a job has failed because a package is missing.
 
 use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::OnceLock;
 
 use api::job::{JobDetails, JobStatus};
 use http_body_util::{BodyExt as _, Limited};
@@ -18,6 +20,9 @@ pub(crate) const REQUIREMENTS_FILE: &str = ".fnode.requirements.txt";
 /// Maximum size of the last lines of a log that are searched for an error of Python.
 const TAIL_MAX: usize = 64 << 10;
 
+/// The directory that this process has submitted. Other commands look for a missing module in the current one.
+pub(super) static SUBMITTED_DIR: OnceLock<PathBuf> = OnceLock::new();
+
 #[derive(Debug, Deserialize)]
 pub(crate) struct ActiveEnvironment {
     /// Version of Python, such as `3.11`.
@@ -28,8 +33,8 @@ pub(crate) struct ActiveEnvironment {
 
 impl ActiveEnvironment {
     /// Asks `python3` for its packages. Warns about those that other machines cannot install.
-    pub(crate) fn read() -> Result<Self, CliError> {
-        let output = Command::new("python3").args(["-c", include_str!("active_environment.py")]).output();
+    pub(crate) fn read(dir: &Path) -> Result<Self, CliError> {
+        let output = Command::new("python3").args(["-c", include_str!("active_environment.py")]).arg(dir).output();
         let environment: Self = output
             .map_err(|error| error.to_string())
             .and_then(|output| {
@@ -47,6 +52,14 @@ impl ActiveEnvironment {
             say(&format!(
                 "fnode: warning: the job does not get packages that were installed from local files: {local}; \
                  put their code into the submitted directory"
+            ));
+        }
+        let builds = environment.packages.values().flatten().filter(|line| line.contains('+') && line.contains("=="));
+        let builds = builds.map(String::as_str).collect::<Vec<_>>().join(", ");
+        if !builds.is_empty() {
+            say(&format!(
+                "fnode: warning: the public index has no builds such as {builds}; unless the nodes know their index, \
+                 name it with --extra-index-url in a requirements.txt"
             ));
         }
         Ok(environment)
@@ -68,6 +81,10 @@ pub(crate) async fn explain_missing_module(client: &mut Client, job: &JobDetails
     // This is only a hint. Without the log, the command has still done its work.
     let Some(tail) = last_lines(client, &job.line.id).await else { return };
     let Some(module) = missing_module(&tail) else { return };
+    let dir = SUBMITTED_DIR.get().map_or(Path::new("."), PathBuf::as_path);
+    if let Some(place) = super::slips::place_of_module(dir, module) {
+        say(&format!("fnode: {place}"));
+    }
     let version = attempt.runtime_info.as_ref().map_or("", |info| &info.python);
     let python = format!("Python {version}");
     let (python, node) = (python.trim_end(), &attempt.node.name);

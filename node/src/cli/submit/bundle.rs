@@ -13,31 +13,25 @@ use hyper::Method;
 use hyper::body::Frame;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use proto::blob::FileKind;
-use proto::{ContentId, Manifest, ManifestFile, codec};
+use proto::{ContentId, ManifestFile, codec};
 
 use super::active_environment::{ActiveEnvironment, REQUIREMENTS_FILE};
 use super::batches;
 use super::bundle_warnings;
 use super::checkout;
+use super::package_files::PackageFiles;
 use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::output::say;
 use api::blob::{BlobResponse, BundleResponse};
 use api::error::{ErrorBody, ErrorCode};
 use api::record::{CheckoutInfo, DiffInfo};
-use api::submit::{EnvironmentInfo, EnvironmentRuleOption};
 use blobs::{DirSurvey, PackProgress, RESERVE_BYTES, survey};
 
 /// Number of bytes that are read at a time.
 const CHUNK: usize = 256 << 10;
 /// Maximum size of files that are sent from memory. Only these requests can be repeated.
 const IN_MEMORY_MAX: u64 = 1 << 20;
-/// Files that define a Python environment. The first one that exists at the top of the directory is used, so the most
-/// explicit one comes first.
-const ENVIRONMENT_FILES: [&str; 5] =
-    [REQUIREMENTS_FILE, "requirements.txt", "pylock.toml", "uv.lock", "pyproject.toml"];
-/// Additional path of requirements in projects of Foundations.
-const CONFIG_REQUIREMENTS: &str = "config/requirements.txt";
 
 /// A bundle that the daemon has stored.
 #[derive(Clone, Debug)]
@@ -47,8 +41,7 @@ pub(crate) struct Sent {
     pub(crate) sent_bytes: u64,
     /// Size of the manifest, which is always sent.
     pub(crate) manifest_bytes: u64,
-    /// The environments that the directory defines, the preferred one first.
-    environments: Vec<EnvironmentInfo>,
+    pub(crate) packages: PackageFiles,
     /// The git checkout that contains the directory.
     pub(crate) checkout: Option<CheckoutInfo>,
     /// The links that lead out of the directory, with their targets.
@@ -81,12 +74,13 @@ pub(crate) async fn send(
     if let Some(text) = active.map(ActiveEnvironment::requirements) {
         generated.insert(add_file(&mut surveyed, REQUIREMENTS_FILE, &text), text);
     }
+    add_description(&mut surveyed, &mut generated);
     Ok(Sent { checkout, ..store(client, &surveyed, generated, is_quiet).await? })
 }
 
 /// Like [`send`], for a directory in which its user goes on working. It keeps its repositories.
 pub(crate) async fn send_with_repositories(client: &mut Client, dir: &Path, is_quiet: bool) -> Result<Sent, CliError> {
-    let surveyed = hash(client, dir, true, is_quiet)?;
+    let mut surveyed = hash(client, dir, true, is_quiet)?;
     let mut without = surveyed.manifest.clone();
     without.files.retain(|file| !file.path.split('/').any(|part| part == ".git"));
     bundle_warnings::warn_about_ignored(&surveyed.dir, &without);
@@ -98,7 +92,23 @@ pub(crate) async fn send_with_repositories(client: &mut Client, dir: &Path, is_q
             git.display()
         ));
     }
-    store(client, &surveyed, BTreeMap::new(), is_quiet).await
+    let mut generated = BTreeMap::new();
+    add_description(&mut surveyed, &mut generated);
+    store(client, &surveyed, generated, is_quiet).await
+}
+
+/// A node builds a project without its repository. Those that take their version from its tags get a description.
+fn add_description(surveyed: &mut DirSurvey, generated: &mut BTreeMap<String, String>) {
+    const SIGNS: [&str; 6] = ["scm", "vcs", "dynamic-versioning", "dunamai", "pbr", "versioningit"];
+    let describes_build =
+        |path: &&str| ["pyproject.toml", "setup.py"].contains(&path.rsplit('/').next().unwrap_or(path));
+    let paths = surveyed.manifest.files.iter().map(|file| file.path.as_str()).filter(describes_build);
+    let mut texts = paths.filter_map(|path| std::fs::read_to_string(surveyed.dir.join(path)).ok());
+    if texts.any(|text| SIGNS.iter().any(|sign| text.contains(sign)))
+        && let Some(text) = checkout::describe(&surveyed.dir)
+    {
+        generated.insert(add_file(surveyed, exec::environment::DESCRIPTION_FILE, &text), text);
+    }
 }
 
 fn hash(client: &Client, dir: &Path, has_repositories: bool, is_quiet: bool) -> Result<DirSurvey, CliError> {
@@ -133,9 +143,9 @@ async fn store(
         answer.missing.remove(at);
     }
     sent_bytes += upload(client, surveyed, &answer, is_quiet).await?;
-    let (environments, outside_links) =
-        (environments(&surveyed.manifest), bundle_warnings::outside_links(&surveyed.manifest));
-    Ok(Sent { answer, sent_bytes, manifest_bytes, environments, checkout: None, outside_links })
+    let packages = PackageFiles::of(&surveyed.dir, &surveyed.manifest);
+    let outside_links = bundle_warnings::outside_links(&surveyed.manifest);
+    Ok(Sent { answer, sent_bytes, manifest_bytes, packages, checkout: None, outside_links })
 }
 
 /// Adds a file that is not in the directory to the bundle. Returns its content id.
@@ -246,30 +256,6 @@ pub(crate) async fn put(
     client.read_json(response).await
 }
 
-impl Sent {
-    /// The environment that the directory defines. `config/requirements.txt` only counts with the lenient rule, which
-    /// projects of Foundations use.
-    pub(crate) fn environment(&self, rule: EnvironmentRuleOption) -> Option<EnvironmentInfo> {
-        let counts = |info: &&EnvironmentInfo| rule != EnvironmentRuleOption::Exact || info.path != CONFIG_REQUIREMENTS;
-        self.environments.iter().find(counts).map(|info| EnvironmentInfo { rule, ..info.clone() })
-    }
-}
-
-fn environments(manifest: &Manifest) -> Vec<EnvironmentInfo> {
-    let named = |name: &str| {
-        manifest.files.iter().find_map(|file| match file.kind {
-            FileKind::File { content, size: 1.., .. } if file.path == name => Some(EnvironmentInfo {
-                path: file.path.clone(),
-                content: content.to_string(),
-                python: String::new(),
-                rule: EnvironmentRuleOption::Exact,
-            }),
-            _ => None,
-        })
-    };
-    ENVIRONMENT_FILES.into_iter().chain([CONFIG_REQUIREMENTS]).filter_map(named).collect()
-}
-
 /// The file with the known hashes of the files in `dir`. It is in the cache directory of the user and avoids hashing
 /// unchanged files again.
 pub(crate) fn cache_file(dir: &Path) -> PathBuf {
@@ -301,12 +287,6 @@ pub(crate) fn bar(what: &'static str, is_quiet: bool) -> ProgressBar {
 mod tests {
     use super::*;
 
-    fn manifest(files: &[(&str, u64)]) -> Manifest {
-        let kind = |size| FileKind::File { content: ContentId([7; 32]), size, executable: false };
-        let file = |&(path, size): &(&str, u64)| ManifestFile { path: path.to_owned(), kind: kind(size) };
-        Manifest { files: files.iter().map(file).collect(), ..Manifest::default() }
-    }
-
     #[test]
     fn the_error_names_the_changed_file() {
         let error = changed(
@@ -316,42 +296,5 @@ mod tests {
         assert!(error.to_string().starts_with("a/b changed while it was sent; submit again when"), "{error}");
         let full = CliError::Refused(ErrorBody::new(ErrorCode::DiskFull, "full", ""));
         assert_eq!(changed(full, Path::new("a/b")).to_string(), "full");
-    }
-
-    #[test]
-    fn the_most_explicit_file_defines_the_environment() {
-        let path = |files: &[(&str, u64)]| environments(&manifest(files)).into_iter().map(|info| info.path).next();
-        assert_eq!(path(&[("pyproject.toml", 9), ("requirements.txt", 9)]).as_deref(), Some("requirements.txt"));
-        assert_eq!(path(&[("pyproject.toml", 9), ("requirements.txt", 0)]).as_deref(), Some("pyproject.toml"));
-        assert_eq!(path(&[("sub/requirements.txt", 9), ("train.py", 9)]), None);
-    }
-
-    #[test]
-    fn requirements_below_config_count_for_projects_of_foundations() {
-        let answer = BundleResponse {
-            manifest: String::new(),
-            files: 0,
-            total_bytes: 0,
-            missing: Vec::new(),
-            batch_bytes_max: 0,
-        };
-        let sent = |files: &[(&str, u64)]| {
-            let environments = environments(&manifest(files));
-            Sent {
-                answer: answer.clone(),
-                sent_bytes: 0,
-                manifest_bytes: 0,
-                environments,
-                checkout: None,
-                outside_links: Vec::new(),
-            }
-        };
-        let path = |sent: &Sent, rule| sent.environment(rule).map(|info| (info.path, info.rule));
-        let below = sent(&[("config/requirements.txt", 9)]);
-        assert_eq!(path(&below, EnvironmentRuleOption::Exact), None);
-        let lenient = EnvironmentRuleOption::Lenient;
-        assert_eq!(path(&below, lenient), Some(("config/requirements.txt".to_owned(), lenient)));
-        let both = sent(&[("config/requirements.txt", 9), ("requirements.txt", 9)]);
-        assert_eq!(path(&both, lenient), Some(("requirements.txt".to_owned(), lenient)));
     }
 }

@@ -85,6 +85,14 @@ fn look(dir: &Path) -> Option<CheckoutScan> {
     })
 }
 
+/// The last tag with a version, the number of commits since then, and the commit. Without a tag, the version is 0.0.
+pub(crate) fn describe(dir: &Path) -> Option<String> {
+    git(dir, &["describe", "--tags", "--long", "--abbrev=40", "--match", "*[0-9]*"]).or_else(|| {
+        let (count, commit) = (git(dir, &["rev-list", "--count", "HEAD"])?, git(dir, &["rev-parse", "HEAD"])?);
+        Some(format!("0.0-{}-g{commit}", count.trim()))
+    })
+}
+
 /// Splits the output of git with the option `-z`.
 fn names(text: &str) -> impl Iterator<Item = String> {
     text.split('\0').filter(|name| !name.is_empty()).map(str::to_owned)

@@ -5,6 +5,8 @@ pub(crate) mod batches;
 pub(crate) mod bundle;
 pub(crate) mod bundle_warnings;
 pub(crate) mod checkout;
+pub(crate) mod package_files;
+mod slips;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -25,7 +27,9 @@ use active_environment::ActiveEnvironment;
 use api::error::ErrorCode;
 use api::job::{JobDetails, JobStatus};
 use api::node::NodeInfo;
-use api::submit::{CACHE_MODE, DependencyInfo, SubmitRequest, SubmitResponse, WARM_START, check_project};
+use api::submit::{
+    CACHE_MODE, DependencyInfo, EnvironmentInfo, SubmitRequest, SubmitResponse, WARM_START, check_project,
+};
 use bundle::Sent;
 use objects::VARIABLES;
 
@@ -114,7 +118,7 @@ pub(crate) async fn prepare_job(
         check_directory(&args.dir)?;
         // Check that the daemon runs before a large directory is read.
         let _: NodeInfo = client.get("/node").await?;
-        let active = args.active_env.then(ActiveEnvironment::read).transpose()?;
+        let active = args.active_env.then(|| ActiveEnvironment::read(&args.dir)).transpose()?;
         if let Some(active) = active.as_ref().filter(|_| args.python.is_none()) {
             request.python.clone_from(&active.python);
         }
@@ -122,12 +126,14 @@ pub(crate) async fn prepare_job(
         bundle_warnings::warn_about_links(&bundle.outside_links, &args.data);
         request.bundle.clone_from(&bundle.answer.manifest);
         request.checkout.clone_from(&bundle.checkout);
-        if !args.no_env {
-            request.environment = bundle.environment(args.environment).map(|mut environment| {
-                environment.python.clone_from(&request.python);
-                environment
-            });
-        }
+        slips::warn(&args.dir, &args.command);
+        active_environment::SUBMITTED_DIR.get_or_init(|| args.dir.clone());
+        let environment = match &args.packages {
+            Some(path) => Some(bundle.packages.named(path, args.environment)?),
+            None if args.no_env => None,
+            None => bundle.packages.choose(args.environment, is_quiet || args.image.is_some()),
+        };
+        request.environment = environment.map(|found| EnvironmentInfo { python: request.python.clone(), ..found });
         sent = Some(bundle);
     }
     Ok((request, sent))

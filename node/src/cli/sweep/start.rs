@@ -90,6 +90,7 @@ fn submission(args: &SweepStartArgs, file: TrialOptions, command: Vec<String>) -
         secrets: args.secrets.clone(),
         no_bundle: args.no_bundle,
         no_env: args.no_env,
+        packages: args.packages.clone(),
         active_env: args.active_env,
         no_outputs: args.no_outputs,
         timeout: given.timeout.or(file.timeout),

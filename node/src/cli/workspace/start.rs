@@ -103,7 +103,7 @@ async fn new_job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer
     if let Some(dir) = &args.dir {
         let sent = bundle::send_with_repositories(client, dir, output.is_json()).await?;
         // The node's packages stay visible, because JupyterLab is usually one of them.
-        job.environment = sent.environment(EnvironmentRuleOption::Lenient);
+        job.environment = sent.packages.choose(EnvironmentRuleOption::Lenient, output.is_json() || args.no_env);
         job.bundle = sent.answer.manifest;
     }
     Ok(job)
