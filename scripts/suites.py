@@ -264,6 +264,16 @@ def training_tests():
     yield with_nodes("demonstration of a training", ["scripts/demo", "--train"], cpus=2, timeout_s=3600, **more)
 
 
+def environment_tests():
+    test, more = [sys.executable, "-B", "-m", "unittest", "-v"], {"directory": "node/tests/environments"}
+    # That step also installs uv.
+    yield with_nodes("environments, submission", [*test, "test_submission"], wants=("install science",), **more)
+    for name in ("poetry", "build-wheels"):
+        yield tool(name, tier=THOROUGH)
+    more.update(tier=THOROUGH, wants=("earlier versions",))
+    yield with_nodes("environments, tools", [*test, "test_tools"], ["install poetry", "install build-wheels"], **more)
+
+
 def system_tests():
     test, more = [sys.executable, "-B", "-m", "unittest", "-v"], {"directory": "node/tests/system"}
     yield with_nodes("machines with a shared home", [*test, "test_machines"], **more)
@@ -306,6 +316,7 @@ def all_steps(tier):
         *web_tests(),
         *client_tests(tier == THOROUGH),
         *training_tests(),
+        *environment_tests(),
         *python_tests_without_a_node(),
         *python_tests(),
         *dependency_checks(),
