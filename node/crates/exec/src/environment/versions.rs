@@ -8,7 +8,7 @@ use crate::inventory::python::{Interpreter, full_version};
 pub const DESCRIPTION_FILE: &str = ".fnode.describe";
 
 impl EnvironmentsInner {
-    /// The pinned version, the default one or the newest one: the first that the project allows.
+    /// The pinned version, or else the one closest to the default that the project allows.
     pub(super) fn interpreter_for(
         &self,
         wish: &PythonWish,
@@ -19,8 +19,10 @@ impl EnvironmentsInner {
         }
         let pythons = self.pythons(is_for_others);
         let mut versions = Vec::from_iter(pythons.versions());
-        versions.sort_by_key(String::len);
-        let order = [wish.pinned.as_str(), ""].into_iter().chain(versions.iter().rev().map(String::as_str));
+        let minor = |version: &str| numbers(version).get(1).copied().unwrap_or(0);
+        let default = pythons.get("").map_or(0, |python| minor(&python.version));
+        versions.sort_by_key(|version| minor(version).abs_diff(default));
+        let order = [wish.pinned.as_str(), ""].into_iter().chain(versions.iter().map(String::as_str));
         let full = |python: &Interpreter| full_version(&python.path, self.search.cache.as_deref());
         let mut candidates = order.filter_map(|version| pythons.get(version));
         let found = candidates.find(|python| full(python).is_some_and(|full| allows_python(&wish.allowed, &full)));
