@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use toml::{Table, Value};
 
 use super::EnvironmentError;
-use super::recipe::{decode, requirements_need_project};
+use super::recipe::requirements_need_project;
 use super::versions::pinned_python;
 
 /// Returns a file of a project by its path, or `None` if there is none.
@@ -71,7 +71,7 @@ pub(super) fn is_project_file(file: &Path) -> bool {
 }
 
 pub(super) fn text_in(read: ReadFile, file: &Path) -> Option<String> {
-    decode(&read(file)?).ok()
+    proto::text::decode(&read(file)?).ok()
 }
 
 /// A file that cannot be read counts as one with dependencies, so that its job fails with the cause.

@@ -420,22 +420,11 @@ fn text_of(path: &Path, bytes: &[u8]) -> Result<String, EnvironmentError> {
     if bytes.len() as u64 > FILE_MAX {
         return Err(EnvironmentError::TooLarge { file });
     }
-    decode(bytes).ok().filter(|text| !text.contains('\0')).ok_or(EnvironmentError::NotText { file })
+    proto::text::decode(bytes).ok().filter(|text| !text.contains('\0')).ok_or(EnvironmentError::NotText { file })
 }
 
 fn read_text(wanted: &EnvironmentRequest, path: &Path) -> Result<String, EnvironmentError> {
     text_of(path, &read_project_file(wanted, path)?)
-}
-
-/// Reads UTF-8, or UTF-16 with a byte order mark.
-pub(super) fn decode(bytes: &[u8]) -> Result<String, String> {
-    let (rest, unit): (_, fn([u8; 2]) -> u16) = match bytes {
-        [0xff, 0xfe, rest @ ..] => (rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => (rest, u16::from_be_bytes),
-        _ => return Ok(String::from_utf8_lossy(bytes).trim_start_matches('\u{feff}').to_owned()),
-    };
-    let units: Vec<u16> = rest.chunks(2).map(|pair| unit(pair.try_into().unwrap_or([0xd8; 2]))).collect();
-    String::from_utf16(&units).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
