@@ -10,6 +10,7 @@ for Python and .config/nextest.toml for Rust. The gate has a real test of each f
                         joining, removal, lost nodes, partitions, snapshots, second copies, archives; the simulator
     Python package      the feature that the module names, such as containers, pipelines, schedules or workspaces
     training            checkpoints, and the inputs and outputs of jobs
+    data                erasure, the deletion of projects, backups
     gateway, replicas   requests to services, canaries, packages and commands; model files are in the journey of ML Lab
     web page            the table of jobs and a smoothed curve, in a browser
     releases            the data directories and the names of earlier releases
@@ -316,6 +317,7 @@ def all_steps(tier):
         *web_tests(),
         *client_tests(tier == THOROUGH),
         *training_tests(),
+        *modules_of("node/tests/data", "data", ["erase", "backup"]),
         *environment_tests(),
         *python_tests_without_a_node(),
         *python_tests(),

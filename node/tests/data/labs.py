@@ -1,0 +1,36 @@
+"""Real nodes for the tests of erasure and backups. FNODE_BIN names a built program."""
+
+import pathlib
+import sys
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "training"))
+
+from nodes import NodesCase
+
+
+class DataCase(NodesCase):
+    def found(self, text, *nodes):
+        """The files in the data directories that contain `text`."""
+        paths = []
+        for path in (path for node in nodes for path in self.lab.home(node).rglob("*")):
+            try:
+                if path.is_file() and text.encode() in path.read_bytes():
+                    paths.append(str(path.relative_to(self.lab.base)))
+            except FileNotFoundError:
+                continue
+        return paths
+
+    def run_job(self, script, *options):
+        job = self.submit(script, *options)
+        self.assertEqual(self.ended(job)["state"], "completed")
+        return job
+
+    def add(self, kind, name, text, *options):
+        path = self.lab.base / f"{name}.txt"
+        path.write_text(text)
+        self.ok(kind, "add", name, path, *options)
+
+    def refused(self, *argv):
+        done = self.fnode(*argv)
+        self.assertEqual((done.returncode != 0, len(done.stderr.splitlines())), (True, 1), done)
+        return done.stderr

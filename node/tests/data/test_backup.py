@@ -1,0 +1,106 @@
+"""A backup must bring back everything after all nodes are destroyed, or be refused."""
+
+import os
+import shutil
+import subprocess
+
+from labs import DataCase
+
+TRAINING = """
+echo "epoch 1"; head -c 3000000 /dev/urandom > weights.bin; ln -s weights.bin latest; seq 10000
+python3 -c 'import foundations; foundations.log_param("rate", 0.1); foundations.log_metric("loss", 0.5)'
+"""
+
+
+class Backup(DataCase):
+    def contents(self, jobs):
+        """All that users can get of the jobs, the dataset and the model."""
+        to, found = self.lab.base / "got", {}
+        to.mkdir()
+        for job in jobs:
+            self.ok("job", "get", job, "--to", to / job)
+            found[job] = self.ok("logs", job), self.curve(job, "loss")
+        self.ok("dataset", "get", "rows@v1", "--to", to / "v1")
+        self.ok("dataset", "get", "rows", "--to", to / "v2")
+        self.ok("model", "get", "weights", "--to", to / "model")
+        for path in to.rglob("*"):
+            found[path] = os.readlink(path) if path.is_symlink() else path.is_dir() or path.read_bytes()
+        shutil.rmtree(to)
+        for job in jobs:
+            found[job, "record"] = {key: self.job(job).get(key) for key in ("state", "command", "tags", "note", "params")}
+        return found, self.lab.json("a", "project", "show", "project")["notes"]
+
+    def destroy(self):
+        for node in self.lab.nodes:
+            self.lab.kill(node)
+            self.until("the end of its processes", lambda node=node: not self.lab.processes(node))
+            subprocess.run(["chmod", "-R", "u+w", self.lab.home(node)], check=True)
+            shutil.rmtree(self.lab.home(node))
+        self.lab.nodes, self.lab.down = [], set()
+
+    def test_a_cluster_is_restored_after_all_nodes_are_destroyed(self):
+        self.start("a", "b", "c")
+        place = self.lab.base / "backup"
+        self.write("code.py", "# code\n" * 5000)
+        jobs = [self.run_job(TRAINING, "--node", node) for node in "bc"]
+        self.ok("job", "note", jobs[0], "the best")
+        self.ok("project", "note", "project", "a note")
+        self.add("dataset", "rows", "1,2\n" * 10_000)
+        self.add("model", "weights", "w" * 100_000)
+        self.lab.run("b", "secret", "set", "TOKEN", input="made-up")
+        first = self.lab.json("a", "backup", place)
+        self.assertEqual((first["backup"]["jobs"], first["backup"]["missing"], first["backup"]["secrets"]), (2, 0, 0))
+        self.assertEqual(self.found("made-up", "backup"), [])
+
+        self.add("dataset", "rows", "3,4\n" * 10_000)
+        script = "if [ -e $C/step ]; then cat $C/step; else echo 7 > $C/step; touch $C/.fnode-complete; gate never; fi"
+        running = self.submit(script)
+        self.copied(running)
+        self.until("a checkpoint", lambda: self.job(running).get("checkpoint"))
+        second = self.lab.json("a", "backup", place, "--secrets")
+        self.assertTrue(40_000 <= second["new_bytes"] < 50_000, second)
+        before = self.contents(jobs)
+        self.destroy()
+
+        self.ok("restore", place)
+        self.assertIn("has a node already", self.refused("restore", place))
+        self.lab.start("a", "--cpus", "4")
+        self.lab.start("new", "--cpus", "4")
+        self.lab.meet()
+        self.assertEqual(self.contents(jobs), before)
+        self.assertEqual((self.ended(running)["state"], self.lines(running)[-1]), ("completed", "7"))
+        self.run_job('[ "$TOKEN" = made-up ]', "--secret", "TOKEN", "--node", "new")
+        self.assertEqual(len(self.lab.json("a", "backup", place, "--keep", "1")["removed"]), 2)
+        self.assertEqual([path for path in (place / "files").glob("*/*") if path.read_bytes() == b"made-up"], [])
+        self.ok("restore", place, "--check")
+
+    def test_a_damaged_or_incomplete_backup_is_refused_and_changes_nothing(self):
+        self.start("a")
+        self.run_job(TRAINING)
+        place, home = self.lab.base / "backup", self.lab.home("restored")
+        self.ok("backup", place)
+        for path in [path for path in place.rglob("*") if path.is_file()]:
+            intact = path.read_bytes()
+            for damaged in (None, intact[:-1], bytes([intact[0] ^ 1]) + intact[1:]):
+                path.unlink() if damaged is None else path.write_bytes(damaged)
+                done = subprocess.run([self.lab.program, "--home", home, "restore", place], capture_output=True, text=True, check=False)
+                self.assertRegex(done.stderr, "^fnode: .*(is damaged|has no complete backup).*\n$", path)
+                self.assertEqual((done.returncode, home.exists()), (1, False), path)
+            path.write_bytes(intact)
+        self.lab.run("restored", "restore", place)
+
+    def test_no_backup_is_made_while_the_only_copy_of_a_file_is_away(self):
+        self.start("a")
+        self.run_job(TRAINING)
+        self.lab.start("b")
+        self.until("b has the log", lambda: self.lab.json("b", "jobs")["jobs"])
+        self.lab.kill("a")
+        self.lab.kill("b")
+        subprocess.run(["chmod", "-R", "u+w", self.lab.home("b")], check=True)
+        shutil.rmtree(self.lab.home("b") / "blobs")
+        self.lab.restart("b")
+        place = self.lab.base / "backup"
+        with self.assertRaisesRegex(Exception, "no backup was made: a is away"):
+            self.lab.run("b", "backup", place)
+        self.assertFalse((place / "backups").exists())
+        self.assertGreater(self.lab.json("b", "backup", place, "--skip-missing")["backup"]["missing"], 0)
