@@ -366,7 +366,7 @@ fn values_are_taken_by_their_precedence() {
     let params = "{\n    \"rate\": 1e-05,\n    \"layers\": [\n        1\n    ]\n}";
     assert_eq!(std::fs::read_to_string(dir.join("foundations_job_parameters.json")).unwrap(), params);
     let record = "{\"rate\":1e-05,\"layers\":[1]}";
-    assert!(out.contains(&format!("{RUNNING}{record}true DEBUG b c\n")), "{out}");
+    assert!(out.contains(&format!("{RUNNING}{record}yes DEBUG b c\n")), "{out}");
     let job = node.json(&["job", "show", &id_in(&out)]);
     assert_eq!((&job["project"], &job["memory_bytes"]), (&json!("from-file"), &json!(200_000_000)));
     assert_eq!(job["command"], json!(["sh", "run.sh", "b c"]));

@@ -164,7 +164,7 @@ fn project_notes_are_shared_with_the_command_line() {
     assert_eq!((&shown["name"], &shown["notes"][1]["user"]), (&json!("test"), &json!("tester")));
     assert!(shown["notes"][0]["written_unix_ms"].as_u64() <= shown["notes"][1]["written_unix_ms"].as_u64());
     let text = node.ok(&["project", "show", "test"]);
-    assert!(text.contains(", ada  dropout 0.5") && text.contains("it is\n"), "{text}");
+    assert!(text.contains(", ada  dropout 0.5") && text.contains("it is ("), "{text}");
     for (wrong, message) in [("  ", "the note is empty"), (&"x".repeat(4_097), "the note has 4097 bytes")] {
         node.refused(&["project", "note", "test", wrong], 2, message);
         let response = request(&node, "POST /projects/test/note_listing", json!({"message": wrong}));

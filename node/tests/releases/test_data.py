@@ -30,6 +30,13 @@ DEPENDS_ON_NODE = [
 ]
 
 
+def without_deleted(answer):
+    """The releases counted the deleted job in its project."""
+    if answer.get("name") == "project" and "submissions" in answer:
+        answer.update({key: answer[key] - 1 for key in ("submissions", "jobs", "completed")})
+    return answer
+
+
 class DataOfRelease:
     """Node `a` has the data directory of the release. All nodes run the current program."""
 
@@ -40,7 +47,7 @@ class DataOfRelease:
             archive.extraction_filter = lambda member, _: member
             archive.extractall(self.nodes.home("a"))
         text = lzma.decompress((HERE / self.release / "answers.json.xz").read_bytes())
-        self.recorded = json.loads(text, object_hook=self.corrected)
+        self.recorded = json.loads(text, object_hook=lambda answer: self.corrected(without_deleted(answer)))
         self.nodes.start("a")
 
     def differences(self, node, questions, ignored):

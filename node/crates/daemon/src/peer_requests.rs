@@ -239,6 +239,8 @@ mod tests {
             ("Files", &PeerRequest::Files(FilesRequest::Read { attempt, path: "loss.csv".to_owned(), offset: 7 })),
             ("StorageNotices", &PeerRequest::StorageNotices),
             ("SeriesMeans", &PeerRequest::SeriesMeans { attempt, metric: "loss".to_owned(), range }),
+            ("Erase", &PeerRequest::Erase),
+            ("SecretNames", &PeerRequest::SecretNames),
         ];
         let samples =
             [samples.as_slice(), &[("Lease", &lease), ("Renew", &renew), ("Release", &release)], &more].concat();
@@ -309,6 +311,8 @@ mod tests {
             ("Version", &PeerResponse::Version(VersionResponse::Held)),
             ("Environment", &PeerResponse::Environment(EnvironmentAnswer::Busy)),
             ("StorageNotices", &PeerResponse::StorageNotices(vec![(attempt.job, StorageNotices::default())])),
+            ("Erased", &PeerResponse::Erased(Ok(true))),
+            ("SecretNames", &PeerResponse::SecretNames(vec!["TOKEN".to_owned()])),
         ];
         let samples = [samples.as_slice(), &[("Lease", &lease), ("Noted", &PeerResponse::Noted)], &more].concat();
         let samples: Vec<Sample> = samples.iter().map(|(name, word)| Sample::new(name, word, written(word))).collect();

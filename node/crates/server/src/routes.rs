@@ -238,6 +238,7 @@ impl Route {
 pub fn described_routes() -> Vec<Route> {
     own_routes()
         .into_iter()
+        .chain(project_routes())
         .chain(page_routes())
         .chain(people_routes())
         .chain(cache_routes())
@@ -252,6 +253,20 @@ pub fn described_routes() -> Vec<Route> {
         .chain(atlas_routes())
         .chain(crate::deprecated::routes(cache_routes()))
         .collect()
+}
+
+#[rustfmt::skip]
+fn project_routes() -> Vec<Route> {
+    use Method as M;
+    vec![
+        Route::new(M::GET, "/projects", Reader, "List all projects", projects::list).gives::<Projects>(),
+        Route::new(M::GET, "/projects/{name}", Reader, "Get a project", projects::show).gives::<ProjectInfo>(),
+        Route::new(M::PUT, "/projects/{name}", ProjectAdmin, "Set the description of a project", projects::describe).takes::<ProjectRequest>().gives::<Done>(),
+        Route::new(M::DELETE, "/projects/{name}", ProjectAdmin, "Stop and delete a project with all that it has", super::handlers::project_deletion::delete).gives::<Done>(),
+        Route::new(M::DELETE, "/projects/{name}/notes/{note}", AnyUser, "Remove a note from a project", projects::remove_note).gives::<Done>(),
+        Route::new(M::GET, "/projects/{name}/notes", Reader, "List the notes on a project, the oldest first", projects::notes).gives::<ProjectNotes>(),
+        Route::new(M::POST, "/projects/{name}/notes", AnyUser, "Add a note to a project", projects::note).takes::<ProjectNoteRequest>().gives::<Done>(),
+    ]
 }
 
 #[rustfmt::skip]
@@ -328,13 +343,6 @@ fn own_routes() -> Vec<Route> {
         Route::new(M::GET, "/jobs/{id}/artifacts", Reader, "List the artifacts of a job", track::artifacts).gives::<Artifacts>(),
         Route::new(M::GET, "/jobs/{id}/artifacts/{file}", Reader, "Get the content of an artifact", track::artifact),
         Route::new(M::POST, "/runs", Owner, "Track a process that already runs on this node as a job", runs::begin).takes::<RunRequest>().gives::<RunResponse>(),
-        Route::new(M::GET, "/projects", Reader, "List all projects", projects::list).gives::<Projects>(),
-        Route::new(M::GET, "/projects/{name}", Reader, "Get a project", projects::show).gives::<ProjectInfo>(),
-        Route::new(M::PUT, "/projects/{name}", ProjectAdmin, "Set the description of a project", projects::describe).takes::<ProjectRequest>().gives::<Done>(),
-        Route::new(M::DELETE, "/projects/{name}", ProjectAdmin, "Stop and delete a project with all that it has", super::handlers::project_deletion::delete).gives::<Done>(),
-        Route::new(M::DELETE, "/projects/{name}/notes/{note}", AnyUser, "Remove a note from a project", projects::remove_note).gives::<Done>(),
-        Route::new(M::GET, "/projects/{name}/notes", Reader, "List the notes on a project, the oldest first", projects::notes).gives::<ProjectNotes>(),
-        Route::new(M::POST, "/projects/{name}/notes", AnyUser, "Add a note to a project", projects::note).takes::<ProjectNoteRequest>().gives::<Done>(),
         Route::new(M::GET, "/secrets", Owner, "List the names of this node's secrets", secrets::list).gives::<SecretNames>(),
         Route::new(M::PUT, "/secrets/{name}", Owner, "Store a secret on this node", secrets::set).takes_bytes(SECRET_MAX + 1).gives::<Done>(),
         Route::new(M::DELETE, "/secrets/{name}", Owner, "Delete a secret from this node", secrets::remove).gives::<Done>(),

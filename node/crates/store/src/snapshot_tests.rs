@@ -209,6 +209,10 @@ fn content_of(store: &Store) -> Reported {
     }
     let filter = GroupFilter { unfinished: true, hidden: true, ..GroupFilter::default() };
     let unfinished = store.groups(&filter, 100).expect("sound").len();
+    // A snapshot has only the tombstones of deleted jobs.
+    let mut eraser = proto::erasure::Eraser::default();
+    let records =
+        records.into_iter().filter_map(|(key, record)| Some((key.clone(), eraser.erase(&key, record)?))).collect();
     Reported { records, inline, projects: store.projects().expect("sound"), unfinished }
 }
 

@@ -30,7 +30,7 @@ const ROUNDS_MAX: usize = 3;
 
 /// What the records of a snapshot name.
 #[derive(Default)]
-struct Named {
+struct SnapshotNames {
     jobs: u64,
     /// The checkpoints of unfinished jobs.
     running: NamedFiles,
@@ -91,7 +91,8 @@ impl Backups {
             let (file, versions) = (snapshot.reopen().map_err(unusable)?, self.versions.clone());
             let (mut named, manifests) = blocking(move || Ok((read_names(file), versions.manifests()?))).await?;
             let mut files = SavedFiles::default();
-            let Named { jobs, running, others } = named.as_mut().map_err(|it| NodeError::Invalid(it.to_string()))?;
+            let SnapshotNames { jobs, running, others } =
+                named.as_mut().map_err(|it| NodeError::Invalid(it.to_string()))?;
             run.save_files(running, &mut files).await?;
             if files.missing.is_empty() || round == ROUNDS_MAX {
                 others.manifests.extend(manifests);
@@ -170,8 +171,8 @@ fn name_after(newest: Option<&str>) -> String {
 }
 
 /// Blocks.
-fn read_names(mut snapshot: File) -> io::Result<Named> {
-    let (mut named, mut reading, mut piece) = (Named::default(), Reading::default(), vec![0; 1 << 20]);
+fn read_names(mut snapshot: File) -> io::Result<SnapshotNames> {
+    let (mut named, mut reading, mut piece) = (SnapshotNames::default(), Reading::default(), vec![0; 1 << 20]);
     loop {
         let len = snapshot.read(&mut piece)?;
         if len == 0 {
