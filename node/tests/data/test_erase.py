@@ -1,5 +1,7 @@
 """What users delete must leave the disks of all nodes, and nothing else may."""
 
+import json
+
 from labs import DataCase
 
 LEAK = """
@@ -57,6 +59,23 @@ class Erase(DataCase):
         shown = self.lab.json("b", "project", "show", "p")
         self.assertEqual([shown[key] for key in ("jobs", "completed", "notes", "description")], [1, 1, [], "corrected"])
         self.assertEqual(self.lab.json("a", "gc")["erased_on"], [])
+
+    def test_a_step_whose_input_was_erased_fails_with_that_cause(self):
+        self.start("a")
+        wait = f"until [ -e {self.lab.base}/go ]; do sleep 0.05; done"
+        steps = {
+            "one": {"run": "echo 1 > one.txt"},
+            "gate": {"run": wait},
+            "two": {"run": "true", "inputs": ["one"], "after": ["gate"]},
+        }
+        self.write("pipeline.yaml", json.dumps({"steps": steps}))
+        self.ok("pipeline", "run", "pipeline.yaml", "--name", "p")
+        self.ended("p.one")
+        self.ok("job", "delete", "p.one")
+        self.ok("gc")
+        self.open_gate("go")
+        self.assertEqual(self.ended("p.two")["state"], "failed")
+        self.assertIn("which was deleted", self.ok("job", "show", "p.two"))
 
     def test_a_project_is_deleted_with_all_that_it_has_after_asking(self):
         self.start("a")

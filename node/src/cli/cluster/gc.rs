@@ -53,6 +53,8 @@ fn text(collected: &Collected) -> String {
     }
     if !collected.erased_on.is_empty() {
         text += &format!("erased what was deleted from the disks of {}\n", collected.erased_on.join(", "));
+    } else if collected.erasure_pending.is_empty() && !collected.dry_run {
+        text += "no node has deleted data left to erase\n";
     }
     text.extend(collected.erasure_pending.iter().map(|line| format!("deleted data may be left: {line}\n")));
     let row = |what: &str, bytes| vec![Cell::new(what), Cell::new(ByteSize(bytes))];

@@ -53,10 +53,10 @@ pub async fn erase_everywhere(cleanup: &Arc<Cleanup>) -> Result<Erased, NodeErro
     let view = context.event_loop.view().await?;
     let others = view.nodes.iter().filter(|&(&node, seen)| node != view.me && !seen.record.removed);
     let asked = others.map(|(&node, seen)| async move {
-        let result = if !seen.connected {
-            Err("cannot be reached, and erases when it returns".to_owned())
-        } else if !seen.has(Feature::Erasure) {
+        let result = if matches!(seen.software(), Some("0.1.0" | "0.2.0")) {
             Err("erases after its upgrade".to_owned())
+        } else if !seen.connected {
+            Err("cannot be reached, and erases when it returns".to_owned())
         } else {
             match ask_within(context, node, &PeerRequest::Erase, WAIT_MAX + Duration::from_secs(5)).await {
                 Some(PeerResponse::Erased(result)) => result,
@@ -120,7 +120,11 @@ async fn erase(cleanup: &Arc<Cleanup>) -> Result<Option<Freed>, NodeError> {
 /// Removes the files of deleted jobs and removed versions, except for those that something else has, too.
 async fn remove_files(cleanup: &Arc<Cleanup>, subjects: Vec<Erasable>) -> Result<Freed, NodeError> {
     let shared = cleanup.clone();
-    let ids = blocking(move || files_of(&shared, &subjects)).await?;
+    let ids = blocking(move || {
+        remove_checkpoint_directories(&shared, &subjects)?;
+        files_of(&shared, &subjects)
+    });
+    let ids = ids.await?;
     cleanup.context.blobs.mark_for_erasure(ids.clone());
     // Work that has found a blob here before it was marked must be in the log before the log is read.
     let busy = || {
@@ -138,12 +142,21 @@ async fn remove_files(cleanup: &Arc<Cleanup>, subjects: Vec<Erasable>) -> Result
     sleep(STORING_CHECK_EVERY * 4).await;
     let cleanup = cleanup.clone();
     blocking(move || {
-        forget_checkpoints(&cleanup)?;
         let (blobs, kept) = (&cleanup.context.blobs, if ids.is_empty() { ids.clone() } else { in_use(&cleanup, 0)? });
         blobs.sweep_linked(|id| kept.contains(&id) || !ids.contains(&id), Duration::ZERO);
         Ok(blobs.erase_marked(&kept)?)
     })
     .await
+}
+
+/// Those of other jobs stay until their whole array has ended. Blocks.
+fn remove_checkpoint_directories(cleanup: &Cleanup, subjects: &[Erasable]) -> Result<(), NodeError> {
+    for subject in subjects {
+        if let Erasable::Job(JobId { group, member: Member::Index(index) }) = subject {
+            let _ = job_files::remove_tree(cleanup.context.home.checkpoints().join(format!("{group}/{index}")));
+        }
+    }
+    forget_checkpoints(cleanup)
 }
 
 /// Blocks.

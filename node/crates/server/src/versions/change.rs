@@ -369,7 +369,12 @@ pub(crate) async fn remove(
     let described = gone.iter().copied().filter(|&id| !history.metadata(id).is_empty());
     let deleted =
         aliases.chain(described.map(metadata_document)).map(|it| written(&collection(kind, &name), &it, None));
-    let events: Vec<Event> = deleted.chain(removed.iter().flat_map(|version| removal(kind, &name, version))).collect();
+    let mut events: Vec<Event> =
+        deleted.chain(removed.iter().flat_map(|version| removal(kind, &name, version))).collect();
+    if staying.is_empty() {
+        let rest = Asset { description: String::new(), tags: BTreeSet::new(), ..editing.asset.clone() };
+        events.push(written(kind.plural(), &name, Some(proto::version::to_text(&rest))));
+    }
     for batch in events.chunks(BATCH) {
         node.write_all(batch.to_vec()).await?;
     }

@@ -46,6 +46,12 @@ async fn check(jobs: &Jobs, run: &Run, plan: &Plan) -> Result<(), StartFailure> 
         }
         tokio::time::sleep(RECORDS_CHECK_EVERY).await;
     }
+    for group in plan.inputs.iter().map(|(group, _)| *group).chain(plan.condition.iter().map(|(group, _)| *group)) {
+        if is_erased(jobs, group).map_err(|_| NOT_YET)? {
+            let why = format!("it needs the results of job {group}, which was deleted; use fnode pipeline retry");
+            return Err(StartFailure::System(why));
+        }
+    }
     let Some((group, text)) = plan.condition.clone() else { return Ok(()) };
     let Ok(Condition::Metric { step, metric, comparison }) = Condition::parse(&text) else {
         return Err(StartFailure::System(format!("this node cannot read the condition {text}")));
@@ -64,6 +70,14 @@ async fn check(jobs: &Jobs, run: &Run, plan: &Plan) -> Result<(), StartFailure> 
     let event = Event::JobFields { job: run.attempt.job, fields: TaggedFields::of(&SKIP_REASON, &reason) };
     jobs.context.event_loop.write(event).await.map_err(|_| NOT_YET)?;
     Err(StartFailure::Dependency(JobId::only(group)))
+}
+
+/// Whether a job of the group has run, and its results were erased. It would look like a job without outputs.
+fn is_erased(jobs: &Jobs, group: GroupId) -> Result<bool, NodeError> {
+    let is_deleted = jobs.group(group)?.is_some_and(|record| record.marks.deleted);
+    let has_run = |job: &JobRecord| job.outcome.as_ref().is_some_and(|outcome| outcome.attempt.is_some());
+    let is_erased = |job: &JobRecord| (is_deleted || job.marks.deleted) && has_run(job) && job.attempts.is_empty();
+    Ok(jobs.jobs_of(group, None, INPUT_JOBS_MAX)?.iter().any(|(_, job)| is_erased(job)))
 }
 
 /// A job without outputs gives an empty directory, and each job of an array has its own.

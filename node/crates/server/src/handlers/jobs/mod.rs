@@ -230,7 +230,12 @@ pub(super) fn fits(seen: &Seen, group: GroupId, record: &GroupRecord, wanted: &W
     let is_here = |wanted| wanted == seeing.view.me && seeing.preparing.contains_key(&group);
     // An MLflow client may have renamed the job.
     let submitted_name = record.submitted.as_ref().map(|submitted| &submitted.spec.name);
-    (wanted.states.is_empty() || matches(&seen.line, &wanted.states))
+    // A sweep that has ended has one state, whatever states its trials have.
+    let has_state = match record.sweep_state {
+        Some(_) => wanted.states.contains(&seen.line.state),
+        None => matches(&seen.line, &wanted.states),
+    };
+    (wanted.states.is_empty() || has_state)
         && (wanted.name.is_empty() || seen.line.name == wanted.name || submitted_name == Some(&wanted.name))
         && !record.marks.deleted
         && crate::auth::rights::visible().allows_group(record)
