@@ -89,6 +89,17 @@ class Backup(DataCase):
             path.write_bytes(intact)
         self.lab.run("restored", "restore", place)
 
+    def test_a_place_keeps_what_is_not_a_backup_of_this_cluster(self):
+        self.start("a")
+        self.write("place/backups/2019-notes.json", "{}")
+        self.ok("backup", "place", "--keep", "1")
+        for slip in ("host:/backup", "s3:/bucket", "~/backup", "README"):
+            self.assertRegex(self.refused("backup", slip), "neither a directory|is a file")
+        self.destroy()
+        self.lab.start("a")
+        self.assertIn("backups of another cluster", self.refused("backup", "place", "--keep", "1"))
+        self.assertEqual(len(list((self.project / "place" / "backups").iterdir())), 2)
+
     def test_no_backup_is_made_while_the_only_copy_of_a_file_is_away(self):
         self.start("a")
         self.run_job(TRAINING)
@@ -100,7 +111,7 @@ class Backup(DataCase):
         shutil.rmtree(self.lab.home("b") / "blobs")
         self.lab.restart("b")
         place = self.lab.base / "backup"
-        with self.assertRaisesRegex(Exception, "no backup was made: a is away"):
+        with self.assertRaisesRegex(Exception, "no backup was made: a cannot be reached"):
             self.lab.run("b", "backup", place)
         self.assertFalse((place / "backups").exists())
         self.assertGreater(self.lab.json("b", "backup", place, "--skip-missing")["backup"]["missing"], 0)

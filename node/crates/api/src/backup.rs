@@ -27,6 +27,8 @@ pub struct BackupInfo {
     pub name: String,
     /// Name of the cluster.
     pub cluster: String,
+    /// Id of the node that made it.
+    pub node: String,
     /// Version of `fnode` that made it.
     pub software: String,
     /// Number of jobs. Each job of an array counts.

@@ -83,6 +83,9 @@ pub enum StartError {
     /// The data directory cannot be used.
     #[error("cannot use the data directory {dir}: {source}; choose another with --home")]
     Home { dir: PathBuf, source: std::io::Error },
+    /// A restore was interrupted. The node would found an empty cluster.
+    #[error("a restore has not finished; run fnode restore again, or remove {0} to start without the backup")]
+    Restoring(PathBuf),
     /// The store cannot be used. The most common reason is another daemon that uses it.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -148,6 +151,9 @@ pub enum StartError {
 /// # Errors
 /// [`StartError`]. A failed first start leaves no identity and no cluster behind.
 pub async fn start(config: Config) -> Result<Running, StartError> {
+    if config.home.backup_scratch().exists() && !config.home.store().exists() {
+        return Err(StartError::Restoring(config.home.backup_scratch()));
+    }
     make_home(&config.home)?;
     let (store, recovered) = Store::open(&config.home.store())?;
     // The store is locked now, so no other process can create an identity in this directory.

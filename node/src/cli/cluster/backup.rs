@@ -15,7 +15,7 @@ use crate::cli::client::Client;
 use crate::cli::error::CliError;
 use crate::cli::exit::Exit;
 use crate::cli::output::time::counted;
-use crate::cli::output::{Printer, table};
+use crate::cli::output::{Printer, say, table};
 use crate::cli::settings::{Setting, SettingOrigin};
 use crate::cli::submit::bundle::bar;
 
@@ -54,7 +54,7 @@ pub(crate) async fn restore(dir: &Setting<PathBuf>, args: &RestoreArgs, output: 
     if args.list {
         let mut all = Vec::new();
         for name in &names {
-            all.push(repository.info(name).await.map_err(failed)?);
+            all.extend(repository.info(name).await.inspect_err(|error| say(&format!("fnode: warning: {error}"))));
         }
         let row = |it: &BackupInfo| {
             let counts = [it.jobs, it.files, it.missing, it.secrets].map(Cell::new);
@@ -102,6 +102,11 @@ fn contents(info: &BackupInfo) -> String {
 fn place(text: &str) -> Result<String, CliError> {
     let place = if text.contains("://") {
         text.to_owned()
+    } else if text.starts_with('~') || text.split('/').next().is_some_and(|first| first.contains(':')) {
+        let remedy = "write a whole path of this machine, or s3://BUCKET/PREFIX; mount the disk of another host first";
+        return Err(CliError::usage(format!("{text:?} is neither a directory nor an object store"), remedy));
+    } else if Path::new(text).is_file() {
+        return Err(CliError::usage(format!("{text} is a file"), "write the directory of the backups"));
     } else {
         let path = std::path::absolute(text).map_err(|_| CliError::usage("the place is empty", "write a directory"))?;
         let real = |part: &Path| Some(part.canonicalize().ok()?.join(path.strip_prefix(part).ok()?));

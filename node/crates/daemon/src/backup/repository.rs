@@ -73,6 +73,12 @@ pub(super) fn path_of(id: ContentId) -> String {
     format!("files/{}/{hash}", &hash[..2])
 }
 
+/// The time in the name of a backup. `None` for the names of other files.
+pub(super) fn time_of(name: &str) -> Option<std::time::SystemTime> {
+    let (day, time) = name.split_once('T')?;
+    humantime::parse_rfc3339(&format!("{day}T{}", time.replace('-', ":"))).ok()
+}
+
 fn description_of(name: &str) -> String {
     format!("backups/{name}.json")
 }
@@ -95,7 +101,8 @@ impl Repository {
     /// The names of all complete backups, the oldest first.
     pub async fn names(&self) -> Result<Vec<String>, NodeError> {
         let listed = self.objects.list(&self.place, "backups").await.map_err(store_failed)?;
-        Ok(listed.keys().filter_map(|name| Some(name.strip_suffix(".json")?.to_owned())).collect())
+        let names = listed.keys().filter_map(|name| name.strip_suffix(".json"));
+        Ok(names.filter(|name| time_of(name).is_some()).map(str::to_owned).collect())
     }
 
     pub async fn info(&self, name: &str) -> Result<BackupInfo, NodeError> {

@@ -16,7 +16,7 @@ use proto::record::Record;
 use proto::snapshot::{Reading, SnapshotPart};
 use proto::{ContentId, Manifest, NodeId, codec};
 
-use super::repository::{BackupIndex, Content, FORMAT, Repository, path_of, store_failed};
+use super::repository::{BackupIndex, Content, FORMAT, Repository, path_of, store_failed, time_of};
 use super::{Backups, Meter, OnProgress, SMALL_AT_ONCE, SMALL_MAX};
 use crate::blob_link::BlobLink;
 use crate::bundle::read_manifest;
@@ -111,7 +111,7 @@ impl Backups {
             let remedy = "try again when it is back, or use --skip-missing";
             let names = away.join(", ");
             return Err(NodeError::Invalid(format!(
-                "no backup was made: {names} is away and may have {what}; {remedy}"
+                "no backup was made: {names} cannot be reached and may have {what}; {remedy}"
             )));
         }
         let mut secrets = BTreeMap::new();
@@ -130,6 +130,7 @@ impl Backups {
             format: FORMAT,
             name: String::new(),
             cluster: context.cluster.1.clone(),
+            node: context.me.to_string(),
             software: env!("CARGO_PKG_VERSION").to_owned(),
             jobs,
             files: index.files.len() as u64,
@@ -143,29 +144,26 @@ impl Backups {
 
 /// Refuses the place of another cluster, and makes a new directory private. Returns the name of the newest backup.
 async fn check_place(context: &Context, repository: &Repository) -> Result<Option<String>, NodeError> {
-    let (newest, place) = (repository.names().await?.pop(), &repository.place);
-    if let Some(name) = &newest
-        && let Ok(BackupInfo { cluster, .. }) = repository.info(name).await
-        && cluster != context.cluster.1
-    {
-        return Err(NodeError::Invalid(format!(
-            "{place} has backups of the cluster {cluster:?}; choose another place"
-        )));
+    let (mut names, place, nodes) = (repository.names().await?, &repository.place, context.store.nodes()?);
+    // Names of clusters are often equal. A restored cluster still knows the old nodes, and a new one does not.
+    for name in names.iter().rev() {
+        let Ok(BackupInfo { cluster, node, .. }) = repository.info(name).await else { continue };
+        if nodes.iter().any(|(id, _)| id.to_string() == node) {
+            break;
+        }
+        let remedy = "get it back with fnode restore, or choose another place";
+        return Err(NodeError::Invalid(format!("{place} has backups of another cluster, {cluster:?}; {remedy}")));
     }
     if let Some(dir) = place.directory().filter(|dir| !dir.starts_with(context.home.dir())) {
         // The first upload reports an error.
         let _ = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
     }
-    Ok(newest)
+    Ok(names.pop())
 }
 
 /// The current time as a name, or the moment after `newest` if that is later.
 fn name_after(newest: Option<&str>) -> String {
-    let time = |name: &str| {
-        let (day, time) = name.split_once('T')?;
-        humantime::parse_rfc3339(&format!("{day}T{}", time.replace('-', ":"))).ok()
-    };
-    let after = newest.and_then(time).map_or(UNIX_EPOCH, |time| time + Duration::from_millis(1));
+    let after = newest.and_then(time_of).map_or(UNIX_EPOCH, |time| time + Duration::from_millis(1));
     let now = after.max(UNIX_EPOCH + Duration::from_millis(unix_ms()));
     humantime::format_rfc3339_millis(now).to_string().replace(':', "-")
 }
