@@ -64,9 +64,9 @@ class Erase(DataCase):
         self.start("a")
         wait = f"until [ -e {self.lab.base}/go ]; do sleep 0.05; done"
         steps = {
-            "one": {"run": "echo 1 > one.txt"},
-            "gate": {"run": wait},
-            "two": {"run": "true", "inputs": ["one"], "after": ["gate"]},
+            "one": {"command": ["touch", "one.txt"]},
+            "gate": {"command": ["sh", "-c", wait]},
+            "two": {"command": ["true"], "inputs": ["one"], "needs": ["gate"]},
         }
         self.write("pipeline.yaml", json.dumps({"steps": steps}))
         self.ok("pipeline", "run", "pipeline.yaml", "--name", "p")
