@@ -72,6 +72,7 @@ class WithoutNode(Helpers, test_projects.Nodes):
             ("cache_max", '"1.5"', None),
             ("job_disk_max", "50000", None),
             ("retention", "30", None),
+            ("retention", "3650", None),
             ("blobs_max", "21474836480", "20.0 GiB"),
             ("cache_max", '"4Gi"', "4.0 GiB"),
             ("retention", "2592000", "30d"),
@@ -102,7 +103,12 @@ class WithNode(Helpers, test_pipelines.Base):
         for content, cause in ((b"a\nschl\xfcssel\n", "line 2 is not UTF-8"), (b"a\nk\0e\0y\0\n\0", "mixes encodings")):
             self.save("p/sub/.fnodeignore", content)
             self.assertRegex(self.refused("submit", "p", "--", "true"), "sub/.fnodeignore: .*" + cause)
-        os.remove("p/sub/.fnodeignore")
+        for slip in ("data\\key", ".\\key", "data\\*", '"key" '):
+            self.write("p/sub/.fnodeignore", slip)
+            self.assertIn("line 1: this pattern would match nothing", self.refused("submit", "p", "--", "true"))
+        os.rename("p/sub/.fnodeignore", "p/sub/.fnodeignore.txt")
+        self.assertIn("rename it to .fnodeignore", self.refused("submit", "p", "--", "true"))
+        os.remove("p/sub/.fnodeignore.txt")
         os.symlink("nowhere", "p/sub/.fnodeignore")
         self.assertIn("sub/.fnodeignore: it is not a file", self.refused("submit", "p", "--", "true"))
 

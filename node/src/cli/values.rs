@@ -142,9 +142,17 @@ pub(crate) fn age(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Like [`age`], for a setting. A large number is in seconds.
+/// Like [`age`], for a setting. A large number is in seconds, unless it looks like days, as 3650 does.
 pub(crate) fn retention(text: &str) -> Result<Duration, String> {
-    if text.trim().parse().is_ok_and(|seconds: u64| seconds >= BARE_AGE_MIN_S) { period(text) } else { age(text) }
+    if text
+        .trim()
+        .parse()
+        .is_ok_and(|seconds: u64| seconds >= BARE_AGE_MIN_S && (seconds.is_multiple_of(60) || seconds >= 86_400))
+    {
+        period(text)
+    } else {
+        age(text)
+    }
 }
 
 /// For a setting of a node, which starts even if the unit is unclear. Returns the text if it has no other mistake.

@@ -16,6 +16,10 @@ pub(super) const IGNORE_FILE: &str = ".fnodeignore";
 pub(super) fn read(directory: &Path) -> Result<Gitignore, PackError> {
     let path = directory.join(IGNORE_FILE);
     if path.symlink_metadata().is_err() {
+        let of_notepad = path.with_extension("txt");
+        if of_notepad.is_file() {
+            return Err(PackError::IgnoreFile { path: of_notepad, reason: format!("rename it to {IGNORE_FILE}") });
+        }
         return Ok(Gitignore::empty());
     }
     let refuse = |reason: String| PackError::IgnoreFile { path: path.clone(), reason };
@@ -27,9 +31,20 @@ pub(super) fn read(directory: &Path) -> Result<Gitignore, PackError> {
     let mut patterns = GitignoreBuilder::new(directory);
     let invalid = |place: String, error| refuse(format!("{place}{error}; {IGNORE_FILE} uses the syntax of .gitignore"));
     for (index, line) in proto::text::decode(&bytes).map_err(refuse)?.lines().enumerate() {
+        if is_of_windows(line) {
+            let why = "this pattern would match nothing; write / between directories, and no quotes";
+            return Err(refuse(format!("line {}: {why}", index + 1)));
+        }
         patterns.add_line(None, line).map_err(|error| invalid(format!("line {}: ", index + 1), error))?;
     }
     patterns.build().map_err(|error| invalid(String::new(), error))
+}
+
+/// Whether a pattern has backslashes between directories, or the quotes that `echo` of Windows writes.
+fn is_of_windows(line: &str) -> bool {
+    let starts_name = |rest: &str| rest.starts_with(|it: char| it.is_alphanumeric() || "._*".contains(it));
+    let is_quoted = line.starts_with('"') && line.trim_end().ends_with('"');
+    !line.starts_with('#') && (is_quoted || line.split('\\').skip(1).any(starts_name))
 }
 
 /// Whether the patterns of the directories above `path` exclude it. The innermost directory is the last, and decides.

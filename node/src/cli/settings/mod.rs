@@ -503,9 +503,11 @@ impl SettingSources<'_> {
             }
             _ => return Ok(Setting { value: default(), origin: SettingOrigin::Default }),
         };
+        // Without these limits, nothing is removed.
+        let is_limit = ["retention", "blobs_max", "cache_max"].contains(&key);
         match value {
             Ok(value) => Ok(Setting { value, origin }),
-            Err(why) if why.starts_with(UNCLEAR_UNIT) => {
+            Err(why) if why.starts_with(UNCLEAR_UNIT) || (is_limit && matches!(origin, SettingOrigin::File(_))) => {
                 say(&format!("fnode: warning: {whose} is ignored: {why}"));
                 Ok(Setting { value: default(), origin: SettingOrigin::Default })
             }
