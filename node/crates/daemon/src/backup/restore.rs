@@ -20,7 +20,7 @@ use super::repository::{BackupIndex, Content, Repository, path_of};
 use super::{Meter, OnProgress, SMALL_AT_ONCE, SMALL_MAX};
 use crate::cluster::Cluster;
 use crate::context::unix_ms;
-use crate::error::{NodeError, blocking};
+use crate::error::NodeError;
 use crate::home::Home;
 use crate::secrets::Secrets;
 
@@ -96,8 +96,11 @@ async fn download(
         let (path, so_far) = (path_of(id), || fs::metadata(&to).map_or(0, |meta| meta.len()));
         let got = meter.follow(size, so_far, repository.objects.get_file(&repository.place, &path, (id, size), &to));
         got.await.map_err(|error| repository.unreadable(error))?;
-        let Some(blobs) = blobs.cloned() else { return Ok(()) };
-        blocking(move || if blobs.take_file(&to)?.0 == id { Ok(()) } else { Err(BlobError::Corrupt(id).into()) }).await
+        // On another thread, this would go on after an error, while the directory is removed.
+        match blobs.map(|blobs| blobs.take_file(&to)).transpose()? {
+            Some((taken, _)) if taken != id => Err(NodeError::from(BlobError::Corrupt(id))),
+            _ => Ok(()),
+        }
     };
     for (files, at_once) in [(small, SMALL_AT_ONCE), (large, 1)] {
         stream::iter(files).map(copy).buffer_unordered(at_once).try_collect::<()>().await?;
