@@ -644,7 +644,7 @@ mod tests {
     #[test]
     fn slips_that_pyyaml_accepts_are_read() {
         for (given, clean) in [
-            ("\n  a: [1,\n  2,\n3\n]", "\n{a: [1, 2, 3]}"),
+            ("\n  a: [1,\n  2,\n3\n]", "\n  a: [1, 2, 3]"),
             ("\"a\nb\"", "a b"),
             ("{ä:[1], b:{c:[-,-]}}#d", "{ä: [1], b: {c: ['-', '-']}}"),
             ("'a'#b", "a"),
