@@ -53,6 +53,11 @@ class PipAndUv(ToolCase):
                 with self.subTest(node=node, files=files):
                     self.assertIn(f"got {expected}", self.value(module, "--node", node))
 
+    def test_pip_in_a_job_is_that_of_its_environment(self):
+        self.start("a", "uv")
+        self.write({"requirements.txt": "tinya\n"})
+        self.assertRegex(self.lab.run("a", "submit", self.project, "--follow", "--", "pip", "freeze"), r"(?m)^tinya==1.0$")
+
     def test_a_lock_keeps_its_index_and_gets_what_was_added_later(self):
         self.start("a", "uv")
         self.write({"pyproject.toml": DEMO + 'dependencies = ["tinyb"]\n'})

@@ -116,6 +116,12 @@ impl Build {
             let mut create = self.command(uv);
             create.args(["venv", "--no-project", "--python"]).arg(&self.interpreter).arg(&venv);
             self.step("uv venv", create).await?;
+            // Without uv, the environment has pip, and `pip` in a job must not be that of the node. Some Pythons lack it.
+            if matches!(self.recipe.install, Install::Requirements | Install::Poetry) && self.below.is_none() {
+                let mut add_pip = self.command(&venv.join("bin/python"));
+                add_pip.args(["-Im", "ensurepip", "--default-pip"]);
+                let _ = self.step("python -m ensurepip", add_pip).await;
+            }
         } else {
             let mut create = self.command(&self.interpreter);
             create.args(["-m", "venv"]).arg(&venv);
