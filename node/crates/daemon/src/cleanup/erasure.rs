@@ -143,7 +143,10 @@ async fn remove_files(cleanup: &Arc<Cleanup>, subjects: Vec<Erasable>) -> Result
     let cleanup = cleanup.clone();
     blocking(move || {
         let (blobs, kept) = (&cleanup.context.blobs, if ids.is_empty() { ids.clone() } else { in_use(&cleanup, 0)? });
-        blobs.sweep_linked(|id| kept.contains(&id) || !ids.contains(&id), Duration::ZERO);
+        // A linked directory may have only a part of a job's files, under a manifest of its own.
+        let is_erased = |id: &ContentId| ids.contains(id) && !kept.contains(id);
+        let has_erased = |id| is_erased(&id) || blobs.files_of_save(id).is_ok_and(|files| files.iter().any(is_erased));
+        blobs.sweep_linked(|id| kept.contains(&id) || !has_erased(id), Duration::ZERO);
         Ok(blobs.erase_marked(&kept)?)
     })
     .await

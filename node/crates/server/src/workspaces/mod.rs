@@ -20,7 +20,7 @@ use axum::extract::State;
 use daemon::versions::{Polled, written};
 use daemon::{NodeError, NodeHandle, unix_ms};
 use proto::event::Event;
-use proto::version::to_text;
+use proto::version::{Version, to_text};
 use proto::workspace::{AGENT, REQUESTS, Requests, StoredWorkspace, collection, name_events};
 use proto::{ContentId, GroupSpec, JobId};
 
@@ -185,6 +185,9 @@ pub(crate) async fn remove(
     let mut events = name_events(&name, stored.workspace.id, None);
     events.extend(api.node.documents(&collection)?.iter().map(|(document, _)| written(&collection, document, None)));
     events.extend(describe::is_wanted(&api.node, &stored)?.then(|| stop_event(&stored)));
+    // Nodes erase the files of a save like those of a removed version.
+    let removals = stored.manifests().into_iter().map(|manifest| Version { manifest, ..Version::default() }.removal());
+    events.extend(removals.map(|(name, text)| written("removed-saves", &name, Some(text))));
     api.node.write_all(events).await?;
     let done = format!("workspace {name} and its saves were removed");
     Ok(Json(Done { action: "remove".to_owned(), done, ..Done::default() }))
