@@ -5,7 +5,7 @@ import sys
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "training"))
 
-from nodes import NodesCase
+from nodes import NodesCase, tiers  # noqa: F401
 
 
 class DataCase(NodesCase):

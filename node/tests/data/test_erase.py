@@ -2,7 +2,7 @@
 
 import json
 
-from labs import DataCase
+from labs import DataCase, tiers
 
 LEAK = """
 echo "$KEY"; python3 -c 'import foundations, os; foundations.log_param("key", os.environ["KEY"])'
@@ -76,6 +76,16 @@ class Erase(DataCase):
         self.open_gate("go")
         self.assertEqual(self.ended("p.two")["state"], "failed")
         self.assertIn("which was deleted", self.ok("job", "show", "p.two"))
+
+    @tiers.slow
+    def test_the_saves_of_a_removed_workspace_are_erased(self):
+        self.start("a", "b")
+        self.write("password.txt", "PASSPHRASE7" * 4000)
+        tool = "shell=exec python3 -m http.server $PORT --bind 127.0.0.1"
+        self.ok("workspace", "start", "notes", self.project, "--project", "p", "--tool", tool, "--print")
+        self.ok("workspace", "save", "notes")
+        self.ok("project", "delete", "p", "--yes")
+        self.until("all is erased", lambda: self.ok("gc") and not self.found("PASSPHRASE7", "a", "b"))
 
     def test_a_project_is_deleted_with_all_that_it_has_after_asking(self):
         self.start("a")
