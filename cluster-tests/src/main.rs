@@ -33,6 +33,9 @@ struct Args {
     /// Let hosts begin with earlier releases, and upgrade them
     #[arg(long, conflicts_with_all = ["large", "sweeps", "services", "schedules"])]
     upgrades: bool,
+    /// Let users compete for few hosts, and edit their jobs
+    #[arg(long, conflicts_with_all = ["large", "sweeps", "services", "schedules", "upgrades"])]
+    contention: bool,
     /// Run without any faults
     #[arg(long)]
     without_faults: bool,
@@ -104,6 +107,7 @@ fn main() -> ExitCode {
             None if args.services => Plan::services(seed),
             None if args.schedules => Plan::schedules(seed),
             None if args.upgrades => Plan::upgrades(seed),
+            None if args.contention => Plan::contention(seed),
             None => Plan::of(seed),
         };
         let plan = if args.without_faults { plan.without_faults() } else { plan };
@@ -213,6 +217,7 @@ fn print_failure(plan: &Plan, args: &Args) -> ExitCode {
         (args.services, " --services"),
         (args.schedules, " --schedules"),
         (args.upgrades, " --upgrades"),
+        (args.contention, " --contention"),
     ];
     let kind = kinds.into_iter().find(|(is_chosen, _)| *is_chosen).map_or("", |(_, flag)| flag);
     println!("reproduce: cargo run -p cluster-tests --bin sim -- {what}{kind}{faults}");

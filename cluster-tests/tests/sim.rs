@@ -140,6 +140,22 @@ fn every_invariant_holds_for_schedules() {
 }
 
 #[test]
+fn every_invariant_holds_while_users_compete() {
+    let mut coverage = Coverage::default();
+    for seed in 0..(seeds().end / 5).max(12) {
+        match run(&Plan::contention(seed), 0) {
+            Ok(report) => coverage.add(&report.coverage),
+            Err(failure) => panic!(
+                "seed {seed} broke {}\nreproduce: cargo run -p cluster-tests --bin sim -- --contention --seed {seed}",
+                failure.violation
+            ),
+        }
+    }
+    let situations = ["job on hold until the end", "timeout changed"];
+    situations.iter().for_each(|situation| assert!(coverage.of(situation) > 0, "no seed reached: {situation}"));
+}
+
+#[test]
 fn a_seed_repeats_byte_for_byte() {
     for seed in [3, 17, 50] {
         let once = run(&Plan::of(seed), 0).map_err(|failure| failure.violation);
@@ -207,6 +223,7 @@ fn expect_found(name: &str, invariant: &str) {
         "I11" | "I12" => &["--services", "--seeds", SEEDS_TO_FIND],
         "I13" => &["--schedules", "--seeds", SEEDS_TO_FIND],
         "I14" => &["--upgrades", "--seeds", SEEDS_TO_FIND],
+        "I15" => &["--contention", "--seeds", SEEDS_TO_FIND],
         _ => &["--seeds", SEEDS_TO_FIND],
     };
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))

@@ -53,10 +53,14 @@ pub enum InjectedBug {
     IgnoreFeatures = 20,
     /// I3: gives a job any free GPUs, whatever their model is.
     AnyGpu = 21,
+    /// I15: offers and starts jobs that are on hold.
+    IgnoreHold = 22,
+    /// I15: runs more jobs of an array at a time than its limit allows.
+    IgnoreArrayLimit = 23,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 21] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 23] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -78,6 +82,8 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 21] = [
     (InjectedBug::IdFromClock, "id-from-clock", "I13"),
     (InjectedBug::IgnoreFeatures, "ignore-features", "I14"),
     (InjectedBug::AnyGpu, "any-gpu", "I3"),
+    (InjectedBug::IgnoreHold, "ignore-hold", "I15"),
+    (InjectedBug::IgnoreArrayLimit, "ignore-array-limit", "I15"),
 ];
 
 #[cfg(debug_assertions)]

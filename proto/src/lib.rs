@@ -38,7 +38,7 @@ pub use model::{
     time, track,
 };
 use scheduling::{assignment, backlog, coordinator, group_state, job_table, placement, pull, waiting, worker};
-pub use scheduling::{dependency, explain, owner, verdict};
+pub use scheduling::{dependency, edits, explain, owner, verdict};
 use storage::holders;
 pub use storage::{cache_entry, image, lease, named_files, output_replication};
 

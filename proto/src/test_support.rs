@@ -5,15 +5,17 @@ use std::collections::BTreeMap;
 
 use crate::capacity::{Capacity, Requirement};
 use crate::core_io::{Effect, Now};
+use crate::edits::JobEdit;
 use crate::entry::{LogId, Position};
 use crate::event::{AttemptFinished, Event, JobOutcome};
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
-use crate::job::{Ending, GroupSpec, Usage};
+use crate::job::{Ending, GroupSpec, IndexRanges, Usage};
 use crate::membership::Liveness;
 use crate::message::{Accepting, Advert, Message, OfferReply};
 use crate::outbox::Out;
 use crate::record::{
-    AttemptKey, AttemptRecord, Claim, GroupRecord, JobRecord, Outcome, Record, RecordKey, Submitted, Tally,
+    AttemptKey, AttemptRecord, Claim, GroupRecord, JobRecord, Outcome, Record, RecordKey, Records, Stamp, Submitted,
+    Tally, apply_event,
 };
 use crate::size::ByteSize;
 use crate::time::{Hlc, Timestamp};
@@ -73,6 +75,10 @@ pub(crate) fn job(number: u8) -> JobId {
     JobId::only(group(number))
 }
 
+pub(crate) fn member(number: u8, index: u32) -> JobId {
+    JobId { group: group(number), member: Member::Index(index) }
+}
+
 pub(crate) fn attempt(number: u8, epoch: u32, count: u32) -> AttemptId {
     AttemptId { job: job(number), epoch, number: count }
 }
@@ -87,6 +93,11 @@ pub(crate) fn spec(cpu_milli: u32) -> GroupSpec {
         requirement: Requirement { cpu_milli, ..Requirement::default() },
         ..GroupSpec::new("ada", "vision", vec!["true".to_owned()])
     }
+}
+
+/// An array with the indices 1 to `jobs`. Each job requires one CPU.
+pub(crate) fn array(jobs: u32) -> GroupSpec {
+    GroupSpec { array: IndexRanges::from_indices(1..=jobs), ..spec(1_000) }
 }
 
 pub(crate) fn capacity(cpu_milli: u32) -> Capacity {
@@ -120,6 +131,26 @@ pub(crate) fn submitted(view: &mut View, group: GroupId, spec: GroupSpec, epoch:
 /// Changes the record of a group.
 pub(crate) fn edit_group(view: &mut View, group: GroupId, edit: impl FnOnce(&mut GroupRecord)) {
     edit(&mut view.groups.get_mut(&group).expect("submitted before").record);
+}
+
+/// Updates the view with an edit that a user has made at the time `unix_ms`.
+pub(crate) fn edit(view: &mut View, job: JobId, change: JobEdit, unix_ms: u64) {
+    let stamp = Stamp { hlc: Hlc { unix_ms, ..Hlc::default() }, position: position(TWO), event: 0 };
+    change.events(job).iter().for_each(|event| apply_event(stamp, event, view));
+}
+
+impl Records for View {
+    fn get(&mut self, key: &RecordKey) -> Option<Record> {
+        match key {
+            RecordKey::Group(group) => Some(Record::Group(self.groups.get(group)?.record.clone())),
+            RecordKey::Job(job) => Some(Record::Job(self.groups.get(&job.group)?.jobs.get(&job.member)?.clone())),
+            _ => None,
+        }
+    }
+
+    fn put(&mut self, key: RecordKey, record: Record) {
+        self.on_record(&key, record);
+    }
 }
 
 /// The number of jobs in each final state.

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proto::capacity::{Capacity, Gpu};
 use proto::core::Boot;
-use proto::core_io::Now;
+use proto::core_io::{Input, Now};
 use proto::entry::{Entry, Identity, LogId, Position, VerifiedEntry};
 use proto::event::Event;
+use proto::record::{Record, RecordKey};
 use proto::snapshotting::SnapshotRules;
-use proto::{ByteSize, ContentId, Core, Hlc, NodeId, Timestamp};
+use proto::{ByteSize, ContentId, Core, Hlc, JobId, NodeId, Timestamp};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 
@@ -150,6 +151,18 @@ impl Host {
 
     pub(crate) fn now(&self, now_us: u64) -> Now {
         self.clock.now(now_us)
+    }
+
+    pub(crate) fn look_up(&self, job: JobId) -> Input {
+        let group = match self.disk.records.get(&RecordKey::Group(job.group)) {
+            Some(Record::Group(record)) => Some(Box::new(record.clone())),
+            _ => None,
+        };
+        let record = match self.disk.records.get(&RecordKey::Job(job)) {
+            Some(Record::Job(record)) => Some(Box::new(record.clone())),
+            _ => None,
+        };
+        Input::LookedUp { job, group, record }
     }
 
     fn name(&self) -> String {

@@ -87,6 +87,8 @@ pub struct Plan {
     pub schedules: bool,
     /// Whether some hosts begin with an earlier release.
     pub upgrades: bool,
+    /// Whether users edit their jobs, and give them the options that matter when jobs have to wait.
+    pub contention: bool,
 }
 
 /// Number of crashes of a daemon in a crash loop.
@@ -158,6 +160,7 @@ impl Plan {
             services: false,
             schedules: false,
             upgrades: false,
+            contention: false,
         }
     }
 

@@ -6,11 +6,9 @@ use proto::event::{AttemptFinished, Event};
 use proto::job::{BundleRef, Ending, StartFailure, Usage};
 use proto::message::{BUNDLES_MAX, Message};
 use proto::output_replication::JobArtifacts;
-use proto::record::{Record, RecordKey};
-use proto::{AttemptId, ContentId, JobId, JobState, NodeId, codec};
+use proto::{AttemptId, ContentId, JobState, NodeId, codec};
 use rand::RngExt as _;
 
-use super::host::Host;
 use super::invariants::i14_features;
 use super::invariants::{Violation, limits};
 use super::runner::Phase;
@@ -50,11 +48,12 @@ impl World {
                 self.coverage.count(if more { "entries asked for in parts" } else { "entries asked for" });
                 self.send(host, to, Message::Entries { entries, more });
             }
-            Effect::Run(run) => self.start_process(host, *run)?,
+            Effect::Run(run) => self.on_run(host, *run)?,
             Effect::RunAfter { run, after } => self.add_successor(host, *run, after),
             Effect::Release(attempt) => self.release_successor(host, attempt)?,
             Effect::Withdraw(attempt) => self.halt_successor(host, attempt),
             Effect::Halt(attempt) => self.halt(host, attempt),
+            Effect::SetTimeout { .. } => self.coverage.count("timeout changed"),
             Effect::Fetch { position, bundle, from } => self.fetch(host, position, bundle, self.index[&from]),
             Effect::Keep { artifacts, providers, skip_if_replicated } => {
                 self.coverage.count("second copy ordered");
@@ -68,7 +67,7 @@ impl World {
             }
             Effect::Snapshot(order) => self.begin_snapshot_order(host, order),
             Effect::LookUp(job) => {
-                let input = Box::new(look_up(&self.hosts[host], job));
+                let input = Box::new(self.hosts[host].look_up(job));
                 let after = self.rng.random_range(50..2_000);
                 self.after(after, SimEvent::Feed { host, life, input });
             }
@@ -583,16 +582,4 @@ impl World {
 /// Returns all bundles to copy.
 fn bundles_of(artifacts: &JobArtifacts) -> impl Iterator<Item = &BundleRef> {
     artifacts.bundle.iter().chain(&artifacts.outputs).chain(&artifacts.tracked)
-}
-
-fn look_up(host: &Host, job: JobId) -> Input {
-    let group = match host.disk.records.get(&RecordKey::Group(job.group)) {
-        Some(Record::Group(record)) => Some(Box::new(record.clone())),
-        _ => None,
-    };
-    let record = match host.disk.records.get(&RecordKey::Job(job)) {
-        Some(Record::Job(record)) => Some(Box::new(record.clone())),
-        _ => None,
-    };
-    Input::LookedUp { job, group, record }
 }

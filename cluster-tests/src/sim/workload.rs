@@ -88,6 +88,9 @@ impl World {
         if self.plan.schedules {
             self.plan_schedules();
         }
+        if self.plan.contention {
+            self.plan_edits();
+        }
         for _ in 0..self.plan.groups {
             let until_us = if self.plan.churn { self.plan.phase_one_us } else { self.plan.phase_one_us * 3 / 4 };
             let at = self.rng.random_range(self.plan.quiet_us..until_us);
@@ -108,6 +111,9 @@ impl World {
         if self.plan.sweeps && self.hosts[host].software != super::upgrades::FIRST_RELEASE && self.rng.random_bool(0.8)
         {
             super::sweeps::make_sweep(&mut spec, &mut self.rng);
+        }
+        if self.plan.contention {
+            super::contention::add_options(&mut spec, &mut self.rng);
         }
         if self.plan.only_host_losses && self.rng.random_bool(0.5) {
             wait_with_files(&mut spec, &mut self.rng);

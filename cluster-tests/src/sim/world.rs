@@ -77,6 +77,7 @@ pub(crate) enum SimEvent {
     Submit,
     Large { large: Large, stops: Option<GroupId> },
     UserWrites,
+    UserEdits,
     ServiceUser,
     Control,
     Fire,
@@ -278,6 +279,7 @@ impl World {
             SimEvent::Submit => self.submit(),
             SimEvent::Large { large, stops } => self.on_large(large, stops),
             SimEvent::UserWrites => self.user_writes(),
+            SimEvent::UserEdits => self.user_edits(),
             SimEvent::ServiceUser => self.on_service_user(),
             SimEvent::Control => self.on_control(),
             SimEvent::Fire => self.on_fire(),
@@ -350,6 +352,7 @@ impl World {
 
     fn on_look(&mut self) -> Result<(), Violation> {
         self.resume_sweeps()?;
+        self.release_held()?;
         let deadline_us = self.phase_two_ends_us();
         if (self.plan.services && !self.settle_services(deadline_us)?) || !self.settle_schedules(deadline_us)? {
             self.after(LOOK_EVERY_US, SimEvent::Look);

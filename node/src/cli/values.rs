@@ -265,7 +265,8 @@ pub(crate) fn array(text: &str) -> Result<String, String> {
     if text.is_empty() {
         return Err("there are no indices; write for example 1-1000 or 1,5,7-9".to_owned());
     }
-    parse_array(text).map(|ranges| ranges.to_string()).map_err(line)
+    let (indices, limit) = parse_array(text).map_err(line)?;
+    Ok(limit.map_or_else(|| indices.to_string(), |limit| format!("{indices}%{limit}")))
 }
 
 /// Parses a dependency `JOB` or `JOB:TRIGGER`.

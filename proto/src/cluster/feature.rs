@@ -64,6 +64,8 @@ features! {
     GpuChoice: "gpu-choice", "--gpu-model and --gpu-vendor",
     /// An update of a service that names the revision on which it is based.
     Retraining: "retraining", "the update of a service after its retraining",
+    /// See [`crate::edits`].
+    JobEdits: "job-edits", "the limit of this array",
 }
 
 impl Feature {

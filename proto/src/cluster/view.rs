@@ -146,8 +146,8 @@ impl View {
     /// Whether `node` is available and has the features that `group` needs. Every node can end a stopped group.
     pub(crate) fn can_coordinate(&self, node: NodeId, group: GroupId) -> bool {
         let is_stopped = || self.groups.get(&group).is_some_and(|live| live.record.stop.is_some());
-        self.is_up(node)
-            && (self.spec(group).is_none_or(|spec| self.missing_feature(node, spec).is_none()) || is_stopped())
+        let has_features = || self.spec(group).is_none_or(|spec| self.missing_feature(node, spec).is_none());
+        self.is_up(node) && ((has_features() && !self.ignores_edits(node, group)) || is_stopped())
     }
 
     /// The next coordinator of `group` if the current one is lost: the node with the highest rank that can coordinate it.
@@ -160,7 +160,8 @@ impl View {
     /// Updates the view with a changed record. Finished groups are removed.
     pub fn on_record(&mut self, key: &RecordKey, record: Record) {
         match (key, record) {
-            (RecordKey::Group(group), Record::Group(record)) => {
+            (RecordKey::Group(group), Record::Group(mut record)) => {
+                record.apply_edits();
                 if let Some(before) = self.groups.get(group) {
                     self.ledger.count(&before.record, -1);
                 }

@@ -196,6 +196,7 @@ impl Core {
             ids.push(job);
         }
         for job in ids {
+            self.worker.on_job_edited(now, job, &self.view, out);
             self.coordinator.on_job(now, job, &self.view, out);
         }
         for (key, record) in finished {
@@ -234,6 +235,9 @@ impl Core {
             }
             if live.record.stop.is_some() {
                 self.worker.on_stop_requested(now, group, &self.view, out);
+            }
+            if live.record.marks.is_edited() {
+                self.worker.on_group_edited(now, group, &self.view, out);
             }
             take_over_orphan(group, live, &self.view, &mut self.taking, out);
         }

@@ -153,6 +153,7 @@ impl Core {
         let durable = VersionVector(boot.heads.iter().map(|(&log, head)| (log, head.seq)).collect());
         let mut view = View::new(me);
         view.groups = boot.groups;
+        view.groups.values_mut().for_each(|live| live.record.apply_edits());
         view.groups.values().for_each(|live| view.ledger.count(&live.record, 1));
         let mut records = boot.records;
         // Groups come first, because the view ignores jobs of unknown groups.
@@ -373,7 +374,10 @@ impl Core {
                 self.coordinator.on_sweep_loaded(now, group, *history, &self.view, out);
             }
             Input::Adopted { attempts } => self.worker.on_adopted(now, attempts, &self.view, out),
-            Input::Started { attempt, started_unix_ms } => self.worker.on_started(now, attempt, started_unix_ms),
+            Input::Started { attempt, started_unix_ms } => {
+                self.worker.on_started(now, attempt, started_unix_ms);
+                self.worker.follow_timeout(attempt, &self.view, out);
+            }
             Input::Checkpoint { attempt, bundle, saved_unix_ms } => {
                 self.checkpoints.on_saved(attempt, bundle, saved_unix_ms, &self.view, out);
             }

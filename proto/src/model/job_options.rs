@@ -71,6 +71,8 @@ options! {
     grace_s: u64 => SaveOptions,
     warning: TimeoutWarning => SaveOptions,
     resume: Resume => SaveOptions,
+    /// Maximum number of jobs of the array that run at a time. Read it with [`crate::record::GroupRecord::array_limit`].
+    array_limit: u32 => JobEdits,
 }
 
 /// Takes a value only if storing it gives the same text again, because nodes compare their snapshots by hash.

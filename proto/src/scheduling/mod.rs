@@ -4,6 +4,7 @@ pub(crate) mod assignment;
 pub(crate) mod backlog;
 pub(crate) mod coordinator;
 pub mod dependency;
+pub mod edits;
 pub mod explain;
 pub(crate) mod group_state;
 pub(crate) mod job_table;

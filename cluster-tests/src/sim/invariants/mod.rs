@@ -6,6 +6,7 @@ pub(crate) mod i11_services;
 pub(crate) mod i12_versions;
 pub(crate) mod i13_schedules;
 pub(crate) mod i14_features;
+pub(crate) mod i15_holds;
 mod i1_accepted;
 mod i2_outcome;
 mod i3_capacity;
@@ -29,7 +30,7 @@ use super::plan::Plan;
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// `I1` to `I14`, `once`, `checkpoints`, `limits`, or `core` if a check in the core itself panicked.
+    /// `I1` to `I15`, `once`, `checkpoints`, `limits`, or `core` if a check in the core itself panicked.
     pub invariant: &'static str,
     /// A description of the violation.
     pub what: String,
@@ -47,6 +48,7 @@ pub(crate) struct Checks {
     pub(crate) faults: i8_faults::FaultFailures,
     pub(crate) copies: i9_copies::Copies,
     pub(crate) sweeps: i10_sweeps::Sweeps,
+    pub(crate) holds: i15_holds::Holds,
     pub(crate) once: once::Once,
     pub(crate) checkpoints: checkpoints::Checkpoints,
 }
@@ -63,6 +65,7 @@ impl Checks {
             faults: i8_faults::FaultFailures::default(),
             copies: i9_copies::Copies::default(),
             sweeps: i10_sweeps::Sweeps::new(plan.calm),
+            holds: i15_holds::Holds::new(plan.calm),
             once: once::Once::new(plan.calm),
             checkpoints: checkpoints::Checkpoints::default(),
         }

@@ -248,6 +248,12 @@ pub struct JobDetails {
     /// Indices of an array, such as `1-1000`. Empty if the job is not an array.
     #[serde(default)]
     pub indices: String,
+    /// Maximum number of jobs of the array that run at a time. Absent if there is no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub array_limit: Option<u32>,
+    /// Whether the job does not start until a user releases it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub on_hold: bool,
     /// Maximum duration of an attempt, in seconds. 0: no limit.
     pub timeout_s: u64,
     /// Time between SIGTERM and SIGKILL, in seconds. Absent if it is the default of 10 s.

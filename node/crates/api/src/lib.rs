@@ -46,7 +46,7 @@ use utoipa::ToSchema;
 #[serde(remote = "Self")]
 pub struct Done {
     /// Name of the operation: `stop`, `delete`, `mark`, `drain`, `undrain`, `label`, `remove`, `pause`, `resume`,
-    /// `limit`, `shutdown`, `describe`, `note`, `purge`, `set`, `forget`, `export`.
+    /// `limit`, `shutdown`, `describe`, `note`, `purge`, `set`, `forget`, `export`, `hold`, `release`, `edit`.
     pub action: String,
     /// Id of the job that was changed. Empty if none.
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -189,7 +189,7 @@ impl PipelineDefinition {
         for step in &steps {
             let measured = Condition::parse(&step.condition).ok();
             for earlier in self.steps.iter().filter(|earlier| step.needs.contains(&earlier.name)) {
-                let (name, jobs) = (&earlier.name, parse_array(&earlier.job.array).map_or(0, |array| array.len()));
+                let (name, jobs) = (&earlier.name, parse_array(&earlier.job.array).map_or(0, |(array, _)| array.len()));
                 let refuse = |key, text: String| Err(StepError::new(&step.name, key, text));
                 let is_input = step.inputs.iter().any(|input| input.step == *name);
                 if is_input && !earlier.job.keep_outputs {

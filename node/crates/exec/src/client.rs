@@ -25,7 +25,7 @@ use super::link::RunnerLink;
 pub use super::link::{RunnerError, RunnerLaunch};
 use super::protocol::{
     AttemptStatus, BATCH_MAX, Event, ITEMS_MAX, JobOrder, ShutdownWhen, ToDaemon, ToRunner, VERSION_WITH_PAUSES,
-    VERSION_WITH_RIGHTS, VERSION_WITH_SUCCESSORS, Welcome, put_frame,
+    VERSION_WITH_RIGHTS, VERSION_WITH_SUCCESSORS, VERSION_WITH_TIMEOUTS, Welcome, put_frame,
 };
 
 /// Maximum number of unsent bytes. The runner always reads, so the limit is only reached if its process is suspended.
@@ -169,6 +169,19 @@ impl RunnerHandle {
             return Err(RunnerError::TooOld);
         }
         outgoing.queue(&ToRunner::Pause { attempts: attempts.to_vec(), lease_ms })?;
+        outgoing.flush()
+    }
+
+    /// Replaces the timeout of an attempt whose process runs. It still counts from the start. 0: no limit.
+    ///
+    /// # Errors
+    /// [`RunnerError::TooOld`], [`RunnerError::Gone`], [`RunnerError::Full`].
+    pub fn set_timeout(&self, attempt: AttemptId, timeout_s: u64) -> Result<(), RunnerError> {
+        let mut outgoing = lock(&self.outgoing);
+        if outgoing.version < VERSION_WITH_TIMEOUTS {
+            return Err(RunnerError::TooOld);
+        }
+        outgoing.queue(&ToRunner::SetTimeout { attempt, timeout_s })?;
         outgoing.flush()
     }
 

@@ -25,13 +25,15 @@ pub const HANDSHAKE: u16 = 0;
 /// Oldest version of all other messages that this build supports.
 pub const VERSION_MIN: u16 = 1;
 /// Newest version of all other messages that this build supports.
-pub const VERSION_MAX: u16 = 4;
+pub const VERSION_MAX: u16 = 5;
 /// First version in which the runner can start jobs as other users ([`ToRunner::StartAs`]).
 pub const VERSION_WITH_RIGHTS: u16 = 2;
 /// First version in which the runner can pause jobs ([`ToRunner::Pause`]).
 pub const VERSION_WITH_PAUSES: u16 = 3;
 /// First version in which an order that waits ([`StartOrder::after`]) can be released and withdrawn.
 pub const VERSION_WITH_SUCCESSORS: u16 = 4;
+/// First version in which the timeout of a running attempt can be changed ([`ToRunner::SetTimeout`]).
+pub const VERSION_WITH_TIMEOUTS: u16 = 5;
 /// Maximum size of a frame in bytes, without its length field. Three commands with the largest environment that Linux
 /// allows fit in it.
 pub const FRAME_MAX: usize = 8 << 20;
@@ -134,6 +136,8 @@ pub enum ToRunner {
     /// Like [`ToRunner::Stop`] if the attempt still waits for another one. Otherwise nothing happens. Available since
     /// version 4.
     Withdraw(AttemptId),
+    /// Replaces [`StartOrder::timeout_s`] of an attempt whose process runs. Available since version 5.
+    SetTimeout { attempt: AttemptId, timeout_s: u64 },
 }
 
 /// A start order together with the rights of the attempt on this machine.
@@ -439,7 +443,7 @@ pub fn decode_handshake<T: DeserializeOwned>(frame: BufferedFrame<'_>) -> Result
 pub fn decode_to_runner(frame: BufferedFrame<'_>, agreed: u16) -> Result<ToRunner, ProtocolError> {
     check_version(frame, agreed)?;
     match frame.version {
-        1..=4 => decode(frame.body),
+        1..=5 => decode(frame.body),
         found => Err(ProtocolError::Version { found, wanted: VERSION_MAX }),
     }
 }
@@ -451,7 +455,7 @@ pub fn decode_to_runner(frame: BufferedFrame<'_>, agreed: u16) -> Result<ToRunne
 pub fn decode_to_daemon(frame: BufferedFrame<'_>, agreed: u16) -> Result<ToDaemon, ProtocolError> {
     check_version(frame, agreed)?;
     match frame.version {
-        1..=4 => decode(frame.body),
+        1..=5 => decode(frame.body),
         found => Err(ProtocolError::Version { found, wanted: VERSION_MAX }),
     }
 }
@@ -646,6 +650,8 @@ mod tests {
         let pause = ToRunner::Pause { attempts: vec![attempt()], lease_ms: 60_000 };
         check("runner.ToRunner.Pause", &sections(&[pause], framed));
         check("runner.ToRunner.Withdraw", &sections(&[ToRunner::Withdraw(attempt())], framed));
+        let timeout = ToRunner::SetTimeout { attempt: attempt(), timeout_s: 60 };
+        check("runner.ToRunner.SetTimeout", &sections(&[timeout], framed));
         check("runner.Handshake", &[first, Sample::new("Welcome", &welcome, bytes)]);
     }
 

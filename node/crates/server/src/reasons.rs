@@ -6,7 +6,7 @@ use api::job::{JobLine, JobStatus};
 use daemon::{NodeError, NodeHandle, StorageNotices, ViewSnapshot};
 use proto::explain::Explanation;
 use proto::job::OnLost;
-use proto::record::GroupRecord;
+use proto::record::{GroupRecord, JobRecord};
 use proto::{JobId, Member, NodeId};
 
 use crate::auth::blocking::blocking;
@@ -80,12 +80,41 @@ pub(crate) async fn add_reasons(
                 "fetches files or installs packages".to_owned()
             }
             JobStatus::Queued => waiting(node, id, names).await?,
-            JobStatus::Running if line.array.is_some() => paused_members(node, id, names).await?,
+            JobStatus::Running if let Some(counts) = line.array => {
+                let group = if counts.queued > 0 { node.group(id.group)? } else { None };
+                match group.and_then(|group| held_back_by_user(id, &group, None)) {
+                    Some((reason, _)) => reason,
+                    None => paused_members(node, id, names).await?,
+                }
+            }
             JobStatus::Running | JobStatus::Preparing => away(node, id, line, view)?,
             _ => String::new(),
         };
     }
     Ok(())
+}
+
+/// Why a waiting job does not start even if there is room, and what would help.
+pub(crate) fn held_back(
+    node: &NodeHandle,
+    id: JobId,
+    group: &GroupRecord,
+) -> Result<Option<(String, String)>, NodeError> {
+    match held_back_by_user(id, group, node.job(id)?.as_ref()) {
+        None => crate::sweeps::held_back_reason(node, id),
+        reason => Ok(reason),
+    }
+}
+
+/// The part of [`held_back`] that a hold or the limit of an array explains.
+pub(crate) fn held_back_by_user(id: JobId, group: &GroupRecord, job: Option<&JobRecord>) -> Option<(String, String)> {
+    if group.is_on_hold(job) {
+        let held = if group.is_on_hold(None) { JobId::only(id.group) } else { id };
+        return Some(("it is on hold".to_owned(), format!("release it: fnode job release {held}")));
+    }
+    let limit = group.array_limit().filter(|&limit| group.tally.running >= limit)?;
+    let help = format!("to change that: fnode job edit {} --array-limit N", id.group);
+    Some((format!("the array runs at most {limit} at a time"), help))
 }
 
 /// How many jobs of an array are paused. Empty if none is.
@@ -106,7 +135,7 @@ async fn waiting(node: &NodeHandle, id: JobId, names: &Names) -> Result<String, 
     let first = group.submitted.as_ref().and_then(|submitted| submitted.spec.members().next());
     let member = if id.member == Member::Only { first.unwrap_or(Member::Only) } else { id.member };
     let id = JobId { group: id.group, member };
-    if let Some((reason, _)) = crate::sweeps::held_back_reason(node, id)? {
+    if let Some((reason, _)) = held_back(node, id, &group)? {
         return Ok(reason);
     }
     let Some(explanation) = explanation_of(node, id, &group).await? else { return Ok(String::new()) };

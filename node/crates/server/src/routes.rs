@@ -65,7 +65,7 @@ use api::service::{
     CallRequest, CallResponse, HistoryQuery, RollbackRequest, ServiceDetails, ServiceHistory, ServiceQuery,
     ServiceSettingsRequest, Services, StartServiceRequest, UpdateServiceRequest,
 };
-use api::submit::{RerunRequest, SubmitRequest, SubmitResponse};
+use api::submit::{EditRequest, RerunRequest, SubmitRequest, SubmitResponse};
 use api::sweep::{
     ExtendRequest, PreviewRequest, ReportRequest, ReportResponse, ResumeRequest, SweepDetails, SweepPreview,
     SweepQuery, SweepRequest, Sweeps, TrialPage, TrialQuery,
@@ -239,6 +239,7 @@ pub fn described_routes() -> Vec<Route> {
     own_routes()
         .into_iter()
         .chain(project_routes())
+        .chain(scheduling_routes())
         .chain(page_routes())
         .chain(people_routes())
         .chain(cache_routes())
@@ -346,6 +347,13 @@ fn own_routes() -> Vec<Route> {
         Route::new(M::GET, "/secrets", Owner, "List the names of this node's secrets", secrets::list).gives::<SecretNames>(),
         Route::new(M::PUT, "/secrets/{name}", Owner, "Store a secret on this node", secrets::set).takes_bytes(SECRET_MAX + 1).gives::<Done>(),
         Route::new(M::DELETE, "/secrets/{name}", Owner, "Delete a secret from this node", secrets::remove).gives::<Done>(),
+    ]
+}
+
+#[rustfmt::skip]
+fn scheduling_routes() -> Vec<Route> {
+    vec![
+        Route::new(Method::PATCH, "/jobs/{id}/scheduling", JobUser, "Hold or release a job, or change its priority, its timeout or the limit of its array", jobs::edit::edit).takes::<EditRequest>().gives::<Done>(),
     ]
 }
 

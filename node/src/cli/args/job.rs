@@ -92,6 +92,22 @@ pub(crate) enum JobCommand {
     /// Stop a job or all jobs of an array
     #[command(after_help = STOP_EXAMPLES)]
     Stop(StopArgs),
+    /// Keep waiting jobs from starting until they are released
+    #[command(after_help = "\
+            EXAMPLES:\n  \
+            fnode job hold 0193c2      of an array, the running jobs go on\n  \
+            fnode job hold 0193c2/7    one job of an array")]
+    Hold(StopArgs),
+    /// Let jobs start that are on hold
+    #[command(after_help = "EXAMPLES:\n  fnode job release 0193c2\n  fnode job release 0193c2/7 0193c2/8")]
+    Release(StopArgs),
+    /// Change the priority or the timeout of a job, or how many jobs of an array run at a time
+    #[command(after_help = "\
+            EXAMPLES:\n  \
+            fnode job edit 0193c2 --priority 10\n  \
+            fnode job edit 0193c2 --timeout 3d      also while it runs\n  \
+            fnode job edit 0193c2 --array-limit 8")]
+    Edit(EditArgs),
     /// Submit a job again, with the files of that time or with new ones
     #[command(after_help = "\
             EXAMPLES:\n  \
@@ -302,6 +318,24 @@ pub(crate) struct StopArgs {
 }
 
 #[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("changes").required(true).multiple(true))]
+pub(crate) struct EditArgs {
+    /// Id, unique prefix or name of the job. Add /INDEX for a job of an array
+    #[arg(value_name = "JOB")]
+    pub(crate) job: String,
+    /// Jobs with a higher priority run first. This only affects your jobs of the same project
+    #[arg(long, value_name = "N", group = "changes", allow_negative_numbers = true,
+          value_parser = clap::value_parser!(i32).range(-1_000_000..=1_000_000))]
+    pub(crate) priority: Option<i32>,
+    /// Maximum duration of an attempt since its start, or none. A job that has run longer is stopped at once
+    #[arg(long, value_name = "DURATION", group = "changes", value_parser = parse_timeout, allow_hyphen_values = true)]
+    pub(crate) timeout: Option<u64>,
+    /// Maximum number of jobs of the array that run at a time, or none. Jobs that run go on
+    #[arg(long, value_name = "N", group = "changes", value_parser = parse_array_limit, allow_hyphen_values = true)]
+    pub(crate) array_limit: Option<u32>,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct WaitArgs {
     /// Ids, unique prefixes or names of the jobs
     #[arg(value_name = "JOB", required = true, num_args = 1..)]
@@ -398,6 +432,24 @@ pub(crate) struct LogsArgs {
     /// Id of an earlier attempt, EPOCH.NUMBER, as shown by fnode job show
     #[arg(long, value_name = "ATTEMPT")]
     pub(crate) attempt: Option<String>,
+}
+
+/// Returns seconds, and 0 for no limit.
+fn parse_timeout(text: &str) -> Result<u64, String> {
+    if text.trim().eq_ignore_ascii_case("none") {
+        return Ok(0);
+    }
+    values::duration(text).map(|timeout| timeout.as_secs().max(1)).map_err(|why| format!("{why}, or none"))
+}
+
+/// Returns 0 for no limit.
+fn parse_array_limit(text: &str) -> Result<u32, String> {
+    match text.trim().parse::<u32>() {
+        Ok(0) => Err("write none for no limit; to start no jobs, use fnode job hold".to_owned()),
+        Ok(jobs) => Ok(jobs),
+        Err(_) if text.trim().eq_ignore_ascii_case("none") => Ok(0),
+        Err(_) => Err("not a number of jobs; write for example 4, or none".to_owned()),
+    }
 }
 
 fn parse_states(text: &str) -> Result<String, String> {

@@ -28,8 +28,8 @@ pub(crate) use cache::{CacheArgs, CacheCommand, CacheGcArgs, CacheListArgs, Cach
 pub(crate) use environment::{EnvCommand, EnvGcArgs};
 pub(crate) use image::{ImageCommand, image_name};
 pub(crate) use job::{
-    CompareArgs, ExplainArgs, ExportArgs, ExportFormat, FilesArgs, FilterArgs, GetArgs, GraphArgs, JobArgs, JobCommand,
-    ListArgs, LogsArgs, MarkArgs, NoteArgs, RerunArgs, StopArgs, TagArgs,
+    CompareArgs, EditArgs, ExplainArgs, ExportArgs, ExportFormat, FilesArgs, FilterArgs, GetArgs, GraphArgs, JobArgs,
+    JobCommand, ListArgs, LogsArgs, MarkArgs, NoteArgs, RerunArgs, StopArgs, TagArgs,
 };
 pub(crate) use node::{LabelArgs, NodeArgs, NodeCommand, RemoveNodeArgs, StartArgs, address};
 pub(crate) use page::{PageArgs, WebhookCommand};

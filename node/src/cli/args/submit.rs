@@ -120,7 +120,8 @@ pub(crate) struct SubmitArgs {
     #[arg(long, value_name = "PLACE", value_parser = values::end_point, help_heading = "Environment and files")]
     pub(crate) cache_store: Option<String>,
 
-    /// Submit one job for each index: 1-1000 or 1,5,7-9. Each job finds its index in FNODE_ARRAY_INDEX
+    /// Submit one job for each index: 1-1000 or 1,5,7-9. Each job finds its index in FNODE_ARRAY_INDEX. With
+    /// 1-1000%4, at most 4 run at a time
     #[arg(long, value_name = "INDICES", value_parser = values::array, allow_hyphen_values = true,
           help_heading = "Scheduling")]
     pub(crate) array: Option<String>,

@@ -20,7 +20,7 @@ use comfy_table::Cell;
 use hyper::Method;
 use proto::ByteSize;
 
-use super::args::{ExplainArgs, FilterArgs, ListArgs, MarkArgs, NoteArgs, StopArgs, TagArgs};
+use super::args::{EditArgs, ExplainArgs, FilterArgs, ListArgs, MarkArgs, NoteArgs, StopArgs, TagArgs};
 use super::client::{Client, query, segment};
 use super::error::CliError;
 use super::exit::Exit;
@@ -31,6 +31,7 @@ use api::explain::JobExplanation;
 use api::job::{
     ArchiveInfo, AttemptInfo, CheckpointInfo, Counts, JobDetails, JobLine, JobPage, JobStatus, MarkRequest,
 };
+use api::submit::EditRequest;
 use find_job::find_job;
 
 /// Number of jobs per request.
@@ -245,7 +246,7 @@ fn job_text(job: &JobDetails) -> String {
         ("progress", job.progress.map(progress_text).unwrap_or_default()),
         ("node", line.node.as_ref().map(|node| node.name.clone()).unwrap_or_default()),
         ("command", line.command.join(" ")),
-        ("indices", job.indices.clone()),
+        ("indices", job.array_limit.map_or_else(|| job.indices.clone(), |jobs| format!("{}%{jobs}", job.indices))),
         ("submitted", date(line.submitted_unix_ms)),
         ("started", line.started_unix_ms.map(date).unwrap_or_default()),
         ("ended", line.ended_unix_ms.map(date).unwrap_or_default()),
@@ -339,7 +340,12 @@ fn archive(archive: &ArchiveInfo) -> String {
 }
 
 fn marks_text(job: &JobDetails) -> String {
-    let marks = [(job.line.archived, "archived"), (job.kept, "kept"), (job.stop_requested, "asked to stop")];
+    let marks = [
+        (job.line.archived, "archived"),
+        (job.kept, "kept"),
+        (job.on_hold, "on hold"),
+        (job.stop_requested, "asked to stop"),
+    ];
     marks.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect::<Vec<_>>().join(", ")
 }
 
@@ -415,14 +421,35 @@ fn explanation_text(explanation: &JobExplanation) -> String {
     text
 }
 
-pub(crate) async fn stop(mut client: Client, args: &StopArgs, output: Printer) -> Result<Exit, CliError> {
+pub(crate) async fn stop(client: Client, args: &StopArgs, output: Printer) -> Result<Exit, CliError> {
+    change_each(client, &args.jobs, (Method::POST, "stop"), &(), output).await
+}
+
+pub(crate) async fn hold(client: Client, args: &StopArgs, on_hold: bool, output: Printer) -> Result<Exit, CliError> {
+    let request = EditRequest { on_hold: Some(on_hold), ..EditRequest::default() };
+    change_each(client, &args.jobs, (Method::PATCH, "scheduling"), &request, output).await
+}
+
+pub(crate) async fn edit(client: Client, args: EditArgs, output: Printer) -> Result<Exit, CliError> {
+    let EditArgs { job, priority, timeout, array_limit } = args;
+    let request = EditRequest { on_hold: None, priority, timeout_s: timeout, array_limit };
+    change_each(client, &[job], (Method::PATCH, "scheduling"), &request, output).await
+}
+
+async fn change_each(
+    mut client: Client,
+    jobs: &[String],
+    (method, route): (Method, &str),
+    request: &impl serde::Serialize,
+    output: Printer,
+) -> Result<Exit, CliError> {
     let mut failed = None;
-    for id in &args.jobs {
+    for id in jobs {
         let id = find_job(&mut client, id).await?;
-        match client.post::<Done>(&format!("/jobs/{}/stop", segment(&id)), &()).await {
-            Ok(done) => print_result(&done, args.jobs.len(), output)?,
-            // A failure must not prevent the other jobs from being stopped.
-            Err(error @ CliError::Refused(_)) if args.jobs.len() > 1 => {
+        match client.json(method.clone(), &format!("/jobs/{}/{route}", segment(&id)), Some(request)).await {
+            Ok(done) => print_result(&done, jobs.len(), output)?,
+            // A failure must not prevent the other jobs from being changed.
+            Err(error @ CliError::Refused(_)) if jobs.len() > 1 => {
                 say(&format!("fnode: {error}"));
                 failed = Some(Exit::Failed);
             }

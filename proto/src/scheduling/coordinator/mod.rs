@@ -147,6 +147,11 @@ impl Coordinator {
         {
             self.start_coordinating(now, group, claim, fresh, view, out);
         }
+        let rules = live.record.queue_rules();
+        if self.groups.get_mut(&group).is_some_and(|state| std::mem::replace(&mut state.rules, rules) != rules) {
+            self.judge_known(now, group, view, out);
+            self.needs_placement = true;
+        }
         if live.record.stop.is_some() {
             let state = self.groups.get_mut(&group).expect("this node coordinates the group");
             state.close(Closed::Stopped, &submitted.spec, live);
@@ -196,9 +201,11 @@ impl Coordinator {
             self.parked.remove(&group);
             self.changed_sweeps.remove(&group);
         }
-        let waiting = state
-            .filter(|state| state.is_open() && !self.parked.contains_key(&group))
-            .map(|state| state.jobs.queued().len());
+        let open = state.filter(|state| state.is_open() && !self.parked.contains_key(&group));
+        let waiting = open.map(GroupState::offerable);
+        // A job has ended, and the limit of its array lets the next one start.
+        self.needs_placement |= open.is_some_and(|state| state.rules.limit.is_some() && state.offerable() > 0)
+            && self.backlog.class_of(group).is_none();
         match view.spec(group).zip(waiting) {
             Some((spec, waiting)) => self.backlog.set(group, spec, waiting),
             None => self.backlog.remove(group),
@@ -235,6 +242,9 @@ impl Coordinator {
             JobVerdict::Done { ending: Ending::Stopped, .. } if is_assigned => {}
             JobVerdict::Done { attempt, ending } => state.decide(job, attempt, ending, out),
             JobVerdict::Running => {}
+            JobVerdict::Needed if !state.rules.is_held && state.closed.is_none() && view.is_on_hold(job) => {
+                state.jobs.dequeue(job.member);
+            }
             JobVerdict::Needed => {
                 if submitted.spec.contains(job.member) && state.on_needed(job, record, out) {
                     self.needs_placement = true;
@@ -499,7 +509,7 @@ impl Coordinator {
                 state.follows_others(),
                 "{group}: `followers` must contain exactly the groups that follow others"
             );
-            let waits = state.is_open() && !state.jobs.queued().is_empty() && !self.parked.contains_key(&group);
+            let waits = state.is_open() && state.offerable() > 0 && !self.parked.contains_key(&group);
             assert_eq!(
                 self.backlog.class_of(group).is_some(),
                 waits,

@@ -87,14 +87,14 @@ impl Coordinator {
                 continue;
             }
             let mut chosen: BTreeMap<NodeId, Vec<Member>> = BTreeMap::new();
-            for member in state.jobs.queued().iter().take(usize::try_from(allowed.min(turn_max)).unwrap_or(usize::MAX))
-            {
+            let offerable = state.offerable();
+            for (member, _) in state.jobs.queued().iter().zip(0..offerable.min(allowed).min(turn_max)) {
                 let Some(node) = rooms.choose(&mut candidates) else { break };
                 chosen.entry(node).or_default().push(member);
             }
             let count = chosen.values().map(Vec::len).sum::<usize>() as u64;
             // The group gets another turn if only the share of its user has ended this one.
-            let next = if count == turn_max && count < state.jobs.queued().len() { Some(group) } else { next };
+            let next = if count == turn_max && count < offerable { Some(group) } else { next };
             if is_shared {
                 ledger.change(spec, count.cast_signed(), 0);
             }
@@ -182,7 +182,8 @@ impl Coordinator {
             if is_too_old || is_elsewhere || state.is_unfit(from, now, self.node_came_at) {
                 continue;
             }
-            let members: Vec<Member> = state.jobs.queued().iter().take(left).collect();
+            let offerable = usize::try_from(state.offerable()).unwrap_or(usize::MAX);
+            let members: Vec<Member> = state.jobs.queued().iter().take(left.min(offerable)).collect();
             left -= members.len();
             offered_groups.push(waiting);
             self.assign(now, waiting, from, &members, view, out);

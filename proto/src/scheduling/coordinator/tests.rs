@@ -1,14 +1,15 @@
 //! Tests of the coordinator: offers, questions to workers, and outcomes.
 
 use super::*;
+use crate::edits::JobEdit;
 use crate::event::JobOutcome;
 use crate::job::{GroupSpec, IndexRanges, LostReason, Trigger};
 use crate::membership::Liveness;
 use crate::message::{Accepting, Demand, Offer, OfferReply};
 use crate::record::{AttemptRecord, Stamp};
 use crate::test_support::{
-    Did, ME, THREE, TWO, advert, at, attempt, capacity, did, edit_group, ended, group, job, learned, position, record,
-    reply, running, spec, submitted, tally, view, with_outcome,
+    Did, ME, THREE, TWO, advert, array, at, attempt, capacity, did, edit, edit_group, ended, group, job, learned,
+    member, position, record, reply, running, spec, submitted, tally, view, with_outcome,
 };
 use crate::time::Hlc;
 
@@ -845,4 +846,72 @@ fn a_new_coordinator_decides_jobs_that_ended_under_the_old_one() {
     let result = did(|out| coordinator.on_group(at(0), group(7), false, &view, out));
     let outcome = JobOutcome { member: Member::Only, attempt: Some((attempt(7, 1, 1), TWO)), ending };
     assert_eq!(result.outcomes, BTreeMap::from([((group(7), 2), vec![outcome])]));
+}
+
+/// The indices of the jobs of group 7 that are assigned after the next tick.
+fn assigned(coordinator: &mut Coordinator, now: Now, view: &View) -> Vec<u32> {
+    tick(coordinator, now, view);
+    work(coordinator, now, view);
+    (1..=9).filter(|&index| coordinator.assignment(member(7, index)).is_some()).collect()
+}
+
+fn edited(coordinator: &mut Coordinator, view: &mut View, job: JobId, change: JobEdit, ms: u64) {
+    edit(view, job, change, ms);
+    if job.member != Member::Only {
+        did(|out| coordinator.on_job(at(ms), job, view, out));
+    }
+    did(|out| coordinator.on_group(at(ms), job.group, true, view, out));
+}
+
+#[test]
+fn jobs_on_hold_are_offered_after_their_release() {
+    let mut view = paused(&[TWO]);
+    let mut coordinator = leading(&mut view, array(3));
+    edited(&mut coordinator, &mut view, member(7, 2), JobEdit::Hold(true), 1);
+    edited(&mut coordinator, &mut view, job(7), JobEdit::Hold(true), 2);
+    assert_eq!(assigned(&mut coordinator, at(2), &view), [0; 0]);
+    did(|out| coordinator.on_pull(at(2), TWO, group(7), 9, &view, out));
+    edited(&mut coordinator, &mut view, job(7), JobEdit::Hold(false), 3);
+    edited(&mut coordinator, &mut view, member(7, 3), JobEdit::Hold(true), 4);
+    assert_eq!(assigned(&mut coordinator, at(4), &view), [1, 2]);
+    edited(&mut coordinator, &mut view, member(7, 3), JobEdit::Hold(false), 5);
+    assert_eq!(assigned(&mut coordinator, at(5), &view), [1, 2, 3]);
+}
+
+#[test]
+fn a_job_on_hold_ends_when_its_array_can_never_run() {
+    let mut view = paused(&[]);
+    submitted(&mut view, group(6), spec(1_000), 1, TWO);
+    let after = vec![Dependency { on: job(6), trigger: Trigger::AllSucceeded }];
+    let mut coordinator = leading(&mut view, GroupSpec { after, ..array(2) });
+    edited(&mut coordinator, &mut view, member(7, 2), JobEdit::Hold(true), 1);
+    learned(&mut view, job(6), &with_outcome(record([]), TWO, Ending::Exited { code: 1 }));
+    edit_group(&mut view, group(6), |record| record.tally = tally(0, 1, 0));
+    assert_eq!(tick(&mut coordinator, at(2), &view).outcomes[&(group(7), 1)].len(), 2);
+}
+
+#[test]
+fn an_array_has_at_most_as_many_attempts_as_its_limit() {
+    let mut view = paused(&[TWO]);
+    let mut coordinator = leading(&mut view, array(9));
+    edited(&mut coordinator, &mut view, job(7), JobEdit::ArrayLimit(2), 1);
+    assert_eq!(assigned(&mut coordinator, at(1), &view), [1, 2]);
+    did(|out| coordinator.on_pull(at(2), TWO, group(7), 9, &view, out));
+    assert_eq!(assigned(&mut coordinator, at(2), &view), [1, 2]);
+    learned(&mut view, member(7, 1), &with_outcome(record([]), ME, Ending::Exited { code: 0 }));
+    did(|out| coordinator.on_job(at(3), member(7, 1), &view, out));
+    assert_eq!(assigned(&mut coordinator, at(3), &view), [2, 3]);
+    edited(&mut coordinator, &mut view, job(7), JobEdit::ArrayLimit(3), 4);
+    assert_eq!(assigned(&mut coordinator, at(4), &view), [2, 3, 4]);
+}
+
+#[test]
+fn a_job_whose_priority_was_raised_starts_first() {
+    let mut view = paused(&[TWO]);
+    let mut coordinator = leading(&mut view, spec(4_000));
+    submitted(&mut view, group(8), spec(4_000), 1, ME);
+    did(|out| coordinator.on_group(at(0), group(8), true, &view, out));
+    edited(&mut coordinator, &mut view, job(8), JobEdit::Priority(1), 1);
+    work(&mut coordinator, at(1), &view);
+    assert_eq!([7, 8].map(|number| coordinator.assignment(job(number)).is_some()), [false, true]);
 }

@@ -11,6 +11,7 @@ use crate::assignment::Assignment;
 use crate::capacity::UnmetRequirement;
 use crate::core_io::Now;
 use crate::dependency::DependencyStatus;
+use crate::edits::QueueRules;
 use crate::entry::Position;
 use crate::event::JobOutcome;
 use crate::id::{AttemptId, JobId, Member, NodeId};
@@ -39,6 +40,7 @@ pub(crate) struct GroupState {
     /// The submission that this state belongs to. If two nodes have accepted the same id, the earlier one replaces it.
     pub(crate) position: Option<Position>,
     pub(crate) jobs: JobTable,
+    pub(crate) rules: QueueRules,
     /// Why the queued jobs cannot run any more, if so. The coordinator ends them step by step, because an array can
     /// have a million jobs.
     pub(crate) closed: Option<Closed>,
@@ -131,6 +133,7 @@ impl GroupState {
             claim,
             position: live.record.submitted.as_ref().map(|submitted| submitted.position),
             jobs: JobTable::new(queue),
+            rules: QueueRules::default(),
             closed: None,
             losing: BTreeSet::new(),
             revoked: BTreeSet::new(),
@@ -143,12 +146,18 @@ impl GroupState {
         }
     }
 
-    /// Notes that the queued jobs cannot run any more. Trials that a sweep has held back are queued, so that they end.
+    /// Notes that the queued jobs cannot run any more. Jobs that a user or a sweep has held back are queued, so
+    /// that they end.
     pub(crate) fn close(&mut self, why: Closed, spec: &GroupSpec, live: &LiveGroup) {
         if self.closed.is_some() {
             return;
         }
         self.closed = Some(why);
+        for (&member, _) in live.jobs.iter().filter(|(_, job)| live.record.is_on_hold(Some(job))) {
+            if live.state(member) == JobState::Queued && spec.contains(member) {
+                self.jobs.enqueue(member);
+            }
+        }
         if self.sweep.as_ref().is_some_and(|sweep| !sweep.controller.queues_all()) {
             for member in unfinished(spec, live).iter().filter(|&member| live.state(member) == JobState::Queued) {
                 self.jobs.enqueue(member);
@@ -159,7 +168,14 @@ impl GroupState {
     /// Whether jobs of the group may be offered.
     pub(crate) fn is_open(&self) -> bool {
         let is_sweep_open = self.sweep.as_ref().is_none_or(|sweep| sweep.controller.is_open());
-        self.recount.is_none() && self.waits_for.is_empty() && self.closed.is_none() && is_sweep_open
+        let is_wanted = self.closed.is_none() && !self.rules.is_held;
+        self.recount.is_none() && self.waits_for.is_empty() && is_wanted && is_sweep_open
+    }
+
+    /// The number of queued jobs that the limit of the array lets start now.
+    pub(crate) fn offerable(&self) -> u64 {
+        let left = |limit: u32| u64::from(limit).saturating_sub(self.jobs.assignments().len() as u64);
+        self.jobs.queued().len().min(self.rules.limit.map_or(u64::MAX, left))
     }
 
     /// Whether `node` recently failed to prepare a job of this group. Missing files are tried again if a node was

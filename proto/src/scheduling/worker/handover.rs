@@ -119,6 +119,7 @@ impl Worker {
                     position: None,
                     accepted_at: now.at,
                     checkpoints,
+                    timeout_s: None,
                     phase,
                 },
             );
@@ -126,6 +127,7 @@ impl Worker {
             if started_unix_ms > 0 {
                 self.unreported.insert(attempt, started_unix_ms);
                 self.due.push_front((now.at, attempt));
+                self.follow_timeout(attempt, view, out);
             }
             match view.groups.get(&attempt.job.group) {
                 Some(live) => {

@@ -37,6 +37,7 @@ const SUSPICIOUS_EPOCH: u32 = 3;
 /// not fit yet.
 const OVERTAKE_MAX: usize = 16;
 
+mod edited;
 mod handover;
 mod offers;
 mod successors;
@@ -89,6 +90,8 @@ struct Slot {
     accepted_at: Timestamp,
     /// The checkpoints that the coordinator knew.
     checkpoints: CheckpointMap,
+    /// The last edited timeout that was passed to the daemon, in seconds.
+    timeout_s: Option<u64>,
     phase: Phase,
 }
 

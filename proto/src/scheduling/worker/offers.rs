@@ -33,7 +33,7 @@ impl Worker {
             let job = JobId { group, member };
             let attempt = AttemptId { job, epoch, number };
             let may_overtake = |held| self.capacity.may_overtake(&spec.requirement, held, &self.planned());
-            let open = open && held.as_ref().is_none_or(may_overtake);
+            let open = open && held.as_ref().is_none_or(may_overtake) && !view.is_on_hold(job);
             if welcome && self.knows(attempt, view) {
                 reply.accepted.push((member, number));
             } else if open && !view.is_stop_requested(job) && self.room(group, &spec.requirement, starting) {
@@ -44,6 +44,7 @@ impl Worker {
                     position: Some(position),
                     accepted_at: now.at,
                     checkpoints: checkpoints.remove(&member).unwrap_or_default(),
+                    timeout_s: None,
                     phase: Phase::Waiting,
                 };
                 self.accept(attempt, slot);

@@ -6,13 +6,14 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::*;
 use crate::capacity::{Requirement, UnmetRequirement};
 use crate::core_io::Adopted;
+use crate::edits::JobEdit;
 use crate::job::StartFailure;
 use crate::message::{HELD_MAX, Message, Offer, OfferReply};
 use crate::record::{Record, RecordKey, Stamp};
 use crate::size::ByteSize;
 use crate::test_support::{
-    Did, ME, THREE, TWO, advert, at, attempt, capacity, did, ended as ended_record, finished, group, job, learned,
-    position, record, reply, running, spec, submitted, view,
+    Did, ME, THREE, TWO, advert, at, attempt, capacity, did, edit, ended as ended_record, finished, group, job,
+    learned, position, record, reply, running, spec, submitted, view,
 };
 use crate::time::Hlc;
 
@@ -765,4 +766,36 @@ fn adopted_attempts_are_logged_and_stopped_jobs_are_stopped() {
     assert_eq!(did(|out| worker.on_cancel(at(6), TWO, &[attempt(7, 1, 1)], out)), Did::NOTHING);
     let halts = Did::ordered([Effect::Halt(attempt(7, 1, 1))]);
     assert_eq!(did(|out| worker.on_cancel(at(6), THREE, &[attempt(7, 1, 1)], out)), halts);
+}
+
+#[test]
+fn a_job_on_hold_is_given_back_and_refused() {
+    let mut view = view(&[TWO]);
+    let mut worker = open(&view);
+    submitted(&mut view, group(7), spec(1_000), 1, TWO);
+    did(|out| worker.on_offer(at(0), TWO, offer(7, 1, &[1], &spec(1_000)), &view, out));
+    edit(&mut view, job(7), JobEdit::Hold(true), 1);
+    let refusal = says(TWO, reply(7, 1, &[], &[1]));
+    assert_eq!(did(|out| worker.on_group_edited(at(1), group(7), &view, out)), refusal);
+    assert_eq!(did(|out| worker.on_offer(at(2), TWO, offer(7, 1, &[1], &spec(1_000)), &view, out)), refusal);
+    assert_eq!(did(|out| worker.run_next(at(2), &view, out)), Did::NOTHING);
+}
+
+#[test]
+fn a_running_job_ignores_a_hold_and_gets_each_new_timeout() {
+    let mut view = view(&[TWO]);
+    submitted(&mut view, group(7), spec(1_000), 1, TWO);
+    let mut worker = busy(&view, &spec(1_000));
+    let sets = |timeout_s| Did::ordered([Effect::SetTimeout { attempt: attempt(7, 1, 1), timeout_s }]);
+    for (ms, change, expected) in [
+        (1, JobEdit::Hold(true), Did::NOTHING),
+        (2, JobEdit::Timeout(60), sets(60)),
+        (3, JobEdit::Priority(1), Did::NOTHING),
+        (4, JobEdit::Timeout(0), sets(0)),
+    ] {
+        edit(&mut view, job(7), change, ms);
+        assert_eq!(did(|out| worker.on_group_edited(at(ms), group(7), &view, out)), expected, "{change:?}");
+    }
+    // It may have been in preparation until now.
+    assert_eq!(did(|out| worker.follow_timeout(attempt(7, 1, 1), &view, out)), sets(0));
 }

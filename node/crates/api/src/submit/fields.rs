@@ -8,15 +8,23 @@ use proto::job::IndexRanges;
 use super::NAME_MAX;
 use crate::error::ErrorBody;
 
-/// Parses the indices of an array. The result is empty if the text is empty.
+/// Parses the indices of an array, and the number after `%` that limits how many of its jobs run at a time. There are
+/// no indices if the text is empty.
 ///
 /// # Errors
-/// The text is not a list of indices, or the list is too long.
-pub fn parse_array(text: &str) -> Result<IndexRanges, ErrorBody> {
+/// The text is not a list of indices, the list is too long, or the limit is not a positive number.
+pub fn parse_array(text: &str) -> Result<(IndexRanges, Option<u32>), ErrorBody> {
     if text.is_empty() {
-        return Ok(IndexRanges::default());
+        return Ok((IndexRanges::default(), None));
     }
-    text.parse::<IndexRanges>().map_err(|error| ErrorBody::bad_input(error.to_string(), ""))
+    let (indices, limit) = text.split_once('%').map_or((text, None), |(indices, limit)| (indices, Some(limit.trim())));
+    let parse_limit = |limit: &str| {
+        let message = format!("{limit:?} after % is not a number of jobs that run at a time");
+        let refuse = || ErrorBody::bad_input(message, "write 1 or more, as in 1-100%4");
+        limit.parse::<u32>().ok().filter(|&jobs| jobs > 0).ok_or_else(refuse)
+    };
+    let indices = indices.trim().parse::<IndexRanges>().map_err(|error| ErrorBody::bad_input(error.to_string(), ""))?;
+    Ok((indices, limit.map(parse_limit).transpose()?))
 }
 
 /// Checks that there is a program, and that no argument contains a NUL byte, because the operating system cannot

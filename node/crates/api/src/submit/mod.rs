@@ -1,6 +1,7 @@
 //! The request and the response of a submission. [`SubmitRequest::to_spec`] is the only place that creates a
 //! [`GroupSpec`] from a request. Everything in the log has therefore passed its checks, whichever client sent it.
 
+mod editing;
 mod fields;
 mod gpus;
 mod saving;
@@ -18,6 +19,7 @@ use super::job::JobStatus;
 use super::node::NodeRef;
 use super::record::CheckoutInfo;
 use super::version::InputRequest;
+pub use editing::EditRequest;
 use fields::check_python;
 pub use fields::{CACHE_MODE, WARM_START, check_label, check_places, check_project, check_variable, parse_array};
 pub(crate) use fields::{check_command, check_text};
@@ -92,7 +94,8 @@ pub struct SubmitRequest {
     pub env: BTreeMap<String, String>,
     /// Names of secrets. The node that runs the job adds them to its environment variables.
     pub secrets: BTreeSet<String>,
-    /// Indices of an array, such as `1-1000` or `1,5,7-9`. Empty: a single job.
+    /// Indices of an array, such as `1-1000` or `1,5,7-9`. With `1-1000%4`, at most 4 jobs run at a time. Empty: a
+    /// single job.
     pub array: String,
     /// Maximum duration of an attempt, in seconds. 0: no limit.
     pub timeout_s: u64,
@@ -461,7 +464,7 @@ impl SubmitRequest {
             requirement: self.requirement(),
             env: self.env.clone(),
             secrets: self.secrets.clone(),
-            array: parse_array(&self.array)?,
+            array: parse_array(&self.array)?.0,
             timeout_s: self.timeout_s,
             retries: self.retries,
             on_lost: match self.on_lost {

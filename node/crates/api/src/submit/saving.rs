@@ -4,7 +4,7 @@ use proto::job_options::{JobOptions, TimeoutWarning};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::SubmitRequest;
+use super::{SubmitRequest, parse_array};
 use crate::error::ErrorBody;
 
 /// The signals that a job can get as a warning, with their numbers on Linux.
@@ -73,6 +73,7 @@ impl SubmitRequest {
             checkpoint: self.checkpoint.as_deref().map(checkpoint_path).transpose()?,
             grace_s: self.grace_s,
             warning: self.signal.as_ref().map(|signal| signal.to_warning(self.timeout_s)).transpose()?,
+            array_limit: parse_array(&self.array)?.1,
             ..JobOptions::default()
         })
     }

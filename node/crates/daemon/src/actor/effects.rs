@@ -48,6 +48,7 @@ impl LoopActor {
                 self.attempts.halt(attempt, &mut reports);
                 self.on_reports(reports);
             }
+            Effect::SetTimeout { attempt, timeout_s } => self.attempts.set_timeout(attempt, timeout_s),
             Effect::Fetch { position, bundle, from } => self.fetch(position, bundle, from),
             Effect::Keep { artifacts, providers, skip_if_replicated } => {
                 self.keep(artifacts, providers, skip_if_replicated)

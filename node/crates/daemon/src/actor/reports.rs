@@ -89,7 +89,8 @@ impl LoopActor {
             Some(value) => Mark::Tagged { key: tag.key, value },
             None => Mark::Untagged { key: tag.key },
         };
-        let marks = tags.into_iter().map(|tag| Event::Marked { job: attempt.job, mark: mark(tag) });
+        let tags = tags.into_iter().filter(|tag| !proto::edits::is_reserved_tag(&tag.key));
+        let marks = tags.map(|tag| Event::Marked { job: attempt.job, mark: mark(tag) });
         let tracked = tracked.map(|tracked| Event::AttemptTracked { attempt, tracked: Box::new(tracked) });
         self.state.inputs.extend(marks.chain(tracked).map(Input::Tracked));
     }

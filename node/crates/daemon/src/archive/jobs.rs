@@ -331,7 +331,7 @@ fn record_file<'a>(
     let metrics = summary.iter().flat_map(|summary| &summary.metrics);
     // For the only job of a group, tags and notes are stored in the group's record.
     let marks: [&Marks; 2] = [&group.marks, &record.marks];
-    let tags = marks.into_iter().flat_map(|marks| &marks.tags);
+    let tags = marks.into_iter().flat_map(|marks| &marks.tags).filter(|(key, _)| !proto::edits::is_reserved_tag(key));
     let note = marks.into_iter().filter_map(|marks| marks.note.as_ref()).next_back();
     let exit_code = match finished.ending {
         proto::job::Ending::Exited { code } => Some(code),

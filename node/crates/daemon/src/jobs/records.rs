@@ -1,8 +1,9 @@
-//! The records of jobs as users see them: with the latest metrics of the attempts on this node, and with open client
-//! runs shown as running.
+//! The records of jobs as users see them: with their edits, with the latest metrics of the attempts on this node, and
+//! with open client runs shown as running.
 
 use std::sync::Arc;
 
+use proto::core_io::Run;
 use proto::pipeline::is_skipped;
 use proto::record::{GroupRecord, JobRecord};
 use proto::{GroupId, GroupSpec, JobId, JobRole, Member};
@@ -23,6 +24,13 @@ impl Jobs {
         let Some(mut record) = self.context.job(job)? else { return Ok(None) };
         self.present(job, &mut record);
         Ok(Some(record))
+    }
+
+    /// The timeout of an attempt in seconds, which a user may have changed since its start. 0: no limit. Blocks.
+    pub(crate) fn timeout_s(&self, run: &Run) -> u64 {
+        let (group, job) = (self.context.group(run.attempt.job.group), self.context.job(run.attempt.job));
+        let edited = group.ok().flatten().and_then(|group| group.edited_timeout_s(job.ok().flatten().as_ref()));
+        edited.unwrap_or(run.spec.timeout_s)
     }
 
     /// Up to `limit` job records of a group, ordered by index, starting after `after`.
@@ -50,6 +58,7 @@ impl Jobs {
     }
 
     fn present_group(&self, id: GroupId, group: &mut GroupRecord) -> Result<(), NodeError> {
+        group.apply_edits();
         let is_failed_step = |spec: &&Arc<GroupSpec>| {
             matches!(spec.role, JobRole::Step { .. }) && u64::from(group.tally.failed) == spec.len()
         };

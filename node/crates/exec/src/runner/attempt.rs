@@ -35,6 +35,10 @@ pub(super) struct Attempt {
     pub(super) exit: Option<Reaped>,
     /// The time when `attempts.rs` must check it again.
     pub(super) timer: Option<Instant>,
+    /// Zero means no limit.
+    pub(super) timeout: Duration,
+    /// The timeout counts from this time. A pause moves it forward.
+    pub(super) counted_from: Instant,
     pub(super) grace: Duration,
     /// Memory limit in bytes. 0 means no limit.
     pub(super) memory_limit_bytes: u64,
@@ -74,6 +78,11 @@ pub(super) enum Cause {
     Shutdown,
 }
 
+/// When a timeout expires. One that exceeds the range of the clock never does.
+pub(super) fn deadline(counted_from: Instant, timeout: Duration) -> Option<Instant> {
+    counted_from.checked_add(timeout).filter(|_| !timeout.is_zero())
+}
+
 impl Attempt {
     /// Creates the state of an attempt that `order` has just started.
     pub(super) fn new(
@@ -89,8 +98,9 @@ impl Attempt {
             phase: Phase::Running,
             cause: None,
             exit: None,
-            // A timeout that exceeds the range of the clock never expires.
-            timer: if timeout.is_zero() { None } else { now.checked_add(timeout) },
+            timer: deadline(now, timeout),
+            timeout,
+            counted_from: now,
             grace: Duration::from_millis(order.grace_ms),
             memory_limit_bytes: order.memory_limit_bytes,
             memory: MemoryHistory::new(now),
@@ -224,6 +234,8 @@ mod tests {
             cause: None,
             exit: None,
             timer: Some(now + Duration::from_secs(60)),
+            timeout: Duration::from_secs(60),
+            counted_from: now,
             grace: Duration::from_secs(5),
             memory_limit_bytes: 0,
             memory: MemoryHistory::new(now),

@@ -14,6 +14,7 @@ use rustix::process::Signal;
 use super::{AttemptTable, Phase, read_table, signal_group};
 use crate::process::{read_row, signal};
 use crate::protocol::ProcessId;
+use crate::runner::attempt::deadline;
 use crate::runner::log::note;
 
 /// Maximum number of rounds of SIGSTOP. Each round catches processes that were started during the previous one.
@@ -22,15 +23,15 @@ const LEASE_MAX: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Default)]
 pub(super) struct Pauses {
-    /// The paused attempts, each with the rest of its time limit.
-    time_left: BTreeMap<AttemptId, Option<Duration>>,
+    /// The paused attempts, each with the start of its pause.
+    since: BTreeMap<AttemptId, Instant>,
     pub(super) until: Option<Instant>,
     guard: Option<Guard>,
 }
 
 impl Pauses {
     pub(super) fn contains(&self, id: AttemptId) -> bool {
-        self.time_left.contains_key(&id)
+        self.since.contains_key(&id)
     }
 }
 
@@ -69,13 +70,22 @@ impl AttemptTable {
         let wanted: BTreeSet<AttemptId> = ids.iter().copied().filter(runs).collect();
         self.resume(|id| !wanted.contains(id), now);
         for &id in &wanted {
-            let left = self.live[&id].timer.map(|timer| timer.saturating_duration_since(now));
-            self.pauses.time_left.entry(id).or_insert(left);
+            self.pauses.since.entry(id).or_insert(now);
             self.set_timer(id, None);
         }
         self.pauses.until = (!wanted.is_empty()).then(|| now + lease.min(LEASE_MAX));
         let paused = self.freeze(wanted);
         self.guard(paused);
+    }
+
+    /// Replaces the time limit of an attempt that nobody stops yet. That of a paused one applies when it continues.
+    pub(in crate::runner) fn set_timeout(&mut self, id: AttemptId, timeout: Duration) {
+        let Some(attempt) = self.live.get_mut(&id).filter(|it| it.phase == Phase::Running && it.exit.is_none()) else {
+            return;
+        };
+        attempt.timeout = timeout;
+        let timer = deadline(attempt.counted_from, timeout);
+        self.set_timer(id, timer.filter(|_| !self.pauses.contains(id)));
     }
 
     /// Replaces the guard if the paused processes have changed.
@@ -123,14 +133,16 @@ impl AttemptTable {
 
     /// Continues the paused attempts that are `chosen`.
     pub(super) fn resume(&mut self, chosen: impl Fn(&AttemptId) -> bool, now: Instant) {
-        let resumed: Vec<_> = self.pauses.time_left.extract_if(.., |id, _| chosen(id)).collect();
+        let resumed: Vec<_> = self.pauses.since.extract_if(.., |id, _| chosen(id)).collect();
         if resumed.is_empty() {
             return;
         }
         self.find_orphans();
         let table = read_table();
-        for (id, left) in resumed {
-            let Some(attempt) = self.live.get(&id) else { continue };
+        for (id, since) in resumed {
+            let Some(attempt) = self.live.get_mut(&id) else { continue };
+            attempt.counted_from += now.saturating_duration_since(since);
+            let attempt = &self.live[&id];
             // Children continue first. A shell with job control would otherwise find them stopped.
             for row in self.tree(id, attempt, &table).iter().rev() {
                 signal(row.id, Signal::CONT);
@@ -138,11 +150,11 @@ impl AttemptTable {
             if attempt.exit.is_none() {
                 signal_group(attempt.pid(), Signal::CONT);
                 if attempt.phase == Phase::Running {
-                    self.set_timer(id, left.and_then(|left| now.checked_add(left)));
+                    self.set_timer(id, deadline(attempt.counted_from, attempt.timeout));
                 }
             }
         }
-        if self.pauses.time_left.is_empty() {
+        if self.pauses.since.is_empty() {
             self.pauses.guard = None;
         }
     }

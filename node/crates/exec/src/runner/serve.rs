@@ -250,6 +250,9 @@ impl RunnerServer {
                 self.attempts.pause(&attempts, Duration::from_millis(lease_ms), now);
             }
             ToRunner::Withdraw(attempt) => self.attempts.withdraw(attempt, now),
+            ToRunner::SetTimeout { attempt, timeout_s } => {
+                self.attempts.set_timeout(attempt, Duration::from_secs(timeout_s));
+            }
             ToRunner::List => return self.send_list(),
             ToRunner::Forget(attempts) => {
                 self.attempts.forget(&attempts);

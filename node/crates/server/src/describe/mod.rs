@@ -294,7 +294,7 @@ fn is_archived(marks: &Marks) -> bool {
 
 fn tags(marks: &Marks) -> BTreeMap<String, String> {
     let present = |(key, (_, value)): (&String, &(_, Option<String>))| Some((key.clone(), value.clone()?));
-    marks.tags.iter().filter_map(present).collect()
+    marks.tags.iter().filter(|(key, _)| !proto::edits::is_reserved_tag(key)).filter_map(present).collect()
 }
 
 /// All details of a job.
@@ -327,6 +327,9 @@ pub(crate) fn job(line: JobLine, id: JobId, group: &GroupRecord, job: Option<&Jo
         held_by: None,
         archive: None,
         coordinator: group.claim.map(|claim| names.of(claim.coordinator)),
+        array_limit: group.array_limit(),
+        on_hold: !line.state.is_final() && group.is_on_hold(job),
+        timeout_s: group.edited_timeout_s(job).unwrap_or(spec.timeout_s),
         stop_requested: group.stop.is_some() || job.is_some_and(|job| job.stop.is_some()),
         kept: kept(&group.marks) || own.is_some_and(kept),
         note: own.and_then(note).or_else(|| note(&group.marks)).unwrap_or_default(),

@@ -20,7 +20,7 @@ use crate::describe::{self, Names, brief};
 use crate::error::{ApiError, ApiResult};
 use crate::explain;
 use crate::lookup::view;
-use crate::reasons::explanation_of;
+use crate::reasons::{explanation_of, held_back_by_user};
 use crate::state::RouterState;
 
 /// Maximum time to wait for the latest values of all running jobs. After that, the values in the log are shown.
@@ -111,18 +111,20 @@ async fn waiting_job(
     // All jobs of an array have the same requirements, so the first one stands for those that still wait.
     explanation.state = proto::JobState::Queued;
     let explanation = explain::explanation(id, &explanation, &group, names);
+    let held_back = held_back_by_user(id, &group, None);
     let job = brief(id, spec);
     let needs_only_room =
         explanation.coordinator_up && explanation.waits_for.is_empty() && explanation.files_on.is_empty();
-    let needs_only_room = needs_only_room && explanation.quota.is_empty();
+    let needs_only_room = needs_only_room && explanation.quota.is_empty() && held_back.is_none();
+    let (reason, help) = held_back.unwrap_or((explanation.summary, explanation.help));
     let nodes = explanation.nodes.iter().filter(|node| needs_only_room && node.is_passing);
     let nodes: Vec<&str> = nodes.map(|node| node.node.id.as_str()).collect();
     Ok(Some(WaitingJob {
         starts_in_ms: forecast.start(&nodes, resources(&job), count),
         job,
         count,
-        reason: explanation.summary,
-        help: explanation.help,
+        reason,
+        help,
         fits_somewhere: explanation.fits_somewhere,
     }))
 }

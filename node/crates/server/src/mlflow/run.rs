@@ -75,6 +75,7 @@ impl Details {
     /// Sets or removes a tag. Returns a mark if it is not stored here.
     pub(super) fn set_tag(&mut self, key: String, value: Option<String>) -> Option<Mark> {
         let is_internal = key.starts_with("mlflow.") && !matches!(&*key, NAME_TAG | PARENT_TAG);
+        let is_internal = is_internal || proto::edits::is_reserved_tag(&key);
         match value {
             value if key == NOTE_TAG => return Some(Mark::Noted(value.unwrap_or_default())),
             Some(value) if is_internal => self.tags.insert(key, value),

@@ -73,7 +73,7 @@ export function submitCommand(job) {
     secret: job.secrets,
     params: job.params_json,
     environment: job.environment?.rule === 'lenient' && 'lenient',
-    array: job.id.split('/')[1] ?? job.indices,
+    array: job.id.split('/')[1] ?? [job.indices, job.array_limit].filter(Boolean).join('%'),
     timeout: job.timeout_s && `${job.timeout_s}s`,
     retries: job.retries,
     'on-lost': job.on_lost === 'fail' && 'fail',

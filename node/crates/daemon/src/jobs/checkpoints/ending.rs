@@ -45,14 +45,13 @@ pub(crate) struct StoredSave {
 }
 
 /// How the processes have ended. `signalled_unix_ms` is when this daemon has asked them to.
-fn process_end(run: &Run, finished: &AttemptFinished, signalled_unix_ms: Option<u64>) -> ProcessEnd {
-    let timeout_unix_ms = finished.started_unix_ms.saturating_add(run.spec.timeout_s.saturating_mul(1_000));
+fn process_end(jobs: &Jobs, run: &Run, finished: &AttemptFinished, signalled_unix_ms: Option<u64>) -> ProcessEnd {
     let interrupted = match finished.ending {
         Ending::Exited { code: 0 } => return ProcessEnd::Succeeded,
         // A shell reports the signal that has killed its child as a code above 128.
         Ending::Exited { code: ..=128 } => return ProcessEnd::Failed,
         Ending::Lost(LostReason::NodeDown | LostReason::NotFound) => return ProcessEnd::Vanished,
-        Ending::TimedOut => Some(timeout_unix_ms),
+        Ending::TimedOut => Some(finished.started_unix_ms.saturating_add(jobs.timeout_s(run).saturating_mul(1_000))),
         Ending::Stopped | Ending::Lost(_) => signalled_unix_ms,
         _ => None,
     };
@@ -68,7 +67,7 @@ pub(crate) fn examine(jobs: &Jobs, run: &Run, finished: &AttemptFinished) -> Las
     }
     let opened = open(&jobs.context.home, run).ok().map(|(dir, _)| list(&dir));
     let storing = jobs.storing.of(run.attempt);
-    let (end, mut saving) = (process_end(run, finished, storing.signalled_unix_ms()), lock(&storing.saving));
+    let (end, mut saving) = (process_end(jobs, run, finished, storing.signalled_unix_ms()), lock(&storing.saving));
     let is_unused = saving.last.is_none() && opened.as_ref().is_none_or(|files| files.is_empty());
     if let Some(path) = run.spec.options.checkpoint.as_ref().filter(|_| is_unused) {
         note_in_log(jobs, run, &format!("the job has saved nothing in {path}, the directory that --checkpoint names"));

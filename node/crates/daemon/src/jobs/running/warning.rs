@@ -27,6 +27,8 @@ const WARNED_FILE: &str = "warned";
 const ONLY_FORKED: u64 = 0x40;
 /// While no process handles the signal, the job may still be starting.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// A user may change the timeout while the job runs.
+const READ_TIMEOUT_EVERY: Duration = Duration::from_secs(2);
 
 /// Whether the attempt has got its warning. It is then interrupted, whatever its exit code says.
 pub(crate) fn was_warned(home: &Home, attempt: AttemptId) -> bool {
@@ -37,8 +39,17 @@ pub(crate) fn was_warned(home: &Home, attempt: AttemptId) -> bool {
 pub(crate) async fn warn_before_timeout(jobs: Arc<Jobs>, run: Arc<Run>) {
     let started = jobs.storing.of(run.attempt).started.get().copied();
     let (Some(warning), Some(started)) = (run.spec.options.warning, started) else { return };
-    let due_unix_ms = started.started_unix_ms + run.spec.timeout_s.saturating_sub(warning.before_s) * 1_000;
-    tokio::time::sleep(Duration::from_millis(due_unix_ms.saturating_sub(unix_ms()))).await;
+    loop {
+        let (jobs, run) = (jobs.clone(), run.clone());
+        let Ok(timeout_s) = spawn::blocking(move || jobs.timeout_s(&run)).await else { return };
+        let after_ms = timeout_s.saturating_sub(warning.before_s).saturating_mul(1_000);
+        let left = Duration::from_millis(started.started_unix_ms.saturating_add(after_ms).saturating_sub(unix_ms()));
+        match timeout_s {
+            0 => tokio::time::sleep(READ_TIMEOUT_EVERY).await,
+            _ if left.is_zero() => break,
+            _ => tokio::time::sleep(left.min(READ_TIMEOUT_EVERY)).await,
+        }
+    }
     let mut is_first = true;
     while !was_warned(&jobs.context.home, run.attempt) {
         let (jobs, run, explains) = (jobs.clone(), run.clone(), std::mem::take(&mut is_first));

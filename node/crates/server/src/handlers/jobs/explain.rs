@@ -12,7 +12,7 @@ use crate::describe::{self, Names};
 use crate::error::{ApiError, ApiResult, Path};
 use crate::explain;
 use crate::lookup::{has_ended, job_id, job_records, view};
-use crate::reasons::{away, explanation_of};
+use crate::reasons::{away, explanation_of, held_back};
 use crate::state::RouterState;
 use api::explain::JobExplanation;
 use api::job::{JobLine, JobStatus};
@@ -43,7 +43,7 @@ pub(crate) async fn show(
                 explanation.summary = away;
             }
             if explanation.state == JobStatus::Queued
-                && let Some(reason) = crate::sweeps::held_back_reason(&api.node, id)?
+                && let Some(reason) = held_back(&api.node, id, &group)?
             {
                 (explanation.summary, explanation.help) = reason;
             }
@@ -64,7 +64,8 @@ async fn first_waiting(node: &NodeHandle, id: JobId, group: &GroupRecord) -> Res
     let first = blocking(move || {
         let begun = handle.jobs_of(id.group, None, SEARCHED_MAX)?;
         let runs = begun.iter().find(|(_, job)| job.outcome.is_none()).map(|(member, _)| *member);
-        let begun: BTreeSet<Member> = begun.into_iter().map(|(member, _)| member).collect();
+        let begun = begun.into_iter().filter(|(_, job)| job.state() != proto::JobState::Queued);
+        let begun: BTreeSet<Member> = begun.map(|(member, _)| member).collect();
         let mut indices = members.iter().map(Member::Index);
         Ok::<_, NodeError>(indices.find(|member| !begun.contains(member)).or(runs))
     });

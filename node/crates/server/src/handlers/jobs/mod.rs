@@ -4,6 +4,7 @@ pub(crate) mod change;
 pub(crate) mod current;
 pub(crate) mod curves;
 pub(crate) mod directory;
+pub(crate) mod edit;
 pub(crate) mod ended;
 pub(crate) mod explain;
 pub(crate) mod log_search;

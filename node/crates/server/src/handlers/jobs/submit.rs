@@ -34,6 +34,7 @@ pub(crate) async fn rerun(
     let id = job_id(&api.node, &id).await?;
     let (group, job) = job_records(&api.node, id).await?;
     let has_ended = has_ended(id, &group, job.as_ref());
+    let array_limit = group.array_limit().filter(|_| id.member == Member::Only);
     let (view, names) = view(&api.node).await?;
     let Some(submitted) = group.submitted else {
         return Err(
@@ -60,7 +61,7 @@ pub(crate) async fn rerun(
     }
     let resume =
         if request.resume { Some(resume_of(&api.node, (id, has_ended), &submitted.spec, job).await?) } else { None };
-    spec.edit_options(|options| options.resume = resume);
+    spec.edit_options(|options| (options.resume, options.array_limit) = (resume, array_limit));
     let of_params = request.params.as_deref().and_then(|params| command_of_trial(&submitted.spec, params));
     let command = request.command.clone().or(of_params);
     change(&api.node, &mut spec, RerunRequest { resume: false, command, ..request }).await?;

@@ -32,6 +32,7 @@ use exec::client::RunnerHandle;
 use exec::protocol::{AttemptStatus, Ended, Event, JobOrder, ProcessId, REUSE_VARIABLE, ShutdownWhen, Started};
 use metrics::last_exit;
 
+mod changes;
 mod successors;
 
 /// The jobs of an array get their watch task only after this time, because many of them end earlier. The event loop

@@ -1,0 +1,91 @@
+//! Simulates users who compete for few machines. They hold, release and edit their jobs.
+
+use proto::core_io::{Input, Run};
+use proto::edits::JobEdit;
+use proto::record::{Record, RecordKey};
+use proto::{GroupId, GroupSpec, JobId, Member};
+use rand::RngExt as _;
+use rand::rngs::StdRng;
+use rand::seq::IteratorRandom as _;
+
+use super::invariants::Violation;
+use super::invariants::i15_holds::is_on_hold;
+use super::plan::Plan;
+use super::world::{SimEvent, World};
+
+const EDITS_PER_GROUP: usize = 2;
+
+impl Plan {
+    /// The plan of `seed` with few hosts and many groups. Every third one has no faults.
+    #[must_use]
+    pub fn contention(seed: u64) -> Self {
+        let plan = Self::sweeps(seed);
+        let plan = Self { sweeps: false, contention: true, groups: plan.groups.max(10), ..plan };
+        if seed.is_multiple_of(3) { plan.without_faults() } else { plan }
+    }
+}
+
+/// Gives a group some of the options that matter when jobs have to wait.
+pub(crate) fn add_options(spec: &mut GroupSpec, rng: &mut StdRng) {
+    if spec.len() > 1 && rng.random_bool(0.5) {
+        spec.edit_options(|options| options.array_limit = Some(rng.random_range(1..4)));
+    }
+}
+
+impl World {
+    pub(crate) fn plan_edits(&mut self) {
+        for _ in 0..self.plan.groups * EDITS_PER_GROUP {
+            let at = self.rng.random_range(0..self.plan.phase_one_us);
+            self.schedule(at, SimEvent::UserEdits);
+        }
+    }
+
+    /// A user edits an unfinished group that a host knows, or one of its jobs.
+    pub(crate) fn user_edits(&mut self) -> Result<(), Violation> {
+        let up = self.hosts.iter().enumerate().filter_map(|(at, host)| Some((at, host.daemon.as_ref()?.core.view())));
+        let Some((host, view)) = up.choose(&mut self.rng) else { return Ok(()) };
+        let groups = view.groups.keys().filter_map(|&group| Some((group, view.spec(group)?)));
+        let Some((group, spec)) = groups.choose(&mut self.rng) else { return Ok(()) };
+        let member = spec.members().choose(&mut self.rng).filter(|_| self.rng.random_bool(0.4)).unwrap_or(Member::Only);
+        let (member, edit) = match self.rng.random_range(0..8) {
+            0..3 => (member, JobEdit::Hold(true)),
+            3..5 => (member, JobEdit::Hold(false)),
+            5 => (member, JobEdit::Timeout(3_600)),
+            6 => (Member::Only, JobEdit::Priority(self.rng.random_range(-3..6))),
+            _ => (Member::Only, JobEdit::ArrayLimit(self.rng.random_range(0..4))),
+        };
+        self.write_edit(host, JobId { group, member }, edit)
+    }
+
+    fn write_edit(&mut self, host: usize, job: JobId, edit: JobEdit) -> Result<(), Violation> {
+        self.trace(|| format!("user edits {job} at {host}: {edit:?}"));
+        self.checks.holds.on_edit(job.group, edit);
+        edit.events(job).into_iter().try_for_each(|event| {
+            let request = self.next_request();
+            self.step(host, Input::Write { request, event })
+        })
+    }
+
+    /// In phase two, releases everything that one host knows to be on hold.
+    pub(crate) fn release_held(&mut self) -> Result<(), Violation> {
+        let first = self.hosts.iter().position(|host| host.daemon.is_some());
+        let Some(host) = first.filter(|_| self.plan.contention) else { return Ok(()) };
+        let jobs = self.hosts[host].disk.records.iter().filter_map(|(key, record)| match (key, record) {
+            (RecordKey::Group(group), _) => Some(JobId::only(*group)),
+            (RecordKey::Job(job), Record::Job(record)) if record.outcome.is_none() => Some(*job),
+            _ => None,
+        });
+        let held = jobs.filter(|&job| is_on_hold(&self.hosts[host], job));
+        for group in held.map(|job| job.group).collect::<std::collections::BTreeSet<GroupId>>() {
+            self.coverage.count("job on hold until the end");
+            self.write_edit(host, JobId::only(group), JobEdit::Hold(false))?;
+        }
+        Ok(())
+    }
+
+    /// The core has decided to start an attempt now.
+    pub(crate) fn on_run(&mut self, host: usize, run: Run) -> Result<(), Violation> {
+        self.checks.holds.on_run(host, &self.hosts, &run)?;
+        self.start_process(host, run)
+    }
+}

@@ -1,0 +1,26 @@
+//! Orders of the core that change an attempt while it runs.
+
+use exec::client::RunnerError;
+use proto::AttemptId;
+
+use super::LocalAttempts;
+use crate::jobs::results::collect::note_in_log;
+use crate::spawn;
+
+impl LocalAttempts {
+    /// Has no effect before the process runs. The core repeats the order then.
+    pub(crate) fn set_timeout(&self, attempt: AttemptId, timeout_s: u64) {
+        let Some(live) = self.table.get(&attempt).filter(|live| live.storing.started.get().is_some()) else { return };
+        let result = self.runner.set_timeout(attempt, timeout_s);
+        if matches!(result, Err(RunnerError::TooOld)) && timeout_s != live.run.spec.timeout_s {
+            self.note(attempt, "this attempt keeps its timeout, because an earlier fnode supervises it".to_owned());
+        }
+    }
+
+    fn note(&self, attempt: AttemptId, text: String) {
+        if let Some(live) = self.table.get(&attempt).filter(|live| live.run.spec.capture) {
+            let (jobs, run) = (self.jobs.clone(), live.run.clone());
+            spawn::blocking(move || note_in_log(&jobs, &run, &text));
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! What users change about a job after its submission: a hold, the priority, the timeout and the limit of an array.
+//!
+//! An edit is a tag with a key that users cannot write, so all releases store and merge it. The last writer wins.
+//! Only nodes with [`Feature::JobEdits`] coordinate a group that has one.
+
+use std::sync::Arc;
+
+use crate::event::{Event, Mark};
+use crate::feature::Feature;
+use crate::id::{GroupId, JobId, Member, NodeId};
+use crate::injected_bug::{InjectedBug, is_injected};
+use crate::record::{GroupRecord, JobRecord, Marks, Stamp};
+use crate::view::View;
+
+const PREFIX: &str = "fnode=";
+const HOLD: &str = "fnode=hold";
+const PRIORITY: &str = "fnode=priority";
+const TIMEOUT: &str = "fnode=timeout_s";
+const ARRAY_LIMIT: &str = "fnode=array_limit";
+/// A tag of an array in which single jobs were edited.
+const MEMBERS: &str = "fnode=members";
+
+/// One change. The priority and the limit only apply to a whole group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobEdit {
+    Hold(bool),
+    Priority(i32),
+    /// In seconds. 0: no limit.
+    Timeout(u64),
+    /// Maximum number of jobs that run at a time. 0: no limit.
+    ArrayLimit(u32),
+}
+
+/// The part of a group's record that decides which of its jobs are offered, and in which order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct QueueRules {
+    pub(crate) is_held: bool,
+    pub(crate) limit: Option<u32>,
+    /// A release of the group also ends the earlier holds of its jobs.
+    hold_changed: Option<Stamp>,
+    priority: Option<i32>,
+    has_edited_jobs: bool,
+}
+
+/// Whether nodes write the tag for themselves. Users do not see such tags, and jobs cannot set them.
+#[must_use]
+pub fn is_reserved_tag(key: &str) -> bool {
+    key.starts_with(PREFIX)
+}
+
+impl JobEdit {
+    /// The events that make this change to `job`, or to a whole array.
+    #[must_use]
+    pub fn events(self, job: JobId) -> Vec<Event> {
+        let tagged = |key: &str, value: String| Mark::Tagged { key: key.to_owned(), value };
+        let mark = match self {
+            Self::Hold(true) => tagged(HOLD, String::new()),
+            Self::Hold(false) => Mark::Untagged { key: HOLD.to_owned() },
+            Self::Priority(priority) => tagged(PRIORITY, priority.to_string()),
+            Self::Timeout(seconds) => tagged(TIMEOUT, seconds.to_string()),
+            Self::ArrayLimit(jobs) => tagged(ARRAY_LIMIT, jobs.to_string()),
+        };
+        let of_array = Event::Marked { job: JobId::only(job.group), mark: tagged(MEMBERS, String::new()) };
+        (job.member != Member::Only).then_some(of_array).into_iter().chain([Event::Marked { job, mark }]).collect()
+    }
+}
+
+impl Marks {
+    fn edit<T: std::str::FromStr>(&self, key: &str) -> Option<(Stamp, T)> {
+        let (stamp, text) = self.tags.get(key)?;
+        Some((*stamp, text.as_ref()?.parse().ok()?))
+    }
+
+    fn has(&self, key: &str) -> bool {
+        self.tags.get(key).is_some_and(|(_, value)| value.is_some())
+    }
+
+    pub(crate) fn is_edited(&self) -> bool {
+        !self.tags.is_empty() && [HOLD, PRIORITY, TIMEOUT, ARRAY_LIMIT, MEMBERS].iter().any(|key| self.has(key))
+    }
+}
+
+impl GroupRecord {
+    /// Whether the group, or its job with the record `job`, must not start.
+    #[must_use]
+    pub fn is_on_hold(&self, job: Option<&JobRecord>) -> bool {
+        let changed = |marks: &Marks| marks.tags.get(HOLD).map(|(stamp, _)| *stamp);
+        self.marks.has(HOLD) || job.is_some_and(|job| job.marks.has(HOLD) && changed(&job.marks) > changed(&self.marks))
+    }
+
+    /// The last timeout that was set for the group or for its job with the record `job`, in seconds.
+    #[must_use]
+    pub fn edited_timeout_s(&self, job: Option<&JobRecord>) -> Option<u64> {
+        let of_job = job.and_then(|job| job.marks.edit::<u64>(TIMEOUT));
+        self.marks.edit::<u64>(TIMEOUT).max(of_job).map(|(_, seconds)| seconds)
+    }
+
+    /// Maximum number of its jobs that run at a time.
+    #[must_use]
+    pub fn array_limit(&self) -> Option<u32> {
+        let submitted = || self.submitted.as_ref()?.spec.options.array_limit;
+        self.marks.edit::<u32>(ARRAY_LIMIT).map(|(_, jobs)| jobs).or_else(submitted).filter(|&jobs| jobs > 0)
+    }
+
+    /// Writes the edited priority and timeout into the specification. The record must not be stored afterwards.
+    pub fn apply_edits(&mut self) {
+        let (priority, timeout_s) = (self.marks.edit::<i32>(PRIORITY), self.edited_timeout_s(None));
+        if let Some(submitted) = self.submitted.as_mut().filter(|_| priority.is_some() || timeout_s.is_some()) {
+            let spec = Arc::make_mut(&mut submitted.spec);
+            spec.priority = priority.map_or(spec.priority, |(_, priority)| priority);
+            spec.timeout_s = timeout_s.unwrap_or(spec.timeout_s);
+        }
+    }
+
+    pub(crate) fn queue_rules(&self) -> QueueRules {
+        QueueRules {
+            is_held: self.is_on_hold(None) && !is_injected(InjectedBug::IgnoreHold),
+            limit: self.array_limit().filter(|_| !is_injected(InjectedBug::IgnoreArrayLimit)),
+            hold_changed: self.marks.tags.get(HOLD).map(|(stamp, _)| *stamp),
+            priority: self.marks.edit::<i32>(PRIORITY).map(|(_, priority)| priority),
+            has_edited_jobs: self.marks.has(MEMBERS),
+        }
+    }
+}
+
+impl View {
+    pub(crate) fn is_on_hold(&self, job: JobId) -> bool {
+        let live = self.groups.get(&job.group).filter(|_| !is_injected(InjectedBug::IgnoreHold));
+        live.is_some_and(|live| live.record.is_on_hold(live.jobs.get(&job.member)))
+    }
+
+    /// Whether `node` is known to ignore an edit of `group`.
+    pub(crate) fn ignores_edits(&self, node: NodeId, group: GroupId) -> bool {
+        self.groups.get(&group).is_some_and(|live| live.record.marks.is_edited())
+            && self.nodes.get(&node).is_some_and(|seen| seen.advert.is_some() && !seen.has(Feature::JobEdits))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::message::Accepting;
+    use crate::test_support::{ME, TWO, advert, array, capacity, edit, group, member, submitted, view};
+
+    #[test]
+    fn the_later_edit_of_an_array_or_of_its_job_wins() {
+        let mut view = view(&[]);
+        submitted(&mut view, group(7), array(3), 1, ME);
+        let state = |view: &View| {
+            let live = &view.groups[&group(7)];
+            let timeout = |index| live.record.edited_timeout_s(live.jobs.get(&Member::Index(index)));
+            [1, 2].map(|index| (view.is_on_hold(member(7, index)), timeout(index)))
+        };
+        let whole = JobId::only(group(7));
+        for (time, (job, change, expected)) in (1..).zip([
+            (member(7, 1), JobEdit::Hold(true), [(true, None), (false, None)]),
+            (whole, JobEdit::Timeout(60), [(true, Some(60)), (false, Some(60))]),
+            (member(7, 2), JobEdit::Timeout(0), [(true, Some(60)), (false, Some(0))]),
+            (whole, JobEdit::Hold(true), [(true, Some(60)), (true, Some(0))]),
+            (whole, JobEdit::Hold(false), [(false, Some(60)), (false, Some(0))]),
+            (whole, JobEdit::Timeout(5), [(false, Some(5)), (false, Some(5))]),
+            (member(7, 2), JobEdit::Hold(true), [(false, Some(5)), (true, Some(5))]),
+        ]) {
+            edit(&mut view, job, change, time);
+            assert_eq!(state(&view), expected, "{change:?} of {job}");
+        }
+        assert_eq!(view.spec(group(7)).map(|spec| spec.timeout_s), Some(5));
+    }
+
+    #[test]
+    fn an_edit_replaces_the_limit_of_the_submission() {
+        let (mut view, mut spec) = (view(&[]), array(9));
+        spec.edit_options(|options| options.array_limit = Some(4));
+        submitted(&mut view, group(7), spec, 1, ME);
+        assert_eq!(view.groups[&group(7)].record.array_limit(), Some(4));
+        for (time, jobs, expected) in [(2, 1, Some(1)), (1, 7, Some(1)), (3, 0, None)] {
+            edit(&mut view, JobId::only(group(7)), JobEdit::ArrayLimit(jobs), time);
+            assert_eq!(view.groups[&group(7)].record.array_limit(), expected);
+        }
+    }
+
+    #[test]
+    fn a_node_of_an_earlier_release_does_not_coordinate_an_edited_group() {
+        let mut view = view(&[TWO]);
+        let current = crate::Capacity { labels: Feature::labels().collect(), ..capacity(4_000) };
+        assert!(view.on_advert(ME, advert(2, &current, Accepting::Yes)));
+        for (number, job) in [(7, JobId::only(group(7))), (8, member(8, 1))] {
+            submitted(&mut view, group(number), array(2), 1, TWO);
+            assert!(view.can_coordinate(TWO, group(number)));
+            edit(&mut view, job, JobEdit::Hold(true), 1);
+            assert!(!view.can_coordinate(TWO, group(number)));
+            assert_eq!(view.next_coordinator(group(number)), Some(ME));
+        }
+        edit(&mut view, JobId::only(group(7)), JobEdit::Hold(false), 2);
+        assert!(view.can_coordinate(TWO, group(7)));
+    }
+}
