@@ -224,6 +224,7 @@ fn expect_found(name: &str, invariant: &str) {
         "I13" => &["--schedules", "--seeds", SEEDS_TO_FIND],
         "I14" => &["--upgrades", "--seeds", SEEDS_TO_FIND],
         "I15" => &["--contention", "--seeds", SEEDS_TO_FIND],
+        _ if name == "overpromise-gpu" => &["--contention", "--seeds", SEEDS_TO_FIND],
         _ => &["--seeds", SEEDS_TO_FIND],
     };
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))

@@ -57,10 +57,12 @@ pub enum InjectedBug {
     IgnoreHold = 22,
     /// I15: runs more jobs of an array at a time than its limit allows.
     IgnoreArrayLimit = 23,
+    /// I3: gives a job a share of a GPU without a look at the shares of other jobs.
+    OverpromiseGpu = 24,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 23] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 24] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -84,6 +86,7 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 23] = [
     (InjectedBug::AnyGpu, "any-gpu", "I3"),
     (InjectedBug::IgnoreHold, "ignore-hold", "I15"),
     (InjectedBug::IgnoreArrayLimit, "ignore-array-limit", "I15"),
+    (InjectedBug::OverpromiseGpu, "overpromise-gpu", "I3"),
 ];
 
 #[cfg(debug_assertions)]

@@ -3,7 +3,7 @@
 use proto::core_io::{Input, Run};
 use proto::edits::JobEdit;
 use proto::record::{Record, RecordKey};
-use proto::{GroupId, GroupSpec, JobId, Member};
+use proto::{ByteSize, GroupId, GroupSpec, JobId, Member, Requirement};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
@@ -27,6 +27,10 @@ impl Plan {
 
 /// Gives a group some of the options that matter when jobs have to wait.
 pub(crate) fn add_options(spec: &mut GroupSpec, rng: &mut StdRng) {
+    if rng.random_bool(0.3) {
+        spec.requirement = Requirement { cpu_milli: 200, gpus: 1, ..Requirement::default() };
+        spec.requirement.share_gpus(rng.random_bool(0.8).then(|| ByteSize(rng.random_range(4..16) << 30)));
+    }
     if spec.len() > 1 && rng.random_bool(0.5) {
         spec.edit_options(|options| options.array_limit = Some(rng.random_range(1..4)));
     }

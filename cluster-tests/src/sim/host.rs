@@ -183,7 +183,11 @@ impl Host {
 
 fn any_capacity(index: usize, plan: &Plan, rng: &mut StdRng) -> Capacity {
     let thin = plan.hosts > 16;
-    let gpus = if !thin && rng.random_range(0..3) == 0 { rng.random_range(1..5) } else { 0 };
+    let gpus = if (plan.contention && index == 0) || (!thin && rng.random_range(0..3) == 0) {
+        rng.random_range(1..5)
+    } else {
+        0
+    };
     let gpu = |number: u32, rng: &mut StdRng| Gpu {
         uuid: format!("GPU-{index}-{number}"),
         name: if number < 2 { "A100" } else { "H100" }.to_owned(),

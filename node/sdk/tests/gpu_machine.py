@@ -13,7 +13,9 @@ NVIDIA, AMD = "0x10de", "0x1002"
 # Return codes of NVML.
 GPU_IS_LOST, VERSION_MISMATCH = 15, 18
 # The columns of a device in the file of gpu_nvml.c, after its UUID and address. A total of 0 is "not supported".
-COLUMNS = dict(link="-", error=0, percent=0, parent=0, total=80 * GIB, used=0, held=0, ecc=0, name="NVIDIA A100-PCIE")
+COLUMNS = dict(link="-", error=0, percent=0, parent=0, total=80 * GIB, used=0, held=0, ecc=0)
+# `held` belongs to a process that is no job. `holders` names further ones, each as "PID:BYTES,".
+COLUMNS.update(holders="-", name="NVIDIA A100-PCIE")
 # Without its capabilities for files, root also cannot open a closed device.
 ENTER = """set -e
 for name in null zero random urandom shm; do mount --bind "/dev/$name" "$0/dev/$name"; done

@@ -7,7 +7,7 @@ enum { SUCCESS, NOT_SUPPORTED = 3, NOT_FOUND = 6, TOO_SMALL = 7, GPU_IS_LOST = 1
 typedef unsigned long long u64;
 
 // An instance has the handle of its card as its parent. Handles count from 1.
-struct device { char uuid[64], pci[32], link[32], name[96]; int error, percent; long parent; u64 total, used, held, ecc; };
+struct device { char uuid[64], pci[32], link[32], name[96], holders[256]; int error, percent; long parent; u64 total, used, held, ecc; };
 struct state { int error, delay_ms, count; struct device all[DEVICES_MAX + 1]; };
 struct pci { char legacy[16]; unsigned domain, bus, device, id, subsystem; char address[32]; };
 struct memory { unsigned version; u64 total, reserved, free, used; };
@@ -18,8 +18,8 @@ static struct state load(void) {
     FILE *file = fopen(STATE, "r");
     if (fscanf(file, "%d %d", &state.error, &state.delay_ms) != 2) state.error = 999;
     for (struct device *it = state.all + 1; state.count < DEVICES_MAX; it++, state.count++)
-        if (fscanf(file, "%63s %31s %31s %d %d %ld %llu %llu %llu %llu %95[^\n]", it->uuid, it->pci, it->link, &it->error,
-                   &it->percent, &it->parent, &it->total, &it->used, &it->held, &it->ecc, it->name) != 11) break;
+        if (fscanf(file, "%63s %31s %31s %d %d %ld %llu %llu %llu %llu %255s %95[^\n]", it->uuid, it->pci, it->link, &it->error,
+                   &it->percent, &it->parent, &it->total, &it->used, &it->held, &it->ecc, it->holders, it->name) != 12) break;
     fclose(file);
     return state;
 }
@@ -81,8 +81,13 @@ int nvmlDeviceGetUtilizationRates(long handle, unsigned *out) {
 
 int nvmlDeviceGetComputeRunningProcesses_v3(long handle, unsigned *count, struct process *out) {
     DEVICE;
-    *count = it.held > 0;
-    if (*count && !out) return TOO_SMALL;
-    if (*count) *out = (struct process){.pid = 4242, .memory = it.held};
+    struct process all[16] = {{.pid = 4242, .memory = it.held}};
+    unsigned found = it.held > 0, room = out ? *count : 0;
+    int length;
+    for (char *rest = it.holders; found < 16; rest += length, found++)
+        if (sscanf(rest, "%u:%llu,%n", &all[found].pid, &all[found].memory, &length) != 2) break;
+    *count = found;
+    if (found > room) return TOO_SMALL;
+    if (found) memcpy(out, all, found * sizeof *all);
     return SUCCESS;
 }

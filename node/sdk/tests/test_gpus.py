@@ -122,6 +122,38 @@ class Gpus(test_pipelines.Base):
         self.until(lambda: self.job(own_fault)["state"] == "failed")
         self.assertEqual(len(self.job(own_fault)["attempts"]), 1)
 
+    def resident(self, name, *options):
+        """Submits a job that runs until the file `name`.end exists. It writes its process id into the file `name`."""
+        script = f"cd {self.dir}; env; echo $$ > {name}.new; mv {name}.new {name}"
+        return self.submit(*options, script=f"{script}; until test -e {name}.end; do sleep 0.05; done")
+
+    def pid(self, name):
+        self.until(lambda: os.path.exists(name))
+        return int(self.read(name))
+
+    def test_jobs_share_a_card_and_only_the_one_that_exceeds_its_share_is_stopped(self):
+        self.cards(1)
+        self.start(offers=1)
+        modest = self.resident("modest", "--gpu-share", "40GiB")
+        self.machine.change("GPU-0", holders=f"{self.pid('modest')}:{39 * GIB},", used=39 * GIB, percent=90)
+        greedy = self.resident("greedy", "--gpu-share", "20GiB")
+        pids = self.pid("modest"), self.pid("greedy")
+        self.shows("60 GiB leased in shares")
+        self.assertEqual(json.loads(self.fnode("user", "list", "--json"))["users"][0]["usage"]["gpu_milli"], 750)
+        self.assertIn("XLA_PYTHON_CLIENT_MEM_FRACTION=0.2406", self.fnode("logs", greedy))
+        third = self.waits("0 GPUs free, 1 with 30 GiB required", "--gpu-share", "30GiB")
+        whole = self.waits("0 GPUs free, 1 required", "--gpus", "1")
+        self.machine.change("GPU-0", holders=f"{pids[0]}:{39 * GIB},{pids[1]}:{21 * GIB},", used=60 * GIB)
+        self.until(lambda: self.job(greedy)["state"] == "failed")
+        ending = self.job(greedy)["ending"]
+        self.assertEqual(ending["reason"], "out_of_memory")
+        self.assertEqual(ending["text"], "it held 21 GiB of a GPU, more than its --gpu-share of 20 GiB")
+        self.assertEqual([self.job(job)["state"] for job in (modest, whole)], ["running", "queued"])
+        self.machine.change("GPU-0", holders="-", used=0, percent=0)
+        self.write("modest.end", "")
+        self.assertEqual([self.variables(job)["CUDA"] for job in (modest, third, whole)], ["0", "0", "0"])
+        self.assertIn("for example 6GiB", self.refused("submit", "--gpu-share", "0.5", "--", "true"))
+
     def test_sweeps_schedules_and_services_choose_cards_too(self):
         self.machine.nvidia("GPU-l", bus=9, name="NVIDIA L4")
         self.cards(2)

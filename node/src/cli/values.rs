@@ -64,6 +64,17 @@ pub(crate) fn gpu_memory(text: &str) -> Result<ByteSize, String> {
     bounded_size(text, GPU_MEMORY_MAX, BARE_SIZE_MIN)
 }
 
+/// Parses a share of a GPU. Returns bytes, and 0 for `none`.
+pub(crate) fn gpu_share(text: &str) -> Result<u64, String> {
+    match text.trim() {
+        "none" => Ok(0),
+        text if text.ends_with('%') || text.parse::<f64>().is_ok_and(|number| number <= 1.0) => {
+            Err("a share is a size of memory; write for example 6GiB, or none for whole GPUs".to_owned())
+        }
+        text => gpu_memory(text).map(|size| size.0),
+    }
+}
+
 pub(crate) fn gpu_model(text: &str) -> Result<String, String> {
     api::submit::check_gpu_model(text).map(|()| text.to_owned()).map_err(|error| error.hint)
 }

@@ -66,6 +66,7 @@ features! {
     Retraining: "retraining", "the update of a service after its retraining",
     /// See [`crate::edits`].
     JobEdits: "job-edits", "the limit of this array",
+    GpuShare: "gpu-share", "--gpu-share",
 }
 
 impl Feature {

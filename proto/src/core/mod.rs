@@ -352,6 +352,7 @@ impl Core {
             Input::Refused(node) => self.on_refused(now, node),
             Input::Submit { request, group, mut spec, inline } => {
                 self.view.require_features(&mut spec);
+                self.view.weigh_gpu_share(&mut spec.requirement);
                 let bundle = spec.bundle.filter(|_| inline.is_empty());
                 let waiting = PendingRequest::Submission { request, group, bundle };
                 self.outbox.push_request(Event::GroupSubmitted { group, spec, inline }, waiting, out);

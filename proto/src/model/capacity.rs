@@ -63,7 +63,7 @@ pub struct Requirement {
     /// CPUs in thousandths. 0 only for an external process that is tracked as a job.
     pub cpu_milli: u32,
     pub memory: ByteSize,
-    /// Number of GPUs. A job gets whole GPUs.
+    /// Number of GPUs. A job gets whole ones, unless it has a [`Self::gpu_share`].
     pub gpus: u32,
     /// Free video memory that each GPU must have.
     pub gpu_memory: ByteSize,
@@ -98,7 +98,7 @@ pub struct Reservation {
     /// CPUs in thousandths.
     pub cpu_milli: u32,
     pub memory: ByteSize,
-    /// UUIDs of the reserved GPUs.
+    /// UUIDs of the reserved GPUs, and shares of GPUs. [`Self::cards`] returns only UUIDs.
     pub gpus: BTreeSet<String>,
 }
 
@@ -246,7 +246,7 @@ impl Capacity {
         Some(Reservation {
             cpu_milli: requirement.cpu_milli,
             memory: requirement.memory,
-            gpus: gpus.map(|gpu| gpu.uuid.clone()).collect(),
+            gpus: gpus.map(|gpu| used.entry_for(gpu, requirement)).collect(),
         })
     }
 
@@ -260,7 +260,8 @@ impl Capacity {
             UnmetRequirement::CpuBusy { .. } => taken.cpu_milli > 0,
             UnmetRequirement::MemoryBusy { .. } => taken.memory.0 > 0,
             UnmetRequirement::GpuBusy { .. } => {
-                self.gpus.iter().any(|gpu| taken.gpus.contains(&gpu.uuid) && waiting.accepts(gpu))
+                let cards = taken.cards();
+                self.gpus.iter().any(|gpu| cards.contains(&gpu.uuid) && waiting.accepts(gpu))
             }
             _ => false,
         })

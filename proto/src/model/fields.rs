@@ -17,6 +17,8 @@ pub struct FieldTag<T>(u16, PhantomData<fn() -> T>);
 
 /// Why a step of a pipeline was skipped, for people.
 pub const SKIP_REASON: FieldTag<String> = FieldTag(1, PhantomData);
+/// An attempt that its node has stopped, and why, for people.
+pub const STOP_REASON: FieldTag<(crate::AttemptId, String)> = FieldTag(27, PhantomData);
 
 /// Encoded values by tag. Tags of newer software are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,8 +12,8 @@ use crate::job::GroupSpec;
 use crate::record::GroupRecord;
 use crate::size::ByteSize;
 
-/// In the fair share, a GPU counts like this many thousandths of a CPU. Machines have about eight cores for each GPU.
-const GPU_COST: u64 = 8_000;
+/// In the fair share, a GPU counts like this many CPUs. Machines have about eight cores for each GPU.
+const GPU_COST: u64 = 8;
 
 /// The limits of a user or a project. `None`: no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ pub struct Quota {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QuotaUsage {
     pub cpu_milli: u64,
-    pub gpus: u64,
+    pub gpu_milli: u64,
     pub queued: u64,
 }
 
@@ -54,7 +54,7 @@ pub enum Resource {
     Stored,
 }
 
-/// A quota that has no room for what is wanted.
+/// A quota that has no room for what is wanted. CPUs and GPUs are in thousandths.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuotaReached {
     pub holder: Holder,
@@ -67,9 +67,9 @@ pub struct QuotaReached {
 impl fmt::Display for QuotaReached {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let amount = |value: u64| match self.resource {
-            Resource::Cpus => (value as f64 / 1e3).to_string(),
+            Resource::Cpus | Resource::Gpus => (value as f64 / 1e3).to_string(),
             Resource::Stored => ByteSize(value).to_string(),
-            Resource::Gpus | Resource::Queued => value.to_string(),
+            Resource::Queued => value.to_string(),
         };
         let what = match self.resource {
             Resource::Cpus => "CPUs",
@@ -91,12 +91,12 @@ impl fmt::Display for QuotaReached {
 
 /// What a job counts in the fair share, in thousandths of a CPU.
 pub(crate) fn cost(requirement: &Requirement) -> u32 {
-    u32::try_from(u64::from(requirement.cpu_milli) + u64::from(requirement.gpus) * GPU_COST).unwrap_or(u32::MAX)
+    u32::try_from(u64::from(requirement.cpu_milli) + requirement.gpu_milli() * GPU_COST).unwrap_or(u32::MAX)
 }
 
 impl QuotaUsage {
     pub(crate) fn cost(self) -> u64 {
-        self.cpu_milli.saturating_add(self.gpus.saturating_mul(GPU_COST))
+        self.cpu_milli.saturating_add(self.gpu_milli.saturating_mul(GPU_COST))
     }
 }
 
@@ -115,14 +115,14 @@ impl Ledger {
         if spec.external_process.is_some() || (running, queued) == (0, 0) {
             return;
         }
-        let scaled = |each: u32| running.saturating_mul(each.into());
+        let scaled = |each: u64| running.saturating_mul(each.cast_signed());
         for (all, name) in [(&mut self.users, &spec.user), (&mut self.projects, &spec.project)] {
             let usage = match all.get_mut(name) {
                 Some(usage) => usage,
                 None => all.entry(name.clone()).or_default(),
             };
-            usage.cpu_milli = usage.cpu_milli.saturating_add_signed(scaled(spec.requirement.cpu_milli));
-            usage.gpus = usage.gpus.saturating_add_signed(scaled(spec.requirement.gpus));
+            usage.cpu_milli = usage.cpu_milli.saturating_add_signed(scaled(spec.requirement.cpu_milli.into()));
+            usage.gpu_milli = usage.gpu_milli.saturating_add_signed(scaled(spec.requirement.gpu_milli()));
             usage.queued = usage.queued.saturating_add_signed(queued);
             if *usage == QuotaUsage::default() {
                 all.remove(name);
@@ -170,7 +170,7 @@ impl Policy {
         for (holder, quota) in self.quotas_of(user, project) {
             let usage = ledger.of(&holder);
             for (resource, limit, used, wanted) in [
-                (Resource::Gpus, quota.gpus, usage.gpus, u64::from(each.gpus)),
+                (Resource::Gpus, quota.gpus.map(|gpus| gpus.saturating_mul(1_000)), usage.gpu_milli, each.gpu_milli()),
                 (Resource::Cpus, quota.cpu_milli, usage.cpu_milli, u64::from(each.cpu_milli)),
             ] {
                 let Some(limit) = limit.filter(|_| wanted > 0) else { continue };

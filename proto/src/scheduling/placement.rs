@@ -26,9 +26,10 @@ const NEAR_STEP: u64 = 16 << 20;
 /// The value in [`GroupSpec::near`] for a node that is chosen whenever the job fits there.
 pub(crate) const PREFERRED: ByteSize = ByteSize(u64::MAX);
 
-/// The score of a node; the smallest is the best. In this order: preferred, faster GPUs, no unused GPU, more input already
+/// The score of a node; the smallest is the best. In this order: preferred, a GPU that is shared already,
+/// faster GPUs, no unused GPU, more input already
 /// there, low load in steps of 25%, the bundle already there, exact load, this node itself, rendezvous rank.
-type NodeScore = (bool, Reverse<u64>, bool, Reverse<u64>, u64, bool, u64, bool, Reverse<[u8; 32]>);
+type NodeScore = (bool, Reverse<(bool, u64)>, bool, Reverse<u64>, u64, bool, u64, bool, Reverse<[u8; 32]>);
 
 /// The nodes where one more job of a group fits, the best first.
 pub(crate) struct Candidates<'a> {
@@ -125,7 +126,7 @@ impl Candidates<'_> {
 }
 
 fn score(group: GroupId, spec: &GroupSpec, node: NodeId, seen: &NodeView, used: &Reservation, me: NodeId) -> NodeScore {
-    let gflops = seen.capacity.best_gpus(&spec.requirement, used).iter().map(|gpu| u64::from(gpu.gflops)).sum();
+    let gflops: u64 = seen.capacity.best_gpus(&spec.requirement, used).iter().map(|gpu| u64::from(gpu.gflops)).sum();
     let has_bundle = spec.bundle.is_none_or(|bundle| {
         node == me || seen.advert.as_ref().is_some_and(|advert| advert.has_bundle(bundle.manifest))
     });
@@ -135,7 +136,8 @@ fn score(group: GroupId, spec: &GroupSpec, node: NodeId, seen: &NodeView, used: 
     let wastes_gpu = spec.requirement.gpus == 0 && !seen.capacity.gpus.is_empty();
     let rank = Reverse(rank(group, node));
     let is_other = spec.near.get(&node) != Some(&PREFERRED);
-    (is_other, Reverse(gflops), wastes_gpu, Reverse(near), load_milli / 250, !has_bundle, load_milli, node != me, rank)
+    let gpus = Reverse((seen.capacity.fills_shared_gpu(&spec.requirement, used), gflops));
+    (is_other, gpus, wastes_gpu, Reverse(near), load_milli / 250, !has_bundle, load_milli, node != me, rank)
 }
 
 #[cfg(test)]

@@ -221,6 +221,9 @@ pub struct JobDetails {
     /// Required vendor of the GPUs: `nvidia`, `amd` or `intel`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gpu_vendor: Option<String>,
+    /// Memory that the job gets of each GPU, in bytes. Absent if it gets whole GPUs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gpu_share_bytes: Option<u64>,
     /// Required Python version. Empty: any.
     #[serde(default)]
     pub python: String,
@@ -337,6 +340,7 @@ impl From<&proto::GroupSpec> for JobDetails {
             gpu_memory_bytes: requirement.gpu_memory.0,
             gpu_model: requirement.gpu_model().map(str::to_owned),
             gpu_vendor: requirement.gpu_vendor().map(str::to_owned),
+            gpu_share_bytes: requirement.gpu_share().map(|share| share.0),
             python: requirement.python.clone(),
             labels: proto::feature::user_labels(&requirement.labels),
             nodes: requirement.nodes.clone(),

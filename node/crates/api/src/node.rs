@@ -150,6 +150,9 @@ pub struct GpuInfo {
     pub gbytes_per_s: u32,
     /// Whether the GPU is reserved for a job.
     pub is_leased: bool,
+    /// Memory that is promised to jobs which share the GPU.
+    #[serde(default)]
+    pub shared_bytes: u64,
     /// Whether it is drained, or a program outside of the cluster uses it.
     #[serde(default)]
     pub is_unavailable: bool,

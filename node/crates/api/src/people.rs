@@ -69,7 +69,11 @@ impl From<QuotaInfo> for people::Quota {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct UsageInfo {
     pub cpu_milli: u64,
+    /// Rounded up.
     pub gpus: u64,
+    /// GPUs in thousandths. A share counts as its part of a GPU.
+    #[serde(default)]
+    pub gpu_milli: u64,
     pub queued: u64,
     pub stored_bytes: u64,
 }

@@ -122,15 +122,17 @@ impl Machine {
         }
     }
 
-    /// Reads the GPUs before or after the processes of a job. Whatever uses its cards `own` then is another program.
-    /// Blocks.
+    /// Reads the GPUs before or after the processes of a job. Whatever uses the cards of its reservation `own` then
+    /// is another program, unless other jobs share them. Blocks.
     pub(crate) fn check_gpus(&self, own: &BTreeSet<String>) -> GpuReport {
         self.read_gpus(Benchmark::Remembered, own, &mut lock(&self.gpu_notes))
     }
 
     fn read_gpus(&self, benchmark: Benchmark, own: &BTreeSet<String>, logged: &mut Vec<String>) -> GpuReport {
-        let report = self.inventory.probe_gpus(self.known_limits().1.gpus, benchmark);
-        let reserved = &*lock(&self.reserved) - own;
+        let mut report = self.inventory.probe_gpus(self.known_limits().1.gpus, benchmark);
+        let of_others = &*lock(&self.reserved) - own;
+        let reserved: BTreeSet<String> = of_others.iter().map(|entry| proto::gpus::card_of(entry).to_owned()).collect();
+        report.excuse(&reserved);
         self.change(|capacity| {
             let before = std::mem::take(&mut capacity.gpus);
             report.apply(capacity, &reserved);

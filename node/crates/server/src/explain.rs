@@ -257,7 +257,8 @@ fn is_implied(unmet: &UnmetRequirement, all: &[UnmetRequirement]) -> bool {
 fn gpu_wishes(required: &Requirement) -> String {
     let kind = Vec::from_iter(required.gpu_vendor().into_iter().chain(required.gpu_model())).join(" ");
     let kind = if kind.is_empty() { kind } else { format!(" ({kind})") };
-    if required.gpu_memory == ByteSize(0) { kind } else { format!("{kind} with {}", required.gpu_memory) }
+    let memory = required.gpu_memory.max(required.gpu_share().unwrap_or_default());
+    if memory == ByteSize(0) { kind } else { format!("{kind} with {memory}") }
 }
 
 /// Adds the first reasons why a node does not give out some of its GPUs.

@@ -34,6 +34,7 @@ def submit(
     image: Optional[str] = None,
     gpu_model: Optional[str] = None,
     gpu_vendor: Optional[str] = None,
+    gpu_share: Optional[str] = None,
 ) -> Deployment:
     """Submits a directory as a job. The job gets a copy of the files as they are now.
 
@@ -58,6 +59,7 @@ def submit(
     :param image: container image in which the job runs, such as ``python:3.12``. It replaces ``worker.image``.
     :param gpu_model: model of the GPUs, such as ``a100`` or ``a100,h100``. Without `num_gpus`, the job gets one GPU.
     :param gpu_vendor: vendor of the GPUs: ``nvidia``, ``amd`` or ``intel``.
+    :param gpu_share: memory of a GPU that the job shares with others, such as ``6GiB``.
     :returns: the job.
     :raises ConfigurationError: the directory or the configuration does not exist, or a configuration file is invalid.
         This is also a `ValueError`.
@@ -79,7 +81,7 @@ def submit(
     directory = job_directory if job_directory is not None else job_dir
     values = _config.job_values(project_name, num_gpus, ram)
     options = _input_options(datasets, models)
-    options += _program.options(image=image, gpu_model=gpu_model, gpu_vendor=gpu_vendor)
+    options += _program.options(image=image, gpu_model=gpu_model, gpu_vendor=gpu_vendor, gpu_share=gpu_share)
     job = submit_task({"command": task}, directory, values, params, options)
     if stream_job_logs:
         print_log(job)

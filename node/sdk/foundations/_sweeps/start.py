@@ -50,6 +50,7 @@ def sweep(
     gpu_memory: Optional[str] = None,
     gpu_model: Optional[str] = None,
     gpu_vendor: Optional[str] = None,
+    gpu_share: Optional[str] = None,
     image: Optional[str] = None,
     env: Optional[Mapping[str, str]] = None,
     secrets: Iterable[str] = (),
@@ -86,6 +87,7 @@ def sweep(
     :param name: a name for `get_sweep` and the command line.
     :param cpus: what each trial needs, with `memory`, `gpus` and `gpu_memory`. Sizes are texts such as ``"8GiB"``.
     :param gpu_model: model of the GPUs, such as ``"a100"``. `gpu_vendor` is ``nvidia``, ``amd`` or ``intel``.
+    :param gpu_share: memory of a GPU for each trial, such as ``"6GiB"``. Several trials then run on one GPU.
     :param image: container image in which the trials run. It needs the same Python version as this process.
     :param env: environment variables of the trials. `secrets` are names from ``fnode secret set``.
     :param warm: whether trials start from a process that has already imported their modules.
@@ -169,7 +171,8 @@ def prepare(task: Dict[str, Any], value: Any, given: Mapping[str, Any]) -> Dict[
     """Sends the directory and returns the job of the trials. `given` has arguments of `sweep`."""
     options = ["--env=FNODE_WARM=1"] if given.get("warm") else []
     options += ["--env=FOUNDATIONS_REUSE_PROCESS=1"] if given.get("reuse") else []
-    for key in ("name", "cpus", "memory", "gpu_memory", "gpu_model", "gpu_vendor", "image", "retries", "timeout"):
+    of_gpus = ("gpu_memory", "gpu_model", "gpu_vendor", "gpu_share")
+    for key in ("name", "cpus", "memory", *of_gpus, "image", "retries", "timeout"):
         if given.get(key) is not None:
             shown = _duration(given[key]) if key == "timeout" else given[key]
             options.append("--{}={}".format(key.replace("_", "-"), shown))

@@ -14,7 +14,7 @@ pub(crate) struct ResourceOptions {
     #[arg(long, value_name = "SIZE", value_parser = values::memory, allow_hyphen_values = true,
           help_heading = "Requirements")]
     pub(crate) memory: Option<ByteSize>,
-    /// Number of GPUs. They are of one model, and jobs do not share them
+    /// Number of GPUs. They are of one model, and only jobs with --gpu-share share them
     #[arg(long, value_name = "N", value_parser = values::gpus, allow_hyphen_values = true, help_heading = "Requirements")]
     pub(crate) gpus: Option<u32>,
     /// Free memory on each GPU. Without --gpus, the job gets one GPU
@@ -27,6 +27,10 @@ pub(crate) struct ResourceOptions {
     /// Vendor of the GPUs: nvidia, amd or intel
     #[arg(long, value_name = "VENDOR", value_parser = values::gpu_vendor, help_heading = "Requirements")]
     pub(crate) gpu_vendor: Option<String>,
+    /// Share each GPU with other jobs, and use at most this much of its memory, for example 6GiB. none: whole GPUs
+    #[arg(long, value_name = "SIZE", value_parser = values::gpu_share, allow_hyphen_values = true,
+          help_heading = "Requirements")]
+    pub(crate) gpu_share: Option<u64>,
 }
 
 impl ResourceOptions {
@@ -39,12 +43,13 @@ impl ResourceOptions {
             gpu_memory: self.gpu_memory.or(other.gpu_memory),
             gpu_model: self.gpu_model.or(other.gpu_model),
             gpu_vendor: self.gpu_vendor.or(other.gpu_vendor),
+            gpu_share: self.gpu_share.or(other.gpu_share),
         }
     }
 
     /// Without `--gpus`, the job keeps the number `before`. It gets at least one GPU if another option describes it.
     pub(crate) fn gpu_count(&self, before: u32) -> u32 {
         let is_described = self.gpu_memory.is_some() || self.gpu_model.is_some() || self.gpu_vendor.is_some();
-        self.gpus.unwrap_or(before.max(u32::from(is_described)))
+        self.gpus.unwrap_or(before.max(u32::from(is_described || self.gpu_share > Some(0))))
     }
 }

@@ -324,7 +324,10 @@ fn node_text(node: &NodeStatus) -> String {
         .gpus
         .iter()
         .map(|gpu| {
-            let leased = if gpu.is_leased { ", leased" } else { "" };
+            let leased = match gpu.shared_bytes {
+                0 => if gpu.is_leased { ", leased" } else { "" }.to_owned(),
+                bytes => format!(", {} leased in shares", ByteSize(bytes)),
+            };
             let score = if gpu.gflops > 0 {
                 format!(", {} GFLOP/s, {} GB/s", gpu.gflops, gpu.gbytes_per_s)
             } else {

@@ -87,7 +87,9 @@ fn usage_texts(usage: UsageInfo, quota: QuotaInfo) -> [String; 4] {
     };
     [
         of(usage.cpu_milli, quota.cpu_milli, |milli| (milli as f64 / 1e3).to_string()),
-        of(usage.gpus, quota.gpus, |count| count.to_string()),
+        of(usage.gpu_milli, quota.gpus.map(|gpus| gpus.saturating_mul(1_000)), |milli| {
+            (milli as f64 / 1e3).to_string()
+        }),
         of(usage.queued, quota.queued, |count| count.to_string()),
         of(usage.stored_bytes, quota.stored_bytes, |bytes| ByteSize(bytes).to_string()),
     ]

@@ -358,7 +358,8 @@ fn needs(job: &JobDetails) -> String {
         let memory =
             if job.gpu_memory_bytes > 0 { format!(" with {}", ByteSize(job.gpu_memory_bytes)) } else { String::new() };
         let kind: String = job.gpu_vendor.iter().chain(&job.gpu_model).flat_map(|word| [word, " "]).collect();
-        parts.push(format!("{} {kind}GPUs{memory}", job.gpus));
+        let share = job.gpu_share_bytes.map(|bytes| format!("a share of {} of ", ByteSize(bytes))).unwrap_or_default();
+        parts.push(format!("{share}{} {kind}GPUs{memory}", job.gpus));
     }
     if !job.python.is_empty() {
         parts.push(format!("Python {}", job.python));

@@ -26,6 +26,7 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer)
         gpu_memory_bytes: args.resources.gpu_memory.map(|memory| memory.0),
         gpu_model: args.resources.gpu_model.clone(),
         gpu_vendor: args.resources.gpu_vendor.clone(),
+        gpu_share_bytes: args.resources.gpu_share,
         timeout_s: args.timeout.map(|timeout| timeout.as_secs().max(1)),
         resume: args.resume,
         ..RerunRequest::default()

@@ -76,6 +76,7 @@ fn replica_job(options: &RevisionOptions) -> SubmitRequest {
         gpu_memory_bytes: replica.resources.gpu_memory.unwrap_or_default().0,
         gpu_model: replica.resources.gpu_model.clone(),
         gpu_vendor: replica.resources.gpu_vendor.clone(),
+        gpu_share_bytes: replica.resources.gpu_share,
         python: replica.python.clone().unwrap_or_default(),
         labels: replica.labels.iter().cloned().collect(),
         nodes: replica.nodes.iter().cloned().collect(),

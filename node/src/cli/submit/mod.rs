@@ -250,6 +250,7 @@ pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
         gpu_memory_bytes: args.resources.gpu_memory.unwrap_or_default().0,
         gpu_model: args.resources.gpu_model.clone(),
         gpu_vendor: args.resources.gpu_vendor.clone(),
+        gpu_share_bytes: args.resources.gpu_share,
         python: args.python.clone().unwrap_or_default(),
         labels: args.labels.iter().cloned().collect(),
         nodes: args.nodes.iter().cloned().collect(),

@@ -222,13 +222,14 @@ fn add_resource(options: &mut TrialOptions, entry: &YamlEntry) -> Result<(), Mis
         "gpu_memory" => options.resources.gpu_memory = Some(parsed(entry, values::gpu_memory)?),
         "gpu_model" => options.resources.gpu_model = Some(parsed(entry, values::gpu_model)?),
         "gpu_vendor" => options.resources.gpu_vendor = Some(parsed(entry, values::gpu_vendor)?),
+        "gpu_share" => options.resources.gpu_share = Some(parsed(entry, values::gpu_share)?),
         "python" => options.python = Some(parsed(entry, values::python)?),
         "labels" => options.labels = pairs(entry, values::required_label)?,
         "nodes" => options.nodes = texts(entry)?,
         "data" => options.data = texts(entry)?,
         _ => {
             let text = "this is not a resource; use cpus, memory, gpus, gpu_memory, gpu_model, gpu_vendor, \
-                        python, labels, nodes or data";
+                        gpu_share, python, labels, nodes or data";
             return Err(Mistake::new(entry, text));
         }
     }

@@ -72,6 +72,7 @@ async fn job(client: &mut Client, args: &WorkspaceStartArgs, output: Printer) ->
     job.gpu_memory_bytes = args.resources.gpu_memory.map_or(job.gpu_memory_bytes, |size| size.0);
     job.gpu_model = args.resources.gpu_model.clone().or(job.gpu_model);
     job.gpu_vendor = args.resources.gpu_vendor.clone().or(job.gpu_vendor);
+    job.gpu_share_bytes = args.resources.gpu_share.or(job.gpu_share_bytes);
     job.python = args.python.clone().unwrap_or(job.python);
     job.labels.extend(args.labels.iter().cloned());
     job.data.extend(args.data.iter().cloned());

@@ -11,6 +11,10 @@ use crate::feature::Feature;
 use crate::image::GPUS_LABEL;
 use crate::injected_bug::{InjectedBug, is_injected};
 
+mod shares;
+
+pub use shares::card_of;
+
 const PREFIX: &str = "fnode.gpu/";
 /// Labels of a job. Older nodes lack them, and so never run it.
 pub const MODEL_LABEL: &str = "fnode.gpu/model";
@@ -153,7 +157,9 @@ impl Requirement {
             && (!self.labels.contains_key(GPUS_LABEL) || is_vendor(GpuVendor::Nvidia.name()));
         let is_chosen = self.gpu_vendor().is_none_or(is_vendor)
             && self.gpu_model().is_none_or(|model| model == ANY_MODEL || is_model(&gpu.name, model));
-        gpu.memory >= self.gpu_memory && is_usable && (is_chosen || is_injected(InjectedBug::AnyGpu))
+        gpu.memory >= self.gpu_memory.max(self.gpu_share().unwrap_or_default())
+            && is_usable
+            && (is_chosen || is_injected(InjectedBug::AnyGpu))
     }
 
     /// Groups the cards that one job can get together. The slowest card of a job sets the pace of all.
@@ -208,7 +214,9 @@ impl Capacity {
 
     fn free_kinds(&self, requirement: &Requirement, used: &Reservation) -> Vec<Vec<&Gpu>> {
         let is_free = |gpu: &&Gpu| {
-            !used.gpus.contains(&gpu.uuid) && gpu.memory_free >= requirement.gpu_memory && self.is_gpu_available(gpu)
+            used.leaves_room(gpu, requirement)
+                && gpu.memory_free >= requirement.gpu_memory
+                && self.is_gpu_available(gpu)
         };
         requirement.kinds(self.gpus.iter().filter(is_free))
     }
@@ -226,8 +234,8 @@ impl Capacity {
         (free < requirement.gpus).then_some(UnmetRequirement::GpuBusy { free })
     }
 
-    /// The cards for a job: the fastest, then the closest to each other, then those with the least memory in use. Empty
-    /// if too few are free.
+    /// The cards for a job: for a share the fullest, then the fastest, then the closest to each other, then those with
+    /// the least memory in use. Empty if too few are free.
     pub(crate) fn best_gpus(&self, requirement: &Requirement, used: &Reservation) -> Vec<&Gpu> {
         let count = requirement.gpus as usize;
         if count == 0 {
@@ -235,19 +243,21 @@ impl Capacity {
         }
         let place = |gpu: &Gpu| GpuPlace::read(self.facts.get(&format!("{PLACE}{}", gpu.address()))?);
         let rank = |gpu: &Gpu| (gpu.is_instance(), gpu.memory.0.saturating_sub(gpu.memory_free.0) >> 30);
+        let promised = |gpu: &Gpu| used.promised(&gpu.uuid);
         let mut choices = Vec::new();
         for kind in self.free_kinds(requirement, used).into_iter().filter(|kind| kind.len() >= count) {
             let placed: Vec<_> = kind.into_iter().map(|gpu| (gpu, place(gpu).unwrap_or_default())).collect();
             for (first, at) in &placed {
                 let others = placed.iter().filter(|(gpu, _)| gpu.uuid != first.uuid);
                 let mut others: Vec<_> = others.map(|(gpu, place)| (at.closeness(gpu, place), *gpu)).collect();
-                others.sort_by_key(|&(close, gpu)| (Reverse(gpu.gflops), Reverse(close), rank(gpu), &gpu.pci));
+                others.sort_by_key(|&(close, gpu)| (Reverse((promised(gpu), gpu.gflops, close)), rank(gpu), &gpu.pci));
                 others.truncate(count - 1);
                 let farthest = others.iter().map(|(close, _)| *close).min();
                 let gpus: Vec<&Gpu> = [*first].into_iter().chain(others.into_iter().map(|(_, gpu)| gpu)).collect();
                 let gflops: u64 = gpus.iter().map(|gpu| u64::from(gpu.gflops)).sum();
                 let worst = gpus.iter().map(|gpu| rank(gpu)).max();
-                choices.push(((Reverse(gflops), Reverse(farthest), worst, &first.pci), gpus));
+                let shared: u64 = gpus.iter().map(|gpu| promised(gpu)).sum();
+                choices.push(((Reverse((shared, gflops, farthest)), worst, &first.pci), gpus));
             }
         }
         choices.into_iter().min_by_key(|(score, _)| *score).map(|(_, gpus)| gpus).unwrap_or_default()

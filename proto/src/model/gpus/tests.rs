@@ -126,3 +126,53 @@ fn a_job_overtakes_a_waiting_one_only_with_what_that_does_not_need() {
     let jobs = [(2_000, 0, None), (2_001, 0, None), (1, 1, Some("4090")), (1, 1, Some("a100")), (1, 2, Some("4090"))];
     assert_eq!(jobs.map(overtakes), [true, false, true, false, false]);
 }
+
+fn share(gib: u64) -> Requirement {
+    let mut requirement = Requirement { cpu_milli: 1, ..wants(1, None, None) };
+    requirement.share_gpus(Some(ByteSize(gib << 30)));
+    requirement
+}
+
+/// Reserves what a job needs, and returns its card.
+fn take(node: &Capacity, requirement: &Requirement, used: &mut Reservation) -> Option<String> {
+    let taken = node.reserve(requirement, used)?;
+    used.add(&taken);
+    taken.cards().pop_first()
+}
+
+#[test]
+fn shares_fill_one_card_after_the_other_and_keep_whole_jobs_away() {
+    let (node, mut used) = (node(&[A100, A100, A100]), Reservation::default());
+    let whole = wants(1, None, None);
+    let jobs = [share(30), share(30), share(30), whole.clone(), share(20), share(50), share(1), whole];
+    let cards = jobs.map(|job| take(&node, &job, &mut used).unwrap_or_else(|| "-".to_owned()));
+    assert_eq!(cards, ["0", "0", "1", "2", "0", "1", "-", "-"]);
+    assert_eq!(node.lacks(&share(81), &used), [UnmetRequirement::Gpu { total: 0 }]);
+}
+
+#[test]
+fn memory_of_other_programs_is_not_promised_and_that_of_jobs_counts_once() {
+    let (mut node, mut used) = (node(&[A100]), Reservation::default());
+    node.gpus[0].memory_free = ByteSize(70 << 30);
+    let first = node.reserve(&share(30), &used).unwrap();
+    used.add(&first);
+    node.gpus[0].memory_free = ByteSize(40 << 30);
+    assert!(take(&node, &share(30), &mut used).is_some());
+    assert!(!node.fits(&share(11), &used) && node.fits(&share(10), &used));
+    used.remove(&first);
+    assert!(take(&node, &share(30), &mut used).is_some());
+    assert_eq!(used.promised("0"), 60 << 30);
+}
+
+#[test]
+fn a_share_counts_as_its_part_of_the_smallest_card() {
+    use crate::test_support::{TWO, advert, view};
+    let (mut view, mut cards) = (view(&[TWO]), node(&[A100, A100]));
+    cards.gpus[1].memory = ByteSize(40 << 30);
+    assert!(view.on_advert(TWO, advert(2, &cards, crate::message::Accepting::Yes)));
+    for (gib, expected) in [(10, 250), (60, 750), (100, 1_000)] {
+        let mut requirement = share(gib);
+        view.weigh_gpu_share(&mut requirement);
+        assert_eq!(requirement.gpu_milli(), expected);
+    }
+}

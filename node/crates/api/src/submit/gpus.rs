@@ -1,8 +1,9 @@
-//! The options of a submission that choose the model and the vendor of its GPUs.
+//! The options of a submission that choose the model and the vendor of its GPUs, and its share of them.
 
+use proto::ByteSize;
 use proto::gpus::GpuVendor;
 
-use super::{SubmitRequest, check_text};
+use super::{GPU_MEMORY_MAX, SubmitRequest, check_text};
 use crate::error::ErrorBody;
 
 /// # Errors
@@ -30,7 +31,14 @@ impl SubmitRequest {
     pub fn drop_unused_gpu_options(&mut self) {
         if self.gpus == 0 {
             (self.gpu_memory_bytes, self.gpu_model, self.gpu_vendor) = (0, None, None);
+            self.gpu_share_bytes = None;
         }
+    }
+
+    /// `None` if the job gets whole GPUs.
+    #[must_use]
+    pub fn gpu_share(&self) -> Option<ByteSize> {
+        self.gpu_share_bytes.filter(|&bytes| bytes > 0).map(ByteSize)
     }
 
     pub(super) fn check_gpu_choice(&self) -> Result<(), ErrorBody> {
@@ -38,6 +46,15 @@ impl SubmitRequest {
         self.gpu_vendor.as_deref().map(check_gpu_vendor).transpose()?;
         if self.gpus == 0 && (self.gpu_model.is_some() || self.gpu_vendor.is_some()) {
             return Err(ErrorBody::bad_input("a GPU model or vendor is asked for, but no GPU", "add --gpus N"));
+        }
+        if self.gpus == 0 && self.gpu_share().is_some() {
+            return Err(ErrorBody::bad_input("a share of a GPU is asked for, but no GPU", "add --gpus N"));
+        }
+        if self.gpu_share().is_some_and(|share| share > GPU_MEMORY_MAX) {
+            return Err(ErrorBody::bad_input(
+                "the share is larger than any GPU",
+                format!("give at most {GPU_MEMORY_MAX}"),
+            ));
         }
         let other = self.gpu_vendor.as_ref().filter(|vendor| !vendor.eq_ignore_ascii_case(GpuVendor::Nvidia.name()));
         if self.image.is_some() && other.is_some() {

@@ -79,6 +79,9 @@ pub struct SubmitRequest {
     /// Required vendor of the GPUs: `nvidia`, `amd` or `intel`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gpu_vendor: Option<String>,
+    /// Memory that the job gets of each GPU, in bytes. Other jobs with a share use the same GPUs. 0: whole GPUs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gpu_share_bytes: Option<u64>,
     /// Required Python version, such as `3.11`. Empty: any.
     pub python: String,
     /// Labels that the node must have. With an empty value, the label may have any value.
@@ -158,6 +161,9 @@ pub struct RerunRequest {
     /// Required vendor of the GPUs: `nvidia`, `amd` or `intel`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gpu_vendor: Option<String>,
+    /// Memory that the job gets of each GPU, in bytes. Other jobs with a share use the same GPUs. 0: whole GPUs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gpu_share_bytes: Option<u64>,
     /// Maximum duration of an attempt, in seconds. 0: no limit.
     pub timeout_s: Option<u64>,
     /// Content id of the manifest of a bundle that the node already has. It replaces the files of the earlier job,
@@ -304,6 +310,7 @@ impl Default for SubmitRequest {
             gpu_memory_bytes: 0,
             gpu_model: None,
             gpu_vendor: None,
+            gpu_share_bytes: None,
             python: String::new(),
             labels: BTreeMap::new(),
             nodes: BTreeSet::new(),
@@ -499,6 +506,7 @@ impl SubmitRequest {
             data: self.data.clone(),
         };
         requirement.choose_gpus(self.gpu_model.as_deref(), self.gpu_vendor.as_deref());
+        requirement.share_gpus(self.gpu_share());
         requirement
     }
 }

@@ -8,7 +8,7 @@ pub(crate) mod owner;
 use std::collections::BTreeMap;
 
 use proto::event::AttemptFinished;
-use proto::fields::SKIP_REASON;
+use proto::fields::{SKIP_REASON, STOP_REASON};
 use proto::job::{BundleRef, Ending, GroupSpec};
 use proto::membership::Liveness;
 use proto::message::Accepting;
@@ -128,10 +128,7 @@ pub(crate) fn node(id: NodeId, seen: &NodeView, view: &ViewSnapshot, names: &Nam
         memory_bytes: capacity.memory.0,
         memory_free_bytes: capacity.memory.0.saturating_sub(used.memory.0),
         disk_free_bytes: capacity.disk_free.0,
-        gpus: (0..)
-            .zip(&capacity.gpus)
-            .map(|(at, gpu)| gpu_info(at, gpu, capacity, used.gpus.contains(&gpu.uuid)))
-            .collect(),
+        gpus: (0..).zip(&capacity.gpus).map(|(at, gpu)| gpu_info(at, gpu, capacity, &used)).collect(),
         gpu_notes: capacity.gpu_notes(),
         pythons: capacity.pythons.clone(),
         facts: capacity.facts.clone().into_iter().filter(|(key, _)| !proto::gpus::is_gpu_key(key)).collect(),
@@ -140,7 +137,12 @@ pub(crate) fn node(id: NodeId, seen: &NodeView, view: &ViewSnapshot, names: &Nam
 }
 
 /// Older nodes do not number their GPUs, so `position` is used for them.
-fn gpu_info(position: u32, gpu: &proto::Gpu, capacity: &proto::Capacity, is_leased: bool) -> GpuInfo {
+fn gpu_info(
+    position: u32,
+    gpu: &proto::Gpu,
+    capacity: &proto::Capacity,
+    used: &proto::capacity::Reservation,
+) -> GpuInfo {
     GpuInfo {
         number: capacity.gpu_numbers().find(|(_, address)| *address == gpu.address()).map_or(position, |it| it.0),
         vendor: gpu.vendor().map_or("", |vendor| vendor.name()).to_owned(),
@@ -154,7 +156,8 @@ fn gpu_info(position: u32, gpu: &proto::Gpu, capacity: &proto::Capacity, is_leas
         memory_free_bytes: gpu.memory_free.0,
         gflops: gpu.gflops,
         gbytes_per_s: gpu.gbytes_per_s,
-        is_leased,
+        is_leased: used.cards().contains(&gpu.uuid),
+        shared_bytes: used.promised(&gpu.uuid),
     }
 }
 
@@ -265,7 +268,7 @@ pub(crate) fn bare_line(
         line.ended_unix_ms = finished.map(|finished| finished.ended_unix_ms);
     }
     if let Some(outcome) = &job.outcome {
-        let mut ending = EndingInfo::from(&outcome.ending);
+        let mut ending = ending_info(job, outcome.attempt.map(|(it, on)| AttemptKey::of(it, on)), &outcome.ending);
         if proto::pipeline::is_skipped(spec, job) {
             line.state = JobStatus::Skipped;
             let reason = job.fields.get(&SKIP_REASON).unwrap_or_else(|error| Some(error.to_string()));
@@ -276,6 +279,18 @@ pub(crate) fn bare_line(
         line.ended_unix_ms = line.ended_unix_ms.or(Some(outcome.hlc.unix_ms));
     }
     Some(line)
+}
+
+/// An ending, with the reason that the node has given if it has stopped `attempt`.
+fn ending_info(job: &JobRecord, attempt: Option<AttemptKey>, ending: &Ending) -> EndingInfo {
+    let mut info = EndingInfo::from(ending);
+    if let Ok(Some((stopped, reason))) = job.fields.get(&STOP_REASON)
+        && attempt.is_some_and(|key| key.id(stopped.job) == stopped)
+        && matches!(ending, Ending::Stopped | Ending::OutOfMemory)
+    {
+        info.text = reason;
+    }
+    info
 }
 
 /// Whether only this node is known to have stored the end of the job.
@@ -394,7 +409,7 @@ fn attempts(job: &JobRecord, names: &Names) -> Vec<AttemptInfo> {
         let finished: Option<&AttemptFinished> = attempt.finished.as_deref();
         let lost = attempt.lost.map(Ending::Lost);
         let ending = finished.map(|finished| &finished.ending).or(lost.as_ref());
-        let mut described = ending.map(EndingInfo::from);
+        let mut described = ending.map(|ending| ending_info(job, Some(*key), ending));
         let has_gone_on = job.attempts.keys().any(|later| later.number > key.number);
         if let Some(it) = described.as_mut().filter(|_| has_gone_on && ending == Some(&Ending::Stopped)) {
             "ended, and the job went on; its log says why".clone_into(&mut it.text);

@@ -43,7 +43,8 @@ impl AllUsage {
         let jobs = self.ledger.of(holder);
         UsageInfo {
             cpu_milli: jobs.cpu_milli,
-            gpus: jobs.gpus,
+            gpus: jobs.gpu_milli.div_ceil(1_000),
+            gpu_milli: jobs.gpu_milli,
             queued: jobs.queued,
             stored_bytes: self.stored.of(holder),
         }

@@ -83,6 +83,7 @@ pub(super) fn inherit(mut old: RevisionRequest, new: RevisionRequest) -> Revisio
         old.models = new.models;
     }
     let describes_gpu = given.gpu_memory_bytes > 0 || given.gpu_model.is_some() || given.gpu_vendor.is_some();
+    let describes_gpu = describes_gpu || given.gpu_share_bytes.is_some_and(|bytes| bytes > 0);
     let job = SubmitRequest {
         command: or_old(given.command, job.command),
         cpu_milli: or_old(given.cpu_milli, job.cpu_milli),
@@ -91,6 +92,7 @@ pub(super) fn inherit(mut old: RevisionRequest, new: RevisionRequest) -> Revisio
         gpu_memory_bytes: or_old(given.gpu_memory_bytes, job.gpu_memory_bytes),
         gpu_model: given.gpu_model.or(job.gpu_model),
         gpu_vendor: given.gpu_vendor.or(job.gpu_vendor),
+        gpu_share_bytes: given.gpu_share_bytes.or(job.gpu_share_bytes),
         python: or_old(given.python, job.python),
         labels: or_old(given.labels, job.labels),
         nodes: or_old(given.nodes, job.nodes),

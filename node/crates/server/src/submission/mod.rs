@@ -146,7 +146,8 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: Rer
     let kept = |old: Option<&str>| old.filter(|_| gpus > 0).map(str::to_owned);
     let gpu_model = request.gpu_model.or(kept(required.gpu_model()));
     let gpu_vendor = request.gpu_vendor.or(kept(required.gpu_vendor()));
-    let needs_gpu = gpu_memory_bytes > 0 || gpu_model.is_some() || gpu_vendor.is_some();
+    let gpu_share_bytes = request.gpu_share_bytes.or(required.gpu_share().filter(|_| gpus > 0).map(|share| share.0));
+    let needs_gpu = gpu_memory_bytes > 0 || gpu_share_bytes > Some(0) || gpu_model.is_some() || gpu_vendor.is_some();
     let changed = SubmitRequest {
         project: spec.project.clone(),
         name: request.name.unwrap_or_else(|| spec.name.clone()),
@@ -159,6 +160,7 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: Rer
         gpu_memory_bytes,
         gpu_model,
         gpu_vendor,
+        gpu_share_bytes,
         timeout_s: request.timeout_s.unwrap_or(spec.timeout_s),
         signal: spec.options.warning.map(Into::into),
         bundle: request.bundle.unwrap_or_default(),
@@ -177,6 +179,7 @@ pub(crate) async fn change(node: &NodeHandle, spec: &mut GroupSpec, request: Rer
     (required.cpu_milli, required.memory) = (new.requirement.cpu_milli, new.requirement.memory);
     (required.gpus, required.gpu_memory) = (new.requirement.gpus, new.requirement.gpu_memory);
     required.choose_gpus(new.requirement.gpu_model(), new.requirement.gpu_vendor());
+    required.share_gpus(new.requirement.gpu_share());
     (spec.name, spec.command, spec.params_json) = (new.name, new.command, new.params_json);
     spec.timeout_s = new.timeout_s;
     if let Some((_, files)) = &bundle {

@@ -65,6 +65,7 @@ export function submitCommand(job) {
     'gpu-memory': exactSize(job.gpu_memory_bytes),
     'gpu-model': job.gpu_model,
     'gpu-vendor': job.gpu_vendor,
+    'gpu-share': exactSize(job.gpu_share_bytes),
     python: job.python || job.environment?.python,
     label: Object.entries(job.labels).map(([key, value]) => (value ? `${key}=${value}` : key)),
     node: job.nodes,

@@ -89,11 +89,11 @@ fn give_gpus(
     env: &mut BTreeMap<String, String>,
 ) -> Result<(Vec<String>, Vec<String>), StartFailure> {
     const VISIBLE: &str = "CUDA_VISIBLE_DEVICES";
-    let uuids = || run.reservation.gpus.iter().map(String::as_str);
+    let uuids = || run.reservation.gpus.iter().map(|entry| proto::gpus::card_of(entry));
     // The job's own value counts the cards of the container, and must not choose among those of the machine.
     let is_given = run.spec.env.contains_key(VISIBLE) || run.spec.secrets.contains(VISIBLE);
-    let indices = env.get(VISIBLE).filter(|_| !is_given).map_or("", String::as_str).split(',');
-    let (hooked, described) = match engine.cdi_names(uuids().zip(indices.chain(std::iter::repeat("")))) {
+    let indices = env.get(VISIBLE).filter(|_| !is_given).cloned().unwrap_or_default();
+    let (hooked, described) = match engine.cdi_names(uuids().zip(indices.split(',').chain(std::iter::repeat("")))) {
         Some(names) => (Vec::new(), names),
         None if engine.has_gpus => (uuids().map(str::to_owned).collect(), Vec::new()),
         None => {

@@ -91,9 +91,30 @@ pub(super) async fn of_gpus(jobs: &Jobs, run: &Run) -> Result<BTreeMap<String, S
     if run.reservation.gpus.is_empty() {
         return Ok(BTreeMap::new());
     }
-    let (machine, gpus) = (jobs.machine.clone(), run.reservation.gpus.clone());
-    let variables = crate::spawn::blocking(move || machine.check_gpus(&gpus).variables(&gpus)).await;
-    variables.ok().flatten().ok_or_else(|| StartFailure::DataMissing(USABLE_GPU.to_owned()))
+    let (machine, own) = (jobs.machine.clone(), run.reservation.clone());
+    let variables = crate::spawn::blocking(move || machine.check_gpus(&own.gpus).variables(&own.cards())).await;
+    let mut variables = variables.ok().flatten().ok_or_else(|| StartFailure::DataMissing(USABLE_GPU.to_owned()))?;
+    if let Some(share) = run.spec.requirement.gpu_share() {
+        let (cards, all) = (run.reservation.cards(), jobs.machine.capacity().gpus);
+        let card_bytes = all.iter().filter(|gpu| cards.contains(&gpu.uuid)).map(|gpu| gpu.memory.0).max();
+        variables.extend(of_share(share.0, card_bytes.unwrap_or(0), &run.spec.env));
+    }
+    Ok(variables)
+}
+
+/// JAX and TensorFlow take most of a card at their start, unless these variables say otherwise.
+fn of_share(bytes: u64, card_bytes: u64, given: &BTreeMap<String, String>) -> Vec<(String, String)> {
+    /// What a process needs for CUDA itself, outside of the pool of its framework.
+    const CONTEXT_BYTES: u64 = 768 << 20;
+    let pool = bytes - CONTEXT_BYTES.min(bytes / 2);
+    let mut variables =
+        vec![("FNODE_GPU_SHARE_BYTES", bytes.to_string()), ("TF_FORCE_GPU_ALLOW_GROWTH", "true".to_owned())];
+    // JAX refuses to start if it finds both names.
+    if !given.contains_key("XLA_CLIENT_MEM_FRACTION") {
+        variables
+            .push(("XLA_PYTHON_CLIENT_MEM_FRACTION", format!("{:.4}", pool as f64 / card_bytes.max(bytes) as f64)));
+    }
+    variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 /// The job's `PYTHONPATH`. It starts with the entries that the job sets. In these, `.` is replaced by the job's

@@ -27,7 +27,7 @@ use crate::jobs::results::tracking;
 use crate::jobs::results::tracking::lock;
 use crate::jobs::results::{log_times, logs, runtime_info};
 use crate::jobs::running::attempts::{AttemptUpdate, finished};
-use crate::jobs::running::{leftovers, warning};
+use crate::jobs::running::{gpus, leftovers, warning};
 use crate::jobs::{Jobs, prepare};
 use crate::spawn;
 use crate::task_report::TrackUpdate;
@@ -148,8 +148,10 @@ async fn excuse_failed_gpu(jobs: &Jobs, run: &Run, ended: &mut Ended) {
     if run.reservation.gpus.is_empty() {
         return;
     }
-    let (machine, gpus) = (jobs.machine.clone(), run.reservation.gpus.clone());
-    let Ok(Some(fault)) = spawn::blocking(move || machine.check_gpus(&gpus).fault(&gpus)).await else { return };
+    let (machine, own) = (jobs.machine.clone(), run.reservation.clone());
+    let Ok(Some(fault)) = spawn::blocking(move || machine.check_gpus(&own.gpus).fault(&own.cards())).await else {
+        return;
+    };
     let has_failed = matches!(ended.ending, Ending::Exited { code: 1.. } | Ending::Signalled { .. } | Ending::TimedOut);
     if has_failed && run.spec.on_lost == OnLost::Rerun {
         ended.ending = Ending::Stopped;
@@ -212,7 +214,9 @@ fn decide_ending(
         result.usage = Usage::default();
     }
     // A stopped attempt leaves its job unfinished, and does not count as a failure.
-    if is_replaced || trials::has_paused(&jobs.context.home, run, &result.ending) {
+    if result.ending == Ending::Stopped && gpus::has_exceeded_share(&jobs.context.home, run) {
+        result.ending = Ending::OutOfMemory;
+    } else if is_replaced || trials::has_paused(&jobs.context.home, run, &result.ending) {
         result.ending = Ending::Stopped;
     } else if matches!(last, LastSave::Suspect(fallback) if fallback.is_older) {
         let code = result.ending.exit_code();

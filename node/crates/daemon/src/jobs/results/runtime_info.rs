@@ -112,7 +112,7 @@ pub(crate) fn note(jobs: &Jobs, run: &Run, environment: Option<&Environment>) {
         with.python.clone_from(requested);
     }
     let known = jobs.machine.capacity().gpus;
-    let leased = known.into_iter().filter(|gpu| run.reservation.gpus.contains(&gpu.uuid));
+    let leased = known.into_iter().filter(|gpu| run.reservation.cards().contains(&gpu.uuid));
     with.gpus = leased
         .map(|gpu| LeasedGpu { uuid: gpu.uuid, name: gpu.name, memory_bytes: gpu.memory.0, driver: gpu.driver })
         .collect();

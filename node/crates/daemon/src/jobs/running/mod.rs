@@ -2,6 +2,7 @@
 
 pub(crate) mod attempts;
 pub mod external_process;
+pub(crate) mod gpus;
 pub(crate) mod leftovers;
 pub mod processes;
 pub(crate) mod usage;

@@ -168,6 +168,11 @@ impl JobProcesses {
             || fs::read(format!("/proc/{pid}/environ")).is_ok_and(is_marked)
     }
 
+    /// The attempt of this node to which a process belongs.
+    pub(crate) fn attempt_of(&self, pid: u32, home: &Path) -> Option<AttemptId> {
+        self.job_of(&SocketPeer::of_process(user_of(pid)?, Some(pid)), home).map(|run| run.attempt)
+    }
+
     /// The job of a process for which [`Self::is_from_job`] returns true.
     fn job_of(&self, peer: &SocketPeer, home: &Path) -> Option<Arc<Run>> {
         let pid = peer.pid?;

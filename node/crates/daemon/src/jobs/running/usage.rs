@@ -25,6 +25,8 @@ pub(crate) struct Meter {
     /// The main process of the attempt. For a script that was started by hand, this is the script.
     process: ProcessId,
     gpus: BTreeSet<String>,
+    /// Whether other jobs may hold memory of these GPUs.
+    has_share: bool,
     /// The data directory and the attempt, if it runs in a container. Then only the processes inside count.
     container: Option<(PathBuf, AttemptId)>,
     memory: MemoryGauge,
@@ -38,7 +40,12 @@ impl Meter {
     /// Creates a meter for a process. `is_new` says whether the process has just started.
     pub(crate) fn new(process: ProcessId, gpus: BTreeSet<String>, is_new: bool, now: Instant) -> Self {
         let memory = MemoryGauge::default();
-        Self { process, gpus, container: None, memory, next: now + FIRST, last: is_new.then_some((now, 0)) }
+        let last = is_new.then_some((now, 0));
+        Self { process, gpus, has_share: false, container: None, memory, next: now + FIRST, last }
+    }
+
+    pub(crate) fn with_share(self, has_share: bool) -> Self {
+        Self { has_share, ..self }
     }
 
     pub(crate) fn with_container(self, container: Option<(PathBuf, AttemptId)>) -> Self {
@@ -78,7 +85,10 @@ impl Meter {
             } else {
                 values.push(("gpu_processes", leased.iter().map(|gpu| gpu.processes).sum::<usize>() as f64));
             }
-            values.push(("gpu_memory_bytes", leased.iter().map(|gpu| gpu.memory_bytes).sum::<u64>() as f64));
+            let holders = leased.iter().flat_map(|gpu| &gpu.holders);
+            let own = holders.filter(|(pid, _)| tree.iter().any(|row| row.id.pid == *pid)).map(|(_, bytes)| bytes);
+            let bytes: u64 = if self.has_share { own.sum() } else { leased.iter().map(|gpu| gpu.memory_bytes).sum() };
+            values.push(("gpu_memory_bytes", bytes as f64));
         }
         values
     }
@@ -124,7 +134,13 @@ mod tests {
         while busy() < 20 {
             std::thread::yield_now();
         }
-        let gpu = |uuid: &str, percent| GpuUsage { uuid: uuid.to_owned(), percent, memory_bytes: 7, processes: 1 };
+        let gpu = |uuid: &str, percent| GpuUsage {
+            uuid: uuid.to_owned(),
+            percent,
+            memory_bytes: 7,
+            processes: 1,
+            holders: Vec::new(),
+        };
         let gpus = [gpu("GPU-1", Some(50)), gpu("GPU-2", Some(90))];
         let now = start + Duration::from_secs(1);
         let values = meter.read(now, &ProcessTable::read().unwrap(), &gpus);

@@ -57,4 +57,6 @@ pub struct GpuUsage {
     pub memory_bytes: u64,
     /// Number of processes that compute on it. 0 if the driver does not report them.
     pub processes: usize,
+    /// The id of each of these processes, and the bytes that it holds.
+    pub holders: Vec<(u32, u64)>,
 }

@@ -44,6 +44,8 @@ pub struct NvmlGpu {
     pub processes: usize,
     /// Bytes that these processes hold, as far as the driver reports them.
     pub process_memory: u64,
+    /// The id of each of these processes, and its bytes.
+    pub holders: Vec<(u32, u64)>,
     /// PCI addresses at the other ends of its NVLinks.
     pub links: Vec<String>,
     /// Why it does not work.
@@ -249,8 +251,8 @@ fn describe(part: &Device<'_>, index: u32, card: NvmlGpu) -> NvmlGpu {
     };
     let processes = part.running_compute_processes().unwrap_or_default();
     let held = processes.iter().map(|process| match process.used_gpu_memory {
-        UsedGpuMemory::Used(bytes) => bytes,
-        UsedGpuMemory::Unavailable => 0,
+        UsedGpuMemory::Used(bytes) => (process.pid, bytes),
+        UsedGpuMemory::Unavailable => (process.pid, 0),
     });
     NvmlGpu {
         uuid: uuid.unwrap_or_else(|_| if fault.is_some() { String::new() } else { format!("GPU-{index}") }),
@@ -260,7 +262,8 @@ fn describe(part: &Device<'_>, index: u32, card: NvmlGpu) -> NvmlGpu {
         shares_memory,
         percent: rates.ok().map(|rates| rates.gpu),
         processes: processes.len(),
-        process_memory: held.fold(0, u64::saturating_add),
+        process_memory: held.clone().fold(0, |sum: u64, (_, bytes)| sum.saturating_add(bytes)),
+        holders: held.collect(),
         fault,
         ..card
     }

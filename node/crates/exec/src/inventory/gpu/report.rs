@@ -50,6 +50,11 @@ impl GpuReport {
         capacity.gpus = offered.map(|found| found.gpu.clone()).collect();
     }
 
+    /// Lets further jobs start on the cards in `reserved`. What runs there belongs to jobs.
+    pub fn excuse(&mut self, reserved: &BTreeSet<String>) {
+        self.gpus.iter_mut().for_each(|found| found.is_in_use &= !reserved.contains(&found.gpu.uuid));
+    }
+
     /// Which of the cards `ids` does not work, and why.
     #[must_use]
     pub fn fault(&self, ids: &BTreeSet<String>) -> Option<String> {

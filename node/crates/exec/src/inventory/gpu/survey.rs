@@ -115,12 +115,14 @@ impl GpuSurvey {
                 gpu.memory.saturating_sub(gpu.memory_free)
             },
             processes: gpu.processes,
+            holders: gpu.holders,
             uuid: gpu.uuid,
         });
         let of_amd = cards(&self.root).into_iter().filter(|card| card.rocm_index.is_some()).map(|card| GpuUsage {
             percent: Some(card.busy_percent),
             memory_bytes: card.memory_used,
             processes: 0,
+            holders: Vec::new(),
             uuid: card.pci,
         });
         of_nvidia.chain(of_amd).collect()

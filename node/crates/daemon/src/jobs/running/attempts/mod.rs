@@ -354,7 +354,8 @@ impl LocalAttempts {
         let process = external
             .map_or(started.process, |external| ProcessId { pid: external.pid, start_time: external.start_time });
         let is_new = is_new && external.is_none() && !live.run.spec.env.contains_key(REUSE_VARIABLE);
-        let meter = Meter::new(process, live.run.reservation.gpus.clone(), is_new, Instant::now());
+        let meter = Meter::new(process, live.run.reservation.cards(), is_new, Instant::now());
+        let meter = meter.with_share(live.run.spec.requirement.gpu_share().is_some());
         let home = proto::image::has_image(&live.run.spec).then(|| self.jobs.context.home.dir().to_owned());
         let meter = meter.with_container(home.map(|home| (home, started.attempt)));
         self.jobs.tracks.measure(started.attempt, meter);
