@@ -151,7 +151,7 @@ fn every_invariant_holds_while_users_compete() {
             ),
         }
     }
-    let situations = ["job on hold until the end", "timeout changed"];
+    let situations = ["job gave way", "job on hold until the end", "timeout changed"];
     situations.iter().for_each(|situation| assert!(coverage.of(situation) > 0, "no seed reached: {situation}"));
 }
 
@@ -223,8 +223,8 @@ fn expect_found(name: &str, invariant: &str) {
         "I11" | "I12" => &["--services", "--seeds", SEEDS_TO_FIND],
         "I13" => &["--schedules", "--seeds", SEEDS_TO_FIND],
         "I14" => &["--upgrades", "--seeds", SEEDS_TO_FIND],
-        "I15" => &["--contention", "--seeds", SEEDS_TO_FIND],
-        _ if name == "overpromise-gpu" => &["--contention", "--seeds", SEEDS_TO_FIND],
+        "I15" | "I16" => &["--contention", "--seeds", SEEDS_TO_FIND],
+        _ if matches!(name, "overpromise-gpu" | "preemption-uses-retry") => &["--contention", "--seeds", SEEDS_TO_FIND],
         _ => &["--seeds", SEEDS_TO_FIND],
     };
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))

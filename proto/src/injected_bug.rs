@@ -59,10 +59,16 @@ pub enum InjectedBug {
     IgnoreArrayLimit = 23,
     /// I3: gives a job a share of a GPU without a look at the shares of other jobs.
     OverpromiseGpu = 24,
+    /// I16: also stops jobs that are not preemptible to make room.
+    PreemptAnyJob = 25,
+    /// I16: lets preemptible jobs displace each other.
+    PreemptInCircles = 26,
+    /// I8: counts an attempt that gave way as one of the retries.
+    PreemptionUsesRetry = 27,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 24] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 27] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -87,6 +93,9 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 24] = [
     (InjectedBug::IgnoreHold, "ignore-hold", "I15"),
     (InjectedBug::IgnoreArrayLimit, "ignore-array-limit", "I15"),
     (InjectedBug::OverpromiseGpu, "overpromise-gpu", "I3"),
+    (InjectedBug::PreemptAnyJob, "preempt-any-job", "I16"),
+    (InjectedBug::PreemptInCircles, "preempt-in-circles", "I16"),
+    (InjectedBug::PreemptionUsesRetry, "preemption-uses-retry", "I8"),
 ];
 
 #[cfg(debug_assertions)]

@@ -2,15 +2,19 @@
 
 use proto::core_io::{Input, Run};
 use proto::edits::JobEdit;
+use proto::feature::Feature;
+use proto::job::{IndexRanges, OnLost};
 use proto::record::{Record, RecordKey};
-use proto::{ByteSize, GroupId, GroupSpec, JobId, Member, Requirement};
+use proto::{AttemptId, ByteSize, GroupId, GroupSpec, JobId, Member, Requirement};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom as _;
 
 use super::invariants::Violation;
 use super::invariants::i15_holds::is_on_hold;
+use super::invariants::i16_preemption;
 use super::plan::Plan;
+use super::workload::Behaviour;
 use super::world::{SimEvent, World};
 
 const EDITS_PER_GROUP: usize = 2;
@@ -30,6 +34,13 @@ pub(crate) fn add_options(spec: &mut GroupSpec, rng: &mut StdRng) {
     if rng.random_bool(0.3) {
         spec.requirement = Requirement { cpu_milli: 200, gpus: 1, ..Requirement::default() };
         spec.requirement.share_gpus(rng.random_bool(0.8).then(|| ByteSize(rng.random_range(4..16) << 30)));
+    }
+    if rng.random_bool(0.3) {
+        // These jobs fill the hosts for so long that others have to displace them.
+        let behaviour = Behaviour { length_ms: 30_000, fails_percent: 70 };
+        (spec.command, spec.array) = (behaviour.command(), IndexRanges::from_indices(0..4));
+        (spec.retries, spec.on_lost) = (1, OnLost::Rerun);
+        Feature::Preemption.require(&mut spec.requirement, true);
     }
     if spec.len() > 1 && rng.random_bool(0.5) {
         spec.edit_options(|options| options.array_limit = Some(rng.random_range(1..4)));
@@ -84,6 +95,14 @@ impl World {
             self.coverage.count("job on hold until the end");
             self.write_edit(host, JobId::only(group), JobEdit::Hold(false))?;
         }
+        Ok(())
+    }
+
+    pub(crate) fn preempt(&mut self, host: usize, attempt: AttemptId, for_job: JobId) -> Result<(), Violation> {
+        self.coverage.count("job gave way");
+        let with_spec = |job: JobId| (job, &self.submissions[&job.group].spec);
+        i16_preemption::check(host, with_spec(attempt.job), with_spec(for_job))?;
+        self.halt(host, attempt);
         Ok(())
     }
 

@@ -53,6 +53,7 @@ impl World {
             Effect::Release(attempt) => self.release_successor(host, attempt)?,
             Effect::Withdraw(attempt) => self.halt_successor(host, attempt),
             Effect::Halt(attempt) => self.halt(host, attempt),
+            Effect::Preempt { attempt, for_job } => self.preempt(host, attempt, for_job)?,
             Effect::SetTimeout { .. } => self.coverage.count("timeout changed"),
             Effect::Fetch { position, bundle, from } => self.fetch(host, position, bundle, self.index[&from]),
             Effect::Keep { artifacts, providers, skip_if_replicated } => {
@@ -440,7 +441,7 @@ impl World {
         self.step(host, Input::Unprepared { attempt, why: Box::new(why) })
     }
 
-    fn halt(&mut self, host: usize, attempt: AttemptId) {
+    pub(crate) fn halt(&mut self, host: usize, attempt: AttemptId) {
         self.trace(|| format!("{host} -> halts {attempt}"));
         self.coverage.count("halt");
         self.halt_successor(host, attempt);

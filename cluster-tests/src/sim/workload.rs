@@ -51,7 +51,7 @@ impl Behaviour {
         self.fails_percent == POISON
     }
 
-    fn command(self) -> Vec<String> {
+    pub(crate) fn command(self) -> Vec<String> {
         vec!["behave".to_owned(), self.length_ms.to_string(), self.fails_percent.to_string()]
     }
 
@@ -273,6 +273,7 @@ fn any_requirement(rng: &mut StdRng, here: &proto::Capacity) -> Requirement {
         }
         5 => {
             requirement.labels = here.labels.clone();
+            proto::feature::Feature::Preemption.require(&mut requirement, false);
             requirement.data = here.data.clone();
         }
         _ => {}

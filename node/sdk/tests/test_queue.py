@@ -88,6 +88,23 @@ class Queue(test_pipelines.Base):
         self.reaches("failed", longer)
         self.assertEqual(self.job(longer)["ending"]["reason"], "timed_out")
 
+    def test_a_preemptible_job_runs_beyond_its_quota_saves_and_gives_way(self):
+        self.fnode("limit", "--cpus", "0.1")
+        saved = "$FNODE_CHECKPOINT_DIR/state"
+        script = f"test -e {saved} && exit 0; trap 'echo 1 > {saved}; exit 1' TERM; " + self.until_file("never")
+        willing = self.submit("--preemptible", script=script)
+        self.until(lambda: os.path.exists("started"))
+        other = self.submit("--preemptible")
+        self.fnode("job", "wait", self.submit())
+        self.fnode("job", "wait", willing, other)
+        shown = self.job(willing)
+        self.assertEqual([attempt["ending"]["reason"] for attempt in shown["attempts"]], ["stopped", "exited"])
+        self.assertEqual((shown["preemptible"], shown["retries"]), (True, 0))
+        self.assertIn("uses no retry", self.fnode("logs", willing))
+        self.fnode("project", "quota", "p", "--cpus", "0.05")
+        self.fnode("job", "wait", self.submit("--preemptible"))
+        self.assertIn("--on-lost fail", self.refused("submit", "--preemptible", "--on-lost", "fail", "--", "true"))
+
     @tiers.gate
     def test_bad_input_is_refused_with_a_remedy(self):
         for array in ("1-4%0", "1-4%", "1-4%x", "1-4%2%2", "1-4%-1"):

@@ -123,7 +123,7 @@ class Submit(Case):
     def test_the_arguments_have_their_documented_names(self):
         names = (
             "scheduler_config job_directory job_dir project_name entrypoint params ram num_gpus stream_job_logs command"
-            " datasets models image gpu_model gpu_vendor gpu_share"
+            " datasets models image gpu_model gpu_vendor gpu_share preemptible"
         )
         self.assertEqual(list(inspect.signature(foundations.submit).parameters), names.split())
 

@@ -67,6 +67,8 @@ features! {
     /// See [`crate::edits`].
     JobEdits: "job-edits", "the limit of this array",
     GpuShare: "gpu-share", "--gpu-share",
+    /// A job that requires it is preemptible.
+    Preemption: "preemption", "--preemptible",
 }
 
 impl Feature {
@@ -110,6 +112,14 @@ impl Feature {
     pub fn purpose_of(key: &str) -> Option<&str> {
         let name = key.strip_prefix(LABEL_PREFIX)?;
         Some(Self::ALL.iter().map(|feature| feature.texts()).find(|texts| texts.0 == key).map_or(name, |texts| texts.1))
+    }
+}
+
+impl Requirement {
+    /// Whether the job only uses what is idle, and gives way to other jobs.
+    #[must_use]
+    pub fn is_preemptible(&self) -> bool {
+        self.labels.contains_key(Feature::Preemption.texts().0)
     }
 }
 

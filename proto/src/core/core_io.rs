@@ -199,6 +199,8 @@ pub enum Effect {
     Withdraw(AttemptId),
     /// Stop an attempt, even if it is still being prepared. [`Input::Ended`] is still reported.
     Halt(AttemptId),
+    /// Like [`Effect::Halt`], because another job needs the resources of this preemptible attempt.
+    Preempt { attempt: AttemptId, for_job: JobId },
     /// Replace the timeout of an attempt whose process runs. It still counts from the start. 0: no limit.
     SetTimeout { attempt: AttemptId, timeout_s: u64 },
     /// Copy a bundle from another node to this node's disk, then report [`Input::Fetched`].

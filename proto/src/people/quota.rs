@@ -30,6 +30,8 @@ pub struct Quota {
 pub struct QuotaUsage {
     pub cpu_milli: u64,
     pub gpu_milli: u64,
+    /// The cost of the preemptible jobs. They count only against other preemptible jobs.
+    pub preemptible_cost: u64,
     pub queued: u64,
 }
 
@@ -95,8 +97,10 @@ pub(crate) fn cost(requirement: &Requirement) -> u32 {
 }
 
 impl QuotaUsage {
-    pub(crate) fn cost(self) -> u64 {
-        self.cpu_milli.saturating_add(self.gpu_milli.saturating_mul(GPU_COST))
+    /// What counts when a job of this kind competes with those of other users.
+    pub(crate) fn cost(self, is_preemptible: bool) -> u64 {
+        let spare = if is_preemptible { self.preemptible_cost } else { 0 };
+        self.cpu_milli.saturating_add(self.gpu_milli.saturating_mul(GPU_COST)).saturating_add(spare)
     }
 }
 
@@ -121,8 +125,13 @@ impl Ledger {
                 Some(usage) => usage,
                 None => all.entry(name.clone()).or_default(),
             };
-            usage.cpu_milli = usage.cpu_milli.saturating_add_signed(scaled(spec.requirement.cpu_milli.into()));
-            usage.gpu_milli = usage.gpu_milli.saturating_add_signed(scaled(spec.requirement.gpu_milli()));
+            if spec.requirement.is_preemptible() {
+                usage.preemptible_cost =
+                    usage.preemptible_cost.saturating_add_signed(scaled(cost(&spec.requirement).into()));
+            } else {
+                usage.cpu_milli = usage.cpu_milli.saturating_add_signed(scaled(spec.requirement.cpu_milli.into()));
+                usage.gpu_milli = usage.gpu_milli.saturating_add_signed(scaled(spec.requirement.gpu_milli()));
+            }
             usage.queued = usage.queued.saturating_add_signed(queued);
             if *usage == QuotaUsage::default() {
                 all.remove(name);
@@ -167,7 +176,7 @@ impl Policy {
     /// None may run.
     pub fn room(&self, ledger: &Ledger, user: &str, project: &str, each: &Requirement) -> Result<u64, QuotaReached> {
         let mut room = u64::MAX;
-        for (holder, quota) in self.quotas_of(user, project) {
+        for (holder, quota) in self.quotas_of(user, project).into_iter().filter(|_| !each.is_preemptible()) {
             let usage = ledger.of(&holder);
             for (resource, limit, used, wanted) in [
                 (Resource::Gpus, quota.gpus.map(|gpus| gpus.saturating_mul(1_000)), usage.gpu_milli, each.gpu_milli()),

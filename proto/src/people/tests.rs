@@ -144,7 +144,10 @@ fn the_view_counts_jobs_until_their_group_has_ended() {
         view.on_record(&RecordKey::Group(group(1)), Record::Group(record));
         view.ledger.clone()
     };
-    assert_eq!(with(2, 1).users["ada"], QuotaUsage { cpu_milli: 4_000, gpu_milli: 0, queued: 2 });
-    assert_eq!(with(1, 4).projects["vision"], QuotaUsage { cpu_milli: 2_000, gpu_milli: 0, queued: 0 });
+    assert_eq!(with(2, 1).users["ada"], QuotaUsage { cpu_milli: 4_000, gpu_milli: 0, preemptible_cost: 0, queued: 2 });
+    assert_eq!(
+        with(1, 4).projects["vision"],
+        QuotaUsage { cpu_milli: 2_000, gpu_milli: 0, preemptible_cost: 0, queued: 0 }
+    );
     assert_eq!(with(0, 5), Ledger::default());
 }

@@ -8,7 +8,7 @@
 //! - a job that it depends on had the wrong outcome,
 //! - the last copy of its files was lost permanently.
 //!
-//! Injected bug: `losses-use-up-retries`.
+//! Injected bugs: `losses-use-up-retries`, `preemption-uses-retry`.
 
 use std::collections::BTreeMap;
 

@@ -7,6 +7,7 @@ pub(crate) mod i12_versions;
 pub(crate) mod i13_schedules;
 pub(crate) mod i14_features;
 pub(crate) mod i15_holds;
+pub(crate) mod i16_preemption;
 mod i1_accepted;
 mod i2_outcome;
 mod i3_capacity;
@@ -30,7 +31,7 @@ use super::plan::Plan;
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// `I1` to `I15`, `once`, `checkpoints`, `limits`, or `core` if a check in the core itself panicked.
+    /// `I1` to `I16`, `once`, `checkpoints`, `limits`, or `core` if a check in the core itself panicked.
     pub invariant: &'static str,
     /// A description of the violation.
     pub what: String,

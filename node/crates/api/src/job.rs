@@ -277,6 +277,9 @@ pub struct JobDetails {
     pub on_lost: OnLostOption,
     /// Jobs with a higher priority start first.
     pub priority: i32,
+    /// Whether the job gives way to other jobs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub preemptible: bool,
     /// Jobs that must end before this job starts.
     #[serde(default)]
     pub after: Vec<DependencyInfo>,
@@ -355,6 +358,7 @@ impl From<&proto::GroupSpec> for JobDetails {
             retries: spec.retries,
             on_lost: spec.on_lost.into(),
             priority: spec.priority,
+            preemptible: requirement.is_preemptible(),
             params_json: spec.params_json.clone(),
             ..Self::default()
         }

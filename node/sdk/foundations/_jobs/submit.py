@@ -35,6 +35,7 @@ def submit(
     gpu_model: Optional[str] = None,
     gpu_vendor: Optional[str] = None,
     gpu_share: Optional[str] = None,
+    preemptible: bool = False,
 ) -> Deployment:
     """Submits a directory as a job. The job gets a copy of the files as they are now.
 
@@ -60,6 +61,7 @@ def submit(
     :param gpu_model: model of the GPUs, such as ``a100`` or ``a100,h100``. Without `num_gpus`, the job gets one GPU.
     :param gpu_vendor: vendor of the GPUs: ``nvidia``, ``amd`` or ``intel``.
     :param gpu_share: memory of a GPU that the job shares with others, such as ``6GiB``.
+    :param preemptible: whether the job only uses what is idle, and gives way to other jobs.
     :returns: the job.
     :raises ConfigurationError: the directory or the configuration does not exist, or a configuration file is invalid.
         This is also a `ValueError`.
@@ -82,6 +84,7 @@ def submit(
     values = _config.job_values(project_name, num_gpus, ram)
     options = _input_options(datasets, models)
     options += _program.options(image=image, gpu_model=gpu_model, gpu_vendor=gpu_vendor, gpu_share=gpu_share)
+    options += _program.options(preemptible=preemptible)
     job = submit_task({"command": task}, directory, values, params, options)
     if stream_job_logs:
         print_log(job)

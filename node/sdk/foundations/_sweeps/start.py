@@ -56,6 +56,7 @@ def sweep(
     secrets: Iterable[str] = (),
     retries: Optional[int] = None,
     timeout: Union[None, float, str] = None,
+    preemptible: bool = False,
     warm: bool = True,
     reuse: bool = False,
     cache: Optional[bool] = None,
@@ -90,6 +91,7 @@ def sweep(
     :param gpu_share: memory of a GPU for each trial, such as ``"6GiB"``. Several trials then run on one GPU.
     :param image: container image in which the trials run. It needs the same Python version as this process.
     :param env: environment variables of the trials. `secrets` are names from ``fnode secret set``.
+    :param preemptible: whether trials only use what is idle, and give way to other jobs.
     :param warm: whether trials start from a process that has already imported their modules.
     :param reuse: whether one process may run many trials of a function, one after another. This is for trials that
         take milliseconds. They share the state of installed packages, and they do not use the cache.
@@ -171,6 +173,7 @@ def prepare(task: Dict[str, Any], value: Any, given: Mapping[str, Any]) -> Dict[
     """Sends the directory and returns the job of the trials. `given` has arguments of `sweep`."""
     options = ["--env=FNODE_WARM=1"] if given.get("warm") else []
     options += ["--env=FOUNDATIONS_REUSE_PROCESS=1"] if given.get("reuse") else []
+    options += ["--preemptible"] if given.get("preemptible") else []
     of_gpus = ("gpu_memory", "gpu_model", "gpu_vendor", "gpu_share")
     for key in ("name", "cpus", "memory", *of_gpus, "image", "retries", "timeout"):
         if given.get(key) is not None:

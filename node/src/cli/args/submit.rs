@@ -141,6 +141,9 @@ pub(crate) struct SubmitArgs {
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(i32).range(-1_000_000..=1_000_000),
           allow_negative_numbers = true, help_heading = "Scheduling")]
     pub(crate) priority: i32,
+    /// Use only what is idle, also beyond your quota. The job saves and gives way to others without using a retry
+    #[arg(long, help_heading = "Scheduling")]
+    pub(crate) preemptible: bool,
     /// Start after another job; repeatable. TRIGGER is all_succeeded (default), all_failed, all_done, one_succeeded,
     /// one_failed or one_done
     #[arg(long = "after", value_name = "JOB[:TRIGGER]", value_parser = values::after, help_heading = "Scheduling")]

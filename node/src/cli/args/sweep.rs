@@ -201,6 +201,9 @@ pub(crate) struct TrialOptions {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=1000),
           allow_negative_numbers = true, help_heading = "Scheduling")]
     pub(crate) retries: Option<u32>,
+    /// Trials use only what is idle, also beyond your quota, and give way to other jobs without using a retry
+    #[arg(long, help_heading = "Scheduling")]
+    pub(crate) preemptible: bool,
 }
 
 /// What a command does after it has started trials.

@@ -344,6 +344,7 @@ fn marks_text(job: &JobDetails) -> String {
         (job.line.archived, "archived"),
         (job.kept, "kept"),
         (job.on_hold, "on hold"),
+        (job.preemptible, "preemptible"),
         (job.stop_requested, "asked to stop"),
     ];
     marks.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect::<Vec<_>>().join(", ")

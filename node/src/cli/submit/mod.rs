@@ -274,6 +274,7 @@ pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
         checkpoint: args.checkpoint.clone(),
         grace_s: args.grace.map(|grace| grace.as_secs().max(1)),
         signal: args.signal.clone(),
+        preemptible: args.preemptible,
     })
 }
 

@@ -67,6 +67,9 @@ impl SweepFile {
             "program" => self.program = Some(text(entry)?),
             "command" => self.command = command(entry)?,
             "warm" => options.warm = parsed(entry, |text| text.parse().map_err(|_| "write true or false".to_owned()))?,
+            "preemptible" => {
+                options.preemptible = parsed(entry, |text| text.parse().map_err(|_| "write true or false".to_owned()))?
+            }
             "image" => options.image = Some(parsed(entry, crate::cli::args::image_name)?),
             "timeout" => options.timeout = Some(parsed(entry, values::duration)?),
             "retries" => options.retries = Some(parsed(entry, retries)?),

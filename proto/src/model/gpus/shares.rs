@@ -107,6 +107,14 @@ impl Reservation {
 }
 
 impl Capacity {
+    /// Predicts the free memory of the cards when the attempt with this reservation has ended.
+    pub(crate) fn free_gpu_memory(&mut self, ended: &Reservation) {
+        for gpu in &mut self.gpus {
+            let freed = if ended.gpus.contains(&gpu.uuid) { gpu.memory.0 } else { ended.promised(&gpu.uuid) };
+            gpu.memory_free = gpu.memory.min(ByteSize(gpu.memory_free.0.saturating_add(freed)));
+        }
+    }
+
     /// Whether a job would share a card that has a share already. Then more cards stay whole.
     pub(crate) fn fills_shared_gpu(&self, requirement: &Requirement, used: &Reservation) -> bool {
         requirement.gpu_share().is_some()

@@ -59,8 +59,23 @@ impl Coordinator {
                 rooms.promise(assignment.worker, assignment.version, &spec.requirement);
             }
         }
-        let mut turns = Turns::default();
-        for (class, queue) in self.backlog.classes().filter(|(class, _)| rooms.may_fit(&class.requirement)) {
+        for are_preemptible in [false, true] {
+            self.place_kind(now, are_preemptible, &mut rooms, view, out);
+        }
+    }
+
+    /// Places either the preemptible jobs or the others.
+    fn place_kind<'a>(
+        &mut self,
+        now: Now,
+        are_preemptible: bool,
+        rooms: &mut Rooms<'a>,
+        view: &'a View,
+        out: &mut Out,
+    ) {
+        let mut turns = Turns::new(are_preemptible);
+        let of_kind = self.backlog.classes().filter(|(class, _)| class.requirement.is_preemptible() == are_preemptible);
+        for (class, queue) in of_kind.filter(|(class, _)| rooms.may_fit(&class.requirement)) {
             queue.groups.keys().take(1).for_each(|&first| turns.add(first, class.clone()));
         }
         let is_shared = turns.has_several_users() || view.policy.limits_running();

@@ -24,9 +24,15 @@ pub(super) struct Turns {
     ranked: BTreeSet<(u64, GroupId, String)>,
     /// Users who are new, or who have had the last turn.
     unranked: BTreeSet<String>,
+    /// Whether the classes are those of preemptible jobs.
+    are_preemptible: bool,
 }
 
 impl Turns {
+    pub(super) fn new(are_preemptible: bool) -> Self {
+        Self { are_preemptible, ..Self::default() }
+    }
+
     /// After the first turn, `class` must belong to the user of the last one.
     pub(super) fn add(&mut self, group: GroupId, class: Arc<Class>) {
         self.unranked.insert(class.user.clone());
@@ -40,7 +46,8 @@ impl Turns {
     /// The next group, and how many of its jobs may be offered. The user with the lowest share comes first. Priority
     /// and age decide among the groups of one user.
     pub(super) fn next(&mut self, ledger: &Ledger, view: &View) -> Option<(GroupId, Arc<Class>, u64)> {
-        let used = |user: &str| ledger.users.get(user).map_or(0, |usage| usage.cost());
+        let are_preemptible = self.are_preemptible;
+        let used = |user: &str| ledger.users.get(user).map_or(0, |usage| usage.cost(are_preemptible));
         for user in std::mem::take(&mut self.unranked) {
             if let Some((_, group, _)) = self.by_user.get(&user).and_then(BTreeSet::first) {
                 self.ranked.insert((view.policy.share(&user, used(&user)), *group, user));

@@ -65,6 +65,8 @@ struct Asked {
     until: Timestamp,
     /// Offers have arrived. The reply ends with the next announcement of the coordinator.
     is_being_answered: bool,
+    /// The job fits only if preemptible attempts give way.
+    is_claim: bool,
 }
 
 #[derive(Debug)]
@@ -119,7 +121,8 @@ impl Pull {
     pub(crate) fn record_duration(&mut self, group: GroupId, spec: &GroupSpec, took: Duration) {
         // Only the end of a long job is recent.
         let spent_ms = u64::try_from(took.min(SPENT_HALF_LIFE).as_millis()).unwrap_or(u64::MAX);
-        let spent = spent_ms.saturating_mul(u64::from(cost(&spec.requirement)));
+        let charged = if spec.requirement.is_preemptible() { 0 } else { cost(&spec.requirement) };
+        let spent = spent_ms.saturating_mul(u64::from(charged));
         let projects = match self.spent.get_mut(&spec.user) {
             Some(projects) => projects,
             None => self.spent.entry(spec.user.clone()).or_default(),
@@ -169,13 +172,25 @@ impl Pull {
     /// The requirement for which resources are kept free, unless it is that of `spec`.
     pub(crate) fn room_kept_from(&self, spec: &GroupSpec) -> Option<&Requirement> {
         let held = &self.demands.get(&self.held_back_for?)?.demand;
-        (!held.is_of(spec)).then_some(&held.requirement)
+        (!held.is_of(spec) && !spec.requirement.is_preemptible()).then_some(&held.requirement)
     }
 
     /// Whether it is the turn of another user. Otherwise the coordinator with the fastest offers would get all room.
     pub(crate) fn has_asked_for_another_user(&self, spec: &GroupSpec) -> bool {
         let asked = self.asked.as_ref().and_then(|asked| self.demands.get(&(asked.coordinator, asked.group)));
-        asked.is_some_and(|heard| heard.demand.user != spec.user)
+        asked.is_some_and(|Heard { demand, .. }| {
+            match (demand.requirement.is_preemptible(), spec.requirement.is_preemptible()) {
+                (true, false) => false,
+                (false, true) => true,
+                _ => demand.user != spec.user,
+            }
+        })
+    }
+
+    /// Whether an offer is the reply to a request for a job that would displace preemptible ones.
+    pub(crate) fn has_asked_to_claim(&self, from: NodeId, spec: &GroupSpec) -> bool {
+        let asked = self.asked.as_ref().filter(|it| it.is_claim && it.coordinator == from && !it.is_being_answered);
+        asked.and_then(|asked| self.demands.get(&(from, asked.group))).is_some_and(|heard| heard.demand.is_of(spec))
     }
 
     pub(crate) fn may_ask(&self, now: Now) -> bool {
@@ -210,7 +225,8 @@ impl Pull {
             }
             let requirement = &demand.requirement;
             let held = self.held_back_for.map(|key| &self.demands[&key].demand.requirement);
-            if held.is_some_and(|held| !worker.offered().may_overtake(requirement, held, &planned)) {
+            let is_spare = requirement.is_preemptible();
+            if !is_spare && held.is_some_and(|held| !worker.offered().may_overtake(requirement, held, &planned)) {
                 continue;
             }
             let lacks = view.lacks(view.me, requirement, &planned);
@@ -219,12 +235,15 @@ impl Pull {
             let waiting = worker.waiting_of(group);
             let low = waiting < ahead.div_ceil(2);
             let only_busy = lacks.iter().all(is_busy);
-            if lacks.is_empty() || (low && only_busy) {
+            let is_blocked = worker.is_blocked_by_claims(requirement);
+            let is_claim =
+                only_busy && (is_blocked || !lacks.is_empty()) && worker.may_claim(&demand.user, requirement);
+            if is_claim || (!is_blocked && (lacks.is_empty() || (low && only_busy))) {
                 let abreast = if held.is_some() { 1 } else { abreast(requirement, &planned, worker.offered()) };
                 let count = (abreast + ahead.saturating_sub(waiting)).clamp(1, u64::from(demand.waiting));
-                let count = u32::try_from(count).unwrap_or(u32::MAX);
+                let count = if is_claim { 1 } else { u32::try_from(count).unwrap_or(u32::MAX) };
                 let until = now.at + REQUEST_RETRY;
-                self.asked = Some(Asked { coordinator, group, until, is_being_answered: false });
+                self.asked = Some(Asked { coordinator, group, until, is_being_answered: false, is_claim });
                 out.send(coordinator, Message::Pull { group, count });
                 return;
             }
@@ -232,7 +251,7 @@ impl Pull {
                 first_waiting.get_or_insert(&demand.user);
             }
             let waited = Duration::from_millis(now.unix_ms.saturating_sub(demand.submitted_unix_ms));
-            if only_busy && ahead == 0 && waited > HOLD_BACK_AFTER && keeps_room(demand, worker, view) {
+            if only_busy && ahead == 0 && !is_spare && waited > HOLD_BACK_AFTER && keeps_room(demand, worker, view) {
                 self.held_back_for.get_or_insert((coordinator, group));
             }
         }
@@ -272,16 +291,20 @@ fn abreast(requirement: &Requirement, planned: &Reservation, capacity: &Capacity
     u64::from(cpus).min(memory.unwrap_or(u64::MAX))
 }
 
-/// Sort key of a demand. The jobs of users and projects that use the least come first. For a user, the jobs that run
+/// Sort key of a demand. Preemptible jobs come last.
+///
+/// The jobs of users and projects that use the least come first. For a user, the jobs that run
 /// anywhere count, together with the recent ones of this node.
-fn turn(demand: &Demand, pull: &Pull, worker: &Worker, view: &View) -> (u64, u64, i64, u64, GroupId) {
+fn turn(demand: &Demand, pull: &Pull, worker: &Worker, view: &View) -> (bool, u64, u64, i64, u64, GroupId) {
+    let is_spare = demand.requirement.is_preemptible();
     let (held_by_user, held_by_project) = worker.held_by(&demand.user, &demand.project);
-    let held_by_user = held_by_user.max(view.ledger.users.get(&demand.user).map_or(0, |usage| usage.cost()));
+    let held_by_user = held_by_user.max(view.ledger.users.get(&demand.user).map_or(0, |usage| usage.cost(is_spare)));
     let spent = pull.spent.get(&demand.user);
     let spent_by_user: u64 = spent.map_or(0, |projects| projects.values().sum());
     let spent_by_project = spent.and_then(|projects| projects.get(&demand.project)).copied().unwrap_or(0);
     let weight = |held: u64, spent: u64| spent.saturating_add(held.saturating_mul(HELD_COUNTS_MS));
     (
+        is_spare,
         view.policy.share(&demand.user, weight(held_by_user, spent_by_user)),
         weight(held_by_project, spent_by_project),
         -i64::from(demand.priority),

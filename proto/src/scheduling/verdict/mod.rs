@@ -58,8 +58,15 @@ pub fn judge(spec: &GroupSpec, job: JobId, record: &JobRecord, stop_requested: b
         return done((key, &Ending::Lost(LostReason::CrashLimit)));
     }
     let failed = || finished().filter(|(_, ending)| ending.state() == JobState::Failed && counts(ending));
+    let is_charged =
+        |ending: &Ending| *ending == Ending::Stopped && injected_bug::is_injected(InjectedBug::PreemptionUsesRetry);
     match failed().next_back() {
-        Some(last) if failed().count() > spec.retries as usize => done(last),
+        Some(last)
+            if failed().count() + finished().filter(|(_, ending)| is_charged(ending)).count()
+                > spec.retries as usize =>
+        {
+            done(last)
+        }
         _ => JobVerdict::Needed,
     }
 }

@@ -46,7 +46,7 @@ impl Worker {
     pub(crate) fn return_foreign(&mut self, now: Now, out: &mut Out) {
         self.withdraw_successors(out, |worker, _, slot| !worker.admits(slot));
         let is_foreign = |slot: &Slot| !self.admits(slot);
-        let waiting = self.waiting.order.iter().copied();
+        let waiting = self.waiting.order.iter().chain(&self.preemption.claims).copied();
         let foreign: Vec<AttemptId> = waiting.filter(|id| self.slots.get(id).is_some_and(is_foreign)).collect();
         for attempt in foreign {
             self.halt(now, attempt, out);
@@ -74,12 +74,18 @@ impl Worker {
     /// Gives back the chosen jobs among those that were accepted in advance.
     pub(super) fn return_where(&mut self, now: Now, out: &mut Out, is_chosen: impl Fn(AttemptId, &Slot) -> bool) {
         self.withdraw_successors(out, |_, attempt, slot| is_chosen(attempt, slot));
-        let waiting = self.waiting.order.iter().copied().filter(|attempt| is_chosen(*attempt, &self.slots[attempt]));
+        let waiting = self
+            .waiting
+            .order
+            .iter()
+            .chain(&self.preemption.claims)
+            .copied()
+            .filter(|attempt| is_chosen(*attempt, &self.slots[attempt]));
         self.return_waiting(now, waiting.collect(), out);
     }
 
     /// Refuses attempts from the queue after all. This leaves nothing in the log, unless the coordinator has changed.
-    fn return_waiting(&mut self, now: Now, attempts: Vec<AttemptId>, out: &mut Out) {
+    pub(super) fn return_waiting(&mut self, now: Now, attempts: Vec<AttemptId>, out: &mut Out) {
         if attempts.is_empty() {
             return;
         }
@@ -186,6 +192,7 @@ impl Worker {
         if failure == StartFailure::DiskFull {
             self.disk_full_until = now.at + DISK_FULL_FOR;
         }
+        self.note_useless_claim(now, attempt);
         let ending = Ending::NotStarted(failure);
         let Some(Slot { phase: Phase::Running { halted, .. }, .. }) = self.slots.get(&attempt) else { return };
         let halted = *halted;

@@ -40,6 +40,7 @@ const OVERTAKE_MAX: usize = 16;
 mod edited;
 mod handover;
 mod offers;
+mod preemption;
 mod successors;
 
 /// The state of the worker.
@@ -55,6 +56,7 @@ pub(crate) struct Worker {
     waiting: AcceptedAttempts,
     announced: BTreeSet<AttemptId>,
     successors: successors::Successors,
+    preemption: preemption::Preemption,
     /// Accepted CPUs for each user and project, in thousandths. Waiting jobs are included.
     shares: BTreeMap<String, BTreeMap<String, u64>>,
     fences: BTreeMap<GroupId, Claim>,
@@ -99,6 +101,8 @@ struct Slot {
 enum Phase {
     /// Accepted in advance. No resources are reserved yet.
     Waiting,
+    /// Waits until preemptible attempts have given way.
+    Claiming,
     /// The start is written to the log before the process is started; see [`is_suspicious`].
     Announced { reservation: Reservation, until: Timestamp, seq: Option<u64> },
     /// Passed to the daemon in advance. It gets the reservation of `after`, and may start before the core learns that.
@@ -119,6 +123,7 @@ impl Worker {
             waiting: AcceptedAttempts::default(),
             announced: BTreeSet::new(),
             successors: successors::Successors::default(),
+            preemption: preemption::Preemption::default(),
             shares: BTreeMap::new(),
             fences: BTreeMap::new(),
             pull: Pull::default(),
@@ -226,6 +231,7 @@ impl Worker {
         if accepting != Accepting::Yes {
             self.return_where(now, out, |_, slot| !accepting.takes(&slot.spec.requirement));
         }
+        self.start_claims(now, view, out);
         self.release_successors(now, out);
         let mut at = 0;
         let mut stuck: Option<GroupId> = None;
@@ -244,17 +250,22 @@ impl Worker {
             };
             self.waiting.order.remove(at);
             self.waiting.subtract(attempt, &slot.spec.requirement);
-            self.used.add(&reservation);
-            if is_suspicious(attempt, view) {
-                slot.phase = Phase::Announced { reservation, until: now.at + ANNOUNCE_FOR, seq: None };
-                self.announced.insert(attempt);
-                out.events.push(Event::AttemptStarted { attempt, started_unix_ms: now.unix_ms });
-            } else {
-                self.start(now, attempt, reservation, view, out);
-            }
+            self.begin(now, attempt, reservation, view, out);
         }
         self.run_announced(now, view, out);
         self.add_successors(now, view, out);
+    }
+
+    /// Reserves the resources of an attempt, and starts or announces it.
+    fn begin(&mut self, now: Now, attempt: AttemptId, reservation: Reservation, view: &View, out: &mut Out) {
+        self.used.add(&reservation);
+        if let Some(slot) = self.slots.get_mut(&attempt).filter(|_| is_suspicious(attempt, view)) {
+            slot.phase = Phase::Announced { reservation, until: now.at + ANNOUNCE_FOR, seq: None };
+            self.announced.insert(attempt);
+            out.events.push(Event::AttemptStarted { attempt, started_unix_ms: now.unix_ms });
+        } else {
+            self.start(now, attempt, reservation, view, out);
+        }
     }
 
     fn start(&mut self, now: Now, attempt: AttemptId, reservation: Reservation, view: &View, out: &mut Out) {
@@ -351,6 +362,7 @@ impl Worker {
         self.unreported.remove(&attempt);
         let slot = self.slots.remove(&attempt)?;
         self.share(&slot.spec, -1);
+        self.preemption.forget(attempt);
         match &slot.phase {
             Phase::Running { reservation, .. } | Phase::Announced { reservation, .. } => {
                 self.used.remove(reservation);
@@ -358,11 +370,16 @@ impl Worker {
             }
             Phase::Successor { after, .. } => self.successors.remove(*after),
             Phase::Waiting => self.waiting.subtract(attempt, &slot.spec.requirement),
+            Phase::Claiming => {}
         }
         Some(slot)
     }
 
     fn share(&mut self, spec: &GroupSpec, sign: i64) {
+        if spec.requirement.is_preemptible() {
+            self.preemption.willing = self.preemption.willing.saturating_add_signed(sign);
+            return;
+        }
         let projects = self.shares.entry(spec.user.clone()).or_default();
         let held = projects.entry(spec.project.clone()).or_default();
         *held = held.saturating_add_signed(sign * i64::from(crate::people::cost(&spec.requirement)));
@@ -444,7 +461,7 @@ impl Worker {
                 }
                 false
             }
-            Phase::Waiting | Phase::Announced { .. } => {
+            Phase::Waiting | Phase::Claiming | Phase::Announced { .. } => {
                 self.release(now, attempt, out);
                 self.report(Box::new(ended(attempt, Ending::Stopped, now)), Vec::new(), out);
                 true
@@ -467,6 +484,7 @@ impl Worker {
             }
         }
         self.return_overdue(now, out);
+        self.make_room(now, out);
         let slots = &self.slots;
         let alive = |group: &GroupId| view.groups.contains_key(group) || slots.range(of_group(*group)).next().is_some();
         self.fences.retain(|group, _| alive(group));
@@ -506,7 +524,7 @@ impl Worker {
                     sum.add(reservation);
                 }
                 Phase::Waiting => waiting.add(attempt, &slot.spec.requirement),
-                Phase::Successor { .. } => {}
+                Phase::Successor { .. } | Phase::Claiming => {}
             }
         }
         self.check_successors();

@@ -17,6 +17,7 @@ impl Worker {
         let Offer { group, epoch, members, mut checkpoints, spec, position } = offer;
         let mut reply = OfferReply { group, epoch, accepted: Vec::new(), refused: Vec::new(), lacks: Vec::new() };
         let welcome = self.fence(group, Claim { epoch, coordinator: from }, view);
+        let mut is_wanted_claim = self.pull.has_asked_to_claim(from, &spec);
         self.pull.on_reply(from, group);
         let never = view.lacks(view.me, &spec.requirement, &Reservation::default());
         let open = welcome
@@ -34,10 +35,13 @@ impl Worker {
             let attempt = AttemptId { job, epoch, number };
             let may_overtake = |held| self.capacity.may_overtake(&spec.requirement, held, &self.planned());
             let open = open && held.as_ref().is_none_or(may_overtake) && !view.is_on_hold(job);
+            let (open, is_blocked) =
+                (open && !view.is_stop_requested(job), self.is_blocked_by_claims(&spec.requirement));
+            let fits = self.fits_beside_planned(&spec.requirement) && !is_blocked;
+            let claims = std::mem::take(&mut is_wanted_claim) && !fits && self.may_claim(&spec.user, &spec.requirement);
             if welcome && self.knows(attempt, view) {
                 reply.accepted.push((member, number));
-            } else if open && !view.is_stop_requested(job) && self.room(group, &spec.requirement, starting) {
-                let fits = self.fits_beside_planned(&spec.requirement);
+            } else if open && (claims || (!is_blocked && self.room(group, &spec.requirement, starting))) {
                 let slot = Slot {
                     spec: spec.clone(),
                     definition: definition.clone(),
@@ -47,7 +51,11 @@ impl Worker {
                     timeout_s: None,
                     phase: Phase::Waiting,
                 };
-                self.accept(attempt, slot);
+                if claims {
+                    self.claim(now, attempt, slot, out)
+                } else {
+                    self.accept(attempt, slot)
+                }
                 // Reserve the GPUs now. Otherwise it is unknown which GPUs are free for the next job.
                 if spec.requirement.gpus > 0 {
                     self.run_next(now, view, out);

@@ -799,3 +799,45 @@ fn a_running_job_ignores_a_hold_and_gets_each_new_timeout() {
     // It may have been in preparation until now.
     assert_eq!(did(|out| worker.follow_timeout(attempt(7, 1, 1), &view, out)), sets(0));
 }
+
+#[test]
+fn the_youngest_preemptible_attempt_gives_way_to_a_job_that_the_worker_has_asked_for() {
+    let mut view = view(&[TWO]);
+    let current = Capacity { labels: crate::feature::Feature::labels().collect(), ..capacity(4_000) };
+    assert!(view.on_advert(ME, advert(2, &current, Accepting::Yes)));
+    let mut worker = open(&view);
+    worker.set_capacity(current);
+    let (mut willing, urgent) = (spec(1_000), spec(1_000));
+    crate::feature::Feature::Preemption.require(&mut willing.requirement, true);
+    for (number, spec) in [(1, &willing), (2, &willing), (3, &spec(2_000))] {
+        did(|out| worker.on_offer(at(number.into()), TWO, offer(number, 1, &[1], spec), &view, out));
+        did(|out| worker.run_next(at(number.into()), &view, out));
+    }
+    assert!(!worker.may_claim("ada", &willing.requirement) && !worker.may_claim("ada", &spec(3_000).requirement));
+    let (requirement, user, project) = (urgent.requirement.clone(), urgent.user.clone(), urgent.project.clone());
+    let demand = crate::message::Demand {
+        group: group(7),
+        waiting: 1,
+        requirement,
+        user,
+        project,
+        priority: 0,
+        submitted_unix_ms: at(0).unix_ms,
+    };
+    worker.pull_mut().on_demands(at(5), TWO, vec![demand]);
+    assert_eq!(
+        did(|out| worker.ask(at(5), &view, out)),
+        Did::sent([(TWO, Message::Pull { group: group(7), count: 1 })])
+    );
+    let accepted = did(|out| worker.on_offer(at(6), TWO, offer(7, 1, &[1], &urgent), &view, out));
+    assert_eq!(accepted, says(TWO, reply(7, 1, &[1], &[])));
+    let preempts = Did::ordered([Effect::Preempt { attempt: attempt(2, 1, 1), for_job: job(7) }]);
+    for (ms, expected) in [(9_000, Did::NOTHING), (10_002, preempts), (11_000, Did::NOTHING)] {
+        assert_eq!(did(|out| worker.on_tick(at(ms), &view, out)), expected, "{ms} ms");
+    }
+    did(|out| worker.on_ended(at(12_000), Box::new(finished(attempt(2, 1, 1), Ending::Stopped)), Vec::new(), out));
+    let again = did(|out| worker.on_offer(at(12_000), TWO, offer(2, 1, &[2], &willing), &view, out));
+    assert_eq!(again, says(TWO, reply(2, 1, &[], &[2])));
+    assert_eq!(did(|out| worker.run_next(at(12_000), &view, out)), Did::ordered([run(7, 1, 1, &urgent)]));
+    worker.check_invariants();
+}

@@ -135,6 +135,9 @@ pub struct SubmitRequest {
     /// Signal that warns the job before its timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub signal: Option<SignalInfo>,
+    /// Whether the job only uses what is idle, also beyond its quotas, and gives way to other jobs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub preemptible: bool,
 }
 
 /// What to change when a job is submitted again. Fields that are absent do not change.
@@ -334,6 +337,7 @@ impl Default for SubmitRequest {
             checkpoint: None,
             grace_s: None,
             signal: None,
+            preemptible: false,
         }
     }
 }
@@ -507,6 +511,7 @@ impl SubmitRequest {
         };
         requirement.choose_gpus(self.gpu_model.as_deref(), self.gpu_vendor.as_deref());
         requirement.share_gpus(self.gpu_share());
+        proto::feature::Feature::Preemption.require(&mut requirement, self.preemptible);
         requirement
     }
 }

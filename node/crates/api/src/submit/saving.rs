@@ -12,6 +12,7 @@ const SIGNALS: [(&str, u8); 8] =
     [("USR1", 10), ("USR2", 12), ("TERM", 15), ("INT", 2), ("HUP", 1), ("QUIT", 3), ("URG", 23), ("XCPU", 24)];
 /// Maximum time between SIGTERM and SIGKILL: one day.
 const GRACE_MAX_S: u64 = 24 * 3_600;
+const PREEMPTIBLE_GRACE_MAX_S: u64 = 600;
 /// Maximum length of the path of a checkpoint directory, in bytes.
 const PATH_MAX: usize = 1_024;
 
@@ -68,6 +69,15 @@ impl SubmitRequest {
     pub(super) fn options(&self) -> Result<JobOptions, ErrorBody> {
         if self.grace_s.is_some_and(|grace_s| grace_s > GRACE_MAX_S) {
             return Err(ErrorBody::bad_input("the grace period is longer than a day", "give --grace at most 24h"));
+        }
+        if self.preemptible && self.on_lost == super::OnLostOption::Fail {
+            return Err(ErrorBody::bad_input("a preemptible job may run more than once", "leave out --on-lost fail"));
+        }
+        if self.preemptible && self.grace_s > Some(PREEMPTIBLE_GRACE_MAX_S) {
+            return Err(ErrorBody::bad_input(
+                "other jobs wait while a preemptible one saves",
+                "give --grace at most 10m",
+            ));
         }
         Ok(JobOptions {
             checkpoint: self.checkpoint.as_deref().map(checkpoint_path).transpose()?,

@@ -48,6 +48,13 @@ impl LoopActor {
                 self.attempts.halt(attempt, &mut reports);
                 self.on_reports(reports);
             }
+            Effect::Preempt { attempt, .. } => {
+                self.attempts.note(
+                    attempt,
+                    "another job needs the resources; this one runs again later, and uses no retry".to_owned(),
+                );
+                self.run_effect(Effect::Halt(attempt));
+            }
             Effect::SetTimeout { attempt, timeout_s } => self.attempts.set_timeout(attempt, timeout_s),
             Effect::Fetch { position, bundle, from } => self.fetch(position, bundle, from),
             Effect::Keep { artifacts, providers, skip_if_replicated } => {

@@ -410,7 +410,8 @@ fn attempts(job: &JobRecord, names: &Names) -> Vec<AttemptInfo> {
         let lost = attempt.lost.map(Ending::Lost);
         let ending = finished.map(|finished| &finished.ending).or(lost.as_ref());
         let mut described = ending.map(|ending| ending_info(job, Some(*key), ending));
-        let has_gone_on = job.attempts.keys().any(|later| later.number > key.number);
+        let has_gone_on =
+            (job.outcome.is_none() && job.stop.is_none()) || job.attempts.keys().any(|later| later.number > key.number);
         if let Some(it) = described.as_mut().filter(|_| has_gone_on && ending == Some(&Ending::Stopped)) {
             "ended, and the job went on; its log says why".clone_into(&mut it.text);
         }

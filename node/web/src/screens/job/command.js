@@ -82,6 +82,6 @@ export function submitCommand(job) {
     after: job.after.map(({ job, trigger }) => `${job}:${trigger}`),
   };
   const flag = ([name, values]) => [values].flat().flatMap((value) => (value ? [`--${name}`, String(value)] : []));
-  const files = job.bundle ? [] : ['--no-bundle'];
-  return joinWords(['fnode', 'submit', ...Object.entries(options).flatMap(flag), ...files, '--', ...job.command]);
+  const switches = [job.preemptible && '--preemptible', !job.bundle && '--no-bundle'].filter(Boolean);
+  return joinWords(['fnode', 'submit', ...Object.entries(options).flatMap(flag), ...switches, '--', ...job.command]);
 }

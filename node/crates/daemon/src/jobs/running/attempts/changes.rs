@@ -17,7 +17,8 @@ impl LocalAttempts {
         }
     }
 
-    fn note(&self, attempt: AttemptId, text: String) {
+    /// Writes a line into the log of an attempt.
+    pub(crate) fn note(&self, attempt: AttemptId, text: String) {
         if let Some(live) = self.table.get(&attempt).filter(|live| live.run.spec.capture) {
             let (jobs, run) = (self.jobs.clone(), live.run.clone());
             spawn::blocking(move || note_in_log(&jobs, &run, &text));
