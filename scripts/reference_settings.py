@@ -23,6 +23,8 @@ MEANINGS = {
     "gateway_cert": "File with the TLS certificate for services. With it, `gateway_tls` is on by default",
     "gateway_key": "File with the key of `gateway_cert`",
     "job_disk_max": "Stop a running job whose files are larger than this size",
+    "gpu_idle_warn": "Warn if a job has left [a GPU idle](../gpus.md#idle-cards) for this time, or `off`",
+    "gpu_idle_stop": "Stop a job that has left all its GPUs idle for this time, or `off`",
     "page": "ADDRESS:PORT at which [invited people](../page-access.md#for-people-without-an-account) open the web page",
     "page_cert": "File with the TLS certificate for `page`. Without it, the node signs one itself",
     "page_key": "File with the key of that certificate",

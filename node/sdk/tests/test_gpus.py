@@ -154,6 +154,22 @@ class Gpus(test_pipelines.Base):
         self.assertEqual([self.variables(job)["CUDA"] for job in (modest, third, whole)], ["0", "0", "0"])
         self.assertIn("for example 6GiB", self.refused("submit", "--gpu-share", "0.5", "--", "true"))
 
+    def test_an_idle_card_gives_a_warning_and_only_all_idle_cards_stop_a_job(self):
+        self.cards(2)
+        self.start(offers=2, FNODE_GPU_IDLE_WARN="1s", FNODE_GPU_IDLE_STOP="10s")
+        job = self.resident("job", "--gpus", "2", "--retries", "1")
+        self.pid("job")
+        self.machine.change("GPU-0", percent=80)
+        self.until(lambda: "1 of its 2 GPUs less than 5 %" in self.fnode("jobs"))
+        self.assertIn("fnode: warning: it has used", self.fnode("logs", job))
+        self.machine.change("GPU-1", percent=80)
+        self.until(lambda: "warning" not in self.job(job))
+        for card in ("GPU-0", "GPU-1"):
+            self.machine.change(card, percent=1)
+        self.until(lambda: self.job(job)["state"] == "stopped")
+        self.assertEqual(self.job(job)["ending"]["text"], "it has used 2 of its 2 GPUs less than 5 % for 10 s")
+        self.assertEqual(self.job(job)["tags"], {})
+
     def test_sweeps_schedules_and_services_choose_cards_too(self):
         self.machine.nvidia("GPU-l", bus=9, name="NVIDIA L4")
         self.cards(2)

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use crate::event::{Event, Mark};
 use crate::feature::Feature;
-use crate::id::{GroupId, JobId, Member, NodeId};
+use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
 use crate::injected_bug::{InjectedBug, is_injected};
 use crate::record::{GroupRecord, JobRecord, Marks, Stamp};
 use crate::view::View;
@@ -19,6 +19,8 @@ const TIMEOUT: &str = "fnode=timeout_s";
 const ARRAY_LIMIT: &str = "fnode=array_limit";
 /// A tag of an array in which single jobs were edited.
 const MEMBERS: &str = "fnode=members";
+/// A warning of the worker, after the id of the attempt and a space. It is no edit.
+const WARNING: &str = "fnode=warning";
 
 /// One change. The priority and the limit only apply to a whole group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +48,17 @@ pub(crate) struct QueueRules {
 #[must_use]
 pub fn is_reserved_tag(key: &str) -> bool {
     key.starts_with(PREFIX)
+}
+
+/// The event with which a worker shows a warning about a running attempt to users, or removes it.
+#[must_use]
+pub fn warning_event(attempt: AttemptId, text: Option<&str>) -> Event {
+    let key = WARNING.to_owned();
+    let mark = match text {
+        Some(text) => Mark::Tagged { key, value: format!("{attempt} {text}") },
+        None => Mark::Untagged { key },
+    };
+    Event::Marked { job: attempt.job, mark }
 }
 
 impl JobEdit {
@@ -81,6 +94,13 @@ impl Marks {
 }
 
 impl GroupRecord {
+    /// The warning about an attempt of the job with the record `job`.
+    #[must_use]
+    pub fn warning<'a>(&'a self, job: &'a JobRecord, attempt: AttemptId) -> Option<&'a str> {
+        let (_, text) = job.marks.tags.get(WARNING).or_else(|| self.marks.tags.get(WARNING))?;
+        text.as_ref()?.strip_prefix(&format!("{attempt} "))
+    }
+
     /// Whether the group, or its job with the record `job`, must not start.
     #[must_use]
     pub fn is_on_hold(&self, job: Option<&JobRecord>) -> bool {

@@ -105,6 +105,9 @@ pub struct JobLine {
     /// Why a running job is paused for the owner of its node. Empty if it is not.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub paused: String,
+    /// What the node of a running job warns about, for example an idle GPU. Empty if there is nothing.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub warning: String,
     /// Whether only the answering node is known to have stored the end of the job. The end cannot change any more once
     /// a second node has stored it.
     #[serde(default)]

@@ -52,6 +52,8 @@ pub struct Config {
     pub copy_rate: Option<ByteSize>,
     /// Maximum size of the files of one running job. `None` for no limit.
     pub job_disk_max: Option<ByteSize>,
+    /// What happens with jobs that do not use their GPUs.
+    pub idle_gpus: proto::gpus::idle::IdleGpuRules,
     /// Variables for all jobs on this node.
     pub job_variables: BTreeMap<String, String>,
     /// Object stores to which this node writes.
@@ -93,6 +95,7 @@ impl Config {
             retention: Retention::default(),
             copy_rate: None,
             job_disk_max: None,
+            idle_gpus: Default::default(),
             job_variables: BTreeMap::new(),
             places: Places::default(),
             snapshot_rules: SnapshotRules::default(),

@@ -316,7 +316,11 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     }
     spawn::task(crate::cluster::reach::watch(node.context.clone(), failed_dials, actor.machine.clone()));
     spawn::task(tracking::watch(node.jobs.clone(), actor.reports.0.clone()));
-    spawn::task(crate::jobs::running::gpus::watch(node.jobs.clone(), actor.attempts.runner().clone()));
+    spawn::task(crate::jobs::running::gpus::watch(
+        node.jobs.clone(),
+        actor.attempts.runner().clone(),
+        config.idle_gpus,
+    ));
     let jobs = node.jobs.clone();
     spawn::blocking(move || jobs.warm_runtime_info());
     let ended = spawn::task(actor.run());

@@ -142,11 +142,11 @@ async fn waiting(node: &NodeHandle, id: JobId, names: &Names) -> Result<String, 
     Ok(explain::short_reason(&explain::explanation(id, &explanation, &group, names)))
 }
 
-/// What happens to a job whose node cannot be reached, or else why it is paused. Usually empty.
+/// What happens to a job whose node cannot be reached, or else why it is paused, or else its warning. Usually empty.
 pub(crate) fn away(node: &NodeHandle, id: JobId, line: &JobLine, view: &ViewSnapshot) -> Result<String, ApiError> {
     let Some(worker) = &line.node else { return Ok(String::new()) };
     let Some(text) = worker.id.parse::<NodeId>().ok().and_then(|id| explain::away(id, &worker.name, view)) else {
-        return Ok(line.paused.clone());
+        return Ok(if line.paused.is_empty() { &line.warning } else { &line.paused }.clone());
     };
     let submitted = node.group(id.group)?.and_then(|group| group.submitted);
     let next = match submitted.map(|submitted| submitted.spec.on_lost) {

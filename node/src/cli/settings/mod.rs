@@ -4,6 +4,7 @@
 //! is determined first.
 
 mod desktop;
+mod idle_gpus;
 mod network;
 mod sharing;
 mod this_machine;
@@ -92,6 +93,7 @@ pub(crate) struct Settings {
     users: Setting<Users>,
     socket: Setting<PathBuf>,
     desktop: desktop::DesktopSettings,
+    idle_gpus: idle_gpus::IdleGpuSettings,
 }
 
 /// The content of `config.toml`.
@@ -118,6 +120,8 @@ struct ConfigFile {
     page_cert: Option<PathBuf>,
     page_key: Option<PathBuf>,
     job_disk_max: Option<toml::Value>,
+    gpu_idle_warn: Option<toml::Value>,
+    gpu_idle_stop: Option<toml::Value>,
     env: Option<BTreeMap<String, toml::Value>>,
     copy_rate: Option<toml::Value>,
     archive: Option<String>,
@@ -185,6 +189,7 @@ impl Settings {
         let mut file = read_file(&path)?;
         let source = SettingSources { path, variables };
         let desktop = desktop::DesktopSettings::read(&source, args, &mut file)?;
+        let idle_gpus = idle_gpus::IdleGpuSettings::read(&source, &mut file)?;
         let network = network::NetworkSettings::read(&source, args, &mut file)?;
         let (listen, api) = (source.listen(args, file.listen)?, source.api(args, file.api)?);
         let (retention, blobs_max) = source.limits(args, file.retention, file.blobs_max)?;
@@ -239,6 +244,7 @@ impl Settings {
             users,
             socket,
             desktop,
+            idle_gpus,
             home,
         })
     }
@@ -271,6 +277,7 @@ impl Settings {
             cache_trust: self.cache_trust.value,
             snapshot_rules: SnapshotRules { every: self.log_snapshot_every.value, horizon: self.log_horizon.value },
             when_idle: self.desktop.into_config(),
+            idle_gpus: self.idle_gpus.into_config(),
             exe,
             respawn_args: respawn,
         }
@@ -343,7 +350,12 @@ impl Settings {
             shown("users", users, &self.users.origin),
             shown("socket", self.socket.value.display().to_string(), &self.socket.origin),
         ];
-        settings.into_iter().chain(self.network.shown()).chain(self.desktop.shown()).collect()
+        settings
+            .into_iter()
+            .chain(self.network.shown())
+            .chain(self.idle_gpus.shown())
+            .chain(self.desktop.shown())
+            .collect()
     }
 }
 

@@ -11,6 +11,7 @@ use crate::feature::Feature;
 use crate::image::GPUS_LABEL;
 use crate::injected_bug::{InjectedBug, is_injected};
 
+pub mod idle;
 mod shares;
 
 pub use shares::card_of;

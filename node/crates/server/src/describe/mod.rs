@@ -262,6 +262,7 @@ pub(crate) fn bare_line(
         line.node = Some(names.of(key.worker));
         if attempt.is_running() && job.outcome.is_none() {
             line.paused = names.pause(key.worker, spec);
+            line.warning = group.warning(job, key.id(id)).unwrap_or_default().to_owned();
         }
         let finished = attempt.finished.as_deref();
         line.started_unix_ms = started(attempt);

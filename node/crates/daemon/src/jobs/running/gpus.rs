@@ -1,21 +1,27 @@
-//! Watches the GPUs of running attempts, and stops an attempt that holds more memory than its share.
+//! Watches the GPUs of running attempts, stops an attempt that holds more memory than its share, and warns
+//! about idle cards.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use exec::client::RunnerHandle;
 use exec::inventory::gpu::GpuUsage;
 use exec::protocol::LOG_MODE;
-use proto::ByteSize;
 use proto::core_io::Run;
+use proto::edits::warning_event;
 use proto::event::Event;
 use proto::fields::{STOP_REASON, TaggedFields};
+use proto::gpus::idle::{IDLE_PERCENT, IdleGpuNews, IdleGpuRules, IdleGpuWatch};
 use proto::job_options::GRACE_DEFAULT;
+use proto::owner::{ACTIVE_FACT, pauses};
+use proto::{AttemptId, ByteSize, JobRole, Timestamp};
 
 use crate::home::Home;
 use crate::jobs::Jobs;
 use crate::jobs::prepare::attempt_dir;
 use crate::jobs::results::collect::note_in_log;
+use crate::jobs::results::references::millis;
 use crate::spawn;
 
 const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -28,20 +34,30 @@ pub(crate) fn has_exceeded_share(home: &Home, run: &Run) -> bool {
 }
 
 /// Runs as long as the daemon.
-pub(crate) async fn watch(jobs: Arc<Jobs>, runner: RunnerHandle) {
+pub(crate) async fn watch(jobs: Arc<Jobs>, runner: RunnerHandle, rules: IdleGpuRules) {
+    let (began, mut watches) = (Instant::now(), BTreeMap::<AttemptId, IdleGpuWatch>::new());
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let mut runs = jobs.running();
         runs.retain(|run| !run.reservation.gpus.is_empty());
+        watches.retain(|attempt, _| runs.iter().any(|run| run.attempt == *attempt));
         if runs.is_empty() {
             continue;
         }
         let (shared, runner) = (jobs.clone(), runner.clone());
         let look = move || {
             let usage = shared.machine.gpu_usage();
-            runs.iter().filter_map(|run| enforce_share(&shared, &runner, run, &usage)).collect::<Vec<_>>()
+            let (now, mut events) = (Timestamp(millis(began.elapsed())), Vec::new());
+            for run in &runs {
+                events.extend(enforce_share(&shared, &runner, run, &usage));
+                let news =
+                    watches.entry(run.attempt).or_default().on_sample(now, rules, &percents(&shared, run, &usage));
+                events.extend(news.into_iter().flat_map(|news| on_idle_news(&shared, run, rules, news)));
+            }
+            (watches, events)
         };
-        let Ok(events) = spawn::blocking(look).await else { return };
+        let Ok((kept, events)) = spawn::blocking(look).await else { return };
+        watches = kept;
         write(&jobs, events).await;
     }
 }
@@ -69,6 +85,50 @@ fn enforce_share(jobs: &Jobs, runner: &RunnerHandle, run: &Run, usage: &[GpuUsag
     // Its neighbours need the memory, so it gets no long grace period. After an error, the next look tries again.
     let _ = runner.stop(run.attempt, run.spec.options.grace().min(GRACE_DEFAULT));
     is_news.then(|| explain_stop(jobs, run, format!("it held {held} of a GPU, more than its --gpu-share of {share}")))
+}
+
+/// The utilization of each card of `run`. Its cards count as busy if it waits for people, or is paused for the owner.
+fn percents(jobs: &Jobs, run: &Run, usage: &[GpuUsage]) -> Vec<(String, Option<u32>)> {
+    let is_paused = jobs.machine.capacity().facts.get(ACTIVE_FACT).is_some_and(|owners| pauses(owners, &run.spec));
+    let may_idle = is_paused || matches!(run.spec.role, JobRole::Replica { .. } | JobRole::Workspace(_));
+    let with_percent = |card: String| {
+        // An instance has no utilization, and counts as busy while a process has it open.
+        let of_instance = |gpu: &GpuUsage| card.starts_with("MIG-").then_some(if gpu.processes > 0 { 100 } else { 0 });
+        let percent = usage.iter().find(|gpu| gpu.uuid == card).and_then(|gpu| gpu.percent.or(of_instance(gpu)));
+        (card, if may_idle { Some(100) } else { percent })
+    };
+    run.reservation.cards().into_iter().map(with_percent).collect()
+}
+
+/// Tells users about it, and returns the events for the log. Blocks.
+fn on_idle_news(jobs: &Jobs, run: &Run, rules: IdleGpuRules, news: IdleGpuNews) -> Vec<Event> {
+    let length = |time: Option<Duration>| match time.unwrap_or_default().as_secs() {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds => format!("{} min", seconds / 60),
+    };
+    let idle = |cards: usize, time| {
+        let which = match run.reservation.gpus.len() {
+            1 => "its GPU".to_owned(),
+            all => format!("{cards} of its {all} GPUs"),
+        };
+        format!("it has used {which} less than {IDLE_PERCENT} % for {}", length(time))
+    };
+    match news {
+        IdleGpuNews::Busy => vec![warning_event(run.attempt, None)],
+        IdleGpuNews::Warn(cards) => {
+            let stop = rules
+                .stop_after
+                .map(|time| format!("; a job is stopped when all have been idle for {}", length(Some(time))));
+            let text = idle(cards, rules.warn_after) + &stop.unwrap_or_default();
+            note_in_log(jobs, run, &format!("warning: {text}"));
+            jobs.context.notice(format!("job {}: {text}", run.attempt.job));
+            vec![warning_event(run.attempt, Some(&text))]
+        }
+        IdleGpuNews::Stop => {
+            let reason = idle(run.reservation.gpus.len(), rules.stop_after);
+            vec![explain_stop(jobs, run, reason), Event::StopRequested { job: run.attempt.job }]
+        }
+    }
 }
 
 fn explain_stop(jobs: &Jobs, run: &Run, reason: String) -> Event {
