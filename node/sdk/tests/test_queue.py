@@ -106,6 +106,19 @@ class Queue(test_pipelines.Base):
         self.assertIn("--on-lost fail", self.refused("submit", "--preemptible", "--on-lost", "fail", "--", "true"))
 
     @tiers.gate
+    def test_usage_has_the_reserved_hours_of_each_project(self):
+        self.assertIn("no job has run since", self.fnode("usage"))
+        job = self.submit(script="sleep 0.2")
+        self.fnode("job", "wait", job)
+        shown, report = self.job(job), json.loads(self.fnode("usage", "--by", "project", "--json"))
+        [row] = report["rows"]
+        self.assertEqual((row["project"], row["user"], row["gpu_hours"], row["gpu_used"]), ("p", "", 0, None))
+        self.assertAlmostEqual(row["cpu_hours"], 0.1 * (shown["ended_unix_ms"] - shown["started_unix_ms"]) / 3.6e6)
+        self.assertIn("total", self.fnode("usage"))
+        self.assertIn("no job has run since", self.fnode("usage", "--project", "other"))
+        self.assertIn("week, user, project", self.refused("usage", "--by", "day"))
+
+    @tiers.gate
     def test_bad_input_is_refused_with_a_remedy(self):
         for array in ("1-4%0", "1-4%", "1-4%x", "1-4%2%2", "1-4%-1"):
             self.assertIn("as in 1-100%4", self.refused("submit", "--no-bundle", "--array", array, "--", "true"))

@@ -4,6 +4,7 @@
 //! The node that gets a request decides. No event is ever refused when the log is applied, because rights and deeds
 //! reach the nodes in different orders.
 
+pub mod hours;
 mod quota;
 mod rights;
 #[cfg(test)]

@@ -160,6 +160,45 @@ pub struct MemberRequest {
     pub level: AccessLevel,
 }
 
+/// `GET /usage`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct UsageQuery {
+    /// What has its own rows, separated by commas: `user`, `project`, `week`. Empty: all three.
+    pub by: String,
+    /// Number of weeks up to the current one, at most 520. 0: 4.
+    pub weeks: u32,
+    /// Only jobs of this user.
+    pub user: String,
+    /// Only jobs of this project.
+    pub project: String,
+}
+
+/// The hours that jobs have reserved. Projects that the caller cannot read are left out.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct UsageReport {
+    /// The first Monday, such as `2026-11-16`. Weeks begin at 00:00 UTC.
+    pub since: String,
+    /// The newest week first, then the most GPU hours.
+    pub rows: Vec<UsageRow>,
+    pub total: UsageRow,
+}
+
+/// `week`, `user` and `project` are empty unless the report is divided by them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct UsageRow {
+    /// Its Monday.
+    pub week: String,
+    pub user: String,
+    pub project: String,
+    pub gpu_hours: f64,
+    /// The part of the time in which the GPUs were computing, 0 to 1. `null`: not measured.
+    pub gpu_used: Option<f64>,
+    pub cpu_hours: f64,
+    /// The used part of the reserved CPU time. It is above 1 if jobs used more CPUs than they asked for.
+    pub cpu_used: Option<f64>,
+}
+
 /// `POST /tokens`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]

@@ -354,6 +354,7 @@ fn own_routes() -> Vec<Route> {
 fn scheduling_routes() -> Vec<Route> {
     vec![
         Route::new(Method::PATCH, "/jobs/{id}/scheduling", JobUser, "Hold or release a job, or change its priority, its timeout or the limit of its array", jobs::edit::edit).takes::<EditRequest>().gives::<Done>(),
+        Route::new(Method::GET, "/usage", Reader, "Get the GPU hours and CPU hours of users and projects, by week", people::hours::show).asks::<api::people::UsageQuery>().gives::<api::people::UsageReport>(),
     ]
 }
 

@@ -34,7 +34,7 @@ pub(crate) use job::{
 pub(crate) use node::{LabelArgs, NodeArgs, NodeCommand, RemoveNodeArgs, StartArgs, address};
 pub(crate) use page::{PageArgs, WebhookCommand};
 pub(crate) use people::{
-    AuditArgs, Limit, MemberCommand, ProjectQuotaArgs, QuotaOptions, TokenCommand, UserArgs, UserCommand,
+    AuditArgs, Limit, MemberCommand, ProjectQuotaArgs, QuotaOptions, TokenCommand, UsageArgs, UserArgs, UserCommand,
 };
 pub(crate) use pipeline::{PipelineCommand, PipelineFollowArgs, PipelineRetryArgs, PipelineRunArgs};
 pub(crate) use schedule::{ScheduleAddArgs, ScheduleCommand, ScheduleEditArgs, ScheduleOptions};
@@ -227,6 +227,9 @@ pub(crate) enum Command {
     /// Show who has changed what, when and from where, and who was refused
     #[command(after_help = people::AUDIT_EXAMPLES)]
     Audit(AuditArgs),
+    /// Show GPU hours and CPU hours by user, project and week, and how much of them was really used
+    #[command(after_help = people::USAGE_EXAMPLES)]
+    Usage(UsageArgs),
     /// Install the Python package that tracks jobs
     #[command(subcommand_required = true)]
     Sdk(SdkArgs),

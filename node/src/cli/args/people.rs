@@ -7,6 +7,30 @@ use clap::{Args, Subcommand};
 
 use crate::cli::values;
 
+pub(crate) const USAGE_EXAMPLES: &str = "\
+EXAMPLES:
+  fnode usage
+  fnode usage --by user --weeks 12
+  fnode usage --by week --project mnist --json";
+
+#[derive(Debug, Args)]
+pub(crate) struct UsageArgs {
+    /// What has its own rows, separated by commas
+    #[arg(long, value_name = "COLUMNS", value_delimiter = ',', value_parser = ["week", "user", "project"],
+          default_value = "week,user,project")]
+    pub(crate) by: Vec<String>,
+    /// Number of weeks up to the current one. A week begins on Monday at 00:00 UTC
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u32).range(1..=520),
+          allow_negative_numbers = true)]
+    pub(crate) weeks: u32,
+    /// Only jobs of this user
+    #[arg(long, value_name = "USER")]
+    pub(crate) user: Option<String>,
+    /// Only jobs of this project
+    #[arg(long, value_name = "NAME")]
+    pub(crate) project: Option<String>,
+}
+
 pub(crate) const AUDIT_EXAMPLES: &str = "\
 Admins see all entries. Others see their own, and those of the projects that they administer.
 

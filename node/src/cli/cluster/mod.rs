@@ -7,6 +7,7 @@ pub(crate) mod gc;
 pub(crate) mod join;
 pub(crate) mod people;
 pub(crate) mod start;
+pub(crate) mod usage;
 
 use std::io::{IsTerminal as _, Read as _, Write as _};
 use std::time::Duration;

@@ -2,6 +2,7 @@
 //! checks that other features call are in `rights/`.
 
 pub(crate) mod audit;
+pub(crate) mod hours;
 pub(crate) mod members;
 pub(crate) mod tokens;
 mod usage;

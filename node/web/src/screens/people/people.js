@@ -1,4 +1,4 @@
-// The users of the cluster with their rights, shares and quotas. A second tab has the tokens.
+// The users of the cluster with their rights, shares and quotas. Further tabs have their hours and the tokens.
 
 import { html } from '../../vendor/preact.js';
 import { isAdmin, maySubmit, path, send, session } from '../../core/api.js';
@@ -9,10 +9,16 @@ import { href, param, projectHref, setParams, useTitle } from '../../core/route.
 import { Button, Empty, ErrorNotice, PageHead, Pending, SearchInput, Tabs } from '../../ui/basics.js';
 import { List } from '../../ui/lists.js';
 import { act, ask, Field, Menu } from '../../ui/overlays.js';
+import { Hours } from './hours.js';
 import { askForQuota, LIMITS, Usage } from './quota.js';
 import { askForToken, Tokens } from './tokens.js';
 
-const TABS = Object.entries({ '': 'Users', tokens: 'Tokens' });
+const TABS = Object.entries({ '': 'Users', usage: 'Usage', tokens: 'Tokens' });
+const LEADS = {
+  '': 'When the cluster is full, each user gets a share of it, in proportion to their weight.',
+  usage: 'What jobs have reserved, and how much of it they have really used.',
+  tokens: 'A token lets a program or a browser act as a user.',
+};
 /** A shorter list needs no search. */
 const SEARCH_FROM = 15;
 
@@ -48,18 +54,16 @@ const COLUMNS = [
 
 export default function People() {
   useTitle('People');
-  const tab = param('tab') === 'tokens' ? 'tokens' : '';
-  const lead = tab
-    ? 'A token lets a program or a browser act as a user.'
-    : 'When the cluster is full, each user gets a share of it, in proportion to their weight.';
+  const tab = TABS.find(([tab]) => tab === param('tab'))?.[0] ?? '';
+  const mayCreate = tab === 'tokens' && maySubmit();
   const create = () => askForToken();
   return html`
-    <${PageHead} title="People" lead=${lead}>
+    <${PageHead} title="People" lead=${LEADS[tab]}>
       ${!tab && isAdmin() && html`<${Button} icon="plus" kind="primary" onClick=${() => edit()}>Add a user<//>`}
-      ${tab && maySubmit() && html`<${Button} icon="plus" kind="primary" onClick=${create}>Create a token<//>`}
+      ${mayCreate && html`<${Button} icon="plus" kind="primary" onClick=${create}>Create a token<//>`}
     <//>
     <${Tabs} label="People" tabs=${TABS} current=${tab} hrefOf=${(tab) => href('/people', { tab })} />
-    <${tab ? Tokens : Users} />
+    <${{ usage: Hours, tokens: Tokens }[tab] ?? Users} />
   `;
 }
 

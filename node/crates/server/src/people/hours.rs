@@ -1,0 +1,114 @@
+//! Handler for the GPU hours and CPU hours of users and projects. `proto::people::hours` computes those of an attempt.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, UNIX_EPOCH};
+
+use api::error::ErrorBody;
+use api::people::{UsageQuery, UsageReport, UsageRow};
+use axum::Json;
+use axum::extract::State;
+use daemon::{NodeError, NodeHandle, unix_ms};
+use proto::people::hours::{JobHours, WEEK_MS, hours_by_week, week_of};
+use proto::record::AttemptRecord;
+use proto::{GroupId, GroupSpec};
+use store::{GroupFilter, Parts};
+
+use crate::auth::blocking::blocking;
+use crate::error::{ApiResult, ValidQuery};
+use crate::state::RouterState;
+
+const WEEKS_DEFAULT: u32 = 4;
+const WEEKS_MAX: u32 = 520;
+/// Number of records that are read from the store at a time.
+const BATCH: usize = 1_000;
+const COLUMNS: [&str; 3] = ["week", "user", "project"];
+
+pub(crate) async fn show(
+    State(RouterState { api, .. }): State<RouterState>,
+    ValidQuery(query): ValidQuery<UsageQuery>,
+) -> ApiResult<UsageReport> {
+    let by: Vec<&str> = query.by.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
+    if let Some(name) = by.iter().find(|name| !COLUMNS.contains(*name)) {
+        return Err(ErrorBody::bad_input(
+            format!("the usage cannot be divided by {name:?}"),
+            "write user, project or week",
+        )
+        .into());
+    }
+    if query.weeks > WEEKS_MAX {
+        return Err(ErrorBody::bad_input(format!("{} weeks are too many", query.weeks), "give at most 520").into());
+    }
+    let [by_week, by_user, by_project] = COLUMNS.map(|name| by.is_empty() || by.contains(&name));
+    let (now, weeks) = (unix_ms(), if query.weeks == 0 { WEEKS_DEFAULT } else { query.weeks });
+    let since = week_of(now).saturating_sub(u64::from(weeks - 1) * WEEK_MS);
+    let given = |text: String| Some(text).filter(|text| !text.is_empty());
+    let (user, project) = (given(query.user), given(query.project));
+    let filter = GroupFilter { user, project, hidden: true, parts: Parts::Shown, ..GroupFilter::default() };
+    let node = api.node.clone();
+    let sums = blocking(move || {
+        let mut sums: BTreeMap<(Option<u64>, String, String), JobHours> = BTreeMap::new();
+        each_attempt(&node, filter, |spec, attempt| {
+            let name = |is_wanted: bool, name: &str| if is_wanted { name.to_owned() } else { String::new() };
+            for (week, hours) in hours_by_week(spec, attempt, since, now) {
+                let key = (by_week.then_some(week), name(by_user, &spec.user), name(by_project, &spec.project));
+                sums.entry(key).or_default().add(hours);
+            }
+        })?;
+        Ok::<_, NodeError>(sums)
+    });
+    let (mut rows, mut total) = (Vec::new(), JobHours::default());
+    for ((week, user, project), hours) in sums.await? {
+        total.add(hours);
+        rows.push(UsageRow { week: week.map(day).unwrap_or_default(), user, project, ..row(hours) });
+    }
+    rows.sort_by(|a, b| {
+        b.week.cmp(&a.week).then(b.gpu_hours.total_cmp(&a.gpu_hours)).then(b.cpu_hours.total_cmp(&a.cpu_hours))
+    });
+    Ok(Json(UsageReport { since: day(since), rows, total: row(total) }))
+}
+
+/// Visits the attempts of all jobs that the caller can read. An old job may have run recently. Blocks.
+fn each_attempt(
+    node: &NodeHandle,
+    mut filter: GroupFilter,
+    mut visit: impl FnMut(&GroupSpec, &AttemptRecord),
+) -> Result<(), NodeError> {
+    let visible = crate::auth::rights::visible();
+    loop {
+        let groups = node.groups(&filter, BATCH)?;
+        for (group, record) in groups.iter().filter(|(_, record)| visible.allows_group(record)) {
+            if let Some(submitted) = record.submitted.as_ref().filter(|it| it.spec.requirement.cpu_milli > 0) {
+                each_of_group(node, *group, |attempt| visit(&submitted.spec, attempt))?;
+            }
+        }
+        filter.before = groups.get(BATCH - 1).map(|(group, _)| *group);
+        if filter.before.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+fn each_of_group(node: &NodeHandle, group: GroupId, mut visit: impl FnMut(&AttemptRecord)) -> Result<(), NodeError> {
+    let mut after = None;
+    loop {
+        let jobs = node.jobs_of(group, after, BATCH)?;
+        jobs.iter().flat_map(|(_, job)| job.attempts.values()).for_each(&mut visit);
+        after = jobs.get(BATCH - 1).map(|(member, _)| *member);
+        if after.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+fn row(JobHours { cpu, gpu }: JobHours) -> UsageRow {
+    let (gpu_used, cpu_used) = (gpu.used_share(), cpu.used_share());
+    UsageRow { gpu_hours: gpu.reserved, gpu_used, cpu_hours: cpu.reserved, cpu_used, ..UsageRow::default() }
+}
+
+fn day(unix_ms: u64) -> String {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(unix_ms))
+        .to_string()
+        .chars()
+        .take(10)
+        .collect()
+}

@@ -1,0 +1,131 @@
+//! What attempts have reserved and really used, by week. It is computed from the records of jobs, and not stored.
+
+use crate::job::GroupSpec;
+use crate::record::AttemptRecord;
+
+pub const WEEK_MS: u64 = 7 * 24 * HOUR_MS;
+const HOUR_MS: u64 = 3_600_000;
+/// 1970 began three days after a Monday.
+const MONDAY_SHIFT_MS: u64 = 3 * 24 * HOUR_MS;
+/// With this many measurements, their mean is better than the total of the runner, which lacks processes that were
+/// killed.
+const SAMPLES_MIN: u64 = 12;
+
+/// Hours of one CPU or of one GPU.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct ResourceHours {
+    pub reserved: f64,
+    /// The part of `reserved` for which the use is known.
+    measured: f64,
+    used: f64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct JobHours {
+    pub cpu: ResourceHours,
+    pub gpu: ResourceHours,
+}
+
+impl ResourceHours {
+    fn new(reserved: f64, used_share: Option<f64>) -> Self {
+        let known = used_share.filter(|share| share.is_finite());
+        Self { reserved, measured: known.map_or(0.0, |_| reserved), used: known.map_or(0.0, |share| share * reserved) }
+    }
+
+    /// The part of the reserved hours that was really used. `None` if nothing was measured.
+    #[must_use]
+    pub fn used_share(self) -> Option<f64> {
+        (self.measured > 0.0).then(|| self.used / self.measured)
+    }
+}
+
+impl JobHours {
+    pub fn add(&mut self, other: Self) {
+        for (sum, more) in [(&mut self.cpu, other.cpu), (&mut self.gpu, other.gpu)] {
+            sum.reserved += more.reserved;
+            sum.measured += more.measured;
+            sum.used += more.used;
+        }
+    }
+}
+
+/// The start of the week of a time: Monday, 00:00 UTC. Both are milliseconds since 1970.
+#[must_use]
+pub fn week_of(unix_ms: u64) -> u64 {
+    unix_ms.saturating_sub(unix_ms.saturating_add(MONDAY_SHIFT_MS) % WEEK_MS)
+}
+
+/// The hours of an attempt between `since_unix_ms` and now, with the start of each week.
+#[must_use]
+pub fn hours_by_week(
+    spec: &GroupSpec,
+    attempt: &AttemptRecord,
+    since_unix_ms: u64,
+    now_unix_ms: u64,
+) -> Vec<(u64, JobHours)> {
+    let finished = attempt.finished.as_deref();
+    let start = attempt.started_unix_ms.or(finished.map(|finished| finished.started_unix_ms));
+    let Some(start) = start.filter(|&start| start > 0 && spec.external_process.is_none()) else { return Vec::new() };
+    let metric = |name: &str| attempt.tracked.as_ref()?.summary.metrics.get(name).filter(|metric| metric.count > 0);
+    let mean = |name: &str| metric(name).map(|metric| metric.sum.get() / metric.count as f64);
+    let end = match finished {
+        Some(finished) => finished.ended_unix_ms,
+        None if attempt.is_running() => now_unix_ms,
+        // Nobody has seen the end of a lost attempt.
+        None => metric("system/memory_bytes").map_or(start, |metric| metric.at_unix_ms),
+    };
+    let total = finished
+        .filter(|it| it.usage.cpu_ms > 0 && end > start)
+        .map(|it| it.usage.cpu_ms as f64 / (end - start) as f64);
+    let sampled = mean("system/cpu");
+    let has_many = metric("system/cpu").is_some_and(|metric| metric.count >= SAMPLES_MIN);
+    let (cpus, gpus) = (f64::from(spec.requirement.cpu_milli) / 1e3, spec.requirement.gpu_milli() as f64 / 1e3);
+    let cpu_share = if has_many { sampled } else { total.or(sampled) }.map(|used| used / cpus);
+    let gpu_share = mean("system/gpu_percent").map(|percent| percent / 100.0);
+    let (mut from, end, mut weeks) = (start.max(since_unix_ms), end.min(now_unix_ms), Vec::new());
+    while from < end {
+        let (week, until) = (week_of(from), end.min(week_of(from.saturating_add(WEEK_MS))));
+        let hours = (until - from) as f64 / HOUR_MS as f64;
+        let (cpu, gpu) = (ResourceHours::new(hours * cpus, cpu_share), ResourceHours::new(hours * gpus, gpu_share));
+        weeks.push((week, JobHours { cpu, gpu }));
+        from = until;
+    }
+    weeks
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::job::{Ending, LostReason};
+    use crate::test_support::{attempt, finished, spec};
+
+    /// 2024-01-01.
+    const MONDAY: u64 = 1_704_067_200_000;
+
+    #[test]
+    fn an_attempt_is_split_at_midnight_before_monday() {
+        let (mut spec, mut end) = (spec(2_000), finished(attempt(7, 1, 1), Ending::Exited { code: 0 }));
+        spec.requirement.gpus = 1;
+        (end.started_unix_ms, end.ended_unix_ms, end.usage.cpu_ms) =
+            (MONDAY - HOUR_MS, MONDAY + 3 * HOUR_MS, 2 * HOUR_MS);
+        let record = AttemptRecord { finished: Some(Box::new(end)), ..AttemptRecord::default() };
+        let seen =
+            |since| {
+                let weeks = hours_by_week(&spec, &record, since, MONDAY + WEEK_MS).into_iter();
+                Vec::from_iter(weeks.map(|(week, it)| {
+                    (week, it.cpu.reserved, it.cpu.used_share(), it.gpu.reserved, it.gpu.used_share())
+                }))
+            };
+        let second = (MONDAY, 6.0, Some(0.25), 3.0, None);
+        assert_eq!(seen(0), [(MONDAY - WEEK_MS, 2.0, Some(0.25), 1.0, None), second]);
+        assert_eq!(seen(MONDAY), [second]);
+    }
+
+    #[test]
+    fn a_running_attempt_counts_until_now_and_a_lost_one_does_not() {
+        let running = AttemptRecord { started_unix_ms: Some(MONDAY), ..AttemptRecord::default() };
+        assert_eq!(hours_by_week(&spec(1_000), &running, 0, MONDAY + HOUR_MS)[0].1.cpu.reserved, 1.0);
+        let lost = AttemptRecord { lost: Some(LostReason::NodeDown), ..running };
+        assert!(hours_by_week(&spec(1_000), &lost, 0, MONDAY + HOUR_MS).is_empty());
+    }
+}
