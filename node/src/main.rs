@@ -12,6 +12,7 @@ fn main() -> ExitCode {
         Some(arg) if arg == "runner" => exec::runner::main(args),
         Some(arg) if arg == exec::runner::INSTALL_COMMAND => exec::runner::install_main(args),
         Some(arg) if arg == exec::container::COMMAND => exec::container::main(args),
+        Some(arg) if arg == exec::session::COMMAND => exec::session::main(args),
         Some(arg) if arg == "wait-for-process" => daemon::external_process_main(args),
         Some(arg) if arg == "replica" => replica::main(),
         Some(arg) if arg == "gpu-probe" => node::cli::gpu_probe(args),

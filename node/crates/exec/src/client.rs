@@ -12,20 +12,24 @@
 
 use std::collections::VecDeque;
 use std::future::Future;
-use std::io::ErrorKind;
+use std::hash::{BuildHasher as _, RandomState};
+use std::io::{self, ErrorKind};
+use std::os::linux::net::SocketAddrExt as _;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use proto::AttemptId;
 use tokio::net::unix::OwnedWriteHalf;
+use tokio::net::{UnixListener, UnixStream};
 use tokio::time::sleep;
 
 use super::link::RunnerLink;
 pub use super::link::{RunnerError, RunnerLaunch};
 use super::protocol::{
-    AttemptStatus, BATCH_MAX, Event, ITEMS_MAX, JobOrder, ShutdownWhen, ToDaemon, ToRunner, VERSION_WITH_PAUSES,
-    VERSION_WITH_RIGHTS, VERSION_WITH_SUCCESSORS, VERSION_WITH_TIMEOUTS, Welcome, put_frame,
+    AttemptStatus, BATCH_MAX, EnterOrder, Event, ITEMS_MAX, JobOrder, ShutdownWhen, ToDaemon, ToRunner,
+    VERSION_WITH_PAUSES, VERSION_WITH_RIGHTS, VERSION_WITH_SESSIONS, VERSION_WITH_SUCCESSORS, VERSION_WITH_TIMEOUTS,
+    Welcome, put_frame,
 };
 
 /// Maximum number of unsent bytes. The runner always reads, so the limit is only reached if its process is suspended.
@@ -205,6 +209,39 @@ impl RunnerHandle {
         let mut outgoing = lock(&self.outgoing);
         outgoing.queue(&ToRunner::Withdraw(attempt))?;
         outgoing.flush()
+    }
+
+    /// Whether the runner can start sessions. Runners of earlier versions cannot.
+    #[must_use]
+    pub fn has_sessions(&self) -> bool {
+        lock(&self.outgoing).version >= VERSION_WITH_SESSIONS
+    }
+
+    /// Starts the agent of a session in `attempt`, and returns the connection to it. Requires [`Self::has_sessions`].
+    /// It never returns if the runner dies meanwhile.
+    ///
+    /// # Errors
+    /// There is no connection to the runner, or no socket can be opened.
+    pub async fn enter(&self, attempt: AttemptId, may_signal: bool) -> io::Result<UnixStream> {
+        let socket = format!("fnode-session-{:x}", RandomState::new().hash_one(std::process::id()));
+        let address = std::os::unix::net::SocketAddr::from_abstract_name(&socket)?;
+        let listener = std::os::unix::net::UnixListener::bind_addr(&address)?;
+        listener.set_nonblocking(true)?;
+        let listener = UnixListener::from_std(listener)?;
+        let runner = {
+            let mut outgoing = lock(&self.outgoing);
+            let order = ToRunner::Enter(EnterOrder { attempt, socket, may_signal });
+            outgoing.queue(&order).and_then(|()| outgoing.flush()).map_err(io::Error::other)?;
+            let connection: &UnixStream = outgoing.writer.as_deref().ok_or(ErrorKind::NotConnected)?.as_ref();
+            connection.peer_cred()?.pid()
+        };
+        loop {
+            // Every program on this machine can connect to an abstract name.
+            let (stream, _) = listener.accept().await?;
+            if stream.peer_cred()?.pid() == runner {
+                return Ok(stream);
+            }
+        }
     }
 
     /// Informs the runner that the endings of `attempts` are stored. The message is sent with the next order or the

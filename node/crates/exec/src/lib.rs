@@ -15,6 +15,7 @@ pub mod presence;
 pub mod process;
 pub mod protocol;
 pub mod runner;
+pub mod session;
 
 #[cfg(test)]
 mod golden_tests {

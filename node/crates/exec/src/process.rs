@@ -171,12 +171,17 @@ pub fn raw_pid(pid: u32) -> Option<Pid> {
 /// Returns the value of [`MARKER`] in the environment of the process, which is the id of its attempt.
 #[must_use]
 pub fn marker_of(pid: u32) -> Option<String> {
+    variable_of(pid, MARKER)
+}
+
+/// Returns the value that a variable had when the program of the process was started.
+pub(crate) fn variable_of(pid: u32, name: &str) -> Option<String> {
     let file = fs::File::open(format!("/proc/{pid}/environ")).ok()?;
     let mut environment = Vec::new();
     // If the process exits during the read, the part that was read is still used.
     let _ = file.take(ENVIRON_MAX).read_to_end(&mut environment);
     let variables = environment.split(|&byte| byte == 0);
-    let value = variables.filter_map(|text| text.strip_prefix(MARKER.as_bytes())?.strip_prefix(b"=")).next()?;
+    let value = variables.filter_map(|text| text.strip_prefix(name.as_bytes())?.strip_prefix(b"=")).next()?;
     String::from_utf8(value.to_vec()).ok()
 }
 

@@ -34,6 +34,8 @@ pub const VERSION_WITH_PAUSES: u16 = 3;
 pub const VERSION_WITH_SUCCESSORS: u16 = 4;
 /// First version in which the timeout of a running attempt can be changed ([`ToRunner::SetTimeout`]).
 pub const VERSION_WITH_TIMEOUTS: u16 = 5;
+/// First version in which the runner can start a further process in an attempt ([`ToRunner::Enter`]).
+pub const VERSION_WITH_SESSIONS: u16 = 5;
 /// Maximum size of a frame in bytes, without its length field. Three commands with the largest environment that Linux
 /// allows fit in it.
 pub const FRAME_MAX: usize = 8 << 20;
@@ -138,6 +140,18 @@ pub enum ToRunner {
     Withdraw(AttemptId),
     /// Replaces [`StartOrder::timeout_s`] of an attempt whose process runs. Available since version 5.
     SetTimeout { attempt: AttemptId, timeout_s: u64 },
+    /// Starts the agent of a session in a running attempt. Available since version 5.
+    Enter(EnterOrder),
+}
+
+/// The runner connects to the daemon, and gives that connection to the agent. A refusal is written there, too.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EnterOrder {
+    pub attempt: AttemptId,
+    /// The abstract name of a Unix socket on which the daemon listens.
+    pub socket: String,
+    /// See [`Rights::may_signal`].
+    pub may_signal: bool,
 }
 
 /// A start order together with the rights of the attempt on this machine.
@@ -443,7 +457,7 @@ pub fn decode_handshake<T: DeserializeOwned>(frame: BufferedFrame<'_>) -> Result
 pub fn decode_to_runner(frame: BufferedFrame<'_>, agreed: u16) -> Result<ToRunner, ProtocolError> {
     check_version(frame, agreed)?;
     match frame.version {
-        1..=5 => decode(frame.body),
+        1..=VERSION_MAX => decode(frame.body),
         found => Err(ProtocolError::Version { found, wanted: VERSION_MAX }),
     }
 }
@@ -455,7 +469,7 @@ pub fn decode_to_runner(frame: BufferedFrame<'_>, agreed: u16) -> Result<ToRunne
 pub fn decode_to_daemon(frame: BufferedFrame<'_>, agreed: u16) -> Result<ToDaemon, ProtocolError> {
     check_version(frame, agreed)?;
     match frame.version {
-        1..=5 => decode(frame.body),
+        1..=VERSION_MAX => decode(frame.body),
         found => Err(ProtocolError::Version { found, wanted: VERSION_MAX }),
     }
 }
@@ -652,6 +666,8 @@ mod tests {
         check("runner.ToRunner.Withdraw", &sections(&[ToRunner::Withdraw(attempt())], framed));
         let timeout = ToRunner::SetTimeout { attempt: attempt(), timeout_s: 60 };
         check("runner.ToRunner.SetTimeout", &sections(&[timeout], framed));
+        let enter = EnterOrder { attempt: attempt(), socket: "name".to_owned(), may_signal: true };
+        check("runner.ToRunner.Enter", &sections(&[ToRunner::Enter(enter)], framed));
         check("runner.Handshake", &[first, Sample::new("Welcome", &welcome, bytes)]);
     }
 

@@ -3,10 +3,11 @@
 //! `probe.rs` finds an engine, and `engine.rs` calls it. `plan.rs` has the options of a container, and `cdi.rs`
 //! the names of its GPUs. `supervisor.rs` is
 //! the process that the runner starts for the job, and `processes.rs` signals and measures the container. This file
-//! has the files by which the daemon learns about a container.
+//! has the files by which the daemon learns about a container. `entry.rs` runs further commands in one.
 
 mod cdi;
 mod engine;
+mod entry;
 mod plan;
 mod probe;
 mod processes;
@@ -20,8 +21,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::{JOBS_DIR, ProcessId, Rights, StartOrder};
 pub use engine::{Engine, EngineError, EngineKind, LocalImage};
+pub(crate) use entry::ContainerEntry;
 pub use plan::{ContainerPlan, Mount};
 pub use probe::probe;
+pub use processes::contains;
 pub use supervisor::main;
 
 /// The internal command that supervises a container.
@@ -51,9 +54,12 @@ pub struct ContainerReport {
     pub usage: Usage,
 }
 
-/// Whether the order starts a supervisor. No user can choose these rights together with this command.
+/// Whether the order starts a supervisor, or the agent of a session beside one. No user can choose these rights
+/// together with these commands.
 pub(crate) fn is_supervisor(order: &StartOrder, rights: &Rights) -> bool {
-    rights.may_signal && order.command.get(1).is_some_and(|word| word == COMMAND)
+    let arguments = order.command.get(1..).unwrap_or_default();
+    let is_agent = arguments == [crate::session::COMMAND, crate::session::CONTAINER_AGENT];
+    rights.may_signal && (is_agent || arguments.first().is_some_and(|word| word == COMMAND))
 }
 
 fn state_dir(home: &Path, attempt: AttemptId) -> PathBuf {
@@ -68,7 +74,7 @@ fn read<T: serde::de::DeserializeOwned>(path: &Path) -> Option<T> {
     serde_json::from_slice(&job_files::read(path).ok()?).ok()
 }
 
-/// Process 1 of the attempt's container, from which all its other processes descend. `None` if it has none.
+/// Process 1 of the attempt's container. `None` if it has none.
 #[must_use]
 pub fn first_process(home: &Path, attempt: AttemptId) -> Option<ProcessId> {
     read(&state_dir(home, attempt).join(PROCESS_FILE))

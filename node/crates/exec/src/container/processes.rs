@@ -2,6 +2,7 @@
 //! This is faster than the engine, works while its daemon is down, and needs no cgroup, which rootless engines may lack.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use proto::job::Usage;
 use rustix::process::Signal;
@@ -13,9 +14,25 @@ use crate::protocol::ProcessId;
 /// Maximum number of rounds of SIGSTOP. Each one catches processes that were started during the previous one.
 const ROUNDS: usize = 10;
 
-fn tree(first: ProcessId) -> Vec<ProcessRow> {
-    let table = ProcessTable::read().ok().filter(|_| exists(first));
-    table.map(|table| table.below(&BTreeSet::from([first.pid]))).unwrap_or_default()
+/// All processes of the container. Those of a session do not descend from its first one.
+pub(super) fn tree(first: ProcessId) -> Vec<ProcessRow> {
+    let own = namespace(first.pid);
+    let Some(table) = ProcessTable::read().ok().filter(|_| exists(first)) else { return Vec::new() };
+    let is_inside =
+        |row: &ProcessRow| own.is_some() && row.id.start_time >= first.start_time && namespace(row.id.pid) == own;
+    table.below(&table.all().into_iter().filter(is_inside).map(|row| row.id.pid).chain([first.pid]).collect())
+}
+
+/// Whether `pid` runs in the container whose process 1 is `first`.
+#[must_use]
+pub fn contains(first: ProcessId, pid: u32) -> bool {
+    namespace(pid).is_some_and(|own| namespace(first.pid) == Some(own)) && exists(first)
+}
+
+/// `None` for the namespace of this process, so that no process of the machine is taken for one of a container.
+fn namespace(pid: u32) -> Option<PathBuf> {
+    let of = |process: &str| std::fs::read_link(format!("/proc/{process}/ns/pid")).ok();
+    of(&pid.to_string()).filter(|found| Some(found) != of("self").as_ref())
 }
 
 /// The kernel ends all other processes with process 1.

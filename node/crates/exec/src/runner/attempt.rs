@@ -13,7 +13,7 @@ use super::log::unix_ms;
 use super::memory::MemoryHistory;
 use super::sys::Reaped;
 use crate::process::ProcessRow;
-use crate::protocol::{Ended, StartOrder, Started};
+use crate::protocol::{Ended, JobOrder, StartOrder, Started};
 
 /// First pause between two rounds of SIGKILL. It doubles up to [`ROUND_MAX`].
 const ROUND_MIN: Duration = Duration::from_millis(20);
@@ -55,6 +55,8 @@ pub(super) struct Attempt {
     pub(super) is_supervisor: bool,
     /// See [`crate::protocol::PAUSES_ITSELF`].
     pub(super) pauses_itself: bool,
+    /// What it was started with. The processes of its sessions get the same.
+    pub(super) order: Option<Box<JobOrder>>,
 }
 
 /// The stages of stopping an attempt.
@@ -111,6 +113,7 @@ impl Attempt {
             cleanup_dir: order.cleanup_dir.clone(),
             is_supervisor: false,
             pauses_itself: order.env.contains_key(crate::protocol::PAUSES_ITSELF),
+            order: None,
         }
     }
 
@@ -245,6 +248,7 @@ mod tests {
             earlier_cpu_ms: 0,
             cleanup_dir: None,
             pauses_itself: false,
+            order: None,
             is_supervisor: false,
         }
     }

@@ -32,6 +32,8 @@ use crate::protocol::{AttemptStatus, Ended, Event, JobOrder, StartOrder, Started
 mod pauses;
 #[path = "reuse.rs"]
 mod reuse;
+#[path = "sessions.rs"]
+mod sessions;
 
 /// Maximum number of attempts that run at the same time. More processes would only slow each other down.
 const LIVE_MAX: usize = 4096;
@@ -331,7 +333,7 @@ impl AttemptTable {
 
     fn start_now(&mut self, order: JobOrder, now: Instant) {
         if self.check_room().is_ok() && self.start_in_idle_process(&order, now) {
-            return;
+            return self.keep_order(order);
         }
         let may_wait = !self.shutting_down && self.waiting.len() < WAITING_MAX;
         let start =
@@ -340,6 +342,14 @@ impl AttemptTable {
             self.waiting.hold(order, key);
         } else if let Err(failure) = self.try_start(&order, &start, now) {
             self.refuse(order.start.attempt, failure);
+        } else {
+            self.keep_order(order);
+        }
+    }
+
+    fn keep_order(&mut self, order: JobOrder) {
+        if let Some(attempt) = self.live.get_mut(&order.start.attempt) {
+            attempt.order = Some(Box::new(order));
         }
     }
 
@@ -366,8 +376,11 @@ impl AttemptTable {
         self.check_room()?;
         let cgroup = self.make_cgroup(order);
         let oom_count = self.oom_count.recent(now);
-        let place =
-            ProcessMarks { tag: self.tags.next(), cgroup: cgroup.as_ref().map(Cgroup::procs), server_socket: None };
+        let place = ProcessMarks {
+            tag: self.tags.next(),
+            cgroup: cgroup.as_ref().map(Cgroup::procs),
+            ..ProcessMarks::default()
+        };
         let tag = place.tag;
         let warm = if let StartMode::Warm(plan) = start { self.warm.start(plan, place, now) } else { None };
         let (warm, reusable) = warm.unzip();

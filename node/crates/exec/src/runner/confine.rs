@@ -354,23 +354,27 @@ impl View {
 /// Whether [`View::make`] would succeed. Tries it in a separate process, so nothing else changes.
 pub(super) fn can_make_views() -> bool {
     let mut command = Command::new("/bin/true");
-    let is_root = rustix::process::geteuid().is_root();
-    let try_it = move || {
-        enter_namespaces(view_flags(is_root))?;
-        mount(None, Path::new("/"), libc::MS_REC | libc::MS_SLAVE)
-    };
     // SAFETY: the child opens files and allocates memory, which glibc allows after a fork.
     #[expect(unsafe_code, reason = "namespaces must not be tried in this process")]
-    let command = unsafe { command.pre_exec(try_it) };
+    let command = unsafe { command.pre_exec(enter_own_mounts) };
     command.stdin(Stdio::null()).status().is_ok_and(|status| status.success())
+}
+
+/// Moves this process into a new mount namespace. New mounts of the machine remain visible there, but its own mounts do
+/// not affect the machine.
+pub(crate) fn enter_own_mounts() -> io::Result<()> {
+    enter_namespaces(view_flags(rustix::process::geteuid().is_root()))?;
+    mount(None, Path::new("/"), libc::MS_REC | libc::MS_SLAVE)
+}
+
+pub(crate) fn bind_mount(source: &Path, target: &Path) -> io::Result<()> {
+    mount(Some(source), target, libc::MS_BIND)
 }
 
 /// Hides the data directory in a new mount namespace of this process. Then makes the directories in `visible`
 /// accessible again, in this order. Each name comes with a flag that says whether it is writable.
 fn hide(home: &Path, is_root: bool, for_others: bool, visible: &[(String, bool)]) -> io::Result<()> {
-    enter_namespaces(view_flags(is_root))?;
-    // New mounts of the machine remain visible here, but the mounts below do not affect the machine.
-    mount(None, Path::new("/"), libc::MS_REC | libc::MS_SLAVE)?;
+    enter_own_mounts()?;
     let open = |name: &str| openat(CWD, home.join(name), OFlags::PATH | OFlags::DIRECTORY, Mode::empty());
     let kept: Vec<_> =
         visible.iter().filter_map(|(name, writable)| Some((name, *writable, open(name).ok()?))).collect();
@@ -415,7 +419,7 @@ fn default_directories(home: &Path) -> impl Iterator<Item = PathBuf> {
 fn replace_ssh_settings(home: &Path) -> io::Result<()> {
     let settings = Path::new(SYSTEM_SETTINGS);
     match ssh_settings::copy(settings, &home.join(".ssh-settings"))? {
-        Some(copy) => mount(Some(&copy), settings, libc::MS_BIND),
+        Some(copy) => bind_mount(&copy, settings),
         None => Ok(()),
     }
 }

@@ -49,6 +49,7 @@ use self::cgroup::Cgroups;
 pub use self::cgroup::delegated_cgroup;
 use self::confine::Confinement;
 pub use self::confine::{FIRST_DIRECTORY, OTHER_DIRECTORIES, wants_isolation};
+pub(crate) use self::confine::{bind_mount, enter_own_mounts};
 pub(crate) use self::confined::start_confined;
 pub use self::files::{RunnerFiles, RunnerRecord};
 pub use self::install::{INSTALL_COMMAND, InstallOrder, install_main};

@@ -53,6 +53,11 @@ impl Orphans {
         self.owners.insert(pid, None);
     }
 
+    /// Registers `pid` as a child that the runner started inside `attempt`.
+    pub(super) fn adopt(&mut self, pid: u32, attempt: AttemptId) {
+        self.owners.insert(pid, Some(attempt));
+    }
+
     /// Removes a child that the runner has waited for.
     pub(super) fn on_reaped(&mut self, pid: u32) {
         self.owners.remove(&pid);

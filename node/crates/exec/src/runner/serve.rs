@@ -253,6 +253,10 @@ impl RunnerServer {
             ToRunner::SetTimeout { attempt, timeout_s } => {
                 self.attempts.set_timeout(attempt, Duration::from_secs(timeout_s));
             }
+            ToRunner::Enter(order) => {
+                let daemon = self.connection.as_ref().and_then(|it| rustix::net::sockopt::socket_peercred(it).ok());
+                self.attempts.enter(&order, daemon.map(|daemon| daemon.pid));
+            }
             ToRunner::List => return self.send_list(),
             ToRunner::Forget(attempts) => {
                 self.attempts.forget(&attempts);

@@ -44,6 +44,8 @@ pub(super) struct ProcessMarks<'a> {
     pub(super) cgroup: Option<BorrowedFd<'a>>,
     /// Set if the process is a server for warm starts. It gets this socket as its standard output.
     pub(super) server_socket: Option<BorrowedFd<'a>>,
+    /// The same for the agent of a session.
+    pub(super) session_socket: Option<BorrowedFd<'a>>,
 }
 
 /// A started process.
@@ -106,7 +108,7 @@ impl Spawner {
                 arguments: &texts.arguments,
                 environment: &texts.environment,
                 directory: &texts.directory,
-                stdout: place.server_socket.unwrap_or(stdout),
+                stdout: place.server_socket.or(place.session_socket).unwrap_or(stdout),
                 stderr: stderr.as_ref().map_or(if order.stderr == order.stdout { stdout } else { null }, File::as_fd),
                 tag: place.tag,
                 cgroup: place.cgroup,

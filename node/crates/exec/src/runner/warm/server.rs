@@ -50,7 +50,7 @@ impl WarmServer {
     /// Starts a server for the jobs that have the key of `plan`.
     pub(super) fn start(plan: &WarmPlan<'_>, tag: u64, spawner: &mut Spawner) -> Option<Self> {
         let (socket, theirs) = socket_pair()?;
-        let place = ProcessMarks { tag: Some(tag), cgroup: None, server_socket: Some(theirs.as_fd()) };
+        let place = ProcessMarks { tag: Some(tag), server_socket: Some(theirs.as_fd()), ..ProcessMarks::default() };
         let order = plan.server_order(spawner.scopes_signals());
         let process = spawner.spawn(&order, &plan.order.rights, place).ok()?.process;
         Some(Self { process, tag, spare: None, socket })
