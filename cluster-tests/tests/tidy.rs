@@ -62,7 +62,8 @@ const BELOW_FEATURES: &[&str] = &[
 ];
 
 /// The modules of the daemon that use features. No feature uses them, and each uses only those before it.
-const ABOVE_FEATURES: &[&str] = &["desktop", "config", "handle", "tunnels", "people", "peer_server", "actor", "start"];
+const ABOVE_FEATURES: &[&str] =
+    &["desktop", "config", "handle", "tunnels", "sessions", "people", "peer_server", "actor", "start"];
 
 /// Which feature uses which other one, and why. There must be no cycle.
 const FEATURE_USES: &[(&str, &str, &str)] = &[

@@ -69,6 +69,7 @@ features! {
     GpuShare: "gpu-share", "--gpu-share",
     /// A job that requires it is preemptible.
     Preemption: "preemption", "--preemptible",
+    Sessions: "sessions", "fnode shell",
 }
 
 impl Feature {

@@ -48,6 +48,7 @@ pub struct NodeHandle {
     pub(crate) membership: Arc<Membership>,
     pub(crate) policy: CachedPolicy,
     pub(crate) replication: Arc<Replication>,
+    pub(crate) runner: exec::client::RunnerHandle,
     pub(crate) sweeps: Arc<Sweeps>,
 }
 

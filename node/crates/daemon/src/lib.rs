@@ -40,6 +40,7 @@ mod records;
 pub(crate) mod replication;
 pub mod sdk;
 mod secrets;
+pub mod sessions;
 pub mod spawn;
 mod start;
 mod sweeps;

@@ -245,6 +245,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     ));
     let cache = Cache::open(context.clone(), jobs.clone(), archives.clone(), config.cache_trust.clone());
     let cache = Arc::new(cache.map_err(|source| StartError::Home { dir: config.home.cache(), source })?);
+    let (runner, runner_events) = RunnerHandle::connect_or_spawn(runner_launch(&config)?).await?;
     let node = NodeHandle {
         membership: Arc::new(Membership::new(context.clone(), exclusion)),
         cleanup: Arc::new(Cleanup::new(context.clone(), jobs.clone(), cache.clone(), Signer::from_seed(seed))),
@@ -253,6 +254,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         sweeps: Arc::new(Sweeps::new(context.clone(), jobs.clone())),
         counters: Arc::default(),
         policy: Arc::default(),
+        runner: runner.clone(),
         replication,
         archives,
         jobs,
@@ -260,7 +262,6 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
         context,
     };
     spawn::task(serve_bulk(node.clone(), bulk));
-    let (runner, runner_events) = RunnerHandle::connect_or_spawn(runner_launch(&config)?).await?;
     if node.jobs.accounts().are_used() && !runner.has_rights() {
         node.jobs.accounts().turn_off();
         notices.push(
@@ -549,7 +550,8 @@ async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBu
     // A busy service keeps many tunnels open. They must not block the transfers of files.
     let tunnels = Arc::new(Semaphore::new(crate::tunnels::served_max()));
     while let Some(net::InboundBulk { from, protocol, stream }) = inbound.recv().await {
-        let served = if protocol == net::BulkProtocol::Tunnel { &tunnels } else { &others };
+        let is_tunnel = matches!(protocol, net::BulkProtocol::Tunnel | net::BulkProtocol::Session);
+        let served = if is_tunnel { &tunnels } else { &others };
         let Ok(permit) = served.clone().try_acquire_owned() else {
             tracing::debug!(peer = %from.short(), ?protocol, "rejected a stream because too many are open");
             continue;
@@ -564,6 +566,11 @@ async fn serve_bulk(node: NodeHandle, mut inbound: mpsc::Receiver<net::InboundBu
                 }
                 net::BulkProtocol::Tail => crate::jobs::results::logs::serve(node.jobs.clone(), stream).await,
                 net::BulkProtocol::Ask => crate::peer_server::serve(node, from, stream).await,
+                net::BulkProtocol::Session => {
+                    if let Err(error) = crate::sessions::serve(&node, stream).await {
+                        tracing::debug!(peer = %from.short(), %error, "a session ended early");
+                    }
+                }
                 net::BulkProtocol::Tunnel => {
                     if let Err(error) = crate::tunnels::serve(node.jobs.clone(), stream).await {
                         tracing::debug!(peer = %from.short(), %error, "a tunnel ended early");

@@ -56,7 +56,7 @@ impl NodeHandle {
 
     /// Connects to the server of an attempt that runs on this node.
     pub async fn open_local_tunnel(&self, attempt: AttemptId) -> Option<UnixStream> {
-        connect_to_attempt(&self.jobs, attempt).await.ok()
+        connect_to_attempt(&self.jobs, attempt, SOCKET_NAME).await.ok()
     }
 }
 
@@ -77,13 +77,14 @@ pub(crate) async fn serve(jobs: Arc<Jobs>, mut stream: BulkStream) -> io::Result
 async fn connect(jobs: &Jobs, job: JobId) -> io::Result<UnixStream> {
     let attempts = jobs.running().into_iter().map(|run| run.attempt).filter(|attempt| attempt.job == job);
     let newest = attempts.max().ok_or(io::ErrorKind::NotFound)?;
-    connect_to_attempt(jobs, newest).await
+    connect_to_attempt(jobs, newest, SOCKET_NAME).await
 }
 
-async fn connect_to_attempt(jobs: &Jobs, attempt: AttemptId) -> io::Result<UnixStream> {
+/// Connects to the socket `name` in the `$TMPDIR` of an attempt.
+pub(crate) async fn connect_to_attempt(jobs: &Jobs, attempt: AttemptId, name: &str) -> io::Result<UnixStream> {
     let directory = JobDirectory::open(&attempt_dir(&jobs.context.home, attempt).join("tmp"))?;
     // The real path may be too long for a socket, and the job could make it a link to a socket of the node.
-    let socket = directory.socket(Path::new(SOCKET_NAME))?;
+    let socket = directory.socket(Path::new(name))?;
     let stream = UnixStream::connect(format!("/proc/self/fd/{}", socket.as_raw_fd())).await?;
     if !jobs.processes.is_from_job(&crate::jobs::running::processes::SocketPeer::of(&stream)?) {
         return Err(io::ErrorKind::PermissionDenied.into());

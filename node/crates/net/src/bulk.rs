@@ -59,6 +59,8 @@ pub enum BulkProtocol {
     Ask,
     /// Like [`Self::Blobs`], for copies that nobody waits for. The sender lets other traffic go first.
     Copies,
+    /// Terminals, commands and ports in running jobs.
+    Session,
 }
 
 /// Reasons why a bulk stream could not be opened.

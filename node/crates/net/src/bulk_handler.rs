@@ -56,7 +56,7 @@ pub(super) struct BulkName {
 }
 
 impl BulkProtocol {
-    const ALL: [Self; 5] = [Self::Blobs, Self::Tail, Self::Tunnel, Self::Ask, Self::Copies];
+    const ALL: [Self; 6] = [Self::Blobs, Self::Tail, Self::Tunnel, Self::Ask, Self::Copies, Self::Session];
 
     /// The protocol name and version on the wire.
     #[must_use]
@@ -67,6 +67,7 @@ impl BulkProtocol {
             Self::Tunnel => "/fnode/tunnel/1",
             Self::Ask => "/fnode/ask/1",
             Self::Copies => "/fnode/copies/1",
+            Self::Session => "/fnode/session/1",
         }
     }
 
@@ -77,6 +78,7 @@ impl BulkProtocol {
             Self::Tunnel => &[Self::Tunnel],
             Self::Ask => &[Self::Ask],
             Self::Copies => &[Self::Copies],
+            Self::Session => &[Self::Session],
         }
     }
 }

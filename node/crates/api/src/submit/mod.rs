@@ -512,6 +512,7 @@ impl SubmitRequest {
         requirement.choose_gpus(self.gpu_model.as_deref(), self.gpu_vendor.as_deref());
         requirement.share_gpus(self.gpu_share());
         proto::feature::Feature::Preemption.require(&mut requirement, self.preemptible);
+        proto::feature::Feature::Sessions.require(&mut requirement, crate::session::is_shell(&self.command));
         requirement
     }
 }

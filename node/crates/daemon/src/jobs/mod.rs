@@ -133,6 +133,10 @@ impl Jobs {
         self.processes.all()
     }
 
+    pub(crate) fn shell_key(&self, job: proto::JobId) -> String {
+        self.programs.tokens.shell_key(job)
+    }
+
     /// Removes the short paths of attempts that have ended. Blocks.
     pub(crate) fn remove_unused_short_paths(&self) {
         self.short_paths.remove_unused();
@@ -150,7 +154,7 @@ impl Jobs {
     }
 
     /// Whether the job runs as another user of this machine than the node.
-    fn has_account_of(&self, run: &Run) -> bool {
+    pub(crate) fn has_account_of(&self, run: &Run) -> bool {
         self.accounts.of(&run.spec.user).is_some()
     }
 

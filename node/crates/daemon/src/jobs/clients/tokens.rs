@@ -47,6 +47,11 @@ impl JobTokens {
         }
     }
 
+    /// The secret by which the shell of `job` knows this node.
+    pub(crate) fn shell_key(&self, job: JobId) -> String {
+        self.sign(&format!("shell {job}")).to_hex().to_string()
+    }
+
     fn sign(&self, job: &str) -> blake3::Hash {
         blake3::keyed_hash(&self.key, job.as_bytes())
     }

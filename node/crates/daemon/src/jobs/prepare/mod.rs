@@ -437,6 +437,9 @@ pub(super) fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> 
         // `torchrun` would kill its workers after 30 s.
         env.entry("TORCH_ELASTIC_SHUTDOWN_TIMEOUT".to_owned()).or_insert_with(|| grace_s.to_string());
     }
+    if api::session::is_shell(&spec.command) {
+        env.insert(exec::session::SHELL_KEY_VARIABLE.to_owned(), jobs.shell_key(run.attempt.job));
+    }
     if let Some(sdk) = &jobs.programs.sdk {
         sdk.note_job(&spec.command);
     }
@@ -466,8 +469,8 @@ fn command(jobs: &Jobs, spec: &GroupSpec, env: &BTreeMap<String, String>) -> Vec
         None if spec.command.first().is_some_and(|program| program == "python" && !is_on_path(program, env)) => {
             [&["python3".to_owned()], &spec.command[1..]].concat()
         }
-        None if spec.command == api::replica::COMMAND => {
-            vec![jobs.programs.exe.display().to_string(), spec.command[1].clone()]
+        None if spec.command == api::replica::COMMAND || api::session::is_shell(&spec.command) => {
+            [&[jobs.programs.exe.display().to_string()], &spec.command[1..]].concat()
         }
         None => spec.command.clone(),
         Some(ExternalProcess { pid, start_time, directory }) => {

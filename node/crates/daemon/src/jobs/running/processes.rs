@@ -179,9 +179,10 @@ impl JobProcesses {
         if exec::container::is_inside(pid) {
             // The parent of a container is a process of its engine.
             let above: BTreeSet<ProcessId> = ancestors(pid).collect();
+            let is_around = |first| above.contains(&first) || exec::container::contains(first, pid);
             let is_above = |run: &Arc<Run>| {
                 proto::image::has_image(&run.spec)
-                    && exec::container::first_process(home, run.attempt).is_some_and(|first| above.contains(&first))
+                    && exec::container::first_process(home, run.attempt).is_some_and(is_around)
             };
             return self.all().into_iter().find(is_above).filter(|_| !peer.has_ended());
         }
