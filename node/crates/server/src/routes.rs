@@ -249,6 +249,7 @@ pub fn described_routes() -> Vec<Route> {
         .chain(schedule_routes())
         .chain(version_routes())
         .chain(workspace_routes())
+        .chain(session_routes())
         .chain(environment_routes())
         .chain(image_routes())
         .chain(atlas_routes())
@@ -532,6 +533,11 @@ fn workspace_routes() -> Vec<Route> {
         Route::new(M::POST, "/workspaces/{name}/links", AnyUser, "Create a link that lets one browser into a workspace", of::browser::link).may_take::<types::WorkspaceLinkRequest>().gives::<types::WorkspaceLink>(),
         Route::new(M::GET, "/workspaces/{name}/files", AnyUser, "Fetch the files of a save to this node and list them", of::files).asks::<types::WorkspaceFilesQuery>().gives::<Outputs>(),
     ]
+}
+
+#[rustfmt::skip]
+fn session_routes() -> Vec<Route> {
+    vec![Route::new(Method::POST, "/jobs/{id}/sessions", JobUser, "Enter a running job. The request needs `Upgrade: fnode-session`, and the response has the status 101", jobs::sessions::open).takes::<api::session::SessionRequest>()]
 }
 
 /// Routes that are compatible with the Atlas tracker.

@@ -10,7 +10,7 @@ use api::error::{ErrorBody, ErrorCode};
 use axum::Router;
 use axum::body::{Body, HttpBody as _};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, Request, Uri};
+use axum::http::{HeaderMap, HeaderValue, Request, StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use daemon::jobs::running::processes::{ProcessOrigin, RunningJob};
 use futures::{FutureExt as _, StreamExt as _};
@@ -62,6 +62,18 @@ pub(crate) struct Responder {
     access: Access,
     router: Router,
     shared: RouterState,
+}
+
+/// A handler that takes over the connection returns that work as its body. So it ends with the caller's rights, like
+/// every stream. Such a body is not sent, so a task runs it.
+fn run_upgrade(response: Response) -> Response {
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        return response;
+    }
+    response.map(|body| {
+        daemon::spawn::task(body.into_data_stream().count());
+        Body::empty()
+    })
 }
 
 impl Responder {
@@ -146,7 +158,7 @@ impl Responder {
         let mut response = if mlflow::serves(request.uri().path()) {
             self.call_mlflow(caller, local, request, &mut visit).await
         } else {
-            self.call_handler(caller, request, &mut visit).await.into_response()
+            run_upgrade(self.call_handler(caller, request, &mut visit).await.into_response())
         };
         visit.end(&response);
         for (name, value) in [

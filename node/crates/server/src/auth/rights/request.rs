@@ -33,6 +33,8 @@ pub(crate) struct Noted {
     pub(crate) target: String,
     /// Replaces the action of the route.
     pub(crate) change: Option<String>,
+    /// Whether the request enters a job. That is recorded even while the audit is off.
+    pub(crate) is_session: bool,
 }
 
 impl Rights {

@@ -13,6 +13,7 @@ pub(crate) mod members;
 pub(crate) mod points;
 pub(crate) mod record;
 pub(crate) mod runs;
+pub(crate) mod sessions;
 pub(crate) mod sorted;
 pub(crate) mod submit;
 pub(crate) mod track;
