@@ -11,7 +11,8 @@ use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue};
+use hyper::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, HeaderValue, UPGRADE};
+use hyper::upgrade::Upgraded;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde::Serialize;
@@ -43,6 +44,8 @@ pub(crate) struct Client {
     personal_token: Option<String>,
     any_version: bool,
     shared: Option<SharedSocket>,
+    /// The protocol to which its requests switch the connection.
+    upgrade: Option<&'static str>,
 }
 
 /// The socket of a node that serves several users of this machine.
@@ -72,6 +75,7 @@ impl Client {
             personal_token: None,
             any_version: false,
             shared: None,
+            upgrade: None,
         }
     }
 
@@ -98,6 +102,24 @@ impl Client {
 
     pub(crate) fn home(&self) -> &Path {
         &self.home
+    }
+
+    pub(crate) fn shared(&self) -> Option<&SharedSocket> {
+        self.shared.as_ref()
+    }
+
+    /// Sends a `POST` request on a new connection, and returns that connection after it has switched to `protocol`.
+    pub(crate) async fn switch(
+        &self,
+        protocol: &'static str,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<TokioIo<Upgraded>, CliError> {
+        let mut client = Self { upgrade: Some(protocol), ..self.another() };
+        let bytes = serde_json::to_vec(body).map_err(|error| self.broken(format!("was sent {error}")))?;
+        let response = client.send_bytes(Method::POST, path, "application/json", bytes.into()).await?;
+        let switched = hyper::upgrade::on(response).await;
+        switched.map(TokioIo::new).map_err(|_| self.broken("closed the connection".to_owned()))
     }
 
     /// Sends a `GET` request and returns the JSON of the response.
@@ -175,6 +197,10 @@ impl Client {
         if let Some(token) = self.authorization()? {
             headers.insert(AUTHORIZATION, token);
         }
+        if let Some(protocol) = self.upgrade {
+            headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
+            headers.insert(UPGRADE, HeaderValue::from_static(protocol));
+        }
         let sent = async {
             sender.ready().await?;
             sender.send_request(request).await
@@ -186,7 +212,8 @@ impl Client {
         };
         self.sender = Some(sender);
         self.check_version(&response)?;
-        if response.status().is_success() { Ok(response) } else { Err(self.refused(response).await) }
+        let is_accepted = response.status().is_success() || response.status() == StatusCode::SWITCHING_PROTOCOLS;
+        if is_accepted { Ok(response) } else { Err(self.refused(response).await) }
     }
 
     /// Reads the server-sent events of a response until `take` returns a value. This has no time limit.
@@ -311,7 +338,7 @@ impl Client {
         let (sender, connection) =
             handshake(TokioIo::new(stream)).await.map_err(|_| self.broken("closed the connection".to_owned()))?;
         // An error of the connection is also returned by the request.
-        tokio::spawn(async move { drop(connection.await) });
+        tokio::spawn(async move { drop(connection.with_upgrades().await) });
         Ok(sender)
     }
 

@@ -6,14 +6,17 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use super::args::Cli;
 
 /// Words that are no commands, and the command for the same purpose.
-const COMMANDS: [(&[&str], &str); 14] = [
+const COMMANDS: [(&[&str], &str); 17] = [
     (&["ui", "gui", "web", "dashboard"], "fnode page"),
     (&["venv", "conda", "python", "pip"], "fnode submit --active-env"),
     (&["cancel", "kill", "abort", "scancel", "terminate"], "fnode stop JOB"),
     (&["ps", "list", "ls", "queue", "squeue", "qstat", "history", "runs"], "fnode jobs"),
     (&["top", "htop", "watch", "monitor"], "fnode status --watch"),
     (&["get", "download", "fetch", "pull", "outputs"], "fnode job get JOB"),
-    (&["run", "exec", "sbatch", "srun", "qsub"], "fnode submit -- COMMAND"),
+    (&["run", "sbatch", "srun", "qsub"], "fnode submit -- COMMAND"),
+    (&["salloc", "qrsh", "interactive"], "fnode shell"),
+    (&["ssh", "attach"], "fnode exec JOB"),
+    (&["port-forward", "tunnel"], "fnode forward JOB PORT"),
     (&["show", "describe", "inspect", "info"], "fnode job show JOB"),
     (&["explain", "why"], "fnode job explain JOB"),
     (&["rerun", "retry", "restart", "resubmit"], "fnode job rerun JOB"),

@@ -22,6 +22,7 @@ mod pipeline;
 mod schedule;
 mod sdk;
 mod service;
+mod session;
 mod settings;
 mod submit;
 mod sweep;
@@ -175,6 +176,11 @@ async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, 
         Command::Job(args) => jobs::job_command::job(client, args.command, output).await,
         Command::Stop(args) => jobs::stop(client, &args, output).await,
         Command::Logs(args) => jobs::follow::logs(client, &args, output).await,
+        Command::Shell(args) => session::shell::shell(client, *args).await,
+        Command::Exec(args) => session::exec(client, args).await,
+        Command::Forward(args) => session::forward::forward(client, &args, output).await,
+        Command::SshConfig => session::ssh::config(&client, output),
+        Command::SshProxy(args) => session::ssh::proxy(client, args).await,
         Command::Pipeline(command) => pipeline::pipeline(client, command, output).await,
         Command::Sweep(command) => sweep::sweep(client, command, output).await,
         Command::Schedule(command) => schedule::schedule(client, command, output).await,

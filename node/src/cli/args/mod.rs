@@ -14,6 +14,7 @@ mod pipeline;
 mod resources;
 mod schedule;
 mod service;
+mod session;
 mod submit;
 mod sweep;
 mod version;
@@ -43,6 +44,7 @@ pub(crate) use service::{
     ServiceOpenArgs, ServicePromoteArgs, ServiceRollbackArgs, ServiceScaleArgs, ServiceStartArgs, ServiceUpdateArgs,
     WaitOptions,
 };
+pub(crate) use session::{ExecArgs, ForwardArgs, PortPair, ShellArgs, SshProxyArgs};
 pub(crate) use submit::SubmitArgs;
 pub(crate) use sweep::{
     SweepBestArgs, SweepCommand, SweepExportArgs, SweepExtendArgs, SweepFollowArgs, SweepListArgs, SweepReportArgs,
@@ -149,6 +151,21 @@ pub(crate) enum Command {
     /// Print the standard output and standard error of a job
     #[command(after_help = job::LOGS_EXAMPLES)]
     Logs(LogsArgs),
+    /// Get a terminal with resources on the node that fits best
+    #[command(after_help = session::SHELL_EXAMPLES)]
+    Shell(Box<ShellArgs>),
+    /// Run a command or a shell inside a running job
+    #[command(after_help = session::EXEC_EXAMPLES)]
+    Exec(ExecArgs),
+    /// Make a port of a running job available on this machine
+    #[command(after_help = session::FORWARD_EXAMPLES)]
+    Forward(ForwardArgs),
+    /// Print the settings with which ssh, rsync and VS Code reach a job as JOB.fnode
+    #[command(after_help = session::SSH_CONFIG_EXAMPLES)]
+    SshConfig,
+    /// Connect ssh to a job. The settings from fnode ssh-config call this
+    #[command(after_help = session::SSH_PROXY_EXAMPLES)]
+    SshProxy(SshProxyArgs),
     /// Search for good hyperparameters on all machines
     #[command(subcommand)]
     Sweep(SweepCommand),

@@ -1,0 +1,142 @@
+//! `fnode shell`: submits a job that is a shell, and connects the terminal to it. After a lost connection, it connects
+//! again.
+
+use std::time::Duration;
+
+use api::Done;
+use api::error::ErrorCode;
+use api::job::JobStatus;
+use api::session::{SHELL_COMMAND, SessionKind, SessionRequest};
+use api::submit::OnLostOption;
+use tokio::time::{Instant, sleep};
+
+use super::relay::{self, Relay, SessionEnd};
+use super::{EndSignals, LOOK_MAX, MOMENT, SessionStream, check_daemon, ended, explain_loss, open, wait_for_start};
+use crate::cli::args::{ShellArgs, SubmitArgs};
+use crate::cli::client::{Client, segment};
+use crate::cli::error::CliError;
+use crate::cli::exit::Exit;
+use crate::cli::jobs::find_job::find_job;
+use crate::cli::jobs::follow::{interruptible, is_passing};
+use crate::cli::output::say;
+use crate::cli::submit::submit_job;
+
+/// A shell waits as long for its client.
+const RECONNECT_MAX: Duration = Duration::from_secs(300);
+
+pub(crate) async fn shell(mut client: Client, args: ShellArgs) -> Result<Exit, CliError> {
+    check_daemon(&mut client).await?;
+    let id = match &args.attach {
+        Some(job) => find_job(&mut client, job).await?,
+        None => submit(&mut client, args).await?,
+    };
+    let (mut ends, mut stopper) = (EndSignals::handle()?, client.another());
+    let end = tokio::select! {
+        biased;
+        exit = ends.next() => Err(exit),
+        end = attach(&mut client, &id) => end.transpose().ok_or(Exit::Interrupted),
+    };
+    match end {
+        Ok(end) => end,
+        // Nobody will use the shell, so it must not keep its resources. `--attach` may have named any job.
+        Err(exit) => {
+            let path = format!("/jobs/{}", segment(&id));
+            if api::session::is_shell(&stopper.get::<api::job::JobDetails>(&path).await?.line.command) {
+                stopper.post::<Done>(&format!("{path}/stop"), &()).await?;
+            }
+            Ok(exit)
+        }
+    }
+}
+
+async fn submit(client: &mut Client, args: ShellArgs) -> Result<String, CliError> {
+    let args = SubmitArgs {
+        no_bundle: args.dir.is_none(),
+        dir: args.dir.unwrap_or_else(|| ".".into()),
+        command: SHELL_COMMAND.map(str::to_owned).into_iter().chain(args.command).collect(),
+        project: args.project,
+        name: args.name,
+        resources: args.resources,
+        python: args.python,
+        labels: args.labels,
+        nodes: args.nodes,
+        data: args.data,
+        image: args.image,
+        datasets: args.datasets,
+        models: args.models,
+        env: args.env,
+        secrets: args.secrets,
+        no_env: args.no_env,
+        active_env: args.active_env,
+        timeout: args.timeout,
+        on_lost: OnLostOption::Fail,
+        ..SubmitArgs::default()
+    };
+    let answer = submit_job(client, &args, false).await?.answer;
+    if !answer.warning.is_empty() {
+        say(&format!("fnode: warning: {}", answer.warning));
+    }
+    if let Some(explanation) = answer.explanation.filter(|_| answer.state == JobStatus::Queued) {
+        say(&format!("fnode: job {} is queued: {}", answer.id, explanation.summary));
+    }
+    Ok(answer.id)
+}
+
+/// `None` if the user has pressed Ctrl-C while there was no connection.
+async fn attach(client: &mut Client, id: &str) -> Result<Option<Exit>, CliError> {
+    let (mut relay, number, mut is_first) = (Relay::new(relay::has_terminal()), rand::random(), true);
+    loop {
+        let Some(connected) = interruptible(connect(client, id, &relay, number)).await else { return Ok(None) };
+        let (stream, node) = connected?;
+        if std::mem::take(&mut is_first) && relay::has_terminal() {
+            say(&format!("fnode: job {id} runs on {node}; it ends when you exit"));
+        }
+        match relay.run(stream).await? {
+            SessionEnd::Exited(code) => return Ok(Some(Exit::Job(code))),
+            SessionEnd::Left if relay::has_terminal() => {
+                say(&format!("\nfnode: the shell waits for five minutes; continue it with: fnode shell --attach {id}"));
+                return Ok(Some(Exit::Interrupted));
+            }
+            SessionEnd::Left => return Ok(None),
+            SessionEnd::Lost if relay::has_terminal() => say(""),
+            SessionEnd::Lost => return Err(explain_loss(client, id).await),
+        }
+    }
+}
+
+/// Returns the connection and the name of the node.
+async fn connect(
+    client: &mut Client,
+    id: &str,
+    relay: &Relay,
+    number: u32,
+) -> Result<(SessionStream, String), CliError> {
+    let (mut failing_since, mut is_explained) = (None, false);
+    loop {
+        let error = match wait_for_start(client, id, Duration::MAX).await {
+            Ok(job) if job.line.state.is_final() => return Err(ended(&job)),
+            Ok(job) => {
+                let (kind, terminal) = (SessionKind::Shell, relay.terminal());
+                let request = SessionRequest { kind, terminal, client: number, ..SessionRequest::default() };
+                match open(client, id, &request).await {
+                    Ok(stream) => return Ok((stream, job.line.node.map(|node| node.name).unwrap_or_default())),
+                    Err(error) => error,
+                }
+            }
+            Err(error) => error,
+        };
+        if error.has_code(ErrorCode::Conflict) {
+            // The job may have ended just now.
+            let job = wait_for_start(client, id, Duration::ZERO).await?;
+            return Err(if job.line.state.is_final() { ended(&job) } else { error });
+        }
+        let failing_for = failing_since.get_or_insert_with(Instant::now).elapsed();
+        if failing_for > RECONNECT_MAX || !(is_passing(&error) || error.has_code(ErrorCode::Unreachable)) {
+            return Err(error);
+        }
+        if failing_for > MOMENT && !std::mem::replace(&mut is_explained, true) {
+            say(&format!("fnode: waiting for the shell, Ctrl-C ends it: {error}"));
+        }
+        sleep((failing_for / 4).clamp(LOOK_MAX / 10, 4 * LOOK_MAX)).await;
+    }
+}
