@@ -233,6 +233,10 @@ def client_tests(is_thorough):
     more = {"needs": (*BUILT, "install receivers"), "strict": False, "tier": THOROUGH}
     yield sdk_tests("Hydra, W&B and PyYAML", TARGET / "receivers" / "bin" / "python", ["with_receivers"], **more)
     yield from modules_of("node/tests/gateway", "gateway of services", ["requests"])
+    yield tool("sshd", "it cannot be installed, so ssh is not tested", tier=THOROUGH)
+    for step in modules_of("node/tests/sessions", "sessions", ["commands"]):
+        step.wants = ("install sshd",) * step.name.endswith("ssh")
+        yield step
     modules, needs = ["test_services.ModelPackage", "test_orbit"], (*BUILT, "install science")
     yield sdk_tests("the MNIST package and data contracts", SCIENCE, modules, needs=needs, strict=False)
     modules = ["test_model_packages.Libraries"]

@@ -279,6 +279,17 @@ class Scenarios:
                 self.assertEqual(self.ended(job)["state"], "completed", self.fnode("logs", job))
             self.assertEqual(self.fnode("logs", job).split(), ["model", "x", "/tmp/job"])
 
+    def test_a_job_has_sessions_inside_its_container(self):
+        job = self.submit("sleep 1000")
+        self.until(lambda: self.json("job", "show", job, node="desk")["state"] == "running")
+        script = "cat /www/version -; echo $FNODE_JOB_ID; $FNODE_BIN secret list 2>&1; $FNODE_BIN whoami"
+        shown = self.fnode("exec", job, "--", "sh", "-c", script, stdin="typed ", node="desk")
+        self.assertRegex(shown, f"^[12]typed {job}\n.*a job may not")
+        self.assertIn("/dev/pts/", self.fnode("exec", "-t", job, "--", "busybox", "tty", stdin="", node="desk"))
+        self.assertRegex(self.fnode("shell", "--project", "p", "--image", "tiny:1", stdin="cat /www/version"), "[12]")
+        self.fnode("stop", job)
+        self.assert_no_container()
+
     def test_a_job_above_its_memory_is_out_of_memory(self):
         script = "a=x; for i in $(busybox seq 26); do a=$a$a; done; sleep 100; exit"
         shown = self.ended(self.submit(script, "--no-bundle", "--memory", "32MiB"))
@@ -363,16 +374,16 @@ class Scenarios:
 
 @tiers.slow
 class RootPodman(Scenarios, unittest.TestCase):
-    engine, uid, chosen = "podman", 0, ["its_files", "tmpdir", "workspace"]
+    engine, uid, chosen = "podman", 0, ["its_files", "tmpdir", "workspace", "sessions"]
 
 
 class RootlessPodman(Scenarios, unittest.TestCase):
-    engine, uid, chosen = "podman", NOBODY if IS_ROOT else os.geteuid(), ["its_files", "memory", "survives"]
+    engine, uid, chosen = "podman", NOBODY if IS_ROOT else os.geteuid(), ["its_files", "memory", "survives", "sessions"]
 
 
 @tiers.slow
 class Docker(Scenarios, unittest.TestCase):
-    engine, uid, chosen = "docker", 0, ["memory", "left", "service", "a_tag"]
+    engine, uid, chosen = "docker", 0, ["memory", "left", "service", "a_tag", "sessions"]
 
 
 class WithoutEngine(test_projects.Nodes):

@@ -65,6 +65,17 @@ class MixedClusters(unittest.TestCase):
         self.assertEqual(self.ended("new", "pipeline", "guarded")["counts"], {"completed": 1, "skipped": 1})
         self.assertFalse(mark.exists())
 
+    def test_jobs_of_an_older_node_or_runner_cannot_be_entered(self):
+        self.start("new", None)
+        self.start("old", SECOND)
+        job = self.nodes.json("new", "submit", "--no-bundle", "--project", "p", "--node", "old", "--", "sleep", "1000")
+        until("the job runs", lambda: self.nodes.json("new", "job", "show", job["id"])["state"] == "running")
+        with self.assertRaisesRegex(Exception, "older release.*upgrade old"):
+            self.nodes.run("new", "exec", job["id"], "true")
+        self.upgrade("old")
+        with self.assertRaisesRegex(Exception, "runner of an older release"):
+            self.nodes.run("new", "exec", job["id"], "true")
+
     def test_the_second_release_and_this_version_run_the_pipelines_and_sweeps_of_each_other(self):
         self.start("old", SECOND)
         self.start("new", None)
