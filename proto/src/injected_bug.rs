@@ -65,10 +65,16 @@ pub enum InjectedBug {
     PreemptInCircles = 26,
     /// I8: counts an attempt that gave way as one of the retries.
     PreemptionUsesRetry = 27,
+    /// I17: completes a job on several nodes without a look at the higher ranks.
+    FirstRankDecides = 28,
+    /// I17: starts a rank although others are not prepared.
+    StartAlone = 29,
+    /// I5: each worker serves the claims of jobs on several nodes in an order of its own.
+    OwnClaimOrder = 30,
 }
 
 /// All bugs, each with its name on the simulator's command line and the invariant that finds it.
-pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 27] = [
+pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 30] = [
     (InjectedBug::BrokenChain, "broken-chain", "I7"),
     (InjectedBug::DecideTwice, "decide-twice", "I2"),
     (InjectedBug::EarlyHold, "early-hold", "I1"),
@@ -96,6 +102,9 @@ pub const INJECTED_BUGS: [(InjectedBug, &str, &str); 27] = [
     (InjectedBug::PreemptAnyJob, "preempt-any-job", "I16"),
     (InjectedBug::PreemptInCircles, "preempt-in-circles", "I16"),
     (InjectedBug::PreemptionUsesRetry, "preemption-uses-retry", "I8"),
+    (InjectedBug::FirstRankDecides, "first-rank-decides", "I17"),
+    (InjectedBug::StartAlone, "start-alone", "I17"),
+    (InjectedBug::OwnClaimOrder, "own-claim-order", "I5"),
 ];
 
 #[cfg(debug_assertions)]

@@ -29,13 +29,13 @@ pub mod workspace;
 // The folders only group the modules. Paths do not name them, as in `proto::job::GroupSpec`.
 pub use self::core::core_io;
 use cluster::advert;
-pub use cluster::{feature, keyring, membership, message, ticket, view};
+pub use cluster::{feature, keyring, membership, message, round_message, ticket, view};
 pub use history::{entry, erasure, event, log, record, snapshot, snapshotting};
 use history::{outbox, pace, relay, replication, vector_digests};
 use model::indices;
 pub use model::{
-    blob, capacity, codec, document, fields, gpus, id, job, job_options, members, project, role, size, stored_spec,
-    time, track,
+    blob, capacity, codec, document, fields, gpus, id, job, job_options, members, project, role, round, size,
+    stored_spec, time, track,
 };
 use scheduling::{assignment, backlog, coordinator, group_state, job_table, placement, pull, waiting, worker};
 pub use scheduling::{dependency, edits, explain, owner, verdict};

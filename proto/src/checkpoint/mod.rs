@@ -3,6 +3,7 @@
 //! and `files.rs` how a checkpoint is laid out and how it becomes a result.
 
 pub mod files;
+pub mod parts;
 pub mod saves;
 
 use std::collections::BTreeMap;

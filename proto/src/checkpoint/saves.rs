@@ -30,7 +30,7 @@ const SAVE_WORDS: [&str; 5] = ["checkpoint", "ckpt", "step", "epoch", "iter"];
 const PART_WORDS: [&str; 4] = ["-of-", "shard", "rank", "part"];
 
 /// What shows that a file or a link has changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct FileVersion {
     pub size: u64,
     pub inode: u64,
@@ -177,7 +177,8 @@ impl SaveWatch {
     }
 
     /// Whether the save in progress has some of the usual files, but not all.
-    fn lacks_files(&self) -> bool {
+    #[must_use]
+    pub fn lacks_files(&self) -> bool {
         let written = self.usual.keys().filter(|role| self.current.contains_key(*role)).count();
         (1..self.usual.len()).contains(&written)
     }

@@ -70,6 +70,8 @@ features! {
     /// A job that requires it is preemptible.
     Preemption: "preemption", "--preemptible",
     Sessions: "sessions", "fnode shell",
+    /// It also understands [`crate::round_message::RoundMessage`].
+    SeveralNodes: "several-nodes", "--nodes, --processes and --engine",
 }
 
 impl Feature {

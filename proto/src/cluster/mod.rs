@@ -5,5 +5,6 @@ pub mod feature;
 pub mod keyring;
 pub mod membership;
 pub mod message;
+pub mod round_message;
 pub mod ticket;
 pub mod view;

@@ -7,7 +7,7 @@ use crate::capacity::{Capacity, Reservation};
 use crate::entry::{Position, VerifiedEntry};
 use crate::event::{AttemptFinished, Event, JobOutcome};
 use crate::id::{AttemptId, GroupId, JobId, NodeId};
-use crate::job::{BundleRef, GroupSpec, StartFailure};
+use crate::job::{BundleRef, Ending, GroupSpec, StartFailure};
 use crate::log::EntryRange;
 use crate::message::{Accepting, Message};
 use crate::output_replication::JobArtifacts;
@@ -125,6 +125,10 @@ pub enum Input {
         /// Milliseconds since 1970.
         started_unix_ms: u64,
     },
+    /// An attempt that is a rank of a round is prepared. Its process waits for [`Effect::StartRank`].
+    RankPrepared(AttemptId),
+    /// The processes of a rank have ended. Rank 0 then waits for [`Effect::EndRound`] before it stores its files.
+    RankExited { attempt: AttemptId, has_succeeded: bool },
     /// The checkpoint directory of an attempt was stored on this node's disk.
     Checkpoint {
         attempt: AttemptId,
@@ -201,6 +205,16 @@ pub enum Effect {
     Halt(AttemptId),
     /// Like [`Effect::Halt`], because another job needs the resources of this preemptible attempt.
     Preempt { attempt: AttemptId, for_job: JobId },
+    /// Start the process of a rank, because all ranks are prepared.
+    StartRank(AttemptId),
+    /// All ranks of the round of `attempt` have ended. Report [`Input::Ended`] with the ending of the round.
+    EndRound {
+        attempt: AttemptId,
+        /// Whether rank 0 was stopped because of another one.
+        is_cancelled: bool,
+        /// The endings of the ranks from 1 on.
+        others: Vec<Ending>,
+    },
     /// Replace the timeout of an attempt whose process runs. It still counts from the start. 0: no limit.
     SetTimeout { attempt: AttemptId, timeout_s: u64 },
     /// Copy a bundle from another node to this node's disk, then report [`Input::Fetched`].

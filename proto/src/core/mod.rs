@@ -31,13 +31,13 @@ use crate::capacity::{Capacity, Reservation};
 use crate::checkpoint::Checkpoints;
 use crate::coordinator::Coordinator;
 use crate::core_io::{Effect, Input, Now, RequestId, StoreTicket};
-use crate::entry::{Identity, LogId, Position, VerifiedEntry};
+use crate::entry::{Identity, LogId, VerifiedEntry};
 use crate::event::Event;
 use crate::explain::{Explanation, explain};
 use crate::id::{AttemptId, GroupId, JobId, NodeId};
 use crate::log::{Head, Log, VersionVector};
 use crate::membership::{Liveness, Membership};
-use crate::message::{Accepting, BUNDLES_MAX, Message, Offer};
+use crate::message::{Accepting, BUNDLES_MAX};
 use crate::outbox::{Out, Outbox, PendingRequest};
 use crate::output_replication::OutputReplication;
 use crate::pace::Pace;
@@ -52,6 +52,7 @@ use crate::worker::Worker;
 pub mod core_io;
 mod core_log;
 mod core_members;
+mod core_messages;
 
 /// Interval between ticks while jobs or requests are in progress.
 const TICK_BUSY: Duration = Duration::from_millis(25);
@@ -379,16 +380,14 @@ impl Core {
                 self.worker.on_started(now, attempt, started_unix_ms);
                 self.worker.follow_timeout(attempt, &self.view, out);
             }
+            Input::RankPrepared(attempt) => self.worker.on_rank_prepared(attempt),
+            Input::RankExited { attempt, has_succeeded } => self.worker.on_rank_exited(attempt, has_succeeded),
             Input::Checkpoint { attempt, bundle, saved_unix_ms } => {
                 self.checkpoints.on_saved(attempt, bundle, saved_unix_ms, &self.view, out);
             }
             Input::Ended { finished, inline } => self.worker.on_ended(now, finished, inline, out),
             Input::Unprepared { attempt, why } => self.worker.on_unprepared(now, attempt, *why, &self.view, out),
-            Input::Capacity(capacity) => {
-                self.worker.set_capacity(*capacity);
-                self.worker.return_foreign(now, out);
-                self.coordinator.mark_dirty();
-            }
+            Input::Capacity(capacity) => self.on_capacity(now, *capacity, out),
             Input::Accepting(accepting) => {
                 if self.worker.accepting() != Accepting::Starting {
                     self.worker.set_accepting(accepting);
@@ -405,102 +404,10 @@ impl Core {
         }
     }
 
-    /// Handles an offer of jobs. If the group is not in memory, it is either new, or it ended long ago. A coordinator
-    /// that lost its disk offers such old jobs again until it has received the whole log. The store is asked, and jobs
-    /// that are already finished are stopped.
-    fn on_offer(&mut self, now: Now, from: NodeId, offer: Offer, out: &mut Out) {
-        if !self.view.groups.contains_key(&offer.group) {
-            let jobs = offer.members.iter().map(|&(member, _)| JobId { group: offer.group, member });
-            out.effects.extend(jobs.map(Effect::LookUp));
-        }
-        self.worker.on_offer(now, from, offer, &self.view, out);
-    }
-
-    fn on_message(&mut self, now: Now, from: NodeId, message: Message, out: &mut Out) {
-        if self.view.removed.contains(&from) {
-            return;
-        }
-        self.on_heard(now, from);
-        match message {
-            Message::Membership(packet) => {
-                let news = self.membership.on_packet(now.at, &packet);
-                self.on_membership(now, news, out);
-            }
-            Message::Fresh(entries) => self.on_signed(now, from, entries, true, false, out),
-            Message::Entries { entries, more } => self.on_signed(now, from, entries, false, more, out),
-            Message::Digest(digest) => {
-                if self.replication.on_digest(now, from, digest, &self.view, out) {
-                    let all = self.own_durable();
-                    self.on_held(from, &all);
-                    if self.storing.is_empty() {
-                        self.snapshotting.on_equal(now, from, self.replication.durable(), &self.view, out);
-                    }
-                }
-            }
-            Message::Vector(theirs) => {
-                let theirs_of_own: Vec<Position> = theirs.of(self.view.me).collect();
-                self.on_held(from, &theirs_of_own);
-                self.replication.on_vector(now, from, &theirs, &self.snapshotting, out);
-            }
-            Message::VectorPart { first, last, vector } => {
-                self.on_held(from, &vector.of(self.view.me).collect::<Vec<_>>());
-                self.replication.on_vector_part(now, from, (first, last, &vector), &self.snapshotting, out);
-            }
-            Message::VectorDigests(digests) => self.replication.on_vector_digests(from, &digests, out),
-            Message::Want(ranges) => self.replication.on_want(from, ranges, &self.snapshotting, out),
-            Message::Held(positions) => self.on_held(from, &positions),
-            Message::Hold { position, bundle } => self.replication.on_store_request(now, from, position, bundle, out),
-            Message::HoldDone { position, bundle } => {
-                self.replication.on_hold_done(from, position, bundle, &self.view, out);
-            }
-            Message::Advert(advert) => self.on_advert(from, *advert),
-            Message::Offer(offer) => self.on_offer(now, from, *offer, out),
-            Message::OfferReply(reply) => self.coordinator.on_offer_reply(now, from, &reply, &self.view, out),
-            Message::Demands(demands) => self.worker.pull_mut().on_demands(now, from, demands),
-            Message::Pull { group, count } => self.coordinator.on_pull(now, from, group, count, &self.view, out),
-            Message::Cancel(attempts) => self.worker.on_cancel(now, from, &attempts, out),
-            Message::TakeOver { group, epoch } => self.worker.on_take_over(from, group, epoch, &self.view, out),
-            Message::TakeOverReply { group, epoch, holding } => {
-                self.coordinator.on_take_over_reply(now, from, (group, epoch), &holding, &self.view, out);
-            }
-            Message::Recount(id) => self.worker.on_recount(from, id, out),
-            Message::Recounted { id, holding } => {
-                self.coordinator.on_recounted(now, from, id, &holding, &self.view, out);
-            }
-            // Like a refused connection: the node's jobs may continue, and are lost only after a grace period.
-            Message::Leaving => {
-                if let Some(seen) = self.view.nodes.get_mut(&from) {
-                    seen.refused_at.get_or_insert(now.at);
-                    self.members_changed = true;
-                }
-            }
-            Message::Snapshot(snapshot) => {
-                let local_state = (self.replication.durable(), self.log.identity(), &self.view);
-                self.snapshotting.on_message(now, from, snapshot, local_state, out);
-            }
-            // The daemon handles secrets and addresses. `Secret::supersedes` decides which of two secrets is valid.
-            Message::Secret(_) | Message::SecretChanged(_) | Message::Addrs(_) => {}
-            // This version defines no kind.
-            Message::Framed(_) => {}
-        }
-    }
-
-    /// The last entry on disk of each log that this node has written, also before earlier restarts.
-    fn own_durable(&self) -> Vec<Position> {
-        self.replication.durable().of(self.view.me).collect()
-    }
-
-    /// Another node reported how much of some logs it has on disk.
-    fn on_held(&mut self, from: NodeId, heads: &[Position]) {
-        let own = self.log.own();
-        self.view.on_held(heads.iter().copied());
-        if let Some(seen) = self.view.nodes.get_mut(&from) {
-            let current = heads.iter().filter(|position| position.log == own).map(|position| position.seq);
-            seen.acked_seq = current.fold(seen.acked_seq, u64::max);
-        }
-        if self.coordinator.has_dependents() {
-            self.coordinator.mark_dirty();
-        }
+    fn on_capacity(&mut self, now: Now, capacity: Capacity, out: &mut Out) {
+        self.worker.set_capacity(capacity);
+        self.worker.return_foreign(now, out);
+        self.coordinator.mark_dirty();
     }
 
     fn on_tick(&mut self, now: Now, out: &mut Out) {

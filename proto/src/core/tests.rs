@@ -10,6 +10,7 @@ use crate::event::JobOutcome;
 use crate::id::Member;
 use crate::job::{Ending, GroupSpec};
 use crate::log::EntryRange;
+use crate::message::{Message, Offer};
 use crate::record::{JobRecord, Records, apply};
 use crate::test_support::{at, attempt, capacity, finished, group, position, spec, with_outcome};
 use crate::view::Presence;

@@ -169,6 +169,7 @@ impl UnmetRequirement {
                 | Self::GpuBusy { .. }
                 | Self::NotAccepting
                 | Self::NotAlive
+                | Self::Refused
                 | Self::Files
                 | Self::Disk
                 | Self::Secret(_)

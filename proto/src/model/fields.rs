@@ -19,6 +19,8 @@ pub struct FieldTag<T>(u16, PhantomData<fn() -> T>);
 pub const SKIP_REASON: FieldTag<String> = FieldTag(1, PhantomData);
 /// An attempt that its node has stopped, and why, for people.
 pub const STOP_REASON: FieldTag<(crate::AttemptId, String)> = FieldTag(27, PhantomData);
+/// The attempt of rank 0 of a round that has not completed, and which rank was the cause, for people.
+pub const ROUND_CAUSE: FieldTag<(crate::AttemptId, String)> = FieldTag(28, PhantomData);
 
 /// Encoded values by tag. Tags of newer software are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,9 +11,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::feature::Feature;
-use crate::id::JobId;
+use crate::id::{JobId, NodeId};
 use crate::job::GroupSpec;
 use crate::record::Checkpoint;
+use crate::round::{ComputeEngine, NodeCount};
 use crate::version::{from_text, to_text};
 
 /// Time between SIGTERM and SIGKILL unless a job has its own.
@@ -73,6 +74,14 @@ options! {
     resume: Resume => SaveOptions,
     /// Maximum number of jobs of the array that run at a time. Read it with [`crate::record::GroupRecord::array_limit`].
     array_limit: u32 => JobEdits,
+    nodes: NodeCount => SeveralNodes,
+    /// Number of processes that are started on each node.
+    processes: u32 => SeveralNodes,
+    engine: ComputeEngine => SeveralNodes,
+    /// Time after which a round in which nothing happens has failed, in seconds. 0: never.
+    hang_s: u64 => SeveralNodes,
+    /// Only an offer has it. Read it with [`GroupSpec::round`].
+    round: Vec<NodeId> => SeveralNodes,
 }
 
 /// Takes a value only if storing it gives the same text again, because nodes compare their snapshots by hash.

@@ -13,6 +13,7 @@ pub mod job_options;
 pub mod members;
 pub mod project;
 pub mod role;
+pub mod round;
 pub mod size;
 pub mod stored_spec;
 pub mod time;

@@ -119,7 +119,9 @@ impl Ledger {
         if spec.external_process.is_some() || (running, queued) == (0, 0) {
             return;
         }
-        let scaled = |each: u64| running.saturating_mul(each.cast_signed());
+        // The tally does not say how many nodes a job has got, so the most count.
+        let ranks = running.saturating_mul(spec.node_count().max.into());
+        let scaled = |each: u64| ranks.saturating_mul(each.cast_signed());
         for (all, name) in [(&mut self.users, &spec.user), (&mut self.projects, &spec.project)] {
             let usage = match all.get_mut(name) {
                 Some(usage) => usage,
@@ -197,7 +199,7 @@ impl Policy {
     /// # Errors
     /// Its jobs could never run, or too many would wait.
     pub fn check_submission(&self, ledger: &Ledger, spec: &GroupSpec) -> Result<(), QuotaReached> {
-        self.room(&Ledger::default(), &spec.user, &spec.project, &spec.requirement)?;
+        self.room(&Ledger::default(), &spec.user, &spec.project, &spec.whole_requirement())?;
         for (holder, quota) in self.quotas_of(&spec.user, &spec.project) {
             let (used, wanted) = (ledger.of(&holder).queued, spec.len());
             if let Some(limit) = quota.queued.filter(|&limit| used.saturating_add(wanted) > limit) {

@@ -26,6 +26,8 @@ pub(crate) struct Assignment {
     pub(crate) version: (u64, u64),
     /// When to give the attempt up if its end has not arrived.
     pub(crate) missing_until: Option<Timestamp>,
+    /// Whether another rank of its round has failed. A restart of its daemon is then not worth waiting for.
+    pub(crate) is_broken: bool,
 }
 
 /// What to do with a job that is assigned to a worker.
@@ -48,6 +50,7 @@ impl Assignment {
             started: false,
             version,
             missing_until: None,
+            is_broken: false,
         }
     }
 
@@ -62,6 +65,7 @@ impl Assignment {
             started: true,
             version: (0, 0),
             missing_until: None,
+            is_broken: false,
         }
     }
 
@@ -69,7 +73,7 @@ impl Assignment {
         match presence {
             Presence::Up => {}
             _ if !self.started => return Check::TakeBack,
-            Presence::DaemonDown(since) if now.at < since + ADOPTION_GRACE => return Check::Fine,
+            Presence::DaemonDown(since) if now.at < since + ADOPTION_GRACE && !self.is_broken => return Check::Fine,
             Presence::DaemonDown(_) | Presence::Down => return Check::Lost(LostReason::NodeDown),
         }
         if self.missing_until.is_some_and(|until| until <= now.at) {

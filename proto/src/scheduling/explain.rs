@@ -1,5 +1,7 @@
 //! Explains why a job waits, and what would help. The result is data; the command line turns it into text.
 
+use std::collections::BTreeMap;
+
 use crate::capacity::{Reservation, UnmetRequirement};
 use crate::coordinator::Coordinator;
 use crate::id::{AttemptId, JobId, NodeId};
@@ -29,6 +31,8 @@ pub struct Explanation {
     pub unreachable_files: Option<Vec<AwayNode>>,
     /// The quota that lets no further job of the group start.
     pub quota: Option<QuotaReached>,
+    /// The largest number of nodes with equal GPUs that could run a rank of the job if they were idle.
+    pub alike: usize,
 }
 
 /// An unreachable node that has the files of a job.
@@ -91,7 +95,12 @@ pub(crate) fn explain(
     let unreachable_files =
         submitted.map(|submitted| unreachable_files(submitted.position.log.author, &submitted.spec, view));
     nodes.sort_by_key(|(node, lacks)| (lacks.iter().max().cloned(), lacks.len(), *node));
+    let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
+    for (node, _) in nodes.iter().filter(|(_, lacks)| lacks.iter().all(UnmetRequirement::is_passing)) {
+        *kinds.entry(requirement.map_or("", |it| view.nodes[node].capacity.gpu_kind(it))).or_default() += 1;
+    }
     Some(Explanation {
+        alike: kinds.into_values().max().unwrap_or(0),
         state,
         coordinator: claim.map(|claim| claim.coordinator),
         coordinator_up: claim.is_some_and(|claim| view.is_up(claim.coordinator)),
@@ -132,6 +141,7 @@ mod tests {
             nodes: vec![(THREE, Vec::new()), busy, (TWO, vec![UnmetRequirement::Cpu { total: 500 }])],
             unreachable_files: None,
             quota: None,
+            alike: 2,
         };
         assert_eq!(explained(&view), waits);
         assert_eq!(explain(job(8), &view, &Coordinator::default(), &used), None);

@@ -45,11 +45,12 @@ pub fn admits(capacity: &Capacity, user: &str, requirement: &Requirement) -> boo
 }
 
 /// Whether a running job is paused while `owners` are present. Replicas and workspaces go on, because people wait for
-/// their responses.
+/// their responses. A rank of a job on several nodes leaves instead, because all others would wait for it.
 #[must_use]
 pub fn pauses(owners: &str, spec: &GroupSpec) -> bool {
     is_foreign(owners, &spec.user, &spec.requirement)
         && !matches!(spec.role, JobRole::Replica { .. } | JobRole::Workspace(_))
+        && spec.round().len() < 2
 }
 
 fn is_foreign(owners: &str, user: &str, requirement: &Requirement) -> bool {
@@ -84,6 +85,16 @@ impl Desktop {
         let since = |(id, _): &(AttemptId, _)| (*id, self.paused_since.get(id).copied().unwrap_or(now));
         self.paused_since = paused.map(since).collect();
         self.paused_since.keys().copied().collect()
+    }
+
+    /// The ranks of jobs on several nodes that must stop now. One that must not run twice goes on.
+    pub fn leaving(&mut self, now: Timestamp, owners: &str, running: &[(AttemptId, &GroupSpec)]) -> Vec<AttemptId> {
+        let is_present = self.is_present(now);
+        let leaves = |spec: &GroupSpec| {
+            spec.round().len() > 1 && spec.on_lost == OnLost::Rerun && is_foreign(owners, &spec.user, &spec.requirement)
+        };
+        let leaving = running.iter().filter(|(id, spec)| is_present && leaves(spec) && self.moving.insert(*id));
+        leaving.map(|(attempt, _)| *attempt).collect()
     }
 
     /// Whether [`Self::moves`] may return anything.

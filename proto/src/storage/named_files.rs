@@ -25,9 +25,17 @@ impl NamedFiles {
 
     pub fn add_job(&mut self, record: &JobRecord) {
         self.manifests.extend(crate::checkpoint::kept(record).map(|checkpoint| checkpoint.bundle.manifest));
-        for attempt in record.attempts.values() {
+        // Rank 0 has taken the outputs of these attempts into its own.
+        let joined = record
+            .rounds()
+            .filter(|(_, first)| first.finished.as_ref().is_some_and(|it| it.log.is_some() || it.outputs.is_some()));
+        let joined: BTreeSet<_> =
+            joined.flat_map(|(&first, _)| record.other_ranks(first)).map(|(key, _)| key).collect();
+        for (key, attempt) in &record.attempts {
             let finished = attempt.finished.as_deref();
-            let bundles = [attempt.tracked.as_ref().and_then(|it| it.files), finished.and_then(|it| it.outputs)];
+            let is_joined = joined.contains(key) && attempt.lost.is_none();
+            let outputs = finished.and_then(|it| it.outputs).filter(|_| !is_joined);
+            let bundles = [attempt.tracked.as_ref().and_then(|it| it.files), outputs];
             self.manifests.extend(bundles.into_iter().flatten().map(|bundle| bundle.manifest));
             self.logs.extend(finished.and_then(|it| it.log.as_ref()).map(|log| (log.content, log.size)));
         }

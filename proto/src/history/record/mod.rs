@@ -482,7 +482,8 @@ impl JobRecord {
     pub fn state(&self) -> JobState {
         match &self.outcome {
             Some(outcome) => outcome.ending.state(),
-            None if self.running().next().is_some() => JobState::Running,
+            // All ranks count, as in the releases that do not know them. The tally is a part of snapshots.
+            None if self.attempts.values().any(AttemptRecord::is_running) => JobState::Running,
             None => JobState::Queued,
         }
     }
@@ -513,32 +514,32 @@ impl JobRecord {
         let outcome = self.outcome.as_ref().and_then(|outcome| outcome.attempt);
         let by_outcome = outcome.map(|(attempt, worker)| AttemptKey::of(attempt, worker));
         let running = || self.running().next_back().copied();
-        let last = || self.attempts.keys().next_back().copied();
+        let last = || self.rounds().next_back().map(|(key, _)| *key);
         let key = by_outcome.or_else(running).or_else(last)?;
         self.attempts.get_key_value(&key).map(|(key, attempt)| (*key, attempt))
     }
 
     /// Attempts that were started, have not ended and were not given up.
     pub fn running(&self) -> impl DoubleEndedIterator<Item = &AttemptKey> {
-        self.attempts.iter().filter(|(_, attempt)| attempt.is_running()).map(|(key, _)| key)
+        self.rounds().filter(|(_, attempt)| attempt.is_running()).map(|(key, _)| key)
     }
 
     /// The last attempt whose result was reported by its worker.
     #[must_use]
     pub fn last_finished(&self) -> Option<AttemptKey> {
-        self.attempts.iter().rfind(|(_, attempt)| attempt.finished.is_some()).map(|(key, _)| *key)
+        self.rounds().rfind(|(_, attempt)| attempt.finished.is_some()).map(|(key, _)| *key)
     }
 
     /// Number of attempts that were given up and did not finish.
     #[must_use]
     pub fn lost(&self) -> usize {
-        self.attempts.values().filter(|attempt| attempt.lost.is_some() && attempt.finished.is_none()).count()
+        self.rounds().filter(|(_, attempt)| attempt.lost.is_some() && attempt.finished.is_none()).count()
     }
 
     /// The highest attempt number; 0 if there was no attempt.
     #[must_use]
     pub fn last_number(&self) -> u32 {
-        self.attempts.keys().map(|key| key.number).max().unwrap_or(0)
+        self.attempts.keys().map(|key| crate::round::round_number(key.number)).max().unwrap_or(0)
     }
 }
 

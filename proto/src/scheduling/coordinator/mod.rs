@@ -8,6 +8,7 @@
 //! only an entry in the [`Backlog`]. `placing.rs` decides where jobs run, `recount.rs` asks workers which jobs they
 //! have, `sharing.rs` applies shares and quotas, and `sweeps.rs` holds trials back until their sweep starts them.
 
+mod gathering;
 mod placing;
 mod recount;
 mod sharing;
@@ -30,7 +31,7 @@ use crate::job::{Dependency, Ending, JobState, StartFailure};
 use crate::job_table::JobPhase;
 use crate::message::{Message, OfferReply};
 use crate::outbox::Out;
-use crate::record::{Claim, GroupRecord, JobRecord};
+use crate::record::{AttemptKey, Claim, GroupRecord, JobRecord};
 use crate::time::Timestamp;
 use crate::verdict::{JobVerdict, judge};
 use crate::view::{LiveGroup, Presence, View};
@@ -59,6 +60,9 @@ pub(crate) struct Coordinator {
     groups: BTreeMap<GroupId, GroupState>,
     /// Groups with jobs that can start as soon as a node has room.
     backlog: Backlog,
+    /// The same for jobs on several nodes, and their claims.
+    spanning: Backlog,
+    gatherings: gathering::Gatherings,
     /// Groups with active attempts or open questions. They are checked in every tick.
     active: BTreeSet<GroupId>,
     /// Groups that wait for other jobs or have a parent job. A limited number of them is checked in each tick.
@@ -95,7 +99,7 @@ impl Coordinator {
 
     /// Whether this node coordinates no groups.
     pub(crate) fn is_idle(&self) -> bool {
-        self.groups.is_empty()
+        self.groups.is_empty() && self.gatherings.is_empty()
     }
 
     /// Whether the next tick should come soon.
@@ -207,8 +211,17 @@ impl Coordinator {
         self.needs_placement |= open.is_some_and(|state| state.rules.limit.is_some() && state.offerable() > 0)
             && self.backlog.class_of(group).is_none();
         match view.spec(group).zip(waiting) {
+            Some((spec, waiting)) if spec.options.nodes.is_some() => {
+                if waiting > 0 && self.spanning.class_of(group).is_none() {
+                    self.gatherings.look_now();
+                }
+                self.spanning.set(group, spec, waiting);
+            }
             Some((spec, waiting)) => self.backlog.set(group, spec, waiting),
-            None => self.backlog.remove(group),
+            None => {
+                self.backlog.remove(group);
+                self.spanning.remove(group);
+            }
         }
     }
 
@@ -374,6 +387,7 @@ impl Coordinator {
         if !self.sweeps.is_empty() {
             self.run_sweeps(now, ticked, &planned(), view, out);
         }
+        self.gather(now, &planned, view, out);
         let placing = std::mem::take(&mut self.urgent);
         if placing {
             self.place(now, planned, view, out);
@@ -427,6 +441,16 @@ impl Coordinator {
                 Some(reason) => {
                     state.losing.insert((worker, attempt));
                     out.events.push(Event::AttemptLost { attempt, worker, reason });
+                    // The other ranks of its round stop when they learn it, unless they are gone too.
+                    let record = view.groups.get(&group).and_then(|live| live.jobs.get(&member));
+                    let others = record.into_iter().flat_map(|it| it.other_ranks(AttemptKey::of(attempt, worker)));
+                    for (key, _) in others.filter(|(key, it)| it.is_running() && !view.is_up(key.worker)) {
+                        out.events.push(Event::AttemptLost {
+                            attempt: key.id(attempt.job),
+                            worker: key.worker,
+                            reason,
+                        });
+                    }
                 }
                 None => unstarted.push(member),
             }
@@ -511,7 +535,7 @@ impl Coordinator {
             );
             let waits = state.is_open() && state.offerable() > 0 && !self.parked.contains_key(&group);
             assert_eq!(
-                self.backlog.class_of(group).is_some(),
+                self.backlog.class_of(group).or(self.spanning.class_of(group)).is_some(),
                 waits,
                 "{group}: the backlog must contain exactly the groups that can be placed"
             );

@@ -15,7 +15,7 @@ use crate::codec::encode_body;
 use crate::core_io::Now;
 use crate::group_state::Closed;
 use crate::id::{GroupId, JobId, Member, NodeId};
-use crate::job::Ending;
+use crate::job::{Ending, GroupSpec};
 use crate::message::{Accepting, Demand, Message, Offer};
 use crate::outbox::Out;
 use crate::people::Ledger;
@@ -179,8 +179,16 @@ impl Coordinator {
     }
 
     /// Handles the request of a worker with free resources for jobs like those of `group`. The oldest jobs are offered
-    /// first.
-    pub(crate) fn on_pull(&mut self, now: Now, from: NodeId, group: GroupId, count: u32, view: &View, out: &mut Out) {
+    /// first. With `limit_s`, only those that end within this many seconds.
+    pub(crate) fn on_pull(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        group: GroupId,
+        (count, limit_s): (u32, Option<u64>),
+        view: &View,
+        out: &mut Out,
+    ) {
         let queue = self.backlog.class_of(group).and_then(|class| self.backlog.queue(class));
         let looked_at: Vec<GroupId> =
             queue.into_iter().flat_map(|queue| queue.groups.keys().take(CHECKED_GROUPS_MAX)).copied().collect();
@@ -194,7 +202,9 @@ impl Coordinator {
             let state = &self.groups[&waiting];
             let is_too_old = view.spec(waiting).is_some_and(|spec| view.missing_feature(from, spec).is_some());
             let is_elsewhere = self.home_of(now, waiting, view).is_some_and(|home| home != from);
-            if is_too_old || is_elsewhere || state.is_unfit(from, now, self.node_came_at) {
+            let longest_s = || view.spec(waiting).and_then(GroupSpec::longest_s).unwrap_or(u64::MAX);
+            let is_too_long = limit_s.is_some_and(|limit_s| longest_s() > limit_s);
+            if is_too_old || is_elsewhere || is_too_long || state.is_unfit(from, now, self.node_came_at) {
                 continue;
             }
             let offerable = usize::try_from(state.offerable()).unwrap_or(usize::MAX);
@@ -213,7 +223,15 @@ impl Coordinator {
         out.send(from, Message::Demands(self.demands(now, from, view)));
     }
 
-    fn assign(&mut self, now: Now, group: GroupId, worker: NodeId, members: &[Member], view: &View, out: &mut Out) {
+    pub(super) fn assign(
+        &mut self,
+        now: Now,
+        group: GroupId,
+        worker: NodeId,
+        members: &[Member],
+        view: &View,
+        out: &mut Out,
+    ) {
         let state = self.groups.get_mut(&group).expect("only jobs of coordinated groups are assigned");
         for &member in members {
             let record = view.groups.get(&group).and_then(|live| live.jobs.get(&member));
@@ -254,10 +272,11 @@ impl Coordinator {
             _ => None,
         };
         let mut spec = (*submitted.spec).clone();
+        spec.options.round = members.first().and_then(|member| state.rounds.get(member)).cloned();
         match members {
             [member] => plan(member).into_iter().for_each(|plan| plan.write_to(&mut spec)),
-            // A plan travels in the specification, so each planned trial needs its own offer.
-            _ if members.iter().any(|member| plan(member).is_some()) => {
+            // A plan and a round travel in the specification, so each such job needs its own offer.
+            _ if spec.options.nodes.is_some() || members.iter().any(|member| plan(member).is_some()) => {
                 return members.chunks(1).for_each(|member| self.send_offer(group, worker, member, view, out));
             }
             _ => {}

@@ -134,7 +134,7 @@ impl Coordinator {
         out: &mut Out,
     ) {
         let state = self.groups.get_mut(&group).expect("the caller checked that it exists");
-        for &attempt in holding {
+        for &attempt in holding.iter().filter(|attempt| attempt.node_rank() == 0) {
             let member = attempt.job.member;
             let live = view.groups.get(&group);
             let record = live.and_then(|live| live.jobs.get(&member));

@@ -87,7 +87,7 @@ impl Coordinator {
     /// The number of further jobs of `group` that quotas allow.
     pub(crate) fn quota_room(&self, group: GroupId, view: &View) -> Result<u64, QuotaReached> {
         match view.spec(group).filter(|spec| !view.policy.quotas_of(&spec.user, &spec.project).is_empty()) {
-            Some(spec) => view.policy.room(&self.ledger(view), &spec.user, &spec.project, &spec.requirement),
+            Some(spec) => view.policy.room(&self.ledger(view), &spec.user, &spec.project, &spec.whole_requirement()),
             None => Ok(u64::MAX),
         }
     }
@@ -161,10 +161,10 @@ mod tests {
         let mut record = view.groups[&group(3)].record.clone();
         record.tally.running = 1;
         view.on_record(&RecordKey::Group(group(3)), Record::Group(record));
-        did(|out| coordinator.on_pull(at(0), TWO, group(1), 50, &view, out));
+        did(|out| coordinator.on_pull(at(0), TWO, group(1), (50, None), &view, out));
         assert_eq!(assigned(&coordinator), [2, 0]);
         assert!(coordinator.quota_room(group(1), &view).is_err());
-        let reply = did(|out| coordinator.on_pull(at(0), THREE, group(1), 50, &view, out));
+        let reply = did(|out| coordinator.on_pull(at(0), THREE, group(1), (50, None), &view, out));
         let [(_, Message::Demands(demands))] = reply.sends.as_slice() else { panic!("{reply:?}") };
         assert_eq!(demands.iter().map(|demand| demand.group).collect::<Vec<_>>(), [group(2)]);
     }

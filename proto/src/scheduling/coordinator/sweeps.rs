@@ -147,7 +147,7 @@ impl GroupState {
             Next::Queue => return self.jobs.enqueue(job.member),
             Next::Wait => self.jobs.dequeue(job.member),
             Next::Complete => {
-                let attempt = record.last_finished().or_else(|| record.attempts.keys().next_back().copied());
+                let attempt = record.last_finished().or_else(|| record.rounds().next_back().map(|(key, _)| *key));
                 self.decide(job, attempt.map(|key| (key.id(job), key.worker)), Ending::Exited { code: 0 }, out);
             }
         }
@@ -166,5 +166,5 @@ fn free_places(spec: &GroupSpec, own: &Reservation, view: &View) -> usize {
         let reserve = || seen.capacity.reserve(&spec.requirement, &used).map(|more| used.add(&more));
         free += std::iter::from_fn(reserve).take(PLACES_MAX).count();
     }
-    free
+    free / spec.node_count().min.max(1) as usize
 }

@@ -207,12 +207,12 @@ fn a_worker_that_asks_gets_waiting_jobs() {
     view.on_advert(TWO, advert(2, &capacity(4_000), Accepting::Paused));
     let mut coordinator = leading(&mut view, spec(1_000));
     work(&mut coordinator, at(0), &view);
-    let given = did(|out| coordinator.on_pull(at(5), TWO, group(7), 9, &view, out));
+    let given = did(|out| coordinator.on_pull(at(5), TWO, group(7), (9, None), &view, out));
     assert_eq!(given, offers(TWO, 1, 1, &spec(1_000)));
     // There are no more jobs, and the next worker learns that.
     let nothing = Did::sent([(TWO, Message::Demands(Vec::new()))]);
-    assert_eq!(did(|out| coordinator.on_pull(at(6), TWO, group(7), 9, &view, out)), nothing);
-    assert_eq!(did(|out| coordinator.on_pull(at(6), TWO, group(8), 9, &view, out)), nothing);
+    assert_eq!(did(|out| coordinator.on_pull(at(6), TWO, group(7), (9, None), &view, out)), nothing);
+    assert_eq!(did(|out| coordinator.on_pull(at(6), TWO, group(8), (9, None), &view, out)), nothing);
 }
 
 /// A coordinator after [`ME`] has taken over group 7 from a lost node.
@@ -317,7 +317,7 @@ fn equal_jobs_are_announced_together_and_offered_oldest_first() {
     let announced = work(&mut coordinator, at(0), &view);
     let all = Message::Demands(vec![line(200, 1)]);
     assert_eq!(announced, Did::sent([(TWO, all.clone()), (ME, all)]));
-    let given = did(|out| coordinator.on_pull(at(5), TWO, group(200), 3, &view, out));
+    let given = did(|out| coordinator.on_pull(at(5), TWO, group(200), (3, None), &view, out));
     coordinator.check_invariants();
     let [(_, Message::Offer(one)), (_, Message::Offer(two)), (_, Message::Offer(three)), (_, Message::Demands(rest))] =
         given.sends.as_slice()
@@ -647,13 +647,13 @@ fn the_reply_to_a_large_request_is_limited() {
     let array = IndexRanges::from_range(1, 1_000);
     let mut coordinator = leading(&mut view, GroupSpec { array, ..spec(1_000) });
     work(&mut coordinator, at(0), &view);
-    let result = did(|out| coordinator.on_pull(at(5), TWO, group(7), 9_999, &view, out));
+    let result = did(|out| coordinator.on_pull(at(5), TWO, group(7), (9_999, None), &view, out));
     assert_eq!(offered(&result.sends), [512]);
     // Each group needs its own offer, so their number is limited.
     let mut view = paused(&[TWO]);
     view.on_advert(TWO, advert(2, &capacity(999), Accepting::Yes));
     let mut coordinator = with_queue(&mut view, 200);
-    let result = did(|out| coordinator.on_pull(at(5), TWO, group(1), 200, &view, out));
+    let result = did(|out| coordinator.on_pull(at(5), TWO, group(1), (200, None), &view, out));
     let Some(((_, Message::Demands(rest)), offers)) = result.sends.split_last() else { panic!("{result:?}") };
     assert_eq!(offered(offers), [1; 64]);
     assert_eq!(rest.iter().map(|demand| demand.waiting).collect::<Vec<_>>(), [136]);
@@ -671,8 +671,9 @@ fn jobs_that_a_node_could_not_prepare_are_announced_only_to_others() {
     let result = work(&mut coordinator, at(25), &view);
     let nothing = (TWO, Message::Demands(Vec::new()));
     assert_eq!(result, Did::sent([nothing.clone(), (ME, Message::Demands(vec![demand(1)]))]));
-    let requested =
-        |coordinator: &mut Coordinator, ms| did(|out| coordinator.on_pull(at(ms), TWO, group(7), 1, &view, out));
+    let requested = |coordinator: &mut Coordinator, ms| {
+        did(|out| coordinator.on_pull(at(ms), TWO, group(7), (1, None), &view, out))
+    };
     assert_eq!(requested(&mut coordinator, 3_000), Did::sent([nothing]));
     assert_eq!(requested(&mut coordinator, 3_001), offers(TWO, 1, 1, &spec(1_000)), "it may have the files by now");
 }
@@ -689,7 +690,7 @@ fn useless_jobs_are_not_announced_to_a_worker_for_one_second() {
     }
     let announced = |coordinator: &Coordinator, ms| coordinator.demands(at(ms), TWO, &view).len();
     assert_eq!(announced(&coordinator, 10), 1, "too many groups to check each of them");
-    let result = did(|out| coordinator.on_pull(at(10), TWO, group(9), 1, &view, out));
+    let result = did(|out| coordinator.on_pull(at(10), TWO, group(9), (1, None), &view, out));
     assert_eq!(result, Did::sent([(TWO, Message::Demands(Vec::new()))]));
     assert_eq!((announced(&coordinator, 1_009), announced(&coordinator, 1_010)), (0, 1));
 }
@@ -870,7 +871,7 @@ fn jobs_on_hold_are_offered_after_their_release() {
     edited(&mut coordinator, &mut view, member(7, 2), JobEdit::Hold(true), 1);
     edited(&mut coordinator, &mut view, job(7), JobEdit::Hold(true), 2);
     assert_eq!(assigned(&mut coordinator, at(2), &view), [0; 0]);
-    did(|out| coordinator.on_pull(at(2), TWO, group(7), 9, &view, out));
+    did(|out| coordinator.on_pull(at(2), TWO, group(7), (9, None), &view, out));
     edited(&mut coordinator, &mut view, job(7), JobEdit::Hold(false), 3);
     edited(&mut coordinator, &mut view, member(7, 3), JobEdit::Hold(true), 4);
     assert_eq!(assigned(&mut coordinator, at(4), &view), [1, 2]);
@@ -896,7 +897,7 @@ fn an_array_has_at_most_as_many_attempts_as_its_limit() {
     let mut coordinator = leading(&mut view, array(9));
     edited(&mut coordinator, &mut view, job(7), JobEdit::ArrayLimit(2), 1);
     assert_eq!(assigned(&mut coordinator, at(1), &view), [1, 2]);
-    did(|out| coordinator.on_pull(at(2), TWO, group(7), 9, &view, out));
+    did(|out| coordinator.on_pull(at(2), TWO, group(7), (9, None), &view, out));
     assert_eq!(assigned(&mut coordinator, at(2), &view), [1, 2]);
     learned(&mut view, member(7, 1), &with_outcome(record([]), ME, Ending::Exited { code: 0 }));
     did(|out| coordinator.on_job(at(3), member(7, 1), &view, out));

@@ -21,7 +21,7 @@ use crate::job_table::JobTable;
 use crate::members::MemberSet;
 use crate::message::Message;
 use crate::outbox::Out;
-use crate::record::{Claim, JobRecord};
+use crate::record::{AttemptKey, Claim, JobRecord};
 use crate::sweep::Definition;
 use crate::sweep::controller::Controller;
 use crate::time::Timestamp;
@@ -58,6 +58,9 @@ pub(crate) struct GroupState {
     pub(crate) parent: Option<Parent>,
     /// `None` if the group is not a round of a sweep.
     pub(crate) sweep: Option<Box<SweepState>>,
+    /// For jobs on several nodes: the nodes of the rounds that were offered, and since when a job claims room.
+    pub(crate) rounds: BTreeMap<Member, Vec<NodeId>>,
+    pub(crate) claiming_since: Option<(Member, u64)>,
 }
 
 /// The state of a group that is a round of a sweep.
@@ -143,6 +146,8 @@ impl GroupState {
             waits_for: spec.after.iter().map(waits_for).collect(),
             parent: spec.parent.map(|job| Parent { job, has_ended: false, is_followed: false }),
             sweep,
+            rounds: BTreeMap::new(),
+            claiming_since: None,
         }
     }
 
@@ -228,7 +233,7 @@ impl GroupState {
 
     /// Updates the state of a job from its record. Ended attempts are handled first, then running ones.
     pub(crate) fn follow(&mut self, now: Now, job: JobId, record: &JobRecord, view: &View, out: &mut Out) {
-        for (key, attempt) in record.attempts.iter().filter(|(_, attempt)| !attempt.is_running()) {
+        for (key, attempt) in record.rounds().filter(|(_, attempt)| !attempt.is_running()) {
             let id = key.id(job);
             self.losing.remove(&(key.worker, id));
             if self
@@ -242,6 +247,7 @@ impl GroupState {
                 if let Some(why) = ending.and_then(unmet_requirement) {
                     self.note_unfit(key.worker, why, now);
                 }
+                self.note_unfit_ranks(now, job, *key, record);
             }
         }
         for key in record.running() {
@@ -253,6 +259,8 @@ impl GroupState {
                 Some(assignment) if assignment.attempt == id && assignment.worker == key.worker => {
                     assignment.started = true;
                     assignment.confirmed = true;
+                    let mut ends = record.other_ranks(*key).filter_map(|(_, other)| other.finished.as_ref());
+                    assignment.is_broken = ends.any(|end| end.ending.state() != JobState::Completed);
                     return;
                 }
                 Some(assignment) if assignment.started => return,
@@ -269,6 +277,21 @@ impl GroupState {
         }
     }
 
+    /// Avoids the nodes because of which the round of `first` has not started.
+    fn note_unfit_ranks(&mut self, now: Now, job: JobId, first: AttemptKey, record: &JobRecord) {
+        let nodes = self.rounds.remove(&job.member).unwrap_or_default();
+        let finished = |key: AttemptKey| record.attempts.get(&key)?.finished.as_deref();
+        if finished(first).is_none_or(|end| end.started_unix_ms > 0) {
+            return;
+        }
+        for (rank, node) in nodes.into_iter().enumerate().skip(1) {
+            let end = finished(AttemptKey::of(first.id(job).of_rank(rank), node));
+            if let Some(why) = end.map_or(Some(UnmetRequirement::Refused), |end| unmet_requirement(&end.ending)) {
+                self.note_unfit(node, why, now);
+            }
+        }
+    }
+
     pub(crate) fn decide(&mut self, job: JobId, attempt: Option<(AttemptId, NodeId)>, ending: Ending, out: &mut Out) {
         if !self.jobs.decide(job.member) && !injected_bug::is_injected(InjectedBug::DecideTwice) {
             return;
@@ -279,6 +302,7 @@ impl GroupState {
 
     /// Handles a job whose outcome is in the log. All its remaining attempts are cancelled.
     pub(crate) fn settle(&mut self, job: JobId, record: &JobRecord, out: &mut Out) {
+        self.rounds.remove(&job.member);
         let assignment = self.jobs.settle(job.member).map(|assignment| (assignment.attempt, assignment.worker));
         let running = record.running().map(|key| (key.id(job), key.worker));
         for (attempt, worker) in running.chain(assignment).collect::<BTreeSet<_>>() {

@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use crate::capacity::{Capacity, Requirement, Reservation, UnmetRequirement};
 use crate::core_io::Now;
+use crate::feature::Feature;
 use crate::id::{GroupId, NodeId};
 use crate::job::GroupSpec;
 use crate::message::{Demand, Message};
 use crate::outbox::Out;
 use crate::people::cost;
 use crate::record::rank;
+use crate::round_message::RoundMessage;
 use crate::time::Timestamp;
 use crate::view::View;
 use crate::worker::Worker;
@@ -76,7 +78,18 @@ struct Heard {
     not_before: Timestamp,
 }
 
+impl Asked {
+    fn new(now: Now, coordinator: NodeId, group: GroupId, is_claim: bool) -> Self {
+        Self { coordinator, group, until: now.at + REQUEST_RETRY, is_being_answered: false, is_claim }
+    }
+}
+
 impl Pull {
+    /// Room that was kept has become free.
+    pub(crate) fn look_again(&mut self) {
+        self.nothing_fits_beside = None;
+    }
+
     /// Nodes that have announced waiting jobs.
     pub(crate) fn coordinators(&self) -> BTreeSet<NodeId> {
         self.demands.keys().map(|(coordinator, _)| *coordinator).collect()
@@ -226,10 +239,15 @@ impl Pull {
             let requirement = &demand.requirement;
             let held = self.held_back_for.map(|key| &self.demands[&key].demand.requirement);
             let is_spare = requirement.is_preemptible();
-            if !is_spare && held.is_some_and(|held| !worker.offered().may_overtake(requirement, held, &planned)) {
+            let lacks = view.lacks(view.me, requirement, &planned);
+            if let Some(limit_s) = worker.time_limit_for(now, (&demand.user, requirement), held, view) {
+                let knows_limits = view.nodes.get(&coordinator).is_some_and(|seen| seen.has(Feature::SeveralNodes));
+                if limit_s > 1 && knows_limits && lacks.is_empty() && !worker.is_blocked_by_claims(requirement) {
+                    self.asked = Some(Asked::new(now, coordinator, group, false));
+                    return out.send(coordinator, RoundMessage::PullWithin(group, limit_s - 1).into());
+                }
                 continue;
             }
-            let lacks = view.lacks(view.me, requirement, &planned);
             let may_be_ahead = held.is_none() && first_waiting.is_none_or(|user| user == demand.user);
             let ahead = if may_be_ahead { self.ahead(group, requirement, worker.offered()) } else { 0 };
             let waiting = worker.waiting_of(group);
@@ -242,8 +260,7 @@ impl Pull {
                 let abreast = if held.is_some() { 1 } else { abreast(requirement, &planned, worker.offered()) };
                 let count = (abreast + ahead.saturating_sub(waiting)).clamp(1, u64::from(demand.waiting));
                 let count = if is_claim { 1 } else { u32::try_from(count).unwrap_or(u32::MAX) };
-                let until = now.at + REQUEST_RETRY;
-                self.asked = Some(Asked { coordinator, group, until, is_being_answered: false, is_claim });
+                self.asked = Some(Asked::new(now, coordinator, group, is_claim));
                 out.send(coordinator, Message::Pull { group, count });
                 return;
             }
@@ -274,7 +291,7 @@ fn keeps_room(demand: &Demand, worker: &Worker, view: &View) -> bool {
     first == Some(view.me) && view.lacks(view.me, &demand.requirement, &worker.used_by_replicas()).is_empty()
 }
 
-fn is_busy(unmet: &UnmetRequirement) -> bool {
+pub(crate) fn is_busy(unmet: &UnmetRequirement) -> bool {
     matches!(
         unmet,
         UnmetRequirement::CpuBusy { .. } | UnmetRequirement::MemoryBusy { .. } | UnmetRequirement::GpuBusy { .. }

@@ -37,7 +37,7 @@ pub fn judge(spec: &GroupSpec, job: JobId, record: &JobRecord, stop_requested: b
         attempt: Some((key.id(job), key.worker)),
         ending: ending.clone(),
     };
-    let finished = || record.attempts.iter().filter_map(|(key, attempt)| Some((key, ending_of(attempt)?)));
+    let finished = || record.rounds().filter_map(|(key, attempt)| Some((key, ending_of(attempt)?)));
     // The first successful attempt counts, even if it was given up before, because the work is done.
     if let Some(completed) = finished().find(|(_, ending)| ending.state() == JobState::Completed) {
         return done(completed);
@@ -106,7 +106,7 @@ fn counts(ending: &Ending) -> bool {
 /// Number of successive attempts, up to the last one, that were lost soon after their start. A job that has run for
 /// longer is not responsible for failing machines or networks.
 fn crashes(record: &JobRecord) -> usize {
-    let attempts: Vec<&AttemptRecord> = record.attempts.values().collect();
+    let attempts: Vec<&AttemptRecord> = record.rounds().map(|(_, attempt)| attempt).collect();
     let starts = |from: usize| attempts[from..].iter().find_map(|attempt| attempt.started_unix_ms);
     let mut crashes = 0;
     for (at, attempt) in attempts.iter().enumerate() {

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::ranks::Rank;
 use super::{Phase, Slot, Worker, ended, of_group, of_job};
 use crate::capacity::Reservation;
 use crate::core_io::{Adopted, Effect, Now};
 use crate::group_state::unmet_requirement;
 use crate::id::{AttemptId, GroupId, JobId, Member, NodeId};
-use crate::job::{Ending, StartFailure};
+use crate::job::{Ending, GroupSpec, StartFailure};
 use crate::message::{Accepting, HELD_MAX, Message, OfferReply};
 use crate::outbox::Out;
 use crate::owner;
@@ -115,12 +116,14 @@ impl Worker {
         for Adopted { attempt, spec, reservation, started_unix_ms } in adopted {
             self.used.add(&reservation);
             self.share(&spec, 1);
+            let spec: Arc<GroupSpec> = Arc::from(spec);
+            self.ranks.extend(Rank::new(now, attempt, &spec, true).map(|rank| (attempt, rank)));
             let phase = Phase::Running { reservation, since: now.at, halted: false };
             let checkpoints = CheckpointMap::new();
             self.slots.insert(
                 attempt,
                 Slot {
-                    spec: Arc::from(spec),
+                    spec,
                     definition: None,
                     position: None,
                     accepted_at: now.at,
@@ -202,7 +205,7 @@ impl Worker {
         let coordinator = self.fences.get(&attempt.job.group).map(|claim| claim.coordinator);
         self.release(now, attempt, out);
         match (coordinator, unmet_requirement(&ending)) {
-            (Some(coordinator), Some(why)) if !is_logged && !halted => {
+            (Some(coordinator), Some(why)) if !is_logged && !halted && attempt.node_rank() == 0 => {
                 let named = vec![(attempt.job.member, attempt.number)];
                 let (group, epoch) = (attempt.job.group, attempt.epoch);
                 let reply = OfferReply { group, epoch, accepted: Vec::new(), refused: named, lacks: vec![why] };

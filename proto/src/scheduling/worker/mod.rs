@@ -39,8 +39,11 @@ const OVERTAKE_MAX: usize = 16;
 
 mod edited;
 mod handover;
+mod invariants;
+mod kept_room;
 mod offers;
 mod preemption;
+mod ranks;
 mod successors;
 
 /// The state of the worker.
@@ -57,6 +60,9 @@ pub(crate) struct Worker {
     announced: BTreeSet<AttemptId>,
     successors: successors::Successors,
     preemption: preemption::Preemption,
+    /// The claims of jobs on several nodes, in the order in which they are served.
+    kept: Vec<kept_room::KeptRoom>,
+    ranks: BTreeMap<AttemptId, ranks::Rank>,
     /// Accepted CPUs for each user and project, in thousandths. Waiting jobs are included.
     shares: BTreeMap<String, BTreeMap<String, u64>>,
     fences: BTreeMap<GroupId, Claim>,
@@ -124,6 +130,8 @@ impl Worker {
             announced: BTreeSet::new(),
             successors: successors::Successors::default(),
             preemption: preemption::Preemption::default(),
+            kept: Vec::new(),
+            ranks: BTreeMap::new(),
             shares: BTreeMap::new(),
             fences: BTreeMap::new(),
             pull: Pull::default(),
@@ -231,6 +239,7 @@ impl Worker {
         if accepting != Accepting::Yes {
             self.return_where(now, out, |_, slot| !accepting.takes(&slot.spec.requirement));
         }
+        self.tend_ranks(now, view, out);
         self.start_claims(now, view, out);
         self.release_successors(now, out);
         let mut at = 0;
@@ -254,6 +263,7 @@ impl Worker {
         }
         self.run_announced(now, view, out);
         self.add_successors(now, view, out);
+        self.tend_kept(now, view, out);
     }
 
     /// Reserves the resources of an attempt, and starts or announces it.
@@ -342,6 +352,7 @@ impl Worker {
 
     fn report(&mut self, mut finished: Box<AttemptFinished>, inline: Vec<Vec<u8>>, out: &mut Out) {
         finished.shorten_texts();
+        self.note_cancelled(&mut finished);
         self.ending.insert(finished.attempt);
         out.events.push(Event::AttemptFinished { finished, inline });
     }
@@ -511,29 +522,6 @@ impl Worker {
             view.nodes.get(&view.me).is_some_and(|own| own.record.drained.is_some_and(|(_, drained)| drained));
         if drained && self.accepting == Accepting::Yes { Accepting::Draining } else { self.accepting }
     }
-
-    /// Checks invariant I3: the reservations match the accepted attempts, and no GPU is reserved twice.
-    pub(crate) fn check_invariants(&self) {
-        let mut sum = Reservation::default();
-        let mut waiting = AcceptedAttempts::default();
-        let mut gpus = 0;
-        for (&attempt, slot) in &self.slots {
-            match &slot.phase {
-                Phase::Running { reservation, .. } | Phase::Announced { reservation, .. } => {
-                    gpus += reservation.gpus.len();
-                    sum.add(reservation);
-                }
-                Phase::Waiting => waiting.add(attempt, &slot.spec.requirement),
-                Phase::Successor { .. } | Phase::Claiming => {}
-            }
-        }
-        self.check_successors();
-        assert_eq!(sum, self.used, "the total must match the reservations of all attempts");
-        assert_eq!(gpus, sum.gpus.len(), "I3: a GPU is reserved twice");
-        assert_eq!(waiting.by_group, self.waiting.by_group, "the number of waiting attempts per group must be correct");
-        assert_eq!(waiting.order.len(), self.waiting.order.len(), "each waiting attempt must be queued once");
-        assert_eq!(waiting.cpu_milli, self.waiting.cpu_milli, "the CPUs of waiting attempts must match their total");
-    }
 }
 
 /// Whether the node that had this job before may have crashed because of it without leaving a record of the attempt.
@@ -543,8 +531,8 @@ impl Worker {
 /// attempts start without waiting for a disk.
 fn is_suspicious(attempt: AttemptId, view: &View) -> bool {
     let record = view.groups.get(&attempt.job.group).and_then(|live| live.jobs.get(&attempt.job.member));
-    let traces = record.map_or(0, |record| record.attempts.len());
-    attempt.epoch >= SUSPICIOUS_EPOCH || attempt.number as usize > traces + 1
+    let traces = record.map_or(0, |record| record.rounds().count());
+    attempt.epoch >= SUSPICIOUS_EPOCH || attempt.of_rank(0).number as usize > traces + 1
 }
 
 /// The range of all possible attempts of a group.

@@ -14,6 +14,9 @@ use crate::view::View;
 
 impl Worker {
     pub(crate) fn on_offer(&mut self, now: Now, from: NodeId, offer: Offer, view: &View, out: &mut Out) {
+        if offer.spec.options.nodes.is_some() {
+            return self.on_offer_of_round(now, from, offer, view, out);
+        }
         let Offer { group, epoch, members, mut checkpoints, spec, position } = offer;
         let mut reply = OfferReply { group, epoch, accepted: Vec::new(), refused: Vec::new(), lacks: Vec::new() };
         let welcome = self.fence(group, Claim { epoch, coordinator: from }, view);
@@ -33,8 +36,10 @@ impl Worker {
         for (member, number) in members {
             let job = JobId { group, member };
             let attempt = AttemptId { job, epoch, number };
-            let may_overtake = |held| self.capacity.may_overtake(&spec.requirement, held, &self.planned());
-            let open = open && held.as_ref().is_none_or(may_overtake) && !view.is_on_hold(job);
+            let limit_s = self.time_limit_for(now, (&spec.user, &spec.requirement), held.as_ref(), view);
+            let is_in_time = |limit_s| spec.longest_s().is_some_and(|longest_s| longest_s <= limit_s);
+            let fills_gap = |limit_s| is_in_time(limit_s) && self.fits_beside_planned(&spec.requirement);
+            let open = open && limit_s.is_none_or(fills_gap) && !view.is_on_hold(job);
             let (open, is_blocked) =
                 (open && !view.is_stop_requested(job), self.is_blocked_by_claims(&spec.requirement));
             let fits = self.fits_beside_planned(&spec.requirement) && !is_blocked;
@@ -79,6 +84,20 @@ impl Worker {
         out.send(from, Message::OfferReply(Box::new(reply)));
     }
 
+    /// Handles the offer of rank 0, which then invites the other ranks.
+    fn on_offer_of_round(&mut self, now: Now, from: NodeId, offer: Offer, view: &View, out: &mut Out) {
+        let (group, epoch, named) = (offer.group, offer.epoch, offer.members.clone());
+        let &[(member, number)] = named.as_slice() else { return };
+        let attempt = AttemptId { job: JobId { group, member }, epoch, number };
+        let is_accepted = self.fence(group, Claim { epoch, coordinator: from }, view)
+            && self.accept_rank(now, attempt, offer, view, out);
+        let (accepted, refused) = if is_accepted { (named, Vec::new()) } else { (Vec::new(), named) };
+        out.send(
+            from,
+            Message::OfferReply(Box::new(OfferReply { group, epoch, accepted, refused, lacks: Vec::new() })),
+        );
+    }
+
     fn accept(&mut self, attempt: AttemptId, slot: Slot) {
         self.waiting.add(attempt, &slot.spec.requirement);
         self.share(&slot.spec, 1);
@@ -86,7 +105,7 @@ impl Worker {
     }
 
     /// Whether the attempt was accepted before. If it has ended, its end is in the log or will be there soon.
-    fn knows(&self, attempt: AttemptId, view: &View) -> bool {
+    pub(super) fn knows(&self, attempt: AttemptId, view: &View) -> bool {
         let key = AttemptKey::of(attempt, view.me);
         let live = view.groups.get(&attempt.job.group);
         let record = live.and_then(|live| live.jobs.get(&attempt.job.member));

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::{Phase, Slot, Worker};
-use crate::capacity::Requirement;
+use crate::capacity::{Capacity, Requirement, Reservation};
 use crate::core_io::{Effect, Now};
 use crate::id::AttemptId;
 use crate::injected_bug::{InjectedBug, is_injected};
@@ -125,12 +125,12 @@ impl Worker {
         }
     }
 
-    fn claimed(&self) -> impl Iterator<Item = &Requirement> {
+    pub(super) fn claimed(&self) -> impl Iterator<Item = &Requirement> {
         self.preemption.claims.iter().map(|attempt| &self.slots[attempt].spec.requirement)
     }
 
     /// The attempts that can give way: first those that are leaving, then the youngest, which lose the least work.
-    fn victims(&self) -> Vec<AttemptId> {
+    pub(super) fn victims(&self) -> Vec<AttemptId> {
         let is_willing =
             |slot: &Slot| slot.spec.requirement.is_preemptible() || is_injected(InjectedBug::PreemptAnyJob);
         let ranked = self.slots.iter().filter_map(|(&attempt, slot)| match slot.phase {
@@ -140,15 +140,23 @@ impl Worker {
         ranked.collect::<BTreeSet<_>>().into_iter().map(|(_, attempt)| attempt).collect()
     }
 
-    /// Whether all claims, and then `further`, fit when the attempts `gone` have ended.
-    fn fit_without(&self, gone: &[AttemptId], further: Option<&Requirement>) -> bool {
+    /// The capacity and the reservations when the attempts `gone` have ended.
+    pub(super) fn state_without(&self, gone: &[AttemptId]) -> (Capacity, Reservation) {
         let (mut capacity, mut used) = (self.capacity.clone(), self.used.clone());
         for attempt in gone {
-            if let Phase::Running { reservation, .. } = &self.slots[attempt].phase {
+            if let Phase::Running { reservation, .. } | Phase::Announced { reservation, .. } =
+                &self.slots[attempt].phase
+            {
                 used.remove(reservation);
                 capacity.free_gpu_memory(reservation);
             }
         }
+        (capacity, used)
+    }
+
+    /// Whether all claims, and then `further`, fit when the attempts `gone` have ended.
+    fn fit_without(&self, gone: &[AttemptId], further: Option<&Requirement>) -> bool {
+        let (capacity, mut used) = self.state_without(gone);
         let mut take = |requirement: &Requirement| capacity.reserve(requirement, &used).map(|more| used.add(&more));
         self.claimed().all(|claim| take(claim).is_some()) && further.is_none_or(|further| take(further).is_some())
     }

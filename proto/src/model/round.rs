@@ -1,0 +1,208 @@
+//! Jobs on several nodes. A **round** is one common start, with one attempt for each node rank.
+//!
+//! The attempt of rank 0 stands for the round: it ends last, and its ending is that of all ranks. So the rules about
+//! outcomes, retries and sweeps do not know about ranks. See `docs/design/rounds.md`.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::capacity::{Capacity, Requirement};
+use crate::id::{AttemptId, NodeId};
+use crate::injected_bug::{InjectedBug, is_injected};
+use crate::job::{Ending, GroupSpec, JobState};
+use crate::record::{AttemptKey, AttemptRecord, JobRecord};
+use crate::verdict::is_node_specific;
+
+/// Maximum number of nodes of a job.
+pub const NODES_MAX: u32 = 128;
+/// A round hangs if no rank has computed or written for this time, unless the job has its own.
+pub const HANG_DEFAULT: Duration = Duration::from_secs(600);
+/// The layout of an attempt's id is fixed, so the rank is in the highest byte of its number.
+const RANK_SHIFT: u32 = 24;
+
+/// The number of nodes that a job needs, and the number that it takes if they are free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeCount {
+    pub min: u32,
+    pub max: u32,
+}
+
+/// A cluster that is started on the nodes of a job, before its command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ComputeEngine {
+    Dask,
+    Ray,
+}
+
+impl AttemptId {
+    /// 0 for every attempt of a job on one node.
+    #[must_use]
+    pub fn node_rank(self) -> usize {
+        (self.number >> RANK_SHIFT) as usize
+    }
+
+    /// The attempt of the same round with this node rank.
+    #[must_use]
+    pub fn of_rank(self, rank: usize) -> Self {
+        let rank = u32::from(u8::try_from(rank).unwrap_or(u8::MAX));
+        Self { number: (rank << RANK_SHIFT) | round_number(self.number), ..self }
+    }
+}
+
+/// The number of an attempt without its rank.
+#[must_use]
+pub fn round_number(number: u32) -> u32 {
+    number & ((1 << RANK_SHIFT) - 1)
+}
+
+impl AttemptKey {
+    #[must_use]
+    pub fn node_rank(&self) -> usize {
+        (self.number >> RANK_SHIFT) as usize
+    }
+}
+
+impl JobRecord {
+    /// The attempts that stand for the job: all but those of the higher ranks.
+    pub fn rounds(&self) -> impl DoubleEndedIterator<Item = (&AttemptKey, &AttemptRecord)> {
+        self.attempts.iter().filter(|(key, _)| key.node_rank() == 0)
+    }
+
+    /// The attempts of the higher ranks in the round of `first`, by rank.
+    pub fn other_ranks(&self, first: AttemptKey) -> impl Iterator<Item = (&AttemptKey, &AttemptRecord)> {
+        let is_of_round = move |key: &AttemptKey| (key.epoch, round_number(key.number)) == (first.epoch, first.number);
+        self.attempts.iter().filter(move |(key, _)| key.node_rank() > 0 && is_of_round(key))
+    }
+}
+
+impl GroupSpec {
+    /// The nodes of the round by rank, in the specification that a worker gets. Empty for other jobs.
+    #[must_use]
+    pub fn round(&self) -> &[NodeId] {
+        self.options.round.as_deref().unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn node_count(&self) -> NodeCount {
+        self.options.nodes.unwrap_or(NodeCount { min: 1, max: 1 })
+    }
+
+    /// The CPUs and GPUs that a job needs on all its nodes together, as quotas count them.
+    #[must_use]
+    pub fn whole_requirement(&self) -> Requirement {
+        let (each, nodes) = (self.requirement.clone(), self.node_count().min);
+        Requirement { cpu_milli: each.cpu_milli.saturating_mul(nodes), gpus: each.gpus.saturating_mul(nodes), ..each }
+    }
+
+    /// The longest time for which an attempt holds its resources, in seconds. `None` without a timeout.
+    pub(crate) fn longest_s(&self) -> Option<u64> {
+        (self.timeout_s > 0).then(|| self.timeout_s.saturating_add(self.options.grace().as_secs()))
+    }
+}
+
+impl Capacity {
+    /// Nodes of one round have the same value, because the slowest card sets the pace of all.
+    pub(crate) fn gpu_kind(&self, requirement: &Requirement) -> &str {
+        let may_differ = requirement.gpus == 0 || requirement.gpu_model() == Some(crate::gpus::ANY_MODEL);
+        let mut accepted = self.gpus.iter().filter(|gpu| !may_differ && requirement.accepts(gpu));
+        accepted.next().map_or("", |gpu| gpu.name.as_str())
+    }
+}
+
+/// The ranks whose ending can be that of the round, from the `endings` of all ranks. There are several if several have
+/// failed. A rank that was stopped because of another one has the ending [`Ending::Untold`].
+///
+/// The others fail as soon as one rank is gone. So their failures count only if none was lost or had to give way.
+#[must_use]
+pub fn deciding_ranks(endings: &[Ending]) -> Vec<usize> {
+    let weight = |ending: &Ending| match ending {
+        Ending::Lost(_) => 4,
+        Ending::Stopped => 3,
+        Ending::NotStarted(failure) if is_node_specific(failure) => 3,
+        Ending::Untold => 1,
+        ending if ending.state() == JobState::Failed => 2,
+        _ => 0,
+    };
+    let counted = if is_injected(InjectedBug::FirstRankDecides) { &endings[..1] } else { endings };
+    let most = counted.iter().map(weight).max();
+    (0..counted.len()).filter(|&rank| Some(weight(&counted[rank])) == most).collect()
+}
+
+/// The ending of a round, from that of one of its [`deciding_ranks`].
+#[must_use]
+pub fn round_ending(deciding: &Ending) -> Ending {
+    match deciding {
+        Ending::Untold => Ending::Stopped,
+        Ending::NotStarted(failure) if is_node_specific(failure) => Ending::Stopped,
+        other => other.clone(),
+    }
+}
+
+/// The exception with which a log ends, and whether it only says that another rank is gone.
+#[must_use]
+pub fn last_exception(log: &str) -> Option<(&str, bool)> {
+    /// Launchers raise these after the exception of their process.
+    const OF_LAUNCHERS: [&str; 3] = ["ChildFailedError", "CalledProcessError", "SignalException"];
+    const OF_PEERS: [&str; 7] =
+        ["by peer", "broken pipe", "distnetworkerror", "diststoreerror", "remote process exited", "gloo", "timed out"];
+    let is_exception = |line: &&str| {
+        let text = line.strip_prefix("[rank").and_then(|rest| rest.split_once("]: ")).map_or(*line, |(_, text)| text);
+        let name = text.split(':').next().unwrap_or_default();
+        name.chars().all(|character| character.is_alphanumeric() || "._".contains(character))
+            && ["Error", "Exception", "Interrupt"].iter().any(|end| name.ends_with(end))
+            && !OF_LAUNCHERS.iter().any(|known| name.ends_with(known))
+    };
+    let follows = |line: &str| OF_PEERS.iter().any(|words| line.to_lowercase().contains(words));
+    let mut all = log.lines().rev().filter(is_exception);
+    let last = all.clone().next()?;
+    // Several processes of one node write to the same log.
+    let own = all.find(|line| !follows(line)).filter(|line| *line == last || line.starts_with("[rank"));
+    Some(own.map_or((last, true), |line| (line, false)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::job::{LostReason, StartFailure};
+    use crate::test_support::attempt;
+
+    fn of_round(endings: &[Ending]) -> Ending {
+        round_ending(&endings[deciding_ranks(endings)[0]])
+    }
+
+    #[test]
+    fn a_round_completes_only_if_all_ranks_do() {
+        let (done, failed) = (Ending::Exited { code: 0 }, Ending::Exited { code: 3 });
+        assert_eq!(of_round(&[done.clone(), done.clone()]), done);
+        assert_eq!(of_round(&[done.clone(), failed.clone()]), failed);
+        assert_eq!(of_round(&[Ending::Untold, failed.clone()]), failed);
+        assert_eq!(of_round(&[done, Ending::Untold]), Ending::Stopped);
+        assert_eq!(deciding_ranks(&[failed.clone(), Ending::Untold, failed]), [0, 2]);
+    }
+
+    #[test]
+    fn the_failure_of_a_survivor_uses_no_retry() {
+        let (failed, lost) = (Ending::Exited { code: 1 }, Ending::Lost(LostReason::NodeDown));
+        assert_eq!(of_round(&[failed.clone(), lost.clone()]), lost);
+        assert_eq!(of_round(&[failed.clone(), Ending::Stopped]), Ending::Stopped);
+        assert_eq!(of_round(&[failed, Ending::NotStarted(StartFailure::DiskFull)]), Ending::Stopped);
+    }
+
+    #[test]
+    fn the_rank_is_a_part_of_the_number() {
+        let (first, third) = (attempt(1, 2, 7), attempt(1, 2, 7).of_rank(3));
+        assert_eq!((third.node_rank(), round_number(third.number), third.of_rank(0)), (3, 7, first));
+    }
+
+    #[test]
+    fn the_cause_is_told_from_its_consequences() {
+        let torchrun = "[rank3]: ValueError: no data\n[rank2]: RuntimeError: Connection closed by peer\n\
+                        torch.distributed.elastic.multiprocessing.errors.ChildFailedError: \n";
+        assert_eq!(last_exception(torchrun), Some(("[rank3]: ValueError: no data", false)));
+        let survivor = "KeyError: 'handled long ago'\nRuntimeError: Connection reset by peer\n";
+        assert_eq!(last_exception(survivor), Some(("RuntimeError: Connection reset by peer", true)));
+        assert_eq!(last_exception("mean squared Error: 0.3\n  raise ValueError\n"), None);
+    }
+}
