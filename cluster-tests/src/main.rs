@@ -36,6 +36,12 @@ struct Args {
     /// Let users compete for few hosts, and edit their jobs
     #[arg(long, conflicts_with_all = ["large", "sweeps", "services", "schedules", "upgrades"])]
     contention: bool,
+    /// Like --contention, with many jobs on several nodes
+    #[arg(long, conflicts_with_all = ["large", "sweeps", "services", "schedules", "upgrades", "contention"])]
+    rounds: bool,
+    /// Instead, print as JSON how well the GPUs of 16 nodes are used in a week, beside a strict queue
+    #[arg(long)]
+    week: bool,
     /// Run without any faults
     #[arg(long)]
     without_faults: bool,
@@ -94,6 +100,9 @@ fn main() -> ExitCode {
     if let Some(writers) = &args.writers {
         return measure_writers(writers);
     }
+    if args.week {
+        return measure_week(args.seed);
+    }
     // A panic of a core is a normal failure, which is reported with its seed below.
     std::panic::set_hook(Box::new(|_| {}));
     let seeds = args.seeds.clone().unwrap_or(args.seed..args.seed + 1);
@@ -108,6 +117,7 @@ fn main() -> ExitCode {
             None if args.schedules => Plan::schedules(seed),
             None if args.upgrades => Plan::upgrades(seed),
             None if args.contention => Plan::contention(seed),
+            None if args.rounds => Plan::rounds(seed),
             None => Plan::of(seed),
         };
         let plan = if args.without_faults { plan.without_faults() } else { plan };
@@ -147,6 +157,19 @@ fn measure_churn(nodes: usize, json: bool) -> ExitCode {
         Ok(meter) => {
             print!("{meter}");
             println!("{:.1} s", began.elapsed().as_secs_f64());
+            ExitCode::SUCCESS
+        }
+        Err(violation) => {
+            eprintln!("sim: {violation}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn measure_week(seed: u64) -> ExitCode {
+    match cluster_tests::sim::week::week(seed) {
+        Ok(results) => {
+            println!("{}", serde_json::to_string(&results).expect("numbers with names"));
             ExitCode::SUCCESS
         }
         Err(violation) => {
@@ -218,6 +241,7 @@ fn print_failure(plan: &Plan, args: &Args) -> ExitCode {
         (args.schedules, " --schedules"),
         (args.upgrades, " --upgrades"),
         (args.contention, " --contention"),
+        (args.rounds, " --rounds"),
     ];
     let kind = kinds.into_iter().find(|(is_chosen, _)| *is_chosen).map_or("", |(_, flag)| flag);
     println!("reproduce: cargo run -p cluster-tests --bin sim -- {what}{kind}{faults}");

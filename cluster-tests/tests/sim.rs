@@ -156,6 +156,22 @@ fn every_invariant_holds_while_users_compete() {
 }
 
 #[test]
+fn every_invariant_holds_for_jobs_on_several_nodes() {
+    let mut coverage = Coverage::default();
+    for seed in 0..(seeds().end / 5).max(12) {
+        match run(&Plan::rounds(seed), 0) {
+            Ok(report) => coverage.add(&report.coverage),
+            Err(failure) => panic!(
+                "seed {seed} broke {}\nreproduce: cargo run -p cluster-tests --bin sim -- --rounds --seed {seed}",
+                failure.violation
+            ),
+        }
+    }
+    let situations = ["round completed", "round broken", "round lost a node"];
+    situations.iter().for_each(|situation| assert!(coverage.of(situation) > 0, "no seed reached: {situation}"));
+}
+
+#[test]
 fn a_seed_repeats_byte_for_byte() {
     for seed in [3, 17, 50] {
         let once = run(&Plan::of(seed), 0).map_err(|failure| failure.violation);
@@ -224,6 +240,7 @@ fn expect_found(name: &str, invariant: &str) {
         "I13" => &["--schedules", "--seeds", SEEDS_TO_FIND],
         "I14" => &["--upgrades", "--seeds", SEEDS_TO_FIND],
         "I15" | "I16" => &["--contention", "--seeds", SEEDS_TO_FIND],
+        _ if invariant == "I17" || name == "own-claim-order" => &["--rounds", "--seeds", SEEDS_TO_FIND],
         _ if matches!(name, "overpromise-gpu" | "preemption-uses-retry") => &["--contention", "--seeds", SEEDS_TO_FIND],
         _ => &["--seeds", SEEDS_TO_FIND],
     };

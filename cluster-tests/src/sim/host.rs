@@ -203,7 +203,13 @@ fn any_capacity(index: usize, plan: &Plan, rng: &mut StdRng) -> Capacity {
         data.insert("/data/large".to_owned());
     }
     Capacity {
-        cpu_milli: if thin { 1_000 } else { rng.random_range(1..9) * 1_000 },
+        cpu_milli: if thin {
+            1_000
+        } else if plan.rounds {
+            super::rounds::CPU_MILLI
+        } else {
+            rng.random_range(1..9) * 1_000
+        },
         memory: ByteSize(rng.random_range(4..65) << 30),
         disk_free: Host::DISK_FREE,
         gpus: (0..gpus).map(|number| gpu(number, rng)).collect(),

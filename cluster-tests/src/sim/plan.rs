@@ -89,6 +89,10 @@ pub struct Plan {
     pub upgrades: bool,
     /// Whether users edit their jobs, and give them the options that matter when jobs have to wait.
     pub contention: bool,
+    /// Whether many jobs need several nodes.
+    pub rounds: bool,
+    /// Whether jobs run exactly as long as their commands say.
+    pub week: bool,
 }
 
 /// Number of crashes of a daemon in a crash loop.
@@ -161,6 +165,8 @@ impl Plan {
             schedules: false,
             upgrades: false,
             contention: false,
+            rounds: false,
+            week: false,
         }
     }
 

@@ -22,6 +22,8 @@ pub(crate) struct Process {
     pub(crate) run: Run,
     pub(crate) phase: Phase,
     pub(crate) halted: bool,
+    /// Whether the core has ordered the start of this rank.
+    pub(crate) may_start: bool,
     /// Distinguishes this process from an earlier one of the same attempt.
     pub(crate) serial: u64,
 }
@@ -47,7 +49,7 @@ impl Runner {
             return None;
         }
         self.serial += 1;
-        let process = Process { phase: Phase::Preparing, halted: false, serial: self.serial, run };
+        let process = Process { phase: Phase::Preparing, halted: false, may_start: false, serial: self.serial, run };
         self.processes.insert(process.run.attempt, process);
         Some(self.serial)
     }

@@ -52,7 +52,7 @@ impl World {
         let successors = &mut self.hosts[host].runner.successors;
         let successor = successors.extract_if(.., |_, (_, after)| *after == Some(finished.attempt)).next();
         let Some((attempt, (run, _))) = successor else {
-            return if has_daemon { self.step(host, Input::Ended { finished, inline: Vec::new() }) } else { Ok(()) };
+            return if has_daemon { self.report_exit(host, finished) } else { Ok(()) };
         };
         self.coverage.count("successor started by the runner");
         self.report_end_later(host, finished);

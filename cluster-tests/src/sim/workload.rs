@@ -115,6 +115,13 @@ impl World {
         if self.plan.contention {
             super::contention::add_options(&mut spec, &mut self.rng);
         }
+        if self.plan.rounds {
+            // With a timeout, a job can fill room that is kept.
+            spec.timeout_s = if self.rng.random_bool(0.5) { Behaviour::of(&spec).length_ms / 500 + 1 } else { 0 };
+            if self.rng.random_bool(0.5) {
+                super::rounds::add_nodes(&mut spec, self.plan.hosts, &mut self.rng);
+            }
+        }
         if self.plan.only_host_losses && self.rng.random_bool(0.5) {
             wait_with_files(&mut spec, &mut self.rng);
         }

@@ -154,7 +154,7 @@ pub fn measure(plan: &Plan) -> Result<Meter, Violation> {
 }
 
 impl World {
-    fn new(plan: Plan, lines_max: usize) -> Self {
+    pub(crate) fn new(plan: Plan, lines_max: usize) -> Self {
         let mut rng = StdRng::seed_from_u64(plan.seed);
         let hosts: Vec<Host> = (0..plan.hosts).map(|index| Host::new(index, &plan, &mut rng)).collect();
         let index = hosts.iter().enumerate().map(|(at, host)| (host.id, at)).collect();
@@ -185,6 +185,14 @@ impl World {
     }
 
     fn run(&mut self) -> Result<(), Violation> {
+        self.start_hosts();
+        self.plan_workload();
+        self.plan_faults();
+        self.schedule(self.plan.phase_one_us, SimEvent::PhaseTwo);
+        self.run_until(u64::MAX)
+    }
+
+    pub(crate) fn start_hosts(&mut self) {
         self.trace_plan();
         if self.plan.churn {
             self.introduce_all();
@@ -194,11 +202,12 @@ impl World {
             let late_us = self.plan.late.filter(|(late, _)| *late == host).map_or(0, |(_, late_us)| late_us);
             self.schedule(after + late_us, SimEvent::Fault(Fault::DaemonStarts { host }));
         }
-        self.plan_workload();
-        self.plan_faults();
-        self.schedule(self.plan.phase_one_us, SimEvent::PhaseTwo);
+    }
+
+    pub(crate) fn run_until(&mut self, end_us: u64) -> Result<(), Violation> {
         while !self.over {
-            let Some(((at, _), happening)) = self.queue.pop_first() else { break };
+            let Some(first) = self.queue.first_entry().filter(|first| first.key().0 <= end_us) else { break };
+            let ((at, _), happening) = first.remove_entry();
             self.now_us = at;
             self.happen(happening)?;
             if self.steps > STEPS_MAX && self.meter.is_none() {

@@ -35,9 +35,11 @@ impl Holds {
             return Err(Violation::new("I15", format!("host {at} starts {job}, which is on hold")));
         }
         let limit = run.spec.options.array_limit.filter(|_| self.calm && !self.edited.contains(&job.group));
-        let Some(limit) = limit else { return Ok(()) };
+        let Some(limit) = limit.filter(|_| run.attempt.node_rank() == 0) else { return Ok(()) };
         let all = hosts.iter().flat_map(|host| &host.runner.processes);
-        let of_array = all.filter(|(attempt, _)| attempt.job.group == job.group).map(|(_, process)| process);
+        let of_array = all
+            .filter(|(attempt, _)| attempt.job.group == job.group && attempt.node_rank() == 0)
+            .map(|(_, process)| process);
         match of_array.filter(|process| !process.halted && !matches!(process.phase, Phase::Ended { .. })).count() {
             others if others < limit as usize => Ok(()),
             others => Err(Violation::new("I15", format!("{job} runs beside {others} jobs, but the limit is {limit}"))),

@@ -66,7 +66,8 @@ fn unfinished(host: &Host, alive: &[(usize, &Host)], submissions: &BTreeMap<Grou
 }
 
 fn fits(spec: &GroupSpec, alive: &[(usize, &Host)]) -> bool {
-    alive.iter().any(|(_, host)| host.capacity.lacks(&spec.requirement, &Default::default()).is_empty())
+    let able = alive.iter().filter(|(_, host)| host.capacity.lacks(&spec.requirement, &Default::default()).is_empty());
+    able.count() >= spec.node_count().min as usize
         && spec.bundle.is_none_or(|bundle| alive.iter().any(|(_, host)| host.disk.bundles.contains(&bundle.manifest)))
 }
 

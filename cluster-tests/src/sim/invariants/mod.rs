@@ -8,6 +8,7 @@ pub(crate) mod i13_schedules;
 pub(crate) mod i14_features;
 pub(crate) mod i15_holds;
 pub(crate) mod i16_preemption;
+mod i17_rounds;
 mod i1_accepted;
 mod i2_outcome;
 mod i3_capacity;
@@ -31,7 +32,7 @@ use super::plan::Plan;
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// `I1` to `I16`, `once`, `checkpoints`, `limits`, or `core` if a check in the core itself panicked.
+    /// `I1` to `I17`, `once`, `checkpoints`, `limits`, or `core` if a check in the core itself panicked.
     pub invariant: &'static str,
     /// A description of the violation.
     pub what: String,
@@ -50,6 +51,7 @@ pub(crate) struct Checks {
     pub(crate) copies: i9_copies::Copies,
     pub(crate) sweeps: i10_sweeps::Sweeps,
     pub(crate) holds: i15_holds::Holds,
+    pub(crate) rounds: i17_rounds::Rounds,
     pub(crate) once: once::Once,
     pub(crate) checkpoints: checkpoints::Checkpoints,
 }
@@ -67,6 +69,7 @@ impl Checks {
             copies: i9_copies::Copies::default(),
             sweeps: i10_sweeps::Sweeps::new(plan.calm),
             holds: i15_holds::Holds::new(plan.calm),
+            rounds: i17_rounds::Rounds::default(),
             once: once::Once::new(plan.calm),
             checkpoints: checkpoints::Checkpoints::default(),
         }
