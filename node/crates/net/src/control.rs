@@ -111,6 +111,10 @@ impl Control {
             .entry(node)
             .or_insert_with(|| ControlPeer { links: Links::default(), outbox: outboxes.open(node) });
         let remote = event.endpoint.get_remote_address().clone();
+        let mut remotes = outboxes.remotes.write().unwrap_or_else(std::sync::PoisonError::into_inner);
+        if event.endpoint.is_dialer() || event.other_established == 0 {
+            remotes.insert(node, remote.clone());
+        }
         peer.links.on_established(event.connection_id, event.endpoint.is_dialer(), remote, Instant::now());
     }
 

@@ -182,6 +182,12 @@ pub enum DialError {
 pub struct NetClosed;
 
 impl NetHandle {
+    /// The address at the other end of the connection to `node`. Its port may be that of an outgoing connection.
+    #[must_use]
+    pub fn remote_addr(&self, node: NodeId) -> Option<Multiaddr> {
+        self.shared.outboxes.remotes.read().unwrap_or_else(PoisonError::into_inner).get(&node).cloned()
+    }
+
     /// The id of this node.
     #[must_use]
     pub fn local(&self) -> NodeId {

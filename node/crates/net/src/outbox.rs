@@ -42,6 +42,8 @@ pub enum SendError {
 #[derive(Default)]
 pub(super) struct Outboxes {
     peers: RwLock<HashMap<NodeId, Arc<Outbox>>>,
+    /// The address at the other end of the last connection to each peer. A dialled one is preferred.
+    pub(super) remotes: RwLock<HashMap<NodeId, libp2p::Multiaddr>>,
     dropped: AtomicU64,
 }
 
@@ -86,6 +88,7 @@ impl Outboxes {
 
     /// Drops all frames for `node`, and rejects new ones.
     pub(super) fn close(&self, node: NodeId) {
+        self.remotes.write().unwrap_or_else(PoisonError::into_inner).remove(&node);
         let outbox = self.peers.write().unwrap_or_else(PoisonError::into_inner).remove(&node);
         if let Some(outbox) = outbox {
             let lost = outbox.clear();
