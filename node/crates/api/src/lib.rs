@@ -31,7 +31,6 @@ pub mod runtime_info;
 pub mod schedule;
 pub mod search;
 pub mod service;
-pub mod session;
 pub mod submit;
 pub mod sweep;
 pub mod sweep_definition;

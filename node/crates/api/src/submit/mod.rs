@@ -4,6 +4,8 @@
 mod editing;
 mod fields;
 mod gpus;
+mod nodes;
+mod rerun;
 mod saving;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +26,9 @@ use fields::check_python;
 pub use fields::{CACHE_MODE, WARM_START, check_label, check_places, check_project, check_variable, parse_array};
 pub(crate) use fields::{check_command, check_text};
 pub use gpus::{check_gpu_model, check_gpu_vendor};
+pub use nodes::{EngineOption, NodeCountInfo, RankInfo};
 use objects::VARIABLES;
+pub use rerun::RerunRequest;
 pub use saving::{SignalInfo, signal_name};
 
 /// Maximum number of CPUs, in thousandths. No machine has more, so a larger number is a typing error.
@@ -138,47 +142,19 @@ pub struct SubmitRequest {
     /// Whether the job only uses what is idle, also beyond its quotas, and gives way to other jobs.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub preemptible: bool,
-}
-
-/// What to change when a job is submitted again. Fields that are absent do not change.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, default)]
-pub struct RerunRequest {
-    pub name: Option<String>,
-    /// Program and arguments.
-    pub command: Option<Vec<String>>,
-    /// Parameters as the JSON text of an object. Without `command`, a trial of a sweep also gets them in its command.
-    pub params: Option<String>,
-    /// Required CPUs, in thousandths.
-    pub cpu_milli: Option<u32>,
-    /// Required memory, in bytes.
-    pub memory_bytes: Option<u64>,
-    /// Number of required GPUs.
-    pub gpus: Option<u32>,
-    /// Required free memory on each GPU, in bytes.
-    pub gpu_memory_bytes: Option<u64>,
-    /// Required model of the GPUs: words of its name, such as `a100`. Commas separate alternatives. With `any`, the
-    /// GPUs of a job may differ.
+    /// Number of nodes on which the job runs at the same time. CPUs, memory and GPUs count for each of them.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub gpu_model: Option<String>,
-    /// Required vendor of the GPUs: `nvidia`, `amd` or `intel`.
+    pub node_count: Option<NodeCountInfo>,
+    /// Number of processes that are started on each node, as the ranks of a distributed training.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub gpu_vendor: Option<String>,
-    /// Memory that the job gets of each GPU, in bytes. Other jobs with a share use the same GPUs. 0: whole GPUs.
+    pub processes: Option<u32>,
+    /// Cluster that is started on the nodes of the job. The command then runs once.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub gpu_share_bytes: Option<u64>,
-    /// Maximum duration of an attempt, in seconds. 0: no limit.
-    pub timeout_s: Option<u64>,
-    /// Content id of the manifest of a bundle that the node already has. It replaces the files of the earlier job,
-    /// together with `environment` and `checkout`.
-    pub bundle: Option<String>,
-    /// Python environment that belongs to `bundle`.
-    pub environment: Option<EnvironmentInfo>,
-    /// Git checkout that belongs to `bundle`.
-    pub checkout: Option<CheckoutInfo>,
-    /// Whether the new job continues from the last checkpoint of the earlier one.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub resume: bool,
+    pub engine: Option<EngineOption>,
+    /// Time after which a job on several nodes has failed if no rank computes or writes, in seconds. 0: never. The
+    /// default is 600.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hang_timeout_s: Option<u64>,
 }
 
 /// What happens to a job whose node is lost.
@@ -338,6 +314,10 @@ impl Default for SubmitRequest {
             grace_s: None,
             signal: None,
             preemptible: false,
+            node_count: None,
+            processes: None,
+            engine: None,
+            hang_timeout_s: None,
         }
     }
 }
@@ -512,7 +492,7 @@ impl SubmitRequest {
         requirement.choose_gpus(self.gpu_model.as_deref(), self.gpu_vendor.as_deref());
         requirement.share_gpus(self.gpu_share());
         proto::feature::Feature::Preemption.require(&mut requirement, self.preemptible);
-        proto::feature::Feature::Sessions.require(&mut requirement, crate::session::is_shell(&self.command));
+        proto::feature::Feature::Sessions.require(&mut requirement, crate::job::session::is_shell(&self.command));
         requirement
     }
 }

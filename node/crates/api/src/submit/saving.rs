@@ -84,7 +84,7 @@ impl SubmitRequest {
             grace_s: self.grace_s,
             warning: self.signal.as_ref().map(|signal| signal.to_warning(self.timeout_s)).transpose()?,
             array_limit: parse_array(&self.array)?.1,
-            ..JobOptions::default()
+            ..self.node_options()?
         })
     }
 }

@@ -1,5 +1,10 @@
 //! Jobs in the API: a row of a list, all details of one job, and the queries and requests about jobs.
 
+mod log;
+pub mod session;
+
+pub use log::{LogEvent, LogQuery};
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::JobState;
@@ -283,6 +288,19 @@ pub struct JobDetails {
     /// Whether the job gives way to other jobs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub preemptible: bool,
+    /// Number of nodes on which the job runs at the same time. CPUs, memory and GPUs count for each of them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node_count: Option<super::submit::NodeCountInfo>,
+    /// Number of processes that are started on each node, as the ranks of a distributed training.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub processes: Option<u32>,
+    /// Cluster that is started on the nodes of the job. The command then runs once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub engine: Option<super::submit::EngineOption>,
+    /// Time after which a job on several nodes has failed if no rank computes or writes, in seconds. 0: never. The
+    /// default is 600.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hang_timeout_s: Option<u64>,
     /// Jobs that must end before this job starts.
     #[serde(default)]
     pub after: Vec<DependencyInfo>,
@@ -362,6 +380,10 @@ impl From<&proto::GroupSpec> for JobDetails {
             on_lost: spec.on_lost.into(),
             priority: spec.priority,
             preemptible: requirement.is_preemptible(),
+            node_count: spec.options.nodes.map(Into::into),
+            processes: spec.options.processes,
+            engine: spec.options.engine.map(Into::into),
+            hang_timeout_s: spec.options.hang_s,
             params_json: spec.params_json.clone(),
             ..Self::default()
         }
@@ -414,6 +436,9 @@ pub struct AttemptInfo {
     /// Machine, GPUs and packages of the attempt. While it runs, this is the current state of its node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runtime_info: Option<RuntimeInfo>,
+    /// The other nodes of a job on several nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ranks: Vec<super::submit::RankInfo>,
 }
 
 /// A saved checkpoint directory.
@@ -462,33 +487,6 @@ pub struct WaitQuery {
     /// Maximum time to wait for the end of the job, in seconds, 1 to 60. 0: 30. After the end, the node waits up to 5
     /// s until a second node has stored the end. If none has, the response is `provisional`.
     pub timeout_s: u64,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields, default)]
-pub struct LogQuery {
-    /// Start at this byte.
-    pub offset: u64,
-    /// Only the last `tail` lines of the current log. 0: all lines.
-    pub tail: u64,
-    /// Only lines that were written at or after this time, in milliseconds since 1970, with a precision of one
-    /// second. 0: all.
-    pub since_unix_ms: u64,
-    /// Id of the attempt, `EPOCH.NUMBER`. Empty: the latest.
-    pub attempt: String,
-    /// Read the first attempt after this one, `EPOCH.NUMBER`. A reader uses it to continue when an attempt has ended.
-    pub after_attempt: String,
-    /// `1`: wait for the attempt to start, and stream its log until it has ended.
-    pub follow: u8,
-}
-
-/// One event of a log that is read as server-sent events. The id of the event is `next_offset`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct LogEvent {
-    /// Text of the log. Bytes that are not UTF-8 are replaced.
-    pub text: String,
-    /// Offset of the next event, in bytes.
-    pub next_offset: u64,
 }
 
 impl JobLine {

@@ -23,6 +23,8 @@ pub struct SessionRequest {
     pub terminal: Option<TerminalRequest>,
     /// For `exec`: whether the command may signal and trace the processes of the job.
     pub debug: bool,
+    /// The node rank, for a job on several nodes.
+    pub rank: u32,
     /// For `shell`: a random number, which a client keeps when it connects again.
     pub client: u32,
     /// For `forward`: the port on the loopback interface of the job.

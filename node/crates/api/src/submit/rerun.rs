@@ -1,0 +1,48 @@
+//! The request to submit a job again.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::EnvironmentInfo;
+use crate::record::CheckoutInfo;
+
+/// What to change when a job is submitted again. Fields that are absent do not change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct RerunRequest {
+    pub name: Option<String>,
+    /// Program and arguments.
+    pub command: Option<Vec<String>>,
+    /// Parameters as the JSON text of an object. Without `command`, a trial of a sweep also gets them in its command.
+    pub params: Option<String>,
+    /// Required CPUs, in thousandths.
+    pub cpu_milli: Option<u32>,
+    /// Required memory, in bytes.
+    pub memory_bytes: Option<u64>,
+    /// Number of required GPUs.
+    pub gpus: Option<u32>,
+    /// Required free memory on each GPU, in bytes.
+    pub gpu_memory_bytes: Option<u64>,
+    /// Required model of the GPUs: words of its name, such as `a100`. Commas separate alternatives. With `any`, the
+    /// GPUs of a job may differ.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gpu_model: Option<String>,
+    /// Required vendor of the GPUs: `nvidia`, `amd` or `intel`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gpu_vendor: Option<String>,
+    /// Memory that the job gets of each GPU, in bytes. Other jobs with a share use the same GPUs. 0: whole GPUs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gpu_share_bytes: Option<u64>,
+    /// Maximum duration of an attempt, in seconds. 0: no limit.
+    pub timeout_s: Option<u64>,
+    /// Content id of the manifest of a bundle that the node already has. It replaces the files of the earlier job,
+    /// together with `environment` and `checkout`.
+    pub bundle: Option<String>,
+    /// Python environment that belongs to `bundle`.
+    pub environment: Option<EnvironmentInfo>,
+    /// Git checkout that belongs to `bundle`.
+    pub checkout: Option<CheckoutInfo>,
+    /// Whether the new job continues from the last checkpoint of the earlier one.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub resume: bool,
+}
