@@ -102,6 +102,8 @@ impl Watcher {
         if self.ordered.is_some() || !running.is_empty() {
             self.order(paused);
         }
+        let leaving = self.desktop.leaving(now, &self.owners, &running);
+        self.stop(&runs, &leaving);
         if let Some(Activity { what, ago }) = activity {
             // All nodes get each change of a fact, so the first reason stays.
             self.activity = if was_present { self.activity } else { what };
@@ -165,6 +167,10 @@ impl Watcher {
         let Ok(mut view) = self.runtime.block_on(self.jobs.context.event_loop.view()) else { return };
         view.nodes.remove(&view.me);
         let moves = self.desktop.moves(now, running, &view.nodes);
+        self.stop(runs, &moves);
+    }
+
+    fn stop(&self, runs: &[Arc<Run>], moves: &[AttemptId]) {
         for run in runs.iter().filter(|run| moves.contains(&run.attempt)) {
             if run.spec.capture {
                 let text =

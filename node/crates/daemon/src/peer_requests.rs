@@ -18,7 +18,8 @@ use crate::context::Context;
 use crate::peer_messages::environments::{EnvironmentAnswer, EnvironmentQuestion};
 use crate::peer_messages::files::FilesRequest;
 use crate::peer_messages::payloads::{
-    Addition, AppendOutcome, Archived, HeldRequest, HitRow, JournalAppend, Receipt, Renewal, StorageNotices,
+    Addition, AppendOutcome, Archived, HeldRequest, HitRow, JournalAppend, RankQuestion, Receipt, Renewal,
+    StorageNotices,
 };
 use crate::peer_messages::versions::{VersionRequest, VersionResponse};
 use crate::peer_messages::{read_message, write_message};
@@ -117,6 +118,11 @@ pub(crate) enum PeerRequest {
     Erase,
     /// The names of all secrets of the receiving node, for a backup.
     SecretNames,
+    /// A question to a rank of a job on several nodes. The reply has a format of its own.
+    Rank {
+        attempt: AttemptId,
+        question: RankQuestion,
+    },
 }
 
 /// The response to a [`PeerRequest`]. It does not implement `Debug` outside of tests, because it can contain secrets.
@@ -241,6 +247,7 @@ mod tests {
             ("SeriesMeans", &PeerRequest::SeriesMeans { attempt, metric: "loss".to_owned(), range }),
             ("Erase", &PeerRequest::Erase),
             ("SecretNames", &PeerRequest::SecretNames),
+            ("Rank", &PeerRequest::Rank { attempt: fixtures::samples::attempt(), question: RankQuestion::ListPart }),
         ];
         let samples =
             [samples.as_slice(), &[("Lease", &lease), ("Renew", &renew), ("Release", &release)], &more].concat();

@@ -34,6 +34,9 @@ where
         if let PeerRequest::Files(request) = question {
             return live_files::serve::respond(&node.jobs, request, &mut stream).await;
         }
+        if let PeerRequest::Rank { attempt, question } = question {
+            return drop(crate::jobs::rounds::respond(node.jobs.clone(), attempt, question, &mut stream).await);
+        }
         let Some(answer) = respond(&node, from, question).await else { return };
         if write_message(&mut stream, &answer).await.is_err() {
             return;
@@ -108,7 +111,7 @@ async fn respond(node: &NodeHandle, from: NodeId, question: PeerRequest) -> Opti
         }
         PeerRequest::Erase => PeerResponse::Erased(erase_now(&node.cleanup).await.map(|freed| freed.is_some())),
         PeerRequest::SecretNames => PeerResponse::SecretNames(node.jobs.secrets().list()),
-        PeerRequest::Files(_) => return None,
+        PeerRequest::Files(_) | PeerRequest::Rank { .. } => return None,
         PeerRequest::StorageNotices => PeerResponse::StorageNotices(node.jobs.storing.notices()),
         PeerRequest::Written => PeerResponse::Written(node.replication.own_entries_written()),
         PeerRequest::TrackedNow { attempt, files } => {

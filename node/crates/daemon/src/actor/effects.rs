@@ -55,6 +55,10 @@ impl LoopActor {
                 );
                 self.run_effect(Effect::Halt(attempt));
             }
+            Effect::StartRank(attempt) => self.attempts.start_rank(attempt),
+            Effect::EndRound { attempt, is_cancelled, others } => {
+                self.attempts.end_round(attempt, (is_cancelled, others))
+            }
             Effect::SetTimeout { attempt, timeout_s } => self.attempts.set_timeout(attempt, timeout_s),
             Effect::Fetch { position, bundle, from } => self.fetch(position, bundle, from),
             Effect::Keep { artifacts, providers, skip_if_replicated } => {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use blobs::{BlobStore, Freed, NotedCheckpoint};
 use proto::checkpoint::kept;
+use proto::core_io::Run;
 use proto::record::JobRecord;
 use proto::{ContentId, JobId, JobState};
 
@@ -28,10 +29,17 @@ const RETRY_AFTER: Duration = Duration::from_secs(120);
 /// A removal reads the records of all jobs. The pause after it is this many times as long as it took.
 const PAUSE_FACTOR: u32 = 20;
 
-/// The newest checkpoint of each job, if its record may still follow.
-fn unrecorded(noted: &[NotedCheckpoint]) -> Vec<ContentId> {
+/// The newest checkpoint of each job, if its record may still follow. Rank 0 may need long to fetch the part of a
+/// higher rank.
+fn unrecorded(noted: &[NotedCheckpoint], running: &[Arc<Run>]) -> Vec<ContentId> {
+    let is_part =
+        |one: &NotedCheckpoint| running.iter().any(|run| run.attempt.job == one.job && run.attempt.node_rank() > 0);
     let is_newest = |one: &NotedCheckpoint| noted.iter().all(|other| other.job != one.job || other.age >= one.age);
-    noted.iter().filter(|one| one.age < RECORD_WITHIN && is_newest(one)).map(|one| one.manifest).collect()
+    noted
+        .iter()
+        .filter(|one| (one.age < RECORD_WITHIN || is_part(one)) && is_newest(one))
+        .map(|one| one.manifest)
+        .collect()
 }
 
 /// Whether a job has just completed, and its outputs are not here. A checkpoint may be the only second copy of its work.
@@ -49,7 +57,7 @@ fn remove_replaced(cleanup: &Cleanup, tried: &mut BTreeMap<ContentId, Instant>) 
     let (blobs, mut replaced) = (&cleanup.context.blobs, BTreeMap::<JobId, Vec<ContentId>>::new());
     let noted = blobs.noted_checkpoints();
     tried.retain(|_, at| at.elapsed() < RETRY_AFTER);
-    let fresh = unrecorded(&noted);
+    let fresh = unrecorded(&noted, &cleanup.jobs.running());
     for &NotedCheckpoint { job, manifest, .. } in noted.iter().filter(|it| !tried.contains_key(&it.manifest)) {
         let record = cleanup.context.job(job)?.unwrap_or_default();
         if !kept(&record).any(|checkpoint| checkpoint.bundle.manifest == manifest) {

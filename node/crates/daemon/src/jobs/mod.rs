@@ -2,7 +2,7 @@
 //!
 //! `prepare/` makes the directory, the environment and the variables of an attempt. `running/` observes it, and
 //! `checkpoints/` stores its saves. `results/` stores and reads what it leaves. `live_files/` reads the directories of
-//! running jobs, and `clients/` stores what MLflow clients send.
+//! running jobs, and `clients/` stores what MLflow clients send. `rounds/` is for jobs on several nodes.
 
 pub(crate) mod accounts;
 pub(crate) mod checkpoints;
@@ -14,6 +14,7 @@ pub(crate) mod prepare;
 mod records;
 pub(crate) mod requests;
 pub mod results;
+pub(crate) mod rounds;
 pub mod running;
 pub mod unfinished;
 

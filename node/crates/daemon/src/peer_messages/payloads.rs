@@ -133,3 +133,17 @@ pub struct StorageNotices {
     /// The job runs, and its last save is in no checkpoint.
     pub checkpoint: String,
 }
+
+/// What one rank of a round asks another. `jobs/rounds` has the answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum RankQuestion {
+    /// Where the ranks meet, and from which checkpoint they continue. Only rank 0 is asked.
+    Meeting,
+    /// For how many seconds the rank has neither computed nor written.
+    StillFor,
+    /// The files that it has written into its checkpoint directory.
+    ListPart,
+    StorePart,
+    /// The checkpoint with its part is stored.
+    PartStored,
+}

@@ -59,8 +59,13 @@ impl Sweeps {
             None if self.can_resume(job)? => ReportDecision::Pause,
             None => ReportDecision::Continue(Some(report.step.saturating_add(1))),
         };
-        if decision == ReportDecision::Pause {
-            trials::note_paused(&self.context.home, run.attempt)?;
+        match decision {
+            _ if run.attempt.node_rank() > 0 => {}
+            ReportDecision::Pause => trials::note_paused(&self.context.home, run.attempt)?,
+            ReportDecision::Stop if !run.spec.round().is_empty() => {
+                trials::note_pruned(&self.context.home, run.attempt)?
+            }
+            _ => {}
         }
         Ok(decision)
     }
@@ -95,7 +100,7 @@ impl Sweeps {
             let order = record.plan.max(offered.clone()).map_or(TrialOrder::Run { until: None }, |plan| plan.order);
             match order {
                 TrialOrder::Run { until: Some(milestone) } if milestone <= report.step => {
-                    if !record.reports.contains_key(&milestone) {
+                    if !record.reports.contains_key(&milestone) && run.attempt.node_rank() == 0 {
                         self.context
                             .event_loop
                             .write(Event::TrialReported { job, milestone, report: report.values })

@@ -46,8 +46,11 @@ pub(crate) struct StoredSave {
 
 /// How the processes have ended. `signalled_unix_ms` is when this daemon has asked them to.
 fn process_end(jobs: &Jobs, run: &Run, finished: &AttemptFinished, signalled_unix_ms: Option<u64>) -> ProcessEnd {
+    let has_ranks = run.spec.round().len() > 1;
     let interrupted = match finished.ending {
         Ending::Exited { code: 0 } => return ProcessEnd::Succeeded,
+        // The other ranks were cut off at any point of their work.
+        Ending::Exited { .. } | Ending::Lost(LostReason::NodeDown) if has_ranks => return ProcessEnd::Killed,
         // A shell reports the signal that has killed its child as a code above 128.
         Ending::Exited { code: ..=128 } => return ProcessEnd::Failed,
         Ending::Lost(LostReason::NodeDown | LostReason::NotFound) => return ProcessEnd::Vanished,
@@ -60,9 +63,16 @@ fn process_end(jobs: &Jobs, run: &Run, finished: &AttemptFinished, signalled_uni
     interrupted.filter(is_in_time).map_or(ProcessEnd::Killed, ProcessEnd::Interrupted)
 }
 
+/// False if the attempt has ended while it was prepared.
+pub(crate) fn has_run(run: &Run, finished: &AttemptFinished) -> bool {
+    let is_unstarted_rank =
+        !run.spec.round().is_empty() && finished.started_unix_ms == 0 && finished.ending == Ending::Stopped;
+    !matches!(finished.ending, Ending::NotStarted(_)) && !is_unstarted_rank
+}
+
 /// Looks at the directory for the last time. Blocks.
 pub(crate) fn examine(jobs: &Jobs, run: &Run, finished: &AttemptFinished) -> LastSave {
-    if !has_checkpoints(run) || matches!(finished.ending, Ending::NotStarted(_)) {
+    if !has_checkpoints(run) || !has_run(run, finished) || run.attempt.node_rank() > 0 {
         return LastSave::None;
     }
     let opened = open(&jobs.context.home, run).ok().map(|(dir, _)| list(&dir));
@@ -73,8 +83,15 @@ pub(crate) fn examine(jobs: &Jobs, run: &Run, finished: &AttemptFinished) -> Las
         note_in_log(jobs, run, &format!("the job has saved nothing in {path}, the directory that --checkpoint names"));
     }
     let Some(files) = opened else { return LastSave::None };
-    let now = saving.began.elapsed();
+    let joined = if run.spec.round().len() > 1 { saving.parts.list_at_end(jobs, run, files) } else { Some(files) };
+    let (Some(files), now) = (joined, saving.began.elapsed()) else { return LastSave::Incomplete };
     let is_complete = saving.watch.look_at_end(now, files, end, finished.ended_unix_ms);
+    // Some ranks may have saved after the signal, and others not.
+    let has_parts = !saving.parts.joined.ranks.is_empty() && end != ProcessEnd::Succeeded;
+    let ended_unix_ns = finished.ended_unix_ms.saturating_mul(1_000_000).cast_signed();
+    let is_marked_or_whole = saving.watch.uses_markers() || !saving.watch.lacks_files();
+    let is_complete =
+        is_complete && (!has_parts || (is_marked_or_whole && saving.parts.joined.is_of_one_save(ended_unix_ns)));
     let is_cut_off = matches!(end, ProcessEnd::Interrupted(_)) && !is_trial(&run.spec);
     if is_complete && is_cut_off && saving.watch.is_first_save_recent(finished.ended_unix_ms) {
         note_in_log(jobs, run, "the only save is from the last seconds; it is the checkpoint, but may lack files");
@@ -98,7 +115,7 @@ pub(crate) fn store_last(jobs: &Jobs, run: &Run, last: LastSave, has_completed: 
     let Some((dir, is_aside)) = opened else { return Ok(StoredSave::default()) };
     let (blobs, storing) = (&jobs.context.blobs, jobs.storing.of(run.attempt));
     let mut saving = lock(&storing.saving);
-    let files = collect(jobs, run, &dir, is_aside, true)?;
+    let files = saving.parts.add_at_end(collect(jobs, run, &dir, is_aside, true)?);
     let job = jobs.context.job(run.attempt.job).ok().flatten().unwrap_or_default();
     let before = newest(jobs, run, &saving, &job).filter(|_| !has_completed).unwrap_or_default();
     if last == LastSave::Complete && !files.files.is_empty() && (has_save(&files) || !has_save(&before)) {

@@ -3,6 +3,7 @@
 //! rules are in [`proto::checkpoint`].
 
 pub(super) mod ending;
+pub(super) mod parts;
 pub(super) mod restore;
 mod results;
 pub(super) mod store;
@@ -34,11 +35,18 @@ pub(crate) struct Saving {
     last: Option<Checkpoint>,
     /// The checkpoints of the job at the restore, if the first of them was restored.
     restored_from: Vec<Checkpoint>,
+    pub(super) parts: parts::RankParts,
 }
 
 impl Default for Saving {
     fn default() -> Self {
-        Self { watch: SaveWatch::default(), began: Instant::now(), last: None, restored_from: Vec::new() }
+        Self {
+            watch: SaveWatch::default(),
+            began: Instant::now(),
+            last: None,
+            restored_from: Vec::new(),
+            parts: parts::RankParts::default(),
+        }
     }
 }
 

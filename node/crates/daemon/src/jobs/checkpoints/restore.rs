@@ -28,19 +28,26 @@ use crate::jobs::results::tracking::{lock, track_path};
 use crate::spawn;
 
 /// Fills the checkpoint directory with the newest checkpoint that is available. The bundle must be unpacked.
+/// Returns the checkpoint. A higher rank takes the one that rank 0 has restored, which is `of_first`.
 ///
 /// # Errors
 /// The disk is full or cannot be written, or the nodes with the checkpoints are away. The job waits for them, because
 /// starting again would replace its work.
-pub(crate) async fn restore(jobs: &Arc<Jobs>, run: &Run) -> Result<(), StartFailure> {
+pub(crate) async fn restore(
+    jobs: &Arc<Jobs>,
+    run: &Run,
+    of_first: Option<Checkpoint>,
+) -> Result<Option<Checkpoint>, StartFailure> {
     make_directory(jobs, run)?;
+    let is_higher_rank = run.attempt.node_rank() > 0;
     let offered = run.checkpoint.iter().flat_map(|offered| &offered.bundles);
     let savers: Vec<NodeId> = offered.map(|(saver, _)| *saver).collect();
-    let candidates = candidates(jobs, run);
-    let Some(newest) = candidates.first().filter(|_| has_checkpoints(run)) else { return Ok(()) };
+    let candidates = if is_higher_rank { Vec::from_iter(of_first) } else { candidates(jobs, run) };
+    let Some(newest) = candidates.first().filter(|_| has_checkpoints(run)) else { return Ok(None) };
     let connected = jobs.context.event_loop.providers().await.unwrap_or_default();
     let mut providers = run.checkpoint.as_ref().map(|offered| offered.providers.clone()).unwrap_or_default();
     providers.extend(connected.iter().filter(|node| !providers.contains(node)).collect::<Vec<_>>());
+    providers.splice(..0, run.spec.round().first().copied().filter(|_| is_higher_rank));
     for checkpoint in &candidates {
         let manifest = match unpack(jobs, run, checkpoint, &providers).await {
             Ok(unpacked) => unpacked?,
@@ -50,22 +57,25 @@ pub(crate) async fn restore(jobs: &Arc<Jobs>, run: &Run) -> Result<(), StartFail
                 continue;
             }
         };
-        if savers == [INHERITED] {
-            return Ok(());
+        if is_higher_rank {
+            apply_times(jobs, run, &manifest).map_err(|error| system(&error))?;
+        }
+        if savers == [INHERITED] || is_higher_rank {
+            return Ok(Some(*checkpoint));
         }
         let (jobs, run, checkpoint) = (jobs.clone(), run.clone(), *checkpoint);
         let tried_first = if checkpoint == *newest { candidates.clone() } else { Vec::new() };
         let work = move || continue_history(&jobs, &run, (checkpoint, &manifest), tried_first);
         let continued = spawn::blocking(work).await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
-        return continued.map_err(|error| system(&error));
+        return continued.map(|()| Some(checkpoint)).map_err(|error| system(&error));
     }
     // The only checkpoint of a job may have had no second copy yet when its node was lost.
     let is_gone = matches!((&savers[..], &candidates[..]), ([saver], [_]) if !connected.contains(saver));
-    if !is_gone {
+    if !is_gone || is_higher_rank {
         return Err(StartFailure::BundleMissing(newest.bundle.manifest));
     }
     note_in_log(jobs, run, "no reachable node has the last checkpoint; this attempt starts without it");
-    Ok(())
+    Ok(None)
 }
 
 /// The checkpoints to try, the first choice first. The offer of a job can arrive before the records about them.
@@ -140,6 +150,14 @@ fn remove(dir: &Path) -> Result<(), StartFailure> {
     }
 }
 
+fn apply_times(jobs: &Jobs, run: &Run, manifest: &Manifest) -> std::io::Result<()> {
+    if let Some((content, size)) = reported::file(manifest, TIMES) {
+        let times = jobs.context.blobs.read_small(content, size).map_err(std::io::Error::other)?;
+        times::apply(&checkpoint_dir(&jobs.context.home, run), &without_history(manifest), &times)?;
+    }
+    Ok(())
+}
+
 /// Starts the track file with the metrics in the checkpoint, and remembers what was restored. Blocks.
 fn continue_history(
     jobs: &Jobs,
@@ -147,10 +165,7 @@ fn continue_history(
     (checkpoint, manifest): (Checkpoint, &Manifest),
     tried_first: Vec<Checkpoint>,
 ) -> std::io::Result<()> {
-    if let Some((content, size)) = reported::file(manifest, TIMES) {
-        let times = jobs.context.blobs.read_small(content, size).map_err(std::io::Error::other)?;
-        times::apply(&checkpoint_dir(&jobs.context.home, run), &without_history(manifest), &times)?;
-    }
+    apply_times(jobs, run, manifest)?;
     if let Some((track, _)) = reported::file(manifest, TRACK) {
         let earlier = BufReader::new(jobs.context.blobs.open_blob(track).map_err(std::io::Error::other)?);
         let mut track = BufWriter::new(job_files::append_to(&track_path(&jobs.context.home, run.attempt), LOG_MODE)?);
@@ -173,12 +188,17 @@ fn continue_history(
 
 /// Takes the restored files as the state from which changes count. Call it when nothing but the job will change them
 /// any more. Blocks.
-pub(crate) fn begin_watch(jobs: &Jobs, run: &Run) {
+pub(crate) fn begin_watch(jobs: &Jobs, run: &Run) -> Result<(), StartFailure> {
     let storing = jobs.storing.of(run.attempt);
     let mut saving = lock(&storing.saving);
     if saving.last.is_some()
         && let Ok((dir, _)) = open(&jobs.context.home, run)
     {
         (saving.watch, saving.began) = (SaveWatch::restored(list(&dir)), std::time::Instant::now());
+    }
+    if run.spec.round().len() > 1 {
+        super::parts::note_restored(jobs, run).map_err(|error| system(&error))
+    } else {
+        Ok(())
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use blobs::{Collecting, PackError};
 use job_files::JobDirectory;
-use proto::blob::{FileKind, os_path};
+use proto::blob::FileKind;
 use proto::checkpoint::files::{self, COMPLETE_MARKER, STORED_MARKER, TIMES, TRACK};
 use proto::checkpoint::known;
 use proto::checkpoint::saves::{DirectoryListing, is_same_save};
@@ -17,7 +17,7 @@ use proto::record::{AttemptKey, Checkpoint, JobRecord};
 use proto::{AttemptId, Manifest, ManifestFile, codec};
 use tokio::sync::mpsc;
 
-use super::{Saving, has_checkpoints, list, open, times};
+use super::{Saving, has_checkpoints, open, parts, times};
 use crate::bundle::read_manifest;
 use crate::bundle::store_manifest;
 use crate::context::unix_ms;
@@ -44,7 +44,7 @@ pub(crate) async fn keep_storing(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::Unb
     let (storing, mut pause) = (jobs.storing.of(run.attempt), LOOK_EVERY);
     let mut uncopied: Option<(BundleRef, Instant)> = None;
     let mut failure: Option<String> = None;
-    while has_checkpoints(&run) {
+    while has_checkpoints(&run) && run.attempt.node_rank() == 0 {
         tokio::time::sleep(pause).await;
         let (shared, began) = ((jobs.clone(), run.clone(), storing.clone()), Instant::now());
         let looked = spawn::blocking(move || look(&shared.0, &shared.1, &mut lock(&shared.2.saving))).await;
@@ -66,10 +66,10 @@ pub(crate) async fn keep_storing(jobs: Arc<Jobs>, run: Arc<Run>, done: mpsc::Unb
                 stored
                     .into_iter()
                     .for_each(|checkpoint| drop(done.send(AttemptUpdate::Saved(run.attempt, checkpoint))));
-                Ok::<_, PackError>(stored)
+                Ok::<_, String>(stored)
             };
             let Ok(stored) = spawn::blocking(work).await else { return };
-            failure = stored.as_ref().err().map(ToString::to_string);
+            failure = stored.as_ref().err().cloned();
             uncopied = stored.ok().flatten().map(|stored| (stored.bundle, Instant::now())).or(uncopied);
             pause = if failure.is_some() { RETRY_AFTER } else { pause };
         }
@@ -91,7 +91,11 @@ pub(crate) async fn is_being_copied(jobs: &Jobs, attempt: AttemptId, bundle: Bun
 }
 
 /// Returns the directory if it should be stored now, and else why it has not been stored for long. Blocks.
-fn look(jobs: &Jobs, run: &Run, saving: &mut Saving) -> (Option<(JobDirectory, DirectoryListing)>, Option<String>) {
+fn look(
+    jobs: &Arc<Jobs>,
+    run: &Run,
+    saving: &mut Saving,
+) -> (Option<(JobDirectory, DirectoryListing)>, Option<String>) {
     if jobs.yields_to_owner(run) {
         // A job may be paused in the middle of a save. That time is no rest.
         saving.began = (saving.began + LOOK_EVERY).min(Instant::now());
@@ -104,31 +108,41 @@ fn look(jobs: &Jobs, run: &Run, saving: &mut Saving) -> (Option<(JobDirectory, D
             is_link.then(|| "the checkpoint directory is a link; give its target to --checkpoint".to_owned()),
         );
     };
-    let (listing, now) = (list(&dir), saving.began.elapsed());
-    let is_open =
-        |path: &str| dir.read(&os_path(path)).is_ok_and(|file| job_files::is_open_for_writing(&file) == Some(true));
+    let Some(listing) = saving.parts.list(jobs, run, &dir) else { return (None, None) };
+    let (joined, now) = (&saving.parts.joined, saving.began.elapsed());
+    let is_open = |path: &str| {
+        if joined.ranks.contains_key(path) { joined.open.contains(path) } else { parts::is_open(&dir, path) }
+    };
     saving.watch.look(now, listing.clone(), is_open);
-    if saving.watch.is_due(now) { (Some((dir, listing)), None) } else { (None, saving.watch.obstacle(now)) }
+    let is_due = saving.watch.is_due(now) && joined.is_of_one_save(parts::now_unix_ns());
+    if is_due { (Some((dir, listing)), None) } else { (None, saving.watch.obstacle(now)) }
 }
 
 /// Stores the save that `listing` shows. `None` if it has changed meanwhile, or if the last checkpoint has it. Blocks.
 fn store(
-    jobs: &Jobs,
+    jobs: &Arc<Jobs>,
     run: &Run,
     saving: &mut Saving,
     (dir, listing): (&JobDirectory, &DirectoryListing),
-) -> Result<Option<Checkpoint>, PackError> {
-    if !is_same_save(listing, &list(dir)) {
+) -> Result<Option<Checkpoint>, String> {
+    let is_unchanged =
+        |saving: &mut Saving| saving.parts.list(jobs, run, dir).is_some_and(|now| is_same_save(listing, &now));
+    if !is_unchanged(saving) {
         return Ok(None);
     }
-    let files = collect(jobs, run, dir, false, saving.last.is_none())?;
-    if !is_same_save(listing, &list(dir)) {
-        let mixed = jobs.context.blobs.put_bytes(&codec::encode(&files))?;
+    let files = collect(jobs, run, dir, false, saving.last.is_none()).map_err(|error| error.to_string())?;
+    let others = saving.parts.store(jobs, run)?;
+    if !is_unchanged(saving) {
+        let mixed = jobs.context.blobs.put_bytes(&codec::encode(&files)).map_err(|error| error.to_string())?;
         jobs.context.blobs.note_checkpoint(run.attempt.job, mixed);
         return Ok(None);
     }
-    let stored = record(jobs, run, saving, &files)?;
+    let files = saving.parts.fetch(jobs, run, files, others)?;
+    let stored = record(jobs, run, saving, &files).map_err(|error| error.to_string())?;
     saving.watch.on_stored(saving.began.elapsed());
+    if saving.watch.uses_markers() && run.spec.round().len() > 1 {
+        parts::confirm(jobs, run);
+    }
     // This fails if the job uses no marker.
     let _ = dir.rename(COMPLETE_MARKER, STORED_MARKER);
     Ok(stored)
@@ -202,7 +216,7 @@ pub(super) fn record(
         history.files.push(ManifestFile { path, kind: FileKind::File { content, size, executable: false } });
     }
     if let Ok((dir, _)) = open(&context.home, run) {
-        let times = times::read(&dir, saved);
+        let times = times::read(&dir, saved, &saving.parts.joined);
         let kind =
             FileKind::File { content: context.blobs.put_bytes(&times)?, size: times.len() as u64, executable: false };
         history.files.push(ManifestFile { path: TIMES.to_owned(), kind });

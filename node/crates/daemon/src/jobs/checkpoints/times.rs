@@ -10,10 +10,14 @@ use std::time::{Duration, UNIX_EPOCH};
 use job_files::JobDirectory;
 use proto::Manifest;
 use proto::blob::{FileKind, os_path};
+use proto::checkpoint::parts::JoinedListing;
 
-/// Nanoseconds since 1970 for each entry of `files`, as little-endian numbers.
-pub(super) fn read(dir: &JobDirectory, files: &Manifest) -> Vec<u8> {
+/// Nanoseconds since 1970 for each entry of `files`, as little-endian numbers. `joined` has the files of other ranks.
+pub(super) fn read(dir: &JobDirectory, files: &Manifest, joined: &JoinedListing) -> Vec<u8> {
     let unix_ns = |path: &str| {
+        if joined.ranks.contains_key(path) {
+            return u64::try_from(joined.files.get(path)?.changed_unix_ns).ok();
+        }
         let meta = dir.metadata(&os_path(path)).ok()?;
         u64::try_from(meta.mtime().checked_mul(1_000_000_000)?.checked_add(meta.mtime_nsec())?).ok()
     };

@@ -49,7 +49,7 @@ pub(in crate::jobs) async fn wrap(jobs: &Arc<Jobs>, run: &Run, order: JobOrder) 
     let is_own_program = start.command.first() == Some(&exe);
     if !is_own_program {
         // The command of the order was adapted to the programs of this machine.
-        start.command.clone_from(&spec.command);
+        start.command = crate::jobs::rounds::meeting::launched(jobs, spec, spec.command.clone());
     }
     let (proxy, ports) = serve(&image, &order, &mut start).map_err(|error| system(&error))?.unzip();
     // The command of an image, and a server without files, expect the working directory of the image.

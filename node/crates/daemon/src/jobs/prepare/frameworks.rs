@@ -42,7 +42,7 @@ pub(crate) fn add_variables(requirement: &Requirement, node: IpAddr, env: &mut B
 }
 
 /// With `must_be_free`, skips ports that are in use. That takes too long to do it for each small job.
-fn next_port(must_be_free: bool) -> u16 {
+pub(crate) fn next_port(must_be_free: bool) -> u16 {
     let next = || PORTS.start + (NEXT_PORT.fetch_add(1, Ordering::Relaxed) % u32::from(PORTS.end - PORTS.start)) as u16;
     let is_usable = |port: &u16| !must_be_free || TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok();
     std::iter::repeat_with(next).take(PORT_TRIES).find(is_usable).unwrap_or_else(next)

@@ -36,6 +36,7 @@ use crate::jobs::accounts::{self, User};
 use crate::jobs::checkpoints::restore;
 use crate::jobs::results::runtime_info;
 use crate::jobs::results::tracking;
+use crate::jobs::rounds::meeting;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask};
 use crate::spawn;
 use crate::workspaces::Hosted;
@@ -93,6 +94,7 @@ fn is_plain(spec: &GroupSpec) -> bool {
         && spec.environment.is_none()
         && spec.options.checkpoint.is_none()
         && spec.options.resume.is_none()
+        && spec.options.nodes.is_none()
         && spec.options.unknown.is_empty()
         && spec.unreadable.is_empty()
         && spec.secrets.is_empty()
@@ -255,7 +257,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
         unpack_bundle(jobs, run, bundle.manifest, &work).await?;
     }
     write_params(spec, &work)?;
-    restore::restore(jobs, run).await?;
+    env.extend(meeting::restore_and_meet(jobs, run).await?);
     provide_inputs(jobs, [proto::version::inputs(spec), earlier_outputs].concat(), &work).await?;
     let environment = match spec.environment.as_ref().filter(|_| !proto::image::has_image(spec)) {
         Some(wanted) => super::environments::build(jobs, run, wanted, &work).await?,
@@ -278,7 +280,7 @@ pub(crate) async fn prepare(jobs: &Arc<Jobs>, run: &Run) -> Result<JobOrder, Sta
     let _ = spawn::blocking(note).await;
     let (shared_jobs, given) = (jobs.clone(), run.clone());
     let give = spawn::blocking(move || {
-        give_to_user(&shared_jobs, &given).map(|()| restore::begin_watch(&shared_jobs, &given))
+        give_to_user(&shared_jobs, &given).and_then(|()| restore::begin_watch(&shared_jobs, &given))
     })
     .await;
     give.map_err(|_| StartFailure::System("an internal error occurred while the job was prepared".to_owned()))??;
@@ -437,7 +439,7 @@ pub(super) fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> 
         // `torchrun` would kill its workers after 30 s.
         env.entry("TORCH_ELASTIC_SHUTDOWN_TIMEOUT".to_owned()).or_insert_with(|| grace_s.to_string());
     }
-    if api::session::is_shell(&spec.command) {
+    if api::job::session::is_shell(&spec.command) {
         env.insert(exec::session::SHELL_KEY_VARIABLE.to_owned(), jobs.shell_key(run.attempt.job));
     }
     if let Some(sdk) = &jobs.programs.sdk {
@@ -447,7 +449,7 @@ pub(super) fn order(jobs: &Jobs, run: &Run, extra: BTreeMap<String, String>) -> 
     let rights = Rights { account: user.map(|user| user.account), may_signal: spec.external_process.is_some() };
     let start = StartOrder {
         attempt: run.attempt,
-        command: trials::with_params_path(command(jobs, spec, &env), spec, &cwd),
+        command: meeting::launched(jobs, spec, trials::with_params_path(command(jobs, spec, &env), spec, &cwd)),
         cwd,
         env,
         stdout: output.clone(),
@@ -469,7 +471,7 @@ fn command(jobs: &Jobs, spec: &GroupSpec, env: &BTreeMap<String, String>) -> Vec
         None if spec.command.first().is_some_and(|program| program == "python" && !is_on_path(program, env)) => {
             [&["python3".to_owned()], &spec.command[1..]].concat()
         }
-        None if spec.command == api::replica::COMMAND || api::session::is_shell(&spec.command) => {
+        None if spec.command == api::replica::COMMAND || api::job::session::is_shell(&spec.command) => {
             [&[jobs.programs.exe.display().to_string()], &spec.command[1..]].concat()
         }
         None => spec.command.clone(),

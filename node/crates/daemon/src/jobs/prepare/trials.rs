@@ -21,6 +21,7 @@ use exec::protocol::LOG_MODE;
 
 /// A file in the attempt's directory. It survives a restart of the daemon.
 const PAUSED_FILE: &str = "paused";
+const PRUNED_FILE: &str = "pruned";
 
 /// Writes the parameters of a trial to its track file, so that its record has them whatever its program logs.
 pub(crate) fn record_params(home: &Home, run: &Run) -> io::Result<()> {
@@ -64,6 +65,16 @@ fn append(home: &Home, attempt: AttemptId, line: &Value) -> io::Result<()> {
 
 pub(crate) fn note_paused(home: &Home, attempt: AttemptId) -> Result<(), NodeError> {
     job_files::append_to(&attempt_dir(home, attempt).join(PAUSED_FILE), LOG_MODE).map(drop).map_err(unwritable)
+}
+
+pub(crate) fn note_pruned(home: &Home, attempt: AttemptId) -> Result<(), NodeError> {
+    job_files::append_to(&attempt_dir(home, attempt).join(PRUNED_FILE), LOG_MODE).map(drop).map_err(unwritable)
+}
+
+/// Whether the attempt has ended because it was asked to pause or to stop.
+pub(crate) fn was_told_to_end(home: &Home, run: &Run, ending: &Ending) -> bool {
+    let is_pruned = || attempt_dir(home, run.attempt).join(PRUNED_FILE).exists();
+    has_paused(home, run, ending) || (*ending == Ending::Exited { code: 0 } && is_pruned())
 }
 
 /// Whether the attempt has ended because it was asked to pause.

@@ -41,7 +41,7 @@ pub(crate) fn variables(
     set("FNODE_HOME", text(home.dir()));
     set("FNODE_JOB_ID", job_id.clone());
     set("FNODE_GROUP_ID", job.group.to_string());
-    set("FNODE_ATTEMPT", run.attempt.number.to_string());
+    set("FNODE_ATTEMPT", run.attempt.of_rank(0).number.to_string());
     set("FNODE_EPOCH", run.attempt.epoch.to_string());
     set("FNODE_PROJECT", spec.project.clone());
     set("FNODE_USER", spec.user.clone());

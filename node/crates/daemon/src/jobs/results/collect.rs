@@ -16,19 +16,21 @@ use proto::track::Summary;
 use proto::verdict::{JobVerdict, judge};
 use proto::{AttemptId, ContentId, Ending, JobState};
 use rustix::fs::OFlags;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::bundle;
 use crate::bundle::store_manifest;
 use crate::jobs::checkpoints::ending::{self, LastSave};
+use crate::jobs::checkpoints::parts;
 use crate::jobs::checkpoints::store::{is_being_copied, make_links_relative};
 use crate::jobs::prepare::trials;
 use crate::jobs::results::tracking;
 use crate::jobs::results::tracking::lock;
 use crate::jobs::results::{log_times, logs, runtime_info};
+use crate::jobs::rounds::ending::RoundEnd;
 use crate::jobs::running::attempts::{AttemptUpdate, finished};
 use crate::jobs::running::{gpus, leftovers, warning};
-use crate::jobs::{Jobs, prepare};
+use crate::jobs::{Jobs, prepare, rounds};
 use crate::spawn;
 use crate::task_report::TrackUpdate;
 use blobs::{BlobError, Collecting, Outputs, PackError};
@@ -103,12 +105,17 @@ pub(crate) async fn collect(
     jobs: &Arc<Jobs>,
     run: &Arc<Run>,
     mut ended: Ended,
+    round_end: Option<oneshot::Receiver<RoundEnd>>,
     done: &mpsc::UnboundedSender<AttemptUpdate>,
 ) -> Option<Collected> {
     if proto::image::has_image(&run.spec) {
         jobs.end_container(&mut ended).await;
     }
     excuse_failed_gpu(jobs, run, &mut ended).await;
+    let hang = rounds::ending::note_hang(jobs, &mut ended);
+    if let Some(round_end) = round_end {
+        rounds::ending::conclude(jobs, run, (&mut ended, hang), round_end).await?;
+    }
     let is_replaced = crate::workspaces::finish(&jobs.workspaces, run).await;
     let reported = finished(ended.clone());
     let decide = move |jobs: &Jobs, run: &Run| Ok(decide_ending(jobs, run, reported.clone(), is_replaced));
@@ -127,7 +134,9 @@ pub(crate) async fn collect(
     }
     let rest = move |jobs: &Jobs, run: &Run| {
         let (mut update, log) = (tracking::seal(jobs, run)?, log(jobs, run)?);
-        jobs.archives.enqueue_job(run, jobs.has_account_of(run));
+        if run.attempt.node_rank() == 0 {
+            jobs.archives.enqueue_job(run, jobs.has_account_of(run));
+        }
         let trial = summary_of_trial(run, update.as_mut());
         let runtime_info = has_started.then(|| jobs.runtime_infos.of(jobs, run.attempt, trial));
         Ok((log, update, runtime_info))
@@ -255,8 +264,11 @@ fn store_files(
     last: LastSave,
 ) -> Result<(Option<BundleRef>, Option<Checkpoint>), PackError> {
     let has_completed = result.ending.state() == JobState::Completed;
-    if has_completed && !run.spec.keep_outputs {
+    if (has_completed && !run.spec.keep_outputs) || (!run.spec.round().is_empty() && !ending::has_run(run, result)) {
         return Ok((None, None));
+    }
+    if run.attempt.node_rank() > 0 {
+        return Ok((store_files_of_rank(jobs, run)?, None));
     }
     let save = ending::store_last(jobs, run, last, has_completed)?;
     if !run.spec.keep_outputs {
@@ -264,7 +276,8 @@ fn store_files(
     }
     let made = outputs(jobs, run, result.started_unix_ms > 0, last != LastSave::None)?;
     let is_last = has_completed || (last != LastSave::None && is_last_attempt(jobs, run, result));
-    let (mut manifest, incomplete) = save.add_to(jobs, run, made.manifest.clone(), is_last);
+    let of_all_ranks = lock(&jobs.storing.of(run.attempt).saving).parts.add_outputs(made.manifest.clone());
+    let (mut manifest, incomplete) = save.add_to(jobs, run, of_all_ranks, is_last);
     make_links_relative(&mut manifest, &prepare::work_dir(&jobs.context.home, run), "");
     let is_empty = manifest.files.is_empty() && manifest.removed.is_empty();
     let bundle = if is_empty { None } else { Some(store_manifest(&jobs.context.blobs, &manifest)?) };
@@ -279,6 +292,15 @@ fn store_files(
         );
     }
     Ok((bundle, save.checkpoint))
+}
+
+/// Stores what a higher rank leaves to rank 0: its outputs, and its part of the checkpoint. Blocks.
+fn store_files_of_rank(jobs: &Jobs, run: &Run) -> Result<Option<BundleRef>, PackError> {
+    let mut made = if run.spec.keep_outputs { outputs(jobs, run, true, true)? } else { Outputs::default() };
+    note_skipped(jobs, run, "output not stored", &made);
+    make_links_relative(&mut made.manifest, &prepare::work_dir(&jobs.context.home, run), "");
+    let all = parts::add_own(jobs, run, &made.manifest)?;
+    (!all.files.is_empty()).then(|| store_manifest(&jobs.context.blobs, &all)).transpose()
 }
 
 /// The files in the working directory. With `has_save`, a checkpoint directory in it was stored separately.

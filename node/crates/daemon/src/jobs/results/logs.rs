@@ -167,7 +167,7 @@ async fn saved_log(jobs: &Jobs, job: JobId, record: &JobRecord, wanted: Option<A
     let is_away =
         async || jobs.context.event_loop.name_of(key.worker).await.is_ok_and(|(_, is_connected)| !is_connected);
     let is_missing = match &attempt.finished {
-        _ if record.checkpoints.is_empty() => false,
+        _ if record.checkpoints.is_empty() || key.node_rank() > 0 => false,
         Some(finished) => finished.log.is_none() && matches!(finished.ending, proto::Ending::Lost(_)),
         None => attempt.lost.is_some() && (record.outcome.is_some() || is_away().await),
     };
@@ -183,7 +183,7 @@ fn source_of(job: JobId, record: &JobRecord, wanted: Option<AttemptKey>) -> Opti
         .and_then(|outcome| outcome.attempt)
         .map(|(attempt, worker)| AttemptKey::of(attempt, worker));
     let running = record.running().next_back().copied();
-    let last = record.attempts.keys().next_back().copied();
+    let last = record.rounds().next_back().map(|(key, _)| *key);
     let key = match wanted.or(counted) {
         Some(key) => key,
         None if record.outcome.is_some() => match last {
@@ -322,7 +322,7 @@ async fn local(jobs: &Jobs, attempt: AttemptId, offset: u64, max: usize, wait: D
     }
 }
 
-fn read_file(path: &Path, offset: u64, max: usize) -> Option<Vec<u8>> {
+pub(crate) fn read_file(path: &Path, offset: u64, max: usize) -> Option<Vec<u8>> {
     let mut file = job_files::open(path, OFlags::RDONLY, 0).ok()?;
     read_from(&mut file, offset, max).ok()
 }

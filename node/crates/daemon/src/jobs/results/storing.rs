@@ -29,6 +29,9 @@ pub(crate) struct Storing {
     pub(crate) notices: Mutex<StorageNotices>,
     pub(crate) started: OnceLock<Started>,
     signalled_unix_ms: OnceLock<u64>,
+    pub(crate) rank: crate::jobs::rounds::RankNotes,
+    /// The last listing that this rank has sent to rank 0.
+    pub(crate) last_part: Mutex<proto::checkpoint::parts::PartListing>,
 }
 
 #[derive(Default)]

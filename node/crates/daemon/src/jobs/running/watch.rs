@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use exec::client::RunnerHandle;
 use proto::core_io::Run;
 use tokio::sync::mpsc;
 use tokio::time::MissedTickBehavior;
@@ -21,10 +22,17 @@ use crate::spawn;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs until the task is aborted. The first check of the log is one interval after `began`.
-pub(crate) async fn watch(jobs: Arc<Jobs>, run: Arc<Run>, began: Instant, done: mpsc::UnboundedSender<AttemptUpdate>) {
+pub(crate) async fn watch(
+    jobs: Arc<Jobs>,
+    run: Arc<Run>,
+    began: Instant,
+    done: mpsc::UnboundedSender<AttemptUpdate>,
+    runner: RunnerHandle,
+) {
     let _workspace = jobs.workspaces.on_running(&run);
     let checkpoints = Box::pin(keep_storing(jobs.clone(), run.clone(), done));
-    tokio::join!(checkpoints, warn_before_timeout(jobs.clone(), run.clone()), watch_log(jobs, run, began));
+    let round = Box::pin(crate::jobs::rounds::watch::watch(jobs.clone(), run.clone(), runner));
+    tokio::join!(checkpoints, round, warn_before_timeout(jobs.clone(), run.clone()), watch_log(jobs, run, began));
 }
 
 async fn watch_log(jobs: Arc<Jobs>, run: Arc<Run>, began: Instant) {

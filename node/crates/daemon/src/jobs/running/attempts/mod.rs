@@ -24,6 +24,7 @@ use crate::jobs::results::collect;
 use crate::jobs::results::collect::Collected;
 use crate::jobs::results::storing::Storing;
 use crate::jobs::results::tracking;
+use crate::jobs::rounds::ending::RoundEnd;
 use crate::jobs::running::usage::Meter;
 use crate::jobs::running::watch;
 use crate::spawn;
@@ -33,6 +34,8 @@ use exec::protocol::{AttemptStatus, Ended, Event, JobOrder, ProcessId, REUSE_VAR
 use metrics::last_exit;
 
 mod changes;
+mod ranks;
+mod remains;
 mod successors;
 
 /// The jobs of an array get their watch task only after this time, because many of them end earlier. The event loop
@@ -52,6 +55,8 @@ pub(crate) struct LocalAttempts {
     /// Attempts that wait for [`WATCH_AFTER`], with the time of their start, oldest first.
     unwatched: VecDeque<(Instant, AttemptId)>,
     spare_dirs: SpareDirs,
+    /// The attempts of rank 0 whose processes have ended, and that wait for the other ranks.
+    round_ends: BTreeMap<AttemptId, tokio::sync::oneshot::Sender<RoundEnd>>,
     /// Whether the node shuts down with its jobs. Then no further attempt starts.
     is_interrupted: bool,
     done: mpsc::UnboundedSender<AttemptUpdate>,
@@ -96,6 +101,8 @@ impl Live {
 
 enum AttemptStage {
     Preparing(AbortHandle),
+    /// A rank waits until the others are prepared too.
+    Prepared(Box<JobOrder>),
     /// The runner has received the order.
     Ordered,
     Collecting,
@@ -147,6 +154,7 @@ impl LocalAttempts {
             ended: Default::default(),
             unwatched: VecDeque::new(),
             spare_dirs: SpareDirs::default(),
+            round_ends: BTreeMap::new(),
             is_interrupted: false,
             done,
         }
@@ -223,9 +231,9 @@ impl LocalAttempts {
         match self.table.get(&attempt).map(|live| (&live.stage, live.run.clone())) {
             Some((AttemptStage::Preparing(task), _)) => {
                 task.abort();
-                self.discard(attempt);
-                report_end(never_started(attempt, Ending::Stopped).into(), reports);
+                self.end_unstarted(attempt, reports);
             }
+            Some((AttemptStage::Prepared(_), _)) => self.end_unstarted(attempt, reports),
             Some((AttemptStage::Ordered, run)) => {
                 // The order to start may be from the same turn. It must reach the runner before the order to stop.
                 self.flush();
@@ -250,8 +258,8 @@ impl LocalAttempts {
             live.storing.note_signal();
             if let AttemptStage::Preparing(task) = &live.stage {
                 task.abort();
-                unstarted.push(attempt);
             }
+            unstarted.extend(live.stage.is_preparing().then_some(attempt));
         }
         unstarted.into_iter().for_each(|attempt| self.discard(attempt));
         true
@@ -285,8 +293,12 @@ impl LocalAttempts {
     pub(crate) fn on_done(&mut self, done: AttemptUpdate, reports: &mut Vec<TaskReport>) {
         match done {
             AttemptUpdate::Prepared(attempt, prepared) => {
-                let Some(live) = self.table.get_mut(&attempt) else { return };
+                let Some(live) = self.table.get_mut(&attempt).filter(|live| live.stage.is_preparing()) else { return };
                 match prepared {
+                    Ok(prepared) if !live.run.spec.round().is_empty() => {
+                        live.stage = AttemptStage::Prepared(Box::new(prepared.order));
+                        reports.push(TaskReport::Input(Input::RankPrepared(attempt)));
+                    }
                     Ok(prepared) => {
                         live.stage = AttemptStage::Ordered;
                         live.dir = prepared.dir;
@@ -372,7 +384,7 @@ impl LocalAttempts {
     fn watch(&mut self, attempt: AttemptId, began: Instant) {
         let Some(live) = self.table.get_mut(&attempt) else { return };
         if live.watch.is_none() && matches!(live.stage, AttemptStage::Ordered) && !prepare::is_bare(&live.run.spec) {
-            let task = watch::watch(self.jobs.clone(), live.run.clone(), began, self.done.clone());
+            let task = watch::watch(self.jobs.clone(), live.run.clone(), began, self.done.clone(), self.runner.clone());
             live.watch = Some(spawn::task(task).abort_handle());
         }
     }
@@ -415,12 +427,13 @@ impl LocalAttempts {
         }
         live.stage = AttemptStage::Collecting;
         let (jobs, run, done) = (self.jobs.clone(), live.run.clone(), self.done.clone());
+        let round_end = self.report_exit(&run, &ended, reports);
         // The attempts of a job have the same checkpoint directory, and the last one of them uses it.
         if !self.table.keys().any(|other| other.job == ended.attempt.job && *other > ended.attempt) {
             crate::jobs::checkpoints::put_aside(&jobs.context.home, &run);
         }
         spawn::task(async move {
-            if let Some(collected) = collect::collect(&jobs, &run, ended, &done).await {
+            if let Some(collected) = collect::collect(&jobs, &run, ended, round_end, &done).await {
                 let _ = done.send(AttemptUpdate::Collected(collected));
             }
         });
@@ -503,53 +516,13 @@ impl LocalAttempts {
 
     /// The jobs whose files are being fetched or whose environment is being built.
     pub(crate) fn preparing(&self) -> impl Iterator<Item = proto::JobId> {
-        self.table
-            .iter()
-            .filter(|(_, live)| matches!(live.stage, AttemptStage::Preparing(_)))
-            .map(|(attempt, _)| attempt.job)
+        self.table.iter().filter(|(_, live)| live.stage.is_preparing()).map(|(attempt, _)| attempt.job)
     }
 
     /// Sends the orders of this turn to the runner.
     pub(crate) fn flush(&mut self) {
         if !self.orders.is_empty() {
             let _ = self.runner.start(std::mem::take(&mut self.orders));
-        }
-    }
-
-    /// Lets the runner forget the ended attempts whose end is durable in the log, and removes their files. Call this
-    /// only when the core has received all reports.
-    pub(crate) fn forget_recorded(&mut self, is_recorded: impl Fn(AttemptId) -> bool) {
-        let recorded: Vec<_> = self.ended.extract_if(.., |(attempt, _)| is_recorded(*attempt)).collect();
-        if recorded.is_empty() {
-            return;
-        }
-        let ids: Vec<AttemptId> = recorded.iter().map(|(attempt, _)| *attempt).collect();
-        let _ = self.runner.forget(&ids);
-        // The files are needed up to this point: after a crash they would have been collected again.
-        let (mut changed, mut unneeded) = (Vec::new(), Vec::new());
-        for (attempt, remains) in recorded {
-            match remains {
-                Remains::Nothing => {}
-                Remains::Untouched(dir) => unneeded.extend(self.spare_dirs.keep(dir)),
-                Remains::Files => changed.push(prepare::attempt_dir(&self.jobs.context.home, attempt)),
-            }
-        }
-        if changed.is_empty() && unneeded.is_empty() {
-            return;
-        }
-        spawn::blocking(move || {
-            for dir in changed {
-                let _ = job_files::remove_tree(dir);
-            }
-            unneeded.iter().for_each(AttemptDir::remove);
-        });
-    }
-
-    /// Removes directories that no job has reused for some time. Called every few seconds.
-    pub(crate) fn remove_unused_dirs(&mut self) {
-        let unused = self.spare_dirs.take_unused();
-        if !unused.is_empty() {
-            spawn::blocking(move || unused.iter().for_each(AttemptDir::remove));
         }
     }
 }

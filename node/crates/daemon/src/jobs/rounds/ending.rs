@@ -1,0 +1,165 @@
+//! The end of a round at rank 0: it waits for all ranks, finds the one that caused a failure, and takes their outputs.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use api::ending::EndingInfo;
+use exec::protocol::Ended;
+use proto::core_io::Run;
+use proto::event::{AttemptFinished, Event};
+use proto::fields::{ROUND_CAUSE, TaggedFields};
+use proto::job::LostReason;
+use proto::record::AttemptKey;
+use proto::round::{deciding_ranks, last_exception, round_ending};
+use proto::view::ADOPTION_GRACE;
+use proto::{Ending, JobState, Manifest};
+use tokio::sync::oneshot;
+
+use super::watch::warn_if_alone;
+use crate::error::NodeError;
+use crate::jobs::Jobs;
+use crate::jobs::prepare::trials;
+use crate::jobs::results::collect::note_in_log;
+use crate::jobs::results::logs::{log_len, log_path};
+use crate::jobs::results::tracking::lock;
+
+/// The part of a log in which its exception is searched, in bytes, and the lines that rank 0 repeats in its own.
+const TAIL_BYTES: u64 = 64 << 10;
+const TAIL_LINES: usize = 40;
+/// Maximum length of the cause in the record of the job, in characters.
+const CAUSE_MAX: usize = 300;
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Whether rank 0 was stopped because of another rank, and the endings of the others.
+pub(crate) type RoundEnd = (bool, Vec<Ending>);
+
+/// Gives a rank that this node has stopped because it hung its ending. Returns the reason.
+pub(crate) fn note_hang(jobs: &Jobs, ended: &mut Ended) -> Option<String> {
+    let hung = lock(&jobs.storing.of(ended.attempt).rank.activity).hung.clone();
+    let (ending, reason) = hung.filter(|_| ended.ending == Ending::Stopped)?;
+    ended.ending = ending;
+    Some(reason)
+}
+
+/// The end of another rank, if the log has it.
+pub(crate) fn finished(jobs: &Jobs, run: &Run, rank: usize) -> Option<AttemptFinished> {
+    let key = AttemptKey::of(run.attempt.of_rank(rank), *run.spec.round().get(rank)?);
+    Some(*jobs.context.job(run.attempt.job).ok()??.attempts.remove(&key)?.finished?)
+}
+
+/// Replaces the ending of rank 0 by that of its round, and fetches what the others have left. `None` if the node shuts
+/// down.
+pub(crate) async fn conclude(
+    jobs: &Arc<Jobs>,
+    run: &Run,
+    (ended, hang): (&mut Ended, Option<String>),
+    end: oneshot::Receiver<RoundEnd>,
+) -> Option<()> {
+    let (is_cancelled, others) = end.await.ok()?;
+    let own = if is_cancelled && ended.ending == Ending::Stopped { Ending::Untold } else { ended.ending.clone() };
+    let mut endings = [vec![own], others].concat();
+    let must_be_whole = endings.iter().all(|ending| ending.state() == JobState::Completed);
+    let mut outputs = Vec::new();
+    for (rank, ending) in endings.iter_mut().enumerate().skip(1) {
+        let fetched = fetch_outputs(jobs, run, rank, must_be_whole).await;
+        if fetched.is_none() && must_be_whole {
+            *ending = Ending::Lost(LostReason::NodeDown);
+        }
+        outputs.push(fetched);
+    }
+    lock(&jobs.storing.of(run.attempt).saving).parts.outputs = outputs;
+    let ranks = deciding_ranks(&endings);
+    // The others fail if only rank 0 has asked whether its trial goes on.
+    if trials::was_told_to_end(&jobs.context.home, run, &endings[0])
+        && matches!(endings[ranks[0]], Ending::Exited { .. })
+    {
+        return Some(());
+    }
+    let (rank, tail) = first_failure(jobs, run, &ranks, &endings).await;
+    ended.ending = round_ending(&endings[rank]);
+    if ended.ending.state() == JobState::Completed {
+        warn_if_alone(jobs, run);
+    } else if run.spec.round().len() > 1 && (rank > 0 || ended.ending != Ending::Stopped) {
+        explain(jobs, run, (rank, &endings[rank]), &tail, hang.filter(|_| rank == 0)).await;
+    }
+    Some(())
+}
+
+/// The outputs of another rank, which are then on this node. `None` if it has not ended, or if it has taken them away.
+async fn fetch_outputs(jobs: &Jobs, run: &Run, rank: usize, is_patient: bool) -> Option<Manifest> {
+    let Some(outputs) = finished(jobs, run, rank)?.outputs else { return Some(Manifest::default()) };
+    let (worker, mut since, mut has_warned) = (run.spec.round()[rank], Instant::now(), false);
+    loop {
+        match jobs.context.blob_link.fetch_bundle(outputs.manifest, &[worker]).await {
+            Ok(files) => return Some(files),
+            Err(_) if is_patient && jobs.context.blobs.free_bytes().is_ok_and(|free| free < outputs.total_bytes) => {
+                if !std::mem::replace(&mut has_warned, true) {
+                    note_in_log(
+                        jobs,
+                        run,
+                        &format!("the outputs of rank {rank} wait for room on {}", jobs.context.name),
+                    );
+                }
+                since = Instant::now();
+            }
+            Err(NodeError::Closing) => return None,
+            Err(_) if is_patient && since.elapsed() < ADOPTION_GRACE => {}
+            Err(_) => break,
+        }
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+    // Its node then keeps them.
+    let lost = Event::AttemptLost { attempt: run.attempt.of_rank(rank), worker, reason: LostReason::NodeDown };
+    let _ = jobs.context.event_loop.write(lost).await;
+    None
+}
+
+/// Of the `ranks` that have failed, the earliest whose error is not about another rank, with the end of its log.
+async fn first_failure(jobs: &Arc<Jobs>, run: &Run, ranks: &[usize], endings: &[Ending]) -> (usize, String) {
+    let mut failures = Vec::new();
+    for &rank in ranks.iter().filter(|&&rank| !matches!(endings[rank], Ending::Exited { code: 0 } | Ending::Stopped)) {
+        let end = finished(jobs, run, rank);
+        let tail = log_tail(jobs, run, rank, end.as_ref()).await;
+        let follows = last_exception(&tail).is_some_and(|(_, follows)| follows);
+        failures.push(((follows, end.map_or(0, |end| end.ended_unix_ms)), rank, tail));
+    }
+    failures.into_iter().min().map_or((ranks[0], String::new()), |(_, rank, tail)| (rank, tail))
+}
+
+async fn log_tail(jobs: &Arc<Jobs>, run: &Run, rank: usize, end: Option<&AttemptFinished>) -> String {
+    let own = || (rank == 0).then(|| log_len(&log_path(&jobs.context.home, run.attempt)));
+    let Some(size) = own().or(end.and_then(|end| Some(end.log.as_ref()?.size))) else { return String::new() };
+    let offset = size.saturating_sub(TAIL_BYTES);
+    let bytes = if rank == 0 {
+        crate::jobs::results::logs::read_file(&log_path(&jobs.context.home, run.attempt), offset, TAIL_BYTES as usize)
+    } else {
+        let key = AttemptKey::of(run.attempt.of_rank(rank), run.spec.round()[rank]);
+        let chunk = jobs.log_chunk(run.attempt.job, Some(key), offset, TAIL_BYTES as usize, Duration::ZERO).await;
+        chunk.ok().map(|chunk| chunk.bytes)
+    };
+    String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
+}
+
+/// Writes the cause into the log of rank 0, which users read first, and into the record of the job.
+async fn explain(jobs: &Jobs, run: &Run, (rank, ending): (usize, &Ending), tail: &str, hang: Option<String>) {
+    let node = jobs.context.event_loop.name_of(run.spec.round()[rank]).await.map(|(name, _)| name).unwrap_or_default();
+    let hang = hang
+        .or_else(|| Some(tail.lines().rev().find_map(|line| line.strip_prefix("fnode: the job hangs: "))?.to_owned()));
+    let error = last_exception(tail).map(|(line, _)| format!(": {line}")).unwrap_or_default();
+    let what = hang.unwrap_or_else(|| EndingInfo::from(ending).text + &error);
+    let cause: String =
+        format!("rank {rank} on {node}: {what}").chars().filter(|it| !it.is_control()).take(CAUSE_MAX).collect();
+    if rank > 0 && !tail.is_empty() {
+        let lines: Vec<&str> = tail.lines().collect();
+        // A launcher prints many lines after the exception of its process.
+        let last = last_exception(tail).and_then(|(error, _)| lines.iter().rposition(|line| *line == error));
+        let shown = &lines[..last.map_or(lines.len(), |at| at + 1)];
+        let shown = shown[shown.len().saturating_sub(TAIL_LINES)..].join("\n");
+        note_in_log(jobs, run, &format!("from the log of rank {rank} (fnode logs --rank {rank}):\n{shown}"));
+    }
+    note_in_log(jobs, run, &format!("all ranks have ended because of {cause}"));
+    if round_ending(ending) != Ending::Stopped {
+        let fields = TaggedFields::of(&ROUND_CAUSE, &(run.attempt, cause));
+        let _ = jobs.context.event_loop.write(Event::JobFields { job: run.attempt.job, fields }).await;
+    }
+}

@@ -1,0 +1,155 @@
+//! Tells the ranks of a round where to meet, in the variables that PyTorch and others read, and starts their command
+//! through the launcher for `--processes` and `--engine`.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use exec::protocol::LOG_MODE;
+use proto::core_io::Run;
+use proto::job::StartFailure;
+use proto::record::Checkpoint;
+use proto::round::ComputeEngine;
+use proto::{AttemptId, GroupSpec, NodeId};
+use serde::{Deserialize, Serialize};
+
+use super::ask;
+use crate::error::system;
+use crate::jobs::Jobs;
+use crate::jobs::checkpoints::restore::restore;
+use crate::jobs::prepare::{attempt_dir, frameworks};
+use crate::peer_messages::payloads::RankQuestion;
+
+/// Pause before another node is asked again. The core ends the round if that node is gone.
+const RETRY_AFTER: Duration = Duration::from_millis(5);
+const RETRY_MAX: Duration = Duration::from_secs(1);
+
+/// What rank 0 chooses for its round.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Meeting {
+    pub(super) port: u16,
+    /// All ranks continue from this one.
+    checkpoint: Option<Checkpoint>,
+    /// A certificate and its key, by which the processes of an engine know each other.
+    key: String,
+}
+
+/// The meeting of the round whose rank 0 is `attempt`, on this node.
+pub(super) fn of_first(jobs: &Jobs, attempt: AttemptId) -> Option<Meeting> {
+    jobs.storing.of(attempt).rank.meeting.get().cloned()
+}
+
+fn choose(spec: &GroupSpec, checkpoint: Option<Checkpoint>) -> Result<Meeting, StartFailure> {
+    let certified = spec.options.engine.map(|_| rcgen::generate_simple_self_signed(["fnode".to_owned()]));
+    let certified = certified.transpose().map_err(|error| StartFailure::System(error.to_string()))?;
+    let key = certified.map(|it| it.cert.pem() + &it.key_pair.serialize_pem()).unwrap_or_default();
+    Ok(Meeting { port: frameworks::next_port(true), checkpoint, key })
+}
+
+/// Repeats `find` until it succeeds.
+async fn until<T, F: Future<Output = Option<T>>>(find: impl Fn() -> F) -> T {
+    let mut pause = RETRY_AFTER;
+    loop {
+        if let Some(found) = find().await {
+            return found;
+        }
+        tokio::time::sleep(pause).await;
+        pause = RETRY_MAX.min(pause * 2);
+    }
+}
+
+/// The address of `node`, and the address of this machine towards it. Names of hosts often lead to the wrong network.
+async fn addresses(jobs: &Jobs, node: NodeId) -> Option<(IpAddr, IpAddr)> {
+    let remote = net::host_and_port(&jobs.context.net.remote_addr(node)?);
+    let theirs = tokio::net::lookup_host(remote).await.ok()?.next()?;
+    let any = if theirs.is_ipv4() { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { IpAddr::V6(Ipv6Addr::UNSPECIFIED) };
+    // This sends nothing. It only lets the kernel choose a route.
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(theirs).ok()?;
+    Some((theirs.ip(), socket.local_addr().ok()?.ip()))
+}
+
+/// Restores the checkpoint of an attempt, and returns its variables as a rank. They are empty for other attempts.
+pub(crate) async fn restore_and_meet(jobs: &Arc<Jobs>, run: &Run) -> Result<BTreeMap<String, String>, StartFailure> {
+    let (nodes, rank) = (run.spec.round(), run.attempt.node_rank());
+    let meeting = if rank > 0 {
+        let meeting = until(|| ask::<Meeting>(jobs, run, 0, RankQuestion::Meeting)).await;
+        restore(jobs, run, meeting.checkpoint).await?;
+        meeting
+    } else {
+        let checkpoint = restore(jobs, run, None).await?;
+        if nodes.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let chosen = choose(&run.spec, checkpoint)?;
+        jobs.storing.of(run.attempt).rank.meeting.get_or_init(|| chosen).clone()
+    };
+    let (theirs, own) = match nodes.get(usize::from(rank == 0)) {
+        Some(&other) => until(|| addresses(jobs, other)).await,
+        None => (Ipv4Addr::LOCALHOST.into(), Ipv4Addr::LOCALHOST.into()),
+    };
+    let mut env = of_round(&run.spec, rank, (if rank == 0 { own } else { theirs }, meeting.port));
+    env.insert("FNODE_NODE_ADDR".to_owned(), own.to_string());
+    let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
+    let is_own = |it: &&if_addrs::Interface| it.ip() == own || (own.is_loopback() && it.is_loopback());
+    // NCCL takes any interface otherwise, also that of a VPN. The owner of the node may have chosen a faster one.
+    let of_interface = interfaces
+        .iter()
+        .find(is_own)
+        .into_iter()
+        .flat_map(|it| [("GLOO_SOCKET_IFNAME", it.name.clone()), ("NCCL_SOCKET_IFNAME", format!("={}", it.name))]);
+    env.extend(of_interface.map(|(name, value)| (name.to_owned(), value)));
+    env.retain(|name, _| {
+        !(name.ends_with("_IFNAME") || name.starts_with("OMP_")) || !jobs.programs.variables.contains_key(name)
+    });
+    if !meeting.key.is_empty() {
+        let path = attempt_dir(&jobs.context.home, run.attempt).join("tmp").join("engine.pem");
+        let written = job_files::append_to(&path, LOG_MODE).and_then(|mut file| file.write_all(meeting.key.as_bytes()));
+        written.map_err(|error| system(&error))?;
+        env.insert("FNODE_ENGINE_KEY".to_owned(), path.display().to_string());
+    }
+    Ok(env)
+}
+
+fn of_round(spec: &GroupSpec, rank: usize, (address, port): (IpAddr, u16)) -> BTreeMap<String, String> {
+    let (nodes, required) = (spec.round().len(), &spec.requirement);
+    let processes = spec.options.processes.unwrap_or(required.gpus).max(1);
+    let mut env = vec![
+        ("FNODE_NODES", nodes.to_string()),
+        ("FNODE_JOB_GPUS", required.gpus.to_string()),
+        ("FNODE_JOB_MEMORY_BYTES", required.memory.0.to_string()),
+        ("NODE_RANK", rank.to_string()),
+        ("MASTER_ADDR", address.to_string()),
+        ("MASTER_PORT", port.to_string()),
+        ("PET_NNODES", nodes.to_string()),
+        ("PET_NODE_RANK", rank.to_string()),
+        ("PET_NPROC_PER_NODE", processes.to_string()),
+        ("PET_MASTER_ADDR", address.to_string()),
+        ("PET_MASTER_PORT", port.to_string()),
+        ("JAX_COORDINATOR_ADDRESS", std::net::SocketAddr::new(address, port).to_string()),
+        ("OMP_NUM_THREADS", (required.cpu_milli.div_ceil(1_000) / processes).max(1).to_string()),
+    ];
+    // Lightning takes a process with `RANK` for a rank, so a whole node must not have it. The launcher counts on.
+    if spec.options.processes.is_some() {
+        env.push(("RANK", (rank * processes as usize).to_string()));
+        env.push(("LOCAL_RANK", "0".to_owned()));
+        env.push(("WORLD_SIZE", (nodes * processes as usize).to_string()));
+        env.push(("LOCAL_WORLD_SIZE", processes.to_string()));
+    }
+    env.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+/// The command with the launcher of the Python package in front of it, if the job needs that.
+pub(crate) fn launched(jobs: &Jobs, spec: &GroupSpec, command: Vec<String>) -> Vec<String> {
+    let mode = match (spec.options.engine, spec.options.processes) {
+        (Some(ComputeEngine::Dask), _) => "dask",
+        (Some(ComputeEngine::Ray), _) => "ray",
+        (None, Some(2..)) => "processes",
+        _ => return command,
+    };
+    let package = jobs.programs.sdk.as_ref().map(|sdk| sdk.path().to_owned()).unwrap_or_default();
+    let launcher = package.join("foundations/_jobs/launcher.py").display().to_string();
+    ["python3".to_owned(), "-I".to_owned(), launcher, mode.to_owned()].into_iter().chain(command).collect()
+}

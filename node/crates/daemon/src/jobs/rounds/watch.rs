@@ -1,0 +1,137 @@
+//! Finds a round that hangs, and one whose nodes each train alone. Frameworks wait for half an hour for a rank that
+//! has frozen, and say nothing about one that never joins.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use exec::client::RunnerHandle;
+use exec::process::{ProcessTable, TICKS_PER_SECOND};
+use futures::future::join_all;
+use proto::core_io::Run;
+use proto::edits::warning_event;
+use proto::job::LostReason;
+use proto::round::HANG_DEFAULT;
+use proto::{AttemptId, Ending};
+
+use super::{ask, is_first};
+use crate::jobs::Jobs;
+use crate::jobs::results::collect::note_in_log;
+use crate::jobs::results::logs::{log_len, log_path};
+use crate::jobs::results::tracking::lock;
+use crate::peer_messages::payloads::RankQuestion;
+use crate::spawn;
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The CPU time is compared over this interval. A rank computes if it uses more than this part of one CPU.
+const COMPARE_EVERY: Duration = Duration::from_secs(5);
+const BUSY_SHARE: f64 = 0.03;
+/// A rank with a process that is suspended for this time counts as lost.
+const FROZEN_MAX: Duration = Duration::from_secs(30);
+/// Time within which the ranks of a framework have usually met.
+const MEETING_MAX: Duration = Duration::from_secs(180);
+const ALONE: &str = "no rank has used MASTER_PORT, so each node works alone; start the script with torchrun, or submit \
+                     it with --processes";
+
+#[derive(Default)]
+pub(super) struct RankActivity {
+    /// When it last computed or wrote to its log.
+    busy_at: Option<Instant>,
+    /// The last comparison: its time, the CPU time in ticks, and the length of the log.
+    compared: Option<(Instant, u64, u64)>,
+    frozen_since: Option<Instant>,
+    uses_framework: bool,
+    /// Whether the port of the meeting was used, or a warning has said that it was not.
+    is_meeting_settled: bool,
+    /// The ending and its reason, if this node has stopped the rank.
+    pub(super) hung: Option<(Ending, String)>,
+}
+
+/// For how long a rank on this node has done nothing. One without a process does nothing any more.
+pub(super) fn still_for(jobs: &Jobs, attempt: AttemptId) -> Duration {
+    let runs = jobs.running().iter().any(|run| run.attempt == attempt);
+    let busy_at = lock(&jobs.storing.of(attempt).rank.activity).busy_at;
+    if runs { busy_at.map_or(Duration::ZERO, |at| at.elapsed()) } else { Duration::MAX }
+}
+
+/// Runs until the task is aborted, or until it has stopped the rank.
+pub(crate) async fn watch(jobs: Arc<Jobs>, run: Arc<Run>, runner: RunnerHandle) {
+    let (limit, began) = (run.spec.options.hang_s.map_or(HANG_DEFAULT, Duration::from_secs), Instant::now());
+    while run.spec.round().len() > 1 {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let shared = (jobs.clone(), run.clone());
+        let Ok(frozen_for) = spawn::blocking(move || look(&shared.0, &shared.1)).await else { return };
+        if began.elapsed() > MEETING_MAX && warn_if_alone(&jobs, &run) {
+            let _ = jobs.context.event_loop.write(warning_event(run.attempt, Some(ALONE))).await;
+        }
+        let hung = if limit.is_zero() {
+            continue;
+        } else if frozen_for >= limit.min(FROZEN_MAX) {
+            (Ending::Lost(LostReason::NotFound), format!("a process was suspended for {} s", frozen_for.as_secs()))
+        } else if is_first(&run) && still_for(&jobs, run.attempt) >= limit && are_others_still(&jobs, &run, limit).await
+        {
+            let time = humantime::format_duration(limit);
+            (Ending::TimedOut, format!("no rank has computed or written for {time}; --hang-timeout changes this limit"))
+        } else {
+            continue;
+        };
+        note_in_log(&jobs, &run, &format!("the job hangs: {}", hung.1));
+        lock(&jobs.storing.of(run.attempt).rank.activity).hung = Some(hung);
+        return jobs.stop_processes(&runner, &run);
+    }
+}
+
+async fn are_others_still(jobs: &Jobs, run: &Run, limit: Duration) -> bool {
+    let asked = (1..run.spec.round().len()).map(|rank| ask::<u64>(jobs, run, rank, RankQuestion::StillFor));
+    join_all(asked).await.iter().all(|seconds| seconds.is_some_and(|seconds| seconds >= limit.as_secs()))
+}
+
+/// Reads the processes of the rank. Returns for how long one of them has been suspended. Blocks.
+fn look(jobs: &Jobs, run: &Run) -> Duration {
+    let (storing, home, now) = (jobs.storing.of(run.attempt), &jobs.context.home, Instant::now());
+    let inside = proto::image::has_image(&run.spec).then(|| exec::container::first_process(home.dir(), run.attempt));
+    let first = inside.unwrap_or_else(|| storing.started.get().map(|started| started.process));
+    let processes = ProcessTable::read().unwrap_or_default().below(&first.iter().map(|first| first.pid).collect());
+    let read = |file: &'static str| {
+        processes
+            .iter()
+            .map(move |row| std::fs::read_to_string(format!("/proc/{}/{file}", row.id.pid)).unwrap_or_default())
+    };
+    let is_frozen = read("stat").any(|stat| stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('T')));
+    let (ticks, len) = (processes.iter().map(|row| row.cpu_ticks).sum(), log_len(&log_path(home, run.attempt)));
+    let mut activity = lock(&storing.rank.activity);
+    let (at, ticks_before, len_before) = *activity.compared.get_or_insert((now, ticks, u64::MAX));
+    let share = ticks.abs_diff(ticks_before) as f64 / TICKS_PER_SECOND as f64 / COMPARE_EVERY.as_secs_f64();
+    if share > BUSY_SHARE || len != len_before {
+        activity.busy_at = Some(now);
+    }
+    if activity.busy_at == Some(now) || at + COMPARE_EVERY <= now {
+        activity.compared = Some((now, ticks, len));
+    }
+    if let Some(meeting) = storing.rank.meeting.get().filter(|_| !activity.is_meeting_settled) {
+        activity.is_meeting_settled = is_port_used(meeting.port);
+        let is_framework = |maps: String| maps.contains("libtorch") || maps.contains("jaxlib");
+        activity.uses_framework = activity.uses_framework || read("maps").any(is_framework);
+    }
+    activity.frozen_since = is_frozen.then(|| activity.frozen_since.unwrap_or(now));
+    activity.frozen_since.map_or(Duration::ZERO, |since| now - since)
+}
+
+/// Also true for a minute after the last connection was closed.
+fn is_port_used(port: u16) -> bool {
+    let port = format!(":{port:04X} ");
+    ["tcp", "tcp6"]
+        .iter()
+        .any(|file| std::fs::read_to_string(format!("/proc/net/{file}")).is_ok_and(|all| all.contains(&port)))
+}
+
+/// Warns once in the log of rank 0 if it trains, but no other rank has come. Returns whether it has warned.
+pub(super) fn warn_if_alone(jobs: &Jobs, run: &Run) -> bool {
+    let storing = jobs.storing.of(run.attempt);
+    let mut activity = lock(&storing.rank.activity);
+    let is_open = activity.uses_framework && !std::mem::replace(&mut activity.is_meeting_settled, true);
+    let is_alone = is_open && storing.rank.meeting.get().is_some_and(|meeting| !is_port_used(meeting.port));
+    if is_alone {
+        note_in_log(jobs, run, &format!("warning: {ALONE}"));
+    }
+    is_alone
+}

@@ -1,0 +1,47 @@
+//! Removes what attempts have left, when their ends are durable.
+
+use proto::AttemptId;
+
+use super::{LocalAttempts, Remains};
+use crate::jobs::prepare;
+use crate::jobs::prepare::directories::AttemptDir;
+use crate::spawn;
+
+impl LocalAttempts {
+    /// Lets the runner forget the ended attempts whose end is durable in the log, and removes their files. Call this
+    /// only when the core has received all reports.
+    pub(crate) fn forget_recorded(&mut self, is_recorded: impl Fn(AttemptId) -> bool) {
+        let recorded: Vec<_> = self.ended.extract_if(.., |(attempt, _)| is_recorded(*attempt)).collect();
+        if recorded.is_empty() {
+            return;
+        }
+        let ids: Vec<AttemptId> = recorded.iter().map(|(attempt, _)| *attempt).collect();
+        let _ = self.runner.forget(&ids);
+        // The files are needed up to this point: after a crash they would have been collected again.
+        let (mut changed, mut unneeded) = (Vec::new(), Vec::new());
+        for (attempt, remains) in recorded {
+            match remains {
+                Remains::Nothing => {}
+                Remains::Untouched(dir) => unneeded.extend(self.spare_dirs.keep(dir)),
+                Remains::Files => changed.push(prepare::attempt_dir(&self.jobs.context.home, attempt)),
+            }
+        }
+        if changed.is_empty() && unneeded.is_empty() {
+            return;
+        }
+        spawn::blocking(move || {
+            for dir in changed {
+                let _ = job_files::remove_tree(dir);
+            }
+            unneeded.iter().for_each(AttemptDir::remove);
+        });
+    }
+
+    /// Removes directories that no job has reused for some time. Called every few seconds.
+    pub(crate) fn remove_unused_dirs(&mut self) {
+        let unused = self.spare_dirs.take_unused();
+        if !unused.is_empty() {
+            spawn::blocking(move || unused.iter().for_each(AttemptDir::remove));
+        }
+    }
+}
