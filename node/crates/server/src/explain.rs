@@ -14,6 +14,7 @@ use api::explain::{AbsentNode, JobExplanation, UnmetRequirements};
 use api::job::JobStatus;
 use daemon::ViewSnapshot;
 
+pub(crate) const NEEDS_NODES: &str = "it needs";
 const NEEDS_UPGRADE: &str = "needs an upgrade of fnode";
 
 /// Whether at least one node could run the job if that node were idle.
@@ -44,7 +45,9 @@ pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRec
             lacks: lacks.iter().filter(|unmet| !is_implied(unmet, lacks)).map(|unmet| text(*node, unmet)).collect(),
         })
         .collect();
-    let (summary, help) = sentences(explanation, &nodes, names);
+    let needed = spec.map_or(1, |spec| spec.node_count().min as usize);
+    let (summary, help) =
+        of_several(explanation, needed, &nodes).unwrap_or_else(|| sentences(explanation, &nodes, names));
     let quota = explanation.quota.as_ref().filter(|_| explanation.state == proto::JobState::Queued);
     let files_on = explanation.unreachable_files.iter().flatten();
     let files_on =
@@ -58,11 +61,41 @@ pub(crate) fn explanation(id: JobId, explanation: &Explanation, group: &GroupRec
         coordinator_up: explanation.coordinator_up,
         worker: explanation.worker.map(|node| names.of(node)),
         waits_for: explanation.waits_for.iter().map(JobId::to_string).collect(),
-        fits_somewhere: fits_somewhere(explanation),
+        fits_somewhere: fits_somewhere(explanation) && (needed == 1 || explanation.alike >= needed),
         nodes,
         files_on: files_on.collect(),
         quota: quota.map(ToString::to_string).unwrap_or_default(),
     }
+}
+
+/// The reason and the remedy for a job that waits only because it needs several nodes.
+fn of_several(explanation: &Explanation, needed: usize, nodes: &[UnmetRequirements]) -> Option<(String, String)> {
+    let Explanation { state, coordinator_up, waits_for, quota, unreachable_files, alike, .. } = explanation;
+    let has_other_reason = !coordinator_up || !waits_for.is_empty() || quota.is_some() || unreachable_files.is_some();
+    if needed == 1 || *state != proto::JobState::Queued || has_other_reason || *alike == 0 {
+        return None;
+    }
+    let (able, start) = (nodes.iter().filter(|node| node.is_passing).count(), format!("{NEEDS_NODES} {needed} nodes"));
+    Some(match nodes.iter().find(|node| !node.lacks.is_empty() && node.is_passing == (able >= needed)) {
+        next if able < needed => {
+            let next = next.map(|next| format!("; {} {}", next.node.name, next.lacks.join(", "))).unwrap_or_default();
+            (
+                format!("{start}, but only {able} can run it{next}"),
+                "add nodes, or submit it again with fewer".to_owned(),
+            )
+        }
+        _ if *alike < needed => (
+            format!("{start} with equal GPUs, but only {alike} are alike"),
+            "submit it with --gpu-model any".to_owned(),
+        ),
+        _ => {
+            let free = nodes.iter().filter(|node| node.lacks.is_empty()).count().min(needed);
+            (
+                format!("{start} at the same time, and {free} of them are free"),
+                "room is kept for one such job of each user".to_owned(),
+            )
+        }
+    })
 }
 
 /// Why a queued job waits, in a few words for lists.
@@ -82,6 +115,9 @@ pub(crate) fn short_reason(explanation: &JobExplanation) -> String {
     }
     if let Some(away) = files_on.first() {
         return format!("its files are on {}, which cannot be reached", away.node.name);
+    }
+    if explanation.summary.starts_with(NEEDS_NODES) {
+        return explanation.summary.clone();
     }
     let Some(nearest) = nodes.iter().find(|node| node.is_passing).or(nodes.first()) else {
         return "there is no node".to_owned();
@@ -287,6 +323,7 @@ mod tests {
 
     fn waiting(nodes: Vec<(NodeId, Vec<UnmetRequirement>)>) -> Explanation {
         Explanation {
+            alike: 0,
             state: JobState::Queued,
             coordinator: Some(NodeId([1; 32])),
             coordinator_up: true,

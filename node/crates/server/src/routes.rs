@@ -537,7 +537,7 @@ fn workspace_routes() -> Vec<Route> {
 
 #[rustfmt::skip]
 fn session_routes() -> Vec<Route> {
-    vec![Route::new(Method::POST, "/jobs/{id}/sessions", JobUser, "Enter a running job. The request needs `Upgrade: fnode-session`, and the response has the status 101", jobs::sessions::open).takes::<api::session::SessionRequest>()]
+    vec![Route::new(Method::POST, "/jobs/{id}/sessions", JobUser, "Enter a running job. The request needs `Upgrade: fnode-session`, and the response has the status 101", jobs::sessions::open).takes::<api::job::session::SessionRequest>()]
 }
 
 /// Routes that are compatible with the Atlas tracker.

@@ -8,7 +8,7 @@ pub(crate) mod owner;
 use std::collections::BTreeMap;
 
 use proto::event::AttemptFinished;
-use proto::fields::{SKIP_REASON, STOP_REASON};
+use proto::fields::{ROUND_CAUSE, SKIP_REASON, STOP_REASON};
 use proto::job::{BundleRef, Ending, GroupSpec};
 use proto::membership::Liveness;
 use proto::message::Accepting;
@@ -25,7 +25,7 @@ use api::node::{AcceptingState, GpuInfo, NodeRef, NodeStatus, PresenceState};
 use api::overview::JobBrief;
 use api::record::{CheckoutInfo, RecordInfo};
 use api::runtime_info::RuntimeInfo;
-use api::submit::{DependencyInfo, EnvironmentInfo};
+use api::submit::{DependencyInfo, EnvironmentInfo, RankInfo};
 use api::track::TrackingInfo;
 use daemon::ViewSnapshot;
 use owner::Present;
@@ -290,6 +290,12 @@ fn ending_info(job: &JobRecord, attempt: Option<AttemptKey>, ending: &Ending) ->
         && matches!(ending, Ending::Stopped | Ending::OutOfMemory)
     {
         info.text = reason;
+    } else if let Ok(Some((first, cause))) = job.fields.get(&ROUND_CAUSE)
+        && attempt.is_some_and(|key| key.id(first.job) == first)
+        && ending.state() == proto::JobState::Failed
+        && *ending != Ending::Lost(proto::job::LostReason::CrashLimit)
+    {
+        info.text = cause;
     }
     info
 }
@@ -411,8 +417,7 @@ fn attempts(job: &JobRecord, names: &Names) -> Vec<AttemptInfo> {
         let lost = attempt.lost.map(Ending::Lost);
         let ending = finished.map(|finished| &finished.ending).or(lost.as_ref());
         let mut described = ending.map(|ending| ending_info(job, Some(*key), ending));
-        let has_gone_on =
-            (job.outcome.is_none() && job.stop.is_none()) || job.attempts.keys().any(|later| later.number > key.number);
+        let has_gone_on = (job.outcome.is_none() && job.stop.is_none()) || job.last_number() > key.number;
         if let Some(it) = described.as_mut().filter(|_| has_gone_on && ending == Some(&Ending::Stopped)) {
             "ended, and the job went on; its log says why".clone_into(&mut it.text);
         }
@@ -429,9 +434,19 @@ fn attempts(job: &JobRecord, names: &Names) -> Vec<AttemptInfo> {
             memory_max_bytes: finished.map_or(0, |finished| finished.usage.memory_max_bytes),
             runtime_info: None,
             log_bytes: finished.and_then(|finished| finished.log.as_ref()).map(|log| log.size),
+            ranks: job.other_ranks(*key).map(|(key, attempt)| rank(key, attempt, names)).collect(),
         }
     };
-    job.attempts.iter().map(info).collect()
+    job.rounds().map(info).collect()
+}
+
+fn rank(key: &AttemptKey, attempt: &AttemptRecord, names: &Names) -> RankInfo {
+    let ending = attempt.finished.as_ref().map(|finished| finished.ending.clone()).or(attempt.lost.map(Ending::Lost));
+    let info = |ending: Ending| match ending {
+        Ending::Untold => EndingInfo { text: "stopped with the others".to_owned(), ..(&Ending::Stopped).into() },
+        ending => (&ending).into(),
+    };
+    RankInfo { rank: key.node_rank() as u32, id: attempt_id(key), node: names.of(key.worker), ending: ending.map(info) }
 }
 
 /// An attempt id, `EPOCH.NUMBER`.

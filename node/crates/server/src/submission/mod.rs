@@ -291,6 +291,9 @@ fn warning(explanation: Option<&JobExplanation>) -> String {
     let Some(explanation) = explanation.filter(|explanation| !explanation.fits_somewhere) else {
         return String::new();
     };
+    if explanation.summary.starts_with(crate::explain::NEEDS_NODES) {
+        return format!("the job waits: {}; {}", explanation.summary, explanation.help);
+    }
     let nearest = explanation
         .nodes
         .first()

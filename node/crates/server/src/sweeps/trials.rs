@@ -99,7 +99,7 @@ fn read(node: &NodeHandle, round: &Round) -> Result<Trials, NodeError> {
 impl Trial {
     fn of(definition: &Definition, job: &JobRecord) -> Self {
         let result = TrialResult::of(definition, job);
-        let finished = || job.attempts.values().filter_map(|attempt| attempt.finished.as_deref());
+        let finished = || job.rounds().filter_map(|(_, attempt)| attempt.finished.as_deref());
         let ran = || finished().filter(|finished| finished.started_unix_ms > 0);
         let starts = job.attempts.values().filter_map(|attempt| attempt.started_unix_ms);
         let ended = |outcome: &proto::record::Outcome| {
@@ -113,7 +113,7 @@ impl Trial {
             params: result.params.filter(|_| chooses_params && result.state.is_final()),
             objective: result.objective,
             worker: job.counted().map(|(key, _)| key.worker),
-            attempts: u32::try_from(job.attempts.len()).unwrap_or(u32::MAX),
+            attempts: u32::try_from(job.rounds().count()).unwrap_or(u32::MAX),
             started_unix_ms: starts.chain(ran().map(|finished| finished.started_unix_ms)).min(),
             ended_unix_ms: job.outcome.as_ref().map(ended),
             compute_ms: ran().map(|finished| finished.ended_unix_ms.saturating_sub(finished.started_unix_ms)).sum(),

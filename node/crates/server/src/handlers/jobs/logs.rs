@@ -68,6 +68,8 @@ pub(crate) async fn log(
     let Some(attempt) = find_attempt(&node, job, &query, shared.closing.clone()).await? else {
         return Ok(nothing());
     };
+    let name = describe::attempt_id(&attempt);
+    let Some(attempt) = of_rank(&node, job, attempt, &query).await? else { return Ok(nothing()) };
     let offset = resumed(&headers).unwrap_or(query.offset);
     let mut reading = LogCursor { node, job, attempt, offset, follow: query.follow != 0, closing: shared.closing };
     if query.since_unix_ms > 0 && !reading.skip_until(query.since_unix_ms).await? {
@@ -80,7 +82,6 @@ pub(crate) async fn log(
         reading.check_reach().await?;
     }
     let start = reading.offset.saturating_sub(first.len() as u64);
-    let name = describe::attempt_id(&attempt);
     let wants_events = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or("");
     let mut response = if wants_events.contains("text/event-stream") {
         Sse::new(as_events(reading.chunks(first))).keep_alive(KeepAlive::new().interval(KEEP_ALIVE)).into_response()
@@ -95,6 +96,44 @@ pub(crate) async fn log(
         response.headers_mut().insert(OFFSET_HEADER, start.into());
     }
     Ok(response)
+}
+
+/// The attempt of the requested rank in the round of `first`. With `follow`, waits while that round is prepared.
+async fn of_rank(
+    node: &NodeHandle,
+    job: JobId,
+    first: AttemptKey,
+    query: &LogQuery,
+) -> Result<Option<AttemptKey>, ApiError> {
+    let deadline = Instant::now() + START_MAX;
+    if query.rank == 0 {
+        return Ok(Some(first));
+    }
+    loop {
+        let (group, record) = job_records(node, job).await?;
+        check_rank(job, &group, query.rank)?;
+        let record = record.unwrap_or_default();
+        if let Some((key, _)) = record.other_ranks(first).find(|(key, _)| key.node_rank() == query.rank as usize) {
+            return Ok(Some(*key));
+        }
+        if query.follow == 0
+            || record.outcome.is_some()
+            || record.last_number() > first.number
+            || deadline <= Instant::now()
+        {
+            return Ok(None);
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+fn check_rank(job: JobId, group: &proto::record::GroupRecord, rank: u32) -> Result<(), ErrorBody> {
+    let hint = match group.submitted.as_ref().map_or(1, |submitted| submitted.spec.node_count().max) {
+        nodes if rank < nodes => return Ok(()),
+        1 => "it runs on one node, whose log has all its processes; leave out --rank".to_owned(),
+        nodes => format!("--rank counts nodes, not processes; give 0 to {}", nodes - 1),
+    };
+    Err(ErrorBody::bad_input(format!("job {job} has no rank {rank}"), hint))
 }
 
 /// A browser that reconnects sends the id of the last event that it received.

@@ -31,11 +31,8 @@ pub(crate) async fn add_runtime_info(
     details: &mut JobDetails,
 ) -> Result<(), ApiError> {
     let Some(job) = job else { return Ok(()) };
-    let named: Vec<_> = job
-        .attempts
-        .values()
-        .map(|attempt| attempt.finished.as_ref().and_then(|finished| finished.runtime_info))
-        .collect();
+    let named: Vec<_> =
+        job.rounds().map(|(_, attempt)| attempt.finished.as_ref().and_then(|finished| finished.runtime_info)).collect();
     let handle = node.clone();
     let stored = blocking(move || {
         let read =
@@ -44,7 +41,7 @@ pub(crate) async fn add_runtime_info(
     });
     let stored = stored.await?;
     let (view, _) = view(node).await?;
-    for ((attempt, (key, record)), stored) in details.attempts.iter_mut().zip(&job.attempts).zip(stored) {
+    for ((attempt, (key, record)), stored) in details.attempts.iter_mut().zip(job.rounds()).zip(stored) {
         let runs = record.finished.is_none() && record.lost.is_none();
         let now =
             || view.nodes.get(&key.worker).filter(|_| runs).map(|seen| RuntimeInfo::of_facts(&seen.capacity.facts));

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use api::error::{ErrorBody, ErrorCode};
-use api::session::{PROTOCOL, SessionKind, SessionRequest, TerminalRequest, is_shell};
+use api::job::session::{PROTOCOL, SessionKind, SessionRequest, TerminalRequest, is_shell};
 use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::extract::State;
@@ -54,7 +54,7 @@ pub(crate) async fn open(
     rights.noted().is_session = true;
     check_rights(node, &rights.caller, (id, &spec), &request)?;
     check_job(id, &spec, &request)?;
-    let worker = find_worker(node, (id, &spec), job.as_ref()).await?;
+    let worker = find_worker(node, (id, &spec), job.as_ref(), request.rank).await?;
     let permit = SESSIONS.try_acquire().map_err(|_| {
         ErrorBody::new(ErrorCode::Busy, format!("this node already has {SESSIONS_MAX} sessions"), "close some")
     })?;
@@ -111,6 +111,7 @@ async fn find_worker(
     node: &NodeHandle,
     (id, spec): (JobId, &GroupSpec),
     job: Option<&JobRecord>,
+    rank: u32,
 ) -> Result<NodeId, ApiError> {
     let refuse = |code, what: &str, hint: &str| Err(ErrorBody::new(code, format!("job {id} {what}"), hint).into());
     let explain = format!("see why with: fnode job explain {id}");
@@ -119,7 +120,11 @@ async fn find_worker(
             return refuse(ErrorCode::Conflict, "has ended", &format!("get its files with: fnode job get {id}"));
         }
         Some(job) if !job.attempts.is_empty() => match job.running().next_back() {
-            Some(attempt) => attempt.worker,
+            Some(attempt) if rank == 0 => attempt.worker,
+            Some(&first) => match job.other_ranks(first).find(|(key, _)| key.node_rank() == rank as usize) {
+                Some((key, _)) => key.worker,
+                None => return refuse(ErrorCode::Conflict, &format!("has no rank {rank} now"), "see fnode job show"),
+            },
             None => return refuse(ErrorCode::Unreachable, "does not run at the moment", &explain),
         },
         _ => return refuse(ErrorCode::Conflict, "has not started", &explain),
@@ -137,7 +142,7 @@ async fn find_worker(
 }
 
 fn order(request: SessionRequest) -> SessionOrder {
-    let SessionRequest { kind, command, terminal, debug, client, port, user, public_key } = request;
+    let SessionRequest { kind, command, terminal, debug, client, port, user, public_key, .. } = request;
     let target = match kind {
         SessionKind::Exec => SessionTarget::Command(command),
         // The node of the job adds the key.
