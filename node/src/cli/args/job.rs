@@ -432,10 +432,13 @@ pub(crate) struct LogsArgs {
     /// Id of an earlier attempt, EPOCH.NUMBER, as shown by fnode job show
     #[arg(long, value_name = "ATTEMPT")]
     pub(crate) attempt: Option<String>,
+    /// For a job on several nodes: the node whose log is printed, counted from 0
+    #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
+    pub(crate) rank: u32,
 }
 
 /// Returns seconds, and 0 for no limit.
-fn parse_timeout(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_timeout(text: &str) -> Result<u64, String> {
     if text.trim().eq_ignore_ascii_case("none") {
         return Ok(0);
     }

@@ -30,7 +30,7 @@ pub(crate) use environment::{EnvCommand, EnvGcArgs};
 pub(crate) use image::{ImageCommand, image_name};
 pub(crate) use job::{
     CompareArgs, EditArgs, ExplainArgs, ExportArgs, ExportFormat, FilesArgs, FilterArgs, GetArgs, GraphArgs, JobArgs,
-    JobCommand, ListArgs, LogsArgs, MarkArgs, NoteArgs, RerunArgs, StopArgs, TagArgs,
+    JobCommand, ListArgs, LogsArgs, MarkArgs, NoteArgs, RerunArgs, StopArgs, TagArgs, parse_timeout,
 };
 pub(crate) use node::{LabelArgs, NodeArgs, NodeCommand, RemoveNodeArgs, StartArgs, address};
 pub(crate) use page::{PageArgs, WebhookCommand};

@@ -1,5 +1,6 @@
 //! The options for the resources of a job, a trial, a replica or a workspace.
 
+use api::submit::{EngineOption, NodeCountInfo};
 use clap::Args;
 use proto::ByteSize;
 
@@ -51,5 +52,43 @@ impl ResourceOptions {
     pub(crate) fn gpu_count(&self, before: u32) -> u32 {
         let is_described = self.gpu_memory.is_some() || self.gpu_model.is_some() || self.gpu_vendor.is_some();
         self.gpus.unwrap_or(before.max(u32::from(is_described || self.gpu_share > Some(0))))
+    }
+}
+
+/// The options for a job or a trial on several nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Args)]
+pub(crate) struct NodeOptions {
+    /// Start on this many nodes together, for example 2; 2:4 takes what is free. CPUs, memory and GPUs count for each
+    #[arg(long = "nodes", value_name = "N[:MAX]", allow_hyphen_values = true, help_heading = "Several nodes")]
+    pub(crate) node_count: Option<NodeCountInfo>,
+    /// Start the command this many times on each node, with RANK and WORLD_SIZE. Not needed with torchrun
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024), allow_negative_numbers = true,
+          help_heading = "Several nodes")]
+    pub(crate) processes: Option<u32>,
+    /// Start a cluster of dask or ray on the nodes, and run the command once beside it
+    #[arg(
+        long,
+        value_name = "ENGINE",
+        value_enum,
+        ignore_case = true,
+        hide_possible_values = true,
+        help_heading = "Several nodes"
+    )]
+    pub(crate) engine: Option<EngineOption>,
+    /// Fail if no rank computes or writes for this time; none: never [default: 10m]
+    #[arg(long, value_name = "DURATION", value_parser = super::job::parse_timeout, allow_hyphen_values = true,
+          help_heading = "Several nodes")]
+    pub(crate) hang_timeout: Option<u64>,
+}
+
+impl NodeOptions {
+    /// Takes from `other` what is not given here.
+    pub(crate) fn or(self, other: &Self) -> Self {
+        Self {
+            node_count: self.node_count.or(other.node_count),
+            processes: self.processes.or(other.processes),
+            engine: self.engine.or(other.engine),
+            hang_timeout: self.hang_timeout.or(other.hang_timeout),
+        }
     }
 }

@@ -134,6 +134,9 @@ pub(crate) struct ExecArgs {
     /// Has no effect. Users of Docker and Kubernetes type -it.
     #[arg(short = 'i', hide = true)]
     _interactive: bool,
+    /// For a job on several nodes: the node to enter, counted from 0
+    #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
+    pub(crate) rank: u32,
 }
 
 #[derive(Debug, Args)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::resources::ResourceOptions;
+use super::resources::{NodeOptions, ResourceOptions};
 use crate::cli::values::{self, Pair};
 use api::submit::{EnvironmentRuleOption, OnLostOption, SignalInfo, TriggerOption};
 
@@ -17,6 +17,7 @@ setup.py or environment.yml, the job gets a Python environment, which each node 
 EXAMPLES:
   fnode submit -- python train.py --epochs 10
   fnode submit --gpus 1 --memory 16GiB --follow ~/mnist -- python train.py
+  fnode submit --nodes 2 --gpus 4 -- torchrun train.py
   fnode submit --image pytorch/pytorch --gpus 1 -- python train.py
   fnode submit --checkpoint outputs --timeout 3d --signal USR1@10m -- python train.py
   fnode submit --array 1-100 --name sweep -- sh -c 'python train.py --seed $FNODE_ARRAY_INDEX'
@@ -53,6 +54,8 @@ pub(crate) struct SubmitArgs {
     /// Path that must exist on the node, for example of a dataset; repeatable
     #[arg(long = "data", value_name = "PATH", help_heading = "Requirements")]
     pub(crate) data: Vec<String>,
+    #[command(flatten)]
+    pub(crate) several: NodeOptions,
 
     /// Run in a container of this image, for example python:3.12. Without a command, the image's command runs
     #[arg(long, value_name = "IMAGE", value_parser = super::image_name, conflicts_with_all = ["python", "active_env"],

@@ -204,6 +204,8 @@ pub(crate) struct TrialOptions {
     /// Trials use only what is idle, also beyond your quota, and give way to other jobs without using a retry
     #[arg(long, help_heading = "Scheduling")]
     pub(crate) preemptible: bool,
+    #[command(flatten)]
+    pub(crate) several: super::resources::NodeOptions,
 }
 
 /// What a command does after it has started trials.

@@ -75,7 +75,7 @@ async fn logs(mut client: Client, env: &str, job: &str) -> Result<Exit, AtlasErr
     if matches!(details.line.state, JobStatus::Queued | JobStatus::Preparing) {
         return Err(AtlasError::Foundations(format!("Error: Job `{job}` is queued and has not produced any logs")));
     }
-    let args = LogsArgs { job: details.line.id, follow: false, since: None, tail: None, attempt: None };
+    let args = LogsArgs { rank: 0, job: details.line.id, follow: false, since: None, tail: None, attempt: None };
     Ok(follow::logs(client, &args, Printer::new(false)).await?)
 }
 

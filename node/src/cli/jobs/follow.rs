@@ -37,6 +37,7 @@ pub(crate) struct LogStart {
     pub(crate) tail: u64,
     pub(crate) since_unix_ms: u64,
     pub(crate) attempt: String,
+    pub(crate) rank: u32,
 }
 
 /// A part of a log as JSON.
@@ -95,6 +96,7 @@ pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Printer) -
         tail: args.tail.unwrap_or(0),
         since_unix_ms: args.since.unwrap_or(0),
         attempt: args.attempt.clone().unwrap_or_default(),
+        rank: args.rank,
     };
     let id = find_job(&mut client, &args.job).await?;
     let job: JobDetails = match client.get(&format!("/jobs/{}", segment(&id))).await {
@@ -343,6 +345,7 @@ async fn print_log(
         ("tail", number(start.tail)),
         ("since_unix_ms", number(start.since_unix_ms)),
         ("attempt", attempt),
+        ("rank", number(start.rank.into())),
         ("after_attempt", position.read.clone()),
         ("offset", number(position.offset)),
         ("follow", number(u64::from(begun.is_some()))),

@@ -365,7 +365,10 @@ fn needs(job: &JobDetails) -> String {
     if !job.python.is_empty() {
         parts.push(format!("Python {}", job.python));
     }
-    parts.join(", ")
+    parts.extend(job.processes.map(|count| format!("{count} processes")));
+    parts.extend(job.engine.map(|engine| super::output::serde_text(&engine)));
+    let nodes = job.node_count.filter(|count| count.max > 1).map(|count| format!(" on each of {count} nodes"));
+    parts.join(", ") + &nodes.unwrap_or_default()
 }
 
 /// Prints a size in the unit that the user probably used: 3 GB must not become 2.8 GiB.
@@ -388,7 +391,16 @@ fn attempt_text(attempt: &AttemptInfo, size: &impl Fn(u64) -> String) -> String 
         text if text.is_empty() => text,
         text => format!(", at most {text}"),
     };
-    format!("{} on {}: {how}{duration}{used}{memory}", attempt.id, attempt.node.name)
+    let of_rank = |it: &api::submit::RankInfo| {
+        format!(
+            "\n  rank {} on {}: {}",
+            it.rank,
+            it.node.name,
+            it.ending.as_ref().map_or("running", |ending| &ending.text)
+        )
+    };
+    let ranks: String = attempt.ranks.iter().map(of_rank).collect();
+    format!("{} on {}: {how}{duration}{used}{memory}{ranks}", attempt.id, attempt.node.name)
 }
 
 pub(crate) async fn explain(mut client: Client, args: &ExplainArgs, output: Printer) -> Result<Exit, CliError> {

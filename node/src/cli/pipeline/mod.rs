@@ -4,6 +4,7 @@ mod file;
 mod options;
 mod show;
 
+pub(crate) use options::is_node_count;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 

@@ -81,10 +81,19 @@ fn flattened(all: &[YamlEntry]) -> Result<Vec<&YamlEntry>, Mistake> {
     Ok(found)
 }
 
+/// Whether the key `nodes` gives their number, as in `2` or `2:4`. Otherwise it has their names or ids.
+pub(crate) fn is_node_count(entry: &YamlEntry) -> bool {
+    let is_number = |text: &str| (1..=3).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
+    scalar(&entry.value).is_some_and(|text| text.splitn(2, ':').all(is_number))
+}
+
 /// The option for a key. `dataset` and `datasets` mean the same, and so do `gpu-memory` and `gpu_memory`.
 fn find<'a>(entry: &YamlEntry, known: &'a [Arg]) -> Result<&'a Arg, Mistake> {
     let long = entry.key.replace('_', "-");
-    let is_it = |arg: &&Arg| arg.get_id().as_str() == entry.key || arg.get_long() == Some(long.as_str());
+    let is_it = |arg: &&Arg| match entry.key.as_str() {
+        "nodes" => arg.get_id() == if is_node_count(entry) { "node_count" } else { "nodes" },
+        key => arg.get_id() == key || arg.get_long() == Some(long.as_str()),
+    };
     known.iter().find(is_it).ok_or_else(|| {
         let keys = known.iter().map(|arg| arg.get_id().as_str()).chain(GRAPH_KEYS);
         let hint = match api::pipeline::nearest_key(&entry.key, keys) {

@@ -294,7 +294,14 @@ async fn logs(mut client: Client, args: &ServiceLogsArgs, output: Printer) -> Re
     if wait::is_preparing(replica) && !output.is_json() {
         say(&format!("fnode: the replica has no output yet: {}", wait::PREPARING));
     }
-    let logs = LogsArgs { job: replica.job.clone(), follow: args.follow, since: None, tail: args.tail, attempt: None };
+    let logs = LogsArgs {
+        rank: 0,
+        job: replica.job.clone(),
+        follow: args.follow,
+        since: None,
+        tail: args.tail,
+        attempt: None,
+    };
     follow::logs(client, &logs, output).await
 }
 

@@ -4,7 +4,7 @@ use std::io;
 use std::net::Ipv4Addr;
 
 use api::error::ErrorCode;
-use api::session::{SessionKind, SessionRequest};
+use api::job::session::{SessionKind, SessionRequest};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;

@@ -9,8 +9,8 @@ pub(crate) mod ssh;
 use std::time::Duration;
 
 use api::error::{ErrorBody, ErrorCode};
+use api::job::session::{PROTOCOL, SessionRequest};
 use api::job::{JobDetails, JobStatus};
-use api::session::{PROTOCOL, SessionRequest};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -36,7 +36,7 @@ pub(crate) async fn exec(mut client: Client, args: ExecArgs) -> Result<Exit, Cli
     let id = find_started(&mut client, &args.job).await?;
     let relay = Relay::new(args.tty || (!args.no_tty && relay::has_terminal()));
     let (command, terminal) = (args.command, relay.terminal());
-    let request = SessionRequest { command, terminal, debug: args.debug, ..SessionRequest::default() };
+    let request = SessionRequest { command, terminal, debug: args.debug, rank: args.rank, ..SessionRequest::default() };
     run(&mut client, &id, &request, relay).await
 }
 

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal as _};
 use std::os::fd::BorrowedFd;
 
-use api::session::TerminalRequest;
+use api::job::session::TerminalRequest;
 use exec::session::{CHUNK_MAX, INPUT_CREDIT, INPUT_WINDOW, SessionFrame};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::Errno;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::Done;
 use api::error::ErrorCode;
 use api::job::JobStatus;
-use api::session::{SHELL_COMMAND, SessionKind, SessionRequest};
+use api::job::session::{SHELL_COMMAND, SessionKind, SessionRequest};
 use api::submit::OnLostOption;
 use tokio::time::{Instant, sleep};
 
@@ -41,7 +41,7 @@ pub(crate) async fn shell(mut client: Client, args: ShellArgs) -> Result<Exit, C
         // Nobody will use the shell, so it must not keep its resources. `--attach` may have named any job.
         Err(exit) => {
             let path = format!("/jobs/{}", segment(&id));
-            if api::session::is_shell(&stopper.get::<api::job::JobDetails>(&path).await?.line.command) {
+            if api::job::session::is_shell(&stopper.get::<api::job::JobDetails>(&path).await?.line.command) {
                 stopper.post::<Done>(&format!("{path}/stop"), &()).await?;
             }
             Ok(exit)

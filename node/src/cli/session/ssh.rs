@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use api::error::ErrorCode;
-use api::session::{SessionKind, SessionRequest};
+use api::job::session::{SessionKind, SessionRequest};
 
 use super::relay::Relay;
 use super::{find_started, run};

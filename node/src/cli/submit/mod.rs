@@ -5,6 +5,7 @@ pub(crate) mod batches;
 pub(crate) mod bundle;
 pub(crate) mod bundle_warnings;
 pub(crate) mod checkout;
+mod launchers;
 pub(crate) mod package_files;
 mod slips;
 
@@ -113,6 +114,7 @@ pub(crate) async fn prepare_job(
     if let Some(image) = &request.image {
         super::image::make_ready(client, image, &request.project, is_quiet).await?;
     }
+    launchers::warn((!args.no_bundle).then_some(&args.dir), &request);
     let mut sent = None;
     if !args.no_bundle {
         check_directory(&args.dir)?;
@@ -275,6 +277,10 @@ pub(crate) fn request(args: &SubmitArgs) -> Result<SubmitRequest, CliError> {
         grace_s: args.grace.map(|grace| grace.as_secs().max(1)),
         signal: args.signal.clone(),
         preemptible: args.preemptible,
+        node_count: args.several.node_count,
+        processes: args.several.processes,
+        engine: args.several.engine,
+        hang_timeout_s: args.several.hang_timeout,
     })
 }
 

@@ -228,11 +228,24 @@ fn add_resource(options: &mut TrialOptions, entry: &YamlEntry) -> Result<(), Mis
         "gpu_share" => options.resources.gpu_share = Some(parsed(entry, values::gpu_share)?),
         "python" => options.python = Some(parsed(entry, values::python)?),
         "labels" => options.labels = pairs(entry, values::required_label)?,
+        "nodes" if crate::cli::pipeline::is_node_count(entry) => {
+            options.several.node_count = Some(parsed(entry, str::parse)?)
+        }
         "nodes" => options.nodes = texts(entry)?,
+        "processes" => {
+            options.several.processes =
+                Some(parsed(entry, |text| text.parse().map_err(|_| "write a number".to_owned()))?)
+        }
+        "engine" => {
+            options.several.engine = Some(parsed(entry, |text| {
+                clap::ValueEnum::from_str(text, true).map_err(|_| "write dask or ray".to_owned())
+            })?)
+        }
+        "hang_timeout" => options.several.hang_timeout = Some(parsed(entry, crate::cli::args::parse_timeout)?),
         "data" => options.data = texts(entry)?,
         _ => {
             let text = "this is not a resource; use cpus, memory, gpus, gpu_memory, gpu_model, gpu_vendor, \
-                        gpu_share, python, labels, nodes or data";
+                        gpu_share, python, labels, nodes, processes, engine, hang_timeout or data";
             return Err(Mistake::new(entry, text));
         }
     }

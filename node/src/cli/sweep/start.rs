@@ -96,6 +96,7 @@ fn submission(args: &SweepStartArgs, file: TrialOptions, command: Vec<String>) -
         timeout: given.timeout.or(file.timeout),
         retries: given.retries.or(file.retries).unwrap_or_default(),
         priority: args.priority,
+        several: given.several.or(&file.several),
         preemptible: given.preemptible || file.preemptible,
         ..SubmitArgs::default()
     }

@@ -73,7 +73,7 @@ pub(super) async fn workspace(
         }
         WorkspaceCommand::Logs { workspace, follow } => {
             let details: WorkspaceDetails = client.get(&route(&workspace.name, "")).await?;
-            let logs = LogsArgs { job: details.workspace.job, follow, since: None, tail: None, attempt: None };
+            let logs = LogsArgs { rank: 0, job: details.workspace.job, follow, since: None, tail: None, attempt: None };
             follow::logs(client, &logs, output).await
         }
         WorkspaceCommand::Get { workspace, from, to } => {
