@@ -57,6 +57,8 @@ def sweep(
     retries: Optional[int] = None,
     timeout: Union[None, float, str] = None,
     preemptible: bool = False,
+    nodes: Union[None, int, str] = None,
+    processes: Optional[int] = None,
     warm: bool = True,
     reuse: bool = False,
     cache: Optional[bool] = None,
@@ -92,6 +94,7 @@ def sweep(
     :param image: container image in which the trials run. It needs the same Python version as this process.
     :param env: environment variables of the trials. `secrets` are names from ``fnode secret set``.
     :param preemptible: whether trials only use what is idle, and give way to other jobs.
+    :param nodes: number of nodes for each trial, such as ``2`` or ``"2:4"``. `processes` are the ranks on each of them.
     :param warm: whether trials start from a process that has already imported their modules.
     :param reuse: whether one process may run many trials of a function, one after another. This is for trials that
         take milliseconds. They share the state of installed packages, and they do not use the cache.
@@ -175,7 +178,7 @@ def prepare(task: Dict[str, Any], value: Any, given: Mapping[str, Any]) -> Dict[
     options += ["--env=FOUNDATIONS_REUSE_PROCESS=1"] if given.get("reuse") else []
     options += ["--preemptible"] if given.get("preemptible") else []
     of_gpus = ("gpu_memory", "gpu_model", "gpu_vendor", "gpu_share")
-    for key in ("name", "cpus", "memory", *of_gpus, "image", "retries", "timeout"):
+    for key in ("name", "cpus", "memory", *of_gpus, "image", "retries", "timeout", "nodes", "processes"):
         if given.get(key) is not None:
             shown = _duration(given[key]) if key == "timeout" else given[key]
             options.append("--{}={}".format(key.replace("_", "-"), shown))

@@ -61,7 +61,7 @@ def log_metric(key: str, value: Metric, step: Optional[int] = None) -> None:
     file = track_file.open_file or track_file.current()
     if file is None:
         _console.warn_not_a_job()
-    elif lines:
+    elif lines and file.has_curves:
         file.write(lines)
 
 

@@ -29,10 +29,12 @@ start_next_job: Optional[Callable[[], None]] = None
 class TrackFile:
     """An open track file. It stays open until the process ends, and forked children can use it."""
 
-    __slots__ = ("path", "_descriptor", "_is_line_incomplete")
+    __slots__ = ("path", "has_curves", "_descriptor", "_is_line_incomplete")
 
     def __init__(self, path: str) -> None:
         self.path = path
+        # All processes of a distributed training on one node share the file, and the first one speaks for them.
+        self.has_curves = "FNODE_NODES" not in os.environ or os.environ.get("LOCAL_RANK", "0") == "0"
         self._descriptor = _open(path)
         self._is_line_incomplete = False
 
