@@ -49,9 +49,12 @@ export function parseSize(text) {
   return Math.round(number * (rest === 'B' ? 1000 : 1024) ** ' KMGT'.indexOf(prefix));
 }
 
-export function requirements({ gpus, cpu_milli: milli, memory_bytes: memory }) {
-  return [gpus && plural(gpus, 'GPU'), cpus(milli), memory && sizeText(memory)].filter(Boolean).join(', ');
+export function requirements({ gpus, cpu_milli: milli, memory_bytes: memory, node_count: nodes }) {
+  const each = [gpus && plural(gpus, 'GPU'), cpus(milli), memory && sizeText(memory)].filter(Boolean).join(', ');
+  return nodes?.max > 1 ? `${each} on each of ${nodeCount(nodes)} nodes` : each;
 }
+
+const nodeCount = ({ min, max }) => (min === max ? `${min}` : `${min}:${max}`);
 
 /** The command that submits the same job from the directory of its project. */
 export function submitCommand(job) {
@@ -66,6 +69,10 @@ export function submitCommand(job) {
     'gpu-model': job.gpu_model,
     'gpu-vendor': job.gpu_vendor,
     'gpu-share': exactSize(job.gpu_share_bytes),
+    nodes: job.node_count && nodeCount(job.node_count),
+    processes: job.processes,
+    engine: job.engine,
+    'hang-timeout': job.hang_timeout_s === 0 ? 'none' : job.hang_timeout_s && `${job.hang_timeout_s}s`,
     python: job.python || job.environment?.python,
     label: Object.entries(job.labels).map(([key, value]) => (value ? `${key}=${value}` : key)),
     node: job.nodes,

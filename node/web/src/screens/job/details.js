@@ -31,7 +31,7 @@ export function Details({ job }) {
 
 function Attempts({ job }) {
   const columns = [
-    ['Attempt', ({ id }) => id],
+    ['Attempt', ({ id, rank }) => (rank ? `rank ${rank}` : id)],
     ['Node', ({ node }) => node.name],
     ['Result', ({ ending }) => html`<span title=${ending?.text}>${ending?.text ?? 'running'}</span>`, 'grow'],
     ['Started', (attempt) => html`<${Time} at=${attempt.started_unix_ms} />`, 'number wide'],
@@ -39,7 +39,8 @@ function Attempts({ job }) {
     ['Peak memory', ({ memory_max_bytes: peak }) => peak > 0 && bytes(peak), 'number wide'],
     ['', ({ id }) => html`<a class="link" href=${jobHref(job.id, { tab: 'log', attempt: id })}>Log</a>`, 'number'],
   ];
-  return html`<${Section} title="Attempts"><${Table} columns=${columns} rows=${job.attempts} /><//>`;
+  const rows = job.attempts.flatMap((attempt) => [attempt, ...(attempt.ranks ?? [])]);
+  return html`<${Section} title="Attempts"><${Table} columns=${columns} rows=${rows} /><//>`;
 }
 
 function recordFacts(job) {

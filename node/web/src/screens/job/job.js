@@ -89,6 +89,7 @@ function Summary({ job }) {
       ${job.image && html`<span>in the image <code>${job.image}</code></span>`}
       ${checkout && html`<code>${checkout.branch}@${checkout.commit.slice(0, 7)}</code>`}
       ${checkout?.is_dirty && link(job.id, 'code', 'uncommitted changes')}
+      ${attempts.at(-1)?.ranks && link(job.id, 'details', `${attempts.at(-1).ranks.length + 1} nodes`)}
       ${attempts.length > 1 && link(job.id, 'details', `${attempts.length} attempts`)}
       ${job.sweep && html`<a class="link" href=${sweepHref(job.sweep)}>part of a sweep</a>`}
       ${!job.sweep && job.id.includes('/') && link(job.id.split('/')[0], '', 'part of an array')}

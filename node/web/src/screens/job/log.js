@@ -64,7 +64,7 @@ export function Log({ job, isTall }) {
     <${Button} kind="quiet" icon="download" label="Download the log" href=${API + url} download="job.log" />
   `;
   return html`
-    <${Section} title="Log" note=${attempt ? `attempt ${attempt}` : size > 0 && bytes(size)} ...${{ actions }}>
+    <${Section} title="Log" note=${attempt ? attemptName(job, attempt) : size > 0 && bytes(size)} ...${{ actions }}>
       <${ErrorNotice} error=${error} />
       ${text && html`<${Matches} key=${text} ...${{ job, attempt, text }} />`}
       <${Lines}
@@ -141,6 +141,11 @@ function renderSpans(spans, wanted) {
     const parts = pattern ? text.split(pattern).map(marked) : text;
     return color || isBold ? html`<${isBold ? 'b' : 'span'} class=${color && `ansi-${color}`}>${parts}<//>` : parts;
   });
+}
+
+function attemptName(job, id) {
+  const first = job.attempts.find(({ ranks }) => ranks?.some((rank) => rank.id === id));
+  return first ? `attempt ${first.id}, rank ${first.ranks.find((rank) => rank.id === id).rank}` : `attempt ${id}`;
 }
 
 function Matches({ job, attempt, text }) {
