@@ -9,7 +9,7 @@ for Python and .config/nextest.toml for Rust. The gate has a real test of each f
                         and isolation, environments, the cache, sweeps, datasets and models, services, webhooks;
                         joining, removal, lost nodes, partitions, snapshots, second copies, archives; the simulator
     Python package      the feature that the module names, such as containers, pipelines, schedules or workspaces
-    training            checkpoints, and the inputs and outputs of jobs
+    training            checkpoints, the inputs and outputs of jobs, jobs on several nodes
     data                erasure, the deletion of projects, backups
     gateway, replicas   requests to services, canaries, packages and commands; model files are in the journey of ML Lab
     web page            the table of jobs and a smoothed curve, in a browser
@@ -261,11 +261,15 @@ def client_tests(is_thorough):
 
 def training_tests():
     """The files and checkpoints of jobs. Only the thorough run installs torch, which takes 7 GB."""
-    yield from modules_of("node/tests/training", "training", ["checkpoints", "files"])
+    yield from modules_of("node/tests/training", "training", ["checkpoints", "files", "ranks"])
     yield tool("training", tier=THOROUGH)
     lightning = [TARGET / "training" / "bin" / "python", "-B", "-m", "unittest", "-v", "with_lightning"]
     more = {"needs": ["install training"], "tier": THOROUGH}
     yield with_nodes("training with Lightning", lightning, directory="node/tests/training", **more)
+    ranks = [*lightning[:-1], "with_ranks.Frameworks"]
+    yield with_nodes("training on several nodes", ranks, directory="node/tests/training", cpus=2, timeout_s=3600, **more)
+    on_two = ["scripts/demo", "--train", "--nodes", "2"]
+    yield with_nodes("demonstration of a training on two nodes", on_two, cpus=2, timeout_s=3600, **more)
     yield with_nodes("demonstration of a training", ["scripts/demo", "--train"], cpus=2, timeout_s=3600, **more)
 
 

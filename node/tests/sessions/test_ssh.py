@@ -52,7 +52,7 @@ class OrdinaryNode(SessionCase):
         self.assertIn("size 50 200", terminal.shows("code 0"))
 
     def test_a_job_of_an_array_has_a_name_without_a_slash(self):
-        self.running("--name", "Seeds", "--array", "3-4", **self.submitter)
+        self.running("--name", "Seeds", "--array", "4", "--cpus", "0.1", **self.submitter)
         self.assertEqual(self.ssh("Seeds_4.fnode", "echo $FNODE_ARRAY_INDEX"), "4\n")
 
 

@@ -1,0 +1,72 @@
+"""Real frameworks on two nodes. The Python of this test has torch, Lightning, accelerate, JAX and Dask."""
+
+import os
+import pathlib
+import shutil
+import sys
+
+from test_ranks import TWO, RanksCase
+
+DASK = """import os
+from distributed import Client
+with Client() as client:
+    print(client.scheduler.address[:4], sorted(client.run(lambda: os.environ["NODE_RANK"]).values()))
+    print(sum(client.gather(client.map(abs, range(-5, 0)))))
+"""
+JAX = """import os, jax
+from jax.experimental.multihost_utils import process_allgather
+jax.distributed.initialize(num_processes=int(os.environ["WORLD_SIZE"]), process_id=int(os.environ["RANK"]))
+print("ranks", process_allgather(jax.numpy.array(jax.process_index())).tolist())
+"""
+
+
+class Frameworks(RanksCase):
+    def setUp(self):
+        os.environ["PATH"] = f"{pathlib.Path(sys.executable).parent}:{os.environ['PATH']}"
+        self.start("a", "b", "c", "d")
+        shutil.copy(pathlib.Path(__file__).parent / "ranks_project" / "train.py", self.project)
+
+    def run_on_two(self, *words):
+        nodes = [word for name in "bcd" for word in ("--node", name)]
+        return self.lab.json("a", "submit", *TWO, *nodes, *words, cwd=self.project)["id"]
+
+    def weights(self, job):
+        self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
+        got = self.get(job)
+        self.assertFalse((got / "rank-1" / "weights").exists(), "the ranks have trained alone")
+        return (got / "weights").read_text()
+
+    def survives(self, victim, *words):
+        disturbed = self.run_on_two("--checkpoint", "saves", *words, self.lab.base / "go")
+        self.printed(disturbed, "paused")
+        self.copied(disturbed)
+        self.lab.kill(self.ranks(disturbed)[victim])
+        self.until("the next attempt", lambda: len(self.job(disturbed)["attempts"]) == 2)
+        self.open_gate("go")
+        weights = self.weights(disturbed)
+        self.assertIn("from step 6", self.ok("logs", disturbed, "--rank", "1"))
+        self.assertEqual(weights, self.weights(self.run_on_two("--checkpoint", "saves", *words, self.lab.base / "go")))
+
+    def test_torchrun_with_a_sharded_checkpoint(self):
+        self.survives(1, "--", "torchrun", "train.py", "plain")
+
+    def test_accelerate(self):
+        self.survives(0, "--processes", "1", "--", "python", "train.py", "accelerate")
+
+    def test_lightning(self):
+        self.survives(1, "--processes", "1", "--", "python", "train.py", "lightning")
+
+    def test_nodes_that_train_alone_get_a_warning(self):
+        job = self.run_on_two("--", "python", "-c", "import time, torch; time.sleep(3)")
+        self.ended(job)
+        self.assertIn("each node works alone", self.ok("logs", job))
+
+    def test_jax(self):
+        job = self.run_on_two("--processes", "1", "--", "python", "-c", JAX)
+        self.ended(job)
+        self.assertIn("ranks [0, 1]", self.ok("logs", job))
+
+    def test_an_unchanged_client_finds_dask(self):
+        job = self.run_on_two("--engine", "dask", "--", "python", "-c", DASK)
+        self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
+        self.assertIn("tls: ['0', '1']\n15\n", self.ok("logs", job))
