@@ -25,7 +25,7 @@ def install(lab: Lab) -> None:
     lab.environment.setdefault("HF_HOME", str(lab.base / "huggingface"))
 
 
-def demonstrate(lab: Lab, node: str, say: Callable[[str], None], run_shown: Callable[..., None]) -> None:
+def demonstrate(lab: Lab, node: str, nodes: int, say: Callable[[str], None], run_shown: Callable[..., None]) -> None:
     """`node` takes the submission, and runs no jobs."""
 
     def job() -> Any:
@@ -36,11 +36,16 @@ def demonstrate(lab: Lab, node: str, say: Callable[[str], None], run_shown: Call
 
     say("Fine-tune distilgpt2 with the Trainer of Transformers. The script saves into outputs/, as it does by hand.")
     options = ["--name", "train", "--checkpoint", "outputs"]
-    run_shown(lab, node, "submit", *options, str(PROJECT), "--", "python3", "train.py")
+    if nodes > 1:
+        lab.start("delta")
+        lab.meet()
+        options += ["--nodes", str(nodes)]
+    run_shown(lab, node, "submit", *options, str(PROJECT), "--", "torchrun" if nodes > 1 else "python3", "train.py")
     saved = until("a checkpoint on two nodes", PATIENCE_S, lambda: len((now := job()).get("held_by", [])) == 2 and now)
     if saved["state"] != "running":
         raise Failed("the training has ended before its first checkpoint was stored")
-    lost, megabytes = saved["node"]["name"], saved["checkpoint"]["total_bytes"] // 10**6
+    last_rank = [saved, *saved["attempts"][-1].get("ranks", [])][-1]
+    lost, megabytes = last_rank["node"]["name"], saved["checkpoint"]["total_bytes"] // 10**6
     print(f"  a checkpoint of {megabytes} MB is on {' and '.join(saved['held_by'])}")
     run_shown(lab, node, "job", "files", "train", "outputs")
 
@@ -48,7 +53,8 @@ def demonstrate(lab: Lab, node: str, say: Callable[[str], None], run_shown: Call
     lab.kill(lost)
     ended = until("the end of the training", PATIENCE_S, lambda: (now := job())["state"] == "completed" and now)
     for attempt in ended["attempts"]:
-        print(f"  attempt {attempt['id']} on {attempt['node']['name']}: {attempt['ending']['text']}")
+        names = " and ".join(part["node"]["name"] for part in [attempt, *attempt.get("ranks", [])])
+        print(f"  attempt {attempt['id']} on {names}: {attempt['ending']['text']}")
     show_curve(lab, node)
 
     say("Register the model, serve it, and call it.")

@@ -30,6 +30,7 @@ def main() -> None:
         dataloader_pin_memory=False,
         report_to="mlflow",
         disable_tqdm=True,
+        use_cpu=True,
     )
     trainer = Trainer(AutoModelForCausalLM.from_pretrained(MODEL), arguments, train_dataset=examples * 20)
     trainer.train(resume_from_checkpoint=get_last_checkpoint("outputs") if os.path.isdir("outputs") else None)
