@@ -1,0 +1,160 @@
+"""The figures `ranks` and `week` of scripts/bench: jobs on several nodes, beside Slurm, torchrun and a strict queue."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import shutil
+import socket
+import statistics
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+from lab import ROOT, Failed, until
+
+TRAINING = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "training" / "bin"
+PATIENCE_S = 300
+# Each rank leaves a file whose time says when it ran.
+MARK = "mktemp {}/XXXXXX >/dev/null"
+STEPS = """import statistics, sys, time, torch
+torch.distributed.init_process_group("gloo")
+layers = [layer for _ in range(4) for layer in (torch.nn.Linear(512, 512), torch.nn.ReLU())]
+model = torch.nn.parallel.DistributedDataParallel(torch.nn.Sequential(*layers))
+optimizer, inputs, times = torch.optim.SGD(model.parameters(), lr=0.01), torch.randn(256, 512), []
+for step in range(int(sys.argv[1])):
+    began = time.perf_counter()
+    optimizer.zero_grad()
+    model(inputs).square().mean().backward()
+    optimizer.step()
+    times.append(time.perf_counter() - began)
+print("step", statistics.mean(times[20:]), flush=True)
+torch.distributed.destroy_process_group()
+"""
+SLURM_CONF = """ClusterName=bench
+SlurmctldHost=localhost(127.0.0.1)
+SlurmUser=root
+AuthInfo=socket={0}/munge.socket
+ProctrackType=proctrack/linuxproc
+TaskPlugin=task/none
+SelectType=select/cons_tres
+SlurmdParameters=config_overrides
+StateSaveLocation={0}/state
+SlurmdSpoolDir={0}/spool-%n
+SlurmctldPidFile={0}/slurmctld.pid
+SlurmdPidFile={0}/%n.pid
+NodeName=s0 NodeAddr=127.0.0.1 Port=17001 CPUs=2
+NodeName=s1 NodeAddr=127.0.0.1 Port=17002 CPUs=2
+PartitionName=all Nodes=ALL Default=YES State=UP
+"""
+SLURM_START = """ip link set lo up; ip addr add 127.0.0.2/8 dev lo; hostname localhost; mungekey -c -k munge.key
+munged -f -F --key-file=munge.key -S $PWD/munge.socket --pid-file=munge.pid --seed-file=munge.seed &
+until [ -e munge.socket ]; do sleep 0.1; done
+slurmctld -D & slurmd -D -N s0 & slurmd -D -N s1 & wait"""
+
+
+def marks_after(marks: Path, start: Callable[[], object]) -> float:
+    """The seconds from `start` until two more ranks have left their marks."""
+    before, began = len(list(marks.iterdir())), time.time()
+    start()
+    until("two ranks", PATIENCE_S, lambda: len(list(marks.iterdir())) >= before + 2)
+    return max(mark.stat().st_mtime for mark in marks.iterdir()) - began
+
+
+@contextlib.contextmanager
+def slurm(below: Path) -> Iterator[Callable[..., str]]:
+    """Debian's Slurm with two nodes and its default settings, in namespaces of its own. Yields a way to run its commands."""
+    below.mkdir()
+    (below / "slurm.conf").write_text(SLURM_CONF.format(below))
+    options: dict[str, Any] = {"env": {**os.environ, "SLURM_CONF": str(below / "slurm.conf")}, "cwd": below}
+    apart = ["unshare", "--net", "--uts", "--pid", "--kill-child", "sh", "-ec", SLURM_START]
+    with subprocess.Popen(apart, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, **options) as daemons:
+
+        def call(*command: str) -> str:
+            inside = ["nsenter", "--target", str(daemons.pid), "--net", "--uts", *command]
+            return str(subprocess.run(inside, capture_output=True, text=True, check=False, **options).stdout)
+
+        try:
+            until("the start of Slurm", 60, lambda: (below / "slurmctld.pid").exists())
+            yield call
+        finally:
+            daemons.kill()
+
+
+def start(bench: Any) -> None:
+    has_slurm = shutil.which("slurmctld") and shutil.which("munged") and os.geteuid() == 0
+    with bench.lab(2) as lab, slurm(lab.base / "slurm") if has_slurm else contextlib.nullcontext() as call:
+        (marks := lab.base / "marks").mkdir()
+        submit = ["submit", "--no-bundle", "--project", "p", "--nodes", "2", "--wait", "--", "sh", "-c", MARK.format(marks)]
+        ours, theirs = [], []
+        for _ in range(bench.rounds(15)):
+            ours.append(marks_after(marks, lambda: lab.run("n0", *submit)))
+            if call:
+                until("idle nodes of Slurm", 60, lambda: call("sinfo", "-h", "-o", "%T %D").strip() == "idle 2")
+                theirs.append(marks_after(marks, lambda: call("sbatch", "-N2", "--wrap", f"srun sh -c '{MARK.format(marks)}'")))
+    what, own = "from submission until both ranks run", statistics.median(ours)
+    if not theirs:
+        bench.report.add(what, f"{own * 1000:.0f}", "ms", note="for Slurm: as root, apt install slurmctld slurmd")
+        return
+    peer = statistics.median(theirs)
+    bench.report.add(what, f"{own * 1000:.0f}", "ms", "≥ 5 × Slurm", peer >= 5 * own, f"Slurm {peer * 1000:.0f} ms, {peer / own:.1f} ×")
+
+
+def recovery(bench: Any) -> None:
+    """The survivor fails as one of gloo does, 1.3 s after the other."""
+    took = []
+    for victim in (0, 1):
+        with bench.lab(4) as lab:
+            (marks := lab.base / "marks").mkdir()
+            script = f"{MARK.format(marks)}; until [ -e {lab.base}/killed-$FNODE_ATTEMPT ]; do sleep 0.05; done; sleep 1.3; exit 1"
+            nodes = [word for index in (1, 2, 3) for word in ("--node", f"n{index}")]
+            job = lab.json("n0", "submit", "--no-bundle", "--project", "p", "--nodes", "2", *nodes, "--", "sh", "-c", script)["id"]
+            ranks = until("two ranks", PATIENCE_S, lambda: running_ranks(lab, job))  # noqa: B023
+            (lab.base / "killed-1").touch()
+            took.append(marks_after(marks, lambda: lab.kill(ranks[victim])))  # noqa: B023
+    note = f"rank 0 {took[0]:.1f} s, rank 1 {took[1]:.1f} s; no checkpoint"
+    bench.report.add("from the death of a node until both ranks run again", f"{max(took):.1f}", "s", "≤ 10", max(took) <= 10, note)
+
+
+def running_ranks(lab: Any, job: str) -> list[str]:
+    attempts = [attempt for attempt in lab.json("n0", "job", "show", job)["attempts"] if attempt.get("ranks")]
+    return [part["node"]["name"] for attempt in attempts for part in [attempt, *attempt["ranks"]]]
+
+
+def step(bench: Any) -> None:
+    if subprocess.run([sys.executable, ROOT / "scripts/test-tools", "training"], check=False).returncode != 0:
+        raise Failed("torch cannot be installed")
+    with bench.lab(2) as lab:
+        (lab.base / "steps.py").write_text(STEPS)
+        command = [str(TRAINING / "torchrun"), str(lab.base / "steps.py"), str(bench.rounds(250))]
+
+        def by_hand() -> str:
+            with socket.create_server(("127.0.0.1", 0)) as free:
+                port = str(free.getsockname()[1])
+            common = {**os.environ, "PET_NNODES": "2", "PET_MASTER_PORT": port, "OMP_NUM_THREADS": "1"}
+            ranks = [subprocess.Popen(command, env={**common, "PET_NODE_RANK": rank}, stdout=subprocess.PIPE, text=True) for rank in "01"]
+            return [rank.communicate()[0] for rank in ranks][0]
+
+        def as_job() -> str:
+            return str(lab.run("n0", "submit", "--no-bundle", "--project", "p", "--nodes", "2", "--follow", "--", *command))
+
+        rounds = [[float(run().split("step ")[1].split()[0]) for run in (as_job, by_hand)] for _ in range(bench.rounds(5))]
+    ours, theirs = (statistics.median(times) * 1000 for times in zip(*rounds))
+    note = f"by hand {theirs:.2f} ms, {ours / theirs:.3f} ×"
+    bench.report.add("a training step with gloo on two nodes", f"{ours:.2f}", "ms", "≤ 1.02 × by hand", ours <= 1.02 * theirs, note)
+
+
+def week(bench: Any) -> None:
+    command = ["cargo", "run", "--locked", "--quiet", "-p", "cluster-tests", "--bin", "sim", "--", "--week"]
+    ours, theirs = json.loads(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout)
+
+    def text(it: dict[str, Any]) -> str:
+        return f"{it['large_started']} of {it['large']} large jobs start, after at most {it['longest_wait_hours']:.0f} h"
+
+    is_reached = ours["reserved_share"] >= 0.9 and ours["large_started"] == ours["large"]
+    bench.report.add("reserved GPUs in a simulated week, while jobs wait", f"{ours['reserved_share'] * 100:.1f}", "%", "≥ 90, all start", is_reached, text(ours))
+    bench.report.add("  first come, first served", f"{theirs['reserved_share'] * 100:.1f}", "%", note=text(theirs))
