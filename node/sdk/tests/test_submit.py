@@ -3,11 +3,15 @@
 How the program combines these values with configuration files is tested in ``node/src/cli/atlas/submission.rs``.
 """
 
+import datetime
 import inspect
 import json
 import math
 import os
+import pathlib
+import re
 import stat
+import subprocess
 import sys
 import unittest
 
@@ -16,6 +20,7 @@ import test_projects
 
 import foundations
 from foundations import _client
+from foundations._jobs import submit_options
 from foundations.testing import FakeTransport
 
 # Replaces the program: writes its arguments and its input to a file, and prints a given output.
@@ -64,7 +69,8 @@ class Submit(Case):
 
     def test_none_is_the_default_of_every_argument(self):
         expected = self.submit()
-        self.assertEqual(self.submit(**dict.fromkeys(inspect.signature(foundations.submit).parameters)), expected)
+        names = {*inspect.signature(foundations.submit).parameters, *submit_options.NAMES} - {"options"}
+        self.assertEqual(self.submit(**dict.fromkeys(names)), expected)
 
     def test_all_arguments(self):
         body = self.submit(
@@ -115,15 +121,42 @@ class Submit(Case):
             ({"params": [1]}, TypeError, "params must be a dict, not list"),
             ({"params": {"a": object()}}, TypeError, "params contains a value of type object"),
             ({"unknown": 1}, TypeError, "unexpected keyword argument 'unknown'"),
+            ({"cpu": 1}, TypeError, "did you mean 'cpus'"),
+            ({"gpus": 1, "num_gpus": 2}, TypeError, "also under its other name"),
+            ({"memory": "1GiB", "ram": 2}, TypeError, "also under its other name"),
+            ({"nodes": ["a", "b"]}, ValueError, "choose nodes by name with node="),
+            ({"array": []}, ValueError, "array has no indices"),
         ):
             with self.assertRaisesRegex(error, message):
                 foundations.submit(**arguments)
         self.assertEqual(self.requests(), [])
 
+    def test_options_take_the_values_of_python(self):
+        for arguments, words in (
+            ({"nodes": 2, "processes": 4, "engine": "dask"}, "--nodes=2 --processes=4 --engine=dask"),
+            ({"nodes": (2, 4), "node": ["a", "b"]}, "--nodes=2:4 --node=a --node=b"),
+            ({"env": {"A": 1, "B": None}, "labels": "fast"}, "--env=A=1 --env=B --label=fast"),
+            ({"timeout": datetime.timedelta(hours=1), "grace": 0.5}, "--timeout=3600s --grace=1s"),
+            ({"array": range(0, 5, 2), "retries": 0, "warm": False}, "--array=0,2,4 --retries=0"),
+            ({"after": [foundations.Deployment("j0"), "j2:all_done"]}, "--after=j0 --after=j2:all_done"),
+            ({"data": pathlib.PurePosixPath("/d"), "no_env": True}, "--data=/d --no-env"),
+        ):
+            self.assertEqual(self.submit(**arguments)["options"], words.split())
+        self.assertEqual(self.submit(project="p", gpus=2)["values"], {"project_name": "p", "num_gpus": 2})
+
+    @unittest.skipUnless(test_projects.PROGRAM, "the program fnode is missing")
+    def test_every_option_of_the_program_is_an_argument(self):
+        shown = subprocess.run([test_projects.PROGRAM, "submit", "--help"], capture_output=True, text=True).stdout
+        options = set(re.findall(r"^  (?:-\w,|   ) --([\w-]+)", shown, re.MULTILINE)) - {"help", "home", "json"}
+        self.assertGreater(len(options), 35)
+        known = {*submit_options.NAMES, *submit_options.AFTER_SUBMISSION, "params"}
+        missing = {option.replace("-", "_") for option in options} - known
+        self.assertEqual(missing, set(), "add them to foundations/_jobs/submit_options.py")
+
     def test_the_arguments_have_their_documented_names(self):
         names = (
             "scheduler_config job_directory job_dir project_name entrypoint params ram num_gpus stream_job_logs command"
-            " datasets models image gpu_model gpu_vendor gpu_share preemptible"
+            " datasets models image gpu_model gpu_vendor gpu_share preemptible options"
         )
         self.assertEqual(list(inspect.signature(foundations.submit).parameters), names.split())
 

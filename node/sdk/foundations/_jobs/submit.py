@@ -8,6 +8,7 @@ import sys
 
 from .. import _config, _console, _program
 from .._json_values import json_text
+from . import submit_options
 from .deployment import Deployment
 
 TYPE_CHECKING = False
@@ -36,6 +37,7 @@ def submit(
     gpu_vendor: Optional[str] = None,
     gpu_share: Optional[str] = None,
     preemptible: bool = False,
+    **options: Any,
 ) -> Deployment:
     """Submits a directory as a job. The job gets a copy of the files as they are now.
 
@@ -62,7 +64,13 @@ def submit(
     :param gpu_vendor: vendor of the GPUs: ``nvidia``, ``amd`` or ``intel``.
     :param gpu_share: memory of a GPU that the job shares with others, such as ``6GiB``.
     :param preemptible: whether the job only uses what is idle, and gives way to other jobs.
+    :param options: every other option of ``fnode submit``, with ``_`` for ``-``: ``cpus=4``, ``memory="16GiB"``,
+        ``warm=True``. An option that can be repeated takes a list, and `env` and `label` also take a dict. Durations
+        can be seconds, `array` can be a range, and `after` takes jobs. ``node="a"`` chooses a node, and ``nodes=2`` or
+        ``nodes=(2, 4)`` is a number of nodes. With `wait`, the function returns when the job has ended. With
+        `propagate`, a job that fails raises `SystemExit` with its exit code.
     :returns: the job.
+    :raises TypeError: ``fnode submit`` has no such option, or it is given under two names.
     :raises ConfigurationError: the directory or the configuration does not exist, or a configuration file is invalid.
         This is also a `ValueError`.
     :raises NoDaemonError: no daemon runs on this machine.
@@ -81,13 +89,20 @@ def submit(
         "command": [] if command is None else _words(command),
     }
     directory = job_directory if job_directory is not None else job_dir
-    values = _config.job_values(project_name, num_gpus, ram)
-    options = _input_options(datasets, models)
-    options += _program.options(image=image, gpu_model=gpu_model, gpu_vendor=gpu_vendor, gpu_share=gpu_share)
-    options += _program.options(preemptible=preemptible)
-    job = submit_task({"command": task}, directory, values, params, options)
-    if stream_job_logs:
+    options.update(project_name=project_name, num_gpus=num_gpus, ram=ram, datasets=datasets, models=models)
+    options.update(image=image, gpu_model=gpu_model, gpu_vendor=gpu_vendor, gpu_share=gpu_share)
+    options.update(preemptible=preemptible)
+    follow, wait, propagate = (options.pop(name, None) for name in submit_options.AFTER_SUBMISSION)
+    values, words = submit_options.convert("submit", options)
+    job = submit_task({"command": task}, directory, values, params, words)
+    # Each job of an array has its own log.
+    if (stream_job_logs or follow) and options.get("array") is None:
         print_log(job)
+    elif stream_job_logs or follow or wait:
+        job.wait_for_deployment_to_complete(log_output=False)
+    ended = job._wait(60) if propagate else None
+    if ended and ended["state"] != "completed":
+        raise SystemExit((ended.get("ending") or {}).get("exit_code") or 1)
     return job
 
 
@@ -167,14 +182,6 @@ def print_log(job: Deployment) -> None:
         sys.stdout.flush()
     result = "failed" if job.get_true_job_status() == "failed" else "completed"
     _console.info("Job '{}' has {}.".format(job.job_name(), result))
-
-
-def _input_options(datasets: Any, models: Any) -> List[str]:
-    if not datasets and not models:
-        return []
-    from .._versions.assets import reference_texts
-
-    return _program.options(dataset=reference_texts(datasets), model=reference_texts(models))
 
 
 def _words(command: Union[str, Sequence[str]]) -> Union[str, List[str]]:

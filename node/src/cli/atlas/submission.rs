@@ -391,7 +391,8 @@ fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
     if request.gpus > 0 {
         argv.extend(["--gpus".to_owned(), request.gpus.to_string()]);
     }
-    if request.memory_bytes > 0 && !request.options.iter().any(|option| option.starts_with("--memory=")) {
+    let is_given = |name: &str| request.options.iter().any(|option| option.split('=').next() == Some(name));
+    if request.memory_bytes > 0 && !is_given("--memory") {
         argv.extend(["--memory".to_owned(), format!("{}B", request.memory_bytes)]);
     }
     for (name, value) in &request.environment {
@@ -399,19 +400,21 @@ fn arguments(request: &JobRequest) -> Result<SubmitArgs, CliError> {
     }
     // With Foundations, jobs used the packages of the machine. Old requirements that can no longer be installed must
     // not stop a job.
-    argv.extend(["--environment", "lenient"].map(str::to_owned));
+    let lenient = "lenient".to_owned();
     let record = request.params.as_ref().and_then(AtlasParams::for_log);
     let options = [
+        ("--environment", Some(&lenient)),
         ("--archive", request.stores.archive.as_ref()),
         ("--cache-store", request.stores.cache_store.as_ref()),
         ("--params", record),
     ];
-    for (option, value) in options {
+    for (option, value) in options.into_iter().filter(|(option, _)| !is_given(option)) {
         argv.extend(value.into_iter().flat_map(|value| [option.to_owned(), value.clone()]));
     }
     argv.extend(request.options.iter().cloned());
     let mut argv: Vec<std::ffi::OsString> = argv.into_iter().map(Into::into).collect();
-    argv.extend([request.directory.clone().into_os_string(), "--".into()]);
+    argv.extend((!is_given("--no-bundle")).then(|| request.directory.clone().into_os_string()));
+    argv.push("--".into());
     argv.extend(request.command.iter().map(Into::into));
     match Cli::try_parse_from(&argv).map(|cli| cli.command) {
         Ok(Command::Submit(args)) => Ok(*args),
@@ -594,6 +597,9 @@ mod tests {
         let with_options = JobRequest { options: strings(&["--memory=1KiB", "--cpus=2"]), ..request("p") };
         let args = arguments(&with_options).unwrap();
         assert_eq!((args.resources.memory.unwrap().0, args.resources.cpus), (1024, Some(2000)));
+        let options = strings(&["--archive=s3://lab/y", "--environment=exact", "--no-bundle"]);
+        let args = arguments(&JobRequest { options, ..request("p") }).unwrap();
+        assert_eq!((args.archive.as_deref(), args.no_bundle), (Some("s3://lab/y"), true));
         let args = arguments(&request("p")).unwrap();
         assert_eq!(args.archive.as_deref(), Some("s3://lab/x"));
         assert_eq!(
