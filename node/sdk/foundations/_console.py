@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import sys
+from _thread import get_ident
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -22,6 +23,8 @@ NOT_A_JOB = "Script not run with Foundations."
 
 # Warnings that this process has printed and does not repeat.
 _printed: set[str] = set()
+# The threads that print nothing at the moment.
+muted_threads: set[int] = set()
 
 
 def minimum_level() -> int:
@@ -65,7 +68,7 @@ def forget_printed_warnings() -> None:
 
 
 def _print(level: str, text: str) -> None:
-    if _LEVELS[level] >= minimum_level():
+    if _LEVELS[level] >= minimum_level() and get_ident() not in muted_threads:
         _write_line(level, text)
 
 

@@ -12,7 +12,7 @@
      ├── SubmissionError (RuntimeError)             the node did not accept a job
      ├── CommandError (RuntimeError)                a dataset, model or service could not be added or changed
      ├── ServiceError (RuntimeError)                a request to a service failed
-     ├── RemoteException (RuntimeError)             a stage of another job failed
+     ├── RemoteException (RuntimeError)             a stage or a call in another job failed
      └── DaemonError                                the request to the node's daemon failed
           ├── NoDaemonError (ConnectionError)       no daemon runs on this machine
           ├── DaemonTimeoutError (TimeoutError)     the daemon did not answer in time
@@ -75,7 +75,7 @@ class ServiceError(FoundationsError, RuntimeError):
 
 
 class RemoteException(FoundationsError, RuntimeError):
-    """A stage failed in another job. The message contains the name of the stage and its exception."""
+    """A stage, or a call of an `Executor`, failed in another job. The message contains its exception or its end."""
 
 
 class DaemonError(FoundationsError):

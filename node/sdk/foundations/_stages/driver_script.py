@@ -125,6 +125,12 @@ def skip_run() -> Deployment:
     return SkippedDeployment()  # type: ignore[return-value]
 
 
+def stop_loading() -> None:
+    """Stops the script here, if it is being loaded."""
+    if is_loading():
+        raise _StopLoading
+
+
 def load() -> types.ModuleType:
     """The driver script as a module. It is executed at the first call.
 

@@ -41,19 +41,21 @@ def serialize_graph(
     return serialize(graph, run_number, "the stages")
 
 
-def serialize(value: Any, run_number: int, what: str, by_value: bool = False) -> bytes:
+def serialize(value: Any, run_number: int, what: str, by_value: bool = False, directory: str = "") -> bytes:
     """Converts any value to bytes for `deserialize`.
 
     :param what: describes the value in error messages.
     :param by_value: whether to store the code of the driver script's functions, instead of their names.
+    :param directory: the directory that the job gets. The default is the working directory.
     :raises SubmissionError: the value cannot be pickled.
     """
-    directory = os.getcwd()
+    directory = directory or os.getcwd()
     # Python adds the directory of the script to the path. The job must find the same modules.
     script_dir = [path or directory for path in sys.path[:1] if driver_script.is_inside(path or directory, directory)]
+    script = driver_script.relative_path(directory)
     header = {
-        "path": [os.path.relpath(path, directory) for path in script_dir],
-        "script": driver_script.relative_path(directory),
+        "path": [os.path.relpath(path, directory).replace(os.sep, "/") for path in script_dir],
+        "script": script and script.replace(os.sep, "/"),
         "number": run_number,
         "sweeps": driver_script.sweeps,
         "jobs": driver_script.named_jobs,

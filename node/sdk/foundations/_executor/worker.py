@@ -1,0 +1,97 @@
+"""Runs the calls of one task in its job. Jobs can be short, so this module imports little."""
+
+from __future__ import annotations
+
+import binascii
+import os
+import sys
+import zlib
+
+from .._cache.storage import container
+from .._stages import driver_script, serialization
+from . import outcome
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any, Dict, List, Union
+
+# The plan of the array in Base64, or the version and the name of its file.
+VARIABLE = "FOUNDATIONS_CALLS"
+
+_is_worker = False
+
+
+def stop_loading_script() -> None:
+    """A job that executes the script for its definitions stops where the script begins to submit calls."""
+    if _is_worker:
+        driver_script.stop_loading()
+
+
+def is_loading_script() -> bool:
+    """Whether this is the job of a call, and executes the script."""
+    return _is_worker and driver_script.is_loading()
+
+
+def main() -> None:
+    """Stores the results of the calls up to the first exception. Raises that, so that the job fails, too."""
+    global _is_worker
+    _is_worker = True
+    path, pid = os.path.abspath(outcome.FILE), os.getpid()
+    results: List[Any] = []
+    try:
+        function, calls = _receive()
+        for args, kwargs in calls:
+            results.append(function(*args, **kwargs))
+        outcome.write(path, results, None)
+    except BaseException as error:
+        # A child process that a call has forked can get here, too.
+        if os.getpid() == pid:
+            outcome.write(path, results, error)
+        raise
+
+
+def _receive() -> List[Any]:
+    version, is_file, name = os.environ.pop(VARIABLE).partition(":")
+    data = _open(version, name) if is_file else binascii.a2b_base64(version)
+    plan = serialization.deserialize(zlib.decompress(data))
+    paths = [os.path.abspath(path) for path in plan["path"]]
+    sys.path[:] = paths + [path for path in sys.path if path not in paths]
+    sys.argv[:] = plan["argv"] or sys.argv
+    if plan["loads_script"]:
+        driver_script.use_as_main()
+    task = plan["tasks"][int(os.environ.get("FNODE_ARRAY_INDEX", 0))]
+    try:
+        return [_load(data, plan["versions"]) for data in task]
+    except AttributeError as error:
+        if driver_script.MODULE_NAME not in str(error):
+            raise
+        text = "{}; define it before the first call, and outside of the main block, or install cloudpickle"
+        raise AttributeError(text.format(error)) from None
+
+
+def _load(data: Union[bytes, str], versions: Dict[str, str]) -> Any:
+    loaded: Dict[Any, Any] = {}
+
+    def resolve(reference: Any) -> Any:
+        if isinstance(reference, str):
+            return os.path.abspath(reference)
+        if reference not in loaded:
+            loaded[reference] = _load(reference[0], versions)
+        return loaded[reference]
+
+    content = _open(versions[data], data) if isinstance(data, str) else memoryview(bytearray(data))
+    return container.unpack(content, resolve)[0]
+
+
+def _open(version: str, name: str) -> memoryview:
+    """Maps a file of the node into memory. A call can change its arrays without an effect on others."""
+    import mmap
+
+    from .. import _client
+    from .._jobs.deployment import _retry
+
+    route, use = f"/datasets/{_client.segment(version)}/uses", {"is_ready": False, "path": ""}
+    while not use["is_ready"]:
+        use = _retry(lambda: _client.default().request("POST", route, {"pattern": name}))
+    with open(os.path.join(str(use["path"]), name), "rb") as file:
+        return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_COPY))
