@@ -1,0 +1,194 @@
+"""Packs calls and submits them as an array of jobs. It keeps no state of these jobs."""
+
+from __future__ import annotations
+
+import binascii
+import os
+import sys
+import time
+import zlib
+from typing import Any, Dict, List, Mapping, Optional, Sequence, Tuple, Union
+
+from .. import _client, _console, _program
+from .._cache.storage import container
+from .._errors import ConfigurationError, DaemonError, RefusedError, SubmissionError
+from .._jobs import submit_options
+from .._jobs.deployment import _retry
+from .._jobs.submit import submission
+from .._stages import driver_script, serialization
+from .._sweeps import shipping
+from . import pickling, worker
+from .arguments import ArgumentStore
+
+# Maximum size in bytes of a pickle that is a part of the plan of its array, and of a plan that is a variable.
+_PICKLE_MAX, _VARIABLE_MAX = 256 << 10, 32 << 10
+# Maximum size in bytes of the pickles in one plan, because each job reads all of them. And of the jobs in one array.
+_PLAN_MAX, _ARRAY_MAX = 1 << 20, 1000
+_NOT_FOR_CALLS = {
+    "array": "use map",
+    "no_outputs": "results are outputs, so remove it",
+    **dict.fromkeys(["nodes", "processes", "engine"], "a call runs in one process, so use foundations.submit"),
+}
+
+# Large values by their identity, each with the name of its file. The value keeps its identity from being used again.
+Memo = Dict[int, Tuple[Any, str]]
+
+
+class Packed:
+    """A pickle, or the name of its file. `files` are the names of the large values that it refers to."""
+
+    def __init__(self, data: Union[bytes, str], files: List[str], has_code: bool) -> None:
+        self.data, self.files, self.has_code = data, files, has_code
+
+
+class Task:
+    """What one job runs: a function, and a list with the positional and keyword arguments of each call."""
+
+    def __init__(self, name: str, function: Packed, calls: Packed) -> None:
+        self.name, self.function, self.calls = name, function, calls
+        self.files = function.files + calls.files
+
+
+class Submitter:
+    """Sends the working directory once, and then any number of tasks.
+
+    :param options: options of ``fnode submit``.
+    :raises TypeError, ConfigurationError, NoDaemonError, SubmissionError: like `foundations.submit`.
+    """
+
+    def __init__(self, caller: str, options: Mapping[str, Any]) -> None:
+        options = submit_options.check(caller, options)
+        for name in _NOT_FOR_CALLS.keys() & options.keys():
+            raise ConfigurationError(f"{caller} does not take {name}; {_NOT_FOR_CALLS[name]}")
+        values, words = submit_options.convert(caller, options)
+        if "warm" not in options:
+            words.insert(0, "--env=FNODE_WARM=auto")
+        self._directory = os.getcwd()
+        body = dict(submission(shipping.command_task(["python", "-m", __package__]), values), options=words)
+        self.job: Dict[str, Any] = _program.request("prepare", os.curdir, body)
+        self.arguments = ArgumentStore(self.job["project"])
+        # Results refer to the classes of the script by the name that it has in jobs.
+        sys.modules.setdefault(driver_script.MODULE_NAME, sys.modules["__main__"])
+
+    def pack(self, function: Any, batches: Sequence[Sequence[Any]], memo: Optional[Memo] = None) -> List[Task]:
+        """Returns a task for each batch of calls. Later changes of the values have no effect on them.
+
+        :param memo: the large values of earlier calls, if the caller knows that they have not changed.
+        :raises SubmissionError: a value cannot be pickled.
+        """
+        memo = {} if memo is None else memo
+        name = str(getattr(function, "__name__", type(function).__name__))
+        shared = self._pack(function, memo)
+        tasks = [Task(name, shared, self._pack(batch, memo)) for batch in batches]
+        for file in shared.files * (len(tasks) - 1):
+            self.arguments.use(file)
+        return tasks
+
+    def _pack(self, value: Any, memo: Memo) -> Packed:
+        references: Dict[int, Tuple[str, int]] = {}
+        script = getattr(sys.modules["__main__"], "__file__", None) or object()
+
+        def reference_to(part: Any) -> Any:
+            if part is script and driver_script.is_inside(part, self._directory):
+                # `__file__` of a function that travels as code.
+                return os.path.relpath(os.path.realpath(part), self._directory).replace(os.sep, "/")
+            if id(part) not in references:
+                if id(part) not in memo or not self.arguments.use(memo[id(part)][1]):
+                    if not pickling.is_large(part):
+                        return None
+                    memo[id(part)] = part, self._store(pickling.pickled(part))
+                # The number keeps equal values apart.
+                references[id(part)] = memo[id(part)][1], len(references)
+            return references[id(part)]
+
+        pickled = pickling.pickled(value, reference_to)
+        files, has_code = [name for name, _ in references.values()], b"cloudpickle." in pickled.data
+        if pickled.bytes <= _PICKLE_MAX:
+            return Packed(container.pack_pickled(pickled, (), {}).joined(), files, has_code)
+        name = self._store(pickled)
+        return Packed(name, [*files, name], has_code)
+
+    def _store(self, pickled: container.PickledValue) -> str:
+        return self.arguments.add(container.pack_pickled(pickled, (), {}))
+
+    def send(self, group: str, tasks: Sequence[Task], limit: Optional[int] = None) -> None:
+        """Submits the tasks as the jobs of `job_ids`, of which at most `limit` run at a time.
+
+        :raises SubmissionError, DaemonError: the node did not accept them.
+        """
+        # Pickle stores an object once, so calls with the same function share it.
+        same: Dict[Any, Any] = {}
+        plan = {
+            "tasks": [(same.setdefault(task.function.data, task.function.data), task.calls.data) for task in tasks],
+            "versions": self.arguments.upload({file for task in tasks for file in task.files}),
+            "argv": sys.argv if driver_script.relative_path(self._directory) else [],
+            "path": self._own_path(),
+            "loads_script": not pickling.has_cloudpickle(),
+        }
+        has_code = any(task.function.has_code or task.calls.has_code for task in tasks)
+        data = serialization.serialize(plan, driver_script.run_count, "the calls", has_code, self._directory)
+        job = dict(self.job, id=group, command=[*self.job["command"], tasks[0].name])
+        job["env"] = {**job["env"], worker.VARIABLE: self._variable(zlib.compress(data, 1), tasks[0])}
+        job["array"] = f"0-{len(tasks) - 1}" + (f"%{limit}" if limit else "") if len(tasks) > 1 else ""
+        try:
+            warning = _retry(lambda: _client.default().request("POST", "/jobs", job)).get("warning")
+        except RefusedError as error:
+            # The id is new, so a conflict can mean that only the response to an earlier request was lost.
+            if error.code != "conflict" or not _exists(group):
+                raise SubmissionError(str(error)) from None
+        else:
+            if warning:
+                _console.warning_once(warning)
+
+    def _variable(self, plan: bytes, first: Task) -> str:
+        if len(plan) <= _VARIABLE_MAX:
+            return binascii.b2a_base64(plan, newline=False).decode("ascii")
+        name = self.arguments.add(container.Container([plan]))
+        first.files.append(name)
+        return f"{self.arguments.upload({name})[name]}:{name}"
+
+    def _own_path(self) -> List[str]:
+        """The entries of `sys.path` that a job has in its directory."""
+        inside = [os.path.realpath(path) for path in sys.path if isinstance(path, str) and "-packages" not in path]
+        inside = [path for path in inside if driver_script.is_inside(path, self._directory)]
+        return [os.path.relpath(path, self._directory).replace(os.sep, "/") for path in inside]
+
+
+def first_array(tasks: Sequence[Task]) -> int:
+    """How many of the tasks fit into one array. At least one does."""
+    size, seen = 0, set()
+    for count, task in enumerate(tasks[:_ARRAY_MAX]):
+        new = {task.function.data, task.calls.data} - seen
+        size += sum(map(len, new))
+        seen |= new
+        if count and (size > _PLAN_MAX or task.name != tasks[0].name):
+            return count
+    return min(len(tasks), _ARRAY_MAX)
+
+
+def new_group() -> str:
+    """An id for a submission: a UUID of version 7."""
+    digits = f"{time.time_ns() // 10**6:012x}{os.urandom(10).hex()}"
+    return f"{digits[:8]}-{digits[8:12]}-7{digits[13:16]}-8{digits[17:20]}-{digits[20:]}"
+
+
+def job_ids(group: str, count: int) -> List[str]:
+    """The ids of the jobs of a submission."""
+    return [f"{group}/{index}" for index in range(count)] if count > 1 else [group]
+
+
+def _exists(group: str) -> bool:
+    try:
+        return bool(_client.default().job(group))
+    except DaemonError:
+        return False
+
+
+def count_slots(cpus: float, memory_bytes: int, gpus: int) -> int:
+    """About how many jobs with these needs the cluster runs at the same time when it is idle."""
+    slots = 0
+    for node in _retry(lambda: _client.default().request("GET", "/nodes"))["nodes"]:
+        if node["presence"] == "alive" and node["accepting"] in ("yes", "starting"):
+            needs = ((node["cpu_milli"], cpus * 1000), (node["memory_bytes"], memory_bytes), (len(node["gpus"]), gpus))
+            slots += min((int(has // need) for has, need in needs if need), default=0)
+    return slots
