@@ -19,6 +19,7 @@ Example::
 # - `_jobs`: submits jobs, and reads their state and results.
 # - `_stages`: graphs of functions that run as one job.
 # - `_sweeps`: searches for hyperparameters. `tune` has their public helpers.
+# - `_executor`: `Executor`, and the adapters for joblib, Hydra and submitit.
 # - `_versions`: the functions of `datasets` and `models`.
 # - `_cache`: cached results of functions.
 # - `_process`: makes a script or notebook a job, and records how a job ends.
@@ -62,6 +63,7 @@ if TYPE_CHECKING:
         TrackError,
         UnknownProjectError,
     )
+    from ._executor.executor import Executor
     from ._jobs.data_frames import get_metrics_for_all_jobs
     from ._jobs.deployment import Deployment, JobStatus, wait_on_deployment_set
     from ._jobs.queue import archive_jobs, cancel_queued_jobs, get_queued_jobs
@@ -109,6 +111,7 @@ _NAMES = {
         "TrackError",
         "UnknownProjectError",
     ),
+    "_executor.executor": ("Executor",),
     "_jobs.data_frames": ("get_metrics_for_all_jobs",),
     "_jobs.deployment": ("Deployment", "JobStatus", "wait_on_deployment_set"),
     "_jobs.queue": ("archive_jobs", "cancel_queued_jobs", "get_queued_jobs"),

@@ -29,7 +29,7 @@ PUBLIC = """
     log_metrics log_param log_params parameters progress prototype save_artifact set_environment set_job_resources
     pipelines
     set_project_name set_tag set_tensorboard_logdir submit testing track_production_metrics wait_on_deployment_set
-    checkpoint_complete
+    checkpoint_complete Executor
     Sweep Trial checkpoint_dir get_sweep report sweep tune CommandError ServiceError datasets models services schedules
 """
 
@@ -37,8 +37,9 @@ PUBLIC = """
 def modules():
     found = [foundations]
     for info in pkgutil.walk_packages(foundations.__path__, "foundations."):
-        # The last two are imported only for models of torch.
-        if not info.name.endswith(("__main__", "_serving.pretrained", "_serving.torch_models")):
+        # These are imported only for models of torch, for joblib and for Hydra.
+        optional = ("_serving.pretrained", "_serving.torch_models", ".joblib_backend", ".hydra_launcher")
+        if not info.name.endswith(("__main__", *optional)):
             found.append(importlib.import_module(info.name))
     return found
 

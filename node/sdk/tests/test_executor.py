@@ -1,0 +1,331 @@
+"""`foundations.Executor` on real nodes. The tests need the program fnode, like `test_projects`.
+
+``with_executors.py`` has the tests that need other packages, such as cloudpickle.
+"""
+
+import concurrent.futures
+import json
+import os
+import signal
+import subprocess
+import sys
+import textwrap
+import threading
+import time
+import unittest
+from unittest import mock
+
+import support
+import test_parallel
+from support import tiers
+
+import foundations
+from foundations import _client
+from foundations._executor import arguments, outcome
+
+# `place` is a directory that every node can read.
+CALLS = """
+import os, signal, time
+from stages import note, wait_for
+
+class Odd(Exception):
+    def __init__(self, first, second):
+        super().__init__(first + second)
+
+def fail(kind):
+    raise Odd("a", "b") if kind == "odd" else KeyError(kind)
+
+def die(how):
+    print("last words")
+    os._exit(0) if how == "quietly" else os.kill(os.getpid(), signal.SIGKILL)
+
+def hold(place, name):
+    note(place, name)
+    wait_for(place, "go")
+    return os.environ["FNODE_NODE"]
+
+def meet(place, number):
+    note(place, "met-%d" % number)
+    wait_for(place, "met-0", "met-1")
+    return os.environ["FNODE_NODE"], os.environ.get("FNODE_STARTED_WARM"), os.environ["SEED"]
+
+def change(first, second, same):
+    first[0] = "changed"
+    return second[0], same[0], len(first)
+"""
+
+
+class Lab(test_parallel.Parallel):
+    NODES = ("one", "two")
+    HAS_CLOUDPICKLE = False
+
+    def setUp(self):
+        super().setUp()
+        os.remove("job.config.yaml")
+        self.write("project/calls.py", CALLS)
+        self.enter(mock.patch.object(sys, "path", [os.getcwd(), *sys.path]))
+        self.enter(mock.patch.dict(sys.modules))
+        self.calls = __import__("calls")
+
+    def executor(self, *arguments, **options):
+        executor = foundations.Executor(*arguments, **options)
+        self.addCleanup(executor.terminate_workers)
+        return executor
+
+    def check(self, text, name="driver.py"):
+        """Runs a script, which must succeed. Returns its lines."""
+        self.write("project/" + name, "place = {!r}\n".format(self.place) + textwrap.dedent(text))
+        if not self.HAS_CLOUDPICKLE:
+            self.write("project/cloudpickle.py", "raise ImportError")
+        return self.run_script(name, os.getcwd())
+
+    def until(self, is_done):
+        deadline = time.monotonic() + support.TIMEOUT_S
+        while not is_done():
+            self.assertLess(time.monotonic(), deadline, self.fnode("jobs"))
+            time.sleep(0.02)
+
+    def notes(self, name):
+        return self.read("place", name).split() if os.path.exists(self.path("place", name)) else []
+
+    def state(self, future):
+        return _client.default().job(future.job_id)["state"]
+
+    def datasets(self):
+        return _client.default().request("GET", "/datasets")["assets"]
+
+
+def result(future):
+    return future.result(support.TIMEOUT_S)
+
+
+@tiers.slow
+class Calls(Lab):
+    @tiers.gate
+    def test_calls_run_warm_on_all_nodes_and_fail_with_their_traceback(self):
+        with foundations.Executor(cpus=1, memory="64MiB", env={"SEED": 7}) as pool:
+            self.assertIsInstance(pool, concurrent.futures.Executor)
+            met = sorted(pool.map(self.calls.meet, [self.place] * 2, range(2), timeout=support.TIMEOUT_S))
+            self.assertEqual(met, [("one", "1", "7"), ("two", "1", "7")])
+            self.assertEqual(result(pool.submit(dict, fn=1, self=2)), {"fn": 1, "self": 2})
+            failed = pool.submit(self.calls.fail, "rate")
+            with self.assertRaisesRegex(KeyError, "rate") as caught:
+                result(failed)
+            self.assertRegex(str(caught.exception.__cause__), r'(?s)calls.py", line \d+, in fail.*KeyError')
+            job = _client.default().job(failed.job_id)
+            self.assertEqual((job["state"], job["memory_bytes"]), ("failed", 64 << 20))
+            self.assertEqual(list(pool.map(pow, range(1000), [2] * 2000)), [x * x for x in range(1000)])
+            self.assertEqual(next(iter(_client.default().request("GET", "/jobs")["jobs"]))["array"]["total"], 32)
+        with self.assertRaisesRegex(RuntimeError, "after shutdown"):
+            pool.submit(abs, 1)
+
+    def test_every_other_end_of_a_call_is_an_exception(self):
+        pool = self.executor()
+        for call, kind, text in (
+            ((self.calls.fail, "odd"), foundations.RemoteException, "Odd: ab"),
+            ((self.calls.die, "quietly"), foundations.RemoteException, "without a result.*fnode logs"),
+            ((self.calls.die, "by a signal"), foundations.RemoteException, "SIGKILL"),
+            ((sys.exit, 3), SystemExit, "3"),
+            ((threading.Lock,), foundations.RemoteException, "result cannot be sent back"),
+            ((len, (x for x in ())), foundations.SubmissionError, "cannot be sent"),
+        ):
+            error = pool.submit(*call).exception(support.TIMEOUT_S)
+            self.assertIsInstance(error, kind)
+            self.assertRegex(str(error), text)
+            if call[0] is self.calls.die:
+                self.assertIn("last words", str(error.__cause__))
+        results = pool.map(int, ["1", "2", "x", "4"], chunksize=4)
+        self.assertEqual((next(results), next(results)), (1, 2))
+        self.assertRaisesRegex(ValueError, "'x'", next, results)
+        self.assertEqual(list(pool.map(abs, [])), [])
+        endless = pool.map(abs, iter(lambda: -1, None), buffersize=2)
+        self.assertEqual([next(endless) for _ in range(3)], [1, 1, 1])
+        endless.close()
+        slow = self.executor(timeout=1).submit(time.sleep, 60)
+        self.assertRegex(str(slow.exception(support.TIMEOUT_S)), "time")
+        with self.assertRaises(concurrent.futures.TimeoutError):
+            next(pool.map(time.sleep, [60], timeout=0.1))
+
+    def test_bad_options_are_refused_at_once(self):
+        for options, kind, text in (
+            ({"max_workers": 0}, ValueError, "greater than 0"),
+            ({"gpu": 1}, TypeError, "did you mean 'gpus'"),
+            ({"memory": "much"}, foundations.ConfigurationError, "much"),
+            ({"array": "1-3"}, foundations.ConfigurationError, "use map"),
+        ):
+            with self.assertRaisesRegex(kind, text):
+                foundations.Executor(**options)
+        refused = self.executor(node="nowhere").submit(abs, 1).exception(support.TIMEOUT_S)
+        self.assertIsInstance(refused, foundations.SubmissionError)
+        with self.printed() as lines:
+            waiting = self.executor(gpus=1).submit(abs, 1)
+            self.until(lambda: any("does not fit" in text for text in foundations._console._printed))
+        self.assertTrue(waiting.cancel(), lines)
+
+    def test_waiting_calls_are_cancelled_and_running_ones_are_terminated(self):
+        pool = self.executor(node="one")
+        running = pool.submit(self.calls.hold, self.place, "running")
+        self.until(running.running)
+        waiting = [pool.submit(self.calls.hold, self.place, "waiting") for _ in range(3)]
+        self.until(lambda: all(future.job_id for future in waiting))
+        self.assertEqual((running.cancel(), waiting[1].cancel()), (False, True))
+        self.assertEqual(concurrent.futures.wait(waiting, 0).done, {waiting[1]})
+        self.until(lambda: len(list(_client.default().jobs(state="stopped"))) == 1)
+        pool.shutdown(wait=False, cancel_futures=True)
+        self.assertEqual([future.cancelled() for future in (running, *waiting)], [False, True, True, True])
+        self.until(lambda: len(list(_client.default().jobs(state="stopped"))) == 3)
+        pool.terminate_workers()
+        self.assertRaisesRegex(foundations.RemoteException, "stopped", result, running)
+        self.until(lambda: self.state(running) == "stopped")
+        self.assertEqual(self.notes("waiting"), [])
+
+    def test_max_workers_limits_the_jobs(self):
+        pool = self.executor(1)
+        first, second = (pool.submit(self.calls.hold, self.place, "held") for _ in range(2))
+        self.until(first.running)
+        self.assertIsNone(second.job_id)
+        self.write("place/go", "")
+        self.assertIn(result(second), self.NODES)
+
+    def test_large_values_travel_once_and_are_removed(self):
+        words, pool = [str(number) for number in range(50_000)], self.executor()
+        for _ in range(2):
+            self.assertEqual(result(pool.submit(self.calls.change, words, list(words), words)), ("0", "changed", 50_000))
+        self.assertEqual([dataset["versions"] for dataset in self.datasets()], [1])
+        words[0] = "new"
+        self.assertEqual(result(pool.submit(self.calls.change, [0], words, words))[0], "new")
+        # A large plan, a large pickle, and a large result.
+        noise = [os.urandom(20_000) for _ in range(20)]
+        self.assertEqual(list(pool.map(bytes, noise[:4])), noise[:4])
+        self.assertEqual(result(pool.submit(tuple, noise)), tuple(noise))
+        pool.shutdown()
+        self.assertEqual(self.datasets(), [])
+
+    def test_unused_and_abandoned_values_are_removed(self):
+        killed = self.executor()
+        result(killed.submit(len, "a" * 300_000))
+        with mock.patch.multiple(arguments, _ABANDONED_S=-1, _IDLE_S=-1):
+            pool = self.executor()
+            for letter in "bcb":
+                self.assertEqual(result(pool.submit(max, letter * 300_000)), letter)
+                self.until(lambda: not pool._pool._unfinished)
+                self.assertEqual([dataset["versions"] for dataset in self.datasets()], [1])
+
+
+@tiers.slow
+class Faults(Lab):
+    def test_a_call_survives_the_loss_of_its_node(self):
+        pool = self.executor()
+        futures = [pool.submit(self.calls.hold, self.place, "held") for _ in range(2)]
+        self.until(lambda: len(self.notes("held")) == 2)
+        self.kill("two")
+        self.write("place/go", "")
+        self.assertEqual([future.result(2 * support.TIMEOUT_S) for future in futures], ["one", "one"])
+
+    def test_a_call_runs_again_if_its_result_is_lost(self):
+        read, lost = outcome.read, [([], outcome.LostError("lost"))]
+        self.write("place/go", "")
+        with mock.patch.object(outcome, "read", lambda *job: lost.pop() if lost else read(*job)):
+            self.assertIn(result(self.executor().submit(self.calls.hold, self.place, "held")), self.NODES)
+        self.assertEqual(len(self.notes("held")), 2)
+
+    def test_calls_go_on_while_the_own_node_restarts(self):
+        future = self.executor(node="two").submit(self.calls.hold, self.place, "held")
+        self.until(future.running)
+        with self.printed():
+            self.fnode("shutdown")
+            self.write("place/go", "")
+            self.fnode("start", "--detach", "--listen", "127.0.0.1:0", "--api", "0", "--no-mdns")
+            self.assertEqual(result(future), "two")
+
+    def test_ctrl_c_stops_the_jobs(self):
+        text = "import calls, foundations\nfoundations.Executor().submit(calls.hold, {!r}, 'held').result()"
+        command = [sys.executable, self.write("project/driver.py", text.format(self.place))]
+        with subprocess.Popen(command, env=dict(os.environ, PYTHONPATH=support.SDK), stderr=subprocess.PIPE) as script:
+            self.until(lambda: self.notes("held"))
+            script.send_signal(signal.SIGINT)
+            self.assertIn(b"KeyboardInterrupt", script.communicate(timeout=support.TIMEOUT_S)[1])
+        self.until(lambda: [job["state"] for job in _client.default().jobs()] == ["stopped"])
+
+
+@tiers.slow
+class Scripts(Lab):
+    @tiers.gate
+    def test_functions_and_classes_of_a_script_and_the_cache_of_the_team(self):
+        script = """
+            import dataclasses, foundations, os, pathlib, time
+
+            @dataclasses.dataclass
+            class Point:
+                x: int
+
+            def moved(point):
+                return Point(point.x + len((pathlib.Path(__file__).parent / "data.txt").read_text())), __file__
+
+            @foundations.cache
+            def slow(x):
+                print("computed", x)
+                return x + 1
+
+            slow(1)
+            foundations._cache.storage.writer.flush()
+            with foundations.Executor() as pool:
+                point, file = pool.submit(moved, Point(1)).result()
+                assert point == Point(4) and file != os.path.abspath(__file__), (point, file)
+                for x in (1, 2, 2):
+                    future = pool.submit(slow, x)
+                    assert future.result() == x + 1
+                    print(foundations.Deployment(future.job_id).get_job_logs().split())
+            slow(2)
+        """
+        self.write("project/data.txt", "abc")
+        self.assertEqual(self.check(script), ["computed 1", "[]", "['computed', '2']", "[]"])
+
+    def test_a_script_in_a_folder_waits_for_its_calls_at_its_end(self):
+        self.write("project/code/helper.py", "def write(path):\n    open(path, 'w').close()")
+        script = """
+            import foundations, helper
+            if __name__ == "__main__":
+                foundations.Executor().submit(helper.write, place + "/written")
+        """
+        self.check(script, "code/driver.py")
+        self.assertEqual(os.listdir(self.place), ["written"])
+
+    def test_a_function_that_a_job_cannot_find_is_explained(self):
+        script = """
+            import foundations
+            if __name__ == "__main__":
+                def hidden():
+                    return 1
+                with foundations.Executor() as pool:
+                    for function in (hidden, lambda: 1):
+                        print(pool.submit(function).exception() or "runs")
+        """
+        lines = self.check(script)
+        self.assertEqual(len(lines), 2)
+        for line in lines:
+            self.assertRegex(line, "^runs$" if self.HAS_CLOUDPICKLE else "or install cloudpickle$")
+
+
+@tiers.slow
+class OptionsOfSubmit(Lab):
+    NODES = ("one",)
+
+    def test_options_arrive_in_the_job(self):
+        with self.printed():
+            first = foundations.submit(command="true", no_bundle=True, wait=True, project="p", name="first")
+            self.assertTrue(first.is_job_complete())
+            options = {"cpus": 0.5, "memory": "64MiB", "env": {"A": "b c"}, "node": "one", "after": first}
+            options.update(array=range(1, 3), timeout=90.5, retries=2, environment="exact", no_outputs=True)
+            job = _client.default().job(foundations.submit(command="true", follow=True, **options).job_name())
+            with self.assertRaises(SystemExit) as caught:
+                foundations.submit(command=["sh", "-c", "exit 7"], propagate=True)
+        self.assertEqual(caught.exception.code, 7)
+        self.assertNotIn("bundle", _client.default().job("first"))
+        shown = [job[key] for key in "state cpu_milli memory_bytes nodes indices timeout_s retries".split()]
+        self.assertEqual(shown, ["completed", 500, 64 << 20, ["one"], "1-2", 91, 2], json.dumps(job))
+        self.assertEqual((job["env"]["A"], job["after"][0]["job"]), ("b c", first.job_name()))
+
+
+if __name__ == "__main__":
+    unittest.main()
