@@ -7,7 +7,7 @@ import os
 import sys
 import time
 import zlib
-from typing import Any, Dict, List, Mapping, Optional, Sequence, Tuple, Union
+from typing import Any, Dict, List, Mapping, Optional, Sequence, Set, Tuple, Union
 
 from .. import _client, _console, _program
 from .._cache.storage import container
@@ -19,6 +19,7 @@ from .._stages import driver_script, serialization
 from .._sweeps import shipping
 from . import pickling, worker
 from .arguments import ArgumentStore
+from .pickling import Memo
 
 # Maximum size in bytes of a pickle that is a part of the plan of its array, and of a plan that is a variable.
 _PICKLE_MAX, _VARIABLE_MAX = 256 << 10, 32 << 10
@@ -29,9 +30,6 @@ _NOT_FOR_CALLS = {
     "no_outputs": "results are outputs, so remove it",
     **dict.fromkeys(["nodes", "processes", "engine"], "a call runs in one process, so use foundations.submit"),
 }
-
-# Large values by their identity, each with the name of its file. The value keeps its identity from being used again.
-Memo = Dict[int, Tuple[Any, str]]
 
 
 class Packed:
@@ -76,7 +74,7 @@ class Submitter:
         :param memo: the large values of earlier calls, if the caller knows that they have not changed.
         :raises SubmissionError: a value cannot be pickled.
         """
-        memo = {} if memo is None else memo
+        memo = memo or Memo()
         name = str(getattr(function, "__name__", type(function).__name__))
         shared = self._pack(function, memo)
         tasks = [Task(name, shared, self._pack(batch, memo)) for batch in batches]
@@ -85,28 +83,37 @@ class Submitter:
         return tasks
 
     def _pack(self, value: Any, memo: Memo) -> Packed:
-        references: Dict[int, Tuple[str, int]] = {}
-        script = getattr(sys.modules["__main__"], "__file__", None) or object()
+        # Each value is kept until the end, because another one could get its identity.
+        seen: Dict[int, Tuple[Any, Optional[Tuple[str, int]]]] = {}
+        script: Any = getattr(sys.modules["__main__"], "__file__", None) or object()
 
         def reference_to(part: Any) -> Any:
             if part is script and driver_script.is_inside(part, self._directory):
                 # `__file__` of a function that travels as code.
                 return os.path.relpath(os.path.realpath(part), self._directory).replace(os.sep, "/")
-            if id(part) not in references:
-                if id(part) not in memo or not self.arguments.use(memo[id(part)][1]):
-                    if not pickling.is_large(part):
-                        return None
-                    memo[id(part)] = part, self._store(pickling.pickled(part))
+            if id(part) not in seen:
+                if not pickling.may_be_shared(part):
+                    return None
+                name = self._file_of(part, memo)
                 # The number keeps equal values apart.
-                references[id(part)] = memo[id(part)][1], len(references)
-            return references[id(part)]
+                seen[id(part)] = part, (name, len(seen)) if name else None
+            return seen[id(part)][1]
 
         pickled = pickling.pickled(value, reference_to)
-        files, has_code = [name for name, _ in references.values()], b"cloudpickle." in pickled.data
+        files = [reference[0] for _, reference in seen.values() if reference]
+        has_code = b"cloudpickle." in pickled.data
         if pickled.bytes <= _PICKLE_MAX:
             return Packed(container.pack_pickled(pickled, (), {}).joined(), files, has_code)
         name = self._store(pickled)
         return Packed(name, [*files, name], has_code)
+
+    def _file_of(self, value: Any, memo: Memo) -> str:
+        """The name of the file of a value that is large, or that an earlier call had. Otherwise empty."""
+        name = memo.get(value)
+        if not (name and self.arguments.use(name)):
+            name = self._store(pickling.pickled(value)) if name is not None or pickling.is_large(value) else ""
+            memo.set(value, name)
+        return name
 
     def _store(self, pickled: container.PickledValue) -> str:
         return self.arguments.add(container.pack_pickled(pickled, (), {}))
@@ -118,10 +125,12 @@ class Submitter:
         """
         # Pickle stores an object once, so calls with the same function share it.
         same: Dict[Any, Any] = {}
+        script = driver_script.relative_path(self._directory)
         plan = {
             "tasks": [(same.setdefault(task.function.data, task.function.data), task.calls.data) for task in tasks],
             "versions": self.arguments.upload({file for task in tasks for file in task.files}),
-            "argv": sys.argv if driver_script.relative_path(self._directory) else [],
+            "script": script and script.replace(os.sep, "/"),
+            "argv": sys.argv if script else [],
             "path": self._own_path(),
             "loads_script": not pickling.has_cloudpickle(),
         }
@@ -156,7 +165,8 @@ class Submitter:
 
 def first_array(tasks: Sequence[Task]) -> int:
     """How many of the tasks fit into one array. At least one does."""
-    size, seen = 0, set()
+    size = 0
+    seen: Set[Union[bytes, str]] = set()
     for count, task in enumerate(tasks[:_ARRAY_MAX]):
         new = {task.function.data, task.calls.data} - seen
         size += sum(map(len, new))

@@ -13,7 +13,7 @@ from . import outcome
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Dict, List, Union
+    from typing import Any, Dict, List, Optional, Union
 
 # The plan of the array in Base64, or the version and the name of its file.
 VARIABLE = "FOUNDATIONS_CALLS"
@@ -59,6 +59,9 @@ def _receive() -> List[Any]:
     sys.argv[:] = plan["argv"] or sys.argv
     if plan["loads_script"]:
         driver_script.use_as_main()
+    elif plan["script"]:
+        # The cache looks there for the project of a class, and for the settings of packages.
+        sys.modules["__main__"].__file__ = os.path.abspath(plan["script"])
     task = plan["tasks"][int(os.environ.get("FNODE_ARRAY_INDEX", 0))]
     try:
         return [_load(data, plan["versions"]) for data in task]
@@ -67,6 +70,23 @@ def _receive() -> List[Any]:
             raise
         text = "{}; define it before the first call, and outside of the main block, or install cloudpickle"
         raise AttributeError(text.format(error)) from None
+
+
+def load_code(data: bytes, path: str, lines: Optional[List[str]]) -> Any:
+    """Returns the code of a function, with the path that its file has here. Pickles contain calls of this function."""
+    import marshal
+
+    path = path if path.startswith("<") else os.path.abspath(path)
+    if lines is not None:
+        import linecache
+
+        linecache.cache[path] = (0, None, lines, path)
+
+    def moved(code: Any) -> Any:
+        inner = tuple(moved(value) if type(value) is type(code) else value for value in code.co_consts)
+        return code.replace(co_filename=path, co_consts=inner)
+
+    return moved(marshal.loads(data))
 
 
 def _load(data: Union[bytes, str], versions: Dict[str, str]) -> Any:
