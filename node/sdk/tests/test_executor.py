@@ -190,7 +190,8 @@ class Calls(Lab):
     def test_large_values_travel_once_and_are_removed(self):
         words, pool = [str(number) for number in range(50_000)], self.executor()
         for _ in range(2):
-            self.assertEqual(result(pool.submit(self.calls.change, words, list(words), words)), ("0", "changed", 50_000))
+            changed = result(pool.submit(self.calls.change, words, list(words), words))
+            self.assertEqual(changed, ("0", "changed", 50_000))
         self.assertEqual([dataset["versions"] for dataset in self.datasets()], [1])
         words[0] = "new"
         self.assertEqual(result(pool.submit(self.calls.change, [0], words, words))[0], "new")
@@ -282,11 +283,11 @@ class Scripts(Lab):
         self.assertEqual(self.check(script), ["computed 1", "[]", "['computed', '2']", "[]"])
 
     def test_a_script_in_a_folder_waits_for_its_calls_at_its_end(self):
-        self.write("project/code/helper.py", "def write(path):\n    open(path, 'w').close()")
+        self.write("project/code/helper.py", "def write(path, _):\n    open(path, 'w').close()")
         script = """
             import foundations, helper
             if __name__ == "__main__":
-                foundations.Executor().submit(helper.write, place + "/written")
+                foundations.Executor().submit(helper.write, place + "/written", bytes(1 << 20))
         """
         self.check(script, "code/driver.py")
         self.assertEqual(os.listdir(self.place), ["written"])

@@ -10,7 +10,7 @@ import threading
 import time
 from contextlib import suppress
 from types import SimpleNamespace
-from typing import Any, Callable, Dict, Iterable, Optional, Set
+from typing import Any, Callable, Dict, Iterable, Set
 
 from .. import _client, _console, _program
 from .._cache.storage.container import Container
@@ -41,7 +41,8 @@ class ArgumentStore:
         self._project = project
         self._lock = threading.Lock()
         self._files: Dict[str, _File] = {}
-        self._directory: Optional[tempfile.TemporaryDirectory[str]] = None
+        # Python would remove a `TemporaryDirectory` at its exit, before the last calls are sent.
+        self._directory = ""
         self._prefix = ""
 
     def add(self, content: Container) -> str:
@@ -51,8 +52,8 @@ class ArgumentStore:
         name = digest.hexdigest()
         with self._lock:
             if name not in self._files:
-                self._directory = self._directory or tempfile.TemporaryDirectory(prefix="foundations-")
-                with open(os.path.join(self._directory.name, name), "wb") as file:
+                self._directory = self._directory or tempfile.mkdtemp(prefix="foundations-")
+                with open(os.path.join(self._directory, name), "wb") as file:
                     content.write_to(file)
                 self._files[name] = _File()
             self._files[name].users += 1
@@ -75,15 +76,16 @@ class ArgumentStore:
         """Sends the values that the cluster does not have yet. Returns the version of each one."""
         new = [name for name in names if not self._files[name].version]
         if new:
-            assert self._directory is not None
-            staged = self._directory.name
-            with tempfile.TemporaryDirectory(dir=staged) as folder:
+            folder = tempfile.mkdtemp(dir=self._directory)
+            try:
                 for name in new:
-                    _link(os.path.join(staged, name), os.path.join(folder, name))
+                    _link(os.path.join(self._directory, name), os.path.join(folder, name))
                 version = self._add_version(folder)
+            finally:
+                shutil.rmtree(folder, ignore_errors=True)
             for name in new:
                 self._files[name].version = version
-                os.remove(os.path.join(staged, name))
+                os.remove(os.path.join(self._directory, name))
             self._remove(lambda file: file.users == 0 and time.monotonic() - file.released_at > _IDLE_S)
         return {name: self._files[name].version for name in names}
 
@@ -91,8 +93,8 @@ class ArgumentStore:
         """Removes the values from this machine, and from the cluster."""
         if not keeps_versions:
             self._remove(lambda file: True)
-        if self._directory is not None:
-            self._directory.cleanup()
+        if self._directory:
+            shutil.rmtree(self._directory, ignore_errors=True)
 
     def _add_version(self, folder: str) -> str:
         client = _client.default()

@@ -63,7 +63,7 @@ class Executor(concurrent.futures.Executor):
             sender = submitter.Submitter("Executor", dict(options, cpus=cpus, gpus=gpus, memory=memory))
             self._pool = Pool(sender, max_workers)
             # The calls of an executor that nobody refers to go on.
-            weakref.finalize(self, self._pool.close).atexit = False
+            weakref.finalize(self, self._pool.close).atexit = False  # type: ignore[misc]
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> concurrent.futures.Future[T]:
         """Runs ``fn(*args, **kwargs)`` in a job, with the arguments as they are now.

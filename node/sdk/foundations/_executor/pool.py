@@ -10,6 +10,7 @@ import threading
 from collections import Counter
 from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
+from itertools import islice
 from typing import Any, Dict, List, Optional, Set, Tuple
 
 from .. import _client
@@ -63,8 +64,10 @@ class Pool:
         self._ended: queue.SimpleQueue[Optional[Tuple[_Entry, str, str]]] = queue.SimpleQueue()
         self._is_closed, self._is_done, self._pid = False, threading.Event(), os.getpid()
         self._watch = Watch(self._accepted_jobs, self._on_state)
-        for target in (self._send_all, *[self._collect_all] * _COLLECTORS):
-            threading.Thread(target=target, name="foundations-executor", daemon=True).start()
+        targets = (self._send_all, *[self._collect_all] * _COLLECTORS)
+        self._threads = [threading.Thread(target=target, name="foundations-pool", daemon=True) for target in targets]
+        for thread in self._threads:
+            thread.start()
         atexit.register(self._on_exit)
 
     def check_open(self) -> None:
@@ -93,11 +96,13 @@ class Pool:
             self._changed.notify()
 
     def join(self) -> None:
-        """Waits until a closed pool has ended. Ctrl-C stops the jobs."""
+        """Waits until a closed pool has ended, with the callbacks of its futures. Ctrl-C stops the jobs."""
         try:
-            # On Windows, Ctrl-C does not interrupt a wait without a limit.
-            while not self._is_done.wait(1):
-                pass
+            # A callback would wait for itself.
+            for thread in () if threading.current_thread() in self._threads else self._threads:
+                # On Windows, Ctrl-C does not interrupt a wait without a limit.
+                while thread.is_alive():
+                    thread.join(1)
         except KeyboardInterrupt:
             self.terminate()
             raise
@@ -188,8 +193,7 @@ class Pool:
         self._watch.close()
         for _ in range(_COLLECTORS):
             self._ended.put(None)
-        with suppress(OSError):
-            self.submitter.arguments.close()
+        self.submitter.arguments.close()
         self._is_done.set()
         atexit.unregister(self._on_exit)
 
@@ -200,7 +204,7 @@ class Pool:
         return min(len(self._waiting), self._limit - len(self._jobs))
 
     def _next_array(self) -> Tuple[str, List[_Entry]]:
-        group, entries = submitter.new_group(), list(self._waiting)[: self._room()]
+        group, entries = submitter.new_group(), list(islice(self._waiting, self._room()))
         entries = entries[: submitter.first_array([entry.task for entry in entries])]
         for job, entry in zip(submitter.job_ids(group, len(entries)), entries):
             del self._waiting[entry]
@@ -247,7 +251,8 @@ class Pool:
             return
         group = job.partition("/")[0]
         with self._changed:
-            if isinstance(error, outcome.LostError) and entry.repeats < _REPEATS_MAX and self._jobs.pop(job, None):
+            if isinstance(error, outcome.LostError) and entry.repeats < _REPEATS_MAX and job in self._jobs:
+                del self._jobs[job]
                 entry.repeats += 1
                 entry.future.job_id, entry.is_accepted, entry.is_collected = None, False, False
                 self._waiting[entry] = None
