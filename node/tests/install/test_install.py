@@ -26,7 +26,7 @@ IS_RELEASE = os.environ.get("FNODE_TEST_PROFILE") == "release"
 # The repository in docs/install.md.
 EXAMPLE_URL = "file:///path/to/fnode"
 TIMEOUT_S = 3600
-IMPORTS = "import foundations, foundations_contrib, foundations_orbit, foundations_production, lab_client"
+IMPORTS = "import foundations, foundations_contrib, foundations_orbit, foundations_production, hydra_plugins, lab_client"
 JOB = f"{IMPORTS}\nfoundations.log_metric('loss', 0.5)\nprint('trained')\n"
 
 

@@ -25,6 +25,7 @@ use exec::file_stats::{self, FileStat, FileStats};
 #[include = "foundations_contrib/*"]
 #[include = "foundations_orbit/*"]
 #[include = "foundations_production/*"]
+#[include = "hydra_plugins/*"]
 #[include = "lab_client/*"]
 #[exclude = "*.pyc"]
 struct Package;
@@ -238,6 +239,7 @@ mod tests {
             "foundations_contrib/utils.py",
             "foundations_orbit/__init__.py",
             "foundations_production/__init__.py",
+            "hydra_plugins/fnode_launcher.py",
         ] {
             assert!(place.join(name).is_file(), "{name}");
         }
