@@ -232,6 +232,10 @@ def client_tests(is_thorough):
     yield tool("receivers", tier=THOROUGH)
     more = {"needs": (*BUILT, "install receivers"), "strict": False, "tier": THOROUGH}
     yield sdk_tests("Hydra, W&B and PyYAML", TARGET / "receivers" / "bin" / "python", ["with_receivers"], **more)
+    yield tool("executors", tier=THOROUGH)
+    more = {"needs": (*BUILT, "install executors"), "strict": False, "tier": THOROUGH}
+    python = TARGET / "executors" / "bin" / "python"
+    yield sdk_tests("the executor with joblib, Hydra and submitit", python, ["with_executors"], **more)
     yield from modules_of("node/tests/gateway", "gateway of services", ["requests"])
     yield tool("sshd", "it cannot be installed, so ssh is not tested", tier=THOROUGH)
     for step in modules_of("node/tests/sessions", "sessions", ["commands"]):
