@@ -179,6 +179,17 @@ class Calls(Lab):
         self.until(lambda: self.state(running) == "stopped")
         self.assertEqual(self.notes("waiting"), [])
 
+    def test_many_cancelled_calls_need_few_requests(self):
+        stop = self.enter(mock.patch.object(_client.Client, "stop", autospec=True, side_effect=_client.Client.stop))
+        pool = self.executor()
+        with self.assertRaises(concurrent.futures.TimeoutError):
+            results = pool.map(time.sleep, [60] * 1000, chunksize=1, timeout=0)
+            self.until(lambda: _client.default().request("GET", "/jobs")["jobs"])
+            next(results)
+        pool.terminate_workers()
+        self.until(lambda: not list(_client.default().jobs(state="unfinished")))
+        self.assertLess(stop.call_count, 100)
+
     def test_max_workers_limits_the_jobs(self):
         pool = self.executor(1)
         first, second = (pool.submit(self.calls.hold, self.place, "held") for _ in range(2))

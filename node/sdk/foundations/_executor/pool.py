@@ -24,8 +24,14 @@ from .watch import DELETED, ENDED, Watch
 _COLLECTORS = 4
 # How often a call is submitted again because its result was lost with its node.
 _REPEATS_MAX = 3
+# Number of single jobs that are stopped before the others are looked at again.
+_SINGLE_STOPS = 8
 # Maximum time in seconds that an interrupted program waits until its jobs are asked to stop.
 _STOP_MAX_S = 10.0
+
+
+def _group(job: str) -> str:
+    return job.partition("/")[0]
 
 
 class JobFuture(Future):  # type: ignore[type-arg]
@@ -183,11 +189,12 @@ class Pool:
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._to_stop or self._room() or self._has_ended())
-                stopped, self._to_stop = self._to_stop, []
+                stopped = self._next_stops()
                 group, entries = self._next_array()
                 if not stopped and not entries:
                     break
-            self._stop(stopped)
+            for job in stopped:
+                self._stop(job)
             if entries:
                 self._send(group, entries)
         self._watch.close()
@@ -227,13 +234,18 @@ class Pool:
             if connection is None or connection is not self._watch.connection:
                 self._watch.compare_soon()
 
-    def _stop(self, jobs: List[str]) -> None:
-        with self._changed:
-            needed = {job.partition("/")[0] for job in self._jobs}
-        # One request stops the rest of an array.
-        for job in dict.fromkeys(job if job.partition("/")[0] in needed else job.partition("/")[0] for job in jobs):
-            with suppress(DaemonError):
-                _retry(lambda job=job: _client.default().stop(job))  # type: ignore[misc]
+    def _next_stops(self) -> List[str]:
+        """One request stops the rest of an array. So only a few single jobs are chosen, while more may be cancelled."""
+        if not self._to_stop:
+            return []
+        groups = {_group(job) for job in self._to_stop} - {_group(job) for job in self._jobs}
+        single = [job for job in self._to_stop if _group(job) not in groups]
+        self._to_stop = single[_SINGLE_STOPS:]
+        return [*groups, *single[:_SINGLE_STOPS]]
+
+    def _stop(self, job: str) -> None:
+        with suppress(DaemonError):
+            _retry(lambda: _client.default().stop(job))
 
     def _collect_all(self) -> None:
         while (ended := self._ended.get()) is not None:
@@ -249,7 +261,7 @@ class Pool:
             # The next comparison reports the job again.
             entry.is_collected = False
             return
-        group = job.partition("/")[0]
+        group = _group(job)
         with self._changed:
             if isinstance(error, outcome.LostError) and entry.repeats < _REPEATS_MAX and job in self._jobs:
                 del self._jobs[job]
