@@ -28,8 +28,8 @@ class FnodeBackend(AutoBatchingMixin, ParallelBackendBase):
     default_n_jobs = -1
     supports_retrieve_callback = True
     supports_timeout = True
-    # In seconds. The start of a job takes some hundredths of a second.
-    MIN_IDEAL_BATCH_DURATION, MAX_IDEAL_BATCH_DURATION = 0.5, 5.0
+    # In seconds. A job starts in some hundredths of a second, and its first call can take a tenth more.
+    MIN_IDEAL_BATCH_DURATION, MAX_IDEAL_BATCH_DURATION = 1.0, 10.0
 
     def __init__(self, nesting_level: Optional[int] = None, **options: Any) -> None:
         super().__init__(nesting_level=nesting_level)
