@@ -102,11 +102,24 @@ class FnodeJob(core.Job):
             Deployment(_own_id(self.job_id)).wait_for_deployment_to_complete(60, log_output=False)
             self.watcher.get_info(self.job_id, "force")
 
+    def exception(self) -> Any:
+        """The task that has failed comes before those that were stopped because of it."""
+        if self.num_tasks == 1:
+            return super().exception()
+        errors = filter(None, (self.task(number).exception() for number in range(self.num_tasks)))
+        return min(errors, key=lambda error: isinstance(error, utils.UncompletedJobError), default=None)
+
+    def results(self) -> List[Any]:
+        """The result of each task."""
+        if self.num_tasks > 1 and (error := self.exception()):
+            raise error
+        return list(super().results())
+
     def _get_outcome_and_result(self) -> Tuple[str, Any]:
         from foundations._executor import outcome
 
         if not self.paths.result_pickle.exists():
-            results, error = outcome.read(_own_id(self.job_id), "completed")
+            results, error = outcome.read(_own_id(self.job_id), "completed", self.task_id)
             self._copy_log()
             if error is None:
                 stored = "success", results[0]
@@ -125,15 +138,15 @@ class FnodeJob(core.Job):
         return super()._get_logs_string(name)  # type: ignore[no-any-return]
 
     def _copy_log(self) -> None:
-        """A job has one log for both streams."""
+        """A job has one log for both streams. Its first task gets that of the first node."""
         from foundations import RefusedError, _client
 
+        self.paths.folder.mkdir(parents=True, exist_ok=True)
         try:
-            log = _client.default().log(_own_id(self.job_id))
+            log = b"" if self.task_id else _client.default().log(_own_id(self.job_id))
         except RefusedError:
             # The job has not started.
             return
-        self.paths.folder.mkdir(parents=True, exist_ok=True)
         for path in (self.paths.stdout, self.paths.stderr):
             path.write_bytes(log)
 
@@ -182,12 +195,10 @@ class FnodeExecutor(core.Executor):
     def _options(self, can_continue: bool) -> Dict[str, Any]:
         """The options of ``fnode submit``. Those that the user has given by their own names win."""
         given = {name: value for name, value in self.parameters.items() if value is not None}
-        if given.pop("nodes", 1) != 1 or given.pop("tasks_per_node", 1) != 1:
-            hint = 'use foundations.submit with nodes and processes, or cluster="local"'
-            raise ValueError(f"a job of submitit has one task on one node in fnode; {hint}")
-        for name in ("stderr_to_stdout", "array_parallelism"):
+        tasks = given.get("tasks_per_node", 1)
+        for name in ("nodes", "tasks_per_node", "stderr_to_stdout", "array_parallelism"):
             given.pop(name, None)
-        options = {"cpus": given.pop("cpus_per_task", None), "gpus": given.pop("gpus_per_node", None)}
+        options = {"cpus": given.pop("cpus_per_task", 1) * tasks, "gpus": given.pop("gpus_per_node", None)}
         if gigabytes := given.pop("mem_gb", None):
             options["memory"] = f"{math.ceil(gigabytes * 1024)}MiB"
         if minutes := given.pop("timeout_min", None):
@@ -202,17 +213,19 @@ class FnodeExecutor(core.Executor):
         from foundations._executor import submitter
 
         can_continue = any(hasattr(delayed.function, "checkpoint") for delayed in delayed_submissions)
-        options = self._options(can_continue)
-        sender = submitter.Submitter("update_parameters", options)
+        nodes, processes = self.parameters.get("nodes") or 1, self.parameters.get("tasks_per_node") or 1
+        ranks = {"nodes": nodes, "processes": processes} if nodes * processes > 1 else None
+        sender = submitter.Submitter("update_parameters", self._options(can_continue), ranks)
         jobs: List[Any] = []
         try:
             for delayed in delayed_submissions:
                 delayed.set_timeout(sender.job["timeout_s"] / 60, sender.job["retries"])
             tasks = sender.pack(run, [[((delayed,), {})] for delayed in delayed_submissions])
             while tasks:
-                group, count = submitter.new_group(), submitter.first_array(tasks)
+                group, count = submitter.new_group(), 1 if ranks else submitter.first_array(tasks)
                 sender.send(group, tasks[:count], self.parameters.get("array_parallelism"))
-                jobs += [FnodeJob(self.folder, job.replace("/", "_")) for job in submitter.job_ids(group, count)]
+                for job in submitter.job_ids(group, count):
+                    jobs.append(FnodeJob(self.folder, job.replace("/", "_"), range(nodes * processes)))
                 tasks = tasks[count:]
         finally:
             sender.arguments.close(keeps_versions=True)
@@ -229,7 +242,7 @@ class FnodeJobEnvironment(job_environment.JobEnvironment):
         "job_id": "FNODE_GROUP_ID",
         "array_task_id": "FNODE_ARRAY_INDEX",
         "num_tasks": "WORLD_SIZE",
-        "num_nodes": "PET_NNODES",
+        "num_nodes": "FNODE_NODES",
         "node": "NODE_RANK",
         "global_rank": "RANK",
         "local_rank": "LOCAL_RANK",
@@ -239,6 +252,11 @@ class FnodeJobEnvironment(job_environment.JobEnvironment):
     def array_job_id(self) -> Optional[str]:
         """The id of the array, or None."""
         return None if self.array_task_id is None else str(self.raw_job_id)
+
+    @property
+    def hostnames(self) -> List[str]:
+        """Only the address of the first node, which is where the tasks meet."""
+        return [os.environ.get("MASTER_ADDR") or self.hostname]
 
     def _handle_signals(self, paths: Any, submission: Any) -> None:
         handler = job_environment.SignalHandler(self, paths, submission)
@@ -254,7 +272,7 @@ class FnodeJobEnvironment(job_environment.JobEnvironment):
                 raise
 
         # The node stops or moves the job, and knows whether it runs again.
-        if hasattr(submission.function, "checkpoint"):
+        if hasattr(submission.function, "checkpoint") and self.global_rank == 0:
             signal.signal(signal.SIGTERM, save_and_exit)
 
     def _requeue(self, countdown: int) -> None:
@@ -283,7 +301,7 @@ def run(delayed: Any) -> Any:
             raise utils.FailedJobError("the first attempt has failed:\n" + earlier)
         return delayed.result()
     except Exception:
-        if earlier is None and hasattr(delayed.function, "checkpoint"):
+        if earlier is None and hasattr(delayed.function, "checkpoint") and environment.num_tasks == 1:
             # After a failure that follows a restore, the node tries the checkpoint before. So both need the file.
             for ending in ("", "\n"):
                 failure.write_text(traceback.format_exc() + ending, "utf-8")

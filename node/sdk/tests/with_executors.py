@@ -233,6 +233,23 @@ class Submitit(Lab):
         """
         self.assertEqual(self.check(script), ["2"])
 
+    def test_tasks_run_together_on_several_nodes(self):
+        script = """
+            import foundations.submitit, os, submitit
+
+            def task(failing):
+                own, ranks = submitit.JobEnvironment(), submitit.helpers.TorchDistributedEnvironment()
+                assert own.global_rank != failing, "this task fails"
+                return own.global_rank, own.node, own.local_rank, own.num_nodes, ranks.world_size, ranks.master_addr
+
+            executor = submitit.AutoExecutor("logs", cluster="fnode")
+            executor.update_parameters(nodes=2, tasks_per_node=2, fnode_cpus=1)
+            good, bad = executor.map_array(task, [None, 3])
+            assert good.results() == [(n, n // 2, n % 2, 2, 4, "127.0.0.1") for n in range(4)], good.results()
+            print(type(bad.exception()).__name__, "this task fails" in str(bad.exception()))
+        """
+        self.assertEqual(self.check(script), ["FailedJobError True"])
+
     def test_submitit_finds_the_entry_points_of_the_wheel(self):
         import tomllib
 

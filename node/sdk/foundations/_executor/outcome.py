@@ -30,6 +30,11 @@ class LostError(RemoteException):
     """The job has completed, but no reachable node has its outputs."""
 
 
+def file_of(rank: int) -> str:
+    """The name of the outcome of one process. Only submitit starts several in one job."""
+    return FILE.replace(".", f"-{rank}.") if rank else FILE
+
+
 def write(path: str, results: List[Any], error: Optional[BaseException]) -> None:
     """:raises RemoteException: a result cannot be pickled, and there is no `error`."""
     failure = None if error is None else _describe(error)
@@ -59,14 +64,14 @@ def _describe(error: BaseException) -> Tuple[bytes, str, str]:
     return data, traceback.format_exception_only(type(error), error)[-1].strip(), text
 
 
-def read(job_id: str, state: str) -> Outcome:
+def read(job_id: str, state: str, rank: int = 0) -> Outcome:
     """The results of a job that has ended, and the exception that follows them. Raises only `DaemonError`."""
     from .. import _client
     from .._jobs.deployment import _retry
 
     def download() -> Any:
         data = bytearray()
-        for piece in _client.default().download(f"/jobs/{_client.segment(job_id)}/files/{FILE}"):
+        for piece in _client.default().download(f"/jobs/{_client.segment(job_id)}/files/{file_of(rank)}"):
             data += piece
         return data
 
@@ -74,7 +79,7 @@ def read(job_id: str, state: str) -> Outcome:
         data = _retry(download) if state in ("completed", "failed") else None
     except DaemonError as reason:
         # This request fails if it is this node that does not answer.
-        if _client.default().job(job_id)["state"] == "completed" and not _lacks_file(job_id):
+        if _client.default().job(job_id)["state"] == "completed" and not _lacks_file(job_id, file_of(rank)):
             return [], LostError(f"the result of job {job_id} cannot be read: {reason}")
         data = None
     if data is None:
@@ -86,7 +91,7 @@ def read(job_id: str, state: str) -> Outcome:
     return results, failure and _restore(job_id, *failure)
 
 
-def _lacks_file(job_id: str) -> bool:
+def _lacks_file(job_id: str, name: str) -> bool:
     """Whether the job is known to have written no outcome, as after ``os._exit(0)``."""
     from .. import _client
 
@@ -94,7 +99,7 @@ def _lacks_file(job_id: str) -> bool:
         files = _client.default().request("GET", f"/jobs/{_client.segment(job_id)}/files")["files"]
     except DaemonError:
         return False
-    return all(file["path"] != FILE for file in files)
+    return all(file["path"] != name for file in files)
 
 
 def _restore(job_id: str, data: bytes, line: str, text: str) -> BaseException:

@@ -51,15 +51,18 @@ class Submitter:
     """Sends the working directory once, and then any number of tasks.
 
     :param options: options of ``fnode submit``.
+    :param ranks: the options ``nodes`` and ``processes``, if each call runs in several processes.
     :raises TypeError, ConfigurationError, NoDaemonError, SubmissionError: like `foundations.submit`.
     """
 
-    def __init__(self, caller: str, options: Mapping[str, Any]) -> None:
+    def __init__(self, caller: str, options: Mapping[str, Any], ranks: Optional[Dict[str, int]] = None) -> None:
         options = submit_options.check(caller, options)
         for name in _NOT_FOR_CALLS.keys() & options.keys():
             raise ConfigurationError(f"{caller} does not take {name}; {_NOT_FOR_CALLS[name]}")
-        values, words = submit_options.convert(caller, options)
-        if "warm" not in options:
+        values, words = submit_options.convert(caller, {**options, **(ranks or {})})
+        if ranks:
+            words.append(f"--env={worker.RANKS_VARIABLE}=1")
+        elif "warm" not in options:
             words.insert(0, "--env=FNODE_WARM=auto")
         self._directory = os.getcwd()
         body = dict(submission(shipping.command_task(["python", "-m", __package__]), values), options=words)

@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 # The plan of the array in Base64, or the version and the name of its file.
 VARIABLE = "FOUNDATIONS_CALLS"
+# Set if each call runs in several processes.
+RANKS_VARIABLE = "FOUNDATIONS_CALLS_RANKS"
 
 _is_worker = False
 
@@ -36,7 +38,8 @@ def main() -> None:
     """Stores the results of the calls up to the first exception. Raises that, so that the job fails, too."""
     global _is_worker
     _is_worker = True
-    path, pid = os.path.abspath(outcome.FILE), os.getpid()
+    rank = int(os.environ.get("RANK", 0)) if os.environ.pop(RANKS_VARIABLE, "") else 0
+    path, pid = os.path.abspath(outcome.file_of(rank)), os.getpid()
     results: List[Any] = []
     try:
         function, calls = _receive()
