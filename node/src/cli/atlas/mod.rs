@@ -13,6 +13,7 @@ mod job_config;
 mod job_values;
 mod monitor_times;
 mod params;
+mod plan;
 mod queue;
 mod retrieve;
 mod scaffold;

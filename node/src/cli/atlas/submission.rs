@@ -103,11 +103,16 @@ struct JobRequest {
 
 impl JobRequest {
     /// Adds the options for the configured image, unless the caller has chosen one.
-    async fn with_image(mut self, client: &mut Client, console: Console) -> Result<Self, CliError> {
+    async fn with_image(self, client: &mut Client, console: Console) -> Result<Self, CliError> {
+        let has_engine = self.image.is_some() && super::worker_image::has_engine(client).await?;
+        self.with_image_if(has_engine, console)
+    }
+
+    fn with_image_if(mut self, has_engine: bool, console: Console) -> Result<Self, CliError> {
         if self.options.iter().any(|option| option.starts_with("--image=")) {
             self.options.push("--no-entrypoint".to_owned());
         } else if let Some(image) = &self.image {
-            self.options.extend(super::worker_image::options(client, image, console).await?);
+            self.options.extend(super::worker_image::options(image, has_engine, console)?);
         }
         Ok(self)
     }
@@ -153,10 +158,7 @@ impl Submission {
     ) -> Result<SubmittedJob, AtlasError> {
         let places = ConfigDirs::of_process();
         let config = self.task.config_file(&places)?;
-        let is_local = match &self.task {
-            AtlasTask::Script { environment, .. } => is_local(environment, config.as_deref())?,
-            _ => false,
-        };
+        let is_local = self.task.is_local(config.as_deref())?;
         let stores = self.stores(&places, config.as_deref(), console)?;
         let task = self.task.clone();
         let request = self.into_request(directory, stores, console)?.with_image(client, console).await?;
@@ -168,6 +170,27 @@ impl Submission {
             AtlasTask::Stages { .. } => format!("Job '{id}' deployed in project '{project}'."),
         });
         Ok(SubmittedJob { id, project, is_local })
+    }
+
+    /// Does what [`Self::submit`] does without a daemon, or [`Self::prepare`] for a template. Returns the arguments for
+    /// `fnode submit`, and whether the caller waits for the job.
+    pub(super) fn plan(
+        self,
+        directory: &Path,
+        is_template: bool,
+        has_engine: bool,
+        console: Console,
+    ) -> Result<(SubmitArgs, bool), AtlasError> {
+        let places = ConfigDirs::of_process();
+        let config = self.task.config_file(&places)?;
+        let is_local = self.task.is_local(config.as_deref())?;
+        let stores = self.stores(&places, config.as_deref(), console)?;
+        let mut request = self.into_request(directory, stores, console)?.with_image_if(has_engine, console)?;
+        request.params = request.params.take().filter(|_| !is_template);
+        if let Some(params) = &request.params {
+            write_parameters(&request.directory, params)?;
+        }
+        Ok((arguments(&request)?, is_local))
     }
 
     /// The object stores for the job. A configuration that was chosen for it replaces those of the process.
@@ -233,6 +256,11 @@ impl AtlasTask {
             Self::Script { environment, .. } => places.environment(environment),
             Self::Stages { .. } => places.environment("scheduler"),
         }
+    }
+
+    /// Whether the caller waits for the end of the job.
+    fn is_local(&self, config: Option<&Path>) -> Result<bool, ConfigError> {
+        if let Self::Script { environment, .. } = self { is_local(environment, config) } else { Ok(false) }
     }
 
     /// The command as the node runs it. `configured` is the entrypoint in `job.config.yaml`.

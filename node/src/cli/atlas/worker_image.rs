@@ -9,11 +9,16 @@ use crate::cli::error::CliError;
 /// Registries of the workers of Atlas. They no longer exist, and these images contained only Python and Foundations.
 const FORMER_REGISTRIES: [&str; 2] = ["us.gcr.io/atlas-ce/", "us.gcr.io/dessa-atlas/"];
 
+/// Whether a node of the cluster can run containers.
+pub(super) async fn has_engine(client: &mut Client) -> Result<bool, CliError> {
+    Ok(!client.get::<Images>("/images").await?.nodes_with_engine.is_empty())
+}
+
 /// The options of `fnode submit` for the image. Without an engine there are none, so that old projects still run.
-pub(super) async fn options(client: &mut Client, image: &str, console: Console) -> Result<Vec<String>, CliError> {
+pub(super) fn options(image: &str, has_engine: bool, console: Console) -> Result<Vec<String>, CliError> {
     let why = if FORMER_REGISTRIES.iter().any(|registry| image.starts_with(registry)) {
         "it is a worker of Atlas, which fnode replaces"
-    } else if client.get::<Images>("/images").await?.nodes_with_engine.is_empty() {
+    } else if !has_engine {
         "no node has Podman or Docker"
     } else {
         parse_name(image).map_err(CliError::Refused)?;

@@ -7,7 +7,7 @@ pub(crate) mod bundle_warnings;
 pub(crate) mod checkout;
 mod launchers;
 pub(crate) mod package_files;
-mod slips;
+pub(crate) mod slips;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -28,9 +28,7 @@ use active_environment::ActiveEnvironment;
 use api::error::ErrorCode;
 use api::job::{JobDetails, JobStatus};
 use api::node::NodeInfo;
-use api::submit::{
-    CACHE_MODE, DependencyInfo, EnvironmentInfo, SubmitRequest, SubmitResponse, WARM_START, check_project,
-};
+use api::submit::{CACHE_MODE, DependencyInfo, SubmitRequest, SubmitResponse, WARM_START, check_project};
 use bundle::Sent;
 use objects::VARIABLES;
 
@@ -130,12 +128,7 @@ pub(crate) async fn prepare_job(
         request.checkout.clone_from(&bundle.checkout);
         slips::warn(&args.dir, &args.command);
         active_environment::SUBMITTED_DIR.get_or_init(|| args.dir.clone());
-        let environment = match &args.packages {
-            Some(path) => Some(bundle.packages.named(path, args.environment)?),
-            None if args.no_env => None,
-            None => bundle.packages.choose(args.environment, is_quiet || args.image.is_some()),
-        };
-        request.environment = environment.map(|found| EnvironmentInfo { python: request.python.clone(), ..found });
+        request.environment = bundle.packages.for_job(args, &request.python, is_quiet)?;
         sent = Some(bundle);
     }
     Ok((request, sent))

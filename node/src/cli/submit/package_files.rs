@@ -8,6 +8,7 @@ use proto::Manifest;
 use proto::blob::FileKind;
 
 use super::active_environment::REQUIREMENTS_FILE;
+use crate::cli::args::SubmitArgs;
 use crate::cli::error::CliError;
 use crate::cli::output::say;
 
@@ -48,6 +49,21 @@ impl PackageFiles {
             _ => None,
         });
         Self { dir: dir.to_owned(), files: files.collect() }
+    }
+
+    /// The environment that the options of `fnode submit` ask for.
+    pub(crate) fn for_job(
+        &self,
+        args: &SubmitArgs,
+        python: &str,
+        is_quiet: bool,
+    ) -> Result<Option<EnvironmentInfo>, CliError> {
+        let environment = match &args.packages {
+            Some(path) => Some(self.named(path, args.environment)?),
+            None if args.no_env => None,
+            None => self.choose(args.environment, is_quiet || args.image.is_some()),
+        };
+        Ok(environment.map(|found| EnvironmentInfo { python: python.to_owned(), ..found }))
     }
 
     /// The environment of the file that the user has named.
