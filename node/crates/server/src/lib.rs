@@ -23,6 +23,7 @@ mod explain;
 mod handlers;
 mod http;
 mod images;
+mod laptops;
 mod lookup;
 mod mlflow;
 pub mod near;

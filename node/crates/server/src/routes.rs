@@ -171,7 +171,7 @@ pub enum ResponseKind {
 }
 
 impl Route {
-    fn new<H, T>(method: Method, path: &'static str, right: Right, summary: &'static str, handler: H) -> Self
+    pub(crate) fn new<H, T>(method: Method, path: &'static str, right: Right, summary: &'static str, handler: H) -> Self
     where
         H: Handler<T, RouterState>,
         T: 'static,
@@ -188,13 +188,13 @@ impl Route {
         self
     }
 
-    fn takes<B: ToSchema>(mut self) -> Self {
+    pub(crate) fn takes<B: ToSchema>(mut self) -> Self {
         self.body = Body::Json(Described::of::<B>);
         self.body_max = JSON_MAX;
         self
     }
 
-    fn at_most(self, body_max: usize) -> Self {
+    pub(crate) fn at_most(self, body_max: usize) -> Self {
         Self { body_max, ..self }
     }
 
@@ -204,13 +204,13 @@ impl Route {
         self
     }
 
-    fn takes_bytes(mut self, max: usize) -> Self {
+    pub(crate) fn takes_bytes(mut self, max: usize) -> Self {
         self.body = Body::Bytes;
         self.body_max = max;
         self
     }
 
-    fn gives<A: ToSchema>(mut self) -> Self {
+    pub(crate) fn gives<A: ToSchema>(mut self) -> Self {
         self.response = ResponseKind::Json(Described::of::<A>);
         self
     }
@@ -252,6 +252,7 @@ pub fn described_routes() -> Vec<Route> {
         .chain(session_routes())
         .chain(environment_routes())
         .chain(image_routes())
+        .chain(crate::laptops::routes())
         .chain(atlas_routes())
         .chain(crate::deprecated::routes(cache_routes()))
         .collect()
@@ -414,7 +415,6 @@ fn people_routes() -> Vec<Route> {
     ]
 }
 
-/// Routes about cached results.
 #[rustfmt::skip]
 fn cache_routes() -> Vec<Route> {
     use Method as M;

@@ -6,6 +6,7 @@ mod fields;
 mod gpus;
 mod nodes;
 mod rerun;
+pub mod laptop;
 mod saving;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -28,8 +28,18 @@ use crate::routes::{Right, Route, described_routes};
 
 /// Routes that only carry data for another request, or that a program calls all the time. The audit records them
 /// only if they are refused.
-const QUIET: [&str; 8] =
-    ["/bundles", "/blobs", "/blobs/{id}", "/check", "/reports", "/calls", "/copies", "/sweep-previews"];
+const QUIET: [&str; 10] = [
+    "/bundles",
+    "/blobs",
+    "/blobs/{id}",
+    "/check",
+    "/reports",
+    "/calls",
+    "/copies",
+    "/sweep-previews",
+    "/plans",
+    "/track",
+];
 
 /// Checks whether a caller may use a route. Cheap to clone.
 #[derive(Clone)]

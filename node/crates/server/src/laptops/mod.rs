@@ -1,0 +1,32 @@
+//! The routes that machines without a node need beside the usual ones. `node/sdk/foundations/_laptop` is their client,
+//! and `docs/design/laptops.md` explains how both sides share the work.
+
+mod files;
+mod plans;
+pub(crate) mod ports;
+mod runs;
+
+use api::Done;
+use api::blob::{BlobResponse, BundleResponse};
+use api::submit::laptop::{BundleListing, ClientRunRequest, LabPorts, PlanRequest, PlanResponse, TrackRequest};
+use api::track::RunResponse;
+use axum::http::Method as M;
+use proto::codec::BODY_MAX;
+
+use crate::routes::Right::{AnyUser, JobUser, Reader};
+use crate::routes::Route;
+
+/// Maximum size of a request with the configuration files of a project.
+const PLAN_MAX: usize = 16 << 20;
+
+#[rustfmt::skip]
+pub(crate) fn routes() -> Vec<Route> {
+    vec![
+        Route::new(M::GET, "/laptop/ports", Reader, "List the TLS ports of all nodes, with their fingerprints", ports::list).gives::<LabPorts>(),
+        Route::new(M::POST, "/laptop/plans", AnyUser, "Read the options and configuration files of a submission, without submitting it", plans::answer).takes::<PlanRequest>().at_most(PLAN_MAX).gives::<PlanResponse>(),
+        Route::new(M::POST, "/laptop/blobs", AnyUser, "Store a blob and get its content id", files::blob).takes_bytes(usize::MAX).gives::<BlobResponse>(),
+        Route::new(M::POST, "/laptop/bundles", AnyUser, "Register a bundle from a list of files, and get the ids of its missing files", files::bundle).takes::<BundleListing>().at_most(BODY_MAX).gives::<BundleResponse>(),
+        Route::new(M::POST, "/laptop/runs", AnyUser, "Track a script that runs on a machine without a node as a job", runs::begin).takes::<ClientRunRequest>().gives::<RunResponse>(),
+        Route::new(M::POST, "/jobs/{id}/track", JobUser, "Add metrics, parameters and artifacts to such a job, or end it", runs::track).takes::<TrackRequest>().gives::<Done>(),
+    ]
+}
