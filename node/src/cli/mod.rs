@@ -194,6 +194,10 @@ async fn ask(command: Command, client: Client, output: Printer) -> Result<Exit, 
         Command::Project(args) => cluster::project(client, args.command, output).await,
         Command::Image(command) => image::image(client, command, output).await,
         Command::Whoami => cluster::people::whoami(client, output).await,
+        Command::Login(_) => {
+            let what = "this program uses the node of its own machine, and needs no login";
+            Err(CliError::usage(what, "join the lab with fnode start, or install the wheel fnode-client instead"))
+        }
         Command::User(command) => cluster::people::user(client, command, output).await,
         Command::Token(command) => cluster::people::token(client, command, output).await,
         Command::Audit(args) => cluster::people::audit(client, args, output).await,

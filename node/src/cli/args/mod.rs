@@ -235,6 +235,10 @@ pub(crate) enum Command {
     /// Show as whom you act, with your rights and your quota
     #[command(after_help = "EXAMPLES:\n  fnode whoami\n  fnode whoami --json")]
     Whoami,
+    /// Connect a laptop without a node to the lab. This command is in the Python package fnode-client
+    #[command(after_help = page::LOGIN_EXAMPLES)]
+    #[allow(dead_code, reason = "this program only describes the command")]
+    Login(page::LoginArgs),
     /// Manage users, their shares and their quotas
     #[command(subcommand)]
     User(UserCommand),

@@ -13,6 +13,28 @@ EXAMPLES:
   fnode page --invite ada --may submit --token             a token for her MLflow client
   fnode page --end ada";
 
+pub(crate) const LOGIN_EXAMPLES: &str = "\
+fnode token create prints the token, and this command with the address and the fingerprint of a node.
+
+EXAMPLES:
+  fnode login https://lab-a:4682
+  fnode login https://lab-a:4682 --fingerprint 3F:A2:…:9C < token.txt
+  fnode login --forget";
+
+#[derive(Debug, Args)]
+#[allow(dead_code, reason = "this program only describes the command")]
+pub(crate) struct LoginArgs {
+    /// Address of the TLS port of a node
+    #[arg(value_name = "URL")]
+    pub(crate) url: Option<String>,
+    /// SHA-256 fingerprint that the certificate of the node must have
+    #[arg(long, value_name = "SHA256")]
+    pub(crate) fingerprint: Option<String>,
+    /// Remove the token and the list of nodes from the laptop
+    #[arg(long)]
+    pub(crate) forget: bool,
+}
+
 #[derive(Debug, Default, Args)]
 pub(crate) struct PageArgs {
     /// Print the link and open no browser
