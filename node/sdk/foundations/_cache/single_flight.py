@@ -5,8 +5,9 @@ The first thread computes, and the others wait for it. A thread does not wait if
 
 from __future__ import annotations
 
-import os
 import threading
+
+from .._system import register_at_fork
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -95,4 +96,4 @@ def _after_fork() -> None:
     _waits.clear()
 
 
-os.register_at_fork(after_in_child=_after_fork)
+register_at_fork(after_in_child=_after_fork)

@@ -10,7 +10,7 @@ import os
 from json import dumps
 from random import Random
 
-from .. import _console
+from .. import _console, _system
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -31,7 +31,8 @@ _random = Random()
 
 def mode() -> str:
     """Returns how to handle the current call: ``on``, ``off`` or ``verify``."""
-    value = os.environ.get(_MODE_VARIABLE)
+    # The cache cannot see which files a function reads on Windows.
+    value = os.environ.get(_MODE_VARIABLE) if _system.IS_POSIX else "off"
     if not value:
         return "on"
     normalized = value.strip().lower()

@@ -10,6 +10,8 @@ import os
 import sys
 from time import monotonic
 
+from .._system import IS_POSIX
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Dict, List, Optional, Tuple
@@ -159,7 +161,8 @@ def _read_output(descriptor: int, deadline: float) -> Optional[bytes]:
     output = b""
     while len(output) <= _OUTPUT_MAX:
         remaining = deadline - monotonic()
-        if remaining <= 0 or not select([descriptor], [], [], remaining)[0]:
+        # Windows cannot wait for a pipe with a time limit.
+        if remaining <= 0 or (IS_POSIX and not select([descriptor], [], [], remaining)[0]):
             return None
         piece = os.read(descriptor, 1 << 16)
         if not piece:

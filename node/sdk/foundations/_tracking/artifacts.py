@@ -8,6 +8,7 @@ from .. import _console, _context
 from .._atomic_file import atomic_file, remove_file
 from .._errors import TrackError
 from .._json_values import quote
+from .._system import OPEN_FLAGS
 from . import track_file
 
 TYPE_CHECKING = False
@@ -99,7 +100,7 @@ def _create(folder: str, basename: str) -> Tuple[str, int]:
     while True:
         name = basename if number == 1 else "{}-{}{}".format(stem, number, ending)
         try:
-            return name, os.open(os.path.join(folder, name), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+            return name, os.open(os.path.join(folder, name), os.O_WRONLY | os.O_CREAT | os.O_EXCL | OPEN_FLAGS, 0o600)
         except FileExistsError:
             number += 1
 

@@ -12,6 +12,7 @@ import os
 
 from .._context import call_between_jobs
 from .._errors import TrackError
+from .._system import OPEN_FLAGS
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -105,7 +106,7 @@ def check_length(line: bytes, name: str, remedy: str) -> None:
 
 def _open(path: str) -> int:
     try:
-        return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT | OPEN_FLAGS, 0o600)
     except OSError as error:
         raise _track_error(path, error) from error
 

@@ -10,6 +10,8 @@ import os
 import threading
 from hashlib import sha256
 
+from ..._system import register_at_fork
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from concurrent.futures import ThreadPoolExecutor
@@ -106,4 +108,4 @@ def _after_fork() -> None:
     _pool_lock = threading.Lock()
 
 
-os.register_at_fork(after_in_child=_after_fork)
+register_at_fork(after_in_child=_after_fork)

@@ -11,6 +11,7 @@ import socket
 import threading
 from json import dumps, loads
 
+from ..._system import register_at_fork
 from ..tracing.pause import pause_tracing
 from . import entry_files
 
@@ -180,4 +181,4 @@ def _after_fork() -> None:
     _connection = None
 
 
-os.register_at_fork(after_in_child=_after_fork)
+register_at_fork(after_in_child=_after_fork)

@@ -13,6 +13,7 @@ import threading
 from base64 import b64encode
 
 from ... import _console
+from ..._system import register_at_fork
 from ..tracing.pause import pause_tracing
 from . import daemon, entry_files
 from .container import Container
@@ -200,4 +201,4 @@ def _after_fork() -> None:
     _pending.clear()
 
 
-os.register_at_fork(after_in_child=_after_fork)
+register_at_fork(after_in_child=_after_fork)

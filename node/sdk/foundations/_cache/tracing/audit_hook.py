@@ -11,6 +11,7 @@ import re
 import sys
 import threading
 
+from ..._system import register_at_fork
 from ..code import packages
 from . import replaced_functions, script_imports, untraced
 from .filters import input_path, is_location_variable, is_system_path, variable_names_in_file
@@ -336,4 +337,4 @@ def _after_fork() -> None:
     _install_lock = threading.Lock()
 
 
-os.register_at_fork(after_in_child=_after_fork)
+register_at_fork(after_in_child=_after_fork)

@@ -7,12 +7,12 @@ So the program continues with the same numbers.
 
 from __future__ import annotations
 
-import os
 import sys
 import threading
 from functools import lru_cache
 from hashlib import sha256
 
+from ..._system import register_at_fork
 from ..code import project_sources, syntax_trees
 from .pause import pause_tracing
 from .trace import recording_traces
@@ -221,4 +221,4 @@ def _after_fork() -> None:
     _lock = threading.Lock()
 
 
-os.register_at_fork(after_in_child=_after_fork)
+register_at_fork(after_in_child=_after_fork)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import threading
 
+from ..._system import register_at_fork
 from . import untraced
 from .pause import pause_tracing, paused_threads
 from .shared_records import SharedDict, SharedFile, SharedSet
@@ -321,4 +322,4 @@ def _after_fork() -> None:
         traces_by_thread[thread] = traces
 
 
-os.register_at_fork(before=_before_fork, after_in_child=_after_fork)
+register_at_fork(before=_before_fork, after_in_child=_after_fork)

@@ -1,0 +1,20 @@
+"""What Windows lacks. Nodes run only on Linux, but this package also runs on laptops without a node."""
+
+from __future__ import annotations
+
+import os
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+# Whether files have owners and permissions, and their names may contain any character.
+IS_POSIX = hasattr(os, "getuid")
+# For `os.open`. Without it, Windows changes the line ends of what is written.
+OPEN_FLAGS: int = getattr(os, "O_BINARY", 0)
+
+
+def register_at_fork(**functions: Any) -> None:
+    """Like `os.register_at_fork`, on systems that can fork."""
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(**functions)
