@@ -24,6 +24,7 @@ Example::
 # - `_cache`: cached results of functions.
 # - `_process`: makes a script or notebook a job, and records how a job ends.
 # - `_client`, `_http` and `_home`: the connection to the daemon.
+# - `_laptop`: the same for a machine without a node. `_system` has what Windows lacks.
 # - `_program`: requests to the program `fnode`, which reads configuration files and submits directories.
 # - `_config`: settings of the process.
 # - `_console`, `_context`, `_errors`, `_atomic_file` and `_json_values`: used by all of these.

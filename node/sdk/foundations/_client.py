@@ -1,7 +1,7 @@
 """Client for the HTTP API of this machine's daemon.
 
 `Client` has a method for each route that this package uses. It sends its requests with a `Transport`. This is
-`SocketTransport`, or `foundations.testing.FakeTransport` in tests.
+`SocketTransport`, `HttpsTransport` on a laptop without a node, or `foundations.testing.FakeTransport` in tests.
 """
 
 from __future__ import annotations
@@ -161,7 +161,7 @@ class Client:
     """The routes of the API as methods. Creating a client opens no connection."""
 
     def __init__(self, transport: Optional[Transport] = None, timeout_s: float = TIMEOUT_S) -> None:
-        self._transport = transport or SocketTransport()
+        self._transport = transport or _own_transport()
         self._timeout_s = timeout_s
 
     def request(self, method: str, path: str, body: Any = None, timeout_s: Optional[float] = None) -> Any:
@@ -260,6 +260,14 @@ class Client:
         if response.status >= 400:
             raise _refused_error(response)
         return response
+
+
+def _own_transport() -> Transport:
+    if not _home.uses_lab():
+        return SocketTransport()
+    from ._laptop.transport import shared
+
+    return shared()
 
 
 def segment(text: str) -> str:

@@ -15,6 +15,8 @@ SYSTEM_HOME = "/var/lib/fnode"
 SHARED_SOCKET = "/run/fnode/api.sock"
 # The `TMPDIR` of a job starts with one of these. It leads through a link into the directory of the job.
 SHORT_PATHS = ("/dev/shm/.fn", "/tmp/.fn")
+# Only the wheel without the program has this file.
+_CLIENT_MARK = os.path.join(os.path.dirname(__file__), "_laptop", "no-program")
 
 
 class Address:
@@ -41,6 +43,29 @@ class Address:
 def named_socket() -> Optional[str]:
     """The socket that the user has chosen with `FNODE_SOCKET`, or None."""
     return os.environ.get("FNODE_SOCKET") or None
+
+
+def uses_lab() -> bool:
+    """Whether this process reaches the lab through a TLS port, as on a laptop, instead of the daemon of its machine."""
+    if "FNODE_ATTEMPT" in os.environ:
+        return False
+    if os.environ.get("FNODE_URL"):
+        return True
+    if os.environ.get("FNODE_HOME") or named_socket() or not any(map(os.path.exists, (login_file(), _CLIENT_MARK))):
+        return False
+    return not any(os.path.exists(os.path.join(home, "api.json")) for home in homes())
+
+
+def login_file() -> str:
+    """The file in which ``fnode login`` stores the token and the nodes."""
+    base = os.environ.get("XDG_CONFIG_HOME") or os.environ.get("APPDATA")
+    return os.path.join(base or os.path.join(os.path.expanduser("~"), ".config"), "fnode", "login.json")
+
+
+def laptop_cache() -> str:
+    """The directory for what a laptop knows about its files, and for values that it has not sent yet."""
+    base = os.environ.get("XDG_CACHE_HOME") or os.environ.get("LOCALAPPDATA")
+    return os.path.join(base or os.path.join(os.path.expanduser("~"), ".cache"), "fnode", "laptop")
 
 
 def homes() -> List[str]:
