@@ -1,0 +1,81 @@
+"""What git knows about a submitted directory, as in ``node/src/cli/submit/checkout.rs``. Without git, it is missing."""
+
+from __future__ import annotations
+
+import os
+import pathlib
+import re
+import subprocess
+from typing import Any
+
+from . import ignore
+from .listing import Entry
+
+DIFF_FILE = ".fnode.diff"
+_DESCRIPTION_FILE = ".fnode.describe"
+_DIFF_MAX = 256 << 10
+_TEXT_MAX = 1024
+_GIT_MAX_S = 10
+_DIFF = "diff --no-ext-diff --no-textconv --no-color --no-renames --binary --src-prefix=a/ --dst-prefix=b/ --relative"
+# Build tools that take the version of a project from its tags.
+_VERSION_TOOLS = re.compile(b"scm|vcs|dynamic-versioning|dunamai|pbr|versioningit")
+
+
+def add_checkout(root: str, entries: dict[str, Entry]) -> dict[str, Any] | None:
+    """Adds the files that describe the checkout to `entries`. Returns a ``CheckoutInfo`` without content ids."""
+    here = pathlib.Path(root)
+    if not any((above / ".git").exists() for above in (here, *here.parents)):
+        return None
+    head = _git(root, "rev-parse HEAD --abbrev-ref HEAD")
+    if not head:
+        return None
+    commit, _, branch = head.strip().partition("\n")
+    untracked, diff = _git(root, "ls-files -z --others --exclude-standard"), _git(root, _DIFF + " HEAD -- .")
+    lines = (_git(root, r"config --get-regexp ^(remote\.origin\.url|user\.name|user\.email)$") or "").splitlines()
+    settings = {name: value for name, _, value in (line.partition(" ") for line in lines)}
+    author = settings.get("user.name", "") + (f" <{settings['user.email']}>" if settings.get("user.email") else "")
+    # All users of the cluster can see the remote, so it loses its user, password and query.
+    remote = re.sub(r"(?s)://(?:[^/?#]*@)?([^?#]*).*", r"://\1", settings.get("remote.origin.url", ""))
+    texts = {"commit": commit, "branch": "" if branch == "HEAD" else branch, "remote": remote, "author": author}
+    info: dict[str, Any] = {name: _bounded(text) for name, text in texts.items()}
+    changes = "".join(part for part in re.split("(?m)^(?=diff --git )", diff or "") if _travels(root, entries, part))
+    is_unknown = diff is None or untracked is None
+    info["is_dirty"] = is_unknown or bool(changes) or any(path in entries for path in (untracked or "").split("\0"))
+    if changes:
+        entries[DIFF_FILE] = Entry.of_text(changes)
+        info["diff"] = {"size": entries[DIFF_FILE].size, "is_cut": len((diff or "").encode()) >= _DIFF_MAX}
+    builds = (entry for path, entry in entries.items() if path.rpartition("/")[2] in ("pyproject.toml", "setup.py"))
+    if any(entry.source and _VERSION_TOOLS.search(pathlib.Path(str(entry.source)).read_bytes()) for entry in builds):
+        described = _git(root, "describe --tags --long --abbrev=40 --match *[0-9]*")
+        count = "" if described else (_git(root, "rev-list --count HEAD") or "0").strip()
+        entries[_DESCRIPTION_FILE] = Entry.of_text(described or f"0.0-{count}-g{commit}\n")
+    return info
+
+
+def _travels(root: str, entries: dict[str, Entry], section: str) -> bool:
+    """Whether a section of a diff is about a file of the bundle, or about a deleted one that would be in it."""
+    found = re.match(r"diff --git a/(.*) b/\1\n(deleted file mode)?", section)
+    return found is not None and (not ignore.is_ignored(root, found[1]) if found[2] else found[1] in entries)
+
+
+def _bounded(text: str) -> str:
+    return re.sub("[\0-\x1f\x7f-\x9f]", "", text.strip()).encode()[:_TEXT_MAX].decode(errors="ignore")
+
+
+def _git(root: str, words: str) -> str | None:
+    # Git must not write files, ask questions or run helper programs of the repository.
+    command = ["git", "-c", "core.fsmonitor=false", "-c", "core.quotepath=off", *words.split()]
+    variables = dict(os.environ, GIT_OPTIONAL_LOCKS="0", GIT_TERMINAL_PROMPT="0")
+    try:
+        done = subprocess.run(
+            command,
+            cwd=root,
+            env=variables,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            timeout=_GIT_MAX_S,
+            check=True,
+        )
+    except (OSError, subprocess.SubprocessError):
+        return None
+    return done.stdout[:_DIFF_MAX].decode(errors="replace")
