@@ -39,6 +39,10 @@ def request(name: str, path: str, body: Optional[Dict[str, Any]] = None) -> Any:
     :raises ConfigurationError, NoDaemonError, SubmissionError: the error of the program. It is a `SubmissionError` if
         the program is missing or has another version.
     """
+    if _home.uses_lab():
+        from ._laptop import submit
+
+        return submit.request(name, path, body)
     program = find_program()
     try:
         process = subprocess.Popen(
@@ -79,6 +83,8 @@ def run(*arguments: str, variables: Optional[Dict[str, str]] = None) -> Any:
     :raises NoDaemonError: no daemon runs on this machine.
     :raises CommandError: the command failed.
     """
+    if _home.uses_lab():
+        raise CommandError("fnode {} needs a node on this machine; do this in a job, or in the lab".format(arguments[0]))
     command = [find_program(), "--json", *arguments]
     env = dict(os.environ, **variables) if variables else None
     try:

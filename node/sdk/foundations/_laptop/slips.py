@@ -1,0 +1,127 @@
+"""Makes the command of a job fit Linux, and warns about files that its user probably does not mean to send."""
+
+from __future__ import annotations
+
+import contextlib
+import ntpath
+import os
+import pathlib
+import posixpath
+import re
+from typing import Callable, Iterator, Sequence
+
+from . import ignore, text
+from .listing import Entry
+
+_LARGE_BYTES = 100 << 20
+_CREDENTIAL_MAX = 64 << 10
+# The names of `looks_like_credential` in `node/src/cli/submit/bundle_warnings.rs`.
+_CREDENTIAL = re.compile(
+    r"(^|[\W_])(secrets?|credentials?|token|passwords?|apikey|env)([^\w/][^/]*|_[^/]*)?$"
+    r"|(netrc|\.(envrc|npmrc|pypirc|pgpass|pem|key|p12|pfx))$|(^|/)(id_(rsa|ecdsa|ed25519)|kaggle\.json|kubeconfig)$"
+    r"|(api.key|service.account)[^/]*$|(^|/)(\.ssh|\.aws|\.?secrets)/"
+)
+_NO_CREDENTIAL = re.compile(r"(^|/)(?!secret|credential)[^/]*\.(py|h|js)$|\.(example|sample|template|pub)$")
+
+
+def for_linux(command: Sequence[str], root: str, entries: dict[str, Entry]) -> list[str]:
+    r"""Writes paths of Windows such as ``.\src\train.py`` with slashes, if they lead into the submitted directory.
+
+    Other words with backslashes stay, because they may be code or regular expressions.
+    """
+    directories = {posixpath.dirname(path) for path in entries}
+    directories.update(str(above) for path in list(directories) for above in pathlib.PurePosixPath(path).parents)
+
+    def convert(word: str) -> str:
+        option, path = re.findall(r"(?s)^([\w.+-]+=)?(.*)", word)[0]
+        if (
+            ntpath.normcase(path + "\\").startswith(ntpath.normcase(root).rstrip("\\") + "\\")
+            and ntpath.splitdrive(path)[0]
+        ):
+            path = ".\\" + path[len(root) :].lstrip("\\/")
+        elif "\\" not in path or path in entries:
+            return word
+        converted = path.replace("\\", "/")
+        plain = posixpath.normpath(converted)
+        # The job may create the file, so its directory is enough.
+        is_inside = plain in entries or plain in directories or converted.startswith("./")
+        return option + converted if is_inside or posixpath.dirname(plain) in directories - {"", "."} else word
+
+    words = [convert(word) for word in command]
+    if words and re.fullmatch(r"(?i)py|(.*[\\/])?(python3?|py)\.exe", words[0]):
+        words[0] = "python"
+    return words
+
+
+def about_command(command: Sequence[str], entries: dict[str, Entry]) -> Iterator[str]:
+    for word in command:
+        if re.match(r"([\w.+-]+=)?[A-Za-z]:[\\/](?!/)", word):
+            yield f"{word} is a path of this machine, which the job cannot read; use one in the submitted directory"
+        entry = entries.get(posixpath.normpath(word))
+        if entry is None or not entry.source or not (word == command[0] or word.endswith((".sh", ".bash"))):
+            continue
+        with open(entry.source, "rb") as file:
+            if file.readline(4096).endswith(b"\r\n"):
+                remedy = "save it with LF, and keep that with `* text=auto eol=lf` in .gitattributes"
+                yield f"{word} has Windows line ends, which Linux does not run; {remedy}"
+
+
+def about_files(root: str, entries: dict[str, Entry], data: Sequence[str]) -> Iterator[str]:
+    """`data` are the paths that the job requires on its node."""
+
+    def is_required(target: str) -> bool:
+        return any(posixpath.commonpath([target, path]) in (target, path.rstrip("/")) for path in data)
+
+    links = [path for path, entry in entries.items() if entry.target.startswith("/") and not is_required(entry.target)]
+    if links:
+        remedy = f"to run only on nodes that have it, add --data {entries[links[0]].target}"
+        yield f"the target of {text.listed(links)} is not copied; {remedy}"
+    suspects = [path for path, entry in entries.items() if 0 < entry.size <= _CREDENTIAL_MAX and _is_credential(path)]
+    ignored_part = _ignored_by_git(root)
+    credentials = sorted(filter(ignored_part, suspects))
+    if credentials:
+        remedy = "leave credentials out with .fnodeignore, and pass them with --secret"
+        yield f"git ignores {text.listed(credentials)}, but the job gets a copy that your colleagues can read; {remedy}"
+    sizes: dict[str, int] = {}
+    for path, entry in entries.items() if sum(it.size for it in entries.values()) >= _LARGE_BYTES else ():
+        part = ignored_part(path)
+        if part:
+            part = (posixpath.dirname(path) or path) if part == path else part
+            sizes[part] = sizes.get(part, 0) + entry.size
+    large = [f"{part} ({text.size_text(size)})" for part, size in sorted(sizes.items()) if size >= _LARGE_BYTES]
+    if large:
+        remedy = "leave out what it does not need with .fnodeignore"
+        yield f"git ignores {text.listed(large)}, but the job gets a copy; {remedy}"
+
+
+def _is_credential(path: str) -> bool:
+    return bool(_CREDENTIAL.search(path.lower())) and not _NO_CREDENTIAL.search(path.lower())
+
+
+def _ignored_by_git(root: str) -> Callable[[str], str]:
+    """A function that returns the beginning of a path that a ``.gitignore`` excludes, or an empty text."""
+    here = pathlib.Path(root)
+    top = next((above for above in (here, *here.parents) if (above / ".git").exists()), here)
+    start = "".join(name + "/" for name in here.relative_to(top).parts)
+    known: dict[str, ignore.Patterns] = {}
+
+    def patterns(prefix: str) -> ignore.Patterns:
+        if prefix not in known:
+            known[prefix] = ignore.Patterns(prefix)
+            # What a `!pattern` of `.fnodeignore` includes is sent on purpose.
+            for path in filter(os.path.isfile, (top / prefix / ".gitignore", top / prefix / ignore.FILE)):
+                with contextlib.suppress(ValueError):
+                    for line in text.read(str(path)).split("\n"):
+                        known[prefix].add(line)
+        return known[prefix]
+
+    def ignored_part(path: str) -> str:
+        above, prefix = [], ""
+        for name in (start + path).split("/"):
+            above.append(patterns(prefix))
+            if len(prefix) >= len(start) and ignore.excludes(above, prefix + name, prefix + name != start + path):
+                return prefix[len(start) :] + name
+            prefix += name + "/"
+        return ""
+
+    return ignored_part

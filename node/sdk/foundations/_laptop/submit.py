@@ -1,0 +1,201 @@
+"""Submits a directory of a laptop. A node turns the options into a request, and this module adds the bundle to it."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import re
+from typing import Any, Sequence
+
+from .. import _client, _console
+from .._atomic_file import atomic_file
+from .._errors import ConfigurationError, RefusedError, SubmissionError
+from . import checkout, listing, plans, slips, text, upload
+from .listing import Entry
+from .plans import Copies, Say
+from .transport import HttpsTransport, shared
+
+_PARAMETERS_FILE = "foundations_job_parameters.json"
+_PARAMETERS_MAX = 128 << 10
+# The files among which `node/src/cli/submit/package_files.rs` chooses, and those that it reads to do that.
+_PACKAGE_FILE = re.compile(
+    r"(?i)(config/|requirements/)?([^/]*requirements[^/]*\.txt|(env|conda)[^/]*\.ya?ml|setup\.(py|cfg)|Pipfile"
+    r"|[^/]*\.(toml|lock))|requirements/[^/]*\.txt"
+)
+# The node gets at most this many files to choose from, and this many bytes of each.
+_COPIES_MAX = 100
+_COPY_MAX = 1 << 20
+
+
+class Submission:
+    """The steps of one submission. `body` is a ``PlanInput`` of ``node/src/cli/atlas/plan.rs``."""
+
+    def __init__(self, transport: HttpsTransport, body: dict[str, Any], say: Say, directory: str | None = None) -> None:
+        """Checks the options. Without `directory`, they name it."""
+        self._transport, self._client, self._body, self._say = transport, _client.Client(transport), body, say
+        self._directory, self._copies = directory, Copies()
+        self._entries: dict[str, Entry] = {}
+        self.bundle: dict[str, Any] | None = None
+        self.sent_bytes = 0
+        transport.learn_nodes()
+        self._copies.add_configurations()
+        self._folder = self._copies.add_directory(directory or "default")
+        if directory is not None:
+            self._add_job_configuration(directory)
+        self.plan = self._ask(None)
+
+    def prepare(self) -> dict[str, Any]:
+        """Sends the directory. Returns the ``SubmitRequest``."""
+        root = listing.directory(self._directory or self.plan["dir"])
+        if self._directory is None:
+            self._folder = self._copies.add_directory(root)
+        if self.plan["params_file"]:
+            _write_parameters(root, self.plan["params_file"])
+        if not self.plan["no_bundle"]:
+            self._entries = listing.list_bundle(root)
+            self._add_copies(root)
+        self.plan = self._ask(self._say)
+        request = self.plan["request"]
+        request["command"] = slips.for_linux(request["command"], root, self._entries)
+        for warning in slips.about_command(request["command"], self._entries):
+            self._say("warning: " + warning)
+        for warning in slips.about_files(root, self._entries, request["data"]):
+            self._say("warning: " + warning)
+        if self._entries:
+            request["checkout"] = checkout.add_checkout(root, self._entries)
+        self._transport.repeat(self._send_files)
+        self._transport.senders[request["bundle"][:10]] = lambda: upload.send_bundle(self._transport, self._entries)
+        return request
+
+    def submit(self) -> dict[str, Any]:
+        """Sends the directory and submits the job. Returns the ``SubmitResponse``."""
+        request, tries = self.prepare(), 0
+
+        def post() -> dict[str, Any]:
+            nonlocal tries
+            tries += 1
+            try:
+                return self._client.request("POST", "/jobs", request)
+            except RefusedError as error:
+                # The request has its id, so a lost response cannot cause a second job.
+                if tries == 1 or "already exists" not in error.message:
+                    raise
+            job = self._client.job(request["id"])
+            count = job.get("array", {}).get("total", 1)
+            return {"id": job["id"], "jobs": count, "held_by": [], "state": job["state"], "warning": ""}
+
+        try:
+            answer = self._transport.repeat(post)
+        finally:
+            self._transport.senders.pop(request["bundle"][:10], None)
+        if answer["warning"]:
+            self._say("warning: " + answer["warning"])
+        return answer
+
+    def _ask(self, say: Say | None) -> dict[str, Any]:
+        return plans.ask(self._transport, "plan", self._folder, self._copies, self._body, say)
+
+    def _add_job_configuration(self, directory: str) -> None:
+        for name in _PARAMETERS_FILE, "config/" + _PARAMETERS_FILE:
+            if os.path.exists(os.path.join(directory, name)):
+                self._copies.files[f"{self._folder}/{name}"] = ""
+        path = os.path.join(directory, "job.config.yaml")
+        if os.path.lexists(path):
+            self._copies.files[self._folder + "/job.config.yaml"] = text.read(path)
+            self._body["has_engine"] = bool(self._client.request("GET", "/images")["nodes_with_engine"])
+
+    def _add_copies(self, root: str) -> None:
+        """Adds the files that may list packages, and the scripts of the command."""
+        files = {path: entry for path, entry in self._entries.items() if entry.kind == "file" and path.isprintable()}
+        named = [word.partition("=")[2] for word in self._options() if word.startswith("--packages=")]
+        lists = [path for path in map(posixpath.normpath, named) if path in files]
+        lists += sorted(filter(_PACKAGE_FILE.fullmatch, files), key=len)[:_COPIES_MAX]
+        self._body["package_files"] = lists
+        given = self.plan["request"]["command"]
+        scripts = zip(map(posixpath.normpath, given), map(posixpath.normpath, slips.for_linux(given, root, files)))
+        for name, path in [*zip(lists, lists), *(pair for pair in scripts if pair[0].endswith(".py"))]:
+            if path in files and not name.startswith(("/", "../")):
+                with open(files[path].source, "rb") as file:
+                    data = file.read(_COPY_MAX)
+                try:
+                    self._copies.files[f"{self._folder}/{name}"] = text.decode(data)
+                except ValueError:
+                    self._copies.files[f"{self._folder}/{name}"] = data.decode(errors="replace")
+
+    def _options(self) -> list[str]:
+        return self._body.get("arguments") or self._body.get("submission", {}).get("options", [])
+
+    def _send_files(self) -> None:
+        request = self.plan["request"]
+        image = {"name": request.get("image"), "project": request["project"], "for_job": True}
+        while image["name"] and not self._client.request("POST", "/images", image)["done"]:
+            pass
+        if not self._entries:
+            return
+        self.bundle, sent = upload.send_bundle(self._transport, self._entries)
+        self.sent_bytes += sent
+        request["bundle"] = self.bundle["manifest"]
+        if request["environment"]:
+            request["environment"]["content"] = self._entries[request["environment"]["path"]].content
+        if request["checkout"] and "diff" in request["checkout"]:
+            request["checkout"]["diff"]["content"] = self._entries[checkout.DIFF_FILE].content
+
+
+def with_local_values(arguments: Sequence[str], say: Say) -> list[str]:
+    """The arguments of ``fnode submit``, with the values of the variables and files of this machine that they name."""
+    words, rest = [], list(arguments)
+    while rest and rest[0] != "--":
+        word = rest.pop(0)
+        name, has_value, value = word.partition("=")
+        if name not in ("--env", "--params", "--packages", "--checkpoint") or not (has_value or rest):
+            words.append(word)
+            continue
+        value = value if has_value else rest.pop(0)
+        if name == "--env" and "=" not in value and value in os.environ:
+            if re.search("(^|_)(TOKENS?|SECRET|PASSWORD|KEY|CREDENTIALS)(_|$)", value) and "DISABLE" not in value:
+                say(f"warning: everybody who can see the job can read {value}; use --secret {value}")
+            value += "=" + os.environ[value]
+        elif name == "--env" and "=" not in value:
+            raise ConfigurationError(f"--env {value}: no such variable is set here; set it, or write KEY=VALUE")
+        elif name == "--params" and not value.lstrip().startswith(("{", "[")):
+            if os.path.isfile(value) and os.path.getsize(value) > _PARAMETERS_MAX:
+                raise ConfigurationError(f"{value} has more than 128 KiB; put it into the directory instead")
+            value = text.read(value)
+            if not value.strip():
+                continue
+        elif name in ("--packages", "--checkpoint"):
+            value = value.replace("\\", "/")
+        words.append(f"{name}={value}")
+    return words + rest
+
+
+def request(name: str, path: str, body: dict[str, Any] | None) -> Any:
+    """Does what `_program.request` does on a machine of the lab."""
+    transport = shared()
+    try:
+        if body is None:
+            return plans.read_configuration(transport, name, path, _say_in_python)
+        body = dict(body, options=with_local_values(body.get("options", []), _say_in_python))
+        listing.directory(path)
+        values = {"submission": body, "is_template": name == "prepare"}
+        submission = Submission(transport, values, _say_in_python, os.path.abspath(path))
+        if name == "prepare":
+            return submission.prepare()
+        job, project = submission.submit()["id"], submission.plan["request"]["project"]
+    except RefusedError as error:
+        raise SubmissionError(str(error)) from None
+    _console.info(f"Job submitted with ID '{job}' in project '{project}'.")
+    return {"id": job, "project": project, "is_local": submission.plan["is_local"]}
+
+
+def _say_in_python(message: str) -> None:
+    _console.warning_once(message.replace("warning: ", "", 1))
+
+
+def _write_parameters(root: str, content: str) -> None:
+    path = os.path.join(root, _PARAMETERS_FILE)
+    try:
+        with atomic_file(path) as file:
+            file.write(content.encode())
+    except OSError as error:
+        raise ConfigurationError(f"cannot write {path}: {error.strerror}") from None
