@@ -30,14 +30,22 @@ class OwnJob:
 
     `end_pipe` is the pipe that ends the job before the process ends. It is empty if the node waits for the process.
     `previous_variables` are the environment variables to restore after the job.
+    `finish` ends the job of a laptop without a node. It gets the exit code.
     """
 
-    __slots__ = ("program", "end_pipe", "previous_variables")
+    __slots__ = ("program", "end_pipe", "previous_variables", "finish")
 
-    def __init__(self, program: Program, end_pipe: str, previous_variables: Dict[str, Optional[str]]) -> None:
+    def __init__(
+        self,
+        program: Program,
+        end_pipe: str,
+        previous_variables: Dict[str, Optional[str]],
+        finish: Optional[Callable[[int], None]] = None,
+    ) -> None:
         self.program = program
         self.end_pipe = end_pipe
         self.previous_variables = previous_variables
+        self.finish = finish
 
 
 # The process whose end is recorded.
@@ -166,7 +174,9 @@ def _complete_own_job(job: OwnJob, exit_code: int, is_exiting: bool) -> None:
     _finish_records()
     _write_line('"x"', exit_code)
     _own_job = None
-    if job.end_pipe:
+    if job.finish is not None:
+        job.finish(exit_code)
+    elif job.end_pipe:
         is_kernel_exit = is_exiting and job.program.kind == "notebook"
         complete = completion.complete_quickly if is_kernel_exit else completion.complete
         complete(_context.job_id() or "", job.end_pipe)

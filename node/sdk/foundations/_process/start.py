@@ -58,16 +58,22 @@ def _find_program() -> Optional[Program]:
 
 
 def _start_job(program: Program) -> None:
+    from .. import _home
     from . import end
 
     directory = os.getcwd()
     request = _request(program, directory)
-    object_stores = _object_stores(program)
-    response = _send(program, request, object_stores)
+    if _home.uses_lab():
+        from .._laptop import tracking
+
+        object_stores, response = {}, tracking.begin(request)
+    else:
+        object_stores = _object_stores(program)
+        response = _send(program, request, object_stores)
     variables = _variables(response, request["project"], object_stores)
     previous = {name: os.environ.get(name) for name in variables}
     os.environ.update(variables)
-    end.record_own_job(end.OwnJob(program, response.get("end_pipe", ""), previous))
+    end.record_own_job(end.OwnJob(program, response.get("end_pipe", ""), previous, response.get("finish")))
     program.on_start(response["job"])
 
 
@@ -156,6 +162,8 @@ def _variables(response: Dict[str, Any], project: str, object_stores: Dict[str, 
     for name, value in (("FNODE_NODE", response.get("node")), ("FNODE_BIN", address.binary)):
         if isinstance(value, str) and value and name not in os.environ:
             variables[name] = value
+    if _home.uses_lab():
+        del variables["FNODE_HOME"]
     return variables
 
 
