@@ -1,0 +1,387 @@
+"""The command ``fnode`` of the wheel ``fnode-client``: the daily commands, for a machine without a node."""
+
+from __future__ import annotations
+
+import argparse
+import codecs
+import contextlib
+import getpass
+import json
+import os
+import re
+import ssl
+import sys
+import time
+from typing import Any, NoReturn, Sequence
+
+from .. import __version__, _client, _home
+from .._errors import CommandError, ConfigurationError, DaemonError, FoundationsError
+from .._jobs.deployment import _LogReader, _retry
+from . import download, login, submit, text, tracking, transport
+from .text import counted, printable, size_text
+
+_ENDED = ("completed", "failed", "stopped", "skipped")
+_UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800}
+_EXAMPLES = """EXAMPLES:
+  fnode login https://lab-a:4682
+  fnode submit --gpus 1 --follow -- python train.py
+  fnode jobs --state running
+  fnode logs 0193c2 --tail 20 -f
+  fnode job get 0193c2 --to results
+
+This machine has no node. All other commands of fnode work on the machines of the lab."""
+_SUBMIT_HELP = """Usage: fnode submit [OPTIONS] [DIR] -- COMMAND...
+
+It has the options of the lab's version of fnode. To list them, first run: fnode login URL"""
+
+
+class _Parser(argparse.ArgumentParser):
+    def error(self, message: str) -> NoReturn:
+        if "invalid choice" in message:
+            message = f"{message.partition('choice: ')[2].partition(' (')[0]} is not a command on a laptop"
+        raise ConfigurationError(f"{message}; see {self.prog} --help")
+
+
+def main(arguments: Sequence[str] | None = None) -> int:
+    """Runs a command. Returns 0, or 1 if it failed, 2 for wrong usage, and 130 after Ctrl-C."""
+    words = list(sys.argv[1:] if arguments is None else arguments)
+    for stream in sys.stdout, sys.stderr:
+        # Pipes of Windows have an encoding that lacks most characters.
+        getattr(stream, "reconfigure", lambda errors: None)(errors="replace")
+    try:
+        at = int(words[:1] == ["--json"])
+        if words[at : at + 1] == ["submit"]:
+            return _submit(words[:at] + words[at + 1 :])
+        options = _parser().parse_args(words, argparse.Namespace(json=False))
+        return options.run(options) or 0
+    except KeyboardInterrupt:
+        return 130
+    except BrokenPipeError:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        return 0
+    except (FoundationsError, OSError) as error:
+        _say(str(error))
+        return 2 if isinstance(error, ConfigurationError) else 1
+
+
+def _parser() -> argparse.ArgumentParser:
+    def add(commands: Any, name: str, summary: str, run: Any, *jobs: Any) -> Any:
+        parser = commands.add_parser(name, help=summary, description=summary, **style)
+        parser.add_argument("--json", **as_json)
+        parser.set_defaults(run=run)
+        for count in jobs:
+            parser.add_argument("job", nargs=count, metavar="JOB", help="Id, unique prefix or name of a job")
+        return parser
+
+    style: dict[str, Any] = {"epilog": _EXAMPLES, "formatter_class": argparse.RawDescriptionHelpFormatter}
+    style["allow_abbrev"] = False
+    as_json: dict[str, Any] = {"action": "store_true", "default": argparse.SUPPRESS, "help": "Print the result as JSON"}
+    top = _Parser(prog="fnode", description="Use the machines of a lab from a laptop", **style)
+    top.add_argument("--version", "-V", action="version", version=f"fnode {__version__}")
+    top.add_argument("--json", **as_json)
+    commands = top.add_subparsers(metavar="COMMAND", required=True)
+    one = add(
+        commands, "login", "Connect to a lab. The token comes from FNODE_TOKEN, standard input or a prompt", _login
+    )
+    one.add_argument(
+        "url", nargs="?", metavar="URL", help="Address of the TLS port of a node. Without it, show the login"
+    )
+    one.add_argument("--fingerprint", metavar="SHA256", help="Fingerprint that the certificate of the node must have")
+    one.add_argument("--forget", action="store_true", help="Remove the token and the list of nodes from this machine")
+    add(commands, "submit", "Run a command in a copy of a directory", None)
+    job = commands.add_parser("job", help="Show a job, wait for it, or get its files", **style)
+    verbs = job.add_subparsers(metavar="COMMAND", required=True)
+    for group, name in (commands, "jobs"), (verbs, "list"):
+        one = add(group, name, "List jobs, the newest first", _jobs)
+        for option in "project", "state", "node", "name", "user":
+            one.add_argument("--" + option, default="", help=f"Only jobs with this {option}")
+        one.add_argument(
+            "--where", default="", metavar="FILTER", help="Only jobs that match, such as 'metric:loss < 1'"
+        )
+        one.add_argument(
+            "--age", type=_seconds, metavar="DURATION", help="Only jobs that were submitted within this time"
+        )
+        one.add_argument("--sort", default="", metavar="KEY", help="Column to sort by, such as metric:loss")
+        one.add_argument("--all", "-a", action="store_true", help="Include archived jobs")
+        one.add_argument("--params", action="store_true", help="Show the parameters")
+        one.add_argument("--metrics", action="store_true", help="Show the last values of the metrics")
+        one.add_argument("--limit", "-n", type=_count, default=50, metavar="N", help="Number of jobs [default: 50]")
+        one.add_argument("array", nargs="?", metavar="ARRAY", help="List the jobs of this array")
+        one = add(group, "logs", "Print the output of a job", _logs, None)
+        one.add_argument("--follow", "-f", action="store_true", help="Go on until the job ends")
+        one.add_argument("--tail", "-n", type=_count, metavar="LINES", help="Only the last lines")
+        one.add_argument("--since", type=_seconds, metavar="DURATION", help="Only the lines of this time, such as 10m")
+        one.add_argument("--attempt", default="", help="The log of this attempt instead of the latest one")
+        add(group, "stop", "Stop jobs", _stop, "+")
+    add(verbs, "show", "Show the details of a job", _show, None)
+    one = add(verbs, "wait", "Wait until jobs have ended. The exit code is 1 unless all have completed", _wait, "+")
+    one.add_argument("--propagate", action="store_true", help="Exit with the exit code of the job")
+    one = add(verbs, "get", "Copy files of a job into a directory, while it runs or after its end", _get, None)
+    one.add_argument(
+        "paths", nargs="*", metavar="PATH", help="Files and directories [default: all that the job changed]"
+    )
+    one.add_argument("--to", metavar="DIR", help="Directory for the files [default: the id of the job]")
+    one.add_argument("--whole", action="store_true", help="Also copy the submitted files")
+    return top
+
+
+def _seconds(given: str) -> int:
+    parts = re.findall(r"(\d+)([smhdw])", given)
+    if not parts or "".join(map("".join, parts)) != given:
+        raise argparse.ArgumentTypeError("not a duration; write for example 90s, 15m, 2h or 3d")
+    return sum(int(number) * _UNITS[unit] for number, unit in parts)
+
+
+def _count(given: str) -> int:
+    if not re.fullmatch("[1-9][0-9]{0,6}", given):
+        raise argparse.ArgumentTypeError("not a number from 1 to 9999999")
+    return int(given)
+
+
+def _connect() -> _client.Client:
+    _client.replace_transport(transport.shared())
+    return _client.default()
+
+
+def _say(message: str) -> None:
+    print("fnode: " + printable(message), file=sys.stderr, flush=True)
+
+
+def _print(as_json: bool, value: Any, plain: str) -> None:
+    print(json.dumps(value, indent=2) if as_json else plain, flush=True)
+
+
+def _table(rows: Sequence[Sequence[Any]]) -> str:
+    cells = [[printable(str(cell)) for cell in row] for row in rows]
+    widths = [max(map(len, column)) for column in zip(*cells)]
+    return "\n".join("  ".join(map(str.ljust, row, widths)).rstrip() for row in cells)
+
+
+def _fields(fields: dict[str, Any]) -> str:
+    return _table([row for row in fields.items() if row[1] not in ("", None)])
+
+
+def _login(options: argparse.Namespace) -> None:
+    if options.forget:
+        with contextlib.suppress(FileNotFoundError):
+            os.remove(_home.login_file())
+        done = "this machine has no login any more; to end the token itself, run on a node: fnode token revoke"
+        return _print(options.json, {"done": done}, done)
+    if options.url:
+        url = login.url(options.url)
+        port = login.Port(url, [_confirmed_fingerprint(url, options.fingerprint)])
+        lab = transport.HttpsTransport(login.Login(_read_token(), [port]))
+    else:
+        lab = transport.shared()
+    identity = _client.Client(lab).request("GET", "/whoami")
+    lab.learn_nodes()
+    if options.url:
+        with contextlib.suppress(DaemonError):
+            before = login.saved()
+            if before and before.cluster == lab.login.cluster:
+                lab.login.ports += [it for it in before.ports if it.is_given and it.url != url]
+                lab.learn_nodes()
+        lab.login.save()
+    user, urls = identity["user"]["name"], [port.url for port in lab.login.ports]
+    shown = _fields({"user": user, "may": identity["scope"], "project": identity["project"], "nodes": ", ".join(urls)})
+    _print(
+        options.json, {"user": user, "scope": identity["scope"], "project": identity["project"], "nodes": urls}, shown
+    )
+
+
+def _confirmed_fingerprint(url: str, given: str | None) -> str:
+    """The fingerprint of the node, if the user or a certificate authority vouches for it."""
+    given = given or os.environ.get("FNODE_FINGERPRINT")
+    wanted = [login.fingerprint(part) for part in given.split(",")] if given else []
+    try:
+        try:
+            connection, found = transport.connect(url, needs_authority=not wanted)
+            wanted = wanted or [found]
+        except ssl.SSLCertVerificationError:
+            connection, found = transport.connect(url, needs_authority=False)
+        connection.close()
+    except OSError as error:
+        remedy = "use the port of the setting page of a node, which fnode token create prints"
+        raise CommandError(f"cannot connect to {url}: {transport.reason(error)}; {remedy}") from None
+    if found in wanted:
+        return found
+    what = f"the certificate of {url} has the fingerprint {login.shown(found)}"
+    if wanted:
+        raise CommandError(f"{what}, not the given one; ask the owner of the node whether it has a new certificate")
+    if sys.stdin.isatty():
+        _say(f"{what}. Is it the one that fnode token create has printed? [y/N]")
+        if sys.stdin.readline().strip().lower() in ("y", "yes"):
+            return found
+    raise CommandError(f"{what}; if fnode token create has printed the same, repeat it with --fingerprint")
+
+
+def _read_token() -> str:
+    try:
+        given = os.environ.get("FNODE_TOKEN")
+        return login.token(
+            given or (getpass.getpass("token: ") if sys.stdin.isatty() else text.decode(sys.stdin.buffer.read()))
+        )
+    except (ValueError, EOFError):
+        return login.token("")
+
+
+def _submit(arguments: list[str]) -> int:
+    if arguments in (["--help"], ["-h"]) and not (os.environ.get("FNODE_URL") or login.saved()):
+        print(_SUBMIT_HELP)
+        return 0
+    client = _connect()
+    submission = submit.Submission(transport.shared(), {"arguments": submit.with_local_values(arguments, _say)}, _say)
+    plan = submission.plan
+    if "help" in plan:
+        print(plan["help"], end="")
+        return 0
+    answer = dict(submission.submit(), sent_bytes=submission.sent_bytes)
+    job, holders = answer["id"], [node["name"] for node in answer["held_by"]]
+    fields = {"job": job + f" ({answer['jobs']} jobs)" * (answer["jobs"] > 1)}
+    if submission.bundle:
+        bundle = answer["bundle"] = {name: submission.bundle[name] for name in ("manifest", "files", "total_bytes")}
+        sizes = f"{size_text(bundle['total_bytes'])}; sent {size_text(submission.sent_bytes)}"
+        fields["bundle"] = f"{counted(bundle['files'], 'file')}, {sizes}"
+    fields["held by"] = f"{counted(len(holders), 'node')}: {', '.join(holders)}" if holders else ""
+    fields["state"] = _state(
+        answer, answer.get("explanation", {}).get("summary") if answer["state"] == "queued" else ""
+    )
+    if not (plan["follow"] or plan["wait"] or plan["propagate"]):
+        _print(plan["json"], answer, _fields({**fields, "next": f"fnode logs -f {job}    fnode stop {job}"}))
+        return 0
+    is_following = plan["follow"] and answer["jobs"] == 1
+    if not plan["json"]:
+        print(_fields(fields), file=sys.stderr, flush=True)
+    elif is_following:
+        print(json.dumps(answer), flush=True)
+    try:
+        if is_following:
+            _write_log(_LogReader(job, None).pieces(), plan["json"])
+        ended = _ended(client, job)
+    except KeyboardInterrupt:
+        _say(f"the job goes on; stop it with: fnode stop {job}")
+        raise
+    if plan["json"]:
+        print(json.dumps(ended, indent=None if is_following else 2))
+    return _exit_code(ended, plan["propagate"])
+
+
+def _state(job: dict[str, Any], reason: str | None) -> str:
+    return job["state"] + (f" on {job['node']['name']}" if "node" in job else "") + (f": {reason}" if reason else "")
+
+
+def _ended(client: _client.Client, given: str) -> dict[str, Any]:
+    job = _retry(lambda: client.job(given))
+    job_id = job["id"]
+    while job["state"] not in _ENDED:
+        job = _retry(lambda: client.wait(job_id, 30))
+    return job
+
+
+def _exit_code(job: dict[str, Any], propagate: bool) -> int:
+    _say(f"job {job['id']} {_state(job, job.get('reason'))}")
+    own = job.get("ending", {}).get("exit_code") or 1
+    return 0 if job["state"] == "completed" else own if propagate else 1
+
+
+def _jobs(options: argparse.Namespace) -> None:
+    client = _connect()
+    for message in tracking.send_leftovers(transport.shared()):
+        _say(message)
+    filters = {name: getattr(options, name) for name in ("project", "state", "node", "name", "user", "sort")}
+    filters.update(filter=options.where, within_s=str(options.age or ""), all="true" * options.all)
+    path = f"/jobs/{_client.segment(options.array)}/members" if options.array else "/jobs"
+    jobs: list[dict[str, Any]] = []
+    after = ""
+    while len(jobs) < options.limit and (after or not jobs):
+        limit = str(min(options.limit - len(jobs), _client.PAGE_SIZE))
+        page = client.request("GET", f"{path}?{_client.query(dict(filters, limit=limit, after=after))}")
+        jobs, after = jobs + page["jobs"], page.get("next", "")
+        if not after:
+            break
+    columns = [
+        ("params", key) for key in sorted({key for job in jobs for key in job.get("params", {})}) if options.params
+    ]
+    columns += [
+        ("metrics", key) for key in sorted({key for job in jobs for key in job.get("metrics", {})}) if options.metrics
+    ]
+    rows = [["ID", "PROJECT", "NAME", "USER", "STATE", "NODE", "SUBMITTED", *(key for _, key in columns), "COMMAND"]]
+    for job in jobs:
+        values = [_value(job, kind, key) for kind, key in columns]
+        row = [job[name] for name in ("id", "project", "name", "user", "state")] + [job.get("node", {}).get("name", "")]
+        rows.append([*row, _date(job["submitted_unix_ms"]), *values, " ".join(job["command"])[:60]])
+    empty = "there are no such jobs; submit one with: fnode submit -- COMMAND"
+    _print(options.json, {"jobs": jobs, "next": after}, _table(rows) if jobs else empty)
+
+
+def _value(job: dict[str, Any], kind: str, key: str) -> str:
+    value = job.get(kind, {}).get(key, "")
+    value = value["last"] if value and kind == "metrics" else value
+    return (
+        f"{value:.6g}" if isinstance(value, float) else str(value.get("f", value) if isinstance(value, dict) else value)
+    )
+
+
+def _date(unix_ms: int | None) -> str:
+    return time.strftime("%Y-%m-%d %H:%M", time.localtime(unix_ms / 1000)) if unix_ms else ""
+
+
+def _show(options: argparse.Namespace) -> None:
+    job = _connect().job(options.job, current=True)
+    fields = {"job": job["id"], **{name: job[name] for name in ("project", "name", "user")}}
+    fields.update(state=_state(job, job.get("reason")), command=" ".join(job["command"]))
+    fields.update({name: _date(job.get(name + "_unix_ms")) for name in ("submitted", "started", "ended")})
+    for kind in "params", "metrics", "tags":
+        fields[kind] = ", ".join(f"{key}={_value(job, kind, key)}" for key in job.get(kind, {}))
+    _print(options.json, job, _fields(fields))
+
+
+def _wait(options: argparse.Namespace) -> int:
+    jobs = [_ended(_connect(), job) for job in options.job]
+    for job in jobs if options.json else ():
+        print(json.dumps(job, indent=None if len(jobs) > 1 else 2))
+    return max(_exit_code(job, options.propagate) for job in jobs)
+
+
+def _stop(options: argparse.Namespace) -> int:
+    client, results = _connect(), []
+    for job in options.job:
+        try:
+            results.append(client.request("POST", f"/jobs/{_client.segment(job)}/stop"))
+        except DaemonError as error:
+            _say(str(error))
+    if results:
+        _print(options.json, results if len(options.job) > 1 else results[0], "\n".join(it["done"] for it in results))
+    return int(len(results) < len(options.job))
+
+
+def _logs(options: argparse.Namespace) -> None:
+    client = _connect()
+    job = client.job(options.job)
+    since = str(max(int((time.time() - options.since) * 1000), 1)) if options.since else ""
+    query = _client.query({"tail": str(options.tail or ""), "since_unix_ms": since, "attempt": options.attempt})
+    if not options.follow or options.attempt:
+        path = f"/jobs/{_client.segment(job['id'])}/log?{query}" + "&follow=1" * options.follow
+        if not job["attempts"] and not options.follow:
+            return _say(f"job {job['id']} has no output; it is {_state(job, job.get('reason'))}")
+        return _write_log(client.download(path), options.json)
+    reader = _LogReader(job["id"], None)
+    if query and job["attempts"]:
+        start = client._send("GET", f"/jobs/{_client.segment(job['id'])}/log?{query}", None, _client.TIMEOUT_S)
+        reader._attempt, reader._offset = start.headers[_client.ATTEMPT_HEADER], int(start.headers["fnode-offset"])
+    _write_log(reader.pieces(), options.json)
+    _exit_code(_ended(client, job["id"]), False)
+
+
+def _write_log(pieces: Any, as_json: bool) -> None:
+    decoder = codecs.getincrementaldecoder("utf-8")("replace")
+    for piece in pieces:
+        sys.stdout.buffer.write(json.dumps({"log": decoder.decode(piece)}).encode() + b"\n" if as_json else piece)
+        sys.stdout.buffer.flush()
+
+
+def _get(options: argparse.Namespace) -> None:
+    job = _connect().job(options.job)["id"]
+    got = download.get(transport.shared(), job, options.paths, options.whole, options.to or job.replace("/", "."), _say)
+    what = f"{counted(got['files'], 'file')}, {size_text(got['total_bytes'])}"
+    _print(options.json, got, f"copied {what} of {'running ' * bool(got['attempt'])}job {job} to {got['dir']}")

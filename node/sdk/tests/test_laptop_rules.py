@@ -1,0 +1,131 @@
+"""What a laptop decides without a node: addresses, the choice of the transport, and the names and texts of Windows."""
+
+import os
+from unittest import mock
+
+import support
+
+from foundations import _client, _home, _system
+from foundations._errors import ConfigurationError, DaemonError, NoDaemonError, SubmissionError
+from foundations._laptop import download, listing, login, slips, submit, text, transport
+
+PIN = "3f" * 32
+
+
+class Logins(support.Case):
+    def setUp(self):
+        super().setUp()
+        for name in "FNODE_HOME", "XDG_CONFIG_HOME", "APPDATA":
+            os.environ.pop(name, None)
+
+    def test_addresses_and_fingerprints_are_read_as_people_paste_them(self):
+        for given in "lab-a", "LAB-A:4682", "https://lab-a:4682/", ' "https://lab-a:4682/#code=x"\r\n':
+            self.assertEqual(login.url(given), "https://lab-a:4682")
+        self.assertEqual([login.url("[::1]:7"), login.url("https://lab")], ["https://[::1]:7", "https://lab:443"])
+        for given in "", "http://lab-a:4682", "https://ada:secret@lab", "lab:port", "lab:70000", "a b", "a..b":
+            with self.assertRaisesRegex(DaemonError, "^the address of a node must look like https://lab-a:4682"):
+                login.url(given)
+        for given in PIN, login.shown(PIN), "sha256 Fingerprint=" + login.shown(PIN), "SHA256:" + PIN + "\r\n":
+            self.assertEqual(login.fingerprint(given), PIN)
+        self.assertRaises(DaemonError, login.fingerprint, PIN[2:])
+
+    def test_a_login_is_used_only_without_a_node_and_never_in_a_job(self):
+        self.assertFalse(_home.uses_lab())
+        login.Login("fnt_a", [login.Port("https://lab-a:4682", [PIN])]).save()
+        self.assertEqual(os.stat(_home.login_file()).st_mode & 0o777, 0o600)
+        self.assertIsInstance(_client.default()._transport, transport.HttpsTransport)
+        self.write("home/.fnode/api.json", "{}")
+        self.assertFalse(_home.uses_lab())
+        os.environ["FNODE_URL"] = "lab-a"
+        self.assertTrue(_home.uses_lab())
+        os.environ["FNODE_ATTEMPT"] = "1"
+        self.assertFalse(_home.uses_lab())
+
+    def test_the_stored_token_goes_only_to_the_stored_nodes(self):
+        login.Login("fnt_a", [login.Port(f"https://{name}:4682", [PIN]) for name in "ab"]).save()
+        os.environ["FNODE_URL"] = "b"
+        self.assertEqual([port.url for port in login.current().ports], ["https://b:4682", "https://a:4682"])
+        os.environ["FNODE_URL"] = "b,elsewhere"
+        self.assertRaisesRegex(NoDaemonError, "FNODE_URL needs a token", login.current)
+        self.write(_home.login_file(), "{")
+        self.assertRaisesRegex(DaemonError, "write it again with: fnode login URL", login.current)
+
+    def test_removed_nodes_are_forgotten_and_new_certificates_are_learned(self):
+        ports = [login.Port(f"https://{name}:1", [PIN], name) for name in ("a", "b", "removed")]
+        lab = login.Login("fnt_a", ports)
+        announced = [{"node": name, "url": f"https://{name}:2", "fingerprint": "AB" * 32} for name in "bc"]
+        lab.learn({"cluster": "lab", "node": "a", "ports": announced})
+        new = ["ab" * 32]
+        expected = [("https://a:1", [PIN]), ("https://b:1", new), ("https://b:2", new), ("https://c:2", new)]
+        self.assertEqual([(port.url, port.fingerprints) for port in lab.ports], expected)
+
+
+class Windows(support.Case):
+    def setUp(self):
+        super().setUp()
+        self.enter(mock.patch.object(_system, "IS_POSIX", False))
+
+    def test_texts_of_notepad_and_powershell_are_read(self):
+        for encoding in "utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32":
+            self.assertEqual(text.decode("a\r\nä\r\n".encode(encoding)), "a\nä\n")
+        self.assertEqual(text.decode("# für\r\nb".encode("cp1252")), "# für\nb")
+        self.assertRaisesRegex(ValueError, "line 2 is not UTF-8", text.decode, "a\r\nfür".encode("cp1252"))
+        self.assertRaisesRegex(ValueError, "mixes encodings", text.decode, "a\r\n".encode("utf-16") + b"b\n")
+
+    def test_only_paths_into_the_directory_get_slashes(self):
+        entries = dict.fromkeys(["train.py", "src/deep/a.py", "conf/b.yaml"], listing.Entry("file"))
+        for given, expected in {
+            r".\train.py": "./train.py",
+            r"src\deep\a.py": "src/deep/a.py",
+            r"--config=conf\b.yaml": "--config=conf/b.yaml",
+            r"out=src\new.txt": "out=src/new.txt",
+            "src\\": "src/",
+            r"c:\users\Ada\mnist\src\deep\a.py": "./src/deep/a.py",
+            r"--data=C:/Users/Ada/mnist/conf": "--data=./conf",
+            **{
+                same: same for same in (r"C:\Users\Ada\mnist2\a", r"\d+\.py", r"print('a\n')", r"a\tb", "", "\\", r"\n")
+            },
+        }.items():
+            self.assertEqual(slips.for_linux(["py", given], r"C:\Users\Ada\mnist", entries), ["python", expected])
+        self.assertEqual(slips.for_linux([r".venv\Scripts\python.exe"], "C:\\", {}), ["python"])
+        (warning,) = slips.about_command(["python", r"--data=D:\images", "s3://bucket", "a://b"], {})
+        self.assertIn(r"--data=D:\images is a path of this machine", warning)
+
+    def test_options_get_the_values_of_this_machine(self):
+        os.environ["SEED"] = "7"
+        with open("p.json", "wb") as file:
+            file.write('{"a":\r\n1}'.encode("utf-16"))
+        given = ["--env", "SEED", "--params=p.json", "--checkpoint", r"out\last", "--", "--env", "X"]
+        expected = ["--env=SEED=7", '--params={"a":\n1}', "--checkpoint=out/last", "--", "--env", "X"]
+        self.assertEqual(submit.with_local_values(given, self.fail), expected)
+        for wrong in ["--env", "NOT_SET"], ["--params", "missing.json"]:
+            self.assertRaisesRegex(ConfigurationError, wrong[1], submit.with_local_values, wrong, self.fail)
+
+    def test_the_content_decides_what_is_executable(self):
+        self.write("p/run", "#!/bin/sh\n")
+        os.chmod(self.write("p/data.txt", "1"), 0o777)
+        found = {path: entry.executable for path, entry in listing.list_bundle(self.path("p")).items()}
+        self.assertEqual(found, {"run": True, "data.txt": False})
+        os.symlink(self.dir, "p/outside")
+        self.assertRaisesRegex(SubmissionError, "which no node has", listing.list_bundle, self.path("p"))
+
+    def test_files_get_names_that_windows_allows(self):
+        warnings = []
+        for given, expected in {
+            "epoch=1:loss.ckpt": "epoch=1%3Aloss.ckpt",
+            r"..\..\evil": "..%5C..%5Cevil",
+            "aux/NUL.txt": "%61ux/%4EUL.txt",
+            "end./null": "end%2E/null",
+        }.items():
+            self.assertEqual(download._free_place(self.dir, given, warnings.append), self.path(expected))
+        # Where names ignore case, this is how A.txt meets a.txt.
+        self.write("a.txt", "first")
+        self.assertEqual(download._free_place(self.dir, "a.txt", warnings.append), self.path("a~.txt"))
+        self.assertEqual(len(warnings), 5)
+
+
+class Warnings(support.Case):
+    def test_credentials_are_recognized_by_their_names(self):
+        usual = ".env conf/.env.local prod.env .netrc hf_token.txt secrets.yaml secrets.py .aws/config keys/tls.pem"
+        others = ".env.example tokenizer.json special_tokens_map.json env.py environment.yml id_rsa.pub env/model.pt"
+        self.assertEqual([path for path in (usual + " " + others).split() if slips._is_credential(path)], usual.split())
