@@ -1,6 +1,8 @@
 """What a laptop decides without a node: addresses, the choice of the transport, and the names and texts of Windows."""
 
 import os
+import socket
+import time
 from unittest import mock
 
 import support
@@ -58,6 +60,13 @@ class Logins(support.Case):
         new = ["ab" * 32]
         expected = [("https://a:1", [PIN]), ("https://b:1", new), ("https://b:2", new), ("https://c:2", new)]
         self.assertEqual([(port.url, port.fingerprints) for port in lab.ports], expected)
+
+    def test_nodes_that_do_not_answer_are_waited_for_together(self):
+        silent = [self.enter(socket.create_server(("127.0.0.1", 0))) for _ in range(40)]
+        ports = [login.Port(login.url("127.0.0.1:{}".format(it.getsockname()[1])), [PIN]) for it in silent]
+        client, start = _client.Client(transport.HttpsTransport(login.Login("fnt_a", ports)), 0.25), time.monotonic()
+        self.assertRaisesRegex(NoDaemonError, "no answer and 35 more", client.job, "a")
+        self.assertLess(time.monotonic() - start, 40 * 0.25)
 
 
 class Windows(support.Case):

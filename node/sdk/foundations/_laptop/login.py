@@ -49,7 +49,7 @@ class Login:
         """Takes the nodes and certificates from the response of the first port to ``GET /laptop/ports``."""
         before = asdict(self)
         first = self.ports[0]
-        self.cluster, first.node = answer["cluster"], answer["node"]
+        self.cluster, first.node = answer["cluster"], first.node or answer["node"]
         # The token of an invitation works only on the node that has made it.
         announced = answer["ports"] if self.token.startswith("fnt_") else []
         known = {port["node"]: [fingerprint(port["fingerprint"])] for port in announced}

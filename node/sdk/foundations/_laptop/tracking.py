@@ -24,6 +24,8 @@ from .listing import Entry
 from .transport import HttpsTransport, shared
 
 _INTERVAL_S = 1.0
+# Maximum time in seconds that the import waits for one node.
+_START_MAX_S = 3.0
 # Number of tries at the end of a script. A node needs some seconds to take a run over from a lost one.
 _LAST_TRIES = 10
 # The host of a run stores this many bytes of lines in one step. It is more than the longest line.
@@ -31,6 +33,8 @@ _BATCH_BYTES = 80 << 10
 _BATCH_ARTIFACTS = 200
 # The file with a `Progress` that a script has left, because it could not reach the lab at its end.
 _LEFT = "left.json"
+# Marks a directory that the next script removes. Windows cannot remove the track file while it is open.
+_DONE = "done"
 
 
 @dataclass
@@ -85,6 +89,8 @@ class Sender:
         self._send_artifacts()
         self._post([], self._progress.exit_code)
         shutil.rmtree(self._directory, ignore_errors=True)
+        with contextlib.suppress(OSError):
+            open(os.path.join(self._directory, _DONE), "wb").close()
 
     def leave(self) -> None:
         with atomic_file(os.path.join(self._directory, _LEFT), "w") as file:
@@ -199,7 +205,9 @@ def _converted(data: bytes, known: dict[str, list[int]]) -> tuple[list[str], dic
 def begin(request: dict[str, Any]) -> dict[str, Any]:
     """Like `Client.track_process`. The value of ``finish`` is the function that ends the job."""
     transport = shared()
-    transport.learn_nodes()
+    transport.learn_nodes(_START_MAX_S)
+    for done in _marked(_DONE):
+        shutil.rmtree(os.path.dirname(done), ignore_errors=True)
     body = {"project": request["project"], "command": request["command"], "name": request.get("job_id", "")}
     response = _client.Client(transport).request("POST", "/laptop/runs", body)
     directory = os.path.join(_home.laptop_cache(), "runs", os.path.basename(response["job"]))
@@ -210,10 +218,14 @@ def begin(request: dict[str, Any]) -> dict[str, Any]:
     return dict(response, track=sender.track, artifacts_dir=sender.artifacts, finish=sender.finish)
 
 
+def _marked(name: str) -> list[str]:
+    return glob.glob(os.path.join(glob.escape(_home.laptop_cache()), "runs", "*", name))
+
+
 def send_leftovers(transport: HttpsTransport) -> list[str]:
     """Completes the jobs of scripts that could not reach the lab at their end. Returns a message for each."""
     messages = []
-    for path in glob.glob(os.path.join(glob.escape(_home.laptop_cache()), "runs", "*", _LEFT)):
+    for path in _marked(_LEFT):
         transport.learn_nodes()
         try:
             with open(path, encoding="utf-8") as file:

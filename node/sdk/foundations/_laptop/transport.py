@@ -4,19 +4,24 @@ from __future__ import annotations
 
 import hashlib
 import http.client
+import itertools
 import json
 import os
+import queue
 import re
 import select
 import socket
 import ssl
+import threading
 from time import monotonic
 from typing import Any, Callable, Iterable, Iterator, TypeVar
 from urllib.parse import urlsplit
 
 from .. import _client, _home
+from .._cache.tracing.pause import pause_tracing
 from .._errors import DaemonError, DaemonTimeoutError, NoDaemonError, RefusedError
 from . import login as logins
+from . import text
 from .login import Login, Port
 
 T = TypeVar("T")
@@ -51,10 +56,10 @@ class HttpsTransport(_client.Transport):
             return self.repeat(once)
         response = once()
         if response.status == 409:
-            text = response.read()
-            response.chunks = iter([text])
+            answer = response.read()
+            response.chunks = iter([answer])
             # Only the node that was asked before has the bundle, and it is gone.
-            lacking = re.search(rb"bundle (\w+) is not complete", text)
+            lacking = re.search(rb"bundle (\w+) is not complete", answer)
             if lacking and lacking[1].decode() in self.senders:
                 self.senders[lacking[1].decode()]()
                 return once()
@@ -79,9 +84,9 @@ class HttpsTransport(_client.Transport):
                     raise
         return work()
 
-    def learn_nodes(self) -> None:
+    def learn_nodes(self, timeout_s: float = _client.TIMEOUT_S) -> None:
         """Asks a node for the addresses and certificates of all others."""
-        self.login.learn(_client.Client(self).request("GET", "/laptop/ports"))
+        self.login.learn(_client.Client(self, timeout_s).request("GET", "/laptop/ports"))
 
     def _exchange(
         self, method: str, path: str, pieces: Iterable[bytes], size: int, kind: str, timeout_s: float, stream: bool
@@ -162,22 +167,59 @@ class HttpsTransport(_client.Transport):
             if is_fresh and not _has_ended(connection):
                 return connection, self.login.ports[0]
             connection.close()
-        reasons = []
-        for port in self.login.ports:
-            try:
-                connection, found = connect(port.url, not port.fingerprints, min(timeout_s, _CONNECT_MAX_S))
-            except ssl.SSLCertVerificationError:
-                reasons.append(f"{port.url} has an unknown certificate, see FNODE_FINGERPRINT or fnode login")
-            except OSError as error:
-                reasons.append(f"{port.url}: {reason(error)}")
-            else:
-                if not port.fingerprints or found in port.fingerprints:
-                    self.login.prefer(port)
-                    return connection, port
-                connection.close()
-                reasons.append(f"{port.url} has another certificate than the pinned one, and gets no token")
+        ports, reasons, limit_s = self.login.ports, [], min(timeout_s, _CONNECT_MAX_S)
+        # The others are tried at the same time, so that a lab that is out of reach costs the time limit only twice.
+        for port, result in itertools.chain([(ports[0], _try(ports[0], limit_s))], _try_all(ports[1:], limit_s)):
+            if not isinstance(result, str):
+                self.login.prefer(port)
+                return result, port
+            reasons.append(result)
         remedy = "check the network, and run fnode login again if the lab has new addresses or certificates"
-        raise NoDaemonError(f"no node of the lab can be used ({'; '.join(reasons)}); {remedy}")
+        raise NoDaemonError(f"no node of the lab can be used ({text.listed(reasons)}); {remedy}")
+
+
+def _try_all(ports: list[Port], timeout_s: float) -> Iterator[tuple[Port, Connection | str]]:
+    """Yields a connection or the reason for each port, the fastest first. Closes those that the caller does not take."""
+    results: queue.SimpleQueue[tuple[Port, Connection | str]] = queue.SimpleQueue()
+    lock, is_wanted = threading.Lock(), True
+
+    def discard() -> None:
+        with lock:
+            while not is_wanted and not results.empty():
+                unused = results.get()[1]
+                if not isinstance(unused, str):
+                    unused.close()
+
+    def run(port: Port) -> None:
+        with pause_tracing():
+            results.put((port, _try(port, timeout_s)))
+        discard()
+
+    try:
+        for port in ports:
+            try:
+                threading.Thread(target=run, args=(port,), daemon=True).start()
+            except RuntimeError:
+                # Python starts no threads while it ends.
+                run(port)
+        for _ in ports:
+            yield results.get()
+    finally:
+        is_wanted = False
+        discard()
+
+
+def _try(port: Port, timeout_s: float) -> Connection | str:
+    try:
+        connection, found = connect(port.url, not port.fingerprints, timeout_s)
+    except ssl.SSLCertVerificationError:
+        return f"{port.url} has an unknown certificate, see FNODE_FINGERPRINT or fnode login"
+    except Exception as error:
+        return f"{port.url}: {reason(error)}"
+    if not port.fingerprints or found in port.fingerprints:
+        return connection
+    connection.close()
+    return f"{port.url} has another certificate than the pinned one, and gets no token"
 
 
 def connect(url: str, needs_authority: bool, timeout_s: float = _CONNECT_MAX_S) -> tuple[Connection, str]:
