@@ -10,6 +10,7 @@ import posixpath
 import re
 from typing import Callable, Iterator, Sequence
 
+from .. import _system
 from . import ignore, text
 from .listing import Entry
 
@@ -43,9 +44,10 @@ def for_linux(command: Sequence[str], root: str, entries: dict[str, Entry]) -> l
             return word
         converted = path.replace("\\", "/")
         plain = posixpath.normpath(converted)
-        # The job may create the file, so its directory is enough.
-        is_inside = plain in entries or plain in directories or converted.startswith("./")
-        return option + converted if is_inside or posixpath.dirname(plain) in directories - {"", "."} else word
+        # The job may create the file, so on Windows its directory is enough.
+        is_new = converted.startswith("./") or posixpath.dirname(plain) in directories - {"", "."}
+        is_inside = plain in entries or plain in directories or (is_new and not _system.IS_POSIX)
+        return option + converted if is_inside else word
 
     words = [convert(word) for word in command]
     if words and re.fullmatch(r"(?i)py|(.*[\\/])?(python3?|py)\.exe", words[0]):
