@@ -52,6 +52,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
         at = int(words[:1] == ["--json"])
         if words[at : at + 1] == ["submit"]:
             return _submit(words[:at] + words[at + 1 :])
+        # `argparse` would take the value in `--sort -duration` for an option.
+        while "--sort" in words[:-1]:
+            at = words.index("--sort")
+            words[at : at + 2] = ["--sort=" + words[at + 1]]
         options = _parser().parse_args(words, argparse.Namespace(json=False))
         return options.run(options) or 0
     except KeyboardInterrupt:
@@ -122,6 +126,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     one.add_argument("--to", metavar="DIR", help="Directory for the files [default: the id of the job]")
     one.add_argument("--whole", action="store_true", help="Also copy the submitted files")
+    add(verbs, "files", "List the files of a job", _files, None)
     return top
 
 
@@ -183,7 +188,9 @@ def _login(options: argparse.Namespace) -> None:
                 lab.learn_nodes()
         lab.login.save()
     user, urls = identity["user"]["name"], [port.url for port in lab.login.ports]
-    shown = _fields({"user": user, "may": identity["scope"], "project": identity["project"], "nodes": ", ".join(urls)})
+    shown = _fields(
+        {"user": user, "scope": identity["scope"], "project": identity["project"], "nodes": ", ".join(urls)}
+    )
     _print(
         options.json, {"user": user, "scope": identity["scope"], "project": identity["project"], "nodes": urls}, shown
     )
@@ -358,6 +365,8 @@ def _stop(options: argparse.Namespace) -> int:
 def _logs(options: argparse.Namespace) -> None:
     client = _connect()
     job = client.job(options.job)
+    if "array" in job:
+        raise CommandError(f"each job of an array has its own log; name one, as in: fnode logs {job['id']}/INDEX")
     since = str(max(int((time.time() - options.since) * 1000), 1)) if options.since else ""
     query = _client.query({"tail": str(options.tail or ""), "since_unix_ms": since, "attempt": options.attempt})
     if not options.follow or options.attempt:
@@ -378,6 +387,12 @@ def _write_log(pieces: Any, as_json: bool) -> None:
     for piece in pieces:
         sys.stdout.buffer.write(json.dumps({"log": decoder.decode(piece)}).encode() + b"\n" if as_json else piece)
         sys.stdout.buffer.flush()
+
+
+def _files(options: argparse.Namespace) -> None:
+    pages = download.pages(_connect(), "/jobs/" + _client.segment(options.job), {})
+    files = [file for page in pages for file in page["files"]]
+    _print(options.json, {"files": files}, _table([[size_text(file["size_bytes"]), file["path"]] for file in files]))
 
 
 def _get(options: argparse.Namespace) -> None:

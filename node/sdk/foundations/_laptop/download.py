@@ -30,7 +30,7 @@ def get(transport: HttpsTransport, job: str, paths: Sequence[str], whole: bool, 
     files: dict[str, Any] = {}
     attempt = ""
     for path in [path.replace("\\", "/") for path in paths] or [""]:
-        for page in _pages(client, route, {"path": path, "changed": "" if whole or paths else "1"}):
+        for page in pages(client, route, {"path": path, "changed": "" if whole or paths else "1"}):
             files.update((file["path"], file) for file in page["files"])
             attempt = page.get("attempt", "")
         if files and not attempt:
@@ -39,6 +39,12 @@ def get(transport: HttpsTransport, job: str, paths: Sequence[str], whole: bool, 
                 b"".join(
                     client.download(f"{route}/outputs/fetch?{_client.query({'path': path, 'whole': '1' * whole})}")
                 )
+    part, query = "directory", "?" + _client.query({"attempt": attempt})
+    if not files:
+        # The job of a script on a laptop has no directory.
+        artifacts = client.request("GET", route + "/artifacts")["artifacts"]
+        files = {it["filename"]: {"kind": "file", "executable": False} for it in artifacts}
+        part, query = "artifacts", ""
     if not files:
         raise CommandError(f"job {job} has created or changed no files; get the submitted ones with --whole")
     above = to if os.path.isdir(to) else os.path.dirname(os.path.abspath(to))
@@ -49,7 +55,7 @@ def get(transport: HttpsTransport, job: str, paths: Sequence[str], whole: bool, 
         for path, file in sorted(files.items(), key=lambda item: (item[1]["kind"] == "link", item[0])):
             place = _free_place(aside, path, say)
             if file["kind"] == "file":
-                source = f"{route}/directory/{_client.segment(path)}?{_client.query({'attempt': attempt})}"
+                source = f"{route}/{part}/{_client.segment(path)}{query}"
                 total += transport.repeat(functools.partial(_write, client, source, place, file["executable"]))
             elif file["kind"] == "empty_directory":
                 os.mkdir(place)
@@ -65,7 +71,8 @@ def get(transport: HttpsTransport, job: str, paths: Sequence[str], whole: bool, 
     return {"job": job, "dir": to, "files": len(made), "total_bytes": total, "attempt": attempt or None}
 
 
-def _pages(client: _client.Client, route: str, filters: dict[str, str]) -> Iterator[dict[str, Any]]:
+def pages(client: _client.Client, route: str, filters: dict[str, str]) -> Iterator[dict[str, Any]]:
+    """The list of the files of the job at `route`."""
     page = {"next": ""}
     while "next" in page:
         page = client.request("GET", f"{route}/directory?{_client.query(dict(filters, after=page['next']))}")
