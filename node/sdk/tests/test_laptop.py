@@ -2,6 +2,7 @@
 
 import json
 import os
+import pathlib
 import random
 import shutil
 import signal
@@ -15,6 +16,8 @@ from unittest import mock
 import support
 import test_projects
 from support import tiers
+
+import lab
 
 from foundations import _client
 from foundations._errors import DaemonError, FoundationsError, RefusedError
@@ -48,6 +51,24 @@ foundations.save_artifact("model.bin", key="model")
 wait_for("end")
 raise ValueError("diverged")
 """
+POOL = """
+import os, time, foundations
+
+@foundations.cache
+def size(data):
+    return len(data)
+
+def place(number):
+    return number, "FNODE_ATTEMPT" in os.environ
+
+if __name__ == "__main__":
+    with foundations.Executor(cpus=0.5) as pool:
+        print(list(pool.map(place, range(2))), flush=True)
+        while not os.path.exists("go"):
+            time.sleep(0.05)
+        print(pool.submit(size, os.urandom(3_000_000)).result())
+        print(repr(pool.submit(divmod, 1, 0).exception())[:17])
+"""
 
 
 class Lab(test_projects.Nodes):
@@ -68,7 +89,7 @@ class Lab(test_projects.Nodes):
 
     def setUp(self):
         super().setUp()
-        os.environ.update(XDG_CACHE_HOME=self.path("cache"), XDG_CONFIG_HOME=self.path("config"))
+        os.environ.update(FNODE_RESPAWN="0", XDG_CACHE_HOME=self.path("cache"), XDG_CONFIG_HOME=self.path("config"))
         os.makedirs("programs")
         os.symlink(shutil.which("git"), "programs/git")
         self.variables = {"HOME": self.path("laptop"), "PATH": self.path("programs"), "PYTHONPATH": self.packages}
@@ -108,11 +129,11 @@ class Lab(test_projects.Nodes):
     def log_in(self):
         return self.laptop("login", self.url, "--fingerprint", self.fingerprint, stdin=f"\ufeff{self.token}\r\n")
 
-    def begin(self, script):
+    def begin(self, script, directory="."):
         """Starts a script on the laptop."""
-        command = [sys.executable, self.write("script.py", script, newline="\r\n")]
+        command = [sys.executable, self.write(os.path.join(directory, "script.py"), script, newline="\r\n")]
         process = subprocess.Popen(
-            command, env=self.variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+            command, cwd=directory, env=self.variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
         )
         self.addCleanup(process.communicate)
         self.addCleanup(process.kill)
@@ -173,7 +194,7 @@ class Commands(Lab):
         self.until(lambda: self.on("one", "job", "show", second["id"])["state"] == "running")
         self.laptop("stop", second["id"])
         self.laptop("job", "wait", second["id"], code=1)
-        self.assertRegex(self.laptop("jobs").stdout, r"(?s)ada +stopped.*first +ada +completed")
+        self.assertRegex(self.laptop("jobs", "--sort", "-submitted").stdout, r"(?s)ada +stopped.*first +ada +completed")
 
     @tiers.gate
     def test_a_script_is_tracked_while_it_runs(self):
@@ -190,7 +211,8 @@ class Commands(Lab):
         self.assertEqual((job["params"], job["tags"]), ({"optimizer": "adam"}, {"kind": "trial"}))
         self.assertEqual((job["state"], job["error"]["exception"]), ("failed", "ValueError: diverged"))
         self.assertEqual([artifact["key"] for artifact in job["artifacts"]], ["model"])
-        self.assertEqual(b"".join(_client.Client(self.transport()).artifact(job["id"], "model.bin")), b"a\nb\r\n")
+        self.laptop("job", "get", job["id"], "--to", "got")
+        self.assertEqual(pathlib.Path("got/model.bin").read_bytes(), b"a\nb\r\n")
         self.assertEqual(os.listdir("laptop/.cache/fnode/laptop/runs"), [])
 
     def test_pip_installs_the_command(self):
@@ -221,15 +243,16 @@ class Commands(Lab):
 
     def test_options_and_their_errors_are_those_of_the_program(self):
         self.log_in()
+        self.on("one", "pause")
         self.write("p/requirements.txt", "# none\r\n")
         self.write("p/conf/packages.txt", "nothing-like-this\r\n")
         self.write("p.json", '\ufeff{"rate": 0.1}\r\n')
-        options = "p --memory 1GiB --array 1-3 --timeout 1h30m --label nowhere --retries 2 --params p.json".split()
+        options = "p --memory 1GiB --array 1-3 --timeout 1h30m --retries 2 --params p.json".split()
         jobs = [
             self.json("submit", *options, "--packages", r"conf\packages.txt", "--", "true"),
             self.on("one", "submit", *options, "--packages", "conf/packages.txt", "--", "true"),
         ]
-        names = "project memory_bytes indices timeout_s labels retries params_json environment".split()
+        names = "project memory_bytes indices timeout_s retries params_json environment".split()
         ours, theirs = ([self.on("one", "job", "show", job["id"])[name] for name in names] for job in jobs)
         self.assertEqual(ours, theirs)
         for wrong in "--cpus x -- true", "--colour -- true", "p true", "p --packages none.txt -- true":
@@ -248,7 +271,7 @@ class Commands(Lab):
         self.log_in()
         script = f"seq 5; mkdir out; echo 1 > out/a; ln -s a out/b; until [ -e {self.path('go')} ]; do sleep 0.1; done"
         job = self.json("submit", "--no-bundle", "--", "sh", "-c", script + "; echo end")["id"]
-        self.until(lambda: "out/b" in subprocess.getoutput(f"{test_projects.PROGRAM} --home one job files {job}"))
+        self.until(lambda: self.laptop("logs", job).stdout and "out/b" in self.laptop("job", "files", job).stdout)
         self.assertEqual(self.laptop("logs", job, "-n", "2").stdout, "4\n5\n")
         self.assertIn("running job", self.laptop("job", "get", job, r"out\a", "--to", ".").stdout)
         self.assertEqual(os.listdir("out"), ["a"])
@@ -276,6 +299,12 @@ class Commands(Lab):
         self.write("p/job.config.yaml", "num_gpus: many\n")
         self.assertIn(f"ConfigurationError: {self.path('p', 'job.config.yaml')}:1", self.output(self.begin(script), 1))
 
+    def test_the_executor_runs_calls_in_the_lab(self):
+        self.log_in()
+        self.write("project/go", "")
+        output = self.output(self.begin(POOL, "project"))
+        self.assertEqual(output.splitlines(), ["[(0, True), (1, True)]", "3000000", "ZeroDivisionError"])
+
     def test_a_lost_response_causes_no_second_job_and_no_second_point(self):
         lost = []
 
@@ -287,10 +316,10 @@ class Commands(Lab):
                     raise DaemonError("the connection has ended")
                 return response
 
-        lab = self.transport(Forgetful)
-        job = submit.Submission(lab, {"arguments": ["--no-bundle", "--", "true"]}, self.fail).submit()
+        link = self.transport(Forgetful)
+        job = submit.Submission(link, {"arguments": ["--no-bundle", "--", "true"]}, self.fail).submit()
         self.assertEqual([listed["id"] for listed in self.on("one", "jobs")["jobs"]], [job["id"]])
-        with mock.patch.object(tracking, "shared", lambda: lab):
+        with mock.patch.object(tracking, "shared", lambda: link):
             run = tracking.begin({"project": "p", "command": ["train.py"]})
         self.write(run["track"], '["m","loss",1,null,5]\n["m","loss",2,null,6]\n')
         run["finish"](0)
@@ -314,7 +343,7 @@ class Bundles(Lab):
 
     def assert_same(self, directory):
         """Returns the job of the laptop, or None if both refuse the directory."""
-        arguments = [directory, "--label", "nowhere", "--", "true"]
+        arguments = [directory, "--", "true"]
         command = [test_projects.PROGRAM, "--home", "one", "--json", "submit", *arguments]
         theirs = subprocess.run(command, capture_output=True, text=True, timeout=support.TIMEOUT_S)
         try:
@@ -334,6 +363,7 @@ class Bundles(Lab):
 
     def setUp(self):
         super().setUp()
+        self.on("one", "pause")
         self.lab, self.maxDiff = self.transport(), None
 
     @tiers.gate
@@ -387,7 +417,7 @@ class Bundles(Lab):
             except OSError:
                 continue
         sizes = set()
-        for _ in range(int(os.environ.get("PATTERN_ROUNDS", "40"))):
+        for _ in range(40):
             texts = []
             for directory in "p", "p/a":
                 lines = [
@@ -445,10 +475,10 @@ class TwoNodes(Lab):
         self.assertEqual(self.log_in().stdout.count("https://"), 2)
 
     def kill(self, node):
-        pid = json.loads(self.read(node, "api.json"))["pid"]
-        self.fnode("--home", self.path(node), "shutdown", "--jobs")
-        self.until(lambda: not os.path.exists(self.path(node, "run", "api.sock")))
-        return pid
+        """Ends all processes of the node, like a power cut."""
+        nodes = lab.Lab(test_projects.PROGRAM, self.dir)
+        nodes.base = pathlib.Path(self.dir)
+        self.until(lambda: nodes.kill(node) or not nodes.processes(node))
 
     def test_commands_go_on_if_a_node_hangs_or_is_down(self):
         self.write("p/a.txt", "hello")
@@ -466,11 +496,18 @@ class TwoNodes(Lab):
 
     def test_a_bundle_is_sent_again_if_its_only_node_is_gone(self):
         self.write("p/a.txt", "hello")
-        lab = self.transport()
-        request = submit.Submission(lab, {"arguments": ["p", "--", "cat", "a.txt"]}, self.fail).prepare()
+        link = self.transport()
+        request = submit.Submission(link, {"arguments": ["p", "--", "cat", "a.txt"]}, self.fail).prepare()
         self.kill("one")
-        job = lab.repeat(lambda: _client.Client(lab).request("POST", "/jobs", request))["id"]
+        job = link.repeat(lambda: _client.Client(link).request("POST", "/jobs", request))["id"]
         self.assertEqual(self.laptop("logs", "-f", job).stdout, "hello")
+
+    def test_the_executor_goes_on_through_the_other_node(self):
+        process = self.begin(POOL, "project")
+        self.assertEqual(process.stdout.readline(), "[(0, True), (1, True)]\n")
+        self.kill("one")
+        self.write("project/go", "")
+        self.assertIn("3000000\nZeroDivisionError\n", self.output(process))
 
     def test_tracking_goes_on_through_the_other_node_and_after_an_outage(self):
         process = self.begin(TRACKED)
