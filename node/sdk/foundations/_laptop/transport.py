@@ -179,7 +179,7 @@ class HttpsTransport(_client.Transport):
 
 
 def _try_all(ports: list[Port], timeout_s: float) -> Iterator[tuple[Port, Connection | str]]:
-    """Yields a connection or the reason for each port, the fastest first. Closes those that the caller does not take."""
+    """Yields a connection or the reason for each port, the fastest first. Closes those that are not taken."""
     results: queue.SimpleQueue[tuple[Port, Connection | str]] = queue.SimpleQueue()
     lock, is_wanted = threading.Lock(), True
 
