@@ -29,6 +29,7 @@ import os, socket, sys
 for name in "fork getuid geteuid memfd_create pread register_at_fork uname O_CLOEXEC O_NOFOLLOW O_NONBLOCK".split():
     vars(os).pop(name, None)
 del socket.AF_UNIX
+os.supports_dir_fd.clear()
 sys.modules.update(dict.fromkeys(["fcntl", "grp", "pwd", "resource", "termios"]))
 """
 TRACKED = """
