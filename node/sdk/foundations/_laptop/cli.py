@@ -9,12 +9,13 @@ import getpass
 import json
 import os
 import re
+import signal
 import ssl
 import sys
 import time
 from typing import Any, NoReturn, Sequence
 
-from .. import __version__, _client, _home
+from .. import __version__, _client, _home, _system
 from .._errors import CommandError, ConfigurationError, DaemonError, FoundationsError
 from .._jobs.deployment import _LogReader, _retry
 from . import download, login, submit, text, tracking, transport
@@ -277,7 +278,14 @@ def _state(job: dict[str, Any], reason: str | None) -> str:
     return job["state"] + (f" on {job['node']['name']}" if "node" in job else "") + (f": {reason}" if reason else "")
 
 
+def _end_at_ctrl_c() -> None:
+    """On Windows, Python would notice Ctrl-C only when the node sends something."""
+    if not _system.IS_POSIX:
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
+
+
 def _ended(client: _client.Client, given: str) -> dict[str, Any]:
+    _end_at_ctrl_c()
     job = _retry(lambda: client.job(given))
     job_id = job["id"]
     while job["state"] not in _ENDED:
@@ -383,6 +391,7 @@ def _logs(options: argparse.Namespace) -> None:
 
 
 def _write_log(pieces: Any, as_json: bool) -> None:
+    _end_at_ctrl_c()
     decoder = codecs.getincrementaldecoder("utf-8")("replace")
     for piece in pieces:
         sys.stdout.buffer.write(json.dumps({"log": decoder.decode(piece)}).encode() + b"\n" if as_json else piece)
