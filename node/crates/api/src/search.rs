@@ -30,6 +30,11 @@ pub struct SearchRequest {
     pub sort: Vec<String>,
     /// A column by which jobs are grouped. They are sorted by it first. Empty: no groups.
     pub group: String,
+    /// Up to 16 columns by which jobs are grouped. Unlike with `group`, the groups are sorted by their mean in the
+    /// first column of `sort`.
+    pub group_by: Vec<String>,
+    /// Up to 200 columns for which each group gets `summaries`.
+    pub summarize: Vec<String>,
     /// Metrics, parameters and tags that each row contains. `null`: all parameters, tags and last values of metrics.
     pub columns: Option<Vec<String>>,
     /// Whether to describe the columns of all matching jobs.
@@ -55,12 +60,28 @@ pub struct SearchResponse {
     pub is_partial: bool,
 }
 
-/// Consecutive rows with the same value in the column `group`.
+/// Consecutive rows with the same values in the columns `group` and `group_by`.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct SearchGroup {
-    /// `null` for jobs without a value.
+    /// The first of `values`.
     pub value: Value,
+    /// One value for each column. `null` for jobs without a value.
+    #[serde(default)]
+    pub values: Vec<Value>,
     pub rows: u64,
+    /// By the columns of `summarize`. A column without a finite number is left out.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub summaries: BTreeMap<String, ColumnSummary>,
+}
+
+/// The finite numbers that the jobs of a group have in one column.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct ColumnSummary {
+    /// Number of jobs that have such a number.
+    pub jobs: u64,
+    pub mean: f64,
+    /// The sample standard deviation. `null` for a single job.
+    pub deviation: Option<f64>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]

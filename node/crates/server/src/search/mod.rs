@@ -1,8 +1,9 @@
 //! Searches all jobs by their fields, metrics, parameters and tags. Reading 100,000 records from the store takes
 //! seconds, so `index.rs` keeps a compact row for each job in memory. `row.rs` defines rows and columns, `filter.rs`
-//! the filter language, and `query.rs` sorts, groups and counts.
+//! the filter language, and `query.rs` sorts and counts. `groups.rs` computes the means of groups.
 
 mod filter;
+mod groups;
 mod index;
 mod query;
 mod row;

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 
 use api::error::ErrorBody;
 use api::job::{Counts, JobStatus};
-use api::search::{ColumnInfo, SearchGroup, SearchRequest, SearchResponse};
+use api::search::{ColumnInfo, SearchRequest, SearchResponse};
 use serde_json::Value;
 
 use super::filter::SearchFilter;
+use super::groups::{self, SortKey, sort_value};
 use super::index::Table;
 use super::row::{FIELDS, Keys, SearchColumn, SearchRow};
 use crate::columns::cell::Cell;
@@ -17,11 +18,10 @@ use crate::error::ApiError;
 use crate::page_size::limit;
 
 const SORT_COLUMNS_MAX: usize = 8;
+const GROUP_COLUMNS_MAX: usize = 16;
+const SUMMARIES_MAX: usize = 200;
 const GROUPS_MAX: usize = 1_000;
 const COLUMNS_MAX: usize = 2_000;
-
-/// A column, and whether it is sorted in descending order.
-type SortKey = (SearchColumn, bool);
 
 pub(super) fn run(table: &Table, request: &SearchRequest) -> Result<SearchResponse, ApiError> {
     let keys = &table.keys;
@@ -29,9 +29,19 @@ pub(super) fn run(table: &Table, request: &SearchRequest) -> Result<SearchRespon
         let hint = format!("sort by at most {SORT_COLUMNS_MAX}, and request at most {COLUMNS_MAX}");
         return Err(ErrorBody::bad_input("the search has too many columns", hint).into());
     }
+    if request.group_by.len() > GROUP_COLUMNS_MAX || request.summarize.len() > SUMMARIES_MAX {
+        let hint = format!("group by at most {GROUP_COLUMNS_MAX}, and summarize at most {SUMMARIES_MAX}");
+        return Err(ErrorBody::bad_input("the groups have too many columns", hint).into());
+    }
+    let group_names = Some(&request.group).filter(|group| !group.is_empty()).into_iter().chain(&request.group_by);
     let mut order = Vec::new();
-    for name in Some(&request.group).filter(|group| !group.is_empty()).into_iter().chain(&request.sort) {
+    for name in group_names.chain(&request.sort) {
         order.push((keys.column(name.strip_prefix('-').unwrap_or(name))?, name.starts_with('-')));
+    }
+    let (grouping, sorting) = order.split_at(order.len() - request.sort.len());
+    let mut summarized = Vec::new();
+    for name in &request.summarize {
+        summarized.push((name.as_str(), keys.column(name)?));
     }
     let mut columns = FIELDS.to_vec();
     for name in request.columns.iter().flatten() {
@@ -43,10 +53,15 @@ pub(super) fn run(table: &Table, request: &SearchRequest) -> Result<SearchRespon
         response.columns = describe(&rows, keys);
     }
     let rows = sorted(&rows, &order);
-    if !request.group.is_empty() {
-        response.groups = groups(&rows, order[0].0);
+    let mut parts = groups::split(&rows, grouping);
+    if let Some(&key) = sorting.first().filter(|_| !request.group_by.is_empty()) {
+        parts = groups::sorted_by_mean(&parts, key);
     }
-    let page = rows.iter().skip(request.offset as usize).take(limit(request.limit)?);
+    if !grouping.is_empty() {
+        let listed = parts.iter().take(GROUPS_MAX);
+        response.groups = listed.map(|rows| groups::describe(rows, grouping, &summarized)).collect();
+    }
+    let page = parts.into_iter().flatten().skip(request.offset as usize).take(limit(request.limit)?);
     response.rows = page.map(|row| to_json(row, &columns, request.columns.is_none().then_some(keys))).collect();
     Ok(response)
 }
@@ -66,10 +81,6 @@ pub(super) fn select<'a>(table: &'a Table, request: &SearchRequest) -> Result<Ve
     Ok(table.rows.values().rev().map(Box::as_ref).filter(is_wanted).collect())
 }
 
-fn sort_value(row: &SearchRow, column: SearchColumn) -> Option<Cell<'_>> {
-    row.get(column).filter(|cell| !cell.is_nan())
-}
-
 fn sorted<'a>(rows: &[&'a SearchRow], order: &[SortKey]) -> Vec<&'a SearchRow> {
     let mut rows = rows.to_vec();
     // The sort is stable, so sorting by the last column first gives the order by all of them.
@@ -80,12 +91,6 @@ fn sorted<'a>(rows: &[&'a SearchRow], order: &[SortKey]) -> Vec<&'a SearchRow> {
         rows = cells.into_iter().map(|(_, row)| row).collect();
     }
     rows
-}
-
-fn groups(sorted: &[&SearchRow], column: SearchColumn) -> Vec<SearchGroup> {
-    let groups = sorted.chunk_by(|one, other| sort_value(one, column) == sort_value(other, column));
-    let value = |row| sort_value(row, column).map_or(Value::Null, |cell| cell.to_json());
-    groups.take(GROUPS_MAX).map(|rows| SearchGroup { value: value(rows[0]), rows: rows.len() as u64 }).collect()
 }
 
 fn count(rows: &[&SearchRow]) -> Counts {
@@ -221,10 +226,23 @@ mod tests {
 
     #[test]
     fn groups_and_columns_cover_all_matching_jobs() {
+        let group = |user: &str, rows: u64| json!({ "value": user, "values": [user], "rows": rows });
         assert_eq!(names(json!({ "group": "user", "sort": ["metric:loss"] })), "dacb");
         let response = search(json!({ "group": "user", "describe": true, "limit": 1 })).unwrap();
-        assert_eq!(json!(response.groups), json!([{ "value": "ada", "rows": 3 }, { "value": "bob", "rows": 1 }]));
+        assert_eq!(json!(response.groups), json!([group("ada", 3), group("bob", 1)]));
         let loss = json!({ "name": "metric:loss", "jobs": 4, "varies": true, "min": 0.2, "max": 0.5 });
         assert_eq!((response.counts.total, json!(response.columns[0])), (4, loss));
+    }
+
+    #[test]
+    fn groups_have_the_mean_of_their_finite_numbers_and_are_sorted_by_it() {
+        assert_eq!(names(json!({ "group_by": ["user"], "sort": ["metric:loss"] })), "bdac");
+        assert_eq!(names(json!({ "group_by": ["user"], "sort": ["-user"] })), "bdca");
+        assert_eq!(names(json!({ "group_by": ["user", "param:rate"] })), "acdb");
+        let groups = search(json!({ "group_by": ["user"], "summarize": ["metric:loss", "name"] })).unwrap().groups;
+        let [ada, bob] = [0, 1].map(|at| &groups[at].summaries["metric:loss"]);
+        assert_eq!((ada.jobs, bob.jobs, bob.deviation, groups[0].summaries.len()), (2, 1, None, 1));
+        assert!((ada.mean - 0.4).abs() < 1e-12 && (ada.deviation.unwrap() - 0.02_f64.sqrt()).abs() < 1e-12);
+        assert!(search(json!({ "group_by": vec!["user"; 17] })).unwrap_err().contains("too many"));
     }
 }
