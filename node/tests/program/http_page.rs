@@ -157,6 +157,9 @@ fn another_node_shows_the_curves_the_log_the_progress_and_the_server_of_a_runnin
     until(&beta, "POST /curves", &range, "/curves/0/steps", json!([9, 10, 11, 12]));
     let means = json!({ "jobs": [id], "keys": ["loss"], "from": 9.5, "to": 11, "points": 2, "means": true });
     until(&beta, "POST /curves", &means, "/curves/0/means/steps", json!([10, 12]));
+    let only = json!({ "jobs": [id], "keys": ["loss"], "from": 9.5, "to": 11, "points": 2, "only_means": true });
+    let curve = &until(&beta, "POST /curves", &only, "/curves/0/means/steps", json!([10, 12]))["curves"][0];
+    assert_eq!(curve["steps"], json!([]));
     let search = format!("GET /jobs/{id}/log/search?text=EPOCH%202");
     until(&beta, &search, &Value::Null, "/matches/0", json!({ "offset": 16, "text": "epoch 2" }));
 

@@ -144,6 +144,9 @@ pub struct CurvesRequest {
     pub to: Option<f64>,
     /// Whether each curve also gets `means`.
     pub means: bool,
+    /// Whether a curve has only `means` where they are available, which is faster. Its own lists are then empty, and
+    /// its `count` is that of the means.
+    pub only_means: bool,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]

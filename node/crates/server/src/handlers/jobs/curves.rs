@@ -65,6 +65,13 @@ async fn curves_of(node: &NodeHandle, job: &str, request: &CurvesRequest) -> Res
     };
     let mut curves = Vec::new();
     for key in &request.keys {
+        if request.only_means
+            && let Ok(Some(page)) = node.jobs().reduced_range(id, key, range, Reduction::Means).await
+        {
+            let (count, means) = (page.count, Some(columns(page)));
+            curves.push(Curve { job: job.to_owned(), key: key.clone(), count, means, ..Curve::default() });
+            continue;
+        }
         let Some(page) = node.jobs().series_range(id, key, range).await? else { continue };
         let means = match request.means {
             false => None,
