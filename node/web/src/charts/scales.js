@@ -16,8 +16,14 @@ const DASHES = [
   [14, 5],
 ];
 
-/** The colour token and the dashes of the line with this index. */
-export const lineStyle = (index) => ({ color: `--c${(index % COLORS) + 1}`, dash: DASHES[(index % COLORS) - 4] });
+/** The style of lines that have no colour. */
+export const MUTED = { color: '--line-strong', isMuted: true };
+
+/** The colour token and the dashes of the line with this index. A colour that is used again gets other dashes. */
+export function lineStyle(index) {
+  const dash = index < DASHES.length ? undefined : DASHES[(index + Math.floor(index / COLORS)) % DASHES.length];
+  return { color: `--c${(index % COLORS) + 1}`, dash };
+}
 
 /** Up to about `most` round numbers between `low` and `high`. */
 export function ticks(low, high, isLog, most = 5) {
