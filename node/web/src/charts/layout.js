@@ -1,0 +1,59 @@
+// The layout of a board of charts: its sections, its search, and how the address holds its settings. Pure functions.
+
+import { sortedByName } from '../core/format.js';
+import { byImportance } from '../core/job.js';
+import { bounded } from './series.js';
+
+export const [PINNED, UNPREFIXED] = ['/pinned', '/other'];
+
+/** A name matches if it contains the text, or if the text is a regular expression that it matches. */
+export function matcher(text) {
+  const contains = (name) => name.toLowerCase().includes(text.trim().toLowerCase());
+  try {
+    const pattern = new RegExp(text.trim(), 'i');
+    return (name) => contains(name) || pattern.test(name);
+  } catch {
+    return contains;
+  }
+}
+
+/** Pairs of a section and its metrics. The pinned ones come first, then those without a prefix before a slash. */
+export function sectionsOf(metrics, pinned, text) {
+  const found = sortedByName(metrics.filter(matcher(text)), String);
+  const sections = new Map([
+    [PINNED, [...new Set(pinned)].filter((name) => found.includes(name))],
+    [UNPREFIXED, []],
+  ]);
+  for (const name of found.filter((name) => !pinned.includes(name)).sort(byImportance)) {
+    const section = name.match(/^\/*([^/]+)\//)?.[1] ?? UNPREFIXED;
+    if (!sections.has(section)) sections.set(section, []);
+    sections.get(section).push(name);
+  }
+  return [...sections].filter(([, names]) => names.length);
+}
+
+const numberOf = (text) => (text?.trim() && Number.isFinite(Number(text)) ? bounded(Number(text)) : null);
+
+/** Reads `FROM,TO`. An end that is missing is `null`. */
+export function readRange(text) {
+  const [from, to] = [0, 1].map((at) => numberOf(text.split(',')[at]));
+  return from !== null && to !== null && from >= to ? [null, null] : [from, to];
+}
+
+const metricOfRange = (text) => text.split(',').slice(2).join();
+
+/** The address has each vertical range as `FROM,TO,METRIC`. */
+export const rangeOf = (texts, name) => readRange(texts.find((text) => metricOfRange(text) === name) ?? '');
+
+export function withRange(texts, name, range) {
+  const others = texts.filter((text) => metricOfRange(text) !== name);
+  return range.every((end) => end === null) ? others : [...others, `${range},${name}`];
+}
+
+/** Gives each key a number from 0 that no other key has. Keys of the map `before` keep theirs. */
+export function assignSlots(keys, before) {
+  const slots = new Map([...before].filter(([key]) => keys.includes(key)));
+  const free = [...keys.keys()].filter((slot) => ![...slots.values()].includes(slot));
+  for (const key of keys) if (!slots.has(key)) slots.set(key, free.shift());
+  return slots;
+}
