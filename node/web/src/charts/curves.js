@@ -1,127 +1,91 @@
-// Line charts of metrics, with their data and controls. A zoom first redraws the points that the page has, and then
-// asks the node for finer ones. The address holds the settings.
+// Line charts of metrics, with their data. A zoom first redraws the points that the page has, and then asks the node
+// for finer ones.
 
 import { effect, html, useLayoutEffect, useMemo, useRef, useSignal } from '../vendor/preact.js';
 import { send } from '../core/api.js';
 import { metric, plural, sentence } from '../core/format.js';
+import { spreadText } from '../core/groups.js';
 import { useQuery } from '../core/live.js';
-import { param, setParams } from '../core/route.js';
 import { palette } from '../core/theme.js';
-import { Button, Segments, Select, useSize } from '../ui/basics.js';
+import { useSize } from '../ui/basics.js';
+import { against, shapeOf, stepsWithin } from './combine.js';
 import { createPlot, formatX } from './plot.js';
-import { nearest, smooth, toMeans, toPoints, withDetail, xExtent } from './series.js';
+import { nearest, smoothed, toMeans, toPoints, withDetail, xExtent } from './series.js';
+import { LineKey } from './sparkline.js';
+
+export { ChartControls, useChartView, useTimeView } from './controls.js';
+export { LineKey };
 
 /** All curves of a request share this number of points, within the limits for one curve. */
 const [POINTS_BUDGET, POINTS_MIN, POINTS_MAX] = [20_000, 100, 1000];
-const ZOOM_PAUSE_MS = 150;
-const ZOOM_WIDTH_MIN = 1e-3;
-const TOOLTIP_LINES = 8;
-const SMOOTHING = { low: 0.6, high: 0.92 };
+const [TOOLTIP_LINES, TOOLTIP_GAP] = [10, 12];
 const OLD_NODE_HINT = 'Wait for the end of the job, or upgrade the node on which it runs.';
 /** Number of points by which a key moves the cursor. */
 const CURSOR_KEYS = { ArrowLeft: -1, ArrowRight: 1, PageUp: -25, PageDown: 25, Home: -Infinity, End: Infinity };
 
-/** The settings that all charts of a screen share. `range` follows a zoom at once, and `settled` after a pause. */
-export function useChartView({ onlyTime = false } = {}) {
-  const [from, to] = param('zoom').split(',').map(Number);
-  const settled = from < to ? [from, to] : null;
-  const [range, timer] = [useSignal(settled), useRef()];
-  useLayoutEffect(() => {
-    range.value = settled;
-    return () => clearTimeout(timer.current);
-  }, [param('zoom')]);
-  function onZoom(next) {
-    if (next && next[1] - next[0] < ZOOM_WIDTH_MIN) return;
-    range.value = next;
-    const store = () => setParams({ zoom: next?.map((x) => Number(x.toFixed(4))).join() }, { replace: true });
-    clearTimeout(timer.current);
-    timer.current = setTimeout(store, ZOOM_PAUSE_MS);
-  }
-  const [byTime, isLog] = [onlyTime || param('axis') === 'time', param('scale') === 'log'];
-  return { range, settled, onZoom, onlyTime, byTime, isLog, weight: SMOOTHING[param('smooth')] };
-}
-
-/** The view for metrics without steps. While the other charts show steps, it has a zoom of its own. */
-export function useTimeView(view) {
-  const range = useSignal(null);
-  const onZoom = (next) => (!next || next[1] - next[0] >= ZOOM_WIDTH_MIN) && (range.value = next);
-  return view.byTime ? view : { ...view, byTime: true, settled: null, range, onZoom };
-}
-
-export function ChartControls({ view }) {
-  const smoothing = Object.entries({ '': 'Not smoothed', low: 'Smooth a little', high: 'Smooth a lot' });
-  return html`
-    ${view.settled && html`<button class="link" onClick=${() => setParams({ zoom: '' })}>Reset zoom</button>`}
-    <${Select}
-      label="Smoothing"
-      options=${smoothing}
-      value=${param('smooth')}
-      onChange=${(smooth) => setParams({ smooth })}
-    />
-    <${Button} aria-pressed=${view.isLog} onClick=${() => setParams({ scale: !view.isLog && 'log' })}>Log scale<//>
-    ${
-      !view.onlyTime &&
-      html`
-        <${Segments}
-          label="Horizontal axis"
-          options=${[
-            ['', 'Step'],
-            ['time', 'Time'],
-          ]}
-          value=${param('axis')}
-          onChange=${(axis) => setParams({ axis, zoom: '' })}
-        />
-      `
-    }
-  `;
-}
-
-/** Loads the metrics `keys` of `jobs`. Each curve has `job`, `key`, `xs`, `ys`, and `means` for smoothing. */
-export function useCurves(jobs, keys, { byTime, settled, weight }, isLive) {
-  const size = jobs.length * keys.length;
-  const points = Math.max(POINTS_MIN, Math.min(POINTS_MAX, Math.floor(POINTS_BUDGET / size)));
-  const request = { jobs, keys, points, by_time: byTime, means: Boolean(weight) };
-  const every = isLive && 3000 + 50 * size;
-  const useRange = (body) => useQuery(size && body, (signal) => send('POST', '/curves', body, signal), { every });
+/** Loads the curves of a request, and finer points for the range that `rangeOf` finds in them. */
+function useDetailed(request, rangeOf, every) {
+  const useRange = (body) => useQuery(body, (signal) => send('POST', '/curves', body, signal), { every });
   const whole = useRange(request);
-  const detail = useRange(settled && { ...request, from: settled[0], to: settled[1] });
+  const range = request && rangeOf(whole.data?.curves ?? []);
+  const detail = useRange(range && { ...request, from: range[0], to: range[1] });
   const curves = useMemo(() => {
-    return (whole.data?.curves ?? []).map(({ job, key, ...coarse }) => {
+    return (whole.data?.curves ?? []).map(({ job, key, count, ...coarse }) => {
       const fine = detail.data?.curves.find((curve) => curve.job === job && curve.key === key);
-      const joined = (convert) => withDetail(convert(coarse, byTime), fine && convert(fine, byTime));
-      return { job, key, ...joined(toPoints), means: joined(toMeans) };
+      const joined = (convert) => withDetail(convert(coarse, request.by_time), fine && convert(fine, request.by_time));
+      return { job, key, count, ...joined(toPoints), means: joined(toMeans) };
     });
-  }, [whole.data, detail.data, byTime]);
+  }, [whole.data, detail.data, request.by_time]);
   const reasons = Object.values(whole.data?.errors ?? {});
   const missing =
     reasons[0] && new Error(`The curves of ${plural(reasons.length, 'job')} are missing. ${sentence(reasons[0])}`);
-  const rough = weight && !whole.isStale && curves.filter((curve) => !curve.means).length;
-  const unsmoothed = rough ? new Error(`${plural(rough, 'curve')} cannot be smoothed. ${OLD_NODE_HINT}`) : undefined;
-  return { curves, error: whole.error ?? detail.error ?? missing ?? unsmoothed };
-}
-
-export function LineKey({ color, dash }) {
-  return html`
-    <svg class="line-key" aria-hidden="true" style=${{ stroke: `var(${color})` }}>
-      <path d="M0 2h18" stroke-dasharray=${dash?.map((length) => length / 2).join()} />
-    </svg>
-  `;
+  return { curves, range, isStale: whole.isStale, error: whole.error ?? detail.error ?? missing };
 }
 
 /**
- * Each line is a curve with `label`, `color`, and optionally `dash` and `isMuted`. A chart of amounts has a `unit`. Its
- * axis starts at zero, and its ticks are round in that unit.
+ * Loads the metrics `keys` of `jobs`. Each curve has `job`, `key`, `xs`, `ys`, and `means` for smoothing. With
+ * `onlyMeans`, `xs` and `ys` may be empty.
  */
-export function LineChart({ label, lines: curves, view, format, unit }) {
-  const { byTime, isLog, onZoom, range, settled, weight } = view;
-  const extent = settled ?? xExtent(curves);
-  const lines = curves.map((curve) =>
-    weight && curve.means ? { ...curve, ...smooth(curve.means, weight, extent), raw: curve } : curve,
-  );
+export function useCurves(jobs, keys, { byTime, xKey, settled, weight, onlyMeans }, isLive) {
+  const size = jobs.length * keys.length;
+  // Peaks need two points for each section.
+  const budget = onlyMeans ? 2 * POINTS_BUDGET : POINTS_BUDGET;
+  const points = Math.max(POINTS_MIN, Math.min(POINTS_MAX, Math.floor(budget / size)));
+  const request = { jobs, keys, points, by_time: byTime, means: Boolean(weight || xKey || onlyMeans) };
+  const every = isLive && 3000 + 50 * size;
+  const stepsOfZoom = (curves) => settled && stepsWithin(curves, settled);
+  const x = useDetailed(size > 0 && Boolean(xKey) && { ...request, keys: [xKey] }, stepsOfZoom, every);
+  const asked = size > 0 && { ...request, only_means: Boolean(onlyMeans && !xKey) };
+  const y = useDetailed(asked, () => (xKey ? x.range : settled), every);
+  const shape = shapeOf(y.curves);
+  const curves = useMemo(() => {
+    if (!xKey || shape === 'single values') return y.curves;
+    const rulers = new Map(x.curves.filter(({ key }) => key === xKey).map((curve) => [curve.job, curve]));
+    return y.curves.filter(({ job }) => rulers.has(job)).map((curve) => against(curve, rulers.get(curve.job)));
+  }, [x.curves, y.curves, xKey]);
+  const rough = (weight || onlyMeans) && !y.isStale && curves.filter((curve) => !curve.means).length;
+  const problem = `${plural(rough, 'curve')} cannot be ${onlyMeans ? 'averaged' : 'smoothed'}. ${OLD_NODE_HINT}`;
+  const error = y.error ?? x.error ?? (rough ? new Error(problem) : undefined);
+  return { curves, shape, error, isStale: y.isStale || x.isStale };
+}
+
+/** The deviation beside the mean of a group of `size` jobs. */
+export const Spread = ({ summary, size }) =>
+  summary && html`<small class="number">${spreadText(summary, size)}</small>`;
+
+/**
+ * Each line is a curve with `label`, `color`, and optionally `dash` and `isMuted`. The mean of a group also has what
+ * `meanCurve` returns. A chart of amounts has a `unit`. Its axis starts at zero, and its ticks are round in that unit.
+ * The signal `pointed` names the `entry` of a line that stands out.
+ */
+export function LineChart({ label, lines: curves, view, format, unit, pointed }) {
+  const { byTime, xKey, isLog, onZoom, range, settled } = view;
+  const [extent, lines] = [settled ?? xExtent(curves), smoothed(curves, view)];
   const [[ref, size], plot, cursor] = [useSize(), useRef(), useSignal(null)];
   useLayoutEffect(() => {
     plot.current = createPlot(ref.current, {
       byTime,
+      xKey,
       isLog,
       format,
       unit,
@@ -129,8 +93,8 @@ export function LineChart({ label, lines: curves, view, format, unit }) {
       onCursor: (at) => (cursor.value = at),
     });
     return plot.current.destroy;
-  }, [byTime, isLog, unit, palette.value]);
-  useLayoutEffect(() => effect(() => plot.current.show(lines, range.value, size)));
+  }, [byTime, xKey, isLog, unit, palette.value]);
+  useLayoutEffect(() => effect(() => plot.current.show(lines, range.value, size, view, pointed?.value)));
   function onKeyDown(event) {
     if (event.key === 'Escape') cursor.value = null;
     if (!CURSOR_KEYS[event.key]) return;
@@ -153,18 +117,30 @@ export function LineChart({ label, lines: curves, view, format, unit }) {
         onKeyDown=${onKeyDown}
         onBlur=${() => (cursor.value = null)}
       />
-      <div aria-live="polite"><${Tooltip} ...${{ cursor, lines, byTime, format, width: size.width }} /></div>
+      <div aria-live="polite"><${Tooltip} ...${{ cursor, lines, view, format }} /></div>
     </div>
   `;
 }
 
-function Tooltip({ cursor, lines, byTime, format = metric, width }) {
+/** Puts a tooltip beside the cursor, towards the middle of its chart, unless the window or a board would cut it. */
+function place(tooltip, cursor) {
+  const chart = tooltip.closest('.chart').getBoundingClientRect();
+  const frame = (tooltip.closest('.table-charts .board') ?? document.body).getBoundingClientRect();
+  const [least, most] = [frame.left - chart.left, frame.right - chart.left - tooltip.offsetWidth];
+  const sides = [cursor + TOOLTIP_GAP, cursor - TOOLTIP_GAP - tooltip.offsetWidth];
+  if (cursor > chart.width / 2) sides.reverse();
+  const left = sides.find((left) => left >= least && left <= most) ?? Math.max(least, Math.min(most, sides[0]));
+  const top = Math.min(TOOLTIP_GAP, innerHeight - chart.top - tooltip.offsetHeight - TOOLTIP_GAP);
+  Object.assign(tooltip.style, { left: `${left}px`, top: `${top}px` });
+}
+
+function Tooltip({ cursor, lines, view, format = metric }) {
   if (!cursor.value) return null;
   const { x, y, left } = cursor.value;
   const closestTo = (axis, target) => (one, other) => Math.abs(one[axis] - target) - Math.abs(other[axis] - target);
   const points = lines.flatMap((line) => {
     const at = nearest(line.xs, x);
-    return line.ys[at] == null ? [] : [{ line, x: line.xs[at], y: line.ys[at] }];
+    return line.xs.length ? [{ line, at, x: line.xs[at], y: line.ys[at] }] : [];
   });
   if (!points.length) return null;
   const position = points.sort(closestTo('x', x))[0].x;
@@ -175,19 +151,19 @@ function Tooltip({ cursor, lines, byTime, format = metric, width }) {
   const shown = reaching
     .sort(closestTo('y', y))
     .slice(0, TOOLTIP_LINES)
-    .sort((one, other) => other.y - one.y);
-  const style = left < width / 2 ? { left: `${left + 12}px` } : { right: `${width - left + 12}px` };
+    .sort((one, other) => (one.y === null) - (other.y === null) || other.y - one.y);
   return html`
-    <div class="tooltip" role="tooltip" style=${style}>
-      <b>${byTime ? 'After' : 'Step'} ${formatX(position, byTime)}</b>
-      ${shown.some(({ line }) => line.raw) && html`<span class="faint"> smoothed</span>`}
+    <div class="tooltip" role="tooltip" ref=${(element) => element && place(element, left)}>
+      <b>${view.xKey || (view.byTime ? 'After' : 'Step')} ${formatX(position, view)}</b>
+      ${shown.some(({ line }) => line.raw || line.isSmoothed) && html`<span class="faint"> smoothed</span>`}
       ${shown.map(
-        ({ line, x, y }) => html`
+        ({ line, at, x, y }) => html`
           <div class="row">
             <${LineKey} ...${line} />
             <span class="cut">${line.label}</span>
-            ${x !== position && html`<span class="faint">at ${formatX(x, byTime)}</span>`}
-            <span class="number push">${format(y)}</span>
+            ${x !== position && html`<span class="faint">at ${formatX(x, view)}</span>`}
+            <span class="number push">${y === null ? 'no number' : format(y)}</span>
+            <${Spread} summary=${line.summaries?.[at]} size=${line.size} />
           </div>
         `,
       )}

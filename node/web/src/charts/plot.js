@@ -5,9 +5,12 @@ import { uPlot } from '../vendor/uplot.js';
 import { duration, value } from '../core/format.js';
 import { colorOf } from '../core/theme.js';
 import { multiples, ticks } from './scales.js';
-import { indicesIn, xExtent, yExtent, zoomed } from './series.js';
+import { gapsOf, indicesIn, visibleParts, xExtent, yRange, zoomed } from './series.js';
 
 const STEP_INCREMENTS = Array.from({ length: 16 }, (_, power) => [1, 2, 5].map((digit) => digit * 10 ** power)).flat();
+const METRIC_INCREMENTS = Array.from({ length: 60 }, (_, at) =>
+  [1, 2, 5].map((digit) => +`${digit}e${at - 30}`),
+).flat();
 const TIME_INCREMENTS = [0.001, 0.01, 0.1, 0.5, 1, 2, 5, 10, 30, 60, 120, 300, 600, 1800, 3600, 7200, 21_600].concat(
   STEP_INCREMENTS.map((days) => days * 86_400),
 );
@@ -17,22 +20,22 @@ const THICK_POINTS_MAX = 200;
 const BAND_COLUMN = 4;
 const SCALE_LOG = 3;
 
-export function formatX(x, byTime, increment = 0) {
-  if (!byTime) return value(x);
+export function formatX(x, { byTime, xKey }, increment = 0) {
+  if (!byTime) return value(x, xKey ? 6 : 4);
   return increment < 60 || x < 1 ? `${value(x, 10)} s` : duration(x * 1000).replace(/ 0+ \w+$/, '');
 }
 
-function axes({ byTime, isLog, unit = 1, format = (y) => value(y, 8) }) {
+function axes({ byTime, xKey, isLog, unit = 1, format = (y) => value(y, 8) }) {
   const font = `12px ${getComputedStyle(document.body).fontFamily}`;
   const common = { font, stroke: () => colorOf('--text-3'), ticks: { show: false } };
   const x = {
     size: 24,
     space: (_plot, _axis, _low, high) => Math.max(72, 24 + 7 * value(Math.round(high)).length),
     splits: (_plot, _axis, low, high, increment) => multiples(low, high, increment),
-    incrs: byTime ? TIME_INCREMENTS : STEP_INCREMENTS,
+    incrs: byTime ? TIME_INCREMENTS : xKey ? METRIC_INCREMENTS : STEP_INCREMENTS,
     grid: { show: false },
     border: { show: true, width: 1, stroke: () => colorOf('--line-strong') },
-    values: (_, marks) => marks.map((mark) => formatX(mark, byTime, marks[1] - marks[0] || 0)),
+    values: (_, marks) => marks.map((mark) => formatX(mark, { byTime, xKey }, marks[1] - marks[0] || 0)),
   };
   const y = {
     size: (_, labels) => 10 + 7 * Math.max(4, ...(labels ?? []).map((label) => label.length)),
@@ -80,9 +83,9 @@ export function createPlot(element, options) {
   plot.over.addEventListener('dblclick', () => onZoom(null));
   plot.over.addEventListener('wheel', wheel, { passive: false });
   return {
-    show(lines, range, size) {
+    show(lines, range, size, settings, pointed) {
       const x = range ?? xExtent(lines);
-      view = { lines, x, y: yExtent(lines, x, isLog) };
+      view = { lines, x, y: yRange(lines, x, settings), pointed };
       if (options.unit && !isLog) view.y[0] = 0;
       if (size.width && (size.width !== plot.width || size.height !== plot.height)) plot.setSize(size);
       plot.setData([view.x, view.y]);
@@ -93,22 +96,56 @@ export function createPlot(element, options) {
   };
 }
 
-function drawLines(plot, { lines, x }, isLog) {
+function drawLines(plot, { lines, x, y, pointed }, isLog) {
   const { ctx, bbox } = plot;
   ctx.save();
   ctx.beginPath();
   ctx.rect(bbox.left - 3, bbox.top, bbox.width + 6, bbox.height);
   ctx.clip();
   ctx.lineJoin = 'round';
-  for (const line of lines.filter((line) => line.isMuted)) drawLine(plot, line, x, isLog);
-  const colored = lines.filter((line) => !line.isMuted);
-  for (const line of colored.filter((line) => line.raw)) drawOriginal(plot, line.raw, x, isLog);
+  const chosen = pointed && lines.find((line) => line.entry === pointed);
+  const [isBehind, opacity] = [(line) => (chosen ? line !== chosen : line.isMuted), chosen ? 0.3 : 1];
+  for (const line of lines.filter(isBehind)) drawLine(plot, { ...line, isMuted: true, opacity }, x, isLog);
+  const inFront = (line) => (line.isMuted ? { ...line, isMuted: false, color: '--text' } : line);
+  const colored = lines.filter((line) => !isBehind(line)).map(inFront);
+  for (const { raw, band, members = [], color } of colored) {
+    if (raw) drawOriginal(plot, raw, x, isLog, Math.min(0.14, 0.35 / colored.length));
+    if (band) drawBand(plot, band, color, x, isLog ? y[0] : -Infinity);
+    for (const member of members) drawLine(plot, { ...member, color, isMuted: true, opacity: 0.3 }, x, isLog);
+  }
   for (const line of colored) drawLine(plot, line, x, isLog);
+  for (const line of [...lines.filter(isBehind), ...colored]) drawGaps(plot, line.gaps ?? gapsOf(line), line.color);
   ctx.restore();
 }
 
+/** The area between two edges. A logarithmic axis cannot show values below its `floor`. */
+function drawBand(plot, edges, color, range, floor) {
+  const [{ ctx }, [lower, upper]] = [plot, edges.map((edge) => visibleParts(edge, range, false))];
+  [ctx.fillStyle, ctx.globalAlpha] = [colorOf(color), 0.16];
+  lower.forEach((part, at) => {
+    ctx.beginPath();
+    for (const [x, y] of [...part, ...(upper[at] ?? []).toReversed()])
+      ctx.lineTo(plot.valToPos(x, 'x', true), plot.valToPos(Math.max(y, floor), 'y', true));
+    ctx.fill();
+  });
+}
+
+/** A triangle at the top marks where values stop being finite numbers, for example because a training has diverged. */
+function drawGaps(plot, gaps, color) {
+  const [{ ctx, bbox }, size] = [plot, 4 * uPlot.pxRatio];
+  [ctx.fillStyle, ctx.globalAlpha] = [colorOf(color), 1];
+  ctx.beginPath();
+  for (const x of gaps) {
+    const left = plot.valToPos(x, 'x', true);
+    ctx.moveTo(left, bbox.top);
+    ctx.lineTo(left + size, bbox.top + 2 * size);
+    ctx.lineTo(left - size, bbox.top + 2 * size);
+  }
+  ctx.fill();
+}
+
 /** The pale curve behind a smoothed one. Dense lines would add up to the full colour, so they become a band. */
-function drawOriginal(plot, curve, range, isLog) {
+function drawOriginal(plot, curve, range, isLog, opacity) {
   const [{ ctx }, { xs, ys }, [first, last]] = [plot, curve, indicesIn(curve.xs, range)];
   if (last - first <= THICK_POINTS_MAX) return drawLine(plot, { ...curve, isMuted: true, opacity: 0.22 }, range, isLog);
   const [width, columns] = [Math.round(BAND_COLUMN * uPlot.pxRatio), new Map()];
@@ -118,13 +155,13 @@ function drawOriginal(plot, curve, range, isLog) {
     const [top, bottom] = columns.get(left) ?? [y, y];
     columns.set(left, [Math.min(top, y), Math.max(bottom, y)]);
   }
-  [ctx.fillStyle, ctx.globalAlpha] = [colorOf(curve.color), 0.14];
+  [ctx.fillStyle, ctx.globalAlpha] = [colorOf(curve.color), opacity];
   for (const [left, [top, bottom]] of columns) ctx.fillRect(left, top, width, Math.max(1, bottom - top));
 }
 
-function drawLine(plot, { xs, ys, raw, color, dash = [], isMuted, opacity = 1 }, range, isLog) {
+function drawLine(plot, { xs, ys, raw, summaries, color, dash = [], isMuted, opacity = 1 }, range, isLog) {
   const [{ ctx }, ratio, [first, last]] = [plot, uPlot.pxRatio, indicesIn(xs, range)];
-  const isThick = !isMuted && (raw || last - first <= THICK_POINTS_MAX);
+  const isThick = !isMuted && (raw || summaries || last - first <= THICK_POINTS_MAX);
   ctx.strokeStyle = ctx.fillStyle = colorOf(color);
   ctx.globalAlpha = opacity;
   ctx.lineWidth = isThick ? 1.75 * ratio : isMuted ? 1 : ratio;

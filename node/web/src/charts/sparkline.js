@@ -1,4 +1,4 @@
-// Tiny curves for the cells of tables. They do not need the chart library.
+// Tiny curves and the keys of lines, for the cells of tables. They do not need the chart library.
 
 import { html } from '../vendor/preact.js';
 import { send } from '../core/api.js';
@@ -28,6 +28,14 @@ export function Sparkline({ values = [], fromZero }) {
           <path d="M${points.at(-1)}h0" stroke-width="4" />
         `
       }
+    </svg>
+  `;
+}
+
+export function LineKey({ color, dash }) {
+  return html`
+    <svg class="line-key" aria-hidden="true" style=${{ stroke: `var(${color})` }}>
+      <path d="M0 2h18" stroke-dasharray=${dash?.map((length) => length / 2).join()} />
     </svg>
   `;
 }

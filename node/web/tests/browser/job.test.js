@@ -82,7 +82,7 @@ scenario('a chart zooms down to single points, and its settings change the pictu
   const picture = () => page.locator('canvas').evaluate((canvas) => canvas.toDataURL());
   const changes = ['Reset zoom', 'Log scale', 'Time'].map((name) => () => press(name));
   changes.push(
-    () => field('Smoothing').selectOption('high'),
+    () => field('Smoothing').fill('0.9'),
     () => page.emulateMedia({ colorScheme: 'dark' }),
   );
   for (const change of changes) {
