@@ -40,7 +40,7 @@ export const serviceHref = (name) => href(`/services/${encodeURIComponent(name)}
 export const scheduleHref = (name) => href(`/schedules/${encodeURIComponent(name)}`);
 export const pipelineHref = (id) => href(`/pipelines/${encodeURIComponent(id)}`);
 export const workspaceHref = (name) => href(`/workspaces/${encodeURIComponent(name)}`);
-export const compareHref = (ids) => href('/compare', { jobs: ids.join() });
+export const compareHref = (ids, values) => href('/compare', { jobs: ids.join(), ...values });
 /** The current address with some changed parameters. */
 export const hrefWith = (values) => href(route.value.path, values, route.value.params);
 
@@ -50,6 +50,12 @@ export function go(address, { replace = false } = {}) {
 }
 
 export const setParams = (values, options) => go(hrefWith(values), options);
+
+/** Adds an item to a repeated parameter, or removes it. */
+export function toggleParam(name, item) {
+  const others = params(name).filter((other) => other !== item);
+  setParams({ [name]: others.length < params(name).length ? others : [...others, item] });
+}
 
 export function useTitle(title) {
   useLayoutEffect(() => {

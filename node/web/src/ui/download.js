@@ -2,8 +2,10 @@
 
 import { writeCsv } from '../core/csv.js';
 
-export function saveCsv(download, lines) {
-  const href = URL.createObjectURL(new Blob([writeCsv(lines)], { type: 'text/csv' }));
+export function saveFile(download, text, type) {
+  const href = URL.createObjectURL(new Blob([text], { type }));
   Object.assign(document.createElement('a'), { href, download }).click();
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
+
+export const saveCsv = (download, lines) => saveFile(download, writeCsv(lines), 'text/csv');

@@ -36,6 +36,7 @@ const ICONS = {
   compare: 'M2.5 12.5c3 0 3-8 5.5-8s2 5 5.5 5M2.5 5c4 0 4 6 11 6',
   chart: 'M2.5 2.5v11h11M5.5 10 8 6.5l2 2L13 4',
   tag: 'M2.5 8.5v-6h6l5 5-6 6zM5.5 5.5v.1',
+  expand: 'M9.5 2.5h4v4M6.5 13.5h-4v-4M13.5 2.5l-4 4M2.5 13.5l4-4',
   columns: 'M2.5 3h11v10h-11zM6.2 3v10M9.8 3v10',
   download: 'M8 2.5V10M4.8 7 8 10.2 11.2 7M3 13.5h10',
   file: 'M4 2h5l3.5 3.5V14H4zM9 2v3.5h3.5',
