@@ -12,7 +12,7 @@ for Python and .config/nextest.toml for Rust. The gate has a real test of each f
     training            checkpoints, the inputs and outputs of jobs, jobs on several nodes
     data                erasure, the deletion of projects, backups
     gateway, replicas   requests to services, canaries, packages and commands; model files are in the journey of ML Lab
-    web page            the table of jobs and a smoothed curve, in a browser
+    web page            the table of jobs, its groups and a smoothed curve, in a browser
     releases            the data directories and the names of earlier releases
     the others          what they name: MLflow, Optuna, TensorBoard, the README, the references, the demonstration
 """

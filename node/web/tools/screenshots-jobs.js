@@ -28,6 +28,7 @@ await shoot('jobs', table, async () => {
 });
 await shoot('columns', `${table}&baseline=${trained[0]}`, () => press('Columns'));
 await shoot('groups', '/jobs?group=project', () => press('Filter'));
+await shoot('charts', '/projects/bird-calls?group=param:model&sort=-metric:val_acc&closed=true&charts=beside');
 await shoot('no-match', `${table}&filter=user = nobody`);
 await shoot('bad-filter', '/jobs?q=loss > 1');
 await shoot('job', `/job/${running[0]}`);

@@ -1,4 +1,4 @@
-// The choice between light and dark, and the colours of the theme for code that draws on a canvas.
+// The choice between light and dark, the colours of the theme for code that draws on a canvas, and style sheets.
 
 import { effect, signal } from '../vendor/preact.js';
 
@@ -24,4 +24,16 @@ export function colorOf(token) {
     probe.remove();
   }
   return colors.get(token);
+}
+
+const styles = new Map();
+
+/** Adds a style sheet to the page, once. Resolves when it applies. */
+export function loadStyle(name) {
+  const add = (onload, onerror) => {
+    const href = new URL(`../styles/${name}.css`, import.meta.url);
+    document.head.append(Object.assign(document.createElement('link'), { rel: 'stylesheet', href, onload, onerror }));
+  };
+  if (!styles.has(name)) styles.set(name, new Promise(add));
+  return styles.get(name);
 }

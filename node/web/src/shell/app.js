@@ -4,6 +4,7 @@ import { html, useErrorBoundary, useLayoutEffect, useRef, useState } from '../ve
 import { loginProblem, offlineSince, session } from '../core/api.js';
 import { clock } from '../core/format.js';
 import { route } from '../core/route.js';
+import { loadStyle } from '../core/theme.js';
 import { Button, Empty, Notice, Pending } from '../ui/basics.js';
 import { closeDialog, Overlays } from '../ui/overlays.js';
 import { Login } from './login.js';
@@ -32,17 +33,6 @@ const SCREENS = new Map([
   ['tool', ['links/tool']],
   ['experiments', ['links/mlflow']],
 ]);
-
-const styles = new Map();
-
-function loadStyle(name) {
-  const add = (onload, onerror) => {
-    const href = new URL(`../styles/${name}.css`, import.meta.url);
-    document.head.append(Object.assign(document.createElement('link'), { rel: 'stylesheet', href, onload, onerror }));
-  };
-  if (!styles.has(name)) styles.set(name, new Promise(add));
-  return styles.get(name);
-}
 
 async function loadScreen(name) {
   if (!SCREENS.has(name)) return NotFound;

@@ -112,7 +112,7 @@ for step in range(3):
   await open(`/compare?jobs=${id}&metric=error`);
   await see('Scatter plot');
   await open('/projects/odd?group=param:constructor');
-  await texts('.group b', ['[null,{"a":1}]']);
+  await texts('.group-name', ['constructor [null,{"a":1}]']);
 });
 
 scenario('a job shows its parameters, artifacts, code, changes and machine', async () => {

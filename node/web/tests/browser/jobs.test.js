@@ -53,6 +53,17 @@ scenario(
   { allow: /status of 400/, gate: true },
 );
 
+scenario(
+  'groups have their mean in the table and in the charts',
+  async () => {
+    await open('/projects/demo?group=param:model&charts=beside');
+    await texts('.group .number > *', ['0.1500', '± 0.0707', '0.3000', '']);
+    await role('img', 'loss, 2 curves').press('End');
+    await texts('.tooltip .number', ['0.3000', '', '0.1500', '± 0.0707']);
+  },
+  { gate: true },
+);
+
 scenario('columns are chosen, ordered and pinned, rows are grouped, and the view is saved', async () => {
   await open('/projects/demo?column=user&column=param:rate');
   await press('Columns');
@@ -65,8 +76,10 @@ scenario('columns are chosen, ordered and pinned, rows are grouped, and the view
   await page.locator('.column-entry').nth(1).dragTo(page.locator('.column-entry').first());
   await texts('th button', ['Name', 'rate', 'max loss', 'User']);
   await keys('Escape');
-  await field('Group').selectOption('param:model');
-  await texts('.group b', ['large', 'small net']);
+  await press('Group');
+  await role('checkbox', /model/).check();
+  await keys('Escape');
+  await texts('.group-name', ['model large', 'model small net']);
   await page.locator('.group button').first().click();
   await names('ant');
   await press('Views');

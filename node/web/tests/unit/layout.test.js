@@ -82,8 +82,8 @@ test('a closed group has only its heading', () => {
     { value: 'a', rows: 500 },
     { value: 'b', rows: 1 },
   ];
-  const { length, lines } = linesOf({ total: 503, groups, closed: new Set(['a']) }, 0, 5);
-  deepEqual([length, ...lines.map((line) => line.row ?? line.group.value)], [6, 'a', 'b', 500, 'all others', 501]);
+  const { length, lines } = linesOf({ total: 503, groups, isClosed: ({ value }) => value === 'a' }, 0, 5);
+  deepEqual([length, ...lines.map((line) => line.row ?? line.group.value)], [6, 'a', 'b', 500, undefined, 501]);
 });
 
 test('jobs without a number rank last in both directions', () => {

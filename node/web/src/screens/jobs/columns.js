@@ -2,6 +2,7 @@
 // The names are those of the search API. `curve:NAME` is added here, for a small picture of a metric.
 
 import { capitalized, delta, duration, isNumeric, metric, parameter, sum, time } from '../../core/format.js';
+import { spreadText } from '../../core/groups.js';
 import { byImportance, direction, kindOf, nameOf, splitColumn } from '../../core/job.js';
 
 export const [CHECK_WIDTH, NAME_WIDTH] = [32, 240];
@@ -28,7 +29,7 @@ const FIELD_WIDTHS = {
   command: 300,
   id: 330,
 };
-const [DELTA_WIDTH, CELL_PADDING] = [60, 18];
+const [DELTA_WIDTH, CELL_PADDING, GROUP_WIDTH] = [68, 18, 380];
 /** The width of a digit in a wide font. It is only used until the table has measured its rows. */
 const DIGIT_WIDTH = 8.5;
 
@@ -47,12 +48,18 @@ export function textOf(column, cell) {
 }
 
 /** The widths that the numbers of a column need in these jobs, and their differences. `measure` gets a text. */
-export function neededWidths(column, jobs, baseline, measure) {
+export function neededWidths(column, jobs, baseline, measure, groups = []) {
   const cells = kindOf(column) === 'tag' ? [] : jobs.map((job) => job[column]).filter((cell) => cell !== undefined);
   const numbers = cells.filter((cell) => typeof cell === 'number' || isNumeric(cell));
   const widest = (texts) => Math.ceil(Math.max(0, ...[...new Set(texts)].map(measure)));
   const differences = isMetric(column) ? numbers.map((cell) => cell - baseline?.[column]).filter(Boolean) : [];
-  return { number: widest(numbers.map((cell) => textOf(column, cell))), delta: widest(differences.map(delta)) };
+  const summarized = groups.filter((group) => group.summaries?.[column]);
+  const means = summarized.map((group) => group.summaries[column].mean);
+  const spreads = summarized.map((group) => spreadText(group.summaries[column], group.rows));
+  return {
+    number: widest([...numbers, ...means].map((cell) => textOf(column, cell))),
+    delta: widest([...differences.map(delta), ...spreads]) + CELL_PADDING / 2,
+  };
 }
 
 function widthOf(column, info, hasBaseline) {
@@ -62,6 +69,9 @@ function widthOf(column, info, hasBaseline) {
   const least = Math.ceil(Math.max(usual, ...ends.map((width) => width + CELL_PADDING)));
   return FIELD_WIDTHS[column] ?? Math.min(220, Math.max(least, titleOf(column).length * 7 + 30));
 }
+
+/** The name of a group has several parameters. */
+const nameWidth = (width, isGrouped) => Math.min(isGrouped ? GROUP_WIDTH : NAME_WIDTH, width / 2);
 
 /** All columns that can be chosen. `infos` is the description of the columns from a search. */
 export function allColumns(infos) {
@@ -79,7 +89,7 @@ export const mainMetrics = (infos) =>
     .sort(byImportance);
 
 /** The most useful columns that fit into `width` pixels. The metrics in `flat` get no curve. */
-export function defaultColumns(infos, width, { hasProject, hasBaseline, flat = [] } = {}) {
+export function defaultColumns(infos, width, { hasProject, hasBaseline, isGrouped, sort = [], flat = [] } = {}) {
   const ofKind = (kind) => infos.filter((info) => kindOf(info.name) === kind && !info.name.startsWith('tag:mlflow.'));
   const names = (list) => list.map((info) => info.name);
   const metrics = mainMetrics(infos);
@@ -87,13 +97,15 @@ export function defaultColumns(infos, width, { hasProject, hasBaseline, flat = [
   const tags = names(ofKind('tag'));
   const changing = metrics.find((name) => !flat.includes(name));
   const [curve, project] = [changing && `curve:${nameOf(changing)}`, !hasProject && 'project'];
-  const first = [metrics[0], 'submitted', 'duration', project, 'user', 'note', params[0], metrics[1], params[1], curve];
+  const sorted = metrics.find((name) => name === sort[0]?.replace(/^-/, ''));
+  const results = [sorted, ...metrics.slice(0, isGrouped ? 3 : 1)];
+  const first = [...results, 'submitted', 'duration', project, 'user', 'note', params[0], metrics[1], params[1], curve];
   const then = [params[2], tags[0], params[3], 'node', ...metrics.slice(2, 6), ...params.slice(4, 10), tags[1]];
   const chosen = new Set();
-  let left = width - CHECK_WIDTH - Math.min(NAME_WIDTH, width / 2);
-  for (const column of [...first, ...then].filter(Boolean)) {
+  let left = width - CHECK_WIDTH - nameWidth(width, isGrouped);
+  for (const column of new Set([...first, ...then].filter(Boolean))) {
     const info = infos.find((info) => info.name === column);
-    const needed = widthOf(column, info, hasBaseline);
+    const needed = widthOf(column, info, hasBaseline || isGrouped);
     if (needed > left) continue;
     left -= needed;
     chosen.add(column);
@@ -103,7 +115,15 @@ export function defaultColumns(infos, width, { hasProject, hasBaseline, flat = [
 }
 
 /** Describes each shown column, the name first. Pinned ones come next and have their distance `left` from the edge. */
-export function layOut({ shown, pinned, infos, width, hasBaseline, needed = () => ({ number: 0, delta: 0 }) }) {
+export function layOut({
+  shown,
+  pinned,
+  infos,
+  width,
+  hasBaseline,
+  isGrouped,
+  needed = () => ({ number: 0, delta: 0 }),
+}) {
   const columns = shown
     .toSorted((one, other) => pinned.includes(other) - pinned.includes(one))
     .map((name) => {
@@ -114,7 +134,7 @@ export function layOut({ shown, pinned, infos, width, hasBaseline, needed = () =
       return { name, isNumber, deltaWidth, width: Math.max(widthOf(name, info), number + CELL_PADDING) + deltaWidth };
     });
   const rest = width - CHECK_WIDTH - sum(columns, (column) => column.width);
-  columns.unshift({ name: 'name', width: Math.max(rest, Math.min(NAME_WIDTH, width / 2)) });
+  columns.unshift({ name: 'name', width: Math.max(rest, nameWidth(width, isGrouped)) });
   let left = CHECK_WIDTH;
   for (const column of columns.filter(({ name }) => name === 'name' || pinned.includes(name))) {
     column.left = left;
@@ -127,6 +147,16 @@ export function layOut({ shown, pinned, infos, width, hasBaseline, needed = () =
 export function bestValues(infos) {
   const metrics = infos.filter(({ name, varies }) => varies && isMetric(name) && direction(name));
   return new Map(metrics.map(({ name, min, max }) => [name, direction(name) < 0 ? min : max]));
+}
+
+/** The same for the means of groups. */
+export function bestMeans(groups) {
+  const best = new Map();
+  for (const [name, { mean }] of groups.length > 1
+    ? groups.flatMap((group) => Object.entries(group.summaries ?? {}))
+    : [])
+    if (direction(name) && !((mean - best.get(name)) * direction(name) < 0)) best.set(name, mean);
+  return best;
 }
 
 /** The order after a click on a column: the best or newest first, then the reverse, then none. */

@@ -1,24 +1,27 @@
-// The job table for one project or for all. The address holds its filters, order, groups and columns.
+// The job table for one project or for all. The address holds its filters, order, groups, columns and charts.
 
 import { html, useLayoutEffect, useState } from '../../vendor/preact.js';
 import { search } from '../../core/api.js';
 import { count, plural } from '../../core/format.js';
+import { keyOf } from '../../core/groups.js';
 import { allOf, idFilter, kindOf } from '../../core/job.js';
 import { useKeys } from '../../core/keys.js';
 import { useQuery } from '../../core/live.js';
 import { go, jobHref, param, params, setParams, useTitle } from '../../core/route.js';
-import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, useSize } from '../../ui/basics.js';
-import { act, Command } from '../../ui/overlays.js';
+import { loadStyle } from '../../core/theme.js';
+import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, Segments, useSize } from '../../ui/basics.js';
+import { act, Command, Menu } from '../../ui/overlays.js';
 import { defaultColumns, layOut } from './columns.js';
 import { clearFilters, Filters } from './filters.js';
 import { useNeededWidths } from './measure.js';
-import { describeJobs, exportJobs, useRows } from './rows.js';
+import { describeJobs, exportGroups, exportJobs, tableQuery, useRows } from './rows.js';
 import { SelectionBar, useSelection } from './selection.js';
 import { JobTable } from './table.js';
 import { ColumnChooser, GroupChooser, SavedViews } from './view-options.js';
 
 /** Number of lines that are rendered above and below the view. */
 const OVERSCAN = 4;
+const LAYOUTS = { '': 'Table', beside: 'Both', only: 'Charts' };
 
 export default function AllJobs() {
   useTitle('Jobs');
@@ -29,18 +32,25 @@ export default function AllJobs() {
 }
 
 export function Jobs({ project }) {
-  const scope = { project, archived: Boolean(param('archived')) };
-  const order = { filter: allOf([param('q'), ...params('filter')]), sort: params('sort'), group: param('group') };
+  const { archived, ...order } = tableQuery(project);
+  const [scope, isGrouped] = [{ project, archived }, order.group_by.length > 0];
   const describe = (signal) => describeJobs(scope, signal);
   const { data: all, error } = useQuery(scope, describe, { every: ({ counts }) => (counts.running ? 8000 : 60_000) });
   const viewport = useViewport(JSON.stringify(order));
   const selection = useSelection(project);
-  const [closed, setClosed] = useState(new Set());
+  const { isClosed, toggle } = useClosedGroups();
+  const layout = Object.hasOwn(LAYOUTS, param('charts')) ? param('charts') : '';
 
   const infos = all?.columns ?? [];
   const chosen = param('column')
     ? params('column')
-    : defaultColumns(infos, viewport.width, { hasProject: project, hasBaseline: param('baseline'), flat: all?.flat });
+    : defaultColumns(infos, viewport.width, {
+        hasProject: project,
+        hasBaseline: param('baseline'),
+        isGrouped,
+        sort: order.sort,
+        flat: all?.flat,
+      });
   const shown = chosen.filter((column) => column !== 'name');
   const request = {
     ...scope,
@@ -48,10 +58,18 @@ export function Jobs({ project }) {
     columns: shown.filter((column) => !['field', 'curve'].includes(kindOf(column))),
   };
   const isHeld = viewport.isScrolled || selection.jobs.size > 0;
-  const result = useRows(all && request, { ...viewport, closed, isHeld, newest: all?.rows[0]?.submitted ?? 0 });
+  const result = useRows(all && request, { ...viewport, isClosed, isHeld, newest: all?.rows[0]?.submitted ?? 0 });
   const baseline = useBaseline(request.columns);
   const needed = useNeededWidths(result.lines, baseline);
-  const columns = layOut({ shown, pinned: params('pin'), infos, width: viewport.width, hasBaseline: baseline, needed });
+  const columns = layOut({
+    shown,
+    pinned: params('pin'),
+    infos,
+    width: viewport.width,
+    hasBaseline: baseline || isGrouped,
+    isGrouped,
+    needed,
+  });
   const cursor = useCursor(result, viewport, selection);
 
   return html`
@@ -59,28 +77,69 @@ export function Jobs({ project }) {
       <${Filters} infos=${infos} />
       <div class="row wrap push">
         ${result.isLoaded && html`<${Count} result=${result} total=${order.filter && all.counts.total} />`}
-        <${GroupChooser} infos=${infos} />
-        <${ColumnChooser} infos=${infos} shown=${shown} />
-        <${Button}
-          icon="download"
-          label="Export as CSV"
-          disabled=${!result.total}
-          onClick=${() => act(async () => exportJobs(await result.loadAll(null)))}
+        ${
+          isGrouped &&
+          layout !== 'only' &&
+          html`
+            <${Button} kind="quiet" onClick=${() => setParams({ closed: !param('closed') })}>
+              ${param('closed') ? 'Open all' : 'Close all'}
+            <//>
+          `
+        }
+        <${GroupChooser} infos=${result.infos} />
+        ${layout !== 'only' && html`<${ColumnChooser} infos=${infos} shown=${shown} />`}
+        <${Export} result=${result} />
+        <${Segments}
+          label="Layout"
+          options=${Object.entries(LAYOUTS)}
+          value=${layout}
+          onChange=${(charts) => setParams({ charts })}
         />
       </div>
     </div>
     <${ErrorNotice} error=${error ?? result.error} />
     ${all?.is_partial && html`<${Notice}>There are too many jobs for one table. The oldest are left out.<//>`}
-    <div class="job-scroller" ref=${viewport.ref} onScroll=${viewport.onScroll} aria-busy=${result.isStale}>
-      ${
-        result.total > 0 &&
-        html`<${JobTable} ...${{ result, columns, baseline, selection, cursor, closed, setClosed }} />`
-      }
-      ${result.isLoaded && !result.total && html`<${NoJobs} request=${request} total=${all.counts.total} />`}
-      ${!result.isLoaded && !error && !result.error && html`<${Pending} />`}
+    <div class="table-and-charts" data-layout=${layout}>
+      <div class="job-scroller" ref=${viewport.ref} onScroll=${viewport.onScroll} aria-busy=${result.isStale}>
+        ${
+          result.total > 0 &&
+          html`<${JobTable} ...${{ result, columns, baseline, selection, cursor, isClosed, toggle }} />`
+        }
+        ${result.isLoaded && !result.total && html`<${NoJobs} request=${request} total=${all.counts.total} />`}
+        ${!result.isLoaded && !error && !result.error && html`<${Pending} />`}
+      </div>
+      ${layout && html`<section class="table-charts" aria-label="Charts"><${Charts} project=${project} /></section>`}
     </div>
     ${selection.jobs.size > 0 && html`<${SelectionBar} selection=${selection} result=${result} />`}
   `;
+}
+
+function Export({ result }) {
+  const button = { icon: 'download', label: 'Export as CSV', disabled: !result.total };
+  const jobs = () => act(async () => exportJobs(await result.loadAll(null)));
+  if (!result.groups.length) return html`<${Button} ...${button} onClick=${jobs} />`;
+  return html`
+    <${Menu} ...${button}>
+      <${Button} onClick=${jobs}>All jobs<//>
+      <${Button} onClick=${() => act(() => exportGroups(result))}>Means of the groups<//>
+    <//>
+  `;
+}
+
+/** The first view of the table does not wait for the code of the charts. */
+function Charts({ project }) {
+  const { data, error } = useQuery('charts', () => Promise.all([import('./charts.js'), loadStyle('charts')]));
+  return data ? html`<${data[0].default} project=${project} />` : html`<${Pending} error=${error} />`;
+}
+
+/** The address says whether groups start closed. A click turns one group around. */
+function useClosedGroups() {
+  const [turned, setTurned] = useState(new Set());
+  useLayoutEffect(() => setTurned((old) => (old.size ? new Set() : old)), [param('closed'), String(params('group'))]);
+  return {
+    isClosed: (group) => Boolean(param('closed')) !== turned.has(keyOf(group.values)),
+    toggle: (group) => setTurned(turned.symmetricDifference(new Set([keyOf(group.values)]))),
+  };
 }
 
 /** Follows the size and the scroll position of the table. It returns to the top when `order` changes. */

@@ -21,8 +21,9 @@ const measure = (text) => [...text].reduce((total, letter) => total + widthOfLet
 export function useNeededWidths(lines, baseline) {
   const known = useRef(new Map()).current;
   const jobs = [baseline, ...lines.map((line) => line.job)].filter(Boolean);
+  const groups = lines.map((line) => line.group).filter(Boolean);
   return (column) => {
-    const [now, before] = [neededWidths(column, jobs, baseline, measure), known.get(column)];
+    const [now, before] = [neededWidths(column, jobs, baseline, measure, groups), known.get(column)];
     const widest = (kind) => Math.max(now[kind], before?.[kind] ?? 0);
     return known.set(column, { number: widest('number'), delta: widest('delta') }).get(column);
   };

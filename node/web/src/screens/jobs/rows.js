@@ -4,13 +4,23 @@ import { useMemo, useRef, useState } from '../../vendor/preact.js';
 import { search } from '../../core/api.js';
 import { allOf, nameOf } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
-import { mainMetrics, TIMES } from './columns.js';
+import { param, params } from '../../core/route.js';
+import { isMetric, mainMetrics, TIMES } from './columns.js';
 import { linesOf } from './lines.js';
 
 const [PAGE, LARGE_PAGE] = [100, 1000];
 /** Number of lines outside of the view that are loaded in advance. */
 const AHEAD = 25;
-const NOTHING = { total: 0, groups: [], infos: [], rows: new Map() };
+const NOTHING = { total: 0, groups: [], grouping: [], infos: [], rows: new Map() };
+
+/** The search that the address describes. */
+export const tableQuery = (project) => ({
+  project,
+  archived: Boolean(param('archived')),
+  filter: allOf([param('q'), ...params('filter')]),
+  sort: params('sort'),
+  group_by: params('group'),
+});
 
 /** Describes the columns of all jobs in `scope`. `flat` has the metrics that change in none of the newest jobs. */
 export async function describeJobs(scope, signal) {
@@ -24,18 +34,26 @@ export async function describeJobs(scope, signal) {
 }
 
 async function loadPages(request, pages, signal) {
-  const load = (page, at) => search({ ...request, offset: page * PAGE, limit: PAGE, describe: at === 0 }, signal);
+  const first = { describe: true, summarize: request.group_by.length ? request.columns.filter(isMetric) : [] };
+  const load = (page, at) => search({ ...request, offset: page * PAGE, limit: PAGE, ...(at === 0 && first) }, signal);
   const responses = await Promise.all(pages.map(load));
   const rows = responses.flatMap(({ rows }, at) => rows.map((row, index) => [pages[at] * PAGE + index, row]));
   const [{ counts, groups, columns }] = responses;
-  return { total: counts.total, isLive: counts.running > 0, groups, infos: columns, rows: new Map(rows) };
+  return {
+    total: counts.total,
+    isLive: counts.running > 0,
+    groups,
+    grouping: request.group_by,
+    infos: columns,
+    rows: new Map(rows),
+  };
 }
 
 /**
  * Returns the lines `from` to `to` of a search, each with its `job` as soon as it is loaded. While `isHeld`, jobs that
  * were submitted after `newest` are only counted in `newCount`, so that rows do not move while the user works.
  */
-export function useRows(request, { from, to, closed, isHeld, newest }) {
+export function useRows(request, { from, to, isClosed, isHeld, newest }) {
   const last = useRef(NOTHING);
   const [releasedAt, release] = useState(0);
   const horizon = useMemo(
@@ -44,7 +62,7 @@ export function useRows(request, { from, to, closed, isHeld, newest }) {
     [isHeld, releasedAt, request?.filter],
   );
   const limited = (operator) => ({ ...request, filter: allOf([request.filter, `submitted ${operator} ${horizon}`]) });
-  const near = linesOf({ ...last.current, closed }, from - AHEAD, to + AHEAD).lines.filter((line) => !line.group);
+  const near = linesOf({ ...last.current, isClosed }, from - AHEAD, to + AHEAD).lines.filter((line) => !line.group);
   const pages = near.length ? [...new Set(near.map((line) => Math.floor(line.row / PAGE)))] : [0];
   const {
     data = NOTHING,
@@ -55,9 +73,9 @@ export function useRows(request, { from, to, closed, isHeld, newest }) {
     (signal) => loadPages(horizon ? limited('<=') : request, pages, signal).then((loaded) => (last.current = loaded)),
     { every: ({ isLive }) => (isLive ? 4000 : 60_000), delay: pages[0] > 0 && 40 },
   );
-  const loadNewer = (signal) => search({ ...limited('>'), sort: [], group: '', limit: 1 }, signal);
+  const loadNewer = (signal) => search({ ...limited('>'), sort: [], group_by: [], limit: 1 }, signal);
   const newer = useQuery(horizon && [request.filter, horizon], loadNewer, { every: 15_000 });
-  const { length, lines } = linesOf({ ...data, closed }, from, to);
+  const { length, lines } = linesOf({ ...data, isClosed }, from, to);
   return {
     ...data,
     error,
@@ -88,4 +106,17 @@ export async function exportJobs(jobs) {
     job[column] && TIMES.includes(column) ? new Date(job[column]).toISOString() : job[column];
   const titles = columns.map((column) => (column === 'duration' ? 'duration_ms' : column));
   saveCsv('jobs.csv', [titles, ...jobs.map((job) => columns.map((column) => cell(job, column)))]);
+}
+
+/** Lets the browser save the groups of the table as a CSV file, with the metrics that it shows. */
+export async function exportGroups({ groups, grouping }) {
+  const { saveCsv } = await import('../../ui/download.js');
+  const metrics = [...new Set(groups.flatMap((group) => Object.keys(group.summaries ?? {})))];
+  const figures = metrics.flatMap((column) => ['mean', 'deviation', 'jobs'].map((figure) => [column, figure]));
+  const line = ({ values, rows, summaries }) => [
+    ...values,
+    rows,
+    ...figures.map(([column, figure]) => summaries?.[column]?.[figure]),
+  ];
+  saveCsv('groups.csv', [[...grouping, 'jobs', ...figures.map((words) => words.join(' '))], ...groups.map(line)]);
 }

@@ -5,7 +5,7 @@ import { mayChange, maySubmit, search } from '../../core/api.js';
 import { count } from '../../core/format.js';
 import { COMPARE_MAX, hasEnded, idFilter } from '../../core/job.js';
 import { useKeys } from '../../core/keys.js';
-import { compareHref, go, setParams } from '../../core/route.js';
+import { compareHref, go, params, setParams } from '../../core/route.js';
 import { Button } from '../../ui/basics.js';
 import { archiveJobs, openTensorBoard, rerunJobs, stopJobs, tagJobs, TENSORBOARD_MAX } from '../../ui/job-actions.js';
 import { act } from '../../ui/overlays.js';
@@ -56,8 +56,15 @@ async function exportSelected(jobs) {
 function actionsFor(jobs, clear) {
   const [own, usable] = [jobs.filter(mayChange), maySubmit() ? jobs : []];
   const archive = (archived) => (jobs) => archiveJobs(jobs, archived).then(clear);
+  const compare = (jobs) =>
+    go(
+      compareHref(
+        jobs.map((job) => job.id),
+        { group: params('group') },
+      ),
+    );
   const actions = [
-    ['Compare #', 'compare', jobs.slice(0, COMPARE_MAX), (jobs) => go(compareHref(jobs.map((job) => job.id))), 'c'],
+    ['Compare #', 'compare', jobs.slice(0, COMPARE_MAX), compare, 'c'],
     ['Pin as baseline', 'pin', jobs.length === 1 ? jobs : [], ([job]) => setParams({ baseline: job.id })],
     ['TensorBoard', 'chart', jobs.length <= TENSORBOARD_MAX ? usable : [], openTensorBoard],
     ['Tag #', 'tag', own, tagJobs],

@@ -1,16 +1,32 @@
 // Renders the visible lines of the job table. Empty rows above and below them give the table its full height.
 
-import { html, useLayoutEffect, useRef, useState } from '../../vendor/preact.js';
-import { Sparkline, useSparklines } from '../../charts/sparkline.js';
+import { html, signal, useLayoutEffect, useRef, useState } from '../../vendor/preact.js';
+import { LineKey, Sparkline, useSparklines } from '../../charts/sparkline.js';
 import { get, mayChange, path } from '../../core/api.js';
-import { count, delta, parameter, plural, sum, value } from '../../core/format.js';
+import { count, delta, metric, plural, sum, value } from '../../core/format.js';
+import { groupName, keyOf, spreadText } from '../../core/groups.js';
 import { hasEnded, jobName, kindOf, nameOf } from '../../core/job.js';
-import { param, params, projectHref, setParams } from '../../core/route.js';
+import { params, projectHref, setParams } from '../../core/route.js';
 import { Button, classes, JobLink, Time } from '../../ui/basics.js';
 import { Icon } from '../../ui/icons.js';
 import { mark } from '../../ui/job-actions.js';
 import { act } from '../../ui/overlays.js';
-import { bestValues, CHECK_WIDTH, isMetric, KIND_TITLES, nextSort, textOf, TIMES, titleOf } from './columns.js';
+import {
+  bestMeans,
+  bestValues,
+  CHECK_WIDTH,
+  isMetric,
+  KIND_TITLES,
+  nextSort,
+  textOf,
+  TIMES,
+  titleOf,
+} from './columns.js';
+
+/** While charts are shown: the styles of their lines, by the id of a job or the key of a group. */
+export const lineStyles = signal(null);
+
+const keyOfLine = (key) => lineStyles.value?.has(key) && html`<${LineKey} ...${lineStyles.value.get(key)} />`;
 
 const spacer = (lines) => html`<tr aria-hidden="true" style=${{ height: `calc(var(--row) * ${lines})` }} />`;
 
@@ -19,7 +35,7 @@ const cellProps = ({ isNumber, left }) => ({
   style: left && { left: `${left}px` },
 });
 
-export function JobTable({ result, columns, baseline, selection, cursor, closed, setClosed }) {
+export function JobTable({ result, columns, baseline, selection, cursor, isClosed, toggle }) {
   const { lines, length } = result;
   const jobs = [baseline, ...lines.map((line) => line.job)].filter((job) => job?.started);
   const curves = columns.filter(({ name }) => kindOf(name) === 'curve').map(({ name }) => nameOf(name));
@@ -29,11 +45,15 @@ export function JobTable({ result, columns, baseline, selection, cursor, closed,
     !jobs.every(hasEnded),
   );
   const context = { baseline, valuesOf, best: bestValues(result.infos) };
+  const bestOfGroups = bestMeans(result.groups);
   const cells = (job) =>
     columns.map((column) => html`<td key=${column.name} ...${cellProps(column)}>${content(job, column, context)}</td>`);
 
   function renderLine({ at, row, group, job }) {
-    if (group) return html`<${Group} key=${at} span=${columns.length + 1} ...${{ group, closed, setClosed }} />`;
+    if (group) {
+      const props = { group, columns, grouping: result.grouping, best: bestOfGroups, toggle, isOpen: !isClosed(group) };
+      return html`<${Group} key=${at} ...${props} />`;
+    }
     if (!job)
       return html`
         <tr key=${at}>
@@ -114,13 +134,14 @@ function Titles({ columns, result, selection }) {
 }
 
 function Title({ column, kind, isFirst }) {
-  const [{ name }, sort] = [column, params('sort')];
+  const [{ name, deltaWidth }, sort] = [column, params('sort')];
   const order = sort.includes(name) ? 'ascending' : sort.includes(`-${name}`) ? 'descending' : undefined;
   return html`
     <th ...${cellProps(column)} aria-sort=${order}>
       ${kind && html`<small class=${classes('kind', isFirst && 'first')}>${isFirst && kind}</small>`}
       <button
         title=${name}
+        style=${deltaWidth ? { marginRight: `${deltaWidth}px`, maxWidth: `calc(100% - ${deltaWidth}px)` } : undefined}
         disabled=${kindOf(name) === 'curve'}
         onClick=${(event) => setParams({ sort: nextSort(sort, name, event.shiftKey) })}
       >
@@ -131,19 +152,33 @@ function Title({ column, kind, isFirst }) {
   `;
 }
 
-function Group({ group, span, closed, setClosed }) {
-  const isOpen = !closed.has(group.value);
-  const toggle = () => setClosed(closed.symmetricDifference(new Set([group.value])));
+function Group({ group, columns: [, ...columns], grouping, best, isOpen, toggle }) {
+  const { values, rows, summaries } = group;
+  function cell({ name: column, deltaWidth }) {
+    const [summary, shared] = [summaries?.[column], values?.[grouping.indexOf(column)]];
+    if (!summary) return shared != null && html`<span title=${value(shared, 15)}>${textOf(column, shared)}</span>`;
+    const title = `Mean of ${plural(summary.jobs, 'job')}: ${value(summary.mean, 15)}`;
+    return html`
+      <${summary.mean === best.get(column) ? 'b' : 'span'} title=${title}>${metric(summary.mean)}<//>
+      <small class="delta" style=${{ width: `${deltaWidth}px` }}>${spreadText(summary, rows)}</small>
+    `;
+  }
   return html`
     <tr class="group">
-      <td colspan=${span}>
-        <button class="row" aria-expanded=${isOpen} onClick=${toggle}>
+      <td class="pinned" colspan="2">
+        <button
+          class="row"
+          aria-expanded=${isOpen}
+          title=${values && groupName(grouping, values, 15)}
+          onClick=${() => toggle(group)}
+        >
           <${Icon} name=${isOpen ? 'open' : 'right'} />
-          <span class="muted">${titleOf(param('group'))}</span>
-          <b>${parameter(group.value ?? 'not set')}</b>
-          <span class="faint">${plural(group.rows, 'job')}</span>
+          <span class="group-name cut">${values ? groupName(grouping, values) : 'All others'}</span>
+          <span class="faint wide">${plural(rows, 'job')}</span>
+          ${keyOfLine(keyOf(values))}
         </button>
       </td>
+      ${columns.map((column) => html`<td key=${column.name} ...${cellProps(column)}>${cell(column)}</td>`)}
     </tr>
   `;
 }
@@ -156,7 +191,7 @@ function content(job, { name: column, deltaWidth }, { baseline, best, valuesOf }
       job.waiting && `${count(job.waiting)} waiting`,
       job.archived && 'archived',
     ];
-    return html`<${JobLink} job=${job} note=${notes.find(Boolean)} />`;
+    return html`<div class="row"><${JobLink} job=${job} note=${notes.find(Boolean)} />${keyOfLine(job.id)}</div>`;
   }
   if (column === 'note') return html`<${Note} job=${job} />`;
   if (kind === 'curve') return html`<${Sparkline} values=${valuesOf(job.id, nameOf(column))} />`;
@@ -169,7 +204,7 @@ function content(job, { name: column, deltaWidth }, { baseline, best, valuesOf }
   const [difference, style] = [cell - baseline?.[column], { width: `${deltaWidth}px` }];
   return html`
     <${cell === best.get(column) ? 'b' : 'span'} title=${value(cell, 15)}>${textOf(column, cell)}<//>
-    ${baseline && html`<small class="delta" style=${style}>${difference ? delta(difference) : ''}</small>`}
+    ${deltaWidth > 0 && html`<small class="delta" style=${style}>${difference ? delta(difference) : ''}</small>`}
   `;
 }
 

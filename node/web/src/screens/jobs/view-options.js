@@ -2,10 +2,11 @@
 
 import { html, useRef, useState } from '../../vendor/preact.js';
 import { get, maySubmit, path, send } from '../../core/api.js';
-import { kindOf } from '../../core/job.js';
+import { settingsOf } from '../../core/groups.js';
+import { kindOf, nameOf } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
-import { hrefWith, param, params, setParams } from '../../core/route.js';
-import { Button, Checkbox, ErrorNotice, SearchInput, Select } from '../../ui/basics.js';
+import { hrefWith, params, setParams } from '../../core/route.js';
+import { Button, Checkbox, ErrorNotice, SearchInput } from '../../ui/basics.js';
 import { act, ask, Field, Menu, Popover } from '../../ui/overlays.js';
 import { allColumns, KIND_TITLES, titleOf } from './columns.js';
 
@@ -16,15 +17,41 @@ const toggled = (list, item) => (list.includes(item) ? list.filter((other) => ot
 const setColumns = (columns) => setParams({ column: columns.length ? columns : 'name' });
 
 export function GroupChooser({ infos }) {
-  const logged = infos.map((info) => info.name).filter((name) => kindOf(name) !== 'metric');
-  const options = ['state', 'project', 'user', 'node', 'name', ...logged].map((name) => [name, `By ${name}`]);
+  const chosen = params('group');
+  const text = chosen.length > 2 ? `By ${chosen.length} columns` : `By ${chosen.map(nameOf).join(', ')}`;
+  const content = () => html`<${GroupList} infos=${infos} />`;
+  return html`<${Popover}
+    text=${html`<span class="cut">${chosen.length ? text : 'Group'}</span>`}
+    kind="group-chooser"
+    content=${content}
+  />`;
+}
+
+function GroupList({ infos }) {
+  const [text, setText] = useState('');
+  const [chosen, settings] = [params('group'), settingsOf(infos)];
+  // The chosen ones come first, but do not move while the list is open.
+  const [first] = useState(chosen);
+  const logged = infos.filter((info) => kindOf(info.name) !== 'metric').sort((one, other) => other.varies - one.varies);
+  const all = new Set([...first, ...logged.map((info) => info.name), 'name', 'state', 'project', 'user', 'node']);
+  const found = [...all].filter((name) => name.toLowerCase().includes(text.toLowerCase()));
+  const setGroups = (group) => setParams({ group, hide: [], only: [], ...(!group.length && { closed: '' }) });
+  const entry = (column) => html`
+    <${Checkbox} key=${column} checked=${chosen.includes(column)} onChange=${() => setGroups(toggled(chosen, column))}>
+      <span class="breakable">${titleOf(column)}</span>
+      <small>${KIND_TITLES[kindOf(column)]}</small>
+    <//>
+  `;
   return html`
-    <${Select}
-      label="Group"
-      options=${[['', 'No groups'], ...options]}
-      value=${param('group')}
-      onChange=${(group) => setParams({ group })}
-    />
+    <div class="stack">
+      <${SearchInput} label="Find a column" value=${text} onChange=${setText} />
+      <div class="row wrap">
+        <${Button} disabled=${!settings.length} onClick=${() => setGroups(settings)}>Average over seeds<//>
+        <${Button} kind="quiet push" disabled=${!chosen.length} onClick=${() => setGroups([])}>No groups<//>
+      </div>
+      ${found.slice(0, LISTED_MAX).map(entry)}
+      ${found.length > LISTED_MAX && html`<small>Type to find ${found.length - LISTED_MAX} more.</small>`}
+    </div>
   `;
 }
 
@@ -107,7 +134,7 @@ export function SavedViews() {
   const save = () =>
     ask({
       title: 'Save this view',
-      text: 'Everybody in the cluster can open it, with these filters, columns and order.',
+      text: 'Everybody in the cluster can open it, with these filters, groups, columns and charts.',
       fields: html`<${Field} label="Name" name="name" required hint="It replaces a view with the same name." />`,
       confirm: 'Save',
       run: ({ name }) => put(name.trim(), here),
