@@ -62,9 +62,9 @@ scenario('a comparison draws several metrics, also those without steps, and keep
   const other = await create('other');
   await post('runs/log-batch', { run_id: other, metrics: [...points('score', [7]), ...points('heat', [4, 2])] });
   await open(`/compare?jobs=${[run, other].map(jobOfRun)}`);
-  await see('Each job has only one value');
-  await press('Metrics');
-  await role('checkbox', 'heat').check();
+  await texts('.bars .number', ['5', '7']);
+  await press('Other metrics 1');
+  await press('Pin heat');
   await see('by time');
   await page.reload();
   await role('img', 'heat, 2 curves').waitFor();

@@ -2,7 +2,7 @@
 // jobs, and colour those of the table.
 
 import { html } from '../../vendor/preact.js';
-import { COLORS, completeAxis, lineStyle } from '../../charts/scales.js';
+import { COLORS, completeAxis, lineStyle, MUTED } from '../../charts/scales.js';
 import { search } from '../../core/api.js';
 import { delta, metric, plural } from '../../core/format.js';
 import { byImportance, COMPARE_MAX, direction, idFilter, jobName, kindOf, nameOf } from '../../core/job.js';
@@ -12,7 +12,8 @@ import { param, params, setParams, useTitle } from '../../core/route.js';
 import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, Select } from '../../ui/basics.js';
 import { Finder } from '../../ui/finder.js';
 import { copyLink, openDialog } from '../../ui/overlays.js';
-import { Curves } from './curves.js';
+import { SavedViews } from '../jobs/view-options.js';
+import { Curves, useGroups } from './curves.js';
 import { Differences } from './differences.js';
 import { brushed, ranked, readBrushes, writeBrushes } from './model.js';
 import { Parallel, Scatter } from './parameters.js';
@@ -21,7 +22,6 @@ import { Parallel, Scatter } from './parameters.js';
 const PAGE = 3;
 const AXES_MAX = 6;
 const NAME_LENGTH = 48;
-const MUTED = { color: '--line-strong', isMuted: true };
 
 const setBrushes = (brushes) => setParams({ brush: writeBrushes(brushes), from: '' });
 const setJobs = (ids) => setParams({ jobs: ids.join() });
@@ -76,7 +76,9 @@ function Comparison({ ids, jobs, infos }) {
   const start = Number(param('from')) < others.length ? Number(param('from')) : 0;
   const shown = [baseline, ...others.slice(start, start + PAGE)];
   const colored = jobs.length <= COLORS ? jobs : shown;
-  const styleOf = (job) => (colored.includes(job) ? lineStyle(colored.indexOf(job)) : MUTED);
+  const groups = useGroups(kept, goal, sign);
+  const ownStyle = (job) => (colored.includes(job) && !groups.length ? lineStyle(colored.indexOf(job)) : MUTED);
+  const styleOf = (job) => groups.find((group) => group.jobs.includes(job))?.style ?? ownStyle(job);
   const shortName = labelsFor(jobs.map(jobName), NAME_LENGTH);
   const labelOf = (job) => shortName(jobName(job));
   const drawn = [baseline, ...others].sort((one, other) => colored.includes(one) - colored.includes(other));
@@ -90,6 +92,7 @@ function Comparison({ ids, jobs, infos }) {
       lead=${metrics.length > 0 && verdict(kept[0], baseline, goal)}
     >
       ${metrics.length > 0 && html`<${Goal} ...${{ metrics, goal, sign }} />`}
+      <${SavedViews} />
       <${Button} icon="copy" onClick=${copyLink}>Copy link<//>
       <${Button} icon="plus" disabled=${ids.length >= COMPARE_MAX} onClick=${add}>Add job<//>
     <//>
@@ -98,7 +101,7 @@ function Comparison({ ids, jobs, infos }) {
         ${others.length > PAGE && html`<${Pager} start=${start} total=${others.length} />`}
       <//>
       <div class="sections">
-        ${metrics.length > 0 && html`<${Curves} ...${{ metrics, goal, jobs, drawn, styleOf, labelOf }} />`}
+        ${metrics.length > 0 && html`<${Curves} ...${{ infos, goal, jobs, drawn, groups, styleOf }} />`}
         ${
           axes.length > 1 &&
           html`

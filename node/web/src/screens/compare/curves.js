@@ -1,64 +1,60 @@
-// The curves of a comparison: one chart for each chosen metric, with one line for each job.
+// The curves of a comparison: a board of charts with one line for each job or group, and the results of the groups.
 
 import { html } from '../../vendor/preact.js';
-import { ChartControls, LineChart, LineKey, useChartView, useCurves, useTimeView } from '../../charts/curves.js';
-import { hasEnded, jobName, nameOf } from '../../core/job.js';
-import { params, setParams } from '../../core/route.js';
-import { ErrorNotice, Section } from '../../ui/basics.js';
-import { Chooser } from './chooser.js';
-import { shapeOf } from './model.js';
+import { Board } from '../../charts/board.js';
+import { summarize } from '../../charts/combine.js';
+import { LineKey, Spread } from '../../charts/curves.js';
+import { entriesOf } from '../../charts/entries.js';
+import { COLORED_GROUPS, useStyles } from '../../charts/legend.js';
+import { count, metric } from '../../core/format.js';
+import { nameOf } from '../../core/job.js';
+import { params } from '../../core/route.js';
+import { Section, Table } from '../../ui/basics.js';
+import { GroupChooser } from '../jobs/view-options.js';
+import { ranked } from './model.js';
 
-/** A further choice replaces the oldest one. Each chart loads points of all jobs. */
-const CHARTS_MAX = 6;
+/** The groups of `jobs` that the address asks for, the best first. Each has a `style` and a `summary` of the goal. */
+export function useGroups(jobs, goal, sign) {
+  const scored = (params('group').length ? entriesOf(jobs, params('group')) : []).map((entry) => {
+    const summary = summarize(entry.jobs.map((job) => job[goal]));
+    return { ...entry, summary, mean: summary?.mean };
+  });
+  const groups = ranked(scored, 'mean', sign);
+  const styleOf = useStyles(
+    groups.map(({ key }) => key),
+    COLORED_GROUPS,
+  );
+  return groups.map((group) => ({ ...group, style: styleOf(group.key) }));
+}
 
-export function Curves({ metrics, goal, jobs, drawn, styleOf, labelOf }) {
-  const view = useChartView();
-  const wanted = [...new Set(params('curve'))].filter((column) => metrics.includes(column)).slice(-CHARTS_MAX);
-  const chosen = wanted.length ? wanted : [goal];
-  const onChange = (columns) => setParams({ curve: columns.slice(-CHARTS_MAX) });
-  const chooser = html`<${Chooser} icon="chart" text="Metrics" columns=${metrics} ...${{ chosen, onChange }} />`;
-  const actions = html`
-    ${metrics.length > 1 && chooser}
-    <${ChartControls} view=${view} />
-  `;
-  const key = (job) => html`
-    <span class="row">
-      <${LineKey} ...${styleOf(job)} />
-      <span class="breakable" title=${jobName(job)}>${labelOf(job)}</span>
-    </span>
-  `;
-  const figure = (name) => html`<${Figure} key=${name} ...${{ name, view, jobs, drawn, styleOf, labelOf }} />`;
+/** `drawn` are those of `jobs` that the ranges of the parallel coordinates keep. */
+export function Curves({ infos, goal, jobs, drawn, groups, styleOf }) {
+  const single = entriesOf(drawn, []).map((entry) => ({ ...entry, style: styleOf(entry.jobs[0]) }));
+  single.sort((one, other) => Boolean(one.style.isMuted) - Boolean(other.style.isMuted));
+  const entries = groups.length ? groups : single;
   return html`
-    <${Section} title="Curves" note="drag to zoom" actions=${actions}>
-      <div class="charts">${chosen.map(nameOf).map(figure)}</div>
-      <div class="legend row wrap muted">${drawn.filter((job) => !styleOf(job).isMuted).map(key)}</div>
+    <${Section} title="Curves" note="drag to zoom" actions=${html`<${GroupChooser} infos=${infos} />`}>
+      <${Board} first=${nameOf(goal)} ...${{ infos, jobs, entries }} />
     <//>
+    ${groups.length > 0 && html`<${Groups} entries=${entries} goal=${goal} />`}
   `;
 }
 
-function Figure({ name, view, jobs, drawn, styleOf, labelOf }) {
-  const [ids, isLive, timeView] = [jobs.map((job) => job.id), !jobs.every(hasEnded), useTimeView(view)];
-  const asked = useCurves(ids, [name], view, isLive);
-  const shape = shapeOf(asked.curves);
-  const needsTime = shape === 'without steps' && !view.byTime;
-  const overTime = useCurves(ids, needsTime ? [name] : [], timeView, isLive);
-  const { curves, error } = needsTime ? overTime : asked;
-  const byJob = new Map(curves.map((curve) => [curve.job, curve]));
-  const lines = drawn
-    .filter((job) => byJob.has(job.id))
-    .map((job) => ({ ...byJob.get(job.id), label: labelOf(job), ...styleOf(job) }));
+function Groups({ entries, goal }) {
+  const name = ({ style, label, title }) => html`
+    <span class="row"><${LineKey} ...${style} /><span class="cut" title=${title}>${label}</span></span>
+  `;
+  const columns = [
+    ['Group', name, 'grow'],
+    ['Jobs', ({ jobs }) => count(jobs.length), 'number'],
+    ['Mean', ({ mean }) => metric(mean), 'number'],
+    ['Deviation', ({ summary, jobs }) => html`<${Spread} summary=${summary} size=${jobs.length} />`, 'number'],
+  ];
   return html`
-    <figure>
-      <figcaption class="row">
-        <h3>${name}</h3>
-        ${needsTime && html`<span class="faint">by time</span>`}
-      </figcaption>
-      <${ErrorNotice} error=${error} />
-      ${
-        shape === 'single values'
-          ? html`<p class="hint">Each job has only one value, so there is no curve.</p>`
-          : html`<${LineChart} label=${name} lines=${lines} view=${needsTime ? timeView : view} />`
-      }
-    </figure>
+    <${Section} title="Groups" note="last ${nameOf(goal)}, the best first">
+      <div class="group-results" role="group" aria-label="Results of the groups" tabindex="0">
+        <${Table} columns=${columns} rows=${entries} keyOf=${({ key }) => key} />
+      </div>
+    <//>
   `;
 }

@@ -26,9 +26,3 @@ export const writeBrushes = (brushes) =>
   Object.entries(brushes).flatMap(([column, range]) =>
     range ? [`${range.map((at) => at.toFixed(3))},${column}`] : [],
   );
-
-/** `lines`, `without steps` or `single values`. MLflow logs each point at step 0, unless the script names a step. */
-export function shapeOf(curves) {
-  if (!curves.length || curves.some(({ xs }) => xs.at(-1) > xs[0])) return 'lines';
-  return curves.some(({ ys }) => ys.some((y) => y !== ys[0])) ? 'without steps' : 'single values';
-}
