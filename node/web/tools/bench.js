@@ -1,5 +1,5 @@
 // Measures the page against a real node, and prints one line of JSON for each figure. `--quick` uses small loads, to
-// see that it works. The full run writes 50,000,000 points, which needs some GB in the temporary directory.
+// see that it works. The full run writes 70,000,000 points, which needs some GB in the temporary directory.
 
 import { readFileSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
@@ -10,6 +10,7 @@ import { Lab, logCurve } from '../tests/support/lab.js';
 const isQuick = process.argv.includes('--quick');
 const [JOBS, POINTS, ROUNDS, IDLE_S] = isQuick ? [5000, 10_000, 3, 5] : [100_000, 1_000_000, 7, 65];
 const CURVES = 50;
+const [GROUPS, RUNS, RUN_POINTS] = isQuick ? [10, 20, 1000] : [10, 200, 100_000];
 /** Name, address, and an element that shows that the data has arrived. */
 const SCREENS = [
   ['Now', '/', '.topology'],
@@ -60,7 +61,7 @@ async function firstView([name, route]) {
 }
 
 /** From the change of the address until the new rows are painted. Reports the slowest of the queries. */
-async function tableChange(what, queries) {
+async function tableChange(what, queries, goal = { most: 150 }) {
   const change = (query) =>
     page.evaluate(async (query) => {
       const start = performance.now();
@@ -70,7 +71,7 @@ async function tableChange(what, queries) {
     }, query);
   const medians = [];
   for (const query of queries) medians.push(median(await repeat(() => change('sort=user').then(() => change(query)))));
-  report(`${what} ${count(JOBS)} jobs`, Math.max(...medians), 'ms', { most: 150 });
+  report(`${what} ${count(JOBS)} jobs`, Math.max(...medians), 'ms', goal);
 }
 
 /** All processor time of the daemon while a screen is open. Linux counts it in hundredths of a second. */
@@ -122,10 +123,33 @@ async function zoom(array) {
   report(`${what}: finer points`, median(waits), 'ms');
 }
 
+/** From opening the charts of a table until all groups are painted. The page is loaded again for each round. */
+async function groups() {
+  const open = async (ready) => {
+    const start = performance.now();
+    location.hash += '&charts=beside';
+    return (await window.painted(ready)) - start;
+  };
+  const results = await repeat(async () => {
+    await page.goto('about:blank');
+    await page.goto(`${node.url}/#/projects/seeds?group=param:rate`);
+    await page.locator('tr.group').first().waitFor();
+    return page.evaluate(open, `[aria-label="loss, ${GROUPS} curves"] canvas`);
+  });
+  const what = `${RUNS} runs of ${count(RUN_POINTS)} points in ${GROUPS} groups`;
+  report(`${what}: first chart`, results[0], 'ms', { most: 1000 });
+  report(`${what}: opened again`, median(results.slice(1)), 'ms', { most: 1000 });
+}
+
 const node = await new Lab().start('bench');
 const curve = logCurve('loss', POINTS, `exp(-s * (3 + i / 10) / ${POINTS}) + i / 200 + rand() / 20`);
 const array = await node.ended(node.submit('curve', curve, { array: `1-${CURVES}`, cpu_milli: 1000 }), 3_600_000);
-await node.fill('many', JOBS - CURVES);
+for (let rate = 1; rate <= GROUPS; rate++) {
+  const run = logCurve('loss', RUN_POINTS, `exp(-s * ${rate} / ${RUN_POINTS}) + i / 200 + rand() / 20`);
+  const seeds = { project: 'seeds', params: JSON.stringify({ rate }), array: `1-${RUNS / GROUPS}`, cpu_milli: 1000 };
+  await node.ended(node.submit('seed', run, seeds), 3_600_000);
+}
+await node.fill('many', JOBS - CURVES - RUNS);
 await node.call('POST', '/search', {});
 const browser = await launch();
 const { page } = await newPage(browser);
@@ -134,6 +158,8 @@ await logIn(page, await node.link());
 for (const screen of SCREENS) await firstView(screen);
 await tableChange('sort', ['sort=metric:loss', 'sort=name', 'sort=-ended']);
 await tableChange('filter', ['q=curve', 'q=metric:loss < 0.2 or state = stopped']);
+await tableChange('group', ['group=name&group=param:rate&sort=metric:loss'], {});
+await groups();
 await zoom(array);
 for (const screen of SCREENS) await idle(screen);
 await browser.close();
