@@ -26,7 +26,7 @@ use crate::jobs::checkpoints::store::{is_being_copied, make_links_relative};
 use crate::jobs::prepare::trials;
 use crate::jobs::results::tracking;
 use crate::jobs::results::tracking::lock;
-use crate::jobs::results::{log_times, logs, runtime_info};
+use crate::jobs::results::{log_times, logs, runtime_info, traceback};
 use crate::jobs::rounds::ending::RoundEnd;
 use crate::jobs::running::attempts::{AttemptUpdate, finished};
 use crate::jobs::running::{gpus, leftovers, warning};
@@ -217,6 +217,7 @@ fn decide_ending(
     is_replaced: bool,
 ) -> (AttemptFinished, LastSave) {
     let last = ending::examine(jobs, run, &result);
+    traceback::note(jobs, run.attempt, &result.ending);
     if run.spec.external_process.is_some() {
         // The process that waited for the external one used almost nothing. The usage of the external process itself is
         // in its metrics.

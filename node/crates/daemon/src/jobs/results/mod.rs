@@ -8,4 +8,5 @@ pub(crate) mod references;
 pub mod reported;
 pub(crate) mod runtime_info;
 pub(crate) mod storing;
+pub(crate) mod traceback;
 pub mod tracking;

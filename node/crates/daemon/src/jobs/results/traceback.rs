@@ -1,0 +1,106 @@
+//! Finds the exception of a Python program at the end of its log. Only a program that imports `foundations` reports its
+//! exception itself.
+
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+
+use exec::protocol::LOG_MODE;
+use proto::track::ErrorNote;
+use proto::{AttemptId, Ending};
+use rustix::fs::OFlags;
+
+use crate::jobs::Jobs;
+use crate::jobs::results::{logs, tracking};
+
+/// Number of bytes at the end of the log that are searched.
+const TAIL_BYTES: u64 = 64 << 10;
+/// Maximum number of lines after the exception, such as the last words of libraries. A program that prints more has
+/// handled the exception.
+const LINES_AFTER_MAX: usize = 50;
+const TRACEBACK_LINES_MAX: usize = 100;
+const LINE_CHARS_MAX: usize = 500;
+/// `torchrun` raises this after the exception of a rank, which says more.
+const LAUNCHER_ERROR: &str = "ChildFailedError";
+
+/// Adds the exception to the track file, unless the attempt has reported one. Blocks.
+pub(crate) fn note(jobs: &Jobs, attempt: AttemptId, ending: &Ending) {
+    let has_reported = || jobs.tracks.while_running(attempt, |reader| reader.summary().error.is_some()) == Some(true);
+    // Python exits with 1 after an exception.
+    if *ending == (Ending::Exited { code: 1 })
+        && !has_reported()
+        && let Err(error) = copy_to_track(jobs, attempt)
+    {
+        tracing::debug!(%attempt, %error, "cannot take the exception of an attempt from its log");
+    }
+}
+
+fn copy_to_track(jobs: &Jobs, attempt: AttemptId) -> io::Result<()> {
+    let mut log = job_files::open(&logs::log_path(&jobs.context.home, attempt), OFlags::RDONLY, 0)?;
+    let start = log.metadata()?.len().saturating_sub(TAIL_BYTES);
+    log.seek(SeekFrom::Start(start))?;
+    let mut tail = Vec::new();
+    log.take(TAIL_BYTES).read_to_end(&mut tail)?;
+    let Some(ErrorNote { kind, message, traceback }) = find(&String::from_utf8_lossy(&tail)) else { return Ok(()) };
+    let line = serde_json::json!(["e", { "type": kind, "exception": message, "traceback": traceback }]);
+    let mut track = job_files::append_to(&tracking::track_path(&jobs.context.home, attempt), LOG_MODE)?;
+    track.write_all(format!("{line}\n").as_bytes())
+}
+
+fn find(log: &str) -> Option<ErrorNote> {
+    let lines: Vec<&str> = log.lines().map(without_rank).collect();
+    let (at, last) = last_exception(&lines)?;
+    let cause = if last.kind == LAUNCHER_ERROR { last_exception(&lines[..at - last.traceback.len()]) } else { None };
+    Some(cause.map_or(last, |(_, cause)| cause))
+}
+
+/// `PyTorch` writes `[rank0]: ` before each line of a traceback.
+fn without_rank(line: &str) -> &str {
+    line.strip_prefix("[rank").and_then(|rest| rest.split_once("]: ")).map_or(line, |(_, text)| text)
+}
+
+/// An exception is a name with an optional message, below indented lines that name a file. A `SyntaxError` has no
+/// title above these. Also returns the index of its line.
+fn last_exception(lines: &[&str]) -> Option<(usize, ErrorNote)> {
+    let shorten = |line: &str| line.chars().take(LINE_CHARS_MAX).collect::<String>();
+    lines.iter().enumerate().rev().take(LINES_AFTER_MAX + 1).find_map(|(at, line)| {
+        let name = line.split(':').next()?;
+        let is_name = (name.starts_with(char::is_uppercase) || name.contains('.'))
+            && name.chars().all(|c| c.is_alphanumeric() || "._<>".contains(c));
+        let frames = lines[..at].iter().rev().take_while(|line| line.starts_with("  "));
+        let frames = &lines[at - frames.take(TRACEBACK_LINES_MAX).count()..at];
+        if !is_name || !frames.iter().any(|frame| frame.starts_with("  File \"")) {
+            return None;
+        }
+        let traceback = frames.iter().map(|frame| shorten(frame) + "\n").collect();
+        Some((at, ErrorNote { kind: shorten(name.rsplit('.').next()?), message: shorten(line.trim_end()), traceback }))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn raised(exception: &str) -> String {
+        format!("Traceback (most recent call last):\n  File \"a.py\", line 3, in <module>\n    main()\n{exception}\n")
+    }
+
+    #[test]
+    fn the_exception_that_ended_the_program_is_found() {
+        let of_rank = raised("KeyError: 'x'").replace('\n', "\n[rank1]: ") + "\n";
+        for (log, expected) in [
+            (format!("epoch 1\n{}", raised("ValueError: no: rows")), Some("ValueError: no: rows")),
+            (raised("AssertionError") + "wandb: Find logs at: x\n", Some("AssertionError")),
+            (raised("KeyError: 1") + "\nDuring handling\n\n" + &raised("a.Own: 2"), Some("a.Own: 2")),
+            ("  File \"a.py\", line 1\n    (\n    ^\nSyntaxError: x\n".to_owned(), Some("SyntaxError: x")),
+            (of_rank + &raised("torch.errors.ChildFailedError: ") + "====\n", Some("KeyError: 'x'")),
+            (raised("torch.errors.ChildFailedError: "), Some("torch.errors.ChildFailedError:")),
+            (raised("OSError: handled") + &"epoch\n".repeat(LINES_AFTER_MAX + 1), None),
+            ("options:\n  --rate\nValueError: only a text\n".to_owned(), None),
+            (raised("epoch: 3"), None),
+            (String::new(), None),
+        ] {
+            assert_eq!(find(&log).map(|error| error.message).as_deref(), expected, "{log}");
+        }
+        let error = find(&raised("json.decoder.JSONDecodeError: line 1")).unwrap();
+        assert_eq!((error.kind.as_str(), error.traceback.len()), ("JSONDecodeError", 2));
+    }
+}
