@@ -119,6 +119,9 @@ pub struct PipelineLine {
     pub total: u32,
     /// Number of retries so far.
     pub retries: u32,
+    /// The first step that has failed, and why. Empty if none has.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub failure: String,
     pub submitted_unix_ms: u64,
     /// When the last step ended. Absent while the pipeline runs.
     pub ended_unix_ms: Option<u64>,

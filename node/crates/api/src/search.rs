@@ -12,7 +12,8 @@ use crate::job::Counts;
 ///
 /// The columns are `id`, `name`, `project`, `user`, `node`, `state`, `command`, `note`, `submitted`, `started` and
 /// `ended` (milliseconds since 1970), `duration` (milliseconds), `param:NAME`, `tag:NAME`, and `metric:NAME`, `min:NAME`
-/// and `max:NAME` for the last, smallest and largest value of a metric.
+/// and `max:NAME` for the last, smallest and largest value of a metric. A failed job also has `error`: its exception,
+/// or else how it ended.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct SearchRequest {
@@ -20,7 +21,7 @@ pub struct SearchRequest {
     pub project: String,
     /// For example `metric:accuracy > 0.9 and (user = ada or not tag:old)`. The operators are `=`, `!=`, `<`, `<=`,
     /// `>`, `>=` and `~` (contains). A metric, parameter or tag without an operator must exist. Any other word is
-    /// searched in names, commands, notes, tags and ids. Names and values may stand in quotes, with `\` before a quote
+    /// searched in names, commands, notes, errors, tags and ids. Names and values may stand in quotes, with `\` before a quote
     /// inside. Times may be dates such as `2026-12-24`, and durations may have a unit such as `2h`.
     pub filter: String,
     /// Whether to include archived jobs.

@@ -78,6 +78,18 @@ pub struct ScriptError {
     pub traceback: Vec<String>,
 }
 
+impl ScriptError {
+    /// The type and the message. The message may already begin with the type, as Python prints it.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let first = self.exception.split(':').next().unwrap_or_default().trim();
+        if self.kind.is_empty() || first == self.kind || first.ends_with(&format!(".{}", self.kind)) {
+            return self.exception.clone();
+        }
+        format!("{}: {}", self.kind, self.exception)
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct SeriesQuery {
@@ -327,6 +339,21 @@ impl From<&Summary> for TrackingInfo {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_type_of_an_exception_is_not_repeated() {
+        let shown = |kind: &str, exception: &str| {
+            ScriptError { kind: kind.to_owned(), exception: exception.to_owned(), traceback: Vec::new() }.text()
+        };
+        for (kind, exception) in [
+            ("AttributeError", "AttributeError"),
+            ("ValueError", "ValueError: no rows"),
+            ("JSONDecodeError", "json.decoder.JSONDecodeError: line 1"),
+        ] {
+            assert_eq!(shown(kind, exception), exception);
+        }
+        assert_eq!(shown("ValueError", "Other: x"), "ValueError: Other: x");
+    }
 
     #[test]
     fn nan_and_infinity_are_written_as_objects() {

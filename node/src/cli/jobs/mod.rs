@@ -32,6 +32,7 @@ use api::job::{
     ArchiveInfo, AttemptInfo, CheckpointInfo, Counts, JobDetails, JobLine, JobPage, JobStatus, MarkRequest,
 };
 use api::submit::EditRequest;
+use api::track::ScriptError;
 use find_job::find_job;
 
 /// Number of jobs per request.
@@ -170,7 +171,7 @@ fn detail(job: &JobLine) -> String {
         }
         (None, _) if !job.reason.is_empty() => job.reason.clone(),
         (None, Some(ending)) if matches!(job.state, JobStatus::Failed | JobStatus::Skipped) => {
-            cut(&ending.text, COMMAND_MAX)
+            cut(&job.failure().unwrap_or_else(|| ending.text.clone()), COMMAND_MAX)
         }
         _ => String::new(),
     };
@@ -265,7 +266,7 @@ fn job_text(job: &JobDetails) -> String {
         ("left out", track::left_out(job)),
         ("used", track::system(job)),
         ("artifacts", track::artifacts(job)),
-        ("error", line.tracking.error.as_ref().map(track::error).unwrap_or_default()),
+        ("error", line.tracking.error.as_ref().map(ScriptError::text).unwrap_or_default()),
         ("timeout", if job.timeout_s == 0 { String::new() } else { length(job.timeout_s * 1_000) }),
         ("signal", job.signal.as_ref().map(signal_text).unwrap_or_default()),
         ("grace", job.grace_s.map(|grace_s| length(grace_s * 1_000)).unwrap_or_default()),

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::cli::output::time::counted;
 use api::job::{JobDetails, JobLine};
-use api::track::{MetricInfo, ScriptError};
+use api::track::MetricInfo;
 
 /// Maximum length of a value in tables. `--json` prints complete values.
 const VALUE_MAX: usize = 24;
@@ -48,15 +48,6 @@ pub(crate) fn metrics(job: &JobDetails) -> String {
         format!("{name} = {}{points}", shown(&metric.last))
     };
     job.line.tracking.metrics.iter().map(line).collect::<Vec<_>>().join("\n")
-}
-
-/// The exception that ended a job. Its message may already begin with its type, as Python prints it.
-pub(crate) fn error(error: &ScriptError) -> String {
-    let first = error.exception.split(':').next().unwrap_or_default().trim();
-    if error.kind.is_empty() || first == error.kind || first.ends_with(&format!(".{}", error.kind)) {
-        return error.exception.clone();
-    }
-    format!("{}: {}", error.kind, error.exception)
 }
 
 /// What is missing in the record of a job because it was too much or invalid.
@@ -144,22 +135,6 @@ fn significant(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_type_of_an_exception_is_not_repeated() {
-        let shown = |kind: &str, exception: &str| {
-            let (kind, exception) = (kind.to_owned(), exception.to_owned());
-            error(&ScriptError { kind, exception, traceback: Vec::new() })
-        };
-        for (kind, exception) in [
-            ("AttributeError", "AttributeError"),
-            ("ValueError", "ValueError: no rows"),
-            ("JSONDecodeError", "json.decoder.JSONDecodeError: line 1"),
-        ] {
-            assert_eq!(shown(kind, exception), exception);
-        }
-        assert_eq!(shown("ValueError", "Other: x"), "ValueError: Other: x");
-    }
 
     #[test]
     fn values_are_rounded_and_shortened() {

@@ -497,6 +497,14 @@ impl JobLine {
         let started = self.started_unix_ms.filter(|_| !is_lost)?;
         Some(self.ended_unix_ms.unwrap_or(now_unix_ms).saturating_sub(started))
     }
+
+    /// Why the job has failed, in one line: its exception, or else how it ended. `None` unless it has failed.
+    #[must_use]
+    pub fn failure(&self) -> Option<String> {
+        let ending = self.ending.as_ref().filter(|_| self.state == JobStatus::Failed)?;
+        let text = self.tracking.error.as_ref().map_or_else(|| ending.text.clone(), super::track::ScriptError::text);
+        Some(text.lines().next()?.replace(char::is_control, " "))
+    }
 }
 
 impl From<JobState> for JobStatus {

@@ -95,6 +95,7 @@ fn line(stored: &StoredPipeline, steps: &[StepInfo]) -> PipelineLine {
     let states: Vec<StepStatus> = steps.iter().map(|step| step.state).collect();
     let state = status(&states, unix_ms().abs_diff(stored.round.unix_ms) < SUBMITTING_MS);
     let ends = steps.iter().filter_map(|step| step.job.as_ref()?.ended_unix_ms);
+    let failed = steps.iter().find(|step| step.state == StepStatus::Failed);
     PipelineLine {
         id: stored.id.to_string(),
         name: stored.pipeline.name.clone(),
@@ -104,6 +105,7 @@ fn line(stored: &StoredPipeline, steps: &[StepInfo]) -> PipelineLine {
         counts,
         total: u32::try_from(steps.len()).unwrap_or(u32::MAX),
         retries: stored.round.number,
+        failure: failed.map(|step| format!("{}: {}", step.name, step.reason)).unwrap_or_default(),
         submitted_unix_ms: stored.id.unix_ms(),
         ended_unix_ms: ends.max().filter(|_| state != PipelineStatus::Running),
     }
@@ -194,7 +196,7 @@ fn state(step: &Step, job: Option<&JobLine>, blocker: Option<&Step>, earlier: &[
         (JobStatus::Skipped, None) => (StepStatus::Skipped, String::new()),
         (JobStatus::Failed, None) => {
             let failed = job.array.map(|counts| format!("{} of {} jobs have failed", counts.failed, counts.total));
-            (StepStatus::Failed, failed.or_else(|| Some(job.ending.as_ref()?.text.clone())).unwrap_or_default())
+            (StepStatus::Failed, failed.or_else(|| job.failure()).unwrap_or_default())
         }
         (JobStatus::Queued, _) if gate_now(step, &needs) != Gate::Open => {
             let open = needs.iter().filter(|need| need.state.is_active() || need.state == StepStatus::Missing);

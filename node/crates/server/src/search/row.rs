@@ -5,6 +5,7 @@ use std::collections::HashMap;
 
 use api::error::ErrorBody;
 use api::job::{JobLine, JobStatus};
+use api::track::{ScriptError, TrackingInfo};
 use proto::JobId;
 use proto::track::{SYSTEM_PREFIX, Scalar, Summary};
 use serde_json::Value;
@@ -16,7 +17,7 @@ use crate::describe::cached_run::CachedRun;
 const TEXT_MAX: usize = 300;
 
 /// The columns that every job has.
-pub(super) const FIELDS: [(&str, SearchColumn); 12] = [
+pub(super) const FIELDS: [(&str, SearchColumn); 13] = [
     ("id", SearchColumn::Id),
     ("name", SearchColumn::Name),
     ("project", SearchColumn::Project),
@@ -25,6 +26,7 @@ pub(super) const FIELDS: [(&str, SearchColumn); 12] = [
     ("state", SearchColumn::State),
     ("command", SearchColumn::Command),
     ("note", SearchColumn::Note),
+    ("error", SearchColumn::Error),
     ("submitted", SearchColumn::Submitted),
     ("started", SearchColumn::Started),
     ("ended", SearchColumn::Ended),
@@ -51,6 +53,7 @@ pub(super) enum SearchColumn {
     State,
     Command,
     Note,
+    Error,
     Submitted,
     Started,
     Ended,
@@ -82,6 +85,7 @@ pub(super) struct SearchRow {
     node: Box<str>,
     command: Box<str>,
     note: Box<str>,
+    error: Box<str>,
     started_unix_ms: Option<u64>,
     pub(super) ended_unix_ms: Option<u64>,
     duration_ms: Option<u64>,
@@ -176,6 +180,7 @@ impl SearchRow {
             node: line.node.as_ref().map_or("", |node| &node.name).into(),
             command: shortened(&line.command.join(" ")),
             note: shortened(note),
+            error: shortened(&failure(line, summary).unwrap_or_default()),
             started_unix_ms: line.started_unix_ms,
             ended_unix_ms: line.ended_unix_ms,
             duration_ms: line.duration_ms(daemon::unix_ms()),
@@ -199,6 +204,7 @@ impl SearchRow {
             SearchColumn::State => text(self.state.as_str()),
             SearchColumn::Command => text(&self.command),
             SearchColumn::Note => text(&self.note),
+            SearchColumn::Error => text(&self.error),
             SearchColumn::Submitted => time(Some(self.id.group.unix_ms())),
             SearchColumn::Started => time(self.started_unix_ms),
             SearchColumn::Ended => time(self.ended_unix_ms),
@@ -216,15 +222,32 @@ impl SearchRow {
             Logged::Text(text) => Some([keys.names[*key as usize].strip_prefix("tag:")?, text]),
             Logged::Number { .. } => None,
         });
-        [&*self.name, &self.command, &self.note, &self.user, &self.project].into_iter().chain(tags.flatten())
+        [&*self.name, &self.command, &self.note, &self.error, &self.user, &self.project]
+            .into_iter()
+            .chain(tags.flatten())
     }
 
     /// Approximate memory of the row in bytes.
     pub(super) fn size(&self) -> usize {
         let text = |value: &Logged| if let Logged::Text(text) = value { text.len() + 16 } else { 0 };
         let texts: usize = self.logged.iter().map(|(_, value)| text(value)).sum();
-        2 * size_of::<Self>() + size_of_val(&*self.logged) + texts + self.command.len() + self.note.len()
+        let fields = self.command.len() + self.note.len() + self.error.len();
+        2 * size_of::<Self>() + size_of_val(&*self.logged) + texts + fields
     }
+}
+
+/// `line` lacks what the job has logged, because converting all of that takes long.
+fn failure(line: &JobLine, summary: &Summary) -> Option<String> {
+    if line.state != JobStatus::Failed {
+        return None;
+    }
+    let error = summary.error.as_ref().map(|error| ScriptError {
+        kind: error.kind.clone(),
+        exception: error.message.clone(),
+        traceback: Vec::new(),
+    });
+    let tracking = TrackingInfo { error, ..TrackingInfo::default() };
+    JobLine { state: line.state, ending: line.ending.clone(), tracking, ..JobLine::default() }.failure()
 }
 
 /// Each field of a nested object is a parameter of its own, such as `param:optimizer.rate`.
