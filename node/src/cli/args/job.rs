@@ -114,6 +114,7 @@ pub(crate) enum JobCommand {
             fnode job rerun 0193c2                  the same code and requirements\n  \
             fnode job rerun 0193c2 --memory 32GiB   more memory\n  \
             fnode job rerun 0193c2 --fresh          the code that is now in the current directory\n  \
+            fnode job rerun 0193c2 --failed         only the failed jobs of the array\n  \
             fnode job rerun 0193c2/7                only this job of the array")]
     Rerun(RerunArgs),
     /// List the files of a job, while it runs or after its end
@@ -297,6 +298,9 @@ pub(crate) struct RerunArgs {
     /// Continue from the last checkpoint of the earlier job, for example after a timeout or a stop
     #[arg(long)]
     pub(crate) resume: bool,
+    /// Repeat only the jobs of the array that have failed. They keep their indices
+    #[arg(long, conflicts_with = "resume")]
+    pub(crate) failed: bool,
     #[command(flatten)]
     pub(crate) resources: ResourceOptions,
     /// Maximum duration of an attempt [default: as before]

@@ -29,6 +29,7 @@ pub(crate) async fn rerun(mut client: Client, args: &RerunArgs, output: Printer)
         gpu_share_bytes: args.resources.gpu_share,
         timeout_s: args.timeout.map(|timeout| timeout.as_secs().max(1)),
         resume: args.resume,
+        failed: args.failed,
         ..RerunRequest::default()
     };
     if let Some(dir) = &args.fresh {

@@ -45,4 +45,7 @@ pub struct RerunRequest {
     /// Whether the new job continues from the last checkpoint of the earlier one.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub resume: bool,
+    /// Whether the new array has only the indices whose jobs have failed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub failed: bool,
 }

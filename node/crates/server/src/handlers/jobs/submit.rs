@@ -1,12 +1,16 @@
 //! Handlers that submit a job, repeat one, or add a part to one. The checks are in `submission/`.
 
+use std::ops::ControlFlow;
+
 use axum::Extension;
 use axum::extract::State;
 use proto::Member;
 use proto::job::IndexRanges;
 
+use super::members::each_member;
+use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
-use crate::error::{ApiResult, OptionalJson, Path, ValidJson};
+use crate::error::{ApiError, ApiResult, OptionalJson, Path, ValidJson};
 use crate::lookup::{has_ended, job_id, job_records, view};
 use crate::state::RouterState;
 use crate::submission::{self, accept, bundle_of, change, check_secrets};
@@ -59,12 +63,15 @@ pub(crate) async fn rerun(
             (spec.name, spec.array) = (format!("{}-trial-{index}", spec.name), IndexRanges::default());
         }
     }
+    if request.failed {
+        spec.array = failed_indices(&api.node, id, &submitted.spec).await?;
+    }
     let resume =
         if request.resume { Some(resume_of(&api.node, (id, has_ended), &submitted.spec, job).await?) } else { None };
     spec.edit_options(|options| (options.resume, options.array_limit) = (resume, array_limit));
     let of_params = request.params.as_deref().and_then(|params| command_of_trial(&submitted.spec, params));
     let command = request.command.clone().or(of_params);
-    change(&api.node, &mut spec, RerunRequest { resume: false, command, ..request }).await?;
+    change(&api.node, &mut spec, RerunRequest { resume: false, failed: false, command, ..request }).await?;
     check_secrets(&spec.secrets, &api.node, &caller)?;
     versions::check_inputs(&api.node, &spec).await?;
     versions::check_repeatable(&api.node, &spec).await?;
@@ -83,6 +90,37 @@ pub(crate) async fn rerun(
         "the new job does not wait for the dependencies of the old one (--after)".clone_into(&mut response.0.warning);
     }
     Ok(response)
+}
+
+/// The indices of the jobs of an array that have failed so far.
+async fn failed_indices(
+    node: &daemon::NodeHandle,
+    id: proto::JobId,
+    spec: &proto::GroupSpec,
+) -> Result<IndexRanges, ApiError> {
+    if spec.contains(id.member) {
+        return Err(ErrorBody::bad_input(format!("job {id} is not an array"), "leave out --failed").into());
+    }
+    let (node, (group, _)) = (node.clone(), job_records(node, id).await?);
+    let read = move || {
+        let mut failed = IndexRanges::default();
+        each_member(&node, id.group, &group, None, |member, job| {
+            if let (Member::Index(index), Some(job)) = (member, job)
+                && job.state() == proto::JobState::Failed
+                && !job.marks.deleted
+            {
+                failed.insert(index);
+            }
+            Ok::<_, daemon::NodeError>(ControlFlow::Continue(()))
+        })?;
+        Ok::<_, daemon::NodeError>(failed)
+    };
+    let failed = blocking(read).await?;
+    if failed.is_empty() {
+        let (message, hint) = (format!("no job of array {id} has failed"), "leave out --failed to repeat all its jobs");
+        return Err(ErrorBody::new(ErrorCode::Conflict, message, hint).into());
+    }
+    Ok(failed)
 }
 
 /// The checkpoints from which a new job continues the job `id`.
