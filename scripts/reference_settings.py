@@ -28,6 +28,7 @@ MEANINGS = {
     "page": "ADDRESS:PORT at which [invited people](../page-access.md#for-people-without-an-account) open the web page",
     "page_cert": "File with the TLS certificate for `page`. Without it, the node signs one itself",
     "page_key": "File with the key of that certificate",
+    "page_names": "The host name in links to `page`, and a wildcard [for tools](../page-access.md#tools-in-the-lab)",
     "env": "Table of [variables for all jobs](../configuration.md#variables-for-jobs) on this node",
     "copy_rate": "Maximum bytes per second for [background copies](../configuration.md#network-traffic-of-copies)",
     "log_snapshot_every": "Number of new log entries after which a snapshot is made",

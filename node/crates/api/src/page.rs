@@ -140,9 +140,12 @@ pub struct TensorBoardRequest {
 }
 
 /// How to reach the web server that a job runs.
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ToolLink {
     /// A secret host name below `localhost`, to be used with the port of the API. `null` if the job does not accept
     /// connections yet.
     pub host: Option<String>,
+    /// Replaces `host` for a browser on the page for the lab: a link into the tool that works once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
 }

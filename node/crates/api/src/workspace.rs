@@ -72,7 +72,8 @@ pub struct WorkspaceFilesQuery {
 /// An address that lets one browser in.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct WorkspaceLink {
-    /// It works once, on the machine of the node or through an SSH tunnel to its port.
+    /// It works once, on the machine of the node or through an SSH tunnel to its port. A browser on the page for the
+    /// lab gets an address that other machines reach.
     pub url: String,
     pub expires_unix_ms: u64,
 }

@@ -198,9 +198,10 @@ async def _forward(tool, line, headers, reader, writer):
     """Passes one request on, and then all bytes in both directions. So streams and WebSockets work."""
     from_tool, to_tool = await tool.connect()
     local, host = "127.0.0.1:{}".format(tool.port), dict(headers).get("host", "")
+    scheme = dict(headers).get("x-forwarded-proto", "http")
     own = {"host": local, "origin": "http://" + local} if tool.needs_local_host else {}
     headers = [(name, own.get(name, value)) for name, value in headers if not name.startswith("x-forwarded-")]
-    headers += [("x-forwarded-host", host), ("x-forwarded-proto", "http"), ("x-forwarded-prefix", tool.prefix)]
+    headers += [("x-forwarded-host", host), ("x-forwarded-proto", scheme), ("x-forwarded-prefix", tool.prefix)]
 
     def outside(name, value):
         if name != "location":

@@ -10,17 +10,32 @@ use super::{SOCKET_VARIABLE, Setting, SettingSources};
 use crate::cli::args::{StartArgs, address};
 use crate::cli::error::CliError;
 
+/// The first of the setting `page_names` that is a wildcard, or the first that is none. A wildcard loses its `*.`.
+fn page_name(names: &[String], is_wildcard: bool) -> Result<Option<String>, String> {
+    let Some(given) = names.iter().find(|name| name.starts_with("*.") == is_wildcard) else { return Ok(None) };
+    let name = given.strip_prefix("*.").unwrap_or(given).to_ascii_lowercase();
+    let is_label = |label: &str| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+    if !name.split('.').all(is_label) || (is_wildcard && name.parse::<Ipv4Addr>().is_ok()) {
+        let example = r#"["lab-a.example.org", "*.lab-a.example.org"]"#;
+        return Err(format!("{given:?} in page_names is not a host name; write for example {example}"));
+    }
+    Ok(Some(name))
+}
+
 impl SettingSources<'_> {
-    /// The address and the certificate of the page for the lab.
+    /// The address, the certificate and the names of the page for the lab.
     pub(super) fn page(
         &self,
         addr: Option<toml::Value>,
         cert: Option<PathBuf>,
         key: Option<PathBuf>,
+        names: Option<Vec<String>>,
     ) -> Result<Setting<Option<LabConfig>>, CliError> {
+        let names = names.unwrap_or_default();
         let parse = |text: &str| {
             let certificate = certificate("page", cert.as_deref(), key.as_deref())?;
-            Ok(LabConfig { addr: address(text, Ipv4Addr::UNSPECIFIED.into())?, certificate })
+            let (name, tool_domain) = (page_name(&names, false)?, page_name(&names, true)?);
+            Ok(LabConfig { addr: address(text, Ipv4Addr::UNSPECIFIED.into())?, certificate, name, tool_domain })
         };
         self.cap("page", None, ("", "FNODE_PAGE"), parse, addr)
     }

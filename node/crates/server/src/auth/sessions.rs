@@ -47,6 +47,9 @@ pub(crate) enum Purpose {
     /// The link to the workspace with this id, and the cookie that it sets.
     WorkspaceCode(proto::GroupId),
     Workspace(proto::GroupId),
+    /// The same for the tool of a job, on the page for the lab.
+    ToolCode(proto::GroupId),
+    Tool(proto::GroupId),
 }
 
 #[derive(Clone, Serialize, Deserialize)]

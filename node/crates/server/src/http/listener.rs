@@ -494,21 +494,22 @@ impl HttpServer {
     }
 
     async fn accept_lab(&self, listener: Option<&LabListener>) {
-        let Some(LabListener { tcp, tls, .. }) = listener else { return };
+        let Some(listener) = listener else { return };
         let slots = Slots::new(LAB_LIMITS);
         loop {
-            let accepted = tokio::select! {
+            let (accepted, tool) = tokio::select! {
                 () = self.closed() => return,
-                accepted = tcp.accept() => accepted,
+                accepted = listener.accept() => accepted,
             };
             match accepted {
                 Ok((stream, from)) => {
                     let Some(slot) = self.slot(&slots, Holders::Address(from.ip())).await else { continue };
                     let _ = stream.set_nodelay(true);
-                    let (handshake, responder) = (tls.accept(stream), self.responder.clone());
+                    let (handshake, responder) = (listener.tls.accept(stream), self.responder.clone());
                     self.connections.spawn(async move {
                         if let Ok(Ok(stream)) = tokio::time::timeout(STRANGER_HEAD_MAX, handshake).await {
-                            responder.serve(stream, Caller::Anonymous { is_tls: true }, None, Some(from.ip())).await;
+                            let caller = Caller::Anonymous { is_tls: true };
+                            responder.serve(stream, caller, None, Some(from.ip()), tool).await;
                         }
                         drop(slot);
                     });
@@ -538,7 +539,7 @@ impl HttpServer {
     {
         let responder = self.responder.clone();
         self.connections.spawn(async move {
-            responder.serve(stream, caller.await, local, None).await;
+            responder.serve(stream, caller.await, local, None, None).await;
             drop(slot);
         });
     }

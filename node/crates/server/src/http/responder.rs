@@ -34,10 +34,12 @@ use crate::auth::sessions::Person;
 use crate::error::ApiError;
 use crate::http::access::{Access, Found};
 use crate::mlflow::{self, Mlflow};
-use crate::page::assets;
+use crate::page::origins::ToolOwner;
+use crate::page::{assets, tools};
 use crate::people::audit::Visit;
 use crate::routes::router;
 use crate::state::RouterState;
+use crate::workspaces::browser;
 
 /// Maximum time to send the headers of a request. This is also the maximum time between two requests on a connection.
 const HEAD_MAX: Duration = Duration::from_secs(30);
@@ -90,13 +92,14 @@ impl Responder {
     }
 
     /// Returns when the client has closed the connection, or when the node shuts down. `ip` is the address of another
-    /// machine.
+    /// machine. A connection to the port of a `tool` reaches nothing else.
     pub(crate) async fn serve<S>(
         self: Arc<Self>,
         stream: S,
         caller: Caller,
         local: Option<LocalCaller>,
         ip: Option<IpAddr>,
+        tool: Option<ToolOwner>,
     ) where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
@@ -104,8 +107,9 @@ impl Responder {
         let mut closing = self.shared.closing.clone();
         let near = if matches!(caller, Caller::Anonymous { .. }) { "loopback" } else { "socket" };
         let from: Arc<str> = ip.map_or_else(|| near.into(), |ip| ip.to_string().into());
-        let service =
-            service_fn(move |request| self.clone().respond(caller.clone(), local.clone(), from.clone(), request));
+        let service = service_fn(move |request| {
+            self.clone().respond(caller.clone(), local.clone(), from.clone(), tool.clone(), request)
+        });
         let mut http = http1::Builder::new();
         http.timer(TokioTimer::new()).header_read_timeout(if is_known { HEAD_MAX } else { STRANGER_HEAD_MAX });
         http.max_buf_size(BUFFER_MAX);
@@ -127,6 +131,7 @@ impl Responder {
         caller: Caller,
         local: Option<LocalCaller>,
         from: Arc<str>,
+        tool: Option<ToolOwner>,
         request: Request<Incoming>,
     ) -> Result<Response, Infallible> {
         let headers = request.headers();
@@ -137,15 +142,12 @@ impl Responder {
                 .await
                 .into_response());
         }
-        if let Some(label) = crate::workspaces::browser::label(headers).filter(|_| is_loopback) {
-            // It finds the workspace first, and then checks the person itself.
-            return Ok(rights::as_node(crate::workspaces::browser::respond(
-                &self.shared,
-                &self.users,
-                &label,
-                request,
-            ))
-            .await);
+        // A service worker would stay in the browser when another tool gets the port.
+        if tool.is_some() && headers.contains_key("service-worker") {
+            return Ok(StatusCode::FORBIDDEN.into_response());
+        }
+        if let Some(tool) = tool.or_else(|| self.named_tool(&caller, headers)) {
+            return Ok(rights::as_node(self.call_tool(tool, !is_loopback, request)).await);
         }
         let challenge = headers.get(CHALLENGE_HEADER).filter(|_| is_loopback);
         let proof = challenge.and_then(|challenge| self.guard.answer_challenge(challenge.as_bytes()));
@@ -175,6 +177,23 @@ impl Responder {
             response.headers_mut().insert(PROOF_HEADER, proof);
         }
         Ok(if wants_gzip { assets::compress(response).await } else { response })
+    }
+
+    /// The tool whose host name a request has, unless that name is a secret.
+    fn named_tool(&self, caller: &Caller, headers: &HeaderMap) -> Option<ToolOwner> {
+        match caller {
+            Caller::Anonymous { is_tls: true } => self.shared.page.lab.as_ref()?.tools.find(headers),
+            Caller::Anonymous { is_tls: false } => browser::label(headers).map(ToolOwner::Workspace),
+            _ => None,
+        }
+    }
+
+    /// These functions find the tool first, and then check the person themselves.
+    async fn call_tool(&self, tool: ToolOwner, is_tls: bool, request: Request<Incoming>) -> Response {
+        match tool {
+            ToolOwner::Job(job) => tools::respond_in_lab(&self.shared, &self.users, job, request).await,
+            ToolOwner::Workspace(label) => browser::respond(&self.shared, &self.users, &label, is_tls, request).await,
+        }
     }
 
     async fn call_mlflow(

@@ -7,17 +7,23 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+
+use super::origins::{ToolOrigins, ToolOwner};
 
 /// Settings of the page for the lab.
 #[derive(Clone, Debug)]
 pub struct LabConfig {
     pub addr: SocketAddr,
     pub certificate: Certificate,
+    /// The host name in links. `None`: the address, or the name of the machine if the certificate is in files.
+    pub name: Option<String>,
+    /// The domain below which each tool gets a host name. `None`: each tool gets a port.
+    pub tool_domain: Option<String>,
 }
 
 /// Where a TLS certificate comes from.
@@ -37,10 +43,11 @@ pub(crate) struct LabAddress {
     pub(crate) url: String,
     /// SHA-256 of the certificate, as browsers show it.
     pub(crate) fingerprint: String,
+    pub(crate) tools: Arc<ToolOrigins>,
 }
 
 pub(crate) struct LabListener {
-    pub(crate) tcp: TcpListener,
+    tcp: TcpListener,
     pub(crate) tls: TlsAcceptor,
     pub(crate) address: LabAddress,
 }
@@ -56,13 +63,24 @@ impl LabListener {
             let ip = ips.find(|ip| !ip.is_loopback() && ip.is_ipv4() == addr.is_ipv4());
             addr.set_ip(ip.unwrap_or(IpAddr::from([127, 0, 0, 1])));
         }
-        let url = match config.certificate {
-            Certificate::Files { .. } => format!("https://{}:{}", host_name(), addr.port()),
-            Certificate::SelfSigned => format!("https://{addr}"),
+        let url = match (&config.name, &config.certificate) {
+            (Some(name), _) => format!("https://{name}:{}", addr.port()),
+            (None, Certificate::Files { .. }) => format!("https://{}:{}", host_name(), addr.port()),
+            (None, Certificate::SelfSigned) => format!("https://{addr}"),
         };
-        let hosts = hosts.iter().cloned().chain([addr.ip().to_string()]);
+        let wildcard = config.tool_domain.as_ref().map(|domain| format!("*.{domain}"));
+        let hosts = hosts.iter().cloned().chain([addr.ip().to_string()]).chain(config.name.clone()).chain(wildcard);
         let (tls, fingerprint) = config.certificate.load(&home.join("page"), hosts)?;
-        Ok(Self { tcp: TcpListener::from_std(tcp)?, tls, address: LabAddress { url, fingerprint } })
+        let tools = Arc::new(ToolOrigins::new(config.addr.ip(), config.tool_domain.clone()));
+        Ok(Self { tcp: TcpListener::from_std(tcp)?, tls, address: LabAddress { url, fingerprint, tools } })
+    }
+
+    /// The next connection. If it has come to the port of a tool, that tool is returned too.
+    pub(crate) async fn accept(&self) -> (io::Result<(TcpStream, SocketAddr)>, Option<ToolOwner>) {
+        tokio::select! {
+            accepted = self.tcp.accept() => (accepted, None),
+            (accepted, owner) = self.address.tools.accept() => (accepted, Some(owner)),
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! A job decides which scripts its interface runs, so it must not share the origin of the page. Each tool therefore has
 //! its own host name below `localhost`, which browsers resolve themselves. The name is a secret and replaces the login.
+//! In the lab, others can see host names and ports, so a tool needs a cookie there.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,9 +25,12 @@ use proto::blob::FileKind;
 use proto::{ContentId, JobId, Manifest, ManifestFile};
 use tokio::sync::{Notify, Semaphore};
 
+use super::origins::ToolOwner;
+use super::tool_login::{self, CODE_LIFETIME, LOGIN_PREFIX, LoginState, ToolLogin};
+use crate::auth::accounts::Users;
 use crate::auth::blocking::blocking;
 use crate::auth::guard::Caller;
-use crate::auth::sessions::new_secret;
+use crate::auth::sessions::{Person, Purpose, new_secret};
 use crate::error::{ApiError, ApiResult, Path, ValidJson};
 use crate::lookup::job_id;
 use crate::state::RouterState;
@@ -140,20 +144,60 @@ impl Tools {
 
 pub(crate) async fn link(
     State(RouterState { api, page, .. }): State<RouterState>,
+    session: Option<Extension<Person>>,
     Path(id): Path<String>,
+    headers: HeaderMap,
 ) -> ApiResult<ToolLink> {
     let job = job_id(&api.node, &id).await?;
     let submitted = api.node.group(job.group)?.and_then(|group| group.submitted);
     // A workspace has links of its own, which only its user gets.
     if submitted.as_ref().is_some_and(|submitted| proto::workspace::WorkspaceOrigin::of(&submitted.spec).is_some()) {
-        return Ok(Json(ToolLink { host: None }));
+        return Ok(Json(ToolLink::default()));
     }
     let (Some(submitted), Some(_)) = (submitted, api.node.open_tunnel(job).await?) else {
-        return Ok(Json(ToolLink { host: None }));
+        return Ok(Json(ToolLink::default()));
     };
     // A tool such as a notebook runs any code of its visitor.
     crate::submission::work::require_rights_of(&api.node, &format!("job {job}"), &submitted.spec)?;
-    Ok(Json(ToolLink { host: Some(page.tools.host_of(job)) }))
+    let (Some(origin), Some(Extension(person))) = (page.lab_origin(&ToolOwner::Job(job), &headers)?, session) else {
+        return Ok(Json(ToolLink { host: Some(page.tools.host_of(job)), url: None }));
+    };
+    let code = blocking(move || page.sessions.grant(person, Purpose::ToolCode(job.group), CODE_LIFETIME)).await?;
+    Ok(Json(ToolLink { host: None, url: Some(format!("{origin}{LOGIN_PREFIX}{code}/")) }))
+}
+
+/// Answers a request to the origin that the tool of `job` has in the lab.
+pub(crate) async fn respond_in_lab(
+    shared: &RouterState,
+    users: &Arc<Users>,
+    job: JobId,
+    request: Request<Incoming>,
+) -> Response {
+    let is_navigation = tool_login::is_navigation(request.headers());
+    admit_and_forward(shared, users, job, request).await.unwrap_or_else(|error| {
+        let screen = shared.page.lab.as_ref().map(|lab| format!("{}/#/tool/{job}", lab.url));
+        tool_login::refusal(&error, is_navigation, screen.as_deref())
+    })
+}
+
+async fn admit_and_forward(
+    shared: &RouterState,
+    users: &Arc<Users>,
+    job: JobId,
+    mut request: Request<Incoming>,
+) -> Result<Response, ApiError> {
+    tool_login::check_site(request.method(), request.headers(), true)?;
+    let (node, unknown) = (&shared.api.node, || tool_login::not_logged_in("open the tool from the page"));
+    let purposes = (Purpose::ToolCode(job.group), Purpose::Tool(job.group));
+    let login = ToolLogin { sessions: shared.page.sessions.clone(), id: job.group, purposes, is_tls: true };
+    let person = match login.admit(&mut request).await? {
+        LoginState::LoggedIn(response) => return Ok(response),
+        LoginState::Known(person) => person,
+        LoginState::Unknown => return Err(unknown()),
+    };
+    let spec = node.group(job.group)?.and_then(|group| group.submitted).ok_or_else(unknown)?.spec;
+    tool_login::check_person(node, users, (&spec.project, &spec), person).await?;
+    shared.page.tools.forward(node, job, request).await
 }
 
 /// Submits a job that shows the metrics and event files of other jobs in TensorBoard.
