@@ -21,7 +21,7 @@ pub(crate) async fn page(mut client: Client, args: &PageArgs, output: Printer) -
         output.print(&done, |done| done.done.clone())?;
         return Ok(Exit::Done);
     }
-    open_screen(client, args, "", output).await
+    open_screen(client, args, args.screen.as_deref().unwrap_or_default(), output).await
 }
 
 /// Creates a link, and opens it if possible. `screen` is a path such as `/services/digits`. Empty: the first screen.
@@ -70,7 +70,7 @@ pub(crate) fn has_display() -> bool {
 
 /// Other users can read the arguments of the browser, so it gets a private file that leads to the link.
 pub(crate) fn open_browser(home: &Path, url: &str) -> std::io::Result<()> {
-    let file = home.join("page.html");
+    let (file, url) = (home.join("page.html"), url.replace('&', "&amp;"));
     daemon::write_private(
         &file,
         format!("<!doctype html><meta http-equiv=\"refresh\" content=\"0;url={url}\">").as_bytes(),

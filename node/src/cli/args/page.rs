@@ -9,6 +9,7 @@ Every node shows the whole cluster. A link works once, and the browser then stay
 EXAMPLES:
   fnode page
   ssh -t -L 4681:127.0.0.1:4681 lab-a fnode page --stay    from a laptop without a node
+  fnode page 'https://lab-a:4682/#/sweeps'                 a colleague's link, through this node
   fnode page --invite ada                                  a link for a colleague, who may only read
   fnode page --invite ada --may submit --token             a token for her MLflow client
   fnode page --end ada";
@@ -37,6 +38,9 @@ pub(crate) struct LoginArgs {
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct PageArgs {
+    /// A link to a screen of the page, also one of another node. The new link leads to that screen
+    #[arg(value_name = "LINK", value_parser = screen_of, conflicts_with_all = ["token", "end"])]
+    pub(crate) screen: Option<String>,
     /// Print the link and open no browser
     #[arg(long)]
     pub(crate) print: bool,
@@ -56,6 +60,14 @@ pub(crate) struct PageArgs {
     #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "",
           conflicts_with_all = ["print", "stay", "invite", "token"])]
     pub(crate) end: Option<String>,
+}
+
+/// The part of a link after `#`. Characters that could end an attribute of HTML are encoded.
+fn screen_of(link: &str) -> Result<String, String> {
+    let (_, screen) = link.trim().split_once("#/").ok_or("it has no #/; copy the whole link, and put it in quotes")?;
+    let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"\"'<>".contains(&byte);
+    let encode = |byte: u8| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") };
+    Ok(format!("/{}", screen.bytes().map(encode).collect::<String>()))
 }
 
 #[derive(Debug, Subcommand)]

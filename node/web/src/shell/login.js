@@ -35,7 +35,9 @@ export function Login() {
     <main class="narrow stack">
       <h1>${TITLES[loginProblem.value]}</h1>
       <p class="lead">Run this on any node of the cluster. It opens the page with a link that works once.</p>
-      <${Command} text="fnode page" />
+      <${Command}
+        text=${route.value.path === '/' ? 'fnode page' : `fnode page '${location.href.replaceAll("'", '%27')}'`}
+      />
       <p class="lead">On a laptop without a node, open a tunnel and use the link that it prints.</p>
       <${Command} text="ssh -t -L 4681:127.0.0.1:4681 NODE fnode page --stay" />
       <p class="lead">If you have no account on a node, ask an admin for a token or an invitation.</p>

@@ -36,8 +36,7 @@ export const copy = (text) => act(() => navigator.clipboard.writeText(text), 'Co
 /** Copies the address of this screen in a form that works on other machines, if the node has one. */
 export function copyLink() {
   const origin = location.protocol === 'https:' ? location.origin : session.value.lab_url;
-  const hint =
-    'Copied. The link works only on this machine or through a tunnel, because the page is not open to the lab.';
+  const hint = 'Copied. The page is not open to the lab, so a colleague opens the link on a node with: fnode page LINK';
   return act(
     () => navigator.clipboard.writeText(`${origin ?? location.origin}/${location.hash}`),
     origin ? 'Copied' : hint,

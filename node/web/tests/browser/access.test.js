@@ -79,7 +79,7 @@ scenario('a copied link has the address for the lab, and an invitation leads to 
   assert.equal(link, `${new URL(invitation).origin}/#/compare?jobs=${job}`);
   const guest = controls((await newPage(browser)).page);
   await guest.page.goto(link);
-  await guest.see('Log in with a link');
+  await guest.see(`fnode page '${link}'`);
   await logIn(guest.page, invitation);
   await guest.see('Compare 1 job');
 

@@ -201,7 +201,7 @@ scenario('a comparison shows differences to its baseline, the best job, and char
   await field('Horizontal value').selectOption('rate');
   await press('Copy link');
   await becomes(suite.clipboard, page.url());
-  await see('works only on this machine');
+  await see('fnode page LINK');
   await page.locator('.mark', { hasText: 'bee: 0.1 at 0.1' }).click();
   await texts('h1', ['bee']);
 });
