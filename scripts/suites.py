@@ -210,7 +210,8 @@ def web_tests():
     for path in sorted(set(web.glob("tests/*/*.test.js")) - set(units)):
         name = path.name.removesuffix(".test.js")
         more.update(tier=GATE if name in ("jobs", "numbers") else THOROUGH)
-        more.update(wants=("install jupyterlab",) * (name == "workspace"))
+        wanted = {"workspace": ("install jupyterlab",), "tools": ("install jupyterlab", "install science")}
+        more.update(wants=wanted.get(name, ()))
         yield with_nodes(f"web page, {name}", [*node, path], ["install web"], **more)
 
 

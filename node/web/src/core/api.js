@@ -25,9 +25,6 @@ export const isAdmin = () => isOwner() || Boolean(session.value?.is_admin);
 export const mayChange = ({ user, project }) =>
   isAdmin() || (maySubmit() && (user === session.value.user || administered.value.includes(project)));
 
-/** Tools have their own host names below `localhost`, so the page for the lab cannot show them. */
-export const reachesTools = () => location.protocol === 'http:';
-
 class ApiError extends Error {
   constructor({ code, message, hint }) {
     super([message, hint].filter(Boolean).map(sentence).join(' '));

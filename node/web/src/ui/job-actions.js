@@ -1,12 +1,11 @@
 // What a user can do with one job or with many. The table, the job screen and the comparison share these actions.
 
 import { html } from '../vendor/preact.js';
-import { path, reachesTools, send } from '../core/api.js';
+import { path, send } from '../core/api.js';
 import { plural, sum } from '../core/format.js';
 import { jobName } from '../core/job.js';
 import { go, jobHref } from '../core/route.js';
-import { act, ask, Field, openDialog } from './overlays.js';
-import { TunnelHint } from './tunnel-hint.js';
+import { act, ask, Field } from './overlays.js';
 
 export const TENSORBOARD_MAX = 100;
 const REQUESTS_AT_ONCE = 3;
@@ -81,7 +80,6 @@ export function rerunJobs(jobs) {
 }
 
 export function openTensorBoard(jobs) {
-  if (!reachesTools()) return openDialog('TensorBoard needs a tunnel', html`<${TunnelHint} tools="TensorBoard" />`);
   return act(async () => {
     const { id } = await send('POST', '/tensorboards', { jobs: jobs.map((job) => job.id) });
     go(`#/tool/${id}`);

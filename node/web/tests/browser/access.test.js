@@ -82,13 +82,5 @@ scenario('a copied link has the address for the lab, and an invitation leads to 
   await guest.see(`fnode page '${link}'`);
   await logIn(guest.page, invitation);
   await guest.see('Compare 1 job');
-
-  await guest.open(`/job/${job}`);
-  await guest.press('More actions');
-  await guest.press('TensorBoard');
-  await guest.see('You cannot open TensorBoard at this address');
-  await guest.open('/workspaces');
-  await guest.press('Start a workspace');
-  await guest.see('You cannot open a workspace at this address');
   await guest.page.close();
 });

@@ -1,16 +1,15 @@
 // What a user can do with a workspace: create, start, keep, save, move, stop and remove it.
 
 import { html } from '../../vendor/preact.js';
-import { get, mayChange, path, reachesTools, send, session } from '../../core/api.js';
+import { get, mayChange, path, send, session } from '../../core/api.js';
 import { period, plural, time } from '../../core/format.js';
 import { useKeys } from '../../core/keys.js';
 import { useGet } from '../../core/live.js';
 import { go, workspaceHref } from '../../core/route.js';
-import { Button, Notice } from '../../ui/basics.js';
+import { Button } from '../../ui/basics.js';
 import { Choice } from '../../ui/choice.js';
 import { act, ask, Field, Menu } from '../../ui/overlays.js';
 import { readResources, ResourceFields } from '../../ui/resource-fields.js';
-import { TunnelHint } from '../../ui/tunnel-hint.js';
 import { acceptsJobs, freeGpus, hardware } from '../now/capacity.js';
 import { mayOpen, OpenButton, toolTitle } from './tools.js';
 
@@ -23,18 +22,7 @@ const post = ({ name }, verb, body) => send('POST', path`/workspaces/${name}/${v
 const start = (request) => send('POST', '/workspaces', { user: session.value.user, ...request });
 const startAgain = ({ name, user }, changes) => start({ name, user, ...changes });
 
-/** A workspace reserves resources, so a person who cannot open it learns that before it starts. */
-function askToStart({ fields, ...form }) {
-  const warning = html`<${Notice} kind="warning"><${TunnelHint} tools="a workspace" /><//>`;
-  ask({ ...form, fields: html`${!reachesTools() && warning}${fields}` });
-}
-
-export function resume(workspace) {
-  const [run, done] = [() => startAgain(workspace), `Starting ${workspace.name}`];
-  return reachesTools()
-    ? act(run, done)
-    : askToStart({ title: `Start ${workspace.name}?`, confirm: 'Start', run, done });
-}
+export const resume = (workspace) => act(() => startAgain(workspace), `Starting ${workspace.name}`);
 
 export const keep = (workspace, seconds) =>
   act(
@@ -97,11 +85,11 @@ export function askToCreate(project) {
     await start({ name, ...readSettings({ project: values.project.trim() || 'default', inputs }, values) });
     go(workspaceHref(name));
   }
-  askToStart({ title: 'Start a workspace', fields, confirm: 'Start', run });
+  ask({ title: 'Start a workspace', fields, confirm: 'Start', run });
 }
 
 function askToChange(workspace) {
-  askToStart({
+  ask({
     title: `Start ${workspace.name} with other settings`,
     fields: html`<${SettingFields} job=${workspace.request} idle=${workspace.idle_s} />`,
     confirm: 'Start',
@@ -111,7 +99,7 @@ function askToChange(workspace) {
 }
 
 export function askToRestore(workspace, save) {
-  askToStart({
+  ask({
     title: `Start from the save ${save.id}?`,
     text: `${workspace.name} gets the files and packages that were saved at this time: ${time(save.saved_unix_ms)}.`,
     confirm: 'Start from this save',

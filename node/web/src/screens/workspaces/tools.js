@@ -1,7 +1,7 @@
 // Opens the tools of a workspace. Their address works once, so a link leads to a screen that asks the node for one.
 
 import { html, useEffect } from '../../vendor/preact.js';
-import { maySubmit, path, reachesTools, send, session } from '../../core/api.js';
+import { maySubmit, path, send, session } from '../../core/api.js';
 import { useQuery } from '../../core/live.js';
 import { useTitle, workspaceHref } from '../../core/route.js';
 import { Button, Empty, Pending } from '../../ui/basics.js';
@@ -12,7 +12,7 @@ const TITLES = new Map(
 
 export const toolTitle = (tool) => TITLES.get(tool) ?? tool;
 export const isMine = ({ user }) => maySubmit() && user === session.value.user;
-export const mayOpen = (workspace) => workspace.state === 'running' && isMine(workspace) && reachesTools();
+export const mayOpen = (workspace) => workspace.state === 'running' && isMine(workspace);
 
 /** Without a `tool`, it opens the first one. */
 export function OpenButton({ workspace, tool = '', kind, children = 'Open' }) {
@@ -25,8 +25,9 @@ export function Opening({ name, tool = '' }) {
   const load = (signal) => send('POST', path`/workspaces/${name}/links`, { tool }, signal);
   const { data, error } = useQuery([name, tool], load);
   useEffect(() => {
-    // An SSH tunnel may have another port than the node.
-    if (data) location.replace(Object.assign(new URL(data.url), { port: location.port }));
+    // An SSH tunnel to loopback may have another port than the node.
+    const port = location.protocol === 'http:' && { port: location.port };
+    if (data) location.replace(Object.assign(new URL(data.url), port));
   }, [data]);
   if (!error) return html`<${Pending} />`;
   return html`

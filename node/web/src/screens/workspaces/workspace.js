@@ -1,13 +1,12 @@
 // The screen of one workspace: its state and what needs attention, its saves, its tools and its settings.
 
 import { html } from '../../vendor/preact.js';
-import { mayChange, path, reachesTools } from '../../core/api.js';
+import { mayChange, path } from '../../core/api.js';
 import { byName, bytes, count, period, plural, sentence, time } from '../../core/format.js';
 import { useGet } from '../../core/live.js';
 import { hrefWith, jobHref, param, projectHref, useTitle } from '../../core/route.js';
 import { Button, ErrorNotice, Facts, Notice, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
 import { List, Missing } from '../../ui/lists.js';
-import { Command } from '../../ui/overlays.js';
 import { StateText } from '../../ui/state.js';
 import { requirements } from '../job/command.js';
 import { Actions, askToRestore, isActive, keep, SaveButton } from './actions.js';
@@ -84,18 +83,14 @@ function Notices({ workspace }) {
 }
 
 function Tools({ workspace }) {
-  const { tools, name, user } = workspace;
+  const { tools, user } = workspace;
   const open = (tool) => html`<${OpenButton} workspace=${workspace} tool=${tool} kind="small" />`;
   const facts = tools.map((tool) => [toolTitle(tool), mayOpen(workspace) ? open(tool) : 'installed']);
-  const otherNodeHint = html`
-    <p class="hint">Tools open only on the machine of a node, or through an SSH tunnel to it:</p>
-    <${Command} text="fnode workspace open ${name}" />
-  `;
   return html`
     <${Section} title="Tools">
       <div class="tools"><${Facts} facts=${facts} /></div>
       ${!tools.length && html`<p class="hint">None is installed. The open workspace offers to install JupyterLab.</p>`}
-      ${isMine(workspace) ? !reachesTools() && otherNodeHint : html`<p class="hint">Only ${user} can open them.</p>`}
+      ${!isMine(workspace) && html`<p class="hint">Only ${user} can open them.</p>`}
     <//>
   `;
 }
