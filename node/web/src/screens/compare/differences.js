@@ -12,7 +12,7 @@ import { Button, classes, Section, Segments } from '../../ui/basics.js';
 import { differs, isSame, ranked } from './model.js';
 
 const GROUPS = { metric: 'Metrics', param: 'Parameters', tag: 'Tags', code: 'Code and packages', field: 'Run' };
-const FIELDS = ['state', 'duration', 'user', 'node', 'project', 'command', 'note'];
+const FIELDS = ['state', 'error', 'duration', 'user', 'node', 'project', 'command', 'note'];
 /** Number of rows of a group at first. A run can have thousands of metrics. */
 const FIRST_ROWS = 100;
 /** Longer texts are reduced to the part that differs. */

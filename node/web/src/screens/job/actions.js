@@ -2,6 +2,7 @@
 
 import { html } from '../../vendor/preact.js';
 import { mayChange, maySubmit, path, send } from '../../core/api.js';
+import { count, plural } from '../../core/format.js';
 import { hasEnded, hasProcess, jobName } from '../../core/job.js';
 import { useKeys } from '../../core/keys.js';
 import { compareHref, go, projectHref } from '../../core/route.js';
@@ -9,6 +10,7 @@ import { Button } from '../../ui/basics.js';
 import { Finder } from '../../ui/finder.js';
 import { archiveJobs, mark, openTensorBoard, rerun, rerunJobs, stopJobs } from '../../ui/job-actions.js';
 import { act, ask, copy, Menu, openDialog } from '../../ui/overlays.js';
+import { readResources, ResourceFields } from '../../ui/resource-fields.js';
 import { askToServe } from '../services/deploy.js';
 import { submitCommand } from './command.js';
 import { editAndRun } from './edit.js';
@@ -20,6 +22,8 @@ export function Actions({ job }) {
   const keep = () =>
     act(() => mark(job, { kept: !job.kept }), job.kept ? 'Clean-up may remove the files' : 'The files are kept');
   const mayRerun = maySubmit() && hasProcess(job);
+  const failed = !job.sweep && job.array?.failed;
+  const repeat = () => repeatFailed(job);
   useKeys({ c: compare, s: stop, r: mayRerun && (() => rerunJobs([job])) });
   return html`
     <${Menu} icon="more" label="More actions" kind="quiet">
@@ -52,12 +56,24 @@ export function Actions({ job }) {
     ${
       mayRerun &&
       html`
+        ${failed > 0 && html`<${Button} icon="again" onClick=${repeat}>Repeat ${count(failed)} failed<//>`}
         <${Button} icon="edit" onClick=${() => editAndRun(job)}>Edit and run<//>
         <${Button} icon="again" onClick=${() => act(() => rerun(job), 'Submitted again')}>Run again<//>
       `
     }
     ${stop && html`<${Button} icon="stopped" kind="danger" disabled=${job.stop_requested} onClick=${stop}>Stop<//>`}
   `;
+}
+
+function repeatFailed(job) {
+  ask({
+    title: `Run ${plural(job.array.failed, 'failed job')} again?`,
+    text: 'A new array gets their indices, and the same files and parameters.',
+    fields: html`<${ResourceFields} job=${job} />`,
+    confirm: 'Run again',
+    run: (resources) => rerun(job, { failed: true, ...readResources(resources) }),
+    done: `Submitted ${plural(job.array.failed, 'job')} again`,
+  });
 }
 
 function remove(job) {

@@ -7,6 +7,7 @@ import { hasEnded, hasProcess, jobName } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
 import { go, jobHref, param, projectHref, sweepHref, useTitle } from '../../core/route.js';
 import { Bar, Button, Empty, ErrorNotice, Facts, Notice, PageHead, Pending, Tabs, Time } from '../../ui/basics.js';
+import { FailureCauses } from '../../ui/failures.js';
 import { StateBadge } from '../../ui/icons.js';
 import { WithJobNames } from '../../ui/job-names.js';
 import { Actions } from './actions.js';
@@ -70,6 +71,7 @@ export default function Job({ parts }) {
     ${job.paused && html`<${Notice} kind="warning">${sentence(job.paused)}<//>`}
     ${job.state === 'running' && job.reason && html`<${Notice} kind="warning">${sentence(job.reason)}<//>`}
     ${job.state === 'failed' && job.ending && html`<${Failure} ...${job} />`}
+    ${job.array?.failed > 0 && html`<${FailureCauses} total=${job.array.failed} noun="job" filter="id ~ ${job.id}" />`}
     ${job.state === 'skipped' && html`<${Notice}>It was skipped. ${sentence(job.ending?.text)}<//>`}
     <${Tabs} label="Job" tabs=${tabs} current=${current} hrefOf=${(tab) => jobHref(job.id, { tab })} />
     <${Tab} job=${job} />

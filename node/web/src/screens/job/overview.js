@@ -8,6 +8,7 @@ import { flatten, isObject, parseExactly } from '../../core/json.js';
 import { useQuery } from '../../core/live.js';
 import { jobHref, projectHref } from '../../core/route.js';
 import { Button, Facts, JobLink, Pending, Section, Table } from '../../ui/basics.js';
+import { failureOf, FailureText } from '../../ui/failures.js';
 import { mark, tagJobs } from '../../ui/job-actions.js';
 import { act, ask, copy, Field } from '../../ui/overlays.js';
 import { JobLineage } from '../versions/lineage.js';
@@ -124,10 +125,14 @@ function Members({ job }) {
   const counts = Object.entries(job.array).filter(([state, number]) => number && state !== 'total');
   const note = counts.map(([state, number]) => `${count(number)} ${state}`).join(', ');
   const actions = html`<a class="link" href=${projectHref(job.project, { filter: `id ~ ${job.id}` })}>Show all</a>`;
+  const result = (member) =>
+    member.state === 'failed'
+      ? html`<${FailureText} text=${failureOf(member)} />`
+      : (member.ending?.text ?? member.state);
   const columns = [
     ['Job', (member) => html`<${JobLink} job=${member} />`, 'grow'],
-    ['Node', (member) => member.node?.name],
-    ['Result', (member) => member.ending?.text ?? member.state, 'grow muted wide'],
+    ['Node', (member) => member.node?.name, 'wide'],
+    ['Result', result, 'grow outcome muted'],
   ];
   return html`
     <${Section} title="Jobs" note=${note} actions=${actions}>

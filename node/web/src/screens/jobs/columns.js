@@ -27,6 +27,7 @@ const FIELD_WIDTHS = {
   ended: 108,
   note: 140,
   command: 300,
+  error: 300,
   id: 330,
 };
 const [DELTA_WIDTH, CELL_PADDING, GROUP_WIDTH] = [68, 18, 380];

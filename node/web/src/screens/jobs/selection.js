@@ -70,6 +70,7 @@ function actionsFor(jobs, clear) {
     ['Tag #', 'tag', own, tagJobs],
     ['Export #', 'download', jobs, (jobs) => act(() => exportSelected(jobs))],
     ['Run # again', 'again', usable, rerunJobs, 'r'],
+    ['Repeat # failed', 'again', usable.filter((job) => job.state === 'failed'), rerunJobs],
     ['Archive #', 'archive', own.filter((job) => hasEnded(job) && !job.archived), archive(true)],
     ['Restore #', 'archive', own.filter((job) => job.archived), archive(false)],
     ['Stop #', 'stopped', own.filter((job) => !hasEnded(job)), stopJobs, 's'],

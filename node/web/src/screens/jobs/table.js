@@ -190,6 +190,7 @@ function content(job, { name: column, deltaWidth }, { baseline, best, valuesOf }
       job === baseline && 'baseline',
       job.waiting && `${count(job.waiting)} waiting`,
       job.archived && 'archived',
+      job.error && html`<span class="worse" title=${job.error}>${job.error}</span>`,
     ];
     return html`<div class="row"><${JobLink} job=${job} note=${notes.find(Boolean)} />${keyOfLine(job.id)}</div>`;
   }

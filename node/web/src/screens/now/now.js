@@ -8,6 +8,7 @@ import { jobName } from '../../core/job.js';
 import { useGet, useQuery } from '../../core/live.js';
 import { href, jobHref, useTitle } from '../../core/route.js';
 import { Bar, ErrorNotice, JobLink, PageHead, Pending, Section, Table, Time } from '../../ui/basics.js';
+import { failureOf, FailureOfJob, FailureText } from '../../ui/failures.js';
 import { Icon } from '../../ui/icons.js';
 import { WithJobNames } from '../../ui/job-names.js';
 import { Command } from '../../ui/overlays.js';
@@ -164,15 +165,22 @@ function WaitingJob({ job }) {
 }
 
 function Ended({ jobs }) {
-  const result = ({ array, state, error, ending }) => {
-    if (array) return `${count(array.completed)} of ${plural(array.total, 'job')} completed`;
-    if (state !== 'failed') return state;
-    return html`<span class="worse"><${WithJobNames} text=${error?.type ?? ending?.text} /></span>`;
+  const failure = (job) =>
+    job.state === 'failed' &&
+    (job.array ? html`<${FailureOfJob} id=${job.id} />` : html`<${FailureText} text=${failureOf(job)} />`);
+  const result = (job) => {
+    const { array, state } = job;
+    if (!array) return failure(job) || state;
+    return html`${count(array.completed)} of ${plural(array.total, 'job')} completed ${failure(job)}`;
   };
+  const name = (job) => html`
+    <${JobLink} job=${job} note=${job.project} />
+    ${job.state === 'failed' && html`<div class="narrow-line">${failure(job)}</div>`}
+  `;
   const columns = [
-    ['Job', (job) => html`<${JobLink} job=${job} note=${job.project} />`, 'grow'],
+    ['Job', name, 'grow'],
     ['User', (job) => job.user, 'wide'],
-    ['Result', result, 'grow muted wide'],
+    ['Result', result, 'grow outcome muted wide'],
     ['Ended', (job) => html`<${Time} at=${job.ended_unix_ms} />`, 'number muted'],
   ];
   const note = jobs.length > ENDED_LATEST && 'and your failures of the last 7 days';

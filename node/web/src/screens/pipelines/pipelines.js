@@ -6,6 +6,7 @@ import { plural } from '../../core/format.js';
 import { useGet } from '../../core/live.js';
 import { hrefWith, param, pipelineHref, useTitle } from '../../core/route.js';
 import { ErrorNotice, PageHead, Pending, Time } from '../../ui/basics.js';
+import { FailureText } from '../../ui/failures.js';
 import { List, NoneYet, PROJECT_COLUMN, ProjectFilter } from '../../ui/lists.js';
 import { Command } from '../../ui/overlays.js';
 import { StateText } from '../../ui/state.js';
@@ -19,10 +20,11 @@ const EXAMPLE = `steps:
     command: python3 train.py
     inputs: [prepare]`;
 
-const name = ({ id, name, retries }) => html`
+const name = ({ id, name, retries, failure }) => html`
   <span class="job-link">
     <a class="cut" href=${pipelineHref(id)} title=${name}>${name}</a>
     ${retries > 0 && html`<span class="faint cut wide">try ${retries + 1}</span>`}
+    <${FailureText} text=${failure} />
   </span>
 `;
 const steps = ({ counts }) => html`

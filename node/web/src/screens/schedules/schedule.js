@@ -7,6 +7,7 @@ import { useKeys } from '../../core/keys.js';
 import { useGet } from '../../core/live.js';
 import { go, jobHref, pipelineHref, projectHref, useTitle } from '../../core/route.js';
 import { Button, ErrorNotice, Facts, Notice, PageHead, Pending, Section } from '../../ui/basics.js';
+import { FailureOfJob } from '../../ui/failures.js';
 import { List, Missing } from '../../ui/lists.js';
 import { act, ask, Command, Menu } from '../../ui/overlays.js';
 import { StateText } from '../../ui/state.js';
@@ -21,6 +22,8 @@ function runHref({ job, pipeline }, tab) {
   if (pipeline) return pipelineHref(pipeline);
   return job ? jobHref(job, { tab }) : undefined;
 }
+
+export const failure = ({ job, state }) => job && state === 'failed' && html`<${FailureOfJob} id=${job} />`;
 
 export const State = (props) => html`<${StateText} look=${LOOKS[props.state]} ...${props} />`;
 
@@ -72,12 +75,16 @@ export function Schedule({ name }) {
 
 function LastFailed(run) {
   const link = html`<a class="link" href=${runHref(run, 'log')}>Show the ${run.job ? 'log' : 'pipeline'}</a>`;
-  return html`<${Notice} kind="failed"><b>The last run has failed.</b> ${link}<//>`;
+  return html`<${Notice} kind="failed"
+    ><b>The last run has failed.</b> ${link}
+    <p class="breakable">${failure(run)}</p><//
+  >`;
 }
 
 function History({ history, next }) {
   const tick = (row) => html`<a class="tick" href=${runHref(row)}>${tickText(row.tick)}</a>`;
-  const reason = ({ reason, count: ticks, first }) =>
+  const reason = ({ reason, count: ticks, first, ...run }) =>
+    failure(run) ||
     `${ticks > 1 && first ? `${count(ticks)} ticks since ${tickText(first)}. ` : ''}${sentence(reason)}`;
   const result = (row) => html`<${Result} ...${row} /><small class="narrow-only">${reason(row)}</small>`;
   const columns = [

@@ -8,9 +8,11 @@ import { param, scheduleHref, useTitle } from '../../core/route.js';
 import { ErrorNotice, PageHead, Pending, Time } from '../../ui/basics.js';
 import { List, NoneYet, PROJECT_COLUMN, ProjectFilter } from '../../ui/lists.js';
 import { Command } from '../../ui/overlays.js';
-import { Result, Schedule, State } from './schedule.js';
+import { failure, Result, Schedule, State } from './schedule.js';
 
-const name = ({ name }) => html`<span class="job-link"><a class="cut" href=${scheduleHref(name)}>${name}</a></span>`;
+const name = ({ name, last }) => html`
+  <span class="job-link"><a class="cut" href=${scheduleHref(name)}>${name}</a>${last && failure(last)}</span>
+`;
 const when = ({ words, pattern }) => html`<span title="${words} (${pattern})">${words}</span>`;
 const last = ({ last }) =>
   last &&

@@ -13,6 +13,7 @@ import { Parallel } from '../compare/parameters.js';
 import { Actions } from './actions.js';
 import { Budget, StateLink } from './budget.js';
 import { History, Milestones, Slices } from './charts.js';
+import { FailedTrials } from './failures.js';
 import {
   finding,
   isActive,
@@ -85,6 +86,7 @@ export default function Sweep({ parts: [id] }) {
         <//>
       `
     }
+    ${failed > 0 && html`<${FailedTrials} sweep=${sweep} />`}
     ${sweep.warning && html`<${Notice} kind="warning">${sentence(sweep.warning)}<//>`}
     ${sweep.state === 'running' && waiting > 0 && !running && html`<${WhyWaiting} id=${sweep.rounds.at(-1)} />`}
     <${Results} ...${data} />

@@ -9,14 +9,15 @@ import { useKeys } from '../../core/keys.js';
 import { useQuery } from '../../core/live.js';
 import { compareHref, go, jobHref, param, projectHref, setParams } from '../../core/route.js';
 import { Button, ErrorNotice, Pending, Section, Select, Table } from '../../ui/basics.js';
+import { FailureOfJob } from '../../ui/failures.js';
 import { StateIcon } from '../../ui/icons.js';
+import { roundsFilter } from './failures.js';
 import { alike, isActive, parametersOf, STATES } from './model.js';
 
 const PAGE = 15;
 const PARAMETERS_MAX = 30;
-/** The link to the job table names each round, so its length needs a limit. */
-const ROUNDS_MAX = 20;
 
+const hasFailed = (trial) => trial.state === 'failed';
 const setView = (trials) => setParams({ trials, from: '' });
 
 /** `chosen` are the trials that the user has selected in a chart. Without it, the table has all trials. */
@@ -42,10 +43,7 @@ export function Trials({ sweep, chosen }) {
   const keys = sweep.objective ? [sweep.objective.metric] : [];
   const valuesOf = useSparklines(started, keys, isActive(sweep));
   useKeys({ c: started.length > 1 && (() => go(compareHref(started))) });
-  const filter = sweep.rounds
-    .slice(-ROUNDS_MAX)
-    .map((id) => `id ~ ${id}`)
-    .join(' or ');
+  const filter = roundsFilter(sweep);
   const actions = html`
     <a class="link wide" href=${projectHref(sweep.project, { filter })}>Open in Jobs</a>
     ${started.length > 1 && html`<${Button} icon="compare" href=${compareHref(started)}>Compare ${started.length}<//>`}
@@ -102,6 +100,11 @@ function columnsOf(sweep, trials, curveOf) {
     ...parameters.slice(0, PARAMETERS_MAX).map(parameterColumn),
     sweep.scheduler === 'pbt' && ['Copied from', ({ copied_from: from }) => from !== null && `Trial ${from}`],
     ['State', (trial) => trial.state, 'muted'],
+    trials.some(hasFailed) && [
+      'Error',
+      (trial) => hasFailed(trial) && html`<${FailureOfJob} id=${trial.job} />`,
+      'from-job error',
+    ],
     ['Node', (trial) => trial.node],
     ['Duration', (trial) => trial.compute_ms > 0 && duration(trial.compute_ms), 'number'],
   ].filter(Boolean);
