@@ -14,7 +14,7 @@ import { TopBar } from './top-bar.js';
 const SCREENS = new Map([
   ['', ['now/now', 'now']],
   ['jobs', ['jobs/jobs', 'jobs']],
-  ['job', ['job/job', 'preview', 'job', 'charts', 'graph']],
+  ['job', ['job/job', 'preview', 'job', 'charts', 'graph', 'images']],
   ['compare', ['compare/compare', 'compare', 'charts']],
   ['sweeps', ['sweeps/sweeps', 'sweeps']],
   ['sweep', ['sweeps/sweep', 'compare', 'sweeps']],

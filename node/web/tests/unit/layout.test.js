@@ -7,6 +7,7 @@ import { indicesIn, smooth, toPoints, withDetail, xExtent, yExtent, zoomed } fro
 import { sum } from '../../src/core/format.js';
 import { ranked } from '../../src/screens/compare/model.js';
 import { seriesOf, withoutThumbnails } from '../../src/screens/job/image-series.js';
+import '../support/group-by.js';
 import { placeStages, stageState } from '../../src/screens/job/stage-layout.js';
 import { CHECK_WIDTH, defaultColumns, layOut, nextSort } from '../../src/screens/jobs/columns.js';
 import { linesOf } from '../../src/screens/jobs/lines.js';

@@ -1,4 +1,4 @@
-// Finds the images that a job has saved at different steps. Pure functions.
+// Finds the images that show the same thing at different steps, in one job or in several. Pure functions.
 
 import { sortedByName } from '../../core/format.js';
 
@@ -17,29 +17,61 @@ export function withoutThumbnails(files, nameOf) {
 }
 
 /** Splits a name into its numbers and the texts before them. The hash in a name of W&B is neither. */
-function split(name) {
-  const parts = shownName(name)
-    .replace(/_[\da-f]{20}(?=\.\w+$)/, '')
-    .split(/(\d+)/);
-  return { texts: parts.filter((_, at) => at % 2 === 0), numbers: parts.filter((_, at) => at % 2).map(Number) };
+function split(file) {
+  const logged = file.name.match(LOGGED);
+  if (logged) {
+    const title = file.name.slice(0, logged.index).replace(/^images\//, '');
+    return { file, title: title.replaceAll('#', '/'), texts: [`${title} step `, ''], numbers: [logged[1]] };
+  }
+  const parts = file.name.replace(/_[\da-f]{20}(?=\.\w+$)/, '').split(/(\d+)/);
+  return { file, texts: parts.filter((_, at) => at % 2 === 0), numbers: parts.filter((_, at) => at % 2) };
+}
+
+/** The series among images whose names differ only in numbers. */
+function seriesAmong(alike) {
+  const [{ title, texts, numbers }] = alike;
+  const places = [...numbers.keys()];
+  const countBy = (some) => new Set(alike.map((it) => [it.file.job, ...some.map((at) => it.numbers[at])].join())).size;
+  const same = places.filter((at) => alike.every((it) => it.numbers[at] === numbers[at]));
+  const jobs = countBy([]);
+  const varied = places.filter((at) => !same.includes(at) && countBy([at]) > jobs);
+  const isStep = (at) => STEP_WORD.test(texts[at]);
+  const step = varied.find(isStep) ?? places.find(isStep) ?? varied[0];
+  // A number belongs to the name if it tells the images of one step apart. A loss or a date does not.
+  const kept = [];
+  for (const at of varied) if (at !== step && countBy([step, ...kept, at]) > countBy([step, ...kept])) kept.push(at);
+  const isShown = (at) => kept.includes(at) || (same.includes(at) && at !== step);
+  const nameOf = (it) => texts.map((text, at) => text + (isShown(at) ? it.numbers[at] : at in numbers ? '*' : ''));
+  const word = texts[step]?.match(STEP_WORD)?.[1] ?? texts[step]?.match(/([a-z]+)[\W_]*$/i)?.[1] ?? 'number';
+  return [...Map.groupBy(alike, (it) => title ?? nameOf(it).join(''))].map(([name, images]) => ({
+    name,
+    word: step === undefined ? '' : word.toLowerCase(),
+    images: images
+      .map((it) => ({ file: it.file, step: Number(it.numbers[step] ?? 0) }))
+      .sort((a, b) => a.step - b.step),
+  }));
 }
 
 /**
- * The images that show the same as `current` at all steps, in their order, each with a `label` such as `epoch 5`. The
- * step is the number after a word such as `epoch`, or else the first number that differs.
+ * Each series has a `name`, the `word` for its steps, and its `images` as `{ file, step }` in their order. The step is
+ * the number after a word such as `epoch`, or else the first number that differs within the `job` of a file. Without
+ * one, the word is empty.
  */
+export function allSeries(files) {
+  const images = files.filter((file) => isImage(file.name)).map(split);
+  return sortedByName([...Map.groupBy(images, (it) => it.texts.join('0')).values()].flatMap(seriesAmong));
+}
+
+/** The series of `current`, as images with a `label` such as `epoch 5`. */
 export function seriesOf(files, current) {
   if (!isImage(current.name)) return [];
-  const { texts, numbers } = split(current.name);
-  const alike = sortedByName(files)
-    .map((file) => ({ file, ...split(file.name) }))
-    .filter((other) => other.file.source === current.source && other.texts.join('0') === texts.join('0'));
-  const varied = [...numbers.keys()].filter((at) => alike.some((other) => other.numbers[at] !== numbers[at]));
-  const step = varied.find((at) => STEP_WORD.test(texts[at])) ?? varied[0] ?? numbers.length - 1;
-  const same = alike.filter((other) => varied.every((at) => at === step || other.numbers[at] === numbers[at]));
-  // The other numbers may change with each step, as in `epoch5_loss0.31.png`.
-  const word = texts[step]?.match(STEP_WORD)?.[1] ?? texts[step]?.match(/([a-z]+)[\W_]*$/i)?.[1] ?? 'number';
-  return (same.length > 1 ? same : alike)
-    .sort((one, other) => one.numbers[step] - other.numbers[step])
-    .map((other) => ({ file: other.file, label: `${word} ${other.numbers[step]}` }));
+  const all = allSeries(files.filter((file) => file.source === current.source));
+  const { word, images } = all.find(({ images }) => images.some(({ file }) => file === current));
+  return images.map(({ file, step }) => ({ file, label: `${word} ${step}` }));
+}
+
+/** At most `count` items at even distances. The first and the last are among them. */
+export function spread(items, count) {
+  if (items.length <= count) return items;
+  return Array.from({ length: count }, (_, at) => items[Math.round((at * (items.length - 1)) / (count - 1))]);
 }

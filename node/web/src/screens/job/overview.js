@@ -13,6 +13,7 @@ import { mark, tagJobs } from '../../ui/job-actions.js';
 import { act, ask, copy, Field } from '../../ui/overlays.js';
 import { JobLineage } from '../versions/lineage.js';
 import { shownName, withoutThumbnails } from './image-series.js';
+import { JobImages } from './images.js';
 import { Log } from './log.js';
 import { Metrics } from './metrics.js';
 import { ResourceSummary } from './resources.js';
@@ -34,6 +35,7 @@ export function Overview({ job }) {
       <div class="columns">
         <div class="sections">
           ${job.array ? html`<${Members} job=${job} />` : html`<${Metrics} job=${job} />`}
+          ${!job.array && html`<${JobImages} job=${job} />`}
           ${!job.array && hasProcess(job) && html`<${Log} job=${job} />`}
         </div>
         <aside class="sections">
