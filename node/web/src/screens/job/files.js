@@ -1,17 +1,19 @@
 // The tabs with files: the artifacts and outputs of a job, also while it runs, and the code that was submitted with it.
 
-import { html, useState } from '../../vendor/preact.js';
+import { html, useLayoutEffect, useRef, useState } from '../../vendor/preact.js';
 import { API, get, path } from '../../core/api.js';
 import { bytes, count, sortedByName } from '../../core/format.js';
 import { hasEnded } from '../../core/job.js';
 import { useQuery } from '../../core/live.js';
-import { hrefWith, param, setParams } from '../../core/route.js';
+import { param, setParams } from '../../core/route.js';
 import { Button, Empty, ErrorNotice, Notice, Pending, SearchInput, Section } from '../../ui/basics.js';
 import { Command } from '../../ui/overlays.js';
+import { FileTree } from './file-tree.js';
 import { seriesOf, shownName, withoutThumbnails } from './image-series.js';
 import { Preview } from './preview.js';
 
-const LISTED_MAX = 300;
+/** The folders are open while a search finds at most this many files. */
+const FOUND_OPEN_MAX = 300;
 /** Number of files that are loaded of a running job, and the interval of that. */
 const [LIVE_MAX, LIVE_EVERY_MS] = [2000, 3000];
 const TITLES = { artifacts: 'Artifacts', files: 'Created or changed', bundle: 'Submitted files', diff: 'Git' };
@@ -94,18 +96,20 @@ function Slider({ series, current }) {
   `;
 }
 
-/** A list of files with a preview of one. Without files, it shows its children. */
+/** A tree of files with a preview of one. Without files, it shows its children. */
 function Browser({ files, first = files[0], error, isStale, children }) {
   const [text, setText] = useState('');
+  const tree = useRef();
+  // A link can name a file far down. The page itself must not scroll.
+  useLayoutEffect(() => {
+    const [box, entry] = [tree.current, tree.current?.querySelector('[aria-current=true]')];
+    const top = entry?.offsetTop - box?.scrollTop;
+    if (top < 0 || top > box?.clientHeight - entry?.offsetHeight) box.scrollTop += top - box.clientHeight / 2;
+  }, [param('file'), isStale]);
   if (!files.length) return isStale || error ? html`<${Pending} error=${error} />` : children;
   const current = files.find((file) => file.id === param('file')) ?? first;
   const found = files.filter((file) => shownName(file.name).toLowerCase().includes(text.toLowerCase()));
-  const entry = (file) => html`
-    <${Button} key=${file.id} icon="file" href=${hrefWith({ file: file.id })} aria-current=${file === current}>
-      <span class="cut" title=${file.name}>${shownName(file.name)}</span>
-      <small class="push">${bytes(file.size)}</small>
-    <//>
-  `;
+  const isOpen = text ? found.length <= FOUND_OPEN_MAX : undefined;
   const download = html`
     <${Button} icon="download" href=${API + current.url} download=${current.name.split('/').at(-1)}>Download<//>
   `;
@@ -114,15 +118,15 @@ function Browser({ files, first = files[0], error, isStale, children }) {
     <div class="columns file-browser">
       <div class="stack">
         <${SearchInput} label="Find a file" value=${text} onChange=${setText} />
-        <nav class="menu" aria-label="Files">
-          ${[...Map.groupBy(found.slice(0, LISTED_MAX), (file) => file.source)].map(
+        <nav class="menu" aria-label="Files" ref=${tree}>
+          ${[...Map.groupBy(found, (file) => file.source)].map(
             ([source, group]) => html`
               <p class="faint">${TITLES[source]}</p>
-              ${group.map(entry)}
+              <${FileTree} key=${source + text} files=${group} current=${current} isOpen=${isOpen} />
             `,
           )}
         </nav>
-        ${found.length > LISTED_MAX && html`<small>Type to find ${count(found.length - LISTED_MAX)} more.</small>`}
+        ${!found.length && html`<small>No file has this name.</small>`}
       </div>
       <${Section} title=${shownName(current.name)} note=${bytes(current.size)} actions=${download}>
         <${Slider} series=${seriesOf(files, current)} current=${current} />
