@@ -12,6 +12,7 @@ const BUNDLES = {
       export { effect, signal, useSignal } from '@preact/signals';`,
   },
   uplot: { packages: ['uplot'], contents: `export { default as uPlot } from 'uplot';` },
+  diff: { packages: ['diff'], contents: `export { diffArrays } from 'diff';` },
   marked: { packages: ['marked'], contents: `export { Lexer } from 'marked';` },
 };
 
