@@ -12,6 +12,7 @@ import { param, params, setParams, useTitle } from '../../core/route.js';
 import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, Select } from '../../ui/basics.js';
 import { Finder } from '../../ui/finder.js';
 import { copyLink, openDialog } from '../../ui/overlays.js';
+import { ImagesAndCode } from '../changes/changes.js';
 import { SavedViews } from '../jobs/view-options.js';
 import { Curves, useGroups } from './curves.js';
 import { Differences } from './differences.js';
@@ -115,6 +116,7 @@ function Comparison({ ids, jobs, infos }) {
         <${Scatter} jobs=${drawn} columns=${columns} ...${{ goal, styleOf }} />
       </div>
     </div>
+    <${ImagesAndCode} jobs=${[baseline, ...others]} labelOf=${labelOf} />
   `;
 }
 
