@@ -1,10 +1,11 @@
 // What a user can do with one job or with many. The table, the job screen and the comparison share these actions.
 
 import { html } from '../vendor/preact.js';
-import { path, send } from '../core/api.js';
+import { maySubmit, path, send } from '../core/api.js';
 import { plural, sum } from '../core/format.js';
 import { jobName } from '../core/job.js';
 import { go, jobHref } from '../core/route.js';
+import { Button } from './basics.js';
 import { act, ask, Field } from './overlays.js';
 
 export const TENSORBOARD_MAX = 100;
@@ -67,6 +68,11 @@ export function tagJobs(jobs) {
 /** Submits a job again, and opens the new one. */
 export async function rerun(job, changes = {}) {
   go(jobHref((await send('POST', path`/jobs/${job.id}/rerun`, changes)).id));
+}
+
+export function NewJobButton({ project }) {
+  const open = () => act(async () => (await import('../screens/job/new-job.js')).askForJob(project));
+  return maySubmit() && html`<${Button} icon="plus" onClick=${open}>New job<//>`;
 }
 
 export function rerunJobs(jobs) {

@@ -10,6 +10,7 @@ import { useQuery } from '../../core/live.js';
 import { go, jobHref, param, params, setParams, useTitle } from '../../core/route.js';
 import { loadStyle } from '../../core/theme.js';
 import { Button, Empty, ErrorNotice, Notice, PageHead, Pending, Segments, useSize } from '../../ui/basics.js';
+import { NewJobButton } from '../../ui/job-actions.js';
 import { act, Command, Menu } from '../../ui/overlays.js';
 import { defaultColumns, layOut } from './columns.js';
 import { clearFilters, Filters } from './filters.js';
@@ -26,7 +27,7 @@ const LAYOUTS = { '': 'Table', beside: 'Both', only: 'Charts' };
 export default function AllJobs() {
   useTitle('Jobs');
   return html`
-    <${PageHead} title="Jobs"><${SavedViews} /><//>
+    <${PageHead} title="Jobs"><${SavedViews} /><${NewJobButton} /><//>
     <${Jobs} project="" />
   `;
 }

@@ -6,6 +6,7 @@ import { count } from '../../core/format.js';
 import { useGet, useQuery } from '../../core/live.js';
 import { param, projectHref, useTitle } from '../../core/route.js';
 import { Empty, PageHead, Pending, Table, Tabs, Time } from '../../ui/basics.js';
+import { NewJobButton } from '../../ui/job-actions.js';
 import { Command } from '../../ui/overlays.js';
 import { Jobs } from '../jobs/jobs.js';
 import { SavedViews } from '../jobs/view-options.js';
@@ -32,7 +33,7 @@ function Project({ name }) {
   const badge = data?.is_closed && html`<span class="tag">members only</span>`;
   return html`
     <${PageHead} path=${[['Projects', '#/projects']]} title=${name} badge=${badge}>
-      ${!tab && html`<${SavedViews} />`}
+      ${!tab && html`<${SavedViews} /><${NewJobButton} project=${name} />`}
     <//>
     <${Counts} project=${name} counts=${error?.code === 'not_found' ? {} : data?.counts} />
     <${Tabs} label="Project" tabs=${TABS} current=${tab} hrefOf=${(tab) => projectHref(name, { tab })} />
