@@ -21,6 +21,14 @@ test('a series keeps the numbers that tell the images of one step apart', () => 
   ]);
 });
 
+test('folders with numbers are different series, also at different steps', () => {
+  deepEqual(series(['media/layer1/step_5.png', 'media/layer2/step_6.png', 'media/layer2/step_6_1.png']), [
+    'media/layer1/step_*.png: step 5',
+    'media/layer2/step_*.png: step 6',
+    'media/layer2/step_*_1.png: step 6',
+  ]);
+});
+
 test('the series of jobs meet, although their dates, steps and ids differ', () => {
   deepEqual(series(['2026-01-02/plot.png'], ['2026-01-30/plot.png']), ['2026-01-*/plot.png:  0,0']);
   deepEqual(series(['step_007.png'], ['step_010.png']), ['step_*.png: step 7,10']);

@@ -37,8 +37,9 @@ function seriesAmong(alike) {
   const varied = places.filter((at) => !same.includes(at) && countBy([at]) > jobs);
   const isStep = (at) => STEP_WORD.test(texts[at]);
   const step = varied.find(isStep) ?? places.find(isStep) ?? varied[0];
-  // A number belongs to the name if it tells the images of one step apart. A loss or a date does not.
-  const kept = [];
+  // A number belongs to the name if it is in a folder above the step, or tells the images of one step apart. A loss
+  // or a time does not.
+  const kept = varied.filter((at) => texts.slice(at + 1, step + 1).some((text) => text.includes('/')));
   for (const at of varied) if (at !== step && countBy([step, ...kept, at]) > countBy([step, ...kept])) kept.push(at);
   const isShown = (at) => kept.includes(at) || (same.includes(at) && at !== step);
   const nameOf = (it) => texts.map((text, at) => text + (isShown(at) ? it.numbers[at] : at in numbers ? '*' : ''));
