@@ -21,14 +21,19 @@ pub fn continue_track(earlier: impl BufRead, saved_unix_ms: u64, track: &mut imp
     for line in earlier.split(b'\n') {
         let line = line?;
         let is_kept = match parse(&line) {
-            Some(TrackLine::Metric { key, step: None, at_unix_ms, .. }) => {
-                let previous = previous_unix_ms.insert(key, at_unix_ms).unwrap_or(0);
+            Some(TrackLine::Metric { key, step, at_unix_ms, origin, .. })
+                if step.is_none() || origin.is_some_and(|origin| origin.is_counted) =>
+            {
+                let source = origin.map(|origin| origin.source);
+                let previous = previous_unix_ms.insert((key, source), at_unix_ms).unwrap_or(0);
                 let (before, after) =
                     (saved_unix_ms.saturating_sub(previous), at_unix_ms.saturating_sub(saved_unix_ms));
                 after == 0 || (after < AFTER_SAVE_MS && after * 10 < before)
             }
             Some(TrackLine::Reading { key, .. }) => key != PROGRESS_METRIC,
-            Some(TrackLine::Metric { .. } | TrackLine::Received(..) | TrackLine::Resumed) => true,
+            Some(TrackLine::Metric { .. } | TrackLine::Received(..) | TrackLine::Source(..) | TrackLine::Resumed) => {
+                true
+            }
             _ => false,
         };
         if is_kept {

@@ -10,6 +10,7 @@
 //! skipped.
 
 mod cell;
+mod curves;
 mod history;
 mod line;
 mod means;
@@ -18,7 +19,7 @@ mod series;
 mod uploads;
 
 pub use history::continue_track;
-pub use line::{PROGRESS_METRIC, TrackLine, parse};
+pub use line::{Logger, PROGRESS_METRIC, PointOrigin, TrackLine, parse};
 pub use means::Reduction;
 pub use reader::{Sealed, TagChange, TrackReader, last_exit, summarize};
 pub use series::{Names, Page, Point, PointRange, PointSelection, SERIES_MAX, Series, SeriesError};

@@ -16,11 +16,45 @@ use crate::series::Point;
 pub const PROGRESS_METRIC: &str = "system/progress";
 /// Maximum length of a line in bytes, including its end. Longer lines are skipped.
 pub(super) const LINE_MAX: usize = 64 << 10;
+/// Maximum length of the directory of a source in bytes.
+const DIRECTORY_MAX: usize = 2 << 10;
+
+/// A library that reports metrics. If two use the same name for different values, the first one keeps it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Logger {
+    /// The package `foundations`, or a program that writes the track file itself.
+    Package,
+    Mlflow,
+    Wandb,
+    Tensorboard,
+    Csv,
+}
+
+impl Logger {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Package => "foundations",
+            Self::Mlflow => "mlflow",
+            Self::Wandb => "wandb",
+            Self::Tensorboard => "tensorboard",
+            Self::Csv => "csv",
+        }
+    }
+}
+
+/// Where a data point of another logger comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PointOrigin {
+    /// The number in a [`TrackLine::Source`]. Without such a line, the source is a run of W&B.
+    pub source: u64,
+    /// Whether the logger has counted the step, because the program gave none.
+    pub is_counted: bool,
+}
 
 /// A line of a track file.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TrackLine {
-    /// `["m", key, value, step | null, unix_s]`: a data point of a metric.
+    /// `["m", key, value, step | null, unix_s, source?, is_counted?]`: a data point of a metric.
     Metric {
         /// The name of the metric.
         key: String,
@@ -29,7 +63,14 @@ pub enum TrackLine {
         step: Option<i64>,
         /// Time in milliseconds since 1970.
         at_unix_ms: u64,
+        origin: Option<PointOrigin>,
     },
+    /// `["L", number, logger, directory]`: a source of data points, such as an event file of TensorBoard.
+    Source(u64, Logger, String),
+    /// `["h", key, value]`: a parameter from the file of a logger. It replaces no other, because it may be less exact.
+    Hyperparameter(String, String),
+    /// `["i", file, position]`: how far the node has copied the file of a logger.
+    Imported,
     /// `["M", key, bits, step, unix_ms]`: a data point that the node received from an MLflow client. `bits` is the
     /// 64-bit float as an integer, so nothing is rounded. The summary shows the point with the greatest step.
     Received(String, Point),
@@ -97,8 +138,17 @@ impl<'de> Visitor<'de> for KnownLineVisitor {
                 let key = name(&mut seq)?;
                 let value: MetricValue = need(&mut seq)?;
                 let step: Option<i64> = need(&mut seq)?;
-                Some(TrackLine::Metric { key, value: value.0, step, at_unix_ms: time(&mut seq)? })
+                Some(TrackLine::Metric {
+                    key,
+                    value: value.0,
+                    step,
+                    at_unix_ms: time(&mut seq)?,
+                    origin: origin(&mut seq)?,
+                })
             }
+            "L" => source(&mut seq)?,
+            "h" => Some(TrackLine::Hyperparameter(name(&mut seq)?, need::<Value, _>(&mut seq)?.to_string())),
+            "i" => Some(TrackLine::Imported),
             "M" => {
                 let (key, value) = (name(&mut seq)?, f64::from_bits(need(&mut seq)?));
                 Some(TrackLine::Received(key, Point { value, step: need(&mut seq)?, at_unix_ms: need(&mut seq)? }))
@@ -161,6 +211,17 @@ fn need<'de, T: Deserialize<'de>, A: SeqAccess<'de>>(seq: &mut A) -> Result<T, A
 /// Converts seconds since 1970 to milliseconds. Negative times become 0.
 fn time<'de, A: SeqAccess<'de>>(seq: &mut A) -> Result<u64, A::Error> {
     Ok((need::<f64, _>(seq)?.max(0.0) * 1_000.0) as u64)
+}
+
+fn origin<'de, A: SeqAccess<'de>>(seq: &mut A) -> Result<Option<PointOrigin>, A::Error> {
+    let Some(source) = seq.next_element::<Value>()?.and_then(|source| source.as_u64()) else { return Ok(None) };
+    Ok(Some(PointOrigin { source, is_counted: seq.next_element::<Value>()? == Some(Value::Bool(true)) }))
+}
+
+fn source<'de, A: SeqAccess<'de>>(seq: &mut A) -> Result<Option<TrackLine>, A::Error> {
+    let (number, name, directory): (u64, String, String) = (need(seq)?, need(seq)?, need(seq)?);
+    let logger = [Logger::Wandb, Logger::Tensorboard, Logger::Csv].into_iter().find(|logger| logger.name() == name);
+    Ok(logger.filter(|_| directory.len() <= DIRECTORY_MAX).map(|logger| TrackLine::Source(number, logger, directory)))
 }
 
 fn name<'de, A: SeqAccess<'de>>(seq: &mut A) -> Result<String, A::Error> {
@@ -230,7 +291,8 @@ mod tests {
 
     #[test]
     fn all_types_of_lines_are_parsed() {
-        let metric = |value, step| TrackLine::Metric { key: "loss".to_owned(), value, step, at_unix_ms: 1_500 };
+        let metric =
+            |value, step| TrackLine::Metric { key: "loss".to_owned(), value, step, at_unix_ms: 1_500, origin: None };
         let text = str::to_owned;
         for (line, expected) in [
             (r#"["m","loss",0.5,null,1.5]"#, metric(Scalar::Number(0.5.into()), None)),

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use proto::track::{ArtifactNote, MetricSummary, SYSTEM_PREFIX, Scalar, Summary};
 use rustix::fs::OFlags;
 
+use super::curves::{Curves, Visibility};
 use super::history::Replacements;
 use super::line::{LINE_MAX, PROGRESS_METRIC, TrackLine, parse};
 use super::means::Reduction;
@@ -18,7 +19,9 @@ const BLOCK: usize = 256 << 10;
 /// Maximum number of bytes per call of [`TrackReader::read`], because other files wait for the same threads.
 const TURN_MAX: usize = 8 << 20;
 /// Maximum number of bytes that are read of a file. A job that writes more does not use tracking as intended.
-const FILE_MAX: u64 = 8 << 30;
+pub(super) const FILE_MAX: u64 = 8 << 30;
+/// Maximum number of passes that the last line of a file and the last choice of names cause.
+const PASSES_MAX: usize = 4;
 /// Maximum size of a file for [`summarize`], in bytes. Reading it takes less than a millisecond.
 const SMALL_MAX: u64 = 32 << 10;
 
@@ -61,8 +64,10 @@ pub fn summarize(track: &Path) -> Option<(Summary, Vec<TagChange>)> {
     bytes.push(b'\n');
     let mut reader = TrackReader { stores_points: false, ..TrackReader::new(track, Path::new("")) };
     reader.feed(&bytes).ok()?;
+    reader.curves.finish();
     let summary = reader.summary.bounded();
-    (!reader.artifacts_changed && Series::is_complete_in(&summary)).then_some((summary, reader.tags))
+    (!reader.artifacts_changed && !reader.must_read_again() && Series::is_complete_in(&summary))
+        .then_some((summary, reader.tags))
 }
 
 /// Reads a track file.
@@ -84,6 +89,7 @@ pub struct TrackReader {
     artifacts_changed: bool,
     has_news: bool,
     replacements: Replacements,
+    curves: Curves,
 }
 
 /// The final content of a track file.
@@ -117,6 +123,7 @@ impl TrackReader {
             artifacts_changed: false,
             has_news: false,
             replacements: Replacements::default(),
+            curves: Curves::default(),
         }
     }
 
@@ -131,10 +138,16 @@ impl TrackReader {
             Err(error) => return Err(error),
         };
         let len = file.metadata()?.len().min(FILE_MAX);
-        if len <= self.offset + TURN_MAX as u64 && std::mem::take(&mut self.replacements.must_read_again) {
-            let mut replacements = std::mem::take(&mut self.replacements);
-            replacements.attempt = 0;
-            *self = Self { replacements, tags: self.take_tags(), ..Self::new(&self.track, &self.series_path) };
+        if len <= self.offset + TURN_MAX as u64 && self.must_read_again() {
+            let (mut replacements, mut curves) =
+                (std::mem::take(&mut self.replacements), std::mem::take(&mut self.curves));
+            if curves.must_read_again {
+                // They were found under other names.
+                replacements = Replacements::default();
+            }
+            (replacements.attempt, replacements.must_read_again) = (0, false);
+            curves.rewind();
+            *self = Self { replacements, curves, tags: self.take_tags(), ..Self::new(&self.track, &self.series_path) };
         }
         if len <= self.offset {
             return Ok(false);
@@ -152,7 +165,19 @@ impl TrackReader {
             left -= count;
             self.feed(&block[..count])?;
         }
-        if self.replacements.must_read_again && self.offset >= len { self.read() } else { Ok(true) }
+        if self.must_read_again() && self.offset >= len { self.read() } else { Ok(true) }
+    }
+
+    fn must_read_again(&self) -> bool {
+        self.replacements.must_read_again || self.curves.must_read_again
+    }
+
+    /// The number of points of a metric that only the files of loggers report. 0 for other metrics, and while it is
+    /// not known which points count.
+    #[must_use]
+    pub fn imported_points(&self, name: &str) -> u64 {
+        let is_imported = self.curves.is_from_files(name) && !self.must_read_again();
+        self.summary.metrics.get(name).filter(|_| is_imported).map_or(0, |metric| metric.count)
     }
 
     /// Continues after data that was sealed earlier. Call this before the first line is read.
@@ -220,11 +245,16 @@ impl TrackReader {
         if line.is_empty() {
             return Ok(());
         }
-        let parsed = parse(line);
+        let mut parsed = parse(line);
         // The node's own measurements do not count as news. They are visible as data points, and the final summary
         // contains them.
         self.has_news |= !matches!(&parsed, Some(TrackLine::Reading { key, .. }) if key != PROGRESS_METRIC);
         let summary = &mut self.summary;
+        let visibility = parsed.as_mut().map_or(Visibility::Shown, |line| self.curves.route(line));
+        if visibility != Visibility::Shown {
+            summary.left_out = summary.left_out.saturating_add((visibility == Visibility::LeftOut).into());
+            return Ok(());
+        }
         let point = match &parsed {
             Some(TrackLine::Metric { key, step: Some(step), .. } | TrackLine::Received(key, Point { step, .. })) => {
                 Some((key, *step, summary.metrics.get(key).map(|known| known.step)))
@@ -243,7 +273,7 @@ impl TrackReader {
             Some(TrackLine::Reading { key, value, at_unix_ms }) => {
                 return self.on_metric(key, Scalar::Number(value.into()), None, at_unix_ms);
             }
-            Some(TrackLine::Metric { key, value, step, at_unix_ms }) => {
+            Some(TrackLine::Metric { key, value, step, at_unix_ms, .. }) => {
                 return self.on_metric(key, value, step, at_unix_ms);
             }
             Some(TrackLine::Received(key, point)) => return self.on_received(&key, point),
@@ -252,6 +282,11 @@ impl TrackReader {
                 Err(_) => summary.left_out = summary.left_out.saturating_add(1),
             },
             Some(TrackLine::Param(key, value)) => drop(summary.params.insert(key, value)),
+            Some(TrackLine::Hyperparameter(key, value)) => {
+                if !summary.input_params.contains(&format!("\"{key}\":")) {
+                    summary.params.entry(key).or_insert(value);
+                }
+            }
             Some(TrackLine::InputParams(value)) => summary.input_params = value,
             Some(TrackLine::Tag(key, value)) => self.tags.push(TagChange { key, value: Some(value) }),
             Some(TrackLine::Untag(key)) => self.tags.push(TagChange { key, value: None }),
@@ -260,7 +295,7 @@ impl TrackReader {
             Some(TrackLine::Record(record)) => summary.record = record,
             Some(TrackLine::Error(error)) => summary.error = Some(error),
             // The exit code is read separately with `last_exit`.
-            Some(TrackLine::Exit(_)) => {}
+            Some(TrackLine::Exit(_) | TrackLine::Source(..) | TrackLine::Imported) => {}
             None => summary.left_out = summary.left_out.saturating_add(1),
         }
         Ok(())
@@ -358,11 +393,15 @@ impl TrackReader {
     /// # Errors
     /// Any I/O error.
     pub fn seal(mut self) -> io::Result<Sealed> {
-        while self.read()? {}
-        // The last line has no end if the writer was killed, or if another program wrote it.
-        let rest = std::mem::take(&mut self.rest);
-        if !rest.is_empty() {
+        for _ in 0..PASSES_MAX {
+            while self.read()? {}
+            // The last line has no end if the writer was killed, or if another program wrote it.
+            let rest = std::mem::take(&mut self.rest);
             self.on_line(&rest)?;
+            self.curves.finish();
+            if !self.must_read_again() {
+                break;
+            }
         }
         let series = match &mut self.series {
             Some(series) => {

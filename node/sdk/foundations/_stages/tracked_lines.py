@@ -51,7 +51,7 @@ class TrackedLines:
 
     def metrics(self) -> List[Dict[str, Any]]:
         """The metrics, for the record of the stage."""
-        return [{"key": line[1], "value": line[2], "time": line[-1]} for line in self.read((METRIC,))]
+        return [{"key": line[1], "value": line[2], "time": line[4]} for line in self.read((METRIC,))]
 
     def _size(self) -> int:
         try:
@@ -70,6 +70,6 @@ def log_again(lines: Sequence[Line], keep_times: bool) -> None:
         return
     now = time.time()
     for line in lines:
-        if not keep_times and line[0] == METRIC and len(line) == 5:
-            line = [*line[:4], now]
+        if not keep_times and line[0] == METRIC and len(line) >= 5:
+            line = [*line[:4], now, *line[5:]]
         file.write(json.dumps(line, separators=(",", ":")).encode("utf-8") + b"\n")
