@@ -3,8 +3,9 @@
 //! `node/sdk/foundations/_tracking/track_file.py`, and any other program may do the same.
 //!
 //! Read in this order: `line.rs` (the format of a line), `reader.rs` (reads one track file from start to end),
-//! `series.rs` (data points on disk, and series at a given resolution). The daemon decides when a file is read, and
-//! what happens with the result.
+//! `series.rs` (data points on disk, and series at a given resolution). `logs/` copies the values of TensorBoard
+//! and of CSV logs into the track file, and `curves.rs` names them. The daemon decides when a file is read, and what
+//! happens with the result.
 //!
 //! Deliberately absent: the log, the network, HTTP, and any trust in what a job writes. Invalid lines are counted and
 //! skipped.
@@ -13,6 +14,7 @@ mod cell;
 mod curves;
 mod history;
 mod line;
+mod logs;
 mod means;
 mod reader;
 mod series;
@@ -20,6 +22,7 @@ mod uploads;
 
 pub use history::continue_track;
 pub use line::{Logger, PROGRESS_METRIC, PointOrigin, TrackLine, parse};
+pub use logs::{ImportReason, LogImporter, LogPlaces};
 pub use means::Reduction;
 pub use reader::{Sealed, TagChange, TrackReader, last_exit, summarize};
 pub use series::{Names, Page, Point, PointRange, PointSelection, SERIES_MAX, Series, SeriesError};

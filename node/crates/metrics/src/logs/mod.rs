@@ -1,0 +1,317 @@
+//! Copies values from the files of loggers into the track file of their job: TensorBoard's event files (`events.rs`),
+//! and the CSV logs of Lightning and Keras (`table.rs`). `search.rs` finds the files.
+//!
+//! Each batch of lines ends with the position in its file. A new daemon reads these positions and continues there.
+
+mod batch;
+mod events;
+mod search;
+mod table;
+
+use std::collections::{BTreeSet, HashMap};
+use std::fs::File;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use job_files::JobDirectory;
+use rustix::fs::OFlags;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::line::LINE_MAX;
+use crate::reader::FILE_MAX;
+use batch::LineBatch;
+use search::{LogFile, LogFormat, LogVersion};
+
+/// The pause between two searches is this many times as long as the last one.
+const PAUSE_FACTOR: u32 = 100;
+/// Maximum number of messages for the log of a job. A repository may have hundreds of old event files.
+const NOTES_MAX: usize = 20;
+/// Maximum size of Lightning's `hparams.yaml`.
+const YAML_MAX: usize = 256 << 10;
+/// Number of bytes before a position by which a file is recognized.
+const TAIL_LEN: u64 = 64;
+
+/// `_loggers/wandb_calls.py` writes this file into the directory of each run of W&B.
+const CONNECTED_FILE: &str = ".fnode-connected";
+const NOT_CONNECTED: &str =
+    "are not the job's, because its Python had another PYTHONPATH; keep :$PYTHONPATH at its end";
+
+/// The files of one attempt.
+pub struct LogPlaces<'a> {
+    pub track: &'a Path,
+    /// The permissions of a new track file.
+    pub track_mode: u32,
+    pub artifacts: &'a Path,
+    /// The directories to search, each with the name that users see for it.
+    pub roots: &'a [(&'static str, PathBuf)],
+    /// Files that were written before this time do not belong to the attempt.
+    pub since_unix_ms: u64,
+    /// Whether the node has put a file there, given its path and the time of its last change.
+    pub is_given: &'a dyn Fn(&str, u64) -> bool,
+    /// Whether such a file, or an older one, comes from a checkpoint. The track file then has its values already.
+    pub is_restored: &'a dyn Fn(&str) -> bool,
+}
+
+/// Why files are read now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ImportReason {
+    /// New files are searched only if that is due.
+    Routine,
+    /// Nothing that was written so far may be missing.
+    Checkpoint,
+    /// The job has ended, so the incomplete end of a file is damage.
+    End,
+}
+
+/// How far a file was read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct LogPosition {
+    /// The number of the source in the track file.
+    source: u64,
+    /// The checksum of the directory in which the file was found first.
+    directory: u32,
+    offset: u64,
+    /// The checksum of the bytes before `offset`.
+    tail: u32,
+    /// Number of damaged bytes before `offset`.
+    skipped: u64,
+    is_damaged: bool,
+    is_ignored: bool,
+    table: table::TablePosition,
+}
+
+/// Follows the files of the loggers of one attempt.
+#[derive(Debug, Default)]
+pub struct LogImporter {
+    /// The files that are checked between two searches.
+    followed: Vec<LogFile>,
+    /// The directories that contain event files.
+    event_directories: BTreeSet<String>,
+    versions: HashMap<String, LogVersion>,
+    /// `None` until the track file was read.
+    positions: Option<HashMap<String, LogPosition>>,
+    next_search: Option<Instant>,
+    /// Number of messages that were taken.
+    notes: usize,
+    batch: LineBatch,
+    is_full: bool,
+}
+
+impl LogImporter {
+    /// Appends the new values to the track file. Blocks.
+    ///
+    /// # Errors
+    /// The track file cannot be written. A later call continues.
+    pub fn import(&mut self, places: &LogPlaces<'_>, reason: ImportReason) -> io::Result<()> {
+        self.write(places)?;
+        let began = Instant::now();
+        let mut files = if reason != ImportReason::Routine || self.next_search.is_none_or(|at| at <= began) {
+            let found = search::find(places.roots);
+            self.next_search = Some(began + began.elapsed() * PAUSE_FACTOR);
+            let events = found.iter().filter(|file| file.format == LogFormat::Events);
+            self.event_directories = events.map(|file| file.directory().to_owned()).collect();
+            found
+        } else {
+            self.followed.iter().filter_map(|file| file.look_again(places.roots)).collect()
+        };
+        let tables: BTreeSet<String> = files
+            .iter()
+            .filter(|file| file.name() == table::OF_LIGHTNING)
+            .map(|it| it.directory().to_owned())
+            .collect();
+        // Other programs have files of this name too.
+        files.retain(|file| {
+            file.format != LogFormat::Hyperparameters
+                || tables.contains(file.directory())
+                || self.event_directories.contains(file.directory())
+        });
+        let was_followed: BTreeSet<String> = self.followed.drain(..).map(|file| file.shown).collect();
+        for file in files {
+            let is_followed = was_followed.contains(&file.shown);
+            let is_known = self.versions.get(&file.shown) == Some(&file.version);
+            let is_due = !is_known || (is_followed && reason == ImportReason::End);
+            let is_log = if is_due { self.import_file(places, &file, reason)? } else { is_followed };
+            if is_log {
+                self.followed.push(file);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the messages for the log of the job.
+    pub fn take_notes(&mut self) -> Vec<String> {
+        let notes: Vec<String> = self.batch.notes.drain(..).take(NOTES_MAX - self.notes).collect();
+        self.notes += notes.len();
+        notes
+    }
+
+    /// Returns whether the file is a log of this attempt.
+    fn import_file(&mut self, places: &LogPlaces<'_>, log: &LogFile, reason: ImportReason) -> io::Result<bool> {
+        let changed_unix_ms = log.version.changed_unix_ms();
+        let is_old = changed_unix_ms < places.since_unix_ms || (places.is_given)(&log.shown, changed_unix_ms);
+        if is_old {
+            // The job may append to a table, so its end is noted.
+            if log.format != LogFormat::Table || reason == ImportReason::End || !(places.is_restored)(&log.shown) {
+                self.versions.insert(log.shown.clone(), log.version);
+                return Ok(false);
+            }
+        }
+        let opened = JobDirectory::open(&places.roots[log.root].1).and_then(|root| root.read(&log.path));
+        let Ok(file) = opened else { return Ok(false) };
+        let is_log = match log.format {
+            LogFormat::Hyperparameters => {
+                self.batch.add_hyperparameters("", &hyperparameters(&file));
+                self.write(places)?;
+                false
+            }
+            LogFormat::WandbRun => {
+                let is_connected = places.roots[log.root].1.join(log.path.with_file_name(CONNECTED_FILE)).exists();
+                if reason == ImportReason::End && !is_connected {
+                    self.batch.notes.push(format!("the values of {} {NOT_CONNECTED}", log.shown));
+                }
+                true
+            }
+            LogFormat::Table if !table::is_log(&file, log.name()) => false,
+            _ => self.follow(places, log, &file, (is_old, reason == ImportReason::End))?,
+        };
+        self.versions.insert(log.shown.clone(), log.version);
+        Ok(is_log && !is_old)
+    }
+
+    /// Reads a file from its position to its end. Of an old file, only the position is kept.
+    fn follow(
+        &mut self,
+        places: &LogPlaces<'_>,
+        log: &LogFile,
+        file: &File,
+        (is_old, has_ended): (bool, bool),
+    ) -> io::Result<bool> {
+        let positions = self.positions.get_or_insert_with(|| read_positions(places.track));
+        let Some(key) = key_of(log, file, positions) else { return Ok(true) };
+        let mut hasher = DefaultHasher::new();
+        key.hash(&mut hasher);
+        let directory = crc_fast::crc32_iscsi(log.directory().as_bytes());
+        let first = LogPosition { source: (hasher.finish() >> 16) + 2, directory, ..LogPosition::default() };
+        let mut position = positions.get(&key).cloned().unwrap_or(first);
+        let mut has_more = true;
+        while has_more && !position.is_ignored && !self.is_full {
+            let mut next = position.clone();
+            let read = match log.format {
+                LogFormat::Events => {
+                    let directories = &self.event_directories;
+                    events::EventFile { file, log, places, directories }.read(&mut next, &mut self.batch, has_ended)
+                }
+                _ => table::read(file, log, &mut next, &mut self.batch, has_ended),
+            };
+            if read.is_err() || is_old {
+                self.batch.discard();
+            }
+            // The file was changed during the read. Its next version is read.
+            let Ok(more) = read else { break };
+            if next.is_damaged && !position.is_damaged && !is_old {
+                let note = format!("{} is cut off or damaged; the values of its other parts are stored", log.shown);
+                self.batch.notes.push(note);
+            }
+            if next != position && !is_old {
+                self.batch.add(&("i", &key, &next));
+            }
+            (position, has_more) = (next, more);
+            self.positions.get_or_insert_default().insert(key.clone(), position.clone());
+            self.write(places)?;
+        }
+        Ok(!position.is_ignored)
+    }
+
+    /// Appends the batch with one system call, so that lines of the job do not get into its lines.
+    fn write(&mut self, places: &LogPlaces<'_>) -> io::Result<()> {
+        let lines = &mut self.batch.lines;
+        if lines.is_empty() {
+            return Ok(());
+        }
+        let mut track = job_files::append_to(places.track, places.track_mode)?;
+        let written = track.write(lines)?;
+        if written < lines.len() {
+            // The line that was cut off is ended, and written again.
+            let complete = lines[..written].iter().rposition(|&byte| byte == b'\n').unwrap_or(0);
+            let start = if lines[written] == b'\n' { written } else { complete };
+            *lines = [b"\n", &lines[start..]].concat();
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.batch.discard();
+        if track.metadata()?.len() >= FILE_MAX && !std::mem::replace(&mut self.is_full, true) {
+            let note =
+                format!("the metrics have reached {} GiB, so no more are stored; log less often", FILE_MAX >> 30);
+            self.batch.notes.push(note);
+        }
+        Ok(())
+    }
+}
+
+/// The name of the position of a file. That of an event file is the same after the job has moved or copied it. `None`
+/// if the file is too short to be recognized.
+fn key_of(log: &LogFile, file: &File, positions: &HashMap<String, LogPosition>) -> Option<String> {
+    if log.format != LogFormat::Events {
+        return Some(log.shown.clone());
+    }
+    // These bytes contain the time at which the file was created.
+    let mut start = [0; 24];
+    file.read_exact_at(&mut start, 0).ok()?;
+    let of_copies = format!("{} {:x}", log.name(), crc_fast::crc32_iscsi(&start));
+    let own = format!("{of_copies} {}", log.directory());
+    let differs = |known: &LogPosition| {
+        known.directory != crc_fast::crc32_iscsi(log.directory().as_bytes())
+            && tail(file, known.offset).is_ok_and(|tail| tail != known.tail)
+    };
+    Some(if positions.contains_key(&own) || positions.get(&of_copies).is_some_and(differs) { own } else { of_copies })
+}
+
+/// The checksum of the bytes before `offset`. Fails if the file is shorter.
+fn tail(file: &File, offset: u64) -> io::Result<u32> {
+    let mut bytes = vec![0; offset.min(TAIL_LEN) as usize];
+    file.read_exact_at(&mut bytes, offset.saturating_sub(TAIL_LEN))?;
+    Ok(crc_fast::crc32_iscsi(&bytes))
+}
+
+/// Reads `len` bytes at `offset`, or up to the end of the file.
+fn read_at(mut file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+    io::Seek::seek(&mut file, io::SeekFrom::Start(offset))?;
+    let mut bytes = Vec::new();
+    file.take(len as u64).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// The last positions in a track file.
+fn read_positions(track: &Path) -> HashMap<String, LogPosition> {
+    let (mut positions, mut line) = (HashMap::new(), Vec::new());
+    let Ok(file) = job_files::open(track, OFlags::RDONLY, 0) else { return positions };
+    let mut lines = BufReader::with_capacity(1 << 20, file.take(FILE_MAX));
+    while lines.by_ref().take(LINE_MAX as u64).read_until(b'\n', &mut line).is_ok_and(|len| len > 0) {
+        if line.starts_with(b"[\"i\",")
+            && let Ok((_, key, position)) = serde_json::from_slice::<(String, String, LogPosition)>(&line)
+        {
+            positions.insert(key, position);
+        }
+        line.clear();
+    }
+    positions
+}
+
+/// The content of `hparams.yaml`. Entries that only Python can read are left out.
+fn hyperparameters(file: &File) -> Value {
+    let bytes = read_at(file, 0, YAML_MAX).ok().filter(|bytes| bytes.len() < YAML_MAX).unwrap_or_default();
+    yaml::parse_to_json(&bytes, "").unwrap_or_else(|_| {
+        let text = String::from_utf8_lossy(&bytes);
+        let lines: Vec<&str> = text.lines().collect();
+        let entries = lines.chunk_by(|_, next| next.starts_with([' ', '-']) || next.is_empty());
+        let parsed = entries.filter_map(|entry| match yaml::parse_to_json(entry.join("\n").as_bytes(), "") {
+            Ok(Value::Object(entry)) => Some(entry),
+            _ => None,
+        });
+        Value::Object(parsed.flatten().collect())
+    })
+}
