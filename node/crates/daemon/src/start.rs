@@ -317,6 +317,7 @@ async fn begin(config: Config, store: Store, recovered: Recovered) -> Result<Run
     }
     spawn::task(crate::cluster::reach::watch(node.context.clone(), failed_dials, actor.machine.clone()));
     spawn::task(tracking::watch(node.jobs.clone(), actor.reports.0.clone()));
+    spawn::task(crate::sweeps::pruning::watch(node.sweeps.clone(), actor.attempts.runner().clone()));
     spawn::task(crate::jobs::running::gpus::watch(
         node.jobs.clone(),
         actor.attempts.runner().clone(),

@@ -1,6 +1,7 @@
-//! What the daemon does for sweeps: it reads their records, and answers the reports of trials (`reports.rs`). The
-//! decisions are in `proto::sweep`, and trials run like all other jobs.
+//! What the daemon does for sweeps: it reads their records, and answers the reports of trials (`reports.rs`).
+//! `pruning.rs` reports for trials that only log. The decisions are in `proto::sweep`, and trials run like all other jobs.
 
+pub(crate) mod pruning;
 mod reports;
 
 use std::sync::Arc;

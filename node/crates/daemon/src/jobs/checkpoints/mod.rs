@@ -56,7 +56,7 @@ fn has_checkpoints(run: &Run) -> bool {
 }
 
 /// Where the checkpoint directory is after the end of the attempt.
-fn ended_dir(home: &Home, run: &Run) -> PathBuf {
+pub(super) fn ended_dir(home: &Home, run: &Run) -> PathBuf {
     attempt_dir(home, run.attempt).join("checkpoint")
 }
 

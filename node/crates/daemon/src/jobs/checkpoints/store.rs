@@ -24,6 +24,7 @@ use crate::context::unix_ms;
 use crate::jobs::Jobs;
 use crate::jobs::prepare::checkpoint_dir;
 use crate::jobs::results::collect::{note_in_log, note_skipped};
+use crate::jobs::results::imports;
 use crate::jobs::results::logs::log_path;
 use crate::jobs::results::tracking::{lock, track_path};
 use crate::jobs::running::attempts::AttemptUpdate;
@@ -207,6 +208,7 @@ pub(super) fn record(
     history
         .files
         .retain(|file| matches!(file.kind, FileKind::File { content, .. } if context.blobs.has(content).is_some()));
+    imports::before_checkpoint(jobs, run);
     let own = [
         (TRACK.to_owned(), track_path(&context.home, run.attempt)),
         (files::log_path(run.attempt), log_path(&context.home, run.attempt)),

@@ -26,7 +26,7 @@ use crate::jobs::checkpoints::store::{is_being_copied, make_links_relative};
 use crate::jobs::prepare::trials;
 use crate::jobs::results::tracking;
 use crate::jobs::results::tracking::lock;
-use crate::jobs::results::{log_times, logs, runtime_info, traceback};
+use crate::jobs::results::{imports, log_times, logs, runtime_info, traceback};
 use crate::jobs::rounds::ending::RoundEnd;
 use crate::jobs::running::attempts::{AttemptUpdate, finished};
 use crate::jobs::running::{gpus, leftovers, warning};
@@ -118,7 +118,10 @@ pub(crate) async fn collect(
     }
     let is_replaced = crate::workspaces::finish(&jobs.workspaces, run).await;
     let reported = finished(ended.clone());
-    let decide = move |jobs: &Jobs, run: &Run| Ok(decide_ending(jobs, run, reported.clone(), is_replaced));
+    let decide = move |jobs: &Jobs, run: &Run| {
+        imports::at_end(jobs, run, reported.started_unix_ms)?;
+        Ok(decide_ending(jobs, run, reported.clone(), is_replaced))
+    };
     let (result, last) = until_stored(jobs, run, &ended, decide).await?;
     let (mut collected, has_started) = (Collected::from(result.clone()), result.started_unix_ms > 0);
     let files = move |jobs: &Jobs, run: &Run| store_files(jobs, run, &result, last);
@@ -228,6 +231,8 @@ fn decide_ending(
         result.ending = Ending::OutOfMemory;
     } else if is_replaced || trials::has_paused(&jobs.context.home, run, &result.ending) {
         result.ending = Ending::Stopped;
+    } else if result.ending == Ending::Stopped && imports::was_pruned(&jobs.context.home, run) {
+        result.ending = Ending::Exited { code: 0 };
     } else if matches!(last, LastSave::Suspect(fallback) if fallback.is_older) {
         let code = result.ending.exit_code();
         note_in_log(jobs, run, &format!("failed with code {code} right after a restore; trying the checkpoint before"));

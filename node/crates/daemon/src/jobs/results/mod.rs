@@ -2,6 +2,7 @@
 //! `reported.rs` read them, also from other nodes.
 
 pub(crate) mod collect;
+pub(crate) mod imports;
 pub(crate) mod log_times;
 pub(crate) mod logs;
 pub(crate) mod references;

@@ -11,6 +11,7 @@ use proto::{AttemptId, JobId, NodeId};
 use crate::context::unix_ms;
 use crate::jobs::Jobs;
 use crate::jobs::checkpoints::Saving;
+use crate::jobs::results::imports::Imports;
 use crate::jobs::results::tracking::lock;
 use crate::peer_messages::payloads::StorageNotices;
 use crate::peer_requests::{PeerRequest, PeerResponse, ask_within};
@@ -27,6 +28,7 @@ pub(crate) struct Storing {
     /// Locked while files are stored.
     pub(crate) saving: Mutex<Saving>,
     pub(crate) notices: Mutex<StorageNotices>,
+    pub(crate) imports: Mutex<Imports>,
     pub(crate) started: OnceLock<Started>,
     signalled_unix_ms: OnceLock<u64>,
     pub(crate) rank: crate::jobs::rounds::RankNotes,

@@ -4,7 +4,7 @@
 //! While an attempt runs, summaries are written to the log from time to time. The data points stay on this node, which
 //! other nodes ask for them. When the attempt ends, its data points and artifacts are stored in one bundle.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,9 +16,9 @@ use proto::core_io::Run;
 use proto::job::BundleRef;
 use proto::record::{AttemptKey, JobRecord, Record, RecordKey};
 use proto::sweep::trial::is_trial;
-use proto::track::{Tracked, summary_pause};
-use proto::{AttemptId, ContentId, JobId, Manifest, ManifestFile, NodeId};
-use tokio::sync::mpsc;
+use proto::track::{Summary, Tracked, summary_pause};
+use proto::{AttemptId, ContentId, JobId, JobRole, Manifest, ManifestFile, NodeId};
+use tokio::sync::{Notify, mpsc};
 
 use crate::bundle::contents;
 use crate::context::unix_ms;
@@ -27,6 +27,7 @@ use crate::jobs::Jobs;
 use crate::jobs::clients::drafts;
 use crate::jobs::clients::drafts::Drafts;
 use crate::jobs::prepare::attempt_dir;
+use crate::jobs::results::imports;
 use crate::jobs::running::usage;
 use crate::jobs::running::usage::Meter;
 use crate::spawn;
@@ -54,6 +55,8 @@ pub(crate) struct Tracks {
     /// The current summaries. They are not in `live`, because its locks are held while files are read.
     latest: Mutex<BTreeMap<AttemptId, Latest>>,
     pub(crate) drafts: Drafts,
+    /// Signals that the files of the loggers of a trial with a milestone were read.
+    pub(crate) trial_imported: Notify,
 }
 
 /// The current summary of one attempt.
@@ -121,6 +124,11 @@ impl Tracks {
             meter: None,
         };
         lock(&self.live).entry(attempt).or_insert_with(|| Arc::new(Mutex::new(live())));
+    }
+
+    /// Whether the track file of `attempt` is read.
+    pub(super) fn is_followed(&self, attempt: AttemptId) -> bool {
+        lock(&self.live).contains_key(&attempt)
     }
 
     /// Starts to measure the resource usage of `attempt`, whose process runs now.
@@ -214,6 +222,7 @@ impl Tracks {
 
 /// Reads the track files periodically and sends updates to the event loop, until the node shuts down.
 pub(crate) async fn watch(jobs: Arc<Jobs>, loop_inbox: mpsc::UnboundedSender<TaskReport>) {
+    let mut importing = BTreeSet::new();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         jobs.tracks.forget_expired(Instant::now());
@@ -221,6 +230,7 @@ pub(crate) async fn watch(jobs: Arc<Jobs>, loop_inbox: mpsc::UnboundedSender<Tas
         if all.is_empty() {
             continue;
         }
+        imports::start_tasks(&jobs, &mut importing);
         let jobs = jobs.clone();
         let look = move || {
             measure(&jobs, &all);
@@ -347,13 +357,28 @@ pub(crate) fn seal(jobs: &Jobs, run: &Run) -> Result<Option<TrackUpdate>, PackEr
             return Ok(None);
         }
     };
-    let summary = summary.bounded();
+    let summary = bounded_with_objective(&summary, run);
     // Writing, syncing and replicating a file takes longer than a short trial. But an archive has no summary.
     let is_archived = || jobs.archives.is_archived(run, jobs.has_account_of(run));
     let series = series.filter(|_| !is_trial(&run.spec) || !Series::is_complete_in(&summary) || is_archived());
     let files = store_files(jobs, attempt, series.as_deref(), &uploads)?;
     let revision = last.max(last_revision(jobs, attempt)).saturating_add(1);
     Ok(Some(last_update(jobs, attempt, Tracked { revision, summary, files }, tags)))
+}
+
+/// Like [`Summary::bounded`], but the objective of a trial is never among the metrics that do not fit.
+fn bounded_with_objective(summary: &Summary, run: &Run) -> Summary {
+    let mut bounded = summary.bounded();
+    if let JobRole::Trial(trial) = &run.spec.role
+        && let Some((name, _)) = &trial.objective
+        && let Some(objective) = summary.metrics.get(name).filter(|_| !bounded.metrics.contains_key(name))
+    {
+        // It takes the place of the metric with the longest name.
+        let longest = bounded.metrics.keys().max_by_key(|name| name.len()).cloned();
+        bounded.metrics.remove(&longest.unwrap_or_default());
+        bounded.metrics.insert(name.clone(), objective.clone());
+    }
+    bounded
 }
 
 /// Like [`seal`], but fast enough for the event loop. It is for a trial that this daemon has started and that has left
@@ -419,7 +444,6 @@ fn is_part(path: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use proto::GroupId;
-    use proto::track::Summary;
 
     use super::*;
 

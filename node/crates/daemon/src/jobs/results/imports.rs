@@ -1,0 +1,160 @@
+//! Decides when the files of TensorBoard and the CSV logs of an attempt are copied into its track file: while it runs,
+//! before each checkpoint, and at its end. The formats are in [`metrics::LogImporter`].
+
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use blobs::{BlobError, PackError};
+use exec::protocol::LOG_MODE;
+use metrics::{ImportReason, LogImporter, LogPlaces};
+use proto::core_io::Run;
+use proto::sweep::trial::is_trial;
+use proto::workspace::WorkspaceOrigin;
+use proto::{AttemptId, JobRole};
+
+use crate::bundle::read_manifest;
+use crate::context::unix_ms;
+use crate::home::Home;
+use crate::jobs::Jobs;
+use crate::jobs::checkpoints::ended_dir;
+use crate::jobs::prepare::{attempt_dir, checkpoint_dir, work_dir};
+use crate::jobs::results::collect::note_in_log;
+use crate::jobs::results::tracking::{artifacts_dir, lock, track_path};
+use crate::spawn;
+
+/// Interval between two reads. It is shorter for a trial that a scheduler may stop.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const TRIAL_LOOK_EVERY: Duration = Duration::from_millis(250);
+/// The runner notes the start of a process at most this long after the start, in milliseconds.
+const START_DELAY_MAX_MS: u64 = 2_000;
+/// The times of files lag behind the clock by up to this many milliseconds.
+const FILE_CLOCK_LAG_MS: u64 = 10;
+/// The name of the checkpoint directory in paths for users, unless it is in the job's directory.
+const CHECKPOINT_TITLE: &str = "$FNODE_CHECKPOINT_DIR";
+/// A file in the attempt's directory. It survives a restart of the daemon.
+const PRUNED_FILE: &str = "pruned";
+
+/// What this daemon has read of the logs of one attempt.
+pub(crate) struct Imports {
+    importer: LogImporter,
+    /// When this daemon has got the attempt.
+    known_unix_ms: u64,
+    has_ended: bool,
+}
+
+impl Default for Imports {
+    fn default() -> Self {
+        Self { importer: LogImporter::default(), known_unix_ms: unix_ms(), has_ended: false }
+    }
+}
+
+/// A workspace has the logs of many trainings, and a service has none.
+fn has_logs(run: &Run) -> bool {
+    WorkspaceOrigin::of(&run.spec).is_none() && !matches!(run.spec.role, JobRole::Replica { .. })
+}
+
+/// Starts a task for each running attempt that is not in `started` yet. Most empty jobs end before they get one.
+pub(super) fn start_tasks(jobs: &Arc<Jobs>, started: &mut BTreeSet<AttemptId>) {
+    started.retain(|&attempt| jobs.tracks.is_followed(attempt));
+    for run in jobs.running() {
+        if jobs.tracks.is_followed(run.attempt) && started.insert(run.attempt) && has_logs(&run) {
+            spawn::task(keep_importing(jobs.clone(), run));
+        }
+    }
+}
+
+async fn keep_importing(jobs: Arc<Jobs>, run: Arc<Run>) {
+    let has_milestone = matches!(&run.spec.role, JobRole::Trial(trial) if trial.until.is_some());
+    while jobs.tracks.is_followed(run.attempt) {
+        let shared = (jobs.clone(), run.clone());
+        if spawn::blocking(move || while_running(&shared.0, &shared.1, ImportReason::Routine)).await.is_err() {
+            return;
+        }
+        if has_milestone {
+            jobs.tracks.trial_imported.notify_one();
+        }
+        tokio::time::sleep(if has_milestone { TRIAL_LOOK_EVERY } else { LOOK_EVERY }).await;
+    }
+}
+
+/// Completes the track file, which becomes a part of the checkpoint. Blocks.
+pub(crate) fn before_checkpoint(jobs: &Jobs, run: &Run) {
+    while_running(jobs, run, ImportReason::Checkpoint);
+}
+
+fn while_running(jobs: &Jobs, run: &Run, reason: ImportReason) {
+    let started_unix_ms = jobs.storing.of(run.attempt).started.get().map_or(0, |started| started.started_unix_ms);
+    if let Err(error) = import(jobs, run, started_unix_ms, reason) {
+        tracing::debug!(attempt = %run.attempt, %error, "cannot copy the values of the loggers of a job");
+    }
+}
+
+/// Reads the rest of the logs of an attempt that has ended. Blocks.
+///
+/// # Errors
+/// The disk is full. A later call can succeed.
+pub(crate) fn at_end(jobs: &Jobs, run: &Run, started_unix_ms: u64) -> Result<(), PackError> {
+    match import(jobs, run, started_unix_ms, ImportReason::End) {
+        Err(source) if matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+            return Err(
+                BlobError::Io { verb: "write", path: track_path(&jobs.context.home, run.attempt), source }.into()
+            );
+        }
+        Err(error) => note_in_log(jobs, run, &format!("cannot store the values of TensorBoard and CSV logs: {error}")),
+        Ok(()) => {}
+    }
+    Ok(())
+}
+
+fn import(jobs: &Jobs, run: &Run, started_unix_ms: u64, reason: ImportReason) -> io::Result<()> {
+    let (home, storing) = (&jobs.context.home, jobs.storing.of(run.attempt));
+    let mut imports = lock(&storing.imports);
+    // The runner does not know the start of an attempt that it has lost.
+    let noted_unix_ms = storing.started.get().map_or(0, |started| started.started_unix_ms);
+    let started_unix_ms = started_unix_ms.max(noted_unix_ms);
+    if imports.has_ended || started_unix_ms == 0 || !has_logs(run) {
+        return Ok(());
+    }
+    let mut roots = vec![("", work_dir(home, run)), ("$TMPDIR", attempt_dir(home, run.attempt).join("tmp"))];
+    if run.spec.options.checkpoint.is_none() {
+        let aside = Some(ended_dir(home, run)).filter(|dir| dir.exists());
+        roots.push((CHECKPOINT_TITLE, aside.unwrap_or_else(|| checkpoint_dir(home, run))));
+    }
+    let known_unix_ms = if imports.known_unix_ms <= started_unix_ms { imports.known_unix_ms } else { 0 };
+    let bundle = LazyCell::new(|| read_manifest(&jobs.context.blobs, run.spec.bundle?.manifest).ok());
+    let is_submitted = |path: &str| bundle.iter().any(|bundle| bundle.get(path).is_some());
+    // Times cannot tell the files of the node from those that the job has written in its first moment.
+    let is_given = |path: &str, changed_unix_ms: u64| {
+        let has_inputs = run.spec.inputs.is_some() || matches!(run.spec.role, JobRole::Step { .. });
+        changed_unix_ms <= started_unix_ms && (has_inputs || is_submitted(path))
+    };
+    let saves = run.spec.options.checkpoint.as_deref().unwrap_or(CHECKPOINT_TITLE);
+    let is_restored = |path: &str| proto::version::is_within(path, saves) && !is_submitted(path);
+    let places = LogPlaces {
+        track: &track_path(home, run.attempt),
+        track_mode: LOG_MODE,
+        artifacts: &artifacts_dir(home, run.attempt),
+        roots: &roots,
+        since_unix_ms: known_unix_ms
+            .saturating_sub(FILE_CLOCK_LAG_MS)
+            .max(started_unix_ms.saturating_sub(START_DELAY_MAX_MS)),
+        is_given: &is_given,
+        is_restored: &is_restored,
+    };
+    let result = imports.importer.import(&places, reason);
+    imports.has_ended = reason == ImportReason::End && result.is_ok();
+    imports.importer.take_notes().iter().for_each(|note| note_in_log(jobs, run, note));
+    result
+}
+
+/// Records that the node stops this trial for its scheduler. It then counts as completed, like one that ends itself.
+pub(crate) fn note_pruned(home: &Home, run: &Run) -> io::Result<()> {
+    job_files::append_to(&attempt_dir(home, run.attempt).join(PRUNED_FILE), LOG_MODE).map(drop)
+}
+
+pub(crate) fn was_pruned(home: &Home, run: &Run) -> bool {
+    is_trial(&run.spec) && attempt_dir(home, run.attempt).join(PRUNED_FILE).exists()
+}
