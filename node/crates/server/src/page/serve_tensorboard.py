@@ -5,6 +5,7 @@ The web page submits this script as a job. The arguments are the ids of the jobs
 
 from __future__ import annotations
 
+import itertools
 import os
 import pathlib
 import sys
@@ -16,6 +17,7 @@ from foundations import _client
 from foundations._client import query, segment
 from foundations._errors import DaemonError
 from tensorboard import program
+from tensorboard.backend.event_processing.event_file_loader import LegacyEventFileLoader
 from tensorboard.compat.proto.event_pb2 import Event
 from tensorboard.summary.writer.event_file_writer import EventFileWriter
 from werkzeug import serving
@@ -25,6 +27,8 @@ IDLE_MAX_S = 30 * 60
 UPDATE_EVERY_S = 15
 # Maximum number of metrics of each job.
 METRICS_MAX = 500
+# Maximum number of events of each file whose tags one update reads.
+EVENTS_MAX = 5000
 
 
 class Run:
@@ -38,6 +42,8 @@ class Run:
         self.writer = EventFileWriter(str(self.directory))
         self.points_read = {}
         self.contents = {}
+        self.events = {}
+        self.tags = set()
         self.has_ended = False
 
     def get(self, path):
@@ -45,9 +51,7 @@ class Run:
 
     def update(self):
         job = self.get("?current=1")
-        for series in self.get("/series")["series"][:METRICS_MAX]:
-            self.copy_metric(series["key"])
-        self.writer.flush()
+        keys = [series["key"] for series in self.get("/series")["series"]]
         for file in job.get("artifacts", []):
             self.copy_events("artifacts", file["filename"], file["content"])
         if "outputs" in job or (job["state"] == "running" and not job.get("array")):
@@ -56,7 +60,23 @@ class Run:
                     self.follow_events(file["path"], file["size_bytes"], file["attempt"])
                 else:
                     self.copy_events("files", file["path"], file["content"])
+        for key in self.without_tags(keys)[:METRICS_MAX]:
+            self.copy_metric(key)
+        self.writer.flush()
         self.has_ended = job["state"] in ("completed", "failed", "stopped")
+
+    def without_tags(self, keys: list[str]) -> list[str]:
+        """Leaves out the metrics that the node has taken from the event files, which are shown themselves."""
+        for path in self.contents:
+            if path not in self.events:
+                self.events[path] = LegacyEventFileLoader(str(path))
+            for event in itertools.islice(self.events[path].Load(), EVENTS_MAX):
+                for tag in (value.tag for value in event.summary.value):
+                    # The node gives the tags of Keras the names of its history.
+                    self.tags.update([tag, tag[6:], "val_" + tag[6:]] if tag.startswith("epoch_") else [tag])
+        # If another logger has the name, the values of the event files have a prefix.
+        taken = {"tensorboard/" + tag if "tensorboard/" + tag in keys else tag for tag in self.tags}
+        return [key for key in keys if key not in taken]
 
     def copy_metric(self, key):
         series = self.get("/series/{}?after={}".format(segment(key), self.points_read.get(key, 0)))
@@ -129,6 +149,7 @@ def update(runs):
 
 def main():
     os.chdir(os.environ["TMPDIR"])
+    pathlib.Path(".fnode-no-metrics").touch()
     runs = [Run(job_id) for job_id in sys.argv[1:]]
     update(runs)
     board = program.TensorBoard(server_class=Server)
