@@ -395,47 +395,6 @@ class Searches(Driver, test_projects.Nodes):
         self.assertEqual([it["project"] for it in _client.default().request("GET", "/sweeps")["sweeps"]], ["outer"])
 
 
-class Wandb(support.Case):
-    # The calls of the real package that are used.
-    PACKAGE = """
-class Config(dict):
-    def update_locked(self, values, user, _allow_val_change):
-        self.update(values)
-class Run:
-    def log(self, data):
-        print("wandb", len(data))
-    def __enter__(self):
-        return self
-    def __exit__(self, kind, error, traceback):
-        print("failed" if kind else "finished")
-def init(config, mode):
-    global run
-    run = Run()
-    run.config = Config(config, mode=mode)
-    return run
-"""
-
-    def test_the_config_gets_the_parameters_and_the_log_reaches_the_record(self):
-        self.write("wandb.py", self.PACKAGE)
-        self.write("foundations_job_parameters.json", '{"lr": 2}')
-        text = "import wandb\nrun = wandb.init(config={'lr': 1})\n"
-        text += "wandb.log({'loss': run.config['lr'], 'a': dict(run.config), 'image': wandb})"
-        variables = {"FNODE_TRACK": self.path("track"), "FNODE_JOB_ID": "j", "FNODE_OBJECTIVE": "loss"}
-        done = self.script(text, python=("-m", "foundations.wandb_trial"), **variables)
-        self.assertEqual(done.stdout, "wandb 3\n", done.stderr)
-        lines = [json.loads(line)[:4] for line in self.read("track").splitlines()[:3]]
-        self.assertEqual(lines, [["m", "loss", 2, 1], ["m", "a.lr", 2, None], ["m", "a.mode", "disabled", None]])
-
-    def test_nested_defaults_stay_and_a_normal_exit_is_no_failure(self):
-        self.write("wandb.py", self.PACKAGE)
-        self.write("foundations_job_parameters.json", '{"opt": {"name": "adam"}}')
-        text = "import wandb\nwith wandb.init(config={'opt': {'name': 'sgd', 'mom': 0.5}}) as run:\n"
-        text += "    print(run.config['opt'])\n    raise SystemExit(0)\nprint('goes on')"
-        variables = {"FNODE_TRACK": self.path("track"), "FNODE_JOB_ID": "j"}
-        done = self.script(text, python=("-m", "foundations.wandb_trial"), **variables)
-        self.assertEqual(done.stdout, "{'name': 'adam', 'mom': 0.5}\nfinished\n", done.stderr)
-
-
 @tiers.slow
 class Generators(Driver, test_parallel.Parallel):
     SCRIPT = """

@@ -18,7 +18,7 @@ from .._tracking.metrics import log_metrics
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Callable, Dict, Iterable, List, Mapping, Optional, Union
+    from typing import Any, Callable, Dict, Iterable, List, Mapping, Optional, Tuple, Union
 
     # The step, the metrics, and then the best value, the sum and the number of all finite values up to this step.
     Entry = List[Any]
@@ -148,8 +148,7 @@ class Reporter:
         if not self._decision:
             # The value at the milestone stays the result. But the checkpoint may already contain this step.
             _untraced(self._remember, step, metrics)
-            _console.info("The sweep has asked this trial to {}, so it ends now.".format(self._decision))
-            raise SystemExit(0)
+            self._end()
         self.log_earlier(step)
         log_metrics(metrics, step=step)
         _untraced(self._remember, step, metrics)
@@ -158,6 +157,22 @@ class Reporter:
             if self._decision == "pause" and not self._is_stored:
                 _untraced(self._write, self._history, "w")
         return self._decision
+
+    def end_if_decided(self) -> None:
+        """Call this before another logger logs the objective. A trial that calls `report` ends there instead."""
+        if not self._decision and not self._history:
+            self._end()
+
+    def ask_after(self, points: List[Tuple[int, float]]) -> None:
+        """Call this with all points of the objective after another logger has logged one. Each point is one step."""
+        if self._next_step is not None and len(points) >= self._next_step and not self._history:
+            finite = [value for _, value in points if _finite(value) is not None]
+            best = self._better(finite) if finite else None
+            self._ask([len(points), {self._objective: points[-1][1]}, best, sum(finite), len(finite)])
+
+    def _end(self) -> None:
+        _console.info("The sweep has asked this trial to {}, so it ends now.".format(self._decision))
+        raise SystemExit(0)
 
     def finish(self, metrics: Dict[str, Any]) -> None:
         """Logs the metrics that the function of the trial has returned, unless its last report had the same values."""

@@ -52,7 +52,9 @@ class Preloader:
         self.output = b""
         self.packages = {name.partition(".")[0] for name in sys.modules} - {"__main__"}
         self._checked = set(sys.modules)
-        self._directories = [path for path in sys.path if is_installed(path + os.sep) and os.path.isdir(path)]
+        # The directory of this package changes only when the node compiles the `sitecustomize` in it.
+        paths = [path for path in sys.path if path + os.sep != _SDK]
+        self._directories = [path for path in paths if is_installed(path + os.sep) and os.path.isdir(path)]
         self._change_times = self._read_change_times()
         self._children = _children()
 

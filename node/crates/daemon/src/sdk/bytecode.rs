@@ -31,10 +31,10 @@ impl Compiler {
 
     /// The path and the content of the compiled file for the module at `path`, such as `foundations/tune.py`.
     pub(super) fn compile(&mut self, path: &str, source: &[u8]) -> io::Result<(String, Vec<u8>)> {
-        let (dir, module) = path.trim_end_matches(".py").rsplit_once('/').ok_or(io::ErrorKind::InvalidInput)?;
+        let (dir, module) = path.trim_end_matches(".py").split_at(path.rfind('/').map_or(0, |at| at + 1));
         let (input, _) = self.pipes.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
         input.write_all(&[format!("{}\n", source.len()).as_bytes(), source].concat())?;
-        Ok((format!("{dir}/__pycache__/{module}.{}.pyc", self.tag), self.receive()?))
+        Ok((format!("{dir}__pycache__/{module}.{}.pyc", self.tag), self.receive()?))
     }
 
     fn receive(&mut self) -> io::Result<Vec<u8>> {

@@ -27,8 +27,12 @@ use exec::file_stats::{self, FileStat, FileStats};
 #[include = "foundations_production/*"]
 #[include = "hydra_plugins/*"]
 #[include = "lab_client/*"]
+#[include = "sitecustomize.py"]
 #[exclude = "*.pyc"]
 struct Package;
+
+/// Connects W&B in the processes of jobs. It is not installed with the package, because it would replace a user's own.
+const STARTUP_MODULE: &str = "sitecustomize.py";
 
 /// Time for which a check of the package is valid for new jobs. A check takes a millisecond or more.
 const CHECKED_FOR: Duration = Duration::from_millis(100);
@@ -198,7 +202,7 @@ fn write_read_only(path: &Path, bytes: &[u8]) -> io::Result<fs::File> {
 /// The I/O error.
 pub fn write_to(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut written = Vec::new();
-    for name in Package::iter() {
+    for name in Package::iter().filter(|name| name != STARTUP_MODULE) {
         let path = dir.join(name.as_ref());
         if let Some(parent) = path.parent() {
             std::fs::create_dir_all(parent)?;

@@ -1,0 +1,67 @@
+"""Python imports this module at its start in every process of a job, because the node adds it to ``PYTHONPATH``.
+
+It only waits for the import of a logger, which `foundations._loggers` then connects to the job. Every process pays for
+this module, so it imports nothing that Python has not loaded yet. It is not installed with the package.
+"""
+
+import os
+import sys
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from typing import Any
+
+# The modules of loggers, and the modules of `foundations._loggers` that connect them.
+_CONNECTORS = {
+    "wandb": "wandb_calls",
+    "tensorboard.summary.writer.record_writer": "event_files",
+    "tensorboardX.record_writer": "event_files",
+}
+
+
+class _LoggerFinder:
+    def find_spec(self, name: str, path: "Any" = None, target: "Any" = None) -> "Any":
+        if name not in _CONNECTORS:
+            return None
+        finders: Any = sys.meta_path
+        others = [it for it in finders[finders.index(self) + 1 :] if hasattr(it, "find_spec")]
+        spec = next(filter(None, (finder.find_spec(name, path, target) for finder in others)), None)
+        # The directory `wandb` of a project has no code.
+        if spec is not None and spec.origin is not None and hasattr(spec.loader, "exec_module"):
+            spec.loader = _LoggerLoader(spec.loader)
+        return spec
+
+
+class _LoggerLoader:
+    def __init__(self, loader: "Any") -> None:
+        self._loader = loader
+
+    def exec_module(self, module: "Any") -> None:
+        name = module.__name__
+        module.__loader__ = module.__spec__.loader = self._loader
+        self._loader.exec_module(module)
+        try:
+            __import__("foundations._loggers." + _CONNECTORS[name], fromlist=["connect"]).connect(module)
+        except Exception as error:
+            # The project may have a module `foundations` of its own.
+            sys.stderr.write(f"fnode: {name} is not connected to the job: {error!r}\n")
+
+    def __getattr__(self, name: str) -> "Any":
+        return getattr(object.__getattribute__(self, "_loader"), name)
+
+
+def _run_hidden_module() -> None:
+    """Runs the `sitecustomize` of the Python installation, which this one hides."""
+    here = os.path.dirname(os.path.abspath(__file__))
+    paths = [os.path.abspath(path) for path in sys.path]
+    later = sys.path[len(paths) - paths[::-1].index(here) :] if here in paths else []
+    spec = sys.modules["_frozen_importlib_external"].PathFinder.find_spec("sitecustomize", later)
+    if spec is not None and spec.origin is not None:
+        module = sys.modules["sitecustomize"] = sys.modules["_frozen_importlib"].module_from_spec(spec)
+        spec.loader.exec_module(module)
+
+
+# A server for warm starts imports the packages for its jobs.
+if "FNODE_TRACK" in os.environ or "FNODE_WARM_SERVER" in os.environ:
+    sys.meta_path.insert(0, _LoggerFinder())
+_run_hidden_module()
