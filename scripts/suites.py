@@ -264,6 +264,21 @@ def client_tests(is_thorough):
     yield with_nodes("HTTP API, random requests", fuzz, ["install schemathesis"], tier=THOROUGH)
 
 
+def logger_tests():
+    """Programs that log to TensorBoard, W&B or a CSV file."""
+    yield from modules_of("node/tests/loggers", "loggers", ["tables"])
+    yield tool("loggers", tier=THOROUGH, needs=("install training",))
+    yield tool("keras", tier=THOROUGH)
+    environments = {"tensorboard": "science", "wandb": "training", "torch": "training", "keras": "keras"}
+    for name, environment in environments.items():
+        command = [TARGET / environment / "bin" / "python", "-B", "-m", "unittest", "-v", f"with_{name}"]
+        more = {"tier": GATE if name == "tensorboard" else THOROUGH, "directory": "node/tests/loggers"}
+        if environment == "training":
+            yield with_nodes(f"loggers, {name}", command, ["install loggers"], {"PYTHONPATH": TARGET / "loggers"}, **more)
+        else:
+            yield with_nodes(f"loggers, {name}", command, [f"install {environment}"], **more)
+
+
 def training_tests():
     """The files and checkpoints of jobs. Only the thorough run installs torch, which takes 7 GB."""
     yield from modules_of("node/tests/training", "training", ["checkpoints", "files", "ranks"])
@@ -330,6 +345,7 @@ def all_steps(tier):
         *web_tests(),
         *client_tests(tier == THOROUGH),
         *training_tests(),
+        *logger_tests(),
         *modules_of("node/tests/data", "data", ["erase", "backup"]),
         *environment_tests(),
         *python_tests_without_a_node(),

@@ -1,0 +1,95 @@
+"""CSV logs become metrics. These tests need no package; `with_torch.py` and `with_keras.py` have the real writers."""
+
+import json
+import os
+import pathlib
+import signal
+
+from logger_case import LoggerCase
+
+
+class Tables(LoggerCase):
+    def test_a_log_that_gets_a_column_is_read_once_while_the_job_runs(self):
+        job = self.begin("""
+            os.makedirs("logs/version_0")
+            def write(name, mode, text):
+                with open("logs/version_0/" + name, mode) as file:
+                    file.write(text)
+            write("hparams.yaml", "w", "rate: 0.1\\nnet:\\n  wide: true\\nf: !!python/name:torch.relu ''\\n")
+            write("metrics.csv", "w", "loss,step\\r\\n3.5,0\\r\\n2.5,1\\r\\n1.")
+            gate("more")
+            write("metrics.csv", "w", "loss,step,val_loss\\r\\n3.5,0,\\r\\n2.5,1,\\r\\n1.5,2,\\r\\n,2,7\\r\\n")
+        """)
+        self.until("two points", lambda: self.curves(job) == {"loss": [(0, 3.5), (1, 2.5)]})
+        self.open_gate("more")
+        self.assertEqual(self.curves(self.completed(job)), {"loss": [(0, 3.5), (1, 2.5), (2, 1.5)], "val_loss": [(2, 7)]})
+        self.assertEqual(self.params(job), {"rate": 0.1, "net/wide": True})
+        self.assertIn(job, self.ok("jobs", "--json", "--where", "metric:val_loss > 6 and param:rate = 0.1"))
+
+    def test_damage_costs_its_own_rows(self):
+        job = self.completed(self.submit(r"""printf 'epoch;loss\n0;4\n1;"3\n\xff\0\n2;2;9\n3;1\n4;0.' > fit.log"""))
+        self.assertEqual(self.curves(job), {"loss": [(0, 4), (3, 1)]})
+        self.assertIn("fit.log is cut off or damaged", self.ok("logs", job))
+
+    def test_data_and_submitted_logs_are_no_metrics(self):
+        self.write("old/metrics.csv", "loss,step\n9,0\n")
+        self.write("history.csv", "epoch,loss\n0,9\n")
+        script = r"printf 'epoch,volts\n0,1\n' > eeg.csv; printf 'epoch,phase,loss\n0,val,1\n' > phases.csv"
+        script += "; mkdir -p other/a; touch other/.fnode-no-metrics; cp history.csv other/a"
+        job = self.completed(self.submit(script))
+        self.assertEqual((self.curves(job), self.ok("logs", job)), ({}, ""))
+
+    def test_a_submitted_log_that_the_job_writes_again_is_its_own(self):
+        self.write("history.csv", "epoch,loss\n0,9\n")
+        job = self.submit(r"printf 'epoch,acc\n0,1\n' > z.csv; gate more; printf 'epoch,loss\n0,9\n' > history.csv")
+        self.until("a point", lambda: self.curves(job))
+        self.open_gate("more")
+        self.assertEqual(self.curves(self.completed(job)), {"acc": [(0, 1)], "loss": [(0, 9)]})
+
+    def test_a_log_from_the_checkpoint_goes_on(self):
+        first = r"printf 'epoch,loss\n0,9\n1,8\n2,7\n' > $C/fit.log; echo 1 > $C/model; exit 1"
+        job = self.submit(rf"[ -e $C/model ] || {{ {first}; }}; printf '2,6\n3,5\n' >> $C/fit.log", "--retries", "1")
+        self.assertEqual(self.curves(self.completed(job)), {"loss": [(0, 9), (1, 8), (2, 6), (3, 5)]})
+
+    def test_a_copied_log_and_a_value_of_the_package_appear_once(self):
+        job = self.train("""
+            import foundations, shutil
+            with open("history.csv", "w") as file:
+                file.write("epoch,loss\\n")
+                for epoch in (1, 2, 3):
+                    file.write(f"{epoch},{1 / epoch}\\n")
+                    foundations.log_metric("loss", 1 / epoch)
+            shutil.copy("history.csv", os.environ["FNODE_CHECKPOINT_DIR"])
+        """)
+        self.assertEqual(self.curves(job), {"loss": [(1, 1), (2, 1 / 2), (3, 1 / 3)]})
+
+    def test_a_new_daemon_goes_on_where_the_last_one_was(self):
+        job = self.submit(r"printf 'epoch,loss\n0,2\n' > a.csv; gate more; printf '1,1\n' >> a.csv")
+        self.until("a point", lambda: self.curves(job))
+        words = {pid: pathlib.Path(f"/proc/{pid}/cmdline") for pid in self.lab.processes("a")}
+        (daemon,) = (pid for pid, path in words.items() if path.exists() and b"\0start\0" in path.read_bytes())
+        os.kill(daemon, signal.SIGKILL)
+        self.until("the end of the daemon", lambda: daemon not in self.lab.processes("a"))
+        self.lab.restart("a")
+        self.open_gate("more")
+        self.assertEqual(self.curves(self.completed(job)), {"loss": [(0, 2), (1, 1)]})
+
+    def test_a_sweep_stops_bad_trials_and_finds_its_objective_among_many_metrics(self):
+        self.script("""
+            import sys
+            x, many = float(sys.argv[1]), [f"m{number}" for number in range(1500)]
+            with open("history.csv", "w", buffering=1) as file:
+                print("epoch", "val/all/loss", *many, sep=",", file=file)
+                for epoch in range(2):
+                    print(epoch, x, *[1] * len(many), sep=",", file=file)
+            if x > 1:
+                gate("never")
+            # A trial that has ended cannot report.
+            while '"reports":[{' not in os.popen("$FNODE_BIN sweep trials $FNODE_SWEEP --json | tr -d ' \\n'").read():
+                time.sleep(0.1)
+        """)
+        definition = {"command": ["python3", "train.py", "${x}"], "method": "grid", "parameters": {"x": [1, 2]}}
+        definition.update(metric="val/all/loss", max_concurrent=1, early_terminate={"type": "hyperband", "min_iter": 1})
+        trials = self.sweep(definition)
+        found = [(trial["state"], trial["value"]) for trial in trials]
+        self.assertEqual(found, [("completed", 1), ("pruned", 2)], json.dumps(trials))

@@ -1,0 +1,69 @@
+"""Event files of the package tensorboard become metrics. It runs with the Python of `scripts/test-tools science`."""
+
+from logger_case import LoggerCase
+
+WRITER = """
+            import glob, shutil
+            from tensorboard.compat.proto.event_pb2 import Event
+            from tensorboard.summary.writer.event_file_writer import EventFileWriter
+            def log(writer, step, value):
+                summary = {"value": [{"tag": "loss", "simple_value": value}]}
+                writer.add_event(Event(step=step, wall_time=time.time(), summary=summary))
+"""
+
+
+class EventFiles(LoggerCase):
+    def test_values_arrive_while_the_job_runs_also_from_outside_of_its_directory(self):
+        job = self.begin(f"""{WRITER}
+            train, val = EventFileWriter("runs/train"), EventFileWriter(os.environ["GATES"] + "/runs/train/../val")
+            log(val, 5, 0.2)
+            gate("more")
+            log(val, 6, 0.1)
+            val.close()
+        """)
+        self.until("a point", lambda: self.curves(job) == {"loss": [(5, 0.2)]})
+        self.open_gate("more")
+        self.assertEqual(self.curves(self.completed(job)), {"loss": [(5, 0.2), (6, 0.1)]})
+
+    def test_damage_costs_its_own_records(self):
+        job = self.train(f"""{WRITER}
+            from tensorboard.summary.writer.record_writer import RecordWriter
+            import io
+            def record(step):
+                writer, file = EventFileWriter.__new__(EventFileWriter), io.BytesIO()
+                writer._async_writer = RecordWriter(file)
+                log(writer, step, step)
+                return file.getvalue()
+            wrong_value, wrong_length = record(2)[:-5] + b"x" + record(2)[-4:], b"\\xff" + record(4)[1:]
+            parts = [record(1), wrong_value, record(3), wrong_length, bytes(5000), record(5), record(6)[:20], record(7)]
+            with open("events.out.tfevents.1.host", "wb") as file:
+                file.write(b"".join(parts) + record(8)[:-1])
+        """)
+        self.assertEqual(self.curves(job), {"loss": [(1, 1), (3, 3), (5, 5), (7, 7)]})
+        self.assertEqual(self.ok("logs", job).count("is cut off or damaged"), 1)
+
+    def test_copies_and_files_from_before_the_job_add_nothing(self):
+        job = self.train(f"""{WRITER}
+            from unittest import mock
+            with mock.patch("time.time", lambda: 1.7e9):
+                cloned = EventFileWriter("cloned")
+            own = EventFileWriter("runs")
+            log(cloned, 0, 9), log(own, 0, 1)
+            cloned.close(), own.close()
+            shutil.copytree("runs", "results")
+        """)
+        self.assertEqual(self.curves(job), {"loss": [(0, 1)]})
+        self.assertRegex(self.ok("logs", job), "cloned/events.* was written before this job")
+
+    def test_a_job_that_continues_from_its_checkpoint_has_one_curve(self):
+        script = f"""{WRITER}
+            is_resumed = os.path.exists("out/model")
+            writer = EventFileWriter("out/runs/" + ("second" if is_resumed else "first"))
+            for step in (2, 3) if is_resumed else (0, 1, 2):
+                log(writer, step, 20 if is_resumed else 10)
+            writer.close()
+            open("out/model", "w").write(str(is_resumed))
+            raise SystemExit(0 if is_resumed else 1)
+        """
+        job = self.train(script, "--checkpoint", "out", "--retries", "1")
+        self.assertEqual(self.curves(job), {"loss": [(0, 10), (1, 10), (2, 20), (3, 20)]})

@@ -1,0 +1,170 @@
+"""Scripts for W&B log to their job. It needs the packages of `scripts/test-tools loggers`. Nothing reaches W&B."""
+
+import csv
+import json
+
+from logger_case import LoggerCase
+
+EVERYTHING = """
+    import argparse, tempfile, numpy, wandb
+    wandb.login()
+    with wandb.init(project="p", config=argparse.Namespace(lr=0.1, opt={"name": "adam"})) as run:
+        wandb.config.update({"layers": [2, 3]})
+        run.config.seed = 7
+        wandb.log({"loss": numpy.float32(3)}, commit=False)
+        wandb.log({"val": {"acc": 0.5}})
+        run.log({"loss": 2, "sample": wandb.Image(numpy.zeros((4, 4), "uint8"))})
+        wandb.log({"loss": 1, "table": wandb.Table(["a", "b"], [[1, "x,y"]])}, step=10)
+        run.define_metric("test/*", step_metric="epoch")
+        wandb.log({"test/loss": 5}, commit=False)
+        wandb.log({"epoch": 4})
+        run.summary["best"] = 0.9
+        wandb.summary.update({"loss": 1})
+        assert run.summary["best"] == 0.9 and run.step == 11, run.step
+        open(os.path.join(run.dir, "model.txt"), "w").write("weights")
+        path = os.path.join(tempfile.mkdtemp(), "last.txt")
+        open(path, "w").write("early")
+        wandb.save(path)
+        open(path, "w").write("late")
+    assert wandb.run is None
+"""
+TRAINER = """
+    import wandb
+    wandb.init(config={"lr": 0.5, "opt": {"name": "sgd", "momentum": 0.9}})
+    assert wandb.config.opt == {"name": "adam", "momentum": 0.9}
+    wandb.log({"loss": wandb.config.lr})
+    open(os.path.join(wandb.run.dir, "model.txt"), "w").write(__file__)
+"""
+
+
+class Calls(LoggerCase):
+    def assert_everything(self, job):
+        curves = {"loss": [(0, 3), (1, 2), (10, 1)], "val.acc": [(0, 0.5)], "test/loss": [(4, 5)]}
+        self.assertEqual(self.curves(job), {**curves, "epoch": [(10, 4)], "best": [(10, 0.9)]})
+        self.assertEqual(self.params(job), {"lr": 0.1, "opt.name": "adam", "layers": [2, 3], "seed": 7})
+        self.assertEqual(self.artifacts(job), ["last.txt", "media/sample/step_1.png", "media/table/step_10.csv"])
+        files = self.get(job)
+        self.assertEqual([path.read_text() for path in files.glob("wandb/*run-*/files/model.txt")], ["weights"])
+        self.assertEqual(self.artifact(job, "last.txt"), b"late")
+        rows = csv.reader(self.artifact(job, "media/table/step_10.csv").decode().splitlines())
+        self.assertEqual(list(rows), [["a", "b"], ["1", "x,y"]])
+        self.assertNotRegex(self.ok("logs", job), "not stored|not connected|PYTHONPATH")
+        return files
+
+    def test_without_an_account(self):
+        self.assertEqual(list(self.assert_everything(self.train(EVERYTHING)).rglob("*.wandb")), [])
+
+    def test_the_real_package_keeps_its_own_record(self):
+        files = self.assert_everything(self.train(EVERYTHING, "--env=WANDB_MODE=offline"))
+        (record,) = files.rglob("*.wandb")
+        self.assertIn(b"test/loss", record.read_bytes())
+
+    def test_an_account_is_recognized(self):
+        self.train("""
+            from foundations._loggers.wandb_account import needs_missing_account as is_missing
+            assert is_missing({}) and is_missing({"mode": "online"}) and not is_missing({"settings": {"api_key": "k"}})
+            open(os.path.expanduser("~/.netrc"), "w").write("machine localhost:1 login user password made-up")
+            os.chmod(os.path.expanduser("~/.netrc"), 0o600)
+            assert is_missing({})
+            os.environ["WANDB_BASE_URL"] = "http://localhost:1"
+            assert not is_missing({})
+            os.environ.update(WANDB_BASE_URL="", WANDB_API_KEY="made-up")
+            assert not is_missing({})
+        """)
+
+    def test_a_process_that_is_not_connected_is_named(self):
+        command = """PYTHONPATH=${PYTHONPATH%:*} WANDB_MODE=offline python3 train.py"""
+        job = self.train("import wandb\nwandb.init().finish()", command=command)
+        self.assertIn("its Python had another PYTHONPATH", self.ok("logs", job))
+
+    def test_runs_ranks_and_child_processes_are_not_mixed(self):
+        job = self.train("""
+            import multiprocessing, wandb
+            def child(run):
+                run.log({"child": 1})
+            def rank():
+                os.environ["RANK"] = "1"
+                wandb.init(config={"seed": 1}).log({"loss": 7})
+            if __name__ == "__main__":
+                for fold in (1, 2):
+                    run = wandb.init(config={"seed": 0})
+                    run.log({"loss": fold})
+                    artifact = wandb.Artifact("net", "model")
+                    with artifact.new_file("weights") as file:
+                        file.write(str(fold))
+                    run.log_artifact(artifact)
+                    artifact.wait()
+                    if fold == 1:
+                        run.finish()
+                for target, args in ((child, [run]), (rank, [])):
+                    process = multiprocessing.get_context("spawn").Process(target=target, args=args)
+                    process.start(), process.join()
+        """)
+        curves = {"loss/1": [(0, 1)], "loss": [(0, 2)], "rank1/loss": [(0, 7)], "child": [(1, 1)]}
+        self.assertEqual((self.curves(job), self.params(job)), (curves, {"seed": 0}))
+        self.assertEqual(self.artifact(job, "net/weights"), b"2")
+
+    def test_counted_steps_go_on_after_a_checkpoint(self):
+        script = """
+            import wandb
+            path = os.environ["FNODE_CHECKPOINT_DIR"] + "/model"
+            is_resumed = os.path.exists(path)
+            wandb.init()
+            for loss in (3, 4) if is_resumed else (1, 2):
+                wandb.log({"loss": loss})
+            time.sleep(0.02)
+            open(path, "w").write(str(loss))
+            raise SystemExit(0 if is_resumed else 1)
+        """
+        self.assertEqual(self.curves(self.train(script, "--retries", "1")), {"loss": [(0, 1), (1, 2), (2, 3), (3, 4)]})
+
+
+class Sweeps(LoggerCase):
+    def test_every_way_to_start_python_is_connected(self):
+        self.script("import os\nos.makedirs('run')\nos.chdir('run')\nimport trainer", "main.py")
+        self.script(TRAINER, "trainer.py")
+        parameters = {"lr": [0.1], "opt": {"parameters": {"name": "adam"}}}
+        for command, *options in (
+            ("python3 main.py",),
+            ("python3 main.py", "--warm"),
+            ("python3 trainer.py",),
+            ("python3 -u trainer.py", "--env=WANDB_MODE=disabled"),
+            ("python3 -m trainer",),
+            ("env OMP_NUM_THREADS=1 python3 trainer.py",),
+        ):
+            with self.subTest(command):
+                definition = {"command": command.split(), "method": "grid", "metric": "loss", "parameters": parameters}
+                (trial,) = self.sweep(definition, *options)
+                self.assertEqual((trial["state"], trial["value"]), ("completed", 0.1), self.ok("logs", trial["job"]))
+                self.ok("job", "get", trial["job"], "--to", to := self.lab.base / "got" / trial["job"])
+                (model,) = to.rglob("model.txt")
+                self.assertRegex(model.read_text(), "^/.*/trainer.py$")
+
+    def test_trials_of_a_function_are_connected(self):
+        job = self.train("""
+            import foundations
+            def train():
+                import wandb
+                wandb.init(config={"lr": 0.5})
+                for epoch in (1, 2):
+                    wandb.log({"loss": wandb.config.lr / epoch})
+                return wandb.config.lr / 2
+            if __name__ == "__main__":
+                sweep = foundations.sweep(train, {"lr": [0.1]}, search="grid", objective="loss", env=ENV)
+                print(sweep.wait().trials()[0].job.job_name())
+        """.replace("ENV", repr(dict(variable.split("=", 2)[1:] for variable in self.variables))))
+        self.assertEqual(self.curves(self.lines(job)[-1]), {"loss": [(0, 0.1), (1, 0.05)]})
+
+    def test_a_bad_trial_ends_after_its_milestone(self):
+        self.script("""
+            import wandb
+            with wandb.init() as run:
+                for epoch in range(1, 4):
+                    run.log({"loss": run.config.x + 1 / epoch}, step=100 * epoch)
+        """)
+        definition = {"command": ["python3", "-u", "train.py"], "method": "grid", "parameters": {"x": [1, 2]}}
+        definition.update(metric="loss", max_concurrent=1, early_terminate={"type": "hyperband", "min_iter": 2})
+        trials = self.sweep(definition)
+        found = [(trial["state"], trial["step"], trial["value"]) for trial in trials]
+        self.assertEqual(found, [("completed", 300, 1 + 1 / 3), ("pruned", 200, 2.5)], json.dumps(trials))
+        self.assertNotIn("Traceback", self.ok("logs", trials[1]["job"]))
