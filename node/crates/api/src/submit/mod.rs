@@ -4,9 +4,9 @@
 mod editing;
 mod fields;
 mod gpus;
+pub mod laptop;
 mod nodes;
 mod rerun;
-pub mod laptop;
 mod saving;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -15,7 +15,7 @@ const PORTS: &str = "lab-port";
 /// Tells the cluster about the port of this node, if that has changed since the last start.
 pub(crate) async fn announce(node: NodeHandle, address: Option<LabAddress>) {
     let me = node.me().to_string();
-    let port = address.map(|LabAddress { url, fingerprint }| LabPort { node: me.clone(), url, fingerprint });
+    let port = address.map(|LabAddress { url, fingerprint, .. }| LabPort { node: me.clone(), url, fingerprint });
     let text = port.and_then(|port| serde_json::to_string(&port).ok());
     if node.document(PORTS, &me).is_ok_and(|known| known != text)
         && let Err(error) = node.write_document(PORTS, &me, text).await
