@@ -77,6 +77,12 @@ class Calls(LoggerCase):
         job = self.train("import wandb\nwandb.init().finish()", command=command)
         self.assertIn("its Python had another PYTHONPATH", self.ok("logs", job))
 
+    def test_an_environment_of_the_node_is_connected_without_its_python_path(self):
+        self.write("requirements.txt", "# W&B comes from the path of the test.\npip\n")
+        command = """PYTHONPATH=.:${PYTHONPATH%:*} python3 train.py"""
+        job = self.train("import wandb\nwandb.init().log({'loss': 2})", command=command)
+        self.assertEqual(self.curves(job), {"loss": [(0, 2)]})
+
     def test_runs_ranks_and_child_processes_are_not_mixed(self):
         job = self.train("""
             import multiprocessing, wandb

@@ -19,6 +19,9 @@ const ASK: &str = "import site\nprint('\\n'.join(site.getsitepackages() + \
                    ([site.getusersitepackages()] if site.ENABLE_USER_SITE else [])))";
 /// Each interpreter of the environment reads this file at startup. Packages in the environment itself have priority.
 pub(super) const PATH_FILE: &str = "fnode_node.pth";
+/// Its last line, for scripts that replace `PYTHONPATH`. The entry comes first, because Debian has a `sitecustomize` too.
+pub(super) const ADD_SDK: &str =
+    "import os, sys; sys.path[:0] = {os.environ.get('FNODE_SDK') or sys.path[0]} - set(sys.path)\n";
 /// Permissions of the file. Jobs of all users must be able to read it.
 const FILE_MODE: u32 = 0o644;
 
@@ -73,19 +76,21 @@ impl Below {
         let text = String::from_utf8_lossy(requirements).replace('_', "-").to_lowercase();
         text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#') || known.contains(line))
     }
+}
 
-    /// Makes the packages available in the virtual environment `venv`, which may belong to another user.
-    pub(super) fn add_to_venv(&self, venv: &Path) -> std::io::Result<()> {
-        let text: String = self.directories.iter().map(|path| format!("{}\n", path.display())).collect();
-        let venv = JobDirectory::open(venv)?;
-        for python in venv.names(Path::new("lib"))? {
-            let packages = Path::new("lib").join(python).join("site-packages");
-            if venv.metadata(&packages).is_ok_and(|found| found.is_dir()) {
-                venv.create(&packages.join(PATH_FILE), FILE_MODE)?.write_all(text.as_bytes())?;
-            }
+/// Makes the packages `below` and the node's own package available in the virtual environment `venv`, which may belong
+/// to another user.
+pub(super) fn add_to_venv(below: Option<&Below>, venv: &Path) -> std::io::Result<()> {
+    let directories = below.iter().flat_map(|below| &below.directories);
+    let text: String = directories.map(|path| format!("{}\n", path.display())).chain([ADD_SDK.to_owned()]).collect();
+    let venv = JobDirectory::open(venv)?;
+    for python in venv.names(Path::new("lib")).unwrap_or_default() {
+        let packages = Path::new("lib").join(python).join("site-packages");
+        if venv.metadata(&packages).is_ok_and(|found| found.is_dir()) {
+            venv.create(&packages.join(PATH_FILE), FILE_MODE)?.write_all(text.as_bytes())?;
         }
-        Ok(())
     }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -167,8 +167,7 @@ impl Build {
     }
 
     fn add_base_packages(&self, venv: &Path) -> Result<(), EnvironmentError> {
-        let put = self.below.as_ref().map_or(Ok(()), |below| below.add_to_venv(venv));
-        put.map_err(|error| EnvironmentError::io(venv, &error))
+        super::below::add_to_venv(self.below.as_ref(), venv).map_err(|error| EnvironmentError::io(venv, &error))
     }
 
     pub(super) fn command(&self, program: &Path) -> Command {

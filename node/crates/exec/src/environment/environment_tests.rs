@@ -248,9 +248,10 @@ async fn a_layered_environment_uses_the_packages_of_the_node_and_its_key_depends
     let layered = EnvironmentRequest { is_layered: true, ..wanted("a") };
     let built = lab.environments.ensure(&layered, &log).await.unwrap().unwrap();
     let seen = fs::read_to_string(built.root.join("lib/python3.11/site-packages/fnode_node.pth")).unwrap();
-    assert_eq!(seen.trim(), site.display().to_string());
+    assert_eq!(seen, format!("{}\n{}", site.display(), super::below::ADD_SDK));
     let exact = lab.environments.ensure(&wanted("a"), &log).await.unwrap().unwrap();
-    assert!(!exact.root.join("lib/python3.11/site-packages/fnode_node.pth").exists());
+    let seen = fs::read_to_string(exact.root.join("lib/python3.11/site-packages/fnode_node.pth")).unwrap();
+    assert_eq!(seen, super::below::ADD_SDK);
     assert_eq!(lab.environments.ensure(&layered, &log).await.unwrap().unwrap().id, built.id);
     fs::rename(site.join("torch-2.0.dist-info"), site.join("torch-2.1.dist-info")).unwrap();
     assert_ne!(lab.environments.ensure(&layered, &log).await.unwrap().unwrap().id, built.id);

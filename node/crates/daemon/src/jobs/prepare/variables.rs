@@ -78,6 +78,7 @@ pub(crate) fn variables(
     let given = env.remove("PYTHONPATH").unwrap_or_default();
     let sdk = jobs.programs.sdk.as_ref().map(|sdk| sdk.path());
     super::warm::add_variables(spec, sdk, &mut env);
+    env.extend(sdk.map(|sdk| ("FNODE_SDK".to_owned(), text(sdk))));
     let path = python_path(&given, work, sdk);
     if !path.is_empty() {
         env.insert("PYTHONPATH".to_owned(), path);
