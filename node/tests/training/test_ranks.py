@@ -67,7 +67,7 @@ class Rounds(RanksCase):
         for victim in (1, 0):
             job = self.submit(script, *TWO, *(word for name in "bcd" for word in ("--node", name)))
             nodes = self.ranks(job)
-            self.until("the second save", lambda: self.saved(job) == 2)
+            self.until("the second save", lambda job=job: self.saved(job) == 2)
             self.copied(job)
             self.lab.kill(nodes[victim])
             self.open_gate("end")
