@@ -26,10 +26,10 @@ const NEAR_STEP: u64 = 16 << 20;
 /// The value in [`GroupSpec::near`] for a node that is chosen whenever the job fits there.
 pub(crate) const PREFERRED: ByteSize = ByteSize(u64::MAX);
 
-/// The score of a node; the smallest is the best. In this order: preferred, a GPU that is shared already,
-/// faster GPUs, no unused GPU, more input already
-/// there, low load in steps of 25%, the bundle already there, exact load, this node itself, rendezvous rank.
-type NodeScore = (bool, Reverse<(bool, u64)>, bool, Reverse<u64>, u64, bool, u64, bool, Reverse<[u8; 32]>);
+/// The score of a node; the smallest is the best. In this order: preferred, a GPU that is shared already, faster
+/// GPUs in steps of 19%, no unused GPU, more input already there, fewer free GPUs, low load in steps of 25%, the bundle
+/// already there, exact load, this node itself, rendezvous rank.
+type NodeScore = (bool, Reverse<(bool, u32)>, bool, Reverse<u64>, (usize, u64), bool, u64, bool, Reverse<[u8; 32]>);
 
 /// The nodes where one more job of a group fits, the best first.
 pub(crate) struct Candidates<'a> {
@@ -136,8 +136,13 @@ fn score(group: GroupId, spec: &GroupSpec, node: NodeId, seen: &NodeView, used: 
     let wastes_gpu = spec.requirement.gpus == 0 && !seen.capacity.gpus.is_empty();
     let rank = Reverse(rank(group, node));
     let is_other = spec.near.get(&node) != Some(&PREFERRED);
-    let gpus = Reverse((seen.capacity.fills_shared_gpu(&spec.requirement, used), gflops));
-    (is_other, gpus, wastes_gpu, Reverse(near), load_milli / 250, !has_bundle, load_milli, node != me, rank)
+    // Equal cards never measure exactly the same.
+    let speed = u128::from(gflops).saturating_pow(4).checked_ilog2().unwrap_or(0);
+    let gpus = Reverse((seen.capacity.fills_shared_gpu(&spec.requirement, used), speed));
+    // Small jobs fill one node first, so that whole nodes stay free for large ones.
+    let free_gpus = seen.capacity.gpus.len().saturating_sub(used.cards().len());
+    let load = (if spec.requirement.gpus == 0 { 0 } else { free_gpus }, load_milli / 250);
+    (is_other, gpus, wastes_gpu, Reverse(near), load, !has_bundle, load_milli, node != me, rank)
 }
 
 #[cfg(test)]
@@ -194,6 +199,16 @@ mod tests {
         assert_eq!(places(&wants, &view, 9), [TWO, THREE, THREE, TWO]);
         wants.requirement.gpus = 2;
         assert_eq!(places(&wants, &view, 9), [THREE, TWO]);
+    }
+
+    #[test]
+    fn small_gpu_jobs_fill_one_node_before_they_use_an_equal_one() {
+        let mut view = view(&[TWO, THREE]);
+        with_gpus(&mut view, TWO, &[19_400; 3]);
+        with_gpus(&mut view, THREE, &[19_300; 2]);
+        let mut wants = spec(1_000);
+        wants.requirement.gpus = 1;
+        assert_eq!(places(&wants, &view, 9), [THREE, THREE, TWO, TWO, TWO]);
     }
 
     #[test]
