@@ -443,7 +443,9 @@ fn attempts(job: &JobRecord, names: &Names) -> Vec<AttemptInfo> {
 fn rank(key: &AttemptKey, attempt: &AttemptRecord, names: &Names) -> RankInfo {
     let ending = attempt.finished.as_ref().map(|finished| finished.ending.clone()).or(attempt.lost.map(Ending::Lost));
     let info = |ending: Ending| match ending {
-        Ending::Untold => EndingInfo { text: "stopped with the others".to_owned(), ..(&Ending::Stopped).into() },
+        Ending::Untold | Ending::Stopped => {
+            EndingInfo { text: "stopped with the others".to_owned(), ..(&Ending::Stopped).into() }
+        }
         ending => (&ending).into(),
     };
     RankInfo { rank: key.node_rank() as u32, id: attempt_id(key), node: names.of(key.worker), ending: ending.map(info) }

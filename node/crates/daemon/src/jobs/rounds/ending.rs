@@ -146,7 +146,10 @@ async fn explain(jobs: &Jobs, run: &Run, (rank, ending): (usize, &Ending), tail:
     let hang = hang
         .or_else(|| Some(tail.lines().rev().find_map(|line| line.strip_prefix("fnode: the job hangs: "))?.to_owned()));
     let error = last_exception(tail).map(|(line, _)| format!(": {line}")).unwrap_or_default();
-    let what = hang.unwrap_or_else(|| EndingInfo::from(ending).text + &error);
+    let what = hang.unwrap_or_else(|| match ending {
+        Ending::Stopped => "its node has stopped it, for example to give way to another job".to_owned(),
+        _ => EndingInfo::from(ending).text + &error,
+    });
     let cause: String =
         format!("rank {rank} on {node}: {what}").chars().filter(|it| !it.is_control()).take(CAUSE_MAX).collect();
     if rank > 0 && !tail.is_empty() {

@@ -13,7 +13,7 @@ use proto::job::LostReason;
 use proto::round::HANG_DEFAULT;
 use proto::{AttemptId, Ending};
 
-use super::{ask, is_first};
+use super::ask;
 use crate::jobs::Jobs;
 use crate::jobs::results::collect::note_in_log;
 use crate::jobs::results::logs::{log_len, log_path};
@@ -67,8 +67,7 @@ pub(crate) async fn watch(jobs: Arc<Jobs>, run: Arc<Run>, runner: RunnerHandle) 
             continue;
         } else if frozen_for >= limit.min(FROZEN_MAX) {
             (Ending::Lost(LostReason::NotFound), format!("a process was suspended for {} s", frozen_for.as_secs()))
-        } else if is_first(&run) && still_for(&jobs, run.attempt) >= limit && are_others_still(&jobs, &run, limit).await
-        {
+        } else if still_for(&jobs, run.attempt) >= limit && are_others_still(&jobs, &run, limit).await {
             let time = humantime::format_duration(limit);
             (Ending::TimedOut, format!("no rank has computed or written for {time}; --hang-timeout changes this limit"))
         } else {
@@ -80,9 +79,14 @@ pub(crate) async fn watch(jobs: Arc<Jobs>, run: Arc<Run>, runner: RunnerHandle) 
     }
 }
 
+/// Only the lowest rank that still has a process decides this.
 async fn are_others_still(jobs: &Jobs, run: &Run, limit: Duration) -> bool {
-    let asked = (1..run.spec.round().len()).map(|rank| ask::<u64>(jobs, run, rank, RankQuestion::StillFor));
-    join_all(asked).await.iter().all(|seconds| seconds.is_some_and(|seconds| seconds >= limit.as_secs()))
+    let own = run.attempt.node_rank();
+    let is_still = async |rank| {
+        let seconds = ask::<u64>(jobs, run, rank, RankQuestion::StillFor).await;
+        seconds.is_some_and(|seconds| seconds >= if rank < own { u64::MAX } else { limit.as_secs() })
+    };
+    join_all((0..run.spec.round().len()).filter(|&rank| rank != own).map(is_still)).await.into_iter().all(|it| it)
 }
 
 /// Reads the processes of the rank. Returns for how long one of them has been suspended. Blocks.
