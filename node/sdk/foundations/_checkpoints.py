@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import time
 
@@ -13,6 +14,7 @@ MARKER = ".fnode-complete"
 _PATIENCE_S = 60
 _BYTES_PER_SECOND = 4 << 20
 _LOOK_EVERY_S = 0.05
+_SAVES = itertools.count(1)
 
 
 def checkpoint_complete(wait: bool = True) -> bool:
@@ -35,8 +37,9 @@ def checkpoint_complete(wait: bool = True) -> bool:
         return False
     marker = os.path.join(directory, MARKER)
     os.makedirs(directory, exist_ok=True)
-    with open(marker, "w"):
-        pass
+    with open(marker, "a") as file:
+        # By the size, the nodes of one job know whether they have marked the same save.
+        file.truncate(next(_SAVES) if os.environ.get("FNODE_NODES", "1") != "1" else 0)
     if not wait:
         return False
     deadline = time.monotonic() + _PATIENCE_S + _size(directory) / _BYTES_PER_SECOND

@@ -22,6 +22,24 @@ open("{base}/joined", "w").close()
 time.sleep(1000)
 """
 
+# Rank 0 marks three saves. Rank 1 fails after its second one.
+MARKS = """import foundations, os, pathlib, sys, time
+rank, saves, ahead = os.environ["NODE_RANK"], pathlib.Path(foundations.checkpoint_dir()), pathlib.Path("{base}/ahead")
+if os.environ["FNODE_ATTEMPT"] == "2":
+    sys.exit(print("found", *(path.read_text() for path in sorted(saves.glob("part-*")))))
+def save(step):
+    for name in ("part-" + rank, "same"):
+        (saves / name).write_text(str(step))
+    foundations.checkpoint_complete(wait=step == 1 or rank == "1")
+save(1)
+if rank == "0":
+    save(2), save(3), ahead.touch(), time.sleep(1000)
+while not ahead.exists():
+    time.sleep(0.02)
+save(2)
+sys.exit(1)
+"""
+
 
 class RanksCase(NodesCase):
     def ranks(self, job):
@@ -111,8 +129,31 @@ class Faults(RanksCase):
         ended = self.ended(job)
         self.assertEqual(ended["state"], "completed")
         self.assertRegex(ended["attempts"][0]["ending"]["text"], "rank 1 on .: a process was suspended")
-        ended = self.ended(self.submit("sleep 1000", *TWO, "--hang-timeout", "2s"))
-        self.assertIn("no rank has computed or written for 2s", ended["ending"]["text"])
+        for script in ("sleep 1000", "[ $NODE_RANK = 0 ] || sleep 1000"):
+            ended = self.ended(self.submit(script, *TWO, "--hang-timeout", "2s"))
+            self.assertIn("no rank has computed or written for 2s", ended["ending"]["text"])
+
+    def test_only_saves_that_all_ranks_have_marked_are_restored(self):
+        self.start("a", "b")
+        self.write("marks.py", MARKS.format(base=self.lab.base))
+        job = self.submit("python3 marks.py", *TWO, "--retries", "1")
+        self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
+        self.assertIn("found 1 1", self.ok("logs", job))
+        self.assertIn("checkpoints have same from a lower rank, not from rank 1", self.ok("logs", job))
+
+    def test_parts_that_answer_a_signal_at_once_are_a_checkpoint(self):
+        self.start("a", "b")
+        script = '[ $FNODE_ATTEMPT = 2 ] && exec cat $C/part-*; trap "echo s > $C/part-$NODE_RANK; exit" TERM; sleep 1000 & wait'
+        job = self.submit(script, *TWO, "--timeout", "3s", "--retries", "1")
+        self.assertEqual(self.ended(job)["state"], "completed", self.ok("logs", job))
+        self.assertIn("s\ns\n", self.ok("logs", job))
+
+    def test_no_output_of_a_rank_replaces_another(self):
+        self.start("a", "b")
+        job = self.submit("echo $NODE_RANK > f; [ $NODE_RANK = 1 ] || { mkdir rank-1; echo mine > rank-1/f; }", *TWO)
+        self.ended(job)
+        got = self.get(job)
+        self.assertEqual([(got / path).read_text() for path in ("f", "rank-1/f", "rank-1_/f")], ["0\n", "mine\n", "1\n"])
 
     def test_room_is_kept_and_filled_with_short_jobs(self):
         self.start("a", "b")

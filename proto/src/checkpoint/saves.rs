@@ -93,7 +93,7 @@ pub fn is_same_save(one: &DirectoryListing, other: &DirectoryListing) -> bool {
     data(one).eq(data(other))
 }
 
-fn data(files: &DirectoryListing) -> impl Iterator<Item = (&String, &FileVersion)> {
+pub(super) fn data(files: &DirectoryListing) -> impl Iterator<Item = (&String, &FileVersion)> {
     files.iter().filter(|(path, _)| !is_log(path) && *path != COMPLETE_MARKER && *path != STORED_MARKER)
 }
 
@@ -190,6 +190,12 @@ impl SaveWatch {
             (file.size == 0 && usual > 0) || (usual >= LARGE_BYTES && file.size < least)
         };
         self.current.iter().filter_map(|(role, path)| self.usual.get(role).zip(self.seen.get(path))).any(is_cut)
+    }
+
+    /// Whether a save has followed another one without a rest.
+    #[must_use]
+    pub fn saves_often(&self) -> bool {
+        self.has_repeated
     }
 
     /// Whether the job says with markers when its saves are complete.

@@ -20,6 +20,9 @@ use crate::jobs::prepare::checkpoint_dir;
 use crate::jobs::results::collect::note_in_log;
 use crate::jobs::results::tracking::lock;
 
+/// The ranks of one job get a signal within this time of each other, in milliseconds.
+const SIGNALS_APART_MS: u64 = 1_000;
+
 /// What the directory of an ended attempt contains.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum LastSave {
@@ -88,7 +91,9 @@ pub(crate) fn examine(jobs: &Jobs, run: &Run, finished: &AttemptFinished) -> Las
     let is_complete = saving.watch.look_at_end(now, files, end, finished.ended_unix_ms);
     // Some ranks may have saved after the signal, and others not.
     let has_parts = !saving.parts.joined.ranks.is_empty() && end != ProcessEnd::Succeeded;
-    let ended_unix_ns = finished.ended_unix_ms.saturating_mul(1_000_000).cast_signed();
+    let is_answer = matches!(end, ProcessEnd::Interrupted(_)) && !saving.watch.saves_often();
+    let ended_unix_ms = finished.ended_unix_ms + if is_answer { SIGNALS_APART_MS } else { 0 };
+    let ended_unix_ns = ended_unix_ms.saturating_mul(1_000_000).cast_signed();
     let is_marked_or_whole = saving.watch.uses_markers() || !saving.watch.lacks_files();
     let is_complete =
         is_complete && (!has_parts || (is_marked_or_whole && saving.parts.joined.is_of_one_save(ended_unix_ns)));

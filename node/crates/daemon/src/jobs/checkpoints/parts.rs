@@ -22,6 +22,7 @@ use super::{list, open};
 use crate::bundle::store_manifest;
 use crate::jobs::Jobs;
 use crate::jobs::prepare::{attempt_dir, checkpoint_dir};
+use crate::jobs::results::collect::note_in_log;
 use crate::jobs::results::reported;
 use crate::jobs::results::tracking::lock;
 use crate::jobs::rounds::{ANSWER_BYTES_MAX, ask, ending};
@@ -40,6 +41,7 @@ const PART_LISTING: &str = ".fnode-part/listing";
 pub(crate) struct RankParts {
     joiner: PartJoiner,
     pub(super) joined: JoinedListing,
+    has_named_hidden: bool,
     /// The outputs of the ranks from 1 on, after the round has ended. `None` for a rank whose outputs are missing.
     pub(crate) outputs: Vec<Option<Manifest>>,
 }
@@ -164,8 +166,26 @@ impl RankParts {
             };
             join_all((1..asking.spec.round().len()).map(of_rank)).await.into_iter().collect::<Option<Vec<_>>>()
         })?;
-        self.joined = self.joiner.join(list(dir), &restored(jobs, run), &parts);
-        Some(self.joined.files.clone())
+        let files = self.join(jobs, run, list(dir), &parts);
+        confirm(jobs, run, self.joined.behind.clone());
+        Some(files)
+    }
+
+    fn join(
+        &mut self,
+        jobs: &Jobs,
+        run: &Run,
+        own: DirectoryListing,
+        parts: &[(usize, i64, PartListing)],
+    ) -> DirectoryListing {
+        self.joined = self.joiner.join(own, &restored(jobs, run), parts);
+        if let Some((path, rank)) = &self.joined.hidden
+            && !std::mem::replace(&mut self.has_named_hidden, true)
+        {
+            let what = format!("checkpoints have {path} from a lower rank, not from rank {rank}");
+            note_in_log(jobs, run, &format!("{what}; if the files of the ranks differ, give them different names"));
+        }
+        self.joined.files.clone()
     }
 
     /// Like [`Self::list`], after the round has ended. `None` if a rank is missing that has written parts. Blocks.
@@ -178,8 +198,7 @@ impl RankParts {
                 None => {}
             }
         }
-        self.joined = self.joiner.join(own, &restored(jobs, run), &parts);
-        Some(self.joined.files.clone())
+        Some(self.join(jobs, run, own, &parts))
     }
 
     fn writers(&self) -> std::collections::BTreeSet<usize> {
@@ -244,11 +263,18 @@ impl RankParts {
                 let is_covered = file.kind == FileKind::EmptyDirectory && !all.below(&file.path).is_empty();
                 !proto::version::is_within(&file.path, PART) && all.get(&file.path) != Some(*file) && !is_covered
             };
+            let is_taken = |tree: &Manifest, path: &str| {
+                let is_file = |path: &str| tree.get(path).is_some_and(|it| it.kind != FileKind::EmptyDirectory);
+                let mut above = path.match_indices('/').map(|(at, _)| &path[..at]);
+                is_file(path) || !tree.below(path).is_empty() || above.any(is_file)
+            };
             let place = |file: &ManifestFile| {
-                let is_file = |path: &str| all.get(path).is_some_and(|it| it.kind != FileKind::EmptyDirectory);
-                let mut above = file.path.match_indices('/').map(|(at, _)| &file.path[..at]);
-                let is_taken = is_file(&file.path) || !all.below(&file.path).is_empty() || above.any(is_file);
-                let path = if is_taken { format!("rank-{rank}/{}", file.path) } else { file.path.clone() };
+                let (mut path, mut directory) = (file.path.clone(), format!("rank-{rank}"));
+                // The job may itself write to such a directory.
+                while is_taken(&all, &path) || (path != file.path && outputs.iter().any(|own| is_taken(own, &path))) {
+                    path = format!("{directory}/{}", file.path);
+                    directory.push('_');
+                }
                 ManifestFile { path, kind: file.kind.clone() }
             };
             let mut joined =
@@ -260,11 +286,18 @@ impl RankParts {
     }
 }
 
-/// Tells the other ranks that their save is stored.
-pub(super) fn confirm(jobs: &Arc<Jobs>, run: &Run) {
+/// Ends the wait of these ranks for their save to be stored.
+pub(super) fn confirm(jobs: &Arc<Jobs>, run: &Run, mut ranks: Vec<usize>) {
+    if ranks.first() == Some(&0) {
+        ranks.remove(0);
+        rename_marker(jobs, run);
+    }
+    if ranks.is_empty() {
+        return;
+    }
     let (jobs, run) = (jobs.clone(), run.clone());
     wait_for(async move {
-        let asked = (1..run.spec.round().len()).map(|rank| ask::<bool>(&jobs, &run, rank, RankQuestion::PartStored));
+        let asked = ranks.into_iter().map(|rank| ask::<bool>(&jobs, &run, rank, RankQuestion::PartStored));
         Some(join_all(asked).await)
     });
 }

@@ -115,7 +115,7 @@ fn look(
         if joined.ranks.contains_key(path) { joined.open.contains(path) } else { parts::is_open(&dir, path) }
     };
     saving.watch.look(now, listing.clone(), is_open);
-    let is_due = saving.watch.is_due(now) && joined.is_of_one_save(parts::now_unix_ns());
+    let is_due = saving.watch.is_due(now) && !joined.awaits_marks && joined.is_of_one_save(parts::now_unix_ns());
     if is_due { (Some((dir, listing)), None) } else { (None, saving.watch.obstacle(now)) }
 }
 
@@ -141,8 +141,8 @@ fn store(
     let files = saving.parts.fetch(jobs, run, files, others)?;
     let stored = record(jobs, run, saving, &files).map_err(|error| error.to_string())?;
     saving.watch.on_stored(saving.began.elapsed());
-    if saving.watch.uses_markers() && run.spec.round().len() > 1 {
-        parts::confirm(jobs, run);
+    if saving.watch.uses_markers() {
+        parts::confirm(jobs, run, (1..run.spec.round().len()).collect());
     }
     // This fails if the job uses no marker.
     let _ = dir.rename(COMPLETE_MARKER, STORED_MARKER);
