@@ -274,6 +274,13 @@ mod tests {
     }
 
     #[test]
+    fn golden_rank_questions() {
+        use RankQuestion::{ListPart, Meeting, PartStored, StillFor, StorePart};
+        let questions = [Meeting, StillFor, ListPart, StorePart, PartStored];
+        check("node.RankQuestion", &fixtures::golden::sections(&questions, written));
+    }
+
+    #[test]
     fn golden_append_outcomes() {
         let outcomes = [AppendOutcome::Ordered(3), AppendOutcome::TryAgain, AppendOutcome::Refused("full".to_owned())];
         check("node.AppendOutcome", &fixtures::golden::sections(&outcomes, written));

@@ -315,3 +315,14 @@ fn hyperparameters(file: &File) -> Value {
         Value::Object(parsed.flatten().collect())
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use fixtures::golden::{check, sections};
+
+    #[test]
+    fn golden_position() {
+        let position = super::LogPosition { source: 2, offset: 70, ..Default::default() };
+        check("metrics.LogPosition", &sections(&[position], |it| serde_json::to_vec(it).unwrap()));
+    }
+}

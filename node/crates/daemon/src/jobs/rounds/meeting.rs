@@ -28,6 +28,7 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 
 /// What rank 0 chooses for its round.
 #[derive(Clone, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Debug))]
 pub(super) struct Meeting {
     pub(super) port: u16,
     /// All ranks continue from this one.
@@ -152,4 +153,15 @@ pub(crate) fn launched(jobs: &Jobs, spec: &GroupSpec, command: Vec<String>) -> V
     let package = jobs.programs.sdk.as_ref().map(|sdk| sdk.path().to_owned()).unwrap_or_default();
     let launcher = package.join("foundations/_jobs/launcher.py").display().to_string();
     ["python3".to_owned(), "-I".to_owned(), launcher, mode.to_owned()].into_iter().chain(command).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use fixtures::golden::{check, sections};
+
+    #[test]
+    fn golden_meeting() {
+        let meeting = super::Meeting { port: 29_500, checkpoint: None, key: "made up".to_owned() };
+        check("node.Meeting", &sections(&[meeting], |it| serde_json::to_vec(it).unwrap()));
+    }
 }
