@@ -31,6 +31,19 @@ class Tables(LoggerCase):
         self.assertEqual(self.curves(job), {"loss": [(0, 4), (3, 1)]})
         self.assertIn("fit.log is cut off or damaged", self.ok("logs", job))
 
+    def test_an_appended_header_names_the_rows_after_it(self):
+        first = r"printf 'epoch,loss,acc\n0,9,1\nacc,epoch,loss\n2,1,8\n' > fit.log"
+        job = self.submit(first + r"; gate more; printf '3,2,7\niter,loss,acc\n3,3,3\n' >> fit.log")
+        self.until("two points", lambda: self.curves(job).get("acc") == [(0, 1), (1, 2)])
+        self.open_gate("more")
+        expected = {"loss": [(0, 9), (1, 8), (2, 7)], "acc": [(0, 1), (1, 2), (2, 3)]}
+        self.assertEqual(self.curves(self.completed(job)), expected)
+
+    def test_each_row_of_fractional_epochs_is_a_step(self):
+        job = self.completed(self.submit(r"printf 'epoch,loss\n0.5,9\n1.0,8\n1.5,7\n' > fit.log"))
+        expected = {"loss": [(0, 9), (1, 8), (2, 7)], "epoch": [(0, 0.5), (1, 1), (2, 1.5)]}
+        self.assertEqual((self.curves(job), self.ok("logs", job)), (expected, ""))
+
     def test_data_and_submitted_logs_are_no_metrics(self):
         self.write("old/metrics.csv", "loss,step\n9,0\n")
         self.write("history.csv", "epoch,loss\n0,9\n")

@@ -29,6 +29,8 @@ const METRIC_WORDS: [&str; 3] = ["loss", "acc", "val_"];
 pub(super) struct TablePosition {
     /// The checksum of the first line.
     header: u32,
+    /// The offset of the last header. A run that appends to the file may write its own header.
+    columns_at: u64,
     rows: u64,
     /// Hashes of the first row and of all rows. They do not depend on empty cells or on the order of the columns.
     first_row: u32,
@@ -36,6 +38,8 @@ pub(super) struct TablePosition {
     last_step: Option<i64>,
     /// Whether the first two rows have the same step, as in a log with a row for each batch.
     repeats_steps: Option<bool>,
+    /// Whether a step was a fraction, such as the epoch 0.5. From then on, each row is one step.
+    has_fractions: bool,
 }
 
 struct LogTable<'a> {
@@ -45,7 +49,8 @@ struct LogTable<'a> {
     header: Vec<u8>,
     parser: Reader,
     columns: Vec<String>,
-    step_column: usize,
+    columns_at: u64,
+    step_column: Option<usize>,
 }
 
 /// Whether the file is a log, as far as its first line tells.
@@ -81,8 +86,16 @@ pub(super) fn read(
     position.is_damaged |=
         has_ended && !has_more && table.offset < log.version.len && position.table.last_step.is_some();
     (position.offset, position.tail) = (table.offset, tail(file, table.offset)?);
-    position.table.header = crc32_iscsi(&table.header);
+    (position.table.header, position.table.columns_at) = (crc32_iscsi(&table.header), table.columns_at);
     Ok(has_more)
+}
+
+fn find_step(columns: &[String]) -> Option<usize> {
+    ["step", "epoch"].into_iter().find_map(|name| columns.iter().position(|column| column == name))
+}
+
+fn has_metric(columns: &[String]) -> bool {
+    columns.iter().any(|column| METRIC_WORDS.iter().any(|word| column.contains(word)))
 }
 
 impl<'a> LogTable<'a> {
@@ -98,13 +111,33 @@ impl<'a> LogTable<'a> {
         file.rewind().ok()?;
         let parser = ReaderBuilder::new().delimiter(delimiter).build();
         let lines = BufReader::new(file);
-        let mut table = Self { lines, offset: 0, header: Vec::new(), parser, columns: Vec::new(), step_column: 0 };
+        let mut table = Self {
+            lines,
+            offset: 0,
+            header: Vec::new(),
+            parser,
+            columns: Vec::new(),
+            columns_at: 0,
+            step_column: None,
+        };
         table.header = table.next_line().ok()??;
-        table.columns = table.cells(&table.header.clone());
-        let column = |name: &str| table.columns.iter().position(|column| column == name);
-        let has_metric = table.columns.iter().any(|column| METRIC_WORDS.iter().any(|word| column.contains(word)));
-        table.step_column = column("step").or(column("epoch")).filter(|_| has_metric || name == OF_LIGHTNING)?;
-        Some(table)
+        let columns = table.cells(&table.header.clone());
+        table.set_columns(columns, 0);
+        (table.step_column.is_some() && (has_metric(&table.columns) || name == OF_LIGHTNING)).then_some(table)
+    }
+
+    fn set_columns(&mut self, columns: Vec<String>, offset: u64) {
+        self.step_column = find_step(&columns);
+        (self.columns, self.columns_at) = (columns, offset);
+    }
+
+    fn step(&self, cells: &[String]) -> Option<f64> {
+        cells.get(self.step_column?)?.parse::<f64>().ok().filter(|step| step.is_finite())
+    }
+
+    fn is_header(&self, cells: &[String]) -> bool {
+        let has_only_names = || cells.len() == self.columns.len() && cells.iter().all(|it| it.parse::<f64>().is_err());
+        self.step(cells).is_none() && (find_step(cells).is_some() || (has_only_names() && has_metric(cells)))
     }
 
     /// Goes to the first row that was not read yet. Returns false if the file is being written again, and lacks rows.
@@ -112,17 +145,23 @@ impl<'a> LogTable<'a> {
         let (known, mut found) = (position.table.clone(), TablePosition::default());
         let is_same = known.header == crc32_iscsi(&self.header)
             && tail(file, position.offset).is_ok_and(|tail| tail == position.tail);
-        let mut offset = if is_same { position.offset } else { self.offset };
+        let (mut offset, mut columns_at) = if is_same { (position.offset, known.columns_at) } else { (self.offset, 0) };
         if !is_same && known.rows > 0 {
             while found.rows < known.rows && (found.rows == 0 || found.first_row == known.first_row) {
                 let Some(cells) = self.next_row()? else { return Ok(false) };
                 found.count(&self.columns, &cells);
             }
             if (found.rows, found.all_rows) == (known.rows, known.all_rows) {
-                offset = self.offset;
+                (offset, columns_at) = (self.offset, self.columns_at);
             } else {
                 (position.source, position.table) = (position.source + 1, TablePosition::default());
             }
+        }
+        if columns_at != self.columns_at {
+            self.lines.seek(SeekFrom::Start(columns_at))?;
+            let line = self.next_line()?.ok_or(io::ErrorKind::InvalidData)?;
+            let columns = self.cells(&line);
+            self.set_columns(columns, columns_at);
         }
         self.offset = self.lines.seek(SeekFrom::Start(offset))?;
         Ok(true)
@@ -138,10 +177,14 @@ impl<'a> LogTable<'a> {
         Ok(Some(line))
     }
 
+    /// A header on the way names the columns of the rows after it.
     fn next_row(&mut self) -> io::Result<Option<Vec<String>>> {
         while let Some(line) = self.next_line()? {
-            if !line.trim_ascii().is_empty() {
-                return Ok(Some(self.cells(&line)));
+            let cells = self.cells(&line);
+            if self.is_header(&cells) {
+                self.set_columns(cells, self.offset - line.len() as u64);
+            } else if !line.trim_ascii().is_empty() {
+                return Ok(Some(cells));
             }
         }
         Ok(None)
@@ -173,18 +216,22 @@ impl<'a> LogTable<'a> {
         let is_value = |cell: &String| {
             ["", "NA"].contains(&cell.as_str()) || cell.starts_with(['"', '[']) || cell.parse::<f64>().is_ok()
         };
-        let step = cells.get(self.step_column).and_then(|cell| cell.parse::<f64>().ok());
         let is_valid = cells.len() == self.columns.len() && cells.iter().all(is_value);
-        let Some(step) = step.filter(|step| is_valid && step.fract() == 0.0).map(|step| step as i64) else {
+        let Some((step, step_column)) = self.step(cells).zip(self.step_column).filter(|_| is_valid) else {
             // A table that has had no valid row is not a log. One with a column of texts may mix different curves.
-            position.is_damaged |= position.table.last_step.is_some() && cells != self.columns;
+            position.is_damaged |= position.table.last_step.is_some();
             return;
         };
-        if position.table.goes_back_to(step) && self.columns[self.step_column] == "epoch" {
+        position.table.has_fractions |= step.fract() != 0.0;
+        let has_fractions = position.table.has_fractions;
+        let step =
+            if has_fractions { position.table.last_step.map_or(0, |last| last.saturating_add(1)) } else { step as i64 };
+        if position.table.goes_back_to(step) && self.columns[step_column] == "epoch" {
             position.source += 1;
         }
         for (at, (column, cell)) in self.columns.iter().zip(cells).enumerate() {
-            if let Some(value) = cell.parse().ok().filter(|_| at != self.step_column && !column.is_empty()) {
+            let is_metric = (at != step_column || has_fractions) && !column.is_empty();
+            if let Some(value) = cell.parse().ok().filter(|_| is_metric) {
                 batch.add_point((position.source, Logger::Csv, directory), column, value, step, unix_s);
             }
         }
