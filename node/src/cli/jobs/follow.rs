@@ -103,7 +103,8 @@ pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Printer) -
         Ok(job) => job,
         Err(error) => return Err(crate::cli::pipeline::suggest_step(&mut client, &id, error).await),
     };
-    if args.attempt.is_none() && args.tail.is_none() {
+    let awaits_restart = args.attempt.is_none() && is_lost_and_waits(&job);
+    if awaits_restart || (args.attempt.is_none() && args.tail.is_none()) {
         print_earlier_logs(&mut client, &job, &start, output).await?;
     }
     if args.follow {
@@ -117,9 +118,10 @@ pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Printer) -
         };
     }
     let mut position = LogPosition::default();
-    let is_there = print_log(&mut client, &job.line.id, &start, &mut position, None, output).await?;
+    let is_there = !awaits_restart && print_log(&mut client, &job.line.id, &start, &mut position, None, output).await?;
     let lost_at = lost_at(&job, &start.attempt).filter(|_| position.offset == 0);
     let why = match (job.line.state, lost_at, start.since_unix_ms) {
+        _ if awaits_restart => "waits for its next attempt; see why with: fnode job explain".to_owned(),
         (_, Some(node), _) => format!("was lost together with its node {node}, and so was its output"),
         _ if is_there => {
             if start.attempt.is_empty() {
@@ -127,7 +129,9 @@ pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Printer) -
             }
             return Ok(Exit::Done);
         }
-        (JobStatus::Queued, ..) => "has not started; see why with: fnode job explain".to_owned(),
+        (JobStatus::Queued, ..) if job.attempts.is_empty() => {
+            "has not started; see why with: fnode job explain".to_owned()
+        }
         (_, _, 1..) => "has no output in that time".to_owned(),
         _ => "has no output".to_owned(),
     };
@@ -135,6 +139,12 @@ pub(crate) async fn logs(mut client: Client, args: &LogsArgs, output: Printer) -
         say(&format!("fnode: job {} {why}", job.line.id));
     }
     Ok(Exit::Done)
+}
+
+/// Whether the last attempt was lost, and the next one has not started. All attempts are then earlier ones.
+fn is_lost_and_waits(job: &JobDetails) -> bool {
+    let ending = job.attempts.last().and_then(|last| last.ending.as_ref());
+    matches!(job.line.state, JobStatus::Queued | JobStatus::Preparing) && ending.is_some_and(|it| it.reason.is_lost())
 }
 
 /// Prints the logs of the attempts before the one that counts, so that a resumed job has one history. Standard error
@@ -146,7 +156,8 @@ async fn print_earlier_logs(
     output: Printer,
 ) -> Result<(), CliError> {
     let main = job.attempts.iter().position(|attempt| attempt.counts).unwrap_or(job.attempts.len().saturating_sub(1));
-    for attempt in job.attempts[..main].iter().filter(|attempt| attempt.started_unix_ms.is_some()) {
+    let earlier = if is_lost_and_waits(job) { job.attempts.len() } else { main };
+    for attempt in job.attempts[..earlier].iter().filter(|attempt| attempt.started_unix_ms.is_some()) {
         let (start, mut position) = (LogStart { attempt: attempt.id.clone(), ..start.clone() }, LogPosition::default());
         let rest = match print_log(client, &job.line.id, &start, &mut position, None, output).await {
             Err(CliError::Refused(body)) => format!("; {}", body.message),
