@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 
 use api::error::ErrorCode;
 use api::job::session::{SessionKind, SessionRequest};
+use api::job::{JobDetails, JobStatus};
 use futures::StreamExt as _;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -13,7 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::{LOOK_MAX, SessionStream, find_started, open, refusal};
 use crate::cli::args::{ForwardArgs, PortPair};
-use crate::cli::client::Client;
+use crate::cli::client::{Client, segment};
 use crate::cli::error::{CliError, plain};
 use crate::cli::exit::Exit;
 use crate::cli::jobs::follow::{self, how, interruptible};
@@ -58,7 +59,10 @@ async fn runs_here(client: &Client, id: &str) -> Result<bool, CliError> {
     let Ok((listener, port)) = bind(0) else { return Ok(false) };
     match open_port(client, id, port).await {
         Ok(_) => Ok(tokio::time::timeout(LOOK_MAX, listener.accept()).await.is_ok()),
-        Err(error) if error.has_code(ErrorCode::Unreachable) => Ok(false),
+        Err(error) if error.has_code(ErrorCode::Unreachable) => {
+            let job: JobDetails = client.another().get(&format!("/jobs/{}", segment(id))).await?;
+            if job.line.state == JobStatus::Queued { Err(error) } else { Ok(false) }
+        }
         Err(error) => Err(error),
     }
 }
