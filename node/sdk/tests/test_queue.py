@@ -36,7 +36,7 @@ class Queue(test_pipelines.Base):
         self.assertEqual((shown["state"], shown["on_hold"], shown["tags"]), ("queued", True, {}))
         self.assertIn(f"fnode job release {held}", self.fnode("job", "explain", held))
         self.assertIn("it is on hold", self.fnode("jobs"))
-        self.fnode("job", "release", held)
+        self.assertIn("is released", self.fnode("job", "release", held))
         self.fnode("job", "wait", held)
         self.assertEqual(self.read("order").split(), ["second", "first", "held"])
         self.assertEqual(self.job(second)["priority"], 5)
@@ -84,7 +84,8 @@ class Queue(test_pipelines.Base):
         self.assertEqual((self.job(longer)["state"], self.job(longer)["timeout_s"]), ("running", 0))
         self.assertNotIn("warned", self.fnode("logs", longer))
         self.assertIn("longer than that", self.refused("job", "edit", longer, "--timeout", "1s"))
-        self.fnode("job", "edit", longer, "--timeout", "2s")
+        self.assertIn("was not on hold", self.fnode("job", "release", longer))
+        self.assertIn("so it is stopped", self.fnode("job", "edit", longer, "--timeout", "2s"))
         self.reaches("failed", longer)
         self.assertEqual(self.job(longer)["ending"]["reason"], "timed_out")
 

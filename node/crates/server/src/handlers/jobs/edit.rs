@@ -1,5 +1,7 @@
 //! Handler that holds and releases a job, and changes its priority, its timeout or the limit of its array.
 
+use std::time::Duration;
+
 use api::Done;
 use api::error::{ErrorBody, ErrorCode};
 use api::submit::EditRequest;
@@ -106,18 +108,31 @@ impl EditedJob<'_> {
         }
     }
 
+    /// Seconds since the start of the attempt that runs. `None` for a whole array.
+    fn running_s(&self) -> Option<u64> {
+        let (_, attempt) = self.record?.counted().filter(|(_, attempt)| attempt.is_running())?;
+        Some(daemon::unix_ms().saturating_sub(attempt.started_unix_ms?) / 1_000)
+    }
+
     fn describe(&self, edit: JobEdit) -> String {
+        let duration = |seconds: u64| humantime::format_duration(Duration::from_secs(seconds));
         match edit {
             JobEdit::Hold(true) if self.spec.contains(self.id.member) => {
                 "is on hold, unless a node is just starting it".to_owned()
             }
             JobEdit::Hold(true) => "is on hold; its jobs that run or are just starting go on".to_owned(),
-            JobEdit::Hold(false) => "is released".to_owned(),
+            JobEdit::Hold(false) if self.group.is_on_hold(self.record) => "is released".to_owned(),
+            JobEdit::Hold(false) if self.spec.contains(self.id.member) => "was not on hold".to_owned(),
+            JobEdit::Hold(false) => "has no jobs on hold now".to_owned(),
             JobEdit::Priority(priority) => format!("has the priority {priority}"),
             JobEdit::Timeout(0) => "has no timeout".to_owned(),
-            JobEdit::Timeout(seconds) => {
-                format!("has a timeout of {}", humantime::format_duration(std::time::Duration::from_secs(seconds)))
-            }
+            JobEdit::Timeout(seconds) => match self.running_s().filter(|&running| running >= seconds) {
+                Some(running) => {
+                    let (timeout, running) = (duration(seconds), duration(running));
+                    format!("has a timeout of {timeout}; it began {running} ago, so it is stopped unless it was paused")
+                }
+                None => format!("has a timeout of {}", duration(seconds)),
+            },
             JobEdit::ArrayLimit(0) => "runs any number of jobs at a time".to_owned(),
             JobEdit::ArrayLimit(jobs) => format!("runs at most {jobs} at a time"),
         }
