@@ -10,6 +10,8 @@ const MONDAY_SHIFT_MS: u64 = 3 * 24 * HOUR_MS;
 /// With this many measurements, their mean is better than the total of the runner, which lacks processes that were
 /// killed.
 const SAMPLES_MIN: u64 = 12;
+/// The CPU time of a shorter attempt is mostly the start of its process.
+const MEASURED_MIN_MS: u64 = 1_000;
 
 /// Hours of one CPU or of one GPU.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -75,7 +77,7 @@ pub fn hours_by_week(
         None => metric("system/memory_bytes").map_or(start, |metric| metric.at_unix_ms),
     };
     let total = finished
-        .filter(|it| it.usage.cpu_ms > 0 && end > start)
+        .filter(|it| it.usage.cpu_ms > 0 && end.saturating_sub(start) >= MEASURED_MIN_MS)
         .map(|it| it.usage.cpu_ms as f64 / (end - start) as f64);
     let sampled = mean("system/cpu");
     let has_many = metric("system/cpu").is_some_and(|metric| metric.count >= SAMPLES_MIN);
@@ -119,6 +121,14 @@ mod tests {
         let second = (MONDAY, 6.0, Some(0.25), 3.0, None);
         assert_eq!(seen(0), [(MONDAY - WEEK_MS, 2.0, Some(0.25), 1.0, None), second]);
         assert_eq!(seen(MONDAY), [second]);
+    }
+
+    #[test]
+    fn the_use_of_a_very_short_attempt_is_unknown() {
+        let mut end = finished(attempt(7, 1, 1), Ending::Exited { code: 0 });
+        (end.started_unix_ms, end.ended_unix_ms, end.usage.cpu_ms) = (MONDAY, MONDAY + 5, 1);
+        let record = AttemptRecord { finished: Some(Box::new(end)), ..AttemptRecord::default() };
+        assert!(hours_by_week(&spec(100), &record, 0, MONDAY + HOUR_MS)[0].1.cpu.used_share().is_none());
     }
 
     #[test]
