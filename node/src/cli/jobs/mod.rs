@@ -39,6 +39,8 @@ use find_job::find_job;
 const PAGE: u32 = 1_000;
 /// Maximum length of a command in lists. `job show` prints the whole command.
 const COMMAND_MAX: usize = 40;
+/// Maximum number of characters of a variable, label or tag in `job show`. `--json` has all of them.
+const VALUE_MAX: usize = 200;
 /// Number of characters of a job id in lists. They contain the time in milliseconds and twelve random bits.
 const ID_SHOWN: usize = 18;
 
@@ -228,8 +230,10 @@ fn parent_text(line: &JobLine) -> String {
 fn job_text(job: &JobDetails) -> String {
     let line = &job.line;
     let pairs = |map: &std::collections::BTreeMap<String, String>| {
-        let texts =
-            map.iter().map(|(key, value)| if value.is_empty() { key.clone() } else { format!("{key}={value}") });
+        let texts = map.iter().map(|(key, value)| match value.as_str() {
+            "" => key.clone(),
+            text => format!("{key}={}", cut(text, VALUE_MAX)),
+        });
         texts.collect::<Vec<_>>().join("\n")
     };
     let size = |bytes: u64| if bytes == 0 { String::new() } else { ByteSize(bytes).to_string() };
