@@ -405,9 +405,11 @@ fn print_part(position: &mut LogPosition, data: &[u8], output: Printer) -> Resul
     output.print_json_line(&LogLine { log: &String::from_utf8_lossy(&text) })
 }
 
-/// Whether the command can continue after the daemon has restarted.
+/// Whether the command can continue after the daemon has restarted. A daemon that starts or stops on a fixed port can
+/// look like another program. Each new connection checks it again.
 pub(crate) fn is_passing(error: &CliError) -> bool {
-    matches!(error, CliError::Broken { .. } | CliError::NoDaemon(_)) || error.has_code(ErrorCode::ShuttingDown)
+    matches!(error, CliError::Broken { .. } | CliError::NoDaemon(_) | CliError::Stranger { .. })
+        || error.has_code(ErrorCode::ShuttingDown)
 }
 
 /// Waits until the daemon responds again. After the maximum time, returns the original error.

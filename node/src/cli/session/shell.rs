@@ -131,7 +131,9 @@ async fn connect(
             return Err(if job.line.state.is_final() { ended(&job) } else { error });
         }
         let failing_for = failing_since.get_or_insert_with(Instant::now).elapsed();
-        if failing_for > RECONNECT_MAX || !(is_passing(&error) || error.has_code(ErrorCode::Unreachable)) {
+        // A daemon that shuts down reports its closed store as an internal error.
+        let may_pass = error.has_code(ErrorCode::Unreachable) || error.has_code(ErrorCode::Internal);
+        if failing_for > RECONNECT_MAX || !(may_pass || is_passing(&error)) {
             return Err(error);
         }
         if failing_for > MOMENT && !std::mem::replace(&mut is_explained, true) {
